@@ -1,4 +1,4 @@
-/** How the kubelet asks etcd whether it lives: as kubeadm 1.20 has it, which the lab runs, or as kubeadm has it since 1.31. */
+/** etcd's probes. Gives a Kubernetes 1.20 lab the probes that kubeadm has written since 1.31. */
 import { readFile, rename, writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
 import { parseDocument } from 'yaml';
@@ -19,7 +19,7 @@ const livezProbes = {
   startupProbe: { path: '/readyz', initialDelaySeconds: 10, periodSeconds: 10, failureThreshold: 24 },
 } as const;
 
-/** The manifest of kubeadm 1.20 with the probes of the given style; `health` is what it has already. */
+/** The manifest with probes of the given style. `health` keeps the ones that kubeadm wrote. */
 export function withProbes(manifest: string, style: ProbeStyle): string {
   if (style === 'health') return manifest;
   const document = parseDocument(manifest);

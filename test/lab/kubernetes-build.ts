@@ -1,6 +1,6 @@
 /**
- * Kubernetes 1.20: conda-forge's build where the machine has micromamba (20 s), or else Debian's source package, built with Debian's own Go:
- * about 7 minutes on two cores, and 6 GB of disk while it runs; 430 MB are kept.
+ * The lab's Kubernetes: conda-forge's build if the machine has micromamba. Without it only 1.20 is available, built from Debian's source package,
+ * which takes about 7 minutes on two cores and 6 GB of disk.
  */
 import { cp, mkdir, readdir, rm, writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
@@ -12,7 +12,10 @@ import { downloadSource, installPackages } from './packages.ts';
 import { cacheDirectory, nodeSuite } from './where.ts';
 
 const debianVersion = 'v1.20.2';
-const condaVersion = 'v1.20.3';
+const condaVersions = { '1.20': 'v1.20.3', '1.34': 'v1.34.3' } as const;
+
+export const kubernetesReleases = ['1.20', '1.34'] as const;
+export type KubernetesRelease = (typeof kubernetesReleases)[number];
 
 const buildPackages = [
   'golang-go',
@@ -49,13 +52,20 @@ export function controlPlaneBinary(kubernetes: KubernetesBinaries, name: string)
   return join(kubernetes.path, 'control-plane', name);
 }
 
-export async function kubernetesBinaries(): Promise<KubernetesBinaries> {
-  const ready = await hasMicromamba();
-  const version = ready ? condaVersion : debianVersion;
+/** @param release defaults to the newest one that this machine can get. @throws {Failure} `binaries-missing` */
+export async function kubernetesBinaries(release?: KubernetesRelease): Promise<KubernetesBinaries> {
+  const canDownload = await hasMicromamba();
+  if (!canDownload && release !== undefined && release !== '1.20')
+    throw new Failure({
+      reason: 'binaries-missing',
+      what: `Kubernetes ${release} comes from conda-forge, and this machine has no micromamba`,
+      next: 'install micromamba, or use --kubernetes 1.20 or --binaries DIR',
+    });
+  const version = canDownload ? condaVersions[release ?? '1.34'] : debianVersion;
   const path = await cached({
     name: `kubernetes-${version}-1`,
     what: `Kubernetes ${version}`,
-    make: ready ? download : build,
+    make: canDownload ? (workshop) => download(version, workshop) : build,
   });
   return kubernetesAt(path, version);
 }
@@ -69,9 +79,9 @@ async function hasMicromamba(): Promise<boolean> {
   return (await attempt(['sh', '-c', 'command -v micromamba'])).code === 0;
 }
 
-async function download({ directory }: Workshop): Promise<void> {
+async function download(version: string, { directory }: Workshop): Promise<void> {
   const work = join(directory, 'download');
-  const packages = ['server', 'client'].map((name) => `kubernetes-${name}=${condaVersion.slice(1)}`);
+  const packages = ['server', 'client'].map((name) => `kubernetes-${name}=${version.slice(1)}`);
   await run(['micromamba', 'create', '-q', '-y', '-p', work, '-c', 'conda-forge', '--override-channels', ...packages]);
   await collectAll(join(work, 'bin'), directory);
   await rm(work, { recursive: true });

@@ -5,6 +5,8 @@ import { parseArgs } from 'node:util';
 import { Failure, exitCode, messageOf } from '../../core/failure.ts';
 import { probeStyles } from './etcd-probes.ts';
 import type { ProbeStyle } from './etcd-probes.ts';
+import { kubernetesReleases } from './kubernetes-build.ts';
+import type { KubernetesRelease } from './kubernetes-build.ts';
 import { etcdVersions } from './where.ts';
 import type { EtcdVersion } from './where.ts';
 
@@ -12,11 +14,13 @@ export interface LabShape {
   readonly count: number;
   readonly etcd: EtcdVersion;
   readonly probes: ProbeStyle;
+  /** Undefined means the newest release that this machine can get. */
+  readonly kubernetes?: KubernetesRelease | undefined;
   /** A folder with programs of other versions: see given-binaries.ts. */
   readonly binaries?: string | undefined;
 }
 
-/** `[COUNT] [--etcd VERSION] [--probes STYLE] [--binaries DIR]` in any order. @throws {Failure} `usage` */
+/** `[COUNT] [--kubernetes VERSION] [--etcd VERSION] [--probes STYLE] [--binaries DIR]` in any order. @throws {Failure} `usage` */
 export function labShapeOf(argv: readonly string[]): LabShape {
   const { values, positionals } = parsed(argv);
   const [count = '3', ...more] = positionals;
@@ -25,14 +29,18 @@ export function labShapeOf(argv: readonly string[]): LabShape {
   const etcd = oneOf('--etcd', etcdVersions, values.etcd ?? '3.5');
   const probes = oneOf('--probes', probeStyles, values.probes ?? 'health');
   if (probes === 'livez' && etcd === '3.4') throw usage('the etcd 3.4 of Debian 12 has no /livez: it came with 3.4.29');
-  return { count: Number(count), etcd, probes, binaries: values.binaries && resolve(values.binaries) };
+  const kubernetes =
+    values.kubernetes === undefined ? undefined : oneOf('--kubernetes', kubernetesReleases, values.kubernetes);
+  if (kubernetes !== undefined && values.binaries !== undefined) throw usage('use either --kubernetes or --binaries');
+  return { count: Number(count), etcd, probes, kubernetes, binaries: values.binaries && resolve(values.binaries) };
 }
 
-export function describeShape({ count, etcd, probes, binaries }: LabShape): string {
+export function describeShape({ count, etcd, probes, kubernetes, binaries }: LabShape): string {
   const nodes = `${count} node${count === 1 ? '' : 's'}`;
   const bringsEtcd = binaries !== undefined && existsSync(resolve(binaries, 'etcd'));
   return [
     nodes,
+    kubernetes && `Kubernetes ${kubernetes}`,
     !bringsEtcd && `etcd ${etcd}`,
     probes !== 'health' && `probes ${probes}`,
     binaries && `programs of ${binaries}`,
@@ -47,7 +55,8 @@ export function usage(what: string): Failure {
 
 function parsed(argv: readonly string[]) {
   try {
-    const options = { etcd: { type: 'string' }, probes: { type: 'string' }, binaries: { type: 'string' } } as const;
+    const text = { type: 'string' } as const;
+    const options = { kubernetes: text, etcd: text, probes: text, binaries: text };
     return parseArgs({ args: [...argv], options, allowPositionals: true });
   } catch (thrown) {
     throw usage(`up: ${messageOf(thrown)}`);

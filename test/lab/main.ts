@@ -13,9 +13,9 @@ import { currentState } from './state.ts';
 import { up } from './up.ts';
 import { kubeconfigPath } from './where.ts';
 
-const help = `hack/lab: a real Kubernetes cluster on this machine, of Debian's packages. Needs root.
+const help = `hack/lab: a real Kubernetes cluster on this machine. Needs root.
 
-  hack/lab up [COUNT] [--etcd 3.4|3.5|testing] [--probes health|livez] [--binaries DIR]
+  hack/lab up [COUNT] [--kubernetes 1.20|1.34] [--etcd 3.4|3.5|testing] [--probes health|livez] [--binaries DIR]
                                  COUNT control-plane nodes (3); at once when they are up already; DIR has Kubernetes'
                                  programs of another version, and may have etcd's and containerd's
   hack/lab down                  end them, leave nothing but the cache

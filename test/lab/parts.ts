@@ -17,7 +17,7 @@ export interface Parts {
 }
 
 /** All parts of such a lab. Minutes on a new machine, nothing on one that has them. */
-export async function parts(shape: Pick<LabShape, 'etcd' | 'binaries'>): Promise<Parts> {
+export async function parts(shape: Pick<LabShape, 'etcd' | 'kubernetes' | 'binaries'>): Promise<Parts> {
   await installPackages(labPackages);
   // etcd first: seconds, and a machine that cannot fetch packages says so before ten minutes of work
   const etcd = await etcdOf(shape);
@@ -30,6 +30,9 @@ export async function etcdOf({ etcd, binaries }: Pick<LabShape, 'etcd' | 'binari
   return (binaries === undefined ? undefined : await givenEtcd(binaries)) ?? (await etcdBinaries(etcd));
 }
 
-export async function kubernetesOf({ binaries }: Pick<LabShape, 'binaries'>): Promise<KubernetesBinaries> {
-  return binaries === undefined ? kubernetesBinaries() : givenKubernetes(binaries);
+export async function kubernetesOf({
+  kubernetes,
+  binaries,
+}: Pick<LabShape, 'kubernetes' | 'binaries'>): Promise<KubernetesBinaries> {
+  return binaries === undefined ? kubernetesBinaries(kubernetes) : givenKubernetes(binaries);
 }

@@ -6,12 +6,14 @@ import type { InferOutput } from 'valibot';
 import { Failure, systemCode } from '../../core/failure.ts';
 import { decodeJson } from '../../core/protocol/decode.ts';
 import { probeStyles } from './etcd-probes.ts';
+import { kubernetesReleases } from './kubernetes-build.ts';
 import { etcdVersions, labDirectory } from './where.ts';
 
 const schema = object({
   count: number(),
   etcd: picklist(etcdVersions),
   probes: optional(picklist(probeStyles), 'health'),
+  kubernetes: optional(picklist(kubernetesReleases)),
   binaries: optional(string()),
   /** `starting` until everything was healthy once: a lab that is still `starting` when a verb begins was left so by a crash. */
   phase: picklist(['starting', 'ready']),
