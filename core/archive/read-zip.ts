@@ -3,6 +3,7 @@ import { mkdtemp, open, rm, type FileHandle } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { crc32 } from 'node:zlib';
+import { fromFdPromise } from 'yauzl';
 import { Failure, messageOf, systemCode } from '../failure.ts';
 import { archiveDamaged, mostEntries, type TarEntry } from './read-tar.ts';
 
@@ -17,7 +18,6 @@ export async function* readZip(
   { mostBytes }: { readonly mostBytes: number },
 ): AsyncGenerator<TarEntry, void, undefined> {
   await using file = await onDisk(archive, mostBytes);
-  const { fromFdPromise } = await import('yauzl');
   const asked = async <Value>(asking: Promise<Value>): Promise<Value> =>
     await asking.catch((thrown: unknown) => {
       throw archiveDamaged(messageOf(thrown), thrown);
