@@ -1,0 +1,166 @@
+/** Gives today's agents the state that released agents wrote, and restores the sample backups. */
+import { execFileSync } from 'node:child_process';
+import { existsSync, mkdirSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
+import { join } from 'node:path';
+import type { Moment } from './check-files.ts';
+import { nodes, folderOf, consent, copyPrivately, readJson } from './cluster.ts';
+import type { Contents } from './cluster.ts';
+import { root, until } from './processes.ts';
+import { samples, each } from './trial.ts';
+import type { Trial } from './trial.ts';
+import { chains, from } from './check-files.ts';
+
+/**
+ * Sets up a node from its sample, with an empty etcd and the original certificates: the ones that the product issues
+ * expire after a year.
+ */
+export function furnish(node: string, sample: string): void {
+  mkdirSync(folderOf(node));
+  for (const name of ['state', 'pki']) copyPrivately(join(sample, name), join(folderOf(node), name));
+  copyPrivately(join(root, 'etcd-pki', node), join(folderOf(node), 'pki'));
+  const built = join(sample, 'data-kubectl-etcd.tar.gz');
+  if (existsSync(built)) execFileSync('tar', ['-C', folderOf(node), '-xzSf', built]);
+}
+
+/**
+ * Two members have lost their data. The agent of n2 has only its member.json, and that of n3 only the file that blocks
+ * etcd. Both must keep etcd from starting.
+ */
+export async function dataGone(trial: Trial, sample: string): Promise<void> {
+  const gone = ['n2', 'n3'];
+  for (const node of gone) {
+    furnish(node, join(sample, node));
+    // A joining member stays blocked while no peer answers.
+    const { command, logFile } = JSON.parse(readFileSync(join(sample, node, 'etcd.json'), 'utf8')) as {
+      command: string[];
+      logFile: string;
+    };
+    writeFileSync(
+      join(folderOf(node), 'etcd.json'),
+      JSON.stringify({ command: [...command, '--initial-cluster-state=existing'], logFile }),
+    );
+  }
+  rmSync(join(folderOf('n3'), 'state/member.json'));
+  copyPrivately(join(root, 'kept-from-starting.txt'), join(folderOf('n3'), 'data/member'));
+  for (const node of gone) trial.cluster.startAgent(node);
+  for (const node of gone) {
+    const isHeld = async () =>
+      ((await trial.cluster.ask(node, '/v1/agent')) as { keptStopped?: { reason: string } }).keptStopped?.reason ===
+      'data-gone';
+    const file = node === 'n2' ? 'state/member.json' : 'kept-from-starting.txt';
+    await until(node, isHeld).catch(() =>
+      trial.broke(`${file}: the agent of ${node} does not keep etcd from starting without its data`),
+    );
+  }
+  for (const node of gone) {
+    await trial.cluster.powerOff(node);
+    rmSync(folderOf(node), { recursive: true });
+  }
+}
+
+/** Reads the stores, schedules, access list and operations that the released agents wrote. */
+export async function agentState(trial: Trial): Promise<void> {
+  // Show one open and one closed operation of each kind; the first letter of the ID is the kind.
+  const { operations } = JSON.parse(readFileSync(join(root, 'said/operation-list.json'), 'utf8')) as {
+    operations: { id: string; open: boolean }[];
+  };
+  const kinds = new Map(operations.map(({ id, open }) => [`${id[0]} ${open}`, id]));
+  const shown = [...kinds.values()].map(
+    (id) => () => trial.json('operation show', [id], { said: `operation-show-${id}` }),
+  );
+  await each(
+    [
+      () => trial.json('operation list', [], { said: 'operation-list' }),
+      ...shown,
+      () => trial.json('store list', [], { said: 'store-list' }),
+      () => trial.json('schedule list', [], { said: 'schedule-list' }),
+      () => trial.json('schedule status', [], { codes: [0, 3] }),
+      () => told(trial),
+      () => trial.json('access list', [], { said: 'access-list' }),
+      () => trial.json('kept list', []),
+      () => trial.json('status', [], { codes: [0, 3] }),
+      () => trial.json('doctor', [], { codes: [0, 1, 3] }),
+      () => trial.json('version', [], { codes: [0, 3] }),
+      () => trial.json('certs check', []),
+      () => trial.json('member list', []),
+    ],
+    async (run) => void (await run()),
+  );
+}
+
+/** The agent still knows what it last sent to each webhook, so it won't notify twice. */
+async function told(trial: Trial): Promise<void> {
+  for (const node of nodes) {
+    const file = join(samples, trial.version, node, 'state/backup/told.json');
+    if (!existsSync(file)) continue;
+    const { schedules } = (await trial.cluster.ask(node, '/v1/backup')) as {
+      schedules: { schedule: { name: string }; told?: unknown }[];
+    };
+    for (const [name, told] of Object.entries(JSON.parse(readFileSync(file, 'utf8')) as Contents))
+      trial.same(
+        `what ${node} has told of schedule ${name}`,
+        JSON.parse(told),
+        schedules.find(({ schedule }) => schedule.name === name)?.told ?? null,
+      );
+  }
+}
+
+/** The samples hold an interrupted restore. After `resume`, the cluster serves that snapshot. */
+export async function resumeOpenOperation(trial: Trial): Promise<void> {
+  const { operations } = JSON.parse(readFileSync(join(root, 'said/operation-list.json'), 'utf8')) as {
+    operations: { id: string; open: boolean }[];
+  };
+  for (const { id } of operations.filter(({ open }) => open)) await trial.json('operation resume', [id]);
+  await trial.expectContents('operation resume');
+}
+
+export async function restoreSealed(trial: Trial): Promise<void> {
+  await trial.cluster.etcdctl('n1', 'put', '/later', 'not in any sample');
+  const options = ['latest', '--store', './store', '--identity', 'key.txt'];
+  await each(
+    [
+      () => trial.json('snapshot diff', ['files/plain.db']),
+      () => trial.json('restore', [...options, '--dry-run'], { codes: [0] }),
+    ],
+    async (run) => void (await run()),
+  );
+  await trial.json('restore', [...options, ...consent]);
+  await trial.expectContents('restore');
+}
+
+/** Restores to the middle of one chain, then to the end of the other. */
+export async function restoreIncrements(trial: Trial): Promise<void> {
+  const [, middle, last] = readJson('moments.json') as readonly [Moment, Moment, Moment];
+  for (const [name, store, { contents }] of [
+    [`latest@${middle.time}`, chains[0], middle],
+    ['latest', chains[1], last],
+  ] as const) {
+    await trial.json('restore', [name, ...from(store), ...consent]);
+    await trial.expectContents(`restore of ${name} in ${store}`, contents);
+  }
+}
+
+/** The old values that `put` and `del` saved bring etcd back to the middle of the chains. */
+export async function oldValues(trial: Trial): Promise<void> {
+  for (const name of readdirSync(join(root, 'old-values'))) {
+    const key = `/${name.replace(/\.\d+\.value$/, '').replace('-', '/')}`;
+    await trial.exits(0, ['put', key, '--file', `old-values/${name}`, ...consent]);
+  }
+  await trial.expectContents('put of the old values', (readJson('moments.json') as readonly Moment[])[1]?.contents);
+}
+
+/** An access file still has exactly the rights of its role. */
+export async function roles(trial: Trial): Promise<void> {
+  const as = (role: string) => ['--access', `access-${role}.json`];
+  await each(
+    [
+      ...['read-only', 'backup'].flatMap((role) => [
+        () => trial.json('member list', as(role)),
+        () => trial.exits(5, ['schedule', 'remove', 'paused', ...as(role)]),
+      ]),
+      () => trial.exits(5, ['snapshot', 'save', 'by-read-only.db', ...as('read-only')]),
+      () => trial.json('snapshot save', ['by-backup.db', ...as('backup')]),
+    ],
+    async (run) => void (await run()),
+  );
+}

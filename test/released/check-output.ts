@@ -1,0 +1,91 @@
+/** Runs the commands that need no samples, to see which fields they print. */
+import { readdirSync } from 'node:fs';
+import { join } from 'node:path';
+import { nodes, metricsUrl, consent } from './cluster.ts';
+import { fieldsOf } from './compare.ts';
+import { root, until } from './processes.ts';
+import { each } from './trial.ts';
+import type { Trial } from './trial.ts';
+
+export async function otherCommands(trial: Trial): Promise<void> {
+  const dry = [...consent, '--dry-run'];
+  await trial.json('store add', ['fresh', `node://${root}/fresh`]);
+  await trial.json('schedule set', ['fresh', '--cron', '0 0 29 2 *', '--store', 'fresh', '--keep-last', '2']);
+  await each(
+    [
+      () => trial.json('snapshot save', ['new.db']),
+      () => trial.json('snapshot save', ['--store', 'fresh']),
+      () => trial.json('schedule run', ['fresh']),
+      () => trial.json('store test', ['fresh']),
+      // This schedule is new, so nothing is overdue in any year.
+      () => trial.json('schedule status', ['fresh'], { codes: [0, 3] }),
+      () => trial.json('snapshot copy', ['latest', '--store', './plain-store', './copied']),
+      () => trial.json('snapshot import', ['files/plain.db', './imported']),
+      () => trial.json('snapshot prune', ['./plain-store', '--keep-last', '1', '--dry-run']),
+      () => trial.json('access save', ['new-access.json', '--name', 'new@laptop']),
+      () => trial.json('certs renew', dry),
+      () => trial.json('member remove', ['n3', ...dry]),
+      async () => {
+        const plan = await trial.json('member rejoin', ['n3', ...dry]);
+        // These print the same type of plan. Running them needs a node without a member, which is slow to set up.
+        for (const command of ['member add', 'member replace'])
+          for (const field of fieldsOf(plan)) trial.lines.add(`kubectl etcd ${command} -o json: ${field}`);
+      },
+      () => metrics(trial),
+      () => trial.json('get', ['configmaps/prices', '-n', 'shop']),
+      () => trial.json('ls', ['configmaps', '-n', 'shop']),
+      () => trial.json('usage', []),
+      () => trial.json('top', []),
+      () => trial.json('watch', ['--for', '1s']),
+      () => trial.json('check', ['--no-writes'], { codes: [0, 3] }),
+      () => trial.json('alarm list', []),
+      () => trial.json('compact', ['--revision', 'latest', ...dry]),
+    ],
+    async (run) => void (await run()),
+  );
+  await trial.json('drill', ['latest', '--store', 'fresh']);
+  await each(
+    [
+      () => trial.json('access revoke', ['new@laptop']),
+      async () => {
+        await trial.json('schedule remove', ['fresh']);
+        await trial.json('store remove', ['fresh', ...consent]);
+      },
+      async () => {
+        const [name = ''] = readdirSync(join(root, 'imported')).sort();
+        await trial.json('snapshot delete', ['./imported', name, '--even-newest-verified', ...consent]);
+      },
+    ],
+    async (run) => void (await run()),
+  );
+  await trial.json('defrag', consent);
+}
+
+export async function withoutQuorum(trial: Trial): Promise<void> {
+  for (const node of ['n2', 'n3']) await trial.cluster.powerOff(node);
+  // Wait until n1 notices that its leader is gone.
+  await until('the loss of quorum', async () =>
+    (await (await fetch(metricsUrl('n1'))).text()).includes('kubectl_etcd_members_may_be_lost{node="n1"} -1'),
+  );
+  await each(
+    [
+      () => trial.json('status', [], { codes: [4] }),
+      () => trial.json('doctor', [], { codes: [4] }),
+      () => trial.json('recover', ['--dead', 'n2', '--dead', 'n3', ...consent, '--dry-run']),
+    ],
+    async (run) => void (await run()),
+  );
+}
+
+async function metrics(trial: Trial): Promise<void> {
+  for (const node of nodes) {
+    const text = await (await fetch(metricsUrl(node))).text();
+    for (const [, name, labels = ''] of text.matchAll(/^(\w+)\{([^}]*)\}/gm))
+      trial.lines.add(
+        `metric ${name}: labels ${[...labels.matchAll(/(\w+)="/g)]
+          .map(([, label]) => label)
+          .sort()
+          .join(', ')}`,
+      );
+  }
+}

@@ -1,0 +1,124 @@
+/** Makes the samples of operations, and of the agents' memory of their member. */
+import { cpSync, existsSync, readdirSync, readFileSync, rmSync } from 'node:fs';
+import { join } from 'node:path';
+import { nodes, folderOf, consent } from './cluster.ts';
+import { cluster, plugin } from './make-cluster.ts';
+import { root, until } from './processes.ts';
+
+/** Captures the file that keeps etcd from starting after its data is lost. */
+export async function dataGone(): Promise<void> {
+  await untilRemembered();
+  await cluster.powerOff('n3');
+  rmSync(join(folderOf('n3'), 'data'), { recursive: true });
+  cluster.startAgent('n3');
+  const file = join(folderOf('n3'), 'data/member');
+  await until('the file that keeps etcd from starting', () => readFileSync(file, 'utf8').endsWith('}\n'));
+  cpSync(file, join(root, 'kept-from-starting.txt'));
+  await plugin(['member', 'rejoin', 'n3', ...consent]);
+  await cluster.untilServing(...nodes);
+}
+
+async function untilRemembered(): Promise<void> {
+  for (const node of nodes)
+    await until(`what ${node} remembers of its member`, () =>
+      readFileSync(join(folderOf(node), 'state/member.json'), 'utf8').includes('"mark"'),
+    );
+}
+
+/** Starts an empty cluster with the original member IDs, as `check` does. The open plan assumes these IDs. */
+async function asInTheBeginning(): Promise<void> {
+  for (const node of nodes) await cluster.powerOff(node);
+  for (const node of nodes) {
+    for (const name of ['data/member', 'state/member.json'])
+      rmSync(join(folderOf(node), name), { recursive: true, force: true });
+    cluster.startEtcd(node);
+  }
+  for (const node of nodes) cluster.startAgent(node);
+  await cluster.untilServing(...nodes);
+  await untilRemembered();
+}
+
+/** Runs every kind of operation to its end, which leaves plans and journals on the nodes. */
+export async function operations(): Promise<void> {
+  await plugin(['defrag', ...consent]);
+  await plugin(['certs', 'renew', 'n1', ...consent]);
+  await plugin(['restore', 'files/plain.db', ...consent]);
+  await cluster.untilServing(...nodes);
+
+  // A node dies half-way: the others resume with a second plan and fence it.
+  await killedAt('exchange', ['restore', 'latest', '--store', './store', '--identity', 'key.txt', ...consent]);
+  await cluster.powerOff('n3');
+  for (const id of openOperations()) await plugin(['operation', 'resume', id, '--dead', 'n3']);
+  cluster.startDescribed('n3');
+  cluster.startAgent('n3');
+  await until('the fence of n3', () => existsSync(join(folderOf('n3'), 'state/fence.json')));
+  await plugin(['member', 'rejoin', 'n3', ...consent]);
+  await cluster.untilServing(...nodes);
+
+  for (const node of ['n2', 'n3']) await cluster.powerOff(node);
+  await plugin(['snapshot', 'save', '--from', 'n1', 'files/unconfirmed.db']);
+  await plugin(['recover', '--from', 'n1', '--dead', 'n2', '--dead', 'n3', ...consent]);
+  for (const node of ['n2', 'n3']) {
+    cluster.startDescribed(node);
+    cluster.startAgent(node);
+    await until(
+      `the fence of ${node}`,
+      () => !readFileSync(join(folderOf(node), 'state/fence.json'), 'utf8').includes('"lifted": true'),
+    );
+    await plugin(['member', 'rejoin', node, ...consent]);
+  }
+  await cluster.untilServing(...nodes);
+  await plugin(['member', 'remove', 'n3', ...consent]);
+  // Without the CA's key and certificates, `member add` has to fetch and issue them.
+  for (const name of readdirSync(join(folderOf('n3'), 'pki')))
+    if (name !== 'ca.crt') rmSync(join(folderOf('n3'), 'pki', name), { recursive: true });
+  await plugin(['member', 'add', 'n3', ...consent]);
+  await cluster.untilServing(...nodes);
+
+  await killedAt('prepare', ['restore', 'files/plain.db', ...consent]);
+  const [id = ''] = openOperations();
+  await plugin(['operation', 'rollback', id, ...consent]);
+}
+
+/** Leaves a restore interrupted, for `check` to resume. */
+export async function interrupted(): Promise<void> {
+  const { kept } = JSON.parse((await plugin(['kept', 'list', '-o', 'json'])).stdout) as {
+    kept: { operation: string }[];
+  };
+  const old = [...new Set(kept.map(({ operation }) => operation))].filter((id) => !id.startsWith('c-'));
+  if (old.length > 0) await plugin(['kept', 'delete', ...old, ...consent]);
+  await asInTheBeginning();
+  await killedAt('prepare', ['restore', 'files/plain.db', ...consent]);
+}
+
+function operationsOf(node: string): string[] {
+  const folder = join(folderOf(node), 'state/operations');
+  return existsSync(folder) ? readdirSync(folder).filter((name) => !name.startsWith('.')) : [];
+}
+
+function journalOf(node: string, id: string): string {
+  return readFileSync(join(folderOf(node), 'state/operations', id, 'journal.jsonl'), 'utf8');
+}
+
+function openOperations(): string[] {
+  return operationsOf('n1').filter((id) => !journalOf('n1', id).includes('"event":"closed"'));
+}
+
+/** Kills the plugin when a phase has begun, and waits for the agents to finish the current step. */
+async function killedAt(phase: string, words: readonly string[]): Promise<void> {
+  const before = new Set(operationsOf('n1'));
+  const begun = () =>
+    nodes.some((node) =>
+      operationsOf(node).some((id) => !before.has(id) && journalOf(node, id).includes(`"step":"${phase}.`)),
+    );
+  const ran = await plugin(words, 0, (kill) => void until(`the phase ${phase}`, begun).then(kill));
+  if (ran.code !== null) throw new Error(`it was over before it was killed: ${ran.stderr}`);
+  const isIdle = () =>
+    nodes.every((node) =>
+      openOperations().every((id) => {
+        const journal = journalOf(node, id);
+        return journal.split('"event":"begun"').length === journal.split(/"event":"(?:done|failed)"/).length;
+      }),
+    );
+  await until('the end of what runs', isIdle);
+}

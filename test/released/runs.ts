@@ -1,0 +1,76 @@
+/** Runs the built product on the samples of each released version, and collects the fields that commands print. */
+import { readdirSync, rmSync } from 'node:fs';
+import { join } from 'node:path';
+import { messageOf } from '../../core/failure.ts';
+import {
+  furnish,
+  dataGone,
+  agentState,
+  resumeOpenOperation,
+  restoreSealed,
+  restoreIncrements,
+  oldValues,
+  roles,
+} from './check-agents.ts';
+import { checkFiles } from './check-files.ts';
+import { otherCommands, withoutQuorum } from './check-output.ts';
+import { nodes, folderOf, Cluster, copyPrivately } from './cluster.ts';
+import { root } from './processes.ts';
+import { samples, Trial, has } from './trial.ts';
+
+export interface Found {
+  /** The printed fields, as lines of surface.txt. */
+  readonly lines: ReadonlySet<string>;
+  /** One line for each break. */
+  readonly breaks: readonly string[];
+}
+
+export async function runAll(): Promise<Found> {
+  const lines = new Set<string>();
+  const breaks: string[] = [];
+  const versions = readdirSync(samples).sort((one, other) => one.localeCompare(other, 'en', { numeric: true }));
+  for (const version of versions) {
+    const cluster = await Cluster.open();
+    const stop = () => void cluster.close().then(() => process.exit(130));
+    for (const signal of ['SIGINT', 'SIGTERM', 'SIGHUP'] as const) process.once(signal, stop);
+    try {
+      await checkVersion(new Trial(cluster, version, lines, breaks), version === versions.at(-1));
+    } catch (thrown) {
+      breaks.push(`${version}: ${messageOf(thrown).trim().split('\n', 1).join()}`);
+    } finally {
+      for (const signal of ['SIGINT', 'SIGTERM', 'SIGHUP'] as const) process.off(signal, stop);
+      await cluster.close();
+    }
+  }
+  return { lines, breaks };
+}
+
+/** @param isNewest also run the commands that need no samples; once is enough. */
+async function checkVersion(trial: Trial, isNewest: boolean): Promise<void> {
+  const sample = join(samples, trial.version);
+  for (const name of readdirSync(sample)) if (!/^n\d$/.test(name)) copyPrivately(join(sample, name), join(root, name));
+  if (has('kept-from-starting.txt')) await dataGone(trial, sample);
+  for (const node of nodes) {
+    furnish(node, join(sample, node));
+    // This file describes a log that the empty etcd doesn't have, so the agent would report lost data.
+    rmSync(join(folderOf(node), 'state/member.json'), { force: true });
+    trial.cluster.startEtcd(node, '--unsafe-no-fsync=true');
+    trial.cluster.startAgent(node);
+  }
+  // Operations mostly wait, so the file checks can run beside them.
+  const both = await Promise.allSettled([checkFiles(trial), checkCluster(trial, isNewest)]);
+  for (const result of both) if (result.status === 'rejected') throw result.reason;
+}
+
+async function checkCluster(trial: Trial, isNewest: boolean): Promise<void> {
+  await trial.cluster.untilServing(...nodes);
+  await agentState(trial);
+  await resumeOpenOperation(trial);
+  await restoreSealed(trial);
+  if (has('moments.json')) await restoreIncrements(trial);
+  if (has('old-values')) await oldValues(trial);
+  if (has('access-backup.json')) await roles(trial);
+  if (!isNewest) return;
+  await otherCommands(trial);
+  await withoutQuorum(trial);
+}

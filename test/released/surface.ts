@@ -1,0 +1,229 @@
+/** Lists everything that scripts may rely on, one item per line. Run this file to print the list. */
+import { existsSync, readdirSync, readFileSync } from 'node:fs';
+import { dirname, join, resolve } from 'node:path';
+import { pathToFileURL } from 'node:url';
+import { parseAllDocuments } from 'yaml';
+import { checkout } from './cluster.ts';
+import { runAll } from './runs.ts';
+
+interface Option {
+  readonly short?: string;
+  readonly long?: string;
+  readonly flags: string;
+  readonly description: string;
+  readonly required: boolean;
+  readonly optional: boolean;
+  readonly defaultValue?: unknown;
+  readonly envVar?: string;
+  readonly argChoices?: readonly string[];
+}
+interface Command {
+  readonly commands: readonly Command[];
+  readonly options: readonly Option[];
+  readonly registeredArguments: readonly {
+    readonly required: boolean;
+    readonly variadic: boolean;
+    readonly defaultValue?: unknown;
+  }[];
+  name(): string;
+  outputHelp(): void;
+}
+
+/** The items that can be read from the source. Output fields need real runs: see runs.ts. */
+export async function sourceSurface(): Promise<Set<string>> {
+  const parts = await Promise.all(
+    [commands, routes, variables, objects, metrics, words].map((part) => Promise.resolve(part())),
+  );
+  return new Set(parts.flat());
+}
+
+async function commands(): Promise<string[]> {
+  const file = filesIn(join(checkout, 'plugin')).find((each) =>
+    /export function kubectlEtcd\b/.test(readFileSync(each, 'utf8')),
+  );
+  if (file === undefined) return [];
+  const { kubectlEtcd } = (await load(file)) as { kubectlEtcd: (surroundings: object) => Command };
+  let help = '';
+  const print = (text: string) => (help += text);
+  const program = kubectlEtcd({
+    terminal: { print, note: print },
+    environment: {},
+    signal: new AbortController().signal,
+    run: () => Promise.resolve(),
+  });
+  const helpOf = (command: Command) => {
+    help = '';
+    command.outputHelp();
+    return help;
+  };
+  const all = (command: Command, path: string): string[] => [
+    ...itemsOf(command, path, helpOf(command)),
+    ...command.commands.flatMap((each) => all(each, `${path} ${each.name()}`)),
+  ];
+  return all(program, 'kubectl etcd');
+}
+
+function itemsOf(command: Command, path: string, help: string): string[] {
+  const exits = /\nExit codes:\n([\s\S]*)$/.exec(help)?.[1] ?? '';
+  return [
+    path,
+    ...command.registeredArguments.map(
+      ({ required, variadic, defaultValue }, index) =>
+        `${path}: argument ${index + 1} ${required ? 'required' : 'optional'}${variadic ? ', repeatable' : ''}${defaultOf(defaultValue)}`,
+    ),
+    ...command.options.flatMap(
+      ({ short, long, flags, description, required, optional, defaultValue, envVar, argChoices }) => {
+        const value = required ? ' VALUE' : optional ? ' [VALUE]' : '';
+        const said = /; default: (\S+)$/.exec(description)?.[1] ?? defaultValue;
+        const takes =
+          argChoices ?? (long === '--output' ? (description.match(/\b(?:wide|json|yaml|name)\b/g) ?? []) : []);
+        return [
+          ...[short, long].flatMap((name) => (name === undefined ? [] : [`${path}: flag ${name}${value}`])),
+          ...(defaultOf(said) === '' || value === '' ? [] : [`${path}: flag ${long ?? flags}${defaultOf(said)}`]),
+          ...(envVar === undefined ? [] : [`${path}: flag ${long ?? flags}, from variable ${envVar}`]),
+          ...takes.map((each) => `${path}: flag ${long ?? flags} takes ${each}`),
+        ];
+      },
+    ),
+    ...[...exits.matchAll(/^ {2}(\d+) {2}/gm)].map(([, code]) => `${path}: exit code ${code}`),
+  ];
+}
+
+function defaultOf(value: unknown): string {
+  if (value === undefined || value === false || (Array.isArray(value) && value.length === 0)) return '';
+  return `, by default ${String(value)}`;
+}
+
+/** Finds route keys such as `POST ${storePath.test}`, and resolves the constants through the file's imports. */
+async function routes(): Promise<string[]> {
+  const found: string[] = [];
+  for (const file of filesIn(join(checkout, 'agent'))) {
+    const text = readFileSync(file, 'utf8');
+    for (const [, method = 'GET', inText, alone] of text.matchAll(
+      /^\s*\[(?:`([A-Z]+) \$\{([\w.]+)\}`|([\w.]+))\]: /gm,
+    )) {
+      const path = await constant(file, text, inText ?? alone ?? '');
+      if (path === undefined || !path.startsWith('/v')) continue;
+      if (!path.endsWith('/')) found.push(`agent: ${method} ${path}`);
+      else {
+        found.push(`agent: any method ${path}*`);
+        for (const [, below, what] of text.matchAll(/'(GET|PUT|POST|DELETE) (\w*)'/g))
+          found.push(`agent: ${below} ${path}ID${what === '' ? '' : `/${what}`}`);
+      }
+    }
+    if (file.endsWith('agent/main.ts'))
+      for (const [, command] of text.matchAll(/case '(\w+)':/g)) found.push(`kubectl-etcd-agent ${command}`);
+  }
+  return found;
+}
+
+async function constant(file: string, text: string, name: string): Promise<string | undefined> {
+  const [first = '', ...fields] = name.split('.');
+  for (const [, names = '', from = ''] of text.matchAll(/^import \{([^}]*)\} from '(\.[^']+)'/gm)) {
+    if (!names.split(',').some((each) => each.trim() === first)) continue;
+    let value: unknown = ((await load(resolve(dirname(file), from))) as Record<string, unknown>)[first];
+    for (const field of fields) value = (value as Record<string, unknown> | undefined)?.[field];
+    return typeof value === 'string' ? value : undefined;
+  }
+  return undefined;
+}
+
+/** Environment variables that the code reads or the docs name. */
+function variables(): string[] {
+  const read = ['core', 'agent', 'plugin']
+    .flatMap((room) => filesIn(join(checkout, room)))
+    .flatMap((file) =>
+      [...readFileSync(file, 'utf8').matchAll(/\benv(?:ironment)?(?:\.|\[')([A-Z][A-Z0-9_]+)/g)].map(
+        ([, name]) => name,
+      ),
+    );
+  const named = filesIn(join(checkout, 'docs'), '.md').flatMap(
+    (file) =>
+      readFileSync(file, 'utf8').match(/\b(?:AWS|KUBECTL_ETCD|XDG)_[A-Z0-9_]+\b|\b(?:HTTPS|NO)_PROXY\b|\bTMPDIR\b/g) ??
+      [],
+  );
+  return [...read, ...named].map((name) => `variable ${name}`);
+}
+
+/** The objects in manifests/, with their labels, alerts, host paths and variables. */
+function objects(): string[] {
+  const files = filesIn(join(checkout, 'manifests'), '.yaml').filter((file) => !/kustomization|examples/.test(file));
+  return files.flatMap((file) =>
+    parseAllDocuments(readFileSync(file, 'utf8')).flatMap((document) => {
+      const object = document.toJS() as {
+        kind: string;
+        apiVersion: string;
+        metadata: { name: string; namespace?: string; labels?: Record<string, string> };
+      };
+      const { namespace, name, labels = {} } = object.metadata;
+      const path = `object ${object.apiVersion} ${object.kind} ${namespace === undefined ? '' : `${namespace}/`}${name}`;
+      const text = JSON.stringify(object);
+      const each = (pattern: RegExp, word: string) =>
+        [...text.matchAll(pattern)].map(([, found]) => `${path}: ${word} ${found}`);
+      return [
+        path,
+        ...Object.entries(labels).map(([label, value]) => `${path}: label ${label}=${value}`),
+        ...each(/"alert":"(\w+)"/g, 'alert'),
+        ...each(/"hostPath":\{"path":"([^"]+)"/g, 'host path'),
+        ...each(/"name":"((?:KUBECTL_ETCD|NODE)_\w+)"/g, 'variable'),
+        // The image changes with every version.
+        ...each(/"name":"(KUBECTL_ETCD_(?!IMAGE)\w+","value":"[^"]+)"/g, 'value').map((line) =>
+          line.replace('","value":"', '='),
+        ),
+      ];
+    }),
+  );
+}
+
+/** Metric names, including those that no run produces. Labels come from the runs. */
+function metrics(): string[] {
+  return filesIn(join(checkout, 'agent')).flatMap((file) => {
+    const text = readFileSync(file, 'utf8');
+    const prefix = /const prefix = '(\w+_)'/.exec(text)?.[1];
+    return prefix === undefined
+      ? []
+      : [...text.matchAll(/\bset\(\s*'([a-z_]+)'/g)].map(([, name]) => `metric ${prefix}${name}`);
+  });
+}
+
+/** Failure reasons and event names, which are documented as stable. */
+function words(): string[] {
+  const reasons = ['core', 'agent', 'plugin']
+    .flatMap((room) => filesIn(join(checkout, room)))
+    .flatMap((file) =>
+      [...readFileSync(file, 'utf8').matchAll(/\breason: '([a-z0-9-]+)'/g)].map(([, reason]) => `reason ${reason}`),
+    );
+  const events = filesIn(join(checkout, 'docs'), 'metrics.md').flatMap(
+    (file) => readFileSync(file, 'utf8').match(/(?<=`)Etcd[A-Z]\w+(?=`)/g) ?? [],
+  );
+  return [...reasons, ...events.map((name) => `event ${name}`)];
+}
+
+async function load(file: string): Promise<unknown> {
+  return await import(pathToFileURL(file).href);
+}
+
+function filesIn(folder: string, ending = '.ts'): string[] {
+  if (!existsSync(folder)) return [];
+  return readdirSync(folder, { recursive: true, encoding: 'utf8' })
+    .filter((name) => name.endsWith(ending) && !name.includes('generated'))
+    .sort()
+    .map((name) => join(folder, name));
+}
+
+if (import.meta.main) {
+  const { lines, breaks } = await runAll();
+  for (const each of breaks) process.stderr.write(`${each}\n`);
+  const all = new Set([...(await sourceSurface()), ...lines]);
+  // Drop the `null` line of a field whose real type is known.
+  const types = ['string', 'number', 'boolean', 'array'];
+  const isSaid = (line: string) => line.endsWith(' null') && types.some((type) => all.has(line.replace(/null$/, type)));
+  process.stdout.write(
+    [...all]
+      .filter((line) => !isSaid(line))
+      .sort()
+      .map((line) => `${line}\n`)
+      .join(''),
+  );
+  process.exitCode = breaks.length === 0 ? 0 : 1;
+}
