@@ -1,11 +1,12 @@
 /** How every command is defined. Its own file holds its text, its flags, and the call that does the work. */
-import { Argument, Option } from 'commander';
+import { Argument } from 'commander';
 import { Failure, type ExitCode } from '../../core/failure.ts';
 import { reach, withEtcd } from '../cluster/reach.ts';
 import type { CommandContext, CommandInput, ReachFlags } from '../context.ts';
 import type { Reach } from '../link/reach.ts';
+import { addFlag } from './add-flag.ts';
 import type { Exits } from './exits.ts';
-import { connectionFlags, reachFlags, type Text, type Texts } from './flags.ts';
+import { connectionFlags, detailsOf, reachFlags, type Text, type Texts } from './flags.ts';
 import { connectionHeading, type Examples } from './help.ts';
 import type { KubectlCommand } from './kubectl-command.ts';
 
@@ -42,6 +43,30 @@ export type Given<Flags extends object = object> = CommandInput<ReachFlags & Fla
 export interface CommandDefinition extends Pick<CommonText, 'name' | 'summary'> {
   /** Adds everything else: the help of the program only needs name and summary. */
   readonly complete: (command: KubectlCommand, context: CommandContext) => void;
+  /** Works, but neither the help nor completion offers it. */
+  readonly hidden?: boolean;
+}
+
+/** A command that has one of these names also answers to the others. */
+const synonyms: readonly (readonly string[])[] = [
+  ['delete', 'remove', 'rm', 'del'],
+  ['list', 'ls'],
+];
+
+/** Adds the command's name, summary and synonyms. A synonym that is the name of another command is left to that command. */
+export function addCommand(
+  group: KubectlCommand,
+  { name, summary, hidden = false }: CommandDefinition,
+  siblings: readonly CommandDefinition[],
+): KubectlCommand {
+  const words = synonyms.find((each) => each.includes(name)) ?? [];
+  const aliases = words.filter((word) => !siblings.some((sibling) => sibling.name === word));
+  return group.command(name, { hidden }).summary(summary).aliases(aliases);
+}
+
+/** The same command under a name that it had in an earlier release. */
+export function formerName(name: string, definition: CommandDefinition): CommandDefinition {
+  return { ...definition, name, hidden: true };
 }
 
 export function defineCommand<Flags extends object, Arguments extends readonly unknown[]>(
@@ -57,8 +82,8 @@ export function defineCommand<Flags extends object, Arguments extends readonly u
       for (const [term, about] of Object.entries(text.arguments ?? {})) command.addArgument(argument(term, about));
       if (connect !== 'none')
         for (const [term, about] of Object.entries(connect === 'api-server' ? connectionFlags : reachFlags))
-          command.addOption(option(term, about).helpGroup(connectionHeading));
-      for (const [term, about] of Object.entries(text.flags ?? {})) command.addOption(option(term, about));
+          addFlag(command, term, about, connectionHeading);
+      for (const [term, about] of Object.entries(text.flags ?? {})) addFlag(command, term, about);
       // commander passes two more values after the arguments, which `run` ignores.
       command.action(async (...operands: Arguments) => {
         const flags = command.opts<ReachFlags & Flags>();
@@ -77,7 +102,7 @@ export function defineGroup(text: CommonText & { readonly commands: readonly Com
     complete: (group, context) => {
       describe(group, text);
       group.helpCommand(false);
-      for (const each of commands) each.complete(group.command(each.name).summary(each.summary), context);
+      for (const each of commands) each.complete(addCommand(group, each, commands), context);
     },
   };
 }
@@ -100,19 +125,9 @@ async function connectBy(connect: string | undefined, flags: ReachFlags, context
 }
 
 function argument(term: string, about: Text): Argument {
-  const details = typeof about === 'string' ? { text: about } : about;
+  const details = detailsOf(about);
   const made = new Argument(term, details.text);
   if (details.default !== undefined) made.default(details.default);
   if (details.choices !== undefined) made.choices(details.choices);
-  return made;
-}
-
-function option(term: string, about: Text): Option {
-  const details = typeof about === 'string' ? { text: about } : about;
-  const made = new Option(term, details.text).hideHelp(details.hidden ?? false);
-  if (details.default !== undefined) made.default(details.default);
-  if (details.choices !== undefined) made.choices(details.choices);
-  if (details.parse !== undefined) made.argParser(details.parse);
-  if (details.variable !== undefined) made.env(details.variable);
   return made;
 }

@@ -1,10 +1,11 @@
-/** Flags that several commands share. */
+/** Flags that several commands share. Each is defined once here; a command may supply its own text. */
+import { splitFiles, splitNames, type Split } from './lists.ts';
 
 /** Describes a flag or an argument. */
 export type Text = string | Details;
 export type Texts = Readonly<Record<string, Text>>;
 
-interface Details {
+export interface Details {
   /** Ends with the default if that is only known at run time: `; default: the only one`. */
   readonly text: string;
   readonly default?: string | readonly string[];
@@ -12,22 +13,34 @@ interface Details {
   /** Environment variable that can be set instead. */
   readonly variable?: string;
   readonly hidden?: boolean;
-  /** @param before what was given so far; false after `--no-...`. */
-  readonly parse?: (value: string, before?: readonly string[] | false) => string[];
+  /** Other long names that work too, hidden from the help. */
+  readonly aliases?: readonly string[];
+  /** The field in which the command finds the value; by default the flag's name in camel case. */
+  readonly field?: string;
+  /** Makes the flag a list. Any other flag refuses a second, different value. */
+  readonly split?: Split;
+  /** A later value replaces an earlier one. */
+  readonly lastWins?: boolean;
 }
 
-/** A flag that can be given several times. */
-export function repeatable(text: string): Details {
-  return { text, parse: (value, before = []) => [...(before === false ? [] : before), value] };
+export function detailsOf(about: Text): Details {
+  return typeof about === 'string' ? { text: about } : about;
 }
 
-/** A flag that takes several values, separated by commas or given one at a time. */
-export function list(text: string): Details {
-  return { text, parse: (value, before = []) => [...(before === false ? [] : before), ...value.split(',')] };
+/** A flag that takes several values: separated by commas, given one at a time, or both. */
+export function list(text: string, split: Split = splitNames): Details {
+  return { text, split };
+}
+
+/** As in kubectl, the last value counts: people put these flags into shell aliases and then override them. */
+function asInKubectl(flags: Texts): Texts {
+  return Object.fromEntries(
+    Object.entries(flags).map(([term, about]) => [term, { ...detailsOf(about), lastWins: true }]),
+  );
 }
 
 /** The connection flags of kubectl. */
-export const connectionFlags: Texts = {
+export const connectionFlags: Texts = asInKubectl({
   '--kubeconfig <file>': 'Path to the kubeconfig file',
   '--context <name>': 'Name of the kubeconfig context',
   '--cluster <name>': 'Name of the kubeconfig cluster',
@@ -41,8 +54,9 @@ export const connectionFlags: Texts = {
   '--insecure-skip-tls-verify': { text: "Do not check the API server's certificate", hidden: true },
   '--as <user>': { text: 'User to impersonate', hidden: true },
   '--as-uid <uid>': { text: 'UID to impersonate', hidden: true },
-  '--as-group <group>': { ...repeatable('Group to impersonate'), hidden: true },
-};
+  // kubectl does not split this one: the names of LDAP groups contain commas.
+  '--as-group <group>': { ...list('Group to impersonate', (group) => [group]), hidden: true },
+});
 
 /** The same, and the flag that bypasses the API server. */
 export const reachFlags: Texts = {
@@ -58,14 +72,34 @@ export const etcdFlag: Texts = {
   '--etcd <which>': 'Use another etcd on the nodes, such as one for events: its address, unit or manifest',
 };
 
-/** For commands that read keys. */
-export const fromFlag: Texts = {
-  '--from <node>': 'Read from the member on this node; default: any healthy one',
-};
+/** Chooses the member whose data a command uses. */
+export function sourceNodeFlag(text: string): Texts {
+  return { '--node <node>': { text, aliases: ['--from'], field: 'from' } };
+}
 
-export const consentFlags: Texts = {
-  '--yes': 'Skip the confirmation; needs --cluster-name',
-  '--cluster-name <name>': "The cluster's name, to confirm without a prompt",
+/** For commands that read keys. */
+export const fromFlag: Texts = sourceNodeFlag('Read from the member on this node; default: any healthy one');
+
+export function deadFlag(text: string): Texts {
+  return { '--dead <nodes>': { ...list(text), default: [] } };
+}
+
+export function sshFlag(text: string): Texts {
+  return { '--ssh <machines>': list(text) };
+}
+
+export function yesFlags(text: string): Texts {
+  return {
+    '-y, --yes': `${text}; needs --cluster-name`,
+    '--cluster-name <name>': "The cluster's name, to confirm without a prompt",
+  };
+}
+
+export const consentFlags: Texts = yesFlags('Skip the confirmation');
+
+/** For commands that write a file. */
+export const overwriteFlag: Texts = {
+  '--overwrite': { text: 'Overwrite an existing file', aliases: ['--force'], field: 'force' },
 };
 
 export const dryRunFlag: Texts = { '--dry-run': 'Show the plan and exit' };
@@ -79,13 +113,18 @@ export const compressFlag: Texts = {
   '--compress <method>': "Compression: zstd, gzip or none; default: the store's, or zstd",
 };
 
-export const sealFlags: Texts = {
-  '--encrypt-to <recipient>': repeatable('Encrypt to this age recipient (age1...)'),
-  ...compressFlag,
-};
+export function encryptToFlag(text: string): Texts {
+  return { '--encrypt-to <recipient>': list(text) };
+}
+
+export function noEncryptionFlag(text: string): Texts {
+  return { '--no-encryption': { text, aliases: ['--no-encrypt'] } };
+}
+
+export const sealFlags: Texts = { ...encryptToFlag('Encrypt to this age recipient (age1...)'), ...compressFlag };
 
 export const identityFlag: Texts = {
-  '--identity <file>': repeatable('age key for decryption; stays on this machine'),
+  '--identity <file>': list('age key for decryption; stays on this machine', splitFiles),
 };
 
 export const sourceStoreFlag: Texts = {

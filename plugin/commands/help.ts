@@ -1,5 +1,6 @@
 import { Help, type Argument, type Command, type Option } from 'commander';
 import { inLines } from '../report/in-lines.ts';
+import { Flag } from './add-flag.ts';
 import { exitLines, type Exits } from './exits.ts';
 
 /** Command lines, keyed by what they do. */
@@ -108,9 +109,10 @@ function flag({ short, long, flags }: Option): string {
   return `${short === undefined ? '   ' : `${short},`} ${long ?? ''}${value === undefined ? '' : ` ${value.toUpperCase()}`}`;
 }
 
-function flagText({ description, defaultValue, parseArg, argChoices, envVar }: Option): string {
-  const isRepeatable = parseArg !== undefined && argChoices === undefined;
-  const text = !isRepeatable ? description : description.replace(/(?=; default: |$)/, '; repeatable');
+function flagText(option: Option): string {
+  const { description, defaultValue, envVar } = option;
+  const isList = option instanceof Flag && option.isList;
+  const text = !isList ? description : description.replace(/(?=; default: |$)/, '; repeatable');
   return `${withDefault(text, defaultValue)}${envVar === undefined ? '' : ` (or set ${envVar})`}`;
 }
 

@@ -1,6 +1,6 @@
 import type { InstallFlags } from '../install/run-install.ts';
 import { defineCommand, type Given } from './command.ts';
-import { repeatable } from './flags.ts';
+import { encryptToFlag, noEncryptionFlag, sshFlag, yesFlags } from './flags.ts';
 
 export const install = defineCommand({
   name: 'install',
@@ -12,21 +12,20 @@ Also writes an access file, with which the plugin reaches the agents while the A
   flags: {
     '--name <cluster>': 'Name of the cluster in file names and prompts; default: its name in the kubeconfig',
     '--image <ref>': 'Start the agents from this image instead of sending them to the nodes',
-    '--ssh <machines>': 'Install over SSH while the API server is down: root@cp1,root@cp2',
+    ...sshFlag('Install over SSH while the API server is down: root@cp1,root@cp2'),
     '--backup-to <url>':
       'Back up to this store: s3://BUCKET/PREFIX, azure://ACCOUNT/CONTAINER/PREFIX, gs://BUCKET/PREFIX, sftp://USER@HOST/DIR or node:///DIR',
     '--every <time>': 'How often to back up: 30m, 2h, 1d; default: 2h',
     '--credentials-file <file>':
       "The store's credentials on this machine: an AWS credentials file, a private key or a password",
     '--credentials-secret <secret>': "Secret with the store's credentials (NAMESPACE/NAME); read once",
-    '--encrypt-to <recipient>': repeatable('Encrypt backups to this age recipient; default: a new key'),
-    '--no-encryption': 'Do not encrypt backups, although they contain every Secret',
+    ...encryptToFlag('Encrypt backups to this age recipient; default: a new key'),
+    ...noEncryptionFlag('Do not encrypt backups, although they contain every Secret'),
     '--port <number>': 'Port on which the agents listen for access files and each other; default: 2378',
     '--metrics <address>': 'Where each agent serves metrics: :2382 for everyone, or none; default: 127.0.0.1:2382',
     '--life <time>': { text: 'Validity period of the access file: 90d, 1y', default: '365d' },
     '--timeout <seconds>': { text: 'How long to wait for the next agent', default: '120' },
-    '--yes': 'Enroll nodes that are new to the installation without asking; needs --cluster-name',
-    '--cluster-name <name>': "The cluster's name, to confirm without a prompt",
+    ...yesFlags('Enroll nodes that are new to the installation without asking'),
   },
   examples: {
     'Install the agents': 'kubectl etcd install --name prod-eu1',
@@ -41,9 +40,9 @@ Also writes an access file, with which the plugin reaches the agents while the A
     degraded: 'installed, but an agent does not answer or is not enrolled',
   },
   run: async ({ flags, context }: Given<InstallFlags>) => {
-    const { ssh: machines } = flags;
-    if (machines !== undefined)
-      return (await import('../install/run-install-by-ssh.ts')).runInstallBySsh({ machines, flags, context });
+    const { ssh: destinations } = flags;
+    if (destinations !== undefined)
+      return (await import('../install/run-install-by-ssh.ts')).runInstallBySsh({ destinations, flags, context });
     const { runInstall } = await import('../install/run-install.ts');
     const { throughApiAlone } = await import('../cluster/api-failure.ts');
     return await throughApiAlone('install', () => runInstall({ flags, context }));

@@ -1,6 +1,7 @@
 import { Command, type ErrorOptions, type Help } from 'commander';
 import { wrongUsage } from '../../core/failure.ts';
 import type { Exits } from './exits.ts';
+import { hintFor } from './habits.ts';
 import { KubectlHelp, pathOf, type Examples } from './help.ts';
 
 /** A command of commander that prints help as kubectl does, and reports wrong usage as a `Failure`. */
@@ -21,20 +22,22 @@ export class KubectlCommand extends Command {
     return super.help();
   }
 
-  /** Points to the help. */
+  /** Points to the command that the user probably meant, or to the help. */
   override error(message: string, options?: ErrorOptions): never {
     const [what = '', ...hints] = message.replace(/^error: /, '').split('\n');
+    const typed = this.parent === null ? this.args : [this.name(), ...this.args];
+    const meant = options?.code === 'commander.unknownCommand' ? hintFor(typed) : undefined;
     throw wrongUsage({
       reason: 'wrong-usage',
       what: plainly(what.replace(/\.$/, '')),
-      why: hints.map((hint) => hint.replace(/^\((.*)\)$/, '$1')).join(' '),
-      next: `${pathOf(this)} --help`,
+      why: meant === undefined ? hints.map((hint) => hint.replace(/^\((.*)\)$/, '$1')).join(' ') : '',
+      next: meant ?? `${pathOf(this)} --help`,
       cause: options?.code,
     });
   }
 }
 
-/** commander's own sentence for a value that is none of the choices is one that nobody would say. */
+/** Rewords commander's message for a value that is not among the choices. */
 function plainly(what: string): string {
   return what
     .replace(

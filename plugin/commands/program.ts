@@ -7,7 +7,7 @@ import { alarm } from './alarm.ts';
 import { bundle } from './bundle.ts';
 import { certs } from './certs.ts';
 import { check } from './check.ts';
-import type { CommandDefinition } from './command.ts';
+import { addCommand, type CommandDefinition } from './command.ts';
 import { compact } from './compact.ts';
 import { completion } from './completion.ts';
 import { defrag } from './defrag.ts';
@@ -69,9 +69,10 @@ export function kubectlEtcd(context: CommandContext, named?: readonly string[]):
     })
     .exitOverride();
   for (const [task, definitions] of Object.entries(tasks))
-    for (const { name, summary, complete } of definitions) {
-      const command = program.command(name).summary(summary).helpGroup(task);
-      if (named?.includes(name) !== false) complete(command, context);
+    for (const definition of definitions) {
+      const command = addCommand(program, definition, Object.values(tasks).flat()).helpGroup(task);
+      const isNamed = [command.name(), ...command.aliases()].some((name) => named?.includes(name) !== false);
+      if (isNamed) definition.complete(command, context);
     }
   return program;
 }

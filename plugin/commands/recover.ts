@@ -1,19 +1,19 @@
 import type { RecoverFlags } from '../recover/run-recover.ts';
 import { defineCommand, type Given } from './command.ts';
 import { operationExits } from './exits.ts';
-import { consentFlags, dryRunFlag, list, outputFlag } from './flags.ts';
+import { consentFlags, deadFlag, dryRunFlag, outputFlag, sourceNodeFlag } from './flags.ts';
 
 export const recover = defineCommand({
   name: 'recover',
-  summary: 'Rebuild the cluster from a surviving member after quorum is lost',
+  summary: 'Regain quorum from a surviving member, without a snapshot',
   details: `Uses the most up-to-date member that can be reached, even if its etcd does not run, and brings the other nodes back one by one. Needs neither a snapshot nor an API server. The old data stays on the nodes, so you can roll back.
 
 Refuses while there is a quorum, or while the members that do not answer could have one. Declare those that are gone for good with --dead.`,
   connect: 'direct',
   flags: {
     ...consentFlags,
-    '--from <node>': 'Use the member on this node; default: the most up-to-date one',
-    '--dead <node>': { ...list('Node that is powered off for good'), default: [] },
+    ...sourceNodeFlag('Use the member on this node; default: the most up-to-date one'),
+    ...deadFlag('Nodes that are powered off for good'),
     '--method <method>': 'force-new-cluster, or restore, which gives new member IDs; default: force-new-cluster',
     '--ignore-snapshots': "Use the members' data even if a snapshot on a node is newer",
     ...dryRunFlag,

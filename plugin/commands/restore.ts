@@ -1,7 +1,16 @@
 import type { RestoreFlags } from '../restore/run-restore.ts';
 import { defineCommand, type Given } from './command.ts';
 import { operationExits } from './exits.ts';
-import { allowUnsignedFlag, consentFlags, dryRunFlag, identityFlag, outputFlag, sourceStoreFlag } from './flags.ts';
+import {
+  allowUnsignedFlag,
+  consentFlags,
+  deadFlag,
+  dryRunFlag,
+  identityFlag,
+  list,
+  outputFlag,
+  sourceStoreFlag,
+} from './flags.ts';
 
 export const restore = defineCommand({
   name: 'restore',
@@ -24,8 +33,8 @@ Works without an API server.`,
     },
     '--different-cluster <name>': 'Allow a snapshot from this other cluster',
     ...allowUnsignedFlag,
-    '--nodes <names>': 'Restore only to these nodes and fence the others: cp1,cp2; default: all',
-    '--dead <names>': 'Nodes that are powered off for good, to restore without them',
+    '--nodes <nodes>': list('Restore only to these nodes and fence the others: cp1,cp2; default: all'),
+    ...deadFlag('Nodes that are powered off for good, to restore without them'),
     '--restart-kubelets': 'Restart the kubelets of the control-plane nodes at the end',
     ...outputFlag('json or yaml'),
   },

@@ -1,4 +1,4 @@
-import { defineGroup } from './command.ts';
+import { defineGroup, formerName } from './command.ts';
 import { copy } from './snapshot/copy.ts';
 import { deleteSnapshot } from './snapshot/delete.ts';
 import { diff } from './snapshot/diff.ts';
@@ -6,7 +6,7 @@ import { get } from './snapshot/get.ts';
 import { importSnapshot } from './snapshot/import.ts';
 import { keys } from './snapshot/keys.ts';
 import { list } from './snapshot/list.ts';
-import { ls } from './snapshot/ls.ts';
+import { objects } from './snapshot/objects.ts';
 import { prune } from './snapshot/prune.ts';
 import { putBack } from './snapshot/put-back.ts';
 import { save } from './snapshot/save.ts';
@@ -19,7 +19,7 @@ export const snapshot = defineGroup({
   summary: 'Save, verify, list and read snapshots',
   examples: {
     'Save a snapshot to the current directory': 'kubectl etcd snapshot save',
-    'Bring back a deleted object': 'kubectl etcd snapshot put-back deployment/cart -n shop --from backup.db',
+    'Bring back a deleted object': 'kubectl etcd snapshot put-back deployment/cart -n shop --snapshot backup.db',
   },
   commands: [
     save,
@@ -30,7 +30,8 @@ export const snapshot = defineGroup({
     deleteSnapshot,
     prune,
     status,
-    ls,
+    objects,
+    formerName('ls', objects),
     get,
     putBack,
     keys,

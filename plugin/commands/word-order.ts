@@ -8,14 +8,14 @@ export function inOrder(program: Command, words: readonly string[]): string[] {
   const [first, topic, ...more] = words;
   if (first === 'help') {
     if (topic === undefined) return ['--help'];
-    return program.commands.some((each) => each.name() === topic) ? [topic, ...more, '--help'] : [topic];
+    return commandNamed(topic, program) === undefined ? [topic] : [topic, ...more, '--help'];
   }
   const [path, flags]: [string[], string[]] = [[], []];
   let command = program;
   let at = 0;
   while (command.commands.length > 0) {
     const word = words[at] ?? '';
-    const below = command.commands.find((each) => each.name() === word || each.aliases().includes(word));
+    const below = commandNamed(word, command);
     const width = below === undefined ? widthOf(word, program) : 1;
     if (width === 0) return [...words];
     (below === undefined ? flags : path).push(...words.slice(at, at + width));
@@ -23,6 +23,10 @@ export function inOrder(program: Command, words: readonly string[]): string[] {
     at += width;
   }
   return [...path, ...flags, ...words.slice(at)];
+}
+
+function commandNamed(word: string, group: Command): Command | undefined {
+  return group.commands.find((each) => each.name() === word || each.aliases().includes(word));
 }
 
 /** Number of words that a flag of `command`, or of a command below it, takes with its value; 0 if there is no such flag. */

@@ -6,7 +6,7 @@ import type { FoundAccess } from '../link/access-directory.ts';
 import { reachDirectly } from '../link/reach-directly.ts';
 import { reportsFrom } from '../look/observe.ts';
 import { Progress } from '../report/progress.ts';
-import { destinationsIn, Logins } from '../ssh/logins.ts';
+import { Logins } from '../ssh/logins.ts';
 import { bringAgents } from './bring-agents.ts';
 import { checkedClusterName } from './objects.ts';
 import { showOutcome } from './outcome.ts';
@@ -18,13 +18,12 @@ import { isAgent } from './wait-for-agents.ts';
  * Failed hosts are reported, and the others continue.
  */
 export async function runInstallBySsh(options: {
-  readonly machines: string;
+  readonly destinations: readonly string[];
   readonly flags: InstallFlags;
   readonly context: CommandContext;
 }): Promise<ExitCode> {
-  const { flags, context } = options;
+  const { destinations, flags, context } = options;
   const { terminal, signal } = context;
-  const destinations = destinationsIn(options.machines);
   const lifeSeconds = lifeFlag(flags.life);
   if (flags.name !== undefined) checkedClusterName(flags.name);
   using progress = new Progress(terminal, `logging in to ${destinations.join(', ')}`);

@@ -30,7 +30,7 @@ export interface InstallFlags extends ConnectionFlags, BackupFlags, ConsentFlags
   readonly name?: string;
   readonly image?: string;
   /** The machines to log in to, for a cluster without an API server. */
-  readonly ssh?: string;
+  readonly ssh?: readonly string[];
   readonly port?: string;
   readonly metrics?: string;
   readonly life: string;

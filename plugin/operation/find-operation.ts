@@ -9,13 +9,6 @@ import type { CommandContext, CommandInput } from '../context.ts';
 /** What a command is given that is about one operation. */
 export type OfOne<Flags extends object = { readonly output?: string }> = CommandInput<Flags> & { readonly id: string };
 
-/** `--dead cp3,cp4` */
-export function parseDeadFlag(flag: string | undefined): string[] {
-  return flag === undefined
-    ? []
-    : [...new Set(flag.split(',').map((name) => name.trim()))].filter((name) => name !== '');
-}
-
 export async function connectAndRead<Found>(
   { terminal }: CommandContext,
   open: () => Promise<Reach>,

@@ -6,7 +6,7 @@ import { formatAge } from '../report/units.ts';
 import { isUnchangedSinceSaved } from './unchanged-since-saved.ts';
 import { carryOut } from './carry-out.ts';
 import type { Gathered } from './gather.ts';
-import { assertOpen, assertReached, parseDeadFlag, hasBegun, findOperation, type OfOne } from './find-operation.ts';
+import { assertOpen, assertReached, hasBegun, findOperation, type OfOne } from './find-operation.ts';
 import { unneededSilentNodes, neededToResume } from './needed-nodes.ts';
 import { isEtcd } from './plan-parts.ts';
 import { putPlan } from './session.ts';
@@ -15,12 +15,12 @@ import { withoutDead, nextWithoutNodes } from './without-dead.ts';
 
 /** `operation resume`: goes on where it stopped; with `--dead`, without nodes that are gone for good. */
 export async function runResume(
-  options: OfOne<ConsentFlags & { readonly output?: string; readonly dead?: string }>,
+  options: OfOne<ConsentFlags & { readonly output?: string; readonly dead?: readonly string[] }>,
 ): Promise<ExitCode> {
   const { id, context, flags } = options;
   const { terminal, signal } = context;
   const format = parseOutputFormat(flags.output, ['json', 'yaml']);
-  const dead = parseDeadFlag(flags.dead);
+  const { dead = [] } = flags;
   const { found, reach } = await findOperation(options);
   assertOpen(found);
   const needed = neededToResume(found);

@@ -4,7 +4,7 @@ import { usualHolder } from '../link/access-directory.ts';
 import { consent, type ConsentFlags } from '../report/ask.ts';
 import { undoAndClose } from './carry-out.ts';
 import type { Gathered } from './gather.ts';
-import { assertOpen, assertReached, parseDeadFlag, hasBegun, findOperation, type OfOne } from './find-operation.ts';
+import { assertOpen, assertReached, hasBegun, findOperation, type OfOne } from './find-operation.ts';
 import { wordsOf } from './kinds.ts';
 import { nodesLeftStopped } from './left-stopped.ts';
 import { unneededSilentNodes, neededToRollBack } from './needed-nodes.ts';
@@ -14,11 +14,11 @@ import { mayHaveServed, restrictedTo } from './without-dead.ts';
 
 /** `operation rollback`: restores the previous state, unless an API server may have served the new data. Nodes in `--dead` can be rolled back later. */
 export async function runRollback(
-  options: OfOne<ConsentFlags & { readonly force?: boolean; readonly dead?: string }>,
+  options: OfOne<ConsentFlags & { readonly force?: boolean; readonly dead?: readonly string[] }>,
 ): Promise<ExitCode> {
   const { id, context, flags } = options;
   const { terminal, signal } = context;
-  const dead = parseDeadFlag(flags.dead);
+  const { dead = [] } = flags;
   const before = await findOperation(options);
   const { reach } = before;
   const { plan } = before.found;

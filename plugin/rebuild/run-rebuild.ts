@@ -6,7 +6,7 @@ import { checkConsentFlags, consent, type ConsentFlags } from '../report/ask.ts'
 import { formatValue, parseOutputFormat } from '../report/output.ts';
 import { Progress } from '../report/progress.ts';
 import type { LocalFlags } from '../snapshot/local-snapshot.ts';
-import { destinationsIn, Logins } from '../ssh/logins.ts';
+import { Logins } from '../ssh/logins.ts';
 import { bringUp } from './bring-up.ts';
 import { finish } from './finish.ts';
 import { lookCommand, machineFrom, type Machine } from './machine.ts';
@@ -21,7 +21,7 @@ import { endpointFrom, parseFrom } from './from.ts';
 
 export interface RebuildFlags extends LocalFlags, ConsentFlags {
   readonly from?: string;
-  readonly ssh?: string;
+  readonly ssh?: readonly string[];
   readonly endpoint?: string;
   readonly port?: string;
   readonly dryRun?: boolean;
@@ -38,8 +38,7 @@ export async function runRebuild({
   const { terminal, signal } = context;
   const format = parseOutputFormat(flags.output, ['json', 'yaml']);
   checkConsentFlags(flags);
-  const { from, ssh } = flags;
-  const destinations = destinationsIn(ssh ?? '');
+  const { from, ssh: destinations = [] } = flags;
   if (from === undefined || destinations.length === 0) throw nothingNamed();
   const { given, store } = parseFrom(from);
   const newEndpoint = flags.endpoint === undefined ? undefined : endpointFrom(flags.endpoint);
@@ -91,7 +90,7 @@ function nothingNamed(): Failure {
   return wrongUsage({
     reason: 'wrong-usage',
     what: 'rebuild needs a backup and machines',
-    next: 'kubectl etcd rebuild --from s3://BUCKET/PREFIX --ssh root@cp1,root@cp2,root@cp3',
+    next: 'kubectl etcd rebuild --snapshot s3://BUCKET/PREFIX --ssh root@cp1,root@cp2,root@cp3',
   });
 }
 
@@ -101,7 +100,7 @@ function noCluster(): Promise<never> {
     refusal({
       reason: 'no-cluster',
       what: 'there is no cluster to ask for a store',
-      next: 'give the URL of the store: --from s3://BUCKET/PREFIX',
+      next: 'give the URL of the store: --snapshot s3://BUCKET/PREFIX',
     }),
   );
 }

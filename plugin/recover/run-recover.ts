@@ -105,8 +105,9 @@ export async function byRestore(parts: {
   return await runRestore({
     given: file,
     flags: {
-      ...{ bumpRevision: 'auto', nodes: onto.join(',') },
-      ...(flags.dead.length === 0 ? {} : { dead: flags.dead.join(',') }),
+      bumpRevision: 'auto',
+      nodes: onto,
+      dead: flags.dead,
       ...defined({ yes, clusterName, output }),
     },
     context,

@@ -47,9 +47,7 @@ export interface KnownCluster {
 }
 
 /** @throws {Failure} `wrong-usage`, exit code 2. */
-export function parsePart(flags: { readonly nodes?: string; readonly dead?: string }): AskedPart {
-  const nodes = flags.nodes === undefined ? undefined : namesIn('--nodes', flags.nodes);
-  const dead = flags.dead === undefined ? [] : namesIn('--dead', flags.dead);
+export function parsePart({ nodes, dead = [] }: Partial<AskedPart>): AskedPart {
   const both = dead.filter((name) => nodes?.includes(name) === true);
   if (both.length > 0)
     throw usageFailure(`${both.join(', ')}: in both --nodes and --dead`, 'a node is either restored or dead');
@@ -202,12 +200,6 @@ function etcdAnswersRefusal({ endpoint }: MemberAnswer, node: string, isDeclared
     why: 'it would continue with the old data',
     next: 'power it off; or bring its agent back to include it',
   });
-}
-
-function namesIn(flag: string, text: string): string[] {
-  const names = text.split(',').map((name) => name.trim());
-  if (names.includes('')) throw usageFailure(`${flag} ${text}: a name is empty`, `${flag} cp1,cp2`);
-  return [...new Set(names)];
 }
 
 function assertKnown(names: readonly string[], known: readonly string[]): void {

@@ -30,8 +30,8 @@ import type { CommandContext, CommandInput, ReachFlags } from '../context.ts';
 export interface RestoreFlags extends PlanFlags, LocalFlags {
   readonly bumpRevision: string;
   readonly differentCluster?: string;
-  readonly nodes?: string;
-  readonly dead?: string;
+  readonly nodes?: readonly string[];
+  readonly dead?: readonly string[];
   readonly restartKubelets?: boolean;
   readonly output?: string;
 }

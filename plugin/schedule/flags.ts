@@ -14,8 +14,8 @@ export interface SetFlags extends RuleFlags {
   readonly jitter?: string;
   readonly timeout?: string;
   readonly encryptTo?: readonly string[];
-  /** False where --no-encrypt was given. */
-  readonly encrypt?: boolean;
+  /** False where --no-encryption was given. */
+  readonly encryption?: boolean;
   readonly keepAll?: boolean;
   readonly compress?: string;
   readonly withPki?: boolean;

@@ -114,7 +114,7 @@ export async function wishOf(name: string, flags: SetFlags, before?: ScheduleWis
   const merged = {
     ...{ name, cron, ...zone, store: checkedStoreName(store) },
     compress: compress ?? before?.compress,
-    encryptTo: flags.encrypt === false ? [] : (encryptTo ?? before?.encryptTo),
+    encryptTo: flags.encryption === false ? [] : (encryptTo ?? before?.encryptTo),
     keep: { ...(flags.keepAll === true ? {} : before?.keep), ...rulesOf(flags) },
     jitterSeconds:
       jitter === undefined ? before?.jitterSeconds : /^0[smh]?$/.test(jitter) ? 0 : timeFlag('--jitter', jitter),

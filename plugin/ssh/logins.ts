@@ -35,8 +35,3 @@ export class Logins implements Disposable {
     return { host: connection.settings.host, root: await RootShell.on(connection, this.#people) };
   }
 }
-
-/** The value of `--ssh`: names separated by commas. */
-export function destinationsIn(list: string): string[] {
-  return [...new Set(list.split(',').map((name) => name.trim()))].filter(Boolean);
-}

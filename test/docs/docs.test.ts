@@ -27,7 +27,10 @@ const leaves = leavesOf(program, []);
 
 function leavesOf(command: Command, path: readonly string[]): { path: string; command: Command }[] {
   if (command.commands.length === 0) return [{ path: path.join(' '), command }];
-  return command.commands.flatMap((sub) => leavesOf(sub, [...path, sub.name()]));
+  return command
+    .createHelp()
+    .visibleCommands(command)
+    .flatMap((sub) => leavesOf(sub, [...path, sub.name()]));
 }
 
 /** The words after `kubectl etcd` as far as they are commands, and the first that is none. */

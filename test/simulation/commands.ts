@@ -62,7 +62,11 @@ const simple: Readonly<Record<string, (words: Words) => Command>> = {
     async (typed) =>
       runRestore({
         given: subject,
-        flags: { bumpRevision: 'auto', ...given(flags, '--nodes', 'nodes'), ...given(flags, '--dead', 'dead') },
+        flags: {
+          bumpRevision: 'auto',
+          ...(flags.has('--nodes') ? { nodes: listIn(flags, '--nodes') } : {}),
+          dead: listIn(flags, '--dead'),
+        },
         ...typed,
       }),
 };
@@ -93,11 +97,11 @@ const ofOne: Readonly<Record<string, (words: Words) => Command>> = {
   'operation resume':
     ({ subject: id, flags }) =>
     async (typed) =>
-      runResume({ id, flags: given(flags, '--dead', 'dead'), ...typed }),
+      runResume({ id, flags: { dead: listIn(flags, '--dead') }, ...typed }),
   'operation rollback':
     ({ subject: id, flags }) =>
     async (typed) =>
-      runRollback({ id, flags: { force: flags.has('--force'), ...given(flags, '--dead', 'dead') }, ...typed }),
+      runRollback({ id, flags: { force: flags.has('--force'), dead: listIn(flags, '--dead') }, ...typed }),
   'operation abandon':
     ({ subject: id }) =>
     async (typed) =>

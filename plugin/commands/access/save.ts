@@ -1,6 +1,6 @@
 import type { SaveFlags } from '../../access/run-save.ts';
 import { defineCommand, type Given } from '../command.ts';
-import { outputFlag } from '../flags.ts';
+import { outputFlag, overwriteFlag } from '../flags.ts';
 
 export const save = defineCommand({
   name: 'save',
@@ -16,14 +16,14 @@ export const save = defineCommand({
       default: 'admin',
       choices: ['read-only', 'backup', 'admin'],
     },
-    '--force': 'Overwrite an existing file',
+    ...overwriteFlag,
     ...outputFlag('json or yaml, without the key'),
   },
   examples: {
     'Save an access file for yourself': 'kubectl etcd access save',
     'Save one for the people on call': 'kubectl etcd access save on-call.json --name on-call --life 90d',
     'Save one that can only take backups': 'kubectl etcd access save backup.json --name backup-job --role backup',
-    'Renew a file that is still valid': 'kubectl etcd access save --force',
+    'Renew a file that is still valid': 'kubectl etcd access save --overwrite',
   },
   exits: { done: 'saved', refused: 'refused, because the file exists; nothing was changed' },
   run: async (given: Given<SaveFlags>, file?: string) =>

@@ -1,7 +1,7 @@
 import type { JoinFlags } from '../../member/run-join.ts';
 import { defineCommand, type Given } from '../command.ts';
 import { operationExits } from '../exits.ts';
-import { list } from '../flags.ts';
+import { deadFlag } from '../flags.ts';
 import { memberFlags, memberUrlFlags } from './flags.ts';
 
 export const replace = defineCommand({
@@ -18,7 +18,7 @@ A healthy member stays until the new one votes. Refuses if the others would have
     '--with <newnode>': 'Node that takes its place; default: a new machine with the same name',
     '--ssh <machine>':
       'Set up a reinstalled machine first, where etcd is a systemd service: its programs, unit and configuration are copied from a healthy node',
-    '--dead <node>': list('Confirm that this node is powered off for good'),
+    ...deadFlag('Confirm that these nodes are powered off for good'),
   },
   examples: {
     'Use a new machine with the same name': 'kubectl etcd member replace cp3',

@@ -1,6 +1,6 @@
 import type { ConsentFlags } from '../../report/ask.ts';
 import { defineCommand, type Given } from '../command.ts';
-import { consentFlags, outputFlag } from '../flags.ts';
+import { consentFlags, deadFlag, outputFlag } from '../flags.ts';
 import { operationArgument } from './flags.ts';
 
 export const resume = defineCommand({
@@ -12,7 +12,7 @@ export const resume = defineCommand({
   connect: 'direct',
   flags: {
     ...consentFlags,
-    '--dead <nodes>': 'Continue without these nodes, which are powered off for good; they are fenced',
+    ...deadFlag('Continue without these nodes, which are powered off for good; they are fenced'),
     ...outputFlag('json or yaml'),
   },
   examples: {
@@ -24,6 +24,8 @@ export const resume = defineCommand({
     refused: 'refused, because the operation is closed or a node does not answer',
     resumable: 'interrupted half-way again',
   },
-  run: async (given: Given<ConsentFlags & { readonly dead?: string; readonly output?: string }>, id: string) =>
-    (await import('../../operation/run-resume.ts')).runResume({ ...given, id }),
+  run: async (
+    given: Given<ConsentFlags & { readonly dead?: readonly string[]; readonly output?: string }>,
+    id: string,
+  ) => (await import('../../operation/run-resume.ts')).runResume({ ...given, id }),
 });

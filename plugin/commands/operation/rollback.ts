@@ -1,6 +1,6 @@
 import type { ConsentFlags } from '../../report/ask.ts';
 import { defineCommand, type Given } from '../command.ts';
-import { consentFlags } from '../flags.ts';
+import { consentFlags, deadFlag } from '../flags.ts';
 import { operationArgument } from './flags.ts';
 
 export const rollback = defineCommand({
@@ -12,7 +12,7 @@ export const rollback = defineCommand({
   connect: 'direct',
   flags: {
     ...consentFlags,
-    '--dead <nodes>': 'Roll back without these nodes, which are powered off for good',
+    ...deadFlag('Roll back without these nodes, which are powered off for good'),
     '--force': 'Roll back although an API server has served the new data; its writes are lost',
   },
   examples: { 'Put everything back as it was': 'kubectl etcd operation rollback r-7kq2m' },
@@ -21,6 +21,8 @@ export const rollback = defineCommand({
     refused: 'refused, because it is closed, a node does not answer, or the new data was served',
     resumable: 'interrupted half-way; run it again to continue',
   },
-  run: async (given: Given<ConsentFlags & { readonly dead?: string; readonly force?: boolean }>, id: string) =>
-    (await import('../../operation/run-rollback.ts')).runRollback({ ...given, id }),
+  run: async (
+    given: Given<ConsentFlags & { readonly dead?: readonly string[]; readonly force?: boolean }>,
+    id: string,
+  ) => (await import('../../operation/run-rollback.ts')).runRollback({ ...given, id }),
 });

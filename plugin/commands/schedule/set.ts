@@ -1,6 +1,7 @@
 import type { SetFlags } from '../../schedule/flags.ts';
 import { defineCommand, type Given } from '../command.ts';
-import { outputFlag, repeatable, retentionFlags } from '../flags.ts';
+import { encryptToFlag, list, noEncryptionFlag, outputFlag, retentionFlags } from '../flags.ts';
+import { splitUrlsOrFiles } from '../lists.ts';
 import { scheduleArgument } from './flags.ts';
 
 export const set = defineCommand({
@@ -17,8 +18,8 @@ A snapshot stays as long as any of the --keep and --max rules keeps it. Without 
     '--no-increments': 'Take only full backups',
     '--store <name>': 'Store to back up to; default: the only one',
     '--time-zone <zone>': 'Time zone of the expressions, such as Europe/Berlin; default: UTC',
-    '--encrypt-to <recipient>': repeatable("Encrypt to this age recipient; default: the store's"),
-    '--no-encrypt': 'Stop encrypting',
+    ...encryptToFlag("Encrypt to this age recipient; default: the store's"),
+    ...noEncryptionFlag('Stop encrypting'),
     '--compress <method>': "Compression: zstd, gzip or none; default: the store's",
     '--with-pki':
       "Also save the control plane's PKI and configuration, to rebuild the cluster on new machines; default for a new schedule that encrypts",
@@ -28,10 +29,11 @@ A snapshot stays as long as any of the --keep and --max rules keeps it. Without 
     '--no-drill': 'Stop these tests',
     '--defrag <share>': 'After each backup, defragment members whose database has this much free space: 50%',
     '--no-defrag': 'Stop defragmenting',
-    '--notify <webhook>': repeatable(
+    '--notify <webhook>': list(
       'Tell this webhook when backups fail, are overdue, and work again: its URL, or a file on this machine that holds it; or exec://PROGRAM on the nodes',
+      splitUrlsOrFiles,
     ),
-    '--no-notify': 'Tell nobody any more',
+    '--no-notify': 'Turn off notifications',
     '--jitter <time>': 'Delay each backup by a random time up to this; default: 1m',
     '--timeout <time>': 'How long a backup may take; default: 1h',
     '--suspend': 'Pause the schedule',

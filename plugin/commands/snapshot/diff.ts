@@ -1,6 +1,6 @@
 import type { DiffFlags } from '../../snapshot/flags.ts';
 import { defineCommand, type Given } from '../command.ts';
-import { outputFlag } from '../flags.ts';
+import { outputFlag, sourceNodeFlag } from '../flags.ts';
 import { etcdPrefixFlag, noIndexFlag, snapshotArgument, snapshotFlags } from './flags.ts';
 
 export const diff = defineCommand({
@@ -11,7 +11,7 @@ export const diff = defineCommand({
   arguments: snapshotArgument,
   flags: {
     ...snapshotFlags,
-    '--from <node>': 'Compare with the member on this node; default: a healthy follower',
+    ...sourceNodeFlag('Compare with the member on this node; default: a healthy follower'),
     ...noIndexFlag,
     ...etcdPrefixFlag,
     ...outputFlag('json or yaml'),

@@ -14,8 +14,12 @@ export const putBack = defineCommand({
     '[name]': 'Name of the object',
   },
   flags: {
-    '--from <snapshot>': 'Snapshot to take it from: file, URL, name in --store, or latest',
-    '--revision <number>': 'Older revision to take it from: of the snapshot, or without --from of the running etcd',
+    '--snapshot <snapshot>': {
+      text: 'Snapshot to take it from: file, URL, name in --store, or latest',
+      aliases: ['--from'],
+      field: 'from',
+    },
+    '--revision <number>': 'Older revision to take it from: of the snapshot, or without --snapshot of the running etcd',
     '-n, --namespace <name>': 'Namespace of the object; default: default',
     '--overwrite': 'Also set back objects that exist',
     ...dryRunFlag,
@@ -25,8 +29,8 @@ export const putBack = defineCommand({
     ...outputFlag('json or yaml'),
   },
   examples: {
-    'Show what would change': 'kubectl etcd snapshot put-back deploy/cart -n shop --from backup.db --dry-run',
-    'Bring back a deleted namespace': 'kubectl etcd snapshot put-back namespace/shop --from latest --store offsite',
+    'Show what would change': 'kubectl etcd snapshot put-back deploy/cart -n shop --snapshot backup.db --dry-run',
+    'Bring back a deleted namespace': 'kubectl etcd snapshot put-back namespace/shop --snapshot latest --store offsite',
     'Undo a change of the last minutes':
       'kubectl etcd snapshot put-back deploy/cart -n shop --revision 4812 --overwrite',
   },

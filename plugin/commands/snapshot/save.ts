@@ -1,6 +1,6 @@
 import type { SaveFlags } from '../../snapshot/flags.ts';
 import { defineCommand, type Given } from '../command.ts';
-import { etcdFlag, outputFlag, sealFlags, withPkiFlag } from '../flags.ts';
+import { etcdFlag, outputFlag, overwriteFlag, sealFlags, sourceNodeFlag, withPkiFlag } from '../flags.ts';
 
 export const save = defineCommand({
   name: 'save',
@@ -16,9 +16,9 @@ A snapshot contains every Secret of the cluster. Files have mode 0600; use --enc
     ...etcdFlag,
     ...sealFlags,
     '--store <name>': 'Save to this store',
-    '--from <node>': 'Save from the member on this node; default: a healthy follower',
+    ...sourceNodeFlag('Save from the member on this node; default: a healthy follower'),
     ...withPkiFlag,
-    '--force': 'Overwrite an existing file',
+    ...overwriteFlag,
     ...outputFlag('json, yaml or name'),
   },
   examples: {
@@ -26,7 +26,7 @@ A snapshot contains every Secret of the cluster. Files have mode 0600; use --enc
     'Save to a store': 'kubectl etcd snapshot save offsite',
     'Save to a bucket with the credentials of this shell, encrypted':
       'kubectl etcd snapshot save s3://etcd-backups/prod-eu1 --encrypt-to age1...',
-    'Save from the surviving member after quorum is lost': 'kubectl etcd snapshot save --from cp1 before-recovery.db',
+    'Save from the surviving member after quorum is lost': 'kubectl etcd snapshot save --node cp1 before-recovery.db',
   },
   exits: {
     done: 'saved and verified',

@@ -1,6 +1,7 @@
 import type { AddFlags, StoreFlags } from '../../store/flags.ts';
 import { defineCommand, type Given } from '../command.ts';
-import { outputFlag, repeatable } from '../flags.ts';
+import { encryptToFlag, list, noEncryptionFlag, outputFlag } from '../flags.ts';
+import { splitHostKeys } from '../lists.ts';
 
 export const add = defineCommand({
   name: 'add',
@@ -18,7 +19,7 @@ export const add = defineCommand({
     '--credentials-secret <secret>': 'Secret with the credentials (NAMESPACE/NAME); read once',
     '--node-credentials-file <path>': 'File with the credentials on every node; read each time',
     '--credentials-env': 'Use AWS_ACCESS_KEY_ID, AZURE_STORAGE_KEY and so on from this shell',
-    '--no-credentials': "Remove the credentials, to use the nodes' own; needs --replace",
+    '--no-credentials': "Remove the credentials, to use the nodes' own; needs --overwrite",
     '--endpoint <url>': "Endpoint of a server that is not the provider's own",
     '--region <name>': 'Region of the bucket',
     '--path-style': 'Put the bucket name in the path; default: as the server accepts it',
@@ -29,11 +30,15 @@ export const add = defineCommand({
     '--server-side-encryption <how>':
       'S3 server-side encryption to ask for, if the bucket requires it: AES256, aws:kms or aws:kms:KEY-ID',
     '--ca-bundle <file>': "CA certificates of the server; default: the system's",
-    '--host-key <key>': repeatable('SSH host key, as in known_hosts ("ssh-ed25519 AAAA...")'),
-    '--encrypt-to <recipient>': repeatable('Encrypt snapshots to this age recipient (age1...)'),
-    '--no-encryption': 'Stop encrypting; needs --replace',
+    '--host-key <key>': list('SSH host key, as in known_hosts ("ssh-ed25519 AAAA...")', splitHostKeys),
+    ...encryptToFlag('Encrypt snapshots to this age recipient (age1...)'),
+    ...noEncryptionFlag('Stop encrypting; needs --overwrite'),
     '--compress <method>': 'Compression: zstd, gzip or none; default: zstd',
-    '--replace': 'Replace an existing store; what you do not pass stays, except for the access to another URL',
+    '--overwrite': {
+      text: 'Replace an existing store; what you do not pass stays, except for the access to another URL',
+      aliases: ['--replace'],
+      field: 'replace',
+    },
     ...outputFlag('json or yaml'),
   },
   examples: {
@@ -47,7 +52,7 @@ export const add = defineCommand({
       'kubectl etcd store add vault sftp://etcd@vault.example/backups --credentials-file id_ed25519',
     'Add a volume that is mounted on the nodes': 'kubectl etcd store add nas node:///mnt/nas/etcd',
     'Change the credentials':
-      'kubectl etcd store add offsite s3://etcd-backups/prod-eu1 --credentials-secret backup/s3 --replace',
+      'kubectl etcd store add offsite s3://etcd-backups/prod-eu1 --credentials-secret backup/s3 --overwrite',
   },
   exits: {
     done: 'added on all nodes',

@@ -31,7 +31,8 @@ async function saidBy(named: readonly string[] | undefined, argv: readonly strin
 }
 
 function everyCommand(command: Command, path: readonly string[] = []): string[][] {
-  return [[...path], ...command.commands.flatMap((sub) => everyCommand(sub, [...path, sub.name()]))];
+  const shown = command.createHelp().visibleCommands(command);
+  return [[...path], ...shown.flatMap((sub) => everyCommand(sub, [...path, sub.name()]))];
 }
 const commands = everyCommand((await said('--version')).program);
 

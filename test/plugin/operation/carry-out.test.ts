@@ -292,11 +292,11 @@ describe('stopped half-way', () => {
     spoil('n2 b');
     await expect(run()).rejects.toMatchObject({ exit: 6 });
     await agents.stopOne('n3');
-    const without = { ...parts(plan.id), flags: { yes: true, clusterName: 'demo', dead: 'n3' } };
-    await expect(runRollback({ ...without, flags: { ...without.flags, dead: 'n2' } })).rejects.toMatchObject({
+    const without = { ...parts(plan.id), flags: { yes: true, clusterName: 'demo', dead: ['n3'] } };
+    await expect(runRollback({ ...without, flags: { ...without.flags, dead: ['n2'] } })).rejects.toMatchObject({
       ...{ reason: 'dead-node-answers', node: 'n2', exit: 5 },
     });
-    await expect(runResume({ ...parts(plan.id), flags: { dead: 'n9' } })).rejects.toMatchObject({ exit: 2 });
+    await expect(runResume({ ...parts(plan.id), flags: { dead: ['n9'] } })).rejects.toMatchObject({ exit: 2 });
     expect(await runRollback(without)).toBe(0);
     expect((await journals()).map((journal) => journal?.endsWith('closed rolled-back'))).toEqual([true, true, false]);
     await agents.startOne('n3');

@@ -141,13 +141,8 @@ describe('nodes left out', () => {
 });
 
 describe('wrong usage: exit code 2', () => {
-  test.each<[what: string, nodes: string | undefined, dead: string | undefined]>([
-    ['an empty name', 'cp1,,cp2', undefined],
-    ['no name', '', undefined],
-    ['no dead name', 'cp1', ''],
-    ['in both', 'cp1,cp2', 'cp2'],
-  ])('%s', (_what, nodes, dead) => {
-    const flags = { ...(nodes === undefined ? {} : { nodes }), ...(dead === undefined ? {} : { dead }) };
+  test('refuses a node that is in both --nodes and --dead', () => {
+    const flags = { nodes: ['cp1', 'cp2'], dead: ['cp2'] };
     expect(thrownBy(() => parsePart(flags))).toMatchObject({ reason: 'wrong-usage', exit: 2 });
   });
 
@@ -157,11 +152,6 @@ describe('wrong usage: exit code 2', () => {
     ['all of them dead', { nodes: undefined, dead: names(3) }, 'wrong-usage'],
   ])('%s', (_what, asked, reason) => {
     expect(thrownBy(() => choosePart(asked, look(3, ['cp1'])))).toMatchObject({ reason, exit: 2 });
-  });
-
-  test('names are taken with blanks around them, and each once', () => {
-    expect(parsePart({ nodes: ' cp1, cp2,cp1', dead: 'cp3' })).toEqual({ nodes: ['cp1', 'cp2'], dead: ['cp3'] });
-    expect(parsePart({})).toEqual({ nodes: undefined, dead: [] });
   });
 });
 

@@ -89,7 +89,7 @@ describe('a schedule', () => {
       'time: 0 */2 * * * (Europe/Berlin) -> 0 4 * * * (Europe/Berlin)',
       'keeps: last 3, daily 7 -> last 5, daily 7',
     ]);
-    const less = await wishOf('main', { encrypt: false, drill: false, withPki: false, keepAll: true }, before);
+    const less = await wishOf('main', { encryption: false, drill: false, withPki: false, keepAll: true }, before);
     expect(less).toEqual({ name: 'main', ...base, timeZone: 'Europe/Berlin', encryptTo: [], keep: {} });
   });
 
@@ -100,11 +100,11 @@ describe('a schedule', () => {
       { name: 'other', encryptTo: ['age1other'] },
     ];
     const before = await wishOf('main', { ...base, store: 'sealed' });
-    const moved = async (flags: { readonly store: string; readonly encrypt?: boolean }) =>
+    const moved = async (flags: { readonly store: string; readonly encryption?: boolean }) =>
       stillEncrypted(await wishOf('main', flags, before), { before, stores }).encryptTo;
     expect(await moved({ store: 'open' })).toEqual(['age1before']);
     expect(await moved({ store: 'other' })).toBeUndefined();
-    expect(await moved({ store: 'open', encrypt: false })).toEqual([]);
+    expect(await moved({ store: 'open', encryption: false })).toEqual([]);
   });
 
   test('that means dozens of backups an hour is warned about, with their number', async () => {

@@ -3,8 +3,8 @@ import { defineCommand, type Given } from '../command.ts';
 import { outputFlag } from '../flags.ts';
 import { etcdPrefixFlag, noIndexFlag, revisionFlag, snapshotArgument, snapshotFlags } from './flags.ts';
 
-export const ls = defineCommand({
-  name: 'ls',
+export const objects = defineCommand({
+  name: 'objects',
   summary: 'List the objects in a snapshot',
   details: 'Without RESOURCE, shows how many objects there are of each.',
   arguments: { ...snapshotArgument, '[resource]': 'As for kubectl get: pods, deploy, widgets.example.com' },
@@ -18,7 +18,7 @@ export const ls = defineCommand({
     ...outputFlag('json, yaml or name'),
   },
   examples: {
-    'Look for a deleted deployment': 'kubectl etcd snapshot ls backup.db deployments -n shop',
+    'Look for a deleted deployment': 'kubectl etcd snapshot objects backup.db deployments -n shop',
   },
   exits: { done: 'listed' },
   run: async (given: Given<ReadFlags>, file: string, resource?: string) =>

@@ -1,0 +1,64 @@
+/** Turns the definition of a flag into options of commander. No value on the command line is dropped silently. */
+import { Option, type Command } from 'commander';
+import { detailsOf, type Details, type Text } from './flags.ts';
+
+/** One spelling of a flag. All spellings store their value in the same field. */
+export class Flag extends Option {
+  readonly isList: boolean;
+  readonly #field: string;
+
+  constructor(term: string, { text, field, split }: Details) {
+    super(term, text);
+    this.isList = split !== undefined;
+    this.#field = field ?? super.attributeName();
+  }
+
+  override attributeName(): string {
+    return this.#field;
+  }
+}
+
+/** @param heading the section of the help that lists the flag; by default the command's own flags. */
+export function addFlag(command: Command, term: string, about: Text, heading?: string): void {
+  const details = detailsOf(about);
+  const shown = new Flag(term, details).hideHelp(details.hidden ?? false);
+  if (details.default !== undefined) shown.default(details.default);
+  if (details.variable !== undefined) shown.env(details.variable);
+  const operand = / <.*>$/.exec(term)?.[0] ?? '';
+  const aliases = (details.aliases ?? []).map((alias) =>
+    new Flag(`${alias}${operand}`, { ...details, field: shown.attributeName() }).hideHelp(),
+  );
+  for (const flag of [shown, ...aliases]) {
+    if (heading !== undefined) flag.helpGroup(heading);
+    if (details.choices !== undefined) flag.choices(details.choices);
+    if (details.split !== undefined) collectItems(command, flag, details.split);
+    else if (details.lastWins !== true) refuseSecondValue(command, flag);
+    command.addOption(flag);
+  }
+}
+
+function collectItems(command: Command, flag: Flag, split: (value: string) => string[]): void {
+  // `before` is false after the flag's negation: `--no-notify --notify URL` starts a new list.
+  flag.argParser((value, before: readonly string[] | false | undefined) => {
+    const items = split(value);
+    // Often an unset shell variable. Skipping it would act on a shorter list than the user meant.
+    if (items.includes('')) command.error(`--${flag.name()} has an empty item`);
+    return [...new Set([...(before === false ? [] : (before ?? [])), ...items])];
+  });
+}
+
+/** Must run before `addOption`, whose listener overwrites the earlier value. The error omits the values, which may be secret. */
+function refuseSecondValue(command: Command, flag: Flag): void {
+  const field = flag.attributeName();
+  command.on(`option:${flag.name()}`, (given: string | undefined) => {
+    if (command.getOptionValueSource(field) !== 'cli') return;
+    const [before, value]: unknown[] = [command.getOptionValue(field), given ?? !flag.negate];
+    if (before === value) return;
+    const name = flag.name().replace(/^no-/, '');
+    command.error(
+      before === false || value === false
+        ? `--${name} and --no-${name} contradict each other`
+        : `--${name} takes one value, but got two different ones`,
+    );
+  });
+}
