@@ -52,7 +52,9 @@ describe('told of the arguments, it makes only the commands that are among them'
     const argv = ['--verbose', ...path, '--help'];
     const { program, stdout } = await saidBy(argv, argv);
     expect(stdout).toBe((await said(...argv)).stdout);
-    const others = program.commands.filter((command) => !path.includes(command.name()));
+    const others = program.commands.filter(
+      (each) => !path.some((word) => [each.name(), ...each.aliases()].includes(word)),
+    );
     expect(others.flatMap((command) => [...command.options, ...command.commands])).toEqual([]);
   });
 });
