@@ -19,8 +19,7 @@ RUN set -eu; \
       mkdir -p "/image${library%/*}"; \
       cp -L "$library" "/image$library"; \
     done; \
-    cd dist/program; \
-    cp kubectl-etcd kubectl-etcd-agent *.cjs package.json THIRD-PARTY-NOTICES /image/usr/local/lib/kubectl-etcd/
+    cp -R dist/program/. /image/usr/local/lib/kubectl-etcd/
 
 FROM scratch
 COPY --from=build /image /

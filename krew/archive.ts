@@ -1,9 +1,10 @@
 import { createHash } from 'node:crypto';
 import { createReadStream } from 'node:fs';
-import { chmod, copyFile, mkdir, readdir } from 'node:fs/promises';
+import { chmod, copyFile, mkdir } from 'node:fs/promises';
 import { dirname, join } from 'node:path';
 import { pipeline } from 'node:stream/promises';
 import { create } from 'tar';
+import { programFiles } from '../core/files/program-files.ts';
 import type { Platform } from './platforms.ts';
 
 /** What an archive holds, by path, and where each comes from. */
@@ -31,7 +32,7 @@ export async function pluginContent(from: {
       ? { 'kubectl-etcd.cmd': launcher, 'kubectl_complete-etcd.cmd': launcher }
       : { 'kubectl-etcd': launcher, 'kubectl_complete-etcd': launcher }),
     LICENSE: join(from.root, 'LICENSE'),
-    ...Object.fromEntries((await readdir(program)).map((name) => [`program/${name}`, join(program, name)])),
+    ...Object.fromEntries((await programFiles(program)).map((name) => [`program/${name}`, join(program, name)])),
     ...Object.fromEntries(Object.entries(below).map(([name, path]) => [`program/${name}`, path])),
   };
 }

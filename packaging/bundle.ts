@@ -1,130 +1,83 @@
-import { join } from 'node:path';
-import { build, type BuildOptions, type BuildResult, type Metafile } from 'esbuild';
-import { withoutExecutables } from './commander.ts';
-import { etcd3Messages } from './etcd3-messages.ts';
-import { inAscii } from './in-ascii.ts';
-import { entryApart, fileApart, leavingApart, withoutMachineCode } from './packages-apart.ts';
-import type { PackageApart } from './packages-apart.ts';
-import { kubeConfigAlone } from './kube-config.ts';
-import { inTwoFiles } from './two-files.ts';
+import { basename } from 'node:path';
+import { build, type Metafile, type Plugin } from 'esbuild';
+import { commonJsExports } from './commonjs-exports.ts';
 
-/** One file, not yet written. */
+/** The programs as ES modules, not yet written. */
 export interface Bundle {
-  readonly code: Uint8Array;
-  /** The licence comments that were found in the bundled sources; a minifier may not drop them. */
-  readonly legalComments: string;
+  /** By file name. A program starts in `NAME.mjs`; every other name contains a hash of its content. */
+  readonly modules: ReadonlyMap<string, Uint8Array>;
+  /** The licence comments found in the bundled sources, which a minifier may not drop. */
+  readonly legalComments: readonly string[];
   /** The folders of the bundled third-party packages, relative to the checkout: `node_modules/ws`. */
   readonly packages: readonly string[];
+  /** esbuild's record of which source went into which module. */
+  readonly metafile: Metafile;
 }
 
-/** A program, and what has to lie beside it. */
-export interface ProgramBundle extends Bundle {
-  readonly parts: readonly { readonly file: string; readonly code: Uint8Array }[];
-  /** Packages in files of their own. */
-  readonly apart: ReadonlySet<PackageApart>;
-}
+/** Bundled CommonJS packages expect these variables, which an ES module lacks. */
+const commonJsVariables =
+  "const require=process.getBuiltinModule('module').createRequire(import.meta.url),{dirname:__dirname,filename:__filename}=import.meta;";
 
 /**
- * Bundles one program as two files of CommonJS, what it starts with, and all else, which is read when something of it is reached, and a small one that loads them. A module evaluates when it is first
- * imported, so that `--help` pays for nothing of what other commands need. Names of functions and classes are kept: errors show them.
- * @param options.soon modules that the program often imports dynamically: they are in the first file.
- * @throws what esbuild reports, warnings included: `import.meta` in a dependency is only a warning, and fails at run time.
+ * ssh2 and ws try to load optional native code, which we don't ship. Make that fail at once, as they expect: otherwise Node would search every
+ * node_modules above the program and run whatever it found there.
  */
-export async function bundleProgram(options: {
-  readonly root: string;
-  readonly entry: string;
-  readonly name: string;
-  readonly soon?: readonly string[];
-}): Promise<ProgramBundle> {
-  const { root, entry, name, soon = [] } = options;
-  const apart = new Set<PackageApart>();
-  const result = await build({
-    ...{ ...common, write: false, metafile: true },
+const withoutNativeCode: Plugin = {
+  name: 'without native code',
+  setup: (bundler) => {
+    bundler.onResolve({ filter: /\.node$|^(?:cpu-features|bufferutil|utf-8-validate)$/ }, ({ path }) => ({
+      path,
+      namespace: 'native',
+    }));
+    bundler.onLoad({ filter: /./, namespace: 'native' }, () => ({ contents: 'throw new Error("not built")' }));
+  },
+};
+
+/**
+ * Bundles the programs together, so that they share their libraries. Each `import()` starts a module of its own: a command loads only what it uses.
+ * @param entries each program's main module, relative to `root`, by the program's name.
+ * @throws esbuild's errors, and also on a warning, which usually means a failure at run time.
+ */
+export async function bundlePrograms(root: string, entries: Readonly<Record<string, string>>): Promise<Bundle> {
+  const { outputFiles, metafile, warnings } = await build({
     absWorkingDir: root,
-    entryPoints: { start: entry },
-    outdir: 'dist',
-    chunkNames: 'part-[hash]',
-    format: 'esm',
+    entryPoints: entries,
+    outdir: 'dist/program/modules',
+    outExtension: { '.js': '.mjs' },
+    chunkNames: '[name]-[hash]',
+    bundle: true,
     splitting: true,
-    plugins: [leavingApart(root, (package_) => apart.add(package_)), withoutExecutables],
+    format: 'esm',
+    platform: 'node',
+    target: 'node24',
+    // Node 24 supports `using`. esbuild's replacement keeps an error in a `var`, and throws it again in the next round of a loop.
+    supported: { using: true },
+    minify: true,
+    // Stack traces and error names show them.
+    keepNames: true,
+    legalComments: 'external',
+    loader: { '.yaml': 'text', '.sh': 'text', '.html': 'text' },
+    banner: { js: commonJsVariables },
+    plugins: [withoutNativeCode, commonJsExports],
+    write: false,
+    metafile: true,
+    logLevel: 'warning',
   });
-  complain(result, name);
-  const { first, rest } = await inTwoFiles(result, [entry, ...soon]);
-  const [firstFile, restFile] = [`package-${name}-first.cjs`, `package-${name}.cjs`];
-  const start = await build({
-    ...{ ...common, write: false, format: 'cjs', legalComments: 'none' },
-    entryPoints: [join(import.meta.dirname, 'start-program.ts')],
-    define: { firstFile: JSON.stringify(firstFile), restFile: JSON.stringify(restFile) },
-  });
-  const legalComments = result.outputFiles.filter(({ path }) => path.endsWith('.LEGAL.txt')).map(({ text }) => text);
-  const { packages } = originsOf(result.metafile);
+  if (warnings.length > 0) throw new Error('esbuild printed warnings; see above');
+  const modules = outputFiles.filter(({ path }) => path.endsWith('.mjs'));
   return {
-    ...{ code: start.outputFiles[0]?.contents ?? Buffer.alloc(0), packages, apart },
-    parts: [
-      { file: firstFile, code: first },
-      { file: restFile, code: rest },
-    ],
-    legalComments: [...new Set(legalComments)].join('\n'),
+    modules: new Map(modules.map(({ path, contents }) => [basename(path), contents])),
+    legalComments: outputFiles.filter(({ path }) => path.endsWith('.LEGAL.txt')).map(({ text }) => text),
+    packages: packagesIn(metafile),
+    metafile,
   };
 }
 
-/** @throws as bundleProgram; when code of ours has come into it: there would be two of it, and a Failure of one is none to the other. */
-export async function bundleApart(root: string, name: PackageApart): Promise<Bundle> {
-  const bundle = await bundled(fileApart(name), {
-    absWorkingDir: root,
-    stdin: { contents: entryApart(name), resolveDir: root, sourcefile: `${name}.js` },
-    plugins: [withoutMachineCode, etcd3Messages, ...(name === 'kube-config' ? [kubeConfigAlone] : [])],
-    // In CommonJS a module's own address is another; without it @azure/storage-blob fails where it is first used.
-    define: { 'import.meta.url': 'ownUrl' },
-    banner: { js: "const ownUrl = require('node:url').pathToFileURL(__filename).href;" },
-  });
-  const ours = bundle.ownModules.filter((path) => path !== `${name}.js`);
-  if (ours.length > 0) throw new Error(`${ours.join(', ')} would be in ${fileApart(name)} and in the programs`);
-  return bundle;
-}
-
-const common: BuildOptions = {
-  ...{ bundle: true, platform: 'node', minify: true, keepNames: true, logLevel: 'warning' },
-  target: 'node24',
-  // Node 24 knows it itself. Lowered by esbuild, an error of one round of a loop comes again in the next: it keeps it in a `var`.
-  supported: { using: true },
-  legalComments: 'external',
-  // What ssh2 would build where it finds a compiler, and does without.
-  external: ['cpu-features', '*.node'],
-  loader: { '.yaml': 'text', '.sh': 'text', '.html': 'text' },
-  // The same code in modules of ECMAScript. Those that Node would take are seventy of CommonJS, and take 10 ms to load.
-  alias: { yaml: './node_modules/yaml/browser/index.js' },
-};
-
-function complain({ warnings }: BuildResult, file: string): void {
-  if (warnings.length > 0) throw new Error(`esbuild warned about ${file}; see above`);
-}
-
-async function bundled(file: string, what: BuildOptions): Promise<Bundle & { readonly ownModules: readonly string[] }> {
-  const result = await build({
-    ...{ ...common, ...what, write: false, metafile: true },
-    outfile: `dist/${file}`,
-    supported: { ...common.supported, 'dynamic-import': false },
-    format: 'cjs',
-  });
-  complain(result, file);
-  const code = result.outputFiles.find((file) => file.path.endsWith('.cjs'));
-  if (code === undefined) throw new Error(`esbuild wrote no ${file}`);
-  const legal = result.outputFiles.find((file) => file.path.endsWith('.LEGAL.txt'));
-  return { code: inAscii(code.text), legalComments: legal?.text ?? '', ...originsOf(result.metafile) };
-}
-
-/** Nested copies of a package are packages of their own: they may be of another version and licence. */
-function originsOf(metafile: Metafile): { readonly packages: string[]; readonly ownModules: string[] } {
-  const folders = new Set<string>();
-  const ownModules: string[] = [];
-  for (const output of Object.values(metafile.outputs)) {
-    for (const [path, { bytesInOutput }] of Object.entries(output.inputs)) {
-      if (bytesInOutput === 0) continue;
-      const folder = /^((?:.*\/)?node_modules\/(?:@[^/]+\/)?[^/]+)\//.exec(path)?.[1];
-      if (folder !== undefined) folders.add(folder);
-      else if (!/^(?:machine-code|not-needed|when-used):/.test(path)) ownModules.push(path);
-    }
-  }
-  return { packages: [...folders].sort(), ownModules };
+/** A nested copy of a package counts separately: its version and licence may differ. */
+function packagesIn({ outputs }: Metafile): string[] {
+  const folders = Object.values(outputs)
+    .flatMap(({ inputs }) => Object.entries(inputs))
+    .filter(([, { bytesInOutput }]) => bytesInOutput > 0)
+    .flatMap(([path]) => /^((?:[^:]*\/)?node_modules\/(?:@[^/]+\/)?[^/]+)\//.exec(path)?.[1] ?? []);
+  return [...new Set(folders)].sort();
 }

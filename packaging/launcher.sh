@@ -27,8 +27,8 @@ esac
 # In dist/ and in an archive the command lies alone, so that a PATH with its folder has no other file of ours, and everything else in a folder below.
 [ -f "$here/$name.cjs" ] || here=$here/program
 
-# V8's compiled form of the program is kept between runs: that halves the time to the first line. It is run as it lies there, so never in a directory
-# of somebody else's: sudo may leave root the HOME of whoever called it.
+# Node's compile cache speeds up later starts. Node runs the cached code as it finds it, so never use another user's directory: under sudo, root may
+# keep the caller's HOME.
 if [ -z "${NODE_COMPILE_CACHE:-}" ]; then
   case ${XDG_CACHE_HOME:-}:${HOME:-} in
   /*) home=$XDG_CACHE_HOME cache=$XDG_CACHE_HOME/kubectl-etcd ;;

@@ -1,85 +1,58 @@
 import { mkdir, readdir, readFile, rename, rm, writeFile } from 'node:fs/promises';
-import { join } from 'node:path';
-import { bundleApart, bundleProgram } from './bundle.ts';
-import { fileApart, isFileApart } from './packages-apart.ts';
+import { dirname, join } from 'node:path';
+import { programFiles } from '../core/files/program-files.ts';
+import { bundlePrograms } from './bundle.ts';
 import { thirdPartyNotices } from './third-party-notices.ts';
 
-export interface Program {
-  /** Of the files: `kubectl-etcd` and `kubectl-etcd.cjs`. */
-  readonly name: string;
-  /** Its main module, relative to the checkout. */
-  readonly entry: string;
-  /** Modules that it often imports dynamically. */
-  readonly soon?: readonly string[];
-}
-
-export interface WrittenProgram {
-  readonly path: string;
-  readonly sizeBytes: number;
-}
-
-/** Below the directory of the command: what it is made of, and all that a node's disk gets. */
-export const programFolder = 'program';
-
 /**
- * Writes each program as one file, the large packages that they load when they need them, the launchers, and what all need beside them into the folder `program`
- * of a directory, which is made, and beside that folder the launcher of the `command`: that directory can be on a PATH. Nothing is written unless everything could be
- * made, and each file is replaced by a rename: whoever runs the old program meanwhile keeps it.
+ * Writes the programs to `program/` in the directory `into`, and the launchers of `command` beside that folder, so that the directory can be on a PATH.
+ * Writes nothing unless the whole build succeeds.
+ *
+ *     program/NAME        the launcher, which finds a Node.js
+ *     program/NAME.cjs    the file that launchers, units and manifests start; released ones name it, so it can't be renamed
+ *     program/modules/    the code
+ *     program/proto/      etcd3's protocol definitions, which it reads from ../proto when it loads
+ *     metafile.json       which source went into which module, for the tests
+ *
+ * @param options.entries each program's main module, relative to the checkout, by the program's name.
+ * @returns the number and total size of the files in `program/`.
  */
 export async function writePrograms(options: {
   readonly root: string;
   readonly into: string;
-  readonly programs: readonly Program[];
-  /** The program among them that people type. */
+  readonly entries: Readonly<Record<string, string>>;
+  /** The program that people type. */
   readonly command: string;
-}): Promise<readonly WrittenProgram[]> {
-  const { root, command } = options;
-  const into = join(options.into, programFolder);
-  const bundles = await Promise.all(
-    options.programs.map(async (program) => ({ ...program, ...(await bundleProgram({ root, ...program })) })),
-  );
-  const needed = [...new Set(bundles.flatMap(({ apart }) => [...apart]))].sort();
-  const apart = await Promise.all(
-    needed.map(async (name) => ({ file: fileApart(name), ...(await bundleApart(root, name)) })),
-  );
-  const all = [...bundles, ...apart];
-  const beside = [...apart, ...bundles.flatMap(({ parts }) => parts)];
-  const notices = await thirdPartyNotices({
-    root,
-    packages: [...new Set(all.flatMap(({ packages }) => packages))],
-    legalComments: all.map(({ legalComments }) => legalComments),
-  });
+}): Promise<{ readonly count: number; readonly sizeBytes: number }> {
+  const { root, into, entries, command } = options;
+  const { modules, packages, legalComments, metafile } = await bundlePrograms(root, entries);
   const launcher = await readFile(join(import.meta.dirname, 'launcher.sh'));
 
-  await mkdir(into, { recursive: true });
-  // Before the programs, which load them.
-  for (const { file, code } of beside) await replace(join(into, file), code, 0o644);
-  for (const { name, code } of bundles) {
-    await replace(join(into, `${name}.cjs`), code, 0o644);
-    await replace(join(into, name), launcher, 0o755);
+  const files = new Map<string, string | Uint8Array>();
+  for (const [name, code] of modules) files.set(`modules/${name}`, code);
+  const proto = join(root, 'node_modules/etcd3/proto');
+  for (const name of await readdir(proto)) files.set(`proto/${name}`, await readFile(join(proto, name)));
+  for (const name of Object.keys(entries)) {
+    files.set(`${name}.cjs`, `require('./modules/${name}.mjs');\n`);
+    files.set(name, launcher);
   }
-  // Without it Node would look for a package.json up to the root of the disk, and take the nearest one's word for what these files are.
-  await replace(join(into, 'package.json'), '{"type":"commonjs"}\n', 0o644);
-  await replace(join(into, 'THIRD-PARTY-NOTICES'), notices, 0o644);
-  await replace(join(options.into, command), launcher, 0o755);
-  await replace(join(options.into, completer(command)), launcher, 0o755);
-  // Where all of them lay once: the command would take the program of that time.
-  for (const name of await readdir(into)) if (name !== command) await rm(join(options.into, name), { force: true });
-  // Of a build before, with notices that are no longer here.
-  const files = beside.map(({ file }) => file);
-  for (const name of await readdir(into)) if (isFileApart(name) && !files.includes(name)) await rm(join(into, name));
-  return [...bundles.map(({ name, code }) => ({ file: `${name}.cjs`, code })), ...beside].map(({ file, code }) => ({
-    path: join(into, file),
-    sizeBytes: code.byteLength,
-  }));
+  // Without it, Node searches every parent directory for a package.json.
+  files.set('package.json', '{"type":"commonjs"}\n');
+  files.set('THIRD-PARTY-NOTICES', await thirdPartyNotices({ root, packages, legalComments }));
+
+  const program = join(into, 'program');
+  for (const [name, content] of files) await replace(join(program, name), content, name in entries ? 0o755 : 0o644);
+  for (const name of await programFiles(program)) if (!files.has(name)) await rm(join(program, name));
+  // kubectl asks the second one for completions.
+  for (const name of [command, command.replace('-', '_complete-')]) await replace(join(into, name), launcher, 0o755);
+  await replace(join(into, 'metafile.json'), JSON.stringify(metafile), 0o644);
+  const sizeBytes = [...files.values()].reduce((sum, content) => sum + Buffer.byteLength(content), 0);
+  return { count: files.size, sizeBytes };
 }
 
-/** Under this name kubectl asks for what may follow `kubectl etcd`. */
-function completer(command: string): string {
-  return command.replace('-', '_complete-');
-}
-
+/** Uses a rename, so that a program that is starting never reads half a file. */
 async function replace(path: string, content: string | Uint8Array, mode: number): Promise<void> {
+  await mkdir(dirname(path), { recursive: true });
   const part = `${path}.part`;
   await writeFile(part, content, { mode });
   await rename(part, path);

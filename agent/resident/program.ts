@@ -14,6 +14,7 @@ import {
 } from 'node:fs/promises';
 import { basename, dirname, join } from 'node:path';
 import { messageOf } from '../../core/failure.ts';
+import { programFiles } from '../../core/files/program-files.ts';
 import { programVersion } from '../../core/version.ts';
 import { commandLink, currentLink, programFolder } from './places.ts';
 import { isThere, syncPath, syncTree } from '../host/durable.ts';
@@ -29,17 +30,6 @@ export interface ProgramSource {
 
 /** How the folder of a program begins that is still on its way here; whoever brings it clears up after itself. */
 const arriving = '.arriving.';
-
-const always = [
-  ...['kubectl-etcd', 'kubectl-etcd.cjs', 'kubectl-etcd-agent', 'kubectl-etcd-agent.cjs'],
-  ...['package.json', 'THIRD-PARTY-NOTICES'],
-];
-
-/** Also the large packages that the programs load when they need them; which ones is the build's to say. */
-async function filesIn(folder: string): Promise<string[]> {
-  const packages = (await readdir(folder)).filter((name) => /^package-.*\.cjs$/.test(name));
-  return [...always, ...packages.sort()];
-}
 
 /**
  * Copies the program to the node's disk, with its Node.js, and makes it `current` with a rename. Keeps the version before. @returns its folder, and
@@ -119,7 +109,10 @@ export async function isOurLink(link: string, stateDirectory: string): Promise<b
 
 async function write(source: ProgramSource, into: string): Promise<void> {
   await mkdir(join(into, 'lib'), { recursive: true, mode: 0o755 });
-  for (const name of await filesIn(source.folder)) await copyFile(join(source.folder, name), join(into, name));
+  for (const name of await programFiles(source.folder)) {
+    await mkdir(dirname(join(into, name)), { recursive: true, mode: 0o755 });
+    await copyFile(join(source.folder, name), join(into, name));
+  }
   await copyFile(source.node, join(into, 'node'));
   for (const library of await librariesOf(source))
     await cp(library, join(into, 'lib', basename(library)), { dereference: true });
@@ -136,6 +129,6 @@ async function librariesOf({ libraryFolders }: ProgramSource): Promise<string[]>
 /** Of the programs and of the version of Node: builds of one version differ while it is being written. */
 async function digestOf({ folder }: ProgramSource): Promise<string> {
   const hash = createHash('sha256').update(`${process.version} ${process.arch}`);
-  for (const name of await filesIn(folder)) hash.update(name).update(await readFile(join(folder, name)));
+  for (const name of await programFiles(folder)) hash.update(name).update(await readFile(join(folder, name)));
   return hash.digest('hex').slice(0, 12);
 }

@@ -1,6 +1,6 @@
 /** What krew does with the archive, on a machine with neither a checkout nor a Node. */
 import { execFile } from 'node:child_process';
-import { mkdir, mkdtemp, readdir, readFile, rename, rm, symlink, writeFile } from 'node:fs/promises';
+import { cp, mkdir, mkdtemp, readdir, readFile, rename, rm, symlink, writeFile } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
 import { join, matchesGlob } from 'node:path';
 import { afterAll, beforeAll, expect, test } from '@jest/globals';
@@ -9,7 +9,6 @@ import * as v from 'valibot';
 import { parse } from 'yaml';
 import { pluginContent, writeArchive } from '../../krew/archive.ts';
 import { nodeBinary } from '../../krew/node-binary.ts';
-import { writePrograms } from '../../packaging/write-programs.ts';
 
 const root = join(import.meta.dirname, '../..');
 const manifest = v.looseObject({
@@ -29,12 +28,7 @@ beforeAll(async () => {
     join(directory, 'unpacked'),
     join(directory, 'store/etcd/v0'),
   ];
-  await writePrograms({
-    root,
-    into: dist,
-    programs: [{ name: 'kubectl-etcd', entry: 'plugin/main.ts' }],
-    command: 'kubectl-etcd',
-  });
+  await cp(join(root, 'dist'), dist, { recursive: true, filter: (path) => path !== join(root, 'dist/krew') });
   const node = await nodeBinary({ root, name: `node-linux-${process.arch}`, scratch: directory });
   const file = join(directory, 'archive.tar.gz');
   await writeArchive({

@@ -67,11 +67,12 @@ test('what the plugin knows of the Node.js for other machines is what the lock f
 
 test('an archive has a Node.js for its system, a launcher that the system knows, and what the nodes need', async () => {
   const program = join(directory, 'dist/program');
-  await mkdir(program, { recursive: true });
+  await mkdir(join(program, 'modules'), { recursive: true });
+  await writeFile(join(program, 'modules/chunk.mjs'), '');
   await writeFile(join(program, 'kubectl-etcd-agent.cjs'), '');
   const from = { root: 'r', dist: join(directory, 'dist'), node: 'n', nodesOfOthers: { 'node-linux-x64.gz': 'x' } };
   const names = async (os: 'darwin' | 'windows') => Object.keys(await pluginContent({ ...from, os })).sort();
-  const both = ['LICENSE', 'program/kubectl-etcd-agent.cjs', 'program/node-linux-x64.gz'];
+  const both = ['LICENSE', 'program/kubectl-etcd-agent.cjs', 'program/modules/chunk.mjs', 'program/node-linux-x64.gz'];
   expect(await names('darwin')).toEqual([...both, 'kubectl-etcd', 'kubectl_complete-etcd', 'program/node'].sort());
   expect(await names('windows')).toEqual(
     [...both, 'kubectl-etcd.cmd', 'kubectl_complete-etcd.cmd', 'program/node.exe'].sort(),

@@ -2,11 +2,12 @@
  * The agent's image as the lab builds it: the same files in the same places as the Dockerfile's, which needs a base image from a registry.
  * The Dockerfile's author checks against `agentFiles`.
  */
-import { readdir, readFile } from 'node:fs/promises';
+import { readFile } from 'node:fs/promises';
 import { join } from 'node:path';
 import { object, string } from 'valibot';
 import { decodeJson } from '../../core/protocol/decode.ts';
 import { Failure } from '../../core/failure.ts';
+import { programFiles } from '../../core/files/program-files.ts';
 import { writeImageArchive } from './image-archive.ts';
 import type { ImageEntry } from './image-archive.ts';
 import { sharedLibraries } from './shared-libraries.ts';
@@ -20,22 +21,15 @@ export const nodePath = '/usr/local/bin/node';
 /** How the agent's pod runs the host's own commands. */
 const nsenterPath = '/usr/bin/nsenter';
 
-const built = [
-  ...['kubectl-etcd', 'kubectl-etcd.cjs', 'kubectl-etcd-agent', 'kubectl-etcd-agent.cjs'],
-  ...['package.json', 'THIRD-PARTY-NOTICES'],
-];
-
 /**
  * Where the image's own files are, and what of the checkout they are copies of; `npm run build` makes dist/.
  * @throws {Failure} `not-built` without dist/
  */
 export async function agentFiles(): Promise<readonly ImageEntry[]> {
   const dist = join(checkout, 'dist/program');
-  const there = await readdir(dist).catch((): string[] => []);
-  for (const name of built)
-    if (!there.includes(name))
-      throw new Failure({ reason: 'not-built', what: `${join(dist, name)} is missing`, next: `npm run build` });
-  const names = [...built, ...there.filter((name) => /^package-.*\.cjs$/.test(name))];
+  const names = await programFiles(dist).catch((): string[] => []);
+  if (!names.includes('kubectl-etcd-agent.cjs'))
+    throw new Failure({ reason: 'not-built', what: `the agent is missing from ${dist}`, next: 'npm run build' });
   return [
     ...names.map((name) => ({ path: `/usr/local/lib/kubectl-etcd/${name}`, from: join(dist, name) })),
     { path: '/tmp', directoryMode: 0o1777 },

@@ -23,10 +23,11 @@ describe('the program on the disk of a node', () => {
     image = join(work, 'image');
     state = join(work, 'state');
     mkdirSync(join(image, 'lib64'), { recursive: true });
+    mkdirSync(join(image, 'modules'));
     for (const name of [
       'kubectl-etcd.cjs',
       'kubectl-etcd-agent.cjs',
-      'package-large.cjs',
+      'modules/chunk.mjs',
       'package.json',
       'THIRD-PARTY-NOTICES',
     ])
@@ -52,8 +53,9 @@ describe('the program on the disk of a node', () => {
     expect(join(state, 'program', readlinkSync(current))).toBe(folder);
     expect(readdirSync(current).sort()).toEqual([
       ...['THIRD-PARTY-NOTICES', 'kubectl-etcd', 'kubectl-etcd-agent', 'kubectl-etcd-agent.cjs', 'kubectl-etcd.cjs'],
-      ...['lib', 'node', 'package-large.cjs', 'package.json'],
+      ...['lib', 'modules', 'node', 'package.json'],
     ]);
+    expect(readdirSync(join(current, 'modules'))).toEqual(['chunk.mjs']);
     expect(readdirSync(join(current, 'lib'))).toEqual(['libc.so.6', 'libc.so.6.1']);
     expect(lstatSync(join(current, 'lib/libc.so.6')).isFile()).toBe(true);
     expect(lstatSync(join(current, 'kubectl-etcd')).mode & 0o777).toBe(0o755);
@@ -77,7 +79,7 @@ describe('the program on the disk of a node', () => {
     await leave();
     expect(existsSync(before)).toBe(false);
     expect(programs()).toHaveLength(2);
-    writeFileSync(join(image, 'package-large.cjs'), 'of another build');
+    writeFileSync(join(image, 'modules/chunk.mjs'), 'of another build');
     expect((await leave()).changed).toBe(true);
   });
 

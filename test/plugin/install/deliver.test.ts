@@ -28,12 +28,13 @@ let disk: string;
 beforeEach(async () => {
   work = await mkdtemp(join(tmpdir(), 'kubectl-etcd-deliver-'));
   [built, disk] = [join(work, 'built'), join(work, 'disk/program')];
-  mkdirSync(built);
+  mkdirSync(join(built, 'modules'), { recursive: true });
   for (const name of [
     'kubectl-etcd',
     'kubectl-etcd-agent',
     'kubectl-etcd.cjs',
     'kubectl-etcd-agent.cjs',
+    'modules/chunk.mjs',
     'package.json',
   ])
     writeFileSync(join(built, name), name);
@@ -88,12 +89,14 @@ test('it arrives whole, with Node.js, and able to run', async () => {
   const { name, sentAny } = await send();
   expect(sentAny).toBe(true);
   expect(programs()).toEqual([name]);
-  expect(readdirSync(join(disk, name)).sort()).toEqual([
+  expect(readdirSync(join(disk, name), { recursive: true }).sort()).toEqual([
     'SHA256SUMS',
     'kubectl-etcd',
     'kubectl-etcd-agent',
     'kubectl-etcd-agent.cjs',
     'kubectl-etcd.cjs',
+    'modules',
+    'modules/chunk.mjs',
     'node',
     'package.json',
   ]);

@@ -1,0 +1,17 @@
+import { readdir } from 'node:fs/promises';
+import { join } from 'node:path';
+
+const topLevel = /^(?:kubectl-etcd(?:-agent)?(?:\.cjs)?|package\.json|THIRD-PARTY-NOTICES)$/;
+const subfolders = ['modules', 'proto'];
+
+/**
+ * Lists the files of the built program in `folder`: sorted, relative, with `/` on every system. Leaves out Node.js, shared libraries and whatever
+ * else an archive or a node keeps in the same folder.
+ */
+export async function programFiles(folder: string): Promise<string[]> {
+  const names = await readdir(folder);
+  const files = names.filter((name) => topLevel.test(name));
+  for (const subfolder of subfolders.filter((name) => names.includes(name)))
+    for (const name of await readdir(join(folder, subfolder))) files.push(`${subfolder}/${name}`);
+  return files.sort();
+}

@@ -1,0 +1,34 @@
+import { readFileSync } from 'node:fs';
+import { basename, join } from 'node:path';
+import type { Metafile } from 'esbuild';
+
+const dist = join(import.meta.dirname, '../../dist');
+export const programFolder = join(dist, 'program');
+
+/** One file in dist/program/modules. */
+export interface BuiltModule {
+  readonly file: string;
+  /** The source file, for a program's main module and for the target of an `import()`. Undefined for shared code. */
+  readonly source: string | undefined;
+  /** The files that it imports statically. */
+  readonly imports: readonly string[];
+  /** The third-party packages that have code in it. */
+  readonly packages: readonly string[];
+}
+
+export function builtMetafile(): Metafile {
+  return JSON.parse(readFileSync(join(dist, 'metafile.json'), 'utf8')) as Metafile;
+}
+
+export function builtModules(): BuiltModule[] {
+  return Object.entries(builtMetafile().outputs)
+    .filter(([path]) => path.endsWith('.mjs'))
+    .map(([path, { entryPoint, imports, inputs }]) => ({
+      file: basename(path),
+      source: entryPoint,
+      imports: imports.filter(({ kind }) => kind === 'import-statement').map((each) => basename(each.path)),
+      packages: Object.entries(inputs)
+        .filter(([, { bytesInOutput }]) => bytesInOutput > 0)
+        .flatMap(([input]) => /.*node_modules\/((?:@[^/]+\/)?[^/]+)\//.exec(input)?.[1] ?? []),
+    }));
+}
