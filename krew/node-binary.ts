@@ -1,3 +1,4 @@
+import { spawnSync } from 'node:child_process';
 import { createReadStream, createWriteStream, existsSync } from 'node:fs';
 import { readFile } from 'node:fs/promises';
 import { join } from 'node:path';
@@ -19,16 +20,30 @@ interface Wanted {
   readonly name: string;
   /** For what is fetched and packed. */
   readonly scratch: string;
+  /** Download the same version from nodejs.org instead of using the npm package. */
+  readonly isOfficial?: boolean;
 }
 
 /**
  * The path of one of the lock file's Node.js. npm installs only the one for the machine it runs on; another's is fetched, and must have the lock file's checksum.
  * @throws {Failure} `node-unavailable`, `node-altered`
  */
-export async function nodeBinary({ root, name, scratch }: Wanted): Promise<string> {
+export async function nodeBinary({ root, name, scratch, isOfficial = false }: Wanted): Promise<string> {
+  if (isOfficial) return await officialNode({ root, name, scratch });
   const [installed, fetched] = [join(root, 'node_modules', name, 'bin/node'), join(scratch, name)];
   for (const path of [installed, fetched]) if (existsSync(path)) return path;
   return await fetchNode(await lockedNode(root, name), scratch);
+}
+
+async function officialNode({ root, name, scratch }: Wanted): Promise<string> {
+  const platform = name.replace(/^node-(?:bin-)?/, '');
+  const folder = join(scratch, 'official');
+  if (existsSync(join(folder, platform))) return join(folder, platform);
+  const { version } = await lockedNode(root, name);
+  const { status } = spawnSync(join(root, 'hack/official-node'), [version, folder, platform], { stdio: 'inherit' });
+  if (status !== 0)
+    throw new Failure({ reason: 'node-unavailable', what: `cannot get a verified Node.js ${version} for ${platform}` });
+  return join(folder, platform);
 }
 
 /**

@@ -1,6 +1,7 @@
 /**
- * npm run package [-- --only linux-amd64]
+ * npm run package [-- --only linux-amd64] [--official-node]
  * Builds from dist/ (`npm run build`) the archives of a release, for every system on which people type `kubectl etcd`, their checksums, and krew's manifest, into dist/krew.
+ * A release takes Node.js from nodejs.org (`--official-node`); local builds use the copies from the lock file.
  */
 import { mkdir, mkdtemp, readFile, rm, stat, writeFile } from 'node:fs/promises';
 import { basename, join } from 'node:path';
@@ -34,7 +35,7 @@ interface Written {
   readonly sha256: string;
 }
 
-async function packageAll(only: string | undefined): Promise<void> {
+async function packageAll(only: string | undefined, isOfficial: boolean): Promise<void> {
   const chosen = platforms.filter((platform) => isMeantBy(only, platform));
   if (chosen.length === 0)
     throw new Failure({
@@ -54,7 +55,7 @@ async function packageAll(only: string | undefined): Promise<void> {
   try {
     const written: Written[] = [];
     for (const platform of chosen) {
-      const one = await write(platform, scratch);
+      const one = await write(platform, scratch, isOfficial);
       written.push(one);
       process.stdout.write(`${one.sha256}  ${one.file}  ${((await stat(one.file)).size / 1024 ** 2).toFixed(1)} MiB\n`);
     }
@@ -69,13 +70,15 @@ async function packageAll(only: string | undefined): Promise<void> {
   }
 }
 
-async function write(platform: Platform, scratch: string): Promise<Written> {
+async function write(platform: Platform, scratch: string, isOfficial: boolean): Promise<Written> {
   const { os, arch, node } = platform;
   const others = nodesOfClusters.filter((name) => name !== node);
   const content = await pluginContent({
     ...{ root, dist, os },
-    node: await nodeBinary({ root, name: node, scratch }),
-    nodesOfOthers: Object.fromEntries(await Promise.all(others.map((name) => packedNode({ root, name, scratch })))),
+    node: await nodeBinary({ root, name: node, scratch, isOfficial }),
+    nodesOfOthers: Object.fromEntries(
+      await Promise.all(others.map((name) => packedNode({ root, name, scratch, isOfficial }))),
+    ),
   });
   const file = join(output, `kubectl-etcd_v${programVersion}_${os}_${arch}.tar.gz`);
   const gathered = join(scratch, `${os}-${arch}`);
@@ -104,7 +107,8 @@ async function manifestOf(written: readonly Written[]): Promise<string> {
 }
 
 try {
-  await packageAll(parseArgs({ options: { only: { type: 'string' } } }).values.only);
+  const { values } = parseArgs({ options: { only: { type: 'string' }, 'official-node': { type: 'boolean' } } });
+  await packageAll(values.only, values['official-node'] === true);
 } catch (thrown) {
   const next = thrown instanceof Failure && thrown.next !== undefined ? `\n  ${thrown.next}` : '';
   process.stderr.write(`error: ${messageOf(thrown)}${next}\n`);

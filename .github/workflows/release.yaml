@@ -1,4 +1,4 @@
-# A tag makes a release: archives for every system, the npm package, and the image for amd64 and arm64, each with checksums and a provenance that
+# A tag makes a release, once the tests have passed: archives for every system, the npm package, and the image for amd64 and arm64, each with checksums and a provenance that
 # `gh attestation verify FILE --repo kubectl-etcd/kubectl-etcd` checks. What needs no GitHub is in hack/release.
 name: release
 on:
@@ -11,7 +11,11 @@ env:
   IMAGE: ghcr.io/${{ github.repository_owner }}/kubectl-etcd-agent
 
 jobs:
+  test:
+    uses: ./.github/workflows/test.yaml
+
   archives:
+    needs: test
     runs-on: ubuntu-24.04
     permissions:
       contents: write
@@ -36,6 +40,7 @@ jobs:
           path: dist/npm/*.tgz
 
   image:
+    needs: test
     strategy:
       matrix:
         include:

@@ -1,6 +1,6 @@
 /** What can be known of a release before there is a tag: the scripts that make it run here, and the workflow calls them and nothing that may change under it. */
 import { execFile } from 'node:child_process';
-import { readFile } from 'node:fs/promises';
+import { readdir, readFile } from 'node:fs/promises';
 import { join } from 'node:path';
 import { expect, test } from '@jest/globals';
 import * as v from 'valibot';
@@ -9,15 +9,16 @@ import { programVersion } from '../../core/version.ts';
 
 const root = join(import.meta.dirname, '../..');
 const step = v.looseObject({ uses: v.optional(v.string()), run: v.optional(v.string()) });
-const workflow = v.looseObject({
-  permissions: v.record(v.string(), v.string()),
-  jobs: v.record(v.string(), v.looseObject({ steps: v.array(step) })),
+const job = v.looseObject({
+  uses: v.optional(v.string()),
+  needs: v.optional(v.union([v.string(), v.array(v.string())]), []),
+  steps: v.optional(v.array(step), []),
 });
-const { permissions, jobs } = v.parse(
-  workflow,
-  parse(await readFile(join(root, '.github/workflows/release.yaml'), 'utf8')),
-);
-const steps = Object.values(jobs).flatMap((job) => job.steps);
+const workflow = v.looseObject({ permissions: v.record(v.string(), v.string()), jobs: v.record(v.string(), job) });
+const folder = join(root, '.github/workflows');
+const read = async (name: string) => v.parse(workflow, parse(await readFile(join(folder, name), 'utf8')));
+const workflows = await Promise.all((await readdir(folder)).map(read));
+const steps = workflows.flatMap(({ jobs }) => Object.values(jobs)).flatMap((each) => each.steps);
 
 function release(
   ...argv: string[]
@@ -55,6 +56,14 @@ test('the image is built on one that somebody has looked at: by its digest', asy
 });
 
 test('a job may do what it needs and no more, and no step is made of what somebody else may write', () => {
-  expect(permissions).toEqual({ contents: 'read' });
+  for (const { permissions } of workflows) expect(permissions).toEqual({ contents: 'read' });
   for (const { run = '' } of steps) expect(run).not.toMatch(/\$\{\{ *github\./);
+});
+
+test('nothing is released before the tests have passed', async () => {
+  const { test: tests, ...others } = (await read('release.yaml')).jobs;
+  expect(tests?.uses).toBe('./.github/workflows/test.yaml');
+  const waitsForTests = (name: string): boolean =>
+    name === 'test' || [others[name]?.needs ?? []].flat().some(waitsForTests);
+  expect(Object.keys(others).filter((name) => !waitsForTests(name))).toEqual([]);
 });

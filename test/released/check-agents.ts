@@ -84,7 +84,7 @@ export async function agentState(trial: Trial): Promise<void> {
       () => trial.json('certs check', []),
       () => trial.json('member list', []),
     ],
-    async (run) => void (await run()),
+    (run) => run(),
   );
 }
 
@@ -122,7 +122,7 @@ export async function restoreSealed(trial: Trial): Promise<void> {
       () => trial.json('snapshot diff', ['files/plain.db']),
       () => trial.json('restore', [...options, '--dry-run'], { codes: [0] }),
     ],
-    async (run) => void (await run()),
+    (run) => run(),
   );
   await trial.json('restore', [...options, ...consent]);
   await trial.expectContents('restore');
@@ -161,6 +161,6 @@ export async function roles(trial: Trial): Promise<void> {
       () => trial.exits(5, ['snapshot', 'save', 'by-read-only.db', ...as('read-only')]),
       () => trial.json('snapshot save', ['by-backup.db', ...as('backup')]),
     ],
-    async (run) => void (await run()),
+    (run) => run(),
   );
 }

@@ -55,7 +55,7 @@ export async function checkFiles(trial: Trial): Promise<void> {
       () => trial.json('access show', ['access.json'], { codes: [0, 3] }),
       () => extractBundle(trial, bundle),
     ],
-    async (run) => void (await run()),
+    (run) => run(),
   );
   if (has('moments.json')) await increments(trial);
 }
@@ -82,7 +82,7 @@ async function increments(trial: Trial): Promise<void> {
           await trial.json('snapshot verify', ['latest', ...from(store)]),
         ),
     ]),
-    async (run) => void (await run()),
+    (run) => run(),
   );
 }
 

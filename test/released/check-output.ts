@@ -41,7 +41,7 @@ export async function otherCommands(trial: Trial): Promise<void> {
       () => trial.json('alarm list', []),
       () => trial.json('compact', ['--revision', 'latest', ...dry]),
     ],
-    async (run) => void (await run()),
+    (run) => run(),
   );
   await trial.json('drill', ['latest', '--store', 'fresh']);
   await each(
@@ -56,7 +56,7 @@ export async function otherCommands(trial: Trial): Promise<void> {
         await trial.json('snapshot delete', ['./imported', name, '--even-newest-verified', ...consent]);
       },
     ],
-    async (run) => void (await run()),
+    (run) => run(),
   );
   await trial.json('defrag', consent);
 }
@@ -73,7 +73,7 @@ export async function withoutQuorum(trial: Trial): Promise<void> {
       () => trial.json('doctor', [], { codes: [4] }),
       () => trial.json('recover', ['--dead', 'n2', '--dead', 'n3', ...consent, '--dry-run']),
     ],
-    async (run) => void (await run()),
+    (run) => run(),
   );
 }
 

@@ -18,14 +18,16 @@ export interface Ran {
 export const mark = 'KUBECTL_ETCD_SAMPLES';
 
 export async function until(what: string, isSo: () => Promise<boolean> | boolean, withinMs = 40_000): Promise<void> {
-  for (const endMs = Date.now() + withinMs; ; await sleep(100)) {
+  const endMs = Date.now() + withinMs;
+  for (;;) {
     let why: unknown = 'not so';
     try {
       if (await isSo()) return;
     } catch (thrown) {
       why = thrown;
     }
-    if (Date.now() > endMs) throw new Error(`${what} does not come: ${String(why)}`);
+    if (Date.now() > endMs) throw new Error(`${what} did not happen in time: ${String(why)}`);
+    await sleep(100);
   }
 }
 
@@ -76,7 +78,7 @@ export function answers(socketPath: string): Promise<boolean> {
 
 /** Uses a listening port as a lock, because it is released when the process ends. */
 export async function locked(): Promise<Server> {
-  for (let told = false; ; await sleep(200)) {
+  for (let told = false; ; told = true) {
     const server = createServer();
     const got = await new Promise<boolean>((resolve, reject) => {
       server.once('listening', () => resolve(true));
@@ -87,7 +89,7 @@ export async function locked(): Promise<Server> {
     });
     if (got) return server.unref();
     if (!told) process.stderr.write('another one runs on this machine; waiting for it\n');
-    told = true;
+    await sleep(200);
   }
 }
 
@@ -104,7 +106,7 @@ export async function killMarked(isMeant: (commandAndEnvironment: string) => boo
         return false;
       }
     });
-  for (const endMs = Date.now() + 10_000; Date.now() < endMs; await sleep(20)) {
+  for (const endMs = Date.now() + 10_000; Date.now() < endMs;) {
     const pids = left();
     if (pids.length === 0) return;
     for (const pid of pids)
@@ -113,5 +115,6 @@ export async function killMarked(isMeant: (commandAndEnvironment: string) => boo
       } catch {
         // The process has already ended.
       }
+    await sleep(20);
   }
 }

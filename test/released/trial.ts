@@ -131,7 +131,7 @@ export function has(name: string): boolean {
   return existsSync(join(root, name));
 }
 
-export async function each<Item>(items: readonly Item[], work: (item: Item) => Promise<void>): Promise<void> {
+export async function each<Item>(items: readonly Item[], work: (item: Item) => Promise<unknown>): Promise<void> {
   const waiting = [...items];
   const worker = async () => {
     for (let item = waiting.shift(); item !== undefined; item = waiting.shift()) await work(item);
