@@ -1,38 +1,36 @@
-// Amazon's client would ask the cloud's metadata service for what a test's store does not name.
+import { filesOf } from './test/environment/projects.ts';
+
+// Amazon's client would ask the cloud's metadata service for anything that a test's store leaves out.
 process.env['AWS_EC2_METADATA_DISABLED'] = 'true';
 
-/** One configuration, three projects: what runs in seconds, what starts real processes, what needs the lab. */
-const common = {
+/** test/environment/projects.ts decides which project a file belongs to. */
+const project = (name, settings) => ({
+  displayName: name,
+  testMatch: filesOf(name).map((file) => `<rootDir>/${file}`),
   transform: { '\\.ts$': '<rootDir>/test/strip-types.cjs', '\\.(?:yaml|sh|html)$': '<rootDir>/test/text-module.cjs' },
   extensionsToTreatAsEsm: ['.ts', '.yaml', '.sh'],
-  testEnvironment: 'node',
   modulePathIgnorePatterns: ['<rootDir>/dist/'],
-};
+  setupFilesAfterEnv: ['<rootDir>/test/environment/fixed-seed.ts'],
+  ...settings,
+});
 
-/** Within so many minutes a test begins or ends, or its file has failed: more than the longest may take. */
-const watched = (minutes) => ({
-  ...common,
+/** A file fails if no test begins or ends for `silentMinutes`. `timeScale` shortens the product's waits (core/time-scale.ts). */
+const watched = ({ silentMinutes, timeScale }) => ({
   testEnvironment: '<rootDir>/test/environment/watched.ts',
-  testEnvironmentOptions: { silentForMs: minutes * 60_000 },
+  testEnvironmentOptions: { silentForMs: silentMinutes * 60_000, timeScale },
 });
 
 export default {
   maxWorkers: 2,
-  // Two cores run the tests and what they start: a limit is there to end a hang, not to measure.
+  // Two cores run the tests and everything they start, so this limit only ends hangs.
   testTimeout: 30_000,
+  coverageProvider: 'v8',
+  coverageReporters: ['json'],
+  collectCoverageFrom: ['{core,agent,plugin}/**/*.ts', '!**/*.d.ts', '!**/*.generated.ts'],
   projects: [
-    {
-      ...common,
-      displayName: 'unit',
-      testMatch: [
-        '<rootDir>/test/{core,agent,bench,docs,environment,lab,plugin,krew,manifests,packaging,rooms,simulation}/**/*.test.ts',
-      ],
-    },
-    {
-      ...watched(6),
-      displayName: 'integration',
-      testMatch: ['<rootDir>/test/{integration,crash,stores}/**/*.test.ts'],
-    },
-    { ...watched(20), displayName: 'e2e', testMatch: ['<rootDir>/test/e2e/**/*.test.ts'] },
+    project('unit', { testEnvironment: '<rootDir>/test/environment/no-processes.ts' }),
+    project('story', watched({ silentMinutes: 6, timeScale: 1 })),
+    project('integration', watched({ silentMinutes: 6, timeScale: 0.25 })),
+    project('e2e', watched({ silentMinutes: 20, timeScale: 1 })),
   ],
 };

@@ -1,43 +1,105 @@
-/**
- * `test-results.ts FIRST [AGAIN]`: counts what Jest's `--json` reports say, for hack/test.sh. AGAIN is the second run of the files that failed in the
- * first, and stands in their place. Prints one word and what follows it a line: `counts PASSED FAILED`, `failed TEST`, `unsteady TEST` (failed, then
- * passed), and `again FILE` for each file that a second run would be of.
- */
-import { readFile } from 'node:fs/promises';
+/** Turns Jest's reports into the counts that hack/test.sh ends with. Pure. */
 import { relative } from 'node:path';
 
+/** The part of Jest's `--json` report that is used here. */
 interface Report {
   readonly testResults: readonly {
     readonly name: string;
     readonly status: string;
-    readonly assertionResults: readonly { readonly status: string; readonly fullName: string }[];
+    readonly startTime: number;
+    readonly endTime: number;
+    readonly assertionResults: readonly {
+      readonly status: string;
+      readonly fullName: string;
+      readonly duration?: number | null;
+    }[];
   }[];
 }
-type FileResult = Report['testResults'][number];
 
-// Jest's own report, of the run that hack/test.sh has just ended.
-const reportOf = async (path: string): Promise<Report> => JSON.parse(await readFile(path, 'utf8')) as Report;
-
-/** The tests of a file that failed; the file itself where it could not be run. */
-function failuresOf({ name, status, assertionResults }: FileResult): string[] {
-  const file = relative('.', name);
-  const failed = assertionResults.filter((test) => test.status === 'failed').map((test) => `${file}: ${test.fullName}`);
-  return failed.length === 0 && status === 'failed' ? [file] : failed;
+export interface FileResult {
+  readonly file: string;
+  readonly passed: number;
+  readonly skipped: number;
+  /** Titles of the failed cases, or what went wrong with the file as a whole. */
+  readonly failed: readonly string[];
+  /** Titles of the cases that failed at first and passed on the second run. */
+  readonly retried: readonly string[];
+  readonly seconds: number;
+  readonly caseSeconds: Readonly<Record<string, number>>;
 }
 
-const [firstPath = '', againPath] = process.argv.slice(2);
-const first = (await reportOf(firstPath)).testResults;
-const again = new Map(
-  (againPath === undefined ? [] : (await reportOf(againPath)).testResults).map((each) => [each.name, each]),
-);
-const last = first.map((each) => again.get(each.name) ?? each);
-const failed = last.flatMap(failuresOf);
-const passed = last.flatMap((each) => each.assertionResults).filter((test) => test.status === 'passed').length;
+/** One result for each file that Jest was asked to run. A file that is missing from the report has failed. */
+export function fileResults(run: {
+  readonly files: readonly string[];
+  readonly report: string | undefined;
+  /** Whether Jest's exit code was 0. */
+  readonly succeeded: boolean;
+}): FileResult[] {
+  const { testResults } = JSON.parse(run.report ?? '{"testResults":[]}') as Report;
+  const reported = new Map(testResults.map((each) => [relative('.', each.name).replaceAll('\\', '/'), each]));
+  const results = run.files.map((file): FileResult => {
+    const { status, startTime = 0, endTime = 0, assertionResults: cases = [] } = reported.get(file) ?? {};
+    const failed = cases.filter((each) => each.status === 'failed').map((each) => each.fullName);
+    const passed = cases.filter((each) => each.status === 'passed').length;
+    const isBroken = status === undefined || (status === 'failed' && failed.length === 0);
+    return {
+      file,
+      passed,
+      skipped: cases.length - passed - failed.length,
+      failed: isBroken ? ['the file did not run to its end'] : failed,
+      retried: [],
+      seconds: (endTime - startTime) / 1000,
+      caseSeconds: Object.fromEntries(cases.map(({ fullName, duration }) => [fullName, (duration ?? 0) / 1000])),
+    };
+  });
+  if (run.succeeded || results.some(({ failed }) => failed.length > 0)) return results;
+  return results.map((each, at) => (at === 0 ? { ...each, failed: ['Jest failed although no test did'] } : each));
+}
 
-const lines = [
-  `counts ${String(passed)} ${String(failed.length)}`,
-  ...failed.map((test) => `failed ${test}`),
-  ...first.flatMap(failuresOf).flatMap((test) => (failed.includes(test) ? [] : [`unsteady ${test}`])),
-  ...last.flatMap((each) => (failuresOf(each).length === 0 ? [] : [`again ${each.name}`])),
-];
-process.stdout.write(`${lines.join('\n')}\n`);
+/** The second run of a file replaces its first. */
+export function withRetries(first: readonly FileResult[], second: readonly FileResult[]): FileResult[] {
+  return first.map((before) => {
+    const after = second.find(({ file }) => file === before.file);
+    if (after === undefined) return before;
+    return { ...after, retried: before.failed.filter((title) => !after.failed.includes(title)) };
+  });
+}
+
+/** Counts the cases in a file's text, because loading the file may need root or the lab. A table counts as one case. */
+export function declaredCases(source: string): number {
+  return source.match(/^\s*(?:test|it)(?:All|Each)?[.(<]/gm)?.length ?? 0;
+}
+
+export interface Score {
+  readonly checks: readonly { readonly name: string; readonly passed: boolean }[];
+  readonly files: readonly FileResult[];
+  /** Files that were not run at all. */
+  readonly skipped: readonly { readonly files: number; readonly cases: number; readonly why: string }[];
+}
+
+/** The last line is always `N passed, N failed, N skipped`: other programs read it. */
+export function closingLines({ checks, files, skipped }: Score): { lines: string[]; passed: boolean } {
+  const titles = (kind: 'failed' | 'retried') =>
+    files.flatMap((each) => each[kind].map((title) => `${each.file}: ${title}`));
+  const failed = [...checks.filter(({ passed }) => !passed).map(({ name }) => name), ...titles('failed')];
+  const retried = titles('retried');
+  const passed = checks.filter((check) => check.passed).length + sum(files.map((each) => each.passed));
+  const skippedCases = sum(files.map((each) => each.skipped)) + sum(skipped.map(({ cases }) => cases));
+  const notRun = skipped.map(({ files: count, cases, why }) => `${cases} cases in ${count} files: ${why}`);
+  const lines = [
+    ...section('not run (a table counts as one case):', notRun),
+    ...section('failed once and passed when run again, which is a bug to fix:', retried),
+    ...section('failed:', failed),
+    `${retried.length} retried`,
+    `${passed} passed, ${failed.length} failed, ${skippedCases} skipped`,
+  ];
+  return { lines, passed: failed.length === 0 && passed > 0 };
+}
+
+function section(heading: string, items: readonly string[]): string[] {
+  return items.length === 0 ? [] : [heading, ...items.map((item) => `  ${item}`)];
+}
+
+function sum(numbers: readonly number[]): number {
+  return numbers.reduce((total, each) => total + each, 0);
+}

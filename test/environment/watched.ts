@@ -1,6 +1,6 @@
 /**
- * Node's environment with a watchdog beside it. Jest's time limits end a test that waits; one that blocks its own process, or a file that never comes to
- * its tests, would go on for as long as the machine is there.
+ * The environment of tests that start processes: Node's, with the project's time scale and a watchdog. Jest's timeouts end a test that waits, but not
+ * one that blocks its own process, or a file that never reaches its tests.
  */
 import { Worker } from 'node:worker_threads';
 import { TestEnvironment } from 'jest-environment-node';
@@ -10,6 +10,10 @@ export default class WatchedEnvironment extends TestEnvironment {
 
   constructor(...of: ConstructorParameters<typeof TestEnvironment>) {
     super(...of);
+    // The programs that a test starts inherit this.
+    this.global.process.env['KUBECTL_ETCD_TEST_TIME_SCALE'] = String(
+      of[0].projectConfig.testEnvironmentOptions['timeScale'],
+    );
     this.#watchdog = new Worker(new URL('watchdog.ts', import.meta.url), {
       workerData: { file: of[1].testPath, ...of[0].projectConfig.testEnvironmentOptions },
     });

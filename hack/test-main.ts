@@ -1,0 +1,116 @@
+/** The program behind hack/test.sh: which checks and tests belong to which tier. */
+import { availableParallelism } from 'node:os';
+import { basename, delimiter, dirname, join } from 'node:path';
+import { checkout, filesOf } from '../test/environment/projects.ts';
+import { readOptions, usage, type Options } from './test-options.ts';
+import { succeeds, TestRun, tool } from './test-run.ts';
+
+/** The lab stories of the second tier, most important first. `--all` runs every file in test/e2e. */
+const labStories = [
+  'restore',
+  'recover',
+  'backups',
+  'save',
+  'status',
+  'member',
+  'mid-stream',
+  'install',
+  'damaged-member',
+];
+
+/** The agents and the lab run only on Linux, so other systems test just these folders. */
+const portable = /^test\/(core|plugin|docs|rooms|environment)\//;
+const isLinux = process.platform === 'linux';
+const node = process.execPath;
+const cores = availableParallelism();
+
+async function firstTier(run: TestRun): Promise<void> {
+  await Promise.all([
+    run.check('types', tool('typescript/bin/tsc', '-p', '.')),
+    run.check('lint', tool('eslint/bin/eslint.js', '.')),
+    run.check('format', tool('prettier/bin/prettier.cjs', '--check', '.', '--log-level', 'warn')),
+  ]);
+  const hasEtcd = isLinux && (await succeeds([node, 'test/lab/fetch-etcd.ts', '3.5']));
+  if (!hasEtcd) run.skip(filesOf('story'), 'they need Linux and an etcd (set KUBECTL_ETCD_TEST_ETCD to its folder)');
+  const runsHere = (file: string) => isLinux || portable.test(file);
+  const unit = filesOf('unit');
+  run.skip(
+    unit.filter((file) => !runsHere(file)),
+    'they need Linux',
+  );
+  await run.tests('unit tests', [...(hasEtcd ? filesOf('story') : []), ...unit.filter(runsHere)], cores + 1);
+}
+
+async function integration(run: TestRun): Promise<void> {
+  await run.check('etcd is fetched', [node, 'test/lab/fetch-etcd.ts']);
+  // These wait for elections more than they compute.
+  await run.tests('integration tests', filesOf('integration'), cores * 2);
+  await run.check('compatible with the last release', ['test/released/check', '.']);
+}
+
+async function onLab(run: TestRun, files: readonly string[], ...flags: readonly string[]): Promise<void> {
+  if (await run.check(['lab is up', ...flags].join(' '), ['hack/lab', 'up', ...flags]))
+    for (const file of files) await run.tests([basename(file), ...flags].join(' '), [file], 1);
+  else run.skip(files, 'the lab did not start');
+  await run.check('lab is down', ['hack/lab', 'down']);
+}
+
+async function runTier(run: TestRun, tier: Options['tier']): Promise<void> {
+  await firstTier(run);
+  if (tier === 'first') run.skip(filesOf('integration'), 'left to --integration');
+  else await integration(run);
+
+  const stories = labStories.map((name) => `test/e2e/${name}.test.ts`);
+  const others = filesOf('e2e').filter((file) => !stories.includes(file));
+  if (tier === 'all') {
+    await onLab(run, [...stories, ...others]);
+    await onLab(run, [...stories, ...others], '--kubernetes', '1.20');
+    await run.check('the image builds, and has the files that the lab tests', ['hack/image-check']);
+    return;
+  }
+  if (tier === 'lab') await onLab(run, stories);
+  else run.skip(stories, 'left to --lab');
+  run.skip(others, 'left to --all');
+}
+
+/** `status` and `plugin/status` both name the room `status`. */
+function filesOfRoom(room: string): string[] {
+  const name = basename(room);
+  const isInRoom = (file: string) => [name, `${name}.test.ts`].includes(file.split('/')[2] ?? '');
+  return [...filesOf('unit'), ...filesOf('integration')].filter(isInRoom);
+}
+
+function prepareEnvironment({ tier }: Options): void {
+  process.chdir(checkout);
+  process.env['PATH'] = [dirname(node), process.env['PATH']].join(delimiter);
+  process.env['KUBECTL_ETCD_TEST_ALL'] = tier === 'all' ? 'yes' : 'no';
+  // The usual cache is in /var/cache, which only root can write to.
+  if (process.getuid?.() !== 0)
+    process.env['KUBECTL_ETCD_CACHE'] ??= join(checkout, 'node_modules/.cache/kubectl-etcd');
+}
+
+async function main(): Promise<number> {
+  const options = readOptions(process.argv.slice(2));
+  if (options === 'help') {
+    process.stdout.write(usage);
+    return 0;
+  }
+  if ('problem' in options) {
+    process.stderr.write(`error: ${options.problem}\n${usage}`);
+    return 2;
+  }
+  const room = options.room === undefined ? undefined : filesOfRoom(options.room);
+  if (room?.length === 0) {
+    process.stderr.write(
+      `error: there are no tests for a room named ${options.room ?? ''}; see the folders in test/\n`,
+    );
+    return 2;
+  }
+  prepareEnvironment(options);
+  using run = new TestRun(options);
+  if (await run.check('build', [node, 'build.ts']))
+    await (room === undefined ? runTier(run, options.tier) : run.tests('tests', room, cores));
+  return run.finish() ? 0 : 1;
+}
+
+process.exitCode = await main();

@@ -1,0 +1,106 @@
+/** Runs checks and Jest for hack/test-main.ts, and keeps the score. */
+import { spawn } from 'node:child_process';
+import { existsSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
+import { tmpdir } from 'node:os';
+import { join } from 'node:path';
+import { readSource } from '../test/environment/projects.ts';
+import { coverageByRoom, type Coverage } from './test-coverage.ts';
+import type { Options } from './test-options.ts';
+import { closingLines, declaredCases, fileResults, withRetries, type FileResult } from './test-results.ts';
+
+const durationsFile = '.test-durations.json';
+const progressEveryMs = 30_000;
+
+const say = (line: string) => process.stdout.write(`${line}\n`);
+const secondsSince = (ms: number) => Math.round((performance.now() - ms) / 1000);
+
+/** The command for a tool in node_modules. It avoids node_modules/.bin, whose scripts Windows runs only in a shell. */
+export function tool(script: string, ...flags: readonly string[]): string[] {
+  return [process.execPath, join('node_modules', script), ...flags];
+}
+
+export function succeeds([program = '', ...flags]: readonly string[], env = process.env): Promise<boolean> {
+  return new Promise((resolve) => {
+    const child = spawn(program, flags, { env, stdio: ['ignore', 'inherit', 'inherit'] });
+    child.once('exit', (code) => resolve(code === 0));
+    child.once('error', (error) => {
+      say(`cannot run ${program}: ${error.message}`);
+      resolve(false);
+    });
+  });
+}
+
+export class TestRun implements Disposable {
+  readonly #options: Options;
+  readonly #scratch = mkdtempSync(join(tmpdir(), 'kubectl-etcd-tests-'));
+  readonly #begunMs = performance.now();
+  readonly #checks: { readonly name: string; readonly passed: boolean }[] = [];
+  readonly #files: FileResult[] = [];
+  readonly #skipped: { readonly files: number; readonly cases: number; readonly why: string }[] = [];
+  readonly #coverage: Coverage[] = [];
+
+  constructor(options: Options) {
+    this.#options = options;
+  }
+
+  /** Runs a command that counts as one case. */
+  async check(name: string, command: readonly string[]): Promise<boolean> {
+    const begunMs = performance.now();
+    say(`${name} ...`);
+    const clock = setInterval(() => say(`${name}: ${secondsSince(begunMs)} s`), progressEveryMs);
+    const passed = await succeeds(command);
+    clearInterval(clock);
+    say(`${passed ? 'ok' : 'FAILED'}: ${name} (${secondsSince(begunMs)} s)`);
+    this.#checks.push({ name, passed });
+    return passed;
+  }
+
+  async tests(name: string, files: readonly string[], workers: number): Promise<void> {
+    const begunMs = performance.now();
+    let results = await this.#jest(files, workers);
+    const failing = results.filter(({ failed }) => failed.length > 0).map(({ file }) => file);
+    if (this.#options.again && failing.length > 0) {
+      say(`once more: ${failing.join(' ')}`);
+      results = withRetries(results, await this.#jest(failing, 1));
+    }
+    this.#files.push(...results);
+    const passed = results.every(({ failed }) => failed.length === 0);
+    say(`${passed ? 'ok' : 'FAILED'}: ${name} (${secondsSince(begunMs)} s)`);
+  }
+
+  /** Counts the cases of files that this run leaves out. */
+  skip(files: readonly string[], why: string): void {
+    const cases = files.filter(existsSync).reduce((sum, file) => sum + declaredCases(readSource(file)), 0);
+    if (files.length > 0) this.#skipped.push({ files: files.length, cases, why });
+  }
+
+  /** Prints the summary. @returns whether everything passed. */
+  finish(): boolean {
+    const slowestFirst = this.#files.toSorted((one, other) => other.seconds - one.seconds);
+    const durations = slowestFirst.map(({ file, seconds, caseSeconds }) => ({ file, seconds, cases: caseSeconds }));
+    writeFileSync(durationsFile, `${JSON.stringify(durations, null, 2)}\n`);
+    if (this.#options.coverage) for (const line of coverageByRoom(this.#coverage)) say(line);
+    say(`took ${secondsSince(this.#begunMs)} s; the slowest files (${durationsFile} has every case):`);
+    for (const { file, seconds } of slowestFirst.slice(0, 10)) say(`${seconds.toFixed(0).padStart(6)} s  ${file}`);
+    const { lines, passed } = closingLines({ checks: this.#checks, files: this.#files, skipped: this.#skipped });
+    for (const line of lines) say(line);
+    return passed;
+  }
+
+  async #jest(files: readonly string[], workers: number): Promise<FileResult[]> {
+    const folder = mkdtempSync(join(this.#scratch, 'jest-'));
+    const [report, coverage] = [join(folder, 'report.json'), join(folder, 'coverage-final.json')];
+    // A failed test may leave a server running, and without --forceExit Jest would wait for it.
+    const command = tool('jest/bin/jest.js', '--forceExit', `--maxWorkers=${workers}`, '--json');
+    command.push(`--outputFile=${report}`, '--reporters=default', '--reporters=./hack/test-progress.ts');
+    if (this.#options.coverage) command.push('--coverage', `--coverageDirectory=${folder}`);
+    const env = { ...process.env, NODE_OPTIONS: '--experimental-vm-modules --no-warnings' };
+    const succeeded = await succeeds([...command, '--runTestsByPath', ...files], env);
+    if (existsSync(coverage)) this.#coverage.push(JSON.parse(readFileSync(coverage, 'utf8')) as Coverage);
+    return fileResults({ files, succeeded, report: existsSync(report) ? readFileSync(report, 'utf8') : undefined });
+  }
+
+  [Symbol.dispose](): void {
+    rmSync(this.#scratch, { recursive: true, force: true });
+  }
+}

@@ -1,0 +1,33 @@
+/** The environment of unit tests: Node's, except that starting a process fails the test. This keeps the first tier fast and portable. */
+import childProcess from 'node:child_process';
+import { TestEnvironment } from 'jest-environment-node';
+
+const starters = ['exec', 'execFile', 'execFileSync', 'execSync', 'fork', 'spawn', 'spawnSync'] as const;
+const real = Object.fromEntries(starters.map((name) => [name, childProcess[name]]));
+
+export default class NoProcessesEnvironment extends TestEnvironment {
+  #refusal: Error | undefined;
+
+  override async setup(): Promise<void> {
+    await super.setup();
+    const refuse = (command: string): never => {
+      this.#refusal = new Error(
+        `a unit test may not start a process (${command}): put @integration in the file's first comment`,
+      );
+      throw this.#refusal;
+    };
+    Object.assign(childProcess, Object.fromEntries(starters.map((name) => [name, refuse])));
+  }
+
+  /** Fails the test even if the product caught the refusal and carried on. */
+  handleTestEvent(event: { readonly name: string; readonly test?: { readonly errors: unknown[] } }): void {
+    if (event.name !== 'test_done' || this.#refusal === undefined) return;
+    event.test?.errors.push(this.#refusal);
+    this.#refusal = undefined;
+  }
+
+  override async teardown(): Promise<void> {
+    Object.assign(childProcess, real);
+    await super.teardown();
+  }
+}

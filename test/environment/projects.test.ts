@@ -1,0 +1,46 @@
+import { expect, test } from '@jest/globals';
+import fc from 'fast-check';
+import { everything } from '../local/tier.ts';
+import { filesOf, projectOf } from './projects.ts';
+
+const spawns = "import { spawn } from 'node:child_process';";
+const others: Readonly<Record<string, string>> = {
+  'test/local/spawns.ts': spawns,
+  'test/local/indirect.ts': "import {\n  a,\n} from './spawns.ts';",
+  'test/local/circle.ts': "import { a } from './circle.ts';",
+  'core/spawns.ts': spawns,
+};
+
+test.each([
+  ['imports nothing', '', 'unit'],
+  ['starts a process', spawns, 'integration'],
+  ['has a helper that starts one', "import { a } from '../local/spawns.ts';", 'integration'],
+  ['has a helper whose helper starts one', "import { a } from '../local/indirect.ts';", 'integration'],
+  ['imports only types from such a helper', "import type { A } from '../local/spawns.ts';", 'unit'],
+  ['has helpers that import each other', "import { a } from '../local/circle.ts';", 'unit'],
+  ['tests code that could start a process', "import { a } from '../../core/spawns.ts';", 'unit'],
+  ['changes the owner of a file', "import { chown, rm } from 'node:fs/promises';", 'integration'],
+  ['says so', '/** Runs the hook. @integration */', 'integration'],
+])('a file that %s', (_, text, project) => {
+  expect(projectOf('test/core/a.test.ts', (path) => others[path] ?? text)).toBe(project);
+});
+
+test('the folder decides for tests on real clusters', () => {
+  const files = ['story', 'crash', 'stores', 'integration', 'e2e'].map((folder) => `test/${folder}/a.test.ts`);
+  expect(files.map((file) => projectOf(file, () => ''))).toEqual([
+    'story',
+    'integration',
+    'integration',
+    'integration',
+    'e2e',
+  ]);
+});
+
+test('sorts the files of this checkout', () => {
+  expect(filesOf('unit')).toContain('test/environment/projects.test.ts');
+  expect(filesOf('integration')).toContain('test/environment/watchdog.test.ts');
+});
+
+test('property tests have a fixed seed, except with --all', () => {
+  expect(fc.readConfigureGlobal().seed).toBe(everything ? undefined : 1);
+});

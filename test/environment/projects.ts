@@ -1,0 +1,60 @@
+/** Sorts the test files into Jest projects by their folder and their imports, so that nobody has to keep a list. */
+import { globSync, readFileSync } from 'node:fs';
+import { join, posix } from 'node:path';
+
+export type Project = 'unit' | 'story' | 'integration' | 'e2e';
+
+/** Returns the text of a file, given its path in the checkout with forward slashes. */
+export type ReadSource = (path: string) => string;
+
+export const checkout = join(import.meta.dirname, '../..');
+
+const folders: Readonly<Record<string, Project>> = {
+  story: 'story',
+  integration: 'integration',
+  crash: 'integration',
+  stores: 'integration',
+  e2e: 'e2e',
+};
+
+const needsMoreThanUnit = [
+  // Not `import * as`: the simulation imports the module that way in order to replace it.
+  /^import \{[^}]*\} from 'node:child_process'/m,
+  // Only root can give a file away.
+  /^import \{[^}]*\bl?chown(Sync)?\b[^}]*\} from 'node:fs/m,
+  // For tests in which only the product starts a process.
+  /^(\/\*\*| \*).*@integration\b/m,
+];
+
+const cache = new Map<string, string>();
+export const readSource: ReadSource = (path) => {
+  const text = cache.get(path) ?? readFileSync(join(checkout, path), 'utf8');
+  cache.set(path, text);
+  return text;
+};
+
+/** The text of a test file and of all helpers under test/ that it imports, directly or not. */
+export function sourcesOf(file: string, read = readSource): string[] {
+  const paths = new Set([file]);
+  for (const path of paths)
+    for (const [, imported = ''] of read(path).matchAll(/^(?:import|export) (?!type )[^;']*'(\.[^']+\.ts)';/gm)) {
+      const helper = posix.join(posix.dirname(path), imported);
+      if (helper.startsWith('test/')) paths.add(helper);
+    }
+  return [...paths].map((path) => read(path));
+}
+
+/** A test that starts processes or needs root is an integration test, whichever room it belongs to. */
+export function projectOf(file: string, read = readSource): Project {
+  const byFolder = folders[file.split('/')[1] ?? ''];
+  if (byFolder !== undefined) return byFolder;
+  const needsMore = sourcesOf(file, read).some((text) => needsMoreThanUnit.some((sign) => sign.test(text)));
+  return needsMore ? 'integration' : 'unit';
+}
+
+export function filesOf(project: Project): string[] {
+  return globSync('test/**/*.test.ts', { cwd: checkout })
+    .map((file) => file.replaceAll('\\', '/'))
+    .filter((file) => projectOf(file) === project)
+    .sort();
+}
