@@ -1,4 +1,7 @@
-/** Where things go is found out on the node: what is a mount point, where the write-ahead log is, what is free. */
+/**
+ * Where things go is found out on the node: what is a mount point, where the write-ahead log is, what is free.
+ * @integration because the survey asks etcd's tools for their versions.
+ */
 import { afterEach, beforeEach, describe, expect, test } from '@jest/globals';
 import { chmodSync, mkdirSync, mkdtempSync, rmSync, symlinkSync, writeFileSync } from 'node:fs';
 import { dirname, join } from 'node:path';

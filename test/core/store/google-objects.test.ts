@@ -1,4 +1,7 @@
-/** Google Cloud Storage, against a small server that answers as its documentation says: Google has none that could be run here. */
+/**
+ * Google Cloud Storage, against a small server that answers as its documentation says: Google has none that could be run here.
+ * @integration because Google's library tries to run gcloud.
+ */
 import { afterAll, afterEach, beforeAll, describe, expect, test } from '@jest/globals';
 import { generateKeyPairSync, randomBytes, verify } from 'node:crypto';
 import { once } from 'node:events';

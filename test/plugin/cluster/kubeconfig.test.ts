@@ -1,6 +1,7 @@
 /**
  * Every field of a kubeconfig, as the API server and a proxy see it. What is expected is what they saw of kubectl 1.33 with the same files
  * (client-go tools/clientcmd/api/v1).
+ * @integration because a kubeconfig can name a login program.
  */
 import { afterAll, beforeAll, beforeEach, expect, test } from '@jest/globals';
 import { mkdirSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
