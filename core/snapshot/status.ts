@@ -1,7 +1,7 @@
 /** What `etcdutl snapshot status` says of a database, to the digit, and what it does not: one scan over all pages in use. */
 import { checkDatabase, type CheckedDatabase } from './bbolt/check.ts';
 import type { Page } from './bbolt/page.ts';
-import { Crc32c } from './crc32c.ts';
+import { crc32c } from './crc32c.ts';
 import { encryptionOf, isEncrypted } from './encryption.ts';
 import { KeySet } from './key-set.ts';
 import { KeyValueParser } from './key-value.ts';
@@ -51,7 +51,7 @@ export async function readStatus(source: RandomAccess, options: StatusOptions = 
   await source.assertUnchanged();
   return {
     summary,
-    hash: tally.hash.value,
+    hash: tally.hash,
     totalEntries: checked.buckets.reduce((sum, bucket) => sum + bucket.keys, 0),
     revisions: entriesOf('key', checked.buckets),
     liveKeys: tally.live.size,
@@ -77,7 +77,7 @@ export async function readKeyContent(source: RandomAccess, signal?: AbortSignal)
     },
     signal,
   });
-  return { hash: tally.hash.value, revisions: entriesOf('key', buckets), liveKeys: tally.live.size };
+  return { hash: tally.hash, revisions: entriesOf('key', buckets), liveKeys: tally.live.size };
 }
 
 function entriesOf(bucket: string, buckets: CheckedDatabase['buckets']): number {
@@ -85,19 +85,19 @@ function entriesOf(bucket: string, buckets: CheckedDatabase['buckets']): number 
 }
 
 class Tally {
-  readonly hash = new Crc32c();
+  hash = 0;
   readonly live = new KeySet();
   readonly providers = new Map<string, { provider: string; keyName: string | undefined; revisions: number }>();
   readonly #parser = new KeyValueParser();
 
   bucket(name: string): void {
-    this.hash.update(Buffer.from(name));
+    this.hash = crc32c(Buffer.from(name), this.hash);
   }
 
   leaf(bucket: string, page: Page): void {
     if (page.count === 0) return;
     // Keys and values lie one after the other without gaps: the page's check made sure of it.
-    this.hash.update(page.bytes, page.keyStart(0), page.usedBytes);
+    this.hash = crc32c(page.bytes.subarray(page.keyStart(0), page.usedBytes), this.hash);
     if (bucket !== 'key') return;
     for (let index = 0; index < page.count; index++) this.#revision(page, index);
   }

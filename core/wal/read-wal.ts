@@ -2,7 +2,7 @@
 import { Failure } from '../failure.ts';
 import { NotProtobuf } from '../snapshot/protobuf.ts';
 import type { RandomAccess } from '../snapshot/source.ts';
-import { crcAfter } from './crc.ts';
+import { crc32c } from '../snapshot/crc32c.ts';
 import {
   entryIn,
   frameBytes,
@@ -160,7 +160,7 @@ class Reading {
       if (crc !== 0 && head.crc !== crc) throw new NotARecord(offset, 'it does not follow what is before it');
       crc = head.crc;
     } else {
-      for await (const piece of window.pieces(from, head.dataBytes)) crc = crcAfter(crc, piece);
+      for await (const piece of window.pieces(from, head.dataBytes)) crc = crc32c(piece, crc);
       if (crc !== head.crc) throw new NotARecord(offset, 'its checksum does not match');
     }
     const mostBytes = head.type === recordType.entry ? mostHeadBytes : mostDataBytes;

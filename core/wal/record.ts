@@ -2,7 +2,7 @@
  * A record of etcd's write-ahead log: eight bytes with its length and padding, a walpb.Record, and padding to a multiple of eight
  * (server/storage/wal; the same in 3.4 to 3.7).
  */
-import { crcAfter } from './crc.ts';
+import { crc32c } from '../snapshot/crc32c.ts';
 import { NotProtobuf, readFields, wire, WireReader } from '../snapshot/protobuf.ts';
 
 export const frameBytes = 8;
@@ -125,7 +125,7 @@ export function hardStateRecord({ term, vote, commit }: HardState, crc: number):
   ]);
   const record = Buffer.from([
     ...[1 << 3, recordType.state],
-    ...[2 << 3, ...varint(BigInt(crcAfter(crc, data)))],
+    ...[2 << 3, ...varint(BigInt(crc32c(data, crc)))],
     ...[(3 << 3) | wire.bytes, ...varint(BigInt(data.length))],
     ...data,
   ]);

@@ -29,6 +29,7 @@ const onlyIn: Readonly<Record<string, readonly string[]>> = {
   etcd3: ['agent/keys/etcd3-client.ts'],
   ssh2: ['core/store/sftp', 'plugin/ssh'],
   'age-encryption': ['core/seal'],
+  'crc-32': ['core/snapshot/crc32c.ts'],
   tar: ['core/archive'],
 };
 

@@ -1,4 +1,0 @@
-/** Made by hack/crc32c-wasm.ts. */
-export const distances = [767, 2524, 5275] as const;
-export const crc32cModule =
-  'AGFzbQEAAAABBgFgAn9/AAMCAQAFAwEABgcTAgZtZW1vcnkCAAZkaXZpZGUAAApGAUQAAkADQCAAIAFPDQEgACAA/QAEsJMFIAD9AATAswT9USAA/QAE8NcC/VEgAP0ABAD9Uf0LBLCTBSAAQRBqIQAMAAsLCw==';
