@@ -1,4 +1,4 @@
-import { afterAll, afterEach, beforeAll, beforeEach, describe, expect, jest, test } from '@jest/globals';
+import { afterAll, afterEach, beforeAll, beforeEach, describe, expect, test } from '@jest/globals';
 import { execFileSync } from 'node:child_process';
 import { createHash, randomBytes } from 'node:crypto';
 import { mkdir, readdir, readFile, stat, symlink, utimes, writeFile } from 'node:fs/promises';
@@ -139,24 +139,6 @@ test('the keys of a connection are made once and not with every packet, and what
     expect(client._sock.write).toBe(GatheringSocket.prototype.write);
   } finally {
     connection.end();
-  }
-});
-
-test('the memory of each packet is given back, there and back', async () => {
-  const store = await open('given-back');
-  const packets = 256;
-  const content = Buffer.alloc(packets * 32 * 1024, 'content');
-  const giving = jest.spyOn(Object.getPrototypeOf(content.buffer) as ArrayBuffer, 'transfer');
-  try {
-    await store.write('file', inPieces(content), {}, signal);
-    // Plain and encrypted, but for those that are short enough for the memory that Node shares.
-    expect(giving.mock.calls.length).toBeGreaterThan(packets * 1.5);
-    giving.mockClear();
-    expect((await readAll(store, 'file')).equals(content)).toBe(true);
-    expect(giving.mock.calls.length).toBeGreaterThan(packets);
-  } finally {
-    giving.mockRestore();
-    await store.close();
   }
 });
 

@@ -7,7 +7,7 @@ import { isConnectionError, storeUnreachable } from '../store-failure.ts';
 import { hostKeyAlgorithms, keyTypeFor, keyTypeOf, refuseHostKey } from './host-keys.ts';
 import type { KnownHostKey } from './host-keys.ts';
 import { SftpConnection } from './sftp-connection.ts';
-import { ciphers, GatheringSocket, giveBackPackets, keepKeyObjects } from './ssh-transport.ts';
+import { ciphers, GatheringSocket, keepKeyObjects } from './ssh-transport.ts';
 
 export interface SftpServer {
   readonly place: Extract<StoreUrl, { kind: 'sftp' }>;
@@ -127,7 +127,6 @@ async function connectOnce(
     });
   keepKeyObjects(client);
   const socket = GatheringSocket.to({ host: place.host, port: place.port });
-  giveBackPackets(client, socket);
   client.connect({
     sock: socket,
     username: ways[0]?.username ?? place.user,
