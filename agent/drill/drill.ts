@@ -2,6 +2,7 @@ import { statfs, rm } from 'node:fs/promises';
 import { join } from 'node:path';
 import { Failure } from '../../core/failure.ts';
 import type { DrillEvent, DrillReport } from '../../core/backup/drill-messages.ts';
+import { requireRoom, roomAt } from '../../core/files/room.ts';
 import type { SnapshotManifest } from '../../core/snapshot/manifest.ts';
 import { openFile } from '../../core/snapshot/source.ts';
 import { readKeyContent } from '../../core/snapshot/status.ts';
@@ -78,7 +79,7 @@ export async function runDrill(drill: Drill): Promise<DrillReport> {
     await makeFolders(folder);
     const tool = await findTool({ version, stateDirectory, root, etcdFolder });
     const program = await findEtcd({ version, stateDirectory, root, etcdFolder });
-    await requireRoom(folder, drill.expectedBytes, node);
+    await checkNeeds(drill.expectedBytes, place);
     await timed('fetch', (tell) => writeDatabase({ ...drill, file, tell }));
     const expected = await timed('verify', (tell) => verified({ file, manifest, node, signal, tell }));
     await timed('restore', (tell) =>
@@ -135,19 +136,21 @@ export function drillFolder(stateDirectory: string): string {
   return join(stateDirectory, 'drill');
 }
 
-/** The snapshot and the data that is made of it, and what has to stay free beside them. */
-async function requireRoom(folder: string, expectedBytes: number, node: string): Promise<void> {
-  const { bsize, blocks, bavail } = await statfs(folder);
-  const wanted = 2 * expectedBytes + reservedBytes({ blocks, bsize });
-  const free = bavail * bsize;
-  if (free >= wanted) return;
-  throw new Failure({
-    reason: 'drill-no-room',
-    what: 'not enough space here to test a restore',
-    node,
-    why: `the file system of ${folder} has ${free} bytes free, but ${wanted} are needed: twice the database, and a tenth that stays free`,
-    next: 'run the drill on another node, or give this one more disk; kubectl etcd kept list shows old data',
-  });
+/** Room for the snapshot and for the data that is built from it. */
+async function checkNeeds(expectedBytes: number, { stateDirectory, node }: DrillPlace): Promise<void> {
+  const folder = drillFolder(stateDirectory);
+  requireRoom(
+    await roomAt(folder),
+    { bytes: 2 * expectedBytes, inodes: 20, leaveFreeBytes: reservedBytes(await statfs(folder)) },
+    (why) =>
+      new Failure({
+        reason: 'drill-no-room',
+        what: `not enough space to test a restore on the file system of ${folder}`,
+        node,
+        why,
+        next: 'run the drill on another node, or give this one more disk; kubectl etcd kept list shows old data',
+      }),
+  );
 }
 
 /** Every page, etcd's own checksum, and the manifest where there is one; and what the snapshot says of itself. */

@@ -2,6 +2,7 @@ import { rm, rmdir } from 'node:fs/promises';
 import { join, posix } from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { Failure } from '../../core/failure.ts';
+import { requireRoom } from '../../core/files/room.ts';
 import type { NodeSurvey } from '../../core/operation/messages.ts';
 import { failureFrom } from '../../core/protocol/failure-record.ts';
 import { readHeld, type MemberFiles } from '../etcd/member-files.ts';
@@ -129,15 +130,18 @@ function stoppedMember(survey: NodeSurvey) {
       why: 'it does not answer, and has not since the agent was installed here',
       next: `kubectl etcd logs ${node}`,
     });
-  const wanted = places.usedBytes + besideDataBytes;
-  if (wanted > places.freeBytes)
-    throw new Failure({
-      reason: 'no-room',
-      what: `not enough space to copy the data on the file system of ${places.dataDir}`,
-      node,
-      why: `it needs ${wanted} bytes, but only ${places.freeBytes} are free`,
-      next: 'kubectl etcd kept list shows what earlier operations keep',
-    });
+  requireRoom(
+    places,
+    { bytes: places.usedBytes + besideDataBytes },
+    (why) =>
+      new Failure({
+        reason: 'no-room',
+        what: `not enough space to copy the data on the file system of ${places.dataDir}`,
+        node,
+        why,
+        next: 'kubectl etcd kept list shows what earlier operations keep',
+      }),
+  );
   const listed = members.find(({ id }) => id === raft.memberId)?.peerUrls ?? [];
   return {
     ...{ etcd, etcdVersion, places },

@@ -1,18 +1,9 @@
 /** How sizes, rates, durations and times read. Pure; everything takes plain numbers, with the unit in the parameter's name. */
+import { formatSize, oneDecimalBelow100 } from '../../core/files/format-size.ts';
 
-const sizeUnits = ['B', 'KiB', 'MiB', 'GiB', 'TiB'] as const;
+export { formatSize };
+
 const secondsPer = { minute: 60, hour: 3_600, day: 86_400, year: 365 * 86_400 } as const;
-
-/** `512 B`, `1.1 GiB`, `761 MiB`: binary units, one decimal below 100. Rounding never yields `1024 MiB`. */
-export function formatSize(sizeBytes: number): string {
-  let value = Math.max(0, sizeBytes);
-  let unit = 0;
-  while (unit < sizeUnits.length - 1 && Math.round(value) >= 1024) {
-    value /= 1024;
-    unit += 1;
-  }
-  return `${unit === 0 ? String(Math.round(value)) : oneDecimalBelow100(value)} ${sizeUnits[unit] ?? ''}`;
-}
 
 /** `131 MiB/s`. */
 export function formatRate(bytesPerSecond: number): string {
@@ -64,10 +55,6 @@ export function formatTime(time: Date): string {
 /** A time for the names of files: `20261121T101502Z`. */
 export function formatStamp(time: Date): string {
   return formatTime(time).replaceAll(/[-:]/g, '');
-}
-
-function oneDecimalBelow100(value: number): string {
-  return value < 99.95 ? value.toFixed(1) : value.toFixed(0);
 }
 
 type Unit = readonly [seconds: number, letter: string];

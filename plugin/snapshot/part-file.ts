@@ -1,9 +1,10 @@
 import { constants } from 'node:fs';
-import { open, rename, statfs, unlink, type FileHandle } from 'node:fs/promises';
+import { open, rename, unlink, type FileHandle } from 'node:fs/promises';
 import { dirname } from 'node:path';
 import { exitCode, Failure, messageOf, systemCode } from '../../core/failure.ts';
 import { GrowingFile } from '../../core/files/growing-file.ts';
 import { isTaken, nameOnce } from '../../core/files/name-once.ts';
+import { requireRoom, roomAt, type Room } from '../../core/files/room.ts';
 import { syncDirectory } from '../../core/files/sync-directory.ts';
 import { shell } from '../../core/shell.ts';
 
@@ -35,7 +36,8 @@ export class PartFile implements AsyncDisposable {
     options: { readonly expectedBytes: number; readonly replace: boolean },
   ): Promise<PartFile> {
     if (!options.replace && (await exists(path))) throw refused('file-exists', `${path} exists`, overwrite);
-    await requireRoom(path, options.expectedBytes);
+    const directory = dirname(path);
+    requireRoom(await roomIn(directory), { bytes: options.expectedBytes }, (why) => diskFull(directory, why));
     const partPath = `${path}.part`;
     try {
       const handle = await open(partPath, constants.O_WRONLY | constants.O_CREAT | constants.O_EXCL, 0o600);
@@ -89,16 +91,15 @@ export class PartFile implements AsyncDisposable {
 
 async function exists(path: string): Promise<boolean> {
   try {
-    // The directory itself missing is said by requireRoom.
+    // roomIn reports a missing directory.
     return await isTaken(path);
   } catch (cause) {
     throw unwritable(path, cause, exitCode.refused);
   }
 }
 
-async function requireRoom(path: string, expectedBytes: number): Promise<void> {
-  const directory = dirname(path);
-  const { bavail, bsize } = await statfs(directory).catch((cause: unknown) => {
+async function roomIn(directory: string): Promise<Room> {
+  return await roomAt(directory).catch((cause: unknown) => {
     if (systemCode(cause) === 'ENOENT')
       throw refused(
         'directory-missing',
@@ -107,14 +108,11 @@ async function requireRoom(path: string, expectedBytes: number): Promise<void> {
       );
     throw unwritable(directory, cause, exitCode.refused);
   });
-  const freeBytes = bavail * bsize;
-  if (freeBytes < expectedBytes)
-    throw refused(
-      'disk-full',
-      `not enough space for the snapshot in ${directory}`,
-      'free some space, or name a file on another disk',
-      `it needs ${mebibytes(expectedBytes)}, but only ${mebibytes(freeBytes)} is free`,
-    );
+}
+
+function diskFull(directory: string, why: string): Failure {
+  const what = `not enough space for the snapshot in ${directory}`;
+  return refused('disk-full', what, 'free some space, or name a file on another disk', why);
 }
 
 function unwritable(path: string, cause: unknown, exit: 1 | 5, writtenBytes = 0): Failure {

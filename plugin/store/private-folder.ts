@@ -1,9 +1,9 @@
-import { mkdtemp, readdir, rm, stat, statfs } from 'node:fs/promises';
+import { mkdtemp, readdir, rm, stat } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { exitCode, Failure } from '../../core/failure.ts';
 import { isOurs } from '../../core/files/owner.ts';
-import { formatSize } from '../report/units.ts';
+import { requireRoom, roomAt } from '../../core/files/room.ts';
 
 const prefix = 'kubectl-etcd-';
 /** A process that seems to be gone may be one of a container that shares this directory: its restore is not to lose its file. */
@@ -26,7 +26,7 @@ export class PrivateFolder implements AsyncDisposable {
    */
   static async create(neededBytes: number, directory = tmpdir()): Promise<PrivateFolder> {
     await removeLeftBehind(directory);
-    await requireRoom(directory, neededBytes);
+    requireRoom(await roomAt(directory), { bytes: neededBytes }, (why) => diskFull(directory, why));
     return new PrivateFolder(await mkdtemp(join(directory, `${prefix}${process.pid}-`)));
   }
 
@@ -39,14 +39,11 @@ export class PrivateFolder implements AsyncDisposable {
   }
 }
 
-async function requireRoom(directory: string, neededBytes: number): Promise<void> {
-  const { bavail, bsize } = await statfs(directory);
-  const freeBytes = bavail * bsize;
-  if (freeBytes >= neededBytes) return;
-  throw new Failure({
+function diskFull(directory: string, why: string): Failure {
+  return new Failure({
     reason: 'disk-full',
     what: `not enough space for the snapshot in ${directory}`,
-    why: `it needs ${formatSize(neededBytes)}, but only ${formatSize(freeBytes)} is free`,
+    why,
     next: 'free some space, or name a directory on another disk: TMPDIR=/DIRECTORY kubectl etcd ...',
     exit: exitCode.refused,
   });

@@ -1,9 +1,10 @@
 import { constants } from 'node:fs';
-import { open, rename, statfs, unlink } from 'node:fs/promises';
+import { open, rename, unlink } from 'node:fs/promises';
 import { join } from 'node:path';
 import { systemCode } from '../../failure.ts';
 import { GrowingFile } from '../../files/growing-file.ts';
 import { nameOnce } from '../../files/name-once.ts';
+import { requireRoom, roomAt } from '../../files/room.ts';
 import { syncDirectory } from '../../files/sync-directory.ts';
 import { partNameFor } from '../names.ts';
 import { fileExists, storeFull, storeInterrupted } from '../store-failure.ts';
@@ -42,7 +43,10 @@ export class PartFile implements AsyncDisposable {
     const { url, directory, name } = place;
     try {
       // What nobody has announced is small, as a manifest is: the file that it is for is there already.
-      if (expectedBytes !== undefined) await requireRoom(place, expectedBytes, leaveFreeBytes);
+      if (expectedBytes !== undefined)
+        requireRoom(await roomAt(place.directory), { bytes: expectedBytes, leaveFreeBytes }, (why) =>
+          storeFull(place.url, why),
+        );
       const partPath = join(directory, partNameFor(name));
       const handle = await open(partPath, constants.O_WRONLY | constants.O_CREAT | constants.O_EXCL, 0o600);
       return new PartFile(place, partPath, new GrowingFile(handle));
@@ -89,12 +93,4 @@ export class PartFile implements AsyncDisposable {
     await this.#file.close().catch(() => undefined);
     await unlink(this.#partPath).catch(() => undefined);
   }
-}
-
-async function requireRoom({ url, directory }: Place, expectedBytes: number, leaveFreeBytes: number): Promise<void> {
-  const { bavail, bsize } = await statfs(directory);
-  const freeBytes = bavail * bsize;
-  if (freeBytes >= expectedBytes + leaveFreeBytes) return;
-  const beside = leaveFreeBytes === 0 ? '' : `; ${leaveFreeBytes} must stay free for the node, which uses this disk`;
-  throw storeFull(url, `it needs ${expectedBytes} bytes, but only ${freeBytes} are free${beside}`);
 }

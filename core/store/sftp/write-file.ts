@@ -1,5 +1,6 @@
 import { posix } from 'node:path';
 import { Failure } from '../../failure.ts';
+import { requireRoom, type Room } from '../../files/room.ts';
 import { partNameFor } from '../names.ts';
 import { fileExists, storeFull, storeInterrupted } from '../store-failure.ts';
 import type { WriteOptions, Written } from '../store.ts';
@@ -44,7 +45,7 @@ export async function writeFile(
     // Said at once, not after gigabytes.
     if (!replace && (await raced(connection.statIfThere(path), signal)) !== undefined) throw fileExists(url, name);
     handle = await raced(openPart(place, part), signal);
-    await raced(requireRoom(place, expectedBytes), signal);
+    requireRoom(await raced(roomOnServer(place), signal), { bytes: expectedBytes }, (why) => storeFull(place.url, why));
     const sizeBytes = await raced(writeAll(connection, handle, source.bytes()), signal);
     // While the server's disk is busy, its processor has time.
     const digesting =
@@ -85,10 +86,9 @@ async function openPart({ connection, url, directory }: SftpPlace, part: string)
   return await connection.openFile(part, 'wx');
 }
 
-async function requireRoom({ connection, url, directory }: SftpPlace, expectedBytes: number): Promise<void> {
-  const freeBytes = await connection.freeBytes(directory)?.catch(() => undefined);
-  if (freeBytes !== undefined && freeBytes < expectedBytes)
-    throw storeFull(url, `it needs ${expectedBytes} bytes, but only ${freeBytes} are free`);
+/** Unknown where the server lacks OpenSSH's statvfs extension. */
+async function roomOnServer({ connection, directory }: SftpPlace): Promise<Room> {
+  return { freeBytes: await connection.freeBytes(directory)?.catch(() => undefined) };
 }
 
 /**

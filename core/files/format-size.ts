@@ -1,0 +1,16 @@
+const sizeUnits = ['B', 'KiB', 'MiB', 'GiB', 'TiB'] as const;
+
+/** `512 B`, `1.1 GiB`, `761 MiB`: binary units, one decimal below 100. Rounding never yields `1024 MiB`. */
+export function formatSize(sizeBytes: number): string {
+  let value = Math.max(0, sizeBytes);
+  let unit = 0;
+  while (unit < sizeUnits.length - 1 && Math.round(value) >= 1024) {
+    value /= 1024;
+    unit += 1;
+  }
+  return `${unit === 0 ? String(Math.round(value)) : oneDecimalBelow100(value)} ${sizeUnits[unit] ?? ''}`;
+}
+
+export function oneDecimalBelow100(value: number): string {
+  return value < 99.95 ? value.toFixed(1) : value.toFixed(0);
+}

@@ -1,0 +1,43 @@
+/** Whether something fits on a disk: the one check for the plugin, the agent and the stores. */
+import { statfs } from 'node:fs/promises';
+import type { Failure } from '../failure.ts';
+import { formatSize } from './format-size.ts';
+
+/** What is free on a file system, as `df` shows it. A figure that is missing is unknown, and never too small. */
+export interface Room {
+  readonly freeBytes: number | undefined;
+  readonly freeInodes?: number | undefined;
+}
+
+export interface RoomNeeded {
+  readonly bytes: number;
+  readonly inodes?: number;
+  /** Must still be free afterwards, because the node uses the same disk. */
+  readonly leaveFreeBytes?: number;
+}
+
+/** @throws what statfs throws. */
+export async function roomAt(folder: string): Promise<Room & Readonly<Record<'freeBytes' | 'totalBytes', number>>> {
+  const { blocks, bavail, bsize, files, ffree } = await statfs(folder);
+  // A file system that allocates inodes on demand, such as btrfs, reports a total of 0.
+  return { totalBytes: blocks * bsize, freeBytes: bavail * bsize, freeInodes: files > 0 ? ffree : undefined };
+}
+
+/** Why it doesn't fit, with both figures; undefined if it does. */
+export function whyNoRoom(
+  { freeBytes = Infinity, freeInodes = Infinity }: Room,
+  { bytes, inodes = 0, leaveFreeBytes = 0 }: RoomNeeded,
+): string | undefined {
+  if (freeBytes < bytes + leaveFreeBytes) {
+    const reserve = leaveFreeBytes === 0 ? '' : `, and ${formatSize(leaveFreeBytes)} must stay free for the node`;
+    return `it needs ${formatSize(bytes)}${reserve}, but only ${formatSize(freeBytes)} is free`;
+  }
+  if (freeInodes >= inodes) return undefined;
+  return `it is out of inodes: ${freeInodes} free, ${inodes} needed`;
+}
+
+/** @throws {Failure} the one that `failure` makes of the figures. */
+export function requireRoom(room: Room, needed: RoomNeeded, failure: (why: string) => Failure): void {
+  const why = whyNoRoom(room, needed);
+  if (why !== undefined) throw failure(why);
+}
