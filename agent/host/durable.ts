@@ -16,7 +16,7 @@ export async function renameDurably(from: string, to: string): Promise<void> {
 /** A file for root alone, or with the owner and the mode of another one. Whole when it is there at all, whatever happens to the power. */
 export async function writeDurably(
   path: string,
-  text: string,
+  text: string | Buffer,
   { like, mode = 0o600 }: { readonly like?: string | undefined; readonly mode?: number } = {},
 ): Promise<void> {
   // A name that the kubelet and systemd pass over.

@@ -1,6 +1,7 @@
 /** A file of configuration that says something else for a while. */
 import { link, readFile } from 'node:fs/promises';
 import { dirname } from 'node:path';
+import { decodeYaml, encodeLike } from '../../core/files/yaml-encoding.ts';
 import { isThere, makeFolders, renameDurably, syncPath, writeDurably } from './durable.ts';
 import type { HostRoot } from './root.ts';
 
@@ -23,7 +24,8 @@ export async function editKeepingOriginal(
     await link(file, aside);
     await syncPath(dirname(aside));
   }
-  await writeDurably(file, edit(await readFile(aside, 'utf8')), { like: aside });
+  const original = await readFile(aside);
+  await writeDurably(file, encodeLike(original, edit(decodeYaml(original))), { like: aside });
 }
 
 /** The original again, where there is one aside. */

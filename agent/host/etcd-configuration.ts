@@ -44,7 +44,7 @@ export async function tryFlags(workload: Workload, flags: EtcdFlags, root: HostR
   // A fence, or an operation that is over, has put it aside already.
   const isAside = workload.by === 'static-pod' && !(await isThere(await root.here(workload.file)));
   const file = isAside && configuration.file === workload.file ? workload.aside : configuration.file;
-  configuration.withFlags(await root.readText(file, yamlLimitBytes), flags);
+  configuration.withFlags(await root.readYaml(file, yamlLimitBytes), flags);
 }
 
 /** JSON knows no undefined. */

@@ -2,6 +2,7 @@ import { posix } from 'node:path';
 import { Failure } from '../../core/failure.ts';
 import type { Workload } from '../../core/operation/workload.ts';
 import { yamlLimitBytes } from '../../core/bounded-yaml.ts';
+import { isThere } from './durable.ts';
 import { kubeletSetting } from './kubelet.ts';
 import { rancherFolder } from './rancher-folder.ts';
 import type { HostRoot } from './root.ts';
@@ -56,8 +57,7 @@ export async function withStopped(
   );
   const read = await Promise.all(
     aside.map(async ({ file, aside: path }) => {
-      const text = await root.readTextIfThere(path);
-      const pod = text === undefined ? undefined : parseManifest(Buffer.from(text), path);
+      const pod = (await isThere(await root.here(path))) ? parseManifest(await root.readFile(path), path) : undefined;
       return pod === undefined ? [] : [{ file, pod }];
     }),
   );

@@ -43,7 +43,7 @@ export async function readInvocation({ root, source, invocation, hostPath }: Inv
       next: `mount ${configFile} from the host, or set etcd's options as flags`,
     });
   }
-  const member = withObstacles(readMember(readConfigFile(await root.readText(path), path), hostPath), source);
+  const member = withObstacles(readMember(readConfigFile(await root.readYaml(path), path), hostPath), source);
   return { ...member, etcd: { ...member.etcd, configFile: path } };
 }
 

@@ -2,6 +2,7 @@ import { constants } from 'node:fs';
 import { open, readdir } from 'node:fs/promises';
 import { join } from 'node:path';
 import { Failure, messageOf, systemCode } from '../../core/failure.ts';
+import { decodeYaml } from '../../core/files/yaml-encoding.ts';
 import { pathOnHost } from '../../core/host-path.ts';
 import { createHash } from 'node:crypto';
 import { yamlLimitBytes } from '../../core/bounded-yaml.ts';
@@ -83,7 +84,12 @@ export class HostRoot {
     return (await this.readFile(hostPath, limitBytes)).toString('utf8');
   }
 
-  /** The same, and undefined where there is no such file: for what need not be there. */
+  /** The text of a manifest or of etcd's configuration file, in any encoding that those programs accept. */
+  async readYaml(hostPath: string, limitBytes?: number): Promise<string> {
+    return decodeYaml(await this.readFile(hostPath, limitBytes));
+  }
+
+  /** Like `readText`, and undefined where there is no such file: for what need not be there. */
   async readTextIfThere(hostPath: string): Promise<string | undefined> {
     try {
       return await this.readText(hostPath);

@@ -2,6 +2,7 @@ import { posix } from 'node:path';
 import * as v from 'valibot';
 import { Failure, messageOf } from '../../core/failure.ts';
 import { parseRememberedYaml } from '../../core/bounded-yaml.ts';
+import { decodeYaml } from '../../core/files/yaml-encoding.ts';
 import { imageName, recogniseEtcd, type Invocation } from './command-line.ts';
 import { throughMounts } from './container-run.ts';
 import { unknown as unknownValue } from './shell-words.ts';
@@ -81,7 +82,7 @@ export function parseManifest(bytes: Buffer, file: string): Pod | undefined {
 
 function parseFirstDocument(bytes: Buffer, file: string): unknown {
   try {
-    return parseRememberedYaml(bytes.toString('utf8'));
+    return parseRememberedYaml(decodeYaml(bytes));
   } catch (cause) {
     throw unreadable(file, messageOf(cause), cause);
   }

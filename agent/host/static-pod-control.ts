@@ -75,7 +75,7 @@ export class StaticPodControl implements WorkloadControl {
       if (configuration !== undefined && options.edit !== undefined)
         await editKeepingOriginal(configuration, options.edit, root);
       if (ofManifest === undefined) await renameDurably(aside, file);
-      else await writeDurably(file, ofManifest(await root.readText(kept, yamlLimitBytes)), { like: aside });
+      else await writeDurably(file, ofManifest(await root.readYaml(kept, yamlLimitBytes)), { like: aside });
     } else if (await isThere(aside)) await this.#assertOurs(ofManifest);
     await this.#untilRunning(file, options);
   }
@@ -84,8 +84,8 @@ export class StaticPodControl implements WorkloadControl {
   async #assertOurs(edit: ((text: string) => string) | undefined): Promise<void> {
     const { root } = this.#parts;
     const [placed, kept] = await Promise.all([
-      root.readText(this.#pod.file, yamlLimitBytes),
-      root.readText(this.#pod.aside, yamlLimitBytes),
+      root.readYaml(this.#pod.file, yamlLimitBytes),
+      root.readYaml(this.#pod.aside, yamlLimitBytes),
     ]);
     if (placed !== (edit === undefined ? kept : edit(kept))) throw this.#cameBack();
   }

@@ -4,6 +4,7 @@ import type { NodeSurvey } from '../../core/operation/messages.ts';
 import type { Workload } from '../../core/operation/workload.ts';
 import { findApiServer } from '../host/api-server.ts';
 import { yamlLimitBytes } from '../../core/bounded-yaml.ts';
+import { isThere } from '../host/durable.ts';
 import { serversFileOf, withEtcdServers } from '../host/etcd-servers.ts';
 import type { Manifests } from '../host/manifest-directory.ts';
 import type { HostNode, HostRoot } from '../host/root.ts';
@@ -31,7 +32,7 @@ async function whyFixed(list: string, workload: Workload, { root }: { readonly r
   if (file === undefined) return 'no file below /etc contains the whole list';
   const aside = workload.by === 'static-pod' ? workload.aside : file;
   try {
-    const text = (await root.readTextIfThere(file)) ?? (await root.readText(aside, yamlLimitBytes));
+    const text = await root.readYaml((await isThere(await root.here(file))) ? file : aside, yamlLimitBytes);
     withEtcdServers(text, { from: list, to: anyServers }, workload);
     return undefined;
   } catch (thrown) {

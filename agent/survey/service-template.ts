@@ -46,7 +46,7 @@ export async function serviceFor(
     kind: isEnvironment ? 'environment' : 'unit',
   }));
   if (etcd.configFile !== undefined)
-    texts.push({ path: etcd.configFile, text: await root.readText(etcd.configFile), kind: 'config-file' });
+    texts.push({ path: etcd.configFile, text: await root.readYaml(etcd.configFile), kind: 'config-file' });
   const changed = new Map(texts.map((each) => [each.path, serviceFileFor(each, exchanged)]));
   const folder = posix.dirname(etcd.program);
   const copied = [

@@ -41,7 +41,7 @@ async function draftFor(
       node,
       next: `on the other node, without starting it: create ${source} and its environment file, with that node's name and addresses; then try again`,
     });
-  const text = await root.readText(source, yamlLimitBytes);
+  const text = await root.readYaml(source, yamlLimitBytes);
   const draft =
     host === 'static-pod' ? manifestFor(text, wanted, source) : descriptionFor(text, wanted, posix.dirname(source));
   return { host, fileName: posix.basename(source), text: draft };

@@ -1,0 +1,20 @@
+/** etcd and the kubelet read YAML in UTF-8, or in UTF-16 with a byte-order mark, which is what PowerShell's `>` writes (go-yaml, readerc.go). */
+
+/** The text of a YAML file, with its line ends unchanged. */
+export function decodeYaml(bytes: Buffer): string {
+  const encoding = utf16Of(bytes);
+  return encoding === undefined ? bytes.toString('utf8') : new TextDecoder(encoding).decode(bytes);
+}
+
+/** Edited text in the encoding of the file that it was decoded from. */
+export function encodeLike(original: Buffer, text: string): Buffer {
+  const encoding = utf16Of(original);
+  if (encoding === undefined) return Buffer.from(text);
+  const bytes = Buffer.from(`\uFEFF${text}`, 'utf16le');
+  return encoding === 'utf-16be' ? bytes.swap16() : bytes;
+}
+
+function utf16Of([first, second]: Buffer): 'utf-16le' | 'utf-16be' | undefined {
+  if (first === 0xff && second === 0xfe) return 'utf-16le';
+  return first === 0xfe && second === 0xff ? 'utf-16be' : undefined;
+}
