@@ -3,6 +3,7 @@ import { dirname, join } from 'node:path';
 import * as v from 'valibot';
 import { runRecord, type RunRecord } from '../../core/backup/node-state.ts';
 import { systemCode } from '../../core/failure.ts';
+import { SerialQueue } from '../../core/serial-queue.ts';
 import { backupFolder } from '../resident/places.ts';
 
 /** Of a schedule an hour that is half a year; at some 600 bytes each a few megabytes at most. */
@@ -18,7 +19,7 @@ export class RunRecords {
   readonly #listeners: ((record: RunRecord) => void)[] = [];
   #runs: RunRecord[] = [];
   /** One after the other: each appends to what the one before has left. */
-  #turn: Promise<unknown> = Promise.resolve();
+  readonly #writes = new SerialQueue();
 
   constructor(stateDirectory: string) {
     this.#path = join(stateDirectory, backupFolder, 'runs.jsonl');
@@ -47,9 +48,7 @@ export class RunRecords {
   async append(record: RunRecord): Promise<void> {
     this.#runs.push(record);
     for (const listener of this.#listeners) listener(record);
-    const appended = this.#turn.then(() => this.#write(record));
-    this.#turn = appended.catch(() => undefined);
-    await appended;
+    await this.#writes.run(() => this.#write(record));
   }
 
   async #write(record: RunRecord): Promise<void> {

@@ -1,7 +1,7 @@
 import { setTimeout as sleep } from 'node:timers/promises';
 import { Failure, messageOf } from '../../core/failure.ts';
+import { requestText } from '../../core/http.ts';
 import type { ApiServerPlace } from '../../core/operation/places.ts';
-import { requestPage } from '../etcd/read-page.ts';
 import { administratorPairs, type ClientPair } from './administrators.ts';
 import type { HostNode } from './root.ts';
 
@@ -86,11 +86,9 @@ async function askAs(
   signal: AbortSignal,
 ): Promise<ApiAnswer> {
   const headers = json === undefined ? {} : { 'content-type': contentType };
-  const { status, text } = await requestPage(
-    new URL(path, url),
-    { ...{ method, headers, timeout: answerWithinMs, rejectUnauthorized: false, signal }, ...pair },
-    json === undefined ? undefined : JSON.stringify(json),
-  );
+  const body = json === undefined ? undefined : JSON.stringify(json);
+  const connection = { agent: false, timeout: answerWithinMs, rejectUnauthorized: false, ...pair };
+  const { status, text } = await requestText(new URL(path, url), { ...connection, method, headers, body, signal });
   return { status, body: text };
 }
 

@@ -1,6 +1,6 @@
-import { once } from 'node:events';
-import { Agent as HttpAgent, request as httpRequest, type IncomingMessage } from 'node:http';
-import { Agent as HttpsAgent, request as httpsRequest } from 'node:https';
+import { Agent as HttpAgent } from 'node:http';
+import { Agent as HttpsAgent } from 'node:https';
+import { sendRequest } from '../../core/http.ts';
 
 const answersWithinMs = 15_000;
 
@@ -32,18 +32,14 @@ function teamsCard(text: string): object {
 /** @throws why it was not taken, without the address: that is a password. */
 export async function postNews(url: string, message: Message): Promise<void> {
   const target = new URL(url);
-  const isTls = target.protocol === 'https:';
-  const way = { proxyEnv: process.env };
-  const asked = (isTls ? httpsRequest : httpRequest)(target, {
+  const Agent = target.protocol === 'https:' ? HttpsAgent : HttpAgent;
+  const answer = await sendRequest(target, {
     method: 'POST',
-    agent: isTls ? new HttpsAgent(way) : new HttpAgent(way),
+    agent: new Agent({ proxyEnv: process.env }),
     headers: { 'content-type': 'application/json' },
+    body: JSON.stringify(bodyFor(url, message)),
     signal: AbortSignal.timeout(answersWithinMs),
   });
-  // One that comes after the answer is nobody's any more, and would end the agent.
-  asked.on('error', () => undefined);
-  asked.end(JSON.stringify(bodyFor(url, message)));
-  const [answer] = (await once(asked, 'response')) as [IncomingMessage];
   const { statusCode = 0 } = answer;
   // What else it has to say may have no end.
   answer.destroy();

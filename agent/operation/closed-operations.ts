@@ -2,6 +2,7 @@ import { appendFile, readFile } from 'node:fs/promises';
 import { join } from 'node:path';
 import * as v from 'valibot';
 import { journalRecord } from '../../core/operation/journal.ts';
+import { SerialQueue } from '../../core/serial-queue.ts';
 
 /** What a step that saves what is there says of it. The cluster is not in those of the first versions. */
 const saved = v.object({ file: v.string(), revision: v.number(), clusterId: v.optional(v.string()) });
@@ -31,7 +32,8 @@ export class ClosedOperations {
   readonly #folder: string;
   readonly #file: string;
   readonly #known = new Map<string, ClosedOperation>();
-  #turn: Promise<void> | undefined;
+  readonly #reads = new SerialQueue();
+  #isLoaded = false;
 
   constructor(options: { readonly folder: string; readonly file: string }) {
     this.#folder = options.folder;
@@ -41,9 +43,10 @@ export class ClosedOperations {
   /** Those of these operations that are closed, the last to be closed first. */
   async among(ids: readonly string[]): Promise<ClosedOperation[]> {
     // One after the other: what was read for the first need not be read for the second.
-    const mine = (this.#turn ?? this.#load()).then(() => this.#readNew(ids));
-    this.#turn = mine.catch(() => undefined);
-    await mine;
+    await this.#reads.run(async () => {
+      if (!this.#isLoaded) await this.#load().finally(() => (this.#isLoaded = true));
+      await this.#readNew(ids);
+    });
     return ids.flatMap((id) => this.#known.get(id) ?? []).sort((one, other) => (isAfter(one, other) ? -1 : 1));
   }
 

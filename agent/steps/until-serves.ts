@@ -1,5 +1,5 @@
 import { setTimeout as sleep } from 'node:timers/promises';
-import { requestPage } from '../etcd/read-page.ts';
+import { requestText } from '../../core/http.ts';
 import type { StepContext } from './step.ts';
 
 /** It reads a large database first. */
@@ -12,7 +12,7 @@ export async function untilServes(url: string, { signal, progress }: StepContext
   progress('waiting for etcd to serve');
   for (const endMs = performance.now() + servesWithinMs; performance.now() < endMs;) {
     const late = AbortSignal.any([signal, AbortSignal.timeout(answersWithinMs)]);
-    if ((await requestPage(new URL(url), { signal: late }).catch(() => undefined)) !== undefined) return;
+    if ((await requestText(url, { agent: false, signal: late }).catch(() => undefined)) !== undefined) return;
     await sleep(lookEveryMs, undefined, { signal });
   }
 }

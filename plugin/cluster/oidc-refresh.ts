@@ -1,9 +1,8 @@
 import { readFileSync } from 'node:fs';
-import { Agent, request } from 'node:https';
-import type { IncomingMessage } from 'node:http';
-import { text } from 'node:stream/consumers';
+import { Agent } from 'node:https';
 import * as v from 'valibot';
 import { defined } from '../../core/defined.ts';
+import { requestText } from '../../core/http.ts';
 import { requestTimeoutMs } from './request-json.ts';
 import type { LoginContext } from './exec-plugin.ts';
 import { knownAuthorities } from './known-authorities.ts';
@@ -64,20 +63,17 @@ async function requestToken(
   const { settings, context, form, login } = options;
   const proxy = proxyFor(url, context.environment);
   const late = AbortSignal.timeout(requestTimeoutMs);
-  const response = await new Promise<IncomingMessage>((resolve, reject) => {
-    request(url, {
-      method: form === undefined ? 'GET' : 'POST',
-      ...(form === undefined ? {} : { headers: { 'content-type': 'application/x-www-form-urlencoded' } }),
-      ...defined({ auth: login }),
-      agent: new Agent({ ca: authorityOf(settings), proxyEnv: defined({ HTTPS_PROXY: proxy }) }),
-      signal: context.signal === undefined ? late : AbortSignal.any([context.signal, late]),
-    })
-      .on('response', resolve)
-      .on('error', reject)
-      .end(form && new URLSearchParams(form).toString());
+  // A refresh token must not travel in the clear.
+  if (new URL(url).protocol !== 'https:') throw new Error(`${url} does not use HTTPS`);
+  const { status, text } = await requestText(url, {
+    method: form === undefined ? 'GET' : 'POST',
+    ...(form === undefined ? {} : { headers: { 'content-type': 'application/x-www-form-urlencoded' } }),
+    ...defined({ auth: login }),
+    body: form && new URLSearchParams(form).toString(),
+    agent: new Agent({ ca: authorityOf(settings), proxyEnv: defined({ HTTPS_PROXY: proxy }) }),
+    signal: context.signal === undefined ? late : AbortSignal.any([context.signal, late]),
   });
-  const body = await text(response);
-  return { status: response.statusCode ?? 0, body: parsed(body) };
+  return { status, body: parsed(text) };
 }
 
 function authorityOf({ 'idp-certificate-authority-data': data, 'idp-certificate-authority': file }: Settings) {

@@ -1,0 +1,48 @@
+/** The one HTTP/1 client, for everything that has no SDK. Agents speak HTTP/2: see the plugin's agent session. */
+import { request as requestPlain, type IncomingHttpHeaders, type IncomingMessage } from 'node:http';
+import { request as requestTls, type RequestOptions } from 'node:https';
+
+export interface HttpRequest extends RequestOptions {
+  readonly body?: Buffer | string | undefined;
+}
+
+export interface HttpAnswer {
+  readonly status: number;
+  readonly headers: IncomingHttpHeaders;
+  readonly text: string;
+}
+
+/** The largest answers that we expect are etcd's metrics, at 100 to 300 KiB. */
+const usualLimitBytes = 4 * 1024 * 1024;
+
+/**
+ * Sends a request and resolves when the headers have arrived, whatever the status. The caller must read or destroy the
+ * response. `timeout` ends a connection that is idle for so many milliseconds.
+ * @throws the error of the connection or the signal.
+ */
+export function sendRequest(url: URL | string, { body, ...options }: HttpRequest): Promise<IncomingMessage> {
+  return new Promise((resolve, reject) => {
+    const target = new URL(url);
+    const request = (target.protocol === 'https:' ? requestTls : requestPlain)(target, options, resolve);
+    const { timeout } = options;
+    if (timeout !== undefined)
+      request.on('timeout', () => request.destroy(new Error(`no answer within ${timeout / 1000} s`)));
+    request.on('error', reject).end(body);
+  });
+}
+
+/** Sends a request and reads the whole answer. @throws like `sendRequest`, and if the answer exceeds `limitBytes`. */
+export async function requestText(
+  url: URL | string,
+  { limitBytes = usualLimitBytes, ...request }: HttpRequest & { readonly limitBytes?: number },
+): Promise<HttpAnswer> {
+  const response = await sendRequest(url, request);
+  const chunks: Buffer[] = [];
+  let lengthBytes = 0;
+  for await (const chunk of response as AsyncIterable<Buffer>) {
+    lengthBytes += chunk.length;
+    if (lengthBytes > limitBytes) throw new Error(`the answer is larger than ${limitBytes} bytes`);
+    chunks.push(chunk);
+  }
+  return { status: response.statusCode ?? 0, headers: response.headers, text: Buffer.concat(chunks).toString() };
+}
