@@ -1,4 +1,5 @@
 import tseslint from 'typescript-eslint';
+import { noUnobservedPromise } from './hack/lint/no-unobserved-promise.ts';
 
 export default tseslint.config(
   { ignores: ['dist/', 'coverage/', 'node_modules/'] },
@@ -21,5 +22,10 @@ export default tseslint.config(
       eqeqeq: 'error',
       'max-lines': ['error', { max: 400, skipComments: true, skipBlankLines: true }],
     },
+  },
+  {
+    files: ['{agent,core,plugin}/**/*.ts'],
+    plugins: { own: { rules: { 'no-unobserved-promise': noUnobservedPromise } } },
+    rules: { 'own/no-unobserved-promise': 'error' },
   },
 );

@@ -3,11 +3,13 @@
  * exec stream). Each loads only what it needs.
  */
 import { readConfiguration } from './configuration.ts';
+import { stayAlive } from './serve/stay-alive.ts';
 
 // node:http2 names a server by its address where it has no name, and then warns that TLS ignores that: as it should.
 process.noDeprecation = true;
 // It would make any server an etcd, a store or another agent.
 delete process.env['NODE_TLS_REJECT_UNAUTHORIZED'];
+stayAlive((line) => process.stderr.write(`kubectl-etcd-agent: ${line}\n`));
 
 async function main(command: string): Promise<number> {
   const configuration = readConfiguration(process.env);

@@ -30,6 +30,7 @@ export async function* streamSnapshot(
     stream.setTimeout(silenceMs, () => {
       if (!stream.isPaused()) stream.destroy(new Error(`etcd sent nothing for ${silenceMs / 1000} s`));
     });
+    // eslint-disable-next-line own/no-unobserved-promise -- never rejects
     const outcome = outcomeOf(stream);
     try {
       yield* joinSmall(stream);

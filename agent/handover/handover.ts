@@ -26,6 +26,8 @@ export class Handover {
     this.#stateDirectory = stateDirectory;
     this.#find = find;
     this.#swept = sweep(stateDirectory);
+    // A failure is reported when the next snapshot arrives.
+    this.#swept.catch(() => undefined);
   }
 
   /** @throws {Failure} `handover-refused` where no installer does. */

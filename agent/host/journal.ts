@@ -30,6 +30,8 @@ async function* journal(
 ): AsyncGenerator<Buffer, void, undefined> {
   const [program = 'journalctl', ...before] = await hostProgram('journalctl', of.root);
   const child = spawn(program, [...before, ...words], { stdio: ['ignore', 'pipe', 'pipe'] });
+  // First of all: when file descriptors have run out, the child has no pipes, the next lines throw, and 'error' follows.
+  child.on('error', () => undefined);
   const stop = () => child.kill('SIGTERM');
   signal.addEventListener('abort', stop);
   let complaint = '';

@@ -82,18 +82,18 @@ function staticPodResidence(
   folder: string,
   image: string,
 ): Residence {
-  const manifest = new HostRoot(hostRoot).here(join(folder, staticPodFile));
+  const manifest = () => new HostRoot(hostRoot).here(join(folder, staticPodFile));
   return {
     kind: 'static-pod',
     settle: async (anew) => {
       // A pod is made anew when its manifest changes; the kubelet starts a container that has died by itself.
       const started = anew ? { KUBECTL_ETCD_STARTED: new Date().toISOString() } : {};
       const told = { ...variables, ...started, KUBECTL_ETCD_RESIDENCE: 'static-pod' };
-      await replaceIfOther(await manifest, staticPodText({ image, stateDirectory, variables: told }), 0o600);
+      await replaceIfOther(await manifest(), staticPodText({ image, stateDirectory, variables: told }), 0o600);
     },
     // The kubelet does, when its container has ended.
     restart: () => Promise.resolve(),
-    clear: async () => rm(await manifest, { force: true }),
+    clear: async () => rm(await manifest(), { force: true }),
   };
 }
 

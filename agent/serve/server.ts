@@ -45,6 +45,8 @@ export function agentServer(routes: Routes, node: string): Http2Server {
     void answer({ stream, routes, node, headers, method: headers[':method'], target: headers[':path'] });
   });
   server.on('sessionError', () => undefined);
+  // Accepting a connection can fail, for example when file descriptors run out. The server keeps listening.
+  server.on('error', () => undefined);
   return server;
 }
 
@@ -138,7 +140,8 @@ function headerOf(headers: IncomingHttpHeaders, name: string): string | undefine
 }
 
 function respondJson(stream: ServerHttp2Stream, status: number, value: unknown): void {
-  if (stream.destroyed) return;
+  // respond() throws once the caller has reset the stream, which is before the stream is destroyed.
+  if (stream.destroyed || stream.closed) return;
   stream.respond({ ':status': status, 'content-type': 'application/json' });
   stream.end(JSON.stringify(value));
 }

@@ -21,6 +21,8 @@ export class MetricsListener {
       { requestTimeout: 10_000, headersTimeout: 5_000, keepAliveTimeout: 30_000, maxHeaderSize: 8_192 },
       (request, response) => void this.#answer(request, response),
     );
+    // Accepting a connection can fail, for example when file descriptors run out. The server keeps listening.
+    this.#server.on('error', () => undefined);
     this.#server.maxConnections = 32;
     this.#server.unref();
   }

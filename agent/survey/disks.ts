@@ -15,8 +15,8 @@ export async function imageDiskOf(
     const folder = await runtime.imageFolder();
     if (folder === undefined) return undefined;
     const [images, data, state] = await Promise.all([
-      diskOf(await root.here(folder)),
-      diskOf(await root.here(dataDir)),
+      root.here(folder).then(diskOf),
+      root.here(dataDir).then(diskOf),
       diskOf(stateDirectory),
     ]);
     const { totalBytes, freeBytes, device } = images;

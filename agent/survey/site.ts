@@ -31,7 +31,7 @@ export async function lookAtSite(parts: SiteParts, draft: ConfigurationDraft | u
   const drafted = draft === undefined ? undefined : await readDraft(draft, parts);
   const withDraft = { ...parts, drafted: drafted?.pod };
   const manifests = await manifestsOf(withDraft, all);
-  const found = await orFailure(drafted?.etcd ?? findEtcdOrStopped(manifests, parts));
+  const found = await orFailure(drafted?.findEtcd() ?? findEtcdOrStopped(manifests, parts));
   const survey = await surveyNode({
     ...withDraft,
     find: () => (found instanceof Failure ? Promise.reject(found) : Promise.resolve(found)),
@@ -66,17 +66,18 @@ export async function certificatesFor(
 async function readDraft(
   { host, fileName, text }: ConfigurationDraft,
   { root, node, processDirectory }: SiteParts,
-): Promise<{ readonly etcd: Promise<EtcdOnHost>; readonly pod?: Manifests['pods'][number] }> {
+): Promise<{ readonly findEtcd: () => Promise<EtcdOnHost>; readonly pod?: Manifests['pods'][number] }> {
   if (host === 'process') {
     if (processDirectory === undefined) throw cannotRunHere(node, 'there is no local mode here');
-    return { etcd: describedEtcd(decodeDescription(text, fileName), { root, folder: processDirectory }) };
+    const description = decodeDescription(text, fileName);
+    return { findEtcd: () => describedEtcd(description, { root, folder: processDirectory }) };
   }
   if (processDirectory !== undefined) throw cannotRunHere(node, 'this agent runs in local mode');
   const file = posix.join(await manifestFolder(root), fileName);
   const pod = parseManifest(Buffer.from(text), file);
   const container = pod === undefined ? undefined : etcdContainer(pod, node);
   if (pod === undefined || container === undefined) throw cannotRunHere(node, 'it is not an etcd manifest');
-  return { etcd: readEtcdManifest(root, { file, container }, node), pod: { file, pod } };
+  return { findEtcd: () => readEtcdManifest(root, { file, container }, node), pod: { file, pod } };
 }
 
 function cannotRunHere(node: string, why: string): Failure {

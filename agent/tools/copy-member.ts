@@ -40,7 +40,10 @@ export async function copyMember(
     await mkdir(folder, { recursive: true, mode: 0o700 });
   }
   const told = setInterval(() => {
-    void sizeOf(dataDir).then((done) => onProgress(Math.min(done, totalBytes), totalBytes));
+    sizeOf(dataDir)
+      .then((done) => onProgress(Math.min(done, totalBytes), totalBytes))
+      // Only progress: the copy reports its own errors.
+      .catch(() => undefined);
   }, lookEveryMs);
   try {
     // Shares the blocks where the file system can. Preallocated files of etcd's are not part of what it holds.

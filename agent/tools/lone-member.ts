@@ -50,11 +50,14 @@ export async function withLoneMember<Result>(
   const [path = '', ...words] = [...program.argvPrefix, program.path, ...flagsOf(member)];
   await dropSockets(folder);
   const child = spawn(path, words, { env: environment, cwd: folder, stdio: ['ignore', 'ignore', 'pipe'] });
+  // First of all: when file descriptors have run out, the child has no pipes, the next lines throw, and 'error' follows.
+  child.on('error', () => undefined);
   let output = '';
   child.stderr.setEncoding('utf8').on('data', (text: string) => (output = (output + text).slice(-keptOutput)));
   const gone = new AbortController();
   const hasEnded = () => gone.signal.aborted;
   let ending = '';
+  // eslint-disable-next-line own/no-unobserved-promise -- never rejects
   const ended = new Promise<void>((resolve) => {
     child.once('error', (thrown) => {
       ending = messageOf(thrown);

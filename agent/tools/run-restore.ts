@@ -25,6 +25,8 @@ export interface RestoreRun {
 export async function runRestore({ argv, databasePath, onBytes, signal }: RestoreRun): Promise<string | undefined> {
   const [program = '', ...rest] = argv;
   const child = spawn(program, rest, { env: toolEnvironment, stdio: ['ignore', 'pipe', 'pipe'] });
+  // First of all: when file descriptors have run out, the child has no pipes, the next lines throw, and 'error' follows.
+  child.on('error', () => undefined);
   let output = '';
   for (const stream of [child.stdout, child.stderr])
     stream.setEncoding('utf8').on('data', (text: string) => (output = (output + text).slice(-keptOutput)));

@@ -1,8 +1,8 @@
-import { createReadStream } from 'node:fs';
 import { access } from 'node:fs/promises';
 import { basename } from 'node:path';
 import { Readable } from 'node:stream';
 import { exitCode, Failure } from '../../core/failure.ts';
+import { fileBytes } from '../../core/files/file-bytes.ts';
 import { DigestHash } from '../../core/seal/seal.ts';
 import { readManifest } from '../../core/snapshot/manifest.ts';
 import type { SnapshotManifest } from '../../core/snapshot/manifest.ts';
@@ -36,7 +36,7 @@ export async function findBundle(
     return await checked((name) => from.read(name, signal), manifest, parts);
   }
   const manifest = await manifestBeside(place.file);
-  const read = () => createReadStream(place.file, { signal });
+  const read = () => fileBytes(place.file, signal);
   if (manifest !== undefined) return await checked(read, manifest, parts);
   // Of a file that is not there nobody asks who has made it.
   await access(place.file);

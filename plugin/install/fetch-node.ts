@@ -4,9 +4,9 @@ import { createReadStream, createWriteStream } from 'node:fs';
 import { join } from 'node:path';
 import { pipeline } from 'node:stream/promises';
 import { promisify } from 'node:util';
-import { createGunzip } from 'node:zlib';
 import { readTar } from '../../core/archive/read-tar.ts';
 import { Failure, messageOf } from '../../core/failure.ts';
+import { gunzippedBytes } from '../../core/files/file-bytes.ts';
 
 /** A package of npm's registry that is nothing but a Node.js, as the lock file names it. */
 export interface NodePackage {
@@ -24,8 +24,7 @@ export async function fetchNode(wanted: NodePackage, directory: string): Promise
   const archive = await fetchPackage(`${wanted.name}@${wanted.version}`, directory);
   await checkIntegrity(archive, wanted.integrity);
   const path = join(directory, wanted.name);
-  const unpacked = createReadStream(archive).pipe(createGunzip()) as AsyncIterable<Buffer>;
-  for await (const entry of readTar(unpacked)) {
+  for await (const entry of readTar(gunzippedBytes(archive))) {
     if (!/^package\/bin\/node(?:\.exe)?$/.test(entry.path)) continue;
     await pipeline(entry.bytes, createWriteStream(path, { mode: 0o755 }));
     return path;

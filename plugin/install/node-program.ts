@@ -1,10 +1,9 @@
 /** The program that a control-plane node gets: everything that lies beside the plugin, and a Node.js for that node. */
 import { createHash } from 'node:crypto';
-import { createReadStream } from 'node:fs';
 import { access, readFile, realpath } from 'node:fs/promises';
 import { dirname, join } from 'node:path';
-import { createGunzip } from 'node:zlib';
 import { refusal } from '../../core/failure.ts';
+import { fileBytes, gunzippedBytes } from '../../core/files/file-bytes.ts';
 import { programFiles } from '../../core/files/program-files.ts';
 import { programVersion } from '../../core/version.ts';
 import { fetchNode } from './fetch-node.ts';
@@ -88,12 +87,11 @@ export async function nodeBinaryFor(
 
 async function measureProgram(path: string): Promise<NodeBinary> {
   const isCompressed = path.endsWith('.gz');
-  const file = createReadStream(path, { highWaterMark: 1024 * 1024 });
   const hash = createHash('sha256');
   let sizeBytes = 0;
-  for await (const chunk of isCompressed ? file.pipe(createGunzip()) : file) {
-    hash.update(chunk as Buffer);
-    sizeBytes += (chunk as Buffer).length;
+  for await (const chunk of isCompressed ? gunzippedBytes(path) : fileBytes(path)) {
+    hash.update(chunk);
+    sizeBytes += chunk.length;
   }
   return { path, isCompressed, sha256: hash.digest('hex'), sizeBytes };
 }

@@ -101,7 +101,9 @@ export class PackedProgram {
 async function* packEach(pieces: AsyncIterable<Buffer>): AsyncGenerator<Buffer> {
   const underWay: Promise<Buffer>[] = [];
   for await (const piece of pieces) {
-    underWay.push(pack(piece, { level: 1, memLevel: 9 }));
+    const packing = pack(piece, { level: 1, memLevel: 9 });
+    packing.catch(() => undefined);
+    underWay.push(packing);
     if (underWay.length >= piecesAtOnce) yield (await underWay.shift()) ?? Buffer.alloc(0);
   }
   for (const packed of underWay) yield await packed;

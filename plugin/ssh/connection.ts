@@ -192,6 +192,8 @@ async function nextAcceptedMethod(ways: ReturnType<typeof loginMethods>, offered
 async function* outputOf(channel: ClientChannel, { host }: SshSettings): AsyncGenerator<Buffer> {
   const closed = once(channel, 'close') as Promise<[code?: number | null, signal?: string]>;
   const complaints = text(channel.stderr);
+  // If the channel fails, its reader gets the error below and never awaits these.
+  for (const pending of [closed, complaints]) pending.catch(() => undefined);
   yield* channel as AsyncIterable<Buffer>;
   const [code, signal] = await closed;
   if (code === 0) return;

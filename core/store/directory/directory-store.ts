@@ -136,6 +136,8 @@ export class DirectoryStore implements Store {
           throw storeInterrupted(this.url, `reading ${name} from`, `it was cut to ${at} bytes while it was read`);
         at += bytes.length;
         next = readAt(at);
+        // Read ahead: a failure is reported in the next round, however long the reader takes.
+        next.catch(() => undefined);
         yield bytes;
       }
     } finally {

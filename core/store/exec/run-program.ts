@@ -25,6 +25,8 @@ export function runProgram(
   environment: NodeJS.ProcessEnv,
 ): RunningProgram {
   const child = spawn(program, given, { cwd: '/', detached: true, env: environment, stdio: 'pipe' });
+  // First of all: when file descriptors have run out, the child has no pipes, the next lines throw, and 'error' follows.
+  child.on('error', () => undefined);
   if (child.pid !== undefined) giveWay(child.pid);
   let said = Buffer.alloc(0);
   child.stderr.on('data', (bytes: Buffer) => (said = Buffer.concat([said, bytes]).subarray(-mostErrorBytes)));

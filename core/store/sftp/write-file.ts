@@ -49,6 +49,7 @@ export async function writeFile(
     const sizeBytes = await raced(writeAll(connection, handle, source.bytes()), signal);
     // While the server's disk is busy, its processor has time.
     const digesting =
+      // eslint-disable-next-line own/no-unobserved-promise -- never rejects
       sizeBytes < worthAskingBytes ? undefined : digestThere(connection, { path: part, sizeBytes }, signal);
     await raced(connection.sync(handle) ?? Promise.resolve(), signal);
     const sha256 = await digesting;

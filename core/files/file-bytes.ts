@@ -1,0 +1,16 @@
+import { createReadStream } from 'node:fs';
+import { pipeline } from 'node:stream';
+import { createGunzip } from 'node:zlib';
+
+/**
+ * Reads a file, and opens it only when the first piece is requested. A stream that is handed around unread has no 'error' listener yet, so a missing
+ * file or an abort would end the process.
+ */
+export async function* fileBytes(path: string, signal?: AbortSignal): AsyncGenerator<Buffer, void, undefined> {
+  yield* createReadStream(path, { highWaterMark: 1024 * 1024, signal }) as AsyncIterable<Buffer>;
+}
+
+/** The content of a gzipped file. Errors of the file and of gzip both reach the reader, which `pipe` doesn't ensure. */
+export async function* gunzippedBytes(path: string): AsyncGenerator<Buffer, void, undefined> {
+  yield* pipeline(fileBytes(path), createGunzip(), () => undefined) as AsyncIterable<Buffer>;
+}
