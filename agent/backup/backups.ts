@@ -7,6 +7,7 @@ import { parkedFolder } from '../../core/operation/paths.ts';
 import { exitCode, Failure, messageOf } from '../../core/failure.ts';
 import { failureToRecord } from '../../core/protocol/failure-record.ts';
 import { isConfirmed } from '../../core/snapshot/confirmed.ts';
+import type { SnapshotManifest } from '../../core/snapshot/manifest.ts';
 import type { Installation } from '../access/installation.ts';
 import { MemberClient } from '../etcd/member-client.ts';
 import { isThere } from '../host/durable.ts';
@@ -14,6 +15,7 @@ import { Remembered } from '../host/remembered.ts';
 import type { Operations } from '../operation/operations.ts';
 import { backupFolder } from '../resident/places.ts';
 import type { NodeEtcd } from '../serve/routes.ts';
+import { ChainChecks } from './chain-checks.ts';
 import { NodeDisks } from './node-disks.ts';
 import { NodeStores, type OpenedStore } from './node-stores.ts';
 import { askOthers, heldAnywhere } from './others.ts';
@@ -39,7 +41,7 @@ export interface BackupParts {
 export interface Wish extends SealChoice {
   readonly store: StoreChoice;
   readonly cluster: { readonly name: string; readonly uid?: string | undefined };
-  readonly schedule?: { readonly name: string; readonly tick: string } | undefined;
+  readonly schedule?: SnapshotManifest['schedule'];
   readonly withPki?: boolean | undefined;
   readonly outside?: string | undefined;
   readonly by?: string | undefined;
@@ -59,6 +61,7 @@ export class Backups {
   readonly records: RunRecords;
   readonly underWay = new UnderWay();
   readonly told: Told;
+  readonly checks: ChainChecks;
   readonly parts: BackupParts;
   /** What schedules have given a name in a store, and no manifest yet. */
   readonly #unfinished: Remembered;
@@ -70,6 +73,7 @@ export class Backups {
     this.stores = new NodeStores({ ...parts, disks });
     this.records = new RunRecords(parts.stateDirectory);
     this.told = new Told(parts.stateDirectory);
+    this.checks = new ChainChecks(this);
     this.#unfinished = new Remembered(join(parts.stateDirectory, backupFolder, 'unfinished.json'));
   }
 
@@ -167,6 +171,7 @@ export class Backups {
         ...facts(),
         ...{ result: 'done', name, storedBytes, sizeBytes: manifest.sizeBytes, revision: manifest.revision },
         ...(manifest.verified === undefined ? {} : { verified: manifest.verified.how }),
+        etcdClusterId: manifest.cluster.etcdClusterId,
         ...(isConfirmed(manifest) ? {} : { unconfirmed: true }),
         ...(manifest.holdsLess === undefined ? {} : { holdsLess: manifest.holdsLess }),
         ...(lacks === undefined ? {} : { lacks: [...lacks] }),

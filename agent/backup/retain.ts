@@ -8,7 +8,7 @@ import { entryOf, listSnapshots } from '../../core/snapshot/catalog.ts';
 import type { CatalogEntry } from '../../core/snapshot/catalog.ts';
 import { isConfirmed } from '../../core/snapshot/confirmed.ts';
 import { manifestPath } from '../../core/snapshot/manifest.ts';
-import { bundleNameOf, bundleSuffix, clusterInName, parseStoredName } from '../../core/snapshot/store-names.ts';
+import { bundleSuffix, clusterInName, filesOf, parseStoredName } from '../../core/snapshot/store-names.ts';
 import type { Store, StoredFile } from '../../core/store/store.ts';
 import type { Remembered } from '../host/remembered.ts';
 import { heldKey } from './node-stores.ts';
@@ -87,10 +87,7 @@ function notDeleted(url: string, refused: ReadonlyMap<string, Failure>): Failure
 }
 
 export async function deleteSnapshot(store: Store, name: string, signal: AbortSignal): Promise<void> {
-  await store.delete(manifestPath(name), signal);
-  // Also where no manifest says that there is one: it may be what a killed backup has left.
-  await store.delete(bundleNameOf(name), signal);
-  await store.delete(name, signal);
+  for (const file of filesOf(name)) await store.delete(file, signal);
 }
 
 /**

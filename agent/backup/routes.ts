@@ -13,8 +13,8 @@ import {
 } from '../../core/backup/store-messages.ts';
 import { tryStore } from '../../core/store/try-store.ts';
 import type { BackupEvent } from '../../core/backup/messages.ts';
-import { backupPath, runsQuery, storePath } from '../../core/backup/paths.ts';
-import { defaultLimitSeconds, readSchedules } from '../../core/backup/schedule.ts';
+import { backupPath, checkQuery, runsQuery, storePath } from '../../core/backup/paths.ts';
+import { defaultLimitSeconds, readSchedules, type ScheduleRecord } from '../../core/backup/schedule.ts';
 import { writeBlocks } from '../../core/protocol/block-writer.ts';
 import { failureToRecord } from '../../core/protocol/failure-record.ts';
 import { DigestHash, observeChunks } from '../../core/seal/seal.ts';
@@ -25,6 +25,7 @@ import type { Candidate } from '../../core/retention/candidate.ts';
 import type { Reply, Routes } from '../serve/server.ts';
 import { scheduleNamed } from './backups.ts';
 import type { Backups } from './backups.ts';
+import { digestOf, noteIfDamaged } from './damage.ts';
 import { askerOf, definitionRoutes } from './definitions.ts';
 import { eventReply } from './event-stream.ts';
 import { askOthers, heldAnywhere } from './others.ts';
@@ -37,6 +38,7 @@ import { timeLimit } from './time-limit.ts';
 import { writeStored } from './write-stored.ts';
 
 type Tell = (event: BackupEvent) => void;
+const checksBeforeListingMs = 1_000;
 const never = new AbortController().signal;
 
 /** What an agent answers about backups, and about stores as this node reaches them. */
@@ -46,8 +48,9 @@ export function backupRoutes(backups: Backups): Routes {
     ...definitionRoutes(backups),
 
     [backupPath.state]: async ({ query }) => {
-      const runs = query.get(runsQuery);
-      return { json: await backupStateOf(backups, runs !== null && /^\d{1,4}$/.test(runs) ? Number(runs) : undefined) };
+      const checkWithinMs = numberIn(query, checkQuery);
+      if (checkWithinMs !== undefined) await backups.checks.refresh(schedulesOf(backups), checkWithinMs);
+      return { json: await backupStateOf(backups, numberIn(query, runsQuery)) };
     },
 
     [`POST ${backupPath.take}`]: async (asked) => {
@@ -63,21 +66,23 @@ export function backupRoutes(backups: Backups): Routes {
 
     [`POST ${backupPath.run}`]: async (asked) => {
       const request = await asked.json(runRequest);
-      const schedule = scheduleNamed(readSchedules(parts.installation.register()).schedules, request.schedule);
+      const schedule = scheduleNamed(schedulesOf(backups), request.schedule);
       return eventReply(asked.signal, async (tell: Tell, signal) => {
         const { compress, encryptTo, withPki, name } = schedule;
         // To the millisecond, so that two runs in one second don't count as two backups of one tick.
         const tick = new Date().toISOString();
+        // Otherwise the role `backup` could delete every old backup by asking for new ones.
+        const extra = asked.caller.by === 'network' && asked.caller.role === 'backup';
         const wish = {
           store: { name: schedule.store },
           ...{ compress, encryptTo, withPki, cluster: backups.cluster(), by: askerOf(asked, node, request.by) },
-          schedule: { name, tick },
+          schedule: { name, tick, ...(extra ? { extra } : {}) },
         };
         const record = await backups.take(wish, signal, tell);
         // In a time of its own, as after a backup that nobody has asked for: whoever has what he wanted may hang up.
         const { limitSeconds = defaultLimitSeconds } = schedule;
         const tidying = timeLimit(name, 'backup', limitSeconds * 1000);
-        await backups.cleanUp(schedule, { isThin: record.result === 'done', stopped: never }, tidying);
+        await backups.cleanUp(schedule, { isThin: record.result === 'done' && !extra, stopped: never }, tidying);
       });
     },
 
@@ -128,9 +133,7 @@ export function backupRoutes(backups: Backups): Routes {
     [`POST ${storePath.digest}`]: async (asked) => {
       const { store, name } = await asked.json(storedFileRequest);
       await using opened = await stores.open(store, asked.signal);
-      const hash = new DigestHash();
-      for await (const piece of opened.store.read(name, undefined, asked.signal)) hash.update(piece);
-      return { json: hash.finish() };
+      return { json: await digestOf(opened.store, name, asked.signal) };
     },
 
     [`POST ${storePath.verify}`]: async (asked) => {
@@ -158,6 +161,15 @@ export function backupRoutes(backups: Backups): Routes {
           tell({ event: 'failed', tookMs: tookMs(), failure: failureToRecord(thrown, node) });
         }
       });
+    },
+
+    [`POST ${storePath.recheck}`]: async (asked) => {
+      const { store, name } = await asked.json(storedFileRequest);
+      await using opened = await stores.open(store, asked.signal);
+      const manifest = await readStoredManifest(opened.store, name, asked.signal);
+      const isDamaged = await noteIfDamaged(opened.store, { name, manifest }, asked.signal);
+      if (isDamaged) backups.checks.onDamage();
+      return { json: { isDamaged } };
     },
 
     [`POST ${storePath.delete}`]: async (asked) => {
@@ -202,6 +214,15 @@ export function backupRoutes(backups: Backups): Routes {
   };
 }
 
+function schedulesOf({ parts }: Backups): readonly ScheduleRecord[] {
+  return readSchedules(parts.installation.register()).schedules;
+}
+
+function numberIn(query: URLSearchParams, name: string): number | undefined {
+  const text = query.get(name);
+  return text !== null && /^\d{1,4}$/.test(text) ? Number(text) : undefined;
+}
+
 async function sweepAfter(
   backups: Backups,
   { store }: { readonly store: Parameters<Backups['stores']['open']>[0] },
@@ -224,6 +245,9 @@ async function* catalogLines(
   signal: AbortSignal,
 ): AsyncGenerator<CatalogLine, void, undefined> {
   try {
+    // So that a file which was damaged just now is listed as such.
+    const schedules = schedulesOf(backups).filter(({ store }) => 'name' in choice && store === choice.name);
+    await backups.checks.refresh(schedules, checksBeforeListingMs);
     await using opened = await backups.stores.open(choice, signal);
     for await (const entry of eachSnapshot(opened.store, { signal })) yield lineOf(entry);
     yield { line: 'end', isThere: (await opened.store.isThere?.(signal)) ?? true };

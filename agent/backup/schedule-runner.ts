@@ -5,13 +5,14 @@ import type { ScheduleRecord } from '../../core/backup/schedule.ts';
 import { Failure, messageOf } from '../../core/failure.ts';
 import { failureToRecord } from '../../core/protocol/failure-record.ts';
 import type { Backups } from './backups.ts';
+import { ChainKeeper } from './chain-keeper.ts';
 import { decide } from './decide.ts';
 import type { Attempt, Known, Task } from './decide.ts';
-import { Increments } from './increments.ts';
 import { lookAround, lookWithinMs } from './look-around.ts';
 import type { Looked } from './look-around.ts';
 import { pauseUntil } from './pause-until.ts';
 import type { StoredSnapshot } from './retain.ts';
+import { takeIncrement } from './take-increment.ts';
 import { timeLimit } from './time-limit.ts';
 
 /** Each fetches and restores a whole database: a second, as a rule on another node, tells a bad backup from a bad moment, and a third tells nothing new. */
@@ -34,9 +35,11 @@ type Kind = 'backup' | 'drill' | 'increment';
 export class ScheduleRunner {
   readonly #backups: Backups;
   readonly #beside: BesideBackups;
-  readonly #running = new Map<string, { readonly record: string; readonly stop: AbortController }>();
+  readonly #running = new Map<
+    string,
+    { readonly record: string; readonly stop: AbortController; readonly keeper: ChainKeeper }
+  >();
   readonly #pause: typeof pauseUntil;
-  readonly #increments: Increments;
   #turn: Promise<unknown> = Promise.resolve();
 
   /** @param pause for tests whose hours are short. */
@@ -44,15 +47,6 @@ export class ScheduleRunner {
     this.#backups = backups;
     this.#beside = beside;
     this.#pause = pause;
-    // Where others wait as well, only what is still wanted when its turn comes.
-    this.#increments = new Increments(backups, async (schedule, isWanted, signal) =>
-      this.#inTurn(async () => {
-        if (!(await isWanted())) return;
-        const { limitSeconds = defaultLimitSeconds } = schedule;
-        const limited = AbortSignal.any([signal, timeLimit(schedule.name, 'backup', limitSeconds * 1000)]);
-        await this.#take(schedule, new Date().toISOString(), limited);
-      }),
-    );
   }
 
   /** Until `signal`. Nothing here fails: what does not go is recorded, and tried again. */
@@ -63,6 +57,11 @@ export class ScheduleRunner {
       .catch((thrown: unknown) => say(`cannot read the backup records: ${messageOf(thrown)}`));
     const refresh = () => this.#refresh(signal);
     installation.onChange(refresh);
+    this.#backups.records.onRun((run) => {
+      if (run.result !== 'failed' || run.drilled !== undefined)
+        this.#running.get(run.drilled?.schedule ?? run.schedule ?? '')?.keeper.wake();
+    });
+    this.#backups.checks.onDamage = () => this.#wakeKeepers();
     refresh();
   }
 
@@ -77,15 +76,32 @@ export class ScheduleRunner {
       stop.abort(new Failure({ reason: 'schedule-changed', what: `schedule ${name} was changed or removed` }));
       this.#running.delete(name);
     }
+    // A store may have new recipients, or a new address.
+    this.#wakeKeepers();
     for (const schedule of schedules) {
       if (this.#running.has(schedule.name)) continue;
       const stop = new AbortController();
-      this.#running.set(schedule.name, { record: JSON.stringify(schedule), stop });
       const either = AbortSignal.any([signal, stop.signal]);
+      const keeper = new ChainKeeper(this.#backups, schedule, (isWanted) => this.#takeFull(schedule, isWanted, either));
+      this.#running.set(schedule.name, { record: JSON.stringify(schedule), stop, keeper });
+      void keeper.keep(either);
       void this.#loop(schedule, 'backup', either);
       if (schedule.incrementMinutes !== undefined) void this.#loop(schedule, 'increment', either);
       if (schedule.drill !== undefined && this.#beside.drill !== undefined) void this.#loop(schedule, 'drill', either);
     }
+  }
+
+  #wakeKeepers(): void {
+    for (const { keeper } of this.#running.values()) keeper.wake();
+  }
+
+  async #takeFull(schedule: ScheduleRecord, isWanted: () => Promise<boolean>, signal: AbortSignal): Promise<void> {
+    await this.#inTurn(async () => {
+      if (!(await isWanted())) return;
+      const { limitSeconds = defaultLimitSeconds } = schedule;
+      const limited = AbortSignal.any([signal, timeLimit(schedule.name, 'backup', limitSeconds * 1000)]);
+      await this.#take(schedule, new Date().toISOString(), limited);
+    });
   }
 
   async #loop(schedule: ScheduleRecord, kind: Kind, signal: AbortSignal): Promise<void> {
@@ -234,8 +250,7 @@ export class ScheduleRunner {
     const limited = AbortSignal.any([signal, timeLimit(schedule.name, kind, task.limitMs)]);
     if (kind === 'drill') return await this.#beside.drill?.(schedule, tick, limited);
     if (kind === 'increment') {
-      const { result } = await this.#increments.take({ schedule, tick }, limited);
-      if (result === 'done') void this.#increments.complete(schedule, signal);
+      await takeIncrement(this.#backups, { schedule, tick }, limited);
       return;
     }
     const record = await this.#take(schedule, tick, limited);
@@ -270,7 +285,11 @@ export class ScheduleRunner {
 function factsOf({ name, sizeBytes: storedBytes, manifest }: StoredSnapshot) {
   const { time: startedAt, revision, verified, cluster, holdsLess } = manifest;
   return {
-    ...{ startedAt, name, storedBytes, revision },
+    startedAt,
+    name,
+    storedBytes,
+    revision,
+    etcdClusterId: cluster.etcdClusterId,
     ...(verified === undefined ? {} : { verified: verified.how }),
     ...(cluster.uid === undefined ? {} : { clusterUid: cluster.uid }),
     ...(holdsLess === undefined ? {} : { holdsLess }),

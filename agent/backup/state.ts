@@ -1,8 +1,10 @@
 import { Ticks } from '../../core/backup/cron.ts';
-import type { BackupState, RunRecord } from '../../core/backup/node-state.ts';
+import type { BackupState, RestorePoint, RunRecord } from '../../core/backup/node-state.ts';
 import { shownSchedule } from '../../core/backup/notify-url.ts';
+import { newestRestorable, pointOf } from '../../core/backup/restorable.ts';
 import { readSchedules } from '../../core/backup/schedule.ts';
 import type { When } from '../../core/backup/cron.ts';
+import { defined } from '../../core/defined.ts';
 import type { Backups } from './backups.ts';
 import { newestOf } from './records.ts';
 
@@ -16,24 +18,27 @@ export async function backupStateOf(backups: Backups, runs = shownRuns): Promise
   const nowMs = Date.now();
   const { schedules, unreadable } = readSchedules(parts.installation.register());
   const [held, openOperation, role] = await Promise.all([backups.held(), backups.openOperation(), backups.role()]);
-  const told = await Promise.all(schedules.map(({ name }) => backups.told.get(name)));
+  const planned = await Promise.all(
+    schedules.map(async (schedule) => ({
+      schedule: shownSchedule(schedule),
+      ...nextOf('nextTick', schedule, nowMs),
+      ...(schedule.drill === undefined ? {} : nextOf('nextDrill', schedule.drill, nowMs)),
+      ...defined({
+        held: schedule.paused === true ? 'it is paused' : held,
+        told: await backups.told.get(schedule.name),
+        check: await backups.checks.last(schedule.name),
+      }),
+    })),
+  );
   const [increments = [], others = []] = [true, false].map((isIncrement) =>
     records.all.filter(({ kind }) => (kind === 'increment') === isIncrement),
   );
-  const newest = newestVerified(records.all, backups.cluster().uid);
+  const ofCluster = records.all.filter((run) => isOfCluster(run, backups.cluster().uid));
+  const newest = newestRestorable(schedules, [{ schedules: planned, runs: ofCluster }], fullBackupsIn(ofCluster));
   return {
     node,
     now: new Date(nowMs).toISOString(),
-    schedules: schedules.map((schedule, index) => {
-      const why = schedule.paused === true ? 'it is paused' : held;
-      return {
-        schedule: shownSchedule(schedule),
-        ...nextOf('nextTick', schedule, nowMs),
-        ...(schedule.drill === undefined ? {} : nextOf('nextDrill', schedule.drill, nowMs)),
-        ...(why === undefined ? {} : { held: why }),
-        ...(told[index] === undefined ? {} : { told: told[index] }),
-      };
-    }),
+    schedules: planned,
     underWay: [...underWay.all],
     runs: runs === 0 ? [] : newestOf(others, Math.min(runs, shownRuns)).toReversed(),
     increments: newestOf(increments, Math.min(runs, shownIncrements)).toReversed(),
@@ -55,15 +60,11 @@ function nextOf<Key extends 'nextTick' | 'nextDrill'>(key: Key, when: When, nowM
   }
 }
 
-/** Of the cluster as it is now: a restore of another's snapshot has made it another. */
-export function newestVerified(
-  runs: readonly RunRecord[],
-  clusterUid: string | undefined,
-): BackupState['newestVerified'] {
-  const newest = runs
-    .filter(({ kind, result, verified }) => kind === 'backup' && result !== 'failed' && verified !== undefined)
-    .findLast((run) => run.clusterUid === undefined || clusterUid === undefined || run.clusterUid === clusterUid);
-  if (newest?.name === undefined || newest.verified === undefined) return undefined;
-  const { name, store, startedAt: time, revision = 0, verified } = newest;
-  return { name, store, time, revision, verified };
+/** Restoring another cluster's snapshot changes the UID, and earlier backups are then of a different cluster. */
+function isOfCluster(run: RunRecord, clusterUid: string | undefined): boolean {
+  return run.clusterUid === undefined || clusterUid === undefined || run.clusterUid === clusterUid;
+}
+
+function fullBackupsIn(runs: readonly RunRecord[]): (RestorePoint | undefined)[] {
+  return runs.filter(({ kind }) => kind === 'backup').map(pointOf);
 }

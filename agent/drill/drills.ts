@@ -37,11 +37,21 @@ export interface Uploaded {
 
 type Tell = (event: DrillEvent) => void;
 
-interface Drilled {
-  readonly report: DrillReport;
-  /** Of what was restored, where it has one. */
-  readonly manifest?: SnapshotManifest | undefined;
-}
+/** Called as soon as it is known which backup is drilled: a failure must be able to name it too. */
+type OnChosen = (chosen: Chosen | undefined) => void;
+type Chosen = Pick<SnapshotManifest, 'schedule'> & Partial<Pick<SnapshotManifest, 'time'>>;
+
+/** Failures that cast doubt on the backup. Others say only that this node could not try it. */
+const ofTheBackup: ReadonlySet<string> = new Set([
+  'drill-differs',
+  'increment-of-another-history',
+  'lone-member-failed',
+  'restore-failed',
+  'seal-damaged',
+  'snapshot-altered',
+  'snapshot-damaged',
+  'store-file-missing',
+]);
 
 /** The drills of this node, one at a time, each with a record of how it went. */
 export class Drills {
@@ -73,10 +83,11 @@ export class Drills {
   async ofStore(asked: DrillAsked, signal: AbortSignal, tell: Tell): Promise<RunRecord> {
     const { stores } = this.#backups;
     const label = 'name' in asked.store ? asked.store.name : asked.store.definition.url;
-    return await this.#recorded({ ...asked, label }, tell, async (onEvent) => {
+    return await this.#recorded({ ...asked, label }, tell, signal, async (onEvent, onChosen) => {
       await using opened = await stores.open(asked.store, signal);
       const { store } = opened;
       const { name, manifest, links, skipped } = await this.#chosen(store, asked.snapshot, signal);
+      onChosen(manifest);
       using held = new DisposableStack();
       for (const link of links) held.use(stores.hold(store.url, link.name));
       const read = (link: { readonly name: string }) => store.read(link.name, undefined, signal);
@@ -91,7 +102,7 @@ export class Drills {
               expectedBytes: links.reduce((sum, link) => sum + link.manifest.sizeBytes, 0),
             },
       );
-      return { report: skipped.length === 0 ? report : { ...report, skipped }, manifest };
+      return skipped.length === 0 ? report : { ...report, skipped };
     });
   }
 
@@ -101,18 +112,20 @@ export class Drills {
     const cluster = this.#backups.cluster();
     const facts = { label: store, schedule: { name, tick } };
     const ignore = () => undefined;
-    await this.#recorded(facts, ignore, async (onEvent) => {
+    await this.#recorded(facts, ignore, signal, async (onEvent, onChosen) => {
+      onChosen({ schedule: { name, tick } });
       const saved = whileSaved((onPlain) => this.#backups.take({ ...wish, cluster, onPlain }, signal, ignore));
       const how = { from: 'before-sealing', manifest: undefined, signal, onEvent } as const;
       const report = await this.#run({ ...how, snapshot: 'the backup of this moment', plain: saved.plain });
-      return { report: { ...report, snapshot: saved.name() } };
+      return { ...report, snapshot: saved.name() };
     });
   }
 
   async uploaded({ manifest, plain, by }: Uploaded, signal: AbortSignal, tell: Tell): Promise<RunRecord> {
-    return await this.#recorded({ label: 'uploaded', by }, tell, async (onEvent) => {
+    return await this.#recorded({ label: 'uploaded', by }, tell, signal, async (onEvent, onChosen) => {
+      onChosen(manifest);
       const snapshot = manifest?.stored?.name ?? 'a snapshot that was sent';
-      return { report: await this.#run({ snapshot, from: 'uploaded', plain, manifest, signal, onEvent }), manifest };
+      return await this.#run({ snapshot, from: 'uploaded', plain, manifest, signal, onEvent });
     });
   }
 
@@ -164,7 +177,8 @@ export class Drills {
   async #recorded(
     facts: Pick<DrillAsked, 'schedule' | 'by'> & { readonly label: string },
     tell: Tell,
-    work: (onEvent: Tell) => Promise<Drilled>,
+    signal: AbortSignal,
+    work: (onEvent: Tell, onChosen: OnChosen) => Promise<DrillReport>,
   ): Promise<RunRecord> {
     const startedAt = new Date().toISOString();
     const begunMs = performance.now();
@@ -172,6 +186,8 @@ export class Drills {
     const tick = schedule === undefined ? {} : { schedule: schedule.name, tick: schedule.tick };
     const common = { kind: 'drill' as const, node: this.#place.node, ...tick, store: label, startedAt };
     let part: Extract<DrillEvent, { event: 'progress' }>['part'] | undefined;
+    let chosen: Chosen | undefined;
+    const verdictOn = () => defined({ drilled: drilledOf(chosen), schedule: schedule?.name ?? this.#newestOf(chosen) });
     let record: RunRecord;
     let last: DrillEvent;
     try {
@@ -181,15 +197,17 @@ export class Drills {
       this.#isBusy = true;
       using _run = this.#backups.underWay.begin({ kind: 'drill', ...tick });
       try {
-        const { report: drill, manifest } = await work((event) => {
-          if (event.event === 'progress') part = event.part;
-          tell(event);
-        });
+        const drill = await work(
+          (event) => {
+            if (event.event === 'progress') part = event.part;
+            tell(event);
+          },
+          (one) => (chosen = one),
+        );
         last = { event: 'done', report: drill };
-        const proven = schedule === undefined ? defined({ schedule: this.#provenBy(manifest) }) : {};
         record = {
           ...common,
-          ...proven,
+          ...verdictOn(),
           endedAt: new Date().toISOString(),
           result: 'done',
           name: drill.snapshot,
@@ -201,26 +219,37 @@ export class Drills {
     } catch (thrown) {
       const failure = failureToRecord(thrown, this.#place.node);
       last = { event: 'failed', ...defined({ part }), tookMs: performance.now() - begunMs, failure };
-      record = { ...common, endedAt: new Date().toISOString(), result: 'failed', failure };
+      const verdict = ofTheBackup.has(failure.reason) && !signal.aborted ? verdictOn() : {};
+      record = { ...common, ...verdict, endedAt: new Date().toISOString(), result: 'failed', failure };
     }
     await this.#backups.records.append(by === undefined ? record : { ...record, by });
     tell(last);
     return record;
   }
 
-  /** The schedule whose newest backup that is: if its own last drill has failed, this one makes up for it. */
-  #provenBy(manifest: SnapshotManifest | undefined): string | undefined {
-    const name = manifest?.schedule?.name;
-    if (manifest === undefined || name === undefined) return undefined;
-    const isNewer = (run: RunRecord) => run.schedule === name && run.kind === 'backup' && run.startedAt > manifest.time;
+  /** The schedule whose newest backup that is: a drill by hand then counts as one of its own. */
+  #newestOf(chosen: Chosen | undefined): string | undefined {
+    const name = chosen?.schedule?.name;
+    const time = chosen?.time;
+    if (name === undefined || time === undefined) return undefined;
+    const isNewer = (run: RunRecord) => run.schedule === name && run.kind === 'backup' && run.startedAt > time;
     return this.#backups.records.all.some((run) => run.result !== 'failed' && isNewer(run)) ? undefined : name;
   }
 }
 
+function drilledOf(chosen: Chosen | undefined): RunRecord['drilled'] {
+  if (chosen?.schedule === undefined) return undefined;
+  return { schedule: chosen.schedule.name, tick: chosen.schedule.tick, ...defined({ time: chosen.time }) };
+}
+
 async function linksOf(store: Store, link: Link, signal: AbortSignal): Promise<readonly Link[]> {
   if (link.manifest.increment === undefined) return [link];
-  const all = (await listSnapshots(store, { signal })).filter((entry) => entry.kind === 'snapshot');
-  const links = new Chains<Link>(all).of(link);
+  const entries = await listSnapshots(store, { signal });
+  const usable = entries.filter((entry) => entry.kind === 'snapshot');
+  const links = new Chains<Link>(
+    usable,
+    entries.filter((entry) => entry.kind !== 'snapshot'),
+  ).of(link);
   if (typeof links !== 'string') return links;
   throw new Failure({
     reason: 'increment-incomplete',

@@ -27,8 +27,12 @@ export async function newestToDrill(
   signal: AbortSignal,
 ): Promise<Newest> {
   const skipped: { name: string; why: string }[] = [];
-  const snapshots = (await listSnapshots(store, { signal })).filter((entry) => entry.kind === 'snapshot');
-  const chains = new Chains(snapshots.filter((entry) => whyNotDrilled(entry, own) === undefined));
+  const entries = await listSnapshots(store, { signal });
+  const snapshots = entries.filter((entry) => entry.kind === 'snapshot');
+  const chains = new Chains(
+    snapshots.filter((entry) => whyNotDrilled(entry, own) === undefined),
+    entries.filter((entry) => entry.kind !== 'snapshot'),
+  );
   for (const entry of snapshots) {
     const links = chains.of(entry);
     const against =

@@ -19,12 +19,13 @@ export interface Before {
 /**
  * Opens what this node's member has written since a backup: reads those pages alone, however large the database is. Where it cannot continue, it begins anew: then it
  * holds nothing yet, the next one will continue it, and a full snapshot from then on makes them whole.
+ * @param before the backup to continue, or why there is none.
  * @throws {Failure} `etcd-silent`; `snapshot-behind` where the member cannot tell whether it has every write; `database-out-of-reach` where the member's file cannot be read.
  */
 export async function openIncrement(
   own: MemberEndpoint,
   node: string,
-  before: Before | undefined,
+  before: Before | string,
   signal: AbortSignal,
 ): Promise<OpenSnapshot> {
   const source = await describeSource(own, node);
@@ -36,12 +37,13 @@ export async function openIncrement(
   const database = await openDatabase(live.source());
   const summary = await summarize(database);
   const anew =
-    before === undefined
-      ? 'it is the first'
+    typeof before === 'string'
+      ? before
       : source.etcdClusterId === before.manifest.cluster.etcdClusterId
         ? await whyNotAfter(database, summary, before.manifest)
         : 'etcd is another cluster since: it was restored';
-  const from = anew === undefined && before !== undefined ? before.manifest.revision : summary.revision;
+  const after = anew === undefined && typeof before !== 'string' ? before : undefined;
+  const from = after?.manifest.revision ?? summary.revision;
   const { sizeBytes, bytes } = await readIncrement(database, from);
   const lastRecord = await lastRecordAt(database, summary.revision);
   const counted = new CountedBytes(heldToTheEnd(live, bytes));
@@ -52,7 +54,7 @@ export async function openIncrement(
     end: () => counted.end(),
     increment: {
       facts: {
-        increment: { from, ...(anew === undefined && before !== undefined ? { after: linkTo(before) } : { anew }) },
+        increment: { from, ...(after === undefined ? { anew } : { after: linkTo(after) }) },
         ...(lastRecord === undefined ? {} : { lastRecord }),
       },
       ...{ summary, sizeBytes },

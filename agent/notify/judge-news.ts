@@ -1,5 +1,6 @@
-import type { BackupState, RunRecord } from '../../core/backup/node-state.ts';
-import { lastDueMs, lastIncrementDueMs } from '../../core/backup/due.ts';
+import type { BackupState } from '../../core/backup/node-state.ts';
+import { dueOf } from '../../core/backup/overdue.ts';
+import { restorableOf } from '../../core/backup/restorable.ts';
 import type { ScheduleRecord } from '../../core/backup/schedule.ts';
 
 export interface News {
@@ -20,19 +21,30 @@ export function judgeNews(schedule: ScheduleRecord, states: readonly BackupState
     .sort((one, other) => Date.parse(one.endedAt) - Date.parse(other.endedAt));
   const lastGood = runs.findLast(({ result }) => result !== 'failed');
   const failures = runs.slice(lastGood === undefined ? 0 : runs.lastIndexOf(lastGood) + 1);
-  const increments = states.flatMap((state) => state.increments ?? []).filter((run) => run.schedule === name);
-  const dueMs = lastDueMs(schedule, nowMs);
-  const incrementMs = lastIncrementDueMs(schedule, nowMs);
-  const last = lastGood === undefined ? 'There is no backup yet.' : `The last one is of ${lastGood.startedAt}.`;
+  const restorable = restorableOf(schedule, states);
+  const {
+    newest,
+    broken: [broken],
+  } = restorable;
+  const { missing, backupMs = 0 } = dueOf(schedule, restorable, nowMs);
+  const last =
+    newest === undefined
+      ? 'No backup is known to restore.'
+      : `The newest moment that can be restored is ${newest.time}.`;
   const next = `kubectl etcd schedule status ${name}`;
-  if (dueMs !== undefined && !runs.some((run) => run.result !== 'failed' && dueAtMs(run) >= dueMs)) {
-    const due = new Date(dueMs).toISOString();
-    return { event: 'overdue', text: `the backup of schedule ${name} due at ${due} is missing. ${last} Next: ${next}` };
+  const cause = broken === undefined ? '' : `: ${broken.why}`;
+  if (missing !== undefined) {
+    const what =
+      missing === 'backup'
+        ? `the backup of schedule ${name} due at ${new Date(backupMs).toISOString()} is missing`
+        : `the increments of schedule ${name} are overdue`;
+    return { event: 'overdue', text: `${what}${cause}. ${last} Next: ${next}` };
   }
-  if (incrementMs !== undefined && !increments.some((run) => run.result !== 'failed' && dueAtMs(run) >= incrementMs)) {
-    const due = new Date(incrementMs).toISOString();
-    return { event: 'overdue', text: `schedule ${name} has saved no changes since ${due}. ${last} Next: ${next}` };
-  }
+  if (broken !== undefined)
+    return {
+      event: 'failed',
+      text: `the newest backups of schedule ${name} cannot be restored${cause}. ${last} Next: ${next}`,
+    };
   const [first] = failures;
   if (first === undefined)
     return lastGood && { event: 'working', text: `backups of schedule ${name} to ${store} work again. ${last}` };
@@ -41,9 +53,4 @@ export function judgeNews(schedule: ScheduleRecord, states: readonly BackupState
   const { node, failure } = failures.at(-1) ?? first;
   const why = [failure?.what, failure?.why].filter(Boolean).join(': ') || 'for an unknown reason';
   return { event: 'failed', text: `backups of schedule ${name} fail on ${node}: ${why}. ${last} Next: ${next}` };
-}
-
-/** One that somebody has asked for is as good as that of the tick before it. */
-function dueAtMs({ tick, startedAt }: RunRecord): number {
-  return Date.parse(tick ?? startedAt);
 }

@@ -1,5 +1,6 @@
-import { lastDueMs, lastIncrementDueMs } from '../../core/backup/due.ts';
 import type { BackupState, RunRecord } from '../../core/backup/node-state.ts';
+import { dueOf, type Due } from '../../core/backup/overdue.ts';
+import { restorableOf, tickOf, type Restorable } from '../../core/backup/restorable.ts';
 import type { ScheduleRecord } from '../../core/backup/schedule.ts';
 
 /** A schedule, `NAME increments`, or `-` for what people have asked for by hand, as metrics tell it; times in ms since 1970. */
@@ -8,11 +9,14 @@ export interface BackupSignal {
   readonly nextTickMs: number | undefined;
   /** The last tick whose backup must be there by now: all the time that it may take has passed. */
   readonly mustHaveRunMs: number | undefined;
-  /** The newest tick whose backup is there, whichever node has taken it: that one may be off. */
+  /** The newest tick that can be restored, whichever node has taken its backup. */
   readonly lastDoneMs: number | undefined;
   /** The newest backup that this node has taken for it. */
   readonly lastBackup: Done | undefined;
+  /** The newest moment that can be restored. */
   readonly lastVerifiedMs: number | undefined;
+  /** Newer backups cannot be restored. Only for a schedule itself. */
+  readonly isBroken?: boolean;
   readonly lastDrill: { readonly atMs: number; readonly tookMs: number } | undefined;
   readonly lastDrillFailureMs: number | undefined;
   /** By reason, as far back as this node's records go. */
@@ -36,7 +40,7 @@ export interface BackupFacts {
 }
 
 /**
- * What this node's records say of each schedule, and of its increments as if they were one of their own: a full backup does not make up for them, nor they for it. Only one agent
+ * What this node's records say of each schedule, and of its increments as if they were a schedule of their own. Only one agent
  * takes each backup: for the whole cluster, use the maximum over its nodes.
  */
 export function backupSignals({ schedules, runs }: BackupFacts, nowMs: number): BackupSignal[] {
@@ -45,15 +49,30 @@ export function backupSignals({ schedules, runs }: BackupFacts, nowMs: number): 
     const planned = schedules.find(({ schedule }) => schedule.name === name);
     const own = runs.filter((run) => scheduleOf(run) === name);
     const of = (isIncrement: boolean) => own.filter(({ kind }) => (kind === 'increment') === isIncrement);
-    const dueMs = (last: typeof lastDueMs) => planned && mustHaveRun(planned.schedule, nowMs, last);
-    const whole = { nextTickMs: timeOf(planned?.nextTick), mustHaveRunMs: dueMs(lastDueMs) };
-    const increments = { nextTickMs: undefined, mustHaveRunMs: dueMs(lastIncrementDueMs) };
-    return [
-      { schedule: name, ...whole, ...ranSignals(of(false)) },
-      ...(planned?.schedule.incrementMinutes === undefined
-        ? []
-        : [{ schedule: `${name} increments`, ...increments, ...ranSignals(of(true)) }]),
-    ];
+    if (planned === undefined)
+      return [{ schedule: name, nextTickMs: undefined, mustHaveRunMs: undefined, ...ranSignals(of(false)) }];
+    const restorable = restorableOf(planned.schedule, [{ schedules, runs }]);
+    const due = dueIfKnown(planned.schedule, restorable, nowMs);
+    const restorableMs = timeOf(restorable.newest?.time);
+    const full: BackupSignal = {
+      ...ranSignals(of(false)),
+      schedule: name,
+      nextTickMs: timeOf(planned.nextTick),
+      mustHaveRunMs: due?.backupMs,
+      lastDoneMs: restorable.fullTickMs,
+      lastVerifiedMs: restorableMs,
+      isBroken: restorable.broken.length > 0,
+    };
+    if (planned.schedule.incrementMinutes === undefined) return [full];
+    const increments: BackupSignal = {
+      ...ranSignals(of(true)),
+      schedule: `${name} increments`,
+      nextTickMs: undefined,
+      mustHaveRunMs: due?.incrementMs,
+      lastDoneMs: restorable.tickMs,
+      lastVerifiedMs: restorableMs,
+    };
+    return [full, increments];
   });
 }
 
@@ -63,7 +82,7 @@ function ranSignals(own: readonly RunRecord[]): Omit<BackupSignal, 'schedule' | 
   const drill = newest(drills.filter(({ result }) => result === 'done'));
   const backup = newest(known.filter(({ result }) => result === 'done'));
   return {
-    lastDoneMs: known.length === 0 ? undefined : Math.max(...known.map(dueAtMs)),
+    lastDoneMs: known.length === 0 ? undefined : Math.max(...known.map(tickOf).map(Date.parse)),
     lastBackup: backup && {
       ...span(backup),
       ...{ sizeBytes: backup.sizeBytes, storedBytes: backup.storedBytes, revision: backup.revision },
@@ -78,11 +97,9 @@ function ranSignals(own: readonly RunRecord[]): Omit<BackupSignal, 'schedule' | 
   };
 }
 
-/** None while the schedule is paused, and none from before it was made. */
-function mustHaveRun(schedule: ScheduleRecord, nowMs: number, last: typeof lastDueMs): number | undefined {
-  if (schedule.paused === true) return undefined;
+function dueIfKnown(schedule: ScheduleRecord, restorable: Restorable, nowMs: number): Due | undefined {
   try {
-    return last(schedule, nowMs);
+    return dueOf(schedule, restorable, nowMs);
   } catch {
     // A zone that this node's tables do not know: its runner has said so, and the others tell.
     return undefined;
@@ -91,11 +108,6 @@ function mustHaveRun(schedule: ScheduleRecord, nowMs: number, last: typeof lastD
 
 function scheduleOf({ schedule }: RunRecord): string {
   return schedule ?? byHand;
-}
-
-/** One that somebody has asked for is as good as that of the tick before it. */
-function dueAtMs({ tick, startedAt }: RunRecord): number {
-  return Date.parse(tick ?? startedAt);
 }
 
 /** A backup holds the state of when it began. */

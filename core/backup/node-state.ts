@@ -34,12 +34,46 @@ export const runRecord = v.object({
   /** What its recovery bundle lacks for a rebuild from nothing, as sentences; absent where no bundle was saved. */
   lacks: v.optional(v.array(v.string())),
   clusterUid: v.optional(v.string()),
+  etcdClusterId: v.optional(v.string()),
   removed: v.optional(v.array(v.string())),
   drill: v.optional(drillReport),
+  /** The backup on which a drill has passed a verdict, as its manifest identifies it. Absent if the drill failed for a reason of the node's. */
+  drilled: v.optional(v.object({ schedule: v.string(), tick: time, time: v.optional(time) })),
   failure: v.optional(failureRecord),
   by: v.optional(v.string()),
 });
 export type RunRecord = v.InferOutput<typeof runRecord>;
+
+/** A full backup or an increment that can be restored. */
+export const restorePoint = v.object({
+  name: v.string(),
+  /** Its name, or its URL where it has none. */
+  store: v.string(),
+  /** The moment that it restores. */
+  time,
+  revision: count,
+  verified: v.string(),
+  schedule: v.optional(v.string()),
+  etcdClusterId: v.optional(v.string()),
+});
+export type RestorePoint = v.InferOutput<typeof restorePoint>;
+
+/** What a node found when it last followed the chains in a schedule's store. */
+export const chainCheck = v.object({
+  at: time,
+  node: nodeName,
+  store: v.string(),
+  /** False for a directory on the node. */
+  isShared: v.boolean(),
+  /** The newest backup whose chain is complete and undamaged, and its tick. */
+  newest: v.optional(restorePoint),
+  tick: v.optional(time),
+  /** The tick of the newest such full backup. */
+  fullTick: v.optional(time),
+  /** Why newer backups cannot be restored; `why` names the file too. */
+  broken: v.optional(v.object({ file: v.string(), why: v.string() })),
+});
+export type ChainCheck = v.InferOutput<typeof chainCheck>;
 
 /** What people were last told of a schedule, and when this node last failed to tell them something. */
 export const toldNews = v.object({
@@ -73,6 +107,7 @@ export const backupState = v.object({
       /** Why this node would not take it now: it is fenced, an operation is open, it is paused. */
       held: v.optional(v.string()),
       told: v.optional(toldNews),
+      check: v.optional(chainCheck),
     }),
   ),
   underWay: v.array(runUnderWay),
@@ -80,10 +115,8 @@ export const backupState = v.object({
   runs: v.array(runRecord),
   /** The same of increments: earlier versions do not know of them. */
   increments: v.optional(v.array(runRecord)),
-  /** The newest backup of this cluster that is known to be good, of those that this node has taken, or found in a store. */
-  newestVerified: v.optional(
-    v.object({ name: v.string(), store: v.string(), time, revision: count, verified: v.string() }),
-  ),
+  /** The newest moment that can be restored, as far as this node knows. */
+  newestVerified: v.optional(restorePoint),
   /** The operation that keeps everything else from this node. */
   openOperation: v.optional(v.string()),
   /** How this node's member takes part; absent where it does not answer. */

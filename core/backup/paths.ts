@@ -18,6 +18,8 @@ export const storePath = {
   digest: '/v1/stores/digest',
   /** POST: lines of JSON (`backupEvent`). */
   verify: '/v1/stores/verify',
+  /** POST: reads a backup again, and notes in the store if it is damaged. */
+  recheck: '/v1/stores/recheck',
   /** POST */
   delete: '/v1/stores/delete',
   /** POST */
@@ -45,3 +47,5 @@ export const backupPath = {
 export const drillManifestHeader = 'x-drill-manifest';
 /** Query of GET /v1/backup: how many of the last runs are wanted; none is quick and small, for whoever asks every time. */
 export const runsQuery = 'runs';
+/** Query of GET /v1/backup: check the stores first, and wait up to so many ms for that. Earlier versions ignore it. */
+export const checkQuery = 'check';

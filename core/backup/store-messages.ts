@@ -91,8 +91,9 @@ export const readRequest = v.object({
 export const writeRequest = v.object({ store: storeChoice, name: storedFileName, expectedBytes: v.optional(count) });
 export const writeReply = v.object({ sizeBytes: count, exclusive: v.picklist(['by-store', 'by-looking']) });
 
-/** POST /v1/stores/digest, /v1/stores/verify */
+/** POST /v1/stores/digest, /v1/stores/verify, /v1/stores/recheck */
 export const storedFileRequest = v.object({ store: storeChoice, name: storedFileName });
+export const recheckReply = v.object({ isDamaged: v.boolean() });
 export const digestReply = v.object({ sizeBytes: count, sha256: v.string() });
 
 /** POST /v1/stores/delete: snapshots, each with its manifest. */

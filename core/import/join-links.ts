@@ -6,6 +6,7 @@ import { snapshotAltered } from '../snapshot/altered.ts';
 import { SnapshotHash } from '../snapshot/checksum.ts';
 import { joinFiles } from '../snapshot/join.ts';
 import type { SnapshotManifest } from '../snapshot/manifest.ts';
+import { blamed } from './unreadable-link.ts';
 
 /** A stored snapshot or increment. */
 export interface Link {
@@ -18,7 +19,7 @@ const fetchedAtOnce = 8;
 
 /**
  * The snapshot that an increment is with all that it needs, as etcd would have given it then. Each link is fetched first, into files of the folder that are gone in the end: as much as a whole database.
- * @param links as `Chains` finds them. @throws {Failure} `snapshot-altered`, which names the link; what reading, unsealing and joining throw.
+ * @param links as `Chains` finds them. @throws {Failure} an `UnreadableLink`; what the store and joining throw.
  */
 export async function* joinLinks<Each extends Link>(
   links: readonly Each[],
@@ -45,6 +46,8 @@ export async function* joinLinks<Each extends Link>(
       await fetchPlain(link, how.read(link), {
         ...{ file: files[index] ?? '', identities: how.identities, signal },
         onBytes: (bytes) => how.onFetched((doneBytes += bytes)),
+      }).catch((thrown: unknown) => {
+        throw blamed(link.name, thrown);
       });
   };
   const fetching = Array.from({ length: fetchedAtOnce }, async () => {

@@ -5,6 +5,8 @@ export interface Candidate {
   readonly name: string;
   readonly timeMs: number;
   readonly storedBytes: number;
+  /** The increments that build on it: their size in the store, and when the last one was taken. */
+  readonly increments?: { readonly storedBytes: number; readonly endMs: number } | undefined;
   readonly cluster: { readonly name: string; readonly uid?: string | undefined };
   /** What was stored has been read back, or the store has vouched for it. */
   readonly verified: boolean;

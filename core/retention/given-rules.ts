@@ -3,7 +3,7 @@ import type { RetentionRules } from './rules.ts';
 
 const dayMs = 86_400_000;
 
-/** What each rule keeps. Periods are those of UTC. */
+/** What each rule keeps. A full snapshot stands for its whole chain: in number, size and age. Periods are those of UTC. */
 const kinds: { readonly [Name in keyof RetentionRules]-?: (wanted: number) => Rule } = {
   last: (count) => (newestFirst) =>
     newestFirst.slice(0, count).map(({ name }, index) => ({ name, because: `last ${index + 1} of ${count}` })),
@@ -18,12 +18,15 @@ const kinds: { readonly [Name in keyof RetentionRules]-?: (wanted: number) => Ru
   // One of the future is young: a clock was wrong, and that is no reason to delete.
   withinSeconds: (seconds) => (newestFirst, nowMs) =>
     newestFirst
-      .filter(({ timeMs }) => nowMs - timeMs <= seconds * 1000)
+      .filter(({ timeMs, increments }) => nowMs - (increments?.endMs ?? timeMs) <= seconds * 1000)
       .map(({ name }) => ({ name, because: `not older than ${durationText(seconds)}` })),
   // The first that does not fit ends it: older ones are not kept in its place.
   totalBytes: (totalBytes) => (newestFirst) => {
     let sumBytes = 0;
-    const sums = newestFirst.map(({ name, storedBytes }) => ({ name, sumBytes: (sumBytes += storedBytes) }));
+    const sums = newestFirst.map(({ name, storedBytes, increments }) => ({
+      name,
+      sumBytes: (sumBytes += storedBytes + (increments?.storedBytes ?? 0)),
+    }));
     return sums
       .filter((each) => each.sumBytes <= totalBytes)
       .map((each) => ({ name: each.name, because: `within ${totalBytes} bytes (${each.sumBytes})` }));

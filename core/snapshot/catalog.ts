@@ -1,7 +1,7 @@
 /** The snapshots in a store. The manifest is written last: a file without one is incomplete, or not ours. */
 import { Failure, messageOf } from '../failure.ts';
 import { manifestPath, parseManifest, type SnapshotManifest } from './manifest.ts';
-import { bundleSuffix, parseStoredName, readmeName } from './store-names.ts';
+import { bundleSuffix, damageSuffix, parseStoredName, readmeName } from './store-names.ts';
 import { takenAtMs } from './taken-at.ts';
 
 interface ListedFile {
@@ -25,10 +25,12 @@ export type CatalogEntry =
       readonly sizeBytes: number;
       readonly modifiedAt: Date;
       readonly manifest: SnapshotManifest;
+      /** The file is younger than its manifest, which was written last: it was copied, or changed. */
+      readonly isTouched?: true;
     }
   | (Incomplete & {
       readonly kind: 'incomplete';
-      /** `both`: this version cannot read the manifest. A newer one may have written it, so the file must not be deleted. */
+      /** `both`: the file is damaged, or this version cannot read the manifest. A newer one may have written it, so the file must not be deleted. */
       readonly there: 'file' | 'manifest' | 'both' | 'bundle';
     })
   /** A file that was never one of ours; it may be imported. */
@@ -68,7 +70,7 @@ export async function* eachSnapshot(
   const files = new Map<string, ListedFile>();
   for await (const file of store.list(signal)) if (file.name !== readmeName) files.set(file.name, file);
   const bundles = new Set([...files.keys()].filter((name) => name.endsWith(bundleSuffix)));
-  const snapshots = [...files.keys()].filter((name) => !bundles.has(name));
+  const snapshots = [...files.keys()].filter((name) => !bundles.has(name) && !isDamageNote(name));
   const names = new Set(snapshots.map((name) => (isManifest(name, files) ? name.slice(0, -manifestEnd.length) : name)));
   const storedMs = (name: string) => (files.get(name) ?? files.get(manifestPath(name)))?.modifiedAt.getTime() ?? 0;
   const reading: Promise<CatalogEntry | undefined>[] = [];
@@ -98,6 +100,10 @@ function isManifest(name: string, files: ReadonlyMap<string, ListedFile>): boole
   if (!name.endsWith(manifestEnd)) return false;
   const of = name.slice(0, -manifestEnd.length);
   return files.has(of) || parseStoredName(of) !== undefined;
+}
+
+function isDamageNote(name: string): boolean {
+  return name.endsWith(damageSuffix) && parseStoredName(name.slice(0, -damageSuffix.length)) !== undefined;
 }
 
 function factsOf(
@@ -142,8 +148,14 @@ export async function entryOf({
   }
   if (file === undefined) return incomplete('manifest', 'it has a manifest, but the file is missing');
   const wrong = contradiction(manifest, file);
-  return wrong === undefined ? { kind: 'snapshot', ...file, manifest } : incomplete('both', wrong);
+  if (wrong !== undefined) return incomplete('both', wrong);
+  // A note that is older than the file is out of date: somebody has replaced the file since.
+  const note = files.get(`${name}${damageSuffix}`);
+  if (note !== undefined && note.modifiedAt >= file.modifiedAt) return incomplete('both', whyDamaged);
+  return { kind: 'snapshot', ...file, manifest, ...(file.modifiedAt > listed.modifiedAt ? { isTouched: true } : {}) };
 }
+
+export const whyDamaged = 'it is damaged: its content has changed since it was saved';
 
 /** Some 3 KB each. */
 const mostKnown = 5_000;

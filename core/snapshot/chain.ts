@@ -1,5 +1,6 @@
 /** What a restore of an increment needs: a full snapshot, and the increments that lead from it to this one. */
 import type { FileHashes } from './checksum.ts';
+import { isConfirmed } from './confirmed.ts';
 import { manifestFormat, type SnapshotManifest } from './manifest.ts';
 
 interface Link {
@@ -10,38 +11,100 @@ interface Link {
 /** How far the clocks of two nodes may be apart. */
 const clocksDifferMs = 60_000;
 
-/** Increments go on while full snapshots are taken: each continues the one before, and any full snapshot of its schedule that was taken on the way is as good a beginning. */
+export const lacksBase = 'there is no full snapshot to begin with';
+
+/** Why an increment cannot be restored. */
+export interface Break {
+  /** The file that is missing or unusable; undefined if the chain only lacks its full snapshot, which may be under way. */
+  readonly file: string | undefined;
+  readonly why: string;
+}
+
+/** Increments go on while full snapshots are taken: each continues the one before, and any full snapshot of its schedule that was taken on the way can be its base. */
 export class Chains<Entry extends Link> {
   readonly #named: ReadonlyMap<string, Entry>;
   readonly #whole: readonly Entry[];
+  readonly #unusable: ReadonlyMap<string, string>;
+  readonly #givenUpAtMs = new Map<Entry, number>();
 
-  /** @param entries all that may be used; several increments may need one. */
-  constructor(entries: readonly Entry[]) {
+  /**
+   * @param entries all backups that may be used.
+   * @param unusable files that exist but may not be used, and why.
+   */
+  constructor(entries: readonly Entry[], unusable: readonly { readonly name: string; readonly why: string }[] = []) {
     this.#named = new Map(entries.map((entry) => [entry.name, entry]));
+    this.#unusable = new Map(unusable.map(({ name, why }) => [name, why]));
     this.#whole = entries
       .filter(({ manifest }) => manifest.increment === undefined)
-      .toSorted((one, other) => other.manifest.revision - one.manifest.revision);
+      .toSorted(({ manifest: one }, { manifest: other }) => other.revision - one.revision || msOf(other) - msOf(one));
   }
 
-  /** In the order in which they are joined, as few as will do; of a full snapshot that alone. @returns why there is no way to restore it, where there is none. */
+  /** The links in the order in which they are joined, as few as will do; or why it cannot be restored. A full snapshot is its only link. */
   of(entry: Entry): readonly Entry[] | string {
-    const links = [entry];
+    const links = this.follow(entry);
+    return 'why' in links ? links.why : links;
+  }
+
+  /** Like `of`, but also names the file at which the chain breaks. */
+  follow(entry: Entry): readonly Entry[] | Break {
+    const links = new Set([entry]);
     for (let first = entry; first.manifest.increment !== undefined;) {
       const { after, anew } = first.manifest.increment;
-      let before = this.#whole.find((whole) => isBeginningOf(first.manifest, whole.manifest));
+      let before = this.#baseOf(first.manifest);
       if (before === undefined) {
-        if (after === undefined)
-          return `there is no full snapshot to begin with${anew === undefined ? '' : `: ${anew}`}`;
+        if (after === undefined) {
+          const why = `${lacksBase}${anew === undefined ? '' : `: ${anew}`}`;
+          return { file: undefined, why };
+        }
+        const broken = (how: string) => ({ file: after.name, why: `${after.name}, which it continues, ${how}` });
         before = this.#named.get(after.name);
-        if (before === undefined) return `${after.name}, which it continues, is missing`;
-        if (before.manifest.sha256 !== after.sha256) return `${after.name}, which it continues, is another file`;
-        if (links.includes(before)) return `${after.name} continues itself`;
+        const unusable = this.#unusable.get(after.name);
+        if (before === undefined) return broken(unusable === undefined ? 'is missing' : `is unusable: ${unusable}`);
+        if (before.manifest.sha256 !== after.sha256) return broken('is another file');
+        if (links.has(before)) return broken('is part of a loop');
       }
-      links.push(before);
+      links.add(before);
       first = before;
     }
-    return links.reverse();
+    return [...links].reverse();
   }
+
+  /** Prefers a snapshot that the increment's own key opens. Older agents left chains that need two keys, and those must still open. */
+  #baseOf(increment: SnapshotManifest): Entry | undefined {
+    const fitting = this.#whole.filter(
+      (whole) => isBeginningOf(increment, whole.manifest) && msOf(increment) < this.#givenUpAt(whole),
+    );
+    return fitting.find(({ manifest }) => isEncryptedTo(manifest, increment.stored?.encryptTo)) ?? fitting[0];
+  }
+
+  /** When a later backup first showed that etcd had left this snapshot's history; Infinity if none does. */
+  #givenUpAt(whole: Entry): number {
+    let atMs = this.#givenUpAtMs.get(whole);
+    if (atMs === undefined) {
+      const later = [...this.#named.values()].filter(({ manifest }) => leavesHistoryOf(manifest, whole.manifest));
+      atMs = Math.min(...later.map(({ manifest }) => msOf(manifest)));
+      this.#givenUpAtMs.set(whole, atMs);
+    }
+    return atMs;
+  }
+}
+
+/** Whether it is encrypted to exactly these recipients, in any order. No recipients means not encrypted. */
+export function isEncryptedTo({ stored }: SnapshotManifest, recipients: readonly string[] = []): boolean {
+  const own = stored?.encryptTo ?? [];
+  return own.every((each) => recipients.includes(each)) && recipients.every((each) => own.includes(each));
+}
+
+/** `recover` keeps etcd's cluster ID and uses revisions again, so a full snapshot from just before it can seem to fit the increments after it. */
+function leavesHistoryOf(later: SnapshotManifest, whole: SnapshotManifest): boolean {
+  if (later.revision > whole.revision || later.cluster.etcdClusterId !== whole.cluster.etcdClusterId) return false;
+  if (whole.verified === undefined || msOf(later) <= Date.parse(whole.verified.at) || !isConfirmed(later)) return false;
+  if (later.revision < whole.revision) return true;
+  return later.lastRecord !== undefined && whole.lastRecord !== undefined && later.lastRecord !== whole.lastRecord;
+}
+
+function msOf({ time }: SnapshotManifest): number {
+  return Date.parse(time);
 }
 
 /** Whether the increment has every write since that snapshot. What was taken before it began may be of another history, though the revisions fit. */

@@ -65,7 +65,14 @@ const knownFields = v.object({
   /** The recovery bundle beside it (core/bundle): always encrypted. */
   bundle: v.optional(v.object({ name: fileName, sizeBytes: count, sha256 })),
   /** The schedule that wanted it, and for which of its ticks (RFC 3339, UTC). */
-  schedule: v.optional(v.object({ name: v.string(), tick: utcTime })),
+  schedule: v.optional(
+    v.object({
+      name: v.string(),
+      tick: utcTime,
+      /** Requested by somebody who may not delete backups, so retention never lets it push out another. */
+      extra: v.optional(v.boolean()),
+    }),
+  ),
   /** When it was last found whole in the store, and by what: `read-back`, `store-checksum`, `drill`. */
   verified: v.optional(v.object({ at: utcTime, how: v.string() })),
   /** It has only what etcd has written since another backup: core/snapshot/chain.ts finds what else a restore needs. */

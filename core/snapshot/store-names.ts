@@ -1,4 +1,5 @@
 /** How snapshots are called in a store: `prod-eu1-20261121T101502Z.db.zst.age`, and increments `….inc.zst.age`. A name is for people; what counts stands in the manifest. */
+import { manifestPath } from './manifest.ts';
 
 const layers = String.raw`(?<suffix>(?:\.zst|\.gz)?(?:\.age)?)`;
 const pattern = new RegExp(
@@ -41,6 +42,14 @@ export function parseStoredName(name: string): StoredName | undefined {
 
 /** Says how snapshots are opened without this program; never one itself. */
 export const readmeName = 'README.txt';
+
+/** `NAME.damaged` is a note that an agent leaves beside a snapshot whose bytes no longer match its manifest. */
+export const damageSuffix = '.damaged';
+
+/** Everything that is deleted with a snapshot. The manifest comes first, so that an interruption leaves no manifest without its file. */
+export function filesOf(name: string): readonly string[] {
+  return [manifestPath(name), bundleNameOf(name), name, `${name}${damageSuffix}`];
+}
 
 export const bundleSuffix = '.pki.tar.zst.age';
 

@@ -3,7 +3,7 @@ import { accessState } from '../../core/access/messages.ts';
 import { accessPath } from '../../core/access/paths.ts';
 import { backupState } from '../../core/backup/node-state.ts';
 import { storesReply } from '../../core/backup/store-messages.ts';
-import { backupPath, storePath } from '../../core/backup/paths.ts';
+import { storePath } from '../../core/backup/paths.ts';
 import { examinationPath, hashPath, keySpaceHash, nodeExamination } from '../../core/examination/messages.ts';
 import type { KeySpaceHash, NodeExamination } from '../../core/examination/messages.ts';
 import { Failure, asFailure } from '../../core/failure.ts';
@@ -13,6 +13,7 @@ import { path } from '../../core/protocol/paths.ts';
 import { programVersion } from '../../core/version.ts';
 import type { AgentSession } from '../link/agent-session.ts';
 import { openSession, type NodeView, type Reach } from '../link/reach.ts';
+import { checkedState } from '../status/backup-states.ts';
 import { examined, factsOf } from './facts.ts';
 import { farBehindIn } from './lag.ts';
 import type { ClockOffset, Observation, ObservedNode } from './observation.ts';
@@ -98,7 +99,7 @@ async function look(reach: Reach, node: NodeView, { sessions, signal, reachWithi
         .get(path.members, membersReply, ask)
         .catch((thrown: unknown) => asFailure(thrown, silent(name, reachWithinMs))),
       session.get(accessPath.state, accessState, ask).catch(() => undefined),
-      session.get(backupPath.state, backupState, ask).catch(() => undefined),
+      session.get(checkedState, backupState, ask).catch(() => undefined),
       session.get(storePath.stores, storesReply, ask).then(
         (reply) => reply.stores,
         () => undefined,

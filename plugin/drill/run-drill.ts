@@ -21,6 +21,7 @@ import { parseSnapshotPlace } from '../store/place.ts';
 import { findStore, once, type FoundStore, type StoreParts } from '../store/reach-store.ts';
 import type { CommandContext, CommandInput } from '../context.ts';
 import type { DrillFlags } from './flags.ts';
+import { reportDamage } from './report-damage.ts';
 
 const doing: Readonly<Record<Extract<DrillEvent, { event: 'progress' }>['part'], string>> = {
   fetch: 'fetching it',
@@ -46,7 +47,11 @@ export async function runDrill(
   const reach = await parts.open();
   const node = flags.node === undefined ? await memberFrom(reach, undefined, signal) : nodeNamed(reach, flags.node);
   const found = place.kind === 'file' ? undefined : await findStore(place.place, parts);
-  const fromHere = () => uploaded(given, { flags, parts, reach, node, progress });
+  const fromHere = () =>
+    uploaded(given, { flags, parts, reach, node, progress }).catch(async (thrown: unknown) => {
+      if (found !== undefined) await reportDamage(thrown, { reach, store: found.choice, signal });
+      throw thrown;
+    });
   const report =
     place.kind === 'file' || found === undefined || !isForTheNode(found, flags)
       ? await fromHere()

@@ -2,7 +2,7 @@ import * as v from 'valibot';
 import { accessState, fanOutReply, type AccessState } from '../../core/access/messages.ts';
 import { accessPath, allPrefix, passedOn } from '../../core/access/paths.ts';
 import { backupState, type BackupState } from '../../core/backup/node-state.ts';
-import { backupPath, runsQuery } from '../../core/backup/paths.ts';
+import { backupPath, checkQuery, runsQuery } from '../../core/backup/paths.ts';
 import { differentRevisions, mayDiffer, type AppliedAlike } from '../../core/cluster-view/same-data.ts';
 import type { ClusterView } from '../../core/cluster-view/view.ts';
 import { Failure, asFailure } from '../../core/failure.ts';
@@ -28,6 +28,8 @@ const standingWithinMs = 1_000;
 const standingGraceMs = 300;
 /** Of each node: enough to see whether every schedule has had its turn. */
 const runsForStatus = 50;
+/** Enough for a store nearby. For a slower one the agents answer with their last check. */
+const checkStoresWithinMs = 300;
 
 export interface Observation {
   /** The members as one of the cluster lists them, or why nobody could say; where nobody can tell which is the cluster, as one lists them. */
@@ -109,7 +111,7 @@ async function surveyAndAccess(session: AgentSession, reach: Reach, signal: Abor
 /** Never fails: each node knows its own backups alone, and the session's agent asks them all. An older one does not know the question. */
 async function backupsOf(session: AgentSession, signal: AbortSignal): Promise<readonly BackupState[] | undefined> {
   try {
-    const target = `${allPrefix}${backupPath.state.slice(1)}?${runsQuery}=${runsForStatus}`;
+    const target = `${allPrefix}${backupPath.state.slice(1)}?${runsQuery}=${runsForStatus}&${checkQuery}=${checkStoresWithinMs}`;
     const { answers } = await session.get(target, fanOutReply, { timeoutMs: surveyWithinMs, signal });
     return answers.flatMap(({ reply }) => {
       const state = v.safeParse(backupState, reply);

@@ -9,7 +9,7 @@ import { statusLines } from './status-lines.ts';
 import type { CommandInput } from '../context.ts';
 
 /**
- * `schedule status`: 3 where a schedule is overdue, its last backup holds far less than one before it, or a node could not be asked: it may be the one that has the
+ * `schedule status`: 3 where a schedule is overdue, its chain is broken, its last backup holds far less than one before it, or a node could not be asked: it may be the one that has the
  * backup.
  */
 export async function runScheduleStatus({
@@ -42,6 +42,8 @@ export async function runScheduleStatus({
     terminal.note('No schedules defined: kubectl etcd schedule set NAME --cron "0 */2 * * *" --store NAME');
   } else terminal.print(statusLines({ schedules, newest, nowMs }, terminal));
   for (const [node, { message }] of unreached) terminal.note(`warning: ${node} was not asked: ${message}`);
-  const isDoubtful = schedules.some(({ overdue, lastSuccess }) => overdue || lastSuccess?.holdsLess !== undefined);
+  const isDoubtful = schedules.some(
+    ({ overdue, broken, lastSuccess }) => overdue || broken.length > 0 || lastSuccess?.holdsLess !== undefined,
+  );
   return isDoubtful || unreached.size > 0 ? exitCode.degraded : exitCode.done;
 }

@@ -4,6 +4,7 @@ import type { Terminal } from '../report/terminal.ts';
 import { renderTable, type Cell } from '../report/table.ts';
 import { formatAge, formatDuration, formatSize } from '../report/units.ts';
 import type { JudgedSchedule } from '../status/judge-backups.ts';
+import { restorableText } from '../status/restorable-text.ts';
 
 interface Seen {
   readonly schedules: readonly JudgedSchedule[];
@@ -35,20 +36,22 @@ export function statusLines(seen: Seen, terminal: Pick<Terminal, 'widthColumns' 
   ];
   if (schedules.some(({ incrementMinutes }) => incrementMinutes !== null))
     columns.splice(4, 0, {
-      header: 'increment',
-      cell: ({ lastIncrement }) => (lastIncrement === null ? '' : `${age(lastIncrement.endedAt)} ago`),
+      header: 'restorable',
+      cell: ({ restorable }) => (restorable === null ? '' : `${age(restorable.time)} ago`),
     });
   const overdue = schedules.filter((schedule) => schedule.overdue).length;
+  const broken = schedules.filter((schedule) => schedule.broken.length > 0).length;
+  const of = `of ${schedules.length} schedules`;
   const answer =
-    overdue === 0
-      ? `${schedules.length} of ${schedules.length} schedules on time`
-      : `${overdue} of ${schedules.length} schedules OVERDUE`;
+    overdue + broken === 0
+      ? `${schedules.length} ${of} on time`
+      : terminal.paint('red', overdue > 0 ? `${overdue} ${of} OVERDUE` : `${broken} ${of} BROKEN`);
   const backup =
     newest === undefined
       ? 'no known verified backup'
       : `latest verified backup ${age(newest.time)} ago, in ${newest.store}`;
   return [
-    `${overdue === 0 ? answer : terminal.paint('red', answer)}; ${backup}`,
+    `${answer}; ${backup}`,
     '',
     ...renderTable(columns, schedules, { widthColumns: terminal.widthColumns, paint: terminal.paint }),
     ...troubles(seen, age),
@@ -57,8 +60,9 @@ export function statusLines(seen: Seen, terminal: Pick<Terminal, 'widthColumns' 
     .join('');
 }
 
-function stateCell({ overdue, paused, underWay }: JudgedSchedule): Cell {
+function stateCell({ overdue, broken, paused, underWay }: JudgedSchedule): Cell {
   if (overdue) return { text: 'overdue', style: 'red' };
+  if (broken.length > 0) return { text: 'broken', style: 'red' };
   if (paused) return { text: 'suspended', style: 'yellow' };
   const [running] = underWay;
   return running === undefined ? 'on time' : `${running.kind} on ${running.node}`;
@@ -79,13 +83,18 @@ function drillCell(run: RunRecord | null, age: (time: string) => string): Cell {
   return run.result === 'done' ? `restored ${when}` : { text: `FAILED ${when}`, style: 'red' };
 }
 
-function troubles({ schedules }: Seen, age: (time: string) => string): string[] {
+function troubles({ schedules, nowMs }: Seen, age: (time: string) => string): string[] {
   const lines = schedules.flatMap(
-    ({ name, store, missing, dueAt, failures, lastSuccess, lastDrill, held, unheard }) => [
+    ({ name, store, missing, dueAt, restorable, broken, failures, lastSuccess, lastDrill, held, unheard }) => [
       ...(missing === 'backup'
         ? [`${name}: the backup due at ${dueAt} is missing: kubectl etcd schedule run ${name}`]
         : []),
-      ...(missing === 'increment' ? [`${name}: no changes have been saved since ${dueAt}`] : []),
+      ...(missing === 'increment' ? [`${name}: the increment due at ${dueAt} is missing`] : []),
+      ...broken.map(
+        ({ node, why }) =>
+          `${name}: its newest backups${node === null ? '' : ` on ${node}`} cannot be restored: ${why}`,
+      ),
+      ...(missing === 'increment' || broken.length > 0 ? [`${name}: ${restorableText({ restorable }, nowMs)}`] : []),
       ...(lastSuccess?.holdsLess === undefined ? [] : [lessLine(name, store, lastSuccess.holdsLess)]),
       ...failures.map((run) => `${name}: failed on ${run.node} ${age(run.endedAt)} ago: ${whyOf(run)}`),
       ...(lastDrill?.result === 'failed'

@@ -6,7 +6,7 @@ import type { SnapshotManifest } from '../../core/snapshot/manifest.ts';
 import { clusterInName, parseStoredName } from '../../core/snapshot/store-names.ts';
 import { latestTakenMs, takenAtMs } from '../../core/snapshot/taken-at.ts';
 import type { Terminal } from '../report/terminal.ts';
-import { linksAmong, linksIn } from './links.ts';
+import { linksIn } from './links.ts';
 import type { Catalog, StoredLink, StoredSnapshot, WantedCluster } from './stored-snapshot.ts';
 import type { Trust, Verdict } from './trust.ts';
 
@@ -44,10 +44,11 @@ export function latestOf(
       why: `it has: ${[...new Set(snapshots.map(({ manifest }) => manifest.cluster.name))].join(', ')}`,
       next: 'name the snapshot: kubectl etcd snapshot list STORE --all-clusters',
     });
-  const own = snapshots
-    .filter(({ manifest, timeMs }) => timeMs <= beforeMs && (cluster === undefined || isOf(manifest, cluster)))
+  const ofCluster = snapshots
+    .filter(({ manifest }) => cluster === undefined || isOf(manifest, cluster))
     .sort((one, other) => other.timeMs - one.timeMs || (one.manifest.time < other.manifest.time ? 1 : -1));
-  const linksOf = linksIn(snapshots);
+  const own = ofCluster.filter(({ timeMs }) => timeMs <= beforeMs);
+  const linksOf = linksIn(entries);
   const unsound = (one: (typeof own)[number]) => {
     const links = linksOf(one);
     if (typeof links === 'string') return links;
@@ -66,7 +67,7 @@ export function latestOf(
     const why = unsound(one) ?? outdone(one);
     if (why === undefined) {
       for (const [node, { what }] of unreached) terminal.note(`warning: ${node} may have a newer snapshot: ${what}`);
-      const broken = beforeMs === Infinity ? brokenSince(one.timeMs, entries, cluster) : [];
+      const broken = brokenBetween(one.timeMs, beforeMs, entries, cluster);
       tell([...passedOver, ...broken], terminal);
       const { store, name, manifest } = one;
       const links = linksOf(one);
@@ -74,11 +75,27 @@ export function latestOf(
     }
     passedOver.push({ name: one.name, why });
   }
-  const [newest] = passedOver;
+  const [newest] = [...passedOver, ...brokenBetween(0, beforeMs, entries, cluster)];
+  const oldest = ofCluster.findLast((one) => one.timeMs > beforeMs && unsound(one) === undefined);
+  if (oldest !== undefined)
+    throw refusal({
+      reason: 'no-verified-snapshot',
+      what: `the store has no ${newest === undefined ? '' : 'usable '}snapshot from ${new Date(beforeMs).toISOString()} or earlier`,
+      why: [
+        ...(newest === undefined ? [] : [`${newest.name}: ${newest.why}`]),
+        `the oldest that can be restored is from ${oldest.manifest.time}`,
+      ].join('\n'),
+      next: `use that one: ${shell`${oldest.name}`}`,
+    });
   throw refusal({
     reason: 'no-verified-snapshot',
     what: `the store has no verified and signed snapshot${cluster === undefined ? '' : ` of ${cluster.name}`}`,
-    why: newest === undefined ? 'it has none at all' : `the newest is ${newest.name}: ${newest.why}`,
+    why:
+      newest === undefined
+        ? ofCluster.length === 0
+          ? 'it has none at all'
+          : 'all are from a later time'
+        : `the newest is ${newest.name}: ${newest.why}`,
     next:
       newest === undefined
         ? 'kubectl etcd snapshot list STORE --all-clusters shows what there is'
@@ -111,7 +128,7 @@ export function enoughForLatest({
     if (newest === undefined || newest.timeMs <= latestTakenMs(entry.modifiedAt ?? new Date(0))) return false;
     // And whether any has more data than one whose member was cut off.
     if (!isConfirmed(newest.manifest)) return false;
-    const links = linksIn(linksAmong(found))(newest);
+    const links = linksIn(found)(newest);
     return typeof links !== 'string' && links.every(isSound);
   };
 }
@@ -136,10 +153,11 @@ const whyNotOwn: Readonly<Record<Verdict['verdict'], string | undefined>> = {
 };
 
 /** What has the name of a newer snapshot of the cluster and is none: unfinished, damaged, or without its manifest. */
-function brokenSince(timeMs: number, entries: Catalog['entries'], cluster: WantedCluster) {
+function brokenBetween(afterMs: number, beforeMs: number, entries: Catalog['entries'], cluster: WantedCluster) {
   return entries.flatMap(({ entry }) => {
     const named = entry.kind === 'incomplete' ? parseStoredName(entry.name) : undefined;
-    if (entry.kind !== 'incomplete' || named === undefined || named.time.getTime() <= timeMs) return [];
+    if (entry.kind !== 'incomplete' || named === undefined) return [];
+    if (named.time.getTime() <= afterMs || named.time.getTime() > beforeMs) return [];
     const isOther = cluster !== undefined && !named.cluster.startsWith(clusterInName(cluster.name));
     return isOther ? [] : [{ name: entry.name, why: entry.why }];
   });

@@ -2,12 +2,18 @@
 import { refusal } from '../../core/failure.ts';
 import { shell } from '../../core/shell.ts';
 import { Chains } from '../../core/snapshot/chain.ts';
+import { parseStoredName } from '../../core/snapshot/store-names.ts';
 import type { Catalog, StoredLink, StoredSnapshot } from './stored-snapshot.ts';
 
-/** Finds them in the same store: each node's directory has its own. @returns a function that says why there is no way, where there is none. */
-export function linksIn<Link extends StoredLink>(snapshots: readonly Link[]): (one: Link) => readonly Link[] | string {
+export type LinksOf = (one: StoredLink) => readonly StoredLink[] | string;
+
+/** Links come from the same store: each node's directory has its own. @returns a function that gives the links of a backup, or why it cannot be restored. */
+export function linksIn(entries: Catalog['entries']): LinksOf {
   const chains = new Map(
-    [...Map.groupBy(snapshots, ({ store }) => store)].map(([store, of]) => [store, new Chains(of)]),
+    [...Map.groupBy(entries, ({ store }) => store)].map(([store, own]) => {
+      const unusable = own.flatMap(({ entry }) => (entry.kind === 'snapshot' ? [] : [entry]));
+      return [store, new Chains(linksAmong(own), unusable)];
+    }),
   );
   return (one) => chains.get(one.store)?.of(one) ?? [one];
 }
@@ -15,12 +21,14 @@ export function linksIn<Link extends StoredLink>(snapshots: readonly Link[]): (o
 /** An increment of that name with its links. @throws {Failure} `increment-incomplete`, which names the newest one before it that is whole; exit code 5. */
 export function linked({ entries }: Catalog, name: string): StoredSnapshot {
   const snapshots = linksAmong(entries);
-  const linksOf = linksIn(snapshots);
+  const linksOf = linksIn(entries);
   const found = snapshots.find((each) => each.name === name);
-  const links = found === undefined ? 'its file is missing, or is another one than its manifest says' : linksOf(found);
+  const [unusable] = entries.flatMap(({ entry }) => (entry.kind !== 'snapshot' && entry.name === name ? [entry] : []));
+  const links = found === undefined ? (unusable?.why ?? 'its file is missing') : linksOf(found);
   if (found !== undefined && typeof links !== 'string') return { ...found, links };
+  const time = found?.manifest.time ?? parseStoredName(name)?.time.toISOString();
   const earlier = snapshots
-    .filter(({ manifest }) => found === undefined || manifest.time < found.manifest.time)
+    .filter(({ manifest }) => time === undefined || manifest.time < time)
     .toSorted((one, other) => (one.manifest.time < other.manifest.time ? 1 : -1))
     .find((each) => typeof linksOf(each) !== 'string');
   throw refusal({
@@ -37,7 +45,7 @@ export function linked({ entries }: Catalog, name: string): StoredSnapshot {
 /** How many increments could be restored until these are deleted. */
 export function lostWithout({ entries }: Catalog, doomed: Catalog['entries']): number {
   const stay = entries.filter((each) => !doomed.includes(each));
-  const [before, after] = [entries, stay].map((all) => linksIn(linksAmong(all)));
+  const [before, after] = [entries, stay].map(linksIn);
   return linksAmong(stay).filter((one) => typeof before?.(one) !== 'string' && typeof after?.(one) === 'string').length;
 }
 

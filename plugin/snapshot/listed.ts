@@ -9,7 +9,7 @@ export interface ListedSnapshot {
   readonly name: string;
   /** The node whose directory it is in, or the nodes that see it there; null in a store that is no directory of theirs. */
   readonly node: string | null;
-  /** `unfinished`: bytes without a manifest; `broken`: a manifest without its bytes, or with others; `foreign`: what another program has left. */
+  /** `unfinished`: bytes without a manifest; `broken`: a manifest without its bytes or with others, or an increment that needs such a file; `foreign`: what another program has left. */
   readonly state: 'complete' | 'unfinished' | 'broken' | 'foreign';
   /** What is wrong with one that is not complete. */
   readonly problem: string | null;
@@ -29,6 +29,7 @@ export interface ListedSnapshot {
   readonly schedule: string | null;
   /** The backup that an increment continues, and the full snapshot that a restore begins with. Null for a full snapshot. */
   readonly increment: { readonly after: string | null; readonly base: string | null } | null;
+  /** Null also for an increment that cannot be restored. */
   readonly verified: { readonly at: string; readonly how: string } | null;
   /** Why its member could not say that it had every acknowledged write: it may have been cut off. Null where it could. */
   readonly unconfirmed: string | null;

@@ -4,6 +4,7 @@ import { basename } from 'node:path';
 import { layerOf } from '../../core/seal/magic.ts';
 import type { Identities } from '../../core/seal/unseal.ts';
 import { joinLinks } from '../../core/import/join-links.ts';
+import { blamed, UnreadableLink } from '../../core/import/unreadable-link.ts';
 import { joinedManifest } from '../../core/snapshot/chain.ts';
 import { SnapshotHash } from '../../core/snapshot/checksum.ts';
 import { readManifest, writeManifest, type SnapshotManifest } from '../../core/snapshot/manifest.ts';
@@ -14,6 +15,7 @@ import { parseSnapshotPlace } from '../store/place.ts';
 import { PrivateFolder } from '../store/private-folder.ts';
 import { findStore, reachStore, type StoreParts } from '../store/reach-store.ts';
 import { snapshotAltered } from '../../core/snapshot/altered.ts';
+import { withFallback } from './fall-back.ts';
 import { identitiesFrom } from './identities.ts';
 import { PartFile } from './part-file.ts';
 import { clusterIfKnown, findStored, type StoredLink } from './stored-snapshot.ts';
@@ -87,14 +89,20 @@ export async function localSnapshot(
   progress.state(
     `fetching ${name} from ${store.url}${store.via === undefined ? '' : ` through the agent of ${store.via}`}`,
   );
-  if (stored.links !== undefined && manifest !== undefined) {
-    for (const link of stored.links)
-      if (link.name !== name) judge(link.name, trust.of(link.manifest), trust.isKnown ? refused : []);
-    return { ...(await joinedOf(stored.links, { manifest, title: name, identities, progress, signal })), verdict };
+  try {
+    if (stored.links !== undefined && manifest !== undefined) {
+      for (const link of stored.links)
+        if (link.name !== name) judge(link.name, trust.of(link.manifest), trust.isKnown ? refused : []);
+      return { ...(await joinedOf(stored.links, { manifest, title: name, identities, progress, signal })), verdict };
+    }
+    const bytes = store.read(name, signal);
+    const plain = await plainOf({ bytes, name, manifest, identities, progress, title: name });
+    return { ...plain, storedAt: stored.storedAt, verdict };
+  } catch (thrown) {
+    const failure = blamed(name, thrown);
+    if (!(failure instanceof UnreadableLink) || manifest === undefined) throw failure;
+    throw await withFallback(failure, { stores, wanted: manifest, trust, signal });
   }
-  const bytes = store.read(name, signal);
-  const plain = await plainOf({ ...{ bytes, name, manifest, identities, progress }, title: name });
-  return { ...plain, storedAt: stored.storedAt, verdict };
 }
 
 /**

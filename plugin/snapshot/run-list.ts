@@ -1,11 +1,12 @@
 import { exitCode, type ExitCode } from '../../core/failure.ts';
+import { lacksBase } from '../../core/snapshot/chain.ts';
 import { parseOutputFormat } from '../report/output.ts';
 import { Progress } from '../report/progress.ts';
 import { parsePlace } from '../store/place.ts';
 import { findStore, once, reachStore } from '../store/reach-store.ts';
 import { renderListed, type ListedSnapshot } from './listed.ts';
 import { isOf } from './latest.ts';
-import { linksAmong, linksIn } from './links.ts';
+import { linksIn, type LinksOf } from './links.ts';
 import { clusterIfKnown, readCatalog, type Catalog, type WantedCluster } from './stored-snapshot.ts';
 import { trustOf, type Trust } from './trust.ts';
 import type { CommandInput, ReachFlags } from '../context.ts';
@@ -32,6 +33,10 @@ export async function runSnapshotList(
   if (listed.length === 0 && (format === 'table' || format === 'wide'))
     terminal.note(`${found.title} has no snapshots${cluster === undefined ? '' : ` of ${cluster.name}`}.`);
   else terminal.print(renderListed(listed, found.openable.url, shown));
+  // The table has no room for the reason. One missing file can break hundreds of increments, so each reason is given once.
+  if (format === 'table')
+    for (const [problem, [first, ...more]] of Map.groupBy(listed.filter(isBroken), (each) => each.problem))
+      terminal.note(`warning: ${first?.name}${more.length === 0 ? '' : ` and ${more.length} more`}: ${problem}`);
   const others = catalog.entries.length - listed.length;
   if (others > 0) terminal.note(`and ${others} from other clusters: --all-clusters`);
   for (const [node, { message }] of catalog.unreached) terminal.note(`warning: ${node} is not listed: ${message}`);
@@ -46,9 +51,13 @@ export function listedIn(
   const wanted = entries.filter(
     ({ entry }) => entry.kind !== 'snapshot' || cluster === undefined || isOf(entry.manifest, cluster),
   );
-  const linksOf = linksIn(linksAmong(entries));
+  const linksOf = linksIn(entries);
   const listed = wanted.map((found) => listedOf(found, { trust, linksOf }));
   return listed.sort((one, other) => inOrder(other.time ?? '', one.time ?? '') || inOrder(one.name, other.name));
+}
+
+function isBroken({ state }: ListedSnapshot): boolean {
+  return state === 'broken';
 }
 
 function inOrder(one: string, other: string): number {
@@ -57,7 +66,7 @@ function inOrder(one: string, other: string): number {
 
 function listedOf(
   { store, entry, nodes = [] }: Catalog['entries'][number],
-  { trust, linksOf }: { readonly trust: Trust; readonly linksOf: ReturnType<typeof linksIn> },
+  { trust, linksOf }: { readonly trust: Trust; readonly linksOf: LinksOf },
 ): ListedSnapshot {
   const { name } = entry;
   const node = nodes.length === 0 ? null : nodes.join(',');
@@ -73,10 +82,15 @@ function listedOf(
   const { manifest, sizeBytes } = entry;
   const { increment } = manifest;
   const links = increment === undefined ? [] : linksOf({ store, name, manifest });
+  const problem = typeof links === 'string' ? links : null;
   return {
-    ...{ name, node, time: manifest.time, sizeBytes },
-    // It may be waiting for the full snapshot that makes it whole.
-    ...(typeof links === 'string' ? { state: 'unfinished', problem: links } : { state: 'complete', problem: null }),
+    name,
+    node,
+    time: manifest.time,
+    sizeBytes,
+    // The full snapshot that an increment lacks may still be under way.
+    state: problem === null ? 'complete' : problem.startsWith(lacksBase) ? 'unfinished' : 'broken',
+    problem,
     increment:
       increment === undefined
         ? null
@@ -93,7 +107,7 @@ function listedOf(
     compress: manifest.stored?.compress ?? null,
     encryptTo: manifest.stored?.encryptTo ?? [],
     schedule: manifest.schedule?.name ?? null,
-    verified: manifest.verified ?? null,
+    verified: problem === null ? (manifest.verified ?? null) : null,
     unconfirmed: 'unconfirmed' in manifest.confirmed ? manifest.confirmed.unconfirmed : null,
     signature: trust.of(manifest),
   };

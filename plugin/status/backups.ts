@@ -18,6 +18,7 @@ export function backupsView(states: readonly BackupState[] | undefined, nowMs: n
           },
     schedules: schedules.length,
     overdue: schedules.filter(({ overdue }) => overdue).map(({ name }) => name),
+    broken: schedules.flatMap(({ name: schedule, broken }) => broken.map((chain) => ({ schedule, ...chain }))),
     failing: schedules.flatMap(({ name: schedule, failures }) =>
       failures.map(({ node, failure }) => ({ schedule, node, what: failure?.what ?? 'unknown reason' })),
     ),
@@ -25,12 +26,17 @@ export function backupsView(states: readonly BackupState[] | undefined, nowMs: n
 }
 
 export function backupProblems(backups: BackupsView | null): Problem[] {
-  const { overdue = [], failing = [] } = backups ?? {};
+  const { overdue = [], broken = [], failing = [] } = backups ?? {};
   return [
     ...overdue.map((name) => ({
       node: null,
       what: `the backup for schedule ${name} is overdue`,
       next: `kubectl etcd schedule status ${name}`,
+    })),
+    ...broken.map(({ schedule, node, why }) => ({
+      node,
+      what: `the newest backups of schedule ${schedule} cannot be restored: ${why}`,
+      next: `kubectl etcd schedule status ${schedule}`,
     })),
     ...failing.map(({ schedule, node, what }) => ({
       ...{ node, what: `a backup for schedule ${schedule} failed: ${what}` },

@@ -32,7 +32,7 @@ export interface StatusDocument {
 }
 
 export interface BackupsView {
-  /** The newest that is known to be good, of those that agents have made. */
+  /** The newest moment that can be restored from a complete, undamaged chain of the agents' backups. */
   readonly newestVerified: {
     readonly name: string;
     readonly store: string;
@@ -43,6 +43,13 @@ export interface BackupsView {
   readonly schedules: number;
   /** Names of schedules that have missed their time. */
   readonly overdue: readonly string[];
+  /** Schedules whose newest backups cannot be restored. */
+  readonly broken: readonly {
+    readonly schedule: string;
+    readonly node: string | null;
+    readonly file: string;
+    readonly why: string;
+  }[];
   /** Backups that fail, and nothing has made up for it. */
   readonly failing: readonly { readonly schedule: string; readonly node: string; readonly what: string }[];
 }

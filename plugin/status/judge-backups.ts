@@ -1,8 +1,9 @@
 /** Whether each schedule has had its backup: pure, from what the nodes have written down. */
-import { lastDueMs, lastIncrementDueMs } from '../../core/backup/due.ts';
-import type { BackupState, RunRecord } from '../../core/backup/node-state.ts';
+import type { BackupState, RestorePoint, RunRecord } from '../../core/backup/node-state.ts';
+import { dueOf } from '../../core/backup/overdue.ts';
+import { restorableOf, tickOf, type BrokenChain } from '../../core/backup/restorable.ts';
 import type { ScheduleRecord } from '../../core/backup/schedule.ts';
-import { runsOf } from './backup-states.ts';
+import { newestRecords, runsOf } from './backup-states.ts';
 
 /** A contract with scripts: fields are only ever added. */
 export interface JudgedSchedule {
@@ -16,6 +17,10 @@ export interface JudgedSchedule {
   readonly overdue: boolean;
   /** What should have been saved by then and was not: a full backup, or only what has changed since. */
   readonly missing: 'backup' | 'increment' | null;
+  /** The newest moment that can be restored from a complete, undamaged chain. */
+  readonly restorable: RestorePoint | null;
+  /** Why newer backups cannot be restored. */
+  readonly broken: readonly BrokenChain[];
   readonly nextTick: string | null;
   readonly nextDrill: string | null;
   readonly underWay: readonly { readonly node: string; readonly kind: string; readonly startedAt: string }[];
@@ -38,14 +43,6 @@ export function judgeSchedules(states: readonly BackupState[], nowMs: number): J
   return newestRecords(states).map((schedule) => judged(schedule, { states, runs, nowMs }));
 }
 
-/** A node that was away may know an older version. */
-export function newestRecords(states: readonly BackupState[]): ScheduleRecord[] {
-  const byName = new Map<string, ScheduleRecord>();
-  for (const { schedule } of states.flatMap(({ schedules }) => schedules))
-    if ((byName.get(schedule.name)?.version ?? 0) < schedule.version) byName.set(schedule.name, schedule);
-  return [...byName.values()].sort((one, other) => (one.name < other.name ? -1 : 1));
-}
-
 function judged(
   schedule: ScheduleRecord,
   seen: { readonly states: readonly BackupState[]; readonly runs: readonly RunRecord[]; readonly nowMs: number },
@@ -58,10 +55,8 @@ function judged(
   const lastFailure = backups.find(({ result }) => result === 'failed') ?? null;
   const lastDrill = own.find(({ kind, result }) => kind === 'drill' && result !== 'settled') ?? null;
   const increments = states.flatMap((state) => state.increments ?? []).filter((run) => run.schedule === name);
-  const [incrementMs, backupMs] = [lastIncrementDueMs(schedule, nowMs), lastDueMs(schedule, nowMs)];
-  const isLate = incrementMs !== undefined && !increments.some((run) => isFor(run, incrementMs));
-  const isMissing = backupMs !== undefined && !backups.some((run) => isFor(run, backupMs));
-  const missing = isMissing ? 'backup' : isLate ? 'increment' : null;
+  const restorable = restorableOf(schedule, states);
+  const { backupMs, incrementMs, missing = null } = dueOf(schedule, restorable, nowMs);
   const dueMs = missing === 'increment' ? incrementMs : backupMs;
   const mine = states.flatMap(({ node, schedules }) =>
     schedules.filter((each) => each.schedule.name === name).map((each) => ({ node, ...each })),
@@ -74,8 +69,10 @@ function judged(
       ...(schedule.incrementMinutes === undefined ? [] : standingFailures(increments)),
     ],
     dueAt: dueMs === undefined ? null : new Date(dueMs).toISOString(),
-    overdue: !paused && missing !== null,
-    missing: paused ? null : missing,
+    overdue: missing !== null,
+    missing,
+    restorable: restorable.newest ?? null,
+    broken: restorable.broken,
     incrementMinutes: schedule.incrementMinutes ?? null,
     lastIncrement: lastSuccessIn(increments),
     nextTick: earliest(mine.map(({ nextTick }) => nextTick)),
@@ -104,13 +101,8 @@ function standingFailures(newestFirst: readonly RunRecord[]): RunRecord[] {
   return lastOfEach.filter((run) => run.result === 'failed' && !isMadeGood(run));
 }
 
-/** That tick's or a later one's, of whichever node; and one that somebody has asked for since is as good. */
-function isFor(run: RunRecord, dueMs: number): boolean {
-  return run.result !== 'failed' && dueAtMs(run) >= dueMs;
-}
-
-function dueAtMs({ tick, startedAt }: RunRecord): number {
-  return Date.parse(tick ?? startedAt);
+function dueAtMs(run: RunRecord): number {
+  return Date.parse(tickOf(run));
 }
 
 function earliest(times: readonly (string | undefined)[]): string | null {

@@ -1,6 +1,5 @@
 import { eachSnapshot } from '../../core/snapshot/catalog.ts';
-import { manifestPath } from '../../core/snapshot/manifest.ts';
-import { bundleNameOf } from '../../core/snapshot/store-names.ts';
+import { filesOf } from '../../core/snapshot/store-names.ts';
 import type { Store } from '../../core/store/store.ts';
 import type { CatalogEntry, ReachedStore } from './reached-store.ts';
 
@@ -32,10 +31,7 @@ export class StoreFromHere implements ReachedStore {
   async delete(names: readonly string[], signal: AbortSignal): Promise<readonly string[]> {
     const gone: string[] = [];
     for (const name of names) {
-      // The manifest first: without it there is no snapshot, whatever stops the rest.
-      await this.files.delete(manifestPath(name), signal);
-      await this.files.delete(bundleNameOf(name), signal);
-      await this.files.delete(name, signal);
+      for (const file of filesOf(name)) await this.files.delete(file, signal);
       gone.push(name);
     }
     return gone;

@@ -61,7 +61,7 @@ export async function findStore(place: Place, parts: StoreParts): Promise<FoundS
   });
 }
 
-function foundByName(definition: StoreDefinition): FoundStore {
+export function foundByName(definition: StoreDefinition): FoundStore {
   const { name } = definition;
   return { title: name, definition, openable: definition, choice: { name } };
 }

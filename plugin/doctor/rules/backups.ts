@@ -2,8 +2,9 @@
 import type { BackupState, RunRecord } from '../../../core/backup/node-state.ts';
 import { shell } from '../../../core/shell.ts';
 import { formatAge } from '../../report/units.ts';
-import { newestVerifiedOf } from '../../status/backup-states.ts';
-import { judgeSchedules, newestRecords, type JudgedSchedule } from '../../status/judge-backups.ts';
+import { newestRecords, newestVerifiedOf } from '../../status/backup-states.ts';
+import { judgeSchedules, type JudgedSchedule } from '../../status/judge-backups.ts';
+import { restorableText } from '../../status/restorable-text.ts';
 import { examined, factsOf } from '../facts.ts';
 import type { Finding, Findings, Rule } from '../finding.ts';
 import type { Observation } from '../observation.ts';
@@ -60,30 +61,46 @@ export const backups: Rule = (observation) => {
     const failures = schedule.failures.filter((run) => !isMended(run));
     return [
       schedule.overdue ? overdue({ ...schedule, failures }, observation.nowMs) : failing({ ...schedule, failures }),
+      brokenChain(schedule, observation.nowMs),
       holdsLess(schedule),
       failedDrill(schedule),
     ].flat();
   });
 };
 
-function overdue({ name, dueAt, missing, lastSuccess, failures }: JudgedSchedule, nowMs: number): Finding {
-  const last =
-    lastSuccess === null
-      ? 'no node has ever made one'
-      : `the last successful one ended ${formatAge(nowMs - Date.parse(lastSuccess.endedAt))} ago${lastSuccess.result === 'done' ? ` on ${lastSuccess.node}` : ''}`;
+function overdue(schedule: JudgedSchedule, nowMs: number): Finding {
+  const { name, dueAt, missing, failures } = schedule;
   return {
-    ...{ severity: 'warning', rule: 'backup-overdue', where: [] },
-    ...(missing === 'increment'
-      ? { what: `schedule ${name} has saved no changes since ${dueAt}`, evidence: failures.map(failedOn) }
-      : {
-          what: `the backup for schedule ${name} is overdue`,
-          evidence: [`it was due at ${dueAt ?? 'a time in the past'}`, last, ...failures.map(failedOn)],
-        }),
+    severity: 'warning',
+    rule: 'backup-overdue',
+    where: [],
+    what:
+      missing === 'increment'
+        ? `the increments of schedule ${name} are overdue`
+        : `the backup for schedule ${name} is overdue`,
+    evidence: [
+      `it was due at ${dueAt ?? 'a time in the past'}`,
+      restorableText(schedule, nowMs),
+      ...failures.map(failedOn),
+    ],
     commands: [
       `kubectl etcd schedule status ${name}`,
       ...cures(failures),
       ...(missing === 'backup' ? [again(name)] : []),
     ],
+  };
+}
+
+function brokenChain(schedule: JudgedSchedule, nowMs: number): Findings {
+  const { name, store, broken } = schedule;
+  if (broken.length === 0) return [];
+  return {
+    severity: 'warning',
+    rule: 'backup-chain-broken',
+    where: broken.flatMap(({ node }) => node ?? []),
+    what: `the newest backups of schedule ${name} cannot be restored`,
+    evidence: [...new Set(broken.map(({ why }) => why)), restorableText(schedule, nowMs)],
+    commands: [again(name), shell`kubectl etcd snapshot list ${store}`],
   };
 }
 

@@ -2,7 +2,7 @@
 import type { BackupState } from '../../../core/backup/node-state.ts';
 import type { ScheduleRecord } from '../../../core/backup/schedule.ts';
 import { installerOf } from '../../handover/servers.ts';
-import { newestRecords } from '../../status/judge-backups.ts';
+import { newestRecords } from '../../status/backup-states.ts';
 import { examined } from '../facts.ts';
 import type { Rule, Findings } from '../finding.ts';
 import type { Observation } from '../observation.ts';

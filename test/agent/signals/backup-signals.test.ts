@@ -17,6 +17,7 @@ const run = (wanted: Partial<RunRecord>): RunRecord => ({
   node: 'cp1',
   schedule: 'nightly',
   store: 'eu',
+  name: 'prod.db',
   startedAt: '2026-11-20T02:00:10.000Z',
   endedAt: '2026-11-20T02:00:20.000Z',
   result: 'done',
@@ -64,7 +65,7 @@ test('failures by reason, and a failed one is no success', () => {
   ]);
 });
 
-test('increments count by themselves: neither makes up for the other', () => {
+test('increments have signals of their own, and do not make up for a full backup', () => {
   const [tick, startedAt] = ['2026-11-21T11:30:00.000Z', '2026-11-21T11:30:01.000Z'];
   const schedules = [{ schedule: { ...schedule, incrementMinutes: 5 } }];
   const runs = [run({}), run({ kind: 'increment', tick, startedAt })];

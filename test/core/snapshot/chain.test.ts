@@ -1,6 +1,7 @@
 import { expect, test } from '@jest/globals';
 import { Chains } from '../../../core/snapshot/chain.ts';
 import { incrementFormat, manifestFormat, type SnapshotManifest } from '../../../core/snapshot/manifest.ts';
+import { backupAt } from '../../suites/backup-chains.ts';
 
 const at = (minute: number) => new Date(Date.UTC(2026, 10, 21, 10, minute)).toISOString();
 
@@ -81,4 +82,25 @@ test.each<[what: string, all: Link[], wanted: Link, expected: string | string[]]
   ],
 ])('%s', (_, all, wanted, expected) => {
   expect(names(new Chains(all).of(wanted))).toEqual(expected);
+});
+
+test('a full snapshot from just before a recovery is no base, although its revision fits', () => {
+  const before = backupAt(0, { revision: 7 });
+  const after = backupAt(0.3, { revision: 5 });
+  const increment = backupAt(0.6, { after, revision: 9 });
+  expect(new Chains([before, after, increment]).of(increment)).toEqual([after, increment]);
+});
+
+test('nor is one that has another write at the same revision', () => {
+  const before = backupAt(0, { revision: 7, lastRecord: 'aaaa' });
+  const first = backupAt(0.5, { anew: 'another history', revision: 7, lastRecord: 'bbbb' });
+  expect(new Chains([before, first]).of(first)).toMatch(/no full snapshot/);
+});
+
+test('the base that the same key opens is preferred, and a chain with two keys still opens', () => {
+  const old = backupAt(0.5, { revision: 7, encryptTo: ['old'] });
+  const fresh = backupAt(0, { revision: 7, encryptTo: ['new'] });
+  const increment = backupAt(1, { after: old, encryptTo: ['new'] });
+  expect(new Chains([old, fresh, increment]).of(increment)).toEqual([fresh, increment]);
+  expect(new Chains([old, increment]).of(increment)).toEqual([old, increment]);
 });

@@ -140,7 +140,7 @@ test('the cluster’s status: the newest of all nodes, and what is overdue', () 
   const view = backupsView(states, Date.parse(at('09:00')));
   expect(view).toEqual({
     newestVerified: { name: 'b', store: 'offsite', time: at('08:00'), revision: 7, ageSeconds: 3600 },
-    ...{ schedules: 1, overdue: ['main'], failing: [] },
+    ...{ schedules: 1, overdue: ['main'], broken: [], failing: [] },
   });
   expect(backupProblems(view)).toEqual([
     { node: null, what: 'the backup for schedule main is overdue', next: 'kubectl etcd schedule status main' },

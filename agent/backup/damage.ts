@@ -1,0 +1,34 @@
+import { Readable } from 'node:stream';
+import { DigestHash } from '../../core/seal/seal.ts';
+import type { SnapshotManifest } from '../../core/snapshot/manifest.ts';
+import { damageSuffix } from '../../core/snapshot/store-names.ts';
+import type { Store } from '../../core/store/store.ts';
+
+/** Reads a stored file to its end and sums it up. @throws {Failure} what the store throws. */
+export async function digestOf(store: Store, name: string, signal: AbortSignal) {
+  const hash = new DigestHash();
+  for await (const piece of store.read(name, undefined, signal)) hash.update(piece);
+  return hash.finish();
+}
+
+/**
+ * Reads a backup again, which needs no key. If it no longer matches its manifest, leaves a note beside it, from which every node and every plugin
+ * learns that it is damaged. @throws {Failure} what the store throws on reading.
+ */
+export async function noteIfDamaged(
+  store: Store,
+  { name, manifest }: { readonly name: string; readonly manifest: SnapshotManifest },
+  signal: AbortSignal,
+): Promise<boolean> {
+  const { sha256 } = manifest.stored ?? manifest;
+  if ((await digestOf(store, name, signal)).sha256 === sha256) return false;
+  // One bad transfer must not condemn a good backup.
+  const found = await digestOf(store, name, signal);
+  if (found.sha256 === sha256) return false;
+  const note = `${name}${damageSuffix}`;
+  const text = `${name} is damaged: its sha256 is ${found.sha256}, but its manifest says ${sha256}.\nThis note stops counting when you replace the file.\n`;
+  // A store that is full or forbids deleting gets no new note. The caller still knows of the damage, and reports it.
+  await store.delete(note, signal).catch(() => undefined);
+  await store.write(note, Readable.from([Buffer.from(text)]), {}, signal).catch(() => undefined);
+  return true;
+}

@@ -1,0 +1,44 @@
+/** The one rule for "overdue". Pure. */
+import { Ticks } from './cron.ts';
+import type { Restorable } from './restorable.ts';
+import { defaultJitterSeconds, defaultLimitSeconds, sinceMsOf, type ScheduleRecord } from './schedule.ts';
+
+export interface Due {
+  /** The newest tick that must have its full backup by now, in ms since 1970; undefined if none has been due yet. */
+  readonly backupMs: number | undefined;
+  /** The same for increments. */
+  readonly incrementMs: number | undefined;
+  /** What is overdue: a full backup, or only the changes since. */
+  readonly missing: 'backup' | 'increment' | undefined;
+}
+
+/** A schedule is overdue when what can be restored is older than what is due. Nothing is due while it is paused. @throws {Failure} `bad-cron`. */
+export function dueOf(
+  schedule: ScheduleRecord,
+  { fullTickMs = -Infinity, tickMs = -Infinity }: Pick<Restorable, 'fullTickMs' | 'tickMs'>,
+  nowMs: number,
+): Due {
+  if (schedule.paused === true) return { backupMs: undefined, incrementMs: undefined, missing: undefined };
+  const backupMs = lastDueMs(schedule, nowMs);
+  const incrementMs = lastIncrementDueMs(schedule, nowMs);
+  if (backupMs !== undefined && fullTickMs < backupMs) return { backupMs, incrementMs, missing: 'backup' };
+  const isLate = incrementMs !== undefined && tickMs < incrementMs;
+  return { backupMs, incrementMs, missing: isLate ? 'increment' : undefined };
+}
+
+/** The newest tick whose backup has had all the time that it may take. */
+function lastDueMs(schedule: ScheduleRecord, nowMs: number): number | undefined {
+  const { jitterSeconds = defaultJitterSeconds, limitSeconds = defaultLimitSeconds } = schedule;
+  const dueMs = new Ticks(schedule).around(nowMs - (jitterSeconds + limitSeconds) * 1000).last;
+  return dueMs === undefined || dueMs < sinceMsOf(schedule) ? undefined : dueMs;
+}
+
+/** Long enough for a short outage of the store, and for the full backup that follows it. */
+const incrementsMayMissMs = 15 * 60_000;
+
+function lastIncrementDueMs(schedule: ScheduleRecord, nowMs: number): number | undefined {
+  if (schedule.incrementMinutes === undefined) return undefined;
+  const everyMs = schedule.incrementMinutes * 60_000;
+  const dueMs = Math.floor((nowMs - incrementsMayMissMs) / everyMs) * everyMs;
+  return dueMs < Date.parse(schedule.at) ? undefined : dueMs;
+}

@@ -1,0 +1,94 @@
+/** The newest moment that a schedule's backups can restore. Status, doctor, metrics and notifications all take it from here. Pure. */
+import { defined } from '../defined.ts';
+import type { BackupState, ChainCheck, RestorePoint, RunRecord } from './node-state.ts';
+import type { ScheduleRecord } from './schedule.ts';
+
+export interface Restorable {
+  /** The newest full backup or increment whose chain is complete and undamaged. */
+  readonly newest: RestorePoint | undefined;
+  /** The newest tick that can be restored, in ms since 1970. A backup that somebody has asked for is its own tick. */
+  readonly tickMs: number | undefined;
+  /** The same for full backups alone. */
+  readonly fullTickMs: number | undefined;
+  /** Why newer backups cannot be restored. `node` is set where each node has a store of its own. */
+  readonly broken: readonly BrokenChain[];
+}
+
+export type BrokenChain = NonNullable<ChainCheck['broken']> & { readonly node: string | null };
+
+type Account = Pick<BackupState, 'schedules' | 'increments'> & { readonly runs: readonly RunRecord[] };
+
+/**
+ * What an agent has found in the store outranks what it remembers having saved. A full backup counts on its record alone until the store has been checked
+ * again. An increment does so only where nobody checks: with agents of earlier versions.
+ */
+export function restorableOf({ name, store }: ScheduleRecord, accounts: readonly Account[]): Restorable {
+  const checks = currentChecks(
+    accounts.flatMap(({ schedules }) =>
+      schedules.flatMap(({ schedule, check }) => (schedule.name === name && check?.store === store ? [check] : [])),
+    ),
+  );
+  const isOutranked = (run: RunRecord) =>
+    checks.some(
+      (check) =>
+        (check.isShared || check.node === run.node) &&
+        (run.kind === 'increment' || (run.store === store && check.at >= run.endedAt)),
+    );
+  const runs = accounts
+    .flatMap((account) => [...account.runs, ...(account.increments ?? [])])
+    .filter((run) => run.schedule === name && run.result !== 'failed' && ['backup', 'increment'].includes(run.kind))
+    .filter((run) => !isOutranked(run));
+  const fullTicks = [...checks.map(({ fullTick }) => fullTick), ...runs.filter(isFull).map(tickOf)];
+  return {
+    newest: newestPoint([...checks.map(({ newest }) => newest), ...runs.map(pointOf)]),
+    tickMs: latestMs([...fullTicks, ...checks.map(({ tick }) => tick), ...runs.map(tickOf)]),
+    fullTickMs: latestMs(fullTicks),
+    broken: checks.flatMap(({ broken, isShared, node }) =>
+      broken === undefined ? [] : [{ ...broken, node: isShared ? null : node }],
+    ),
+  };
+}
+
+/** The newest moment that any backup can restore: those of the schedules, and `others`, which were saved by hand or by a schedule that is gone. */
+export function newestRestorable(
+  schedules: readonly ScheduleRecord[],
+  accounts: readonly Account[],
+  others: readonly (RestorePoint | undefined)[],
+): RestorePoint | undefined {
+  return newestPoint([
+    ...others.filter((point) => !schedules.some(({ name }) => name === point?.schedule)),
+    ...schedules.map((schedule) => restorableOf(schedule, accounts).newest),
+  ]);
+}
+
+/** What a record says was saved; undefined unless it names a verified backup. */
+export function pointOf(run: RunRecord): RestorePoint | undefined {
+  const { name, store, startedAt: time, revision = 0, verified, schedule, etcdClusterId } = run;
+  if (run.result === 'failed' || name === undefined || verified === undefined) return undefined;
+  return { name, store, time, revision, verified, ...defined({ schedule, etcdClusterId }) };
+}
+
+export function tickOf({ tick, startedAt }: RunRecord): string {
+  return tick ?? startedAt;
+}
+
+/** All nodes see the same shared store, so only the last look at it counts. */
+function currentChecks(checks: readonly ChainCheck[]): readonly ChainCheck[] {
+  const [last] = checks.toSorted((one, other) => Date.parse(other.at) - Date.parse(one.at));
+  return last?.isShared === true ? [last] : checks.filter(({ isShared }) => !isShared);
+}
+
+function isFull({ kind }: RunRecord): boolean {
+  return kind === 'backup';
+}
+
+function newestPoint(points: readonly (RestorePoint | undefined)[]): RestorePoint | undefined {
+  return points
+    .filter((point) => point !== undefined)
+    .sort((one, other) => Date.parse(other.time) - Date.parse(one.time))[0];
+}
+
+function latestMs(times: readonly (string | undefined)[]): number | undefined {
+  const known = times.filter((time) => time !== undefined).map(Date.parse);
+  return known.length === 0 ? undefined : Math.max(...known);
+}

@@ -1,0 +1,105 @@
+/** One value, and every reporter shows it. */
+import { expect, test } from '@jest/globals';
+import { judgeNews } from '../../../agent/notify/judge-news.ts';
+import { backupSignals } from '../../../agent/signals/backup-signals.ts';
+import type { BackupState, ChainCheck, RunRecord } from '../../../core/backup/node-state.ts';
+import { restorableOf } from '../../../core/backup/restorable.ts';
+import type { ScheduleRecord } from '../../../core/backup/schedule.ts';
+import { diagnose } from '../../../plugin/doctor/diagnose.ts';
+import { statusLines } from '../../../plugin/schedule/status-lines.ts';
+import { newestVerifiedOf } from '../../../plugin/status/backup-states.ts';
+import { backupsView } from '../../../plugin/status/backups.ts';
+import { judgeSchedules } from '../../../plugin/status/judge-backups.ts';
+import { observed } from '../../plugin/doctor/observations.ts';
+
+const { nowMs } = observed([{}]);
+const ago = (minutes: number) => new Date(nowMs - minutes * 60_000).toISOString();
+const schedule: ScheduleRecord = {
+  version: 1,
+  name: 'main',
+  cron: '0 0 29 2 *',
+  store: 'nas',
+  keep: {},
+  incrementMinutes: 1,
+  by: 'anna',
+  at: ago(600),
+};
+const point = (minutes: number) => ({
+  name: `${minutes}m`,
+  store: 'nas',
+  time: ago(minutes),
+  revision: 1,
+  verified: 'read-back',
+});
+
+function run(kind: RunRecord['kind'], minutes: number): RunRecord {
+  const { time, ...saved } = point(minutes);
+  return { ...saved, kind, node: 'cp1', schedule: 'main', tick: time, startedAt: time, endedAt: time, result: 'done' };
+}
+
+function check(at: number, newest: number, more: Partial<ChainCheck> = {}): ChainCheck {
+  return { at: ago(at), node: 'cp1', store: 'nas', isShared: true, newest: point(newest), tick: ago(newest), ...more };
+}
+
+function state(found: ChainCheck | undefined, ...runs: RunRecord[]): BackupState {
+  return {
+    node: found?.node ?? 'cp1',
+    now: ago(0),
+    schedules: [{ schedule, check: found }],
+    runs: runs.filter(({ kind }) => kind === 'backup'),
+    increments: runs.filter(({ kind }) => kind === 'increment'),
+    underWay: [],
+    reading: [],
+    unreadable: [],
+  };
+}
+const local = { isShared: false };
+
+test.each<[what: string, states: BackupState[], newest: string]>([
+  ['the store outranks the record of a backup that is gone', [state(check(1, 30), run('backup', 5))], '30m'],
+  ['a full backup since the last check counts', [state(check(10, 30), run('backup', 5))], '5m'],
+  ['an increment counts only once its chain was checked', [state(check(10, 30), run('increment', 5))], '30m'],
+  ['older agents do not check, so their records count', [state(undefined, run('increment', 5))], '5m'],
+  ['the last check of a shared store wins', [state(check(4, 5)), state(check(1, 30, { node: 'cp2' }))], '30m'],
+  [
+    'the best directory of a node wins',
+    [state(check(4, 5, local)), state(check(1, 30, { ...local, node: 'cp2' }))],
+    '5m',
+  ],
+  ['a check of the former store is ignored', [state(check(1, 2, { store: 'old' }), run('backup', 5))], '5m'],
+])('%s', (_what, states, newest) => {
+  expect(restorableOf(schedule, states).newest?.name).toBe(newest);
+});
+
+test.each([
+  { minutes: 5, event: 'failed', headline: 'BROKEN', rules: ['backup-chain-broken'] },
+  { minutes: 19, event: 'overdue', headline: 'OVERDUE', rules: ['backup-chain-broken', 'backup-overdue'] },
+])('increments go on, but the chain broke $minutes minutes ago', ({ minutes, event, headline, rules }) => {
+  const broken = { file: 'x.inc', why: 'x.inc, which it continues, is missing' };
+  const own = state(check(0, minutes, { broken }), run('increment', 0.1));
+  const overdue = event === 'overdue';
+
+  expect(backupsView([own], nowMs)).toMatchObject({
+    newestVerified: { ageSeconds: minutes * 60 },
+    overdue: overdue ? ['main'] : [],
+    broken: [broken],
+  });
+
+  const seen = { schedules: judgeSchedules([own], nowMs), newest: newestVerifiedOf([own]), nowMs };
+  const lines = statusLines(seen, { widthColumns: undefined, paint: (_style, text) => text });
+  expect(lines).toContain(`1 of 1 schedules ${headline}; latest verified backup ${minutes}m ago`);
+  expect(lines).toContain(broken.why);
+
+  const { findings } = diagnose(observed([{}, {}, {}], { ofNodes: [{ backups: own }] })).diagnosis;
+  const ofBackups = findings.filter(({ rule }) => rule.startsWith('backup-'));
+  expect(ofBackups.map(({ rule }) => rule).sort()).toEqual(rules);
+  for (const { evidence } of ofBackups) expect(evidence.join()).toContain(`is ${minutes}m old`);
+
+  const [full, increments] = backupSignals({ schedules: own.schedules, runs: own.increments ?? [] }, nowMs);
+  expect(full).toMatchObject({ lastVerifiedMs: Date.parse(ago(minutes)), isBroken: true });
+  expect((increments?.mustHaveRunMs ?? 0) > (increments?.lastDoneMs ?? 0)).toBe(overdue);
+
+  const news = judgeNews(schedule, [own], nowMs);
+  expect(news?.event).toBe(event);
+  for (const part of [broken.why, ago(minutes)]) expect(news?.text).toContain(part);
+});

@@ -1,0 +1,239 @@
+/** Chains of increments: a real etcd and the built plugin. The agent runs in this process, so that the test can take an increment without waiting for a full minute. */
+import { afterAll, beforeAll, expect, jest, test } from '@jest/globals';
+import { execFileSync } from 'node:child_process';
+import { mkdirSync, mkdtempSync, readFileSync, rmSync, statSync, utimesSync, writeFileSync } from 'node:fs';
+import { join } from 'node:path';
+import { generateIdentity, identityToRecipient } from 'age-encryption';
+import { openAccess, type OpenAccess } from '../../agent/access/open-access.ts';
+import { Backups, scheduleNamed } from '../../agent/backup/backups.ts';
+import { backupRoutes } from '../../agent/backup/routes.ts';
+import { ScheduleRunner } from '../../agent/backup/schedule-runner.ts';
+import { takeIncrement } from '../../agent/backup/take-increment.ts';
+import { readConfiguration } from '../../agent/configuration.ts';
+import { Drills } from '../../agent/drill/drills.ts';
+import { drillRoutes } from '../../agent/drill/routes.ts';
+import { Operations } from '../../agent/operation/operations.ts';
+import { operationRoutes } from '../../agent/operation/routes.ts';
+import { nodeEtcd } from '../../agent/serve/node-etcd.ts';
+import { agentRoutes } from '../../agent/serve/routes.ts';
+import { scheduleReply } from '../../core/backup/messages.ts';
+import type { RunRecord } from '../../core/backup/node-state.ts';
+import { backupPath, storePath } from '../../core/backup/paths.ts';
+import { readSchedules, type ScheduleWish } from '../../core/backup/schedule.ts';
+import { storeReply } from '../../core/backup/store-messages.ts';
+import { parseManifest } from '../../core/snapshot/manifest.ts';
+import { reachByAccessFile } from '../../plugin/link/access-file.ts';
+import type { Reach } from '../../plugin/link/reach.ts';
+import type { ListedSnapshot } from '../../plugin/snapshot/listed.ts';
+import { until } from '../lab/command.ts';
+import { directoryOfEtcd } from '../lab/etcd-packages.ts';
+import { asking, lastOf } from '../local/ask-agents.ts';
+import { done, expectCode } from '../local/expect-code.ts';
+import { startLocalCluster, type LocalCluster } from '../local/local-cluster.ts';
+import { runPlugin } from '../local/run-plugin.ts';
+
+jest.setTimeout(120_000);
+
+let work: string;
+let etcdDirectory: string;
+let cluster: LocalCluster;
+let agent: OpenAccess;
+let backups: Backups;
+let drills: Drills;
+let reach: Reach;
+const ended = new AbortController();
+
+const plugin = (...argv: string[]) => runPlugin(argv, { environment: cluster.environment, cwd: work });
+const put = (key: string) =>
+  execFileSync(join(etcdDirectory, 'etcdctl'), ['--endpoints', cluster.member('n1').clientUrl, 'put', key, 'v']);
+const fullBackups = (schedule: string) =>
+  backups.records.all.filter((run) => run.schedule === schedule && run.kind === 'backup' && run.result === 'done');
+const manifestOf = (store: string, name: string) =>
+  parseManifest(readFileSync(join(work, store, `${name}.json`), 'utf8'), name);
+
+async function increment(name: string): Promise<string> {
+  put(`/${name}/${Date.now()}`);
+  const schedule = scheduleNamed(readSchedules(backups.parts.installation.register()).schedules, name);
+  const record = await takeIncrement(backups, { schedule, tick: new Date().toISOString() }, ended.signal);
+  expect(record.failure).toBeUndefined();
+  return record.name ?? '';
+}
+
+/** A schedule and a store of that name, with a full backup and three increments. While it is suspended the agent starts no new chain. */
+async function chain(name: string, more: Partial<ScheduleWish> = {}) {
+  const { ask, events } = asking(() => reach);
+  mkdirSync(join(work, name));
+  await ask('n1', 'PUT', storePath.stores, storeReply, { store: { name, url: `node://${join(work, name)}` } });
+  const schedule = { name, cron: '0 0 29 2 *', store: name, keep: {}, paused: true, ...more };
+  await ask('n1', 'PUT', backupPath.schedules, scheduleReply, { schedule });
+  await lastOf(events('n1', backupPath.run, { schedule: name }));
+  const [full, one, two, three] = [
+    fullBackups(name)[0]?.name ?? '',
+    await increment(name),
+    await increment(name),
+    await increment(name),
+  ];
+  return { full, one, two, three };
+}
+
+/** Resumes the schedule with these changes, and waits for the full backup that the agent takes by itself. */
+async function nextFull(name: string, ...flags: string[]): Promise<RunRecord> {
+  const before = fullBackups(name).length;
+  done(await plugin('schedule', 'set', name, '--no-suspend', ...flags));
+  await until('a new full backup', () => Promise.resolve(fullBackups(name).length > before || 'none yet'), {
+    timeoutMs: 60_000,
+    everyMs: 50,
+  });
+  return fullBackups(name)[before] as RunRecord;
+}
+
+function damage(file: string, { isSilent }: { readonly isSilent: boolean }): void {
+  const { atime, mtimeMs } = statSync(file);
+  const bytes = readFileSync(file);
+  bytes.write('xx', bytes.length >> 1);
+  writeFileSync(file, bytes);
+  if (isSilent) utimesSync(file, atime, new Date(mtimeMs - 1));
+}
+
+async function listed(store: string): Promise<Record<string, ListedSnapshot>> {
+  const { stdout } = done(await plugin('snapshot', 'list', store, '-o', 'json'));
+  const { snapshots } = JSON.parse(stdout) as { snapshots: ListedSnapshot[] };
+  return Object.fromEntries(snapshots.map((each) => [each.name, each]));
+}
+
+async function statusOf(name: string, code: number): Promise<unknown> {
+  const { stdout } = expectCode(await plugin('schedule', 'status', name, '-o', 'json'), code);
+  return (JSON.parse(stdout) as { schedules: unknown[] }).schedules[0];
+}
+
+async function newKey(file: string): Promise<string> {
+  const identity = await generateIdentity();
+  writeFileSync(join(work, file), `${identity}\n`, { mode: 0o600 });
+  return await identityToRecipient(identity);
+}
+
+beforeAll(async () => {
+  work = mkdtempSync('/tmp/kch-');
+  etcdDirectory = await directoryOfEtcd();
+  cluster = await startLocalCluster({ directory: join(work, 'c'), etcdDirectory, tls: true, members: 1 });
+  put('/first');
+  await cluster.killAgent('n1');
+  const { directory, agentPort } = cluster.member('n1');
+  const configuration = readConfiguration({
+    NODE_NAME: 'n1',
+    KUBECTL_ETCD_PROCESS_DIR: directory,
+    KUBECTL_ETCD_STATE: join(directory, 'state'),
+    KUBECTL_ETCD_LISTEN: '127.0.0.1',
+    KUBECTL_ETCD_PORT: String(agentPort),
+  });
+  const etcd = nodeEtcd(configuration);
+  const say = () => undefined;
+  agent = await openAccess(configuration, say, (fromPeer, fences, recordCluster, installation) => {
+    const operations = new Operations({ configuration, etcd, fromPeer, fences, recordCluster, say });
+    backups = new Backups({ ...configuration, etcd, operations, installation, say });
+    drills = new Drills(backups, operations.root);
+    return {
+      ...agentRoutes(etcd, 'n1'),
+      ...operationRoutes(operations),
+      ...backupRoutes(backups),
+      ...drillRoutes(drills, 'n1'),
+    };
+  });
+  reach = await reachByAccessFile(cluster.accessFile, ended.signal);
+  await new ScheduleRunner(backups, {}).keep(ended.signal);
+});
+afterAll(async () => {
+  ended.abort(new Error('the test is over'));
+  await agent.close();
+  await cluster.stop();
+  rmSync(work, { recursive: true, force: true });
+});
+
+test('a missing link breaks the chain everywhere, until the agent starts a new one', async () => {
+  const { one, two, three } = await chain('missing');
+  expect(await statusOf('missing', 0)).toMatchObject({ restorable: { name: three }, broken: [] });
+  for (const file of [two, `${two}.json`]) rmSync(join(work, 'missing', file));
+
+  expect(await statusOf('missing', 3)).toMatchObject({ restorable: { name: one }, broken: [{ file: two }] });
+  const { backups: shown } = JSON.parse((await plugin('status', '-o', 'json')).stdout) as { backups: unknown };
+  expect(shown).toMatchObject({ newestVerified: { name: one }, broken: [{ schedule: 'missing', file: two }] });
+  expect(await listed('missing')).toMatchObject({
+    [one]: { state: 'complete', verified: { how: 'read-back' } },
+    [three]: { state: 'broken', verified: null, problem: expect.stringContaining(two) },
+  });
+  expect(manifestOf('missing', await increment('missing')).increment?.anew).toContain(two);
+
+  const { name } = await nextFull('missing');
+  expect(await statusOf('missing', 0)).toMatchObject({ restorable: { name }, broken: [] });
+});
+
+test('a link that was overwritten is found without a drill, and counts again once it is put back', async () => {
+  const { one, two, three } = await chain('changed');
+  const file = join(work, 'changed', two);
+  const good = readFileSync(file);
+  damage(file, { isSilent: false });
+  expect(await listed('changed')).toMatchObject({
+    [two]: { state: 'broken', problem: expect.stringContaining('damaged') },
+    [three]: { state: 'broken', verified: null },
+  });
+  const verified = done(await plugin('snapshot', 'verify', 'latest', '--store', 'changed'));
+  expect(verified.stdout).toContain(`${one} is intact`);
+  expect(verified.stderr).toContain(`${two}, which it continues, is unusable: it is damaged`);
+
+  writeFileSync(file, good);
+  expect(await statusOf('changed', 0)).toMatchObject({ restorable: { name: three }, broken: [] });
+});
+
+test('silent damage is named with the newest backup that avoids it, and a drill ends the chain', async () => {
+  const { full, one, two } = await chain('rotten');
+  damage(join(work, 'rotten', two), { isSilent: true });
+  const { code, stderr } = await plugin('snapshot', 'verify', 'latest', '--store', 'rotten');
+  expect(code).not.toBe(0);
+  expect(stderr).toMatch(new RegExp(`error: .*${two}`));
+  expect(stderr).toContain(`does not need this file: ${one}`);
+
+  expect((await plugin('drill', 'latest', '--store', 'rotten')).code).not.toBe(0);
+  expect(await statusOf('rotten', 3)).toMatchObject({ restorable: { name: one }, broken: [{ file: two }] });
+
+  const early = expectCode(await plugin('snapshot', 'keys', 'latest@2020-01-01T00:00Z', '--store', 'rotten'), 5);
+  expect(early.stderr).toContain('no snapshot from 2020-01-01T00:00:00.000Z or earlier');
+  expect(early.stderr).toContain(manifestOf('rotten', full).time);
+});
+
+test("an agent's own drill finds the damaged link, and the next increment does not build on it", async () => {
+  const { full, three } = await chain('drilled');
+  damage(join(work, 'drilled', full), { isSilent: true });
+  const drill = await drills.ofStore({ store: { name: 'drilled' }, snapshot: 'latest' }, ended.signal, () => undefined);
+  expect(drill).toMatchObject({ result: 'failed', drilled: { time: manifestOf('drilled', three).time } });
+  expect(await statusOf('drilled', 3)).toMatchObject({ restorable: null, broken: [{ file: full }] });
+  expect(manifestOf('drilled', await increment('drilled')).increment?.after).toBeUndefined();
+  await nextFull('drilled');
+  done(await plugin('snapshot', 'verify', await increment('drilled'), '--store', 'drilled'));
+});
+
+test('a new key, no key and another store each start a new chain at once', async () => {
+  await chain('keys', { encryptTo: [await newKey('old.txt')] });
+  await nextFull('keys', '--encrypt-to', await newKey('new.txt'));
+  done(await plugin('snapshot', 'verify', await increment('keys'), '--store', 'keys', '--identity', 'new.txt'));
+
+  await nextFull('keys', '--no-encrypt');
+  done(await plugin('snapshot', 'verify', await increment('keys'), '--store', 'keys'));
+
+  mkdirSync(join(work, 'other'));
+  done(await plugin('store', 'add', 'other', `node://${join(work, 'other')}`));
+  expect(await nextFull('keys', '--store', 'other')).toMatchObject({ store: 'other' });
+});
+
+test('the role `backup` cannot push out a backup, then or at the next clean-up', async () => {
+  const { full, three } = await chain('role', { keep: { last: 2 } });
+  put('/later');
+  done(await plugin('access', 'save', 'job.json', '--name', 'job', '--role', 'backup'));
+  for (let count = 0; count < 2; count += 1) done(await plugin('schedule', 'run', 'role', '--access', 'job.json'));
+  expect((await plugin('snapshot', 'save', '--store', 'role', '--access', 'job.json')).code).toBe(5);
+  done(await plugin('schedule', 'run', 'role'));
+  expect(await listed('role')).toMatchObject({ [full]: { state: 'complete' }, [three]: { state: 'complete' } });
+
+  done(await plugin('schedule', 'run', 'role'));
+  const newest = fullBackups('role').slice(-2);
+  expect(Object.keys(await listed('role')).sort()).toEqual(newest.map(({ name }) => name));
+});

@@ -1,0 +1,37 @@
+/** Backups of the schedule `main`, as a catalog lists them. */
+import type { CatalogEntry } from '../../core/snapshot/catalog.ts';
+import { incrementFormat } from '../../core/snapshot/manifest.ts';
+import { storedName } from '../../core/snapshot/store-names.ts';
+import { manifestOf } from '../agent/backup/stored-backups.ts';
+
+export type Backup = Extract<CatalogEntry, { kind: 'snapshot' }>;
+
+interface BackupOptions {
+  /** With one of these two it is an increment. */
+  readonly after?: Backup;
+  readonly anew?: string;
+  readonly revision?: number;
+  readonly lastRecord?: string;
+  readonly encryptTo?: string[];
+  readonly extra?: true;
+}
+
+/** Taken so many minutes after a midnight. It has 100 bytes, and ten revisions for each minute. */
+export function backupAt(minute: number, options: BackupOptions = {}): Backup {
+  const { after, anew, revision = minute * 10, lastRecord, encryptTo = [], extra } = options;
+  const modifiedAt = new Date(Date.UTC(2026, 10, 21) + minute * 60_000);
+  const time = modifiedAt.toISOString();
+  const link = after && { name: after.name, sha256: after.manifest.sha256, time: after.manifest.time };
+  const increment = (link ?? anew) && { from: after?.manifest.revision ?? revision, after: link, anew };
+  const name = storedName({ cluster: 'prod-main', time: modifiedAt, kind: increment ? 'inc' : 'db', suffix: '' });
+  const manifest = manifestOf(name, {
+    time,
+    revision,
+    lastRecord,
+    schedule: { name: 'main', tick: time, extra },
+    verified: { at: time, how: 'read-back' },
+    stored: { name, sizeBytes: 100, sha256: 'b'.repeat(64), compress: 'none', encryptTo },
+    ...(increment ? { format: incrementFormat, increment } : {}),
+  });
+  return { kind: 'snapshot', name, sizeBytes: 100, modifiedAt, manifest };
+}
