@@ -15,7 +15,7 @@ Refuses while there is a quorum, or while the members that do not answer could h
     ...sourceNodeFlag('Use the member on this node; default: the most up-to-date one'),
     ...deadFlag('Nodes that are powered off for good'),
     '--method <method>': 'force-new-cluster, or restore, which gives new member IDs; default: force-new-cluster',
-    '--ignore-snapshots': "Use the members' data even if a snapshot on a node is newer",
+    '--ignore-snapshots': "Use the members' data even if a backup or a snapshot on a node is newer",
     ...dryRunFlag,
     ...outputFlag('json or yaml'),
   },

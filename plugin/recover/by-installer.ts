@@ -4,6 +4,7 @@ import type { Reach } from '../link/reach.ts';
 import { combineRefusals } from '../operation/refusals.ts';
 import { choosePart } from '../restore/left-out.ts';
 import { chooseSurvivor } from './choose-survivor.ts';
+import { newerSnapshot } from './newer-snapshot.ts';
 import { quorumRefusals, type AskedRecovery, type LookedAt } from './refusals.ts';
 import { unreadYet } from './unread.ts';
 import type { CommandContext } from '../context.ts';
@@ -13,8 +14,8 @@ import type { CommandContext } from '../context.ts';
  * manages etcd.
  */
 export async function recoverByInstaller(
-  { from, dead }: AskedRecovery,
-  { known, surveys, unreached, live }: Pick<LookedAt, 'known' | 'surveys' | 'unreached' | 'live'>,
+  { from, dead, ignoreSnapshots = false }: AskedRecovery,
+  { known, surveys, unreached, live, snapshots, now }: LookedAt,
   parts: {
     readonly reach: Reach;
     readonly flags: { readonly dryRun?: boolean; readonly output?: string };
@@ -30,6 +31,7 @@ export async function recoverByInstaller(
     ...part.refusals,
     ...here.flatMap(unreadYet),
     ...refusals,
+    ...(survivor === undefined || ignoreSnapshots ? [] : newerSnapshot(survivor, snapshots, now, dead)),
   ];
   if (reasons.length > 0) throw combineRefusals('the recovery cannot start', reasons);
   if (survivor !== undefined) await handOver({ does: 'recover', from: survivor.node }, { ...parts, surveys });

@@ -82,7 +82,7 @@ export function recoverable(asked: AskedRecovery, looked: LookedAt): Recoverable
     ...(unread.length === 0 ? choice : []),
     ...(survivor === undefined || unread.length > 0 || asked.ignoreSnapshots === true
       ? []
-      : newerSnapshot(survivor, looked.snapshots, looked.now)),
+      : newerSnapshot(survivor, looked.snapshots, looked.now, asked.dead)),
     ...here.flatMap(openOperation),
     ...(part.leftOut.length === 0 ? [] : here.flatMap(unableToFence)),
     ...(survivor === undefined ? [] : survivorRefusals(survivor, own)),

@@ -13,14 +13,15 @@ import { formatStamp } from '../report/units.ts';
 import { saveSnapshot } from '../snapshot/save.ts';
 import { recoverByInstaller } from './by-installer.ts';
 import { parseMethod } from './method.ts';
-import { safetySnapshots } from './newer-snapshot.ts';
+import { safetySnapshots, type KnownSnapshot } from './newer-snapshot.ts';
 import { planRecover } from './plan-recover.ts';
 import { forRestore, recoverable, type Recoverable } from './refusals.ts';
 import { uncommittedLines, planLines, restoreDocument, restoreLines } from './show-plan.ts';
+import { storedBackups } from './stored-backups.ts';
 import { lookUntilRead, unreadLines } from './unread.ts';
-import type { CommandContext, CommandInput } from '../context.ts';
+import type { CommandContext, CommandInput, ReachFlags } from '../context.ts';
 
-export interface RecoverFlags extends PlanFlags {
+export interface RecoverFlags extends PlanFlags, ReachFlags {
   readonly from?: string;
   readonly dead: readonly string[];
   readonly method?: string;
@@ -32,13 +33,13 @@ export interface RecoverFlags extends PlanFlags {
 export async function runRecover({ flags, context, open }: CommandInput<RecoverFlags>): Promise<ExitCode> {
   const format = parseOutputFormat(flags.output, ['json', 'yaml']);
   const method = parseMethod(flags.method);
-  const { reach, may } = await lookAtNodes({ flags, context, open });
+  const { reach, may, backups } = await lookAtNodes({ flags, context, open });
   if (method === 'restore') return await byRestore({ flags, context, reach, may: forRestore(may), format });
   const plan = planned(reach, may);
   return await agreeAndCarryOut({
     ...{ reach, plan, context, format, flags, lines: planLines(plan, may) },
     planAgain: async () => {
-      const again = await lookAtNodes({ flags, context, open: () => Promise.resolve(reach) });
+      const again = await lookAtNodes({ flags, context, open: () => Promise.resolve(reach) }, backups);
       return planLines(planned(reach, again.may), again.may);
     },
   });
@@ -51,7 +52,8 @@ function planned({ cluster }: Reach, may: Recoverable): Plan {
 /** An etcd that was just started is read when it has been quiet for three seconds. */
 const readWithinMs = 12_000;
 
-async function lookAtNodes({ flags, context, open }: CommandInput<RecoverFlags>) {
+/** @param known the backups that an earlier look has found: without a quorum there are no newer ones. */
+async function lookAtNodes({ flags, context, open }: CommandInput<RecoverFlags>, known?: readonly KnownSnapshot[]) {
   const { terminal, signal } = context;
   using progress = new Progress(terminal, 'connecting to the nodes');
   const reach = await open();
@@ -64,13 +66,15 @@ async function lookAtNodes({ flags, context, open }: CommandInput<RecoverFlags>)
   // An etcd may run where its agent is silent. What a member says of itself is in the survey, with the cluster that it is of.
   const live = [...views.values()].flatMap(({ members, memberId }) => members.filter(({ id }) => id !== memberId));
   const { from, dead, ignoreSnapshots = false } = flags;
-  const { nodes: known } = reach;
-  await recoverByInstaller({ from, dead }, { known, surveys, unreached, live }, { reach, flags, context });
-  const may = recoverable(
-    { from, dead, ignoreSnapshots },
-    { known, surveys, unreached, live, snapshots: safetySnapshots(surveys), now: new Date() },
-  );
-  return { reach, may };
+  progress.wait('looking for newer backups');
+  const answering = { ...reach, nodes: reach.nodes.filter(({ name }) => !unreached.has(name)) };
+  const backups =
+    known ?? (ignoreSnapshots ? [] : await storedBackups({ flags, context, open: () => Promise.resolve(answering) }));
+  const snapshots = [...safetySnapshots(surveys), ...backups];
+  const looked = { known: reach.nodes, surveys, unreached, live, snapshots, now: new Date() };
+  await recoverByInstaller({ from, dead, ignoreSnapshots }, looked, { reach, flags, context });
+  const may = recoverable({ from, dead, ignoreSnapshots }, looked);
+  return { reach, may, backups };
 }
 
 /** Saves the member's data and restores it to all nodes with new ids and higher revisions. With --dry-run, saves nothing. */

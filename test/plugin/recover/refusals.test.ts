@@ -325,6 +325,18 @@ describe('a snapshot that is newer', () => {
     expect(look(asked, surveys)).toBe(wanted);
   });
 
+  test.each<[what: string, entry: { term: number; index: number }, isNewer: boolean]>([
+    ["the survivor's log has it, although its database lags", { term: 3, index: 50 }, false],
+    ["the survivor's log ends before it", { term: 3, index: 51 }, true],
+    ["a later leader has replaced the survivor's entries", { term: 4, index: 50 }, true],
+  ])('a backup with a higher revision: %s', (_, entry, isNewer) => {
+    const [survivor] = held({ lastEntry: { term: 3, index: 50 }, commitIndex: 40, appliedIndex: 40 });
+    if (survivor?.raft === undefined) throw new Error('no survivor');
+    const { node, raft } = survivor;
+    const known = safetySnapshots(held({}, 2001)).map((snapshot) => ({ ...snapshot, entry }));
+    expect(newerSnapshot({ node, raft }, known, new Date())).toHaveLength(isNewer ? 1 : 0);
+  });
+
   test('told with both ages, and how it is restored', () => {
     const [survivor] = held({ writtenAt: '2026-11-21T07:00:00.000Z' });
     if (survivor?.raft === undefined) throw new Error('no survivor');

@@ -1,0 +1,67 @@
+import { afterAll, beforeAll, expect, jest, test } from '@jest/globals';
+import { execFileSync } from 'node:child_process';
+import { mkdirSync, mkdtempSync, renameSync, rmSync, writeFileSync } from 'node:fs';
+import { join } from 'node:path';
+import { until } from '../lab/command.ts';
+import { directoryOfEtcd } from '../lab/etcd-packages.ts';
+import { done, expectCode } from '../local/expect-code.ts';
+import { startLocalCluster, type LocalCluster } from '../local/local-cluster.ts';
+import { runPlugin } from '../local/run-plugin.ts';
+
+jest.setTimeout(120_000);
+
+let work: string;
+let cluster: LocalCluster;
+let backup: string;
+const plugin = (...argv: string[]) => runPlugin(argv, { environment: cluster.environment, cwd: work });
+
+// n1 falls behind, a backup is saved, and then the other two lose their data.
+beforeAll(async () => {
+  work = mkdtempSync('/tmp/krb-');
+  const etcdDirectory = await directoryOfEtcd();
+  cluster = await startLocalCluster({ directory: join(work, 'c'), etcdDirectory, tls: true });
+  mkdirSync(join(work, 'disk/backups'), { recursive: true });
+  done(await plugin('store', 'add', 'disk', `node://${join(work, 'disk/backups')}`));
+  await cluster.killEtcd('n1');
+  await until(
+    'the other two take a write',
+    () => {
+      const argv = ['--endpoints', cluster.member('n2').clientUrl, '--command-timeout=2s', 'put', '/acknowledged', '1'];
+      try {
+        execFileSync(join(etcdDirectory, 'etcdctl'), argv, { stdio: 'pipe' });
+        return Promise.resolve(true);
+      } catch {
+        return Promise.resolve('no leader yet');
+      }
+    },
+    { timeoutMs: 60_000 },
+  );
+  const saved = done(await plugin('snapshot', 'save', '--store', 'disk', '-o', 'json'));
+  backup = (JSON.parse(saved.stdout) as { name: string }).name;
+  for (const name of ['n2', 'n3']) await cluster.loseData(name);
+});
+afterAll(async () => {
+  await cluster.stop();
+  rmSync(work, { recursive: true, force: true });
+});
+
+test('recover refuses to lose the writes that a backup has, and its advice is accepted', async () => {
+  const { stderr } = expectCode(await plugin('recover', '--dry-run'), 5);
+  expect(stderr).toContain(`kubectl etcd restore ${backup} --store disk`);
+  done(await plugin('restore', backup, '--store', 'disk', '--dry-run'));
+  done(await plugin('recover', '--dry-run', '--ignore-snapshots'));
+});
+
+test('if the store cannot be listed, what the agents remember counts', async () => {
+  renameSync(join(work, 'disk/backups'), join(work, 'disk/away'));
+  writeFileSync(join(work, 'disk/backups'), '');
+  const { stderr } = expectCode(await plugin('recover', '--dry-run'), 5);
+  expect(stderr).toContain('warning: store disk may have a newer backup');
+  expect(stderr).toContain(backup);
+});
+
+test('a backup that is gone does not stand in the way', async () => {
+  rmSync(join(work, 'disk/backups'));
+  mkdirSync(join(work, 'disk/backups'));
+  done(await plugin('recover', '--dry-run'));
+});
