@@ -76,7 +76,7 @@ async function runTier(run: TestRun, tier: Options['tier']): Promise<void> {
 /** `status` and `plugin/status` both name the room `status`. */
 function filesOfRoom(room: string): string[] {
   const name = basename(room);
-  const isInRoom = (file: string) => [name, `${name}.test.ts`].includes(file.split('/')[2] ?? '');
+  const isInRoom = (file: string) => file.split('/', 3).some((part) => [name, `${name}.test.ts`].includes(part));
   return [...filesOf('unit'), ...filesOf('integration')].filter(isInRoom);
 }
 

@@ -3,17 +3,18 @@ import { standingFences } from '../../core/access/register.ts';
 import type { AgentAccess } from './access.ts';
 import type { Peers } from './peers.ts';
 import { spread } from './spread.ts';
+import { scaled } from '../../core/time-scale.ts';
 
 const lookEveryMs = 60_000;
 /** While a node was not told, and after a start: others may be starting too. */
-const againAfterMs = 10_000;
+const againAfterMs = scaled(10_000);
 /**
  * While a node is fenced and may not know: it is to be stopped within 10 s of being reached, and stopping takes some of them. And while nobody has answered: where all agents
  * start at once, none may be listening yet.
  */
-const soonAgainAfterMs = 3_000;
+const soonAgainAfterMs = scaled(3_000);
 /** Changes come in bursts: a revocation, and what the others answer to it. */
-const settledAfterMs = 3_000;
+const settledAfterMs = scaled(3_000);
 /** All is told when it changes; this is for what got lost. */
 const tellAllEveryMs = 10 * 60_000;
 

@@ -1,9 +1,10 @@
 import { readdir, stat } from 'node:fs/promises';
 import { join } from 'node:path';
 import { systemCode } from '../../core/failure.ts';
+import { scaled } from '../../core/time-scale.ts';
 
 /** Where there is a quorum and an API server, etcd writes every second or two: leases are renewed. */
-const quietForMs = 3_000;
+const quietForMs = scaled(3_000);
 
 /**
  * Reads a member's database if nothing writes to it meanwhile and, while etcd has it open, has not for some seconds. An etcd that waits for its

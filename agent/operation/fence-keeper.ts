@@ -11,9 +11,10 @@ import type { Fences } from '../access/fences.ts';
 import type { WorkloadControl } from '../host/control.ts';
 import { isThere, writeDurably } from '../host/durable.ts';
 import type { HostNode } from '../host/root.ts';
+import { scaled } from '../../core/time-scale.ts';
 
 /** Somebody may start it again, or put a manifest back. */
-const lookEveryMs = 3_000;
+const lookEveryMs = scaled(3_000);
 /** Where there is no fence all that can come is told at once; a lifted one is forgotten when etcd runs again. */
 const idleLookEveryMs = 60_000;
 /** As the stop step: what etcd has acknowledged is in its write-ahead log. */

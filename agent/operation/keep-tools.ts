@@ -6,11 +6,12 @@ import { MemberClient } from '../etcd/member-client.ts';
 import type { HostRoot } from '../host/root.ts';
 import type { NodeEtcd } from '../serve/routes.ts';
 import { keepTools } from '../tools/keep-tools.ts';
+import { scaled } from '../../core/time-scale.ts';
 
 const answerWithinMs = 2_000;
 const lookEveryMs = 60_000;
 /** Until it has been seen once: an agent may be there before etcd is. */
-const firstLookEveryMs = 3_000;
+const firstLookEveryMs = scaled(3_000);
 /** Within the state directory. */
 export const versionFile = 'etcd-version';
 

@@ -9,6 +9,7 @@ import { setTimeout as sleep } from 'node:timers/promises';
 import { runAtTerminal } from '../local/run-at-terminal.ts';
 import { consent, Scene } from './scene.ts';
 import { expectCode } from '../local/expect-code.ts';
+import { testAll, testEach } from '../local/tier.ts';
 
 const minutes = 60_000;
 
@@ -27,13 +28,6 @@ async function typedLate(scene: Scene, argv: readonly string[], meanwhile: () =>
       },
     ],
   });
-}
-
-async function untilWell(scene: Scene): Promise<void> {
-  for (const endMs = Date.now() + 30_000; (await scene.plugin('status')).code !== 0;) {
-    if (Date.now() > endMs) throw new Error(`it does not get well: ${(await scene.plugin('status')).stdout}`);
-    await sleep(200);
-  }
 }
 
 /** For when a member has just died: it may have been the leader, and what is on its way to a dead leader is lost. */
@@ -62,7 +56,7 @@ describe('a cluster of three', () => {
   }, minutes);
   afterAll(() => scene.close());
 
-  test.each(['rejoin', 'remove'])(
+  testEach(['rejoin', 'remove'], ['rejoin'])(
     'member %s, confirmed when a colleague has brought the member back: the new one is left alone',
     async (verb) => {
       await scene.cluster.loseData('n3');
@@ -75,7 +69,7 @@ describe('a cluster of three', () => {
       expect(code).toBe(5);
       expect(idsOn(scene, 'n1')).toEqual(back);
       expect(back).toHaveLength(3);
-      await untilWell(scene);
+      await scene.untilWell();
     },
     3 * minutes,
   );
@@ -145,7 +139,7 @@ describe('a cluster of three', () => {
       expect(expectCode(await scene.plugin('operation', 'resume', id), 5).stderr).toContain('discard it');
       expectCode(await scene.plugin('operation', 'rollback', id), 0);
       expect(scene.keysOn('n3')).toContain('/healed');
-      await untilWell(scene);
+      await scene.untilWell();
     },
     3 * minutes,
   );
@@ -164,7 +158,7 @@ describe('a cluster of three', () => {
         await sleep(1_000);
       });
       expect(code).toBe(0);
-      await untilWell(scene);
+      await scene.untilWell();
       for (const name of scene.names) expect(scene.keysOn(name)).toContain('/since');
       expect(await scene.openOperations()).toEqual([]);
     },
@@ -239,7 +233,7 @@ test(
   3 * minutes,
 );
 
-test(
+testAll(
   'the others have lost their disks since a member was taken out: what it had stays, however much an empty cluster has written',
   async () => {
     const scene = await Scene.open();
@@ -259,7 +253,7 @@ test(
   3 * minutes,
 );
 
-test(
+testAll(
   'recovered from a member that was behind: revisions that watchers have seen do not come again, and every write is taken',
   async () => {
     const scene = await Scene.open();

@@ -1,12 +1,11 @@
 /** Control planes of one node and of five, in the local mode: restored, with the plugin killed in the middle, and rolled back. */
-import { afterEach, beforeEach, describe, expect, test } from '@jest/globals';
-import { setTimeout as sleep } from 'node:timers/promises';
-import { consent, everything, Scene } from './scene.ts';
+import { afterEach, beforeEach, expect, test } from '@jest/globals';
+import { consent, Scene } from './scene.ts';
 import { expectCode } from '../local/expect-code.ts';
+import { describeEach, testAll } from '../local/tier.ts';
 
-const testAll = everything ? test : test.skip;
-
-describe.each([1, 5])('%d members', (members) => {
+describeEach(['1', '5'], ['1'])('%s members', (count) => {
+  const members = Number(count);
   const last = `exchange.n${members}.exchange`;
   let scene: Scene;
   let restore: string[];
@@ -43,11 +42,7 @@ describe.each([1, 5])('%d members', (members) => {
   );
 
   async function expectKeys(...keys: string[]): Promise<void> {
-    const endMs = Date.now() + 20_000;
-    while ((await scene.plugin('status')).code !== 0) {
-      if (Date.now() > endMs) throw new Error('it does not get well');
-      await sleep(200);
-    }
+    await scene.untilWell();
     for (const name of scene.names) expect(scene.keysOn(name)).toEqual(keys);
     expect((await scene.plugin('status')).stdout).toMatch(new RegExp(`MEMBERS ${members} of ${members} healthy`));
   }

@@ -1,13 +1,12 @@
 /**
  * A node that is gone for good in the middle of a restore, in the local mode: real etcd, real agents, the real plugin. The others go on without it,
- * or go back; and when it comes back all the same there is one scene.cluster.
+ * or go back; and when it comes back all the same there is one cluster.
  */
 import { afterEach, beforeEach, describe, expect, test } from '@jest/globals';
 import { setTimeout as sleep } from 'node:timers/promises';
-import { consent, everything, Scene } from './scene.ts';
+import { consent, Scene } from './scene.ts';
 import { expectCode } from '../local/expect-code.ts';
-
-const testAll = everything ? test : test.skip;
+import { testAll, testEach } from '../local/tier.ts';
 
 let scene: Scene;
 let snapshot: string;
@@ -60,10 +59,9 @@ const points = [
   'start-etcd.n1.start',
   'check.n1.check',
 ];
-const representatives = ['exchange.n3.exchange', 'start-etcd.n1.start'];
 
 describe('the others go on without it', () => {
-  test.each(everything ? points : representatives)(
+  testEach(points, ['exchange.n3.exchange'])(
     'gone when %s has begun',
     async (step) => {
       const dead = step.split('.')[1] ?? '';
@@ -95,15 +93,19 @@ describe('the others go on without it', () => {
 });
 
 describe('going back', () => {
-  test('nothing was stopped yet: it does not go on, and is taken back', async () => {
-    const id = await restoreUntil('prepare.n3.build', 'n3');
-    const refused = expectCode(await scene.plugin('operation', 'resume', id, '--dead', 'n3'), 5);
-    expect(refused.stderr).toContain(`operation rollback ${id} --dead n3`);
-    expectCode(await scene.plugin('operation', 'rollback', id, '--dead', 'n3', ...consent), 0);
-    expect(scene.keysOn('n1')).toEqual(['/kept', '/later']);
-    expectCode(await scene.plugin('restore', snapshot, '--dead', 'n3', ...consent), 0);
-    await expectRestoredOn('n1', 'n2');
-  }, 120_000);
+  testAll(
+    'nothing was stopped yet: it does not go on, and is taken back',
+    async () => {
+      const id = await restoreUntil('prepare.n3.build', 'n3');
+      const refused = expectCode(await scene.plugin('operation', 'resume', id, '--dead', 'n3'), 5);
+      expect(refused.stderr).toContain(`operation rollback ${id} --dead n3`);
+      expectCode(await scene.plugin('operation', 'rollback', id, '--dead', 'n3', ...consent), 0);
+      expect(scene.keysOn('n1')).toEqual(['/kept', '/later']);
+      expectCode(await scene.plugin('restore', snapshot, '--dead', 'n3', ...consent), 0);
+      await expectRestoredOn('n1', 'n2');
+    },
+    120_000,
+  );
 
   testAll(
     'the two that are left serve the old data; the third goes back when it is there again',
@@ -114,8 +116,7 @@ describe('going back', () => {
       for (const name of ['n1', 'n2']) expect(scene.keysOn(name)).toEqual(['/kept', '/later']);
       await scene.cluster.restartAgent('n3');
       expectCode(await scene.plugin('operation', 'rollback', id, ...consent), 0);
-      await sleep(2_000);
-      expectCode(await scene.plugin('status'), 0);
+      await scene.untilWell();
       for (const name of scene.names) expect(scene.keysOn(name)).toEqual(['/kept', '/later']);
     },
     120_000,
@@ -136,15 +137,21 @@ describe('going back', () => {
     await expectRestoredOn('n1');
   }, 120_000);
 
-  test('who answers is not dead', async () => {
-    const id = await restoreUntil('exchange.n3.exchange');
-    for (const way of ['resume', 'rollback'])
-      expect(
-        expectCode(await scene.plugin('operation', way, id, '--dead', 'n3', ...(way === 'rollback' ? consent : [])), 5)
-          .stderr,
-      ).toMatch(/declared dead, but its agent answers\n +node +n3/);
-    expectCode(await scene.plugin('operation', 'resume', id, '--dead', 'n9'), 2);
-    expectCode(await scene.plugin('operation', 'resume', id), 0);
-    await expectRestoredOn(...scene.names);
-  }, 120_000);
+  testAll(
+    'who answers is not dead',
+    async () => {
+      const id = await restoreUntil('exchange.n3.exchange');
+      for (const way of ['resume', 'rollback'])
+        expect(
+          expectCode(
+            await scene.plugin('operation', way, id, '--dead', 'n3', ...(way === 'rollback' ? consent : [])),
+            5,
+          ).stderr,
+        ).toMatch(/declared dead, but its agent answers\n +node +n3/);
+      expectCode(await scene.plugin('operation', 'resume', id, '--dead', 'n9'), 2);
+      expectCode(await scene.plugin('operation', 'resume', id), 0);
+      await expectRestoredOn(...scene.names);
+    },
+    120_000,
+  );
 });

@@ -1,9 +1,9 @@
 /** What a survivor holds and does not know to be committed: the write that was acknowledged last may be there. A recovery by a restore has it as well. */
-import { afterEach, expect, test } from '@jest/globals';
+import { afterEach, expect } from '@jest/globals';
 import { setTimeout as sleep } from 'node:timers/promises';
-import type { EtcdVersion } from '../lab/where.ts';
 import { consent, Scene } from './scene.ts';
 import { expectCode } from '../local/expect-code.ts';
+import { testEach } from '../local/tier.ts';
 
 let scene: Scene;
 afterEach(() => scene.close());
@@ -18,7 +18,7 @@ async function put(key: string): Promise<boolean> {
   );
 }
 
-test.each<EtcdVersion>(['3.5', '3.4'])(
+testEach(['3.5', '3.4'], ['3.5'])(
   '--method restore while its etcd %s runs without the others: the end of its log is counted, and there',
   async (version) => {
     scene = await Scene.open({ version });

@@ -2,24 +2,23 @@
  * A member added in the local mode, onto a node that has nothing of it any more: no description, no certificates, no authority. With whatever carries it
  * killed at every step: real etcd over TLS, real agents, the real plugin, real SIGKILLs.
  */
-import { afterAll, beforeAll, describe, expect, test } from '@jest/globals';
+import { afterAll, beforeAll, expect, test } from '@jest/globals';
 import { X509Certificate } from 'node:crypto';
 import { execFileSync } from 'node:child_process';
 import { existsSync, readdirSync, readFileSync, rmSync, statSync } from 'node:fs';
 import { join } from 'node:path';
-import type { EtcdVersion } from '../lab/where.ts';
 import type { Ran } from '../local/run-plugin.ts';
-import { consent, everything, Scene } from './scene.ts';
+import { consent, Scene } from './scene.ts';
 import { expectCode } from '../local/expect-code.ts';
+import { describeEach, testAll, testEach } from '../local/tier.ts';
 
 /** Every phase of an addition to a node that has nothing. */
 const phases = ['authority', 'certificates', 'stop', 'set-aside', 'set-up', 'add', 'start-etcd', 'catch-up', 'promote'];
 const canGoBack = ['authority', 'certificates', 'set-up', 'add', 'start-etcd'];
 /** Before anything was stopped there is nothing to go on with. */
 const resumable = phases.filter((phase) => !['authority', 'certificates'].includes(phase));
-const versions: readonly EtcdVersion[] = everything ? ['3.5', '3.4'] : ['3.5'];
 
-describe.each(versions)('a member is added, etcd %s', (version) => {
+describeEach(['3.5', '3.4'], ['3.5'])('a member is added, etcd %s', (version) => {
   let scene: Scene;
 
   beforeAll(async () => {
@@ -105,7 +104,7 @@ describe.each(versions)('a member is added, etcd %s', (version) => {
     await expectThere(await scene.plugin('member', 'rejoin', 'n3', ...consent));
   }, 120_000);
 
-  test.each(everything ? resumable : ['start-etcd'])(
+  testEach(resumable, ['start-etcd'])(
     'the plugin killed when %s has begun, then resume',
     async (phase) => {
       await leftBare();
@@ -115,7 +114,7 @@ describe.each(versions)('a member is added, etcd %s', (version) => {
     180_000,
   );
 
-  test.each(everything ? canGoBack : ['start-etcd'])(
+  testEach(canGoBack, ['start-etcd'])(
     'the plugin killed when %s has begun, then rollback: nothing is left',
     async (phase) => {
       await leftBare();
@@ -129,7 +128,7 @@ describe.each(versions)('a member is added, etcd %s', (version) => {
     180_000,
   );
 
-  test.each(everything ? phases : ['set-up'])(
+  testEach(phases, [])(
     'the agent killed when %s has begun: the plugin goes on when it is back',
     async (phase) => {
       await leftBare();
@@ -138,23 +137,27 @@ describe.each(versions)('a member is added, etcd %s', (version) => {
     180_000,
   );
 
-  test('another authority on the node: refused, and nothing is touched', async () => {
-    await leftBare();
-    execFileSync(
-      'openssl',
-      [
-        ...['req', '-x509', '-newkey', 'rsa:2048', '-nodes', '-subj', '/CN=other', '-days', '1'],
-        ...['-keyout', join(folder('n3'), 'foreign.key'), '-out', join(folder('n3'), 'foreign.crt')],
-      ],
-      { stdio: 'ignore' },
-    );
-    execFileSync('mkdir', [join(folder('n3'), 'pki')]);
-    execFileSync('mv', [join(folder('n3'), 'foreign.crt'), join(folder('n3'), 'pki/ca.crt')]);
-    execFileSync('mv', [join(folder('n3'), 'foreign.key'), join(folder('n3'), 'pki/ca.key')]);
-    const ran = await scene.plugin(...add());
-    expect(ran).toMatchObject({ code: 5 });
-    expect(ran.stderr).toContain("is not signed by the CA that this cluster's members trust");
-    rmSync(join(folder('n3'), 'pki'), { recursive: true });
-    await expectThere(await scene.plugin(...add()));
-  }, 120_000);
+  testAll(
+    'another authority on the node: refused, and nothing is touched',
+    async () => {
+      await leftBare();
+      execFileSync(
+        'openssl',
+        [
+          ...['req', '-x509', '-newkey', 'rsa:2048', '-nodes', '-subj', '/CN=other', '-days', '1'],
+          ...['-keyout', join(folder('n3'), 'foreign.key'), '-out', join(folder('n3'), 'foreign.crt')],
+        ],
+        { stdio: 'ignore' },
+      );
+      execFileSync('mkdir', [join(folder('n3'), 'pki')]);
+      execFileSync('mv', [join(folder('n3'), 'foreign.crt'), join(folder('n3'), 'pki/ca.crt')]);
+      execFileSync('mv', [join(folder('n3'), 'foreign.key'), join(folder('n3'), 'pki/ca.key')]);
+      const ran = await scene.plugin(...add());
+      expect(ran).toMatchObject({ code: 5 });
+      expect(ran.stderr).toContain("is not signed by the CA that this cluster's members trust");
+      rmSync(join(folder('n3'), 'pki'), { recursive: true });
+      await expectThere(await scene.plugin(...add()));
+    },
+    120_000,
+  );
 });

@@ -1,15 +1,13 @@
 /** A member replaced by one on another node in the local mode, with the plugin killed at steps of it: real etcd, real agents, real SIGKILLs. */
-import { afterAll, beforeAll, describe, expect, test } from '@jest/globals';
+import { afterAll, beforeAll, expect, test } from '@jest/globals';
 import { rmSync } from 'node:fs';
 import { join } from 'node:path';
-import type { EtcdVersion } from '../lab/where.ts';
 import type { Ran } from '../local/run-plugin.ts';
-import { consent, everything, Scene } from './scene.ts';
+import { consent, Scene } from './scene.ts';
 import { expectCode } from '../local/expect-code.ts';
+import { describeEach, testEach } from '../local/tier.ts';
 
-const versions: readonly EtcdVersion[] = everything ? ['3.5', '3.4'] : ['3.5'];
-
-describe.each(versions)('a member is replaced by one on another node, etcd %s', (version) => {
+describeEach(['3.5', '3.4'], ['3.5'])('a member is replaced by one on another node, etcd %s', (version) => {
   let scene: Scene;
 
   beforeAll(async () => {
@@ -54,7 +52,7 @@ describe.each(versions)('a member is replaced by one on another node, etcd %s', 
     strip('n4');
   }, 180_000);
 
-  test.each(everything ? ['set-up', 'add', 'start-etcd', 'promote', 'stop-n3', 'remove'] : ['remove'])(
+  testEach(['set-up', 'add', 'start-etcd', 'promote', 'stop-n3', 'remove'], [])(
     'the plugin killed when %s has begun, then resume; and back again',
     async (phase) => {
       const id = await scene.killPluginAt(phase, replace('n3', 'n4'));

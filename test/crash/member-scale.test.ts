@@ -1,13 +1,12 @@
 /** Five members become three and one, and one becomes three and five, in the local mode: real etcd, real agents, the real plugin. */
-import { afterAll, beforeAll, describe, expect, test } from '@jest/globals';
-import type { EtcdVersion } from '../lab/where.ts';
-import { consent, everything, Scene } from './scene.ts';
+import { afterAll, beforeAll, expect, test } from '@jest/globals';
+import { consent, Scene } from './scene.ts';
 import { expectCode } from '../local/expect-code.ts';
+import { describeEach } from '../local/tier.ts';
 
-const versions: readonly EtcdVersion[] = everything ? ['3.5', '3.4'] : ['3.5'];
 const written = Array.from({ length: 9 }, (_, at) => `/key/${at}`);
 
-describe.each(versions)('one, three, five members, etcd %s', (version) => {
+describeEach(['3.5', '3.4'], [])('one, three, five members, etcd %s', (version) => {
   let scene: Scene;
 
   beforeAll(async () => {

@@ -10,8 +10,12 @@ import { enrol } from '../../plugin/access/enrol.ts';
 import { reachByAccessFile } from '../../plugin/link/access-file.ts';
 import { consent, Scene } from './scene.ts';
 import { expectCode } from '../local/expect-code.ts';
+import { scaled } from '../../core/time-scale.ts';
+import { testAll, testEach } from '../local/tier.ts';
 
 const stoppedWithinMs = 10_000;
+/** Longer than the keeper of fences waits between two looks. */
+const nextLookMs = scaled(3_000) + 1_000;
 
 let scene: Scene;
 let snapshot: string;
@@ -93,17 +97,21 @@ describe('two of three', () => {
     expect(scene.keysOn('n1')).toEqual(['/kept']);
   }, 120_000);
 
-  test('one that was frozen: it is stopped within 10 s of its waking up', async () => {
-    const { etcd, agent } = scene.cluster.member('n3');
-    for (const process of [etcd, agent]) process.kill('SIGSTOP');
-    expectCode(await restore('--nodes', 'n1,n2', '--dead', 'n3'), 0);
-    expect(scene.membersOn('n1')).toEqual(['n1', 'n2']);
-    for (const process of [etcd, agent]) process.kill('SIGCONT');
-    await untilStopped('n3');
-    await expectOldData('n3');
-  }, 120_000);
+  testAll(
+    'one that was frozen: it is stopped within 10 s of its waking up',
+    async () => {
+      const { etcd, agent } = scene.cluster.member('n3');
+      for (const process of [etcd, agent]) process.kill('SIGSTOP');
+      expectCode(await restore('--nodes', 'n1,n2', '--dead', 'n3'), 0);
+      expect(scene.membersOn('n1')).toEqual(['n1', 'n2']);
+      for (const process of [etcd, agent]) process.kill('SIGCONT');
+      await untilStopped('n3');
+      await expectOldData('n3');
+    },
+    120_000,
+  );
 
-  test.each(['not killed', 'the plugin killed when the fence is being lifted'])(
+  testEach(['not killed', 'the plugin killed when the fence is being lifted'], ['not killed'])(
     'it is brought back, %s: the fence is lifted, and its agent leaves the new etcd alone',
     async (who) => {
       const { etcd, agent } = scene.cluster.member('n3');
@@ -114,8 +122,7 @@ describe('two of three', () => {
       const rejoin = ['member', 'rejoin', 'n3', ...consent];
       if (who === 'not killed') expectCode(await scene.plugin(...rejoin), 0);
       else expectCode(await scene.plugin('operation', 'resume', await scene.killPluginAt('lift-fence', rejoin)), 0);
-      // Longer than the keeper of fences waits between two looks.
-      await sleep(4_000);
+      await sleep(nextLookMs);
       for (const name of ['n1', 'n3']) {
         expect(scene.keysOn(name)).toEqual(['/kept']);
         expect(scene.membersOn(name)).toEqual(['n1', 'n2', 'n3']);
@@ -126,7 +133,7 @@ describe('two of three', () => {
     120_000,
   );
 
-  test.each(['the plugin', 'the agent'])(
+  testEach(['the plugin', 'the agent'], [])(
     '%s killed when the fence has begun: it goes on to its end',
     async (who) => {
       await scene.cluster.powerOff('n3');
@@ -156,7 +163,7 @@ describe('two of three', () => {
     expect(`${status.stdout}${status.stderr}`).toMatch(/n3: the fence of r-\w+ was lifted, but that starts nothing/);
     // The old cluster takes it back, and nobody stops it.
     await scene.cluster.restartEtcd('n3');
-    await sleep(4_000);
+    await sleep(nextLookMs);
     expect(runs('n3')).toBe(true);
     expect(scene.keysOn('n3')).toEqual(['/kept', '/later']);
   }, 120_000);
@@ -192,18 +199,22 @@ test('one of three: refused while the others are there, and while they are not d
   expect(scene.membersOn('n1')).toEqual(['n1']);
 }, 120_000);
 
-test('rolled back when one of those that had put up the fence is gone as well: the other one lifts it, and the old cluster is back', async () => {
-  await scene.cluster.powerOff('n3');
-  const id = await scene.killPluginAt('fence', ['restore', snapshot, ...consent, '--dead', 'n3'], 'done');
-  await scene.cluster.powerOff('n1');
-  expectCode(await scene.plugin('operation', 'rollback', id, '--dead', 'n1', ...consent), 0);
-  await scene.cluster.launchEtcd('n3');
-  await scene.cluster.restartAgent('n3');
-  await scene.cluster.untilHealthy('n3');
-  await sleep(4_000);
-  expect(runs('n3')).toBe(true);
-  expect(scene.keysOn('n3')).toEqual(['/kept', '/later']);
-}, 120_000);
+testAll(
+  'rolled back when one of those that had put up the fence is gone as well: the other one lifts it, and the old cluster is back',
+  async () => {
+    await scene.cluster.powerOff('n3');
+    const id = await scene.killPluginAt('fence', ['restore', snapshot, ...consent, '--dead', 'n3'], 'done');
+    await scene.cluster.powerOff('n1');
+    expectCode(await scene.plugin('operation', 'rollback', id, '--dead', 'n1', ...consent), 0);
+    await scene.cluster.launchEtcd('n3');
+    await scene.cluster.restartAgent('n3');
+    await scene.cluster.untilHealthy('n3');
+    await sleep(nextLookMs);
+    expect(runs('n3')).toBe(true);
+    expect(scene.keysOn('n3')).toEqual(['/kept', '/later']);
+  },
+  120_000,
+);
 
 /** n1 alone has the snapshot, and the others are off. */
 async function restoreOntoFirst(): Promise<void> {
@@ -211,60 +222,74 @@ async function restoreOntoFirst(): Promise<void> {
   expectCode(await restore('--nodes', 'n1', '--dead', 'n2,n3'), 0);
 }
 
-test('the one that was restored is lost before the others were brought back: they are restored, fenced as they are', async () => {
-  await restoreOntoFirst();
-  for (const name of ['n2', 'n3']) await scene.cluster.launchEtcd(name);
-  for (const name of ['n2', 'n3']) await scene.cluster.restartAgent(name);
-  await Promise.all(['n2', 'n3'].map((name) => untilStopped(name)));
-  await scene.cluster.powerOff('n1');
-  expect(expectCode(await restore('--nodes', 'n2,n3'), 5).stderr).toMatch(
-    /list them in --dead to restore to the fenced nodes/,
-  );
+testAll(
+  'the one that was restored is lost before the others were brought back: they are restored, fenced as they are',
+  async () => {
+    await restoreOntoFirst();
+    for (const name of ['n2', 'n3']) await scene.cluster.launchEtcd(name);
+    for (const name of ['n2', 'n3']) await scene.cluster.restartAgent(name);
+    await Promise.all(['n2', 'n3'].map((name) => untilStopped(name)));
+    await scene.cluster.powerOff('n1');
+    expect(expectCode(await restore('--nodes', 'n2,n3'), 5).stderr).toMatch(
+      /list them in --dead to restore to the fenced nodes/,
+    );
 
-  // Rolled back they are fenced again, which does not end the operation under way.
-  const id = await scene.killPluginAt('lift-fence', ['restore', snapshot, ...consent, '--dead', 'n1'], 'done');
-  expectCode(await scene.plugin('operation', 'rollback', id, ...consent), 0);
-  expect(await scene.openOperations()).toEqual([]);
-  expect(expectCode(await scene.plugin('operation', 'list'), 0).stderr).toMatch(/n2 has been fenced since/);
+    // Rolled back they are fenced again, which does not end the operation under way.
+    const id = await scene.killPluginAt('lift-fence', ['restore', snapshot, ...consent, '--dead', 'n1'], 'done');
+    expectCode(await scene.plugin('operation', 'rollback', id, ...consent), 0);
+    expect(await scene.openOperations()).toEqual([]);
+    expect(expectCode(await scene.plugin('operation', 'list'), 0).stderr).toMatch(/n2 has been fenced since/);
 
-  expectCode(await restore('--dead', 'n1'), 0);
-  // Longer than the keeper of fences waits between two looks.
-  await sleep(4_000);
-  for (const name of ['n2', 'n3']) {
-    expect(scene.keysOn(name)).toEqual(['/kept']);
-    expect(scene.membersOn(name)).toEqual(['n2', 'n3']);
-  }
-}, 120_000);
+    expectCode(await restore('--dead', 'n1'), 0);
+    await sleep(nextLookMs);
+    for (const name of ['n2', 'n3']) {
+      expect(scene.keysOn(name)).toEqual(['/kept']);
+      expect(scene.membersOn(name)).toEqual(['n2', 'n3']);
+    }
+  },
+  120_000,
+);
 
-test('a machine that was set up anew under the name of a fenced one, and is a member: enrolling it stops nothing', async () => {
-  await restoreOntoFirst();
-  const directory = scene.folder('n2');
-  for (const each of ['data', 'state']) rmSync(join(directory, each), { recursive: true });
-  const [first, own] = ['n1', 'n2'].map((name) => scene.flagOf(name, 'initial-advertise-peer-urls') ?? '');
-  scene.etcdctl('n1', 'member', 'add', 'n2', `--peer-urls=${own ?? ''}`);
-  const described = readFileSync(join(directory, 'etcd.json'), 'utf8');
-  const joining = `--initial-cluster=n1=${first ?? ''},n2=${own ?? ''}","--initial-cluster-state=existing"`;
-  writeFileSync(join(directory, 'etcd.json'), described.replace(/--initial-cluster=[^"]*"/, joining));
-  await scene.cluster.launchDescribed('n2');
-  await scene.cluster.restartAgent('n2');
-  await scene.cluster.untilHealthy('n2');
+testAll(
+  'a machine that was set up anew under the name of a fenced one, and is a member: enrolling it stops nothing',
+  async () => {
+    await restoreOntoFirst();
+    const directory = scene.folder('n2');
+    for (const each of ['data', 'state']) rmSync(join(directory, each), { recursive: true });
+    const [first, own] = ['n1', 'n2'].map((name) => scene.flagOf(name, 'initial-advertise-peer-urls') ?? '');
+    scene.etcdctl('n1', 'member', 'add', 'n2', `--peer-urls=${own ?? ''}`);
+    const described = readFileSync(join(directory, 'etcd.json'), 'utf8');
+    const joining = `--initial-cluster=n1=${first ?? ''},n2=${own ?? ''}","--initial-cluster-state=existing"`;
+    writeFileSync(join(directory, 'etcd.json'), described.replace(/--initial-cluster=[^"]*"/, joining));
+    await scene.cluster.launchDescribed('n2');
+    await scene.cluster.restartAgent('n2');
+    await scene.cluster.untilHealthy('n2');
 
-  const signal = AbortSignal.timeout(20_000);
-  const reach = await reachByAccessFile(scene.cluster.socketAccessFile, signal);
-  const { added } = await enrol({ reach, clusterName: 'local', apiServer: undefined, signal });
-  expect(added).toEqual(['n2']);
-  await sleep(4_000);
-  expect(runs('n2')).toBe(true);
-  expect(scene.membersOn('n1')).toEqual(['n1', 'n2']);
-  const list = expectCode(await scene.plugin('operation', 'list'), 0);
-  expect(list.stderr).toMatch(/n3 has been fenced/);
-  expect(list.stderr).not.toMatch(/n2 has been fenced/);
-}, 120_000);
+    const signal = AbortSignal.timeout(20_000);
+    const reach = await reachByAccessFile(scene.cluster.socketAccessFile, signal);
+    const { added } = await enrol({ reach, clusterName: 'local', apiServer: undefined, signal });
+    expect(added).toEqual(['n2']);
+    await sleep(nextLookMs);
+    expect(runs('n2')).toBe(true);
+    expect(scene.membersOn('n1')).toEqual(['n1', 'n2']);
+    const list = expectCode(await scene.plugin('operation', 'list'), 0);
+    expect(list.stderr).toMatch(/n3 has been fenced/);
+    expect(list.stderr).not.toMatch(/n2 has been fenced/);
+  },
+  120_000,
+);
 
-test('all of them by name is the same as without', async () => {
-  const ran = expectCode(await scene.plugin('restore', snapshot, '--nodes', 'n3,n1,n2', '--dry-run', '-o', 'json'), 0);
-  const plan = JSON.parse(ran.stdout) as { nodes: string[]; phases: { name: string }[] };
-  expect(plan).not.toHaveProperty('leftOut');
-  expect(plan.nodes).toEqual(['n1', 'n2', 'n3']);
-  expect(plan.phases.map(({ name }) => name)).not.toContain('fence');
-}, 60_000);
+testAll(
+  'all of them by name is the same as without',
+  async () => {
+    const ran = expectCode(
+      await scene.plugin('restore', snapshot, '--nodes', 'n3,n1,n2', '--dry-run', '-o', 'json'),
+      0,
+    );
+    const plan = JSON.parse(ran.stdout) as { nodes: string[]; phases: { name: string }[] };
+    expect(plan).not.toHaveProperty('leftOut');
+    expect(plan.nodes).toEqual(['n1', 'n2', 'n3']);
+    expect(plan.phases.map(({ name }) => name)).not.toContain('fence');
+  },
+  60_000,
+);

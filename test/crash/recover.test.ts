@@ -3,53 +3,41 @@
  * knew to be committed, above all revisions that were seen, and those that were left out are stopped when they come back.
  */
 import { afterEach, describe, expect, test } from '@jest/globals';
-import { execFileSync } from 'node:child_process';
-import { existsSync, mkdtempSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
+import { existsSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
-import { parseJournal } from '../../core/operation/journal.ts';
-import { directoryOfEtcd } from '../lab/etcd-packages.ts';
+import { scaled } from '../../core/time-scale.ts';
 import type { EtcdVersion } from '../lab/where.ts';
-import { startLocalCluster } from '../local/local-cluster.ts';
+import { expectCode } from '../local/expect-code.ts';
 import type { LocalCluster } from '../local/local-cluster.ts';
 import { runAtTerminal } from '../local/run-at-terminal.ts';
 import { runPlugin } from '../local/run-plugin.ts';
+import { describeEach, testAll } from '../local/tier.ts';
+import { consent, Scene } from './scene.ts';
 import { writeKeys } from './write-keys.ts';
-import { expectCode } from '../local/expect-code.ts';
 
-const everything = process.env['KUBECTL_ETCD_TEST_ALL'] === 'yes';
-const consent = ['--yes', '--cluster-name', 'local'];
+const versions: readonly EtcdVersion[] = ['3.5', '3.4'];
 const names = ['n1', 'n2', 'n3'];
 
+let scene: Scene;
 let work: string;
-let etcdDirectory: string;
 let cluster: LocalCluster;
 
-const plugin = (...argv: string[]) => runPlugin(argv, { environment: cluster.environment, cwd: work });
+const plugin = (...argv: string[]) => scene.plugin(...argv);
 const recover = (...argv: string[]) => plugin('recover', ...consent, ...argv);
 /** As far as the question, which nobody is there to answer: what the member holds is saved, the restore shown, and nothing touched. */
 const savedOnly = async () => expectCode(await plugin('recover', '--method', 'restore', '--dead', 'n2,n3'), 5).stderr;
 const savedFiles = () => readdirSync(work).filter((name) => /^local-recover-.*\.db$/.test(name));
-const etcdctl = (name: string, ...argv: string[]) =>
-  execFileSync(join(etcdDirectory, 'etcdctl'), ['--endpoints', cluster.member(name).clientUrl, ...argv], {
-    encoding: 'utf8',
-    env: { ...process.env, ETCDCTL_API: '3' },
-    stdio: ['ignore', 'pipe', 'ignore'],
-  });
+const etcdctl = (name: string, ...argv: string[]) => scene.etcdctl(name, ...argv);
 const keysOn = (name: string) =>
   etcdctl(name, 'get', '', '--prefix', '--keys-only', '--consistency=s').split('\n').filter(Boolean).sort();
 
 async function start(version: EtcdVersion = '3.5'): Promise<void> {
-  work = mkdtempSync('/tmp/keq-');
-  etcdDirectory = await directoryOfEtcd(version);
-  cluster = await startLocalCluster({ directory: join(work, 'c'), etcdDirectory, tls: true });
-  // The agents keep the version of an etcd that they have seen run.
-  await sleep(500);
+  scene = await Scene.open({ version });
+  ({ work, cluster } = scene);
+  await scene.untilToolsAreKept();
 }
-afterEach(async () => {
-  await cluster.stop();
-  rmSync(work, { recursive: true, force: true });
-});
+afterEach(() => scene.close());
 
 async function powerOff(...off: string[]): Promise<void> {
   for (const name of off) await cluster.killAgent(name);
@@ -101,32 +89,6 @@ async function expectAlone(
   expect(readFileSync(`/proc/${running.pid}/cmdline`, 'utf8')).not.toContain('force-new-cluster');
 }
 
-const operationsOn = (name: string) => {
-  const folder = join(work, 'c', name, 'state/operations');
-  return existsSync(folder) ? readdirSync(folder).filter((id) => /^v-/.test(id)) : [];
-};
-
-const lastOf = (name: string, id: string) =>
-  parseJournal(readFileSync(join(work, 'c', name, 'state/operations', id, 'journal.jsonl'), 'utf8')).at(-1)?.event;
-
-async function untilBegun(step: string): Promise<string> {
-  const [, node = ''] = step.split('.');
-  const endMs = Date.now() + 30_000;
-  while (Date.now() < endMs) {
-    for (const id of operationsOn(node))
-      try {
-        const journal = parseJournal(
-          readFileSync(join(work, 'c', node, 'state/operations', id, 'journal.jsonl'), 'utf8'),
-        );
-        if (journal.some((record) => record.event === 'begun' && record.step === step)) return id;
-      } catch {
-        // It is just being made.
-      }
-    await sleep(2);
-  }
-  throw new Error(`${step} has not begun`);
-}
-
 const etcdOf = (name: string) => cluster.member(name).etcd;
 const runs = (name: string) => etcdOf(name).exitCode === null && etcdOf(name).signalCode === null;
 async function untilStopped(name: string): Promise<void> {
@@ -138,7 +100,7 @@ async function untilStopped(name: string): Promise<void> {
   }
 }
 
-describe.each<EtcdVersion>(['3.5', '3.4'])('two of three gone for good, etcd %s', (version) => {
+describe.each(versions)('two of three gone for good, etcd %s', (version) => {
   test('the third serves everything; they are stopped when they come back', async () => {
     await start(version);
     const keys = await write('n1', '/kept/', 200);
@@ -161,20 +123,24 @@ describe.each<EtcdVersion>(['3.5', '3.4'])('two of three gone for good, etcd %s'
     expect(identity('n1').members).toHaveLength(1);
   }, 120_000);
 
-  test('its own etcd killed as well: from its disk, with what was acknowledged last', async () => {
-    await start(version);
-    const keys = await write('n1', '/kept/', 200);
-    const before = identity('n1');
-    await powerOff('n2', 'n3');
-    await cluster.killEtcd('n1');
-    const shown = expectCode(await plugin('recover', '--dead', 'n2,n3', '--dry-run'), 0);
-    expect(shown.stdout).toContain('from its disk');
-    expectCode(await recover('--dead', 'n2,n3'), 0);
-    await expectAlone('n1', before, keys, version);
-  }, 120_000);
+  (version === '3.5' ? test : testAll)(
+    'its own etcd killed as well: from its disk, with what was acknowledged last',
+    async () => {
+      await start(version);
+      const keys = await write('n1', '/kept/', 200);
+      const before = identity('n1');
+      await powerOff('n2', 'n3');
+      await cluster.killEtcd('n1');
+      const shown = expectCode(await plugin('recover', '--dead', 'n2,n3', '--dry-run'), 0);
+      expect(shown.stdout).toContain('from its disk');
+      expectCode(await recover('--dead', 'n2,n3'), 0);
+      await expectAlone('n1', before, keys, version);
+    },
+    120_000,
+  );
 });
 
-describe.each<EtcdVersion>(['3.5', '3.4'])('all went down and one came back, etcd %s', (version) => {
+describeEach(versions, ['3.5'])('all went down and one came back, etcd %s', (version) => {
   test('its etcd runs, and answers nobody: it is gone on with all the same, or saved and restored', async () => {
     await start(version);
     const keys = await write('n1', '/kept/', 200);
@@ -183,7 +149,7 @@ describe.each<EtcdVersion>(['3.5', '3.4'])('all went down and one came back, etc
     await cluster.killEtcd('n1');
     await cluster.launchEtcd('n1');
     // An etcd that has just been started is given a moment.
-    await sleep(5_000);
+    await sleep(scaled(5_000));
     expect(await savedOnly()).toMatch(/Restore local-recover-.*\.db/);
     expectCode(await recover('--dead', 'n2,n3'), 0);
     await expectAlone('n1', before, keys, version);
@@ -250,23 +216,27 @@ test('two of three were wiped, and each has made a cluster of its own: neither i
   await expectWhole(keys);
 }, 300_000);
 
-test('--method restore: a snapshot through the third, with new ids and higher revisions; what was saved stays', async () => {
-  await start();
-  const keys = await write('n1', '/kept/', 50);
-  const before = identity('n1');
-  await powerOff('n2', 'n3');
-  const shown = await plugin('recover', '--method', 'restore', '--dead', 'n2,n3', '--dry-run');
-  expect(expectCode(shown, 0).stdout).toMatch(/would save the data of n1 .* restore it to n1\n/);
-  expect(savedFiles()).toEqual([]);
-  expectCode(await recover('--method', 'restore', '--dead', 'n2,n3'), 0);
-  expect(identity('n1').clusterId).not.toBe(before.clusterId);
-  expect(identity('n1').members).toHaveLength(1);
-  expect(keysOn('n1')).toEqual([...keys].sort());
-  expect(savedFiles()).toHaveLength(1);
-  await cluster.killEtcd('n1');
-}, 120_000);
+testAll(
+  '--method restore: a snapshot through the third, with new ids and higher revisions; what was saved stays',
+  async () => {
+    await start();
+    const keys = await write('n1', '/kept/', 50);
+    const before = identity('n1');
+    await powerOff('n2', 'n3');
+    const shown = await plugin('recover', '--method', 'restore', '--dead', 'n2,n3', '--dry-run');
+    expect(expectCode(shown, 0).stdout).toMatch(/would save the data of n1 .* restore it to n1\n/);
+    expect(savedFiles()).toEqual([]);
+    expectCode(await recover('--method', 'restore', '--dead', 'n2,n3'), 0);
+    expect(identity('n1').clusterId).not.toBe(before.clusterId);
+    expect(identity('n1').members).toHaveLength(1);
+    expect(keysOn('n1')).toEqual([...keys].sort());
+    expect(savedFiles()).toHaveLength(1);
+    await cluster.killEtcd('n1');
+  },
+  120_000,
+);
 
-describe.each<EtcdVersion>(['3.5', '3.4'])('--method restore while its etcd is stopped, etcd %s', (version) => {
+describeEach(versions, ['3.5'])('--method restore while its etcd is stopped, etcd %s', (version) => {
   const leftBehind = () =>
     [join(work, 'c/n1/data-kubectl-etcd'), join(work, 'c/n1/state/snapshot-of-stopped')].filter(existsSync);
 
@@ -285,31 +255,35 @@ describe.each<EtcdVersion>(['3.5', '3.4'])('--method restore while its etcd is s
     expect(keysOn('n1')).toEqual([...keys].sort());
   }, 120_000);
 
-  test('the agent killed meanwhile: the copy and its etcd go when it is back', async () => {
-    await start(version);
-    await write('n1', '/kept/', 50);
-    await powerOff('n2', 'n3');
-    await cluster.killEtcd('n1');
-    const copy = join(work, 'c/n1/data-kubectl-etcd/snapshot-of-stopped/data/member');
-    await runPlugin(['recover', '--method', 'restore', '--dead', 'n2,n3'], {
-      environment: cluster.environment,
-      cwd: work,
-      meanwhile: (child) => {
-        void (async () => {
-          while (!existsSync(join(copy, 'snap/db'))) await sleep(2);
-          await cluster.killAgent('n1');
-          child.kill('SIGKILL');
-        })();
-      },
-    });
-    expect(existsSync(copy)).toBe(true);
-    await cluster.restartAgent('n1');
-    for (const endMs = Date.now() + 20_000; leftBehind().length > 0;) {
-      if (Date.now() > endMs) throw new Error(`there is still ${leftBehind().join(', ')}`);
-      await sleep(50);
-    }
-    await savedOnly();
-  }, 120_000);
+  testAll(
+    'the agent killed meanwhile: the copy and its etcd go when it is back',
+    async () => {
+      await start(version);
+      await write('n1', '/kept/', 50);
+      await powerOff('n2', 'n3');
+      await cluster.killEtcd('n1');
+      const copy = join(work, 'c/n1/data-kubectl-etcd/snapshot-of-stopped/data/member');
+      await runPlugin(['recover', '--method', 'restore', '--dead', 'n2,n3'], {
+        environment: cluster.environment,
+        cwd: work,
+        meanwhile: (child) => {
+          void (async () => {
+            while (!existsSync(join(copy, 'snap/db'))) await sleep(2);
+            await cluster.killAgent('n1');
+            child.kill('SIGKILL');
+          })();
+        },
+      });
+      expect(existsSync(copy)).toBe(true);
+      await cluster.restartAgent('n1');
+      for (const endMs = Date.now() + 20_000; leftBehind().length > 0;) {
+        if (Date.now() > endMs) throw new Error(`there is still ${leftBehind().join(', ')}`);
+        await sleep(50);
+      }
+      await savedOnly();
+    },
+    120_000,
+  );
 });
 
 test('written throughout: what was acknowledged before and after is there', async () => {
@@ -355,32 +329,36 @@ test('refused while quorum is there, and from a member that holds less', async (
   expectCode(await recover('--method', 'guess'), 2);
 }, 120_000);
 
-test('quorum is back while somebody reads the plan: nothing is stopped', async () => {
-  await start();
-  for (const name of ['n2', 'n3']) await cluster.killEtcd(name);
-  const meanwhile = async () => {
-    for (const name of ['n2', 'n3']) await cluster.launchEtcd(name);
-    await cluster.untilHealthy(...names);
-  };
-  const types = [{ when: /Type the name of the cluster/, type: 'local\r', meanwhile }];
-  const { code, screen } = await runAtTerminal(['recover'], { environment: cluster.environment, cwd: work, types });
-  expect(screen).toMatch(/quorum is not lost/);
-  expect(code).toBe(5);
-  expect(operationsOn('n1').map((id) => lastOf('n1', id))).toEqual(['closed']);
-}, 120_000);
+testAll(
+  'quorum is back while somebody reads the plan: nothing is stopped',
+  async () => {
+    await start();
+    for (const name of ['n2', 'n3']) await cluster.killEtcd(name);
+    const meanwhile = async () => {
+      for (const name of ['n2', 'n3']) await cluster.launchEtcd(name);
+      await cluster.untilHealthy(...names);
+    };
+    const types = [{ when: /Type the name of the cluster/, type: 'local\r', meanwhile }];
+    const { code, screen } = await runAtTerminal(['recover'], { environment: cluster.environment, cwd: work, types });
+    expect(screen).toMatch(/quorum is not lost/);
+    expect(code).toBe(5);
+    expect(scene.operationsOn('n1').map((id) => scene.journalOf('n1', id).at(-1)?.event)).toEqual(['closed']);
+  },
+  120_000,
+);
 
 const steps = [
   ...['stop-etcd.n1.stop', 'fence.n1.fence', 'force-new-cluster.n1.force-new-cluster'],
   ...['exchange.n1.exchange', 'start-etcd.n1.start', 'check.n1.check'],
 ];
-const killedAt: [string, EtcdVersion][] = everything
-  ? steps.flatMap((step) => (['3.5', '3.4'] as const).map((version): [string, EtcdVersion] => [step, version]))
-  : [
-      ['force-new-cluster.n1.force-new-cluster', '3.5'],
-      ['exchange.n1.exchange', '3.5'],
-    ];
+const usualStep = 'force-new-cluster.n1.force-new-cluster';
 
-describe.each(killedAt)('killed when %s has begun, etcd %s', (step, version) => {
+describeEach(versions, ['3.5'])('etcd %s', (version) => {
+  describeEach(steps, [usualStep])('killed when %s has begun', (step) => killedAt(step, version));
+});
+
+function killedAt(step: string, version: EtcdVersion): void {
+  const recovering = ['recover', '--dead', 'n2,n3', ...consent];
   let keys: string[];
   let before: Identity;
   async function lost(): Promise<void> {
@@ -390,27 +368,16 @@ describe.each(killedAt)('killed when %s has begun, etcd %s', (step, version) => 
     await powerOff('n2', 'n3');
   }
 
-  async function pluginKilled(): Promise<string> {
-    let id = '';
-    const ran = await runPlugin(['recover', '--dead', 'n2,n3', ...consent], {
-      environment: cluster.environment,
-      cwd: work,
-      meanwhile: (child) => void untilBegun(step).then((found) => ((id = found), child.kill('SIGKILL'))),
-    });
-    expect({ signal: ran.signal, stderr: ran.stderr }).toMatchObject({ signal: 'SIGKILL' });
-    return id;
-  }
-
   test('the plugin, then resume', async () => {
     await lost();
-    const id = await pluginKilled();
+    const id = await scene.killPluginAt(step, recovering);
     expectCode(await plugin('operation', 'resume', id), 0);
     await expectAlone('n1', before, keys, version);
   }, 120_000);
 
   test('the plugin, then rollback: all as it was, and the old cluster comes back', async () => {
     await lost();
-    const id = await pluginKilled();
+    const id = await scene.killPluginAt(step, recovering);
     expectCode(await plugin('operation', 'rollback', id, ...consent), 0);
     for (const name of ['n2', 'n3']) await cluster.launchEtcd(name);
     for (const name of ['n2', 'n3']) await cluster.restartAgent(name);
@@ -423,22 +390,16 @@ describe.each(killedAt)('killed when %s has begun, etcd %s', (step, version) => 
     expect(existsSync(beside) ? readdirSync(beside) : []).toEqual(existsSync(beside) ? ['undone'] : []);
   }, 120_000);
 
-  test('the agent: the plugin goes on when it is back', async () => {
-    await lost();
-    const ran = await runPlugin(['recover', '--dead', 'n2,n3', ...consent], {
-      environment: cluster.environment,
-      cwd: work,
-      meanwhile: () =>
-        void untilBegun(step).then(async () => {
-          await cluster.killAgent('n1');
-          await sleep(300);
-          await cluster.restartAgent('n1');
-        }),
-    });
-    expectCode(ran, 0);
-    await expectAlone('n1', before, keys, version);
-  }, 120_000);
-});
+  testAll(
+    'the agent: the plugin goes on when it is back',
+    async () => {
+      await lost();
+      expectCode(await scene.killAgentAt(step, recovering), 0);
+      await expectAlone('n1', before, keys, version);
+    },
+    120_000,
+  );
+}
 
 async function untilHealthy(name: string): Promise<void> {
   const endMs = Date.now() + 20_000;

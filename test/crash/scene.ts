@@ -3,7 +3,7 @@
  * journals say that they have come to.
  */
 import { execFileSync } from 'node:child_process';
-import { existsSync, mkdtempSync, readdirSync, readFileSync, rmSync } from 'node:fs';
+import { existsSync, mkdtempSync, readdirSync, readFileSync, rmSync, statSync } from 'node:fs';
 import { join } from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { parseJournal } from '../../core/operation/journal.ts';
@@ -15,9 +15,8 @@ import type { LocalCluster, LocalOptions } from '../local/local-cluster.ts';
 import { runPlugin } from '../local/run-plugin.ts';
 import type { Ran, RunOptions } from '../local/run-plugin.ts';
 import { expectCode } from '../local/expect-code.ts';
+import { versionFile } from '../../agent/operation/keep-tools.ts';
 
-/** Every step, and every version, instead of representatives. */
-export const everything = process.env['KUBECTL_ETCD_TEST_ALL'] === 'yes';
 export const consent = ['--yes', '--cluster-name', 'local'];
 const beginsWithinMs = 60_000;
 
@@ -146,7 +145,7 @@ export class Scene {
   }
 
   journalOf(name: string, id: string): JournalRecord[] {
-    const file = join(this.folder(name), 'state/operations', id, 'journal.jsonl');
+    const file = this.#journalFile(name, id);
     return existsSync(file) ? parseJournal(readFileSync(file, 'utf8')) : [];
   }
 
@@ -164,7 +163,7 @@ export class Scene {
     return operations.filter(({ open }) => open);
   }
 
-  /** When some journal says so. @param but operations that do not count. */
+  /** Waits until a journal records the event. @param but operations to ignore. */
   async until(
     event: 'begun' | 'done',
     point: Point,
@@ -172,13 +171,34 @@ export class Scene {
   ): Promise<{ readonly id: string; readonly node: string }> {
     const isMeant = (record: JournalRecord) =>
       record.event === event && (record.step === point || record.step.startsWith(`${point}.`));
-    for (const endMs = Date.now() + beginsWithinMs; Date.now() < endMs;) {
-      await sleep(2);
+    // Parsing every journal in every round would take a whole core away from the operation.
+    const sizes = new Map<string, number | undefined>();
+    for (const endMs = Date.now() + beginsWithinMs; Date.now() < endMs; await sleep(4))
       for (const node of this.names)
-        for (const id of this.operationsOn(node))
-          if (!but.has(id) && this.journalOf(node, id).some(isMeant)) return { id, node };
-    }
+        for (const id of this.operationsOn(node).filter((each) => !but.has(each))) {
+          const file = this.#journalFile(node, id);
+          const size = statSync(file, { throwIfNoEntry: false })?.size;
+          if (size === sizes.get(file)) continue;
+          sizes.set(file, size);
+          if (this.journalOf(node, id).some(isMeant)) return { id, node };
+        }
     throw new Error(`${point} is not ${event}`);
+  }
+
+  /** Waits until every agent has seen its etcd run, and so knows its version and tools even after it has died. */
+  async untilToolsAreKept(): Promise<void> {
+    const isKept = (name: string) => existsSync(join(this.folder(name), 'state', versionFile));
+    for (const endMs = Date.now() + 30_000; !this.names.every(isKept); await sleep(20))
+      if (Date.now() > endMs) throw new Error("the agents do not keep etcd's tools");
+  }
+
+  /** Waits until `status` finds nothing wrong. */
+  async untilWell(): Promise<void> {
+    for (const endMs = Date.now() + 30_000; ; await sleep(200)) {
+      const { code, stdout, stderr } = await this.plugin('status');
+      if (code === 0) return;
+      if (Date.now() > endMs) throw new Error(`the cluster does not become healthy: ${stdout}${stderr}`);
+    }
   }
 
   /** Kills the plugin when the operation that it begins has come there. @returns the operation's id. */
@@ -206,6 +226,10 @@ export class Scene {
         await this.cluster.restartAgent(node);
       });
     });
+  }
+
+  #journalFile(name: string, id: string): string {
+    return join(this.folder(name), 'state/operations', id, 'journal.jsonl');
   }
 
   #known(): ReadonlySet<string> {

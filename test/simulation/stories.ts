@@ -3,37 +3,37 @@ import { expect, test } from '@jest/globals';
 import { storyOf } from './acts.ts';
 import { play } from './play.ts';
 import { simulateTime } from './time.ts';
+import { testAll } from '../local/tier.ts';
 
-const usually = 2_000;
-const withinSeconds = 45;
+/** The last seed that every run plays, and the last one that `--all` plays. */
+const [usually, withAll] = [400, 20_000];
 
-/** `SIMULATION_SEEDS=17` plays one story and tells it, `SIMULATION_SEEDS=1-100000` many, for as long as they take. */
+/** `SIMULATION_SEEDS=17` plays one story and prints it, `SIMULATION_SEEDS=1-100000` plays many. */
 const asked = /^(\d+)(?:-(\d+))?$/.exec(process.env['SIMULATION_SEEDS'] ?? '');
 const [first, last] = asked === null ? [1, usually] : [Number(asked[1]), Number(asked[2] ?? asked[1])];
 
-/** Two files have half of them each, as Jest runs files beside each other. @param rest of the seeds, divided by two. */
+/** Two files play half of the seeds each, so that Jest can run them in parallel. @param rest 0 for the even seeds. */
 export function testStories(rest: 0 | 1): void {
-  const seeds = Array.from({ length: last - first + 1 }, (_, at) => first + at).filter((seed) => seed % 2 === rest);
-  (seeds.length === 0 ? test.skip : test)(
-    `${seeds.length} random stories: one cluster takes writes, none is lost unnoticed, and there is always a way on`,
-    async () => {
-      expect(await harmIn(seeds)).toBe('');
-    },
-    24 * 3_600_000,
-  );
+  const declare = (run: typeof testAll, from: number, to: number) => {
+    const seeds = Array.from({ length: to - from + 1 }, (_, at) => from + at).filter((seed) => seed % 2 === rest);
+    (seeds.length === 0 ? test.skip : run)(
+      `${seeds.length} random stories: one cluster takes writes, none is lost unnoticed, and there is always a way on`,
+      async () => {
+        expect(await harmIn(seeds)).toBe('');
+      },
+      24 * 3_600_000,
+    );
+  };
+  declare(test, first, last);
+  if (asked === null) declare(testAll, usually + 1, withAll);
 }
 
 /** @returns for each kind of harm the seeds that end in it, and one of the stories. */
 async function harmIn(seeds: readonly number[]): Promise<string> {
   const giveBack = simulateTime();
-  const endSeconds = process.uptime() + withinSeconds;
   const found = new Map<string, { readonly seeds: number[]; readonly story: string }>();
   try {
-    for (const [count, seed] of seeds.entries()) {
-      if (asked === null && process.uptime() > endSeconds) {
-        process.stderr.write(`${count} of ${seeds.length} stories were played in ${withinSeconds} s\n`);
-        break;
-      }
+    for (const seed of seeds) {
       const { harm, told } = await play(storyOf(seed));
       const story = `${told.join('\n')}\n`;
       if (first === last) process.stderr.write(story);
