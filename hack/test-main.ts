@@ -1,7 +1,7 @@
 /** The program behind hack/test.sh: which checks and tests belong to which tier. */
 import { availableParallelism } from 'node:os';
 import { basename, delimiter, dirname, join } from 'node:path';
-import { checkout, filesOf } from '../test/environment/projects.ts';
+import { checkout, filesOf, readSource } from '../test/environment/projects.ts';
 import { readOptions, usage, type Options } from './test-options.ts';
 import { succeeds, TestRun, tool } from './test-run.ts';
 
@@ -55,7 +55,14 @@ async function onLab(run: TestRun, files: readonly string[], ...flags: readonly 
   await run.check('lab is down', ['hack/lab', 'down']);
 }
 
+async function timed(run: TestRun): Promise<void> {
+  const hasLimits = (file: string) => readSource(file).includes('expectInTime(');
+  await run.tests('integration tests', filesOf('integration').filter(hasLimits), 1);
+  await onLab(run, filesOf('e2e').filter(hasLimits));
+}
+
 async function runTier(run: TestRun, tier: Options['tier']): Promise<void> {
+  if (tier === 'timed') return await timed(run);
   await firstTier(run);
   if (tier === 'first') run.skip(filesOf('integration'), 'left to --integration');
   else await integration(run);
@@ -83,7 +90,8 @@ function filesOfRoom(room: string): string[] {
 function prepareEnvironment({ tier }: Options): void {
   process.chdir(checkout);
   process.env['PATH'] = [dirname(node), process.env['PATH']].join(delimiter);
-  process.env['KUBECTL_ETCD_TEST_ALL'] = tier === 'all' ? 'yes' : 'no';
+  process.env['KUBECTL_ETCD_TEST_ALL'] = tier === 'all' || tier === 'timed' ? 'yes' : 'no';
+  process.env['KUBECTL_ETCD_TEST_TIMED'] = tier === 'timed' ? 'yes' : 'no';
   // The usual cache is in /var/cache, which only root can write to.
   if (process.getuid?.() !== 0)
     process.env['KUBECTL_ETCD_CACHE'] ??= join(checkout, 'node_modules/.cache/kubectl-etcd');

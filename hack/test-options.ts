@@ -1,18 +1,19 @@
 import { parseArgs } from 'node:util';
 import { messageOf } from '../core/failure.ts';
 
-export const usage = `usage: hack/test.sh [ROOM | --integration | --lab | --all] [--again] [--coverage]
+export const usage = `usage: hack/test.sh [ROOM | --integration | --lab | --all | --timed] [--again] [--coverage]
   (nothing)      types, lint, format, the tests that start no process, and one story on real etcds; needs no root
   ROOM           only the tests of one room, such as status or plugin/status
   --integration  adds the tests that start processes, and the compatibility check; needs root on Debian 12
   --lab          adds those and the most important stories on a real Kubernetes cluster
   --all          runs every case, with long fuzzing and simulation, and the lab also on Kubernetes 1.20; takes hours
+  --timed        a benchmark for an idle machine: runs the files that have time limits one by one, and enforces the limits
   --again        runs a file that fails once more, and counts the cases that needed it
   --coverage     reports which share of each room's lines the tests ran
 `;
 
 export interface Options {
-  readonly tier: 'first' | 'integration' | 'lab' | 'all';
+  readonly tier: 'first' | 'integration' | 'lab' | 'all' | 'timed';
   readonly room: string | undefined;
   readonly again: boolean;
   readonly coverage: boolean;
@@ -25,10 +26,10 @@ export function readOptions(args: string[]): Options | 'help' | { readonly probl
     const { values, positionals } = parseArgs({
       args,
       allowPositionals: true,
-      options: { integration: flag, lab: flag, all: flag, again: flag, coverage: flag, help: flag },
+      options: { integration: flag, lab: flag, all: flag, timed: flag, again: flag, coverage: flag, help: flag },
     });
     if (values.help) return 'help';
-    const tier = (['all', 'lab', 'integration'] as const).find((name) => values[name]) ?? 'first';
+    const tier = (['timed', 'all', 'lab', 'integration'] as const).find((name) => values[name]) ?? 'first';
     if (positionals.length > (tier === 'first' ? 1 : 0)) return { problem: 'give either one room or a tier' };
     return { tier, room: positionals[0], again: values.again, coverage: values.coverage };
   } catch (thrown) {

@@ -7,7 +7,7 @@ import { issueCertificate, makeAuthority, newKeys } from '../../core/access/cert
 import { unplugged } from './injuries.ts';
 import { caseTimeoutMs, openStage, testAll } from './stage.ts';
 import type { Stage } from './stage.ts';
-import { allowedMs } from '../local/allowed-ms.ts';
+import { expectInTime } from '../local/time-limits.ts';
 import { expectCode } from '../local/expect-code.ts';
 
 describe('access files', () => {
@@ -78,7 +78,7 @@ describe('access files', () => {
         const revoked = await stage.plugin(['access', 'revoke', 'carl', '--access', stage.accessFile]);
         expectCode(revoked, 3);
         expect(revoked.stderr).toContain('cp3 does not know it yet');
-        expect(revoked.tookMs).toBeLessThan(await allowedMs(8_000));
+        expectInTime(revoked.tookMs, 8_000);
       }
       const listed = async () =>
         JSON.parse((await stage.there('cp3', ['access', 'list', '-o', 'json'])).stdout) as {

@@ -8,7 +8,7 @@ import { unplugged } from './injuries.ts';
 import type { Injury } from './injuries.ts';
 import { agentPod, caseTimeoutMs, openStage, testAll } from './stage.ts';
 import type { Stage } from './stage.ts';
-import { allowedMs } from '../local/allowed-ms.ts';
+import { expectInTime } from '../local/time-limits.ts';
 import { done, expectCode } from '../local/expect-code.ts';
 
 const ballastBytes = 200 * 1024 ** 2;
@@ -109,7 +109,7 @@ describe('in the middle of a save', () => {
         expect({ code, stdout, left: left(file) }).toEqual({ code: 1, stdout: '', left: [] });
         expect(stderr).toMatch(says);
         expect(stderr).toMatch(/^ {2}next /m);
-        expect(wentOnMs).toBeLessThan(await allowedMs(withinMs));
+        expectInTime(wentOnMs, withinMs);
       },
       caseTimeoutMs,
     );
@@ -127,7 +127,7 @@ describe('in the middle of a save', () => {
         expect(stderr).toMatch(
           /^error: the connection to the agent was lost\n {2}node {2}cp2\n {2}why {3}.*\n {2}next /m,
         );
-        expect(wentOnMs).toBeLessThan(await allowedMs(15_000));
+        expectInTime(wentOnMs, 15_000);
       } finally {
         await injury?.undo();
       }

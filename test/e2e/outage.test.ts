@@ -5,7 +5,7 @@ import { pausedEtcd, poweredOff, unplugged, withoutApiServers, withoutKubelet } 
 import type { Injury } from './injuries.ts';
 import { caseTimeoutMs, openStage, testAll } from './stage.ts';
 import type { Stage } from './stage.ts';
-import { allowedMs } from '../local/allowed-ms.ts';
+import { expectInTime } from '../local/time-limits.ts';
 import { expectCode } from '../local/expect-code.ts';
 
 let stage: Stage;
@@ -29,7 +29,7 @@ describe('the API servers are stopped on all nodes', () => {
     const status = await stage.status();
     expectCode(status, 0);
     expect(status.stderr).toMatch(around);
-    expect(status.tookMs).toBeLessThan(await allowedMs(5_000));
+    expectInTime(status.tookMs, 5_000);
     expect(status.document.access.agents?.map(({ node, reached }) => [node, reached])).toEqual([
       ['cp1', true],
       ['cp2', true],
@@ -113,7 +113,7 @@ describe('the quorum is lost', () => {
     expect(stderr).toMatch(
       /^API server https:\S+ (does not answer|answers, but its etcd does not); reaching the agents directly/m,
     );
-    expect(tookMs).toBeLessThan(await allowedMs(5_000));
+    expectInTime(tookMs, 5_000);
     expect(document.health).toBe('quorum-lost');
     const row = document.members.find(({ node }) => node === 'cp1');
     expect(row).toMatchObject({ status: 'running, cannot commit' });
@@ -130,7 +130,7 @@ describe('the quorum is lost', () => {
       await lost();
       const begunMs = performance.now();
       expect(await stage.there('cp1', ['status'])).toMatchObject({ code: 4 });
-      expect(performance.now() - begunMs).toBeLessThan(await allowedMs(5_000));
+      expectInTime(performance.now() - begunMs, 5_000);
       expect(await stage.there('cp1', ['snapshot', 'save', '/run/survivor.db'])).toMatchObject({ code: 0 });
       await stage.shell('cp1', 'rm /run/survivor.db*');
     },
@@ -179,7 +179,7 @@ describe('one node', () => {
       await using _ = await unplugged(stage, 'cp3');
       const { document, code, tookMs } = await stage.status(['--access', stage.accessFile]);
       expect(code).toBe(3);
-      expect(tookMs).toBeLessThan(await allowedMs(3_500));
+      expectInTime(tookMs, 3_500);
       expect(document.members.filter(({ healthy }) => !healthy).map(({ node }) => node)).toEqual(['cp3']);
       expect(document.agents.notReady).toEqual(['cp3']);
     },

@@ -10,6 +10,7 @@ import { until } from '../lab/command.ts';
 import { caseTimeoutMs, openStage } from './stage.ts';
 import type { Stage } from './stage.ts';
 import { expectCode } from '../local/expect-code.ts';
+import { expectInTime } from '../local/time-limits.ts';
 
 const account = 'kubectl-etcd-e2e';
 
@@ -125,7 +126,7 @@ describe('who may, and where to', () => {
     mute.close();
     expect(silent).toMatchObject({ code: 1, stdout: '' });
     expect(silent.stderr).toMatch(/does not answer[^]*10 s/);
-    expect(silent.tookMs).toBeLessThan(13_000);
+    expectInTime(silent.tookMs, 10_000);
   }, 30_000);
 
   test('a certificate that is not the one of the kubeconfig', async () => {

@@ -8,6 +8,7 @@ import { consent, nodes, recoverCaseMs as caseMs, Recovering } from './recoverin
 import { testAll } from './stage.ts';
 import type { Stage } from './stage.ts';
 import { done } from '../local/expect-code.ts';
+import { expectInTime } from '../local/time-limits.ts';
 
 const dead = ['--dead', 'cp2', '--dead', 'cp3'];
 const put = (stage: Stage, node: string, key: string) =>
@@ -63,7 +64,7 @@ describe('recover', () => {
       await undo();
       for (const node of ['cp2', 'cp3']) await untilEtcd(stage, node, 'gone');
       process.stderr.write(`    plugged in again: etcd of both stopped after ${Date.now() - begunMs} ms\n`);
-      expect(Date.now() - begunMs).toBeLessThan(20_000);
+      expectInTime(Date.now() - begunMs, 13_000);
       expect(await keysOn(stage, 'cp1', '/window')).toEqual([]);
       const told = await broughtBack(cut);
       const [, entries] =

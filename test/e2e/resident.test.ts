@@ -9,7 +9,7 @@ import { checkout } from '../lab/where.ts';
 import { dropBallast, loadBallast } from './ballast.ts';
 import { agentPod, caseTimeoutMs, openStage, testAll } from './stage.ts';
 import type { Stage } from './stage.ts';
-import { allowedMs } from '../local/allowed-ms.ts';
+import { expectInTime } from '../local/time-limits.ts';
 import { expectCode } from '../local/expect-code.ts';
 
 const ballastBytes = 100 * 1024 ** 2;
@@ -30,7 +30,7 @@ describe('the agent lives on the node', () => {
       const begunMs = performance.now();
       await stage.shell('cp2', `kill -9 ${pid}`);
       while (!(await answersOn('cp2'))) expect(performance.now() - begunMs).toBeLessThan(30_000);
-      expect(performance.now() - begunMs).toBeLessThan(await allowedMs(5_000));
+      expectInTime(performance.now() - begunMs, 5_000);
       expect((await stage.shell('cp2', 'systemctl show -p MainPID --value kubectl-etcd-agent')).trim()).not.toBe(pid);
     },
     caseTimeoutMs,

@@ -3,7 +3,7 @@ import { join } from 'node:path';
 import { movedAside, pausedEtcd, untilEtcd } from './injuries.ts';
 import { caseTimeoutMs, openStage, roles, testAll } from './stage.ts';
 import type { Stage } from './stage.ts';
-import { allowedMs } from '../local/allowed-ms.ts';
+import { expectInTime } from '../local/time-limits.ts';
 import { expectCode } from '../local/expect-code.ts';
 
 const manifest = '/etc/kubernetes/manifests/etcd.yaml';
@@ -21,7 +21,7 @@ describe('a member that does not answer', () => {
       await using _ = await pausedEtcd(stage, follower);
       const { document, code, tookMs } = await stage.status();
       expect(code).toBe(3);
-      expect(tookMs).toBeLessThan(await allowedMs(3_000));
+      expectInTime(tookMs, 3_000);
       expect(document.quorum).toMatchObject({ members: 3, needed: 2, healthy: 2, canLose: 0 });
       const row = document.members.find(({ node }) => node === follower);
       expect(row).toMatchObject({ healthy: false, name: follower, version: null, revision: null });
@@ -102,7 +102,7 @@ describe('a member that does not answer', () => {
         expect({ argv, code: ran.code, stdout: ran.stdout }).toEqual({ argv, code: 1, stdout: '' });
         expect(ran.stderr).toMatch(/error: API server https:\S+ answers, but its etcd does not/);
         expect(ran.stderr).toMatch(/next [^]*no access file/);
-        expect(ran.tookMs).toBeLessThan(await allowedMs(10_000));
+        expectInTime(ran.tookMs, 10_000);
       }
     },
     caseTimeoutMs,

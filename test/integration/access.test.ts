@@ -34,11 +34,11 @@ import { startLocalCluster } from '../local/local-cluster.ts';
 import type { LocalCluster } from '../local/local-cluster.ts';
 import { runPlugin } from '../local/run-plugin.ts';
 import { onlyWaits } from '../local/only-waits.ts';
-import { allowedMs } from '../local/allowed-ms.ts';
+import { expectInTime } from '../local/time-limits.ts';
 import { expectCode } from '../local/expect-code.ts';
 
-/** On two cores that others use too: there to tell what waits for a node that is down, once too often; the figures are for the bench. */
-const slackMs = 2_500;
+/** For starting the plugin and talking to the nodes that do answer. */
+const slackMs = 1_000;
 
 /** Three real members and their agents, reached over mutual TLS by the real plugin. */
 let work: string;
@@ -82,10 +82,10 @@ describe('straight to the nodes', () => {
         expectCode(status, 0);
         const { problems } = JSON.parse(status.stdout) as { problems: { node: string | null }[] };
         expect(problems.map(({ node }) => node)).toEqual(['n1']);
-        expect(status.tookMs).toBeLessThan(await allowedMs(3_500 + slackMs));
+        expectInTime(status.tookMs, 3_500 + slackMs);
         const show = await plugin(['access', 'show', cluster.accessFile, '-o', 'json']);
         expectCode(show, 3);
-        expect(show.tookMs).toBeLessThan(await allowedMs(5_000 + slackMs));
+        expectInTime(show.tookMs, 5_000 + slackMs);
         const { agents } = JSON.parse(show.stdout) as { agents: { node: string; answers: boolean }[] };
         expect(agents.map(({ answers }) => answers)).toEqual([false, true, true]);
       } finally {
@@ -116,8 +116,6 @@ test('a save that goes past the API server keeps nothing when that refuses the e
 test('a node that swallows every packet costs status at most 3.5 s', async () => {
   const access = JSON.parse(readFileSync(cluster.accessFile, 'utf8')) as NetworkAccess;
   const file = join(work, 'unplugged.json');
-  // Beside another suite everything takes longer, also what waits for nobody.
-  const { tookMs: usualMs } = await plugin(['status']);
   await cluster.killAgent('n1');
   await cluster.killEtcd('n1');
   // Connections that the kernel takes and nobody ever serves: what the other agents say of n1 is where this one is.
@@ -132,7 +130,7 @@ test('a node that swallows every packet costs status at most 3.5 s', async () =>
     const status = await plugin(['status', '--access', file]);
     expect(status.stdout).toContain('MEMBERS 2 of 3 healthy');
     expectCode(status, 3);
-    expect(status.tookMs).toBeLessThan(3_500 + Math.max(slackMs, 5 * usualMs));
+    expectInTime(status.tookMs, 3_500 + slackMs);
   } finally {
     swallowing.close();
     for (const socket of taken) socket.destroy();
@@ -189,7 +187,7 @@ describe('access files', () => {
     expectCode(revoked, 3);
     expect(revoked.stdout).toMatch(/ on n1, n2\n$/);
     expect(revoked.stderr).toContain('n3 does not know it yet');
-    expect(revoked.tookMs).toBeLessThan(await allowedMs(3_500 + slackMs));
+    expectInTime(revoked.tookMs, 3_500 + slackMs);
     await cluster.restartAgent('n3');
     await until(async () => (await register('n3')).revocations.length >= 2);
     expectCode(await plugin(['access', 'revoke', 'ben@laptop']), 0);
@@ -313,7 +311,7 @@ describe('agents among themselves', () => {
           { target: `${allPrefix}${path.agent.slice(1)}`, schema: fanOutReply },
           signal(),
         );
-        expect(performance.now() - begunMs).toBeLessThan(await allowedMs(3_000 + slackMs));
+        expectInTime(performance.now() - begunMs, 3_000 + slackMs);
         expect(all.answers.map(({ node }) => node)).toEqual(['n1', 'n3']);
         expect(all.unreached.map(({ node }) => node)).toEqual(['n2']);
       } finally {

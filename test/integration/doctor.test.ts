@@ -8,6 +8,7 @@ import { directoryOfEtcd } from '../lab/etcd-packages.ts';
 import { startLocalCluster } from '../local/local-cluster.ts';
 import type { LocalCluster } from '../local/local-cluster.ts';
 import { runPlugin } from '../local/run-plugin.ts';
+import { expectInTime } from '../local/time-limits.ts';
 
 let work = '';
 let cluster: LocalCluster;
@@ -48,8 +49,7 @@ test('three members that are well: no alarm', async () => {
   // What is only good to know: Debian's 3.5 is older than 3.5.26, and nothing was saved yet; its disk is whatever disk this is.
   expect(rules.filter((rule) => !/^info (?:upgrade-trap|no-recent-snapshot|slow-disk)/.test(rule))).toEqual([]);
   expect(code).toBe(0);
-  // Alone on two cores it takes half a second; beside other tests a limit is there to end a hang.
-  expect(tookMs).toBeLessThan(10_000);
+  expectInTime(tookMs, 6_000);
   const table = await runPlugin(['doctor'], { environment: cluster.environment });
   expect(table.stdout.split('\n')[0]).toMatch(/^local: no problems found \(3 of 3 members vote\)/);
 });
@@ -107,7 +107,7 @@ test('two paused: quorum is lost, and what answers is saved first; a silent one 
     const { code, rules, said, tookMs } = await doctor();
     expect({ code, first: rules[0] }).toEqual({ code: 4, first: 'critical quorum-lost n2,n3' });
     expect(said.findings[0]?.commands[0]).toBe('kubectl etcd snapshot save --from n1');
-    expect(tookMs).toBeLessThan(10_000);
+    expectInTime(tookMs, 6_000);
   } finally {
     for (const pid of paused) process.kill(pid, 'SIGCONT');
   }

@@ -15,7 +15,7 @@ import { directoryOfEtcd } from '../lab/etcd-packages.ts';
 import { startLocalCluster } from '../local/local-cluster.ts';
 import type { LocalCluster } from '../local/local-cluster.ts';
 import { runPlugin } from '../local/run-plugin.ts';
-import { allowedMs } from '../local/allowed-ms.ts';
+import { expectInTime } from '../local/time-limits.ts';
 import { expectCode } from '../local/expect-code.ts';
 
 /** The ways in which an API server can be no help, and the real plugin going around it to real agents, or not. */
@@ -96,7 +96,7 @@ test.each<[string, () => Promise<number>]>([
     );
     expectCode(ran, 0);
     expect(ran.stdout).toContain('MEMBERS 3 of 3 healthy');
-    expect(ran.tookMs).toBeLessThan(await allowedMs(6_500));
+    expectInTime(ran.tookMs, 6_500);
   },
   20_000,
 );

@@ -23,7 +23,7 @@ import type { LocalCluster } from '../local/local-cluster.ts';
 import { LoneAgent } from '../local/lone-agent.ts';
 import { runPlugin } from '../local/run-plugin.ts';
 import { besidesWaits, onlyWaits } from '../local/only-waits.ts';
-import { allowedMs } from '../local/allowed-ms.ts';
+import { expectInTime } from '../local/time-limits.ts';
 import { expectCode } from '../local/expect-code.ts';
 
 /** Root on a node, with no kubeconfig and no access file: the real plugin, the node's real agent on its socket, and the others over mutual TLS. */
@@ -96,7 +96,7 @@ describe('with nothing else at hand', () => {
       const status = await plugin(['status']);
       expectCode(status, 4);
       expect(status.stdout).toContain('QUORUM LOST');
-      expect(status.tookMs).toBeLessThan(await allowedMs(5_000));
+      expectInTime(status.tookMs, 5_000);
       expectCode(await plugin(['snapshot', 'save', 'survivor.db']), 0);
     } finally {
       for (const name of ['n1', 'n3']) await cluster.restartAgent(name);

@@ -20,7 +20,7 @@ import { startLocalCluster } from '../local/local-cluster.ts';
 import type { LocalCluster } from '../local/local-cluster.ts';
 import { runPlugin } from '../local/run-plugin.ts';
 import type { RunOptions } from '../local/run-plugin.ts';
-import { allowedMs } from '../local/allowed-ms.ts';
+import { expectInTime } from '../local/time-limits.ts';
 import { expectCode } from '../local/expect-code.ts';
 
 /** Real etcd, real agents, the real plugin; every case on each etcd that Debian carries. */
@@ -193,7 +193,7 @@ describe.each(etcdVersions)('etcd %s, three members', (version) => {
       const ran = await plugin(['snapshot', 'save', 'interrupted.db'], { meanwhile: interrupt });
       expect(ran).toMatchObject({ code: 130, stdout: '' });
       expect(ran.stderr).toContain('interrupted');
-      expect(ran.tookMs).toBeLessThan(await allowedMs(2_500));
+      expectInTime(ran.tookMs, 2_500);
       expect(readdirSync(work).filter((name) => name.startsWith('interrupted'))).toEqual([]);
     } finally {
       stopped.forEach((etcd) => etcd.kill('SIGCONT'));
@@ -245,10 +245,10 @@ describe.each(etcdVersions)('etcd %s, three members', (version) => {
   test('one member dead: degraded, within 3 s; two: quorum lost, and a snapshot from the survivor all the same', async () => {
     await cluster.killEtcd('n3');
     // It may have been the leader: the others elect a new one.
-    await sleep(2_500);
+    await cluster.untilHealthy('n1', 'n2');
     const degraded = await status();
     expectCode(degraded, 3);
-    expect(degraded.tookMs).toBeLessThan(await allowedMs(3500));
+    expectInTime(degraded.tookMs, 3500);
     expect(degraded.document.quorum).toMatchObject({ healthy: 2, canLose: 0 });
     expect(degraded.document.members.find(({ name }) => name === 'n3')).toMatchObject({
       healthy: false,
@@ -261,7 +261,7 @@ describe.each(etcdVersions)('etcd %s, three members', (version) => {
     const lost = await status();
     expectCode(lost, 4);
     expect(lost.document.quorum).toMatchObject({ healthy: 0, needed: 2 });
-    expect(lost.tookMs).toBeLessThan(await allowedMs(6_000));
+    expectInTime(lost.tookMs, 6_000);
     const saved = await plugin(['snapshot', 'save', 'survivor.db']);
     expect(saved).toMatchObject({ stderr: expect.stringContaining('could not confirm'), code: 0 });
     const manifest = JSON.parse(readFileSync(join(work, 'survivor.db.json'), 'utf8')) as ManifestJson;

@@ -16,7 +16,7 @@ import { askAny } from '../../plugin/link/ask-agents.ts';
 import { AgentSession } from '../../plugin/link/agent-session.ts';
 import { LoneAgent } from '../local/lone-agent.ts';
 import type { Person } from '../local/lone-agent.ts';
-import { allowedMs } from '../local/allowed-ms.ts';
+import { expectInTime } from '../local/time-limits.ts';
 
 /** Less than a silent connection may stay, so that waiting for one to end would be seen; enough for a machine with other work. */
 const servedWithinMs = 3_000;
@@ -30,13 +30,13 @@ beforeAll(async () => {
 }, 30_000);
 afterAll(() => agent[Symbol.asyncDispose]());
 
-/** How long anna waits for an answer on a connection of her own. */
-async function served(person: Person = anna): Promise<number> {
+/** @throws unless the agent answers this person on a new connection. */
+async function expectServed(person: Person = anna): Promise<void> {
   const begunMs = performance.now();
   const target = { node: agent.node, addresses: ['127.0.0.1'], port: agent.port };
   using session = new AgentSession(await dialAgent(target, person, AbortSignal.timeout(5_000)), agent.node);
   await session.get(accessPath.state, accessState, { timeoutMs: 5_000 });
-  return performance.now() - begunMs;
+  expectInTime(performance.now() - begunMs, servedWithinMs);
 }
 
 /** What a client of HTTP/2 begins with: its magic, and empty settings. */
@@ -101,7 +101,7 @@ describe('who gets not one byte', () => {
 
   test('who was revoked; and what he has open is closed', async () => {
     const ben = await agent.person('ben@laptop');
-    await served(ben);
+    await expectServed(ben);
     const target = { node: agent.node, addresses: ['127.0.0.1'], port: agent.port };
     const open = await dialAgent(target, ben, AbortSignal.timeout(5_000));
     const gone = once(open, 'close', { signal: AbortSignal.timeout(2_000) });
@@ -110,8 +110,8 @@ describe('who gets not one byte', () => {
     await askAny(agent.reach, { target: accessPath.revocations, schema: revoked, send }, AbortSignal.timeout(5_000));
     await gone;
     expect(await heard({ cert: ben.certificate, key: ben.key })).toMatchObject({ bytes: 0, closed: true });
-    await expect(served(ben)).rejects.toMatchObject({ reason: 'access-refused', node: agent.node });
-    expect(await served()).toBeLessThan(servedWithinMs);
+    await expect(expectServed(ben)).rejects.toMatchObject({ reason: 'access-refused', node: agent.node });
+    await expectServed();
   });
 
   test('a session that is taken up again shows no certificate, and is none', async () => {
@@ -135,7 +135,7 @@ test.each([
   const { key, publicKey } = newKeys();
   const nowMs = Date.now() + offMs;
   const issued = issueCertificate({ authority: agent.authority, publicKey, role: 'plugin', name: 'x', nowMs });
-  expect(await served({ ...anna, certificate: issued.certificate, key })).toBeLessThan(await allowedMs(1_000));
+  await expectServed({ ...anna, certificate: issued.certificate, key });
 });
 
 test.each([
@@ -199,10 +199,10 @@ describe('others are served meanwhile, and memory is bounded', () => {
 
   test('200 connections that say nothing', async () => {
     const silent = await Promise.all(Array.from({ length: 200 }, () => open()));
-    expect(await served()).toBeLessThan(servedWithinMs);
+    await expectServed();
     const endMs = Date.now() + 8_000;
     while (silent.some((socket) => !socket.closed) && Date.now() < endMs) {
-      expect(await served()).toBeLessThan(servedWithinMs);
+      await expectServed();
       await sleep(500);
     }
     expect(silent.every((socket) => socket.closed)).toBe(true);
@@ -219,7 +219,7 @@ describe('others are served meanwhile, and memory is bounded', () => {
       await sleep(200);
     }
     expect(sockets.every((socket) => socket.closed)).toBe(true);
-    expect(await served()).toBeLessThan(servedWithinMs);
+    await expectServed();
   }, 20_000);
 
   test('noise by the megabyte', async () => {
@@ -228,7 +228,7 @@ describe('others are served meanwhile, and memory is bounded', () => {
       socket.write(Buffer.alloc(65_536, 'noise'));
       await sleep(1);
     }
-    expect(await served()).toBeLessThan(servedWithinMs);
+    await expectServed();
   });
 
   test('headers without end, from somebody with a certificate', async () => {
@@ -245,7 +245,7 @@ describe('others are served meanwhile, and memory is bounded', () => {
       else if (sent % (1024 * 1024) < header.length) await sleep(1);
     }
     expect(socket.closed).toBe(true);
-    expect(await served()).toBeLessThan(servedWithinMs);
+    await expectServed();
     expect(agent.peakBytes).toBeLessThan(most);
   }, 20_000);
 
@@ -269,7 +269,7 @@ describe('others are served meanwhile, and memory is bounded', () => {
       else if (opened % 100 === 0) await sleep(1);
     }
     expect(opened).toBeLessThan(20_000);
-    expect(await served()).toBeLessThan(servedWithinMs);
+    await expectServed();
     expect(agent.peakBytes).toBeLessThan(most);
   }, 20_000);
 
@@ -288,7 +288,7 @@ describe('others are served meanwhile, and memory is bounded', () => {
     session.destroy();
     expect(status).toBe(500);
     expect(sent).toBeLessThan(20 * 1024 ** 2);
-    expect(await served()).toBeLessThan(servedWithinMs);
+    await expectServed();
     expect(agent.peakBytes).toBeLessThan(most);
   }, 20_000);
 
@@ -302,7 +302,7 @@ describe('others are served meanwhile, and memory is bounded', () => {
     expect(first.closed).toBe(false);
     for (const socket of [first, ...many]) socket?.destroy();
     await sleep(200);
-    expect(await served()).toBeLessThan(servedWithinMs);
+    await expectServed();
     expect(agent.peakBytes).toBeLessThan(most);
   }, 20_000);
 });

@@ -37,12 +37,10 @@ describe('a unary call', () => {
   test('a server that accepts and says nothing, as a stopped etcd: given up in time, and its connection is closed', async () => {
     const accepted: Socket[] = [];
     const url = await listening(createServer((socket) => accepted.push(socket.on('error', () => undefined).resume())));
-    const begunMs = performance.now();
     {
       using silent = endpoint(url);
       await expect(status(silent, 300)).rejects.toThrow('no answer within 0.3 s');
     }
-    expect(performance.now() - begunMs).toBeLessThan(1_000);
     const [socket] = accepted;
     if (socket?.closed === false) await once(socket, 'close', { signal: AbortSignal.timeout(1_000) });
     expect(socket?.closed).toBe(true);

@@ -5,6 +5,7 @@ import { execFileSync } from 'node:child_process';
 import { recogniseEtcd } from '../../../agent/host/command-line.ts';
 import { commandsOf } from '../../../agent/host/shell-script.ts';
 import { unknown } from '../../../agent/host/shell-words.ts';
+import { cpuMsOf } from '../../local/time-limits.ts';
 
 const environment = { A: 'x y', NAME: 'm7', EMPTY: '' };
 
@@ -101,8 +102,9 @@ test('whatever stands there, it is read, and soon', () => {
     }),
     { numRuns: 2000 },
   );
-  const begunMs = performance.now();
-  for (const long of ['${a:-', '$(', '"$(', '`', '<(', '((', "'", 'a ', '<<E\n'])
-    commandsOf(long.repeat(4_000 / long.length), { environment });
-  expect(performance.now() - begunMs).toBeLessThan(5_000);
+  const cpuMs = cpuMsOf(() => {
+    for (const long of ['${a:-', '$(', '"$(', '`', '<(', '((', "'", 'a ', '<<E\n'])
+      commandsOf(long.repeat(4_000 / long.length), { environment });
+  });
+  expect(cpuMs).toBeLessThan(5_000);
 });

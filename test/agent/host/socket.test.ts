@@ -91,9 +91,10 @@ test('a runtime that accepts and says nothing is given up on; one that is gone a
   server.listen(join(scratch.folder, 's'));
   await once(server, 'listening');
   using silent = new ContainerRuntime(join(scratch.folder, 's'));
-  const begunMs = performance.now();
-  await expect(silent.version()).rejects.toMatchObject({ reason: 'runtime-unavailable' });
-  expect(performance.now() - begunMs).toBeLessThan(4_000);
+  await expect(silent.version()).rejects.toMatchObject({
+    reason: 'runtime-unavailable',
+    why: expect.stringContaining('no answer within 3 s'),
+  });
   server.close();
   for (const socket of accepted) socket.destroy();
   using gone = new ContainerRuntime(join(scratch.folder, 'gone'));

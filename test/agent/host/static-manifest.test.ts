@@ -5,6 +5,7 @@ import type { EtcdContainer } from '../../../agent/host/static-manifest.ts';
 import { readFlags } from '../../../agent/host/flags.ts';
 import { Failure } from '../../../core/failure.ts';
 import { kubeadm120, kubeadm131, kubeadm136, podWith } from './manifests.ts';
+import { cpuMsOf } from '../../local/time-limits.ts';
 
 const read = (text: string): EtcdContainer | undefined => {
   const pod = parseManifest(Buffer.from(text), '/m/etcd.yaml');
@@ -211,8 +212,9 @@ describe('whatever the bytes are, nothing but a Failure is thrown, and soon', ()
     ],
     ['a key many times', `kind: Pod\n${Array.from({ length: 20_000 }, (_, index) => `key${index}: 1`).join('\n')}`],
   ])('%s', (_, text) => {
-    const begunMs = performance.now();
-    quiet(Buffer.from(text));
-    expect(performance.now() - begunMs).toBeLessThan(5_000);
+    const cpuMs = cpuMsOf(() => {
+      quiet(Buffer.from(text));
+    });
+    expect(cpuMs).toBeLessThan(5_000);
   });
 });

@@ -2,6 +2,7 @@
 import { describe, expect, test } from '@jest/globals';
 import fc from 'fast-check';
 import { expandWords, readUnit } from '../../../agent/host/systemd-unit.ts';
+import { cpuMsOf } from '../../local/time-limits.ts';
 
 const run = (lines: string, environment: Readonly<Record<string, string>> = {}) => {
   const unit = readUnit([`[Service]\n${lines}\n`]);
@@ -94,8 +95,9 @@ test('whatever stands there, it is read, and soon', () => {
     }),
     { numRuns: 2000 },
   );
-  const begunMs = performance.now();
-  for (const long of ['"a" ', "'", '\\', '"\\', '$', 'a\\\n'])
-    readUnit([`[Service]\nExecStart=/bin/etcd ${long.repeat(20_000)}`]);
-  expect(performance.now() - begunMs).toBeLessThan(5_000);
+  const cpuMs = cpuMsOf(() => {
+    for (const long of ['"a" ', "'", '\\', '"\\', '$', 'a\\\n'])
+      readUnit([`[Service]\nExecStart=/bin/etcd ${long.repeat(20_000)}`]);
+  });
+  expect(cpuMs).toBeLessThan(5_000);
 });

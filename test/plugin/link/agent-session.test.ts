@@ -98,12 +98,11 @@ describe('requests to an agent', () => {
           ),
       })
     ).session;
-    const begunMs = performance.now();
     await expect(session.get('/v1/silent', anything, { timeoutMs: 200 })).rejects.toMatchObject({
       reason: 'agent-silent',
+      what: expect.stringContaining('0.2 s'),
       node: 'cp1',
     });
-    expect(performance.now() - begunMs).toBeLessThan(1000);
     await new Promise((resolve) => setTimeout(resolve, 50));
     expect(told).toBe(true);
   });

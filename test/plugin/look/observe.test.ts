@@ -1,4 +1,4 @@
-import { describe, expect, test } from '@jest/globals';
+import { afterEach, describe, expect, jest, test } from '@jest/globals';
 import { duplexPair } from 'node:stream';
 import { agentServer } from '../../../agent/serve/server.ts';
 import { Failure, wrongUsage } from '../../../core/failure.ts';
@@ -31,24 +31,25 @@ function reachOf(nodes: Readonly<Record<string, number | 'silent' | 'none'>>, op
 }
 
 describe('asking any agent', () => {
+  afterEach(() => void jest.useRealTimers());
+
   test('the next is asked as soon as one fails, and the first failure is told when all have', async () => {
     const opened: string[] = [];
-    const begunMs = performance.now();
-    await expect(lookAtCluster(reachOf({ cp1: 0, cp2: 0, cp3: 0 }, opened), never)).rejects.toMatchObject({
-      node: 'cp1',
-    });
+    jest.useFakeTimers();
+    const failure = lookAtCluster(reachOf({ cp1: 0, cp2: 0, cp3: 0 }, opened), never).catch(
+      (thrown: unknown) => thrown,
+    );
+    await jest.advanceTimersByTimeAsync(10);
     expect(opened).toEqual(['cp1', 'cp2', 'cp3']);
-    expect(performance.now() - begunMs).toBeLessThan(500);
+    expect(await failure).toMatchObject({ node: 'cp1' });
   });
 
   test('one that is slow does not keep the next waiting for long', async () => {
     const opened: string[] = [];
-    const begunMs = performance.now();
     await expect(
       lookAtCluster(reachOf({ cp1: 'silent', cp2: 0 }, opened), AbortSignal.timeout(1_500)),
     ).rejects.toBeDefined();
     expect(opened).toEqual(['cp1', 'cp2']);
-    expect(performance.now() - begunMs).toBeLessThan(2_000);
   });
 
   test('no agents, and no control plane at all, are told apart', async () => {

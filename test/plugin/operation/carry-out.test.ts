@@ -93,16 +93,14 @@ describe('carried out', () => {
     await until(() => agents.fetched.includes('n2 b'));
     await agents.stopOne('n2');
     await until(() => agents.screen.written.stderr.includes('waiting for it'));
-    const beganMs = performance.now();
     interrupted.abort(new Error('interrupted'));
     await expect(ended).rejects.toMatchObject({
       exit: 6,
       node: 'n2',
       next: expect.stringContaining('kubectl etcd operation resume r-2222 --dead n2') as unknown,
     });
-    // Of the 40 s that it is waited for otherwise.
-    expect(performance.now() - beganMs).toBeLessThan(20_000);
-  }, 60_000);
+    // The test's timeout is below the 40 s that a lost agent is waited for without the interrupt.
+  }, 35_000);
 
   test('interrupted: what runs goes on to its end, and nothing new begins', async () => {
     const slow = shutGate('n1 b');

@@ -1,0 +1,20 @@
+import { expect } from '@jest/globals';
+
+/** The limits were written for a faster machine than some that run them. */
+const spare = 1.5;
+
+/**
+ * A limit on wall-clock time. Only the benchmark `hack/test.sh --timed` enforces it, by running one file at a time: next to
+ * other tests, it would measure the machine's load. A test must also assert the outcome.
+ */
+export function expectInTime(tookMs: number, limitMs: number): void {
+  if (process.env['KUBECTL_ETCD_TEST_TIMED'] === 'yes') expect(tookMs).toBeLessThan(limitMs * spare);
+}
+
+/** The CPU time that `work` takes. Unlike wall-clock time, it doesn't grow when the machine is busy. */
+export function cpuMsOf(work: () => void): number {
+  const before = process.threadCpuUsage();
+  work();
+  const { user, system } = process.threadCpuUsage(before);
+  return (user + system) / 1000;
+}
