@@ -52,19 +52,27 @@ export class KubernetesApi {
    */
   async apply(object: NamedObject, { dryRun = false }: { readonly dryRun?: boolean } = {}): Promise<unknown> {
     const query = `?fieldManager=kubectl-etcd&force=true${dryRun ? '&dryRun=All' : ''}`;
-    const patch = async (form: object) => {
+    return await withFreeAddresses(object, async (form) => {
       const body = Buffer.from(JSON.stringify(form));
-      return await this.#ofObject('apply', object, query, {
-        method: 'PATCH',
-        type: 'application/apply-patch+yaml',
-        body,
-      });
-    };
-    return await patch(object).catch(async (thrown: unknown) => {
-      const isTaken = thrown instanceof Failure && /already allocated|may not change once set/.test(thrown.why ?? '');
-      if (object.kind !== 'Service' || !isTaken) throw thrown;
-      return await patch(withoutAllocated(object));
+      const send = { method: 'PATCH', type: 'application/apply-patch+yaml', body } as const;
+      return await this.#ofObject('apply', object, query, send);
     });
+  }
+
+  /** Replaces the whole object. Fails with HTTP 409 unless its `resourceVersion` is the current one. @returns the result, as JSON. */
+  async replace(object: NamedObject, { dryRun }: { readonly dryRun: boolean }): Promise<unknown> {
+    const query = `?fieldManager=kubectl-etcd${dryRun ? '&dryRun=All' : ''}`;
+    return await withFreeAddresses(object, async (form) => {
+      const body = Buffer.from(JSON.stringify(form));
+      return await this.#ofObject('update', object, query, { method: 'PUT', type: 'application/json', body });
+    });
+  }
+
+  /** Changes only the fields in `patch`, and removes those that are null there. A `resourceVersion` in it counts as for `replace`. */
+  async merge(object: NamedObject, patch: object, { dryRun }: { readonly dryRun: boolean }): Promise<void> {
+    const query = `?fieldManager=kubectl-etcd${dryRun ? '&dryRun=All' : ''}`;
+    const body = Buffer.from(JSON.stringify(patch));
+    await this.#ofObject('patch', object, query, { method: 'PATCH', type: 'application/merge-patch+json', body });
   }
 
   /** Deletes the object and what belongs to it. @returns false where there was none. */
@@ -77,7 +85,7 @@ export class KubernetesApi {
     return v.parse(schema, await this.#ask(doing, path));
   }
 
-  async #ofObject(verb: 'get' | 'apply' | 'delete', object: NamedObject, query = '', send?: Sent): Promise<unknown> {
+  async #ofObject(verb: string, object: NamedObject, query = '', send?: Sent): Promise<unknown> {
     const { apiVersion = '', kind = '', metadata: { name = '', namespace = 'default' } = {} } = object;
     const doing = `${verb} the ${kind} ${name}`;
     const root = apiVersion.includes('/') ? `/apis/${apiVersion}` : `/api/${apiVersion}`;
@@ -104,14 +112,30 @@ export class KubernetesApi {
 /** Undefined for what the API server does not have. */
 export async function orNone<Found>(asked: Promise<Found>): Promise<Found | undefined> {
   return await asked.catch((thrown: unknown) => {
-    if (thrown instanceof Failure && thrown.cause instanceof ApiRefusal && thrown.cause.code === 404) return undefined;
+    if (httpStatusOf(thrown) === 404) return undefined;
     throw thrown;
+  });
+}
+
+/** The status with which the API server refused a call; undefined for any other error. */
+export function httpStatusOf(thrown: unknown): number | undefined {
+  return thrown instanceof Failure && thrown.cause instanceof ApiRefusal ? thrown.cause.code : undefined;
+}
+
+/** Sends a Service once more, without its address and node ports, if one of them is taken or cannot be changed. */
+async function withFreeAddresses(object: NamedObject, send: (form: object) => Promise<unknown>): Promise<unknown> {
+  return await send(object).catch(async (thrown: unknown) => {
+    const isTaken = thrown instanceof Failure && /already allocated|may not change once set/.test(thrown.why ?? '');
+    if (object.kind !== 'Service' || !isTaken) throw thrown;
+    return await send(withoutAllocated(object));
   });
 }
 
 function withoutAllocated(service: object): object {
   const allocated = new Set(['clusterIP', 'clusterIPs', 'nodePort', 'healthCheckNodePort']);
   return JSON.parse(
-    JSON.stringify(service, (name, value: unknown) => (allocated.has(name) ? undefined : value)),
+    JSON.stringify(service, (name, value: unknown) =>
+      allocated.has(name) && String(value) !== 'None' ? undefined : value,
+    ),
   ) as object;
 }

@@ -19,7 +19,7 @@ export class ApiRefusal extends Error {
 }
 
 export interface Sent {
-  readonly method: 'POST' | 'PATCH' | 'DELETE';
+  readonly method: 'POST' | 'PUT' | 'PATCH' | 'DELETE';
   readonly type?: string;
   readonly body?: Buffer;
 }

@@ -1,7 +1,8 @@
 import { defined } from '../../core/defined.ts';
-import { Failure, wrongUsage } from '../../core/failure.ts';
-import { parseKeyName } from '../../core/snapshot/kubernetes/key-name.ts';
+import { Failure, refusal, wrongUsage } from '../../core/failure.ts';
+import { keysOf, parseKeyName } from '../../core/snapshot/kubernetes/key-name.ts';
 import { decodeObject } from '../../core/snapshot/kubernetes/object.ts';
+import { textAt } from '../../core/snapshot/kubernetes/fields.ts';
 import type { CommandInput, ReachFlags } from '../context.ts';
 import { findObject } from '../keys/custom-resources.ts';
 import { decodeViaServer } from '../keys/decode-via-server.ts';
@@ -9,7 +10,8 @@ import { LiveKeys } from '../keys/live-keys.ts';
 import { keyText, type KeyReader, type KeyWithValue, type ListedKey } from '../keys/reader.ts';
 import { parseRevisionFlag } from '../keys/revision-flag.ts';
 import type { SnapshotFlags } from './flags.ts';
-import { comesByItself, formToApply, orderOf, type ObjectToApply } from './put-back-form.ts';
+import { formToApply, type ObjectToApply } from './put-back-form.ts';
+import { isClaimOf, orderOf, withReasonsToLeaveOut } from './put-back-selection.ts';
 import { SnapshotKeys } from './snapshot-keys.ts';
 
 export type PutBackFlags = ReachFlags &
@@ -26,21 +28,35 @@ export type PutBackFlags = ReachFlags &
 
 export type PutBackOptions = CommandInput<PutBackFlags> & { readonly resource: string; readonly name: string };
 
-/** An old object. */
+/** An object as a snapshot, or an older revision, has it. */
 export interface OldObject {
   readonly resource: string;
   readonly key: string;
-  /** As far as this program knows it: what it does not know must not be lost, and is for the API server to decode. */
+  /** With its old UID and status, as far as this program can decode it. */
   readonly object: ObjectToApply;
+  /** Fields that only the API server can decode. */
   readonly unknown: readonly string[];
   /** Why it cannot be put back at all. */
   readonly unreadable: Failure | undefined;
-  /** The whole object. The API server decodes nothing that is in a namespace that it does not have. */
+  /** Returns the form to apply, with all fields. The API server decodes an object only once its namespace exists. */
   readonly complete: () => Promise<ObjectToApply>;
+  /** Why it is not put back along with its namespace. */
+  readonly leftOut?: string;
+  /** The volume that a claim was bound to. */
+  readonly volume?: OldObject;
+  /** Set if it only comes along because the named object needs it. It is then never overwritten. */
+  readonly isDependency?: boolean;
 }
 
-/** What is to be put back, in the order in which it is wanted. */
-export async function findOldObjects(options: PutBackOptions): Promise<OldObject[]> {
+export interface OldObjects {
+  /** The object that the user named. */
+  readonly wanted: OldObject;
+  /** That object and all that come with it, in the order in which they are put back. */
+  readonly all: readonly OldObject[];
+}
+
+/** @throws {Failure} `nothing-found`; `half-deleted` for a namespace whose deletion had already begun. */
+export async function findOldObjects(options: PutBackOptions): Promise<OldObjects> {
   const { flags, resource, name, context } = options;
   const { from, etcdPrefix: prefix, namespace } = flags;
   const revision = parseRevisionFlag(flags.revision);
@@ -56,24 +72,56 @@ export async function findOldObjects(options: PutBackOptions): Promise<OldObject
       ? undo.use(await LiveKeys.open({ ...options, flags: {}, revision }))
       : undo.use(await SnapshotKeys.open({ ...options, file: from }));
   const key = await findObject(reader, { typed: resource, name, namespace, prefix });
-  const wanted = key && objectOf(key, options);
-  if (wanted === undefined)
+  const named = key && objectOf(key, options);
+  if (named === undefined)
     throw new Failure({
       reason: 'nothing-found',
       what: `${reader.title} has no ${resource} ${JSON.stringify(name)} in namespace ${namespace ?? 'default'}`,
       next: reader.command('ls', [resource]),
     });
-  if (wanted.resource !== 'namespaces') return [wanted];
-  const listed: ListedKey[] = [];
-  for await (const each of reader.keys([`${prefix}/`]))
-    if (parseKeyName(keyText(each), prefix)?.namespace === name) listed.push(each);
-  const inside: OldObject[] = [];
-  for await (const each of reader.withValues(listed)) {
-    const found = objectOf(each, options);
-    if (found !== undefined && !comesByItself(found.resource, found.object)) inside.push(found);
+  const wanted = await withVolume(named);
+  const { metadata } = wanted.object;
+  if (wanted.resource === 'statefulsets') {
+    // Without its claims it would make new ones, and start on empty volumes.
+    const claims = await objectsIn(metadata.namespace, `${prefix}/persistentvolumeclaims/`);
+    const own = claims.filter((claim) => isClaimOf(wanted.object, claim.object.metadata.name));
+    return { wanted, all: [...own.map((claim) => ({ ...claim, isDependency: true })), wanted] };
   }
-  context.signal.throwIfAborted();
-  return [wanted, ...inside.sort((one, other) => orderOf(one.resource) - orderOf(other.resource))];
+  if (wanted.resource !== 'namespaces') return { wanted, all: [wanted] };
+  if (metadata.deletionTimestamp !== undefined)
+    throw refusal({
+      reason: 'half-deleted',
+      what: `namespace ${name} was already being deleted in ${reader.title}`,
+      why: `its deletion began at ${metadata.deletionTimestamp}, so some of its objects may be missing`,
+      next: 'nothing was touched; use a snapshot or a --revision from before that time',
+    });
+  const inside = withReasonsToLeaveOut(await objectsIn(name, `${prefix}/`));
+  return { wanted, all: [wanted, ...inside.sort((one, other) => orderOf(one.resource) - orderOf(other.resource))] };
+
+  async function objectsIn(inNamespace: string | undefined, keyPrefix: string): Promise<OldObject[]> {
+    const listed: ListedKey[] = [];
+    for await (const each of reader.keys([keyPrefix]))
+      if (parseKeyName(keyText(each), prefix)?.namespace === inNamespace) listed.push(each);
+    const objects: OldObject[] = [];
+    for await (const each of reader.withValues(listed)) {
+      const found = objectOf(each, options);
+      if (found !== undefined) objects.push(found);
+    }
+    for (const [at, found] of objects.entries()) objects[at] = await withVolume(found);
+    context.signal.throwIfAborted();
+    return objects;
+  }
+
+  async function withVolume(found: OldObject): Promise<OldObject> {
+    const volumeName = textAt(found.object, 'spec', 'volumeName');
+    if (found.resource !== 'persistentvolumeclaims' || volumeName === undefined) return found;
+    const stored = await reader.find(keysOf({ typed: 'pv', name: volumeName, namespace: undefined, prefix }));
+    return { ...found, ...defined({ volume: stored && objectOf(stored, options) }) };
+  }
+}
+
+export function titleOf({ resource, object }: Pick<OldObject, 'resource' | 'object'>): string {
+  return `${resource}/${object.metadata.name}`;
 }
 
 function objectOf(key: KeyWithValue, { flags, context }: PutBackOptions): OldObject | undefined {
@@ -96,7 +144,11 @@ function objectOf(key: KeyWithValue, { flags, context }: PutBackOptions): OldObj
   const { environment, signal } = context;
   const next = 'a restore of the whole snapshot brings it back as well';
   return {
-    ...{ resource, key: text, object: formToApply(stored.object), unknown: stored.unknown, unreadable: undefined },
+    resource,
+    key: text,
+    object: { metadata: { name: name.name }, ...stored.object, apiVersion: stored.apiVersion, kind: stored.kind },
+    unknown: stored.unknown,
+    unreadable: undefined,
     complete: async () =>
       formToApply((await decodeViaServer(stored, key.value, { name, flags, environment, signal, next })).object),
   };

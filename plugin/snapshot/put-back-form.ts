@@ -1,5 +1,6 @@
-/** What of an old object the API server is to have again. Pure. */
+/** Turns a stored object into the form that is sent to the API server. Pure. */
 import { isObject, type Json } from '../../core/snapshot/kubernetes/decode-message.ts';
+import { textAt, valueAt, type Path } from '../../core/snapshot/kubernetes/fields.ts';
 
 export type Fields = Record<string, Json>;
 
@@ -7,7 +8,14 @@ export type Fields = Record<string, Json>;
 export interface ObjectToApply {
   readonly apiVersion: string;
   readonly kind: string;
-  readonly metadata: { readonly name: string; readonly namespace?: string; readonly ownerReferences?: Owner[] };
+  readonly metadata: {
+    readonly name: string;
+    readonly namespace?: string;
+    readonly uid?: string;
+    readonly resourceVersion?: string;
+    readonly deletionTimestamp?: string;
+    readonly ownerReferences?: readonly Owner[];
+  };
   readonly [field: string]: unknown;
 }
 
@@ -19,80 +27,121 @@ export interface Owner {
   readonly controller?: boolean;
 }
 
-/** Labels by which the controllers of jobs find what they made, with the uid that the job had. */
+/** Returns a copy with one field set, or removed if `value` is undefined. */
+export function withValue(object: ObjectToApply, path: Path, value: unknown): ObjectToApply {
+  if (value === undefined && valueAt(object, path) === undefined) return object;
+  const set = (inner: Json | undefined, [name, ...rest]: Path): unknown => {
+    if (name === undefined) return value;
+    const fields = isObject(inner) ? inner : {};
+    const entries = Object.entries({ ...fields, [name]: set(fields[name], rest) });
+    return Object.fromEntries(entries.filter(([, each]) => each !== undefined));
+  };
+  return set(object as unknown as Json, path) as ObjectToApply;
+}
+
+/** Returns a copy that has these fields as they are in `source`. */
+export function withValuesOf(object: ObjectToApply, source: unknown, paths: readonly Path[]): ObjectToApply {
+  return paths.reduce((result, path) => withValue(result, path, valueAt(source, path)), object);
+}
+
+/** `Job` for the built-in kind, `Job.example.com` for a custom resource of the same name. */
+export function kindOf({ apiVersion, kind }: Pick<ObjectToApply, 'apiVersion' | 'kind'>): string {
+  const [group = ''] = apiVersion.split('/');
+  return group.includes('.') ? `${kind}.${group}` : kind;
+}
+
+const annotations = (...names: string[]): Path[] => names.map((name) => ['metadata', 'annotations', name]);
 const jobLabels = ['controller-uid', 'batch.kubernetes.io/controller-uid', 'job-name', 'batch.kubernetes.io/job-name'];
 
+/** Fields that Kubernetes sets for one life of an object. Their old values would be wrong for a new object, and for one that exists. */
+function assignedFields(object: ObjectToApply): readonly Path[] {
+  switch (kindOf(object)) {
+    case 'Job':
+      if (valueAt(object, ['spec', 'manualSelector']) === true) return [];
+      return [
+        ['spec', 'selector'],
+        ...jobLabels.map((label) => ['metadata', 'labels', label]),
+        ...jobLabels.map((label) => ['spec', 'template', 'metadata', 'labels', label]),
+      ];
+    case 'Pod':
+      return [['spec', 'nodeName']];
+    case 'Namespace':
+      return [['spec']];
+    case 'Deployment':
+      return annotations('deployment.kubernetes.io/revision');
+    case 'DaemonSet':
+      return annotations('deprecated.daemonset.template.generation');
+    case 'PersistentVolume':
+      // A volume whose claimRef has the UID of a claim that is gone is released, and its reclaim policy runs.
+      return [
+        ['spec', 'claimRef', 'uid'],
+        ['spec', 'claimRef', 'resourceVersion'],
+        ...annotations('pv.kubernetes.io/bound-by-controller'),
+      ];
+    case 'PersistentVolumeClaim':
+      // With bind-completed, a new claim is Lost instead of being bound.
+      return annotations(
+        'pv.kubernetes.io/bind-completed',
+        'pv.kubernetes.io/bound-by-controller',
+        'volume.kubernetes.io/selected-node',
+      );
+    case 'VolumeSnapshotContent.snapshot.storage.k8s.io':
+      return [
+        ['spec', 'volumeSnapshotRef', 'uid'],
+        ['spec', 'volumeSnapshotRef', 'resourceVersion'],
+        ...annotations(
+          'snapshot.storage.kubernetes.io/volumesnapshot-being-created',
+          'snapshot.storage.kubernetes.io/volumesnapshot-being-deleted',
+        ),
+      ];
+    default:
+      return [];
+  }
+}
+
+/** Keeps what a user can set: drops the status, and all metadata but the name, labels, annotations and owners. */
+export function contentOf(object: unknown): ObjectToApply {
+  const kept = ['name', 'namespace', 'labels', 'annotations', 'ownerReferences'];
+  const metadata = Object.fromEntries(
+    kept.map((name) => [name, valueAt(object, ['metadata', name]) ?? undefined]).filter(([, value]) => value),
+  ) as unknown;
+  return withValue(withValue(object as ObjectToApply, ['status'], undefined), ['metadata'], metadata);
+}
+
 /**
- * Without what the API server gives each object anew (uid, resourceVersion, times, status), and without finalizers: controllers set those that they still need, and of one
- * that is gone nobody would take it away. Owners stay, for whoever knows which of them there are.
+ * The form in which an object is created. Finalizers are dropped: controllers add those they still need, and nobody would
+ * remove the others. Owners still have their old UIDs.
  */
 export function formToApply(object: Readonly<Fields>): ObjectToApply {
-  const { name, namespace, labels, annotations, ownerReferences } = isObject(object['metadata'])
-    ? object['metadata']
-    : {};
-  const metadata = { name, namespace, labels, annotations, ownerReferences };
-  const form = structuredClone({
-    ...Object.fromEntries(Object.entries(object).filter(([name]) => name !== 'status')),
-    metadata: Object.fromEntries(Object.entries(metadata).filter(([, value]) => value !== undefined && value !== null)),
-  }) as Fields;
-  const spec = form['spec'];
-  if (form['kind'] === 'Job' && isObject(spec) && spec['manualSelector'] !== true) {
-    delete spec['selector'];
-    const template = isObject(spec['template']) ? spec['template']['metadata'] : undefined;
-    if (isObject(template) && isObject(template['labels']))
-      template['labels'] = Object.fromEntries(
-        Object.entries(template['labels']).filter(([label]) => !jobLabels.includes(label)),
-      );
-  }
-  // Where it ran is for the scheduler to say.
-  if (form['kind'] === 'Pod' && isObject(spec)) delete spec['nodeName'];
-  // Of its end, which the namespace had before it.
-  if (form['kind'] === 'Namespace') delete form['spec'];
-  return form as unknown as ObjectToApply;
+  const content = contentOf(object);
+  return withValuesOf(content, undefined, assignedFields(content));
 }
 
-/** Before all others, in this order: what they refer to. */
-const first = [
-  ...[
-    'namespaces',
-    'serviceaccounts',
-    'secrets',
-    'configmaps',
-    'resourcequotas',
-    'limitranges',
-    'roles',
-    'rolebindings',
-  ],
-  ...['persistentvolumeclaims', 'services'],
-];
-/** At the end: what sends requests to the others. */
-const last = ['horizontalpodautoscalers', 'ingresses', 'cronjobs'];
-/** Made again by itself, or of no use any more. */
-const transient = new Set(['events', 'endpoints', 'endpointslices', 'leases', 'controllerrevisions']);
-
-export function orderOf(resource: string): number {
-  const [early, late] = [first.indexOf(resource), last.indexOf(resource)];
-  return early >= 0 ? early : late >= 0 ? first.length + 1 + late : first.length;
+/** The form in which an object replaces `now`: it keeps what Kubernetes has assigned to `now`, and fails if `now` has changed since. */
+export function formToReplace(form: ObjectToApply, now: ObjectToApply): ObjectToApply {
+  const kind = kindOf(form);
+  const allocated = ['clusterIP', 'clusterIPs', 'healthCheckNodePort'].map((name) => ['spec', name]);
+  const isHeadless = (service: ObjectToApply) => textAt(service, 'spec', 'clusterIP') === 'None';
+  const isSameType = textAt(form, 'spec', 'type') === textAt(now, 'spec', 'type');
+  const defaultClass = ['spec', 'storageClassName'];
+  return withValuesOf(form, now, [
+    ...['uid', 'resourceVersion', 'generateName', 'finalizers'].map((name) => ['metadata', name]),
+    // Not every custom resource has a subresource that protects its status.
+    ['status'],
+    ...assignedFields(form),
+    ...(kind === 'Service' && isSameType && isHeadless(form) === isHeadless(now) ? allocated : []),
+    ...(kind === 'PersistentVolumeClaim' && valueAt(form, defaultClass) === undefined ? [defaultClass] : []),
+  ]);
 }
 
-/** Whether an object of a namespace comes back by itself when the others do. */
-export function comesByItself(resource: string, object: ObjectToApply): boolean {
-  if (transient.has(resource.replace(/\..*/, ''))) return true;
-  if (object.metadata.ownerReferences?.some(({ controller }) => controller === true) === true) return true;
-  return (
-    object['type'] === 'kubernetes.io/service-account-token' ||
-    (resource === 'configmaps' && object.metadata.name === 'kube-root-ca.crt')
-  );
-}
-
-/** Where two objects differ, as `spec.replicas: 3 -> 5`. What only the first has is left out if `now` has more than was applied: defaults, and what others set. */
+/** Lists the fields in which two objects differ, as `spec.replicas: 3 -> 5`. */
 export function differences(now: unknown, then: unknown, path = ''): string[] {
-  if (then === undefined || JSON.stringify(now) === JSON.stringify(then)) return [];
+  if (JSON.stringify(now ?? null) === JSON.stringify(then ?? null)) return [];
   const [one, other] = [now as Json, then as Json];
   if (isObject(one) && isObject(other))
     return Object.keys({ ...one, ...other })
       .sort()
-      .flatMap((name) => differences(one[name], other[name] ?? null, path === '' ? name : `${path}.${name}`));
+      .flatMap((name) => differences(one[name], other[name], path === '' ? name : `${path}.${name}`));
   if (Array.isArray(one) && Array.isArray(other) && one.length === other.length)
     return one.flatMap((value, at) => differences(value, other[at], `${path}[${at}]`));
   return [`${path}: ${short(now)} -> ${short(then)}`];

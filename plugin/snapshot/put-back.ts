@@ -1,43 +1,112 @@
-import type { KubernetesApi } from '../cluster/kubernetes-api.ts';
-import type { OldObject } from './find-old-objects.ts';
-import { differences, formToApply, type Fields, type ObjectToApply } from './put-back-form.ts';
+/** Puts back one object. */
+import { defined } from '../../core/defined.ts';
+import { Failure, messageOf } from '../../core/failure.ts';
+import { isSilence } from '../cluster/api-failure.ts';
+import { httpStatusOf } from '../cluster/kubernetes-api.ts';
+import { titleOf, type OldObject } from './find-old-objects.ts';
+import { contentOf, differences, formToReplace, kindOf } from './put-back-form.ts';
+import type { ObjectToApply, Owner } from './put-back-form.ts';
+import { fitKind } from './put-back-kinds.ts';
+import { assertStays, readLive, withLiveOwners } from './put-back-owners.ts';
+import type { PutBackRun, Result } from './put-back-result.ts';
+import { reserveVolume } from './put-back-volumes.ts';
 
-export interface PutBack {
-  readonly outcome: 'created' | 'set back' | 'unchanged' | 'differs';
-  /** As `spec.replicas: 3 -> 5`. */
-  readonly changes: readonly string[];
-}
+/** Controllers write to an object all the time, most of all right after it was created. */
+const mostAttempts = 8;
 
-/** Leaves an object that exists and differs as it is, unless `flags` want it overwritten. @throws {Failure} what the API server says. */
+/**
+ * Creates the object, or compares it with the one that exists and replaces that if `run.overwrite` is set.
+ * @returns the result, and the owners that the object had but which don't exist. @throws {Failure} what the API server says; a refusal if it would do harm.
+ */
 export async function putBack(
   found: OldObject,
-  api: KubernetesApi,
-  flags: { readonly dryRun?: boolean; readonly overwrite?: boolean },
-): Promise<PutBack> {
-  const object = await found.complete();
-  const now = await api.read(object);
-  const form = await withOwners(object, api);
-  const then = await api.apply(form, { dryRun: now !== undefined || flags.dryRun === true });
-  if (now === undefined) return { outcome: 'created', changes: [] };
-  const changes = differences(formToApply(now as Fields), formToApply(then as Fields)).map((change) =>
-    object.kind === 'Secret' ? change.replace(/: .*/s, ': changed') : change,
+  run: PutBackRun,
+): Promise<{ readonly result: Result; readonly lostOwners: readonly Owner[] }> {
+  const complete = await found.complete();
+  return await retryingConflicts(async () => {
+    const now = await readLive(run.api, complete, complete.metadata);
+    await assertStays(now, run.api);
+    const owned = await withLiveOwners(complete, now, run.api);
+    const base = now === undefined ? owned.form : formToReplace(owned.form, now);
+    const { form, notes = [], incomplete: unfit = [] } = await fitKind(base, { old: found.object, now }, run);
+    const unbound = kindOf(form) === 'PersistentVolumeClaim' ? await bindClaim(found, now, run) : [];
+    const incomplete = [...unfit, ...unbound];
+    // A claim that cannot have its old volume is in use with another one, or waits for the user.
+    const overwrite = run.overwrite && unbound.length === 0;
+    const done =
+      now === undefined
+        ? await create(form, run)
+        : found.isDependency === true
+          ? ({ outcome: 'unchanged', changes: [] } as const)
+          : await setBack(form, now, { ...run, overwrite });
+    const remarks = defined({ notes: orNothing(notes), incomplete: orNothing(incomplete) });
+    return { result: { object: titleOf(found), ...done, ...remarks }, lostOwners: owned.lost };
+  });
+}
+
+/** Adds the owners that were put back after the object itself. @returns those that still don't exist. */
+export async function linkOwners(old: ObjectToApply, run: PutBackRun): Promise<readonly Owner[]> {
+  return await retryingConflicts(async () => {
+    const now = await readLive(run.api, old, old.metadata);
+    if (now === undefined) return old.metadata.ownerReferences ?? [];
+    const { form, lost } = await withLiveOwners(old, now, run.api);
+    const metadata = { ownerReferences: form.metadata.ownerReferences, resourceVersion: now.metadata.resourceVersion };
+    await run.api.merge(now, { metadata }, run);
+    return lost;
+  });
+}
+
+type Done = Pick<Result, 'outcome' | 'changes'>;
+
+async function create(form: ObjectToApply, run: PutBackRun): Promise<Done> {
+  await run.api.apply(form, run);
+  return { outcome: 'created', changes: [] };
+}
+
+async function setBack(form: ObjectToApply, now: ObjectToApply, run: PutBackRun): Promise<Done> {
+  // A dry run adds the defaults, which would otherwise count as differences.
+  const then = await run.api.replace(form, { dryRun: true }).catch((thrown: unknown) => {
+    // An immutable field differs. That is an error only if the object is to be overwritten.
+    const isImmutable = httpStatusOf(thrown) === 422 && differences(contentOf(now), contentOf(form)).length > 0;
+    if (isImmutable && !run.overwrite) return form;
+    throw thrown;
+  });
+  const changes = differences(contentOf(now), contentOf(then)).map((change) =>
+    kindOf(form) === 'Secret' ? change.replace(/: .*/s, ': changed') : change,
   );
   if (changes.length === 0) return { outcome: 'unchanged', changes };
-  if (flags.overwrite !== true) return { outcome: 'differs', changes };
-  if (flags.dryRun !== true) await api.apply(form, { dryRun: false });
+  if (!run.overwrite) return { outcome: 'differs', changes };
+  if (!run.dryRun) await run.api.replace(form, { dryRun: false });
   return { outcome: 'set back', changes };
 }
 
-/** An owner that is gone, or has another uid, would let the garbage collector delete the object at once. */
-async function withOwners(object: ObjectToApply, api: KubernetesApi): Promise<ObjectToApply> {
-  const { ownerReferences = [], ...metadata } = object.metadata;
-  const owners = [];
-  for (const owner of ownerReferences) {
-    const { apiVersion, kind, name } = owner;
-    const namespace = metadata.namespace === undefined ? {} : { namespace: metadata.namespace };
-    const there = (await api.read({ apiVersion, kind, metadata: { name, ...namespace } })) as
-      { metadata?: { uid?: string } } | undefined;
-    if (there?.metadata?.uid !== undefined) owners.push({ ...owner, uid: there.metadata.uid });
-  }
-  return { ...object, metadata: { ...metadata, ...(owners.length === 0 ? {} : { ownerReferences: owners }) } };
+/** The claim is created even without its volume: it then waits, and nobody makes an empty one in its place. */
+async function bindClaim(
+  claim: OldObject,
+  now: ObjectToApply | undefined,
+  run: PutBackRun,
+): Promise<readonly string[]> {
+  const create = async (volume: OldObject) => {
+    const { object, outcome, changes } = (await putBack(volume, run)).result;
+    run.report({ object, outcome, changes });
+  };
+  const overwrite = run.overwrite && claim.isDependency !== true;
+  return await reserveVolume(claim, now, { ...run, overwrite, create }).catch((thrown: unknown) => {
+    const isFinal = thrown instanceof Failure && !isSilence(thrown) && httpStatusOf(thrown) !== 409;
+    if (!isFinal) throw thrown;
+    return [`it is not bound to its old volume: ${messageOf(thrown)}`];
+  });
+}
+
+async function retryingConflicts<Value>(attempt: () => Promise<Value>): Promise<Value> {
+  for (let count = 1; ; count += 1)
+    try {
+      return await attempt();
+    } catch (thrown) {
+      if (httpStatusOf(thrown) !== 409 || count === mostAttempts) throw thrown;
+    }
+}
+
+function orNothing(texts: readonly string[]): readonly string[] | undefined {
+  return texts.length === 0 ? undefined : texts;
 }

@@ -8,7 +8,7 @@ export const putBack = defineCommand({
   name: 'put-back',
   summary: 'Put an object or a namespace back as it was',
   details:
-    'Applies the old object through the API server. What exists and differs stays as it is unless you add --overwrite. A namespace comes with everything in it, except what controllers recreate.',
+    'Applies the old object through the API server. What exists and differs stays as it is unless you add --overwrite. A namespace comes with everything in it, except what controllers recreate. Claims are bound to their old volumes again.',
   arguments: {
     '<resource>': 'As for kubectl get: deployment, deployment/cart, namespace/shop',
     '[name]': 'Name of the object',
@@ -34,7 +34,10 @@ export const putBack = defineCommand({
     'Undo a change of the last minutes':
       'kubectl etcd snapshot put-back deploy/cart -n shop --revision 4812 --overwrite',
   },
-  exits: { done: 'put back, or already as it was', refused: 'something exists and differs; it was left as it is' },
+  exits: {
+    done: 'put back, or already as it was',
+    refused: 'something exists and differs, is being deleted, or would do harm; it was left as it is',
+  },
   run: async (given: Given<PutBackFlags>, resource: string, name?: string) => {
     const { runPutBack } = await import('../../snapshot/run-put-back.ts');
     return await runPutBack({ ...given, ...parseObjectArguments(resource, name) });

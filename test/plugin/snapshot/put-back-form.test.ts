@@ -1,5 +1,6 @@
 import { describe, expect, test } from '@jest/globals';
-import { comesByItself, differences, formToApply, orderOf } from '../../../plugin/snapshot/put-back-form.ts';
+import { differences, formToApply } from '../../../plugin/snapshot/put-back-form.ts';
+import { orderOf, withReasonsToLeaveOut } from '../../../plugin/snapshot/put-back-selection.ts';
 
 const owner = { apiVersion: 'apps/v1', kind: 'ReplicaSet', name: 'web-1', uid: 'old', controller: true };
 const metadata = {
@@ -33,14 +34,51 @@ describe('what is applied', () => {
   });
 });
 
-test('of a namespace, what controllers make again stays away, and the rest comes in the order in which it is needed', () => {
-  const of = (kind: string, more: object = {}) =>
-    formToApply({ apiVersion: 'v1', kind, metadata: { name: 'x', ...more }, type: 'Opaque' });
-  expect(comesByItself('pods', of('Pod', { ownerReferences: [owner] }))).toBe(true);
-  expect(comesByItself('pods', of('Pod'))).toBe(false);
-  expect(comesByItself('events', of('Event'))).toBe(true);
-  expect(comesByItself('secrets', of('Secret'))).toBe(false);
-  expect(comesByItself('secrets', { ...of('Secret'), type: 'kubernetes.io/service-account-token' })).toBe(true);
+describe('the objects of a namespace', () => {
+  const ownedBy = (kind: string, name: string) => ({
+    ownerReferences: [{ ...owner, apiVersion: 'v1', kind, name, uid: name }],
+  });
+  const token = { kind: 'Secret', type: 'kubernetes.io/service-account-token' };
+  const ofAccount = { annotations: { 'kubernetes.io/service-account.name': 'ci' } };
+  const cases: [title: string, comesBack: boolean, metadata?: object, fields?: object][] = [
+    ['pods/web-1', false, ownedBy('ReplicaSet', 'web')],
+    ['pods/bare', true],
+    ['pods/done', false, {}, { status: { phase: 'Succeeded' } }],
+    ['events/e', false],
+    ['events.example.com/e', true],
+    ['secrets/generated', true, ownedBy('Database', 'db')],
+    ['secrets/of-a-pod', true, ownedBy('Pod', 'web-1')],
+    ['ciliumendpoints.cilium.io/web-1', false, ownedBy('Pod', 'web-1')],
+    ['secrets/ci-token', true, ofAccount, token],
+    ['secrets/ci-token-x7k2p', false, ofAccount, token],
+    ['services/selecting', true, {}, { spec: { selector: { app: 'web' } } }],
+    ['endpoints/selecting', false],
+    ['endpoints/by-hand', true],
+    ['endpointslices/by-hand', true],
+    ['endpointslices/selecting-1', false, ownedBy('Service', 'selecting')],
+    ['persistentvolumeclaims/data-db-0', true, ownedBy('StatefulSet', 'db')],
+    ['persistentvolumeclaims/data-db-1', true, ownedBy('Pod', 'db-1')],
+    ['persistentvolumeclaims/web-1-scratch', false, ownedBy('Pod', 'web-1')],
+    ['configmaps/going', false, { deletionTimestamp: '2026-01-01T00:00:00Z' }],
+    ['configmaps/kube-root-ca.crt', false],
+  ];
+  const judged = withReasonsToLeaveOut(
+    cases.map(([title, , more, fields]) => {
+      const [resource = '', name = ''] = title.split('/');
+      return {
+        title,
+        resource,
+        object: { apiVersion: 'v1', kind: '', metadata: { name, uid: name, ...more }, ...fields },
+      };
+    }),
+  );
+
+  test.each(cases.map(([title, comesBack]) => [title, comesBack] as const))('%s comes back: %s', (title, comesBack) => {
+    expect(judged.filter((each) => each.title === title).map((each) => !('leftOut' in each))).toEqual([comesBack]);
+  });
+});
+
+test('objects come back before those that need them', () => {
   const resources = ['ingresses', 'deployments', 'widgets.example.com', 'services', 'secrets', 'serviceaccounts'];
   expect(resources.sort((one, other) => orderOf(one) - orderOf(other))).toEqual([
     ...['serviceaccounts', 'secrets', 'services', 'deployments', 'widgets.example.com', 'ingresses'],

@@ -1,0 +1,15 @@
+/** Reads single fields of a Kubernetes object whose shape nobody has checked. */
+import { isObject, type Json } from './decode-message.ts';
+
+/** Field names, from the top of an object down. */
+export type Path = readonly string[];
+
+export function valueAt(object: unknown, path: Path): Json | undefined {
+  return path.reduce((inner, name) => (isObject(inner) ? inner[name] : undefined), object as Json | undefined);
+}
+
+/** Undefined unless the field is a string that isn't empty. */
+export function textAt(object: unknown, ...path: Path): string | undefined {
+  const value = valueAt(object, path);
+  return typeof value === 'string' && value !== '' ? value : undefined;
+}

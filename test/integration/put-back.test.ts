@@ -1,0 +1,372 @@
+/** `snapshot put-back` against a real API server, with the controllers that bind, release and delete. Each case has its own namespace. */
+import { afterAll, beforeAll, describe, expect, jest, test } from '@jest/globals';
+import { existsSync, mkdirSync } from 'node:fs';
+import { join } from 'node:path';
+import { done, expectCode } from '../local/expect-code.ts';
+import { eventually, LocalKubernetes } from '../local/local-kubernetes.ts';
+
+jest.setTimeout(180_000);
+
+let kubernetes: LocalKubernetes;
+
+const definition = (group: string, kind: string, scope: string) => ({
+  apiVersion: 'apiextensions.k8s.io/v1',
+  kind: 'CustomResourceDefinition',
+  metadata: { name: `${kind.toLowerCase()}s.${group}`, annotations: { 'api-approved.kubernetes.io': 'unapproved' } },
+  spec: {
+    group,
+    scope,
+    names: { kind, plural: `${kind.toLowerCase()}s` },
+    versions: [
+      {
+        name: 'v1',
+        served: true,
+        storage: true,
+        schema: { openAPIV3Schema: { type: 'object', 'x-kubernetes-preserve-unknown-fields': true } },
+      },
+    ],
+  },
+});
+
+beforeAll(async () => {
+  kubernetes = await LocalKubernetes.start();
+  await kubernetes.startApiServer();
+  await kubernetes.create(
+    'default',
+    definition('example.com', 'Database', 'Namespaced'),
+    definition('snapshot.storage.k8s.io', 'VolumeSnapshot', 'Namespaced'),
+    definition('snapshot.storage.k8s.io', 'VolumeSnapshotContent', 'Cluster'),
+  );
+  await kubernetes.kubectl('wait', '--for=condition=Established', 'crd', '--all');
+  const forVolumes = ['persistentvolume-binder', 'pvc-protection', 'pv-protection', 'statefulset'];
+  kubernetes.startControllers([
+    ...forVolumes,
+    'namespace',
+    'garbagecollector',
+    'serviceaccount',
+    'serviceaccount-token',
+  ]);
+});
+afterAll(() => kubernetes[Symbol.asyncDispose]());
+
+const object = (kind: string, name: string, fields: object = {}, metadata: object = {}) => ({
+  apiVersion: 'v1',
+  kind,
+  metadata: { name, ...metadata },
+  ...fields,
+});
+const pods = {
+  selector: { matchLabels: { app: 'a' } },
+  template: { metadata: { labels: { app: 'a' } }, spec: { containers: [{ name: 'c', image: 'example.com/a' }] } },
+};
+
+/** A new namespace, and commands for it. Volumes and their storage class are named after it. */
+async function scene(namespace: string) {
+  await kubernetes.kubectl('create', 'namespace', namespace);
+  const kubectl = (...argv: string[]) => kubernetes.kubectl('-n', namespace, ...argv);
+  const field = (name: string, path: string) => kubectl('get', name, '-o', `jsonpath=${path}`);
+  const until = (name: string, path: string, value: string) =>
+    eventually(async () => expect(await field(name, path)).toBe(value));
+  const claimSpec = {
+    accessModes: ['ReadWriteOnce'],
+    storageClassName: namespace,
+    resources: { requests: { storage: '1Gi' } },
+  };
+  const disk = (name: string) => join(kubernetes.directory, `disk-${name}`);
+  return {
+    kubectl,
+    field,
+    until,
+    create: (...items: object[]) => kubernetes.create(namespace, ...items),
+    patch: (name: string, patch: object) => kubectl('patch', name, '--type=merge', '-p', JSON.stringify(patch)),
+    claim: (name: string, spec: object = {}) =>
+      object('PersistentVolumeClaim', name, { spec: { ...claimSpec, ...spec } }),
+    /** The controller manager deletes such a folder itself, as a driver would delete a disk. */
+    volume: (persistentVolumeReclaimPolicy: string, name = namespace) => {
+      mkdirSync(disk(name));
+      const spec = { capacity: { storage: '1Gi' }, accessModes: ['ReadWriteOnce'], storageClassName: namespace };
+      return object('PersistentVolume', name, {
+        spec: { ...spec, persistentVolumeReclaimPolicy, hostPath: { path: disk(name) } },
+      });
+    },
+    statefulSet: (persistentVolumeClaimRetentionPolicy: object) => {
+      const volumeClaimTemplates = [{ metadata: { name: 'data' }, spec: claimSpec }];
+      const spec = { ...pods, persistentVolumeClaimRetentionPolicy, volumeClaimTemplates };
+      return object('StatefulSet', 'db', { apiVersion: 'apps/v1', spec });
+    },
+    untilBound: async (claim: string, volume = namespace) => {
+      await until(`pvc/${claim}`, '{.status.phase} {.spec.volumeName}', `Bound ${volume}`);
+      const uid = await field(`pvc/${claim}`, '{.metadata.uid}');
+      await until(`pv/${volume}`, '{.status.phase} {.spec.claimRef.uid}', `Bound ${uid}`);
+      expect(existsSync(disk(volume))).toBe(true);
+    },
+    /** As after the restore of an older backup: no controller sees a deletion coming. */
+    lose: (name: string) =>
+      kubernetes.etcdctl(
+        'del',
+        `/registry/${name === 'pv' ? `persistentvolumes/${namespace}` : `persistentvolumeclaims/${namespace}/data`}`,
+      ),
+    save: async (file = namespace) => done(await kubernetes.plugin('snapshot', 'save', `${file}.db`)),
+    putBack: (name: string, ...flags: string[]) => {
+      const scope = /^(pv|namespace|volumesnapshotcontent)\//.test(name) ? [] : ['-n', namespace];
+      return kubernetes.plugin('snapshot', 'put-back', name, ...scope, '--from', `${namespace}.db`, ...flags);
+    },
+  };
+}
+
+/** A scene whose snapshot has the claim `data`, bound to a volume. */
+async function withBoundClaim(namespace: string, policy: string) {
+  const here = await scene(namespace);
+  await here.create(here.volume(policy), here.claim('data'));
+  await here.untilBound('data');
+  await here.save();
+  return here;
+}
+
+describe('volumes', () => {
+  test.concurrent.each([
+    ['claim-first', 'pvc/data', 1, 'pv/claim-first'],
+    ['volume-first', 'pv/volume-first', 0, 'pvc/data'],
+  ])('%s: a volume with the policy Delete is bound to its new claim', async (namespace, first, code, second) => {
+    const here = await withBoundClaim(namespace, 'Delete');
+    await here.lose('pv');
+    await here.until('pvc/data', '{.status.phase}', 'Lost');
+    await here.lose('pvc');
+    expect(expectCode(await here.putBack(first), code).stdout).toContain(`kubectl etcd snapshot put-back ${second}`);
+    done(await here.putBack(second));
+    await here.untilBound('data');
+    for (const name of [first, second])
+      expect(done(await here.putBack(name, '--overwrite')).stdout).toMatch(/ unchanged\n$/);
+    await here.untilBound('data');
+  });
+
+  test.concurrent('a claim that has lost its volume gets it back', async () => {
+    const here = await withBoundClaim('lost', 'Delete');
+    await here.lose('pv');
+    await here.until('pvc/data', '{.status.phase}', 'Lost');
+    done(await here.putBack('pv/lost'));
+    await here.untilBound('data');
+  });
+
+  test.concurrent('a claim brings along a retained volume', async () => {
+    const here = await withBoundClaim('along', 'Retain');
+    await here.kubectl('delete', 'pvc/data', 'pv/along');
+    expect(done(await here.putBack('pvc/data')).stdout).toBe(
+      'persistentvolumes/along created\npersistentvolumeclaims/data created\n',
+    );
+    await here.untilBound('data');
+  });
+
+  test.concurrent('--overwrite gives a released volume the policy Delete only once it is bound again', async () => {
+    const here = await withBoundClaim('rescued', 'Delete');
+    await here.patch('pv/rescued', { spec: { persistentVolumeReclaimPolicy: 'Retain' } });
+    await here.kubectl('delete', 'pvc/data');
+    await here.until('pv/rescued', '{.status.phase}', 'Released');
+    done(await here.putBack('pvc/data', '--dry-run'));
+    expect(expectCode(await here.putBack('pv/rescued', '--overwrite'), 1).stdout).toContain(
+      'keeps the reclaim policy Retain',
+    );
+    done(await here.putBack('pvc/data'));
+    await here.untilBound('data');
+    expect(done(await here.putBack('pv/rescued', '--overwrite')).stdout).toContain('"Retain" -> "Delete"');
+    await here.untilBound('data');
+  });
+
+  test.concurrent('a volume is never taken from another claim', async () => {
+    const here = await withBoundClaim('taken', 'Retain');
+    await here.kubectl('delete', 'pvc/data');
+    await here.patch('pv/taken', { spec: { claimRef: null, persistentVolumeReclaimPolicy: 'Retain' } });
+    await here.create(here.claim('other'));
+    await here.untilBound('other');
+    expect(expectCode(await here.putBack('pv/taken', '--overwrite'), 5).stderr).toContain(
+      'belongs to the claim taken/other',
+    );
+    expect(expectCode(await here.putBack('pvc/data', '--overwrite'), 1).stdout).toContain(
+      'belongs to the claim taken/other',
+    );
+    await here.untilBound('other');
+  });
+
+  test.concurrent('a volume stays reserved if its claim has got another one', async () => {
+    const here = await withBoundClaim('moved', 'Delete');
+    await here.lose('pv');
+    await here.until('pvc/data', '{.status.phase}', 'Lost');
+    await here.lose('pvc');
+    await here.create(here.volume('Delete', 'moved-new'), here.claim('data'));
+    await here.untilBound('data', 'moved-new');
+    for (const name of ['pv/moved', 'pvc/data'])
+      expect(expectCode(await here.putBack(name, '--overwrite'), 1).stdout).toContain('has the volume moved-new now');
+    await here.until('pv/moved', '{.status.phase}', 'Available');
+    await here.untilBound('data', 'moved-new');
+    // The printed advice.
+    await here.kubectl('delete', 'pvc/data');
+    done(await here.putBack('pvc/data'));
+    await here.untilBound('data');
+  });
+
+  test.concurrent('a volume is not given to a claim that is being deleted', async () => {
+    const here = await withBoundClaim('going', 'Delete');
+    await here.lose('pv');
+    await here.patch('pvc/data', { metadata: { finalizers: ['example.com/hold'] } });
+    await here.kubectl('delete', 'pvc/data', '--wait=false');
+    for (const name of ['pv/going', 'pvc/data'])
+      expect(expectCode(await here.putBack(name), 5).stderr).toContain('PersistentVolumeClaim data is being deleted');
+    expect(await here.kubectl('get', 'pv/going', '--ignore-not-found')).toBe('');
+  });
+
+  test.concurrent.each([
+    ['whole', 'namespace/whole'],
+    ['set', 'statefulset/db'],
+  ])('%s: a StatefulSet starts on its old volume after the deletion of %s', async (namespace, name) => {
+    const here = await scene(namespace);
+    await here.create(here.volume('Retain'), here.statefulSet({ whenDeleted: 'Delete' }));
+    await here.untilBound('data-db-0');
+    await here.until('pvc/data-db-0', '{.metadata.ownerReferences[0].name}', 'db');
+    await here.save();
+    await here.kubectl('delete', name);
+    await here.until(`pv/${namespace}`, '{.status.phase}', 'Released');
+    await here.create(here.volume('Retain', `${namespace}-empty`));
+    expect(done(await here.putBack(name)).stdout).toContain(`persistentvolumes/${namespace} rebound`);
+    await here.untilBound('data-db-0');
+    const owner = await here.field('statefulset/db', '{.metadata.uid}');
+    expect(await here.field('pvc/data-db-0', '{.metadata.ownerReferences[*].uid}')).toBe(owner);
+  });
+
+  test.concurrent('--overwrite does not scale down a StatefulSet that would lose its claims', async () => {
+    const here = await scene('scaled');
+    await here.create(here.statefulSet({ whenScaled: 'Delete' }));
+    await here.save();
+    await here.patch('statefulset/db', { spec: { replicas: 2 } });
+    const { code, stdout, stderr } = await here.putBack('statefulset/db', '--overwrite');
+    expect(code).not.toBe(0);
+    expect(stdout + stderr).toContain('Kubernetes would delete the claims');
+    expect(await here.field('statefulset/db', '{.spec.replicas}')).toBe('2');
+  });
+
+  test.concurrent('a volume snapshot refers to the old snapshot, and its content to no stale UID', async () => {
+    const here = await scene('snap');
+    const apiVersion = 'snapshot.storage.k8s.io/v1';
+    const volumeSnapshotRef = { name: 'night', namespace: 'snap' };
+    await here.create(
+      object('VolumeSnapshot', 'night', {
+        apiVersion,
+        spec: { source: { persistentVolumeClaimName: 'data' } },
+        status: { boundVolumeSnapshotContentName: 'content' },
+      }),
+      object('VolumeSnapshotContent', 'content', {
+        apiVersion,
+        spec: { source: { volumeHandle: 'disk' }, volumeSnapshotRef: { ...volumeSnapshotRef, uid: 'old' } },
+        status: { snapshotHandle: 'snap-1' },
+      }),
+    );
+    await here.save();
+    await here.kubectl('delete', 'volumesnapshot/night', 'volumesnapshotcontent/content');
+    expect(expectCode(await here.putBack('volumesnapshot/night'), 1).stdout).toContain(
+      'put-back volumesnapshotcontent/content',
+    );
+    done(await here.putBack('volumesnapshotcontent/content'));
+    done(await here.putBack('volumesnapshot/night'));
+    expect(JSON.parse(await here.field('volumesnapshot/night', '{.spec.source}'))).toEqual({
+      volumeSnapshotContentName: 'content',
+    });
+    expect(JSON.parse(await here.field('volumesnapshotcontent/content', '{.spec}'))).toEqual({
+      source: { snapshotHandle: 'snap-1' },
+      volumeSnapshotRef,
+    });
+  });
+});
+
+describe('other objects', () => {
+  const database = object('Database', 'db', { apiVersion: 'example.com/v1' });
+  const ownedBy = (uid: string) => ({
+    ownerReferences: [{ apiVersion: 'example.com/v1', kind: 'Database', name: 'db', uid, controller: true }],
+  });
+
+  test.concurrent('a namespace comes back with everything that no controller makes again', async () => {
+    const here = await scene('shop');
+    await here.create(database, object('ServiceAccount', 'ci'));
+    const token = { annotations: { 'kubernetes.io/service-account.name': 'ci' } };
+    const template = { spec: { ...pods.template.spec, restartPolicy: 'Never' } };
+    await here.create(
+      object(
+        'Secret',
+        'password',
+        { stringData: { a: 'b' } },
+        ownedBy(await here.field('database/db', '{.metadata.uid}')),
+      ),
+      object('Secret', 'ci-token', { type: 'kubernetes.io/service-account-token' }, token),
+      object('Service', 'outside', { spec: { ports: [{ port: 5432 }] } }),
+      object('Endpoints', 'outside', { subsets: [{ addresses: [{ ip: '192.0.2.10' }], ports: [{ port: 5432 }] }] }),
+      object('Job', 'migrate', { apiVersion: 'batch/v1', spec: { template } }),
+      object('Lease', 'leader', { apiVersion: 'coordination.k8s.io/v1' }),
+    );
+    const time = '2026-01-01T00:00:00Z';
+    const conditions = ['SuccessCriteriaMet', 'Complete'].map((type) => ({ type, status: 'True' }));
+    const status = JSON.stringify({ status: { conditions, startTime: time, completionTime: time } });
+    await here.kubectl('patch', 'job/migrate', '--subresource=status', '--type=merge', '-p', status);
+    const accountOfToken = '{.metadata.annotations.kubernetes\\.io/service-account\\.uid}';
+    await here.until('secret/ci-token', accountOfToken, await here.field('sa/ci', '{.metadata.uid}'));
+    await here.patch('sa/default', { imagePullSecrets: [{ name: 'registry' }] });
+    await here.save();
+    await here.kubectl('delete', 'namespace/shop');
+
+    expect(done(await here.putBack('namespace/shop')).stdout).toContain('leases/leader left out: it is out of date\n');
+    expect(await here.field('secret/password', '{.metadata.ownerReferences[*].uid}')).toBe(
+      await here.field('database/db', '{.metadata.uid}'),
+    );
+    await here.until('secret/ci-token', accountOfToken, await here.field('sa/ci', '{.metadata.uid}'));
+    expect(await here.field('endpoints/outside', '{.subsets[0].addresses[0].ip}')).toBe('192.0.2.10');
+    expect(await here.field('sa/default', '{.imagePullSecrets[0].name}')).toBe('registry');
+    expect(await here.field('job/migrate', '{.spec.suspend}')).toBe('true');
+    expect(done(await here.putBack('namespace/shop')).stdout).not.toMatch(/created|differs/);
+  });
+
+  test.concurrent('an object is not given to an owner that is being deleted', async () => {
+    const here = await scene('owners');
+    await here.create({ ...database, metadata: { name: 'db', finalizers: ['example.com/hold'] } });
+    await here.create(object('ConfigMap', 'settings', {}, ownedBy(await here.field('database/db', '{.metadata.uid}'))));
+    await here.save();
+    await here.kubectl('delete', 'database/db', '--wait=false');
+    expect(expectCode(await here.putBack('cm/settings'), 5).stderr).toContain('its owner was deleted: Database db');
+    await here.kubectl('delete', 'cm/settings');
+    expect(done(await here.putBack('cm/settings')).stderr).toContain(
+      'configmaps/settings no longer belongs to Database db',
+    );
+    expect(await here.field('cm/settings', '{.metadata.ownerReferences}')).toBe('');
+  });
+
+  test.concurrent('a namespace is refused while it is terminating, and from a snapshot in which it was', async () => {
+    const here = await scene('ending');
+    await here.create(
+      object('ConfigMap', 'held', {}, { finalizers: ['example.com/hold'] }),
+      object('ConfigMap', 'free'),
+    );
+    await here.save();
+    await here.kubectl('delete', 'namespace/ending', '--wait=false');
+    for (const name of ['namespace/ending', 'cm/free'])
+      expect(expectCode(await here.putBack(name), 5).stderr).toContain('Namespace ending is being deleted');
+    await here.save('late');
+    const late = await kubernetes.plugin('snapshot', 'put-back', 'namespace/ending', '--from', 'late.db');
+    expect(expectCode(late, 5).stderr).toContain('was already being deleted in late.db');
+  });
+
+  test.concurrent('--overwrite removes what was added since, and keeps finalizers and addresses', async () => {
+    const here = await scene('changed');
+    const service = object('Service', 'cart', { spec: { ports: [{ port: 80 }] } });
+    await here.create(object('Deployment', 'cart', { apiVersion: 'apps/v1', spec: pods }), service);
+    await here.save();
+    const spec = { template: { spec: { nodeSelector: { disk: 'none' } } } };
+    await here.patch('deploy/cart', { metadata: { finalizers: ['example.com/hold'] }, spec });
+    await here.kubectl('delete', 'service/cart');
+    await here.create({ ...service, spec: { ports: [{ port: 81 }] } });
+    const address = await here.field('service/cart', '{.spec.clusterIP}');
+    expect(expectCode(await here.putBack('deploy/cart'), 5).stdout).toContain(
+      'nodeSelector: {"disk":"none"} -> nothing',
+    );
+    done(await here.putBack('namespace/changed', '--overwrite'));
+    expect(await here.field('deploy/cart', '{.spec.template.spec.nodeSelector}{.metadata.finalizers[*]}')).toBe(
+      'example.com/hold',
+    );
+    expect(await here.field('service/cart', '{.spec.clusterIP} {.spec.ports[*].port}')).toBe(`${address} 80`);
+  });
+});
