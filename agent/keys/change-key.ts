@@ -3,13 +3,15 @@ import type { KeyChange } from '../../core/protocol/key-changes.ts';
 import type { MemberEndpoint } from '../etcd/member-client.ts';
 
 /**
- * Writes or deletes one key in a transaction, if nobody has changed it since it was seen. @returns the revision of the change. @throws {Failure} `key-changed`, where
- * nothing was changed; `key-not-written`.
+ * Writes or deletes one key in a transaction, if nobody has changed it since it was seen. @returns the revision of the change. @throws {Failure} `key-changed` or
+ * `lease-gone`, and then nothing was changed; `key-not-written`.
  */
 export async function changeKey(own: MemberEndpoint, node: string, change: KeyChange): Promise<number> {
-  const { seenRevision, value, keepsLease = false } = change;
+  const { seenRevision, value, keepsLease = false, lease } = change;
   const key = Buffer.from(change.key, 'latin1');
-  // Large, and seldom wanted.
+  const leased =
+    lease === undefined ? { ignore_lease: keepsLease } : { lease: BigInt.asIntN(64, BigInt(`0x${lease}`)).toString() };
+  // Loaded here because it is large and rarely needed.
   const { openEtcd3 } = await import('./etcd3-client.ts');
   const etcd = openEtcd3(own);
   try {
@@ -18,11 +20,18 @@ export async function changeKey(own: MemberEndpoint, node: string, change: KeyCh
       success: [
         value === undefined
           ? { request_delete_range: { key } }
-          : { request_put: { key, value: Buffer.from(value, 'base64'), ignore_lease: keepsLease } },
+          : { request_put: { key, value: Buffer.from(value, 'base64'), ...leased } },
       ],
     });
     if (succeeded) return Number(header.revision);
   } catch (thrown) {
+    if (lease !== undefined && /lease not found|lease.*expired/i.test(messageOf(thrown)))
+      throw refusal({
+        reason: 'lease-gone',
+        what: `etcd has no lease ${lease}`,
+        why: 'it has expired or was revoked, which would have deleted the key too',
+        next: 'nothing was touched; to write the key so that it never expires, leave out --lease',
+      });
     throw new Failure({
       reason: 'key-not-written',
       what: 'etcd did not confirm the change',

@@ -1,7 +1,8 @@
-import { createDecipheriv } from 'node:crypto';
+import { createCipheriv, createDecipheriv, randomBytes, type CipherGCMTypes } from 'node:crypto';
 import { secretbox } from '@noble/ciphers/salsa.js';
 import * as v from 'valibot';
 import { parseBoundedYaml } from '../../core/bounded-yaml.ts';
+import { encryptingProvider, type EncryptionConfiguration } from '../../core/snapshot/decryptable.ts';
 import { encryptionOf } from '../../core/snapshot/encryption.ts';
 import { KeyValueParser } from '../../core/snapshot/key-value.ts';
 
@@ -12,56 +13,108 @@ const configuration = v.object({
   ),
 });
 
-/** As the API server's transformers for values at rest write them. @param name of the key in etcd: aesgcm is bound to it. */
-const ciphers: Readonly<Record<string, (secret: Buffer, sealed: Buffer, name: Buffer) => Uint8Array>> = {
-  aescbc: (secret, sealed) => {
-    const cipher = createDecipheriv(`aes-${8 * secret.length}-cbc`, secret, sealed.subarray(0, 16));
-    return Buffer.concat([cipher.update(sealed.subarray(16)), cipher.final()]);
+/** `key` is the key in etcd: aesgcm binds a value to it. */
+interface Cipher {
+  readonly open: (secret: Buffer, sealed: Buffer, key: Buffer) => Uint8Array;
+  readonly seal: (secret: Buffer, plain: Buffer, key: Buffer) => Uint8Array[];
+}
+
+const cbc = (secret: Buffer) => `aes-${8 * secret.length}-cbc`;
+const gcm = (secret: Buffer) => `aes-${8 * secret.length}-gcm` as CipherGCMTypes;
+
+/** The formats of the API server's transformers for values at rest. */
+const ciphers: Readonly<Record<'aescbc' | 'aesgcm' | 'secretbox', Cipher>> = {
+  aescbc: {
+    open: (secret, sealed) => {
+      const cipher = createDecipheriv(cbc(secret), secret, sealed.subarray(0, 16));
+      return Buffer.concat([cipher.update(sealed.subarray(16)), cipher.final()]);
+    },
+    seal: (secret, plain) => {
+      const iv = randomBytes(16);
+      const cipher = createCipheriv(cbc(secret), secret, iv);
+      return [iv, cipher.update(plain), cipher.final()];
+    },
   },
-  aesgcm: (secret, sealed, name) => {
-    const cipher = createDecipheriv(`aes-${8 * secret.length}-gcm` as 'aes-256-gcm', secret, sealed.subarray(0, 12));
-    cipher.setAAD(name).setAuthTag(sealed.subarray(-16));
-    return Buffer.concat([cipher.update(sealed.subarray(12, -16)), cipher.final()]);
+  aesgcm: {
+    open: (secret, sealed, key) => {
+      const cipher = createDecipheriv(gcm(secret), secret, sealed.subarray(0, 12));
+      cipher.setAAD(key).setAuthTag(sealed.subarray(-16));
+      return Buffer.concat([cipher.update(sealed.subarray(12, -16)), cipher.final()]);
+    },
+    seal: (secret, plain, key) => {
+      const nonce = randomBytes(12);
+      const cipher = createCipheriv(gcm(secret), secret, nonce).setAAD(key);
+      return [nonce, cipher.update(plain), cipher.final(), cipher.getAuthTag()];
+    },
   },
-  secretbox: (secret, sealed) => secretbox(secret, sealed.subarray(0, 24)).open(sealed.subarray(24)),
+  secretbox: {
+    open: (secret, sealed) => secretbox(secret, sealed.subarray(0, 24)).open(sealed.subarray(24)),
+    seal: (secret, plain) => {
+      const nonce = randomBytes(24);
+      return [nonce, secretbox(secret, nonce).seal(plain)];
+    },
+  },
 };
 
-/**
- * Decrypts values with the keys of an EncryptionConfiguration. What it has no key for, what a KMS has encrypted, and what is not encrypted stays as it is.
- * @returns a function that takes and gives KeyValue messages, and never throws: no error can tell a secret.
- */
+function isLocal(provider: string): provider is keyof typeof ciphers {
+  return Object.hasOwn(ciphers, provider);
+}
+
+/** The keys of an EncryptionConfiguration. No method throws, so no error can give a secret away. */
+export class KeysAtRest {
+  /** Of all rules, in the order of the file. */
+  readonly #providers: v.InferOutput<typeof configuration>['resources'][number]['providers'];
+
+  constructor(configurationText: string) {
+    try {
+      const { resources } = v.parse(configuration, parseBoundedYaml(configurationText));
+      this.#providers = resources.flatMap((rule) => rule.providers);
+    } catch {
+      this.#providers = [];
+    }
+  }
+
+  /** Undefined if the value is plain, damaged, or encrypted by a KMS or with a key that isn't here. */
+  decrypt(key: Buffer, value: Buffer): Buffer | undefined {
+    const { provider = '', keyName, sealedBytes = 0 } = encryptionOf(value) ?? {};
+    if (!isLocal(provider)) return undefined;
+    for (const { name, secret } of this.#providers.flatMap((each) => each[provider]?.keys ?? []))
+      try {
+        if (name !== keyName) continue;
+        return Buffer.from(ciphers[provider].open(Buffer.from(secret, 'base64'), value.subarray(-sealedBytes), key));
+      } catch {
+        // Another resource may have another key of this name.
+      }
+    return undefined;
+  }
+
+  /** Encrypts as the API server would. `rules` must come from the same file. Undefined for a KMS, or a resource that isn't encrypted. */
+  encrypt(key: Buffer, plain: Buffer, resource: string, rules: EncryptionConfiguration): Buffer | undefined {
+    const first = encryptingProvider(resource, rules);
+    if (first === undefined || !isLocal(first.provider)) return undefined;
+    const position = rules.resources.flatMap((rule) => rule.providers).indexOf(first);
+    const [{ name, secret } = { name: '', secret: '' }] = this.#providers[position]?.[first.provider]?.keys ?? [];
+    try {
+      const sealed = ciphers[first.provider].seal(Buffer.from(secret, 'base64'), plain, key);
+      return Buffer.concat([Buffer.from(`k8s:enc:${first.provider}:v1:${name}:`), ...sealed]);
+    } catch {
+      return undefined;
+    }
+  }
+}
+
+/** Returns a function that decrypts the value in a KeyValue message, and leaves the message as it is if it cannot. */
 export function decrypter(configurationText: string): (keyValue: Buffer) => Buffer {
-  const providers = providersIn(configurationText);
+  const keys = new KeysAtRest(configurationText);
   const parser = new KeyValueParser();
   return (keyValue) => {
     if (!parser.parse(keyValue, 0, keyValue.length)) return keyValue;
     const { keyStart, keyEnd, valueStart, valueEnd } = parser;
-    const value = keyValue.subarray(valueStart, valueEnd);
-    const encryption = encryptionOf(value);
-    const open = ciphers[encryption?.provider ?? ''];
-    if (encryption === undefined || open === undefined) return keyValue;
-    const sealed = value.subarray(-encryption.sealedBytes);
-    for (const each of providers)
-      for (const { name, secret } of each[encryption.provider as 'aescbc']?.keys ?? [])
-        try {
-          if (name !== encryption.keyName) continue;
-          const plain = open(Buffer.from(secret, 'base64'), sealed, keyValue.subarray(keyStart, keyEnd));
-          const head = keyValue.subarray(0, valueStart - 1 - lengthOf(value.length).length);
-          const field = [Buffer.from([0x2a]), lengthOf(plain.length), plain];
-          return Buffer.concat([head, ...field, keyValue.subarray(valueEnd)]);
-        } catch {
-          // Another resource may have another key of this name.
-        }
-    return keyValue;
+    const plain = keys.decrypt(keyValue.subarray(keyStart, keyEnd), keyValue.subarray(valueStart, valueEnd));
+    if (plain === undefined) return keyValue;
+    const head = keyValue.subarray(0, valueStart - 1 - lengthOf(valueEnd - valueStart).length);
+    return Buffer.concat([head, Buffer.from([0x2a]), lengthOf(plain.length), plain, keyValue.subarray(valueEnd)]);
   };
-}
-
-function providersIn(text: string) {
-  try {
-    return v.parse(configuration, parseBoundedYaml(text)).resources.flatMap((resource) => resource.providers);
-  } catch {
-    return [];
-  }
 }
 
 /** A length as protobuf has it. */

@@ -1,4 +1,4 @@
-import { keyChange, keyChangePath, writesPath } from '../../core/protocol/key-changes.ts';
+import { keyChange, keyChangePath, keyFactsPath, keyQuestion, writesPath } from '../../core/protocol/key-changes.ts';
 import { etcdPrefixQuery, usagePath } from '../../core/protocol/live-usage.ts';
 import { path, readKeysQuery } from '../../core/protocol/paths.ts';
 import { openLiveKeys } from '../etcd/live-keys.ts';
@@ -9,6 +9,7 @@ import { etcdMeant, keysReply, type NodeEtcd } from '../serve/routes.ts';
 import type { Routes } from '../serve/server.ts';
 import { changeKey } from './change-key.ts';
 import { decrypter } from './decrypt.ts';
+import { readKeyFacts } from './key-facts.ts';
 import { usageLines } from './usage.ts';
 import { watchWrites } from './writes.ts';
 
@@ -38,6 +39,11 @@ export function keyRoutes({ etcd, node, root }: HostNode & { readonly etcd: Node
       const prefixes = query.getAll('prefix');
       const own = await etcdMeant(etcd, query).endpoint();
       return jsonLines(watchWrites(own, { node, prefixes: prefixes.length === 0 ? [''] : prefixes, signal }));
+    },
+
+    [`POST ${keyFactsPath}`]: async (asked) => {
+      const own = await etcdMeant(etcd, asked.query).endpoint();
+      return { json: await readKeyFacts(own, { root, node }, await asked.json(keyQuestion)) };
     },
 
     [`POST ${keyChangePath}`]: async (asked) => {

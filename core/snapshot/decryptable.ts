@@ -44,6 +44,16 @@ export function unreadableBy(
   );
 }
 
+/** The provider with which the API server encrypts a resource; undefined if it writes plain values. */
+export function encryptingProvider(
+  resource: string,
+  configuration: EncryptionConfiguration | undefined,
+): EncryptionProvider | undefined {
+  return providersFor(resource, configuration)
+    .map(([first]) => first)
+    .find((first) => first?.provider !== 'identity');
+}
+
 const plain: readonly EncryptionProvider[] = [{ provider: 'identity', keyNames: [] }];
 
 /** The providers for a resource; of a resource whose group is not known those of every group that it may be of. */

@@ -71,7 +71,7 @@ export async function readUsage(source: RandomAccess, options: ObjectScanOptions
   };
 
   function count({ page, index, record, isLive, number }: MetRevision): void {
-    const key = page.bytes.toString('latin1', record.keyStart, record.keyEnd);
+    const key = page.bytes.toString('utf8', record.keyStart, record.keyEnd);
     // etcd takes no empty key: it is the mark that a revision bump has left, and nobody's.
     if (key === '') return;
     const entry = entryOf(entries, key, options.etcdPrefix);

@@ -10,10 +10,11 @@ export const get = defineCommand({
     'Prints objects as "kubectl get -o yaml" does, even when the API server is down. A value that is no Kubernetes object is printed with what etcd knows of its key.',
   arguments: {
     '<key>': 'Resource as for kubectl get (deployment, deployment/cart), or a key: /registry/...',
-    '[name]': 'Name of the object',
+    '[name]': 'Name of the object; without it, the resource is listed',
   },
   flags: {
     '-n, --namespace <name>': 'Namespace of the object; default: default',
+    '-A, --all-namespaces': 'List the resource in all namespaces',
     '--prefix': 'Print all keys that start with KEY',
     '--keys-only': 'Print names without values',
     '--show-managed-fields': 'Include managedFields',
@@ -22,7 +23,8 @@ export const get = defineCommand({
     ...fromFlag,
     ...etcdFlag,
     ...etcdPrefixFlag,
-    '-o, --output <format>': { text: 'Output format: yaml, json, or raw for the stored bytes', default: 'yaml' },
+    '-o, --output <format>':
+      'Output format: yaml, json, or raw for the bytes; for a list also wide or name; default: yaml, or a table for a list',
   },
   examples: {
     'Print a deployment': 'kubectl etcd get deploy/cart -n shop',

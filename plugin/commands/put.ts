@@ -4,6 +4,7 @@ import { consentFlags, dryRunFlag, type Texts } from './flags.ts';
 import { etcdPrefixFlag } from './snapshot/flags.ts';
 
 export const changeFlags: Texts = {
+  '--hex': 'KEY is given as hexadecimal bytes, for keys that are not text',
   '--allow-dangerous': 'Also change what the cluster needs to work',
   ...dryRunFlag,
   ...consentFlags,
@@ -26,6 +27,8 @@ export const put = defineCommand({
   },
   flags: {
     '--file <file>': 'Read the value from this file',
+    '--encrypt': "Encrypt a plain value with the API server's key for this resource",
+    '--lease <id>': 'Attach the key to this lease, or with 0 to none; default: keep its lease',
     '-n, --namespace <name>': 'Namespace of the object; default: default',
     ...changeFlags,
   },

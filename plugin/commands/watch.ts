@@ -11,6 +11,7 @@ export const watch = defineCommand({
   arguments: { '[prefix]': 'Resource, such as leases, or a prefix of keys: /registry/leases/; default: everything' },
   flags: {
     '-n, --namespace <name>': 'Count only this namespace; default: all',
+    '-A, --all-namespaces': 'Count all namespaces',
     '--for <time>': 'Stop after this time: 30s; default: Ctrl-C, or 10s without a terminal',
     '--events': 'Print each write, as "etcdctl watch" does',
     ...fromFlag,

@@ -1,7 +1,8 @@
-import { keysOf } from '../../core/snapshot/kubernetes/key-name.ts';
+import { groupResourceOf } from '../../core/snapshot/kubernetes/api-group.ts';
+import { keyPrefixesOf, keysOf, resourcesMeant } from '../../core/snapshot/kubernetes/key-name.ts';
 import { decodeObject } from '../../core/snapshot/kubernetes/object.ts';
 import { isObject } from '../../core/snapshot/kubernetes/decode-message.ts';
-import type { KeyReader, KeyWithValue } from './reader.ts';
+import { keyBytes, type KeyReader, type KeyWithValue } from './reader.ts';
 
 /** The object that a person names, as `reader.find` chooses it; of a custom resource also by its singular or short name, and without its group. */
 export async function findObject(
@@ -12,6 +13,18 @@ export async function findObject(
   if (found !== undefined) return found;
   const typed = await customResourceMeant(reader, named.typed, named.prefix);
   return typed === undefined ? undefined : await reader.find(keysOf({ ...named, typed }));
+}
+
+/** Resolves a typed resource so that `keyPrefixesOf` finds its keys; undefined if it is not built in, not defined, and has no keys. */
+export async function knownResource(reader: KeyReader, typed: string, prefix: string): Promise<string | undefined> {
+  const isBuiltIn = (resource: string) => !resource.includes('.') && groupResourceOf(resource).group !== undefined;
+  if (resourcesMeant(typed).some(isBuiltIn)) return typed;
+  for await (const _ of reader.keys(keyPrefixesOf({ typed, namespace: undefined, prefix }))) return typed;
+  const definitions = `${prefix}/apiextensions.k8s.io/customresourcedefinitions/`;
+  const isDefined = (await reader.find([keyBytes(`${definitions}${typed}`)])) !== undefined;
+  return isDefined || /^(crds?|customresourcedefinitions?)(\.|$)/i.test(typed)
+    ? typed
+    : await customResourceMeant(reader, typed, prefix);
 }
 
 /** As `widgets.example.com`, by the definitions that lie among the same keys; undefined where none has that name, or it is that already. */

@@ -1,8 +1,10 @@
-import { isObject } from '../../core/snapshot/kubernetes/decode-message.ts';
-import { decodeObject } from '../../core/snapshot/kubernetes/object.ts';
+/** Finds out whether a change by hand could break the cluster or destroy data, whatever the new value's encoding. */
 import { parseKeyName } from '../../core/snapshot/kubernetes/key-name.ts';
+import { decodeObject } from '../../core/snapshot/kubernetes/object.ts';
+import { textAt } from '../../core/snapshot/kubernetes/fields.ts';
+import { keyBytes, type KeyReader } from './reader.ts';
 
-/** What is below the API server's prefix and breaks a cluster when it goes, or is written by anybody else. */
+/** Keys below the API server's prefix that a cluster cannot do without. */
 const vital: readonly (readonly [path: RegExp, why: string])[] = [
   [/^ranges\//, 'it records which service addresses and node ports are taken'],
   [/^masterleases\//, 'it tells the cluster where its API servers are'],
@@ -23,40 +25,52 @@ const vital: readonly (readonly [path: RegExp, why: string])[] = [
 export interface ChangeOfKey {
   /** As text. */
   readonly key: string;
-  /** Undefined where the key is deleted. */
+  /** Decrypted if possible; undefined if the key is deleted. */
   readonly value: Buffer | undefined;
-  /** What is there now. */
-  readonly before: Buffer | undefined;
   readonly etcdPrefix: string;
-  /** Whether there are custom resources of the definition that the key has. */
-  readonly hasCustomResources: boolean;
 }
 
-/** Why a change could break the cluster; undefined where nothing says so. Pure. */
-export function dangerOf(change: ChangeOfKey): string | undefined {
+/** Returns the reasons against the change, if any. `reader` is asked for the objects that depend on the key. */
+export async function dangersOf(change: ChangeOfKey, reader: Pick<KeyReader, 'keys' | 'find'>): Promise<string[]> {
   const { key, value, etcdPrefix } = change;
-  if (key === 'compact_rev_key') return 'the API servers agree through it on what history to remove';
-  if (!key.startsWith(`${etcdPrefix}/`)) return undefined;
-  if (value === undefined && change.hasCustomResources)
-    return 'there are objects of this definition, which nobody could read any more';
+  if (key === 'compact_rev_key') return ['the API servers agree through it on what history to remove'];
+  if (!key.startsWith(`${etcdPrefix}/`)) return [];
   const path = key.slice(etcdPrefix.length + 1);
-  return vital.find(([pattern]) => pattern.test(path))?.[1] ?? (value && whyUnreadable(value, change));
+  const objectAt = async (other: string) =>
+    objectIn(other === path ? value : (await reader.find([keyBytes(`${etcdPrefix}/${other}`)]))?.value);
+  return [
+    vital.find(([pattern]) => pattern.test(path))?.[1],
+    value === undefined ? await whyDefinitionIsNeeded() : undefined,
+    await whyVolumeIsReleased(),
+  ].filter((why) => why !== undefined);
+
+  async function whyDefinitionIsNeeded(): Promise<string | undefined> {
+    const [, plural, group] = /^apiextensions\.k8s\.io\/customresourcedefinitions\/([^.]+)\.(.+)$/.exec(path) ?? [];
+    if (plural === undefined || group === undefined) return undefined;
+    for await (const _ of reader.keys([keyBytes(`${etcdPrefix}/${group}/${plural}/`)]))
+      return 'there are objects of this definition, which nobody could read any more';
+    return undefined;
+  }
+
+  /** No undo brings back a disk that Kubernetes has deleted. */
+  async function whyVolumeIsReleased(): Promise<string | undefined> {
+    const { resource, name = '' } = parseKeyName(key, etcdPrefix) ?? {};
+    const isClaim = resource === 'persistentvolumeclaims';
+    if (!isClaim && resource !== 'persistentvolumes') return undefined;
+    const current = isClaim ? objectIn((await reader.find([keyBytes(key)]))?.value) : undefined;
+    const volumeName = isClaim ? textAt(current, 'spec', 'volumeName') : name;
+    const volume = volumeName === undefined ? undefined : await objectAt(`persistentvolumes/${volumeName}`);
+    const claimRef = (field: string) => textAt(volume, 'spec', 'claimRef', field);
+    const policy = textAt(volume, 'spec', 'persistentVolumeReclaimPolicy') ?? 'Retain';
+    if (claimRef('uid') === undefined || policy === 'Retain') return undefined;
+    const claim = await objectAt(`persistentvolumeclaims/${claimRef('namespace') ?? ''}/${claimRef('name') ?? ''}`);
+    const isHeld = textAt(claim, 'metadata', 'uid') === claimRef('uid');
+    if (isHeld && (textAt(claim, 'spec', 'volumeName') ?? volumeName) === volumeName) return undefined;
+    return `volume ${volumeName ?? ''} would be left without its claim, and its reclaim policy ${policy} would destroy its data`;
+  }
 }
 
-/** One value that the API server cannot decode, and no object of that resource can be listed any more. */
-function whyUnreadable(value: Buffer, { key, before, etcdPrefix }: ChangeOfKey): string | undefined {
-  const name = parseKeyName(key, etcdPrefix);
-  if (name === undefined) return undefined;
-  const stored = decodeObject(value);
-  if (stored.form === 'encrypted') return undefined;
-  const nobodyLists = `then no ${name.resource} can be listed any more`;
-  if (stored.form === 'other') return `the new value is no Kubernetes object (${stored.why}); ${nobodyLists}`;
-  const old = before === undefined ? undefined : decodeObject(before);
-  if (old !== undefined && 'kind' in old && old.kind !== stored.kind)
-    return `the new value is a ${stored.kind || 'nothing'}, the old one a ${old.kind}; ${nobodyLists}`;
-  const { metadata } = stored.object;
-  const [newName, namespace] = isObject(metadata) ? [metadata['name'], metadata['namespace']] : [];
-  return newName === name.name && (namespace ?? undefined) === name.namespace
-    ? undefined
-    : `the new value is ${[namespace, newName].filter((each) => typeof each === 'string').join('/')}, not the object that the key names`;
+function objectIn(value: Buffer | undefined): unknown {
+  const stored = value && decodeObject(value);
+  return stored !== undefined && 'object' in stored ? stored.object : undefined;
 }

@@ -1,4 +1,5 @@
-import { exitCode, Failure } from '../../core/failure.ts';
+import { isUtf8 } from 'node:buffer';
+import { exitCode, Failure, wrongUsage } from '../../core/failure.ts';
 import type { ExitCode } from '../../core/failure.ts';
 import { jsonText } from '../report/output.ts';
 import type { Terminal } from '../report/terminal.ts';
@@ -17,6 +18,16 @@ export async function listKeys(options: {
 }): Promise<ExitCode> {
   await options.terminal.printAll(lines(options));
   return exitCode.done;
+}
+
+/** @throws {Failure} `wrong-usage`: -n would be ignored. */
+export function assertNoNamespace(prefix: string, namespace: string | undefined): void {
+  if (namespace === undefined) return;
+  throw wrongUsage({
+    reason: 'wrong-usage',
+    what: `-n cannot be used with the prefix ${prefix}`,
+    next: 'name a resource instead of the prefix, or make the namespace part of the prefix',
+  });
 }
 
 async function* lines({ reader, prefix, withValues, isJson }: Parameters<typeof listKeys>[0]) {
@@ -50,7 +61,10 @@ function line(key: ListedKey, value: string | undefined): string {
 /** What etcd has of a key, for `-o json`. */
 export function keyDocument(key: ListedKey, value: string | undefined): object {
   const { createRevision, modRevision, version, lease, valueBytes } = key;
-  return { key: keyText(key), createRevision, modRevision, version, lease, valueBytes, value };
+  // What `put --hex` and `del --hex` take.
+  const bytes = Buffer.from(key.key, 'latin1');
+  const keyHex = isUtf8(bytes) && !bytes.includes(0) ? undefined : bytes.toString('hex');
+  return { key: keyText(key), keyHex, createRevision, modRevision, version, lease, valueBytes, value };
 }
 
 /** Text where it is text; what is not, in base64 and marked so. */

@@ -8,7 +8,7 @@ import { rowsText } from '../report/rows.ts';
 import type { Column } from '../report/table.ts';
 import type { Terminal } from '../report/terminal.ts';
 import { customResourceMeant } from './custom-resources.ts';
-import { keyText, type KeyReader, type ListedKey } from './reader.ts';
+import { keyBytes, keyText, type KeyReader, type ListedKey } from './reader.ts';
 
 interface Row extends KeyName {
   readonly revision: number;
@@ -16,11 +16,21 @@ interface Row extends KeyName {
   readonly created?: string;
 }
 
+export interface Scope {
+  readonly namespace?: string | undefined;
+  readonly allNamespaces?: boolean;
+}
+
+/** As in kubectl, -A wins over -n. Undefined means all. */
+export function namespaceOf({ namespace, allNamespaces }: Scope): string | undefined {
+  return allNamespaces === true ? undefined : namespace;
+}
+
 export interface ObjectsToList {
   readonly reader: KeyReader;
   /** Without it: how many there are of each. */
   readonly resource: string | undefined;
-  readonly flags: { readonly namespace?: string; readonly etcdPrefix: string };
+  readonly flags: Scope & { readonly etcdPrefix: string };
   readonly format: OutputFormat;
   /** Whether to say when an object was created. */
   readonly withTimes: boolean;
@@ -45,34 +55,40 @@ export async function listObjects(options: ObjectsToList): Promise<ExitCode> {
 }
 
 /** Where the keys are that are looked through. */
-export function prefixesOf(
-  resource: string | undefined,
-  { namespace, etcdPrefix: prefix }: ObjectsToList['flags'],
-): readonly string[] {
-  return resource === undefined ? [`${prefix}/`] : keyPrefixesOf({ typed: resource, namespace, prefix });
+export function prefixesOf(resource: string | undefined, flags: ObjectsToList['flags']): readonly string[] {
+  const prefix = flags.etcdPrefix;
+  return resource === undefined
+    ? [keyBytes(`${prefix}/`)]
+    : keyPrefixesOf({ typed: resource, namespace: namespaceOf(flags), prefix });
 }
 
-async function* objects(
+async function* objects(resource: string, options: ObjectsToList): AsyncGenerator<Row, void, undefined> {
+  const { reader, withTimes } = options;
+  const read = (prefixes: readonly string[]): AsyncIterable<ListedKey & { readonly created?: string }> =>
+    withTimes ? reader.keysWithTimes(prefixes) : reader.keys(prefixes);
+  for await (const { name, key } of keysOfResource(resource, options, read))
+    yield { ...name, revision: key.modRevision, ...defined({ created: key.created }) };
+}
+
+/** Finds a resource's objects among the keys that `read` returns. @throws {Failure} `nothing-found` if there are none. */
+export async function* keysOfResource<Key extends ListedKey>(
   resource: string,
-  { reader, flags, withTimes }: Pick<ObjectsToList, 'reader' | 'flags' | 'withTimes'>,
-): AsyncGenerator<Row, void, undefined> {
-  const { namespace, etcdPrefix: prefix } = flags;
+  { reader, flags }: Pick<ObjectsToList, 'reader' | 'flags'>,
+  read: (prefixes: readonly string[]) => AsyncIterable<Key>,
+): AsyncGenerator<{ readonly name: KeyName; readonly key: Key }, void, undefined> {
+  const [namespace, prefix] = [namespaceOf(flags), flags.etcdPrefix];
   const meant = new Set(resourcesMeant(resource));
-  const prefixes = prefixesOf(resource, flags);
   let isFound = false;
-  const keys: AsyncIterable<ListedKey & { readonly created?: string }> = withTimes
-    ? reader.keysWithTimes(prefixes)
-    : reader.keys(prefixes);
-  for await (const key of keys) {
+  for await (const key of read(prefixesOf(resource, flags))) {
     const name = parseKeyName(keyText(key), prefix);
     if (name === undefined || !meant.has(name.resource)) continue;
     if (namespace !== undefined && name.namespace !== namespace) continue;
     isFound = true;
-    yield { ...name, revision: key.modRevision, ...defined({ created: key.created }) };
+    yield { name, key };
   }
   if (isFound) return;
   const custom = await customResourceMeant(reader, resource, prefix);
-  if (custom !== undefined) return yield* objects(custom, { reader, flags, withTimes });
+  if (custom !== undefined) return yield* keysOfResource(custom, { reader, flags }, read);
   throw new Failure({
     reason: 'nothing-found',
     what: `${reader.title} has no ${resource}${namespace === undefined ? '' : ` in namespace ${namespace}`}`,
@@ -92,10 +108,18 @@ const resourceColumns: readonly Column<Counted>[] = [
 
 async function* resources({ reader, flags }: ObjectsToList): AsyncGenerator<Counted, void, undefined> {
   const counts = new Map<string, number>();
+  const namespace = namespaceOf(flags);
   for await (const key of reader.keys(prefixesOf(undefined, flags))) {
     const name = parseKeyName(keyText(key), flags.etcdPrefix);
-    if (name !== undefined) counts.set(name.resource, (counts.get(name.resource) ?? 0) + 1);
+    if (name === undefined || (namespace !== undefined && name.namespace !== namespace)) continue;
+    counts.set(name.resource, (counts.get(name.resource) ?? 0) + 1);
   }
+  if (counts.size === 0 && namespace !== undefined)
+    throw new Failure({
+      reason: 'nothing-found',
+      what: `${reader.title} has no objects in namespace ${namespace}`,
+      next: reader.command('ls', ['namespaces']),
+    });
   if (counts.size === 0)
     throw new Failure({
       reason: 'nothing-found',

@@ -23,7 +23,12 @@ export async function findMeant(reader: KeyReader, named: NamedKey): Promise<Key
   return found ?? (object && (await findObject(reader, object)));
 }
 
-function objectMeant({ what, name, flags: { namespace, etcdPrefix: prefix } }: NamedKey) {
+/** The object that the arguments could name; undefined if they can only be a key. */
+export function objectMeant({
+  what,
+  name,
+  flags: { namespace, etcdPrefix: prefix },
+}: NamedKey): Parameters<typeof keysOf>[0] | undefined {
   if (name !== undefined) return { typed: what, name, namespace, prefix };
   const [typed = '', after = '', ...more] = what.split('/');
   return typed !== '' && after !== '' && more.length === 0 ? { typed, name: after, namespace, prefix } : undefined;

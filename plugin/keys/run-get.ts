@@ -1,7 +1,9 @@
 import { asFailure, exitCode, Failure, wrongUsage, type ExitCode } from '../../core/failure.ts';
 import type { CommandInput, ReachFlags } from '../context.ts';
 import { formatValue, parseOutputFormat } from '../report/output.ts';
-import { keyDocument, listKeys, shownValue } from './list-keys.ts';
+import { knownResource } from './custom-resources.ts';
+import { assertOneNamespace, getObjects, listFormatOf } from './get-objects.ts';
+import { assertNoNamespace, keyDocument, listKeys, shownValue } from './list-keys.ts';
 import { LiveKeys } from './live-keys.ts';
 import { findMeant, keysMeant } from './meant.ts';
 import { objectText, type ObjectFlags } from './print-object.ts';
@@ -11,6 +13,7 @@ import { parseRevisionFlag } from './revision-flag.ts';
 export type LiveGetFlags = ReachFlags &
   ObjectFlags & {
     readonly namespace?: string;
+    readonly allNamespaces?: boolean;
     readonly prefix?: boolean;
     readonly keysOnly?: boolean;
     readonly revision?: string;
@@ -24,7 +27,11 @@ type Options = CommandInput<LiveGetFlags> & { readonly what: string; readonly na
 export async function runGet(options: Options): Promise<ExitCode> {
   const { flags, context, what, name } = options;
   const { terminal } = context;
-  const format = parseOutputFormat(flags.output, ['yaml', 'json', 'raw']);
+  // A single word is a key if there is one of that name, and else a resource to list.
+  const mayBeList = name === undefined && !what.includes('/') && flags.prefix !== true;
+  const format = parseOutputFormat(flags.output, ['yaml', 'json', 'raw', ...(mayBeList ? ['wide', 'name'] : [])]);
+  if (flags.prefix === true) assertNoNamespace(what, flags.namespace);
+  else if (!mayBeList) assertOneNamespace(flags);
   const revision = parseRevisionFlag(flags.revision);
   if (flags.prefix === true && (name !== undefined || format === 'raw'))
     throw wrongUsage({
@@ -40,7 +47,15 @@ export async function runGet(options: Options): Promise<ExitCode> {
     await terminal.printAll(documents(reader.keysWithValues([keyBytes(what)]), options));
     return exitCode.done;
   }
-  const found = await findMeant(reader, options);
+  const isList =
+    flags.allNamespaces === true || flags.namespace !== undefined || format === 'wide' || format === 'name';
+  const found = mayBeList && isList ? undefined : await findMeant(reader, options);
+  if (
+    found === undefined &&
+    mayBeList &&
+    (isList || (await knownResource(reader, what, flags.etcdPrefix)) !== undefined)
+  )
+    return await getObjects({ reader, resource: what, flags, format: listFormatOf(flags), context });
   if (found === undefined) throw nothingFound(options);
   if (flags.keysOnly === true) terminal.print(`${keyText(found)}\n`);
   else terminal.print(format === 'raw' ? found.value : await textOf(found, options));

@@ -1,8 +1,8 @@
 import type { ExitCode } from '../../core/failure.ts';
 import type { CommandInput, ReachFlags } from '../context.ts';
 import { parseOutputFormat } from '../report/output.ts';
-import { listKeys } from './list-keys.ts';
-import { listObjects, prefixesOf } from './list-objects.ts';
+import { assertNoNamespace, listKeys } from './list-keys.ts';
+import { listObjects, namespaceOf, prefixesOf } from './list-objects.ts';
 import { LiveKeys } from './live-keys.ts';
 import { keyBytes } from './reader.ts';
 import { parseRevisionFlag } from './revision-flag.ts';
@@ -24,6 +24,7 @@ export async function runLs(
   const { terminal } = context;
   const isPrefix = what?.startsWith('/') === true;
   const format = parseOutputFormat(flags.output, isPrefix ? ['json'] : ['wide', 'json', 'yaml', 'name']);
+  if (isPrefix) assertNoNamespace(what, namespaceOf(flags));
   const first = {
     prefixes: isPrefix ? [keyBytes(what)] : prefixesOf(what, flags),
     ...(format === 'wide' && what !== undefined ? { values: true } : {}),

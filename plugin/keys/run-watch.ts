@@ -1,9 +1,8 @@
-import { exitCode, type ExitCode } from '../../core/failure.ts';
+import { exitCode, Failure, type ExitCode } from '../../core/failure.ts';
 import { keyWrite, writesPath, type KeyWrite } from '../../core/protocol/key-changes.ts';
-import { keyPrefixesOf } from '../../core/snapshot/kubernetes/key-name.ts';
+import { parseKeyName } from '../../core/snapshot/kubernetes/key-name.ts';
 import type { CommandInput } from '../context.ts';
 import { jsonLines } from '../link/json-lines.ts';
-import { openMember } from '../look/choose-member.ts';
 import { formatValue, jsonText, parseOutputFormat } from '../report/output.ts';
 import { Progress } from '../report/progress.ts';
 import { renderTable, type Column } from '../report/table.ts';
@@ -11,10 +10,12 @@ import { timeFlag } from '../report/time-flag.ts';
 import { oneLine } from '../report/text.ts';
 import { formatRate, formatSize } from '../report/units.ts';
 import { BusyWriters, type BusyWriter } from './busy-writers.ts';
+import { knownResource } from './custom-resources.ts';
+import { namespaceOf, prefixesOf, type Scope } from './list-objects.ts';
+import { LiveKeys } from './live-keys.ts';
 import { keyBytes, keyText } from './reader.ts';
 
-export interface WatchFlags {
-  readonly namespace?: string;
+export interface WatchFlags extends Scope {
   readonly from?: string;
   readonly for?: string;
   readonly events?: boolean;
@@ -30,17 +31,15 @@ const redrawMs = 1_000;
 export async function runWatch(
   options: CommandInput<WatchFlags> & { readonly what: string | undefined },
 ): Promise<ExitCode> {
-  const { what, flags, context, open } = options;
+  const { what, flags, context } = options;
   const { terminal, signal } = context;
   const format = parseOutputFormat(flags.output, flags.events === true ? ['json'] : ['json', 'yaml']);
   const usualSeconds = terminal.isLive || flags.events === true ? undefined : 10;
   const seconds = flags.for === undefined ? usualSeconds : timeFlag('--for', flags.for);
+  using reader = await LiveKeys.open({ ...options, revision: undefined });
+  const { session } = reader;
+  const prefixes = await prefixesToWatch(what, flags, reader);
   using progress = new Progress(terminal, 'connecting to etcd');
-  using session = await openMember(await open(), flags.from, signal);
-  const prefixes =
-    what === undefined || what.startsWith('/')
-      ? [keyBytes(what ?? '')]
-      : keyPrefixesOf({ typed: what, namespace: flags.namespace, prefix: flags.etcdPrefix });
   const query = new URLSearchParams(prefixes.map((prefix): [string, string] => ['prefix', prefix]));
   const ends = [
     signal,
@@ -49,7 +48,7 @@ export async function runWatch(
   ];
   const end = AbortSignal.any(ends);
   const { bytes } = await session.stream(`${writesPath}?${query.toString()}`, end);
-  const writes = untilEnd(jsonLines(bytes, keyWrite, { what: "etcd's changes", node: session.node }), end);
+  const writes = wanted(jsonLines(bytes, keyWrite, { what: "etcd's changes", node: session.node }), flags, end);
   progress.end();
   if (flags.events === true) {
     for await (const write of writes)
@@ -71,10 +70,34 @@ export async function runWatch(
   return exitCode.done;
 }
 
-/** Ctrl-C is the usual way to end it, and no failure. */
-async function* untilEnd(writes: AsyncIterable<KeyWrite>, end: AbortSignal): AsyncGenerator<KeyWrite, void, undefined> {
+/** @throws {Failure} `nothing-found` for a misspelled resource, which would otherwise look like one that nobody writes. */
+async function prefixesToWatch(
+  what: string | undefined,
+  flags: WatchFlags,
+  reader: LiveKeys,
+): Promise<readonly string[]> {
+  if (what === undefined || what.startsWith('/')) return [keyBytes(what ?? '')];
+  const resource = await knownResource(reader, what, flags.etcdPrefix);
+  if (resource !== undefined) return prefixesOf(resource, flags);
+  for await (const _ of reader.keys([keyBytes(what)])) return [keyBytes(what)];
+  throw new Failure({
+    reason: 'nothing-found',
+    what: `etcd has no resource ${JSON.stringify(what)}, and no keys that start with it`,
+    next: 'kubectl etcd ls lists the resources',
+  });
+}
+
+/** Keeps the writes in the namespace of -n. Ctrl-C is the normal way to end a watch, so it is no failure. */
+async function* wanted(
+  writes: AsyncIterable<KeyWrite>,
+  flags: WatchFlags,
+  end: AbortSignal,
+): AsyncGenerator<KeyWrite, void, undefined> {
+  const namespace = namespaceOf(flags);
   try {
-    yield* writes;
+    for await (const write of writes)
+      if (namespace === undefined || parseKeyName(keyText(write), flags.etcdPrefix)?.namespace === namespace)
+        yield write;
   } catch (thrown) {
     if (!end.aborted) throw thrown;
   }

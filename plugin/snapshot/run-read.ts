@@ -2,6 +2,7 @@
 import { exitCode, Failure, type ExitCode } from '../../core/failure.ts';
 import { defaultPrefix } from '../../core/snapshot/kubernetes/key-name.ts';
 import { findObject } from '../keys/custom-resources.ts';
+import { assertOneNamespace, getObjects, listFormatOf } from '../keys/get-objects.ts';
 import { listKeys } from '../keys/list-keys.ts';
 import { listObjects } from '../keys/list-objects.ts';
 import { objectText } from '../keys/print-object.ts';
@@ -28,12 +29,23 @@ export async function runKeys(
   return await listKeys({ reader, prefix, isJson, withValues: flags.values === true, terminal: context.terminal });
 }
 
+/** `snapshot get` of a resource without a name. */
+export async function runGetAll(
+  options: SnapshotToRead & { readonly resource: string; readonly flags: GetFlags },
+): Promise<ExitCode> {
+  const { resource, flags, context } = options;
+  const format = listFormatOf(flags);
+  await using reader = await SnapshotKeys.open(options);
+  return await getObjects({ reader, resource, flags, format, context });
+}
+
 export async function runGet(
   options: SnapshotToRead & { readonly resource: string; readonly name: string; readonly flags: GetFlags },
 ): Promise<ExitCode> {
   const { resource, name, flags, context } = options;
   const { namespace, revision, etcdPrefix } = flags;
   const format = parseOutputFormat(flags.output, ['yaml', 'json', 'raw']);
+  assertOneNamespace(flags);
   await using reader = await SnapshotKeys.open(options);
   const found = await findObject(reader, { typed: resource, name, namespace, prefix: etcdPrefix });
   if (found === undefined)

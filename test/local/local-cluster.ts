@@ -187,7 +187,7 @@ export class LocalCluster implements AsyncDisposable {
   }
 
   /** @param environment on top of what it had. */
-  async restartAgent(name: string, environment: Record<string, string> = {}): Promise<void> {
+  async restartAgent(name: string, environment: NodeJS.ProcessEnv = {}): Promise<void> {
     const member = this.member(name);
     member.agent = await this.#startAgent(name, member.directory, environment);
     await untilSocket(member.socketPath);
@@ -230,7 +230,7 @@ export class LocalCluster implements AsyncDisposable {
     return etcd;
   }
 
-  async #startAgent(name: string, directory: string, more: Record<string, string> = {}): Promise<ChildProcess> {
+  async #startAgent(name: string, directory: string, more: NodeJS.ProcessEnv = {}): Promise<ChildProcess> {
     const environment = {
       NODE_NAME: name,
       KUBECTL_ETCD_SOCKET: join(directory, 'agent.sock'),
@@ -308,7 +308,7 @@ async function startTimeTicks(pid: number): Promise<number> {
 
 async function start(
   command: readonly string[],
-  environment: Record<string, string>,
+  environment: NodeJS.ProcessEnv,
   logFile: string,
 ): Promise<ChildProcess> {
   await using log = await open(logFile, 'a');

@@ -1,3 +1,5 @@
+import { groupResourceOf } from './api-group.ts';
+
 /** How the API server names things in etcd: PREFIX/resource[/namespace]/name, with the group in front for what is not built in. */
 export interface KeyName {
   /** The plural, as kubectl takes it: `pods`, `widgets.example.com`. */
@@ -77,10 +79,16 @@ export function resourcesMeant(typed: string): readonly string[] {
   if (known !== undefined) return [known];
   const [stem = '', ...group] = word.split('.');
   const plurals = [stem, `${stem}s`, `${stem}es`, stem.replace(/y$/, 'ies')];
-  // Built-in groups are not part of the key: `deployments.apps` lies under `deployments`.
-  return [
-    ...new Set(plurals.flatMap((plural) => [[plural, ...group].join('.'), plural, shortNames[plural] ?? plural])),
-  ];
+  const withoutGroup = (plural: string) =>
+    [plural, shortNames[plural] ?? plural].filter((resource) => mayBeOfGroup(resource, group));
+  return [...new Set(plurals.flatMap((plural) => [[plural, ...group].join('.'), ...withoutGroup(plural)]))];
+}
+
+/** Built-in groups are not part of the key: `deployments.apps` is under `deployments`. But `services.serving.knative.dev` is not `services`. */
+function mayBeOfGroup(resource: string, typed: readonly string[]): boolean {
+  const wanted = typed.filter((part, at) => at > 0 || !/^v\d/.test(part)).join('.');
+  const { group } = groupResourceOf(resource);
+  return group === undefined || group.startsWith(wanted) || ['extensions', 'events.k8s.io'].includes(wanted);
 }
 
 /** Every key under which an object that a person names may lie: resources by their possible plurals, with the namespace and without. */

@@ -11,24 +11,28 @@ export const get = defineCommand({
   arguments: {
     ...snapshotArgument,
     '<resource>': 'As for kubectl get: deployment, or deployment/cart',
-    '[name]': 'Name of the object',
+    '[name]': 'Name of the object; without it, -n or -A lists the resource',
   },
   flags: {
     ...snapshotFlags,
     '-n, --namespace <name>': 'Namespace of the object; default: default',
+    '-A, --all-namespaces': 'List the resource in all namespaces',
     '--show-managed-fields': 'Include managedFields',
     '--via-server': 'Let the API server decode unknown fields, by a dry run that stores nothing',
     ...revisionFlag,
     ...noIndexFlag,
     ...etcdPrefixFlag,
-    '-o, --output <format>': { text: 'Output format: yaml, json, or raw for the stored bytes', default: 'yaml' },
+    '-o, --output <format>':
+      'Output format: yaml, json, or raw for the stored bytes; for a list also name; default: yaml, or a table for a list',
   },
   examples: {
     'Bring back a deleted object': 'kubectl etcd snapshot get backup.db deployment cart -n shop | kubectl create -f -',
   },
   exits: { done: 'printed' },
   run: async (given: Given<GetFlags>, file: string, resource: string, name?: string) => {
-    const { runGet } = await import('../../snapshot/run-read.ts');
+    const { runGet, runGetAll } = await import('../../snapshot/run-read.ts');
+    const hasScope = given.flags.allNamespaces === true || given.flags.namespace !== undefined;
+    if (hasScope && name === undefined && !resource.includes('/')) return await runGetAll({ ...given, file, resource });
     return await runGet({ ...given, file, ...parseObjectArguments(resource, name) });
   },
 });

@@ -165,6 +165,11 @@ test.each([
 ])('%s means %s', (typed, resource) => expect(resourcesMeant(typed)).toContain(resource));
 
 test.each([
+  ['services.serving.knative.dev', 'services'],
+  ['endpoint.example.com', 'endpoints'],
+])('%s does not mean the built-in %s', (typed, resource) => expect(resourcesMeant(typed)).not.toContain(resource));
+
+test.each([
   ['k8s:enc:aescbc:v1:key1:sealed', { provider: 'aescbc', version: 'v1', keyName: 'key1', sealedBytes: 6 }],
   ['k8s:enc:kms:v2:vault:sealed', { provider: 'kms', version: 'v2', keyName: 'vault', sealedBytes: 6 }],
   ['k8s:enc:', { provider: '', version: 'unknown', keyName: undefined, sealedBytes: 0 }],

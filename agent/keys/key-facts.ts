@@ -1,0 +1,50 @@
+import { defined } from '../../core/defined.ts';
+import { asFailure } from '../../core/failure.ts';
+import type { KeyFacts, KeyQuestion } from '../../core/protocol/key-changes.ts';
+import { parseEncryptionConfiguration } from '../../core/snapshot/encryption-configuration.ts';
+import type { MemberEndpoint } from '../etcd/member-client.ts';
+import { readEncryptionFile } from '../host/encryption-config.ts';
+import type { HostNode } from '../host/root.ts';
+import { KeysAtRest } from './decrypt.ts';
+
+/** Gathers what `put` and `del` need to know before a change. The encryption keys stay on this node. @throws {Failure} `keys-refused`. */
+export async function readKeyFacts(own: MemberEndpoint, host: HostNode, question: KeyQuestion): Promise<KeyFacts> {
+  const key = Buffer.from(question.key, 'latin1');
+  return {
+    ...defined({ stored: await readStored(own, key, host.node) }),
+    ...(await encryptionFacts(key, question, host)),
+  };
+}
+
+async function readStored(own: MemberEndpoint, key: Buffer, node: string): Promise<KeyFacts['stored']> {
+  const { openEtcd3 } = await import('./etcd3-client.ts');
+  const etcd = openEtcd3(own);
+  try {
+    // A dry run needs no quorum, and the change itself checks the revision.
+    const [found] = (await etcd.kv.range({ key, serializable: true })).kvs;
+    return found && { value: found.value.toString('base64'), modRevision: Number(found.mod_revision) };
+  } catch (thrown) {
+    throw asFailure(thrown, { reason: 'keys-refused', what: 'cannot read the key', node });
+  } finally {
+    etcd.close();
+  }
+}
+
+async function encryptionFacts(key: Buffer, { value, encryptAs }: KeyQuestion, host: HostNode): Promise<KeyFacts> {
+  try {
+    const found = await readEncryptionFile(host);
+    if (found === undefined) return { encryption: null };
+    const encryption = { file: found.file, resources: parseEncryptionConfiguration(found.text) };
+    const keys = new KeysAtRest(found.text);
+    const bytes = Buffer.from(value ?? '', 'base64');
+    const encrypted = encryptAs === undefined ? undefined : keys.encrypt(key, bytes, encryptAs, encryption);
+    const decrypted = keys.decrypt(key, bytes);
+    return {
+      encryption,
+      ...defined({ encrypted: encrypted?.toString('base64'), decrypted: decrypted?.toString('base64') }),
+    };
+  } catch {
+    // This node runs no API server, or its configuration cannot be read. The plugin then goes by the values in etcd.
+    return {};
+  }
+}
