@@ -31,7 +31,10 @@ export async function askAgent<Schema extends v.GenericSchema>(
   });
 }
 
-/** What each agent answers, or why it does not; all at once. */
+/**
+ * Asks all agents at once, and returns each one's answer or failure.
+ * @throws {Failure} `role-forbids`. It says nothing about the node, and callers would take it for an outage.
+ */
 export async function askEach<Schema extends v.GenericSchema>(
   reach: Reach,
   request: AgentRequest<Schema>,
@@ -40,7 +43,7 @@ export async function askEach<Schema extends v.GenericSchema>(
   return await askEachNode(reach, signal, (node) => askAgent(reach, node, request, signal));
 }
 
-/** The same where it takes more than one request. */
+/** Like `askEach`, for questions that take several requests. */
 export async function askEachNode<Answer>(
   { nodes }: Reach,
   signal: AbortSignal,
@@ -52,12 +55,17 @@ export async function askEachNode<Answer>(
         return [node.name, await ask(node)];
       } catch (thrown) {
         signal.throwIfAborted();
-        if (!(thrown instanceof Failure)) throw thrown;
+        if (!(thrown instanceof Failure) || isForbidden(thrown)) throw thrown;
         return [node.name, thrown];
       }
     }),
   );
   return new Map(answers);
+}
+
+/** Whether an agent refused the request because of the access file's role. Every other agent would refuse it too. */
+export function isForbidden(thrown: unknown): thrown is Failure & { readonly reason: 'role-forbids' } {
+  return thrown instanceof Failure && thrown.reason === 'role-forbids';
 }
 
 /** What another agent may be able to do: this one could not be reached, or is not enrolled. */
