@@ -20,7 +20,7 @@ export interface Unsealed {
 }
 
 /** Private keys of age; or who is asked for them when something turns out to be encrypted. */
-export type Identities = readonly string[] | (() => Promise<readonly string[]>);
+export type Identities = readonly string[] | ((header?: Buffer) => Promise<readonly string[]>);
 
 /** Nobody wraps a snapshot more often; what goes on for ever is made to. */
 const mostLayers = 3;
@@ -57,7 +57,7 @@ export function unseal(stored: AsyncIterable<Buffer>, { identities }: { readonly
 
 async function decrypted(reader: ByteReader, identities: Identities): Promise<AsyncIterable<Buffer>> {
   const header = await readAgeHeader(reader);
-  const keys = typeof identities === 'function' ? await identities() : identities;
+  const keys = typeof identities === 'function' ? await identities(header) : identities;
   return decryptPayload(reader, await openAgeHeader(header, keys));
 }
 

@@ -16,6 +16,7 @@ export const check = defineCommand({
     'Test new machines before they get work': 'kubectl etcd check',
     'Compare the data without writing anything': 'kubectl etcd check --no-writes',
   },
+  anyRole: true,
   exits: {
     done: 'all checks passed',
     failed: 'members hold different data',

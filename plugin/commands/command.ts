@@ -5,7 +5,7 @@ import { reach, withEtcd } from '../cluster/reach.ts';
 import type { CommandContext, CommandInput, ReachFlags } from '../context.ts';
 import type { Reach } from '../link/reach.ts';
 import { addFlag } from './add-flag.ts';
-import type { Exits } from './exits.ts';
+import { withRoleRefusal, type Exits } from './exits.ts';
 import { connectionFlags, detailsOf, reachFlags, type Text, type Texts } from './flags.ts';
 import { connectionHeading, type Examples } from './help.ts';
 import type { KubectlCommand } from './kubectl-command.ts';
@@ -25,6 +25,8 @@ interface CommandText<Flags extends object, Arguments extends readonly unknown[]
   readonly arguments?: Texts;
   /** In addition to the connection flags. */
   readonly flags?: Texts;
+  /** Works with every access file, even a read-only one. */
+  readonly anyRole?: true;
   readonly exits: Exits;
   /**
    * How the command reaches the cluster, and which flags it takes for that. Most go through the API server, or straight to the agents if it is down.
@@ -78,7 +80,8 @@ export function defineCommand<Flags extends object, Arguments extends readonly u
     summary,
     complete: (command, context) => {
       describe(command, text);
-      command.exits = exits;
+      const needsRole = connect !== 'none' && connect !== 'api-server' && text.anyRole !== true;
+      command.exits = needsRole ? withRoleRefusal(exits) : exits;
       for (const [term, about] of Object.entries(text.arguments ?? {})) command.addArgument(argument(term, about));
       if (connect !== 'none')
         for (const [term, about] of Object.entries(connect === 'api-server' ? connectionFlags : reachFlags))

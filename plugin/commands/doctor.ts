@@ -12,6 +12,7 @@ export const doctor = defineCommand({
     'List all problems, for a monitoring system':
       'kubectl etcd doctor -o json | jq \'.findings[] | select(.severity != "info")\'',
   },
+  anyRole: true,
   exits: {
     done: 'no problems found; there may be notes',
     failed: 'something is critical but there is a quorum, or nothing could be found out',

@@ -11,6 +11,12 @@ export const operationExits = {
   resumable: 'interrupted half-way; resume it or roll it back',
 } as const;
 
+/** For commands that an agent may refuse because of the access file's role. */
+export function withRoleRefusal(exits: Exits): Exits {
+  const role = "the access file's role does not allow it";
+  return { ...exits, refused: exits.refused === undefined ? role : `${exits.refused}. Or ${role}` };
+}
+
 const ofEveryCommand = {
   failed: 'failed; standard error says what, why and what to do next',
   usage: 'wrong usage',

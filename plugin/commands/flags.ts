@@ -124,7 +124,10 @@ export function noEncryptionFlag(text: string): Texts {
 export const sealFlags: Texts = { ...encryptToFlag('Encrypt to this age recipient (age1...)'), ...compressFlag };
 
 export const identityFlag: Texts = {
-  '--identity <file>': list('age key for decryption; stays on this machine', splitFiles),
+  '--identity <file>': list(
+    'age key for decryption; stays on this machine; default: the key that install saved',
+    splitFiles,
+  ),
 };
 
 export const sourceStoreFlag: Texts = {

@@ -24,7 +24,7 @@ Also writes an access file, with which the plugin reaches the agents while the A
     '--port <number>': 'Port on which the agents listen for access files and each other; default: 2378',
     '--metrics <address>': 'Where each agent serves metrics: :2382 for everyone, or none; default: 127.0.0.1:2382',
     '--life <time>': { text: 'Validity period of the access file: 90d, 1y', default: '365d' },
-    '--timeout <seconds>': { text: 'How long to wait for the next agent', default: '120' },
+    '--timeout <time>': { text: 'How long to wait for the next agent: 5m, or a number of seconds', default: '120' },
     ...yesFlags('Enroll nodes that are new to the installation without asking'),
   },
   examples: {
@@ -37,7 +37,7 @@ Also writes an access file, with which the plugin reaches the agents while the A
   },
   exits: {
     done: 'every agent answers and is enrolled',
-    degraded: 'installed, but an agent does not answer or is not enrolled',
+    degraded: 'installed, but an agent does not answer or is not enrolled, or the first backup failed',
   },
   run: async ({ flags, context }: Given<InstallFlags>) => {
     const { ssh: destinations } = flags;

@@ -16,6 +16,7 @@ export const logs = defineCommand({
     'Find out why etcd exited on cp3': 'kubectl etcd logs cp3 --previous --tail 50',
     'Follow the log on cp1': 'kubectl etcd logs cp1 --follow --tail 10',
   },
+  anyRole: true,
   exits: { done: 'printed' },
   run: async (
     given: Given<{ readonly previous?: boolean; readonly follow?: boolean; readonly tail?: string }>,

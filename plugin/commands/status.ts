@@ -15,6 +15,7 @@ export const status = defineCommand({
     'Add endpoints, raft terms and indexes': 'kubectl etcd status -o wide',
     'Print how many more members may fail': "kubectl etcd status -o json | jq '.quorum.canLose'",
   },
+  anyRole: true,
   exits: {
     done: 'healthy',
     degraded: 'degraded; a member or an alarm needs attention',

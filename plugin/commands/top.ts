@@ -13,6 +13,7 @@ export const top = defineCommand({
     'Find out what keeps etcd busy': 'kubectl etcd top',
     'Print the writes per second': "kubectl etcd top -o json | jq '.members[0].writesPerSecond'",
   },
+  anyRole: true,
   exits: { done: 'left, or measured' },
   run: async (given: Given<TopFlags>) => (await import('../top/run-top.ts')).runTop(given),
 });

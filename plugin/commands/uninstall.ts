@@ -5,7 +5,12 @@ export const uninstall = defineCommand({
   summary: 'Remove the agents from all nodes',
   details: 'Also deletes their DaemonSet, namespace and RBAC. Does not touch etcd or snapshots.',
   connect: 'api-server',
-  flags: { '--timeout <seconds>': { text: 'How long to wait until everything is removed', default: '120' } },
+  flags: {
+    '--timeout <time>': {
+      text: 'How long to wait until everything is removed: 5m, or a number of seconds',
+      default: '120',
+    },
+  },
   examples: { 'Remove the agents': 'kubectl etcd uninstall' },
   exits: {
     done: 'removed, or there was nothing to remove',

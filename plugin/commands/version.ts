@@ -9,6 +9,7 @@ export const version = defineCommand({
     ...outputFlag('json or yaml'),
   },
   examples: { 'Check that all agents have the version of the plugin': 'kubectl etcd version' },
+  anyRole: true,
   exits: {
     done: 'all have the same version',
     degraded: 'an agent is missing, silent or of another version',

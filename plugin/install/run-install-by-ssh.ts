@@ -1,4 +1,4 @@
-import { exitCode, type ExitCode } from '../../core/failure.ts';
+import { exitCode, wrongUsage, type ExitCode } from '../../core/failure.ts';
 import { shell } from '../../core/shell.ts';
 import { lifeFlag } from '../access/life-flag.ts';
 import type { CommandContext } from '../context.ts';
@@ -11,6 +11,7 @@ import { bringAgents } from './bring-agents.ts';
 import { checkedClusterName } from './objects.ts';
 import { showOutcome } from './outcome.ts';
 import type { InstallFlags } from './run-install.ts';
+import { checkBackupFlags } from './set-up-backups.ts';
 import { isAgent } from './wait-for-agents.ts';
 
 /**
@@ -24,6 +25,13 @@ export async function runInstallBySsh(options: {
 }): Promise<ExitCode> {
   const { destinations, flags, context } = options;
   const { terminal, signal } = context;
+  if (flags.backupTo !== undefined)
+    throw wrongUsage({
+      reason: 'wrong-usage',
+      what: '--backup-to cannot be combined with --ssh',
+      next: 'install without --backup-to; once the API server is back: kubectl etcd install --backup-to URL',
+    });
+  checkBackupFlags(flags);
   const lifeSeconds = lifeFlag(flags.life);
   if (flags.name !== undefined) checkedClusterName(flags.name);
   using progress = new Progress(terminal, `logging in to ${destinations.join(', ')}`);

@@ -3,18 +3,20 @@ import { dirname, join } from 'node:path';
 import { schedulesReply } from '../../core/backup/messages.ts';
 import { backupPath } from '../../core/backup/paths.ts';
 import { defined } from '../../core/defined.ts';
-import { exitCode, systemCode, wrongUsage, type ExitCode, type Failure } from '../../core/failure.ts';
+import { exitCode, Failure, systemCode, wrongUsage, type ExitCode } from '../../core/failure.ts';
 import { readIdentityFile } from '../../core/seal/identity.ts';
 import { newIdentity, recipientsOf } from '../../core/seal/new-identity.ts';
 import { parseStoreUrl } from '../../core/store/parse-store-url.ts';
-import { accessDirectory } from '../link/access-directory.ts';
+import { accessDirectory, keyFileEnding } from '../link/access-directory.ts';
 import { askAny } from '../link/ask-agents.ts';
 import type { Reach } from '../link/reach.ts';
+import { cronEvery } from '../schedule/every.ts';
+import { runScheduleRun } from '../schedule/run-run.ts';
 import { runScheduleSet } from '../schedule/run-set.ts';
+import { backupStates, newestVerifiedOf } from '../status/backup-states.ts';
 import { knownStores } from '../store/known-stores.ts';
 import { runStoreAdd } from '../store/run-add.ts';
-import { cronEvery } from './every.ts';
-import type { CommandContext } from '../context.ts';
+import type { CommandContext, CommandInput } from '../context.ts';
 
 /** Of the store and of the schedule: whoever wants more than one gives names. */
 const name = 'main';
@@ -56,7 +58,7 @@ function onThisMachine(url: string): Failure {
   });
 }
 
-/** Creates store, schedule and encryption in one go. Without a recipient, creates a key beside the access file, and nowhere else. */
+/** Creates store, schedule and encryption, and takes the first backup. Without a recipient, creates a key beside the access file, and nowhere else. */
 export async function setUpBackups(options: {
   readonly url: string;
   readonly flags: BackupFlags;
@@ -109,12 +111,28 @@ export async function setUpBackups(options: {
     terminal.note(
       `Backups are encrypted. Only the key in ${key.path}${key.isNew ? ', which is new,' : ''} can decrypt them: keep a copy outside this machine and this cluster.`,
     );
-  return Math.max(stored, scheduled) === exitCode.done ? exitCode.done : exitCode.degraded;
+  const hasBackup = isScheduled && newestVerifiedOf((await backupStates(reach, signal)).states) !== undefined;
+  const backedUp = hasBackup ? exitCode.done : await firstBackup({ flags: {}, ...common });
+  return Math.max(stored, scheduled, backedUp) === exitCode.done ? exitCode.done : exitCode.degraded;
+}
+
+/** A failure is only a warning, because the agents are installed and the schedule will try again. */
+async function firstBackup(input: CommandInput): Promise<ExitCode> {
+  const { terminal, signal } = input.context;
+  try {
+    return await runScheduleRun({ ...input, name });
+  } catch (thrown) {
+    signal.throwIfAborted();
+    if (!(thrown instanceof Failure)) throw thrown;
+    terminal.note(`warning: the first backup failed: ${thrown.message}`);
+    terminal.note(`  next  ${thrown.next ?? `kubectl etcd store test ${name}`}`);
+    return exitCode.degraded;
+  }
 }
 
 /** As age-keygen writes it. One that is there is taken: older backups are encrypted to it. */
 async function keyIn(directory: string, clusterName: string) {
-  const path = join(directory, `${clusterName}.agekey`);
+  const path = join(directory, `${clusterName}${keyFileEnding}`);
   try {
     await mkdir(dirname(path), { recursive: true, mode: 0o700 });
     await using file = await open(path, 'wx', 0o600);

@@ -1,12 +1,13 @@
 import { wrongUsage } from '../../core/failure.ts';
+import { parseDuration } from '../report/time-flag.ts';
 
-/** `--timeout` in seconds, as milliseconds. @throws {Failure} `bad-timeout`. */
+/** `--timeout` in milliseconds. A number without a unit means seconds. @throws {Failure} `bad-timeout`. */
 export function timeoutFlag(text: string): number {
-  const seconds = Number(text.replace(/s$/, ''));
+  const seconds = parseDuration(text) ?? Number(text);
   if (Number.isFinite(seconds) && seconds > 0 && seconds <= 86_400) return seconds * 1000;
   throw wrongUsage({
     reason: 'bad-timeout',
-    what: `--timeout takes seconds, not "${text}"`,
-    next: '--timeout 120',
+    what: `--timeout takes a duration of up to one day, not "${text}"`,
+    next: '--timeout 2m',
   });
 }

@@ -27,6 +27,15 @@ export function usualAccessPath(clusterName: string): string {
   return join(accessDirectory(), `${clusterName}.json`);
 }
 
+/** The ending of the age keys that `install --backup-to` saves beside the access files. */
+export const keyFileEnding = '.agekey';
+
+/** Those of all clusters: the cluster may be gone or renamed when its backup is needed. */
+export async function savedKeyFiles(directory = accessDirectory()): Promise<string[]> {
+  const names = await readdir(directory).catch(() => []);
+  return names.filter((name) => name.endsWith(keyFileEnding)).map((name) => join(directory, name));
+}
+
 /** Who somebody is who names himself nothing else: `anna@laptop`. */
 export function usualHolder(): string {
   let user = 'somebody';

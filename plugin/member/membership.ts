@@ -45,10 +45,15 @@ export async function lookAtMembers(
   const { surveys, unreached } = await surveyNodes(reach, signal);
   const answering = new Set(surveys.flatMap(({ node, status }) => (status === undefined ? [] : [node])));
   const asked = { ...reach, nodes: reach.nodes.filter(({ name }) => answering.has(name) && !wiped.includes(name)) };
+  return { nodes: reach.nodes, surveys, unreached, views: await viewsOf(asked, signal) };
+}
+
+/** Each member's list of members, by node. Leaves out nodes that do not answer. */
+export async function viewsOf(reach: Reach, signal: AbortSignal): Promise<Map<string, MembersReply>> {
   const views = new Map<string, MembersReply>();
-  for (const [node, answer] of await askEach(asked, { target: path.members, schema: membersReply }, signal))
+  for (const [node, answer] of await askEach(reach, { target: path.members, schema: membersReply }, signal))
     if (!(answer instanceof Failure)) views.set(node, answer);
-  return { nodes: reach.nodes, surveys, unreached, views };
+  return views;
 }
 
 /** The members, as a quorum outside the node `without` lists them. @throws {Failure} `no-quorum`, `only-member`, `two-clusters`; exit code 5. */
@@ -140,13 +145,16 @@ function noQuorum(look: MembersLook, without: string | undefined): Failure {
   return refusal({
     reason: 'no-quorum',
     what: `no member${without === undefined ? '' : ' on another node'} confirms reads: changing members requires a quorum`,
-    why: others
-      .map(({ node, silent, noEtcd }) =>
-        views.has(node)
-          ? `${node}: no quorum`
-          : `${node}: ${silent?.why ?? silent?.what ?? noEtcd?.what ?? 'it does not answer'}`,
-      )
-      .join('\n'),
+    why:
+      others.length === 0
+        ? undefined
+        : others
+            .map(({ node, silent, noEtcd }) =>
+              views.has(node)
+                ? `${node}: no quorum`
+                : `${node}: ${silent?.why ?? silent?.what ?? noEtcd?.what ?? 'it does not answer'}`,
+            )
+            .join('\n'),
     next: 'nothing was touched; kubectl etcd status',
   });
 }

@@ -2,13 +2,13 @@ import { exitCode, Failure, type ExitCode } from '../../core/failure.ts';
 import { membersReply, type MembersReply } from '../../core/protocol/messages.ts';
 import { path } from '../../core/protocol/paths.ts';
 import { wantsUserText } from '../../core/protocol/wants-user.ts';
-import { askAny } from '../link/ask-agents.ts';
+import { askAny, isForbidden } from '../link/ask-agents.ts';
 import type { Reach } from '../link/reach.ts';
 import { formatNames, formatValue, parseOutputFormat } from '../report/output.ts';
 import { Progress } from '../report/progress.ts';
 import { renderTable, type Column } from '../report/table.ts';
 import { formatSize } from '../report/units.ts';
-import { lookAtMembers, readMembership, type MembersLook, type PlacedMember } from './membership.ts';
+import { lookAtMembers, readMembership, viewsOf, type MembersLook, type PlacedMember } from './membership.ts';
 import type { CommandContext, CommandInput } from '../context.ts';
 
 /** A line of `member list`: what etcdctl shows, with the node. */
@@ -75,7 +75,11 @@ async function listed(open: () => Promise<Reach>, { terminal, signal }: CommandC
   using progress = new Progress(terminal, 'connecting to the nodes');
   const reach = await open();
   progress.wait(`asking ${reach.nodes.length} nodes`);
-  const look = await lookAtMembers(reach, signal);
+  const look = await lookAtMembers(reach, signal).catch(async (thrown: unknown): Promise<MembersLook> => {
+    if (!isForbidden(thrown)) throw thrown;
+    // Only admins may survey the nodes, but every role may ask for the members.
+    return { nodes: reach.nodes, surveys: [], unreached: new Map(), views: await viewsOf(reach, signal) };
+  });
   try {
     return readMembership(look);
   } catch (thrown) {

@@ -1,16 +1,31 @@
 import { exitCode, Failure } from '../../core/failure.ts';
 
-const secondsOf: Readonly<Record<string, number>> = { s: 1, m: 60, h: 3_600, d: 86_400, w: 7 * 86_400 };
+const secondsOf: Readonly<Record<string, number>> = {
+  s: 1,
+  m: 60,
+  min: 60,
+  h: 3_600,
+  d: 86_400,
+  w: 7 * 86_400,
+  y: 365 * 86_400,
+};
 
-/** `15d`, `12h`, `5m` in seconds. @throws {Failure} `bad-time`, exit code 2. */
+/** The duration syntax of every flag: `90s`, `1.5h`, `1h30m`, `15d`, `2w`, `1y`. @returns seconds, or undefined if the text is no duration. */
+export function parseDuration(text: string): number | undefined {
+  const parts = [...text.matchAll(/(\d{1,6}(?:\.\d{1,3})?)(min|[smhdwy])/g)];
+  if (text === '' || parts.map(([part]) => part).join('') !== text) return undefined;
+  const seconds = parts.reduce((sum, [, count, unit = '']) => sum + Number(count) * (secondsOf[unit] ?? NaN), 0);
+  // In floating point, 1.1h would be 3960.0000000000005 seconds.
+  return Math.round(seconds * 1000) / 1000;
+}
+
+/** A positive duration in whole seconds. @throws {Failure} `bad-time`, exit code 2. */
 export function timeFlag(flag: string, text: string): number {
-  const [, count = '', unit = ''] = /^(\d{1,6})([smhdw])$/.exec(text) ?? [];
-  const seconds = Number(count) * (secondsOf[unit] ?? 0);
-  if (seconds > 0) return seconds;
+  const seconds = parseDuration(text) ?? 0;
+  if (seconds > 0 && Number.isInteger(seconds)) return seconds;
   throw new Failure({
     reason: 'bad-time',
-    what: `${flag} takes a number with s, m, h, d or w, not "${text}"`,
-    next: `${flag} 15d`,
+    what: `${flag} takes a duration such as 90s, 5m, 1h30m, 15d, 2w or 1y, not "${text}"`,
     exit: exitCode.usage,
   });
 }

@@ -3,6 +3,8 @@ import type { RuleFlags } from '../store/rule-flags.ts';
 export interface SetFlags extends RuleFlags {
   /** Needed for a new one; else as before, like all that is not mentioned. */
   readonly cron?: string;
+  /** A simpler way to give `cron`. */
+  readonly every?: string;
   readonly store?: string;
   /** False where --no-increments was given. */
   readonly increments?: string | false;

@@ -3,7 +3,7 @@ import { Ticks } from '../../core/backup/cron.ts';
 import { scheduleReply, schedulesReply } from '../../core/backup/messages.ts';
 import { backupPath } from '../../core/backup/paths.ts';
 import { scheduleWish, type ScheduleWish } from '../../core/backup/schedule.ts';
-import { exitCode, Failure, type ExitCode } from '../../core/failure.ts';
+import { exitCode, Failure, wrongUsage, type ExitCode } from '../../core/failure.ts';
 import { usualHolder } from '../link/access-directory.ts';
 import { askAny } from '../link/ask-agents.ts';
 import { noteUnreached } from '../link/unreached.ts';
@@ -18,6 +18,7 @@ import type { StoreDefinition } from '../../core/store/definition.ts';
 import { rulesOf, rulesText } from '../store/rule-flags.ts';
 import { webhooksOf } from './webhooks.ts';
 import { shownSchedule } from '../../core/backup/notify-url.ts';
+import { cronEvery } from './every.ts';
 import { hasPkiToSave } from './pki-by-default.ts';
 import { changesOf, tooOften } from './show-change.ts';
 import { timeFlag } from '../report/time-flag.ts';
@@ -32,7 +33,7 @@ export async function runScheduleSet(
   const { terminal, signal } = context;
   const format = parseOutputFormat(flags.output, ['json', 'yaml']);
   // What is wrong with a new one is said without asking anybody.
-  if (flags.cron !== undefined && flags.store !== undefined) await wishOf(options.name, flags);
+  if (cronOf(flags) !== undefined && flags.store !== undefined) await wishOf(options.name, flags);
   const open = once(options.open);
   using progress = new Progress(terminal, 'connecting to the cluster');
   const known = { target: backupPath.schedules, schema: schedulesReply };
@@ -104,7 +105,8 @@ export async function wishOf(name: string, flags: SetFlags, before?: ScheduleWis
       next: 'kubectl etcd schedule list shows the schedules',
       exit: exitCode.usage,
     });
-  const { cron = before?.cron, store = before?.store, timeZone = before?.timeZone, jitter, timeout } = flags;
+  const cron = cronOf(flags) ?? before?.cron;
+  const { store = before?.store, timeZone = before?.timeZone, jitter, timeout } = flags;
   if (cron === undefined || store === undefined) throw withoutTime(name);
   const zone = timeZone === undefined ? {} : { timeZone };
   new Ticks({ cron, ...zone });
@@ -149,6 +151,17 @@ export function stillEncrypted(
   return { ...wish, encryptTo: [...was] };
 }
 
+/** @throws {Failure} `wrong-usage`, `bad-time`; exit code 2. */
+function cronOf({ cron, every }: SetFlags): string | undefined {
+  if (every === undefined) return cron;
+  if (cron === undefined) return cronEvery(every);
+  throw wrongUsage({
+    reason: 'wrong-usage',
+    what: '--every and --cron both say when to back up',
+    next: 'omit one of them',
+  });
+}
+
 /** @throws {Failure} `bad-time`, exit code 2. */
 function incrementsOf(text: string | undefined): number | undefined {
   if (text === undefined) return undefined;
@@ -179,7 +192,7 @@ function withoutTime(name: string): Failure {
   return new Failure({
     reason: 'wrong-usage',
     what: `schedule ${name} does not exist, and a new one needs a time and a store`,
-    next: `kubectl etcd schedule set ${name} --cron "0 */2 * * *" --store NAME`,
+    next: `kubectl etcd schedule set ${name} --every 2h --store NAME`,
     exit: exitCode.usage,
   });
 }

@@ -1,6 +1,8 @@
 import { Failure } from '../../core/failure.ts';
+import { openAgeHeader } from '../../core/seal/age-header.ts';
 import { parseIdentities, readIdentityFile } from '../../core/seal/identity.ts';
 import type { Identities } from '../../core/seal/unseal.ts';
+import { savedKeyFiles } from '../link/access-directory.ts';
 import { askSecret } from '../report/ask-secret.ts';
 import type { CommandContext } from '../context.ts';
 
@@ -9,16 +11,46 @@ type Asking = Pick<CommandContext, 'terminal' | 'signal'>;
 const mostTries = 3;
 
 /**
- * What opens an encrypted snapshot: the files of `--identity`, read now; without any the person at the terminal is asked, once, when something turns out to be encrypted.
+ * The keys that decrypt a snapshot or bundle. Reads the files of `--identity` now. Without any, waits until something turns out to be encrypted,
+ * then tries the keys that `install` saved, and asks at the terminal, once, if none fits.
  * @throws {Failure} what readIdentityFile throws.
  */
 export async function identitiesFrom(files: readonly string[] = [], asking: Asking): Promise<Identities> {
   if (files.length > 0) return (await Promise.all(files.map((file) => readFile(file, asking)))).flat();
+  let saved: Promise<readonly string[]> | undefined;
   let asked: Promise<readonly string[]> | undefined;
-  return () => (asked ??= askForIdentity(asking));
+  return async (header) => {
+    const keys = await (saved ??= savedKeys(asking));
+    if (keys.length > 0 && (header === undefined || (await fits(keys, header)))) return keys;
+    return await (asked ??= askForIdentity(asking));
+  };
 }
 
-/** Nobody to ask, or no answer: none, and whoever wants to open something says how to name a file. */
+/** Skips a file that cannot be used: it may belong to another cluster. */
+async function savedKeys(asking: Asking): Promise<readonly string[]> {
+  const keys: string[] = [];
+  for (const file of await savedKeyFiles())
+    try {
+      keys.push(...(await readFile(file, asking)));
+    } catch (thrown) {
+      asking.signal.throwIfAborted();
+      if (!(thrown instanceof Failure)) throw thrown;
+      asking.terminal.note(`warning: skipping a saved key: ${thrown.message}`);
+    }
+  return keys;
+}
+
+async function fits(keys: readonly string[], header: Buffer): Promise<boolean> {
+  try {
+    await openAgeHeader(header, keys);
+    return true;
+  } catch (thrown) {
+    if (thrown instanceof Failure && thrown.reason === 'seal-wrong-identity') return false;
+    throw thrown;
+  }
+}
+
+/** Returns no keys without a terminal or an answer. Decryption then fails and points to `--identity`. */
 async function askForIdentity(asking: Asking): Promise<readonly string[]> {
   for (let tries = 1; ; tries += 1) {
     const answer = await askSecret(

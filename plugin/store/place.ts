@@ -1,6 +1,6 @@
 /** What a person may write where a store or a snapshot is wanted. Pure: nothing is opened here. */
 import { exitCode, Failure } from '../../core/failure.ts';
-import { timeFlag } from '../report/time-flag.ts';
+import { parseDuration } from '../report/time-flag.ts';
 
 /** A store: the name under which it was defined, or where it lies; `only` where nobody has said which: there may be one alone. */
 export type Place =
@@ -77,11 +77,7 @@ export function timeOfLatest(name: string): { readonly beforeMs?: number } | und
   const [, text] = /^latest@(.*)$/.exec(name) ?? [];
   if (text === undefined) return undefined;
   const isTime = /^\d{4}-\d\d-\d\dT\d\d:\d\d(:\d\d(\.\d+)?)?(Z|[+-]\d\d:\d\d)$/.test(text);
-  const beforeMs = isTime
-    ? Date.parse(text)
-    : /^\d+[smhdw]$/.test(text)
-      ? Date.now() - timeFlag(name, text) * 1000
-      : NaN;
+  const beforeMs = isTime ? Date.parse(text) : Date.now() - (parseDuration(text) ?? NaN) * 1000;
   if (!Number.isNaN(beforeMs)) return { beforeMs };
   throw new Failure({
     reason: 'bad-time',

@@ -6,6 +6,7 @@ import { keyWrite, writesPath } from '../../core/protocol/key-changes.ts';
 import { logsPath } from '../../core/protocol/paths.ts';
 import { BusyWriters, type BusyWriter } from '../keys/busy-writers.ts';
 import type { AgentSession } from '../link/agent-session.ts';
+import { isForbidden } from '../link/ask-agents.ts';
 import { jsonLines } from '../link/json-lines.ts';
 import { openSession, type NodeView, type Reach } from '../link/reach.ts';
 import { openMember } from '../look/choose-member.ts';
@@ -32,14 +33,18 @@ export class Following implements Disposable {
   #before: readonly BusyWriter[] | undefined;
   /** The newest first. */
   slowRequests: readonly SlowRequest[] = [];
+  /** Set if the access file's role may not see the writers. */
+  whyNoWriters: string | undefined;
 
   constructor(reach: Reach, { etcdPrefix, signal }: { readonly etcdPrefix: string; readonly signal: AbortSignal }) {
     this.#reach = reach;
     this.#etcdPrefix = etcdPrefix;
     this.#writers = new BusyWriters(etcdPrefix);
     this.#signal = AbortSignal.any([signal, this.#ended.signal]);
-    // Whoever may not read keys, or has no log, sees the rest all the same.
-    void this.#followWrites().catch(() => undefined);
+    // The rates are worth showing even without the writers or the log.
+    void this.#followWrites().catch((thrown: unknown) => {
+      if (isForbidden(thrown)) this.whyNoWriters = thrown.what;
+    });
     for (const node of reach.nodes) void this.#followLog(node).catch(() => undefined);
   }
 

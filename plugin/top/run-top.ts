@@ -1,4 +1,5 @@
 import { setTimeout as sleep } from 'node:timers/promises';
+import { defined } from '../../core/defined.ts';
 import { exitCode, type ExitCode } from '../../core/failure.ts';
 import type { CommandInput } from '../context.ts';
 import { formatValue, parseOutputFormat } from '../report/output.ts';
@@ -32,8 +33,14 @@ export async function runTop({ flags, context, open }: CommandInput<TopFlags>): 
     const after = await following.loads();
     const members = measure(before, after);
     before = after;
-    const { slowRequests } = following;
-    return { cluster: reach.cluster.name, members, writers: following.writers(), slowRequests };
+    const { slowRequests, whyNoWriters } = following;
+    return {
+      cluster: reach.cluster.name,
+      members,
+      writers: following.writers(),
+      slowRequests,
+      ...defined({ whyNoWriters }),
+    };
   };
   if (format !== 'table' || !terminal.canTakeScreen) {
     const document = await look(sampleMs);

@@ -12,6 +12,8 @@ export interface TopDocument {
   readonly members: readonly MemberRates[];
   readonly writers: readonly BusyWriter[];
   readonly slowRequests: readonly SlowRequest[];
+  /** Set if `writers` is empty because of the access file's role. */
+  readonly whyNoWriters?: string;
 }
 
 const mostWriters = 10;
@@ -83,6 +85,7 @@ export function topLines(
     '',
     ...renderTable(members, rows, options),
     ...(busy.length === 0 ? [] : ['', ...renderTable(writers, busy, options)]),
+    ...(document.whyNoWriters === undefined ? [] : ['', `Top writers are not shown: ${document.whyNoWriters}`]),
     ...(complaints.length === 0 ? [] : ['', ...renderTable(slow, complaints, options)]),
   ];
 }

@@ -1,7 +1,16 @@
 /** `install --backup-to` after the agents answer: a real etcd and its agent, and a directory of the node as the store. */
 import { afterAll, beforeAll, expect, test } from '@jest/globals';
 import { once } from 'node:events';
-import { mkdtempSync, readdirSync, readFileSync, renameSync, rmSync, statSync, writeFileSync } from 'node:fs';
+import {
+  mkdirSync,
+  mkdtempSync,
+  readdirSync,
+  readFileSync,
+  renameSync,
+  rmSync,
+  statSync,
+  writeFileSync,
+} from 'node:fs';
 import { createServer } from 'node:http';
 import type { AddressInfo } from 'node:net';
 import { join } from 'node:path';
@@ -10,6 +19,7 @@ import { json, text } from 'node:stream/consumers';
 import { unknown } from 'valibot';
 import { accessPath } from '../../core/access/paths.ts';
 import { backupPath } from '../../core/backup/paths.ts';
+import { newIdentity } from '../../core/seal/new-identity.ts';
 import { parseManifest } from '../../core/snapshot/manifest.ts';
 import { setUpBackups, type BackupFlags } from '../../plugin/install/set-up-backups.ts';
 import { reachByAccessFile } from '../../plugin/link/access-file.ts';
@@ -21,6 +31,8 @@ import { startLocalCluster, type LocalCluster } from '../local/local-cluster.ts'
 import { runPlugin } from '../local/run-plugin.ts';
 import { expectCode } from '../local/expect-code.ts';
 
+/** Where install saves its key, below the home directory. */
+const keys = '.kube/kubectl-etcd';
 let work: string;
 let cluster: LocalCluster;
 beforeAll(async () => {
@@ -38,7 +50,7 @@ async function setUp(flags: BackupFlags): Promise<{ readonly exit: number; reado
   const [stdout, stderr] = [new PassThrough(), new PassThrough()];
   const terminal = new Terminal({ stdin: new PassThrough(), stdout, stderr, env: {} });
   const exit = await setUpBackups({
-    ...{ url: `node://${work}/store`, flags, clusterName: 'prod', directory: join(work, 'keys') },
+    ...{ url: `node://${work}/store`, flags, clusterName: 'prod', directory: join(work, keys) },
     reach: await reachByAccessFile(cluster.accessFile, signal),
     context: { terminal, signal, environment: {}, run: () => Promise.resolve() },
   });
@@ -47,24 +59,36 @@ async function setUp(flags: BackupFlags): Promise<{ readonly exit: number; reado
   stderr.end();
   return { exit, said: (await text(stdout)) + (await text(stderr)) };
 }
-const plugin = (...argv: string[]) => runPlugin(argv, { environment: cluster.environment, cwd: work });
-const key = () => readFileSync(join(work, 'keys/prod.agekey'), 'utf8');
+const plugin = (...argv: string[]) =>
+  runPlugin(argv, { environment: { ...cluster.environment, HOME: work }, cwd: work });
+const key = () => readFileSync(join(work, keys, 'prod.agekey'), 'utf8');
 
-test('a store, a schedule and a new key: the first backup is encrypted, and that key opens it', async () => {
+test('takes an encrypted backup right away, which commands open without --identity', async () => {
   const { exit, said } = await setUp({ every: '2h' });
   expect(exit).toBe(0);
   expect(said).toMatch(/Schedule main is set: 0 \*\/2 \* \* \*[^]*Only the key in \S+prod\.agekey, which is new,/);
   expect(said).not.toContain('AGE-SECRET-KEY');
-  expect(statSync(join(work, 'keys/prod.agekey')).mode & 0o777).toBe(0o600);
-  expectCode(await plugin('schedule', 'run', 'main'), 0);
+  expect(statSync(join(work, keys, 'prod.agekey')).mode & 0o777).toBe(0o600);
   expect(readdirSync(join(work, 'store'), { recursive: true }).join()).toMatch(/\.db\.zst\.age/);
-  const verified = await plugin('snapshot', 'verify', 'latest', '--store', 'main', '--identity', 'keys/prod.agekey');
+  const verified = await plugin('snapshot', 'verify', 'latest', '--store', 'main');
   expect(verified).toMatchObject({ code: 0, stdout: expect.stringContaining('is intact and unaltered') as unknown });
 }, 120_000);
 
+test('uses a saved key only if it fits, and skips one that is unusable', async () => {
+  const home = join(work, 'other-home');
+  mkdirSync(join(home, keys), { recursive: true });
+  writeFileSync(join(home, keys, 'broken.agekey'), 'no key', { mode: 0o600 });
+  writeFileSync(join(home, keys, 'staging.agekey'), (await newIdentity()).text, { mode: 0o600 });
+  const environment = { ...cluster.environment, HOME: home };
+  const status = () => runPlugin(['snapshot', 'status', 'latest', '-v'], { environment, cwd: work });
+  expect(await status()).toMatchObject({ code: 2, stderr: expect.stringContaining('seal-identity-needed') });
+  writeFileSync(join(home, keys, 'renamed.agekey'), key(), { mode: 0o600 });
+  expect(await status()).toMatchObject({ code: 0, stderr: expect.stringContaining('broken.agekey') });
+}, 60_000);
+
 test('again, more often: the schedule follows, store and key stay', async () => {
   const before = key();
-  expect(await setUp({ every: '30m' })).toMatchObject({ exit: 0 });
+  expect(await setUp({ every: '30m' })).toMatchObject({ exit: 0, said: expect.not.stringContaining('Saved') });
   expect((await plugin('schedule', 'list')).stdout).toMatch(/^main +\*\/30 \* \* \* \*/m);
   expect((await plugin('store', 'list', '-o', 'json')).stdout).toContain(/age1\w+/.exec(before)?.[0]);
   expect(key()).toBe(before);
@@ -163,7 +187,6 @@ test('with increments each minute can be restored, and nothing is deleted that o
     await until('an increment has it', isThere, { timeoutMs: 150_000 });
     return found()?.time ?? '';
   };
-  const key = ['--identity', 'keys/prod.agekey'];
   await done('schedule', 'set', 'main', '--increments', '1m', '--jitter', '0', '--keep-all', '--keep-last', '1');
   const first = (await done('schedule', 'run', 'main', '-o', 'name')).replace('snapshot/', '');
   const time = await saved('value-one');
@@ -173,7 +196,7 @@ test('with increments each minute can be restored, and nothing is deleted that o
   const left = manifests().map(({ stored }) => stored?.name ?? '');
   expect(left).not.toContain(first);
   expect(left.filter((name) => name.includes('.inc.')).length).toBeGreaterThan(1);
-  for (const name of left) await done('snapshot', 'verify', name, '--store', 'main', ...key);
+  for (const name of left) await done('snapshot', 'verify', name, '--store', 'main');
 
   const etcdutl = join(await directoryOfEtcd(), 'etcdutl');
   for (const [which, has] of [
@@ -181,7 +204,7 @@ test('with increments each minute can be restored, and nothing is deleted that o
     ['latest', [true, true]],
   ] as const) {
     const folder = `./exported-${has[1]}/`;
-    const how = ['--compress', 'none', '-o', 'json', ...key];
+    const how = ['--compress', 'none', '-o', 'json'];
     const imported = await done('snapshot', 'import', `node://${work}/store/${which}`, folder, ...how);
     const { revision, stored } = JSON.parse(imported) as { revision: number; stored: { name: string } };
     const file = join(work, folder, stored.name);
@@ -189,7 +212,7 @@ test('with increments each minute can be restored, and nothing is deleted that o
     expect(['value-one', 'value-two'].map((value) => readFileSync(file).includes(value))).toEqual(has);
   }
   // One that somebody asks for counts for the schedule whose newest backup it is.
-  await done('drill', 'latest', ...key);
+  await done('drill', 'latest');
   expect(JSON.parse(await done('schedule', 'status', '-o', 'json'))).toMatchObject({
     schedules: [{ name: 'main', lastDrill: { result: 'done' } }],
   });

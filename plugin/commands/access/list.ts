@@ -7,6 +7,7 @@ export const list = defineCommand({
   details: 'Shows the owner of each file, who issued it, when it expires, and whether it was revoked.',
   flags: outputFlag('json, yaml or name'),
   examples: { 'See who can reach the agents': 'kubectl etcd access list' },
+  anyRole: true,
   exits: { done: 'listed' },
   run: async (given: Given<{ readonly output?: string }>) =>
     (await import('../../access/run-list.ts')).runAccessList(given),

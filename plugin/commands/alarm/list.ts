@@ -6,6 +6,7 @@ export const list = defineCommand({
   summary: 'List alarms, and whether their cause is gone',
   flags: { ...etcdFlag, ...outputFlag('json or yaml') },
   examples: { 'Find out why etcd refuses writes': 'kubectl etcd alarm list' },
+  anyRole: true,
   exits: { done: 'no alarms', degraded: 'an alarm is raised' },
   run: async (given: Given<{ readonly output?: string }>) =>
     (await import('../../alarm/run-alarm.ts')).runAlarmList(given),

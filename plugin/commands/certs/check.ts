@@ -11,6 +11,7 @@ export const check = defineCommand({
     'Check all certificates': 'kubectl etcd certs check',
     'Print how many days are left': "kubectl etcd certs check -o json | jq '[.certificates[].daysLeft] | min'",
   },
+  anyRole: true,
   exits: {
     done: 'all certificates are valid',
     failed: 'one has expired, is missing, or does not match its key or authority',

@@ -10,6 +10,7 @@ export const list = defineCommand({
     'List all members': 'kubectl etcd member list',
     'Add their URLs': 'kubectl etcd member list -o wide',
   },
+  anyRole: true,
   exits: { done: 'listed' },
   run: async (given: Given<{ readonly output?: string }>) =>
     (await import('../../member/run-list.ts')).runMemberList(given),

@@ -6,6 +6,7 @@ export const list = defineCommand({
   summary: 'List schedules, with their times, stores and rules',
   flags: outputFlag('json, yaml or name'),
   examples: { 'List all schedules': 'kubectl etcd schedule list' },
+  anyRole: true,
   exits: { done: 'listed' },
   run: async (given: Given<{ readonly output?: string }>) =>
     (await import('../../schedule/run-list.ts')).runScheduleList(given),

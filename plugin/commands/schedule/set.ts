@@ -7,12 +7,13 @@ import { scheduleArgument } from './flags.ts';
 export const set = defineCommand({
   name: 'set',
   summary: 'Create or change a schedule',
-  details: `Changes only what you pass. A new schedule needs --cron.
+  details: `Changes only what you pass. A new schedule needs --every or --cron.
 
 A snapshot stays as long as any of the --keep and --max rules keeps it. Without rules nothing is deleted, and the newest verified snapshot never is.`,
   arguments: scheduleArgument,
   flags: {
     ...retentionFlags,
+    '--every <time>': 'How often to back up: 30m, 2h, 1d',
     '--cron <expression>': 'When to back up: minute, hour, day, month, weekday, as in crontab',
     '--increments <time>': 'Also save the changes between full backups, this often: 1m to 5m',
     '--no-increments': 'Take only full backups',
@@ -42,7 +43,7 @@ A snapshot stays as long as any of the --keep and --max rules keeps it. Without 
   },
   examples: {
     'Back up every two hours; keep the last three, and daily and weekly ones':
-      'kubectl etcd schedule set main --cron "0 */2 * * *" --store offsite --keep-last 3 --keep-daily 7 --keep-weekly 4',
+      'kubectl etcd schedule set main --every 2h --store offsite --keep-last 3 --keep-daily 7 --keep-weekly 4',
     'Tell a Slack channel when backups fail': 'kubectl etcd schedule set main --notify slack-webhook.txt',
     'Save what has changed every five minutes, and all of it every night':
       'kubectl etcd schedule set main --cron "0 3 * * *" --increments 5m',

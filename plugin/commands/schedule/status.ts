@@ -11,6 +11,7 @@ export const status = defineCommand({
     'Check the backups': 'kubectl etcd schedule status',
     'Check them from a monitoring system': 'kubectl etcd schedule status -o json',
   },
+  anyRole: true,
   exits: {
     done: 'all schedules are on time',
     degraded: 'a backup is overdue or holds far less than the one before, or an agent does not answer',

@@ -2,6 +2,8 @@ import { describe, expect, test } from '@jest/globals';
 import fc from 'fast-check';
 import { Failure } from '../../../core/failure.ts';
 import { rulesOf, rulesText } from '../../../plugin/store/rule-flags.ts';
+import { lifeFlag } from '../../../plugin/access/life-flag.ts';
+import { timeoutFlag } from '../../../plugin/install/timeout-flag.ts';
 import { stillEncrypted, wishOf } from '../../../plugin/schedule/run-set.ts';
 import { changesOf, tooOften } from '../../../plugin/schedule/show-change.ts';
 import { sizeFlag, timeFlag, timeText } from '../../../plugin/report/time-flag.ts';
@@ -12,12 +14,33 @@ test.each([
   ['5m', 300],
   ['90s', 90],
   ['2w', 14 * 86_400],
+  ['1y', 365 * 86_400],
+  ['30min', 1_800],
+  ['1h30m', 5_400],
+  ['1.1h', 3_960],
 ])('a time %s', (text, seconds) => {
   expect(timeFlag('--max-age', text)).toBe(seconds);
 });
 
-test.each(['', '15', 'd', '0d', '-1d', '1.5h', '15 d', '15d ', '1y', '9999999d'])('no time %j', (text) => {
-  expect(() => timeFlag('--max-age', text)).toThrow(expect.objectContaining({ reason: 'bad-time', exit: 2 }));
+test.each(['', '15', 'd', '0d', '-1d', '1.5s', '15 d', '15d ', '1mo', '5ms', '1h30', '9999999d'])(
+  'no time %j',
+  (text) => {
+    expect(() => timeFlag('--max-age', text)).toThrow(expect.objectContaining({ reason: 'bad-time', exit: 2 }));
+  },
+);
+
+test('every flag understands the same durations', () => {
+  expect(['2m', '120', '120s', '0.5'].map(timeoutFlag)).toEqual([120_000, 120_000, 120_000, 500]);
+  expect(['2w', '1h30m'].map(lifeFlag)).toEqual([14 * 86_400, 5_400]);
+  expect(() => timeoutFlag('2x')).toThrow(expect.objectContaining({ reason: 'bad-timeout', exit: 2 }));
+  expect(() => lifeFlag('11y')).toThrow(expect.objectContaining({ reason: 'bad-life', exit: 2 }));
+});
+
+test('--every sets the cron expression, and cannot be combined with --cron', async () => {
+  const before = await wishOf('main', { every: '2h', store: 'nas' });
+  expect(before.cron).toBe('0 */2 * * *');
+  expect(await wishOf('main', { every: '30m' }, before)).toMatchObject({ cron: '*/30 * * * *' });
+  await expect(wishOf('main', { every: '2h', cron: '0 3 * * *' }, before)).rejects.toMatchObject({ exit: 2 });
 });
 
 test('a time reads as it was given', () => {

@@ -1,6 +1,6 @@
 import { expect, test } from '@jest/globals';
 import { Ticks } from '../../../core/backup/cron.ts';
-import { cronEvery } from '../../../plugin/install/every.ts';
+import { cronEvery } from '../../../plugin/schedule/every.ts';
 
 test.each([
   ['15m', 96],

@@ -1,0 +1,189 @@
+/** Runs every command with the smaller roles against a healthy cluster. Each must show the true state or name the role. */
+import { afterAll, beforeAll, describe, expect, test } from '@jest/globals';
+import { once } from 'node:events';
+import { mkdirSync, mkdtempSync, rmSync } from 'node:fs';
+import { join } from 'node:path';
+import { PassThrough } from 'node:stream';
+import type { Command } from 'commander';
+import { kubectlEtcd } from '../../plugin/commands/program.ts';
+import { Terminal } from '../../plugin/report/terminal.ts';
+import { directoryOfEtcd } from '../lab/etcd-packages.ts';
+import { expectCode } from '../local/expect-code.ts';
+import { startLocalCluster, type LocalCluster } from '../local/local-cluster.ts';
+import { runPlugin } from '../local/run-plugin.ts';
+
+const roles = ['read-only', 'backup'] as const;
+const yes = '-y --cluster-name local';
+
+/** Command lines that a role may run, with what they print for the healthy cluster. Each role may also run those of the one before. */
+const allowed: Readonly<Record<(typeof roles)[number], Readonly<Record<string, RegExp>>>> = {
+  'read-only': {
+    status: /3 of 3 healthy .* LATEST VERIFIED BACKUP/,
+    doctor: /3 of 3 members vote|^WARNING/m,
+    'member list': /(?: (?:leader|voter) +yes\n.*){3}/,
+    top: /3 of 3 members answer/,
+    check: /same data +passed[^]*\nwrites +unknown +the access file of \S+ does not allow this/,
+    'alarm list': /no alarms/,
+    'alarm disarm': /no alarms/,
+    'certs check': /certificates are fine/,
+    'logs n1 --tail 1': /"msg"/,
+    'schedule list': /^main /m,
+    'schedule status': /1 of 1 schedules on time/,
+    'access list': /^tester@local +good/m,
+    'access show': /(?: answers .*\n.*){3}/,
+    version: /^n3 +\d/m,
+    'snapshot verify a.db': /intact/,
+    'snapshot keys a.db': /./,
+  },
+  backup: {
+    'snapshot save b.db': /Saved b\.db/,
+    'snapshot diff a.db': /Brought back: +nothing/,
+    'schedule run main': /Saved .* to nas/,
+    'get /k': /value: v/,
+    'ls /': /\/k/,
+    usage: /live/,
+    'watch --for 1s': /0 writes/,
+  },
+};
+
+const onlyForAdmins = [
+  ...['save nas', 'save node:///backups', 'list', 'list node:///backups', 'copy a.db nas', 'import a.db nas'].map(
+    (line) => `snapshot ${line}`,
+  ),
+  ...['verify', 'status', 'objects', 'keys', 'usage'].map((name) => `snapshot ${name} latest`),
+  'snapshot get latest cm/a',
+  'snapshot put-back cm/a --snapshot latest',
+  `snapshot delete nas a.db ${yes}`,
+  `snapshot prune --keep-last 1 ${yes}`,
+  ...['add other node:///backups', 'list', 'test', 'test node:///backups', `remove nas ${yes}`].map(
+    (line) => `store ${line}`,
+  ),
+  'schedule set main --keep-last 1',
+  'schedule remove main',
+  'drill',
+  'drill a.db',
+  'bundle show latest',
+  'bundle extract latest pki',
+  `restore a.db ${yes}`,
+  `recover ${yes}`,
+  ...['rejoin', 'add', 'replace', 'remove'].map((name) => `member ${name} n2 ${yes}`),
+  'member move-leader n2',
+  'member promote n2',
+  'operation list',
+  'operation show r-7kq2m',
+  ...['resume', 'rollback', 'abandon'].map((name) => `operation ${name} r-7kq2m ${yes}`),
+  'kept list',
+  `kept delete --all ${yes}`,
+  `put /k w ${yes}`,
+  `del /k ${yes}`,
+  `defrag n1 ${yes}`,
+  `compact --revision latest ${yes}`,
+  `certs renew ${yes}`,
+  'access save more.json',
+  'access revoke tester@local',
+  `access replace-ca ${yes}`,
+];
+
+/** These go through the API server or SSH, or contact nobody. */
+const withoutAccessFile = ['install', 'uninstall', 'rebuild', 'completion'];
+const outageOrDrasticAdvice =
+  /quorum is lost|QUORUM LOST|does not answer|do not answer|no member|--dead|etcd (?:restore|recover|rebuild|member rejoin)/;
+
+function helpsOf(command: Command, path: readonly string[] = []): [path: string, help: string][] {
+  if (command.commands.length === 0) return [[path.join(' '), command.helpInformation()]];
+  return command
+    .createHelp()
+    .visibleCommands(command)
+    .flatMap((each) => helpsOf(each, [...path, each.name()]));
+}
+
+const terminal = new Terminal({
+  stdin: new PassThrough(),
+  stdout: new PassThrough(),
+  stderr: new PassThrough(),
+  env: {},
+});
+const helps = new Map(
+  helpsOf(
+    kubectlEtcd({ terminal, environment: {}, signal: new AbortController().signal, run: () => Promise.resolve() }),
+  ),
+);
+const commandOf = (line: string) => [...helps.keys()].find((path) => `${line} `.startsWith(`${path} `)) ?? '';
+
+let work: string;
+let cluster: LocalCluster;
+const plugin = (line: string) =>
+  runPlugin(line.split(' '), { environment: { ...cluster.environment, HOME: work }, cwd: work });
+
+beforeAll(async () => {
+  work = mkdtempSync('/tmp/kro-');
+  mkdirSync(join(work, 'store'));
+  cluster = await startLocalCluster({ directory: join(work, 'c'), etcdDirectory: await directoryOfEtcd(), tls: true });
+  for (const line of [
+    `put /k v ${yes}`,
+    `store add nas node://${work}/store`,
+    'schedule set main --every 1d --store nas',
+    'schedule run main',
+    'snapshot save a.db',
+    ...roles.map((role) => `access save ${role}.json --name ${role} --role ${role}`),
+  ])
+    expectCode(await plugin(line), 0);
+}, 180_000);
+afterAll(async () => {
+  await cluster.stop();
+  rmSync(work, { recursive: true, force: true });
+});
+
+test('the tables cover every command', () => {
+  const lines = [...roles.flatMap((role) => Object.keys(allowed[role])), ...onlyForAdmins, ...withoutAccessFile];
+  expect(new Set(lines.map(commandOf))).toEqual(new Set(helps.keys()));
+});
+
+describe.each(roles)('with the role %s', (role) => {
+  const run = (line: string) => plugin(`${line.replace('node://', `node://${work}`)} --access ${role}.json`);
+  const expectDocumented = (line: string, code: number | null) =>
+    expect(helps.get(commandOf(line))).toMatch(new RegExp(`^ {2}${code} {2}`, 'm'));
+  const isBackup = role === 'backup';
+
+  test.each(Object.entries({ ...allowed['read-only'], ...(isBackup ? allowed.backup : {}) }))(
+    '%s shows the true state',
+    async (line, state) => {
+      const { code, stdout, stderr } = await run(line);
+      expect(stdout).toMatch(state);
+      expect(stdout + stderr).not.toMatch(outageOrDrasticAdvice);
+      // These two also judge the speed of this machine.
+      expect(['check', 'doctor'].includes(line) ? [0, 3] : [0]).toContain(code);
+      if (line === 'top') expect(stdout.includes('Top writers are not shown')).toBe(!isBackup);
+    },
+    90_000,
+  );
+
+  test.each([...onlyForAdmins, ...(isBackup ? [] : Object.keys(allowed.backup))])(
+    '%s names the role',
+    async (line) => {
+      const { code, stdout, stderr } = await run(line);
+      expect(stderr).toMatch(
+        new RegExp(`error: the access file of ${role} does not allow this\\n[^]*its role is ${role}`),
+      );
+      expect(stdout + stderr).not.toMatch(outageOrDrasticAdvice);
+      expect(code).toBe(5);
+      expectDocumented(line, code);
+    },
+    90_000,
+  );
+});
+
+test('a read-only access file still shows a real outage', async () => {
+  const follower = /^\w+ +(n\d) .* voter /m.exec((await plugin('member list')).stdout)?.[1];
+  const { etcd } = cluster.members.find(({ name }) => name === follower) ?? {};
+  if (etcd === undefined) throw new Error('the cluster has no follower');
+  etcd.kill('SIGKILL');
+  await once(etcd, 'exit');
+  expect(await plugin('status --access read-only.json')).toMatchObject({
+    code: 3,
+    stdout: expect.stringContaining('2 of 3 healthy'),
+  });
+  const { stdout } = await plugin('member list --access read-only.json');
+  expect(stdout).toMatch(new RegExp(` ${follower} .* no: `));
+  expect(stdout.match(/ yes$/gm)).toHaveLength(2);
+}, 90_000);
