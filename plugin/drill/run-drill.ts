@@ -6,7 +6,7 @@ import { writeBlocks } from '../../core/protocol/block-writer.ts';
 import { failureFrom, failureToRecord } from '../../core/protocol/failure-record.ts';
 import { readManifest } from '../../core/snapshot/manifest.ts';
 import { parseStoreUrl } from '../../core/store/parse-store-url.ts';
-import { usualHolder } from '../link/access-directory.ts';
+import { savedKeyFiles, usualHolder } from '../link/access-directory.ts';
 import type { Sent } from '../link/agent-session.ts';
 import { brokenOff, jsonLines } from '../link/json-lines.ts';
 import { nodeNamed, openSession, type NodeView, type Reach } from '../link/reach.ts';
@@ -55,10 +55,10 @@ export async function runDrill(
   const report =
     place.kind === 'file' || found === undefined || !isForTheNode(found, flags)
       ? await fromHere()
-      : await stored(found, place.name, { reach, node, progress, signal }).catch((thrown: unknown) => {
-          // The node has no key, and is given none: it is opened on this machine, with one that is asked for.
+      : await stored(found, place.name, { reach, node, progress, signal }).catch(async (thrown: unknown) => {
+          // Nodes never get the key. Decrypt on this machine, with a saved key or one that the user enters.
           if (!(thrown instanceof Failure) || thrown.reason !== 'seal-identity-needed') throw thrown;
-          if (terminal.canAsk) return fromHere();
+          if (terminal.canAsk || (await savedKeyFiles()).length > 0) return await fromHere();
           throw identityNeeded(thrown);
         });
   progress.end();

@@ -5,6 +5,7 @@ import type { OpenableStore, StoreDefinition } from '../../core/store/definition
 import { openStore } from '../../core/store/open-store.ts';
 import { parseStoreUrl } from '../../core/store/parse-store-url.ts';
 import type { Store } from '../../core/store/store.ts';
+import { isForbidden } from '../link/ask-agents.ts';
 import { askable } from '../link/reach.ts';
 import type { Reach } from '../link/reach.ts';
 import { openableByAgent, openableFromHere } from './ad-hoc.ts';
@@ -185,9 +186,10 @@ async function throughOne(
         `Cannot reach ${found.title} from this machine (${here.why ?? here.what}); using the agent on ${agent.name}`,
       );
       return new ReachedStores([store], found);
-    } catch {
+    } catch (thrown) {
       signal.throwIfAborted();
-      // The next one may; what is told in the end is why this machine does not reach it.
+      if (isForbidden(thrown)) throw withHint(here, thrown);
+      // Try the next agent. If none reaches the store, report why this machine does not.
     }
   }
   throw withHint(here, undefined);

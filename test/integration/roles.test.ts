@@ -2,6 +2,7 @@
 import { afterAll, beforeAll, describe, expect, test } from '@jest/globals';
 import { once } from 'node:events';
 import { mkdirSync, mkdtempSync, rmSync } from 'node:fs';
+import { createServer, type AddressInfo } from 'node:net';
 import { join } from 'node:path';
 import { PassThrough } from 'node:stream';
 import type { Command } from 'commander';
@@ -173,12 +174,23 @@ describe.each(roles)('with the role %s', (role) => {
   );
 });
 
+test('names the role when it keeps the agents from reaching a store for this machine', async () => {
+  await using server = createServer((socket) => socket.destroy()).listen(0, '127.0.0.1');
+  await once(server, 'listening');
+  const environment = {
+    HOME: work,
+    PATH: process.env['PATH'],
+    AWS_ENDPOINT_URL: `http://127.0.0.1:${(server.address() as AddressInfo).port}`,
+    AWS_ACCESS_KEY_ID: 'test-id',
+    AWS_SECRET_ACCESS_KEY: 'test-secret',
+  };
+  const argv = ['snapshot', 'list', 's3://backups/local', '--access', 'read-only.json'];
+  expect((await runPlugin(argv, { environment, cwd: work })).stderr).toContain('read-only does not allow this');
+}, 90_000);
+
 test('a read-only access file still shows a real outage', async () => {
   const follower = /^\w+ +(n\d) .* voter /m.exec((await plugin('member list')).stdout)?.[1];
-  const { etcd } = cluster.members.find(({ name }) => name === follower) ?? {};
-  if (etcd === undefined) throw new Error('the cluster has no follower');
-  etcd.kill('SIGKILL');
-  await once(etcd, 'exit');
+  await cluster.killEtcd(follower ?? '');
   expect(await plugin('status --access read-only.json')).toMatchObject({
     code: 3,
     stdout: expect.stringContaining('2 of 3 healthy'),
