@@ -25,11 +25,17 @@ const node = process.execPath;
 const cores = availableParallelism();
 
 async function firstTier(run: TestRun): Promise<void> {
+  // The linter takes a minute and uses one core, so the tests don't wait for it.
   await Promise.all([
-    run.check('types', tool('typescript/bin/tsc', '-p', '.')),
     run.check('lint', tool('eslint/bin/eslint.js', '.')),
-    run.check('format', tool('prettier/bin/prettier.cjs', '--check', '.', '--log-level', 'warn')),
+    run.check('types', tool('typescript/bin/tsc', '-p', '.')),
+    run
+      .check('format', tool('prettier/bin/prettier.cjs', '--check', '.', '--log-level', 'warn'))
+      .then(() => unitTests(run)),
   ]);
+}
+
+async function unitTests(run: TestRun): Promise<void> {
   const hasEtcd = isLinux && (await succeeds([node, 'test/lab/fetch-etcd.ts', '3.5']));
   if (!hasEtcd) run.skip(filesOf('story'), 'they need Linux and an etcd (set KUBECTL_ETCD_TEST_ETCD to its folder)');
   const runsHere = (file: string) => isLinux || portable.test(file);

@@ -1,5 +1,5 @@
 /** A database file that is read while a real etcd writes over whatever no transaction needs, on each etcd that Debian carries. */
-import { afterAll, afterEach, beforeAll, beforeEach, describe, expect, test } from '@jest/globals';
+import { afterAll, afterEach, beforeAll, beforeEach, expect, test } from '@jest/globals';
 import { execFile } from 'node:child_process';
 import { copyFileSync, mkdtempSync, rmSync, statSync, writeFileSync } from 'node:fs';
 import { open, readFile } from 'node:fs/promises';
@@ -15,12 +15,13 @@ import { directoryOfEtcd } from '../lab/etcd-packages.ts';
 import { etcdVersions } from '../lab/where.ts';
 import { startLocalCluster } from '../local/local-cluster.ts';
 import type { LocalCluster, LocalMember } from '../local/local-cluster.ts';
+import { describeEach } from '../local/tier.ts';
 
 const databaseBytes = 24e6;
 /** The reader takes so long for all: etcd commits ten times a second. */
 const slowlyMs = 3_000;
 
-describe.each(etcdVersions)('etcd %s', (version) => {
+describeEach(etcdVersions, ['3.5'])('etcd %s', (version) => {
   let work: string;
   let etcdDirectory: string;
   let cluster: LocalCluster;

@@ -1,5 +1,5 @@
 /** A snapshot and its increments, joined, beside the real etcd that they come from. */
-import { afterAll, beforeAll, describe, expect, test } from '@jest/globals';
+import { afterAll, beforeAll, expect, test } from '@jest/globals';
 import { mkdtempSync, rmSync } from 'node:fs';
 import { readFile, writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
@@ -19,6 +19,7 @@ import { verifySnapshot } from '../../core/snapshot/verify.ts';
 import { freePort, realEtcd, startEtcd, type RunningEtcd } from '../agent/tools/real-etcd.ts';
 import { fillEtcd } from '../bench/fill.ts';
 import { SeededRandom } from '../bench/seeded-random.ts';
+import { describeEach } from '../local/tier.ts';
 
 const { signal } = new AbortController();
 const base64 = (text: string) => Buffer.from(text).toString('base64');
@@ -59,7 +60,7 @@ async function hashOf(etcd: RunningEtcd, revision: number) {
   return { hash, compactRevision };
 }
 
-describe.each(['3.4', 'testing'] as const)('etcd %s', (suite) => {
+describeEach(['3.4', 'testing'], ['testing'])('etcd %s', (suite) => {
   let work: string;
   beforeAll(() => {
     work = mkdtempSync('/tmp/kei-');

@@ -1,4 +1,4 @@
-import { afterAll, beforeAll, describe, expect, test } from '@jest/globals';
+import { afterAll, beforeAll, expect, test } from '@jest/globals';
 import { execFileSync } from 'node:child_process';
 import type { ChildProcess } from 'node:child_process';
 import { createHash, randomBytes } from 'node:crypto';
@@ -22,9 +22,10 @@ import { runPlugin } from '../local/run-plugin.ts';
 import type { RunOptions } from '../local/run-plugin.ts';
 import { expectInTime } from '../local/time-limits.ts';
 import { expectCode } from '../local/expect-code.ts';
+import { describeEach } from '../local/tier.ts';
 
 /** Real etcd, real agents, the real plugin; every case on each etcd that Debian carries. */
-describe.each(etcdVersions)('etcd %s, three members', (version) => {
+describeEach(etcdVersions, ['3.4', '3.5'])('etcd %s, three members', (version) => {
   let work: string;
   let etcdDirectory: string;
   let exactVersion: string;

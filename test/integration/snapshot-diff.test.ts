@@ -22,6 +22,7 @@ import type { LocalCluster, LocalMember } from '../local/local-cluster.ts';
 import { runPlugin } from '../local/run-plugin.ts';
 import { onlyWaits } from '../local/only-waits.ts';
 import { expectCode } from '../local/expect-code.ts';
+import { describeEach } from '../local/tier.ts';
 
 const several = (count: number, path_: string) =>
   Array.from({ length: count }, (_, at) => `/registry/${path_}${String(at).padStart(4, '0')}`);
@@ -37,7 +38,7 @@ async function put(clientUrl: string, keys: readonly string[], value = 'v'): Pro
   }
 }
 
-describe.each(etcdVersions)('etcd %s', (version) => {
+describeEach(etcdVersions, ['3.5'])('etcd %s', (version) => {
   let work: string;
   let etcdDirectory: string;
   beforeAll(async () => {

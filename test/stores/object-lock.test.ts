@@ -1,6 +1,6 @@
 /** A bucket in which nothing can be deleted for a day, of a server that means it: all that a store promises holds there as well. */
 import './one-realm.ts';
-import { afterAll, beforeAll, describe, expect, test } from '@jest/globals';
+import { afterAll, beforeAll, expect } from '@jest/globals';
 import {
   CreateBucketCommand,
   DeleteObjectCommand,
@@ -14,6 +14,7 @@ import { openStore } from '../../core/store/open-store.ts';
 import { inPieces, listed, storeSuite } from '../suites/store.ts';
 import { startCeph } from './ceph-server.ts';
 import type { CephServer } from './ceph-server.ts';
+import { describeEach, testAll } from '../local/tier.ts';
 
 const { signal } = new AbortController();
 const Bucket = 'locked';
@@ -39,7 +40,8 @@ const open = (prefix: string, checksums: 'required' | 'supported', credentials =
   return openStore({ url: `s3://${Bucket}/${prefix}`, credentials, options }, { signal, onNode: false });
 };
 
-describe.each(['required', 'supported'] as const)('with the checksums that are %s', (checksums) => {
+// Installing and starting Ceph takes too long for CI.
+describeEach(['required', 'supported'], [])('with the checksums that are %s', (checksums) => {
   let prefixes = 0;
   storeSuite({
     make: async () => {
@@ -49,7 +51,7 @@ describe.each(['required', 'supported'] as const)('with the checksums that are %
   });
 });
 
-test('whoever deletes a snapshot hides it: what it was is still there, and can be deleted by nobody', async () => {
+testAll('whoever deletes a snapshot hides it: what it was is still there, and can be deleted by nobody', async () => {
   const store = await open('deleted', 'required');
   await store.write('one', inPieces(Buffer.from('a snapshot')), {}, signal);
   await store.delete('one', signal);
@@ -66,7 +68,7 @@ test('whoever deletes a snapshot hides it: what it was is still there, and can b
   await store.close();
 });
 
-test('whoever may list one prefix alone can save there', async () => {
+testAll('whoever may list one prefix alone can save there', async () => {
   const credentials = await ceph.addUser('limited');
   const allow = (Action: readonly string[], Resource: string, Condition?: object) => ({
     ...{ Effect: 'Allow', Principal: { AWS: ['arn:aws:iam:::user/limited'] }, Action, Condition },

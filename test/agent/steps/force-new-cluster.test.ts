@@ -16,11 +16,9 @@ import type { StepOf } from '../../../core/operation/steps.ts';
 import { etcdVersions } from '../../lab/where.ts';
 import { names, ThreeEtcds } from './three-etcds.ts';
 import type { Name } from './three-etcds.ts';
+import { describeEach, testEach } from '../../local/tier.ts';
 
 const root = new HostRoot('/');
-const everything = process.env['KUBECTL_ETCD_TEST_ALL'] === 'yes';
-const versions = everything ? etcdVersions : etcdVersions.filter((version) => version !== 'testing');
-const signals = everything ? (['SIGKILL', 'SIGTERM'] as const) : (['SIGKILL'] as const);
 
 function contextOf(cluster: ThreeEtcds): StepContext {
   const folder = join(cluster.work, 'operation');
@@ -66,8 +64,8 @@ async function serve(cluster: ThreeEtcds, step: StepOf<'force-new-cluster'>): Pr
   await cluster.untilHealthy('n1');
 }
 
-describe.each(versions)('etcd %s', (version) => {
-  test.each(signals)(
+describeEach(etcdVersions, ['3.4', '3.5'])('etcd %s', (version) => {
+  testEach(['SIGKILL', 'SIGTERM'], ['SIGKILL'])(
     'ended by %s: every key is there that was acknowledged, and what is written afterwards',
     async (signal) => {
       await using cluster = await ThreeEtcds.start(version);

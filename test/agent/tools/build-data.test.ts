@@ -13,6 +13,7 @@ import { openFile } from '../../../core/snapshot/source.ts';
 import { fixtures, flipped, readFixture } from '../../core/snapshot/fixtures/fixtures.ts';
 import { etcdVersions } from '../../lab/where.ts';
 import { freePort, realEtcd, startEtcd } from './real-etcd.ts';
+import { describeEach } from '../../local/tier.ts';
 
 const peers = { a: 'https://10.0.0.1:2380', b: 'https://10.0.0.2:2380', c: 'https://10.0.0.3:2380' } as const;
 const initialCluster = Object.entries(peers)
@@ -33,7 +34,7 @@ async function summaryOf(file: string) {
 }
 
 /** Real snapshots, real tools, and a real etcd that starts on what they built. */
-describe.each(etcdVersions)('etcd %s', (suite) => {
+describeEach(etcdVersions, ['3.4', '3.5'])('etcd %s', (suite) => {
   let etcd: Awaited<ReturnType<typeof realEtcd>>;
   let tool: EtcdTool;
   const snapshot = suite === '3.4' ? fixtures.etcd34 : fixtures.etcd35;

@@ -1,5 +1,5 @@
 /**
- * Bits turn over: in memory, on disks, on the way. A representative number of flips here; all 10,000 with hack/test.sh --lab --all.
+ * Bits turn over: in memory, on disks, on the way. A representative number of flips here; all 10,000 with hack/test.sh --all.
  */
 import { describe, expect, test } from '@jest/globals';
 import fc from 'fast-check';
@@ -8,8 +8,9 @@ import { Database } from '../../../core/snapshot/bbolt/database.ts';
 import { readStatus } from '../../../core/snapshot/status.ts';
 import { verifySnapshot } from '../../../core/snapshot/verify.ts';
 import { flipped, inMemory, readFixture, resealed, structuresOf, withFreelist } from './fixtures/fixtures.ts';
+import { everything } from '../../local/tier.ts';
 
-const flips = process.env['KUBECTL_ETCD_TEST_ALL'] === 'yes' ? 10_000 : 100;
+const flips = everything ? 10_000 : 100;
 const timeoutMs = 600_000;
 
 const snapshots: [name: string, make: () => Promise<Buffer>][] = [

@@ -4,8 +4,9 @@ import { SeededRandom } from '../../bench/seeded-random.ts';
 import { readCorpus } from '../../fuzz/corpus.ts';
 import { mutated } from '../../fuzz/mutate.ts';
 import { targets } from '../../fuzz/targets.ts';
+import { everything } from '../../local/tier.ts';
 
-const rounds = process.env['KUBECTL_ETCD_TEST_ALL'] === 'yes' ? 200_000 : 3_000;
+const rounds = everything ? 200_000 : 3_000;
 let corpus: Awaited<ReturnType<typeof readCorpus>>;
 beforeAll(async () => {
   corpus = await readCorpus();
