@@ -106,7 +106,7 @@ if [ $lab = no ]; then
   sleep 2
   run kubectl-etcd status && exit 1 || [ $? = 4 ]
   say "exit code 4: quorum is lost, but a snapshot can still be saved"
-  run kubectl-etcd snapshot save --from n1 survivor.db
+  run kubectl-etcd snapshot save --node n1 survivor.db
   say "and the way back: restore this snapshot to all three at once"
   run kubectl-etcd restore survivor.db --yes --cluster-name local
   run kubectl-etcd status

@@ -100,7 +100,7 @@ function tooMany(kind: 'stores' | 'schedules', known: readonly DefinitionRecord[
     why: `the agents store up to ${mostDefinitions}; they remember a removed one for 90 days, so that no agent restores it`,
     next:
       kind === 'stores'
-        ? 'reuse an existing name: kubectl etcd store add NAME URL --replace; kubectl etcd store list shows them'
+        ? 'reuse an existing name: kubectl etcd store add NAME URL --overwrite; kubectl etcd store list shows them'
         : 'change an existing one: kubectl etcd schedule set NAME; kubectl etcd schedule list shows them',
     exit: exitCode.refused,
   });

@@ -55,7 +55,7 @@ export function streamBroken(thrown: unknown, signal: AbortSignal): unknown {
     reason: 'snapshot-interrupted',
     what: 'etcd interrupted the snapshot',
     why: messageOf(thrown),
-    next: 'kubectl etcd status shows which members answer; to save from another: --from NODE',
+    next: 'kubectl etcd status shows which members answer; to save from another: --node NODE',
     cause: thrown,
   });
 }

@@ -111,7 +111,7 @@ export async function refuseExisting(path: string, replace: 'never' | 'always'):
   throw new Failure({
     reason: 'file-exists',
     what: `${path} exists`,
-    next: 'name another file, or --force',
+    next: 'name another file, or --overwrite',
     exit: exitCode.refused,
   });
 }

@@ -92,7 +92,7 @@ export function bySnapshot({ cluster, stamp, first }: Situation): Instructions {
   return steps({
     does: `Save what ${first.name} holds, and restore that`,
     on: [],
-    run: [shell`kubectl etcd snapshot save ${file} --from ${first.name}`, shell`kubectl etcd restore ${file}`],
+    run: [shell`kubectl etcd snapshot save ${file} --node ${first.name}`, shell`kubectl etcd restore ${file}`],
     expect: 'the second command prints the steps of the restore',
   });
 }

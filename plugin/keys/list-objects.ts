@@ -37,7 +37,7 @@ export interface ObjectsToList {
   readonly terminal: Terminal;
 }
 
-/** `ls` and `snapshot ls`: a row an object, as they are found. */
+/** `ls` and `snapshot objects`: a row an object, as they are found. */
 export async function listObjects(options: ObjectsToList): Promise<ExitCode> {
   const { format, terminal, resource } = options;
   const text =

@@ -3,7 +3,7 @@ import { wrongUsage } from '../../core/failure.ts';
 import { parseStoredName } from '../../core/snapshot/store-names.ts';
 import { isUrl, storeName } from '../store/place.ts';
 
-/** `--from`: a snapshot by its URL or as a file; of a store, by its name, URL or directory, the newest. */
+/** `--snapshot`: a snapshot by its URL or as a file; of a store, by its name, URL or directory, the newest. */
 export function parseFrom(from: string): { readonly given: string; readonly store?: string } {
   const last = from.slice(from.lastIndexOf('/') + 1);
   const found = isUrl(from) ? undefined : statSync(from, { throwIfNoEntry: false });
@@ -11,7 +11,7 @@ export function parseFrom(from: string): { readonly given: string; readonly stor
     throw wrongUsage({
       reason: 'wrong-usage',
       what: `there is no ${from}`,
-      next: '--from takes the URL of a store or of a snapshot, or a directory or file of this machine',
+      next: '--snapshot takes the URL of a store or of a snapshot, or a directory or file of this machine',
     });
   const isSnapshot = isUrl(from) ? last === 'latest' || parseStoredName(last) !== undefined : found?.isFile() === true;
   if (isSnapshot) return { given: from };

@@ -78,7 +78,7 @@ function cannotBe(from: string, surveys: readonly NodeSurvey[]): Failure {
     node: from,
     what: 'the cluster cannot be rebuilt from this node',
     why: survey === undefined ? 'its agent does not answer, or it is fenced' : whyNoCandidate(survey),
-    next: 'omit --from: the most up-to-date node is chosen',
+    next: 'omit --node: the most up-to-date node is chosen',
   });
 }
 
@@ -92,7 +92,7 @@ function notTheBest({ node, raft }: Candidate, best: Candidate): Failure {
     node,
     what: `it lacks data that ${best.node} has: ${lost} would be lost`,
     why: `the log of ${node} ${endOf(raft)}, the one of ${best.node} ${endOf(best.raft)}`,
-    next: `--from ${best.node}, or omit --from`,
+    next: `--node ${best.node}, or omit --node`,
   });
 }
 
@@ -101,6 +101,6 @@ function twoClusters(candidates: readonly Candidate[]): Failure {
     reason: 'clusters-differ',
     what: 'the nodes have data of different clusters, and it is unclear which to use',
     why: candidates.map(({ node, raft }) => `${node}: cluster ${raft.clusterId}, revision ${raft.revision}`).join('\n'),
-    next: '--from NODE chooses the one to rebuild from',
+    next: '--node NODE chooses the one to rebuild from',
   });
 }

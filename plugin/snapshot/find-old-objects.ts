@@ -64,7 +64,7 @@ export async function findOldObjects(options: PutBackOptions): Promise<OldObject
     throw wrongUsage({
       reason: 'wrong-usage',
       what: 'where to take it from is missing',
-      next: 'give a snapshot with --from SNAPSHOT, or an older state of the running etcd with --revision N',
+      next: 'give a snapshot with --snapshot SNAPSHOT, or an older state of the running etcd with --revision N',
     });
   await using undo = new AsyncDisposableStack();
   const reader: KeyReader =

@@ -6,7 +6,7 @@ import type { Terminal } from '../report/terminal.ts';
 export function noteOutside(terminal: Terminal, { outside, node, without = [] }: SnapshotManifest): void {
   for (const name of without)
     terminal.note(
-      `warning: it does not contain the data of ${name}, another etcd of ${node}\n  next  ${shell`kubectl etcd snapshot save --from ${node} --etcd ${name}`}`,
+      `warning: it does not contain the data of ${name}, another etcd of ${node}\n  next  ${shell`kubectl etcd snapshot save --node ${node} --etcd ${name}`}`,
     );
   if (outside === undefined) return;
   terminal.note(`warning: ${node} may not belong to the cluster\n  why   ${outside}`);

@@ -8,7 +8,7 @@ import { requireRoom, roomAt, type Room } from '../../core/files/room.ts';
 import { syncDirectory } from '../../core/files/sync-directory.ts';
 import { shell } from '../../core/shell.ts';
 
-const overwrite = 'name another file, or overwrite it with --force';
+const overwrite = 'name another file, or overwrite it with --overwrite';
 
 /**
  * A file on its way: written as FILE.part (0600, nobody else's), and under its name only when it is complete and on the disk. Disposing of it

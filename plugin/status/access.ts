@@ -81,7 +81,7 @@ export function accessProblems(
 function fileProblems(file: AccessView['file'], nowMs: number): Problem[] {
   if (file === null || !isSoon(file.expiresAt, nowMs)) return [];
   const what = `the access file ${file.path} expires in ${daysUntil(file.expiresAt, nowMs)}`;
-  return [{ node: null, what, next: 'kubectl etcd access save --force' }];
+  return [{ node: null, what, next: 'kubectl etcd access save --overwrite' }];
 }
 
 function standingProblems({ node, certificate, problem }: AccessState, nowMs: number): Problem[] {

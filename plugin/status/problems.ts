@@ -57,7 +57,7 @@ function lostQuorum({ health, quorum, members }: Assessed): Problem[] {
     .filter(({ node }) => node !== null)
     .sort((a, b) => (b.raftAppliedIndex ?? 0) - (a.raftAppliedIndex ?? 0));
   const what = `etcd cannot accept writes: ${quorum.voting} of ${quorum.members} voting members take part, ${quorum.needed} are needed${best?.node ? '; save a snapshot before anything else' : ''}`;
-  const next = best?.node ? shell`kubectl etcd snapshot save --from ${best.node}` : null;
+  const next = best?.node ? shell`kubectl etcd snapshot save --node ${best.node}` : null;
   return [
     { node: null, what, next },
     { node: null, what: 'the right fix depends on what is left of each member', next: 'kubectl etcd doctor' },
@@ -109,7 +109,7 @@ function alarms(reply: MembersReply, members: readonly MemberRow[]): Problem[] {
         return {
           node,
           what: `alarm CORRUPT${of}: its data differs from the other members', and the cluster refuses requests`,
-          next: sound?.node ? shell`kubectl etcd snapshot save --from ${sound.node}` : null,
+          next: sound?.node ? shell`kubectl etcd snapshot save --node ${sound.node}` : null,
         };
       }
       default:

@@ -89,7 +89,7 @@ function taken({ name, url }: StoreDefinition): Failure {
   return new Failure({
     reason: 'store-exists',
     what: `store ${name} already exists: ${url}`,
-    next: 'choose another name, or --replace',
+    next: 'choose another name, or --overwrite',
     exit: exitCode.refused,
   });
 }

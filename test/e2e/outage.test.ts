@@ -117,7 +117,7 @@ describe('the quorum is lost', () => {
     expect(document.health).toBe('quorum-lost');
     const row = document.members.find(({ node }) => node === 'cp1');
     expect(row).toMatchObject({ status: 'running, cannot commit' });
-    expect(document.problems[0]?.next).toBe('kubectl etcd snapshot save --from cp1');
+    expect(document.problems[0]?.next).toBe('kubectl etcd snapshot save --node cp1');
     const saved = await stage.plugin(['snapshot', 'save', 'survivor.db', '--force', '--from', 'cp1']);
     expectCode(saved, 0);
     expectCode(await stage.plugin(['snapshot', 'verify', 'survivor.db']), 0);

@@ -100,7 +100,7 @@ describe('snapshot save', () => {
       writeFileSync(join(stage.work, 'mine.db'), 'mine');
       const exists = await stage.plugin(['snapshot', 'save', 'mine.db']);
       expect(exists).toMatchObject({ code: 5, stdout: '' });
-      expect(exists.stderr).toMatch(/mine\.db exists[^]*--force/);
+      expect(exists.stderr).toMatch(/mine\.db exists[^]*--overwrite/);
       expect(readFileSync(join(stage.work, 'mine.db'), 'utf8')).toBe('mine');
       const missing = await stage.plugin(['snapshot', 'save', 'nowhere/x.db']);
       expect(missing).toMatchObject({ code: 5, stdout: '' });

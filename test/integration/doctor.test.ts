@@ -106,7 +106,7 @@ test('two paused: quorum is lost, and what answers is saved first; a silent one 
     await sleep(3_000);
     const { code, rules, said, tookMs } = await doctor();
     expect({ code, first: rules[0] }).toEqual({ code: 4, first: 'critical quorum-lost n2,n3' });
-    expect(said.findings[0]?.commands[0]).toBe('kubectl etcd snapshot save --from n1');
+    expect(said.findings[0]?.commands[0]).toBe('kubectl etcd snapshot save --node n1');
     expectInTime(tookMs, 6_000);
   } finally {
     for (const pid of paused) process.kill(pid, 'SIGCONT');

@@ -144,7 +144,7 @@ function commandAt(chance: Chance, names: readonly string[]): string {
       'recover',
       'recover --dead OFF',
       'recover --dead OFF',
-      `recover --from ${node()}`,
+      `recover --node ${node()}`,
       'recover --method restore --dead OFF',
     ],
     ...[

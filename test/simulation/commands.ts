@@ -52,7 +52,7 @@ const simple: Readonly<Record<string, (words: Words) => Command>> = {
       runRecover({
         flags: {
           ...{ dead: listIn(flags, '--dead'), ignoreSnapshots: flags.has('--ignore-snapshots') },
-          ...given(flags, '--from', 'from'),
+          ...given(flags, '--node', 'from'),
           ...given(flags, '--method', 'method'),
         },
         ...typed,

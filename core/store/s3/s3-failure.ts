@@ -90,7 +90,7 @@ export async function askS3<Answer>(
 }
 
 const otherCredentials =
-  'check AWS_ACCESS_KEY_ID, AWS_PROFILE and ~/.aws here; renew those of a named store with store add --replace';
+  'check AWS_ACCESS_KEY_ID, AWS_PROFILE and ~/.aws here; renew those of a named store with store add --overwrite';
 
 type Told = (failure: { readonly reason: string; readonly what: string; readonly next: string }) => Failure;
 

@@ -216,7 +216,7 @@ function apiEvidence(observation: Observation): string[] {
 
 /** Needs neither quorum nor leader, and is the first thing to do in any disaster. */
 export function safety(nodes: readonly string[]): string[] {
-  return nodes.map((node) => shell`kubectl etcd snapshot save --from ${node}`);
+  return nodes.map((node) => shell`kubectl etcd snapshot save --node ${node}`);
 }
 
 /** For what is refused while a voter is away. Only one that is known to be gone may be taken out for it. */

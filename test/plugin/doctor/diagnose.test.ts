@@ -39,7 +39,7 @@ describe('what is decided', () => {
       [undefined, undefined, agentSilent],
       'critical member-down cp3',
       [
-        'kubectl etcd snapshot save --from cp2',
+        'kubectl etcd snapshot save --node cp2',
         'switch cp3 on or reconnect it: its etcd rejoins by itself',
         'if it is gone for good: kubectl etcd member replace cp3 --with NEWNODE --dead cp3; or set up a new machine with that name, then: kubectl etcd member replace cp3',
       ],
@@ -49,7 +49,7 @@ describe('what is decided', () => {
       'quorum there, a damaged log: the member joins anew',
       [undefined, undefined, exits(crc)],
       'critical member-down cp3',
-      ['kubectl etcd snapshot save --from cp2', 'kubectl etcd member rejoin cp3'],
+      ['kubectl etcd snapshot save --node cp2', 'kubectl etcd member rejoin cp3'],
       1,
     ],
     [
@@ -60,7 +60,7 @@ describe('what is decided', () => {
         exits('x', { disk: { dataDir: '/d', totalBytes: 9e9, freeBytes: 5e9, hasMember: false } }),
       ],
       'critical member-down cp3',
-      ['kubectl etcd snapshot save --from cp2', 'kubectl etcd member rejoin cp3'],
+      ['kubectl etcd snapshot save --node cp2', 'kubectl etcd member rejoin cp3'],
       1,
     ],
     [
@@ -68,7 +68,7 @@ describe('what is decided', () => {
       [leaderless(0), agentSilent, exits(crc)],
       'critical quorum-lost cp2,cp3',
       [
-        'kubectl etcd snapshot save --from cp1',
+        'kubectl etcd snapshot save --node cp1',
         'switch cp2 back on, or reconnect, if possible: quorum may then return by itself',
         'make sure that cp2 is off, then: kubectl etcd recover --dead cp2',
       ],
@@ -86,7 +86,7 @@ describe('what is decided', () => {
       [leaderless(0), exits('wal: no space left on device'), exits('write: no space left on device')],
       'critical quorum-lost cp2,cp3',
       [
-        'kubectl etcd snapshot save --from cp1',
+        'kubectl etcd snapshot save --node cp1',
         'on cp2: free up space on the file system of /var/lib/etcd; df -h /var/lib/etcd',
         'on cp3: free up space on the file system of /var/lib/etcd; df -h /var/lib/etcd',
         'if that does not help: kubectl etcd recover',
@@ -123,9 +123,9 @@ describe('what is decided', () => {
       [leaderless(0), leaderless(1), leaderless(2)],
       'critical no-leader',
       [
-        'kubectl etcd snapshot save --from cp3',
-        'kubectl etcd snapshot save --from cp2',
-        'kubectl etcd snapshot save --from cp1',
+        'kubectl etcd snapshot save --node cp3',
+        'kubectl etcd snapshot save --node cp2',
+        'kubectl etcd snapshot save --node cp1',
       ],
       1,
     ],
@@ -134,7 +134,7 @@ describe('what is decided', () => {
       [leaderless(0), agentSilent, agentSilent],
       'critical quorum-unseen cp2,cp3',
       [
-        'kubectl etcd snapshot save --from cp1',
+        'kubectl etcd snapshot save --node cp1',
         'switch cp2, cp3 back on, or reconnect, if possible: quorum may then return by itself',
       ],
       4,
@@ -143,7 +143,7 @@ describe('what is decided', () => {
       'three clusters of one member each: which is meant, a person has to say',
       names.map((name, at) => ({ member: { ...member(at, [name]), ...ownIds(at), memberId: member(at).memberId } })),
       'critical cluster-unclear cp1,cp2,cp3',
-      names.map((name) => `kubectl etcd snapshot save --from ${name}`),
+      names.map((name) => `kubectl etcd snapshot save --node ${name}`),
       1,
     ],
     [
@@ -158,7 +158,7 @@ describe('what is decided', () => {
         },
       ],
       'critical member-down cp3',
-      ['kubectl etcd snapshot save --from cp2', 'on cp3: ps -fp 4242 shows what it is; etcd continues when it exits'],
+      ['kubectl etcd snapshot save --node cp2', 'on cp3: ps -fp 4242 shows what it is; etcd continues when it exits'],
       1,
     ],
     [
@@ -173,9 +173,9 @@ describe('what is decided', () => {
       [undefined, undefined, { member: { ...member(2, ['cp3']), etcdClusterId: 'bad' } }],
       'critical cluster-of-its-own cp3',
       [
-        'kubectl etcd snapshot save --from cp3',
-        'kubectl etcd snapshot save --from cp1',
-        'kubectl etcd snapshot save --from cp2',
+        'kubectl etcd snapshot save --node cp3',
+        'kubectl etcd snapshot save --node cp1',
+        'kubectl etcd snapshot save --node cp2',
         'kubectl etcd member rejoin cp3',
       ],
       1,
@@ -184,21 +184,21 @@ describe('what is decided', () => {
       'the first node was wiped, and its own cluster has the ids of before: it is not one of those that are left',
       [{ member: member(0, ['cp1']) }, exits(crc), leaderless(2)],
       'critical quorum-lost cp1,cp2',
-      ['kubectl etcd snapshot save --from cp3', 'kubectl etcd recover'],
+      ['kubectl etcd snapshot save --node cp3', 'kubectl etcd recover'],
       4,
     ],
     [
       'two were wiped, and have clusters of their own with their old ids',
       [leaderless(0), ...[1, 2].map((at) => ({ member: { ...member(at, names.slice(at, at + 1)), ...ownIds(at) } }))],
       'critical quorum-lost cp2,cp3',
-      ['kubectl etcd snapshot save --from cp1', 'kubectl etcd recover'],
+      ['kubectl etcd snapshot save --node cp1', 'kubectl etcd recover'],
       4,
     ],
     [
       'NOSPACE, read from Status',
       [0, 1, 2].map((at) => ({ member: member(at, names, alarm('NOSPACE')) })),
       'critical alarm-nospace cp3',
-      ['kubectl etcd snapshot save --from cp3', 'kubectl etcd defrag'],
+      ['kubectl etcd snapshot save --node cp3', 'kubectl etcd defrag'],
       1,
     ],
     [
@@ -206,9 +206,9 @@ describe('what is decided', () => {
       [0, 1, 2].map((at) => ({ member: member(at, names, alarm('CORRUPT')) })),
       'critical alarm-corrupt cp3',
       [
-        'kubectl etcd snapshot save --from cp2',
-        'kubectl etcd snapshot save --from cp1',
-        'kubectl etcd snapshot save --from cp3',
+        'kubectl etcd snapshot save --node cp2',
+        'kubectl etcd snapshot save --node cp1',
+        'kubectl etcd snapshot save --node cp3',
         'kubectl etcd member rejoin cp3',
       ],
       1,
@@ -232,7 +232,7 @@ describe('what is decided', () => {
     ]);
     const newer = [0, 1, 2].map((at) => ({ member: member(at, five, { version: '3.6.11' }) }));
     expect(found(observed([...newer, exits(crc), exits(crc)]), 'member-down').commands.slice(-2)).toEqual([
-      'kubectl etcd snapshot save --from cp3',
+      'kubectl etcd snapshot save --node cp3',
       'kubectl etcd member rejoin cp4',
     ]);
     // Nor is a member defragmented where that would leave no quorum.
@@ -284,8 +284,8 @@ describe('what is decided', () => {
     const ahead = { member: member(1, [...names, 'cp4', 'cp5'], { leader: '0', raftAppliedIndex: 99, readMs: gone }) };
     const { commands } = found(observed([behind, ahead, exits(crc), agentSilent, agentSilent]), 'quorum-lost');
     expect(commands.slice(0, 2)).toEqual([
-      'kubectl etcd snapshot save --from cp2',
-      'kubectl etcd snapshot save --from cp1',
+      'kubectl etcd snapshot save --node cp2',
+      'kubectl etcd snapshot save --node cp1',
     ]);
     expect(commands.at(-1)).toContain('recover --dead cp4 --dead cp5');
   });

@@ -7,7 +7,7 @@ const advised = (installer: Installer | undefined, command: string, rule = 'memb
   adviceFor(installer, { rule, commands: [command] }).flatMap(({ commands }) => commands);
 
 test.each([
-  ['kubectl etcd snapshot save --from cp1', 'kubectl etcd snapshot save --from cp1'],
+  ['kubectl etcd snapshot save --node cp1', 'kubectl etcd snapshot save --node cp1'],
   ['kubectl etcd member rejoin cp3', "RKE2's own commands: kubectl etcd member rejoin cp3"],
   [
     'make sure that cp2 is off, then: kubectl etcd recover',

@@ -169,7 +169,7 @@ describe('members and certificates', () => {
       'renew',
       'here: oc delete secret -n openshift-etcd etcd-peer-cp2 etcd-serving-cp2 etcd-serving-metrics-cp2',
     ],
-    ['k0s', 'recover', 'here: kubectl etcd snapshot save prod-20261121T101502Z.db --from cp1'],
+    ['k0s', 'recover', 'here: kubectl etcd snapshot save prod-20261121T101502Z.db --node cp1'],
     ['k0s', 'rejoin', 'cp1: k0s etcd leave --peer-address 10.0.0.13'],
     ['k0s', 'add', 'cp3: k0s install controller --force --token-file /root/k0s-token -c /etc/k0s/k0s.yaml'],
     ['k0s', 'remove', 'cp3: k0s reset'],

@@ -290,7 +290,7 @@ test('without quorum, the survivor that has applied most is the one to save firs
       : member,
   );
   const { document } = assess(observed({ ...reply, members }, nodesNamed(['cp1', 'cp2', 'cp3', 'cp4', 'cp5'])));
-  expect(document.problems[0]?.next).toBe('kubectl etcd snapshot save --from cp2');
+  expect(document.problems[0]?.next).toBe('kubectl etcd snapshot save --node cp2');
 });
 
 test('a member that came back with less than it had is named, though the cluster is well', () => {
