@@ -7,6 +7,7 @@ import { programVersion } from '../core/version.ts';
 import type { Configuration } from './configuration.ts';
 import { openAccess } from './access/open-access.ts';
 import { Backups } from './backup/backups.ts';
+import { keepChecking } from './backup/keep-checking.ts';
 import { backupRoutes } from './backup/routes.ts';
 import { ScheduleRunner } from './backup/schedule-runner.ts';
 import { backupStateOf } from './backup/state.ts';
@@ -66,6 +67,7 @@ export async function serve(configuration: Configuration, inPod?: string): Promi
       void drills.sweep();
       void defrag.finish(ended.signal);
       void runner.keep(ended.signal);
+      void keepChecking(backups, ended.signal);
       void new Notifier(backups).keep(ended.signal);
       const planned = async () => ({ ...(await backupStateOf(backups, 0)), runs: backups.records.all });
       metricsWarnings = openMetrics(

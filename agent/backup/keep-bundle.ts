@@ -1,3 +1,4 @@
+import { readBack } from '../../core/backup/read-back.ts';
 import { sealBundle, type BundleFile } from '../../core/bundle/bundle.ts';
 import { lacksOf } from '../../core/bundle/lacks.ts';
 import type { SnapshotManifest } from '../../core/snapshot/manifest.ts';
@@ -5,7 +6,6 @@ import { bundleNameOf } from '../../core/snapshot/store-names.ts';
 import type { Store } from '../../core/store/store.ts';
 import type { HostRoot } from '../host/root.ts';
 import { collectBundle } from './collect-bundle.ts';
-import { readBack } from './read-back.ts';
 
 /**
  * Puts the recovery bundle of this node beside a snapshot, encrypted, and reads it back. It is part of the snapshot: named and summed up in its manifest, copied
@@ -30,7 +30,7 @@ export async function keepBundle(options: {
   await store.write(name, sealed.bytes, {}, signal);
   try {
     const { stored } = sealed.end();
-    await readBack({ store, name, expected: stored, signal, onBytes: () => undefined });
+    await readBack({ store, name, expected: stored, alteredReason: 'backup-altered', signal });
     return { bundle: { name, ...stored }, lacks: lacksOf(files) };
   } catch (thrown) {
     await store.delete(name, AbortSignal.timeout(10_000)).catch(() => undefined);

@@ -45,7 +45,12 @@ export async function lookAround(
   const isEnough = (isUnconfirmed: boolean) => !isUnconfirmed || !confirmed;
   const isDone = (run: RunRecord) => isThis(run) && run.result === 'done' && isEnough(run.unconfirmed === true);
   const runsOf = ({ runs, increments = [] }: BackupState) => (kind === 'increment' ? increments : runs);
-  const followers = others.filter(({ state }) => state.role === 'follower' && state.openOperation === undefined);
+  const isDamaged = (await parts.etcd.damage?.current()) !== undefined;
+  const able = others.filter(({ state }) => state.damage === undefined && state.openOperation === undefined);
+  // A damaged member lets every sound one go first, for increments too: the node that takes them also takes the full backup that a new chain needs.
+  const better = isDamaged
+    ? able.filter(({ state }) => state.role !== undefined)
+    : able.filter(({ state }) => state.role === 'follower' && role !== 'follower' && kind !== 'drill');
   return {
     ...{ tickMs, found, unconfirmed: !confirmed, outside: whyOutside(view, node) },
     stored: found !== undefined && isEnough(!isConfirmed(found.manifest)),
@@ -55,7 +60,7 @@ export async function lookAround(
     underWay: others.flatMap((other) =>
       other.state.underWay.filter(isThis).map((run) => ({ node: other.node, sinceMs: Date.parse(run.startedAt) })),
     ),
-    betterPlaced: role === 'follower' || kind === 'drill' ? [] : followers.map((other) => other.node),
+    betterPlaced: better.map((other) => other.node),
   };
 }
 

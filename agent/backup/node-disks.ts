@@ -40,7 +40,8 @@ export class NodeDisks {
   async admit(url: string, directory: string): Promise<number> {
     const { root } = this.#parts;
     const place = await nearest(directory);
-    const [{ dev: device }, { dev: ofRoot }] = await Promise.all([stat(place), stat(await root.here('/'))]);
+    const { dev: device } = await stat(place);
+    const { dev: ofRoot } = await stat(await root.here('/'));
     const definitions = this.#definitionsOf(url);
     if (device !== ofRoot) await this.#mounted.set(url, definitions);
     else if ((await this.#mounted.get(url)) === definitions) throw notMounted(url, this.#parts.node);

@@ -13,6 +13,7 @@ import {
 } from '../../core/backup/store-messages.ts';
 import { tryStore } from '../../core/store/try-store.ts';
 import type { BackupEvent } from '../../core/backup/messages.ts';
+import { readBack } from '../../core/backup/read-back.ts';
 import { backupPath, checkQuery, runsQuery, storePath } from '../../core/backup/paths.ts';
 import { defaultLimitSeconds, readSchedules, type ScheduleRecord } from '../../core/backup/schedule.ts';
 import { writeBlocks } from '../../core/protocol/block-writer.ts';
@@ -29,11 +30,10 @@ import { digestOf, noteIfDamaged } from './damage.ts';
 import { askerOf, definitionRoutes } from './definitions.ts';
 import { eventReply } from './event-stream.ts';
 import { askOthers, heldAnywhere } from './others.ts';
-import { readBack } from './read-back.ts';
 import { ownOf } from './own.ts';
 import { deleteSnapshot, retain, sweepLeavings } from './retain.ts';
 import { backupStateOf } from './state.ts';
-import { Progress } from './take.ts';
+import { throttledProgress } from './take.ts';
 import { timeLimit } from './time-limit.ts';
 import { writeStored } from './write-stored.ts';
 
@@ -146,9 +146,9 @@ export function backupRoutes(backups: Backups): Routes {
           using _held = stores.hold(opened.store.url, name);
           const manifest = await readStoredManifest(opened.store, name, signal);
           const expected = manifest.stored ?? { sizeBytes: manifest.sizeBytes, sha256: manifest.sha256 };
-          const progress = new Progress('verify', expected.sizeBytes, tell);
-          const onBytes = (bytes: number) => progress.add(bytes);
-          await readBack({ store: opened.store, name, expected, signal, onBytes });
+          const progress = throttledProgress('verify', tell);
+          const onBytes = (doneBytes: number) => progress(doneBytes, expected.sizeBytes);
+          await readBack({ store: opened.store, name, expected, alteredReason: 'backup-altered', signal, onBytes });
           tell({
             event: 'done',
             name,

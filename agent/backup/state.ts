@@ -35,6 +35,7 @@ export async function backupStateOf(backups: Backups, runs = shownRuns): Promise
   );
   const ofCluster = records.all.filter((run) => isOfCluster(run, backups.cluster().uid));
   const newest = newestRestorable(schedules, [{ schedules: planned, runs: ofCluster }], fullBackupsIn(ofCluster));
+  const damage = await parts.etcd.damage?.current();
   return {
     node,
     now: new Date(nowMs).toISOString(),
@@ -45,6 +46,7 @@ export async function backupStateOf(backups: Backups, runs = shownRuns): Promise
     ...(newest === undefined ? {} : { newestVerified: newest }),
     ...(openOperation === undefined ? {} : { openOperation }),
     ...(role === undefined ? {} : { role }),
+    ...(damage === undefined ? {} : { damage }),
     reading: [...stores.held()],
     unreadable: [...unreadable],
   };

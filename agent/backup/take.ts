@@ -1,31 +1,27 @@
-import { Readable } from 'node:stream';
-import type { BackupEvent } from '../../core/backup/messages.ts';
-import { leaveReadme } from '../../core/backup/readme.ts';
 import type { Credentials } from '../../core/access/certificates.ts';
+import type { BackupEvent } from '../../core/backup/messages.ts';
+import { publishSnapshot, type Published } from '../../core/backup/publish.ts';
+import { leaveReadme } from '../../core/backup/readme.ts';
 import { defined } from '../../core/defined.ts';
 import { Failure } from '../../core/failure.ts';
-import { seal, sealedSuffix, observeChunks } from '../../core/seal/seal.ts';
-import type { Digest, SealOptions } from '../../core/seal/seal.ts';
 import type { Own } from '../../core/retention/own.ts';
-import { signManifest } from '../../core/seal/sign.ts';
+import { sealedSuffix, type SealOptions } from '../../core/seal/seal.ts';
 import { shell } from '../../core/shell.ts';
-import { SnapshotHash } from '../../core/snapshot/checksum.ts';
-import { incrementFormat, manifestPath, manifestText } from '../../core/snapshot/manifest.ts';
-import type { SnapshotManifest } from '../../core/snapshot/manifest.ts';
-import { bundleNameOf, storedName } from '../../core/snapshot/store-names.ts';
-import { StreamSummary } from '../../core/snapshot/stream-summary.ts';
+import { damageIn } from '../../core/snapshot/check-pages.ts';
+import { SnapshotHash, type FileHashes } from '../../core/snapshot/checksum.ts';
+import { incrementFormat, manifestPath, type SnapshotManifest } from '../../core/snapshot/manifest.ts';
+import { memberDamaged } from '../../core/snapshot/member-damaged.ts';
+import { storedName } from '../../core/snapshot/store-names.ts';
 import { assertConfirmed, assertWhole, manifestOf } from '../../core/snapshot/taken.ts';
-import { isVouchedFor } from '../../core/store/store.ts';
-import type { Store, Written } from '../../core/store/store.ts';
+import type { Store } from '../../core/store/store.ts';
 import { MemberClient } from '../etcd/member-client.ts';
 import type { MemberEndpoint } from '../etcd/member-client.ts';
-import { openSnapshot } from '../etcd/snapshot.ts';
+import { openSnapshot, type OpenSnapshot } from '../etcd/snapshot.ts';
 import type { Remembered } from '../host/remembered.ts';
 import type { HostRoot } from '../host/root.ts';
 import { findBefore, holdsLess } from './compare-with-before.ts';
 import { keepBundle } from './keep-bundle.ts';
 import { heldKey } from './node-stores.ts';
-import { readBack } from './read-back.ts';
 
 export interface TakeOptions {
   readonly node: string;
@@ -54,12 +50,7 @@ export interface TakeOptions {
   readonly onPlain?: ((piece: Buffer) => Promise<void>) | undefined;
 }
 
-export interface Taken {
-  /** In the store. */
-  readonly name: string;
-  readonly manifest: SnapshotManifest;
-  readonly storedBytes: number;
-  readonly verifyMs: number;
+export interface Taken extends Published {
   /** What its bundle lacks for a rebuild from nothing; undefined without a bundle. */
   readonly lacks: readonly string[] | undefined;
 }
@@ -69,91 +60,96 @@ const mostNames = 20;
 const tellEveryMs = 250;
 /** A million keys take it less than a second. */
 const countWithinMs = 5_000;
-/** What a store says when another has written under the same name in the same instant. */
-const othersWords: ReadonlySet<string> = new Set(['backup-altered', 'store-file-exists']);
 
 /**
- * One backup, from etcd's stream through the seal into the store, with nothing on the node's disk. It gets its name when it is whole, is read back unless
- * the store has vouched for it, and becomes a snapshot with its manifest, the last that is written.
- * @throws {Failure} what etcd, the seal and the store say; `backup-altered` where the store does not give back what it was given. Nothing is listed then.
+ * Takes one backup: from etcd through the page check and the seal into the store.
+ * @throws {Failure} `member-damaged`, `database-unchecked`, `backup-altered`; what etcd, the seal and the store throw. Nothing is listed then.
  */
 export async function takeBackup(options: TakeOptions): Promise<Taken> {
-  const { node, etcd, store, cluster, schedule, signal, onEvent } = options;
+  const { node, etcd, store, seal, schedule, pkiOf: root, unfinished, signal, onEvent } = options;
   const begun = new Date();
   const hash = new SnapshotHash();
-  const snapshot = await (options.open ?? openSnapshot)(etcd, node, signal, hash);
+  const snapshot = await open(options, hash);
   const { source, increment } = snapshot;
   onEvent({ event: 'source', source });
   const expectedBytes = increment?.sizeBytes ?? source.dbSizeBytes;
-  const saving = new Progress('save', expectedBytes, onEvent);
-  const summary = new StreamSummary();
-  const sealed = seal(
-    observeChunks(shown(snapshot.bytes, options.onPlain), (piece) => {
-      if (increment === undefined) summary.update(piece);
-      saving.add(piece.length);
-    }),
-    options.seal,
-    hash,
-  );
-  let taken: SnapshotManifest | undefined;
-  /** What is not as etcd sent it never gets a name: the store keeps nothing of what ends in a failure. */
-  async function* checked(): AsyncGenerator<Buffer, void, undefined> {
-    yield* sealed.bytes;
-    const { plain: hashes } = sealed.end();
-    assertWhole(hashes, snapshot.end());
-    const found = increment?.summary ?? (await summary.finish());
-    assertConfirmed(source, found);
-    taken = {
-      ...manifestOf({ source, hashes, summary: found, cluster, time: begun, outside: options.outside }),
-      ...defined({ lastRecord: snapshot.lastRecord?.() }),
-      ...(increment && { format: incrementFormat, ...increment.facts }),
-    };
-  }
-  // Beside the upload; where the store does not say what it had, there is nothing to compare with.
-  const finding = increment ? [] : findBefore({ store, own: options.own, begun, signal }).catch(() => []);
+  // Runs during the upload. If the store cannot be listed, there is nothing to compare with.
+  const earlier = increment ? [] : findBefore({ store, own: options.own, begun, signal }).catch(() => []);
   const name = await freeName(options, begun, increment ? 'inc' : 'db');
-  const written = await store.write(name, checked(), { expectedBytes }, signal);
   const key = heldKey(store.url, name);
-  await options.unfinished?.set(key, begun.toISOString());
-  try {
-    const { stored } = sealed.end();
-    if (taken === undefined) throw new Error('the store did not accept all of it');
-    const startedMs = performance.now();
-    const verified = await verify({ store, name, written, stored, signal, onEvent });
-    const verifyMs = performance.now() - startedMs;
-    const keys = increment ? undefined : await countKeys(etcd, taken.revision);
-    const held = { ...taken, ...(keys === undefined ? {} : { keys }) };
-    const less = holdsLess(held, await finding);
-    const { compress, encryptTo } = options.seal;
-    const { pkiOf: root } = options;
-    const kept =
-      root === undefined ? undefined : await keepBundle({ store, name, encryptTo, at: begun, root, node, signal });
-    const whole: SnapshotManifest = {
-      ...held,
-      stored: { name, ...stored, compress, encryptTo: [...encryptTo] },
-      ...(schedule === undefined ? {} : { schedule }),
-      ...(kept === undefined ? {} : { bundle: kept.bundle }),
-      ...(less === undefined ? {} : { holdsLess: less }),
-      verified,
-    };
-    const manifest = options.credentials === undefined ? whole : signManifest(whole, options.credentials);
-    await store.write(manifestPath(name), Readable.from([Buffer.from(manifestText(manifest))]), {}, signal);
-    await options.unfinished?.forget(key);
-    await leaveReadme(store, signal);
-    return { name, manifest, storedBytes: stored.sizeBytes, verifyMs, lacks: kept?.lacks };
-  } catch (thrown) {
-    // Without a manifest it is no snapshot; where the store cannot be reached now, a later run sweeps it away.
-    // What is there may be another agent's, whole and listed, which this one could not see when it looked: whoever sweeps will know.
-    const isOthers = written.exclusive === 'by-looking' && thrown instanceof Failure && othersWords.has(thrown.reason);
-    const leaving = AbortSignal.timeout(10_000);
-    // The manifest first: it may be there although its writing has failed, and would vouch for what is gone.
-    let isLeft = isOthers;
-    if (!isOthers)
-      for (const each of [manifestPath(name), bundleNameOf(name), name])
-        await store.delete(each, leaving).catch(() => (isLeft = true));
-    if (!isLeft) await options.unfinished?.forget(key);
-    throw thrown;
+  let lacks: Taken['lacks'];
+
+  async function complete(manifest: SnapshotManifest): Promise<SnapshotManifest> {
+    const keys = increment ? undefined : await countKeys(etcd, manifest.revision);
+    const counted = { ...manifest, ...defined({ keys }) };
+    const less = holdsLess(counted, await earlier);
+    const kept = root && (await keepBundle({ store, name, encryptTo: seal.encryptTo, at: begun, root, node, signal }));
+    lacks = kept?.lacks;
+    return { ...counted, ...defined({ schedule, bundle: kept?.bundle, holdsLess: less }) };
   }
+
+  const published = await publishSnapshot({
+    store,
+    name,
+    writing: { expectedBytes },
+    plain: watched(snapshot.bytes, expectedBytes, options),
+    hash,
+    seal,
+    describe: (hashes) => describe(snapshot, { hashes, begun }, options),
+    onNamed: async () => await unfinished?.set(key, begun.toISOString()),
+    onReadBack: throttledProgress('verify', onEvent),
+    complete,
+    onTakenBack: async () => await unfinished?.forget(key),
+    signer: options.credentials,
+    alteredReason: 'backup-altered',
+    signal,
+  });
+  await unfinished?.forget(key);
+  await leaveReadme(store, signal);
+  return { ...published, lacks };
+}
+
+/** An increment reads only the newest pages. If those are damaged, the member is marked as for a full backup. */
+async function open(options: TakeOptions, hashed: SnapshotHash): Promise<OpenSnapshot> {
+  const { etcd, node, signal } = options;
+  try {
+    return await (options.open ?? openSnapshot)(etcd, node, signal, { hashed });
+  } catch (thrown) {
+    const damage = damageIn(thrown);
+    if (damage === undefined) throw thrown;
+    await etcd.onChecked?.(damage);
+    throw memberDamaged(node, damage);
+  }
+}
+
+/** The manifest of a stream that has ended. @throws {Failure} if it is incomplete, unchecked, or lacks confirmed writes. */
+function describe(
+  snapshot: OpenSnapshot,
+  { hashes, begun }: { readonly hashes: FileHashes; readonly begun: Date },
+  { node, cluster, outside }: TakeOptions,
+): SnapshotManifest {
+  const { source, increment } = snapshot;
+  assertWhole(hashes, snapshot.end());
+  const verdict = snapshot.verdict?.();
+  const sound = verdict !== undefined && 'summary' in verdict ? verdict : undefined;
+  const summary = increment?.summary ?? sound?.summary;
+  if (summary === undefined) throw unchecked(node);
+  assertConfirmed(source, summary);
+  return {
+    ...manifestOf({ source, hashes, summary, cluster, time: begun, outside, unleased: sound?.unleased }),
+    ...defined({ lastRecord: snapshot.lastRecord?.() }),
+    ...(increment && { format: incrementFormat, ...increment.facts }),
+  };
+}
+
+function unchecked(node: string): Failure {
+  return new Failure({
+    reason: 'database-unchecked',
+    what: "cannot check the member's database, so the backup was not kept",
+    node,
+    why: "the agent cannot read etcd's database file, and its state directory has no room for a temporary copy",
+    next: 'free some space on the node, or save to a file on your machine: kubectl etcd snapshot save FILE',
+  });
 }
 
 /** At the snapshot's own revision; undefined where that has been compacted away, or the member does not say. */
@@ -166,12 +162,16 @@ async function countKeys(etcd: MemberEndpoint, revision: number): Promise<number
   }
 }
 
-async function* shown(
+async function* watched(
   bytes: AsyncIterable<Buffer>,
-  onPlain: TakeOptions['onPlain'],
+  totalBytes: number,
+  { onPlain, onEvent }: TakeOptions,
 ): AsyncGenerator<Buffer, void, undefined> {
+  const progress = throttledProgress('save', onEvent);
+  let doneBytes = 0;
   for await (const piece of bytes) {
     await onPlain?.(piece);
+    progress((doneBytes += piece.length), totalBytes);
     yield piece;
   }
 }
@@ -212,40 +212,16 @@ async function isThere(store: Store, name: string, signal: AbortSignal): Promise
   }
 }
 
-async function verify(parts: {
-  readonly store: Store;
-  readonly name: string;
-  readonly written: Written;
-  readonly stored: Digest;
-  readonly signal: AbortSignal;
-  readonly onEvent: (event: BackupEvent) => void;
-}): Promise<NonNullable<SnapshotManifest['verified']>> {
-  const { store, name, written, stored, signal, onEvent } = parts;
-  const at = () => new Date().toISOString();
-  if (isVouchedFor(written, stored)) return { at: at(), how: 'store-checksum' };
-  const progress = new Progress('verify', stored.sizeBytes, onEvent);
-  await readBack({ store, name, expected: stored, signal, onBytes: (bytes) => progress.add(bytes) });
-  return { at: at(), how: 'read-back' };
-}
-
-export class Progress {
-  readonly #phase: 'save' | 'verify';
-  readonly #totalBytes: number;
-  readonly #onEvent: (event: BackupEvent) => void;
-  #doneBytes = 0;
-  #toldMs = -Infinity;
-
-  constructor(phase: 'save' | 'verify', totalBytes: number, onEvent: (event: BackupEvent) => void) {
-    this.#phase = phase;
-    this.#totalBytes = totalBytes;
-    this.#onEvent = onEvent;
-  }
-
-  add(bytes: number): void {
-    this.#doneBytes += bytes;
+/** Turns byte counts into at most four progress events a second. */
+export function throttledProgress(
+  phase: 'save' | 'verify',
+  onEvent: (event: BackupEvent) => void,
+): (doneBytes: number, totalBytes: number) => void {
+  let toldMs = -Infinity;
+  return (doneBytes, totalBytes) => {
     const nowMs = performance.now();
-    if (nowMs - this.#toldMs < tellEveryMs) return;
-    this.#toldMs = nowMs;
-    this.#onEvent({ event: 'progress', phase: this.#phase, doneBytes: this.#doneBytes, totalBytes: this.#totalBytes });
-  }
+    if (nowMs - toldMs < tellEveryMs) return;
+    toldMs = nowMs;
+    onEvent({ event: 'progress', phase, doneBytes, totalBytes });
+  };
 }

@@ -17,8 +17,8 @@ const windowBytes = 64 * 1024;
 const smallestBytes = 4 * 1024 * 1024;
 const pieceBytes = 512 * 1024;
 const mostTries = 4;
-/** Where the file is read here and there, other requests have their turn so often. */
-const turnMs = 10;
+/** The page check yields this often. It shares the thread with the snapshot's stream, whose compression and writes would stall during a long turn. */
+const turnMs = 0.25;
 
 /**
  * The member's database file, while etcd holds a transaction open for us: what belongs to that transaction is not written over, so the file can be read at

@@ -1,3 +1,4 @@
+import type { FileHandle } from 'node:fs/promises';
 import { decode } from '../../core/protocol/decode.ts';
 import { GrpcError, grpcStatus, type GrpcTarget } from '../grpc/session.ts';
 import { GrpcEndpoint } from '../grpc/unary.ts';
@@ -20,6 +21,10 @@ import type { KeyPageReply, MemberListReply, RaisedAlarm, StatusReply } from './
 export interface MemberEndpoint extends GrpcTarget {
   /** Finds the database file of a member on this machine. Only snapshots need it: on a failing disk etcd may still answer everything else. */
   readonly findDatabase?: () => Promise<string>;
+  /** Opens a temporary file for checking a snapshot, if the database file cannot be read. Undefined if there is no room. */
+  readonly openScratch?: (sizeBytes: number) => Promise<FileHandle | undefined>;
+  /** Gets the result of each page check: the damage, or undefined for a sound database. Never rejects. */
+  readonly onChecked?: (damage: string | undefined) => Promise<void>;
   /** Other etcds of this machine, whose data it does not have. */
   readonly without?: readonly string[];
 }

@@ -1,27 +1,33 @@
+import { defined } from '../../core/defined.ts';
+import type { SnapshotSource, StreamEnd } from '../../core/protocol/messages.ts';
+import type { PagesVerdict } from '../../core/snapshot/check-pages.ts';
+import type { SnapshotHash } from '../../core/snapshot/checksum.ts';
 import { lastRecordAt } from '../../core/snapshot/increment.ts';
 import type { SnapshotManifest } from '../../core/snapshot/manifest.ts';
+import { memberDamaged } from '../../core/snapshot/member-damaged.ts';
 import { openDatabase } from '../../core/snapshot/open-database.ts';
 import type { RandomAccess } from '../../core/snapshot/source.ts';
 import { lastRevisionOf } from '../../core/snapshot/summary.ts';
 import type { TakenSummary } from '../../core/snapshot/taken.ts';
-import type { SnapshotSource, StreamEnd } from '../../core/protocol/messages.ts';
-import type { SnapshotHash } from '../../core/snapshot/checksum.ts';
-import { openLive } from './live-database.ts';
-import type { MemberEndpoint } from './member-client.ts';
+import { checkDatabaseOf, streamThenCheck } from './check-member.ts';
 import { CountedBytes } from './counted-bytes.ts';
 import { describeSource } from './describe-source.ts';
-import { streamSnapshot } from './snapshot-stream.ts';
+import { openLive, type LiveDatabase } from './live-database.ts';
+import type { MemberEndpoint } from './member-client.ts';
 
 export interface OpenSnapshot {
   readonly source: SnapshotSource;
+  /** @throws {Failure} `member-damaged` instead of ending, unless damage is allowed; `snapshot-interrupted`. */
   readonly bytes: AsyncIterable<Buffer>;
-  /** Valid once `bytes` has ended: the length, and the sha256 that is appended, as etcd appends it. */
+  /** Valid once `bytes` has ended: the length, the sha256 that etcd appends, and the result of the page check. */
   readonly end: () => StreamEnd;
-  /** Of a whole snapshot: as the manifest has it, valid once the first bytes have come; undefined where the database cannot be looked into. */
+  /** Valid once `bytes` has ended. Undefined if this node could not check the pages: the reader must then check its own copy. */
+  readonly verdict?: () => PagesVerdict | undefined;
+  /** Of a full snapshot, for its manifest. Valid once `bytes` has ended; undefined if it could not be read. */
   readonly lastRecord?: () => string | undefined;
-  /** Of an increment. */
+  /** Set for an increment. */
   readonly increment?: {
-    /** What its manifest has besides. */
+    /** Additional fields of its manifest. */
     readonly facts: Required<Pick<SnapshotManifest, 'increment'>> & Pick<SnapshotManifest, 'lastRecord'>;
     /** Of the database that it comes from. */
     readonly summary: TakenSummary;
@@ -29,31 +35,88 @@ export interface OpenSnapshot {
   };
 }
 
+export interface SnapshotOptions {
+  /** The reader's own hash, if it hashes each piece before it asks for the next: saves hashing everything twice. */
+  readonly hashed?: SnapshotHash | undefined;
+  /** Delivers a damaged database too. The verdict still reports the damage. */
+  readonly allowDamaged?: boolean | undefined;
+}
+
 /**
- * Opens a snapshot of this node's member, whatever state the cluster is in.
+ * Opens a snapshot of this node's member, whatever state the cluster is in, and checks its pages while it is read.
  *
- * A linearizable read right before makes the member apply everything acknowledged so far, and etcd commits its open transaction before it
- * streams: so the snapshot holds every write acknowledged before. Where the read fails (no quorum, a learner) the snapshot is taken all the
- * same, as the first thing to do in any disaster, and says that it holds what this member had applied.
- * @param hashed what the reader hashes each piece with before it asks for the next, where it does: a gigabyte is not hashed twice.
+ * A linearizable read first makes the member apply everything acknowledged so far, and etcd commits its open transaction before it streams, so the
+ * snapshot has every write acknowledged before. If the read fails (no quorum, a learner) the snapshot is still taken, and marked as unconfirmed.
  */
 export async function openSnapshot(
   own: MemberEndpoint,
   node: string,
   signal: AbortSignal,
-  hashed?: SnapshotHash,
+  { hashed, allowDamaged = false }: SnapshotOptions = {},
 ): Promise<OpenSnapshot> {
   const source = await describeSource(own, node);
   let lastRecord: string | undefined;
-  /** The database and its sha256: from the member's own file where that can be had, as it costs etcd nothing; else as etcd sends it. */
+  let verdict: PagesVerdict | undefined;
+
+  function accept(found: PagesVerdict | undefined): void {
+    if (found !== undefined && 'damage' in found && !allowDamaged) throw memberDamaged(node, found.damage);
+    verdict = found;
+  }
+
+  async function check(database: RandomAccess, stop: AbortSignal): Promise<void> {
+    lastRecord = await lastRecordOf(database).catch(() => undefined);
+    accept(await checkDatabaseOf(own, database, stop));
+  }
+
+  /** Prefers the member's own file, which costs etcd nothing and can be checked in place. */
   async function* read(): AsyncGenerator<Buffer, void, undefined> {
     await using live = await openLive(own, source.dbSizeBytes, signal);
-    // A damaged one is saved as well, for whoever mends it.
-    if (live !== undefined) lastRecord = await lastRecordOf(live.source()).catch(() => undefined);
-    yield* live?.bytes(signal, hashed) ?? streamSnapshot(own, signal);
+    if (live === undefined) accept(yield* streamThenCheck(own, source.dbSizeBytes, signal));
+    else yield* checkedMeanwhile(live, { hashed, check, signal });
   }
+
   const counted = new CountedBytes(read());
-  return { source, bytes: counted, end: () => counted.end(), lastRecord: () => lastRecord };
+  return {
+    source,
+    bytes: counted,
+    end: () => ({ ...counted.end(), ...defined({ pages: verdict && pagesOf(verdict) }) }),
+    verdict: () => verdict,
+    lastRecord: () => lastRecord,
+  };
+}
+
+interface Checking extends Pick<SnapshotOptions, 'hashed'> {
+  readonly check: (database: RandomAccess, signal: AbortSignal) => Promise<void>;
+  readonly signal: AbortSignal;
+}
+
+/** The check runs while the reader waits for compression, the disk or the network. Its failure ends the stream at once. */
+async function* checkedMeanwhile(
+  live: LiveDatabase,
+  { hashed, check, signal }: Checking,
+): AsyncGenerator<Buffer, void, undefined> {
+  const [left, failed] = [new AbortController(), new AbortController()];
+  const checking = check(live.source(), AbortSignal.any([signal, left.signal])).catch((thrown: unknown) =>
+    failed.abort(thrown),
+  );
+  try {
+    yield* live.bytes(AbortSignal.any([signal, failed.signal]), hashed);
+    await checking;
+    failed.signal.throwIfAborted();
+  } catch (thrown) {
+    // If the file cannot be read, the check runs into that too, and blames the member.
+    await checking;
+    failed.signal.throwIfAborted();
+    throw thrown;
+  } finally {
+    left.abort();
+    // The file must stay open until the check has stopped reading it.
+    await checking;
+  }
+}
+
+function pagesOf(verdict: PagesVerdict): StreamEnd['pages'] {
+  return 'damage' in verdict ? verdict : { unleased: verdict.unleased };
 }
 
 async function lastRecordOf(source: RandomAccess): Promise<string | undefined> {

@@ -1,6 +1,8 @@
 import { examinationPath, hashPath, type KeySpaceHash } from '../../core/examination/messages.ts';
 import { Failure } from '../../core/failure.ts';
 import { etcdQuery } from '../../core/protocol/paths.ts';
+import { memberDamaged } from '../../core/snapshot/member-damaged.ts';
+import { checkMember } from '../etcd/check-member.ts';
 import { MemberClient } from '../etcd/member-client.ts';
 import { silentMember } from '../etcd/silent-member.ts';
 import { etcdMeant } from '../serve/routes.ts';
@@ -20,11 +22,16 @@ export function examinationRoutes(examined: Examined): Routes {
       return { json: await examineOtherEtcd({ ...examined, etcd: etcdMeant(examined.etcd, query) }, wanted) };
     },
 
-    [hashPath]: async ({ query }) => {
+    [hashPath]: async ({ query, signal }) => {
       const revision = Number(query.get('revision'));
       if (!Number.isSafeInteger(revision) || revision < 1)
         throw new Failure({ reason: 'unknown-request', what: `there is no revision ${revision}`, node });
-      using client = new MemberClient(await etcdMeant(examined.etcd, query).endpoint());
+      const own = await etcdMeant(examined.etcd, query).endpoint();
+      // To hash its data etcd reads every page, and it crashes on a bad one. If it is silent, the call below says so.
+      const verdict = await checkMember(own, node, signal).catch(() => undefined);
+      signal.throwIfAborted();
+      if (verdict !== undefined && 'damage' in verdict) throw memberDamaged(node, verdict.damage);
+      using client = new MemberClient(own);
       const { hash, compactRevision } = await client.hashKv(revision, hashWithinMs).catch((thrown: unknown) => {
         throw silentMember(thrown, node);
       });

@@ -8,6 +8,7 @@ import { takenReply, type StepEvent } from '../../core/operation/messages.ts';
 import { closePath, operationPath } from '../../core/operation/paths.ts';
 import { allSteps, type Plan } from '../../core/operation/plan.ts';
 import type { Backups } from '../backup/backups.ts';
+import { askOthers } from '../backup/others.ts';
 import { viewCluster } from '../backup/view-cluster.ts';
 import { surveyMembers } from '../etcd/survey.ts';
 import { closeOperation } from '../operation/close.ts';
@@ -38,6 +39,9 @@ export class ScheduledDefrag {
         whyOutside(view, node) ?? planScheduledDefrag({ id, now: new Date(), schedule, cluster, nodes, node, survey });
       if (typeof plan === 'string') throw new Error(plan);
       if (plan === undefined) return;
+      // etcd reads every page to defragment, and crashes on a bad one.
+      const damaged = (await askOthers(parts.installation, signal)).find(({ state }) => state.damage !== undefined);
+      if (damaged !== undefined) throw new Error(`the database on ${damaged.node} is damaged`);
       await this.#takeUp(plan, signal);
       await this.#carryOut(plan, signal);
     } catch (thrown) {

@@ -1,14 +1,13 @@
 import { setTimeout as sleep } from 'node:timers/promises';
 import type { BackupState } from '../../core/backup/node-state.ts';
-import { shownNotifyUrl } from '../../core/backup/notify-url.ts';
 import { readSchedules, type ScheduleRecord } from '../../core/backup/schedule.ts';
 import { messageOf } from '../../core/failure.ts';
 import type { Backups } from '../backup/backups.ts';
 import { askOthers } from '../backup/others.ts';
 import { backupStateOf } from '../backup/state.ts';
+import { deliverNews } from './deliver-news.ts';
 import { judgeNews } from './judge-news.ts';
-import { postNews } from './post-news.ts';
-import { runNews } from './run-news.ts';
+import { tellDamage } from './tell-damage.ts';
 
 const everyMs = 30_000;
 const othersAnswerWithinMs = 10_000;
@@ -31,6 +30,7 @@ export class Notifier {
     const { records, parts } = this.#backups;
     let changed = Promise.withResolvers<undefined>();
     records.onRun(() => changed.resolve(undefined));
+    parts.etcd.damage?.onRecord(() => changed.resolve(undefined));
     while (!signal.aborted) {
       changed = Promise.withResolvers();
       await this.#look(signal).catch((thrown: unknown) => {
@@ -45,6 +45,7 @@ export class Notifier {
     const { schedules } = readSchedules(installation.register());
     const wanted = schedules.filter(({ notify = [], paused }) => notify.length > 0 && paused !== true);
     if (wanted.length === 0) return;
+    for (const schedule of wanted) await tellDamage(this.#backups, schedule);
     const within = AbortSignal.any([signal, AbortSignal.timeout(othersAnswerWithinMs)]);
     const [own, others] = await Promise.all([backupStateOf(this.#backups), askOthers(installation, within)]);
     const states = [own, ...others.map(({ state }) => state)];
@@ -77,18 +78,7 @@ export class Notifier {
     const cluster = this.#backups.cluster().name;
     const at = new Date(nowMs).toISOString();
     const message = { text: `${cluster}: ${news.text}`, event: news.event, cluster, schedule: name, store, at };
-    const refusals = await Promise.all(
-      notify.map((url) =>
-        (url.startsWith('exec:') ? runNews(url, message, parts) : postNews(url, message)).then(
-          () => undefined,
-          (thrown: unknown) => `${shownNotifyUrl(url)}: ${messageOf(thrown)}`,
-        ),
-      ),
-    );
-    const why = refusals.filter((refusal) => refusal !== undefined).join('; ');
-    if (why !== '') parts.say(`cannot notify ${why}`);
-    // One that has heard it is enough: it would hear it again.
-    const isTold = refusals.includes(undefined);
+    const { isTold, why } = await deliverNews(notify, message, parts);
     await told.set(name, {
       ...(isTold ? { event: news.event, at } : { ...own, failedAt: at }),
       ...(why === '' ? {} : { why }),

@@ -84,7 +84,7 @@ async function clear(
     if (does.kind === 'receive') return [does.file, `${does.file}.part`];
     if (does.kind !== 'safeguard') return [];
     // Where nothing was touched there was nothing to be saved from; half a snapshot is none.
-    const whole = [does.file, `${does.file}.copy`];
+    const whole = [does.file, `${does.file}.copy`, `${does.file}.damaged`];
     return [...whole.map((file) => `${file}.part`), ...(outcome === 'withdrawn' ? whole : [])];
   });
   await store.dropFiles(plan.id, files);

@@ -42,6 +42,7 @@ async function placesOfStep(does: Step, operation: KeptOperation, { root, folder
       return [
         { path: join(folder, does.file), what: 'snapshot taken before' },
         { path: join(folder, `${does.file}.copy`), what: 'copy taken before' },
+        { path: join(folder, `${does.file}.damaged`), what: 'damaged snapshot taken before' },
       ];
     case 'exchange':
     case 'set-aside':

@@ -1,6 +1,7 @@
 import { readdir, rm, rmdir } from 'node:fs/promises';
 import { join } from 'node:path';
 import type { Configuration } from '../configuration.ts';
+import { damageFile } from '../host/damage-mark.ts';
 import { otherEtcdsFile } from '../host/other-etcds.ts';
 import { versionFile } from '../operation/keep-tools.ts';
 import { memoryFile } from '../memory/known-member.ts';
@@ -25,7 +26,7 @@ export async function removeResident(configuration: Configuration): Promise<read
 
 /** Removes what the agent has learned of etcd, and the state directory if that was all. A running agent writes it again. @returns what else is there. */
 export async function removeLearned(stateDirectory: string): Promise<readonly string[]> {
-  const learned = [toolsFolder, versionFile, memoryFile, `${memoryFile}.part`, otherEtcdsFile];
+  const learned = [toolsFolder, versionFile, memoryFile, `${memoryFile}.part`, otherEtcdsFile, damageFile];
   await removeFrom(stateDirectory, learned);
   // It stays where operations have kept something.
   await rmdir(join(stateDirectory, 'operations')).catch(() => undefined);

@@ -3,11 +3,13 @@ import { Failure } from '../../core/failure.ts';
 import type { Configuration } from '../configuration.ts';
 import type { TlsCredentials } from '../grpc/session.ts';
 import { chooseCredentials } from '../host/credentials.ts';
+import { DamageMark } from '../host/damage-mark.ts';
 import { detectEtcd } from '../host/detect.ts';
 import type { EtcdHost } from '../host/host.ts';
 import type { TlsFiles } from '../host/options.ts';
 import { otherEtcdsIn } from '../host/other-etcds.ts';
 import { HostRoot } from '../host/root.ts';
+import { openScratchFile } from '../host/scratch-file.ts';
 import { etcdWithoutManifest } from '../host/static-pod.ts';
 import type { NodeEtcd } from './routes.ts';
 
@@ -20,7 +22,11 @@ export function nodeEtcd(told: Told): NodeEtcd {
   const root = new HostRoot(hostRoot);
   const otherEtcds = stateDirectory === undefined ? undefined : otherEtcdsIn(stateDirectory);
   const host = () => detectEtcd({ root, node, processDirectory, wanted, otherEtcds });
+  const databaseIn = (dataDir: string) => root.here(posix.join(dataDir, 'member/snap/db'));
+  const findDatabase = async () => databaseIn((await (await host()).find()).etcd.dataDir);
+  const damage = stateDirectory === undefined ? undefined : new DamageMark(stateDirectory, findDatabase);
   return {
+    damage,
     find: async () => (await host()).find(),
     process: async () => (await host()).state(),
     endpoint: async () => {
@@ -29,7 +35,10 @@ export function nodeEtcd(told: Told): NodeEtcd {
       return {
         url,
         credentials: tls === undefined ? {} : await credentialsFor(url, tls, root),
-        findDatabase: () => root.here(posix.join(etcd.dataDir, 'member/snap/db')),
+        findDatabase: () => databaseIn(etcd.dataDir),
+        openScratch: async (sizeBytes) =>
+          stateDirectory === undefined ? undefined : await openScratchFile(stateDirectory, sizeBytes),
+        onChecked: async (why) => await damage?.record(why),
         ...(etcd.others === undefined || wanted !== undefined ? {} : { without: etcd.others.map(etcdFlagOf) }),
       };
     },

@@ -6,6 +6,7 @@ import { failureToRecord } from '../../core/protocol/failure-record.ts';
 import type { Compression } from '../../core/protocol/block-format.ts';
 import type { AgentReport, EtcdProcess, OpenOperation, SetBack, StreamEnd } from '../../core/protocol/messages.ts';
 import {
+  allowDamagedQuery,
   compressionQuery,
   etcdQuery,
   keysSourceHeader,
@@ -15,11 +16,13 @@ import {
   snapshotSourceHeader,
 } from '../../core/protocol/paths.ts';
 import type { LogsQuery } from '../../core/protocol/paths.ts';
+import { memberDamaged } from '../../core/snapshot/member-damaged.ts';
 import { programVersion } from '../../core/version.ts';
 import type { MemberEndpoint } from '../etcd/member-client.ts';
 import { openLiveKeys, type OpenKeys } from '../etcd/live-keys.ts';
 import { openSnapshot, type OpenSnapshot } from '../etcd/snapshot.ts';
 import { surveyMembers } from '../etcd/survey.ts';
+import type { DamageMark } from '../host/damage-mark.ts';
 import type { EtcdOnHost } from '../host/host.ts';
 import type { Reply, Routes } from './server.ts';
 
@@ -31,6 +34,8 @@ export interface NodeEtcd {
   endpoint(): Promise<MemberEndpoint>;
   process(): Promise<EtcdProcess>;
   logs(query: LogsQuery, signal: AbortSignal): AsyncIterable<Buffer>;
+  /** Whether its database failed the page check. Only kept for the cluster's own etcd. */
+  readonly damage?: DamageMark | undefined;
   /** Another etcd of this node: by its address, its unit or its manifest. Not there in the local mode. */
   readonly named?: (wanted: string) => NodeEtcd;
 }
@@ -75,11 +80,17 @@ export function agentRoutes(etcd: NodeEtcd, node: string, own = nothing): Routes
     }),
 
     [path.snapshot]: async ({ query, signal }) => {
-      return snapshotReply(await openSnapshot(await meant(query).endpoint(), node, signal), query, node);
+      const allowDamaged = query.get(allowDamagedQuery) === 'true';
+      const snapshot = await openSnapshot(await meant(query).endpoint(), node, signal, { allowDamaged });
+      return snapshotReply(snapshot, query, node);
     },
 
-    [path.keys]: async ({ query, signal }) =>
-      keysReply(await openLiveKeys(await meant(query).endpoint(), { node, signal }), node),
+    [path.keys]: async ({ query, signal }) => {
+      // To list all keys etcd reads every page, and it crashes on a bad one.
+      const damage = await meant(query).damage?.current();
+      if (damage !== undefined) throw memberDamaged(node, damage.why);
+      return keysReply(await openLiveKeys(await meant(query).endpoint(), { node, signal }), node);
+    },
 
     [path.logs]: async ({ query, signal }) => {
       const log = new Measured(meant(query).logs(readLogsQuery(query), signal));

@@ -30,6 +30,7 @@ export function registryOf(node: string, signals: NodeSignals): Registry {
     set('member_set_back', 'The member came back with less than it had, within the last week; always 1.', 1, {
       missing: signals.setBack,
     });
+  set('member_damaged', "Whether the member's database failed the page check of a backup.", signals.damaged);
   set('operation_open', 'Whether an operation was begun on this node and is not ended.', signals.operationOpen);
   for (const backup of signals.backups) setBackup(set, backup);
   for (const { role, notAfterMs } of signals.certificates)

@@ -27,6 +27,8 @@ export interface NodeSignals {
   readonly fenced: boolean;
   /** That the node's member came back with less than it had, and whether that is lost. */
   readonly setBack: SetBack['missing'] | undefined;
+  /** The member's database failed the page check of a backup. */
+  readonly damaged: boolean;
   readonly operationOpen: boolean;
   readonly backups: readonly BackupSignal[];
   readonly certificates: readonly { readonly role: CertificateRole; readonly notAfterMs: number }[];
@@ -62,6 +64,7 @@ export async function readSignals({ etcd, operations, memory, backups }: SignalP
     cluster: survey === undefined ? undefined : clusterOf(survey),
     fenced: fenceKeeper.fence !== undefined,
     setBack: memory.setBack?.missing,
+    damaged: (await etcd.damage?.current()) !== undefined,
     operationOpen: open !== undefined,
     backups: backup === undefined ? [] : backupSignals(backup, Date.now()),
     certificates,

@@ -1,20 +1,27 @@
 import { constants } from 'node:fs';
 import { cp, open, rename, rm } from 'node:fs/promises';
 import { basename, join } from 'node:path';
+import { defined } from '../../core/defined.ts';
 import { Failure } from '../../core/failure.ts';
-import { openFile } from '../../core/snapshot/source.ts';
+import type { PagesVerdict } from '../../core/snapshot/check-pages.ts';
+import { openFile, type RandomAccess } from '../../core/snapshot/source.ts';
 import { readSummary } from '../../core/snapshot/summary.ts';
+import { verifySnapshot } from '../../core/snapshot/verify.ts';
 import { SnapshotHash } from '../../core/snapshot/checksum.ts';
 import { openSnapshot } from '../etcd/snapshot.ts';
 import { isThere, syncPath, syncTree } from '../host/durable.ts';
 import type { StepContext, StepDriver } from './step.ts';
 import type { StepOf } from '../../core/operation/steps.ts';
 
-/** Saves the current data before anything is touched: a snapshot of this member, or a copy of its files if it does not answer. It is kept. */
+/**
+ * Saves the current data before anything is touched: a snapshot of this member, or a copy of its files if it does not answer. It is kept.
+ * A damaged snapshot does not stop the operation, which may be the cure, but it gets another name and is never offered for a restore.
+ */
 export const safeguardStep: StepDriver<'safeguard'> = {
   apply: async (step, context) => {
     const saved = join(context.folder, step.file);
     if ((await isThere(saved)) || (await isThere(copyOf(saved)))) return undefined;
+    if (await isThere(damagedOf(saved))) return { warning: damageWarning(context.node, damagedOf(step.file)) };
     try {
       return await saveFromMember(step, context);
     } catch (thrown) {
@@ -29,7 +36,10 @@ export const safeguardStep: StepDriver<'safeguard'> = {
 
 async function saveFromMember({ file }: StepOf<'safeguard'>, { etcd, node, folder, signal, progress }: StepContext) {
   const hash = new SnapshotHash();
-  const { source, bytes, end } = await openSnapshot(await etcd(), node, signal, hash);
+  const { source, bytes, end, verdict } = await openSnapshot(await etcd(), node, signal, {
+    hashed: hash,
+    allowDamaged: true,
+  });
   const path = join(folder, file);
   const part = `${path}.part`;
   {
@@ -45,10 +55,34 @@ async function saveFromMember({ file }: StepOf<'safeguard'>, { etcd, node, folde
   if (trailer !== 'matches' || contentSha256 !== end().sha256)
     throw new Failure({ reason: 'snapshot-damaged', what: 'the data from etcd does not match its checksum', node });
   await using saved = await openFile(part);
+  const damage = await damageOf(saved, verdict?.(), signal);
+  const clusterId = source.etcdClusterId;
+  if (damage !== undefined) {
+    const summary = await readSummary(saved).catch(() => undefined);
+    await rename(part, damagedOf(path));
+    await syncPath(folder);
+    // Without `file`, no version lists it as a snapshot to restore.
+    const warning = `${damageWarning(node, damagedOf(file))} (${damage})`;
+    return { warning, clusterId, ...defined({ revision: summary?.revision }) };
+  }
   const { revision } = await readSummary(saved);
   await rename(part, path);
   await syncPath(folder);
-  return { file, sizeBytes, revision, clusterId: source.etcdClusterId };
+  return { file, sizeBytes, revision, clusterId };
+}
+
+/** @param verdict undefined if the pages could not be checked while they were read. */
+async function damageOf(
+  source: RandomAccess,
+  verdict: PagesVerdict | undefined,
+  signal: AbortSignal,
+): Promise<string | undefined> {
+  if (verdict === undefined) return (await verifySnapshot({ source, signal })).problems[0]?.text;
+  return 'damage' in verdict ? verdict.damage : undefined;
+}
+
+function damageWarning(node: string, file: string): string {
+  return `the database of ${node} was damaged before this operation, so its safety snapshot ${file} cannot be restored`;
 }
 
 /** Of a member that does not answer. The database alone lacks what is only in the write-ahead log. */
@@ -73,6 +107,10 @@ async function copyFiles({ file, places }: StepOf<'safeguard'>, context: StepCon
   await rename(part, copy);
   await syncPath(folder);
   return { file: copyOf(file), because: because.message };
+}
+
+function damagedOf(file: string): string {
+  return `${file}.damaged`;
 }
 
 function copyOf(file: string): string {

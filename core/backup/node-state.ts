@@ -1,6 +1,6 @@
 /** What a node has done of backups, does, and will do. */
 import * as v from 'valibot';
-import { failureRecord, snapshotSource } from '../protocol/messages.ts';
+import { failureRecord, memberDamage, snapshotSource } from '../protocol/messages.ts';
 import { nodeName } from '../protocol/names.ts';
 import { count, time } from '../protocol/values.ts';
 import { drillReport } from './drill-messages.ts';
@@ -121,6 +121,8 @@ export const backupState = v.object({
   openOperation: v.optional(v.string()),
   /** How this node's member takes part; absent where it does not answer. */
   role: v.optional(snapshotSource.entries.role),
+  /** Set while this node's member is known to have a damaged database. */
+  damage: v.optional(memberDamage),
   /** What it reads at this moment, as `URL NAME`: nobody may delete it. */
   reading: v.array(v.string()),
   /** Schedules that this version does not understand: a newer one has made them. */

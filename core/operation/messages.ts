@@ -1,6 +1,6 @@
 /** Requests and replies about operations: see paths.ts for who asks what. */
 import * as v from 'valibot';
-import { failureRecord, foundEtcd, memberStatus } from '../protocol/messages.ts';
+import { failureRecord, foundEtcd, memberDamage, memberStatus } from '../protocol/messages.ts';
 import { nodeName } from '../protocol/names.ts';
 import { encryptionConfiguration } from '../snapshot/decryptable.ts';
 import { journalRecord } from './journal.ts';
@@ -143,6 +143,8 @@ export const nodeSurvey = v.object({
   openOperation: v.optional(v.string()),
   /** The operation that has left this node out: its agent keeps etcd and API server stopped. */
   fencedBy: v.optional(v.string()),
+  /** Set while the member is known to have a damaged database. */
+  damage: v.optional(memberDamage),
   /** Snapshots that operations have taken here before they began, with the cluster of etcd's that they are of. */
   snapshots: v.optional(
     v.array(v.object({ path: v.string(), takenAt: v.string(), clusterId: v.string(), revision: count })),

@@ -207,10 +207,20 @@ export const keysSource = v.object({
 });
 export type KeysSource = v.InferOutput<typeof keysSource>;
 
+/** The live keys without a lease, and the bytes of their names and values. Estimated from a sample if there are very many. */
+export const unleased = v.object({ keys: count, bytes: count });
+export type Unleased = v.InferOutput<typeof unleased>;
+
+/** What the last page check found in a member's database. */
+export const memberDamage = v.object({ foundAt: v.string(), why: v.string() });
+export type MemberDamage = v.InferOutput<typeof memberDamage>;
+
 /** The last block of a stream of blocks. */
 export const streamEnd = v.object({
   lengthBytes: count,
   /** Of all that was sent; of a snapshot the one that is its last 32 bytes: of all before them. */
   sha256,
+  /** The result of a snapshot's page check. Absent if the agent is older, or could not check it. */
+  pages: v.optional(v.union([v.object({ damage: v.string() }), v.object({ unleased })])),
 });
 export type StreamEnd = v.InferOutput<typeof streamEnd>;

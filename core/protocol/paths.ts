@@ -21,6 +21,8 @@ export const snapshotSourceHeader = 'x-snapshot-source';
 export const keysSourceHeader = 'x-keys-source';
 /** Query of both requests for a snapshot: `zstd`, `when-slow` or `none`. */
 export const compressionQuery = 'compression';
+/** Query of a snapshot: `true` asks for a damaged database too. The end of the stream then reports the damage. */
+export const allowDamagedQuery = 'allow-damaged';
 
 /** Query of what is read of etcd: an address, a unit or a manifest, where the node has several and another is meant than the API server's. */
 export const etcdQuery = 'etcd';

@@ -1,27 +1,32 @@
 import type { SnapshotManifest } from './manifest.ts';
 
 /** How much a snapshot holds, as far as its manifest says. */
-export type Holding = Pick<SnapshotManifest, 'revision' | 'sizeBytes' | 'keys' | 'inUseBytes'>;
+export type Holding = Pick<SnapshotManifest, 'revision' | 'sizeBytes' | 'keys' | 'inUseBytes' | 'unleased'>;
 
-/** Events and compacted history come and go; below these shares of what was there, somebody has to look. */
+/** Below these shares of the earlier snapshot, somebody has to look. */
 const keysShare = 1 / 2;
 const bytesShare = 1 / 4;
 const mebibyte = 1024 * 1024;
 
-/** Why a snapshot holds far less than an earlier one (`3 keys instead of 1023`): the earlier one may be all that is left. */
+/**
+ * Why a snapshot holds far less than an earlier one (`3 keys instead of 1023`), which may then be the only copy of the missing data.
+ * Uses the best measure that both manifests have. Sizes on disk include history, which a compaction drops without any loss, so they are the last resort.
+ */
 export function farLess(one: Holding, before: Holding): string | undefined {
   if (one.revision < before.revision) return `revision ${one.revision} instead of ${before.revision}`;
-  const { keys, inUseBytes } = one;
-  const { keys: keysBefore } = before;
-  const isCounted = keys !== undefined && keysBefore !== undefined;
-  if (isCounted && keys < keysBefore * keysShare) return `${keys} keys instead of ${keysBefore}`;
-  if (inUseBytes !== undefined && before.inUseBytes !== undefined)
-    return describeShrinkage(inUseBytes, before.inUseBytes);
-  // A file that was defragmented is smaller, and holds the same: its size counts where nothing better is known.
-  return isCounted ? undefined : describeShrinkage(one.sizeBytes, before.sizeBytes);
+  if (one.unleased !== undefined && before.unleased !== undefined)
+    return fewerKeys(one.unleased.keys, before.unleased.keys) ?? fewerBytes(one.unleased.bytes, before.unleased.bytes);
+  if (one.keys !== undefined && before.keys !== undefined) return fewerKeys(one.keys, before.keys);
+  if (one.inUseBytes !== undefined && before.inUseBytes !== undefined)
+    return fewerBytes(one.inUseBytes, before.inUseBytes);
+  return fewerBytes(one.sizeBytes, before.sizeBytes);
 }
 
-function describeShrinkage(bytes: number, before: number): string | undefined {
+function fewerKeys(keys: number, before: number): string | undefined {
+  return keys < before * keysShare ? `${keys} keys instead of ${before}` : undefined;
+}
+
+function fewerBytes(bytes: number, before: number): string | undefined {
   if (before < mebibyte || bytes >= before * bytesShare) return undefined;
   return `${(bytes / mebibyte).toFixed(1)} MiB instead of ${(before / mebibyte).toFixed(1)}`;
 }

@@ -6,6 +6,7 @@ import type { Page } from './bbolt/page.ts';
 import { scanLeaves } from './bbolt/scan.ts';
 import { writeDatabase, type NewBucket } from './bbolt/write-database.ts';
 import { trailerBytes } from './checksum.ts';
+import { RecordCheck } from './record-check.ts';
 import { mainRevision, plainBytes, revisionKey } from './revision.ts';
 
 /** What an increment begins with: neither etcd nor an earlier version may take it for a whole database. */
@@ -21,14 +22,20 @@ export interface WrittenDatabase {
   readonly bytes: AsyncIterable<Buffer>;
 }
 
-/** What is new in a database, as it is stored: its last revisions, and the small buckets whole. @param since the last revision that is already saved. */
+/**
+ * What is new in a database, as it is stored: its last revisions, and the small buckets whole.
+ * @param since the last revision that is already saved.
+ * @throws {Damage} if one of these pages or records is damaged: it would spoil every later restore of the chain.
+ */
 export async function readIncrement(database: Database, since: number): Promise<WrittenDatabase> {
+  const from = revisionKey(since + 1);
+  const records = new RecordCheck();
+  for await (const bucket of database.buckets())
+    for await (const leaves of scanLeaves(database.pages, bucket, bucket.name === 'key' ? { from } : {}))
+      for (const page of leaves) records.page(bucket, page);
   const isWanted = (page: Page, index: number) =>
     mainRevision(page.bytes, page.keyStart(index), page.keyEnd(index)) > since;
-  const newIn = (bucket: Bucket) => ({
-    leaves: scanLeaves(database.pages, bucket, { from: revisionKey(since + 1) }),
-    isWanted,
-  });
+  const newIn = (bucket: Bucket) => ({ leaves: scanLeaves(database.pages, bucket, { from }), isWanted });
   return await writeTwice(database, newIn, heading);
 }
 

@@ -4,7 +4,7 @@ import * as path from 'node:path';
 import * as v from 'valibot';
 import { asFailure, Failure, systemCode } from '../failure.ts';
 import { syncDirectory } from '../files/sync-directory.ts';
-import { snapshotSource } from '../protocol/messages.ts';
+import { snapshotSource, unleased } from '../protocol/messages.ts';
 import { fileName } from '../protocol/names.ts';
 import { count, sha256 } from '../protocol/values.ts';
 
@@ -49,6 +49,10 @@ const knownFields = v.object({
   keys: v.optional(count),
   /** What of the database was in use: without free pages, which a defragmentation gives back. */
   inUseBytes: v.optional(count),
+  /** The data that is meant to last. Absent from increments, imports and older versions. */
+  unleased: v.optional(unleased),
+  /** Every page and record passed the checks of `snapshot verify` when it was saved. Older versions did not check them. */
+  pagesChecked: v.optional(v.boolean()),
   /** It holds far less than the snapshot that was the newest then: which one that is, and what there is less of. */
   holdsLess: v.optional(v.object({ than: v.string(), why: v.string() })),
   /** The file in the store, where that is not the snapshot as it is: core/seal. `sha256` and `sizeBytes` above are always the snapshot's own. */

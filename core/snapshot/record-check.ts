@@ -5,13 +5,20 @@ import { KeyValueParser } from './key-value.ts';
 import { ifProtobuf, readFields } from './protobuf.ts';
 import { mainRevision, parseRevision, plainBytes } from './revision.ts';
 
+export interface RecordListeners {
+  /** Called with each bad record; the check goes on. Without it the first is thrown. */
+  readonly onDamage?: (damage: Damage) => void;
+  /** Called with each sound record of the `key` bucket. `record` points into `bytes`, and is valid until it returns. */
+  readonly onRevision?: (bytes: Buffer, record: KeyValueParser, isDeletion: boolean) => void;
+}
+
 /** etcd's rules for the content of its buckets. They find damage that bbolt cannot notice: a wrong length of a page's last element. */
 export class RecordCheck {
-  readonly #onDamage: (damage: Damage) => void;
+  readonly #listeners: RecordListeners;
   readonly #parser = new KeyValueParser();
 
-  constructor(onDamage: (damage: Damage) => void) {
-    this.#onDamage = onDamage;
+  constructor(listeners: RecordListeners = {}) {
+    this.#listeners = listeners;
   }
 
   /** A page of a bucket, branch or leaf. Unknown buckets may hold anything. */
@@ -19,7 +26,9 @@ export class RecordCheck {
     const { name } = bucket;
     for (let index = 0; index < page.count; index++) {
       const why = name === 'key' ? this.#revisionProblem(page, index) : recordProblem(name, page, index);
-      if (why !== undefined) this.#onDamage(page.damageAt(index, why));
+      if (why === undefined) continue;
+      if (this.#listeners.onDamage === undefined) throw page.damageAt(index, why);
+      this.#listeners.onDamage(page.damageAt(index, why));
     }
   }
 
@@ -33,8 +42,10 @@ export class RecordCheck {
     const parser = this.#parser;
     if (!parser.parse(page.bytes, keyEnd, page.valueEnd(index))) return `the value of revision ${main} is no KeyValue`;
     // A deletion's record holds the key alone.
-    if (keyEnd - keyStart === plainBytes && parser.modRevision !== main)
+    const isDeletion = keyEnd - keyStart !== plainBytes;
+    if (!isDeletion && parser.modRevision !== main)
       return `revision ${main} holds a value of revision ${parser.modRevision}`;
+    this.#listeners.onRevision?.(page.bytes, parser, isDeletion);
     return undefined;
   }
 }

@@ -1,7 +1,7 @@
 /** What holds for a snapshot that has just come out of etcd, wherever it goes: it is whole, it is new enough, and this is what its manifest says. */
 import { defined } from '../defined.ts';
 import { exitCode, Failure } from '../failure.ts';
-import type { SnapshotSource, StreamEnd } from '../protocol/messages.ts';
+import type { SnapshotSource, StreamEnd, Unleased } from '../protocol/messages.ts';
 import { programVersion } from '../version.ts';
 import type { FileHashes } from './checksum.ts';
 import { manifestFormat, type SnapshotManifest } from './manifest.ts';
@@ -21,7 +21,7 @@ export function assertWhole(hashes: FileHashes, end: StreamEnd): void {
   });
 }
 
-/** What is needed of a summary here: also what a stream tells. */
+/** The part of a summary that a manifest needs. */
 export type TakenSummary = Pick<SnapshotSummary, 'revision' | 'compactedRevision' | 'consistentIndex' | 'term'> & {
   readonly keys?: number | undefined;
 };
@@ -52,8 +52,10 @@ export function manifestOf(parts: {
   /** When it began. */
   readonly time: Date;
   readonly outside?: string | undefined;
+  /** From the page check, which a full snapshot must have passed. */
+  readonly unleased?: Unleased | undefined;
 }): SnapshotManifest {
-  const { source, hashes, summary, cluster, time, outside } = parts;
+  const { source, hashes, summary, cluster, time, outside, unleased } = parts;
   const { name, uid } = cluster;
   return {
     format: manifestFormat,
@@ -74,5 +76,6 @@ export function manifestOf(parts: {
         ? { unconfirmed: source.unconfirmed ?? 'the member could not confirm reads' }
         : { revision: source.confirmedRevision },
     ...defined({ outside, without: source.without, keys: summary.keys, inUseBytes: source.dbInUseBytes }),
+    ...(unleased === undefined ? {} : { unleased, pagesChecked: true }),
   };
 }

@@ -161,7 +161,7 @@ async function walkDatabase({ source, signal, onPages, onProgress }: VerifyOptio
     if (damages.length < mostProblems) damages.push(damageProblem(damage));
     else damagesNotListed += 1;
   };
-  const records = new RecordCheck(onDamage);
+  const records = new RecordCheck({ onDamage });
   onPages?.();
   const checked = await checkDatabase(database, {
     onDamage,

@@ -43,6 +43,13 @@ spec:
           annotations:
             summary: etcd on {{ $labels.node }} came back with less than it had, and votes
             description: Acknowledged writes may be lost. kubectl etcd doctor says what it had, and what to do.
+        - alert: EtcdMemberDamaged
+          expr: kubectl_etcd_member_damaged == 1
+          labels:
+            severity: critical
+          annotations:
+            summary: The etcd database on {{ $labels.node }} is damaged
+            description: It cannot be backed up, and etcd may crash when it reads the bad page. kubectl etcd doctor says how to repair it.
         - alert: EtcdAgentDown
           expr: up{job=~".*kubectl-etcd.*"} == 0
           for: 10m

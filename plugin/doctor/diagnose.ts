@@ -32,6 +32,7 @@ import { backups, snapshots } from './rules/backups.ts';
 import { pkiNotSaved } from './rules/pki.ts';
 import { noLeader, quorumLost, quorumUnknown, quorumUnseen } from './rules/quorum.ts';
 import { hashesDiffer, revisionsDiffer } from './rules/same-data.ts';
+import { memberDamaged } from './rules/member-damaged.ts';
 import { memberSetBack } from './rules/set-back.ts';
 import { clocksDiffer, slowDisk } from './rules/speed.ts';
 import { access, agentSilent, agentWarnings, fenced, operationOpen, otherVersions } from './rules/upkeep.ts';
@@ -55,7 +56,7 @@ export interface Diagnosis {
 /** Within a severity they are shown in this order: what decides comes first, what is only good to know last. */
 const rules: readonly Rule[] = [
   ...[quorumLost, noLeader, quorumUnseen, quorumUnknown, clusterUnclear, clusterOfItsOwn, memberSetBack],
-  ...[wantsUser, alarms, hashesDiffer, revisionsDiffer, memberDown, forceLeft],
+  ...[wantsUser, alarms, memberDamaged, hashesDiffer, revisionsDiffer, memberDown, forceLeft],
   ...[operationOpen, backups, certificateTroubles, authoritiesDiffer, apiServerTrusts, diskNearlyFull, quotaNearlyFull],
   ...[
     fenced,

@@ -10,6 +10,7 @@ import { Failure, asFailure } from '../../core/failure.ts';
 import { failureFrom } from '../../core/protocol/failure-record.ts';
 import { agentReport, membersReply, type MembersReply } from '../../core/protocol/messages.ts';
 import { path } from '../../core/protocol/paths.ts';
+import { isMemberDamaged } from '../../core/snapshot/member-damaged.ts';
 import { programVersion } from '../../core/version.ts';
 import type { AgentSession } from '../link/agent-session.ts';
 import { openSession, type NodeView, type Reach } from '../link/reach.ts';
@@ -52,7 +53,7 @@ export async function observeAll(
     ]);
     return {
       ...{ cluster: reach.cluster, etcd: reach.etcd },
-      nodes: nodes.map((node) => ({ ...node, hash: hashes.get(node.name) })),
+      nodes: nodes.map((node) => withHash(node, hashes.get(node.name))),
       later,
       accessFile: reach.access,
       expectsEnrolment: reach.etcd === undefined && (reach.apiServer !== undefined || reach.fromNode !== undefined),
@@ -173,13 +174,23 @@ async function askMembersAgain(
   return await session.get(path.members, membersReply, { timeoutMs: patientMs, signal }).catch(() => undefined);
 }
 
+/** An agent checks the pages before it lets etcd hash them, so its answer is newer than what it said about damage before. */
+function withHash(node: ObservedNode, answer: KeySpaceHash | Failure | undefined): ObservedNode {
+  const { backups } = node;
+  if (answer === undefined) return node;
+  if (!(answer instanceof Failure))
+    return { ...node, hash: answer, backups: backups && { ...backups, damage: undefined } };
+  const damage = { foundAt: backups?.damage?.foundAt ?? new Date().toISOString(), why: answer.why ?? answer.what };
+  return { ...node, backups: backups && { ...backups, damage } };
+}
+
 /** At the lowest revision that any of them has, of members of one cluster. */
 async function hashesOf(
   nodes: readonly ObservedNode[],
   sessions: ReadonlyMap<string, AgentSession>,
   signal: AbortSignal,
   { upToBytes, withinMs }: Hashing,
-): Promise<ReadonlyMap<string, KeySpaceHash>> {
+): Promise<ReadonlyMap<string, KeySpaceHash | Failure>> {
   const answering = nodes.flatMap(({ name, examination }) =>
     examination instanceof Failure || examination.member === undefined ? [] : [{ name, ...examination.member }],
   );
@@ -189,13 +200,13 @@ async function hashesOf(
   const within = AbortSignal.any([signal, AbortSignal.timeout(withinMs)]);
   const asked = ofCluster.flatMap((members) => {
     const revision = Math.min(...members.map(({ status }) => status.revision));
-    return members.map(async ({ name }): Promise<[string, KeySpaceHash][]> => {
+    return members.map(async ({ name }): Promise<[string, KeySpaceHash | Failure][]> => {
       const target = `${hashPath}?revision=${revision}`;
       const hash = await sessions
         .get(name)
         ?.get(target, keySpaceHash, { timeoutMs: withinMs, signal: within })
         // Compacted meanwhile, or busy: nothing to compare, and nothing wrong.
-        .catch(() => undefined);
+        .catch((thrown: unknown) => (isMemberDamaged(thrown) ? thrown : undefined));
       return hash === undefined ? [] : [[name, hash]];
     });
   });

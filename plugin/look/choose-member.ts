@@ -14,14 +14,20 @@ const outsideWithinMs = 5_000;
 
 /**
  * The node that `--from` names, or the best of the cluster: never one that has split off, unless it is named.
+ * @param without nodes that must not be chosen.
  * @throws {Failure} `unknown-node`; `cluster-unclear`, exit code 5; what `chooseMember` and `lookAtCluster` throw.
  */
-export async function memberFrom(reach: Reach, from: string | undefined, signal: AbortSignal): Promise<NodeView> {
+export async function memberFrom(
+  reach: Reach,
+  from: string | undefined,
+  signal: AbortSignal,
+  without: ReadonlySet<string> = new Set(),
+): Promise<NodeView> {
   if (from !== undefined) return nodeNamed(reach, from);
   const look = await lookAtCluster(preferDirect(reach), signal);
   const survey = surveyOf(look);
   if (survey === undefined) throw unclear(look.view);
-  return chooseMember(survey, reach.nodes);
+  return chooseMember(survey, reach.nodes, without);
 }
 
 /**
@@ -65,13 +71,18 @@ function unclear(view: ClusterView): Failure {
  * quorum the member that has applied the most. Learners last: they may be far behind.
  * @throws {Failure} `no-member-answers`, naming each member and why.
  */
-export function chooseMember(survey: MembersReply, nodes: readonly NodeView[]): NodeView {
+export function chooseMember(
+  survey: MembersReply,
+  nodes: readonly NodeView[],
+  without: ReadonlySet<string> = new Set(),
+): NodeView {
   const nodeOf = joinMembersToNodes(survey, nodes, new Map());
   const candidates = survey.members
     .flatMap((member) => {
       const node = nodes.find((one) => one.agent !== undefined && one.name === nodeOf.get(member.id));
       return member.status === undefined || node === undefined ? [] : [{ member, status: member.status, node }];
     })
+    .filter(({ node }) => !without.has(node.name))
     .sort(
       (one, other) =>
         preference(one) - preference(other) || other.status.raftAppliedIndex - one.status.raftAppliedIndex,

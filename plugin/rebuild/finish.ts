@@ -7,7 +7,7 @@ import { askAny } from '../link/ask-agents.ts';
 import type { Reach } from '../link/reach.ts';
 import { Progress } from '../report/progress.ts';
 import { followBackup } from '../snapshot/ask-for-backup.ts';
-import { memberFrom } from '../look/choose-member.ts';
+import { fromSoundMember } from '../snapshot/from-sound-member.ts';
 import { usualHolder } from '../link/access-directory.ts';
 import type { RecordedCluster } from './recorded-cluster.ts';
 
@@ -54,9 +54,10 @@ async function backUp({ reach, context }: Parameters<typeof finish>[0]): Promise
       return false;
     }
     next = shell`kubectl etcd schedule run ${schedule.name}`;
-    const node = await memberFrom(reach, undefined, signal);
     const json = { schedule: schedule.name, by: usualHolder() };
-    const { name } = await followBackup({ reach, node, target: backupPath.run, json, progress, signal });
+    const { name } = await fromSoundMember({ reach, context }, (node) =>
+      followBackup({ reach, node, target: backupPath.run, json, progress, signal }),
+    );
     progress.end();
     terminal.note(`Saved ${name} to ${schedule.store}; the schedules go on: kubectl etcd schedule status`);
     return true;

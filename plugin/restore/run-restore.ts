@@ -142,7 +142,8 @@ async function lostIn(
 ): Promise<LostDocument> {
   const { reach, nodes, context, progress } = parts;
   const { signal } = context;
-  const answering = nodes.find(({ survey }) => survey.status !== undefined) ?? nodes[0];
+  const running = nodes.filter(({ survey }) => survey.status !== undefined);
+  const answering = running.find(({ survey }) => survey.damage === undefined) ?? running[0] ?? nodes[0];
   if (answering === undefined) throw new Error('a restore to no node');
   progress.wait('comparing with the current data');
   using session = await openSession(reach, nodeNamed(reach, answering.name), signal);

@@ -8,7 +8,7 @@ import { formatNames, formatValue, parseOutputFormat } from '../report/output.ts
 import { Progress } from '../report/progress.ts';
 import { formatDuration, formatSize } from '../report/units.ts';
 import { followBackup } from '../snapshot/ask-for-backup.ts';
-import { memberFrom } from '../look/choose-member.ts';
+import { fromSoundMember } from '../snapshot/from-sound-member.ts';
 import { noteUnconfirmed } from '../snapshot/unconfirmed.ts';
 import type { CommandInput } from '../context.ts';
 
@@ -32,9 +32,10 @@ export async function runScheduleRun({
       schedules.map((one) => one.name),
     );
   progress.wait('choosing a member');
-  const node = await memberFrom(reach, undefined, signal);
   const json = { schedule: name, by: usualHolder() };
-  const done = await followBackup({ reach, node, target: backupPath.run, json, progress, signal });
+  const done = await fromSoundMember({ reach, context }, (node) =>
+    followBackup({ reach, node, target: backupPath.run, json, progress, signal }),
+  );
   progress.end();
   const { manifest, storedBytes } = done;
   if (format === 'json' || format === 'yaml')

@@ -45,6 +45,7 @@ export type UsageFlags = SnapshotFlags & {
 export type SaveFlags = ReachFlags &
   SealFlags & {
     readonly from?: string;
+    readonly allowDamaged?: boolean;
     readonly force?: boolean;
     readonly output?: string;
     readonly store?: string;

@@ -182,7 +182,8 @@ async function joinedOf(
   return { file, title, writtenAs: file, [Symbol.asyncDispose]: () => kept.disposeAsync() };
 }
 
-async function plainOf(options: {
+/** Unseals a snapshot into a private folder. @throws {Failure} `snapshot-altered` if it differs from its manifest. */
+export async function plainOf(options: {
   readonly bytes: AsyncIterable<Buffer>;
   readonly name: string;
   readonly title: string;

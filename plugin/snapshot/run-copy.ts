@@ -1,12 +1,13 @@
 import { createReadStream } from 'node:fs';
 import { stat } from 'node:fs/promises';
 import { basename, dirname, join } from 'node:path';
-import { Readable } from 'node:stream';
 import { exitCode, Failure, type ExitCode } from '../../core/failure.ts';
+import { putManifest, takeBack } from '../../core/backup/publish.ts';
+import { readBack } from '../../core/backup/read-back.ts';
 import { leaveReadme } from '../../core/backup/readme.ts';
 import { DigestHash, observeChunks } from '../../core/seal/seal.ts';
 import { shell } from '../../core/shell.ts';
-import { manifestPath, manifestText, readManifest, type SnapshotManifest } from '../../core/snapshot/manifest.ts';
+import { manifestPath, readManifest, type SnapshotManifest } from '../../core/snapshot/manifest.ts';
 import { bundleNameOf } from '../../core/snapshot/store-names.ts';
 import { formatNames, formatValue, parseOutputFormat } from '../report/output.ts';
 import { Progress } from '../report/progress.ts';
@@ -15,9 +16,9 @@ import type { StoreFiles } from '../store/reached-store.ts';
 import { parsePlace, parseSnapshotPlace } from '../store/place.ts';
 import { findStore, once, reachStore, storeToWrite, type StoreParts } from '../store/reach-store.ts';
 import { snapshotAltered } from '../../core/snapshot/altered.ts';
+import { checkBeforeCopy } from './check-before-copy.ts';
 import { clusterIfKnown, findStored, type StoredLink } from './stored-snapshot.ts';
 import { admit, judgeFile, trustOf } from './trust.ts';
-import { readBack, takeBack } from './written.ts';
 import type { CommandInput, ReachFlags } from '../context.ts';
 
 /** What is copied: as it is stored, sealed or not. */
@@ -26,6 +27,8 @@ interface Source {
   readonly manifest: SnapshotManifest;
   readonly sizeBytes: number | undefined;
   readonly bytes: (signal: AbortSignal) => AsyncIterable<Buffer>;
+  /** Set if it is on this machine. */
+  readonly file?: string;
   /** The recovery bundle, where the manifest names one. */
   readonly bundle: ((signal: AbortSignal) => AsyncIterable<Buffer>) | undefined;
 }
@@ -51,6 +54,7 @@ export async function runSnapshotCopy(
   const { needs, ...source } = await sourceOf(options.given, { store: flags.store, parts, opened });
   for (const each of [...needs, source]) {
     if (each !== source && (await hasManifest(to, each.name, signal))) continue;
+    await checkBeforeCopy(each, { context, progress });
     progress.state(`copying ${each.name} to ${title}`);
     await copyInto(to, each, {
       signal,
@@ -93,7 +97,7 @@ async function sourceOf(
       createReadStream(file, { highWaterMark: 1024 * 1024, signal: stop });
     const bundle = manifest.bundle && bytesOf(join(dirname(place.file), manifest.bundle.name));
     const name = manifest.stored?.name ?? basename(place.file);
-    return { name, manifest, sizeBytes: size, bytes: bytesOf(place.file), bundle, needs: [] };
+    return { name, manifest, sizeBytes: size, file: place.file, bytes: bytesOf(place.file), bundle, needs: [] };
   }
   const from = opened.use(await reachStore(await findStore(place.place, parts), parts));
   const trust = await trustOf(parts);
@@ -148,18 +152,18 @@ export async function copyInto(
   const told = observeChunks(bytes(signal), (piece) => onBytes((doneBytes += piece.length)));
   const expected = sizeBytes === undefined ? {} : { expectedBytes: sizeBytes };
   await to.write(name, checked(told, name, sha256), expected, signal);
-  const text = Buffer.from(manifestText(manifest));
+  const reading = { store: to, alteredReason: 'snapshot-altered-by-store', signal } as const;
   const written = [name];
   try {
     if (bundle !== undefined && manifest.bundle !== undefined) {
       const { name: beside, sha256: sumBeside } = manifest.bundle;
       await to.write(beside, checked(bundle(signal), beside, sumBeside), {}, signal);
       written.unshift(beside);
-      await readBack(to, manifest.bundle, { signal, onBytes: () => undefined });
+      await readBack({ ...reading, name: beside, expected: manifest.bundle });
     }
     how.onVerify();
-    await readBack(to, { name, sha256 }, { signal, onBytes });
-    await to.write(manifestPath(name), Readable.from([text]), { expectedBytes: text.length }, signal);
+    await readBack({ ...reading, name, expected: { sha256 }, onBytes });
+    await putManifest(to, name, manifest, signal);
     await leaveReadme(to, signal);
   } catch (thrown) {
     await takeBack(to, name, written);

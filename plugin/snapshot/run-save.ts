@@ -6,7 +6,8 @@ import { formatNames, formatValue, parseOutputFormat } from '../report/output.ts
 import { Progress } from '../report/progress.ts';
 import { formatDuration, formatSize, formatStamp } from '../report/units.ts';
 import { once, type StoreParts } from '../store/reach-store.ts';
-import { findOutside, memberFrom } from '../look/choose-member.ts';
+import { findOutside } from '../look/choose-member.ts';
+import { fromSoundMember } from './from-sound-member.ts';
 import { noteOutside } from './outside.ts';
 import { saveIntoStore } from './save-into-store.ts';
 import { saveTarget, wrongUsage, type SaveTarget } from './save-target.ts';
@@ -28,6 +29,11 @@ export async function runSave(
   const seal = await sealWish(flags);
   const parts = { flags, context, open: once(options.open) };
   const target = await saveTarget(to, { flags, parts });
+  if (flags.allowDamaged === true && (target.kind === 'store' || flags.from === undefined))
+    throw wrongUsage(
+      '--allow-damaged saves one member to a plain file',
+      'kubectl etcd snapshot save --node NODE --allow-damaged FILE',
+    );
   if (target.kind !== 'store') return await saveIntoFile({ target, parts, flags, format });
   // The agent that sends it into a store knows the cluster's own alone.
   if (flags.etcd !== undefined && target.fileName === undefined)
@@ -55,21 +61,14 @@ async function saveIntoFile({
       ? target.file
       : // A kubeconfig may call a cluster by an address.
         join(target.folder ?? '', `${reach.cluster.name.replaceAll('/', '-')}-${formatStamp(new Date())}.db`);
-  progress.wait('choosing a member');
-  const node = await memberFrom(reach, flags.from, signal);
-  const outside = flags.from === undefined ? undefined : findOutside(reach, node, signal);
-
   // As a store makes it; what is wrong with the path is said when the file is made.
   if (target.kind === 'folder' && target.folder !== undefined)
     await mkdir(target.folder, { mode: 0o700 }).catch(() => undefined);
-  const saved = await saveSnapshot({
-    reach,
-    node,
-    file,
-    replace: flags.force === true,
-    ...(outside === undefined ? {} : { outside }),
-    progress,
-    signal,
+  progress.wait('choosing a member');
+  const saved = await fromSoundMember({ reach, from: flags.from, context: parts.context }, (node) => {
+    const outside = flags.from === undefined ? undefined : findOutside(reach, node, signal);
+    const { force: replace = false, allowDamaged = false } = flags;
+    return saveSnapshot({ reach, node, file, replace, allowDamaged, outside, progress, signal });
   });
   progress.end();
 

@@ -12,7 +12,8 @@ import type { Place } from '../store/place.ts';
 import { PrivateFolder } from '../store/private-folder.ts';
 import { findStore, fromHere, type FoundStore, type StoreParts } from '../store/reach-store.ts';
 import { askForBackup } from './ask-for-backup.ts';
-import { findOutside, memberFrom } from '../look/choose-member.ts';
+import { findOutside } from '../look/choose-member.ts';
+import { fromSoundMember } from './from-sound-member.ts';
 import { noteOutside } from './outside.ts';
 import { putIntoStore } from './put-into-store.ts';
 import { saveSnapshot } from './save.ts';
@@ -49,12 +50,10 @@ export async function saveIntoStore(save: SaveIntoStore): Promise<ExitCode> {
   requireEncryption(save, found);
   const reach = await parts.open();
   progress.wait('choosing a member');
-  const node = await memberFrom(reach, flags.from, signal);
-  const outside = flags.from === undefined ? Promise.resolve(undefined) : findOutside(reach, node, signal);
-  const saved =
-    kind === 'file'
-      ? await byThisMachine(save, { found, reach, node, outside, progress })
-      : await byItsAgent(save, { found, reach, node, outside, progress });
+  const saved = await fromSoundMember({ reach, from: flags.from, context: parts.context }, (node) => {
+    const outside = flags.from === undefined ? Promise.resolve(undefined) : findOutside(reach, node, signal);
+    return (kind === 'file' ? byThisMachine : byItsAgent)(save, { found, reach, node, outside, progress });
+  });
   progress.end();
   const { name, manifest, storedBytes } = saved;
   const url = found.openable.url;
@@ -129,7 +128,7 @@ async function byThisMachine(
   });
   // Beside a file of its own name are other things.
   if (save.fileName === undefined) await leaveReadme(store, signal);
-  return { ...put, storedBytes: put.manifest.stored?.sizeBytes ?? manifest.sizeBytes };
+  return put;
 }
 
 async function liveKeysIn(file: string, signal: AbortSignal): Promise<number> {

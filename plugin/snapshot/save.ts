@@ -4,9 +4,12 @@ import { isTaken } from '../../core/files/name-once.ts';
 import { readBlocks } from '../../core/protocol/block-reader.ts';
 import { decodeJson } from '../../core/protocol/decode.ts';
 import { snapshotSource, type SnapshotSource, type StreamEnd } from '../../core/protocol/messages.ts';
-import { compressionQuery, path, snapshotSourceHeader } from '../../core/protocol/paths.ts';
+import { allowDamagedQuery, compressionQuery, path, snapshotSourceHeader } from '../../core/protocol/paths.ts';
+import { shell } from '../../core/shell.ts';
+import { checkPages, type PagesVerdict } from '../../core/snapshot/check-pages.ts';
 import { SnapshotHash, type FileHashes } from '../../core/snapshot/checksum.ts';
 import { manifestPath, readManifest, writeManifest, type SnapshotManifest } from '../../core/snapshot/manifest.ts';
+import { memberDamaged } from '../../core/snapshot/member-damaged.ts';
 import { openFile } from '../../core/snapshot/source.ts';
 import { readSummary, type SnapshotSummary } from '../../core/snapshot/summary.ts';
 import { assertConfirmed, assertWhole, manifestOf } from '../../core/snapshot/taken.ts';
@@ -22,8 +25,10 @@ export interface SaveOptions {
   readonly replace: boolean;
   /** Its etcd does not run, or has no quorum and leaves out the end of its log: an agent's own takes the snapshot, of a copy of the data. */
   readonly ofCopy?: boolean;
+  /** Keeps the file of a damaged database, without a manifest. The save still fails, with exit code 3. */
+  readonly allowDamaged?: boolean;
   /** Why the member is not known to be of the cluster: the manifest says so. */
-  readonly outside?: Promise<string | undefined>;
+  readonly outside?: Promise<string | undefined> | undefined;
   readonly signal: AbortSignal;
   readonly progress: Pick<Progress, 'state' | 'bytes'>;
 }
@@ -35,39 +40,59 @@ export interface Saved {
 }
 
 /**
- * Saves the database of the member on `node` into a file. The file has its name only when every byte has arrived, etcd's checksum agrees, the
- * database opens, and it holds the revision that the member had confirmed; in any other case nothing is left.
+ * Saves the database of the member on `node` into a file. The file gets its name only when every byte has arrived, etcd's checksum matches, every page
+ * is sound, and it has the revision that the member confirmed. Otherwise nothing is left.
+ * @throws {Failure} `member-damaged`, `snapshot-behind`, and what the link and the file system throw.
  */
 export async function saveSnapshot(options: SaveOptions): Promise<Saved> {
-  const { reach, node, file, replace, ofCopy = false, progress, signal } = options;
+  const { reach, node, file, replace, ofCopy = false, allowDamaged = false, progress, signal } = options;
   if (!replace) await refuseForeign(file);
   const time = new Date();
   const { session: opened, isNarrow, letIn } = await openWideSession(reach, node, signal);
   using session = opened;
   const compression = isNarrow ? 'zstd' : 'when-slow';
   const target = ofCopy ? path.snapshotOfStopped : path.snapshot;
-  const { headers, bytes } = await session.stream(`${target}?${compressionQuery}=${compression}`, signal);
+  const query = `${compressionQuery}=${compression}${allowDamaged ? `&${allowDamagedQuery}=true` : ''}`;
+  const { headers, bytes } = await session.stream(`${target}?${query}`, signal);
   const from = { what: 'the snapshot', node: node.name };
   const source = decodeJson(snapshotSource, String(headers[snapshotSourceHeader]), from);
   progress.state(savingText(reach, node, source));
 
   await using part = await PartFile.create(file, { expectedBytes: source.dbSizeBytes, replace });
-  const hashes = await receive(readBlocks(bytes, from), part, (savedBytes) =>
+  const { hashes, end } = await receive(readBlocks(bytes, from), part, (savedBytes) =>
     progress.bytes(savedBytes, source.dbSizeBytes),
   );
-  const summary = await readBack(part.partPath);
+  const verdict = await verdictOn(part.partPath, end, signal);
+  const commit = async () => {
+    await letIn;
+    signal.throwIfAborted();
+    // The manifest of a replaced file must never stand beside the new one, not even for a moment.
+    await rm(manifestPath(file), { force: true });
+    await part.commit({ replace });
+  };
+  if ('damage' in verdict) {
+    if (!allowDamaged) throw memberDamaged(node.name, verdict.damage);
+    await commit();
+    throw savedDamaged(file, node.name, verdict.damage);
+  }
+  const { summary, unleased } = verdict;
   assertConfirmed(source, summary);
-  const manifest = manifestOf({
-    ...{ source, hashes, summary, cluster: reach.cluster, time },
-    outside: await options.outside,
-  });
-  await letIn;
-  signal.throwIfAborted();
-  // A manifest of what was there before must never stand beside the new database, not even for a moment.
-  await rm(manifestPath(file), { force: true });
-  await part.commit({ replace });
+  const outside = await options.outside;
+  const manifest = manifestOf({ source, hashes, summary, unleased, cluster: reach.cluster, time, outside });
+  await commit();
   await writeManifest(file, manifest);
   return { file, manifest, summary };
+}
+
+function savedDamaged(file: string, node: string, damage: string): Failure {
+  return new Failure({
+    reason: 'member-damaged',
+    what: `${file} was saved, but it is damaged and cannot be restored`,
+    node,
+    why: damage,
+    next: `${shell`kubectl etcd snapshot verify ${file}`} lists the damage; kubectl etcd doctor shows how to repair the member`,
+    exit: exitCode.degraded,
+  });
 }
 
 /** `prod-eu1  saving from cp2 (follower)  revision 48120994` */
@@ -109,7 +134,7 @@ async function receive(
   plain: AsyncGenerator<Buffer, StreamEnd, undefined>,
   part: PartFile,
   onBytes: (savedBytes: number) => void,
-): Promise<FileHashes> {
+): Promise<{ readonly hashes: FileHashes; readonly end: StreamEnd }> {
   const hash = new SnapshotHash();
   let coming = plain.next();
   for (;;) {
@@ -117,7 +142,7 @@ async function receive(
     if (done === true) {
       const hashes = hash.finish();
       assertWhole(hashes, value);
-      return hashes;
+      return { hashes, end: value };
     }
     // The next block is received and decompressed, and this one written, by other threads while this one hashes.
     coming = plain.next();
@@ -129,7 +154,9 @@ async function receive(
   }
 }
 
-async function readBack(partPath: string): Promise<SnapshotSummary> {
+/** Checks the pages here if the agent has not: it may be an older one. */
+async function verdictOn(partPath: string, { pages }: StreamEnd, signal: AbortSignal): Promise<PagesVerdict> {
   await using file = await openFile(partPath);
-  return await readSummary(file);
+  if (pages === undefined) return await checkPages(file, signal);
+  return 'damage' in pages ? pages : { ...pages, summary: await readSummary(file) };
 }

@@ -16,6 +16,7 @@ import { joinMembersToNodes } from '../look/join-nodes.ts';
 import { foundRows, memberRows } from './member-rows.ts';
 import { differProblems, findProblems } from './problems.ts';
 import { undecidedProblems, undecidedRows } from './undecided.ts';
+import { damageProblems } from './damage-problems.ts';
 import { setBackProblems } from './set-back-problems.ts';
 
 export interface ObservedNode {
@@ -85,8 +86,10 @@ export function assess(observed: ObservedCluster): Assessment {
   const withMember = new Set(members.map(({ node }) => node));
   const controlPlane = nodes.filter((node) => node.controlPlane).map(({ name }) => name);
   const agents = nodes.flatMap(({ name }) => (agentOf.get(name) ? [{ name, agent: agentOf.get(name) }] : []));
+  const damaged = damageProblems(observed.backups);
   const named: Omit<StatusDocument, 'problems'> = {
-    health: undecided?.verdict ?? healthOf(members, quorum, reply, observed.differing !== undefined),
+    health:
+      undecided?.verdict ?? healthOf(members, quorum, reply, observed.differing !== undefined || damaged.length > 0),
     cluster: {
       name: cluster.name,
       uid: cluster.uid,
@@ -121,6 +124,7 @@ export function assess(observed: ObservedCluster): Assessment {
     ...differProblems(observed.differing, members),
     ...findProblems({ ...named, nodesWithoutMember }, reply, pluginVersion),
     ...fenced,
+    ...damaged,
     ...setBackProblems(observed.setBacks),
     ...accessProblems(named.access, observedAccess, { nowMs: observed.nowMs ?? 0, silent: named.agents.notReady }),
     ...backupProblems(named.backups),
@@ -184,11 +188,11 @@ function healthOf(
   members: readonly MemberRow[],
   quorum: Quorum | null,
   reply: MembersReply | Failure,
-  differ: boolean,
+  isDataWrong: boolean,
 ): Health {
   if (quorum === null) return 'unknown';
   if (quorum.voting < quorum.needed) return 'quorum-lost';
   // An alarm may name a member that has been removed, or none at all: it holds all the same.
   const alarmed = !(reply instanceof Failure) && reply.alarms.length > 0;
-  return differ || alarmed || members.some(({ healthy }) => !healthy) ? 'degraded' : 'healthy';
+  return isDataWrong || alarmed || members.some(({ healthy }) => !healthy) ? 'degraded' : 'healthy';
 }

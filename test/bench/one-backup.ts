@@ -8,7 +8,6 @@ import { openIncrement } from '../../agent/etcd/increment.ts';
 import { openSnapshot } from '../../agent/etcd/snapshot.ts';
 import { seal } from '../../core/seal/seal.ts';
 import { readManifest, writeManifest } from '../../core/snapshot/manifest.ts';
-import { StreamSummary } from '../../core/snapshot/stream-summary.ts';
 import { manifestOf } from '../../core/snapshot/taken.ts';
 
 const [url = '', database = '', out = '', before] = process.argv.slice(2);
@@ -22,17 +21,12 @@ const opened =
   manifest === undefined
     ? await openSnapshot(endpoint, 'n1', signal)
     : await openIncrement(endpoint, 'n1', { name: basename(before ?? ''), manifest }, signal);
-const summary = new StreamSummary();
-async function* seen(): AsyncGenerator<Buffer> {
-  for await (const piece of opened.bytes) {
-    if (manifest === undefined) summary.update(piece);
-    yield piece;
-  }
-}
-const sealed = seal(seen(), { compress: 'zstd', encryptTo: [] });
+const sealed = seal(opened.bytes, { compress: 'zstd', encryptTo: [] });
 await writeFile(out, sealed.bytes);
 const { source, increment } = opened;
-const found = increment?.summary ?? (await summary.finish());
+const verdict = opened.verdict?.();
+const found = increment?.summary ?? (verdict !== undefined && 'summary' in verdict ? verdict.summary : undefined);
+if (found === undefined) throw new Error(`the pages of ${database} were not checked`);
 const made = manifestOf({ source, hashes: sealed.end().plain, summary: found, cluster: { name: 'bench' }, time });
 const lastRecord = opened.lastRecord?.();
 await writeManifest(out, { ...made, ...(lastRecord === undefined ? {} : { lastRecord }), ...manifestFacts() });

@@ -7,6 +7,8 @@ export const save = defineCommand({
   summary: 'Save a snapshot of etcd',
   details: `Saves to a file, or straight from the node to a store. Works without quorum, too: do this first in any disaster.
 
+Every page of the database is checked. If a member is damaged, another one is used, unless --node names it.
+
 A snapshot contains every Secret of the cluster. Files have mode 0600; use --encrypt-to to encrypt them.`,
   arguments: {
     '[to]':
@@ -17,6 +19,7 @@ A snapshot contains every Secret of the cluster. Files have mode 0600; use --enc
     ...sealFlags,
     '--store <name>': 'Save to this store',
     ...sourceNodeFlag('Save from the member on this node; default: a healthy follower'),
+    '--allow-damaged': 'Keep the file even if the database is damaged; needs --node',
     ...withPkiFlag,
     ...overwriteFlag,
     ...outputFlag('json, yaml or name'),
@@ -30,6 +33,7 @@ A snapshot contains every Secret of the cluster. Files have mode 0600; use --enc
   },
   exits: {
     done: 'saved and verified',
+    degraded: 'saved with --allow-damaged, and damaged: it cannot be restored',
     refused: 'refused, because the file exists or the disk is full; nothing was changed',
   },
   run: async (given: Given<SaveFlags>, to?: string) =>

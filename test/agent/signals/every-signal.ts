@@ -22,6 +22,7 @@ export const everySignal: NodeSignals = {
   cluster: { voters: 3, healthyVoters: 2, mayLose: 0, alarms: [{ memberId: 'a1', alarm: 'NOSPACE' }] },
   fenced: false,
   setBack: 'something',
+  damaged: true,
   operationOpen: true,
   backups: [
     {

@@ -1,0 +1,41 @@
+import { setTimeout as sleep } from 'node:timers/promises';
+import { scaled } from '../../core/time-scale.ts';
+import { checkMember } from '../etcd/check-member.ts';
+import type { Backups } from './backups.ts';
+
+const lookEveryMs = 5_000;
+/** While the file is still the one that was found damaged. */
+const recheckEveryMs = 10 * 60_000;
+/** After a check it rests this many times as long, so that a large database with frequent backups is not checked all the time. */
+const restFactor = 100;
+
+/**
+ * Checks this node's member when no backup does: after another node has taken a scheduled backup, and while the member is marked as damaged. Otherwise
+ * damage on a leader would go unnoticed, and so would a repair. Runs until `signal`, and never rejects.
+ */
+export async function keepChecking(backups: Backups, signal: AbortSignal): Promise<void> {
+  const { etcd, node } = backups.parts;
+  const { damage } = etcd;
+  if (damage === undefined) return;
+  let checkedMs = performance.now();
+  let wantedMs = -Infinity;
+  damage.onRecord(() => (checkedMs = performance.now()));
+  backups.records.onRun(({ kind, result }) => {
+    if (kind === 'backup' && result === 'settled') wantedMs = performance.now();
+  });
+  const isDue = async () =>
+    wantedMs > checkedMs ||
+    ((await damage.isSuspect()) &&
+      ((await damage.current()) === undefined || performance.now() - checkedMs >= recheckEveryMs));
+  for (let restMs = 0; !signal.aborted;)
+    try {
+      await sleep(scaled(lookEveryMs + restMs), undefined, { signal, ref: false });
+      restMs = 0;
+      if (!(await isDue()) || (await backups.held()) !== undefined) continue;
+      const begunMs = performance.now();
+      await checkMember(await etcd.endpoint(), node, signal);
+      restMs = Math.min(restFactor * (performance.now() - begunMs), recheckEveryMs);
+    } catch {
+      // The member doesn't answer, which is reported elsewhere. The check stays due.
+    }
+}

@@ -1,0 +1,71 @@
+import { asFailure, Failure, messageOf } from '../../core/failure.ts';
+import { checkPages, type PagesVerdict } from '../../core/snapshot/check-pages.ts';
+import { openFile, type RandomAccess } from '../../core/snapshot/source.ts';
+import { describeSource } from './describe-source.ts';
+import { openLive } from './live-database.ts';
+import type { MemberEndpoint } from './member-client.ts';
+import { streamBroken, streamSnapshot } from './snapshot-stream.ts';
+
+/**
+ * Checks every page of this node's member without saving anything. The result also goes to `own.onChecked`.
+ * @returns undefined as `streamThenCheck`. @throws {Failure} if etcd does not answer.
+ */
+export async function checkMember(
+  own: MemberEndpoint,
+  node: string,
+  signal: AbortSignal,
+): Promise<PagesVerdict | undefined> {
+  const { dbSizeBytes } = await describeSource(own, node);
+  await using live = await openLive(own, dbSizeBytes, signal);
+  if (live !== undefined) return await checkDatabaseOf(own, live.source(), signal);
+  for (const stream = streamThenCheck(own, dbSizeBytes, signal); ;) {
+    const { done, value } = await stream.next();
+    if (done === true) return value;
+  }
+}
+
+/** Checks a member's database, and passes the result to `own.onChecked`. @throws {Failure} `snapshot-interrupted`. */
+export async function checkDatabaseOf(
+  own: MemberEndpoint,
+  database: RandomAccess,
+  signal: AbortSignal,
+): Promise<PagesVerdict> {
+  const verdict = await checkPages(database, signal).catch((thrown: unknown) => unreadable(thrown, signal));
+  // Once etcd has ended the transaction it reuses the pages, which would look like damage.
+  await database.assertUnchanged().catch((thrown: unknown) => {
+    throw streamBroken(thrown, signal);
+  });
+  await own.onChecked?.('damage' in verdict ? verdict.damage : undefined);
+  return verdict;
+}
+
+/**
+ * For a member whose file the agent cannot read: passes etcd's own stream on, and checks a temporary copy of it at the end.
+ * @returns undefined if there is no room for the copy.
+ */
+export async function* streamThenCheck(
+  own: MemberEndpoint,
+  sizeBytes: number,
+  signal: AbortSignal,
+): AsyncGenerator<Buffer, PagesVerdict | undefined, undefined> {
+  await using scratch = await own.openScratch?.(sizeBytes);
+  for await (const piece of streamSnapshot(own, signal)) {
+    await scratch?.appendFile(piece).catch((thrown: unknown) => {
+      throw asFailure(thrown, {
+        reason: 'database-unchecked',
+        what: 'cannot write a temporary copy for the page check',
+      });
+    });
+    yield piece;
+  }
+  if (scratch === undefined) return undefined;
+  await using copy = await openFile(`/proc/self/fd/${scratch.fd}`);
+  return await checkDatabaseOf(own, copy, signal);
+}
+
+/** A bad sector, or a file that is shorter than its database, is damage too. */
+function unreadable(thrown: unknown, signal: AbortSignal): PagesVerdict {
+  const isOfFile = thrown instanceof RangeError || (thrown instanceof Error && 'syscall' in thrown);
+  if (isOfFile && !signal.aborted) return { damage: `its file cannot be read: ${messageOf(thrown)}` };
+  throw thrown instanceof Failure ? thrown : streamBroken(thrown, signal);
+}

@@ -1,0 +1,66 @@
+import { stat } from 'node:fs/promises';
+import { join } from 'node:path';
+import * as v from 'valibot';
+import { memberDamage, type MemberDamage } from '../../core/protocol/messages.ts';
+import { Remembered } from './remembered.ts';
+
+/** In the agent's state directory. */
+export const damageFile = 'damage.json';
+
+const mark = v.object({
+  ...memberDamage.entries,
+  /** Of the database file; absent if the agent could not find it. */
+  inode: v.optional(v.string()),
+});
+
+/** Remembers, across restarts, that the page check found this node's database damaged. Nothing here throws. */
+export class DamageMark {
+  readonly #remembered: Remembered;
+  readonly #findDatabase: () => Promise<string>;
+  readonly #listeners: (() => void)[] = [];
+
+  constructor(stateDirectory: string, findDatabase: () => Promise<string>) {
+    this.#remembered = new Remembered(join(stateDirectory, damageFile));
+    this.#findDatabase = findDatabase;
+  }
+
+  /** Records the result of a full check. @param why undefined for a sound database. */
+  async record(why: string | undefined): Promise<void> {
+    if (why === undefined) await this.#remembered.forget('mark');
+    else {
+      const foundAt = (await this.current())?.foundAt ?? new Date().toISOString();
+      await this.#remembered.set('mark', JSON.stringify({ foundAt, why, inode: await this.#inode() }));
+    }
+    for (const listener of this.#listeners) listener();
+  }
+
+  onRecord(listener: () => void): void {
+    this.#listeners.push(listener);
+  }
+
+  /** The known damage of the file that is there now. A rejoin or a restore replaces the file, which ends the warning at once. */
+  async current(): Promise<MemberDamage | undefined> {
+    const known = await this.#read();
+    if (known === undefined) return undefined;
+    const { inode, ...damage } = known;
+    return inode === undefined || inode === (await this.#inode()) ? damage : undefined;
+  }
+
+  /** True until a check passes, even if the file was replaced: a defragmentation copies bad records into a new file. */
+  async isSuspect(): Promise<boolean> {
+    return (await this.#read()) !== undefined;
+  }
+
+  async #read(): Promise<v.InferOutput<typeof mark> | undefined> {
+    const read = v.safeParse(v.pipe(v.string(), v.parseJson(), mark), await this.#remembered.get('mark'));
+    return read.success ? read.output : undefined;
+  }
+
+  async #inode(): Promise<string | undefined> {
+    try {
+      return String((await stat(await this.#findDatabase(), { bigint: true })).ino);
+    } catch {
+      return undefined;
+    }
+  }
+}

@@ -1,0 +1,114 @@
+/** The one way a snapshot gets into a store, for agents and for the plugin. */
+import { Readable } from 'node:stream';
+import { Failure } from '../failure.ts';
+import { seal, type SealOptions } from '../seal/seal.ts';
+import { signManifest } from '../seal/sign.ts';
+import type { FileHashes, SnapshotHash } from '../snapshot/checksum.ts';
+import { manifestPath, manifestText, type SnapshotManifest } from '../snapshot/manifest.ts';
+import { isVouchedFor, type WriteOptions } from '../store/store.ts';
+import { readBack, type AlteredReason, type WritableStore } from './read-back.ts';
+
+export interface Publishing {
+  readonly store: WritableStore;
+  readonly name: string;
+  readonly writing: WriteOptions;
+  /** The snapshot or increment. Its pages must have been checked by the time these bytes end. */
+  readonly plain: AsyncIterable<Buffer>;
+  /** Gets each piece of `plain` before the next is requested. */
+  readonly hash?: SnapshotHash | undefined;
+  readonly seal: SealOptions;
+  /** Called after the last byte and before the file gets its name. If it throws, the store keeps nothing. */
+  readonly describe: (hashes: FileHashes) => SnapshotManifest;
+  /** Called once the file has its name, and no manifest yet. */
+  readonly onNamed?: (() => Promise<void>) | undefined;
+  readonly onReadBack: (doneBytes: number, totalBytes: number) => void;
+  /** Adds fields to the manifest before it is signed. A bundle that it names is deleted if publishing fails. */
+  readonly complete?: ((manifest: SnapshotManifest) => Promise<SnapshotManifest>) | undefined;
+  /** Called when publishing has failed after `onNamed`, and all of its files were deleted again. */
+  readonly onTakenBack?: (() => Promise<void>) | undefined;
+  /** Undefined leaves the manifest unsigned. */
+  readonly signer: Parameters<typeof signManifest>[1] | undefined;
+  readonly alteredReason: AlteredReason;
+  readonly signal: AbortSignal;
+}
+
+export interface Published {
+  readonly name: string;
+  readonly manifest: SnapshotManifest;
+  readonly storedBytes: number;
+  readonly verifyMs: number;
+}
+
+/**
+ * Seals a snapshot into a store, reads it back unless the store vouches for it, and writes the signed manifest last. Until then nothing is listed.
+ * @throws {Failure} `alteredReason` if the store returns other bytes; what `plain`, the hooks and the store throw.
+ */
+export async function publishSnapshot(publishing: Publishing): Promise<Published> {
+  const { store, name, writing, signer, alteredReason, signal } = publishing;
+  const sealed = seal(publishing.plain, publishing.seal, publishing.hash);
+  let described: SnapshotManifest | undefined;
+  async function* bytes(): AsyncGenerator<Buffer, void, undefined> {
+    yield* sealed.bytes;
+    described = publishing.describe(sealed.end().plain);
+  }
+  // The manifest of a replaced snapshot must never stand beside the new one.
+  if (writing.replace === true) await store.delete(manifestPath(name), signal);
+  const written = await store.write(name, bytes(), writing, signal);
+  const files = [name];
+  try {
+    await publishing.onNamed?.();
+    if (described === undefined) throw new Error('the store did not accept all of it');
+    const { stored } = sealed.end();
+    const startedMs = performance.now();
+    const isVouched = isVouchedFor(written, stored);
+    const onBytes = (doneBytes: number) => publishing.onReadBack(doneBytes, stored.sizeBytes);
+    if (!isVouched) await readBack({ store, name, expected: stored, alteredReason, signal, onBytes });
+    const verifyMs = performance.now() - startedMs;
+    const verified: SnapshotManifest = {
+      ...described,
+      stored: { name, ...stored, compress: publishing.seal.compress, encryptTo: [...publishing.seal.encryptTo] },
+      verified: { at: new Date().toISOString(), how: isVouched ? 'store-checksum' : 'read-back' },
+    };
+    const whole = (await publishing.complete?.(verified)) ?? verified;
+    if (whole.bundle !== undefined) files.unshift(whole.bundle.name);
+    const manifest = signer === undefined ? whole : signManifest(whole, signer);
+    await putManifest(store, name, manifest, signal);
+    return { name, manifest, storedBytes: stored.sizeBytes, verifyMs };
+  } catch (thrown) {
+    // Without exclusive writes, the file may be the complete snapshot of another writer who chose the same name in the same instant.
+    const mayBeOthers =
+      written.exclusive === 'by-looking' &&
+      thrown instanceof Failure &&
+      [alteredReason, 'store-file-exists'].includes(thrown.reason);
+    if (!mayBeOthers && (await takeBack(store, name, files))) await publishing.onTakenBack?.();
+    throw thrown;
+  }
+}
+
+export async function putManifest(
+  store: WritableStore,
+  name: string,
+  manifest: SnapshotManifest,
+  signal: AbortSignal,
+): Promise<void> {
+  const text = Buffer.from(manifestText(manifest));
+  await store.write(manifestPath(name), Readable.from([text]), { expectedBytes: text.length }, signal);
+}
+
+/** For all files together, also after Ctrl-C. */
+const takeBackWithinMs = 10_000;
+
+/**
+ * Deletes what a failed attempt has written. The manifest goes first, because a connection can break after its last byte was stored. If it cannot be
+ * deleted the data stays too: otherwise the store would list a snapshot that is gone.
+ * @returns whether everything was deleted. Never throws: the caller reports the original failure.
+ */
+export async function takeBack(store: WritableStore, name: string, files: readonly string[]): Promise<boolean> {
+  const signal = AbortSignal.timeout(takeBackWithinMs);
+  try {
+    for (const file of [manifestPath(name), ...files]) await store.delete(file, signal);
+    return true;
+  } catch {
+    return false;
+  }
+}

@@ -1,0 +1,50 @@
+import { Failure } from '../failure.ts';
+import { freeBuffer } from '../protocol/block-buffers.ts';
+import { DigestHash, type Digest } from '../seal/seal.ts';
+import { shell } from '../shell.ts';
+import type { Store } from '../store/store.ts';
+
+/** What publishing needs of a store, which may be reached through an agent. */
+export type WritableStore = Pick<Store, 'url' | 'read' | 'write' | 'delete'> & {
+  /** Hashes a file where the store is reached, instead of fetching it. */
+  readonly digest?: (name: string, signal: AbortSignal) => Promise<{ readonly sha256: string }>;
+};
+
+/** Scripts know this failure by the first reason from agents, and by the second from the plugin. */
+export type AlteredReason = 'backup-altered' | 'snapshot-altered-by-store';
+
+export interface ReadingBack {
+  readonly store: WritableStore;
+  readonly name: string;
+  readonly expected: Pick<Digest, 'sha256'>;
+  readonly alteredReason: AlteredReason;
+  readonly signal: AbortSignal;
+  readonly onBytes?: (doneBytes: number) => void;
+}
+
+/** Reads a stored file and compares it with what was sent. @throws {Failure} `alteredReason`; what the store throws. */
+export async function readBack(reading: ReadingBack): Promise<void> {
+  const { store, name, expected, alteredReason, signal } = reading;
+  reading.onBytes?.(0);
+  const { sha256 } = await (store.digest?.(name, signal) ?? digestOf(reading));
+  if (sha256 === expected.sha256) return;
+  const what = `${store.url} returned other data than was saved as ${name}`;
+  const why = `its sha256 is ${sha256}, not ${expected.sha256}`;
+  const next = `save it again, and test the store: ${shell`kubectl etcd store test ${store.url}`}`;
+  throw alteredReason === 'backup-altered'
+    ? new Failure({ reason: 'backup-altered', what, why, next })
+    : new Failure({ reason: 'snapshot-altered-by-store', what, why, next });
+}
+
+async function digestOf({ store, name, signal, onBytes }: ReadingBack): Promise<Digest> {
+  const hash = new DigestHash();
+  let doneBytes = 0;
+  for await (const piece of store.read(name, undefined, signal)) {
+    hash.update(piece);
+    doneBytes += piece.length;
+    onBytes?.(doneBytes);
+    // The store has handed the buffer over. Left to the garbage collector, a hundred of them pile up.
+    if (piece.length === piece.buffer.byteLength) freeBuffer(piece);
+  }
+  return hash.finish();
+}

@@ -1,0 +1,283 @@
+/** A disk spoils a page that etcd has not read yet. The cases share one cluster, and build on each other. */
+import { afterAll, beforeAll, describe, expect, test } from '@jest/globals';
+import { createHash } from 'node:crypto';
+import { once } from 'node:events';
+import { existsSync, mkdirSync, mkdtempSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
+import { open } from 'node:fs/promises';
+import { createServer, type Server } from 'node:http';
+import type { AddressInfo } from 'node:net';
+import { join } from 'node:path';
+import { json } from 'node:stream/consumers';
+import type { MemberEndpoint } from '../../agent/etcd/member-client.ts';
+import { openSnapshot } from '../../agent/etcd/snapshot.ts';
+import type { SnapshotManifest } from '../../core/snapshot/manifest.ts';
+import type { Diagnosis } from '../../plugin/doctor/diagnose.ts';
+import type { StatusDocument } from '../../plugin/status/document.ts';
+import { until } from '../lab/command.ts';
+import { directoryOfEtcd } from '../lab/etcd-packages.ts';
+import { done, expectCode } from '../local/expect-code.ts';
+import { startLocalCluster, type LocalCluster } from '../local/local-cluster.ts';
+import { runPlugin } from '../local/run-plugin.ts';
+import { snapshotFilesIn } from '../suites/snapshot-files.ts';
+
+const caseMs = 180_000;
+const nodes = ['n1', 'n2', 'n3'];
+const consent = ['--yes', '--cluster-name', 'local'];
+const pageBytes = 4096;
+
+let work: string;
+let cluster: LocalCluster;
+let webhook: Server;
+const news: unknown[] = [];
+
+const plugin = (...argv: string[]) => runPlugin(argv, { environment: cluster.environment, cwd: work });
+const outputOf = async <Output>(...argv: string[]) =>
+  JSON.parse((await plugin(...argv, '-o', 'json')).stdout) as Output;
+const databaseOf = (node: string) => join(cluster.member(node).directory, 'data/member/snap/db');
+const base64 = (text: string) => Buffer.from(text).toString('base64');
+
+async function etcd(method: string, body: object, node = 'n1') {
+  const reply = await fetch(`${cluster.member(node).clientUrl}/v3/kv/${method}`, {
+    method: 'POST',
+    body: JSON.stringify(body),
+  });
+  expect(reply.status).toBe(200);
+  return (await reply.json()) as { header: { revision: string }; count?: string };
+}
+
+async function putHundred(prefix: string, valueBytes: number) {
+  const value = base64('v'.repeat(valueBytes));
+  const success = Array.from({ length: 100 }, (_, at) => ({ requestPut: { key: base64(`${prefix}${at}.`), value } }));
+  return await etcd('txn', { success });
+}
+
+/** Zeroes the page that holds a key, or only the start of its record. @returns what puts the bytes back. */
+async function spoil(node: string, how: 'page' | 'record' = 'page'): Promise<() => Promise<void>> {
+  const bytes = readFileSync(databaseOf(node));
+  const key = '/things/1/50.';
+  const ranges: (readonly [number, number])[] = [];
+  for (let at = bytes.indexOf(key); at >= 0; at = bytes.indexOf(key, at + 1))
+    ranges.push(how === 'page' ? [at - (at % pageBytes), pageBytes] : [at - 2, 20]);
+  expect(ranges).not.toEqual([]);
+  const write = async (from: Buffer) => {
+    await using file = await open(databaseOf(node), 'r+');
+    for (const [at, length] of ranges) await file.write(from, at, length, at);
+  };
+  await write(Buffer.alloc(bytes.length));
+  return () => write(bytes);
+}
+
+async function damagedByDoctor(): Promise<string[]> {
+  const { findings } = await outputOf<Diagnosis>('doctor');
+  return findings.filter(({ rule }) => rule === 'member-damaged').flatMap(({ where }) => where);
+}
+
+async function followers(): Promise<string[]> {
+  const { members } = await outputOf<StatusDocument>('status');
+  return members.flatMap(({ leader, node }) => (leader || node === null ? [] : [node])).sort();
+}
+
+const untilTold = (event: string, node: string) =>
+  until(
+    `the news that ${node} is ${event}`,
+    () =>
+      Promise.resolve(
+        JSON.stringify(news).match(`"event":"${event}"[^}]*"node":"${node}"`) !== null || JSON.stringify(news),
+      ),
+    { timeoutMs: 90_000 },
+  );
+
+beforeAll(async () => {
+  work = mkdtempSync('/tmp/kdm-');
+  webhook = createServer((request, response) => {
+    void json(request).then((message) => {
+      news.push(message);
+      response.end();
+    });
+  }).listen(0, '127.0.0.1');
+  await once(webhook, 'listening');
+  cluster = await startLocalCluster({ directory: join(work, 'c'), etcdDirectory: await directoryOfEtcd(), tls: true });
+  // Large enough that the agents read the member's file, as they do on a real cluster.
+  for (let round = 0; round < 5; round += 1) await putHundred(`/things/${round}/`, 10_000);
+  mkdirSync(join(work, 'backups'));
+  done(await plugin('store', 'add', 'disk', `node://${work}/backups`));
+  const notify = ['--notify', `http://127.0.0.1:${(webhook.address() as AddressInfo).port}/`];
+  done(
+    await plugin('schedule', 'set', 'main', '--cron', '0 0 1 1 *', '--store', 'disk', '--keep-last', '1', ...notify),
+  );
+}, caseMs);
+afterAll(async () => {
+  await cluster.stop();
+  webhook.close();
+  rmSync(work, { recursive: true, force: true });
+});
+
+const stored = () => snapshotFilesIn(join(work, 'backups'));
+
+test(
+  'a burst of writes and a compaction raise no alarm, and retention deletes the older backup',
+  async () => {
+    let revision = '';
+    for (let round = 0; round < 20; round += 1) ({ revision } = (await putHundred('/burst/', 14_000)).header);
+    await putHundred('/burst/', 1);
+    const full = await outputOf<SnapshotManifest>('schedule', 'run', 'main');
+    ({ revision } = (await etcd('put', { key: base64('/last') })).header);
+    await etcd('compaction', { revision, physical: true });
+    done(await plugin('defrag', ...consent));
+    const after = await outputOf<SnapshotManifest & { name: string }>('schedule', 'run', 'main');
+    expect(after.inUseBytes).toBeLessThan((full.inUseBytes ?? 0) / 4);
+    expect(after).toMatchObject({ pagesChecked: true, unleased: { keys: 601 } });
+    expect(after.holdsLess).toBeUndefined();
+    expect(stored()).toEqual([after.name, `${after.name}.json`]);
+  },
+  caseMs,
+);
+
+test(
+  'a store whose parent directory is missing is an error, and the agent lives on',
+  async () => {
+    const ran = expectCode(await plugin('snapshot', 'save', `node://${work}/missing/parent/dir`, '--from', 'n1'), 1);
+    expect(ran.stderr).toContain('there is no directory');
+    done(await plugin('snapshot', 'save', 'alive.db', '--from', 'n1'));
+    expect(cluster.member('n1').agent.exitCode).toBeNull();
+  },
+  caseMs,
+);
+
+describe('a member that is named', () => {
+  test.each([
+    ['page', 'named.db'],
+    ['record', 'disk'],
+    ['record', './named/ --compress zstd'],
+  ] as const)(
+    'with a bad %s is not saved to %s, and is marked until a check passes',
+    async (how, to) => {
+      const before = stored();
+      const repair = await spoil('n2', how);
+      const ran = expectCode(await plugin('snapshot', 'save', ...to.split(' '), '--from', 'n2'), 1);
+      expect(ran.stderr).toMatch(/n2[^]*database is damaged[^]*page \d+/);
+      expect({
+        stored: stored(),
+        here: readdirSync(work, { recursive: true }).filter((name) => /^named.*db/.test(String(name))),
+      }).toEqual({ stored: before, here: [] });
+      expect(await damagedByDoctor()).toEqual(['n2']);
+      await repair();
+      done(await plugin('snapshot', 'save', 'repaired.db', '--from', 'n2', '--force'));
+      expect(await damagedByDoctor()).toEqual([]);
+    },
+    caseMs,
+  );
+
+  test(
+    'is saved with --allow-damaged, but that file is neither imported nor copied',
+    async () => {
+      const repair = await spoil('n2');
+      expectCode(await plugin('snapshot', 'save', 'damaged.db', '--from', 'n2', '--allow-damaged'), 3);
+      await repair();
+      done(await plugin('snapshot', 'save', 'sound.db', '--from', 'n2'));
+      expect(existsSync(join(work, 'damaged.db.json'))).toBe(false);
+      expect(expectCode(await plugin('snapshot', 'import', 'damaged.db', './other'), 5).stderr).toContain('is damaged');
+      // As an older version would have saved it.
+      const bytes = readFileSync(join(work, 'damaged.db'));
+      const sound = JSON.parse(readFileSync(join(work, 'sound.db.json'), 'utf8')) as SnapshotManifest;
+      const sha256 = createHash('sha256').update(bytes).digest('hex');
+      const manifest = { ...sound, sha256, sizeBytes: bytes.length, pagesChecked: undefined };
+      writeFileSync(join(work, 'damaged.db.json'), JSON.stringify(manifest));
+      expect(expectCode(await plugin('snapshot', 'copy', 'damaged.db', './other'), 5).stderr).toContain('is damaged');
+      expect(existsSync(join(work, 'other'))).toBe(false);
+    },
+    caseMs,
+  );
+});
+
+test(
+  'a database whose file the agent cannot find is checked in a temporary copy, if there is room',
+  async () => {
+    await Promise.all(Array.from({ length: 12 }, (_, round) => putHundred(`/ballast/${round}/`, 14_000)));
+    const endpoint = { url: cluster.member('n3').clientUrl, credentials: {} };
+    const read = async (own: MemberEndpoint) => {
+      const snapshot = await openSnapshot(own, 'n3', AbortSignal.timeout(caseMs));
+      for await (const _piece of snapshot.bytes);
+      return snapshot.end().pages;
+    };
+    const withRoom = { ...endpoint, openScratch: () => open(join(work, 'scratch'), 'w') };
+    expect(await read(withRoom)).toMatchObject({ unleased: { keys: 1801 } });
+    const repair = await spoil('n3');
+    await expect(read(withRoom)).rejects.toMatchObject({ reason: 'member-damaged', node: 'n3' });
+    expect(await read(endpoint)).toBeUndefined();
+    await repair();
+  },
+  caseMs,
+);
+
+test(
+  'both followers are damaged: backups come from the leader, everything names them, and a rejoin cures them',
+  async () => {
+    const damaged = await followers();
+    const [leader] = nodes.filter((node) => !damaged.includes(node));
+    news.length = 0;
+    for (const node of damaged) await spoil(node);
+    for (const command of [
+      ['snapshot', 'save', 'now.db'],
+      ['snapshot', 'save', 'disk'],
+      ['schedule', 'run', 'main'],
+    ]) {
+      const ran = expectCode(await plugin(...command, '-o', 'json'), 0);
+      expect(JSON.parse(ran.stdout)).toMatchObject({ node: leader, pagesChecked: true });
+      for (const node of damaged) expect(ran.stderr).toContain(`warning: the database of ${node} is damaged`);
+    }
+    done(await plugin('snapshot', 'verify', 'latest', '--store', 'disk'));
+    const [first = '', second = ''] = damaged;
+    await cluster.killAgent(first);
+    await cluster.restartAgent(first);
+    expect(await damagedByDoctor()).toEqual(damaged);
+    expect(expectCode(await plugin('status'), 3).stdout).toContain(`${second}: its database is damaged`);
+    for (const node of damaged) await untilTold('damaged', node);
+    for (const node of damaged) done(await plugin('member', 'rejoin', node, ...consent));
+    expect(await damagedByDoctor()).toEqual([]);
+    for (const node of damaged) await untilTold('repaired', node);
+  },
+  2 * caseMs,
+);
+
+test(
+  'doctor finds the damage by itself without crashing etcd, and the next scheduled backup comes from another member',
+  async () => {
+    const [damaged = ''] = await followers();
+    const repair = await spoil(damaged);
+    expect(await damagedByDoctor()).toEqual([damaged]);
+    await cluster.untilHealthy(damaged);
+    const before = stored();
+    const everyMinute = ['--cron', '* * * * *', '--increments', '1m', '--jitter', '0s'];
+    done(await plugin('schedule', 'set', 'main', ...everyMinute));
+    const taken = () => stored().filter((name) => /\.db.*\.json$/.test(name) && !before.includes(name));
+    const isTaken = () =>
+      Promise.resolve((taken().length > 0 && stored().some((name) => /\.inc.*\.json$/.test(name))) || stored().join());
+    await until('a scheduled backup and an increment', isTaken, { timeoutMs: 150_000 });
+    done(await plugin('schedule', 'set', 'main', '--cron', '0 0 1 1 *'));
+    for (const name of taken())
+      expect(JSON.parse(readFileSync(join(work, 'backups', name), 'utf8'))).not.toMatchObject({ node: damaged });
+    done(await plugin('schedule', 'set', 'main', '--no-increments'));
+    await repair();
+  },
+  caseMs,
+);
+
+test(
+  'every member is damaged: no backup is taken, none is deleted, and restore latest brings the cluster back',
+  async () => {
+    const before = stored();
+    for (const node of nodes) await spoil(node, 'record');
+    expect(expectCode(await plugin('schedule', 'run', 'main'), 1).stderr).toContain('database is damaged');
+    expect(stored()).toEqual(before);
+    expect(await damagedByDoctor()).toEqual(nodes);
+    const restored = expectCode(await plugin('restore', 'latest', '--store', 'disk', ...consent), 0);
+    expect(restored.stderr).toMatch(/warning: the database of n\d was damaged .* cannot be restored/);
+    const kept = (await plugin('kept', 'list', '-o', 'json')).stdout;
+    expect(kept.match(/before\.db[.\w]*/g)).toEqual(['before.db.damaged']);
+    expect(await damagedByDoctor()).toEqual([]);
+    for (const node of nodes)
+      expect(await etcd('range', { key: base64('/things/1/50.') }, node)).toMatchObject({ count: '1' });
+  },
+  caseMs,
+);
