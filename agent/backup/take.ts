@@ -63,7 +63,7 @@ const countWithinMs = 5_000;
 
 /**
  * Takes one backup: from etcd through the page check and the seal into the store.
- * @throws {Failure} `member-damaged`, `database-unchecked`, `backup-altered`; what etcd, the seal and the store throw. Nothing is listed then.
+ * @throws {Failure} `member-damaged`, `summary-not-in-stream`, `backup-altered`; what etcd, the seal and the store throw. Nothing is listed then.
  */
 export async function takeBackup(options: TakeOptions): Promise<Taken> {
   const { node, etcd, store, seal, schedule, pkiOf: root, unfinished, signal, onEvent } = options;
@@ -144,7 +144,7 @@ function describe(
 
 function unchecked(node: string): Failure {
   return new Failure({
-    reason: 'database-unchecked',
+    reason: 'summary-not-in-stream',
     what: "cannot check the member's database, so the backup was not kept",
     node,
     why: "the agent cannot read etcd's database file, and its state directory has no room for a temporary copy",

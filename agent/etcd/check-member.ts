@@ -52,7 +52,7 @@ export async function* streamThenCheck(
   for await (const piece of streamSnapshot(own, signal)) {
     await scratch?.appendFile(piece).catch((thrown: unknown) => {
       throw asFailure(thrown, {
-        reason: 'database-unchecked',
+        reason: 'summary-not-in-stream',
         what: 'cannot write a temporary copy for the page check',
       });
     });
