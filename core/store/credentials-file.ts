@@ -1,5 +1,5 @@
 import { join } from 'node:path';
-import { messageOf } from '../failure.ts';
+import { Failure, messageOf } from '../failure.ts';
 import { readTextFile } from '../files/text-file.ts';
 import { pathOnHost } from '../host-path.ts';
 import { credentialsFileBytes } from './definition.ts';
@@ -16,8 +16,22 @@ export async function readCredentialsFile(path: string, { url, hostRoot = '/' }:
     // As the node's own root means the path.
     return await readTextFile(join(hostRoot, await pathOnHost(hostRoot, path)), credentialsFileBytes);
   } catch (cause) {
-    const next = 'give the store other credentials, or put that file on every node';
-    throw credentialsMissing(url, messageOf(cause), next, cause);
+    throw credentialsMissing(url, messageOf(cause), otherFile, cause);
+  }
+}
+
+const otherFile = 'give the store other credentials, or put that file on every node';
+
+/** Runs a parser on a node's file. @throws {Failure} `store-credentials-missing`, with the parser's reason. */
+export async function parsedOnNode<Parsed>(
+  { path, url }: { readonly path: string; readonly url: string },
+  parse: () => Promise<Parsed>,
+): Promise<Parsed> {
+  try {
+    return await parse();
+  } catch (thrown) {
+    if (!(thrown instanceof Failure) || thrown.reason !== 'bad-credentials') throw thrown;
+    throw credentialsMissing(url, `${path}: ${thrown.why}`, 'correct that file on every node');
   }
 }
 

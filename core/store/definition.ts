@@ -31,7 +31,7 @@ export const sftpCredentials = v.object({
 
 /**
  * A file on each node, read whenever the store is opened, so that whoever renews it need not tell us. For S3 in the form of ~/.aws/credentials (its
- * profile `default`), for SFTP a private key, or a password alone in its first line, for Azure a connection string, for Google a key in JSON.
+ * profile `default`, or its only one), for SFTP a private key, or a password alone in its first line, for Azure a connection string, for Google a key in JSON.
  */
 export const fileCredentials = v.object({
   kind: v.literal('node-file'),
@@ -110,6 +110,11 @@ export type RedactedDefinition = Omit<StoreDefinition, 'credentials'> & {
     | { readonly kind: 'node-file'; readonly path: string };
 };
 
+/** A stored definition may hold a secret in place of the ID: a whole NAME=SECRET line, or one of Amazon's 40-character secrets. */
+function shownKeyId(id: string): string {
+  return /[=\s]/.test(id) || /^(?=.*[A-Z])(?=.*[a-z])[A-Za-z0-9+/]{40,}$/.test(id) ? '(hidden)' : id;
+}
+
 /** Built from what may be shown, so that a field that is added to the credentials is not shown by accident. */
 export function redactedDefinition(definition: StoreDefinition): RedactedDefinition {
   const { credentials, ...shown } = definition;
@@ -118,7 +123,10 @@ export function redactedDefinition(definition: StoreDefinition): RedactedDefinit
       return shown;
     case 's3': {
       const { kind, accessKeyId, sessionToken } = credentials;
-      return { ...shown, credentials: { kind, accessKeyId, temporary: sessionToken !== undefined } };
+      return {
+        ...shown,
+        credentials: { kind, accessKeyId: shownKeyId(accessKeyId), temporary: sessionToken !== undefined },
+      };
     }
     case 'sftp': {
       const by = [

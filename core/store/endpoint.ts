@@ -1,14 +1,19 @@
 /**
- * Why a text is no endpoint of an S3 server, http(s)://HOST[:PORT], and what was most likely meant: other tools take HOST:PORT.
- * @returns undefined where it is one.
+ * Why a text is not an endpoint, http(s)://HOST[:PORT], and what was most likely meant: other tools take HOST:PORT.
+ * @returns undefined for a valid endpoint.
  */
 export function endpointTrouble(given: string): { readonly why: string; readonly instead: string } | undefined {
   if (/^https?:\/\/[^/?#@\s]+\/?$/i.test(given)) return undefined;
-  const server = /^\s*(?:[a-z][a-z0-9+.-]*:\/\/)?(?:[^/?#@\s]*@)?([^/?#@\s]+)/i.exec(given)?.[1] ?? 's3.example:9000';
+  const server = /^\s*(?:[a-z][a-z0-9+.-]*:\/\/)?(?:.*@)?([^/?#@\s]+)/i.exec(given)?.[1] ?? 's3.example:9000';
   return {
     why: given.includes('://')
       ? 'use only http(s)://HOST[:PORT]; the bucket belongs in s3://BUCKET/PREFIX'
       : 'it must start with https://, or http:// for a server without TLS',
     instead: `${/^\s*http:/i.test(given) ? 'http' : 'https'}://${server}`,
   };
+}
+
+/** An address for an error message, without the parts that may hold a password or a signature. */
+export function shownEndpoint(given: string): string {
+  return given.replace(/^(\s*[a-z][a-z0-9+.-]*:\/\/)?.*@/is, '$1...@').replace(/(?<=\S)[?#\s].*$/s, '...');
 }

@@ -2,19 +2,13 @@
 import * as v from 'valibot';
 import { exitCode, Failure } from '../../core/failure.ts';
 import { storeOptions } from '../../core/store/definition.ts';
-import { endpointTrouble } from '../../core/store/endpoint.ts';
+import { endpointTrouble, shownEndpoint } from '../../core/store/endpoint.ts';
 import type { StoreCredentials, StoreOptions } from '../../core/store/definition.ts';
 import { parseStoreUrl } from '../../core/store/parse-store-url.ts';
 import type { StoreUrl } from '../../core/store/parse-store-url.ts';
 import { readCaBundle } from './ca-bundle.ts';
-import { serverBesideKeys } from './server-beside-keys.ts';
-import {
-  credentialsFromEnvironment,
-  credentialsFromFile,
-  credentialsFromSecret,
-  hostKeysFromSecret,
-  valuesInSecret,
-} from './credentials.ts';
+import { fileSource, readCredentials } from './credentials/read-credentials.ts';
+import type { Source } from './credentials/source.ts';
 import { unlocked } from './unlock-key.ts';
 import type { CommandContext } from '../context.ts';
 import type { AddFlags, StoreFlags } from './flags.ts';
@@ -36,33 +30,23 @@ export interface StoreAccess {
 export async function accessOf(asked: Asked): Promise<StoreAccess> {
   const place = parseStoreUrl(asked.url);
   const { flags, context } = asked;
-  const { credentials, secret, from = 'the Secret' } = await credentialsOf(asked, place.kind);
+  checkSources(flags, place.kind);
   const given = await optionsOf(flags);
-  const beside = place.kind === 's3' && secret !== undefined ? serverBesideKeys(valuesInSecret(secret)) : {};
-  const options = { ...beside, ...given };
-  const taken = Object.entries(beside).filter(([name]) => !(name in given));
-  if (place.kind !== 'sftp')
-    return {
-      credentials,
-      options,
-      notes: taken.map(
-        ([name, value]) => `From ${from}: ${name === 'caBundle' ? "the server's CA" : `${name} ${value}`}`,
-      ),
-    };
+  if (place.kind !== 's3' && place.kind !== 'azure' && place.kind !== 'google' && place.kind !== 'sftp')
+    return { credentials: undefined, options: given, notes: [] };
+  const source = await sourceOf(asked);
+  const taken = source && (await readCredentials(place, { source, given, environment: context.environment }));
+  const path = flags.nodeCredentialsFile;
+  const credentials = path === undefined ? taken?.credentials : ({ kind: 'node-file', path } as const);
+  const options = { ...taken?.options, ...given };
+  if (place.kind !== 'sftp') return { credentials, options, notes: taken?.notes ?? [] };
   const ofKey = credentials?.kind === 'sftp' ? await unlocked(credentials, context) : credentials;
-  const { hostKeys, notes } = await hostKeysOf(place, { given: options.hostKeys, secret });
+  const knownHosts = source?.kind === 'secret' ? source.data['known_hosts'] : undefined;
+  const { hostKeys, notes } = await hostKeysOf(place, { given: options.hostKeys, knownHosts });
   return { credentials: ofKey, options: { ...options, ...(hostKeys.length === 0 ? {} : { hostKeys }) }, notes };
 }
 
-async function credentialsOf(
-  { flags, context }: Asked,
-  kind: StoreUrl['kind'],
-): Promise<{
-  readonly credentials?: StoreCredentials;
-  /** What else is said where they are. */
-  readonly secret?: Readonly<Record<string, string>>;
-  readonly from?: string;
-}> {
+function checkSources(flags: AddFlags, kind: StoreUrl['kind']): void {
   const { credentialsFile, credentialsSecret, nodeCredentialsFile, credentialsEnv } = flags;
   const given = [credentialsFile, credentialsSecret, nodeCredentialsFile, credentialsEnv].filter(
     (each) => each !== undefined,
@@ -72,36 +56,31 @@ async function credentialsOf(
     throw wrongUsage('a directory on the nodes needs no credentials', 'omit them');
   if (given.length > 0 && kind === 'exec')
     throw wrongUsage('a program gets no credentials from here', 'let it read them from a file of root on the nodes');
-  if (credentialsFile !== undefined) {
-    const { credentials, values } = await credentialsFromFile(credentialsFile, kind);
-    return { credentials, secret: values, from: credentialsFile };
-  }
-  if (nodeCredentialsFile !== undefined) {
-    if (!nodeCredentialsFile.startsWith('/'))
-      throw wrongUsage(
-        '--node-credentials-file needs an absolute path on the nodes',
-        '--node-credentials-file /etc/...',
-      );
-    return { credentials: { kind: 'node-file', path: nodeCredentialsFile } };
-  }
-  if (credentialsEnv === true) return { credentials: credentialsFromEnvironment(context.environment, kind) };
-  if (credentialsSecret === undefined) return {};
-  const { readSecret } = await import('../cluster/read-secret.ts');
-  const secret = await readSecret(credentialsSecret, flags, context);
-  return { credentials: credentialsFromSecret(secret, credentialsSecret, kind), secret };
+  if (nodeCredentialsFile?.startsWith('/') === false)
+    throw wrongUsage('--node-credentials-file needs an absolute path on the nodes', '--node-credentials-file /etc/...');
 }
 
-/** The first that says anything: the flags, the Secret, known_hosts of this machine, as the nodes' own knows nobody. */
-async function hostKeysOf(
+async function sourceOf({ flags, context }: Asked): Promise<Source | undefined> {
+  const { credentialsFile, credentialsSecret: name, credentialsEnv } = flags;
+  if (credentialsFile !== undefined) return await fileSource(credentialsFile);
+  if (credentialsEnv === true) return { kind: 'environment' };
+  if (name === undefined) return undefined;
+  const { readSecret } = await import('../cluster/read-secret.ts');
+  return { kind: 'secret', name, data: await readSecret(name, flags, context) };
+}
+
+/** From the flags and the Secret; failing that, from this machine's known_hosts, because the nodes' own is empty. */
+export async function hostKeysOf(
   place: Extract<StoreUrl, { kind: 'sftp' }>,
   {
     given = [],
-    secret = {},
-  }: { readonly given: readonly string[] | undefined; readonly secret: Readonly<Record<string, string>> | undefined },
+    knownHosts = '',
+  }: { readonly given?: readonly string[] | undefined; readonly knownHosts: string | undefined },
 ): Promise<{ readonly hostKeys: string[]; readonly notes: readonly string[] }> {
-  const { parsePinned } = await import('../../core/store/sftp/host-keys.ts');
+  const { parseKnownHosts, parsePinned } = await import('../../core/store/sftp/host-keys.ts');
   parsePinned(given);
-  const named = [...given, ...hostKeysFromSecret(secret, place)];
+  const inSecret = parseKnownHosts(knownHosts, place.host, place.port).filter(({ revoked }) => !revoked);
+  const named = [...given, ...inSecret.map(({ fingerprint }) => fingerprint)];
   if (named.length > 0) return { hostKeys: named, notes: [] };
   const { pinnedHere } = await import('../../core/store/sftp/sftp-credentials.ts');
   const hostKeys = await pinnedHere(place);
@@ -138,7 +117,10 @@ async function optionsOf(flags: AddFlags): Promise<StoreOptions> {
   const [issue] = read.issues;
   const trouble = endpoint === undefined ? undefined : endpointTrouble(endpoint);
   if (trouble !== undefined)
-    throw wrongUsage(`--endpoint ${JSON.stringify(endpoint)}: ${trouble.why}`, `--endpoint ${trouble.instead}`);
+    throw wrongUsage(
+      `--endpoint ${JSON.stringify(shownEndpoint(endpoint ?? ''))}: ${trouble.why}`,
+      `--endpoint ${trouble.instead}`,
+    );
   const [flag, example] = flagOf[v.getDotPath(issue)?.split('.')[0] ?? ''] ?? ['one of the flags'];
   throw wrongUsage(`${flag} ${JSON.stringify(issue.input)}: ${issue.message}`, example);
 }

@@ -1,9 +1,8 @@
 import { exitCode, Failure } from '../../core/failure.ts';
-import { azureKeysNamedIn } from '../../core/store/azure/azure-keys.ts';
 import type { OpenableStore } from '../../core/store/definition.ts';
 import { parseStoreUrl } from '../../core/store/parse-store-url.ts';
 import { readCaBundle } from './ca-bundle.ts';
-import { credentialsFromEnvironment, credentialsFromFile } from './credentials.ts';
+import type { PlaceWithCredentials } from './credentials/read-credentials.ts';
 
 /**
  * A store that is named by its URL alone, with what this machine knows of it: variables and files as AWS' tools have them. The credentials are left to whoever opens it
@@ -40,18 +39,18 @@ export async function openableByAgent(store: OpenableStore, environment: NodeJS.
     return hostKeys.length === 0 ? store : { ...store, options: { hostKeys } };
   }
   if (place.kind === 'azure') {
-    const credentials = azureKeysNamedIn(environment);
-    return credentials === undefined ? store : { ...store, credentials };
+    const { azureInEnvironment } = await import('../../core/store/azure/azure-settings.ts');
+    return azureInEnvironment(environment) === undefined ? store : await withVariables(store, place, environment);
   }
-  if (place.kind === 'google') {
-    const file = environment['GOOGLE_APPLICATION_CREDENTIALS'];
-    return file ? { ...store, credentials: (await credentialsFromFile(file, 'google')).credentials } : store;
-  }
+  if (place.kind === 'google')
+    return environment['GOOGLE_APPLICATION_CREDENTIALS'] ? await withVariables(store, place, environment) : store;
   if (place.kind !== 's3') return store;
   const profile = environment['AWS_PROFILE'];
-  // Half of them would be passed over in silence, and others taken.
-  if (environment['AWS_ACCESS_KEY_ID'] && !profile)
-    return { ...store, credentials: credentialsFromEnvironment(environment, 's3') };
+  // Amazon's client would silently skip half a key, and use other credentials.
+  if ((environment['AWS_ACCESS_KEY_ID'] || environment['AWS_SECRET_ACCESS_KEY']) && !profile) {
+    const variables = Object.entries(environment).filter(([name]) => /^AWS_(.*_KEY(_ID)?|.*_TOKEN)$/.test(name));
+    return await withVariables(store, place, Object.fromEntries(variables));
+  }
   const { ownCredentials } = await import('../../core/store/s3/own-settings.ts');
   const found = await ownCredentials();
   if (found !== undefined) return { ...store, credentials: { kind: 's3', ...found } };
@@ -63,4 +62,19 @@ export async function openableByAgent(store: OpenableStore, environment: NodeJS.
     next: `aws configure list-profiles; aws sso login --profile ${profile}`,
     exit: exitCode.usage,
   });
+}
+
+async function withVariables(
+  store: OpenableStore,
+  place: PlaceWithCredentials,
+  environment: NodeJS.ProcessEnv,
+): Promise<OpenableStore> {
+  const { readCredentials } = await import('./credentials/read-credentials.ts');
+  const given = store.options ?? {};
+  const { credentials, options } = await readCredentials(place, {
+    source: { kind: 'environment' },
+    given,
+    environment,
+  });
+  return { ...store, credentials, options: { ...options, ...given } };
 }

@@ -11,14 +11,18 @@ const largestBytes = 1024 * 1024;
  */
 export async function readCaBundle(file: string, from: string): Promise<string> {
   try {
-    const text = await readTextFile(file, largestBytes);
-    const certificates = text.match(/-----BEGIN CERTIFICATE-----[^-]+-----END CERTIFICATE-----/g) ?? [];
-    for (const each of certificates) new X509Certificate(each);
-    if (certificates.length > 0) return certificates.join('\n');
+    return certificatesIn(await readTextFile(file, largestBytes));
   } catch (thrown) {
     throw noBundle(file, from, messageOf(thrown));
   }
-  throw noBundle(file, from, 'it has no -----BEGIN CERTIFICATE-----');
+}
+
+/** The certificates in a text, without anything else that it holds. @throws {Error} if there is none, or one is damaged. */
+export function certificatesIn(text: string): string {
+  const certificates = text.match(/-----BEGIN CERTIFICATE-----[^-]+-----END CERTIFICATE-----/g) ?? [];
+  if (certificates.length === 0) throw new Error('it has no -----BEGIN CERTIFICATE-----');
+  for (const each of certificates) new X509Certificate(each);
+  return certificates.join('\n');
 }
 
 function noBundle(file: string, from: string, why: string): Failure {

@@ -1,12 +1,13 @@
 import { AnonymousCredential, ContainerClient, newPipeline, StorageSharedKeyCredential } from '@azure/storage-blob';
 import type { Agent } from 'node:http';
 import type { OpenableStore } from '../definition.ts';
-import { credentialsFile } from '../credentials-file.ts';
+import { credentialsFile, parsedOnNode, readCredentialsFile } from '../credentials-file.ts';
 import type { StoreUrl } from '../parse-store-url.ts';
 import { credentialsMissing } from '../store-failure.ts';
 import { addressOf, webAgent } from '../web-agent.ts';
-import { azureKeysInText, azureKeysNamedIn } from './azure-keys.ts';
 import type { AzureCredentials } from './azure-keys.ts';
+import { azureEndpoint } from './azure-endpoint.ts';
+import { azureInEnvironment, azureInText } from './azure-settings.ts';
 
 export interface AzureSession {
   readonly url: string;
@@ -26,28 +27,39 @@ export async function openAzure(
   options: { readonly hostRoot?: string | undefined },
 ): Promise<AzureSession> {
   const { url, bucket, prefix } = place;
-  const { endpoint, caBundle } = definition.options ?? {};
+  const { credentials, options: { caBundle, endpoint: given } = {} } = definition;
+  if (credentials !== undefined && credentials.kind !== 'azure' && credentials.kind !== 'node-file')
+    throw credentialsMissing(url, `the ones it has are for ${credentials.kind}`, 'kubectl etcd store add --replace');
+  const own = credentials === undefined ? azureInEnvironment(process.env) : undefined;
+  const endpoint =
+    given ??
+    (credentials?.kind === 'node-file'
+      ? await endpointInFile(credentials.path, place, options)
+      : own && azureEndpoint(own, place.account));
   const account = accountUrl(place.account, endpoint);
   const agent = webAgent(account, caBundle, endpoint !== undefined);
   const connect = (keys: AzureCredentials | undefined) =>
     connected({ ...place, account, name: place.account }, keys, agent);
   const session = { url, bucket, prefix, address: addressOf(account), hasTls: /^https:/i.test(account), agent };
-  const { credentials } = definition;
   if (credentials?.kind === 'node-file') {
-    const file = await credentialsFile(credentials.path, { ...options, url }, (text) => {
-      const keys = azureKeysInText(text);
-      if (keys !== undefined) return connect(keys);
-      throw credentialsMissing(url, `${credentials.path} has no account key, SAS or connection string`, otherFile);
-    });
+    const { path } = credentials;
+    const file = await credentialsFile(path, { ...options, url }, (text) =>
+      parsedOnNode({ path, url }, async () => await connect((await azureInText(text)).credentials)),
+    );
     return { ...session, container: file };
   }
-  if (credentials !== undefined && credentials.kind !== 'azure')
-    throw credentialsMissing(url, `the ones it has are for ${credentials.kind}`, 'kubectl etcd store add --replace');
-  const container = await connect(credentials ?? azureKeysNamedIn(process.env));
+  const container = await connect(credentials ?? own?.credentials);
   return { ...session, container: () => Promise.resolve(container) };
 }
 
-const otherFile = 'give the store other credentials, or put them into that file on every node';
+async function endpointInFile(
+  path: string,
+  { url, account }: { readonly url: string; readonly account: string },
+  options: { readonly hostRoot?: string | undefined },
+): Promise<string | undefined> {
+  const text = await readCredentialsFile(path, { ...options, url });
+  return await parsedOnNode({ path, url }, async () => azureEndpoint(await azureInText(text), account));
+}
 
 /** Where the account has no host of its own, as with Azurite, it is the first folder. */
 function accountUrl(account: string, endpoint: string | undefined): string {

@@ -10,6 +10,7 @@ const openingKey = v.variant('type', [
     client_email: v.string(),
     private_key: v.string(),
     private_key_id: v.optional(v.string()),
+    universe_domain: v.optional(v.string()),
   }),
   v.object({
     type: v.literal('authorized_user'),
@@ -38,12 +39,6 @@ export function keyIn(text: string): OpeningKey | undefined {
   } catch {
     return undefined;
   }
-}
-
-/** The first of these texts that is such a key. */
-export function googleKeyIn(texts: readonly (string | undefined)[]): GoogleCredentials | undefined {
-  const key = texts.find((text = '') => keyIn(text) !== undefined);
-  return key === undefined ? undefined : { kind: 'google', key };
 }
 
 /** Whose it is, for people. */

@@ -68,10 +68,11 @@ async function clientOf(
   const make = async (text: string) => {
     const key = keyIn(text);
     if (key !== undefined) return ofKey(key);
-    return await vouchedFor(text, hostRoot).catch((cause: unknown) => {
+    return await vouchedFor(text, hostRoot).catch(() => {
       const next =
         "it must be the JSON key of a service account, or of an identity whose token is in a file: Google's tools make both";
-      throw credentialsMissing(url, "its credentials are no key of Google's", next, cause);
+      // Without the cause: JSON.parse quotes the text.
+      throw credentialsMissing(url, 'the file is not a Google key', next);
     });
   };
   if (credentials.kind === 'node-file') return await credentialsFile(credentials.path, { url, hostRoot }, make);

@@ -1,6 +1,6 @@
 import { S3Client } from '@aws-sdk/client-s3';
 import { exitCode, Failure } from '../../failure.ts';
-import { endpointTrouble } from '../endpoint.ts';
+import { endpointTrouble, shownEndpoint } from '../endpoint.ts';
 import type { S3Keys } from './s3-keys.ts';
 
 /**
@@ -26,7 +26,7 @@ function noEndpoint(given: string): Failure {
   const { why, instead = '' } = endpointTrouble(given) ?? {};
   return new Failure({
     reason: 'wrong-usage',
-    what: `${variable ?? 'endpoint_url in ~/.aws/config'} is not an endpoint: ${JSON.stringify(given)}`,
+    what: `${variable ?? 'endpoint_url in ~/.aws/config'} is not an endpoint: ${JSON.stringify(shownEndpoint(given))}`,
     why,
     next: variable === undefined ? `endpoint_url = ${instead}` : `export ${variable}=${instead}`,
     exit: exitCode.usage,

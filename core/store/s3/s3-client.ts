@@ -42,11 +42,12 @@ export async function openS3(
   definition: OpenableStore,
   options: { readonly hostRoot?: string | undefined },
 ): Promise<S3Session> {
-  const { pathStyle, caBundle, checksums, storageClass, serverSideEncryption, ...named } = definition.options ?? {};
+  const { keys: credentials, ...ofFile } = await readS3Credentials({ ...definition, url: place.url }, options);
+  const named = { ...ofFile, ...definition.options };
+  const { pathStyle, caBundle, checksums, storageClass, serverSideEncryption } = named;
   // Where neither is named Amazon's client asks the machine's metadata service, and waits a second where there is none.
   const own = named.endpoint !== undefined && named.region !== undefined ? undefined : await ownPlace();
   const endpoint = named.endpoint ?? own?.endpoint;
-  const credentials = await readS3Credentials(place.url, definition.credentials, options);
   const isAmazon = endpoint === undefined || /\.amazonaws\.com(\.cn)?(:\d+)?\/?$/i.test(endpoint);
   const mode = checksums ?? (isAmazon ? 'supported' : 'required');
   const agent = { keepAlive: true, maxSockets: 16, proxyEnv: process.env };

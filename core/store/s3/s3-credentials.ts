@@ -1,11 +1,12 @@
 import { S3Client } from '@aws-sdk/client-s3';
 import type { S3ClientConfig } from '@aws-sdk/client-s3';
-import type { Failure } from '../../failure.ts';
-import { readCredentialsFile } from '../credentials-file.ts';
-import type { StoreCredentials } from '../definition.ts';
+import { defined } from '../../defined.ts';
+import { parsedOnNode, readCredentialsFile } from '../credentials-file.ts';
+import type { OpenableStore, StoreOptions } from '../definition.ts';
+import { parseSettings } from '../settings/parse-settings.ts';
 import { credentialsMissing } from '../store-failure.ts';
-import { keysInText } from './s3-keys.ts';
-import type { S3Keys } from './s3-keys.ts';
+import { keysAmong, keysOf, s3Section, type S3Keys } from './s3-keys.ts';
+import { besideKeys, endpointBeside, regionBeside } from './s3-server.ts';
 import { webIdentityIn } from './web-identity.ts';
 
 /** Asked for before a request, once the last answer has expired: what a file says may be renewed while an upload is on its way. */
@@ -26,44 +27,48 @@ export function ownKeysNow(config: S3ClientConfig): KeysNow {
   };
 }
 
-/** @returns undefined where none are named: then they are looked for where Amazon's tools do. */
+export interface S3Access extends Pick<StoreOptions, 'endpoint' | 'region'> {
+  /** Left out if the store has none: they are then looked for where Amazon's tools do. */
+  readonly keys?: S3Keys | KeysNow;
+}
+
+/** The store's keys, and the server that their file on the node names, unless the store has an endpoint of its own. */
 export async function readS3Credentials(
-  url: string,
-  credentials: StoreCredentials | undefined,
+  { url, credentials, options }: OpenableStore,
   { hostRoot = '/' }: { readonly hostRoot?: string | undefined },
-): Promise<S3Keys | KeysNow | undefined> {
+): Promise<S3Access> {
   switch (credentials?.kind) {
     case undefined:
-      return undefined;
+      return {};
     case 's3': {
       const { accessKeyId, secretAccessKey, sessionToken } = credentials;
-      return { accessKeyId, secretAccessKey, ...(sessionToken === undefined ? {} : { sessionToken }) };
+      return { keys: { accessKeyId, secretAccessKey, ...defined({ sessionToken }) } };
     }
     case 'sftp':
     case 'azure':
     case 'google':
-      throw missing(url, `the ones it has are for ${credentials.kind}`);
+      throw credentialsMissing(url, `the ones it has are for ${credentials.kind}`, 'kubectl etcd store add --replace');
     case 'node-file': {
       const { path } = credentials;
-      const identity = webIdentityIn(await readCredentialsFile(path, { url, hostRoot }), hostRoot);
-      if (identity !== undefined) return identity;
-      const read = async () => keysIn(await readCredentialsFile(path, { url, hostRoot }), url, path);
-      let keys = await read();
-      return async () => {
-        // One that is just being written is whole the next time.
-        keys = await read().catch(() => keys);
-        return { ...keys, expiration: new Date() };
-      };
+      const read = async () =>
+        s3Section(await parseSettings(await readCredentialsFile(path, { url, hostRoot }))).settings;
+      return await parsedOnNode({ path, url }, async () => {
+        const settings = await read();
+        const identity = webIdentityIn(settings, hostRoot);
+        if (identity !== undefined) return { keys: identity };
+        let named = keysAmong(settings);
+        const keys = async () => {
+          // A file that is just being written is complete the next time.
+          named = await read()
+            .then(keysAmong)
+            .catch(() => named);
+          return { ...keysOf(named), expiration: new Date() };
+        };
+        if (options?.endpoint !== undefined) return { keys };
+        const beside = besideKeys(settings, named);
+        const endpoint = endpointBeside(beside);
+        return { keys, ...defined({ endpoint, region: options?.region ?? regionBeside(beside, endpoint) }) };
+      });
     }
   }
-}
-
-function keysIn(text: string, url: string, path: string): S3Keys {
-  const keys = keysInText(text);
-  if (keys !== undefined) return keys;
-  throw missing(url, `${path} has no [default] with aws_access_key_id and aws_secret_access_key`);
-}
-
-function missing(url: string, why: string): Failure {
-  return credentialsMissing(url, why, 'give the store other credentials, or put that file on every node');
 }

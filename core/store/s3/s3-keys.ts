@@ -1,6 +1,5 @@
-/** The keys of S3, as the tools keep them that people have already: Amazon's, k3s, Velero, Gardener, MinIO and their like. */
-
-import * as v from 'valibot';
+/** Finds S3 keys under the names that other tools give them: AWS, rclone, s3cmd, k3s, Velero, Gardener, MinIO and others. */
+import { badCredentials, matching, onlySection, single, type Section, type Setting } from '../settings/setting.ts';
 
 export interface S3Keys {
   readonly accessKeyId: string;
@@ -8,83 +7,88 @@ export interface S3Keys {
   readonly sessionToken?: string;
 }
 
-type Given = Readonly<Record<string, string | undefined>>;
+/** The settings that hold one set of keys. */
+export interface NamedKeys {
+  /** What the keys of these settings begin with: `aws`, `etcds3`, or nothing. */
+  readonly prefix: string;
+  readonly id: Setting;
+  readonly secret: Setting;
+  readonly token: Setting | undefined;
+}
 
-const idEnding = /^(.*?)(accesskeyid|accesskey|rootuser)$/;
-const secretEndings = ['secretaccesskey', 'secretkey', 'accesskeysecret', 'accesssecretkey', 'rootpassword'];
-const tokenEndings = ['sessiontoken', 'securitytoken'];
+const secretNames = 'secretaccesskey|accesssecretkey|secretkey|accesskeysecret|rootpassword';
+const idNames = 'accesskeyid|accesskey|rootuser';
+const keyName = new RegExp(`^(.*?)(${secretNames}|${idNames})$`);
+/** Ways to sign in that need Amazon's tools on the machine. */
+const indirectLogin = /^(aws)?(rolearn|credentialprocess|ssosession|ssostarturl|loginsession)$/;
 
 /**
- * AWS_ACCESS_KEY_ID, accessKeyID, etcd-s3-access-key and what they are called elsewhere, each with the secret that has the same beginning.
- * @returns undefined where there are none, or several and none of them Amazon's or without a beginning: nobody can say which are meant.
+ * The profile or remote to use: the one asked for, else `default`, else the only one with credentials.
+ * @throws {Failure} `bad-credentials` if that leaves several.
  */
-export function keysNamedIn(given: Given): S3Keys | undefined {
-  const values = new Map(
-    Object.entries(given).flatMap(([name, value = '']) =>
-      value.trim() === '' ? [] : [[name.toLowerCase().replace(/[^a-z0-9]/g, ''), value.trim()] as const],
-    ),
+export function s3Section(sections: readonly Section[], profile?: string): Section {
+  const asked = sections.find(({ name, settings }) => profile !== undefined && name === profile && settings.length > 0);
+  const usable = sections.filter(({ settings }) => {
+    const type = settings.find(({ name }) => name === 'type')?.value;
+    return (
+      type === 's3' ||
+      ((type?.toLowerCase() ?? 's3') === 's3' &&
+        settings.some(({ key }) => keyName.test(key) || indirectLogin.test(key)))
+    );
+  });
+  const unnamed = sections.find(({ name, settings }) => name === undefined && prefixesIn(settings).length > 0);
+  const next = 'choose one with AWS_PROFILE=NAME before the command, or copy it to a file of its own';
+  return asked ?? unnamed ?? onlySection(usable, next) ?? { settings: [] };
+}
+
+/** The prefixes of all settings that are named like a key, even if empty. */
+export function prefixesIn(settings: readonly Setting[]): string[] {
+  return [...new Set(settings.flatMap(({ key }) => keyName.exec(key)?.[1] ?? []))];
+}
+
+/**
+ * An ID and the secret with the same prefix. Of several sets, AWS's or the one without a prefix is used.
+ * @throws {Failure} `bad-credentials` if there is none, half of one, or no way to choose.
+ */
+export function keysAmong(settings: readonly Setting[]): NamedKeys {
+  const prefixes = prefixesIn(settings);
+  const half = (prefix: string, names: string) => single(settings, new RegExp(`^${prefix}(${names})$`));
+  const whole = prefixes.filter((prefix) => half(prefix, idNames) && half(prefix, secretNames));
+  const preferred = ['aws', ''].find((prefix) => half(prefix, idNames) ?? half(prefix, secretNames));
+  if (preferred === undefined && whole.length > 1) {
+    const names = whole.map((prefix) => half(prefix, idNames)?.name).join(', ');
+    throw badCredentials(`there are several sets of keys: ${names}`, 'keep only the one for this store');
+  }
+  const prefix = preferred ?? whole[0] ?? prefixes[0] ?? '';
+  const [id, secret] = [half(prefix, idNames), half(prefix, secretNames)];
+  if (id === undefined || secret === undefined) throw incomplete(settings, prefix, id ?? secret);
+  // s3cmd calls the session token access_token.
+  const token = half(prefix, `sessiontoken|securitytoken${id.name === 'access_key' ? '|accesstoken' : ''}`);
+  return { prefix, id, secret, token };
+}
+
+export function keysOf({ id, secret, token }: NamedKeys): S3Keys {
+  return {
+    accessKeyId: id.value,
+    secretAccessKey: secret.value,
+    ...(token === undefined ? {} : { sessionToken: token.value }),
+  };
+}
+
+function incomplete(settings: readonly Setting[], prefix: string, present: Setting | undefined): Error {
+  const empty = settings.find(({ key, value }) => value === '' && keyName.exec(key)?.[1] === prefix);
+  if (empty !== undefined) return badCredentials(`${empty.name} is empty`, 'fill in its value');
+  if (present !== undefined)
+    return badCredentials(`${present.name} is only half of a key`, 'add the other half: a key has an ID and a secret');
+  const [login] = matching(settings, indirectLogin);
+  return login === undefined
+    ? badCredentials('S3 needs AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, or the same in lower case')
+    : needsAmazonsTools(login);
+}
+
+export function needsAmazonsTools({ name }: Setting): Error {
+  return badCredentials(
+    `it signs in through ${name}, which the nodes cannot do`,
+    'give the nodes keys of their own, or a role: see --node-credentials-file in docs/stores.md',
   );
-  const found = new Map<string, S3Keys>();
-  for (const [name, accessKeyId] of values) {
-    const beginning = idEnding.exec(name)?.[1];
-    if (beginning === undefined || found.has(beginning)) continue;
-    const first = (endings: readonly string[]) =>
-      endings.map((ending) => values.get(`${beginning}${ending}`)).find((value) => value !== undefined);
-    const secretAccessKey = first(secretEndings);
-    const sessionToken = first(tokenEndings);
-    if (secretAccessKey !== undefined)
-      found.set(beginning, { accessKeyId, secretAccessKey, ...(sessionToken === undefined ? {} : { sessionToken }) });
-  }
-  const [only, ...others] = found.values();
-  return found.get('aws') ?? found.get('') ?? (others.length === 0 ? only : undefined);
-}
-
-/** The same in a file. @returns undefined where there are none. */
-export function keysInText(text: string): S3Keys | undefined {
-  return keysNamedIn(valuesInText(text));
-}
-
-/**
- * What a file says: NAME=VALUE or `name: value`; `name = value` below [default], as in ~/.aws/credentials and s3cmd's, or below the only S3 remote of rclone; or the table
- * of two lines that Amazon's console lets one download; or a JSON object, as Gardener has it.
- */
-export function valuesInText(text: string): Readonly<Record<string, string>> {
-  const json = valuesInJson(text.trim());
-  if (json !== undefined) return json;
-  const lines = text.split(/\r?\n/).map((line) => line.trim());
-  const values = valuesOf(lines);
-  return keysNamedIn(values) === undefined ? { ...values, ...tableOf(lines) } : values;
-}
-
-function valuesInJson(text: string): Readonly<Record<string, string>> | undefined {
-  if (!text.startsWith('{')) return undefined;
-  try {
-    const found = Object.entries(v.parse(v.record(v.string(), v.unknown()), JSON.parse(text)));
-    return Object.fromEntries(found.flatMap(([name, value]) => (typeof value === 'string' ? [[name, value]] : [])));
-  } catch {
-    return undefined;
-  }
-}
-
-function valuesOf(lines: readonly string[]): Readonly<Record<string, string>> {
-  const sections = new Map<string, Record<string, string>>();
-  let section = 'default';
-  for (const line of lines) {
-    const named = /^\[\s*(?:profile\s+)?([^\]]+?)\s*\]/i.exec(line)?.[1];
-    if (named !== undefined) section = named.toLowerCase();
-    const [, name, value = ''] = /^(?:export\s+)?([A-Za-z][\w.-]*)\s*[=:]\s*(.*)$/.exec(line) ?? [];
-    if (name !== undefined) sections.set(section, { ...sections.get(section), [name]: bare(value) });
-  }
-  const [remote, ...others] = [...sections.values()].filter(({ type }) => type === 's3');
-  return sections.get('default') ?? (others.length === 0 ? remote : undefined) ?? {};
-}
-
-/** Without its quotes, or what is said of it behind it: no key has a space. */
-function bare(value: string): string {
-  return /^(["'])(.*?)\1/.exec(value)?.[2] ?? value.replace(/\s+[#;].*$/, '');
-}
-
-function tableOf([names = '', values = '']: readonly string[]): Readonly<Record<string, string>> {
-  const cells = values.split(',');
-  return Object.fromEntries(names.split(',').map((name, at) => [name, bare(cells[at]?.trim() ?? '')]));
 }

@@ -1,8 +1,8 @@
 import { S3Client } from '@aws-sdk/client-s3';
 import { join } from 'node:path';
 import { pathOnHost } from '../../host-path.ts';
+import type { Setting } from '../settings/setting.ts';
 import type { KeysNow } from './s3-credentials.ts';
-import { valuesInText } from './s3-keys.ts';
 
 const nowhere = '/dev/null';
 /** Amazon's client would speak to standard error. */
@@ -14,14 +14,14 @@ const logger = { debug: silent, info: silent, warn: silent, error: silent };
  * last ones expire. At Amazon, or at the file's `endpoint_url`.
  * @returns undefined where it names none.
  */
-export function webIdentityIn(text: string, hostRoot: string): KeysNow | undefined {
+export function webIdentityIn(settings: readonly Setting[], hostRoot: string): KeysNow | undefined {
   const {
     role_arn: roleArn,
     web_identity_token_file: tokenFile,
     role_session_name: roleSessionName = 'kubectl-etcd',
     region = process.env['AWS_REGION'] ?? 'us-east-1',
     endpoint_url: endpoint,
-  } = valuesInText(text);
+  } = Object.fromEntries(settings.filter(({ value }) => value !== '').map(({ name, value }) => [name, value]));
   if (roleArn === undefined || tokenFile === undefined) return undefined;
   const clientConfig = { region, ...(endpoint === undefined ? {} : { endpoint }) };
   return async () => {

@@ -11,6 +11,7 @@ import type { StoreUrl } from '../parse-store-url.ts';
 import { credentialsMissing } from '../store-failure.ts';
 import { parseKnownHosts, parsePinned } from './host-keys.ts';
 import type { KnownHostKey } from './host-keys.ts';
+import { otherKeyMaterial } from './other-key-material.ts';
 import { whyUnusable } from './private-key.ts';
 
 type Place = Extract<StoreUrl, { kind: 'sftp' }>;
@@ -45,6 +46,8 @@ export async function waysToLogIn(place: Place, definition: OpenableStore, where
         throw missing(place.url, messageOf(cause), cause);
       });
       if (text.includes('-----BEGIN ')) return [keyMethod(place.url, username, text, undefined)];
+      const other = otherKeyMaterial(text);
+      if (other !== undefined) throw missing(place.url, `${credentials.path} is ${other}`);
       return passwordMethods(username, text.split(/\r?\n/)[0] ?? '');
     }
     case undefined: {

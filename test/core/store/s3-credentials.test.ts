@@ -92,3 +92,16 @@ test('of a role, for the identity that a file of the node names; the token is re
     await roles.stop();
   }
 });
+
+test("uses the endpoint in the node's file if the store has none", async () => {
+  const endpoint = `http://127.0.0.1:${(server.address() as AddressInfo).port}`;
+  // If the file's endpoint were ignored, the request would go here instead of to Amazon.
+  process.env['AWS_ENDPOINT_URL'] = 'http://127.0.0.1:9';
+  writeFileSync(file, `[backup]\naws_access_key_id = named\naws_secret_access_key = x\nendpoint_url = ${endpoint}\n`);
+  const { signal } = new AbortController();
+  const credentials = { kind: 'node-file', path: file } as const;
+  const store = await openStore({ url: 's3://bucket/x', credentials }, { signal, onNode: true });
+  await listed(store);
+  expect(keys).toEqual(['named']);
+  await store.close();
+});

@@ -1,0 +1,69 @@
+/** The server that is named beside Azure credentials. If it were ignored, the backups would go to the public cloud. */
+import { shownEndpoint } from '../endpoint.ts';
+import { badCredentials, matching, refusePlaceholders, single, type Setting } from '../settings/setting.ts';
+import { azureName, type AzureFound } from './azure-settings.ts';
+
+const publicSuffix = 'core.windows.net';
+const suffixOfCloud: Readonly<Record<string, string>> = {
+  azurecloud: publicSuffix,
+  azurepubliccloud: publicSuffix,
+  azurechinacloud: 'core.chinacloudapi.cn',
+  azureusgovernment: 'core.usgovcloudapi.net',
+  azureusgovernmentcloud: 'core.usgovcloudapi.net',
+};
+
+/** The setting that has the address of the blob service. */
+export function addressSetting({ settings }: AzureFound): Setting | undefined {
+  return single(settings, /^sasaddress$/) ?? single(settings, azureName('(blob|service)?endpoint|accounturl'));
+}
+
+/**
+ * The endpoint of a store for this account.
+ * @returns undefined for the public cloud.
+ * @throws {Failure} `bad-credentials` for an address that is not this account's, or an unknown cloud.
+ */
+export function azureEndpoint(found: AzureFound, account: string): string | undefined {
+  const address = addressSetting(found);
+  const endpoint = address === undefined ? endpointOfCloud(found.settings, account) : originOf(address, account);
+  return endpoint === `https://${account}.blob.${publicSuffix}` ? undefined : endpoint;
+}
+
+function originOf(address: Setting, account: string): string {
+  refusePlaceholders([address]);
+  const url = URL.parse(address.value);
+  const [first = '', ...rest] = url?.pathname.split('/').filter((part) => part !== '') ?? [];
+  // A SAS URL goes on with the container.
+  const isSas = address.key === 'sasaddress';
+  const fits = url?.hostname.startsWith(`${account}.`)
+    ? isSas || first === ''
+    : first === account && (isSas || rest.length === 0);
+  if (url !== null && /^https?:$/.test(url.protocol) && fits && !/\.(file|queue|table|dfs)\.core\./.test(url.hostname))
+    return url.origin;
+  throw badCredentials(
+    `the endpoint ${shownEndpoint(address.value)} (${address.name}) is not the blob service of the account ${account}`,
+    `check the account in the store's URL. An endpoint is https://${account}.HOST or https://HOST/${account}; --endpoint overrides it`,
+  );
+}
+
+function endpointOfCloud(settings: readonly Setting[], account: string): string {
+  const named =
+    single(settings, azureName('endpointsuffix')) ??
+    settings.find(({ key, value }) => key === 'domain' && value.startsWith('blob.'));
+  const [otherService] = matching(settings, /^(queue|table|file)endpoint$/);
+  if (named === undefined && otherService !== undefined)
+    throw badCredentials(
+      `the connection string has a ${otherService.name}, but no BlobEndpoint`,
+      'use one that allows the blob service, or add --endpoint URL',
+    );
+  const cloud = single(settings, /^(azure)?(cloudname)$|^azureenvironment$/) ?? aksCloud(settings);
+  const suffix = named?.value.replace(/^blob\./, '') ?? suffixOfCloud[cloud?.value.toLowerCase() ?? 'azurecloud'];
+  if (suffix === undefined || !/^[a-z0-9.-]+(:\d+)?$/i.test(suffix))
+    throw badCredentials(`${(named ?? cloud)?.name} names no known Azure cloud`, 'correct it, or add --endpoint URL');
+  const isPlain = single(settings, /^defaultendpointsprotocol$/)?.value.toLowerCase() === 'http';
+  return `${isPlain ? 'http' : 'https'}://${account}.blob.${suffix}`;
+}
+
+/** AKS's azure.json calls it `cloud`, which in Velero's Secret is the name of the whole file. */
+function aksCloud(settings: readonly Setting[]): Setting | undefined {
+  return settings.find(({ key, value }) => key === 'cloud' && /^Azure\w+$/.test(value));
+}

@@ -1,0 +1,124 @@
+/** Finds Azure credentials under the names that other tools give them: the Azure CLI and portal, Velero, Gardener, restic, rclone and AKS. */
+import { contentLines, parseSettings } from '../settings/parse-settings.ts';
+import { badCredentials, matching, onlySection, settingsOf, single } from '../settings/setting.ts';
+import type { Section, Setting, Values } from '../settings/setting.ts';
+import type { AzureCredentials } from './azure-keys.ts';
+
+export interface AzureFound {
+  readonly credentials: AzureCredentials;
+  /** The settings that the credentials were taken from. */
+  readonly used: readonly Setting[];
+  /** All settings beside them, with the parts of a connection string or SAS URL. */
+  readonly settings: readonly Setting[];
+}
+
+const accountKeyForm = /^[A-Za-z0-9+/]{86}==$/;
+const connectionString = /(^|;)\s*(AccountKey|SharedAccessSignature)=/i;
+const connectionPart =
+  /^(DefaultEndpointsProtocol|Account(Name|Key)|[a-z]+Endpoint|EndpointSuffix|SharedAccessSignature)=.*;/i;
+
+/** Matches these names with one of Azure's prefixes, or none. GITHUB_CLIENT_SECRET ends like one of them, and is not Azure's. */
+export function azureName(names: string): RegExp {
+  return new RegExp(`^(azure|az|arm|aad)?(blob)?(storage)?(${names})$`);
+}
+
+/** Only variables that begin with AZURE_ count. @returns undefined if they hold no credentials. */
+export function azureInEnvironment(environment: Values): AzureFound | undefined {
+  return azureAmong(settingsOf(environment).filter(({ name }) => /^AZURE_/i.test(name)));
+}
+
+/** A file with settings, or with a connection string, a SAS, a SAS URL or a key alone. @throws {Failure} `bad-credentials` */
+export async function azureInText(text: string): Promise<AzureFound> {
+  return azureInSections(await azureSections(text));
+}
+
+export async function azureSections(text: string): Promise<Section[]> {
+  // Microsoft's documentation breaks connection strings after each semicolon.
+  const content = contentLines(text).join('\n').replace(/;\n/g, ';');
+  // A key may begin with //, like a comment.
+  const alone = (content || text.trim()).replace(/^(["'])(.*)\1$/, '$2');
+  const name = alone.includes('\n') ? undefined : nameOfValue(alone);
+  return name === undefined ? await parseSettings(text) : [{ settings: settingsOf({ [name]: alone }) }];
+}
+
+/** @throws {Failure} `bad-credentials` unless exactly one of them has credentials. */
+export function azureInSections(sections: readonly Section[]): AzureFound {
+  const usable = sections.filter(({ settings }) => azureAmong(settings) !== undefined);
+  const chosen =
+    usable.find(({ name }) => name === undefined) ?? onlySection(usable, 'copy the right one to a file of its own');
+  const found = chosen && azureAmong(chosen.settings);
+  if (found !== undefined) return found;
+  throw noAzureCredentials();
+}
+
+export function noAzureCredentials(): Error {
+  return badCredentials(
+    'Azure needs a connection string, AZURE_STORAGE_KEY, AZURE_STORAGE_SAS_TOKEN, or AZURE_TENANT_ID, AZURE_CLIENT_ID and AZURE_CLIENT_SECRET',
+  );
+}
+
+function nameOfValue(value: string): string | undefined {
+  if (connectionPart.test(value)) return 'connection string';
+  if (accountKeyForm.test(value)) return 'account key';
+  return isSas(value) ? 'SAS' : undefined;
+}
+
+function isSas(value: string): boolean {
+  return (
+    /^(https?:\/\/[^?\s]+\?|\??[a-z]{2,5}=)/.test(value) &&
+    /(^|[?&])sig=/.test(value) &&
+    !/=\??[a-z]+=/.test(value.split('&')[0] ?? '')
+  );
+}
+
+function azureAmong(given: readonly Setting[]): AzureFound | undefined {
+  const settings = withParts(given.map(withoutParents));
+  const key =
+    single(settings, azureName('(account|storage)(access)?key|storagekey1')) ??
+    // Any other name counts only if the value has the form of an account key.
+    settings.find(({ key, value }) => /(key|^value)$/.test(key) && accountKeyForm.test(value));
+  if (key !== undefined) return { credentials: { kind: 'azure', accountKey: key.value }, used: [key], settings };
+  const sas =
+    single(settings, azureName('(account)?sas(token|url)?|sharedaccesssignature')) ??
+    single(
+      settings.filter(({ value }) => isSas(value)),
+      /./,
+    );
+  if (sas !== undefined) {
+    const [, url, sasToken = ''] = /^(?:(https?:[^?]*)?\?)?(.*)$/s.exec(sas.value) ?? [];
+    const all = [...settings, ...settingsOf({ 'SAS address': url })];
+    return { credentials: { kind: 'azure', sasToken }, used: [sas], settings: all };
+  }
+  return applicationAmong(settings);
+}
+
+/** All three values must have the same prefix, or one of Azure's. `az ad sp create-for-rbac` calls them tenant, appId and password. */
+function applicationAmong(settings: readonly Setting[]): AzureFound | undefined {
+  const prefixes = matching(settings, /tenantid$/).map(({ key }) => key.slice(0, -'tenantid'.length));
+  const namings = [azureName, ...prefixes.map((prefix) => (names: string) => new RegExp(`^${prefix}(${names})$`))];
+  for (const named of namings) {
+    const [tenant, client] = [single(settings, named('tenant(id)?')), single(settings, named('clientid|appid'))];
+    const secret = single(settings, named(client?.key === 'appid' ? 'password' : 'clientsecret'));
+    if (tenant === undefined || client === undefined || secret === undefined) continue;
+    const application = { tenantId: tenant.value, clientId: client.value, clientSecret: secret.value };
+    return { credentials: { kind: 'azure', application }, used: [tenant, client, secret], settings };
+  }
+  return undefined;
+}
+
+/** In `config.storage_account_key` or `0.value`, the last part says what it is. */
+function withoutParents(setting: Setting): Setting {
+  return { ...setting, key: settingsOf({ [setting.name.split('.').at(-1) ?? '']: '' })[0]?.key ?? '' };
+}
+
+/** A connection string is complete in itself, so its parts replace all other settings. */
+function withParts(settings: readonly Setting[]): readonly Setting[] {
+  // Those of Cosmos DB and Service Bus look alike.
+  const strings = settings.filter(
+    ({ value }) => connectionString.test(value) && !/\n|(^|;)(Account)?Endpoint=/i.test(value),
+  );
+  const connection = single(strings, /./);
+  if (connection === undefined) return settings;
+  const parts = connection.value.split(';').map((part) => /^\s*(\w+)\s*=(.*)$/.exec(part) ?? []);
+  return settingsOf(Object.fromEntries(parts.map(([, name = '', value = '']) => [name, value])));
+}

@@ -1,0 +1,69 @@
+/** The server that is named beside S3 keys. If it were ignored, the keys and the backups would go to Amazon. */
+import { endpointTrouble, shownEndpoint } from '../endpoint.ts';
+import { badCredentials, matching, refusePlaceholders, single, type Setting } from '../settings/setting.ts';
+import { prefixesIn, type NamedKeys } from './s3-keys.ts';
+
+/** Looks up the setting with one of these names (a regular expression) that belongs to the keys. */
+export type Beside = (names: string) => Setting | undefined;
+
+/**
+ * A setting belongs to the keys if it has their prefix, a part of it, or a general one such as S3_. So k3s's `etcd-s3-endpoint` does, and its
+ * `datastore-endpoint` does not. The closest prefix wins.
+ */
+export function besideKeys(settings: readonly Setting[], { prefix }: Pick<NamedKeys, 'prefix'>): Beside {
+  const ofOtherKeys = prefixesIn(matching(settings, /./)).filter((other) => other !== prefix);
+  const parts = Array.from({ length: prefix.length }, (_each, cut) => prefix.slice(0, prefix.length - cut));
+  const prefixes = [`${prefix}s3`, ...parts, 's3', '', 'awss3', 'aws', 'minio'].filter(
+    (each) => !ofOtherKeys.includes(each),
+  );
+  return (names) => {
+    const key = prefixes
+      .map((each) => new RegExp(`^${each}(${names})$`))
+      .find((each) => matching(settings, each).length > 0);
+    return key === undefined ? undefined : single(settings, key);
+  };
+}
+
+export function isTrue(setting: Setting | undefined): boolean {
+  return /^(true|yes|on|1)$/i.test(setting?.value ?? '');
+}
+
+/** The setting that names the server, whatever its value. */
+export function endpointSetting(beside: Beside): Setting | undefined {
+  return beside('endpointurls3') ?? beside('endpoint|endpoints|endpointurl|hostbase|s3url');
+}
+
+/**
+ * @returns undefined if none is named, or Amazon's global one, which is the default.
+ * @throws {Failure} `bad-credentials` for an endpoint that a store cannot have.
+ */
+export function endpointBeside(beside: Beside): string | undefined {
+  const setting = endpointSetting(beside);
+  if (setting === undefined) return undefined;
+  refusePlaceholders([setting]);
+  const secure = beside('usehttps|usessl|secure');
+  const isPlain = isTrue(beside('insecure|disablessl')) || (secure !== undefined && !isTrue(secure));
+  // k3s, s3cmd and others leave out the scheme.
+  const endpoint = setting.value.includes('://') ? setting.value : `${isPlain ? 'http' : 'https'}://${setting.value}`;
+  const trouble = endpointTrouble(endpoint);
+  if (trouble === undefined) return /^https:\/\/s3\.amazonaws\.com\/?$/i.test(endpoint) ? undefined : endpoint;
+  throw badCredentials(
+    `the endpoint ${shownEndpoint(setting.value)} (${setting.name}) is not supported: ${trouble.why}`,
+    `if the server also answers without the rest, add --endpoint ${trouble.instead}`,
+  );
+}
+
+/** @throws {Failure} `bad-credentials` for a value that is no region. */
+export function regionBeside(beside: Beside, endpoint: string | undefined): string | undefined {
+  const setting = beside('region|regionname') ?? beside('defaultregion') ?? beside('bucketlocation');
+  // s3cmd's default, which means "find out".
+  if (setting === undefined || (setting.key === 'bucketlocation' && setting.value === 'US')) return regionIn(endpoint);
+  if (setting.key === 'bucketlocation' && setting.value === 'EU') return 'eu-west-1';
+  if (/^[a-zA-Z0-9-]+$/.test(setting.value)) return setting.value;
+  throw badCredentials(`the value of ${setting.name} is not a region`, 'correct it, or add --region NAME');
+}
+
+/** Amazon's regional and VPC endpoints accept only requests that are signed for their region. */
+function regionIn(endpoint: string | undefined): string | undefined {
+  return /[.-]([a-z]{2}(?:-[a-z]+)+-\d+)(?:\.vpce)?\.amazonaws\.com\b/.exec(endpoint ?? '')?.[1];
+}

@@ -1,0 +1,149 @@
+/** Detects the format of a credentials file, and hands it to the parser for that format. */
+import { randomUUID } from 'node:crypto';
+import { parseEnv } from 'node:util';
+import { parse as parseCsv } from 'csv-parse/sync';
+import { parseDocument } from 'yaml';
+import { badCredentials, settingsOf, type Section, type Values } from './setting.ts';
+
+const sectionHeader = /^\s*\[\s*([^\]"{\n]*?|profile\s+"[^"\n]+")\s*\]\s*(?:[#;].*)?$/;
+/** How shells, cmd.exe and PowerShell set a variable. */
+const setter = /^(?:export\s+|declare\s+-x\s+|set\s+|\$env:)/i;
+
+/**
+ * Reads INI (AWS, rclone, s3cmd), JSON, YAML, NAME=VALUE lines, or the CSV file of Amazon's console.
+ * @throws {Failure} `bad-credentials` for broken JSON or CSV. A parser's own message would quote the text, so it is never passed on.
+ */
+export async function parseSettings(text: string): Promise<Section[]> {
+  const lines = contentLines(text);
+  if (/^(\{|\[\s*\{)/.test(lines.join(''))) return await sectionsOfDocument(parseJson(lines.join('\n')));
+  if (lines.some((line) => sectionHeader.test(line))) return await parseIni(text);
+  const tableAt = lines.findIndex((line) => /(^|[,;\t])\s*"?access ?key ?id"?\s*([,;\t]|$)/i.test(line));
+  if (tableAt !== -1) return parseTable(lines.slice(tableAt));
+  const document = /^(---|["\w.-]+\s*:(\s|$))/.test(lines[0] ?? '') ? parseYaml(text) : undefined;
+  return document === undefined ? [{ settings: settingsOf(parseVariables(text)) }] : await sectionsOfDocument(document);
+}
+
+/** The values of a Kubernetes Secret, and the files among them, as Velero and Gardener have them. */
+export async function parseSecret(data: Values): Promise<Section[]> {
+  const own = settingsOf(data);
+  const sections: Section[] = [];
+  for (const { name, value } of own) {
+    if (!/\n|^\{|^[A-Z]+(_[A-Z]+)+=./.test(value) || value.startsWith('-----BEGIN ')) continue;
+    // A value that only looks like a file, such as a password that begins with a brace, stays a value.
+    for (const inner of await parseSettings(value).catch(() => []))
+      sections.push({ name: inner.name ?? name, settings: [...inner.settings, ...own] });
+  }
+  return [{ settings: own }, ...sections];
+}
+
+/** The trimmed lines that are neither empty nor comments. */
+export function contentLines(text: string): string[] {
+  return text
+    .split(/\r?\n/)
+    .map((line) => line.trim())
+    .filter((line) => line !== '' && !/^(#|;|\/\/)/.test(line));
+}
+
+/** NAME=VALUE lines, read by Node. */
+export function parseVariables(text: string): Values {
+  const lines = text.split(/\r?\n/).map((line) =>
+    line
+      // After `NAME= ` with a trailing space, parseEnv would take the next line as the value.
+      .trim()
+      .replace(/^set\s+"(.*)"$/i, '$1')
+      .replace(setter, '')
+      .replace(/^([\w.-]+)\s*:(?!\/\/)/, '$1=')
+      // parseEnv ends a bare value at any #. Shells, Docker and systemd do not, and passwords contain it.
+      .replace(/^([\w.-]+)\s*=(?!\s*["'`])(.*)$/, (_all, name: string, rest: string) => {
+        const value = rest.replace(/\s[#;].*$/, '').trim();
+        const quote = ["'", '`', '"'].find((each) => !value.includes(each)) ?? '';
+        return `${name}=${quote}${value}${quote}`;
+      })
+      // Keep a command substitution recognisable: parseEnv would take its backticks for quotes.
+      .replace(/^([\w.-]+)=(`[^`']*`)$/, "$1='$2'"),
+  );
+  // What is not a name may be part of a secret, and names are shown.
+  return Object.fromEntries(Object.entries(parseEnv(lines.join('\n'))).filter(([name]) => /^[\w.-]+$/.test(name)));
+}
+
+/** Uses the AWS SDK's reader. That drops sections with a space in their name and lines before the first one, so the sections are numbered for it. */
+async function parseIni(text: string): Promise<Section[]> {
+  const names = ['default'];
+  const lines = text.split(/\r?\n/).flatMap((line) => {
+    const name = sectionHeader.exec(line)?.[1]?.replace(/^profile\s+"?([^"]+)"?$/i, '$1');
+    if (name !== undefined) return `[${names.includes(name) ? names.indexOf(name) : names.push(name) - 1}]`;
+    const setting = line.replace(setter, '').replace(/^(\s*[\w.-]+)\s*:/, '$1=');
+    // For the SDK an empty value opens a nested block, and is lost. s3cmd has many; AWS nests only below a service's name.
+    return /^\s*(?!s3|sts)[\w.-]+\s*=\s*$/.test(setting) ? `${setting}""` : setting;
+  });
+  const { externalDataInterceptor, loadSharedConfigFiles } = await import('@smithy/core/config');
+  // The SDK reads only files. This way it gets the text from memory: the file may have been a pipe, or a Secret.
+  const filepath = randomUUID();
+  externalDataInterceptor.interceptFile(filepath, ['[0]', ...lines].join('\n'));
+  try {
+    const { credentialsFile } = await loadSharedConfigFiles({ filepath, configFilepath: filepath });
+    const valuesOf = (name: string): Values => credentialsFile[names.indexOf(name)] ?? {};
+    return names.map((name) => {
+      const values = { ...valuesOf(name), ...valuesOf(`services ${valuesOf(name)['services']}`) };
+      const settings = settingsOf(values).map((each) => ({
+        ...each,
+        value: each.value.replace(/^(["'])(.*)\1$/, '$2'),
+      }));
+      return { name, settings };
+    });
+  } finally {
+    Reflect.deleteProperty(externalDataInterceptor.getFileRecord(), filepath);
+  }
+}
+
+function parseTable(lines: readonly string[]): Section[] {
+  const delimiter = /[,;\t]/.exec(lines[0] ?? '')?.[0] ?? ',';
+  const filled = lines.filter((line) => /[^,;\t"]/.test(line));
+  try {
+    const rows = parseCsv<Record<string, string>>(filled.join('\n'), { columns: true, delimiter, trim: true });
+    return rows.map((row, at) => ({
+      ...(rows.length > 1 ? { name: `row ${at + 1}` } : {}),
+      settings: settingsOf(row),
+    }));
+  } catch {
+    throw badCredentials('the rows of the table do not fit its header', 'use the file as it was downloaded');
+  }
+}
+
+function parseJson(text: string): unknown {
+  try {
+    return JSON.parse(text);
+  } catch {
+    throw badCredentials('it begins like JSON, but is not valid JSON', 'check that the file is complete');
+  }
+}
+
+/** Every value stays text: a key such as 0123 is not a number. @returns undefined if it is not YAML. */
+function parseYaml(text: string): unknown {
+  const document = parseDocument(text, { schema: 'failsafe', uniqueKeys: false, logLevel: 'silent' });
+  try {
+    // YAML would read the template {{ key }} as a map, and lose it.
+    return document.errors.length > 0 || /:\s+\{\{/.test(text) ? undefined : document.toJS({ maxAliasCount: 100 });
+  } catch {
+    return undefined;
+  }
+}
+
+async function sectionsOfDocument(document: unknown): Promise<Section[]> {
+  const values = Object.fromEntries(flattened(document, []));
+  if (values['kind'] !== 'Secret') return [{ settings: settingsOf(values) }];
+  const below = (parent: string, encoding: BufferEncoding) =>
+    Object.entries(values)
+      .filter(([name]) => name.startsWith(parent))
+      .map(([name, value]) => [name.slice(parent.length), Buffer.from(value, encoding).toString()] as const);
+  return await parseSecret(Object.fromEntries([...below('data.', 'base64'), ...below('stringData.', 'utf8')]));
+}
+
+const mostLevels = 10;
+
+function flattened(value: unknown, path: readonly string[]): (readonly [name: string, value: string])[] {
+  if (typeof value === 'string' || typeof value === 'number' || typeof value === 'boolean')
+    return [[path.join('.'), String(value)]];
+  if (typeof value !== 'object' || value === null || path.length === mostLevels) return [];
+  return Object.entries(value).flatMap(([name, inner]) => flattened(inner, [...path, name]));
+}

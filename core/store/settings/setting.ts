@@ -1,0 +1,82 @@
+/** Named values from a credentials file, a Secret or the environment. Names may be shown to the user; values never. */
+import { wrongUsage, type Failure } from '../../failure.ts';
+
+export interface Setting {
+  /** As it is written, with its parents in nested formats: `Credentials.AccessKeyId`. */
+  readonly name: string;
+  /** The name in lower case without punctuation, so that all spellings match: `credentialsaccesskeyid`. */
+  readonly key: string;
+  /** Trimmed, and possibly empty. */
+  readonly value: string;
+}
+
+/** Settings that belong together: an AWS profile, an rclone remote, or a whole file that has no sections. */
+export interface Section {
+  readonly name?: string;
+  readonly settings: readonly Setting[];
+}
+
+export type Values = Readonly<Record<string, string | undefined>>;
+
+export function settingsOf(values: Values): Setting[] {
+  return Object.entries(values).map(([name, value = '']) => ({
+    name,
+    key: name.toLowerCase().replace(/[^a-z0-9]/g, ''),
+    value: value.trim(),
+  }));
+}
+
+/** The settings that have a value, and whose key matches. */
+export function matching(settings: readonly Setting[], key: RegExp): Setting[] {
+  return settings.filter((setting) => setting.value !== '' && key.test(setting.key));
+}
+
+/** The matching setting, if there is one. @throws {Failure} `bad-credentials` if several match and disagree. */
+export function single(settings: readonly Setting[], key: RegExp): Setting | undefined {
+  const [first, ...others] = matching(settings, key);
+  const other = others.find(({ value }) => value !== first?.value);
+  if (first === undefined || other === undefined) return first;
+  throw badCredentials(`${first.name} and ${other.name} disagree`, 'remove the one that is not meant for this store');
+}
+
+/**
+ * The one section that has credentials: `default`, or else the only one.
+ * @throws {Failure} `bad-credentials` if there are several.
+ */
+export function onlySection(sections: readonly Section[], next: string): Section | undefined {
+  const chosen = sections.find(({ name }) => name?.toLowerCase() === 'default');
+  if (chosen !== undefined || sections.length < 2) return chosen ?? sections[0];
+  throw badCredentials(`there are several sets of credentials: ${sections.map(({ name }) => name).join(', ')}`, next);
+}
+
+const placeholders: readonly (readonly [RegExp, string])[] = [
+  [
+    /\$\{[A-Za-z_].*\}|\$\([A-Za-z].*\)|^\$(env:\w+|[A-Z_][A-Z0-9_]*|[a-z]+(_[a-z]+)+)$|^`.+`$|^%[A-Z_]\w{2,}%$/,
+    'refers to a variable or command, which is not expanded here',
+  ],
+  [
+    /\{\{.*\}\}|^<.+>$|^(\*{4,}\w{0,4}|x{8,}|change[-_]?me|replace[-_]?me|your[-_ ].*(key|secret|id|password|here))$/i,
+    'is a placeholder',
+  ],
+  [/^(ENC\[|op:\/\/|ref\+\w+:\/\/|\$ANSIBLE_VAULT)/, 'is encrypted, or refers to a secret manager'],
+  [/^["“”„‘’']|[“”‘’]$/, 'has an unmatched or typographic quotation mark'],
+  [/[\p{Cc}\p{Cf}\u00a0]/u, 'contains a line break or an invisible character'],
+];
+
+/** Why a value is not the real one, as the rest of a sentence that begins with its name. */
+export function placeholderIn(value: string): string | undefined {
+  return placeholders.find(([pattern]) => pattern.test(value))?.[1];
+}
+
+/** @throws {Failure} `bad-credentials` for a value that a template or script was meant to fill in. */
+export function refusePlaceholders(settings: readonly (Setting | undefined)[]): void {
+  for (const { name, value } of settings.filter((setting) => setting !== undefined)) {
+    const why = placeholderIn(value);
+    if (why !== undefined) throw badCredentials(`the value of ${name} ${why}`, 'write the actual value there');
+  }
+}
+
+/** The caller knows where the settings came from, and puts that into `what`. */
+export function badCredentials(why: string, next = 'kubectl etcd store add --help'): Failure {
+  return wrongUsage({ reason: 'bad-credentials', what: 'cannot use the credentials', why, next });
+}

@@ -1,0 +1,89 @@
+import { expect, test } from '@jest/globals';
+import { refused, secret, taken, type Input } from './read.ts';
+
+const url = 'azure://acct/etcd/prod';
+const key = `${secret.repeat(8)}123456==`;
+const sasToken = `sv=2025-01-05&sr=c&sig=${secret}%3D`;
+const byKey = { kind: 'azure', accountKey: key };
+const bySas = { kind: 'azure', sasToken };
+const byApplication = { kind: 'azure', application: { tenantId: 't', clientId: 'c', clientSecret: secret } };
+const connection = `DefaultEndpointsProtocol=https;AccountName=acct;AccountKey=${key}`;
+const azurite = 'http://127.0.0.1:10000';
+const china = 'https://acct.blob.core.chinacloudapi.cn';
+
+test.each<[string, Input, object, string?]>([
+  ['a key', `# prod\n${key}\n`, byKey],
+  ['a connection string', `${connection};EndpointSuffix=core.windows.net`, byKey],
+  ['one that begins with the key', `AccountKey=${key};AccountName=acct`, byKey],
+  ['its BlobEndpoint', `${connection};BlobEndpoint=${azurite}/acct;`, byKey, azurite],
+  [
+    'its suffix, on several lines',
+    `${connection};EndpointSuffix=core.chinacloudapi.cn`.replaceAll(';', ';\n'),
+    byKey,
+    china,
+  ],
+  ['one in a variable', `AZURE_STORAGE_CONNECTION_STRING="${connection};BlobEndpoint=${azurite}/acct"`, byKey, azurite],
+  ['one in JSON', JSON.stringify({ connectionString: connection }), byKey],
+  ['one with a SAS', `BlobEndpoint=${china}/;SharedAccessSignature=${sasToken}`, bySas, china],
+  [
+    'az storage account keys list',
+    JSON.stringify([
+      { keyName: 'key1', value: key },
+      { keyName: 'key2', value: `A${key.slice(1)}` },
+    ]),
+    byKey,
+  ],
+  [
+    "Velero's cloud",
+    { secret: { cloud: `AZURE_STORAGE_ACCOUNT_ACCESS_KEY=${key}\nAZURE_CLOUD_NAME=AzureChinaCloud\n` } },
+    byKey,
+    china,
+  ],
+  ["Gardener's Secret", { secret: { storageAccount: 'acct', storageKey: key } }, byKey],
+  ['a Secret with a bare connection string', { secret: { value: connection } }, byKey],
+  ['rclone', `[blob]\ntype = azureblob\naccount = acct\nkey = ${key}\n`, byKey],
+  ['a SAS', `?${sasToken}`, bySas],
+  ['a SAS in quotes', `"${sasToken}"\n`, bySas],
+  ['a SAS in a variable', `sas=${sasToken}\n`, bySas],
+  ['a SAS URL', `https://acct.blob.core.windows.net/etcd?${sasToken}\n`, bySas],
+  ["a SAS URL of one's own server", `${azurite}/acct/etcd?${sasToken}`, bySas, azurite],
+  ['an application', `AZURE_TENANT_ID=t\nAZURE_CLIENT_ID=c\nAZURE_CLIENT_SECRET=${secret}\n`, byApplication],
+  ['az ad sp create-for-rbac', JSON.stringify({ appId: 'c', password: secret, tenant: 't' }), byApplication],
+  [
+    'AKS',
+    JSON.stringify({ cloud: 'AzurePublicCloud', tenantId: 't', aadClientId: 'c', aadClientSecret: secret }),
+    byApplication,
+  ],
+  [
+    "Azure's variable among others",
+    { environment: { GCP_SERVICE_ACCOUNT_KEY: 'eyJ9', AZURE_STORAGE_KEY: key } },
+    byKey,
+  ],
+])('reads %s', async (_what, input, expected, ...[endpoint]) => {
+  const { credentials, options } = await taken(url, input);
+  expect(credentials).toEqual(expected);
+  expect(options.endpoint).toBe(endpoint);
+});
+
+const github = { AZURE_TENANT_ID: 't', GITHUB_CLIENT_ID: 'c', GITHUB_CLIENT_SECRET: secret };
+test.each<[Input, string]>([
+  [`AZURE_CLIENT_SECRET=${secret}\n`, 'Azure needs'],
+  [{ environment: { GCP_SERVICE_ACCOUNT_KEY: key } }, 'Azure needs'],
+  [{ environment: github }, 'Azure needs'],
+  [{ secret: github }, 'Azure needs'],
+  [`GCP_SERVICE_ACCOUNT_KEY=${secret}AA`, 'Azure needs'],
+  [`AccountEndpoint=https://acct.documents.azure.com;AccountKey=${key};`, 'Azure needs'],
+  ['AZURE_STORAGE_KEY=${KEY}', 'not expanded'],
+  [`AZURE_STORAGE_KEY=${secret}!`, 'not an account key'],
+  [connection.replace('acct', 'another'), 'AccountName is not acct'],
+  [`${connection};BlobEndpoint=https://backups.example`, 'not the blob service'],
+  [`QueueEndpoint=https://acct.queue.example;SharedAccessSignature=${sasToken}`, 'no BlobEndpoint'],
+  [`AZURE_STORAGE_KEY=${key}\nAZURE_CLOUD_NAME=Mars`, 'no known Azure cloud'],
+  [`https://another.blob.core.windows.net/etcd?${sasToken}`, 'not the blob service of the account acct'],
+  [`https://acct.blob.core.windows.net/logs?${sasToken}`, 'for the container logs'],
+  [`${sasToken}&se=2020-01-01T00%3A00%3A00Z`, 'expired at 2020-01-01'],
+  [`${sasToken}&ss=qt`, 'blob service'],
+  ['AZURE_STORAGE_SAS_TOKEN=sv=2025-01-05', 'no signature'],
+])('refuses %j without showing the secret', async (input, why) => {
+  expect(await refused(url, input)).toContain(why);
+});
