@@ -3,6 +3,7 @@ import { Failure, messageOf, wrongUsage } from '../../../core/failure.ts';
 import { readTextFile } from '../../../core/files/text-file.ts';
 import { credentialsFileBytes } from '../../../core/store/definition.ts';
 import type { StoreUrl } from '../../../core/store/parse-store-url.ts';
+import { badCredentials } from '../../../core/store/settings/setting.ts';
 import { azureFrom } from './azure.ts';
 import { googleFrom } from './google.ts';
 import { s3From } from './s3.ts';
@@ -33,6 +34,7 @@ export async function fileSource(path: string): Promise<Source> {
  */
 export async function readCredentials(place: PlaceWithCredentials, reading: Reading): Promise<Taken> {
   try {
+    if (reading.source.kind === 'file' && reading.source.text.trim() === '') throw badCredentials('the file is empty');
     switch (place.kind) {
       case 's3':
         return await s3From(place, reading);

@@ -91,6 +91,8 @@ function unused({ bucket, settings }: Found, beside: Beside, { source, given, en
   if (given.endpoint === undefined && server === undefined) {
     const advice = 'without an endpoint the store is at Amazon; for another server add --endpoint URL';
     for (const other of matching(settings, /(endpoints?|url|host|server|repository)$/)) warn(other, advice);
+    const empty = settings.find(({ key, value }) => value === '' && /endpoint(s|url|urls3)?$/.test(key));
+    if (empty !== undefined) notes.push(`warning: ${empty.name} in ${titleOf(source)} is empty: ${advice}`);
     const variable = ['AWS_ENDPOINT_URL_S3', 'AWS_ENDPOINT_URL'].find((name) => environment[name]);
     if (variable !== undefined) notes.push(`warning: the nodes do not get ${variable} from this shell: ${advice}`);
   }

@@ -16,15 +16,16 @@ export function sftpFrom({ user }: { readonly user: string }, { source }: Readin
   if (other !== undefined) throw badCredentials(`the password is ${other}`, usePrivateKey);
   const placeholder = password === undefined || /^["']/.test(password) ? undefined : placeholderIn(password);
   if (placeholder !== undefined) throw badCredentials(`the password ${placeholder}`, 'write the actual password there');
-  return { credentials: { kind: 'sftp', ...login }, options: {}, notes: [] };
+  const notes = password === password?.trim() ? [] : ['warning: the password begins or ends with a space, which is kept'];
+  return { credentials: { kind: 'sftp', ...login }, options: {}, notes };
 }
 
 function loginInFile(text: string): Login {
   if (/-----BEGIN [A-Z ]*PRIVATE KEY-----/.test(text)) return { privateKey: text };
   const other = otherKeyMaterial(text);
   if (other !== undefined) throw badCredentials(`it is ${other}`, usePrivateKey);
-  const password = text.replace(/^\n+|\n+$/g, '');
-  if (password.trim() === '' || password.includes('\n'))
+  const [password, ...more] = text.split('\n').filter((line) => line.trim() !== '');
+  if (password === undefined || more.length > 0)
     throw badCredentials('it is neither a private key nor a password on one line', usePrivateKey);
   if (
     /^(export\s+)?([\w-]*(password|passwd)|\w*_pass|sshpass)\s*[=:]|^\{".*\}$|^s?ftp:\/\/|^\S*\/\.ssh\/\S+$/i.test(

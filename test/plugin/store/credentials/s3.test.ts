@@ -130,6 +130,7 @@ test("takes a profile's endpoint and CA from the config file beside it", async (
 
 test.each<[Input, string]>([
   [`[backup]\n${profile}`, 'the keys of backup'],
+  [`${variables}AWS_ENDPOINT_URL=`, 'AWS_ENDPOINT_URL in given is empty'],
   [`${variables}AWS_SESSION_TOKEN=${secret}`, 'temporary'],
   [`${variables}RESTIC_REPOSITORY=s3:https://minio/b`, 'RESTIC_REPOSITORY in given is not used'],
   [{ text: variables, environment: { AWS_ENDPOINT_URL: 'http://minio' } }, 'do not get AWS_ENDPOINT_URL'],
@@ -142,7 +143,7 @@ test.each<[Input, string]>([
 
 const withId = (id: string) => `AWS_ACCESS_KEY_ID=${id}\nAWS_SECRET_ACCESS_KEY=${secret}\n`;
 test.each<[Input, string]>([
-  ['', 'S3 needs'],
+  ['', 'the file is empty'],
   [withId(''), 'AWS_ACCESS_KEY_ID is empty'],
   [withId(' '), 'AWS_ACCESS_KEY_ID is empty'],
   [`${withId('""')}MINIO_ROOT_USER=a\nMINIO_ROOT_PASSWORD=b`, 'AWS_ACCESS_KEY_ID is empty'],

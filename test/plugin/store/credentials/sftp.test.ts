@@ -10,7 +10,7 @@ const { private: privateKey, public: publicKey } = ssh2.utils.generateKeyPairSyn
 
 test.each<[string, Input, object]>([
   ['a private key', privateKey, { privateKey }],
-  ['a password', `${secret}\n\n`, { password: secret }],
+  ['a password', `${secret}\n \n`, { password: secret }],
   ['a password with signs and spaces', '"a b=c#$d\n', { password: '"a b=c#$d' }],
   [
     'a Secret with a key',
