@@ -4,6 +4,7 @@ import { exitCode, Failure } from '../core/failure.ts';
 import { kubectlEtcd } from './commands/program.ts';
 import { inOrder } from './commands/word-order.ts';
 import { renderFailure } from './report/failure.ts';
+import { openKeyboard } from './report/keyboard.ts';
 import { Terminal } from './report/terminal.ts';
 import type { CommandContext } from './context.ts';
 
@@ -15,6 +16,7 @@ const terminal = new Terminal({
   get stdin() {
     return process.stdin;
   },
+  openKeyboard,
   stdout: process.stdout,
   stderr: process.stderr,
   env: process.env,

@@ -3,9 +3,10 @@ import { readTar, type TarEntry } from '../archive/read-tar.ts';
 import { isZip, readZip } from '../archive/read-zip.ts';
 import { Failure, refusal } from '../failure.ts';
 import { ByteReader } from '../seal/byte-reader.ts';
-import { unseal, type Identities } from '../seal/unseal.ts';
+import type { Identities } from '../seal/unseal.ts';
 import type { Digest } from '../seal/seal.ts';
 import { magic, pageHeadBytes } from '../snapshot/bbolt/format.ts';
+import { unwrap } from './unwrap.ts';
 
 export interface ForeignSnapshot {
   /** Of the database. Nobody may rely on them before they have ended without a failure: that a second one follows is known only then. */
@@ -26,6 +27,8 @@ export interface ForeignOptions {
   readonly identities: Identities;
   /** Which file of an archive, where it holds several. */
   readonly entry?: string | undefined;
+  /** Called for each file of an archive that belongs to a write-ahead log. It may read the file's bytes. */
+  readonly onLogFile?: ((entry: TarEntry) => Promise<void>) | undefined;
   /** A small file may unpack to anything; no database of etcd's is larger. */
   readonly mostBytes?: number | undefined;
 }
@@ -37,7 +40,7 @@ export const telltaleBytes = tarMagicAt + 5;
 
 /** One pass, bounded memory. @throws {Failure} when read: `import-ambiguous`, `import-nothing-found`, `import-too-large`, `archive-damaged`. */
 export function readForeign(stored: AsyncIterable<Buffer>, options: ForeignOptions): ForeignSnapshot {
-  const outer = unseal(stored, options);
+  const outer = unwrap(stored, options);
   const layers: string[] = [];
   let entry: string | undefined;
 
@@ -52,7 +55,7 @@ export function readForeign(stored: AsyncIterable<Buffer>, options: ForeignOptio
     const mostBytes = options.mostBytes ?? defaultMostBytes;
     layers.push(isTar(beginning) ? 'tar' : 'zip');
     const entries = isTar(beginning) ? readTar(reader) : readZip(reader, { mostBytes });
-    yield* databaseIn(entries, options, (found, inner) => {
+    yield* databaseIn(entries, { ...options, within: outer.layers() }, (found, inner) => {
       entry = found;
       layers.push(...inner);
     });
@@ -78,14 +81,21 @@ export function isArchive(beginning: Buffer): boolean {
 /** The one database among the files of an archive; it may be compressed itself. */
 async function* databaseIn(
   entries: AsyncIterable<TarEntry>,
-  { identities, entry: wanted }: ForeignOptions,
+  { identities, entry: wanted, onLogFile, within }: ForeignOptions & { readonly within: readonly string[] },
   onFound: (path: string, layers: readonly string[]) => void,
 ): AsyncGenerator<Buffer, void, undefined> {
   const databases: string[] = [];
   let others = 0;
-  for await (const { path, kind, bytes } of entries) {
+  for await (const entry of entries) {
+    const { path, kind, bytes } = entry;
     if (kind !== 'file') continue;
-    const inner = unseal(bytes, { identities });
+    if (path.endsWith('.wal')) await onLogFile?.(entry);
+    // db.tmp.* is what an interrupted defragmentation leaves beside the database.
+    if (/\.wal$|(^|\/)db\.tmp[^/]*$/.test(path)) {
+      others += 1;
+      continue;
+    }
+    const inner = unwrap(bytes, { identities, within });
     await using reader = new ByteReader(inner.bytes);
     const isDatabase = (wanted === undefined || path === wanted) && looksLikeBbolt(await beginningOf(reader));
     if (!isDatabase) {

@@ -71,7 +71,12 @@ export async function openFile(
     // Looked at first: opening a pipe would wait for a writer.
     const kind = await stat(path);
     if (!kind.isFile())
-      throw notAFile(path, kind.isDirectory() ? 'it is a directory' : 'it is a device, a pipe or a socket');
+      throw notAFile(
+        path,
+        kind.isDirectory()
+          ? 'it is a directory without member/snap/db or snapshot_*.db'
+          : 'it is a device, a pipe or a socket',
+      );
     handle = await open(path, 'r');
     return new FileAccess(path, handle, await handle.stat({ bigint: true }), settledMs);
   } catch (thrown) {

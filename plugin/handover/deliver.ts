@@ -12,7 +12,10 @@ import { nodeNamed, openSession, type Reach } from '../link/reach.ts';
 
 /** A plain name for a plain snapshot: it becomes a word of the commands. */
 export function snapshotFileName(title: string): string {
-  const name = basename(title.replaceAll('\\', '/')).replace(/(?:\.(?:db|zst|gz|zip|tar|tgz|age))+$/i, '');
+  const name = basename(title.replaceAll('\\', '/')).replace(
+    /(?:\.(?:db|zst|gz|xz|bz2|zip|tar|tgz|txz|tbz2|age))+$/i,
+    '',
+  );
   return `${clusterInName(name)}.db`;
 }
 

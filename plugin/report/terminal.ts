@@ -16,6 +16,8 @@ export type InputStream = Readable & { readonly isTTY?: boolean };
 export interface TerminalOptions {
   /** Looked at when something is to be read. */
   readonly stdin: InputStream;
+  /** Opens the keyboard when standard input carries data. Undefined if the process has no terminal. */
+  readonly openKeyboard?: () => InputStream | undefined;
   readonly stdout: OutputStream;
   readonly stderr: OutputStream;
   /** NO_COLOR, FORCE_COLOR and TERM are looked at. */
@@ -39,6 +41,8 @@ export class Terminal {
   /** Whether a live region can be drawn on standard error. */
   readonly isLive: boolean;
   readonly #stdin: () => InputStream;
+  readonly #openKeyboard: TerminalOptions['openKeyboard'];
+  #keyboard: InputStream | undefined;
   readonly #stdout: OutputStream;
   readonly #stderr: OutputStream;
   readonly #closed = new AbortController();
@@ -51,6 +55,7 @@ export class Terminal {
   constructor(options: TerminalOptions) {
     const { stdout, stderr, env } = options;
     this.#stdin = () => options.stdin;
+    this.#openKeyboard = options.openKeyboard;
     this.#stdout = stdout;
     this.#stderr = stderr;
     this.isTerminal = stdout.isTTY === true;
@@ -63,10 +68,16 @@ export class Terminal {
   }
 
   get input(): InputStream {
+    return this.#keyboard ?? this.#stdin();
+  }
+
+  /** Standard input, to read data from. From then on, questions are answered at the keyboard, as with ssh and sudo. */
+  takeInput(): InputStream {
+    if (this.#stderr.isTTY === true) this.#keyboard ??= this.#openKeyboard?.();
     return this.#stdin();
   }
 
-  /** Whether a person can be asked: standard input and standard error are terminals. */
+  /** Whether a person can be asked: the input and standard error are terminals. */
   get canAsk(): boolean {
     return this.input.isTTY === true && this.#stderr.isTTY === true;
   }

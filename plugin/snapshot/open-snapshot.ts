@@ -8,7 +8,7 @@ import type { SnapshotFlags } from './flags.ts';
 
 /** What the commands that look into a snapshot have in common. For one in a store alone they connect to the cluster. */
 export interface SnapshotToRead extends CommandInput<SnapshotFlags> {
-  /** A file of this machine, one in a store by its URL, or with --store a name there or `latest`. */
+  /** A file or folder of this machine, `-` for standard input, one in a store by its URL, or with --store a name there or `latest`. */
   readonly file: string;
 }
 
@@ -35,7 +35,7 @@ export async function openSnapshot({
   );
   const source = undo.use(await openFile(plain.file));
   const opened = undo.move();
-  if (plain.file === file) return Object.assign(source, { plainFile: file });
+  if (plain.file === plain.title) return Object.assign(source, { plainFile: plain.file });
   return {
     plainFile: plain.file,
     name: plain.title,

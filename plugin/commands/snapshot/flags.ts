@@ -15,7 +15,7 @@ export const targetNodeFlag: Texts = {
 /** For commands that read a snapshot. */
 export const snapshotArgument: Texts = {
   '<snapshot>':
-    'File, URL (s3://BUCKET/PREFIX/NAME), name in --store, or latest; also the database file of a stopped member',
+    'File, data directory, backup folder, - for standard input, URL (s3://BUCKET/PREFIX/NAME), name in --store, or latest',
 };
 export const snapshotFlags: Texts = { ...identityFlag, ...sourceStoreFlag, ...allowUnsignedFlag };
 

@@ -16,7 +16,8 @@ export function sftpFrom({ user }: { readonly user: string }, { source }: Readin
   if (other !== undefined) throw badCredentials(`the password is ${other}`, usePrivateKey);
   const placeholder = password === undefined || /^["']/.test(password) ? undefined : placeholderIn(password);
   if (placeholder !== undefined) throw badCredentials(`the password ${placeholder}`, 'write the actual password there');
-  const notes = password === password?.trim() ? [] : ['warning: the password begins or ends with a space, which is kept'];
+  const notes =
+    password === password?.trim() ? [] : ['warning: the password begins or ends with a space, which is kept'];
   return { credentials: { kind: 'sftp', ...login }, options: {}, notes };
 }
 
