@@ -49,7 +49,7 @@ export class NodeDisks {
     return device === ofRoot || (await this.#isEtcds(device)) ? reservedBytes(await statfs(place)) : 0;
   }
 
-  /** `--replace` gives a definition its next version: whoever has said anew where the store is means the directory as it is. */
+  /** `--overwrite` gives a definition its next version: whoever has said anew where the store is means the directory as it is. */
   #definitionsOf(url: string): string {
     return presentDefinitions(this.#parts.installation.register().stores)
       .filter((each) => each['url'] === url)
@@ -87,7 +87,7 @@ function notMounted(url: string, node: string): Failure {
     what: `nothing is mounted at ${url}, so nothing was written`,
     node,
     why: `${directory} used to be on its own disk, and is now on the node's root disk, which backups could fill`,
-    next: `mount it: ${shell`findmnt -T ${directory}`} shows what is there; to store them there from now on: ${shell`kubectl etcd store add NAME ${url} --replace`}`,
+    next: `mount it: ${shell`findmnt -T ${directory}`} shows what is there; to store them there from now on: ${shell`kubectl etcd store add NAME ${url} --overwrite`}`,
     exit: exitCode.refused,
   });
 }

@@ -39,7 +39,7 @@ export function assertConfirmed(
     what: 'the snapshot lacks writes that were acknowledged before it',
     node,
     why: `it ends at revision ${revision}, but ${confirmedRevision} was confirmed before it started`,
-    next: 'save from another member with --from NODE, and check this one: kubectl etcd status -o wide',
+    next: 'save from another member with --node NODE, and check this one: kubectl etcd status -o wide',
     exit: exitCode.failed,
   });
 }

@@ -13,7 +13,7 @@ import { isSettled, lookAtCluster, membersFrom, surveyOf } from './look-at-clust
 const outsideWithinMs = 5_000;
 
 /**
- * The node that `--from` names, or the best of the cluster: never one that has split off, unless it is named.
+ * The node that `--node` names, or the best of the cluster: never one that has split off, unless it is named.
  * @param without nodes that must not be chosen.
  * @throws {Failure} `unknown-node`; `cluster-unclear`, exit code 5; what `chooseMember` and `lookAtCluster` throw.
  */
@@ -61,7 +61,7 @@ function unclear(view: ClusterView): Failure {
     reason: 'cluster-unclear',
     what: 'cannot tell which members form the cluster',
     why: nodes.length === 0 ? undefined : whyOutside(view, nodes.join(', ')),
-    next: `choose one: ${nodes.map((node) => shell`kubectl etcd snapshot save --from ${node}`).join('; ')}`,
+    next: `choose one: ${nodes.map((node) => shell`kubectl etcd snapshot save --node ${node}`).join('; ')}`,
     exit: exitCode.refused,
   });
 }

@@ -122,7 +122,7 @@ async function refuseForeign(file: string): Promise<void> {
       reason: 'file-exists',
       what: `${manifestPath(file)} exists, and is not a snapshot manifest`,
       why: 'the manifest would overwrite it',
-      next: 'name another file, or overwrite both with --force',
+      next: 'name another file, or overwrite both with --overwrite',
       exit: exitCode.refused,
       cause,
     });

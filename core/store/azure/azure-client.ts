@@ -29,7 +29,7 @@ export async function openAzure(
   const { url, bucket, prefix } = place;
   const { credentials, options: { caBundle, endpoint: given } = {} } = definition;
   if (credentials !== undefined && credentials.kind !== 'azure' && credentials.kind !== 'node-file')
-    throw credentialsMissing(url, `the ones it has are for ${credentials.kind}`, 'kubectl etcd store add --replace');
+    throw credentialsMissing(url, `the ones it has are for ${credentials.kind}`, 'kubectl etcd store add --overwrite');
   const own = credentials === undefined ? azureInEnvironment(process.env) : undefined;
   const endpoint =
     given ??

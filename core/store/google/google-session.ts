@@ -64,7 +64,7 @@ async function clientOf(
     return () => auth.getClient();
   }
   if (credentials.kind !== 'google' && credentials.kind !== 'node-file')
-    throw credentialsMissing(url, `the ones it has are for ${credentials.kind}`, 'kubectl etcd store add --replace');
+    throw credentialsMissing(url, `the ones it has are for ${credentials.kind}`, 'kubectl etcd store add --overwrite');
   const make = async (text: string) => {
     const key = keyIn(text);
     if (key !== undefined) return ofKey(key);

@@ -47,7 +47,11 @@ export async function readS3Credentials(
     case 'sftp':
     case 'azure':
     case 'google':
-      throw credentialsMissing(url, `the ones it has are for ${credentials.kind}`, 'kubectl etcd store add --replace');
+      throw credentialsMissing(
+        url,
+        `the ones it has are for ${credentials.kind}`,
+        'kubectl etcd store add --overwrite',
+      );
     case 'node-file': {
       const { path } = credentials;
       const read = async () =>
