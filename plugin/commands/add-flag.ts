@@ -52,7 +52,8 @@ function refuseSecondValue(command: Command, flag: Flag): void {
   const field = flag.attributeName();
   command.on(`option:${flag.name()}`, (given: string | undefined) => {
     if (command.getOptionValueSource(field) !== 'cli') return;
-    const [before, value]: unknown[] = [command.getOptionValue(field), given ?? !flag.negate];
+    const before: unknown = command.getOptionValue(field);
+    const value = given ?? !flag.negate;
     if (before === value) return;
     const name = flag.name().replace(/^no-/, '');
     command.error(

@@ -110,10 +110,10 @@ function flag({ short, long, flags }: Option): string {
 }
 
 function flagText(option: Option): string {
-  const { description, defaultValue, envVar } = option;
+  const { description, envVar } = option;
   const isList = option instanceof Flag && option.isList;
   const text = !isList ? description : description.replace(/(?=; default: |$)/, '; repeatable');
-  return `${withDefault(text, defaultValue)}${envVar === undefined ? '' : ` (or set ${envVar})`}`;
+  return `${withDefault(text, option.defaultValue)}${envVar === undefined ? '' : ` (or set ${envVar})`}`;
 }
 
 function argumentText({ description, defaultValue, argChoices = [] }: Argument): string {

@@ -17,11 +17,11 @@ const mostTries = 3;
  */
 export async function identitiesFrom(files: readonly string[] = [], asking: Asking): Promise<Identities> {
   if (files.length > 0) return (await Promise.all(files.map((file) => readFile(file, asking)))).flat();
-  let saved: Promise<readonly string[]> | undefined;
+  let saved: readonly string[] | undefined;
   let asked: Promise<readonly string[]> | undefined;
   return async (header) => {
-    const keys = await (saved ??= savedKeys(asking));
-    if (keys.length > 0 && (header === undefined || (await fits(keys, header)))) return keys;
+    saved ??= await savedKeys(asking);
+    if (saved.length > 0 && (header === undefined || (await fits(saved, header)))) return saved;
     return await (asked ??= askForIdentity(asking));
   };
 }
