@@ -1,7 +1,7 @@
 /** What a schedule's backups in one store can restore, and whether their chain may go on. Pure. */
 import type { RunRecord } from '../../core/backup/node-state.ts';
 import { Chains, isEncryptedTo, type Break } from '../../core/snapshot/chain.ts';
-import { isSupersededBy } from '../../core/snapshot/confirmed.ts';
+import { isConfirmed, isSupersededBy } from '../../core/snapshot/confirmed.ts';
 import { parseStoredName } from '../../core/snapshot/store-names.ts';
 import type { StoredSnapshot } from './retain.ts';
 
@@ -51,7 +51,9 @@ export function judgeChain({ stored, unusable, drills, recipients }: Found): Jud
     return { file, why: `a drill of ${file} failed: ${drill.failure?.what ?? 'unknown reason'}` };
   };
   // A member that was cut off saves old data under a new time.
-  const counted = stored.filter(({ manifest }) => !stored.some((other) => isSupersededBy(manifest, other.manifest)));
+  const counted = stored.filter(
+    ({ manifest }) => isConfirmed(manifest) || !stored.some((other) => isSupersededBy(manifest, other.manifest)),
+  );
   const breaks: Break[] = [];
   let links: readonly StoredSnapshot[] = [];
   for (const entry of counted) {

@@ -21,7 +21,10 @@ export function keepIncrements(
 ): ReadonlyMap<string, string> {
   const reasons = new Map<string, string>();
   const chains = new Chains([...whole, ...increments]);
-  const newestMs = Math.min(nowMs, Math.max(...[...whole, ...increments].map(({ timeMs }) => timeMs)));
+  const newestMs = Math.min(
+    nowMs,
+    [...whole, ...increments].reduce((most, { timeMs }) => Math.max(most, timeMs), -Infinity),
+  );
   for (const increment of increments) {
     if (newestMs - increment.timeMs > keptMs) continue;
     const links = chains.of(increment);

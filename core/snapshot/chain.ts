@@ -25,6 +25,8 @@ export class Chains<Entry extends Link> {
   readonly #named: ReadonlyMap<string, Entry>;
   readonly #whole: readonly Entry[];
   readonly #unusable: ReadonlyMap<string, string>;
+  /** Cached: the chains of a day's increments share nearly all their links. */
+  readonly #bases = new Map<SnapshotManifest, Entry | undefined>();
   readonly #givenUpAtMs = new Map<Entry, number>();
 
   /**
@@ -71,10 +73,13 @@ export class Chains<Entry extends Link> {
 
   /** Prefers a snapshot that the increment's own key opens. Older agents left chains that need two keys, and those must still open. */
   #baseOf(increment: SnapshotManifest): Entry | undefined {
+    if (this.#bases.has(increment)) return this.#bases.get(increment);
     const fitting = this.#whole.filter(
       (whole) => isBeginningOf(increment, whole.manifest) && msOf(increment) < this.#givenUpAt(whole),
     );
-    return fitting.find(({ manifest }) => isEncryptedTo(manifest, increment.stored?.encryptTo)) ?? fitting[0];
+    const base = fitting.find(({ manifest }) => isEncryptedTo(manifest, increment.stored?.encryptTo)) ?? fitting[0];
+    this.#bases.set(increment, base);
+    return base;
   }
 
   /** When a later backup first showed that etcd had left this snapshot's history; Infinity if none does. */
