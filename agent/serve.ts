@@ -113,7 +113,7 @@ export async function serve(configuration: Configuration, inPod?: string): Promi
       [`PUT ${handoverPath}`]: async ({ query, bytes }) => ({ json: { path: await handover.take(query, bytes()) } }),
     };
   });
-  const watching = begin();
+  const watching = begin().catch((thrown: unknown) => say(`stopped watching etcd: ${messageOf(thrown)}`));
   const server = agentServer(access.routes, node);
   await listenOnSocket(server, socketPath, node);
   process.stdout.write(`kubectl-etcd-agent ${programVersion} on ${node}, listening on ${socketPath}\n`);

@@ -30,7 +30,7 @@ export class ScheduledDefrag {
     try {
       const [view, survey] = await Promise.all([
         viewCluster(parts, signal),
-        surveyMembers(await parts.etcd.endpoint(), node),
+        parts.etcd.endpoint().then((endpoint) => surveyMembers(endpoint, node)),
       ]);
       const id = `d-${randomBytes(3).toString('hex')}`;
       const nodes = parts.installation.nodes();

@@ -1,5 +1,5 @@
-import { createReadStream } from 'node:fs';
 import { publishSnapshot, type Published } from '../../core/backup/publish.ts';
+import { fileBytes } from '../../core/files/file-bytes.ts';
 import { observeChunks, sealedSuffix, type SealOptions } from '../../core/seal/seal.ts';
 import { snapshotAltered } from '../../core/snapshot/altered.ts';
 import type { SnapshotManifest } from '../../core/snapshot/manifest.ts';
@@ -34,7 +34,7 @@ export async function putIntoStore(put: PutIntoStore): Promise<Published> {
   const usualName = { cluster: manifest.cluster.name, time: new Date(manifest.time), suffix: sealedSuffix(seal) };
   async function* read(): AsyncGenerator<Buffer, void, undefined> {
     let doneBytes = 0;
-    const pieces = createReadStream(file, { highWaterMark: 1024 * 1024 });
+    const pieces = fileBytes(file);
     yield* observeChunks(pieces, (piece) => onBytes((doneBytes += piece.length)));
   }
   return await publishSnapshot({

@@ -1,10 +1,10 @@
-import { createReadStream } from 'node:fs';
 import { stat } from 'node:fs/promises';
 import { basename, dirname, join } from 'node:path';
 import { exitCode, Failure, type ExitCode } from '../../core/failure.ts';
 import { putManifest, takeBack } from '../../core/backup/publish.ts';
 import { readBack } from '../../core/backup/read-back.ts';
 import { leaveReadme } from '../../core/backup/readme.ts';
+import { fileBytes } from '../../core/files/file-bytes.ts';
 import { DigestHash, observeChunks } from '../../core/seal/seal.ts';
 import { shell } from '../../core/shell.ts';
 import { manifestPath, readManifest, type SnapshotManifest } from '../../core/snapshot/manifest.ts';
@@ -93,8 +93,7 @@ async function sourceOf(
     ]);
     if (manifest === undefined) throw withoutManifest(place.file);
     await judgeFile(place.file, manifest, { parts, refused: [] });
-    const bytesOf = (file: string) => (stop: AbortSignal) =>
-      createReadStream(file, { highWaterMark: 1024 * 1024, signal: stop });
+    const bytesOf = (file: string) => (stop: AbortSignal) => fileBytes(file, stop);
     const bundle = manifest.bundle && bytesOf(join(dirname(place.file), manifest.bundle.name));
     const name = manifest.stored?.name ?? basename(place.file);
     return { name, manifest, sizeBytes: size, file: place.file, bytes: bytesOf(place.file), bundle, needs: [] };

@@ -1,9 +1,10 @@
 /** What the user means by a path: a file, the database in a folder, or a stream. */
-import { createReadStream, fstatSync } from 'node:fs';
+import { fstatSync } from 'node:fs';
 import { readdir, stat } from 'node:fs/promises';
 import { join } from 'node:path';
 import { addAbortSignal } from 'node:stream';
 import { Failure, messageOf, refusal, systemCode, wrongUsage } from '../../../core/failure.ts';
+import { fileBytes } from '../../../core/files/file-bytes.ts';
 import { shell } from '../../../core/shell.ts';
 import type { CommandContext } from '../../context.ts';
 
@@ -45,7 +46,7 @@ export async function findInput(
     return { kind: 'stream', title: 'standard input', bytes: addAbortSignal(signal, input), writtenAt };
   }
   const found = await stat(given).catch(() => undefined);
-  if (found?.isFIFO() === true) return { kind: 'stream', title: given, bytes: createReadStream(given, { signal }) };
+  if (found?.isFIFO() === true) return { kind: 'stream', title: given, bytes: fileBytes(given, signal) };
   if (found?.isDirectory() !== true) return { kind: 'file', file: given };
   const file = await snapshotIn(given).catch((thrown: unknown) => {
     throw thrown instanceof Failure ? thrown : unreadable(given, thrown);

@@ -1,8 +1,8 @@
 /** Turns any input on this machine into a plain database file. Every command that reads a snapshot comes through here. */
-import { createReadStream } from 'node:fs';
 import { open, realpath, stat } from 'node:fs/promises';
 import { basename, dirname, join } from 'node:path';
 import { Failure } from '../../../core/failure.ts';
+import { fileBytes } from '../../../core/files/file-bytes.ts';
 import { isArchive, telltaleBytes } from '../../../core/import/read-foreign.ts';
 import { isWrapped } from '../../../core/import/unwrap.ts';
 import type { Identities } from '../../../core/seal/unseal.ts';
@@ -45,7 +45,7 @@ export async function openInput(input: Input, parts: Parts): Promise<PlainSnapsh
   if (isWrapped(beginning) || isArchive(beginning)) {
     const manifest = await readManifest(file);
     parts.progress.wait(`unpacking ${file}`);
-    const bytes = createReadStream(file, { highWaterMark: 1024 * 1024, signal: parts.signal });
+    const bytes = fileBytes(file, parts.signal);
     return { ...(await unpack({ ...parts, bytes, name: basename(file), title: file, manifest })), writtenAs: file };
   }
   const real = await realpath(file);
