@@ -1,5 +1,6 @@
 import * as v from 'valibot';
 import { Failure } from '../../core/failure.ts';
+import { escapeForYaml, stringifyExactly } from '../../core/snapshot/kubernetes/exact-json.ts';
 import { apiFailure } from './api-failure.ts';
 import { resourceList } from './api-objects.ts';
 import type { KubeConfig, KubernetesObject } from './client-node.ts';
@@ -53,7 +54,7 @@ export class KubernetesApi {
   async apply(object: NamedObject, { dryRun = false }: { readonly dryRun?: boolean } = {}): Promise<unknown> {
     const query = `?fieldManager=kubectl-etcd&force=true${dryRun ? '&dryRun=All' : ''}`;
     return await withFreeAddresses(object, async (form) => {
-      const body = Buffer.from(JSON.stringify(form));
+      const body = Buffer.from(escapeForYaml(stringifyExactly(form)));
       const send = { method: 'PATCH', type: 'application/apply-patch+yaml', body } as const;
       return await this.#ofObject('apply', object, query, send);
     });
@@ -63,7 +64,7 @@ export class KubernetesApi {
   async replace(object: NamedObject, { dryRun }: { readonly dryRun: boolean }): Promise<unknown> {
     const query = `?fieldManager=kubectl-etcd${dryRun ? '&dryRun=All' : ''}`;
     return await withFreeAddresses(object, async (form) => {
-      const body = Buffer.from(JSON.stringify(form));
+      const body = Buffer.from(stringifyExactly(form));
       return await this.#ofObject('update', object, query, { method: 'PUT', type: 'application/json', body });
     });
   }

@@ -1,6 +1,7 @@
 import { request as requestPlain, type IncomingMessage, type OutgoingHttpHeaders } from 'node:http';
 import { request as requestOverTls, type RequestOptions } from 'node:https';
 import { text } from 'node:stream/consumers';
+import { parseExactly } from '../../core/snapshot/kubernetes/exact-json.ts';
 import type { KubeConfig } from './client-node.ts';
 
 /** A request takes milliseconds; one that the API server cannot pass on to etcd is ended by itself after 7 s. */
@@ -52,5 +53,5 @@ export async function requestJson(
   const body = await text(response);
   const { statusCode = 0 } = response;
   if (statusCode < 200 || statusCode > 299) throw new ApiRefusal(statusCode, body);
-  return JSON.parse(body);
+  return parseExactly(body);
 }

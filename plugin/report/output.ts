@@ -1,6 +1,7 @@
 /** `-o`: how a result is printed for the program that reads it. */
 import { Document, visit } from 'yaml';
 import { exitCode, Failure } from '../../core/failure.ts';
+import { escapeForYaml, stringifyExactly } from '../../core/snapshot/kubernetes/exact-json.ts';
 import { escapeUnseen, hasUnseen } from './text.ts';
 
 const outputFormats = ['wide', 'json', 'yaml', 'name'] as const;
@@ -42,20 +43,21 @@ export function formatValue(value: object, format: 'json' | 'yaml'): string {
       if (typeof scalar.value === 'string' && needsQuotes(scalar.value)) scalar.type = 'QUOTE_DOUBLE';
     },
   });
-  return escapeUnseen(document.toString({ lineWidth: 0 }));
+  return escapeForYaml(escapeUnseen(document.toString({ lineWidth: 0, doubleQuotedAsJSON: true })));
 }
 
 /**
- * What a terminal would act on is written as an escape, which only strings in double quotes have; and of nothing but white space
- * the library would lose some.
+ * Only double quotes allow escapes, which control characters need. In a block, the library loses text that is all white space, and kubectl
+ * takes a leading tab for indentation. An unquoted key `<<` would merge its value into the map.
  */
 function needsQuotes(text: string): boolean {
-  return hasUnseen(text) || /^\s+$/.test(text);
+  const isNumberInGo = /^[-+]?0[box][-+]?[\da-f]+$/i.test(text.replaceAll('_', ''));
+  return isNumberInGo || hasUnseen(text) || escapeForYaml(text) !== text || /^\s+$|^\s*\t|^<<$/.test(text);
 }
 
 /** On one line, unless indented. */
 export function jsonText(value: object, indent?: number): string {
-  return escapeUnseen(JSON.stringify(value, undefined, indent));
+  return escapeUnseen(stringifyExactly(value, indent));
 }
 
 /** `-o name`: `member/cp1`, one a line, as kubectl prints names. */

@@ -1,5 +1,6 @@
 /** Turns a stored object into the form that is sent to the API server. Pure. */
 import { isObject, type Json } from '../../core/snapshot/kubernetes/decode-message.ts';
+import { stringifyExactly } from '../../core/snapshot/kubernetes/exact-json.ts';
 import { textAt, valueAt, type Path } from '../../core/snapshot/kubernetes/fields.ts';
 
 export type Fields = Record<string, Json>;
@@ -136,7 +137,7 @@ export function formToReplace(form: ObjectToApply, now: ObjectToApply): ObjectTo
 
 /** Lists the fields in which two objects differ, as `spec.replicas: 3 -> 5`. */
 export function differences(now: unknown, then: unknown, path = ''): string[] {
-  if (JSON.stringify(now ?? null) === JSON.stringify(then ?? null)) return [];
+  if (stringifyExactly(now ?? null) === stringifyExactly(then ?? null)) return [];
   const [one, other] = [now as Json, then as Json];
   if (isObject(one) && isObject(other))
     return Object.keys({ ...one, ...other })
@@ -148,6 +149,6 @@ export function differences(now: unknown, then: unknown, path = ''): string[] {
 }
 
 function short(value: unknown): string {
-  const text = value === undefined || value === null ? 'nothing' : JSON.stringify(value);
+  const text = value === undefined || value === null ? 'nothing' : stringifyExactly(value);
   return text.length > 60 ? `${text.slice(0, 59)}…` : text;
 }

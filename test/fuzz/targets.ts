@@ -2,6 +2,7 @@
 import { Damage } from '../../core/snapshot/bbolt/damage.ts';
 import { Page } from '../../core/snapshot/bbolt/page.ts';
 import { KeyValueParser } from '../../core/snapshot/key-value.ts';
+import { stringifyExactly } from '../../core/snapshot/kubernetes/exact-json.ts';
 import { decodeObject } from '../../core/snapshot/kubernetes/object.ts';
 import { messageOfKind, messageShape } from '../../core/snapshot/kubernetes/schema.ts';
 import { NotProtobuf, readFields } from '../../core/snapshot/protobuf.ts';
@@ -90,13 +91,13 @@ function fieldsOf(bytes: Buffer): Map<number, Field> | undefined {
  */
 const object: FuzzTarget = (bytes) => {
   const decoded = decodeObject(bytes);
-  const text = JSON.stringify(decoded).slice(0, 400);
+  const text = stringifyExactly(decoded).slice(0, 400);
   const fields = topFieldsOf(bytes);
   if (decoded.form !== 'protobuf') {
     if (fields !== undefined) throw new Error(`could be read, and is ${text}`);
     return;
   }
-  const shown = JSON.stringify(decoded.object).split('"unknownField').length - 1;
+  const shown = stringifyExactly(decoded.object).split('"unknownField').length - 1;
   if (shown !== decoded.unknown.length)
     throw new Error(`${decoded.unknown.length} unknown fields listed, ${shown} shown: ${text}`);
   const type = messageOfKind(decoded.apiVersion, decoded.kind);

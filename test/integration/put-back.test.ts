@@ -1,6 +1,6 @@
 /** `snapshot put-back` against a real API server, with the controllers that bind, release and delete. Each case has its own namespace. */
 import { afterAll, beforeAll, describe, expect, jest, test } from '@jest/globals';
-import { existsSync, mkdirSync } from 'node:fs';
+import { existsSync, mkdirSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { done, expectCode } from '../local/expect-code.ts';
 import { eventually, LocalKubernetes } from '../local/local-kubernetes.ts';
@@ -319,6 +319,49 @@ describe('other objects', () => {
     expect(await here.field('sa/default', '{.imagePullSecrets[0].name}')).toBe('registry');
     expect(await here.field('job/migrate', '{.spec.suspend}')).toBe('true');
     expect(done(await here.putBack('namespace/shop')).stdout).not.toMatch(/created|differs/);
+  });
+
+  test.concurrent('64-bit integers and unusual text come back exactly, and are printed exactly', async () => {
+    const here = await scene('exact');
+    const data = { tab: '\tindented\nnot indented\n', breaks: 'a\u0085b\u2028c', odd: '\u007f\ufeff\uffff😀' };
+    const big = '1234567890123456789';
+    const spec = {
+      ...pods,
+      template: { ...pods.template, spec: { ...pods.template.spec, terminationGracePeriodSeconds: 1 } },
+    };
+    await here.create(
+      object('ConfigMap', 'text', { data }),
+      database,
+      object('Deployment', 'slow', { apiVersion: 'apps/v1', spec }),
+    );
+    const setId = (id: string) => here.kubectl('patch', 'database/db', '--type=merge', '-p', `{"id":${id}}`);
+    await setId(big);
+    await here.kubectl(
+      'patch',
+      'deploy/slow',
+      '-p',
+      `{"spec":{"template":{"spec":{"terminationGracePeriodSeconds":${big}}}}}`,
+    );
+    await here.save();
+    const expectAsBefore = async () => {
+      expect(JSON.parse(await here.field('cm/text', '{.data}'))).toEqual(data);
+      expect(await here.field('database/db', '{.id}')).toBe(big);
+      expect(await here.field('deploy/slow', '{..terminationGracePeriodSeconds}')).toBe(big);
+    };
+    const names = ['cm/text', 'database/db', 'deploy/slow'];
+    await here.kubectl('delete', ...names);
+    done(await here.putBack('namespace/exact'));
+    await setId('1234567890123456788');
+    expect(done(await here.putBack('database/db', '--overwrite')).stdout).toContain(`1234567890123456788 -> ${big}`);
+    await expectAsBefore();
+
+    await here.kubectl('delete', ...names);
+    for (const name of names) {
+      const { stdout } = done(await kubernetes.plugin('snapshot', 'get', 'exact.db', name, '-n', 'exact'));
+      writeFileSync(join(kubernetes.directory, 'printed.yaml'), stdout);
+      await here.kubectl('create', '--validate=false', '-f', 'printed.yaml');
+    }
+    await expectAsBefore();
   });
 
   test.concurrent('an object is not given to an owner that is being deleted', async () => {

@@ -1,13 +1,15 @@
 /** Finds a field that the API server's decoder would reject. That decoder ignores unknown fields, and takes null for any field. */
 import { isObject, type Json } from './decode-message.ts';
+import { parseNumbersBy } from './exact-json.ts';
 import { messageShape, type FieldShape } from './schema.ts';
 
 type Form = 'json' | 'protobuf';
 type Rule = readonly [expected: string, fits: (value: Json, form: Form) => boolean];
 
+const isNumber = (value: Json) => typeof value === 'number' || typeof value === 'bigint';
 const matching = (pattern: RegExp) => (value: Json) => typeof value === 'string' && pattern.test(value);
 const integer = (least: number, beyond: number) => (value: Json, form: Form) =>
-  form === 'protobuf' || (typeof value === 'number' && Number.isInteger(value) && value >= least && value < beyond);
+  form === 'protobuf' || (typeof value === 'bigint' && value >= least && value < beyond);
 const isInt32 = integer(-(2 ** 31), 2 ** 31);
 const time = (fraction: string) => {
   const isWellFormed = matching(
@@ -22,7 +24,7 @@ const isBase64 = (value: Json) =>
   typeof value === 'string' &&
   /^[A-Za-z\d+/]*={0,2}$/.test(value.replaceAll(/[\r\n]/g, '')) &&
   value.replaceAll(/[\r\n]/g, '').length % 4 === 0;
-const number: Rule = ['a number', (value, form) => form === 'protobuf' || typeof value === 'number'];
+const number: Rule = ['a number', (value, form) => form === 'protobuf' || isNumber(value)];
 
 /** By the type's name in the table of messages. */
 const rules = new Map<string, Rule>([
@@ -41,7 +43,7 @@ const rules = new Map<string, Rule>([
     '~apis.meta.v1.Duration',
     ['a duration such as 1m30s', matching(/^[+-]?(0|((\d+\.?\d*|\.\d+)(ns|us|µs|ms|s|m|h))+)$/)],
   ],
-  ['~api.resource.Quantity', ['a quantity such as 512Mi', (value) => typeof value === 'number' || isQuantity(value)]],
+  ['~api.resource.Quantity', ['a quantity such as 512Mi', (value) => isNumber(value) || isQuantity(value)]],
   [
     '~util.intstr.IntOrString',
     ['a string or an integer', (value, form) => typeof value === 'string' || isInt32(value, form)],
@@ -50,11 +52,9 @@ const rules = new Map<string, Rule>([
   ['~runtime.RawExtension', ['anything', () => true]],
 ]);
 
-/** Parses JSON for `wrongField`. Go rejects `1.0` and `1e3` as integers, so such numbers are made fractions here. */
+/** Parses JSON for `wrongField`. Integers become bigints; `1.0` and `1e3` don't, because Go rejects them as integers. */
 export function parseForCheck(text: string): Json {
-  const revive = (_name: string, value: unknown, { source = '' }: { readonly source?: string } = {}) =>
-    typeof value === 'number' && /[.eE]/.test(source) ? 0.5 : value;
-  return JSON.parse(text, revive) as Json;
+  return parseNumbersBy(text, (source) => (/[.eE]/.test(source) ? 0.5 : BigInt(source))) as Json;
 }
 
 /**

@@ -1,8 +1,9 @@
 import { NotProtobuf, readFields, wire, type Field } from '../protobuf.ts';
+import { exactInteger } from './exact-json.ts';
 import { messageShape, type FieldShape, type MessageShape } from './schema.ts';
 import { wellKnown } from './well-known.ts';
 
-export type Json = null | boolean | number | string | Json[] | { [key: string]: Json };
+export type Json = null | boolean | number | bigint | string | Json[] | { [key: string]: Json };
 
 /** Kubernetes' deepest objects (schemas of custom resources) are not protobuf; what is nested deeper than this is noise. */
 const deepest = 64;
@@ -143,9 +144,9 @@ const scalars: Readonly<Record<string, { readonly wire: number; readonly read: (
     bytes: { wire: wire.bytes, read: ({ bytes }) => Buffer.from(bytes).toString('base64') },
     bool: { wire: wire.varint, read: ({ value }) => value !== 0n },
     int32: { wire: wire.varint, read: ({ value }) => Number(BigInt.asIntN(32, value)) },
-    int64: { wire: wire.varint, read: ({ value }) => exactNumber(BigInt.asIntN(64, value)) },
+    int64: { wire: wire.varint, read: ({ value }) => exactInteger(BigInt.asIntN(64, value)) },
     uint32: { wire: wire.varint, read: ({ value }) => Number(BigInt.asUintN(32, value)) },
-    uint64: { wire: wire.varint, read: ({ value }) => exactNumber(value) },
+    uint64: { wire: wire.varint, read: ({ value }) => exactInteger(value) },
     double: { wire: wire.fixed64, read: ({ value }) => float(value, 8) },
     float: { wire: wire.fixed32, read: ({ value }) => float(value, 4) },
   };
@@ -160,18 +161,13 @@ function valueOf(field: Field, inner: Place): Json | undefined {
 function keepUnknown(found: JsonObject, field: Field, { path, unknown }: Place): void {
   const name = `unknownField${field.number}`;
   const value =
-    field.wire === wire.bytes ? `base64:${Buffer.from(field.bytes).toString('base64')}` : exactNumber(field.value);
+    field.wire === wire.bytes ? `base64:${Buffer.from(field.bytes).toString('base64')}` : exactInteger(field.value);
   const existing = found[name];
   if (existing === undefined) {
     found[name] = value;
     unknown.push(`${path}.${name}`.replace(/^\./, ''));
   } else if (Array.isArray(existing)) existing.push(value);
   else found[name] = [existing, value];
-}
-
-function exactNumber(value: bigint): number | string {
-  const number = Number(value);
-  return Number.isSafeInteger(number) ? number : value.toString();
 }
 
 function float(bits: bigint, sizeBytes: 4 | 8): Json {

@@ -2,6 +2,7 @@
 import { encryptionOf, type Encryption } from '../encryption.ts';
 import { ifProtobuf, NotProtobuf, readFields, wire } from '../protobuf.ts';
 import { decodeMessage, isObject, type Json } from './decode-message.ts';
+import { parseExactly } from './exact-json.ts';
 import { messageOfKind } from './schema.ts';
 
 export type StoredObject =
@@ -99,7 +100,7 @@ function decodeMetadata(raw: Uint8Array, unknown: string[]): Json | undefined {
 
 function decodeJson(value: Buffer): StoredObject {
   try {
-    const object: Json = JSON.parse(value.toString('utf8')) as Json;
+    const object: Json = parseExactly(value.toString('utf8')) as Json;
     if (!isObject(object)) return { form: 'other', why: 'its JSON is no object' };
     const { apiVersion, kind } = object;
     return {

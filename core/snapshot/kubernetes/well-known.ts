@@ -1,6 +1,7 @@
 /** The types that Kubernetes spells in JSON by rules of their own (apimachinery's MarshalJSON methods). */
 import { readFields } from '../protobuf.ts';
 import type { Json } from './decode-message.ts';
+import { parseExactly } from './exact-json.ts';
 
 interface Plain {
   readonly numbers: ReadonlyMap<number, bigint>;
@@ -71,7 +72,7 @@ function decimal(value: bigint, unit: bigint): string {
 function embedded(bytes: Uint8Array | undefined): Json {
   if (bytes === undefined || bytes.length === 0) return null;
   try {
-    return JSON.parse(text(bytes)) as Json;
+    return parseExactly(text(bytes)) as Json;
   } catch {
     return `base64:${Buffer.from(bytes).toString('base64')}`;
   }

@@ -81,3 +81,10 @@ test('a format that the command does not have is refused, and those that it has 
     expect.objectContaining({ exit: 2, next: '-o takes json, yaml' }),
   );
 });
+
+test.each(['\tindented\nnot indented\n', '\n\ta', '-0o7', '0o7_0', '<<', '\uffff'])(
+  'YAML quotes %j, which kubectl would misread',
+  (text) => {
+    expect(formatValue([text], 'yaml')).toMatch(/^- "[ -~]+"\n$/);
+  },
+);

@@ -4,6 +4,7 @@ import fc from 'fast-check';
 import { Database } from '../../../../core/snapshot/bbolt/database.ts';
 import { encryptionOf } from '../../../../core/snapshot/encryption.ts';
 import { readKey, readKeys, readValue } from '../../../../core/snapshot/keyspace.ts';
+import { stringifyExactly } from '../../../../core/snapshot/kubernetes/exact-json.ts';
 import { parseKeyName, resourcesMeant } from '../../../../core/snapshot/kubernetes/key-name.ts';
 import { decodeObject } from '../../../../core/snapshot/kubernetes/object.ts';
 import { readStatus } from '../../../../core/snapshot/status.ts';
@@ -136,7 +137,7 @@ test('the object decoder takes any bytes, and any real object with bytes changed
       (value, changes) => {
         const changed = Buffer.from(value);
         for (const [at, byte] of changes) changed[4 + (at % (changed.length - 4))] = byte;
-        JSON.stringify(decodeObject(changed));
+        stringifyExactly(decodeObject(changed));
       },
     ),
     { numRuns: 3000 },

@@ -1,0 +1,38 @@
+/** JSON that keeps Kubernetes' values exact. Integers beyond 2^53 are bigints. */
+
+/** Node has these since version 21; TypeScript's library doesn't yet. */
+const json = JSON as JSON & { readonly rawJSON: (text: string) => unknown };
+
+/** Parses JSON, and lets `convert` replace each number, given how it was written. @throws {SyntaxError} */
+export function parseNumbersBy(text: string, convert: (source: string, value: number) => unknown): unknown {
+  return JSON.parse(text, (_name, value: unknown, { source = '' }: { readonly source?: string } = {}) =>
+    typeof value === 'number' ? convert(source, value) : value,
+  );
+}
+
+/** @throws {SyntaxError} */
+export function parseExactly(text: string): unknown {
+  // A reviver makes parsing several times slower.
+  if (!/[:,[]\s*-?\d{16}/.test(text)) return JSON.parse(text);
+  return parseNumbersBy(text, (source, value) => (/^-?\d+$/.test(source) ? exactInteger(BigInt(source)) : value));
+}
+
+export function exactInteger(value: bigint): number | bigint {
+  return Number.isSafeInteger(Number(value)) ? Number(value) : value;
+}
+
+export function stringifyExactly(value: unknown, indent?: number): string {
+  try {
+    return JSON.stringify(value, undefined, indent);
+  } catch {
+    // It has a bigint. That is rare, and a replacer would slow down every long listing.
+    const raw = (_name: string, each: unknown) => (typeof each === 'bigint' ? json.rawJSON(String(each)) : each);
+    return JSON.stringify(value, raw, indent);
+  }
+}
+
+/** Escapes the characters that JSON allows in a string, but that Kubernetes' YAML parser rejects or reads as line breaks. */
+export function escapeForYaml(text: string): string {
+  const escape = (found: string) => `\\u${found.charCodeAt(0).toString(16).padStart(4, '0')}`;
+  return text.replaceAll(/[\x7f-\x9f\u2028\u2029\ufeff\ufffe\uffff]/g, escape);
+}
