@@ -1,6 +1,6 @@
 import { defined } from '../../core/defined.ts';
 import { asFailure } from '../../core/failure.ts';
-import type { KeyFacts, KeyQuestion } from '../../core/protocol/key-changes.ts';
+import type { KeyFacts, KeyQuestion } from '../../core/snapshot/key-facts.ts';
 import { parseEncryptionConfiguration } from '../../core/snapshot/encryption-configuration.ts';
 import type { MemberEndpoint } from '../etcd/member-client.ts';
 import { readEncryptionFile } from '../host/encryption-config.ts';

@@ -1,6 +1,7 @@
-import { keyChange, keyChangePath, keyFactsPath, keyQuestion, writesPath } from '../../core/protocol/key-changes.ts';
+import { keyChange, keyChangePath, writesPath } from '../../core/protocol/key-changes.ts';
 import { etcdPrefixQuery, usagePath } from '../../core/protocol/live-usage.ts';
 import { path, readKeysQuery } from '../../core/protocol/paths.ts';
+import { keyFactsPath, keyQuestion } from '../../core/snapshot/key-facts.ts';
 import { openLiveKeys } from '../etcd/live-keys.ts';
 import { readEncryptionFile } from '../host/encryption-config.ts';
 import type { HostNode } from '../host/root.ts';

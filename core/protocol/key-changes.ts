@@ -1,12 +1,9 @@
 /** Changes of keys by hand, and a watch of all who change them. */
 import * as v from 'valibot';
-import { encryptionConfiguration } from '../snapshot/decryptable.ts';
 import { count } from './values.ts';
 
 /** POST keyChange: keyChanged. One key, if it is still as it was seen. */
 export const keyChangePath = '/v1/key';
-/** POST keyQuestion: keyFacts. Changes nothing. Agents of the first release don't have it. */
-export const keyFactsPath = '/v1/key/facts';
 /** GET, with `prefix` (latin1, several): keyWrite, a line of JSON each, until the caller hangs up. */
 export const writesPath = '/v1/writes';
 
@@ -25,28 +22,6 @@ export const keyChange = v.object({
 export type KeyChange = v.InferOutput<typeof keyChange>;
 
 export const keyChanged = v.object({ revision: count });
-
-export const keyQuestion = v.object({
-  key: keyChange.entries.key,
-  /** The value that is to be written, in base64. */
-  value: v.optional(v.string()),
-  /** Set to have a plain value encrypted as the API server would do it for this resource. */
-  encryptAs: v.optional(v.string()),
-});
-export type KeyQuestion = v.InferOutput<typeof keyQuestion>;
-
-/** Values are in base64. */
-export const keyFacts = v.object({
-  /** The key's value exactly as etcd has it; absent if there is no such key. */
-  stored: v.optional(v.object({ value: v.string(), modRevision: count })),
-  /** Of this node's API server: null if it encrypts nothing, absent if unknown. */
-  encryption: v.nullish(encryptionConfiguration),
-  /** The plain form of an encrypted new value, if this node has the key. */
-  decrypted: v.optional(v.string()),
-  /** The answer to `encryptAs`, if this node has the key. */
-  encrypted: v.optional(v.string()),
-});
-export type KeyFacts = v.InferOutput<typeof keyFacts>;
 
 export const keyWrite = v.object({
   key: v.string(),

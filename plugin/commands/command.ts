@@ -39,7 +39,10 @@ interface CommandText<Flags extends object, Arguments extends readonly unknown[]
 }
 
 /** What `run` receives, in addition to the command's arguments. */
-export type Given<Flags extends object = object> = CommandInput<ReachFlags & Flags>;
+export type Given<Flags extends object = object> = CommandInput<ReachFlags & Flags> & {
+  /** Whether a flag has its value only because that is the default. */
+  readonly isDefault: (field: keyof Flags & string) => boolean;
+};
 
 /** A command, or a group of commands, ready to be added to the program. */
 export interface CommandDefinition extends Pick<CommonText, 'name' | 'summary'> {
@@ -91,7 +94,8 @@ export function defineCommand<Flags extends object, Arguments extends readonly u
       command.action(async (...operands: Arguments) => {
         const flags = command.opts<ReachFlags & Flags>();
         const open = async () => withEtcd(await connectBy(connect, flags, context), flags);
-        await context.run(() => run({ flags, context, open }, ...operands));
+        const isDefault = (field: string) => command.getOptionValueSource(field) === 'default';
+        await context.run(() => run({ flags, context, open, isDefault }, ...operands));
       });
     },
   };

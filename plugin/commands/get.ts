@@ -23,8 +23,10 @@ export const get = defineCommand({
     ...fromFlag,
     ...etcdFlag,
     ...etcdPrefixFlag,
-    '-o, --output <format>':
-      'Output format: yaml, json, or raw for the bytes; for a list also wide or name; default: yaml, or a table for a list',
+    '-o, --output <format>': {
+      text: 'Output format: yaml, json, or raw for the bytes. A list is a table unless you give yaml, json, wide or name',
+      default: 'yaml',
+    },
   },
   examples: {
     'Print a deployment': 'kubectl etcd get deploy/cart -n shop',
@@ -34,5 +36,5 @@ export const get = defineCommand({
   exits: { done: 'printed' },
   connect: 'quickly',
   run: async (given: Given<LiveGetFlags>, what: string, name?: string) =>
-    (await import('../keys/run-get.ts')).runGet({ ...given, what, name }),
+    (await import('../keys/run-get.ts')).runGet({ ...given, what, name, hasFormat: !given.isDefault('output') }),
 });

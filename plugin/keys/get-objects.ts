@@ -14,9 +14,15 @@ interface Options {
   readonly context: CommandContext;
 }
 
-/** @throws {Failure} `unknown-output-format`. */
-export function listFormatOf(flags: { readonly output?: string; readonly keysOnly?: boolean }): OutputFormat {
-  return flags.keysOnly === true ? 'name' : parseOutputFormat(flags.output);
+/** A list is a table unless the user has chosen a format. @throws {Failure} `unknown-output-format`. */
+export function listFormatOf({
+  flags,
+  hasFormat,
+}: {
+  readonly flags: { readonly output?: string; readonly keysOnly?: boolean };
+  readonly hasFormat: boolean;
+}): OutputFormat {
+  return flags.keysOnly === true ? 'name' : parseOutputFormat(hasFormat ? flags.output : undefined);
 }
 
 /** @throws {Failure} `wrong-usage`, as kubectl does for a name with -A. */

@@ -2,7 +2,7 @@
 import { Failure, refusal } from '../../core/failure.ts';
 import { nodeSurvey } from '../../core/operation/messages.ts';
 import { operationPath } from '../../core/operation/paths.ts';
-import { keyFacts, keyFactsPath, type KeyFacts, type KeyQuestion } from '../../core/protocol/key-changes.ts';
+import { keyFacts, keyFactsPath, type KeyFacts, type KeyQuestion } from '../../core/snapshot/key-facts.ts';
 import { encryptingProvider } from '../../core/snapshot/decryptable.ts';
 import { encryptionOf } from '../../core/snapshot/encryption.ts';
 import { keyPrefixesOf, parseKeyName, type KeyName } from '../../core/snapshot/kubernetes/key-name.ts';

@@ -21,7 +21,11 @@ export type LiveGetFlags = ReachFlags &
     readonly output?: string;
   };
 
-type Options = CommandInput<LiveGetFlags> & { readonly what: string; readonly name: string | undefined };
+type Options = CommandInput<LiveGetFlags> & {
+  readonly what: string;
+  readonly name: string | undefined;
+  readonly hasFormat: boolean;
+};
 
 /** `get`: an object of the running etcd as kubectl prints it, or whatever is in a key. */
 export async function runGet(options: Options): Promise<ExitCode> {
@@ -55,7 +59,7 @@ export async function runGet(options: Options): Promise<ExitCode> {
     mayBeList &&
     (isList || (await knownResource(reader, what, flags.etcdPrefix)) !== undefined)
   )
-    return await getObjects({ reader, resource: what, flags, format: listFormatOf(flags), context });
+    return await getObjects({ reader, resource: what, flags, format: listFormatOf(options), context });
   if (found === undefined) throw nothingFound(options);
   if (flags.keysOnly === true) terminal.print(`${keyText(found)}\n`);
   else terminal.print(format === 'raw' ? found.value : await textOf(found, options));

@@ -81,6 +81,7 @@ export async function reserveVolume(
       [
         `its volume ${name} is gone, and with the reclaim policy ${policy ?? ''} its data may be gone too`,
         `if the disk still exists: ${run.commandFor(`pv/${name}`)}`,
+        'if not, the claim stays Pending: replace it with a new one to start on an empty volume',
       ].join('\n'),
     ];
   }

@@ -1,6 +1,7 @@
 /** Puts back one object. */
 import { defined } from '../../core/defined.ts';
 import { Failure, messageOf } from '../../core/failure.ts';
+import { textAt } from '../../core/snapshot/kubernetes/fields.ts';
 import { isSilence } from '../cluster/api-failure.ts';
 import { httpStatusOf } from '../cluster/kubernetes-api.ts';
 import { titleOf, type OldObject } from './find-old-objects.ts';
@@ -94,6 +95,8 @@ async function bindClaim(
   return await reserveVolume(claim, now, { ...run, overwrite, create }).catch((thrown: unknown) => {
     const isFinal = thrown instanceof Failure && !isSilence(thrown) && httpStatusOf(thrown) !== 409;
     if (!isFinal) throw thrown;
+    // Someone with rights in one namespace may not look at volumes.
+    if (httpStatusOf(thrown) === 403 && textAt(now, 'status', 'phase') === 'Bound') return [];
     return [`it is not bound to its old volume: ${messageOf(thrown)}`];
   });
 }

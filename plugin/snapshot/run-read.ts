@@ -31,10 +31,10 @@ export async function runKeys(
 
 /** `snapshot get` of a resource without a name. */
 export async function runGetAll(
-  options: SnapshotToRead & { readonly resource: string; readonly flags: GetFlags },
+  options: SnapshotToRead & { readonly resource: string; readonly flags: GetFlags; readonly hasFormat: boolean },
 ): Promise<ExitCode> {
   const { resource, flags, context } = options;
-  const format = listFormatOf(flags);
+  const format = listFormatOf(options);
   await using reader = await SnapshotKeys.open(options);
   return await getObjects({ reader, resource, flags, format, context });
 }

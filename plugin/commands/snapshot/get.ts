@@ -22,8 +22,10 @@ export const get = defineCommand({
     ...revisionFlag,
     ...noIndexFlag,
     ...etcdPrefixFlag,
-    '-o, --output <format>':
-      'Output format: yaml, json, or raw for the stored bytes; for a list also name; default: yaml, or a table for a list',
+    '-o, --output <format>': {
+      text: 'Output format: yaml, json, or raw for the stored bytes. A list is a table unless you give yaml, json or name',
+      default: 'yaml',
+    },
   },
   examples: {
     'Bring back a deleted object': 'kubectl etcd snapshot get backup.db deployment cart -n shop | kubectl create -f -',
@@ -32,7 +34,8 @@ export const get = defineCommand({
   run: async (given: Given<GetFlags>, file: string, resource: string, name?: string) => {
     const { runGet, runGetAll } = await import('../../snapshot/run-read.ts');
     const hasScope = given.flags.allNamespaces === true || given.flags.namespace !== undefined;
-    if (hasScope && name === undefined && !resource.includes('/')) return await runGetAll({ ...given, file, resource });
+    if (hasScope && name === undefined && !resource.includes('/'))
+      return await runGetAll({ ...given, file, resource, hasFormat: !given.isDefault('output') });
     return await runGet({ ...given, file, ...parseObjectArguments(resource, name) });
   },
 });
