@@ -95,7 +95,7 @@ function setBackup(set: SetGauge, { schedule, failures, ...known }: BackupSignal
   );
   set(
     'schedule_last_done_timestamp_seconds',
-    'The newest tick whose backup is there, whichever node has taken it.',
+    'The newest tick that can be restored, whichever node has taken its backup.',
     seconds(known.lastDoneMs),
     of,
   );
@@ -111,8 +111,14 @@ function setBackup(set: SetGauge, { schedule, failures, ...known }: BackupSignal
   set('backup_last_revision', 'The revision that it holds.', lastBackup?.revision, of);
   set(
     'backup_last_verified_timestamp_seconds',
-    'When the newest backup began that was verified after it was stored, whichever node has taken it.',
+    'The newest moment that can be restored from a complete, undamaged chain of verified backups.',
     seconds(known.lastVerifiedMs),
+    of,
+  );
+  set(
+    'backup_chain_broken',
+    'Whether the newest backups cannot be restored: a file is missing or damaged, or a drill has failed.',
+    known.isBroken === undefined ? undefined : Number(known.isBroken),
     of,
   );
   for (const [reason, count] of failures)

@@ -102,6 +102,15 @@ spec:
           annotations:
             summary: the schedule {{ $labels.schedule }} has missed its backup on every node
             description: kubectl etcd schedule status says what failed, and where.
+        - alert: EtcdBackupChainBroken
+          # The agents start a new chain by themselves; this fires if that has not worked.
+          expr: max by (job, schedule) (kubectl_etcd_backup_chain_broken) > 0
+          for: 15m
+          labels:
+            severity: critical
+          annotations:
+            summary: the newest backups of {{ $labels.schedule }} cannot be restored
+            description: kubectl etcd schedule status names the file, and the newest moment that can be restored.
         - alert: EtcdBackupFails
           expr: sum by (job, schedule, reason) (delta(kubectl_etcd_backup_failures[6h])) >= 2
           labels:

@@ -87,6 +87,8 @@ export function latestOf(
       ].join('\n'),
       next: `use that one: ${shell`${oldest.name}`}`,
     });
+  // Naming a backup overrides doubts about its origin, but cannot mend its chain.
+  const usable = own.find((one) => typeof linksOf(one) !== 'string');
   throw refusal({
     reason: 'no-verified-snapshot',
     what: `the store has no verified and signed snapshot${cluster === undefined ? '' : ` of ${cluster.name}`}`,
@@ -97,9 +99,9 @@ export function latestOf(
           : 'all are from a later time'
         : `the newest is ${newest.name}: ${newest.why}`,
     next:
-      newest === undefined
+      usable === undefined
         ? 'kubectl etcd snapshot list STORE --all-clusters shows what there is'
-        : `${shell`kubectl etcd snapshot verify ${newest.name} --store STORE`}; to use it anyway, give its name`,
+        : `${shell`kubectl etcd snapshot verify ${usable.name} --store STORE`}; to use it anyway, give its name`,
   });
 }
 

@@ -32,6 +32,8 @@ const cases: readonly [what: string, alert: string, fires: boolean, said: Readon
   ['a weekly backup, two days old', 'EtcdNoVerifiedBackup', false, { [verified]: 60, [due]: 0, [done]: 0 }],
   ['one that was made by hand, two days old', 'EtcdNoVerifiedBackup', false, { [verified]: 60 }],
   ['another was due since', 'EtcdNoVerifiedBackup', true, { [verified]: 60, [due]: 86_400, [done]: 0 }],
+  ['a sound chain', 'EtcdBackupChainBroken', false, { backup_chain_broken: 0 }],
+  ['a chain that stays broken', 'EtcdBackupChainBroken', true, { backup_chain_broken: 1 }],
   ['a sound member', 'EtcdMemberDamaged', false, { member_damaged: 0 }],
   ['a damaged member', 'EtcdMemberDamaged', true, { member_damaged: 1 }],
   ['quorum is there', 'EtcdQuorumLost', false, { member_up: 1, members_may_be_lost: 1 }],
