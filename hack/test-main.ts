@@ -68,7 +68,10 @@ async function timed(run: TestRun): Promise<void> {
 }
 
 async function runTier(run: TestRun, tier: Options['tier']): Promise<void> {
-  if (tier === 'timed') return await timed(run);
+  if (tier === 'timed') {
+    await timed(run);
+    return;
+  }
   await firstTier(run);
   if (tier === 'first') run.skip(filesOf('integration'), 'left to --integration');
   else await integration(run);

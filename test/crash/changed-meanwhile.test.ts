@@ -74,7 +74,7 @@ describe('a cluster of three', () => {
     3 * minutes,
   );
 
-  test(
+  testAll(
     'the plugin dies before a member is removed, and another member dies: nothing to resume, and quorum stays',
     async () => {
       const id = await scene.killPluginAt('settle', ['member', 'remove', 'n3', ...consent]);
@@ -208,7 +208,7 @@ async function beginAnew(scene: Scene, name: string): Promise<void> {
   await scene.cluster.launchDescribed(name);
 }
 
-test(
+testAll(
   'a wiped node has begun an empty cluster of its own: nobody joins it with the last copies of the data',
   async () => {
     const scene = await Scene.open();

@@ -173,7 +173,8 @@ export class Scene {
       record.event === event && (record.step === point || record.step.startsWith(`${point}.`));
     // Parsing every journal in every round would take a whole core away from the operation.
     const sizes = new Map<string, number | undefined>();
-    for (const endMs = Date.now() + beginsWithinMs; Date.now() < endMs; await sleep(4))
+    for (const endMs = Date.now() + beginsWithinMs; Date.now() < endMs;) {
+      await sleep(4);
       for (const node of this.names)
         for (const id of this.operationsOn(node).filter((each) => !but.has(each))) {
           const file = this.#journalFile(node, id);
@@ -182,22 +183,26 @@ export class Scene {
           sizes.set(file, size);
           if (this.journalOf(node, id).some(isMeant)) return { id, node };
         }
+    }
     throw new Error(`${point} is not ${event}`);
   }
 
   /** Waits until every agent has seen its etcd run, and so knows its version and tools even after it has died. */
   async untilToolsAreKept(): Promise<void> {
     const isKept = (name: string) => existsSync(join(this.folder(name), 'state', versionFile));
-    for (const endMs = Date.now() + 30_000; !this.names.every(isKept); await sleep(20))
+    for (const endMs = Date.now() + 30_000; !this.names.every(isKept);) {
       if (Date.now() > endMs) throw new Error("the agents do not keep etcd's tools");
+      await sleep(20);
+    }
   }
 
   /** Waits until `status` finds nothing wrong. */
   async untilWell(): Promise<void> {
-    for (const endMs = Date.now() + 30_000; ; await sleep(200)) {
+    for (const endMs = Date.now() + 30_000; ;) {
       const { code, stdout, stderr } = await this.plugin('status');
       if (code === 0) return;
       if (Date.now() > endMs) throw new Error(`the cluster does not become healthy: ${stdout}${stderr}`);
+      await sleep(200);
     }
   }
 
