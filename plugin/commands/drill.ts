@@ -8,7 +8,10 @@ export const drill = defineCommand({
   details:
     "Restores the snapshot with etcd's own tool to a scratch directory on a node and starts an isolated etcd on it. Compares revision, keys and hash, reads a sample of the objects, and cleans up. The cluster's own etcd is not affected.",
   arguments: {
-    '[snapshot]': { text: 'File, URL (s3://BUCKET/PREFIX/NAME), name in --store, or latest', default: 'latest' },
+    '[snapshot]': {
+      text: 'File, data directory, backup folder, - for standard input, URL (s3://BUCKET/PREFIX/NAME), name in --store, or latest',
+      default: 'latest',
+    },
   },
   flags: {
     '--rebuild':

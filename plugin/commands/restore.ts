@@ -19,7 +19,8 @@ export const restore = defineCommand({
 
 Works without an API server.`,
   arguments: {
-    '<snapshot>': 'File, URL (s3://BUCKET/PREFIX/NAME), name in --store, or latest',
+    '<snapshot>':
+      'File, data directory, backup folder, - for standard input, URL (s3://BUCKET/PREFIX/NAME), name in --store, or latest',
   },
   connect: 'direct',
   flags: {

@@ -53,7 +53,7 @@ export async function runDrill(
       throw thrown;
     });
   const report =
-    place.kind === 'file' || found === undefined || !isForTheNode(found, flags)
+    place.kind === 'file' || found === undefined || isForeign(place.name) || !isForTheNode(found, flags)
       ? await fromHere()
       : await stored(found, place.name, { reach, node, progress, signal }).catch(async (thrown: unknown) => {
           // Nodes never get the key. Decrypt on this machine, with a saved key or one that the user enters.
@@ -66,6 +66,11 @@ export async function runDrill(
   if (format === 'json' || format === 'yaml') terminal.print(formatValue({ node: node.name, ...report }, format));
   else terminal.print(lines(report, node.name, context));
   return exitCode.done;
+}
+
+/** The agents read only the formats that we write. Those of other tools are unpacked on this machine. */
+function isForeign(name: string): boolean {
+  return /\.(xz|bz2|zip|tar|tgz|txz|tbz2)(\.|$)/i.test(name);
 }
 
 /** What is sealed is opened on this machine; a directory of one machine is not on the node that makes the drill. */

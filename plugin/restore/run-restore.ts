@@ -3,6 +3,8 @@ import type { PlacedStep } from '../../core/operation/plan.ts';
 import { usualHolder } from '../link/access-directory.ts';
 import { handOver } from '../handover/hand-over.ts';
 import { nodeNamed, openSession, type Reach } from '../link/reach.ts';
+import { checkCanConsent } from '../report/ask.ts';
+import { standardInput } from '../snapshot/input/find-input.ts';
 import { localSnapshot, type LocalFlags, type LocalSnapshot } from '../snapshot/local-snapshot.ts';
 import { indexFor } from '../snapshot/read-flags.ts';
 import { once } from '../store/reach-store.ts';
@@ -52,6 +54,11 @@ export async function runRestore(
   const format = parseOutputFormat(flags.output, ['json', 'yaml']);
   const asked = parsePart(flags);
   const open = once(options.open);
+  if (given === standardInput && flags.dryRun !== true) {
+    // A pipe can be read only once: don't use it up if the restore cannot be confirmed.
+    terminal.takeInput();
+    checkCanConsent(flags, terminal, (await open()).cluster.name);
+  }
   using progress = new Progress(terminal, `reading ${given}`);
   // Who could make one could sign it with a key of his own as well.
   const refused = flags.differentCluster === undefined ? doubts : doubts.filter((doubt) => doubt !== 'foreign');

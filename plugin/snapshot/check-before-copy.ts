@@ -4,7 +4,8 @@ import type { SnapshotManifest } from '../../core/snapshot/manifest.ts';
 import { openFile } from '../../core/snapshot/source.ts';
 import type { Progress } from '../report/progress.ts';
 import type { StoreParts } from '../store/reach-store.ts';
-import { plainFile, plainOf } from './local-snapshot.ts';
+import { unpack } from './input/unpack.ts';
+import { plainFile } from './local-snapshot.ts';
 
 interface ToCheck {
   readonly name: string;
@@ -34,7 +35,7 @@ export async function checkBeforeCopy(
   }
   const { terminal, signal } = context;
   await using local = await (file === undefined
-    ? plainOf({ bytes: bytes(signal), name, title: name, manifest, identities: [], progress })
+    ? unpack({ bytes: bytes(signal), name, title: name, manifest, identities: [], progress, terminal })
     : plainFile(file, { progress, terminal, signal }));
   await using source = await openFile(local.file);
   progress.wait(`checking every page of ${name}`);

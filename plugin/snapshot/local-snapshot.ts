@@ -1,35 +1,24 @@
-import { createReadStream } from 'node:fs';
-import { open } from 'node:fs/promises';
-import { basename } from 'node:path';
-import { layerOf } from '../../core/seal/magic.ts';
 import type { Identities } from '../../core/seal/unseal.ts';
 import { joinLinks } from '../../core/import/join-links.ts';
 import { blamed, UnreadableLink } from '../../core/import/unreadable-link.ts';
 import { joinedManifest } from '../../core/snapshot/chain.ts';
 import { SnapshotHash } from '../../core/snapshot/checksum.ts';
 import { readManifest, writeManifest, type SnapshotManifest } from '../../core/snapshot/manifest.ts';
-import { isArchive, readForeign, telltaleBytes } from '../../core/import/read-foreign.ts';
 import type { Progress } from '../report/progress.ts';
 import type { Terminal } from '../report/terminal.ts';
 import { parseSnapshotPlace } from '../store/place.ts';
 import { PrivateFolder } from '../store/private-folder.ts';
 import { findStore, reachStore, type StoreParts } from '../store/reach-store.ts';
-import { snapshotAltered } from '../../core/snapshot/altered.ts';
 import { withFallback } from './fall-back.ts';
 import { identitiesFrom } from './identities.ts';
+import { findInput } from './input/find-input.ts';
+import { openInput, type PlainSnapshot } from './input/open-input.ts';
+import { unpack } from './input/unpack.ts';
 import { PartFile } from './part-file.ts';
 import { clusterIfKnown, findStored, type StoredLink } from './stored-snapshot.ts';
 import { admit, judge, judgeFile, trustOf, type Refused, type Verdict } from './trust.ts';
 
-/** A snapshot as a plain file of this machine, with its manifest beside it. */
-export interface LocalSnapshot extends AsyncDisposable {
-  readonly file: string;
-  /** As people know it: the file may have no name that says anything. */
-  readonly title: string;
-  /** The file of this machine that was named, else `file`: when it was written says when it was taken. */
-  readonly writtenAs: string;
-  /** For one out of a store that has no manifest it is this that says it: `file` was written just now. */
-  readonly storedAt?: string | undefined;
+export interface LocalSnapshot extends PlainSnapshot {
   /** Of the manifest beside it; undefined where there is none, and where nobody has looked. */
   readonly verdict?: Verdict['verdict'] | undefined;
 }
@@ -42,8 +31,8 @@ export interface LocalFlags {
 }
 
 /**
- * What a person names as a snapshot, as a plain file: one of this machine as it is; a sealed or compressed one, and one out of a store, unsealed into a
- * private folder that is gone when this is disposed of. The key is used here, and goes nowhere.
+ * The snapshot that the user names, as a plain file. Anything but a plain file on this machine is unpacked into a private folder, which is deleted on
+ * disposal. The key is used here, and goes nowhere.
  * @param options.refused what is not taken unless the person allows it; what is not signed, if nothing else is said.
  * @throws {Failure} `disk-full` before a byte was fetched; `snapshot-altered`; what `judge`, unsealing and the store throw.
  */
@@ -64,10 +53,9 @@ export async function localSnapshot(
   const identities = options.identities ?? (await identitiesFrom(flags.identity, { terminal, signal }));
   const place = parseSnapshotPlace(given, flags.store);
   if (place.kind === 'file') {
-    const beside = await readManifest(place.file);
-    if (beside?.signature !== undefined) progress.wait('checking the signature');
-    const verdict = beside === undefined ? undefined : await judgeFile(place.file, beside, { parts, refused });
-    return { ...(await ofFile(place.file, { identities, progress, signal })), verdict };
+    const input = await findInput(place.file, parts.context);
+    const verdict = input.kind === 'file' ? await verdictOn(input.file, { parts, progress, refused }) : undefined;
+    return { ...(await openInput(input, { identities, progress, terminal, signal })), verdict };
   }
 
   progress.wait('connecting to the store');
@@ -96,7 +84,7 @@ export async function localSnapshot(
       return { ...(await joinedOf(stored.links, { manifest, title: name, identities, progress, signal })), verdict };
     }
     const bytes = store.read(name, signal);
-    const plain = await plainOf({ bytes, name, manifest, identities, progress, title: name });
+    const plain = await unpack({ bytes, name, manifest, identities, progress, terminal, title: name });
     return { ...plain, storedAt: stored.storedAt, verdict };
   } catch (thrown) {
     const failure = blamed(name, thrown);
@@ -106,7 +94,7 @@ export async function localSnapshot(
 }
 
 /**
- * A file of this machine, as a plain snapshot: for the commands that look into one and need no store.
+ * A file, folder or stream on this machine, as a plain snapshot: for the commands that look into one and need no store.
  * @throws {Failure} as `localSnapshot`.
  */
 export async function plainFile(
@@ -118,32 +106,17 @@ export async function plainFile(
     readonly signal: AbortSignal;
   },
 ): Promise<LocalSnapshot> {
-  return await ofFile(file, { ...options, identities: await identitiesFrom(options.identity, options) });
+  const identities = await identitiesFrom(options.identity, options);
+  return await openInput(await findInput(file, options), { ...options, identities });
 }
 
-async function ofFile(
+async function verdictOn(
   file: string,
-  options: { readonly identities: Identities; readonly progress: Progress; readonly signal: AbortSignal },
-): Promise<LocalSnapshot> {
-  const beginning = await beginningOf(file);
-  if (beginning === undefined || (layerOf(beginning) === undefined && !isArchive(beginning)))
-    return { file, title: file, writtenAs: file, [Symbol.asyncDispose]: () => Promise.resolve() };
-  const manifest = await readManifest(file);
-  options.progress.wait(`unpacking ${file}`);
-  const bytes = createReadStream(file, { highWaterMark: 1024 * 1024, signal: options.signal });
-  return await plainOf({ ...options, bytes, name: basename(file), title: file, writtenAs: file, manifest });
-}
-
-/** Undefined where it cannot be read: whoever opens it says why. */
-async function beginningOf(file: string): Promise<Buffer | undefined> {
-  try {
-    await using handle = await open(file, 'r');
-    if (!(await handle.stat()).isFile()) return undefined;
-    const { buffer, bytesRead } = await handle.read(Buffer.alloc(telltaleBytes), 0, telltaleBytes, 0);
-    return buffer.subarray(0, bytesRead);
-  } catch {
-    return undefined;
-  }
+  { parts, progress, refused }: { readonly parts: StoreParts; readonly progress: Progress; readonly refused: Refused },
+): Promise<LocalSnapshot['verdict']> {
+  const beside = await readManifest(file);
+  if (beside?.signature !== undefined) progress.wait('checking the signature');
+  return beside === undefined ? undefined : await judgeFile(file, beside, { parts, refused });
 }
 
 /** An increment, as the snapshot that it is with what it continues. */
@@ -180,42 +153,4 @@ async function joinedOf(
   await writeManifest(file, joinedManifest(manifest, hash.finish()));
   const kept = undo.move();
   return { file, title, writtenAs: file, [Symbol.asyncDispose]: () => kept.disposeAsync() };
-}
-
-/** Unseals a snapshot into a private folder. @throws {Failure} `snapshot-altered` if it differs from its manifest. */
-export async function plainOf(options: {
-  readonly bytes: AsyncIterable<Buffer>;
-  readonly name: string;
-  readonly title: string;
-  readonly writtenAs?: string;
-  readonly manifest: SnapshotManifest | undefined;
-  readonly identities: Identities;
-  readonly progress: Progress;
-}): Promise<LocalSnapshot> {
-  const { bytes, name, title, manifest, identities, progress } = options;
-  const stored = manifest?.stored;
-  if (stored !== undefined && stored.name !== name)
-    throw snapshotAltered(name, `its manifest belongs to ${stored.name}`);
-  const expectedBytes = manifest?.sizeBytes ?? 0;
-  await using undo = new AsyncDisposableStack();
-  const folder = undo.use(await PrivateFolder.create(expectedBytes));
-  const file = folder.file('snapshot.db');
-  await using part = await PartFile.create(file, { expectedBytes, replace: false });
-  const hash = new SnapshotHash();
-  // Also what other tools leave: an archive that holds a database.
-  const unsealed = readForeign(bytes, { identities });
-  for await (const piece of unsealed.bytes) {
-    await part.write(piece);
-    hash.update(piece);
-    progress.bytes(hash.sizeBytes, manifest?.sizeBytes);
-  }
-  const plain = hash.finish();
-  if (stored !== undefined && unsealed.stored().sha256 !== stored.sha256)
-    throw snapshotAltered(name, 'its content differs from what was stored');
-  if (manifest !== undefined && plain.sha256 !== manifest.sha256)
-    throw snapshotAltered(name, 'its unpacked content does not match its manifest');
-  await part.commit({ replace: false });
-  if (manifest !== undefined) await writeManifest(file, manifest);
-  const kept = undo.move();
-  return { file, title, writtenAs: options.writtenAs ?? file, [Symbol.asyncDispose]: () => kept.disposeAsync() };
 }

@@ -72,6 +72,10 @@ export async function runSnapshotImport(
     terminal.note(
       `The manifest of ${local.title} was replaced, as this installation has not signed it: the new one describes the snapshot itself`,
     );
+  if (local.isUndated === true)
+    terminal.note(
+      `warning: ${local.title} does not say when it was taken: it counts as taken now, so "latest" means this snapshot`,
+    );
   if (facts.withoutChecksum)
     terminal.note(`warning: ${local.title} has no etcd checksum: altered values would go unnoticed`);
   return exitCode.done;

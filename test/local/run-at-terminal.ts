@@ -16,9 +16,17 @@ export interface Typed {
  */
 export async function runAtTerminal(
   argv: readonly string[],
-  options: { readonly environment: NodeJS.ProcessEnv; readonly cwd: string; readonly types: readonly Typed[] },
+  options: {
+    readonly environment: NodeJS.ProcessEnv;
+    readonly cwd: string;
+    readonly types: readonly Typed[];
+    /** A file that is piped into standard input. */
+    readonly piped?: string;
+  },
 ): Promise<{ readonly code: number | null; readonly screen: string }> {
-  const command = [pluginProgram, ...argv].map((word) => `'${word.replaceAll("'", `'\\''`)}'`).join(' ');
+  const quoted = (word: string) => `'${word.replaceAll("'", `'\\''`)}'`;
+  const pipe = options.piped === undefined ? '' : `cat ${quoted(options.piped)} | `;
+  const command = pipe + [pluginProgram, ...argv].map(quoted).join(' ');
   const child = spawn('script', ['-q', '-e', '-c', command, '/dev/null'], {
     cwd: options.cwd,
     env: { AWS_EC2_METADATA_DISABLED: 'true', TERM: 'xterm', ...options.environment, SHELL: '/bin/sh' },

@@ -7,7 +7,10 @@ export const importSnapshot = defineCommand({
   name: 'import',
   summary: "Import another tool's snapshot into a store",
   details: 'Reads .db, .db.gz, .tar.gz and .zip files, verifies the snapshot, and saves it with a manifest.',
-  arguments: { '<file>': 'File on this machine, or URL: s3://BUCKET/PREFIX/NAME', ...targetArgument },
+  arguments: {
+    '<file>': 'File, data directory, backup folder, - for standard input, or URL: s3://BUCKET/PREFIX/NAME',
+    ...targetArgument,
+  },
   flags: { ...sealFlags, ...identityFlag, ...targetNodeFlag, ...outputFlag('json, yaml or name') },
   examples: {
     'Import a snapshot made by a script':

@@ -15,7 +15,7 @@ export const putBack = defineCommand({
   },
   flags: {
     '--snapshot <snapshot>': {
-      text: 'Snapshot to take it from: file, URL, name in --store, or latest',
+      text: 'Snapshot to take it from: file, data directory, - for standard input, URL, name in --store, or latest',
       aliases: ['--from'],
       field: 'from',
     },

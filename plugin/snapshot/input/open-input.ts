@@ -24,6 +24,8 @@ export interface PlainSnapshot extends AsyncDisposable {
   readonly writtenAs: string;
   /** Takes the place of that time if the snapshot came from a store, or from a redirected file. */
   readonly storedAt?: string | undefined;
+  /** It came through a pipe, so neither time says anything. */
+  readonly isUndated?: boolean;
 }
 
 interface Parts {
@@ -37,7 +39,8 @@ interface Parts {
 export async function openInput(input: Input, parts: Parts): Promise<PlainSnapshot> {
   if (input.kind === 'stream') {
     const { bytes, title, writtenAt } = input;
-    return { ...(await unpack({ ...parts, bytes, title, name: title, manifest: undefined })), storedAt: writtenAt };
+    const plain = await unpack({ ...parts, bytes, title, name: title, manifest: undefined });
+    return { ...plain, storedAt: writtenAt, isUndated: writtenAt === undefined };
   }
   const { file } = input;
   const beginning = await beginningOf(file);

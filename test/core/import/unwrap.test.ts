@@ -1,5 +1,5 @@
 /** xz and bzip2 as the real programs write them. @integration */
-import { describe, expect, test } from '@jest/globals';
+import { beforeAll, describe, expect, test } from '@jest/globals';
 import { execFileSync } from 'node:child_process';
 import { randomBytes } from 'node:crypto';
 import { Readable } from 'node:stream';
@@ -7,7 +7,10 @@ import { buffer } from 'node:stream/consumers';
 import { writeTar } from '../../../core/archive/write-tar.ts';
 import { readForeign } from '../../../core/import/read-foreign.ts';
 import { unwrap } from '../../../core/import/unwrap.ts';
+import { installPackages } from '../../lab/packages.ts';
 import { flipped, readFixture } from '../snapshot/fixtures/fixtures.ts';
+
+beforeAll(() => installPackages(['xz-utils', 'bzip2']), 300_000);
 
 const plain = Buffer.concat([randomBytes(150_000), Buffer.alloc(300_000), Buffer.from('YZ'.repeat(100))]);
 const packed = (program: string, input: Buffer, ...flags: string[]) => execFileSync(program, flags, { input });

@@ -1,0 +1,158 @@
+/** Snapshots and credentials in the forms that people have them, given to the built program. */
+import { afterAll, beforeAll, describe, expect, test } from '@jest/globals';
+import { execFileSync } from 'node:child_process';
+import { mkdirSync, mkdtempSync, readdirSync, rmSync, writeFileSync } from 'node:fs';
+import { join } from 'node:path';
+import { directoryOfEtcd } from '../lab/etcd-packages.ts';
+import { installPackages } from '../lab/packages.ts';
+import { done, expectCode } from '../local/expect-code.ts';
+import { startLocalCluster, type LocalCluster } from '../local/local-cluster.ts';
+import { runAtTerminal } from '../local/run-at-terminal.ts';
+import { runPlugin } from '../local/run-plugin.ts';
+
+let work: string;
+let cluster: LocalCluster;
+let etcdDirectory: string;
+let dataDirectory: string;
+
+const sh = (script: string) => execFileSync('sh', ['-ec', script], { cwd: work, stdio: 'pipe' });
+const environment = () => ({ ...cluster.environment, TMPDIR: join(work, 'tmp'), HOME: work });
+const plugin = (...argv: string[]) => runPlugin(argv, { environment: environment(), cwd: work });
+const piped = (file: string, ...argv: string[]) =>
+  runPlugin(argv, { environment: environment(), cwd: work, through: ['sh', '-c', `cat ${file} | "$@"`, 'sh'] });
+const etcdctl = (words: string) =>
+  String(sh(`ETCDCTL_API=3 ${etcdDirectory}/etcdctl --endpoints ${cluster.member('n1').clientUrl} ${words}`));
+
+beforeAll(async () => {
+  await installPackages(['xz-utils', 'bzip2']);
+  work = mkdtempSync('/tmp/kei-');
+  mkdirSync(join(work, 'tmp'));
+  etcdDirectory = await directoryOfEtcd('3.5');
+  cluster = await startLocalCluster({ directory: join(work, 'c'), etcdDirectory, members: 1, tls: true });
+  dataDirectory = sh(`dirname "$(find ${cluster.member('n1').directory} -type d -name member)"`)
+    .toString()
+    .trim();
+  etcdctl('put /early value');
+  done(await plugin('snapshot', 'save', 'saved.db'));
+  // A member whose database is three writes behind its log, as after a power cut.
+  sh(`mkdir -p data/member/snap && head -c -32 saved.db > data/member/snap/db`);
+  for (const key of ['/late1', '/late2', '/late3']) etcdctl(`put ${key} value`);
+  sh(`
+    mkdir data/member/wal openshift two empty
+    cp ${dataDirectory}/member/wal/*.wal data/member/wal
+    cp saved.db s.db && xz -k s.db && bzip2 -k s.db
+    tar -cJf s.tar.xz s.db && tar -cjf s.tar.bz2 s.db && tar -czf member.tar.gz -C data member
+    cp s.db openshift/snapshot_2026-11-21_101502.db && tar -czf openshift/static_kuberesources_2026-11-21_101502.tar.gz empty
+    cp s.db two/snapshot_1.db && cp s.db two/snapshot_2.db
+    head -c 500 s.db.xz > cut.db.xz`);
+}, 300_000);
+afterAll(async () => {
+  await cluster.stop();
+  rmSync(work, { recursive: true, force: true });
+});
+
+describe('snapshots', () => {
+  test.each(['s.db.xz', 's.db.bz2', 's.tar.xz', 's.tar.bz2', 'openshift'])('verifies %s', async (given) => {
+    const { stdout, stderr } = done(await plugin('snapshot', 'verify', given));
+    expect(stdout).toContain('is intact and unaltered');
+    expect(stderr).not.toContain('write-ahead');
+  });
+
+  test.each(['data', 'data/member/', 'data/member/snap', 'data/member/snap/db', 'member.tar.gz'])(
+    'reads %s, and says what its log has beyond the database',
+    async (given) => {
+      const { stdout, stderr } = done(await plugin('snapshot', 'keys', given));
+      expect(stdout).toContain('/early');
+      expect(stdout).not.toContain('/late');
+      expect(stderr).toMatch(/write-ahead log is ignored\s+the log has 3 entries beyond the database/);
+      expect(stderr).not.toContain('still running');
+    },
+  );
+
+  test('reads a copy of the database while its etcd runs', async () => {
+    const { stdout, stderr } = done(await plugin('snapshot', 'verify', dataDirectory));
+    expect(stdout).toContain('member/snap/db is intact');
+    expect(stderr).toContain('etcd is still running');
+  });
+
+  test.each([
+    ['snapshot status -', /LIVE KEYS +1 /],
+    ['snapshot diff -', /late1, .late2, .late3/],
+    ['restore - --dry-run', /^Restore standard input/m],
+  ])('%s reads standard input', async (command, expected) => {
+    expect(done(await piped('s.tar.xz', ...command.split(' '))).stdout).toMatch(expected);
+  });
+
+  test('import says that a pipe has no date', async () => {
+    const { stdout, stderr } = done(await piped('s.db', 'snapshot', 'import', '-', './store'));
+    expect(stdout).toMatch(/^Imported standard input/);
+    expect(stderr).toContain('counts as taken now');
+  });
+
+  test('drill restores a data directory', async () => {
+    expect(done(await plugin('drill', 'data')).stdout).toContain('data/member/snap/db');
+  });
+
+  test('restore asks at the terminal when standard input is the snapshot', async () => {
+    const types = [{ when: /Type the name of the cluster/, type: 'another\n' }];
+    const ran = await runAtTerminal(['restore', '-'], { environment: environment(), cwd: work, types, piped: 's.db' });
+    expect(ran).toMatchObject({ code: 5, screen: expect.stringContaining('not "another"') as unknown });
+  });
+
+  test('restore does not consume standard input if nobody can confirm', async () => {
+    expect(expectCode(await piped('cut.db.xz', 'restore', '-'), 5).stderr).toContain('--yes --cluster-name');
+  });
+
+  test('does not wait for a snapshot to be typed', async () => {
+    const ran = await runAtTerminal(['snapshot', 'status', '-'], { environment: environment(), cwd: work, types: [] });
+    expect(ran).toMatchObject({ code: 2, screen: expect.stringContaining('nothing is piped in') as unknown });
+  });
+
+  test.each([
+    ['two', 5, 'two/snapshot_1.db, two/snapshot_2.db'],
+    ['empty', 1, 'without member/snap/db'],
+    ['cut.db.xz', 1, 'cut off'],
+    ['-', 1, 'it is empty'],
+  ])('refuses %s', async (given, code, words) => {
+    expect(expectCode(await plugin('snapshot', 'status', given), code).stderr).toContain(words);
+  });
+
+  test('restores a piped archive of a data directory', async () => {
+    const { stderr } = expectCode(await piped('member.tar.gz', 'restore', '-'), 5);
+    const consent = /--yes --cluster-name \S+/.exec(stderr)?.[0].split(' ') ?? [];
+    expect(done(await piped('member.tar.gz', 'restore', '-', ...consent)).stderr).toContain('log has 3 entries');
+    expect(etcdctl('get --prefix --keys-only /early') + etcdctl('get --prefix --keys-only /late')).toMatch(
+      /^\/early\s*$/,
+    );
+  }, 120_000);
+
+  test('leaves no temporary copy behind', () => {
+    expect(readdirSync(join(work, 'tmp')).filter((name) => /^kubectl-etcd-\d/.test(name))).toEqual([]);
+  });
+});
+
+describe('credentials', () => {
+  const secret = `${'VERYSECRET'.repeat(8)}123456==`;
+  const add = (name: string, url: string, text: string | Buffer) => {
+    writeFileSync(join(work, name), text);
+    return plugin('store', 'add', name, url, '--credentials-file', name);
+  };
+
+  test('stores keep the endpoints of their files, and no output has a secret', async () => {
+    const profile = `[backup]\r\naws_access_key_id=AK\r\naws_secret_access_key=${secret}\r\nendpoint_url=http://127.0.0.1:9\r\n`;
+    const connection = `AccountName=acct;AccountKey=${secret};BlobEndpoint=http://127.0.0.1:10/acct`;
+    const ran = [
+      done(await add('aws', 's3://bucket/a', Buffer.from(`\ufeff${profile}`, 'utf16le'))),
+      done(await add('azure', 'azure://acct/etcd', connection)),
+      expectCode(await add('half', 's3://bucket/b', `AWS_ACCESS_KEY_ID=\nAWS_SECRET_ACCESS_KEY=${secret}\n`), 2),
+    ];
+    const listed = done(await plugin('store', 'list', '-o', 'json'));
+    expect(JSON.parse(listed.stdout)).toMatchObject({
+      stores: [
+        { name: 'aws', options: { endpoint: 'http://127.0.0.1:9' }, credentials: { accessKeyId: 'AK' } },
+        { name: 'azure', options: { endpoint: 'http://127.0.0.1:10' } },
+      ],
+    });
+    expect(JSON.stringify([ran, listed])).not.toContain('VERYSECRET');
+  });
+});
