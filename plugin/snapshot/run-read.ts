@@ -1,4 +1,4 @@
-/** `snapshot ls`, `snapshot get` and `snapshot keys`: what `ls` and `get` do with the running etcd. */
+/** `snapshot objects`, `snapshot get` and `snapshot keys`: what `ls` and `get` do with the running etcd. */
 import { exitCode, Failure, type ExitCode } from '../../core/failure.ts';
 import { defaultPrefix } from '../../core/snapshot/kubernetes/key-name.ts';
 import { findObject } from '../keys/custom-resources.ts';
