@@ -25,10 +25,11 @@ export async function storedBackups(parts: StoreParts): Promise<KnownSnapshot[]>
     // Agents without an authority have no stores.
     if (thrown.reason !== 'not-enrolled') terminal.note(`warning: ${what} may have a newer backup: ${thrown.message}`);
   };
+  const reach = await parts.open();
   const [known, trust, { states }] = await Promise.all([
     knownStores(parts).catch((thrown: unknown) => warn('a store', thrown)),
     trustOf(parts),
-    backupStates(await parts.open(), signal),
+    backupStates(reach, signal),
   ]);
   const listed = new Map<string, KnownSnapshot[]>();
   await Promise.all(
