@@ -79,7 +79,10 @@ function incomplete(settings: readonly Setting[], prefix: string, present: Setti
   const empty = settings.find(({ key, value }) => value === '' && keyName.exec(key)?.[1] === prefix);
   if (empty !== undefined) return badCredentials(`${empty.name} is empty`, 'fill in its value');
   if (present !== undefined)
-    return badCredentials(`${present.name} is only half of a key`, 'add the other half: a key has an ID and a secret');
+    return badCredentials(
+      `${present.name} is only half of a key`,
+      'add the other half, as in AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY',
+    );
   const [login] = matching(settings, indirectLogin);
   return login === undefined
     ? badCredentials('S3 needs AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, or the same in lower case')

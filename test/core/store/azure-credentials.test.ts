@@ -1,0 +1,32 @@
+import { afterAll, expect, test } from '@jest/globals';
+import { mkdtempSync, rmSync, writeFileSync } from 'node:fs';
+import { tmpdir } from 'node:os';
+import { join } from 'node:path';
+import { openAzure } from '../../../core/store/azure/azure-client.ts';
+import type { StoreOptions } from '../../../core/store/definition.ts';
+
+const folder = mkdtempSync(join(tmpdir(), 'azure-keys-'));
+afterAll(() => rmSync(folder, { recursive: true }));
+const place = { kind: 'azure', url: 'azure://acct/etcd', account: 'acct', bucket: 'etcd', prefix: '' } as const;
+
+/** Opening sends no request. */
+async function openWith(text: string, options: StoreOptions) {
+  const path = join(folder, 'azure');
+  writeFileSync(path, text);
+  return await openAzure(place, { url: place.url, credentials: { kind: 'node-file', path }, options }, {});
+}
+
+test.each<[StoreOptions, string]>([
+  [{}, 'http://127.0.0.1:10/acct/etcd'],
+  [{ endpoint: 'http://127.0.0.1:9' }, 'http://127.0.0.1:9/acct/etcd'],
+])("uses the BlobEndpoint in the node's file unless the store has an endpoint: %j", async (options, url) => {
+  const session = await openWith('AccountName=acct;AccountKey=a2V5;BlobEndpoint=http://127.0.0.1:10/acct\n', options);
+  expect((await session.container()).url).toBe(url);
+});
+
+test("names a node's file that has no credentials", async () => {
+  await expect(openWith('AZURE_CLIENT_SECRET=x\n', {})).rejects.toMatchObject({
+    reason: 'store-credentials-missing',
+    why: expect.stringContaining(join(folder, 'azure')) as unknown,
+  });
+});
