@@ -27,6 +27,7 @@ export type FromPeer = (
   path: string,
   signal: AbortSignal,
   method?: 'GET' | 'POST',
+  json?: unknown,
 ) => AsyncIterable<Buffer>;
 
 /** Tells all agents the UID of the cluster's kube-system. */
@@ -59,7 +60,7 @@ export async function openAccess(
   const routes = accessRoutes(
     { access, peers, announce, missed, listener: () => listener.state, spare: (serial) => listener.spare(serial) },
     ownRoutes(
-      (name, path, signal, method) => peers.bytes(name, path, signal, method),
+      (...request) => peers.bytes(...request),
       fencesOf({ access, peers }),
       (uid, signal) => recordCluster({ access, peers }, uid, signal),
       installationOf({ access, peers }),

@@ -85,8 +85,10 @@ export class Peers {
     path: string,
     signal: AbortSignal,
     method: 'GET' | 'POST' = 'GET',
+    json?: unknown,
   ): AsyncGenerator<Buffer, void, undefined> {
-    const { status, bytes } = await this.request(node, { method, path }, signal);
+    const body = json === undefined ? undefined : Buffer.from(JSON.stringify(json));
+    const { status, bytes } = await this.request(node, { method, path, body }, signal);
     if (status !== 200)
       throw failureFrom(decodeJson(failureRecord, await textOf(bytes), { what: "the agent's error", node }), node);
     yield* bytes;

@@ -10,6 +10,7 @@ import { readSummary } from '../../core/snapshot/summary.ts';
 import { verifySnapshot } from '../../core/snapshot/verify.ts';
 import { makeFolders } from '../host/durable.ts';
 import type { HostNode } from '../host/root.ts';
+import { checkMemory } from '../survey/needs/memory.ts';
 import { buildData } from '../tools/build-data.ts';
 import { findEtcd } from '../tools/find-etcd.ts';
 import { findTool } from '../tools/find-tool.ts';
@@ -136,8 +137,10 @@ export function drillFolder(stateDirectory: string): string {
   return join(stateDirectory, 'drill');
 }
 
-/** Room for the snapshot and for the data that is built from it. */
-async function checkNeeds(expectedBytes: number, { stateDirectory, node }: DrillPlace): Promise<void> {
+/** Memory for a second etcd, and room for the snapshot and for the data that is built from it. */
+async function checkNeeds(expectedBytes: number, { stateDirectory, root, node }: DrillPlace): Promise<void> {
+  const [noMemory] = await checkMemory({ root, node });
+  if (noMemory !== undefined) throw noMemory;
   const folder = drillFolder(stateDirectory);
   requireRoom(
     await roomAt(folder),

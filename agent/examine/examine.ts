@@ -1,11 +1,13 @@
-import { statfs } from 'node:fs/promises';
 import { defined } from '../../core/defined.ts';
 import type { NodeExamination, OwnMember } from '../../core/examination/messages.ts';
+import { roomAt } from '../../core/files/room.ts';
+import { allSteps } from '../../core/operation/plan.ts';
 import { stateOf } from '../../core/operation/state.ts';
 import { Failure } from '../../core/failure.ts';
 import { failureToRecord } from '../../core/protocol/failure-record.ts';
 import type { FoundEtcd } from '../../core/protocol/messages.ts';
 import { certificatePlaces, readCertificateAt } from '../host/read-certificates.ts';
+import { findDefragLeftovers } from '../host/defrag-leftovers.ts';
 import { MemberClient } from '../etcd/member-client.ts';
 import { silentMember } from '../etcd/silent-member.ts';
 import { memberStatus } from '../etcd/survey.ts';
@@ -134,8 +136,12 @@ async function askMember(
 async function diskOf({ dataDir }: FoundEtcd, root: HostRoot): Promise<NodeExamination['disk']> {
   try {
     const here = await root.here(dataDir);
-    const [{ bsize, blocks, bavail }, isMember] = await Promise.all([statfs(here), hasMember(here)]);
-    return { dataDir, totalBytes: blocks * bsize, freeBytes: bavail * bsize, hasMember: isMember };
+    const [{ totalBytes, freeBytes }, isMember, leftovers] = await Promise.all([
+      roomAt(here),
+      hasMember(here),
+      findDefragLeftovers(dataDir, root),
+    ]);
+    return { dataDir, totalBytes, freeBytes, hasMember: isMember, ...(leftovers.length === 0 ? {} : { leftovers }) };
   } catch {
     // The directory itself is missing: what etcd says of that is said elsewhere.
     return undefined;
@@ -191,5 +197,6 @@ function operationOf(
   node: string,
 ): NodeExamination['openOperation'] {
   const { undoing } = stateOf(plan, new Map([[node, journal]]));
-  return { id: plan.id, title: plan.title, by: plan.by, undoing };
+  const stopsEtcd = allSteps(plan).some((step) => step.node === node && ['stop', 'start'].includes(step.does.kind));
+  return { id: plan.id, title: plan.title, by: plan.by, undoing, stopsEtcd };
 }

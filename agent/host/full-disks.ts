@@ -1,7 +1,9 @@
-import { stat, statfs } from 'node:fs/promises';
-import { Failure, systemCode } from '../../core/failure.ts';
+import { Failure } from '../../core/failure.ts';
+import { whyNoRoom } from '../../core/files/room.ts';
 import type { DataPlaces } from '../../core/operation/places.ts';
 import { shell } from '../../core/shell.ts';
+import { diskOf } from './disk.ts';
+import { isThere } from './durable.ts';
 import type { HostNode } from './root.ts';
 
 const mib = 1024 ** 2;
@@ -27,9 +29,11 @@ export async function findFullDisks(
       })),
     )),
   ];
-  const found = await Promise.all(wanted.map(async (each) => ({ ...each, free: await freeAt(each.here) })));
+  const found = await Promise.all(
+    wanted.map(async (each) => ({ ...each, free: (await isThere(each.here)) ? await diskOf(each.here) : undefined })),
+  );
   const short = found.flatMap(({ folder, leastBytes, free }) => {
-    const why = free && spaceProblem(free, leastBytes);
+    const why = free && whyNoRoom(free, { bytes: leastBytes, inodes: fewestFiles });
     return why === undefined ? [] : [{ folder, device: free?.device, why }];
   });
   // One that holds them all is said once.
@@ -46,25 +50,4 @@ export async function findFullDisks(
         },
       }),
   );
-}
-
-interface Free {
-  readonly bytes: number;
-  readonly files: number;
-}
-
-export function spaceProblem({ bytes, files }: Free, leastBytes: number): string | undefined {
-  if (bytes < leastBytes) return `${Math.floor(bytes / mib)} MiB free, ${leastBytes / mib} MiB needed`;
-  return files < fewestFiles ? `it can only hold ${files} more files` : undefined;
-}
-
-/** Undefined where there is no such folder. Of a file system that makes files as it needs them no number is told. */
-async function freeAt(path: string): Promise<(Free & { readonly device: number }) | undefined> {
-  try {
-    const [{ bavail, bsize, files, ffree }, { dev: device }] = await Promise.all([statfs(path), stat(path)]);
-    return { device, bytes: bavail * bsize, files: files === 0 ? Infinity : ffree };
-  } catch (thrown) {
-    if (systemCode(thrown) === 'ENOENT') return undefined;
-    throw thrown;
-  }
 }

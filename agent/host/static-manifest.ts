@@ -17,6 +17,8 @@ const list = <Item extends v.GenericSchema>(item: Item) =>
     [],
   );
 const text = v.nullish(v.string());
+/** Only the checks before an operation read this; a value that they don't understand must not make the manifest unreadable. */
+const securityContext = v.fallback(v.optional(v.object({ runAsUser: v.optional(v.number()) })), undefined);
 const container = v.object({
   name: v.string(),
   image: text,
@@ -30,6 +32,7 @@ const container = v.object({
     }),
   ),
   volumeMounts: list(v.object({ name: v.string(), mountPath: v.string(), subPath: text, subPathExpr: text })),
+  securityContext,
 });
 const pod = v.object({
   kind: v.literal('Pod'),
@@ -41,6 +44,9 @@ const pod = v.object({
   }),
   spec: v.object({
     containers: v.array(container),
+    initContainers: v.fallback(v.optional(v.array(v.unknown())), undefined),
+    hostNetwork: v.optional(v.unknown()),
+    securityContext,
     volumes: list(v.object({ name: v.string(), hostPath: v.nullish(v.object({ path: v.string() })) })),
   }),
 });

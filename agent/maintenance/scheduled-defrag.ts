@@ -12,6 +12,7 @@ import { askOthers } from '../backup/others.ts';
 import { viewCluster } from '../backup/view-cluster.ts';
 import { surveyMembers } from '../etcd/survey.ts';
 import { closeOperation } from '../operation/close.ts';
+import { requireNeeds } from '../operation/needs.ts';
 import { byPrefix, planScheduledDefrag } from './plan-defrag.ts';
 
 /**
@@ -42,6 +43,7 @@ export class ScheduledDefrag {
       // etcd reads every page to defragment, and crashes on a bad one.
       const damaged = (await askOthers(parts.installation, signal)).find(({ state }) => state.damage !== undefined);
       if (damaged !== undefined) throw new Error(`the database on ${damaged.node} is damaged`);
+      await requireNeeds(parts.operations, plan, { steps: allSteps(plan), nodes });
       await this.#takeUp(plan, signal);
       await this.#carryOut(plan, signal);
     } catch (thrown) {

@@ -3,6 +3,7 @@ import { defined } from '../../core/defined.ts';
 import { messageOf } from '../../core/failure.ts';
 import { authoritiesReply, type ConfigurationDraft, type MemberSite } from '../../core/operation/member-site.ts';
 import type { KeptOperation, NodeSurvey } from '../../core/operation/messages.ts';
+import type { NeedsReply, NeedsRequest } from '../../core/operation/needs.ts';
 import type { Workload } from '../../core/operation/workload.ts';
 import { authorityPath, filePath } from '../../core/operation/paths.ts';
 import type { Phase, Plan } from '../../core/operation/plan.ts';
@@ -20,12 +21,14 @@ import { readManifests } from '../host/manifest-directory.ts';
 import { otherEtcdsIn } from '../host/other-etcds.ts';
 import { HostRoot } from '../host/root.ts';
 import { hostCommand } from '../host/host-commands.ts';
+import { checkNeeds } from '../survey/needs/check-needs.ts';
 import { lookAtSite } from '../survey/site.ts';
 import type { NodeEtcd } from '../serve/routes.ts';
 import type { StepContext } from '../steps/step.ts';
 import { leaveOperation } from './close.ts';
 import { FenceKeeper } from './fence-keeper.ts';
 import { safetySnapshots } from './kept.ts';
+import { checkBeforeCopying, requireNeeds } from './needs.ts';
 import { listSuccessions } from './successions.ts';
 import { keepToolsAlways, lastVersion } from './keep-tools.ts';
 import { workloadsSetAside, explainMissingEtcd } from './workloads-set-aside.ts';
@@ -73,7 +76,10 @@ export class Operations {
       node,
       store: this.store,
       contextFor: (plan, progress) => this.#context(plan, progress),
-      before: async (operation, step) => this.verifications.beforeStep(operation, step),
+      before: async (operation, step) => {
+        await this.verifications.beforeStep(operation, step);
+        await checkBeforeCopying(this, operation, step);
+      },
     });
     this.fenceKeeper = new FenceKeeper({
       ...{ node, stateDirectory, root: this.root, fences: parts.fences, say: parts.say },
@@ -135,6 +141,15 @@ export class Operations {
   /** How etcd is run here. */
   readonly find = async (): Promise<EtcdOnHost> => this.parts.etcd.find();
 
+  /** Whether this node has what some steps need. Changes nothing. */
+  async checkNeeds(request: NeedsRequest, signal: AbortSignal): Promise<NeedsReply> {
+    const { node, root } = this;
+    const { stateDirectory, processDirectory, hostRoot } = this.parts.configuration;
+    const run = hostCommand(hostRoot);
+    const etcd = this.#etcdOf(request);
+    return await checkNeeds(request, { node, root, stateDirectory, processDirectory, run, etcd, signal });
+  }
+
   /** What goes on by itself until `signal`. Nothing here fails. */
   async keep(signal: AbortSignal): Promise<void> {
     const { configuration, etcd, say } = this.parts;
@@ -162,7 +177,7 @@ export class Operations {
     });
   }
 
-  #etcdOf({ etcd: wanted }: Plan): NodeEtcd {
+  #etcdOf({ etcd: wanted }: Pick<Plan, 'etcd'>): NodeEtcd {
     const { etcd } = this.parts;
     return wanted === undefined ? etcd : (etcd.named?.(wanted) ?? etcd);
   }
@@ -180,6 +195,12 @@ export class Operations {
       folder: this.store.folderOf(operation),
       etcd: () => etcd.endpoint(),
       etcdProcess: () => etcd.process(),
+      findEtcd: async () => (await etcd.find()).etcd,
+      requireNeeds: (does, where) =>
+        requireNeeds(this, plan, {
+          steps: [{ id: does.kind, node, does }],
+          nodes: where === 'here' ? [node] : plan.nodes,
+        }),
       control: (workload) => this.#control(workload),
       fetch: (from, file) => givingBack(fromPeer(from, filePath(operation, file), signal)),
       fetchAuthorities: async (from) => {

@@ -2,6 +2,7 @@ import { join } from 'node:path';
 import { Failure } from '../../core/failure.ts';
 import { closeRequest, turnRequest } from '../../core/operation/messages.ts';
 import type { KeptReply, OperationsReply, StepEvent } from '../../core/operation/messages.ts';
+import { needsPath, needsRequest } from '../../core/operation/needs.ts';
 import { operationPath, operationsPrefix } from '../../core/operation/paths.ts';
 import { allSteps, plan, type PlacedStep } from '../../core/operation/plan.ts';
 import { piecesOf } from '../../core/protocol/block-buffers.ts';
@@ -24,6 +25,10 @@ export function operationRoutes(operations: Operations): Routes {
   const { node, store, survey, stoppedSnapshots } = operations;
   return {
     [operationPath.survey]: async () => ({ json: await survey() }),
+
+    [`POST ${needsPath}`]: async (asked) => ({
+      json: await operations.checkNeeds(await asked.json(needsRequest), asked.signal),
+    }),
 
     [path.snapshotOfStopped]: async ({ query, signal }) =>
       snapshotReply(await stoppedSnapshots.open(signal), query, node),

@@ -7,6 +7,7 @@ import { makeFolders } from '../host/durable.ts';
 import { tryFlags } from '../host/etcd-configuration.ts';
 import { findStopObstacles } from '../host/stop-obstacles.ts';
 import { findFullDisks } from '../host/full-disks.ts';
+import { makeFolderLikeParent } from '../tools/copy-ownership.ts';
 import type { StepContext, StepDriver } from './step.ts';
 
 /**
@@ -18,6 +19,9 @@ export const rehearseStep: StepDriver<'rehearse'> = {
     const { places, workloads } = step;
     const [reason] = [...(await findStopObstacles(workloads, context)), ...(await findFullDisks(places, context))];
     if (reason !== undefined) throw reason;
+    // Otherwise the trial would create a missing directory for root, and an etcd with its own user could not write to it.
+    for (const directory of [places.dataDir, places.walDir])
+      if (directory !== undefined) await makeFolderLikeParent(directory, context.root);
     for (const [from, to] of plannedMoves(step)) await tryRename(from, to, context);
     if (step.etcdFlags === undefined) return;
     for (const each of step.workloads) await tryFlags(each, step.etcdFlags, context.root);

@@ -1,7 +1,7 @@
-import type { StepKind, StepOf } from '../../core/operation/steps.ts';
+import type { Step, StepKind, StepOf } from '../../core/operation/steps.ts';
 import type { DataPlaces } from '../../core/operation/places.ts';
 import type { Workload } from '../../core/operation/workload.ts';
-import type { EtcdProcess } from '../../core/protocol/messages.ts';
+import type { EtcdProcess, FoundEtcd } from '../../core/protocol/messages.ts';
 import type { Fences } from '../access/fences.ts';
 import type { MemberEndpoint } from '../etcd/member-client.ts';
 import type { WorkloadControl } from '../host/control.ts';
@@ -21,6 +21,10 @@ export interface StepContext extends HostNode {
   readonly etcd: () => Promise<MemberEndpoint>;
   /** What runs it, and why it does not. */
   readonly etcdProcess: () => Promise<EtcdProcess>;
+  /** How it is set up. @throws {Failure} */
+  readonly findEtcd: () => Promise<FoundEtcd>;
+  /** Checks what a step needs, on this node or on all nodes of the operation. @throws {Failure} the first unmet need. */
+  readonly requireNeeds: (step: Step, where: 'here' | 'everywhere') => Promise<void>;
   readonly control: (workload: Workload) => WorkloadControl;
   /** The nodes that must not run etcd any more. */
   readonly fences: Pick<Fences, 'all' | 'put'>;

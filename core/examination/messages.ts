@@ -3,6 +3,7 @@ import * as v from 'valibot';
 import { etcdProcess, failureRecord, foundEtcd, listedMember, memberStatus, setBack } from '../protocol/messages.ts';
 import { nodeName } from '../protocol/names.ts';
 import { count, hexId, time } from '../protocol/values.ts';
+import { defragLeftover } from './defrag-leftovers.ts';
 
 /** GET: nodeExamination. */
 export const examinationPath = '/v1/examination';
@@ -98,6 +99,7 @@ export const nodeExamination = v.object({
       /** For those who are not root less is free. */
       freeBytes: count,
       hasMember: v.boolean(),
+      leftovers: v.optional(v.array(defragLeftover)),
     }),
   ),
   /** Since etcd was started; absent where its metrics cannot be had. */
@@ -123,7 +125,16 @@ export const nodeExamination = v.object({
       why: v.optional(v.string()),
     }),
   ),
-  openOperation: v.optional(v.object({ id: v.string(), title: v.string(), by: v.string(), undoing: v.boolean() })),
+  openOperation: v.optional(
+    v.object({
+      id: v.string(),
+      title: v.string(),
+      by: v.string(),
+      undoing: v.boolean(),
+      /** False if it has no step that stops etcd on this node. */
+      stopsEtcd: v.optional(v.boolean()),
+    }),
+  ),
   fencedBy: v.optional(v.string()),
   /** Why the agent itself keeps etcd from starting, where that is no fence's doing. */
   keptStopped: v.optional(failureRecord),

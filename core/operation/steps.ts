@@ -116,6 +116,8 @@ const compact = v.object({ kind: v.literal('compact') });
 const defragment = v.object({
   kind: v.literal('defragment'),
   endpoints: v.array(v.object({ ...endpoint.entries, quotaBytes: v.optional(count) })),
+  /** In a restore: the snapshot's live data, which is what each member will copy. */
+  liveBytes: v.optional(count),
 });
 /** Disarms NOSPACE alarms, which block all writes. With `all`, also every alarm of members that are gone. */
 const disarm = v.object({ kind: v.literal('disarm'), all: v.optional(v.boolean()) });

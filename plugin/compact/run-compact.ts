@@ -1,8 +1,11 @@
+import { defined } from '../../core/defined.ts';
 import { exitCode, type ExitCode } from '../../core/failure.ts';
 import { history, maintenancePath, type History } from '../../core/examination/maintenance.ts';
+import type { NeedsRequest } from '../../core/operation/needs.ts';
 import type { CommandInput } from '../context.ts';
 import { askAgent } from '../link/ask-agents.ts';
 import { nodeOfCluster } from '../look/node-of-cluster.ts';
+import { checkAndWarn } from '../operation/needs.ts';
 import { checkConsentFlags, consent, type ConsentFlags } from '../report/ask.ts';
 import { formatValue, parseOutputFormat } from '../report/output.ts';
 import { Progress } from '../report/progress.ts';
@@ -37,6 +40,12 @@ export async function runCompact({ flags, context, open }: CommandInput<CompactF
     print('nothing-to-do', before, text);
     return exitCode.done;
   }
+  const needs: NeedsRequest = {
+    purpose: 'the compaction',
+    ...defined({ etcd: reach.etcd }),
+    needs: [{ need: 'space-to-compact' }],
+  };
+  await checkAndWarn(reach, new Map(reach.nodes.map((each) => [each.name, needs])), context);
   const lines = planLines(plan, before, name);
   if (flags.dryRun === true) {
     print('dry-run', { ...before, nextRevision: plan.revision }, lines);

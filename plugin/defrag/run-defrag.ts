@@ -33,7 +33,12 @@ export async function runDefrag({
   progress.end();
   const planned = planDefrag({ id: newOperationId('defrag'), now: new Date(), by: usualHolder(), observation, named });
   if (planned === undefined) {
-    const nothing = 'Nothing to do: no file has much free space. To defragment anyway: kubectl etcd defrag NODE';
+    const nothing = [
+      'Nothing to do: no file has much free space.',
+      'Deleted objects keep their space until the history is compacted, which API servers do within ten minutes.',
+      'To free it now: kubectl etcd compact --revision latest, then kubectl etcd defrag',
+      'To defragment anyway: kubectl etcd defrag NODE',
+    ].join('\n');
     terminal.print(
       format === 'table' ? `${nothing}\n` : formatValue({ outcome: 'nothing-to-do', defragmented: [] }, format),
     );

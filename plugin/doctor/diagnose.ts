@@ -6,7 +6,7 @@ import { examined, factsOf } from './facts.ts';
 import { byUrgency, exitCodeOf, type Finding, type Rule } from './finding.ts';
 import type { Observation } from './observation.ts';
 import { apiServerTrusts, authoritiesDiffer, certificateTroubles } from './rules/certificates.ts';
-import { alarms, diskNearlyFull, quotaNearlyFull } from './rules/data.ts';
+import { alarms, defragLeftovers, diskNearlyFull, quotaNearlyFull } from './rules/data.ts';
 import { apiServerNotReady, copyLeft, forceLeft, unreadableManifest, wouldBeAlone } from './rules/manifests.ts';
 import {
   cutOff,
@@ -58,6 +58,7 @@ const rules: readonly Rule[] = [
   ...[quorumLost, noLeader, quorumUnseen, quorumUnknown, clusterUnclear, clusterOfItsOwn, memberSetBack],
   ...[wantsUser, alarms, memberDamaged, hashesDiffer, revisionsDiffer, memberDown, forceLeft],
   ...[operationOpen, backups, certificateTroubles, authoritiesDiffer, apiServerTrusts, diskNearlyFull, quotaNearlyFull],
+  defragLeftovers,
   ...[
     fenced,
     neverStarted,

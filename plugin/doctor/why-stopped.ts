@@ -1,4 +1,5 @@
 /** Why an etcd does not run, told from the last words of its log, and what that calls for. Pure. */
+import { removeLeftover } from '../../core/examination/defrag-leftovers.ts';
 import type { NodeExamination } from '../../core/examination/messages.ts';
 import { howToLetIn } from '../../core/protocol/wants-user.ts';
 import { shell } from '../../core/shell.ts';
@@ -62,7 +63,7 @@ export function whyStopped(examination: NodeExamination): Stopped | undefined {
   const often = restarts > 0 ? ` (${restarts} ${restarts === 1 ? 'restart' : 'restarts'})` : '';
   const said = runs || lastError === undefined ? undefined : `etcd exits: "${lastError}"${often}`;
   if (fencedBy !== undefined) return { ailment: 'fenced', text: `it is fenced by ${fencedBy}` };
-  if (openOperation !== undefined && !runs)
+  if (openOperation !== undefined && openOperation.stopsEtcd !== false && !runs)
     return { ailment: 'operation', text: `operation ${openOperation.id} keeps etcd stopped` };
   if (keptStopped !== undefined)
     return { ailment: 'data-missing', text: [keptStopped.what, keptStopped.why].filter(Boolean).join(': ') };
@@ -128,6 +129,7 @@ export function repairsFor(
       return [shell`kubectl etcd certs renew ${node}`];
     case 'disk-full':
       return [
+        ...(disk?.leftovers ?? []).map((each) => removeLeftover(each, node)),
         `on ${node}: free up space on the file system of ${disk?.dataDir ?? "etcd's data"}; ${shell`df -h ${disk?.dataDir ?? '/var/lib/etcd'}`}`,
       ];
     case 'operation':

@@ -5,7 +5,6 @@ import { quorumOf, staysQuorate } from '../../core/operation/quorum.ts';
 import { failureFrom } from '../../core/protocol/failure-record.ts';
 import { isEtcd } from '../operation/plan-parts.ts';
 import { openOperation, combineRefusals } from '../operation/refusals.ts';
-import { formatSize } from '../report/units.ts';
 import { canAddBeside, joinsAsLearner, restartWarnings } from './by-version.ts';
 import { membersOf, onlyNext, readMembership } from './membership.ts';
 import { wouldLoseQuorum } from './would-lose-quorum.ts';
@@ -13,9 +12,6 @@ import type { MembersLook, Membership, PlacedMember } from './membership.ts';
 import type { Site } from './look-at-site.ts';
 import type { RejoinFacts } from './plan-rejoin.ts';
 import { configurationFile, rejoiningNode, type RejoiningNode } from './rejoining-node.ts';
-
-/** etcd's preallocated write-ahead logs, and what is written meanwhile. */
-const besideDatabaseBytes = 256 * 1024 ** 2;
 
 export interface RejoinCheck {
   readonly facts: Omit<RejoinFacts, 'id' | 'by'>;
@@ -67,7 +63,6 @@ export function checkRejoin(
           stale.some(({ isWell }) => !isWell),
         ),
       ),
-    ...roomReason(target, node.places.freeBytes, through.dbSizeBytes),
   ];
   if (reasons.length > 0) throw combineRefusals('the node cannot be brought back', reasons);
   const voters = members.filter(({ learner }) => !learner);
@@ -223,20 +218,6 @@ function othersReason(member: PlacedMember, isBothDown: boolean): Failure[] {
       next: isBothDown
         ? `nothing was touched; remove that one first: kubectl etcd member remove ${member.id}; when this one is back: kubectl etcd member add ${member.node ?? 'NODE'}`
         : `nothing was touched; bring that one back first; if it is gone for good: kubectl etcd member remove ${member.id}`,
-    }),
-  ];
-}
-
-function roomReason(node: string, freeBytes: number, dbSizeBytes: number): Failure[] {
-  const wanted = dbSizeBytes + besideDatabaseBytes;
-  if (wanted <= freeBytes) return [];
-  return [
-    refusal({
-      reason: 'no-room',
-      node,
-      what: "not enough space for the others' data beside the old",
-      why: `it needs ${formatSize(wanted)}, but only ${formatSize(freeBytes)} is free`,
-      next: 'nothing was touched; kubectl etcd kept list shows old data from earlier operations',
     }),
   ];
 }

@@ -3,12 +3,13 @@ import { consent, type ConsentFlags } from '../report/ask.ts';
 import { formatValue } from '../report/output.ts';
 import type { Terminal } from '../report/terminal.ts';
 import { carryOut, type CarryOut } from './carry-out.ts';
+import { checkAndWarn, needsOfPlan } from './needs.ts';
 
 export interface PlanFlags extends ConsentFlags {
   readonly dryRun?: boolean;
 }
 
-/** Shows a plan, asks for confirmation, and runs it. @param lines for people; @param document for programs, if there is more than the plan. */
+/** Checks what a plan needs, shows it, asks for confirmation, and runs it. @param lines for people; @param document for programs, if there is more than the plan. */
 export async function agreeAndCarryOut({
   flags,
   lines,
@@ -30,6 +31,7 @@ export async function agreeAndCarryOut({
 }): Promise<ExitCode> {
   const { reach, plan, format, context } = parts;
   const { terminal, signal } = context;
+  await checkAndWarn(reach, needsOfPlan(plan), context);
   if (flags.dryRun === true) {
     terminal.print(format === 'json' || format === 'yaml' ? formatValue(document ?? plan, format) : lines);
     return exitCode.done;

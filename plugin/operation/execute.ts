@@ -4,6 +4,7 @@ import { stepsOn, type Phase, type PlacedStep, type Plan } from '../../core/oper
 import type { StepState } from '../../core/operation/state.ts';
 import type { Reach } from '../link/reach.ts';
 import { wordsOf } from './kinds.ts';
+import { needsOfPlan, requireNeeds } from './needs.ts';
 import { isUnreachable, runStep } from './session.ts';
 import { verifyPhase } from './verify.ts';
 
@@ -65,7 +66,7 @@ async function runPhase(
   const { plan, watcher } = execution;
   const begunMs = performance.now();
   watcher.phase(phase, way);
-  if (way === 'do') await assertVerified(execution, phase);
+  if (way === 'do') await assertVerified(execution, phase, wanted);
   const inTurn = way === 'do' ? phase.inTurn : phase.undoneInTurn;
   let before = Promise.resolve();
   const outcomes = await Promise.allSettled(
@@ -84,12 +85,22 @@ async function runPhase(
   watcher.phaseDone(phase, performance.now() - begunMs);
 }
 
-/** A barrier of its own: one node that sees a change keeps all others from being stopped. */
-async function assertVerified({ everywhere, plan, beforeStopping, signal }: Execution, phase: Phase): Promise<void> {
+/** A barrier of its own: if one node sees a change or lacks something, no node is stopped. */
+async function assertVerified(
+  { reach, everywhere, plan, beforeStopping, signal }: Execution,
+  phase: Phase,
+  isPending: (step: PlacedStep) => boolean,
+): Promise<void> {
   try {
     signal.throwIfAborted();
+    const isFirstChange = phase === plan.phases.find(({ touches }) => touches === true);
+    // The plan may be days old. Removing a member cannot be undone, so check before that as well.
+    if (isFirstChange || phase.steps.some(({ does }) => does.kind === 'member-remove')) {
+      const rest = plan.phases.slice(plan.phases.indexOf(phase)).flatMap(({ steps }) => steps.filter(isPending));
+      await requireNeeds(reach, needsOfPlan(plan, rest), signal);
+    }
     await verifyPhase(everywhere, plan, phase, signal);
-    if (phase === plan.phases.find(({ touches }) => touches === true)) await beforeStopping?.();
+    if (isFirstChange) await beforeStopping?.();
   } catch (thrown) {
     throw new StoppedInPhase(phase, thrown, false);
   }

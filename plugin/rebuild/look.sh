@@ -18,6 +18,12 @@ printf '%s\n' "$images" | grep -v '^sha256:' | each image
 cat /proc/net/tcp /proc/net/tcp6 2> /dev/null | awk '$4 == "0A" { sub(".*:", "", $2); print $2 }' | sort -u | each port
 awk 'NR > 1 { print $1 }' /proc/swaps | each swap
 say free "$(df -Pk /var/lib | awk 'NR == 2 { print $4 }')"
+df -Pi /var/lib 2> /dev/null | awk 'NR == 2 && $2 > 0 { print $4 }' | each inodes
+[ ! -d /var/lib/etcd ] || say datafree "$(df -Pk /var/lib/etcd | awk 'NR == 2 { print $4 }')"
+for folder in /etc/kubernetes/manifests /etc/kubernetes/pki /var/lib/etcd /var/lib/kubelet /var/lib/kubectl-etcd; do
+  while [ ! -e "$folder" ]; do folder=$(dirname "$folder"); done
+  [ "$(id -u)" != 0 ] || [ -w "$folder" ] || echo "$folder"
+done | sort -u | each readonly
 for left in /etc/kubernetes/manifests/* /var/lib/etcd/member; do
   [ ! -e "$left" ] || say left "$left"
 done

@@ -2,8 +2,9 @@
 import type { BundleFiles } from '../../core/bundle/lacks.ts';
 import { isNewerMinor } from '../../core/etcd-versions.ts';
 import { refusal, type Failure } from '../../core/failure.ts';
+import { whyNoRoom } from '../../core/files/room.ts';
+import { besideDatabaseBytes } from '../../core/operation/needs-of.ts';
 import { shell } from '../../core/shell.ts';
-import { formatSize } from '../report/units.ts';
 import { hasKubeadm, missingForIssue } from './issue-files.ts';
 import type { Machine } from './machine.ts';
 import type { OldNode } from './old-node.ts';
@@ -51,7 +52,7 @@ function lackOf(node: string, { what, why, next }: Lack): Failure {
 }
 
 function lacksOf(machine: Machine, { cluster, old, files, sizeBytes }: Wanted): Lack[] {
-  const { kubelet, kubeadm, runtimes, ports, swap, freeBytes, left, begun, aheadMs } = machine;
+  const { kubelet, kubeadm, runtimes, ports, swap, left, begun, aheadMs } = machine;
   const version = cluster.kubeadm?.kubernetesVersion ?? '';
   const lacks: Lack[] = [];
   if (kubelet === undefined) lacks.push({ what: 'it has no kubelet', next: `install kubelet ${version}` });
@@ -75,23 +76,41 @@ function lacksOf(machine: Machine, { cluster, old, files, sizeBytes }: Wanted): 
       why: `${left[0] ?? ''}${left.length === 1 ? '' : ` and ${left.length - 1} more`}`,
       next: 'if a rebuild was interrupted: kubectl etcd operation list; if nobody needs them: kubeadm reset',
     });
-  const taken = [old.port, 2379, 2380, 10257, 10259].filter((port) => ports.has(port));
+  const taken = [old.port, 2379, 2380, 2381, 10257, 10259].filter((port) => ports.has(port));
   // What an earlier run has started may use them.
   if (begun === undefined && left.length === 0 && taken.length > 0)
     lacks.push({ what: `something listens on port ${taken.join(', ')}`, next: shell`ss -ltnp shows what: stop it` });
   if (swap.length > 0 && !/^failSwapOn: false$/m.test(cluster.kubelet ?? ''))
     lacks.push({ what: `swap is on (${swap.join(', ')})`, next: 'swapoff -a, and take it out of /etc/fstab' });
-  if (freeBytes < 3 * sizeBytes + besideBytes)
-    lacks.push({
-      what: `/var/lib has only ${formatSize(freeBytes)} free`,
-      next: `make room: it needs ${formatSize(3 * sizeBytes + besideBytes)}`,
-    });
+  lacks.push(...diskLacks(machine, sizeBytes));
   if (Math.abs(aheadMs) > mostAheadMs)
     lacks.push({
       what: `its clock is ${Math.round(Math.abs(aheadMs) / 1000)} s ${aheadMs > 0 ? 'ahead' : 'behind'}`,
       next: 'set it: certificates and elections depend on it',
     });
   return lacks;
+}
+
+function diskLacks({ freeBytes, freeInodes, dataFreeBytes, readOnly = [] }: Machine, sizeBytes: number): Lack[] {
+  const lack = (folder: string, why: string | undefined): Lack[] =>
+    why === undefined
+      ? []
+      : [{ what: `not enough space in ${folder}`, why, next: shell`make room: df -h ${folder}; df -i ${folder}` }];
+  const ofAll = lack(
+    '/var/lib',
+    whyNoRoom({ freeBytes, freeInodes }, { bytes: 3 * sizeBytes + besideBytes, inodes: 1000 }),
+  );
+  const ofData = lack(
+    '/var/lib/etcd',
+    whyNoRoom({ freeBytes: dataFreeBytes }, { bytes: sizeBytes + besideDatabaseBytes }),
+  );
+  return [
+    ...(ofAll.length > 0 ? ofAll : ofData),
+    ...readOnly.map((folder) => ({
+      what: `${folder} is read-only`,
+      next: `${shell`findmnt -T ${folder}`} shows the mount`,
+    })),
+  ];
 }
 
 /** Where workers and kubelets look for the API servers. */

@@ -20,7 +20,13 @@ export interface Machine {
   /** Those on which something listens. */
   readonly ports: ReadonlySet<number>;
   readonly swap: readonly string[];
+  /** Of /var/lib. */
   readonly freeBytes: number;
+  readonly freeInodes?: number | undefined;
+  /** Of /var/lib/etcd if that exists: it may be a disk of its own. */
+  readonly dataFreeBytes?: number | undefined;
+  /** Folders that the rebuild would write to, and cannot. */
+  readonly readOnly?: readonly string[];
   /** Files of another control plane. */
   readonly left: readonly string[];
   /** An earlier run has begun to set it up: `half`, or what it was set up with. */
@@ -72,6 +78,9 @@ export function machineFrom(
     ports: new Set(all('port').map((port) => Number.parseInt(port, 16))),
     swap: all('swap'),
     freeBytes: Number(all('free')[0] ?? 0) * 1024,
+    freeInodes: all('inodes').map(Number)[0],
+    dataFreeBytes: all('datafree').map((kib) => Number(kib) * 1024)[0],
+    readOnly: all('readonly'),
     left: all('left'),
     begun: all('begun')[0],
     operation: openRebuild(all('operations')[0]),

@@ -3,6 +3,7 @@ import { usualHolder } from '../link/access-directory.ts';
 import type { Reach } from '../link/reach.ts';
 import { carryOut } from '../operation/carry-out.ts';
 import { newOperationId } from '../operation/kinds.ts';
+import { checkAndWarn, needsOfPlan } from '../operation/needs.ts';
 import type { OutputFormat } from '../report/output.ts';
 import { Progress } from '../report/progress.ts';
 import { sendSnapshot } from '../restore/send-snapshot.ts';
@@ -21,6 +22,7 @@ export async function restoreData(
   const facts = { id: newOperationId('restore'), by: usualHolder(), snapshot, machines, old, recorded, endpoint };
   const plan = await planData(reach, { ...facts, signal });
   waiting.end();
+  await checkAndWarn(reach, needsOfPlan(plan), context);
   await carryOut({
     ...{ reach, plan, context, format },
     before: async ({ node, does }, onBytes) => {

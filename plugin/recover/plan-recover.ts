@@ -226,7 +226,8 @@ function rejoins(facts: RecoverFacts): RejoinFacts[] {
   const { id, by, survivor } = facts;
   const { name, etcd, places } = survivor;
   const url = etcd.advertisedClientUrls[0] ?? etcd.clientUrl;
-  const through = { node: name, name: etcd.name, url, dbSizeBytes: places.usedBytes };
+  const dbSizeBytes = survivor.survey.status?.dbSizeBytes ?? places.usedBytes;
+  const through = { node: name, name: etcd.name, url, dbSizeBytes };
   const back = broughtBack(facts);
   const members = [survivor, ...back];
   const asLearner = joinsAsLearner(members.map(({ etcdVersion }) => etcdVersion));

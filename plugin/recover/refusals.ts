@@ -13,7 +13,6 @@ import {
   refusedByEtcd,
   unknownVersion,
 } from '../operation/refusals.ts';
-import { formatSize } from '../report/units.ts';
 import { choosePart, type LeftOut } from '../restore/left-out.ts';
 import { readyNode, type ReadyNode } from '../restore/ready-node.ts';
 import type { NodeAddresses } from '../look/join-nodes.ts';
@@ -57,9 +56,6 @@ export interface Recoverable {
   readonly silent: readonly SilentNode[];
   readonly raise: Raise;
 }
-
-/** What etcd writes beside its database while it starts. */
-export const besideDataBytes = 256 * 1024 ** 2;
 
 /** @throws {Failure} exit code 5: the one reason, or all of them; `unknown-node`, exit code 2. */
 export function recoverable(asked: AskedRecovery, looked: LookedAt): Recoverable {
@@ -149,20 +145,7 @@ export function quorumRefusals(
 function survivorRefusals({ survey }: Candidate, ready: ReadyNode | undefined): Failure[] {
   const { node, noEtcdProgram, obstacles } = survey;
   const found = foundInTheWay(node, [noEtcdProgram, ...obstacles]);
-  if (ready === undefined) return [...found, unknownVersion(node)];
-  const { usedBytes, freeBytes, dataDir } = ready.places;
-  const wanted = usedBytes + besideDataBytes;
-  if (wanted <= freeBytes) return found;
-  return [
-    ...found,
-    refusal({
-      reason: 'no-room',
-      node,
-      what: `not enough space to copy the data on the file system of ${dataDir}`,
-      why: `it needs ${formatSize(wanted)}, but only ${formatSize(freeBytes)} is free`,
-      next: 'kubectl etcd kept list shows what earlier operations keep',
-    }),
-  ];
+  return ready === undefined ? [...found, unknownVersion(node)] : found;
 }
 
 /** Nodes whose etcd may run although it cannot be made out how; where nothing is set up that would run one, a node is left out as it is. */

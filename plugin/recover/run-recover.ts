@@ -1,11 +1,11 @@
 import { defined } from '../../core/defined.ts';
 import { exitCode, type ExitCode } from '../../core/failure.ts';
 import { usualHolder } from '../link/access-directory.ts';
-import type { Plan } from '../../core/operation/plan.ts';
 import { nodeNamed, type Reach } from '../link/reach.ts';
 import { lookAtMembers } from '../member/membership.ts';
 import { agreeAndCarryOut, type PlanFlags } from '../operation/agree-and-carry-out.ts';
 import { newOperationId } from '../operation/kinds.ts';
+import { needsOfPlan, requireNeeds } from '../operation/needs.ts';
 import { formatValue, parseOutputFormat, type OutputFormat } from '../report/output.ts';
 import { Progress } from '../report/progress.ts';
 import { runRestore } from '../restore/run-restore.ts';
@@ -13,6 +13,7 @@ import { formatStamp } from '../report/units.ts';
 import { saveSnapshot } from '../snapshot/save.ts';
 import { recoverByInstaller } from './by-installer.ts';
 import { parseMethod } from './method.ts';
+import { expectedRestore, holdBackUnready } from './needs.ts';
 import { safetySnapshots, type KnownSnapshot } from './newer-snapshot.ts';
 import { planRecover } from './plan-recover.ts';
 import { forRestore, recoverable, type Recoverable } from './refusals.ts';
@@ -35,18 +36,21 @@ export async function runRecover({ flags, context, open }: CommandInput<RecoverF
   const method = parseMethod(flags.method);
   const { reach, may, backups } = await lookAtNodes({ flags, context, open });
   if (method === 'restore') return await byRestore({ flags, context, reach, may: forRestore(may), format });
-  const plan = planned(reach, may);
+  const { plan, lines } = await planned(reach, may, context.signal);
   return await agreeAndCarryOut({
-    ...{ reach, plan, context, format, flags, lines: planLines(plan, may) },
+    ...{ reach, plan, context, format, flags, lines },
     planAgain: async () => {
       const again = await lookAtNodes({ flags, context, open: () => Promise.resolve(reach) }, backups);
-      return planLines(planned(reach, again.may), again.may);
+      return (await planned(reach, again.may, context.signal)).lines;
     },
   });
 }
 
-function planned({ cluster }: Reach, may: Recoverable): Plan {
-  return planRecover({ ...may, id: newOperationId('recover'), now: new Date(), by: usualHolder(), cluster });
+async function planned(reach: Reach, possible: Recoverable, signal: AbortSignal) {
+  const facts = { id: newOperationId('recover'), now: new Date(), by: usualHolder(), cluster: reach.cluster };
+  const may = await holdBackUnready(possible, { reach, plan: planRecover({ ...possible, ...facts }), signal });
+  const plan = planRecover({ ...may, ...facts });
+  return { plan, lines: planLines(plan, may) };
 }
 
 /** An etcd that was just started is read when it has been quiet for three seconds. */
@@ -90,6 +94,7 @@ export async function byRestore(parts: {
   const { terminal, signal } = context;
   const file = `${reach.cluster.name.replaceAll('/', '-')}-recover-${formatStamp(new Date())}.db`;
   const onto = [survivor.name, ...others.map(({ name }) => name).filter((name) => !held.has(name))];
+  await requireNeeds(reach, needsOfPlan(expectedRestore(may, reach.cluster)), signal);
   if (flags.dryRun === true) {
     const would = { cluster: reach.cluster.name, file, onto };
     const isForPrograms = format === 'json' || format === 'yaml';

@@ -1,3 +1,4 @@
+import { besideDatabaseBytes } from '../../core/operation/needs-of.ts';
 import type { Plan } from '../../core/operation/plan.ts';
 import { imageRisk } from '../operation/image-risk.ts';
 import { phaseTable } from '../operation/phase-table.ts';
@@ -5,7 +6,7 @@ import { renderTable } from '../report/table.ts';
 import { formatSize } from '../report/units.ts';
 import type { Candidate } from './choose-survivor.ts';
 import { knownCommitted } from './rank.ts';
-import { besideDataBytes, type Recoverable } from './refusals.ts';
+import type { Recoverable } from './refusals.ts';
 import { unreadLines } from './unread.ts';
 import { asText } from '../report/text.ts';
 
@@ -33,7 +34,7 @@ export function planLines(
     ...warningLines(here, held),
     ...here
       .flatMap((survey) => {
-        const dataBytes = survey.node === name ? places.usedBytes + besideDataBytes : 0;
+        const dataBytes = survey.node === name ? places.usedBytes + besideDatabaseBytes : 0;
         return imageRisk(survey, { dataBytes, stateBytes: 0 });
       })
       .map((warning) => `  warning: ${warning}`),

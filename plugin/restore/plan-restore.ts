@@ -215,10 +215,12 @@ function check(facts: RestoreFacts, nodes: readonly ReadyNode[], identity: Clust
   const endpoints = nodes.map(({ etcd }) => ({ name: etcd.name, url: etcd.advertisedClientUrls[0] ?? etcd.clientUrl }));
   const { liveKeys } = facts.snapshot;
   const does = { kind: 'check', identity, endpoints, revisionAtLeast: targetRevision(facts), liveKeys } as const;
-  const { alarms } = facts.snapshot;
+  const { alarms, liveBytes } = facts.snapshot;
   const steps: Step[] = [
     does,
-    ...(alarms.some(({ alarm }) => alarm === 'NOSPACE') ? [{ kind: 'defragment', endpoints } as const] : []),
+    ...(alarms.some(({ alarm }) => alarm === 'NOSPACE')
+      ? [{ kind: 'defragment', endpoints, ...defined({ liveBytes }) } as const]
+      : []),
     // Of members that there are no more: nobody else would take them back.
     ...(alarms.length > 0 ? [{ kind: 'disarm', all: true } as const] : []),
     { kind: 'write' },

@@ -6,7 +6,6 @@ import { shell } from '../../core/shell.ts';
 import { unreadableBy } from '../../core/snapshot/decryptable.ts';
 import { openOperation, combineRefusals, unableToFence, foundInTheWay, unknownVersion } from '../operation/refusals.ts';
 import { hostAndPort } from '../../core/url.ts';
-import { formatSize } from '../report/units.ts';
 import type { Part } from './left-out.ts';
 import { readyNode, type ReadyNode } from './ready-node.ts';
 import type { SnapshotFacts } from '../snapshot/snapshot-facts.ts';
@@ -21,9 +20,6 @@ export interface RestoreLook {
   /** The cluster whose snapshot this is said to be, where it is meant to be another's. */
   readonly differentCluster: string | undefined;
 }
-
-/** What etcd's preallocated write-ahead logs and its tool take beside the database. */
-const besideDatabaseBytes = 256 * 1024 ** 2;
 
 /** @throws {Failure} exit code 5: the one reason, or all of them. */
 export function readyNodes(looked: RestoreLook): ReadyNode[] {
@@ -40,7 +36,6 @@ export function readyNodes(looked: RestoreLook): ReadyNode[] {
     ...authenticationRefusals(snapshot),
     ...versionRefusals(nodes, snapshot),
     ...addressRefusals(nodes),
-    ...nodes.flatMap((node) => spaceRefusals(node, snapshot)),
     // Who is merely silent is named as that.
     ...(unreached.length === 0 ? memberRefusals(surveys, part) : []),
     ...surveys.flatMap((survey) => encryptionRefusals(survey, snapshot)),
@@ -233,28 +228,4 @@ function encryptionRefusals({ node, encryption }: NodeSurvey, snapshot: Snapshot
           : `add these keys to ${encryption.file} on the node`,
     }),
   ];
-}
-
-/** Beside the old data, which stays: the new; in the agent's folder: what is sent, and what is saved before. */
-export function bytesFor({ usedBytes }: ReadyNode['places'], { sizeBytes }: Pick<SnapshotFacts, 'sizeBytes'>) {
-  return { dataBytes: sizeBytes + besideDatabaseBytes, stateBytes: sizeBytes + usedBytes };
-}
-
-function spaceRefusals({ name, places }: ReadyNode, snapshot: SnapshotFacts): Failure[] {
-  const { freeBytes, stateFreeBytes, oneFileSystem, dataDir } = places;
-  const { dataBytes: data, stateBytes: state } = bytesFor(places, snapshot);
-  const lacks = (where: string, wanted: number, free: number) =>
-    wanted <= free
-      ? []
-      : [
-          refusal({
-            reason: 'no-room',
-            node: name,
-            what: `not enough space for the restore on the file system of ${where}`,
-            why: `it needs ${formatSize(wanted)}, but only ${formatSize(free)} is free`,
-            next: 'kubectl etcd kept list shows what earlier operations keep',
-          }),
-        ];
-  if (oneFileSystem) return lacks(dataDir, data + state, freeBytes);
-  return [...lacks(dataDir, data, freeBytes), ...lacks("the agent's state", state, stateFreeBytes)];
 }

@@ -1,6 +1,7 @@
 import { stat } from 'node:fs/promises';
 import { exitCode, Failure } from '../../core/failure.ts';
 import { shell } from '../../core/shell.ts';
+import { readLiveBytes } from '../../core/snapshot/live-bytes.ts';
 import { readManifest, type SnapshotManifest } from '../../core/snapshot/manifest.ts';
 import { readKey, readKeys, readValue } from '../../core/snapshot/keyspace.ts';
 import { decodeObject } from '../../core/snapshot/kubernetes/object.ts';
@@ -22,6 +23,8 @@ export interface SnapshotFacts {
   readonly withoutChecksum: boolean;
   readonly revision: number;
   readonly liveKeys: number;
+  /** Measured only under a NOSPACE alarm, where the restore defragments. */
+  readonly liveBytes?: number;
   /** `3.5`, or with a patch where that is known; undefined where nothing says it. */
   readonly etcdVersion: string | undefined;
   readonly alarms: SnapshotStatus['summary']['alarms'];
@@ -73,6 +76,7 @@ export async function readSnapshotFacts(
   const { summary, liveKeys } = await readStatus(source, { signal, onProgress });
   const database = await openDatabase(source);
   const encryption = await readStoredEncryption(source, { signal });
+  const isOverQuota = summary.alarms.some(({ alarm }) => alarm === 'NOSPACE');
   return {
     file: title,
     sizeBytes: verdict.sizeBytes,
@@ -81,6 +85,7 @@ export async function readSnapshotFacts(
     revision: summary.revision,
     etcdVersion: summary.storageVersion ?? summary.clusterVersion ?? manifest?.etcdVersion,
     alarms: summary.alarms,
+    ...(isOverQuota ? { liveBytes: await readLiveBytes(source, signal) } : {}),
     authEnabled: summary.authEnabled,
     ...{ liveKeys, encryption, manifest },
     clusterUid: await kubeSystemUid(database),

@@ -139,14 +139,15 @@ export class Agent {
     return other.program.isAlive && this.#world.isConnected(this.node, other.node);
   }
 
-  readonly #fromPeer: FromPeer = (node, path, _signal, method = 'GET') => this.#askPeer(node, path, method);
+  readonly #fromPeer: FromPeer = (node, target, _signal, method = 'GET', body) =>
+    this.#askPeer(node, { target, method, body });
 
-  async *#askPeer(node: string, target: string, method: string): AsyncGenerator<Buffer, void, undefined> {
+  async *#askPeer(node: string, request: Omit<Request, 'caller'>): AsyncGenerator<Buffer, void, undefined> {
     const other = this.#world.agents.get(node);
     if (other === undefined || !this.#reaches(other))
       throw new Failure({ reason: 'agent-unreachable', what: 'the agent does not answer', node });
     const caller = { by: 'network', role: 'agent', name: this.node, serial: '0', expiresAtMs: Infinity } as const;
-    yield* bytesOf(await other.answer({ method, target, caller, body: undefined }));
+    yield* bytesOf(await other.answer({ ...request, caller }));
   }
 }
 

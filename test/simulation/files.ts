@@ -173,6 +173,9 @@ export class Files {
     }),
     cp: outside((from: string, to: string) => this.#copy(from, to)),
     statfs: outside(() => ({ blocks: 1_000_000, bavail: 900_000, bsize: 4096 })),
+    access: outside((path: string) => {
+      if (this.find(path) === undefined) throw problem('ENOENT', path);
+    }),
     readlink: outside((path: string): never => {
       throw problem(this.find(path) === undefined ? 'ENOENT' : 'EINVAL', path);
     }),

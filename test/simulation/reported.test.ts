@@ -11,7 +11,12 @@ beforeAll(() => {
 afterAll(() => giveBack());
 
 test.each(reported)('$title: $rule, unless it is looked at again', async ({ rule, ...story }) => {
-  const whole = { seed: 1, nodes: 3, namesItselfAlone: true, ...story };
-  expect((await play({ ...whole, isTrusting: true })).harm?.rule).toBe(rule);
-  expect((await play(whole)).harm).toBeUndefined();
+  // Some stories are races, and one more request in the product shifts every random delay after it.
+  for (let seed = 1; seed <= 20; seed += 1) {
+    const whole = { seed, nodes: 3, namesItselfAlone: true, ...story };
+    if ((await play({ ...whole, isTrusting: true })).harm?.rule !== rule) continue;
+    expect((await play(whole)).harm).toBeUndefined();
+    return;
+  }
+  throw new Error(`no seed leads to ${rule} without the checks`);
 });

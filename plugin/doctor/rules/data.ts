@@ -1,4 +1,5 @@
 /** What the members hold: alarms, quota, room. */
+import { describeLeftover, removeLeftover } from '../../../core/examination/defrag-leftovers.ts';
 import { alarmsIn } from '../../../core/protocol/alarm-text.ts';
 import { shell } from '../../../core/shell.ts';
 import { appliedTwice } from '../applied-twice.ts';
@@ -139,5 +140,19 @@ export const diskNearlyFull: Rule = (observation) =>
         `on ${name}: ${shell`df -h ${disk.dataDir}`}; du -xsh /var/lib/* /var/log | sort -h`,
         'kubectl etcd kept list shows what operations have left there',
       ],
+    };
+  });
+
+export const defragLeftovers: Rule = (observation) =>
+  examined(observation).flatMap(({ name, examination: { disk } }: ExaminedNode): Findings => {
+    const leftovers = disk?.leftovers ?? [];
+    if (leftovers.length === 0) return [];
+    return {
+      severity: 'warning',
+      rule: 'defrag-leftover',
+      what: `a defragmentation on ${name} did not finish, and its copy still takes up disk space`,
+      where: [name],
+      evidence: leftovers.map(describeLeftover),
+      commands: leftovers.map((each) => removeLeftover(each, name)),
     };
   });

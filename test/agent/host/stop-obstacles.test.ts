@@ -3,7 +3,7 @@ import { expect, test } from '@jest/globals';
 import { readdir } from 'node:fs/promises';
 import { join } from 'node:path';
 import { findStopObstacles } from '../../../agent/host/stop-obstacles.ts';
-import { findFullDisks, spaceProblem } from '../../../agent/host/full-disks.ts';
+import { findFullDisks } from '../../../agent/host/full-disks.ts';
 import { HostRoot } from '../../../agent/host/root.ts';
 import { Failure } from '../../../core/failure.ts';
 import type { Workload } from '../../../core/operation/workload.ts';
@@ -67,13 +67,7 @@ test.each<[what: string, shown: string | Failure, reasons: string[]]>([
 test('a full file system is said once; /proc has no room for anything', async () => {
   const parts = { root: new HostRoot('/'), node: 'n1', stateDirectory: '/proc' };
   expect(await findFullDisks({ dataDir: '/proc/fs' }, parts)).toMatchObject([
-    { reason: 'no-room', why: /^0 MiB free/ },
+    { reason: 'no-room', why: /only 0 B is free/ },
   ]);
   expect(await findFullDisks({ dataDir: '/not/there' }, { ...parts, stateDirectory: '/not/there' })).toEqual([]);
-});
-
-test('files run out as bytes do', () => {
-  const mib = 1024 ** 2;
-  expect(spaceProblem({ bytes: 200 * mib, files: 3 }, 128 * mib)).toBe('it can only hold 3 more files');
-  expect(spaceProblem({ bytes: 200 * mib, files: Infinity }, 128 * mib)).toBeUndefined();
 });

@@ -69,7 +69,6 @@ describe('a node is brought back', () => {
     ['it is the second of two that is well', { nodes: 2, standings: { cp1: 'down' } }, 'no-quorum'],
     ['its agent is silent', { standings: { cp3: 'off' } }, 'node-not-reached'],
     ['a learner is there', { more: [memberOf('cp4', 'unstarted')] }, 'learner-left'],
-    ['there is no room', { surveys: { cp3: { places: placesWith(1024 ** 2) } } }, 'no-room'],
     ['something is going on', { surveys: { cp2: { openOperation: 'r-23456' } } }, 'operation-open'],
     [
       'its certificate has expired',

@@ -257,10 +257,8 @@ describe('one cluster, never two', () => {
 });
 
 describe('what would go wrong later', () => {
-  const places = surveyOf('cp1').places;
   test.each<[string, Partial<NodeSurvey>, string]>([
     ['an operation is open', { openOperation: 'r-2345' }, 'operation-open'],
-    ['no room for a copy', { places: { ...places, freeBytes: 1000 } as NonNullable<typeof places> }, 'no-room'],
     [
       'etcd itself is not at hand',
       { noEtcdProgram: { reason: 'no-etcd-program', what: 'gone', next: 'mend it', exit: 1 } },

@@ -6,7 +6,6 @@ import { readyNodes } from '../../../plugin/restore/refusals.ts';
 import type { RestoreLook } from '../../../plugin/restore/refusals.ts';
 import { manifestOf, prod, snapshotWith, surveyOf, test7, without } from './facts.ts';
 
-const gib = 1024 ** 3;
 const cp = (number: number, more: Partial<NodeSurvey> = {}) => surveyOf(`cp${number}`, more);
 const all = [cp(1), cp(2), cp(3)];
 
@@ -52,12 +51,6 @@ describe('nodes that are fenced', () => {
     expect(refusalOf(look({ surveys: [cp(1), ...fenced] })).message).toMatch(/it is fenced by r-2345/);
   });
 });
-
-function placesWith(more: Partial<NonNullable<NodeSurvey['places']>>): Pick<NodeSurvey, 'places'> {
-  const { places } = surveyOf('cp1');
-  if (places === undefined) throw new Error('no places');
-  return { places: { ...places, ...more } };
-}
 
 function onLocalhost(survey: NodeSurvey): NodeSurvey {
   if (survey.etcd === undefined) throw new Error('no etcd');
@@ -159,18 +152,6 @@ describe('each reason by itself', () => {
       /written by etcd 3\.6, but 3\.5 runs here/,
     ],
     [
-      'no-room',
-      'a full disk',
-      { surveys: [cp(1), cp(2), cp(3, placesWith({ freeBytes: gib }))] },
-      /^cp3: not enough space/,
-    ],
-    [
-      'no-room',
-      'a full disk of the agent alone',
-      { surveys: [cp(1), cp(2), cp(3, placesWith({ oneFileSystem: false, stateFreeBytes: gib }))] },
-      /^cp3: .*the agent's state/,
-    ],
-    [
       'node-fenced',
       'a node that was left out of an earlier restore',
       {
@@ -236,8 +217,8 @@ test('all of them together, by the first one’s name, each once, and what to do
       snapshot: snapshotWith({ clusterUid: test7.uid, manifest: manifestOf(test7) }),
       surveys: [
         cp(1, { obstacles: [expired] }),
-        cp(2, placesWith({ freeBytes: 1 })),
-        cp(3, placesWith({ freeBytes: 1 })),
+        cp(2, { openOperation: 'r-open' }),
+        cp(3, { openOperation: 'r-open' }),
       ],
     }),
   );
@@ -245,9 +226,9 @@ test('all of them together, by the first one’s name, each once, and what to do
     ...{ reason: 'certificate-expired', exit: 5 },
     what: 'the restore cannot start, for 4 reasons; nothing was touched',
   });
-  for (const node of ['cp1: the certificate', 'cp2: not enough space', 'cp3: not enough space', 'another cluster'])
+  for (const node of ['cp1: the certificate', 'cp2: operation r-open', 'cp3: operation r-open', 'another cluster'])
     expect(refused.why?.split(node)).toHaveLength(2);
-  expect(refused.next?.match(/kubectl etcd kept list/g)).toHaveLength(1);
+  expect(refused.next?.match(/kubectl etcd operation show/g)).toHaveLength(1);
   expect(refused.next).toContain('--different-cluster test7');
 });
 
@@ -355,33 +336,5 @@ describe('versions', () => {
 
   test('patches may differ', () => {
     expect(readyNodes(look({ surveys: [cp(1), cp(2, { etcdVersion: '3.5.9' }), cp(3)] }))).toHaveLength(3);
-  });
-});
-
-describe('room', () => {
-  const mib = 1024 ** 2;
-  /** For a snapshot of 1 GiB over data of 1 GiB. */
-  test.each<[what: string, places: Partial<NonNullable<NodeSurvey['places']>>, fits: boolean]>([
-    [
-      'one file system: the new, what was sent, what is saved, and etcd’s logs',
-      { freeBytes: 3 * gib + 256 * mib },
-      true,
-    ],
-    ['a byte less', { freeBytes: 3 * gib + 256 * mib - 1 }, false],
-    ['two: the data on its own', { oneFileSystem: false, freeBytes: gib + 256 * mib, stateFreeBytes: 2 * gib }, true],
-    [
-      'two: a byte less for the data',
-      { oneFileSystem: false, freeBytes: gib + 256 * mib - 1, stateFreeBytes: 2 * gib },
-      false,
-    ],
-    [
-      'two: a byte less for the agent',
-      { oneFileSystem: false, freeBytes: gib + 256 * mib, stateFreeBytes: 2 * gib - 1 },
-      false,
-    ],
-  ])('%s', (_what, places, fits) => {
-    const looked = look({ surveys: [cp(1, placesWith(places)), cp(2), cp(3)] });
-    if (fits) expect(readyNodes(looked)).toHaveLength(3);
-    else expect(refusalOf(looked)).toMatchObject({ reason: 'no-room', node: 'cp1' });
   });
 });

@@ -1,0 +1,21 @@
+import { posix } from 'node:path';
+import type { DefragLeftover } from '../../core/examination/defrag-leftovers.ts';
+import { sizeOf } from './durable.ts';
+import { lockHolder } from './lock-holder.ts';
+import type { HostRoot } from './root.ts';
+
+/** The copies that etcd writes while it defragments, and leaves behind if that fails. */
+export async function findDefragCopies(dataDir: string, root: HostRoot): Promise<DefragLeftover[]> {
+  const folder = posix.join(dataDir, 'member/snap');
+  const names = (await root.namesIn(folder).catch(() => undefined)) ?? [];
+  const files = names.filter((name) => name.startsWith('db.tmp')).map((name) => posix.join(folder, name));
+  return await Promise.all(files.map(async (file) => ({ file, sizeBytes: await sizeOf(await root.here(file)) })));
+}
+
+/** The same without a copy that etcd has locked, as it may still be writing that. */
+export async function findDefragLeftovers(dataDir: string, root: HostRoot): Promise<DefragLeftover[]> {
+  const leftovers: DefragLeftover[] = [];
+  for (const copy of await findDefragCopies(dataDir, root))
+    if ((await lockHolder(await root.here(copy.file), root).catch(() => undefined)) === undefined) leftovers.push(copy);
+  return leftovers;
+}

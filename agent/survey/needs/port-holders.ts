@@ -1,0 +1,64 @@
+/** Who listens on a TCP port in this agent's network, from /proc (proc_net(5)). Nothing is bound or connected, so a starting etcd is not disturbed. */
+import { readdir, readFile, readlink } from 'node:fs/promises';
+import { SocketAddress } from 'node:net';
+import { endianness } from 'node:os';
+
+const listening = '0A';
+
+/** The processes that would keep etcd from listening there. A process that we may not look at is left out. */
+export async function findListeningProcesses(address: string, port: number): Promise<number[]> {
+  const tables = await Promise.all(
+    ['tcp', 'tcp6'].map((name) => readFile(`/proc/self/net/${name}`, 'utf8').catch(() => '')),
+  );
+  const wanted = new Set(conflictingSockets(tables.join('\n'), address, port).map((inode) => `socket:[${inode}]`));
+  const found: number[] = [];
+  for (const pid of wanted.size === 0 ? [] : await likelyHoldersFirst()) {
+    const descriptors = await readdir(`/proc/${pid}/fd`).catch(() => []);
+    const targets = await Promise.all(descriptors.map((fd) => readlink(`/proc/${pid}/fd/${fd}`).catch(() => '')));
+    if (targets.filter((target) => wanted.delete(target)).length > 0) found.push(pid);
+    if (wanted.size === 0) break;
+  }
+  return found;
+}
+
+/** The holder is nearly always an etcd, and listing the files of all processes takes seconds on a busy node. */
+async function likelyHoldersFirst(): Promise<number[]> {
+  const pids = (await readdir('/proc')).filter((name) => /^\d+$/.test(name)).map(Number);
+  const etcds: number[] = [];
+  for (const pid of pids)
+    if ((await readFile(`/proc/${pid}/comm`, 'utf8').catch(() => '')).startsWith('etcd')) etcds.push(pid);
+  return [...new Set([...etcds, ...pids])];
+}
+
+/** The inodes of the listening sockets that certainly conflict. @param table the lines of /proc/net/tcp and tcp6. */
+export function conflictingSockets(table: string, address: string, port: number): string[] {
+  return table.split('\n').flatMap((line) => {
+    const [, local = '', , state, , , , , , inode = ''] = line.trim().split(/\s+/);
+    const [hex = '', hexPort = ''] = local.split(':');
+    if (state !== listening || parseInt(hexPort, 16) !== port) return [];
+    return conflicts(addressFrom(hex), address) ? [inode] : [];
+  });
+}
+
+/** Go listens on both families for either wildcard. Whether another's `::` covers IPv4 is not shown; it does unless it sets IPV6_V6ONLY. */
+function conflicts(held: string, wanted: string): boolean {
+  if (held === wanted || wanted === '0.0.0.0' || wanted === '::' || held === '::') return true;
+  return held === '0.0.0.0' && !wanted.includes(':');
+}
+
+/** The kernel prints each 32-bit word in the machine's byte order. */
+function addressFrom(hex: string): string {
+  const bytes = Buffer.from(hex, 'hex');
+  if (endianness() === 'LE') bytes.swap32();
+  if (bytes.length === 4) return bytes.join('.');
+  const groups = bytes.toString('hex').match(/.{4}/g) ?? [];
+  return new SocketAddress({ address: groups.join(':'), family: 'ipv6' }).address.replace(/^::ffff:(?=.*\.)/, '');
+}
+
+/** Whether the process is one of these, or was started by one, for example by a wrapper script. */
+export async function isDescendantOf(pid: number, ancestors: readonly number[]): Promise<boolean> {
+  if (ancestors.includes(pid)) return true;
+  const status = await readFile(`/proc/${pid}/status`, 'utf8').catch(() => '');
+  const parent = Number(/^PPid:\s+(\d+)/m.exec(status)?.[1] ?? 0);
+  return parent > 1 && (await isDescendantOf(parent, ancestors));
+}

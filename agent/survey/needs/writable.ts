@@ -1,0 +1,49 @@
+/** Asks the kernel whether a write would be allowed, without writing. access(2) knows about read-only mounts and the immutable flag. */
+import { access, constants } from 'node:fs/promises';
+import { posix } from 'node:path';
+import { refusal, systemCode, type Failure } from '../../../core/failure.ts';
+import { shell } from '../../../core/shell.ts';
+import type { CheckedNode } from './node.ts';
+
+type On = Pick<CheckedNode, 'root' | 'node' | 'stateDirectory'>;
+
+/** @param folder undefined for the agent's state directory. */
+export async function checkWritable(folder: string | undefined, on: On): Promise<Failure[]> {
+  const { root, node, stateDirectory } = on;
+  const code = await denial(folder === undefined ? stateDirectory : await root.here(folder));
+  if (code === 'ENOENT' && folder !== undefined && folder !== '/') return checkWritable(posix.dirname(folder), on);
+  return notWritable(folder ?? stateDirectory, code, node);
+}
+
+/** Steps follow symbolic links, so the target's folder is the one that changes. */
+export async function checkReplaceable(file: string, on: On): Promise<Failure[]> {
+  const real = await on.root.canonical(file);
+  const ofFolder = await checkWritable(posix.dirname(real), on);
+  if (ofFolder.length > 0) return ofFolder;
+  const code = await denial(await on.root.here(real));
+  // A file's own mode does not prevent a rename.
+  return code === 'EACCES' ? [] : notWritable(real, code, on.node);
+}
+
+async function denial(path: string): Promise<string | undefined> {
+  return await access(path, constants.W_OK).then(() => undefined, systemCode);
+}
+
+function notWritable(path: string, code: string | undefined, node: string): Failure[] {
+  const refused = (why: string, next: string) => [
+    refusal({ reason: 'not-writable', what: `cannot write to ${path}`, node, why, next: `on ${node}: ${next}` }),
+  ];
+  switch (code) {
+    case 'EROFS':
+      return refused(
+        'its file system is mounted read-only',
+        `${shell`findmnt -T ${path}`} shows the mount; check dmesg for disk errors before you remount it`,
+      );
+    case 'EPERM':
+      return refused('it is marked immutable', shell`chattr -i ${path}`);
+    case 'EACCES':
+      return refused('the agent has no permission', shell`ls -ldZ ${path}`);
+    default:
+      return [];
+  }
+}

@@ -1,0 +1,196 @@
+/** What each kind of step needs on a node. Pure. The same table is explained in agent/steps/DESIGN.md. */
+import { posix } from 'node:path';
+import { defined } from '../defined.ts';
+import type { Need, NeedsRequest, NextEtcd } from './needs.ts';
+import type { DataPlaces } from './places.ts';
+import { allSteps, type PlacedStep, type Plan } from './plan.ts';
+import type { Step, StepKind, StepOf } from './steps.ts';
+import type { Workload } from './workload.ts';
+
+const mib = 1024 ** 2;
+/** etcd preallocates the current and the next file of its write-ahead log. */
+const logBytes = 128 * mib;
+/** For the database to grow while the operation runs. */
+const growthBytes = 128 * mib;
+/** What new data takes in addition to its database. */
+export const besideDatabaseBytes = logBytes + growthBytes;
+const journalBytes = mib / 4;
+
+const purposes: Readonly<Record<Plan['kind'], string>> = {
+  restore: 'the restore',
+  recover: 'the recovery',
+  rejoin: 'the new member',
+  replace: 'the new member',
+  'member-add': 'the new member',
+  'member-remove': 'the removal',
+  'certs-renew': 'the renewal',
+  defrag: 'the defragmentation',
+};
+
+/** What to ask the agent of `node`. @param pending the steps that are still to be done, on all nodes. */
+export function needsRequestFor(
+  plan: Plan,
+  node: string,
+  pending: readonly PlacedStep[] = allSteps(plan),
+): NeedsRequest {
+  const on = (steps: readonly PlacedStep[]) =>
+    steps.filter((each) => each.node === node || affectsAllMembers(each.does)).map(({ does }) => does);
+  const around = { planned: on(allSteps(plan)), pending: on(pending) };
+  const needs: Need[] = [
+    { need: 'writable' },
+    { need: 'space', bytes: journalBytes },
+    ...around.pending.flatMap((step) => needsOfStep(step, around)),
+  ];
+  // Space adds up; anything else is checked once.
+  const distinct = new Map(needs.map((each, at) => [each.need === 'space' ? at : JSON.stringify(each), each]));
+  return { purpose: purposes[plan.kind], ...defined({ etcd: plan.etcd }), needs: [...distinct.values()] };
+}
+
+/** These run on one node, but make other members write to their disks. */
+function affectsAllMembers({ kind }: Step): boolean {
+  return kind === 'compact' || kind === 'defragment';
+}
+
+/** The other steps that concern the same node. */
+interface Around {
+  readonly planned: readonly Step[];
+  readonly pending: readonly Step[];
+}
+
+const nothing = () => [];
+
+const table: { readonly [Kind in StepKind]: (step: StepOf<Kind>, around: Around) => Need[] } = {
+  receive: ({ sizeBytes }) => [{ need: 'space', bytes: sizeBytes }],
+  safeguard: ({ places }) => [{ need: 'space', bytes: 0, copyOf: memberIn(places) }],
+  build: ({ places }, { planned }) => [...newData(places, snapshotBytes(planned)), { need: 'memory' }],
+  'force-new-cluster': forceNewCluster,
+  rehearse: ({ places }) => writableData(places),
+  stop: ({ workloads }) => workloads.flatMap(movable),
+  exchange: ({ places }) => writableData(places),
+  'set-aside': ({ places }) => writableData(places),
+  start,
+  'list-members': (step, around) => start({ ...step, kind: 'start' }, around),
+  'catch-up': ({ places, sizeBytes }) => newData(places, sizeBytes),
+  compact: () => [{ need: 'space-to-compact' }],
+  defragment,
+  'draft-configuration': ({ workload }) => movable(workload),
+  'issue-certificates': ({ pairs }) => pairs.flatMap(newPair),
+  'exchange-certificates': ({ pairs }) => pairs.flatMap(replaceablePair),
+  'fetch-authority': ({ authorities }) => authorities.flatMap(newPair),
+  // These talk to etcd, an API server or systemd, or write a few bytes into the agent's state.
+  fence: nothing,
+  'lift-fence': nothing,
+  'member-remove': nothing,
+  'member-add': nothing,
+  'member-promote': nothing,
+  check: nothing,
+  disarm: nothing,
+  write: nothing,
+  canary: nothing,
+  settle: nothing,
+  'record-cluster': nothing,
+  'restart-kubelet': nothing,
+  'update-records': nothing,
+};
+
+function needsOfStep<Kind extends StepKind>(step: StepOf<Kind> & { readonly kind: Kind }, around: Around): Need[] {
+  return table[step.kind](step, around);
+}
+
+function find<Kind extends StepKind>(steps: readonly Step[], kind: Kind): StepOf<Kind> | undefined {
+  return steps.find((step): step is StepOf<Kind> => step.kind === kind);
+}
+
+function snapshotBytes(planned: readonly Step[]): number {
+  return find(planned, 'receive')?.sizeBytes ?? 0;
+}
+
+function memberIn({ dataDir }: DataPlaces): string {
+  return posix.join(dataDir, 'member');
+}
+
+/** The old data stays on the disk, so none of its space is reused. */
+function newData({ dataDir, walDir = dataDir }: DataPlaces, databaseBytes: number): Need[] {
+  return [
+    { need: 'space', folder: dataDir, bytes: databaseBytes + growthBytes },
+    { need: 'space', folder: walDir, bytes: logBytes },
+  ];
+}
+
+function forceNewCluster({ places, raised }: StepOf<'force-new-cluster'>): Need[] {
+  const { dataDir, walDir } = places;
+  const copy = (folder: string, copyOf: string): Need => ({ need: 'space', folder, bytes: 0, copyOf });
+  return [
+    ...newData(places, 0),
+    copy(dataDir, memberIn(places)),
+    ...(walDir === undefined ? [] : [copy(walDir, walDir)]),
+    // Raising the revision builds a second database from the copy.
+    ...(raised === undefined ? [] : [copy(dataDir, posix.join(memberIn(places), 'snap/db'))]),
+  ];
+}
+
+function writableData({ dataDir, walDir, besideData, besideWal }: DataPlaces): Need[] {
+  const folders = [dataDir, walDir, besideData, besideWal].filter((folder) => folder !== undefined);
+  return folders.map((folder) => ({ need: 'writable', folder }));
+}
+
+/** A manifest is renamed out of the kubelet's folder and back. */
+function movable(workload: Workload): Need[] {
+  if (workload.by !== 'static-pod') return [];
+  return [workload.file, workload.aside].map((file) => ({ need: 'replaceable', file }));
+}
+
+function start({ workloads, etcdFlags, etcdServers }: StepOf<'start'>, around: Around): Need[] {
+  return workloads.flatMap((workload): Need[] => {
+    const isEtcd = workload.component === 'etcd';
+    const isEdited = isEtcd ? etcdFlags !== undefined : etcdServers !== undefined;
+    const edited = isEdited && workload.by !== 'process' ? workload.configuration : undefined;
+    const draft = find(around.planned, 'draft-configuration')?.text;
+    return [
+      ...movable(workload),
+      ...(edited === undefined ? [] : [{ need: 'replaceable', file: edited.file } as const]),
+      ...(isEtcd ? startEtcd({ workload, ...defined({ draft }) }, around.planned) : []),
+    ];
+  });
+}
+
+function startEtcd(etcd: NextEtcd, planned: readonly Step[]): Need[] {
+  const database = databaseAfter(planned);
+  return [
+    { need: 'listeners', etcd },
+    { need: 'space-to-start', etcd },
+    { need: 'ownership', etcd, data: find(planned, 'set-aside') === undefined ? 'existing' : 'empty' },
+    ...(database === undefined ? [] : [{ need: 'quota', etcd, database } as const]),
+  ];
+}
+
+/** The database that etcd must accept a write on; undefined where the operation leaves the data as it is. */
+function databaseAfter(planned: readonly Step[]) {
+  if (find(planned, 'force-new-cluster') !== undefined) return 'own';
+  const joining = find(planned, 'catch-up');
+  if (joining !== undefined) return { url: joining.ahead.url };
+  if (find(planned, 'build') === undefined) return undefined;
+  const shrinking = find(planned, 'defragment');
+  return { bytes: shrinking === undefined ? snapshotBytes(planned) : (shrinking.liveBytes ?? 0) };
+}
+
+function defragment({ endpoints, liveBytes = 0 }: StepOf<'defragment'>, { pending }: Around): Need[] {
+  // In a restore, the database to be defragmented is not on the node yet.
+  const folder = find(pending, 'exchange')?.places.dataDir;
+  if (folder !== undefined) return [{ need: 'space', folder, bytes: liveBytes }];
+  const compactsFirst = find(pending, 'compact') !== undefined;
+  return [{ need: 'space-to-defragment', members: endpoints.map(({ name }) => name), compactsFirst }];
+}
+
+interface Pair {
+  readonly certFile: string;
+  readonly keyFile: string;
+}
+
+function replaceablePair({ certFile, keyFile }: Pair): Need[] {
+  return [certFile, keyFile].map((file) => ({ need: 'replaceable', file }));
+}
+
+function newPair(pair: Pair): Need[] {
+  return [...replaceablePair(pair), { need: 'space', folder: posix.dirname(pair.certFile), bytes: mib / 16 }];
+}

@@ -1,0 +1,92 @@
+/** What must be true of a node for steps to work there. Plans don't store needs: they follow from the steps (needs-of.ts), and the node's agent checks them. */
+import * as v from 'valibot';
+import { failureRecord } from '../protocol/messages.ts';
+import { count, path, shortText } from '../protocol/values.ts';
+import { configurationText } from './steps.ts';
+import { workload } from './workload.ts';
+
+/** The etcd that will be started, with its configuration if the operation has yet to write that. */
+const nextEtcd = v.object({ workload, draft: v.optional(configurationText) });
+export type NextEtcd = v.InferOutput<typeof nextEtcd>;
+
+/** Needs on the same file system add up. */
+const space = v.object({
+  need: v.literal('space'),
+  /** Absent for the agent's state directory. */
+  folder: v.optional(path),
+  bytes: count,
+  /** A file or folder whose present size is needed on top. */
+  copyOf: v.optional(path),
+});
+
+/** Room for the copy that etcd writes when it defragments. Applies only to a node that runs one of these members. */
+const spaceToDefragment = v.object({
+  need: v.literal('space-to-defragment'),
+  members: v.array(v.string()),
+  /** History is removed first, so only live data is copied. */
+  compactsFirst: v.boolean(),
+});
+
+/** bbolt never overwrites a page, so even deleting needs free pages in the file, or room for the file to grow. */
+const spaceToCompact = v.object({ need: v.literal('space-to-compact') });
+
+/** Room for etcd's next log file, and for what the kubelet and the runtime write when they start a pod. */
+const spaceToStart = v.object({ need: v.literal('space-to-start'), etcd: nextEtcd });
+
+/** Files can be created in this folder, or in its nearest parent that exists. Absent for the agent's state directory. */
+const writable = v.object({ need: v.literal('writable'), folder: v.optional(path) });
+
+/** This file can be renamed, replaced or created. */
+const replaceable = v.object({ need: v.literal('replaceable'), file: path });
+
+/** Enough memory to run one more of etcd's programs beside what is running. */
+const memory = v.object({ need: v.literal('memory') });
+
+/** The node has the addresses that etcd listens on, and nothing else holds its ports. */
+const listeners = v.object({ need: v.literal('listeners'), etcd: nextEtcd });
+
+/** etcd's user can use its data. `existing`: the files in `member`, or new ones with the same owner. `empty`: etcd creates `member` itself. */
+const ownership = v.object({ need: v.literal('ownership'), etcd: nextEtcd, data: v.picklist(['existing', 'empty']) });
+
+/** etcd's quota is above the database that it will hold: one of this size, the node's own, or a copy of the member at this URL. */
+const quota = v.object({
+  need: v.literal('quota'),
+  etcd: nextEtcd,
+  database: v.union([v.object({ bytes: count }), v.literal('own'), v.object({ url: v.string() })]),
+});
+
+export const need = v.variant('need', [
+  space,
+  spaceToDefragment,
+  spaceToCompact,
+  spaceToStart,
+  writable,
+  replaceable,
+  memory,
+  listeners,
+  ownership,
+  quota,
+]);
+export type Need = v.InferOutput<typeof need>;
+export type NeedOf<Name extends Need['need']> = Extract<Need, { need: Name }>;
+
+/** POST with a needsRequest: a needsReply. Changes nothing. */
+export const needsPath = '/v1/needs';
+
+export const needsRequest = v.object({
+  /** For messages: `the restore`. */
+  purpose: shortText,
+  /** As in a plan. */
+  etcd: v.optional(shortText),
+  /** A need that this version doesn't know is decoded as undefined. */
+  needs: v.pipe(v.array(v.fallback(v.optional(need), undefined)), v.maxLength(1000)),
+});
+export type NeedsRequest = v.InferOutput<typeof needsRequest>;
+
+export const needsReply = v.object({
+  /** Only what would certainly fail. */
+  unmet: v.array(failureRecord),
+  /** What may be a problem, or could not be checked. */
+  warnings: v.array(v.string()),
+});
+export type NeedsReply = v.InferOutput<typeof needsReply>;

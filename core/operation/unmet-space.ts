@@ -1,0 +1,50 @@
+/** Adds up what is needed on each file system, and compares it with what is free. Pure. */
+import { refusal, type Failure } from '../failure.ts';
+import { whyNoRoom, type Room } from '../files/room.ts';
+import { shell } from '../shell.ts';
+
+/** One need for space, measured on its node. */
+export interface SpaceUse {
+  /** Undefined for the agent's state directory. */
+  readonly folder: string | undefined;
+  readonly bytes: number;
+  readonly disk: Room & { readonly device: number };
+  /** More for the error: why this space is needed, and how to get it. */
+  readonly explain?: { readonly why: string; readonly next?: string | undefined };
+}
+
+/** No single need creates more files and folders than this. */
+const inodesEach = 10;
+
+/** One `no-room` refusal for each file system that is too small. */
+export function unmetSpace(
+  uses: readonly SpaceUse[],
+  { node, purpose }: { readonly node: string; readonly purpose: string },
+): Failure[] {
+  return [...Map.groupBy(uses, ({ disk }) => disk.device).values()].flatMap((shared) => {
+    const bytes = shared.reduce((sum, use) => sum + use.bytes, 0);
+    const why = shared[0] && whyNoRoom(shared[0].disk, { bytes, inodes: inodesEach * shared.length });
+    if (why === undefined) return [];
+    const folder = shared.find((use) => use.folder !== undefined)?.folder;
+    const explain = shared.find((use) => use.explain !== undefined)?.explain;
+    const look = folder === undefined ? '' : ` (${shell`df -h ${folder}; df -i ${folder}`})`;
+    return refusal({
+      reason: 'no-room',
+      what: `not enough space for ${purpose} on the file system of ${folder ?? "the agent's state"}`,
+      node,
+      why: [why, explain?.why].filter(Boolean).join('\n'),
+      next: [explain?.next, `free up space on ${node}${look}; kubectl etcd kept list shows old data that can go`]
+        .filter(Boolean)
+        .join('\n'),
+    });
+  });
+}
+
+/** What a defragmentation takes. @param dataBytes the pages in use, or the live data if history is removed first. */
+export function defragmentationUse(dataBytes: number): Pick<SpaceUse, 'bytes' | 'explain'> {
+  return {
+    // The member goes on writing its log meanwhile, and the new pages are left a tenth empty.
+    bytes: Math.ceil(1.1 * dataBytes) + 1024 ** 2,
+    explain: { why: 'etcd writes a new copy of its database beside the old one, and exits if the disk fills up' },
+  };
+}

@@ -1,0 +1,112 @@
+/** Law 1: asks every node whether it has what the whole operation needs, before anything is changed. */
+import { exitCode, Failure } from '../../core/failure.ts';
+import { nodeSurvey, type NodeSurvey } from '../../core/operation/messages.ts';
+import { needsRequestFor } from '../../core/operation/needs-of.ts';
+import { needsPath, needsReply, type Need, type NeedsRequest } from '../../core/operation/needs.ts';
+import { operationPath } from '../../core/operation/paths.ts';
+import type { PlacedStep, Plan } from '../../core/operation/plan.ts';
+import { defragmentationUse, unmetSpace, type SpaceUse } from '../../core/operation/unmet-space.ts';
+import { failureFrom } from '../../core/protocol/failure-record.ts';
+import type { CommandContext } from '../context.ts';
+import { askAgent, askEachNode } from '../link/ask-agents.ts';
+import type { NodeView, Reach } from '../link/reach.ts';
+import { Progress } from '../report/progress.ts';
+import { combineRefusals } from './refusals.ts';
+
+/** An agent may have to read its whole database to tell how much of it is live. */
+const checkedWithinMs = 120_000;
+
+export interface CheckedNeeds {
+  /** Refusals, each with its node. */
+  readonly unmet: readonly Failure[];
+  readonly warnings: readonly string[];
+}
+
+/** What each node of the plan needs. @param pending the steps that are still to be done; all by default. */
+export function needsOfPlan(plan: Plan, pending?: readonly PlacedStep[]): ReadonlyMap<string, NeedsRequest> {
+  return new Map(plan.nodes.map((node) => [node, needsRequestFor(plan, node, pending)]));
+}
+
+/** A node that cannot be asked gives a warning, not a refusal. */
+export async function checkNeeds(
+  reach: Reach,
+  requests: ReadonlyMap<string, NeedsRequest>,
+  signal: AbortSignal,
+): Promise<CheckedNeeds> {
+  const answers = await askEachNode(reach, signal, async (node) => {
+    const request = requests.get(node.name);
+    return request === undefined ? { unmet: [], warnings: [] } : await checkOn(reach, node, request, signal);
+  });
+  return {
+    unmet: [...answers.values()].flatMap((answer) => (answer instanceof Failure ? [] : answer.unmet)),
+    warnings: [...answers].flatMap(([node, answer]) =>
+      (answer instanceof Failure ? [`its disk and ports were not checked: ${answer.what}`] : answer.warnings).map(
+        (warning) => `${node}: ${warning}`,
+      ),
+    ),
+  };
+}
+
+/** @returns warnings. @throws {Failure} exit code 5, with every unmet need. */
+export async function requireNeeds(
+  reach: Reach,
+  requests: ReadonlyMap<string, NeedsRequest>,
+  signal: AbortSignal,
+): Promise<readonly string[]> {
+  const { unmet, warnings } = await checkNeeds(reach, requests, signal);
+  if (unmet.length > 0) throw combineRefusals('the operation cannot start', unmet);
+  return warnings;
+}
+
+/** The same before a plan is shown: prints the warnings. */
+export async function checkAndWarn(
+  reach: Reach,
+  requests: ReadonlyMap<string, NeedsRequest>,
+  { terminal, signal }: Pick<CommandContext, 'terminal' | 'signal'>,
+): Promise<void> {
+  using progress = new Progress(terminal, 'checking disks and ports');
+  const warnings = await requireNeeds(reach, requests, signal);
+  progress.end();
+  for (const warning of warnings) terminal.note(`warning: ${warning}`);
+}
+
+async function checkOn(
+  reach: Reach,
+  node: NodeView,
+  request: NeedsRequest,
+  signal: AbortSignal,
+): Promise<CheckedNeeds> {
+  const send = { method: 'POST', json: request } as const;
+  try {
+    const asked = { target: needsPath, schema: needsReply, send, withinMs: checkedWithinMs };
+    const { unmet, warnings } = await askAgent(reach, node, asked, signal);
+    return { unmet: unmet.map((record) => failureFrom({ ...record, exit: exitCode.refused }, node.name)), warnings };
+  } catch (thrown) {
+    // A survey describes only the API server's etcd.
+    if (!(thrown instanceof Failure) || thrown.reason !== 'unknown-request' || request.etcd !== undefined) throw thrown;
+    const asked = { target: operationPath.survey, schema: nodeSurvey, withinMs: checkedWithinMs };
+    return checkBySurvey(request, await askAgent(reach, node, asked, signal));
+  }
+}
+
+/** An older agent doesn't check needs, but its survey says how much space is free. Pure. */
+export function checkBySurvey({ needs, purpose }: NeedsRequest, survey: NodeSurvey): CheckedNeeds {
+  const uses = needs.flatMap((need) => (need === undefined ? [] : spaceUseOf(need, survey)));
+  return {
+    unmet: unmetSpace(uses, { node: survey.node, purpose }),
+    warnings: ['its agent is older, so only disk space was checked; kubectl etcd install updates it'],
+  };
+}
+
+function spaceUseOf(need: Need, { places, etcd, status }: NodeSurvey): SpaceUse[] {
+  if (places === undefined) return [];
+  const { dataDir, usedBytes, freeBytes, stateFreeBytes, oneFileSystem } = places;
+  const data = { freeBytes, device: 0 };
+  const state = oneFileSystem ? data : { freeBytes: stateFreeBytes, device: 1 };
+  if (need.need === 'space-to-defragment' && status !== undefined && need.members.includes(etcd?.name ?? ''))
+    // An older agent doesn't check again after the compaction, so assume that it frees nothing.
+    return [{ folder: dataDir, disk: data, ...defragmentationUse(status.dbInUseBytes) }];
+  if (need.need !== 'space' || (need.folder ?? dataDir) !== dataDir) return [];
+  const bytes = need.bytes + (need.copyOf?.endsWith('/member') === true ? usedBytes : 0);
+  return [{ folder: need.folder, bytes, disk: need.folder === undefined ? state : data }];
+}

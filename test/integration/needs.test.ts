@@ -1,0 +1,217 @@
+/** Law 1 on three real members: an operation that would fail for lack of something is refused before it changes anything. */
+import { afterAll, beforeAll, describe, expect, test } from '@jest/globals';
+import { execFileSync } from 'node:child_process';
+import { once } from 'node:events';
+import { existsSync, mkdirSync, mkdtempSync, readFileSync, rmSync, statfsSync, writeFileSync } from 'node:fs';
+import { createServer, type AddressInfo } from 'node:net';
+import { join } from 'node:path';
+import type { ProcessDescription } from '../../agent/host/process.ts';
+import { withFlags } from '../../agent/host/process.ts';
+import type { Plan } from '../../core/operation/plan.ts';
+import { reachByAccessFile } from '../../plugin/link/access-file.ts';
+import { phaseOf } from '../../plugin/operation/plan-parts.ts';
+import { close, runStep, takeUp } from '../../plugin/operation/session.ts';
+import { directoryOfEtcd } from '../lab/etcd-packages.ts';
+import { expectCode } from '../local/expect-code.ts';
+import { startLocalCluster, type LocalCluster } from '../local/local-cluster.ts';
+import { runPlugin } from '../local/run-plugin.ts';
+
+const mib = 1024 ** 2;
+const confirmed = ['--yes', '--cluster-name', 'local'];
+/** Reserved for documentation (RFC 5737), so no machine has it. It is only bound, never connected to. */
+const foreignAddress = '192.0.2.77';
+
+let work = '';
+/** The data directory of n2: a file system of its own. */
+let small = '';
+let etcdDirectory = '';
+let cluster: LocalCluster;
+let members = '';
+
+beforeAll(async () => {
+  work = mkdtempSync('/tmp/ken-');
+  small = join(work, 'c/n2/data');
+  mkdirSync(small, { recursive: true });
+  execFileSync('mount', ['-t', 'tmpfs', '-o', 'size=500m,nr_inodes=1000,mode=700', 'tmpfs', small]);
+  etcdDirectory = await directoryOfEtcd();
+  cluster = await startLocalCluster({ directory: join(work, 'c'), etcdDirectory, tls: true });
+  for (let at = 0; at < 8; at += 1) etcdctl(['put', `/registry/k${at}`], 'x'.repeat(mib));
+  members = etcdctl(['member', 'list']);
+  expectCode(await plugin('snapshot', 'save', 'saved.db'), 0);
+}, 120_000);
+
+afterAll(async () => {
+  await cluster.stop();
+  execFileSync('umount', ['--lazy', small]);
+  rmSync(work, { recursive: true, force: true });
+});
+
+function etcdctl(words: readonly string[], input = '', name = 'n1'): string {
+  const endpoint = `--endpoints=${cluster.member(name).clientUrl}`;
+  return execFileSync(join(etcdDirectory, 'etcdctl'), [endpoint, ...words], { env: {}, input, encoding: 'utf8' });
+}
+
+const plugin = (...argv: string[]) => runPlugin(argv, { environment: cluster.environment, cwd: work });
+
+async function expectRefused(argv: readonly string[], message: RegExp): Promise<void> {
+  const ran = await plugin(...argv);
+  expectCode(ran, 5);
+  expect(ran.stderr).toMatch(message);
+}
+
+/** Changes what the member would be started with next; the running one is left alone. */
+function reconfigured(name: string, flags: Readonly<Record<string, string>>): Disposable {
+  const file = join(cluster.member(name).directory, 'etcd.json');
+  const before = readFileSync(file, 'utf8');
+  const description = JSON.parse(before) as ProcessDescription;
+  const command = withFlags(description.command, new Map(Object.entries(flags)));
+  writeFileSync(file, JSON.stringify({ ...description, command }));
+  return { [Symbol.dispose]: () => writeFileSync(file, before) };
+}
+
+function filledUp(leaveBytes: number): Disposable {
+  const { bavail, bsize } = statfsSync(small);
+  execFileSync('fallocate', ['-l', String(bavail * bsize - leaveBytes), join(small, 'filler')]);
+  return { [Symbol.dispose]: () => rmSync(join(small, 'filler')) };
+}
+
+function peerPortOf(name: string): string {
+  return new RegExp(`${name}, http://127.0.0.1:(\\d+)`).exec(members)?.[1] ?? '';
+}
+
+describe('defrag', () => {
+  test('is refused with both sizes when the copy does not fit, also in a dry run', async () => {
+    using _ = filledUp(4 * mib);
+    const message = /not enough space for the defragmentation[^]*n2[^]*it needs [\d.]+ MiB, but only 4.0 MiB is free/;
+    await expectRefused(['defrag', 'n2', '--dry-run'], message);
+    await expectRefused(['defrag', 'n1', 'n2', ...confirmed], message);
+    expect((await plugin('operation', 'list')).stdout).not.toContain('defragment');
+  });
+
+  test.each(['n2', 'n1'])('is refused by the agent of %s if nobody checked before, as in a schedule', async (node) => {
+    using _ = filledUp(4 * mib);
+    const signal = AbortSignal.timeout(30_000);
+    const reach = await reachByAccessFile(cluster.accessFile, signal);
+    const endpoints = [{ name: 'n2', url: cluster.member('n2').clientUrl }];
+    const phase = phaseOf('defragment', 'n2', [{ node, does: { kind: 'defragment', endpoints } }]);
+    const plan: Plan = {
+      format: 1,
+      id: `d-from${node}`,
+      kind: 'defrag',
+      title: 'unchecked',
+      cluster: { name: 'local' },
+      createdAt: new Date().toISOString(),
+      by: 'tester',
+      nodes: ['n1', 'n2', 'n3'],
+      phases: [phase],
+    };
+    await takeUp(reach, plan, { nodes: plan.nodes, by: plan.by, signal });
+    const running = Promise.all(
+      phase.steps.map((step) =>
+        runStep({ reach, plan, step, way: 'do', onProgress: () => undefined, interrupted: signal }),
+      ),
+    ).finally(() => close(reach, plan, plan.nodes, 'abandoned', plan.by));
+    await expect(running).rejects.toMatchObject({ reason: 'no-room', node: 'n2' });
+    etcdctl(['get', 'still-serves'], '', 'n2');
+  });
+
+  test('names an unfinished copy, and so does doctor; without that copy it fits', async () => {
+    using _ = filledUp(14 * mib);
+    const leftover = join(small, 'member/snap/db.tmp.123');
+    writeFileSync(leftover, Buffer.alloc(10 * mib));
+    await expectRefused(['defrag', 'n2', '--dry-run'], new RegExp(`on n2: rm ${leftover}`));
+    expect((await plugin('doctor')).stdout).toContain(`on n2: rm ${leftover}`);
+    rmSync(leftover);
+    expectCode(await plugin('defrag', 'n2', ...confirmed), 0);
+  });
+
+  test('is refused when the disk has no inodes left', async () => {
+    const folder = join(small, 'many');
+    mkdirSync(folder);
+    for (let left = statfsSync(small).ffree; left > 0; left -= 1) writeFileSync(join(folder, String(left)), '');
+    await expectRefused(['defrag', 'n2', '--dry-run'], /out of inodes/).finally(() =>
+      rmSync(folder, { recursive: true }),
+    );
+  });
+
+  test('mentions compact when there is nothing to do', async () => {
+    expect((await plugin('defrag')).stdout).toMatch(/^Nothing to do[^]*kubectl etcd compact --revision latest/);
+  });
+});
+
+test('compact is refused on a disk that is full', async () => {
+  using _ = filledUp(mib / 2);
+  await expectRefused(['compact', '--revision', 'latest', ...confirmed], /not enough space for the compaction[^]*n2/);
+});
+
+describe.each([
+  ['member rejoin', ['member', 'rejoin', 'n3']],
+  ['restore', ['restore', 'saved.db']],
+])('%s', (_, command) => {
+  test('is refused if the node has lost the address that etcd listens on', async () => {
+    using _ = reconfigured('n3', { 'listen-peer-urls': `http://${foreignAddress}:${peerPortOf('n3')}` });
+    await expectRefused([...command, ...confirmed], /listens on 192.0.2.77, which is not an address[^]*n3/);
+    expect(etcdctl(['member', 'list'], '', 'n3')).toBe(members);
+  });
+
+  test("is refused if another process holds one of etcd's ports", async () => {
+    await using server = createServer().listen(0, '127.0.0.1');
+    await once(server, 'listening');
+    const { port } = server.address() as AddressInfo;
+    using _ = reconfigured('n3', { 'listen-metrics-urls': `http://localhost:${port}` });
+    await expectRefused([...command, '--dry-run'], new RegExp(`listens on port ${port}[^]*process ${process.pid} `));
+  });
+
+  test("is refused if the database is larger than the member's quota", async () => {
+    using _ = reconfigured('n3', { 'quota-backend-bytes': String(4 * mib) });
+    await expectRefused([...command, '--dry-run'], /larger than this member's quota[^]*the quota is 4.0 MiB/);
+  });
+
+  test('is refused if the old data would have to move to a read-only mount', async () => {
+    const beside = join(cluster.member('n3').directory, 'data-kubectl-etcd');
+    mkdirSync(beside, { recursive: true });
+    execFileSync('mount', ['-t', 'tmpfs', '-o', 'ro', 'tmpfs', beside]);
+    await expectRefused([...command, '--dry-run'], /cannot write to .*data-kubectl-etcd[^]*read-only/).finally(() =>
+      execFileSync('umount', [beside]),
+    );
+  });
+
+  test('accepts a wildcard listener on a port that the old etcd holds, and only warns about a NAT address', async () => {
+    const port = peerPortOf('n3');
+    using _ = reconfigured('n3', {
+      'listen-peer-urls': `http://0.0.0.0:${port}`,
+      'initial-advertise-peer-urls': `http://${foreignAddress}:${port}`,
+    });
+    const ran = await plugin(...command, '--dry-run');
+    expectCode(ran, 0);
+    expect(ran.stderr).toContain(`warning: n3: etcd advertises ${foreignAddress}`);
+  });
+});
+
+test('restore adds up what it needs on one file system', async () => {
+  using _ = filledUp(200 * mib);
+  await expectRefused(['restore', 'saved.db', '--dry-run'], /not enough space for the restore[^]*n2[^]*needs 26\d MiB/);
+});
+
+// Last, because it takes the quorum away.
+describe('recover', () => {
+  beforeAll(async () => {
+    await cluster.killEtcd('n2');
+    await cluster.killEtcd('n3');
+  });
+  const lostAddress = (name: string) =>
+    reconfigured(name, { 'listen-peer-urls': `http://${foreignAddress}:${peerPortOf(name)}` });
+
+  test.each(['force-new-cluster', 'restore'])('by %s is refused if the survivor could not start', async (method) => {
+    using _ = lostAddress('n1');
+    await expectRefused(['recover', '--from', 'n1', '--method', method, '--dry-run'], /listens on 192.0.2.77[^]*n1/);
+    expect(existsSync(join(cluster.member('n1').directory, 'data-kubectl-etcd'))).toBe(false);
+  });
+
+  test('goes ahead without another node that could not start', async () => {
+    using _ = lostAddress('n3');
+    const ran = await plugin('recover', '--from', 'n1', '--dry-run');
+    expectCode(ran, 0);
+    expect(ran.stdout).toMatch(/then bring back n2\n[^]*n3.*listens on 192.0.2.77/);
+  });
+});
