@@ -10,6 +10,7 @@ const labStories = [
   'restore',
   'recover',
   'backups',
+  'damaged-member',
   'save',
   'status',
   'member',
