@@ -135,12 +135,22 @@ function membersOf({ observation, named }: DefragFacts, seen: Facts, alarmed: bo
   // At the quota all of them: one that is left full raises the alarm again at the next write, and a learner does, too.
   const inTheWay = learners.find((node) => named.includes(node.name) || (alarmed && isFull(node)));
   if (inTheWay !== undefined) throw refusedForLearner(inTheWay.name, alarmed && isFull(inTheWay));
-  return seen.answering
+  const members = seen.answering
     .filter((node) => !learners.includes(node))
     .filter(({ name }) => named.length === 0 || alarmed || named.includes(name))
     .flatMap(memberOn)
     .filter((member) => named.length > 0 || alarmed || isWorthwhile(member))
     .sort((one, other) => Number(one.leads) - Number(other.leads));
+  const damaged = observation.nodes.find(
+    ({ name, backups }) => backups?.damage !== undefined && members.some(({ node }) => node === name),
+  );
+  if (damaged !== undefined)
+    throw refused(
+      'member-damaged',
+      `the database on ${damaged.name} is damaged: etcd would crash while it rewrites it`,
+      'kubectl etcd doctor',
+    );
+  return members;
 }
 
 /** etcd answers a learner's clients nothing but its status and reads of its own state, in all versions that have learners (etcd#21740). */

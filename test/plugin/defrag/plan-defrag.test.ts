@@ -142,3 +142,22 @@ describe('defragment', () => {
     expect(thrown instanceof Failure && thrown.reason).toBe(reason);
   });
 });
+
+test('refuses to defragment a damaged member, but not the others', () => {
+  const damage = { foundAt: '2026-11-21T10:00:00Z', why: 'page 7' };
+  const backups = {
+    node: 'cp2',
+    now: damage.foundAt,
+    schedules: [],
+    runs: [],
+    underWay: [],
+    reading: [],
+    unreadable: [],
+    damage,
+  };
+  const observation = observed([], { ofNodes: [{}, { backups }] });
+  const plan = (...named: string[]) =>
+    planDefrag({ id: 'd-7kq2m', now: new Date(0), by: 'anna@laptop', observation, named });
+  expect(() => plan('cp2')).toThrow('the database on cp2 is damaged');
+  expect(plan('cp3')?.plan.phases).toHaveLength(1);
+});
