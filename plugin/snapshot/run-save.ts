@@ -66,7 +66,6 @@ async function saveIntoFile({
     await mkdir(target.folder, { mode: 0o700 }).catch(() => undefined);
   progress.wait('choosing a member');
   const saved = await fromSoundMember({ reach, from: flags.from, context: parts.context }, (node) => {
-    // eslint-disable-next-line own/no-unobserved-promise -- never rejects
     const outside = flags.from === undefined ? undefined : findOutside(reach, node, signal);
     const { force: replace = false, allowDamaged = false } = flags;
     return saveSnapshot({ reach, node, file, replace, allowDamaged, outside, progress, signal });

@@ -7,7 +7,9 @@ import { open } from 'node:fs/promises';
 import { createServer, type Server } from 'node:http';
 import type { AddressInfo } from 'node:net';
 import { join } from 'node:path';
+import { Readable } from 'node:stream';
 import { json } from 'node:stream/consumers';
+import { finished } from 'node:stream/promises';
 import type { MemberEndpoint } from '../../agent/etcd/member-client.ts';
 import { openSnapshot } from '../../agent/etcd/snapshot.ts';
 import type { SnapshotManifest } from '../../core/snapshot/manifest.ts';
@@ -197,7 +199,7 @@ test(
     const endpoint = { url: cluster.member('n3').clientUrl, credentials: {} };
     const read = async (own: MemberEndpoint) => {
       const snapshot = await openSnapshot(own, 'n3', AbortSignal.timeout(caseMs));
-      for await (const _piece of snapshot.bytes);
+      await finished(Readable.from(snapshot.bytes).resume());
       return snapshot.end().pages;
     };
     const withRoom = { ...endpoint, openScratch: () => open(join(work, 'scratch'), 'w') };
