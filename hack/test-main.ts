@@ -50,8 +50,16 @@ async function unitTests(run: TestRun): Promise<void> {
 
 async function integration(run: TestRun): Promise<void> {
   await run.check('etcd is fetched', [node, 'test/lab/fetch-etcd.ts']);
+  const canFetchKubernetes = await succeeds(['sh', '-c', 'command -v micromamba >/dev/null']);
+  if (canFetchKubernetes) await run.check('Kubernetes is fetched', [node, 'test/lab/fetch-kubernetes.ts']);
+  const runsHere = (file: string) => canFetchKubernetes || !readSource(file).includes('local-kubernetes.ts');
+  const files = filesOf('integration');
+  run.skip(
+    files.filter((file) => !runsHere(file)),
+    'they need Kubernetes 1.34, and so micromamba',
+  );
   // These wait for elections more than they compute.
-  await run.tests('integration tests', filesOf('integration'), cores * 2);
+  await run.tests('integration tests', files.filter(runsHere), cores * 2);
   await run.check('compatible with the last release', ['test/released/check', '.']);
 }
 

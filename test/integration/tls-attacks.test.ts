@@ -151,12 +151,21 @@ test.each([
       const target = { node: other.node, addresses: [address], port: other.port };
       (await dialAgent(target, person, AbortSignal.timeout(2_000))).destroy();
     }
-    // One that does not answer among the addresses does not matter.
-    const target = { node: other.node, addresses: ['192.0.2.1', ...addresses], port: other.port };
-    (await dialAgent(target, person, AbortSignal.timeout(2_000))).destroy();
   },
   20_000,
 );
+
+test('reaches an agent although its first address never answers', async () => {
+  await using other = await LoneAgent.start({ KUBECTL_ETCD_LISTEN: '127.0.0.1' });
+  await other.enrol();
+  const person = await other.person('anna');
+  const silent = createServer((socket) => socket.on('error', () => undefined)).listen(other.port, '127.0.0.2');
+  await once(silent, 'listening');
+  const target = { node: other.node, addresses: ['127.0.0.2', '127.0.0.1'], port: other.port };
+  const connection = await dialAgent(target, person, AbortSignal.timeout(2_000)).finally(() => silent.close());
+  expect(connection.destroyed).toBe(false);
+  connection.destroy();
+}, 20_000);
 
 test('a port that another process has: said, and taken when it is free', async () => {
   await using other = await LoneAgent.start();
