@@ -134,7 +134,7 @@ export class Operations {
       snapshots: await safetySnapshots(this),
       succeeded: await listSuccessions(this),
       ...(fence === undefined ? {} : { fencedBy: fence.operation }),
-      ...defined({ inPod, installedAt }),
+      ...defined({ inPod, installedAt, damage: await this.parts.etcd.damage?.current() }),
     };
   }
 

@@ -158,9 +158,10 @@ function prepare(facts: RestoreFacts, nodes: readonly ReadyNode[], identity: Clu
 
 /** One member that answers, the furthest; where none does, every one that has data. */
 function nodesToSave(nodes: readonly ReadyNode[]): ReadonlySet<string> {
-  const [furthest] = nodes
+  const running = nodes
     .filter(({ survey }) => survey.status !== undefined)
     .sort((one, other) => (other.survey.status?.raftAppliedIndex ?? 0) - (one.survey.status?.raftAppliedIndex ?? 0));
+  const furthest = running.find(({ survey }) => survey.damage === undefined) ?? running[0];
   if (furthest !== undefined) return new Set([furthest.name]);
   return new Set(nodes.filter(({ places }) => places.hasMember).map(({ name }) => name));
 }

@@ -246,6 +246,7 @@ describe('what is saved before', () => {
     const survey = surveyOf(node);
     return survey.status === undefined ? survey : { ...survey, status: { ...survey.status, raftAppliedIndex } };
   };
+  const damaged = (survey: NodeSurvey) => ({ ...survey, damage: { foundAt: '2026-11-21T10:00:00Z', why: 'page 7' } });
   const silent = (node: string) => without(surveyOf(node), 'status', 'members');
   const places = surveyOf('cp1').places;
   const empty = (node: string) => ({
@@ -254,6 +255,8 @@ describe('what is saved before', () => {
   });
   test.each<[what: string, surveys: NodeSurvey[], saved: string[]]>([
     ['of those that answer the one that is furthest', [status('cp1', 7), status('cp2', 9), status('cp3', 8)], ['cp2']],
+    ['of a sound member, if the furthest is damaged', [status('cp1', 7), damaged(status('cp2', 9))], ['cp1']],
+    ['of a damaged member, if no other answers', [silent('cp1'), damaged(status('cp2', 9))], ['cp2']],
     ['of one that answers', [silent('cp1'), status('cp2', 1), silent('cp3')], ['cp2']],
     ['where none answers, all that have data', [silent('cp1'), empty('cp2'), silent('cp3')], ['cp1', 'cp3']],
     ['where there is none, nothing', [empty('cp1'), empty('cp2'), empty('cp3')], []],
