@@ -60,7 +60,7 @@ async function integration(run: TestRun): Promise<void> {
   );
   // These wait for elections more than they compute.
   await run.tests('integration tests', files.filter(runsHere), cores * 2);
-  await run.check('compatible with the last release', ['test/released/check', '.']);
+  await run.check('compatible with the last release', ['test/released/check']);
 }
 
 async function onLab(run: TestRun, files: readonly string[], ...flags: readonly string[]): Promise<void> {
@@ -101,7 +101,7 @@ async function runTier(run: TestRun, tier: Options['tier']): Promise<void> {
 /** `status` and `plugin/status` both name the room `status`. */
 function filesOfRoom(room: string): string[] {
   const name = basename(room);
-  const isInRoom = (file: string) => file.split('/', 3).some((part) => [name, `${name}.test.ts`].includes(part));
+  const isInRoom = (file: string) => file.split('/').some((part) => [name, `${name}.test.ts`].includes(part));
   return [...filesOf('unit'), ...filesOf('integration')].filter(isInRoom);
 }
 
