@@ -4,9 +4,9 @@ import { existsSync, mkdirSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import type { Outcome } from '../../../core/operation/journal.ts';
 import type { Plan } from '../../../core/operation/plan.ts';
-import { runKeptDelete } from '../../../plugin/kept/run-kept.ts';
 import { planOf } from '../../core/operation/plans.ts';
 import { Agents } from '../operation/agents.ts';
+import { confirmed, runAgainst } from '../operation/run-against.ts';
 
 describe('kept delete', () => {
   let agents: Agents;
@@ -47,30 +47,27 @@ describe('kept delete', () => {
     }
   }
 
-  const run = () =>
-    runKeptDelete({
-      ...{ ids: [], flags: { all: true, yes: true, clusterName: 'demo' }, context: agents.context() },
-      open: () => agents.reach(),
-    });
+  const run = () => runAgainst(agents, 'kept', 'delete', '--all', ...confirmed);
 
   test('of a member that was taken out', async () => {
     await left({ n1: 'done', n2: 'done' });
-    expect(await run()).toBe(0);
+    expect(await run()).toMatchObject({ code: 0 });
     expect(nodes.map((node) => existsSync(old(node)))).toEqual([false, false]);
   });
 
   test('but for what was abandoned: the rest goes, that is named, and the exit code tells', async () => {
     await left({ n1: 'abandoned', n2: 'done' });
-    expect(await run()).toBe(3);
+    const { code, stdout, stderr } = await run();
+    expect(code).toBe(3);
     expect(nodes.map((node) => existsSync(old(node)))).toEqual([true, false]);
-    expect(agents.screen.written.stdout).toContain('Deleted 1 B.');
-    expect(agents.screen.written.stderr).toContain(`warning: n1: ${old('n1')} is kept`);
-    expect(agents.screen.written.stderr).toContain(`rm -r ${old('n1')}`);
+    expect(stdout).toContain('Deleted 1 B.');
+    expect(stderr).toContain(`warning: n1: ${old('n1')} is kept`);
+    expect(stderr).toContain(`rm -r ${old('n1')}`);
   });
 
   test('refused where nothing else was to go', async () => {
     await left({ n1: 'abandoned', n2: 'abandoned' });
-    await expect(run()).rejects.toMatchObject({ reason: 'kept-still-needed', exit: 5 });
+    expect(await run()).toMatchObject({ code: 5, stderr: expect.stringContaining(`${old('n1')} is kept`) as unknown });
     expect(nodes.map((node) => existsSync(old(node)))).toEqual([true, true]);
   });
 });

@@ -6,11 +6,10 @@ import { Failure } from '../../../core/failure.ts';
 import type { Phase } from '../../../core/operation/plan.ts';
 import { carryOut } from '../../../plugin/operation/carry-out.ts';
 import { explainInterruption, StoppedInPhase } from '../../../plugin/operation/execute.ts';
-import { runResume } from '../../../plugin/operation/run-resume.ts';
-import { runRollback } from '../../../plugin/operation/run-rollback.ts';
 import { close, takeUp } from '../../../plugin/operation/session.ts';
 import { Agents } from './agents.ts';
 import { planWith, snapshot } from './harmless-plans.ts';
+import { confirmed, runAgainst } from './run-against.ts';
 
 const { signal } = new AbortController();
 
@@ -35,7 +34,6 @@ async function run(silentAfter: string) {
   return await carryOut({ reach: { ...reach, open }, plan, context: agents.context(), format: 'table' });
 }
 
-const parts = () => ({ id: plan.id, context: agents.context(), open: () => agents.reach() });
 const endings = async () =>
   Promise.all(agents.nodes.map(async (node) => (await agents.journal(node, plan))?.split(', ').at(-1)));
 
@@ -46,7 +44,7 @@ test('done: the report is printed, and the one node is named with what closes it
   });
   expect(agents.screen.written.stdout).toMatch(/^Restored\. Operation r-2222/);
   expect(await endings()).toEqual(['closed done', 'done b.n2', 'closed done']);
-  expect(await runResume({ ...parts(), flags: {} })).toBe(0);
+  expect(await runAgainst(agents, 'operation', 'resume', plan.id)).toMatchObject({ code: 0 });
   expect(await endings()).toEqual(['closed done', 'closed done', 'closed done']);
 });
 
@@ -56,7 +54,7 @@ test('taken back before anything was touched: why it could not begin is said all
     ...{ reason: 'stream-damaged', node: 'n1', exit: 6 },
     next: expect.stringMatching(/^nothing was stopped; .*n2.*\n.*operation rollback r-2222/) as unknown,
   });
-  expect(await runRollback({ ...parts(), flags: { yes: true, clusterName: 'demo' } })).toBe(0);
+  expect(await runAgainst(agents, 'operation', 'rollback', plan.id, ...confirmed)).toMatchObject({ code: 0 });
   expect(await endings()).toEqual(['closed withdrawn', 'closed withdrawn', 'closed withdrawn']);
 });
 
@@ -76,7 +74,7 @@ test('a node falls silent while all is being prepared: nothing was stopped, the 
   });
   expect(await endings()).toEqual(['closed withdrawn', 'begun a.n2', 'closed withdrawn']);
   await agents.startOne('n2');
-  expect(await runRollback({ ...parts(), flags: {} })).toBe(0);
+  expect(await runAgainst(agents, 'operation', 'rollback', plan.id)).toMatchObject({ code: 0 });
   expect(await endings()).toEqual(['closed withdrawn', 'closed withdrawn', 'closed withdrawn']);
 });
 

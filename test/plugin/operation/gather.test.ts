@@ -1,10 +1,10 @@
 /** What the nodes keep of operations, gathered from the agents' own routes. */
 import { afterEach, beforeEach, describe, expect, test } from '@jest/globals';
 import { gatherOperations, gatherOperation } from '../../../plugin/operation/gather.ts';
-import { runList } from '../../../plugin/operation/run-list.ts';
 import { takeUp } from '../../../plugin/operation/session.ts';
 import { Agents } from './agents.ts';
 import { planWith } from './harmless-plans.ts';
+import { runAgainst } from './run-against.ts';
 
 const signal = new AbortController().signal;
 const plan = planWith('r-2222', 'a: n1 n2 n3', 'b!: n1 n2');
@@ -35,8 +35,10 @@ describe('gathered', () => {
   test('nobody answers: that is said, and not that there are none', async () => {
     for (const node of agents.nodes) await agents.stopOne(node);
     await expect(gatherOperations(await agents.reach(), signal)).rejects.toMatchObject({ reason: 'agent-unreachable' });
-    await expect(runList({ context: agents.context(), open: () => agents.reach(), flags: {} })).rejects.toMatchObject({
-      reason: 'agent-unreachable',
+    expect(await runAgainst(agents, 'operation', 'list')).toMatchObject({
+      code: 1,
+      stdout: '',
+      stderr: expect.stringContaining('the agent does not answer') as unknown,
     });
   });
 });

@@ -4,9 +4,9 @@ import { join } from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
 import type { Plan } from '../../../core/operation/plan.ts';
 import { carryOut } from '../../../plugin/operation/carry-out.ts';
-import { runRollback } from '../../../plugin/operation/run-rollback.ts';
 import { Agents } from './agents.ts';
 import { planWith, snapshot } from './harmless-plans.ts';
+import { confirmed, runAgainst } from './run-against.ts';
 
 test('a phase in turn: one node after the other', async () => {
   await using agents = await Agents.start('n1', 'n2', 'n3');
@@ -40,8 +40,7 @@ async function stopHalfWay(agents: Agents): Promise<Plan> {
 test('a phase that is undone in turn, though it was done at once', async () => {
   await using agents = await Agents.start('n1', 'n2', 'n3');
   const plan = await stopHalfWay(agents);
-  const flags = { yes: true, clusterName: 'demo' };
-  expect(await runRollback({ id: plan.id, context: agents.context(), open: () => agents.reach(), flags })).toBe(0);
+  expect(await runAgainst(agents, 'operation', 'rollback', plan.id, ...confirmed)).toMatchObject({ code: 0 });
   const journals = await Promise.all(
     agents.nodes.map(async (node) => (await agents.store(node).read(plan.id)).journal),
   );
@@ -62,9 +61,7 @@ test('on the way back a node that fails does not keep the next ones from being u
   const file = join(agents.store('n1').folderOf(plan.id), 'a');
   await rm(file);
   await mkdir(file);
-  const flags = { yes: true, clusterName: 'demo' };
-  const back = runRollback({ id: plan.id, context: agents.context(), open: () => agents.reach(), flags });
-  await expect(back).rejects.toMatchObject({ exit: 6 });
+  expect(await runAgainst(agents, 'operation', 'rollback', plan.id, ...confirmed)).toMatchObject({ code: 6 });
   expect(await agents.journal('n1', plan)).toMatch(/undo-failed a\.n1/);
   for (const node of ['n2', 'n3']) expect(await agents.journal(node, plan)).toContain(`undone a.${node}`);
 });
