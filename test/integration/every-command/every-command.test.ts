@@ -1,0 +1,97 @@
+/**
+ * A bundler can break what works in the source. This test runs every command of the built plugin, uses every bundled library, and checks that
+ * every lazily loaded part of the plugin and the agent was loaded. Other tests check what the commands do in detail.
+ */
+import { execFileSync, spawn } from 'node:child_process';
+import { once } from 'node:events';
+import { readFileSync } from 'node:fs';
+import { join } from 'node:path';
+import { afterAll, beforeAll, expect, test } from '@jest/globals';
+import type { Command } from 'commander';
+import { kubectlEtcd } from '../../../plugin/commands/program.ts';
+import type { CommandContext } from '../../../plugin/context.ts';
+import { agentProgram } from '../../local/local-cluster.ts';
+import { runPlugin } from '../../local/run-plugin.ts';
+import { builtModules, programFolder } from '../../packaging/built-modules.ts';
+import { setStage, type Stage } from './stage.ts';
+import { onlyLoaded, steps } from './steps.ts';
+
+const stepsFile = 'test/integration/every-command/steps.ts';
+const lazyParts = builtModules().flatMap(({ source, ...module }) =>
+  source === undefined ? [] : [{ ...module, source }],
+);
+
+const stack = new AsyncDisposableStack();
+let stage: Stage;
+beforeAll(async () => {
+  stage = await setStage(stack);
+}, 300_000);
+afterAll(() => stack.disposeAsync());
+
+function leavesOf(command: Command, above: readonly string[] = []): string[] {
+  if (command.commands.length === 0) return [above.join(' ')];
+  return command.commands.flatMap((each) => leavesOf(each, [...above, each.name()]));
+}
+
+test('every command has a step', () => {
+  // Listing the commands doesn't use the context.
+  const commands = leavesOf(kubectlEtcd({} as CommandContext));
+  expect(commands).toContain('snapshot save');
+  const missing = commands.filter((command) => !steps.some(([line]) => `${line} `.startsWith(`${command} `)));
+  expect(missing.map((command) => `add a step that runs "${command}" to ${stepsFile}`)).toEqual([]);
+});
+
+test.each(steps)(
+  'kubectl etcd %s',
+  async (line, code, output) => {
+    const { values, work, accessFile } = stage;
+    const words = line.split(' ').filter((word) => word !== '');
+    const argv = words.map((word) => word.replace(/\{(\w+)\}/g, (all, name: string) => values[name] ?? all));
+    const access = argv.includes('--kubeconfig') ? {} : { KUBECTL_ETCD_ACCESS: accessFile };
+    const ran = await runPlugin(argv, { environment: { ...stage.environment, ...access }, cwd: work });
+    const said = ran.stdout + ran.stderr;
+    const [operation] = /(?<=Operation )r-\w+/.exec(said) ?? [];
+    if (operation !== undefined) values['operation'] = operation;
+    expect(said).toMatch(output);
+    expect([code].flat()).toContain(ran.code);
+  },
+  120_000,
+);
+
+test('the agent serves metrics', async () => {
+  expect(await (await fetch(stage.values['metrics'] ?? '')).text()).toMatch(/^# HELP kubectl_etcd_/m);
+});
+
+test("the bridge relays the agent's greeting", async () => {
+  const env = { ...stage.environment, KUBECTL_ETCD_SOCKET: stage.values['socket'] };
+  const bridge = spawn(agentProgram, ['bridge'], { env, stdio: ['pipe', 'pipe', 'inherit'] });
+  const [frame] = (await once(bridge.stdout, 'data')) as [Buffer];
+  bridge.stdin.end();
+  const http2Settings = 4;
+  expect([frame[3], await once(bridge, 'close')]).toEqual([http2Settings, [0, null]]);
+});
+
+/** Loads a built module in a new process. @returns the names that it exports. */
+function exportsOf(file: string): string[] {
+  const script = 'console.log(JSON.stringify(Object.keys(require(process.argv[1]))))';
+  const output = execFileSync(process.execPath, ['-e', script, join(programFolder, 'modules', file)], {
+    encoding: 'utf8',
+  });
+  return JSON.parse(output) as string[];
+}
+
+// Libraries load parts of their own only in some situations, such as behind a proxy.
+test.each(lazyParts.filter(({ source, isLoadedByUs }) => !isLoadedByUs || source in onlyLoaded))(
+  '$source loads and has named exports',
+  ({ file }) => {
+    expect(exportsOf(file).filter((name) => !['default', '__esModule'].includes(name))).not.toEqual([]);
+  },
+);
+
+test('the steps have loaded every other lazy part', () => {
+  const loaded = new Set(readFileSync(stage.environment.LOADED_MODULES, 'utf8').split('\n'));
+  const missing = lazyParts.filter(({ file, source }) => !loaded.has(file) && !(source in onlyLoaded));
+  const advice = (source: string) =>
+    `add a step that reaches the import() of ${source} to ${stepsFile}, or list it there in onlyLoaded with the reason`;
+  expect(missing.filter(({ isLoadedByUs }) => isLoadedByUs).map(({ source }) => advice(source))).toEqual([]);
+});

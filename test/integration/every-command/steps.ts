@@ -1,0 +1,146 @@
+/** What every-command.test.ts runs, in this order, on one cluster of three members. `{name}` stands for a value of `Stage.values`. */
+export type Step = readonly [commandLine: string, code: number | readonly number[], output: RegExp];
+
+const yes = '--yes --cluster-name local';
+/** Its API server refuses connections: the Kubernetes client is used, and nothing is installed. The lab tests the rest. */
+const apiDown = '--kubeconfig kubeconfig';
+const noAnswer = /API server https:\/\/127\.0\.0\.1:\d+ does not answer/;
+
+const reading: readonly Step[] = [
+  ['', 0, /3 of 3 healthy/],
+  ['status', 0, /3 of 3 healthy/],
+  ['status --access {socket}', 0, /3 of 3 healthy/],
+  ['doctor', 0, /no problems found/],
+  ['version', 0, /NODE +AGENT +ETCD/],
+  ['completion bash', 0, /__kubectl_etcd/],
+  ['__complete snap', 0, /^snapshot/m],
+  ['member list', 0, /n3 +started/],
+  ['logs n1 --tail 5', 0, /"level":/],
+  ['top', 0, /3 of 3 members answer/],
+  // It measures latency, which a busy machine fails.
+  ['check --no-writes', [0, 3], /checks passed/],
+  ['alarm list', 0, /no alarms/],
+  ['alarm disarm', 0, /no alarms/],
+  ['certs check', 0, /certificates are fine/],
+];
+
+const keys: readonly Step[] = [
+  [`put /colour blue ${yes}`, 0, /Wrote \/colour/],
+  [`put /shape round ${yes}`, 0, /Wrote \/shape/],
+  ['get /colour', 0, /blue|Ymx1ZQ/],
+  ['ls /', 0, /\/colour\n\/shape/],
+  ['usage', 0, /B live/],
+  ['watch / --for 1s', 0, /0 writes/],
+  [`del /shape ${yes}`, 0, /Deleted \/shape/],
+];
+
+const snapshots: readonly Step[] = [
+  ['snapshot save now.db', 0, /Saved/],
+  ['snapshot verify now.db', 0, /intact/],
+  ['snapshot diff now.db', 0, /Lost.*nothing/],
+  ['snapshot keys now.db --values', 0, /colour/],
+  ['snapshot status kubernetes.db', 0, /HASH +1c2207de/],
+  ['snapshot usage kubernetes.db', 0, /KiB live/],
+  ['snapshot objects kubernetes.db namespaces', 0, /kube-system/],
+  ['snapshot ls kubernetes.db namespaces', 0, /kube-system/],
+  ['snapshot get kubernetes.db namespaces kube-system -o yaml', 0, /kind: Namespace/],
+  [`snapshot get kubernetes.db namespaces kube-system --via-server ${apiDown}`, 0, /kind: Namespace/],
+  [`snapshot put-back namespaces kube-system --snapshot kubernetes.db ${apiDown}`, 1, noAnswer],
+  ['snapshot status kubernetes.zip', 0, /HASH +1c2207de/],
+  ['snapshot status kubernetes.tar.gz', 0, /HASH +1c2207de/],
+  ['snapshot status kubernetes.db.xz', 0, /HASH +1c2207de/],
+  ['snapshot status kubernetes.db.bz2', 0, /HASH +1c2207de/],
+  ['snapshot save sealed.db.zst.age --encrypt-to {recipient}', 0, /Saved/],
+  ['snapshot verify sealed.db.zst.age --identity key.txt', 0, /intact/],
+  ['drill now.db', 0, /now\.db restores/],
+  ['drill now.db --rebuild', 1, /no recovery bundle/],
+  ['bundle show bundle.tar.zst.age --identity bundle-key.txt', 0, /ca\.crt/],
+  ['bundle extract bundle.tar.zst.age extracted --identity bundle-key.txt', 0, /extracted/],
+];
+
+/** `store test` writes, reads and deletes a file, both from the plugin and from each agent. */
+const stores: readonly Step[] = [
+  ['store add disk node://{work}/disk --no-encryption', 0, /is defined/],
+  [
+    'store add s3 s3://etcd/a --endpoint {s3} --region {s3Region} --credentials-file aws --no-encryption',
+    0,
+    /is defined/,
+  ],
+  ['store add sftp {sftp} --credentials-file id_ed25519 --host-key {hostKey} --no-encryption', 0, /is defined/],
+  [
+    'store add azure azure://backups/etcd/a --endpoint {azure} --credentials-file azure.env --no-encryption',
+    0,
+    /is defined/,
+  ],
+  ['store add google gs://etcd/a --endpoint {google} --credentials-file google.json --no-encryption', 0, /is defined/],
+  ['store test s3', 0, /this machine .* works\nn1 .* works/],
+  ['store test sftp', 0, /this machine .* works\nn1 .* works/],
+  ['store test azure', 0, /this machine .* works\nn1 .* works/],
+  ['store test google', 0, /this machine .* works\nn1 .* works/],
+  ['snapshot list azure://backups/etcd/a', 0, /no snapshots/],
+  ['snapshot list s3://etcd/a', 0, /no snapshots/],
+  // Azure's library refuses to send a token without TLS, before it asks anybody for one.
+  [
+    'store add app azure://backups/etcd/b --endpoint {azure} --credentials-file azure-app.env --no-encryption',
+    0,
+    /is defined/,
+  ],
+  ['store test app', 1, /Bearer token authentication is not permitted/],
+  ['store test exec://no-such-program', 1, /no-such-program does not exist/],
+  [`store add other s3://etcd/b --endpoint {s3} --credentials-secret kube-system/s3 ${apiDown}`, 1, noAnswer],
+  ['store list', 0, /sftp:/],
+  ['snapshot copy now.db disk', 0, /Copied/],
+  ['snapshot import kubernetes.zip ./imported', 0, /Imported.*22 keys/],
+  ['schedule set nightly --store disk --cron @yearly', 0, /nightly is set/],
+  ['schedule run nightly', 0, /Saved/],
+  ['schedule list', 0, /nightly/],
+  ['schedule status', 0, /nightly/],
+  ['schedule remove nightly', 0, /Removed/],
+  ['snapshot list disk', 0, /now\.db/],
+  ['snapshot prune disk --keep-last 1 --dry-run', 0, / keep /],
+  [`snapshot delete disk now.db --even-newest-verified ${yes}`, 0, /Deleted 1 snapshot/],
+  [`store remove google ${yes}`, 0, /Removed/],
+];
+
+const operations: readonly Step[] = [
+  [`compact --revision latest ${yes}`, 0, /Removed the history/],
+  ['defrag n1 --dry-run', 0, /n1/],
+  ['member move-leader n2', 0, /n2 is (?:now|already) the leader/],
+  ['member promote n2', 0, /already a voting member/],
+  ['member rejoin n3 --dry-run', 0, /Bring back n3/],
+  ['member remove n3 --dry-run', 0, /2 members remain/],
+  ['member replace n3 --dry-run', 0, /a new member replaces n3/],
+  ['member add n3 --dry-run', 5, /already has a member/],
+  ['certs renew --dry-run', 5, /does not use TLS/],
+  ['recover --dry-run', 5, /quorum is not lost/],
+  ['rebuild --snapshot now.db --ssh 127.0.0.1:{closedPort} --dry-run', 5, /no recovery bundle/],
+  [`restore now.db ${yes}`, 0, /Restored/],
+  ['operation list', 0, /restore now\.db +done/],
+  ['operation show {operation}', 0, /restore now\.db/],
+  [`operation resume {operation} ${yes}`, 5, /is closed: done/],
+  [`operation abandon {operation} ${yes}`, 5, /is closed: done/],
+  ['kept list', 0, /old data/],
+  [`kept delete --all ${yes}`, 0, /Deleted/],
+  [`operation rollback {operation} ${yes}`, 5, /is closed: done/],
+];
+
+const installation: readonly Step[] = [
+  ['access save anna.json --name anna --access {sockets}', 0, /for anna/],
+  ['access show anna.json', 0, /anna/],
+  ['access list', 0, /anna/],
+  ['access revoke anna', 0, /revoked anna/],
+  [`access show ${apiDown}`, 2, /no access file/],
+  [`status ${apiDown}`, 1, noAnswer],
+  [`get /colour ${apiDown}`, 1, noAnswer],
+  [`install ${apiDown}`, 1, noAnswer],
+  [`install --name local --ssh 127.0.0.1:{closedPort} ${yes}`, 1, /cannot reach .* by SSH/],
+  [`uninstall ${apiDown}`, 1, noAnswer],
+  [`access replace-ca --access {sockets} ${yes}`, 0, /Replaced the CA/],
+];
+
+export const steps: readonly Step[] = [...reading, ...keys, ...snapshots, ...stores, ...operations, ...installation];
+
+/** Lazily loaded parts that no step can reach, and why. The test only loads them. */
+export const onlyLoaded: Readonly<Record<string, string>> = {
+  'agent/resident/keep.ts': 'installs the agent on the machine that runs it; test/e2e/resident.test.ts covers it',
+};
