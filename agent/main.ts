@@ -15,11 +15,11 @@ async function main(command: string): Promise<number> {
   const configuration = readConfiguration(process.env);
   switch (command) {
     case 'keep':
-      return (await import('./resident/keep.ts')).keep(configuration, async (why) =>
+      return (await import('./install/keep.ts')).keep(configuration, async (why) =>
         (await import('./serve.ts')).serve(configuration, why),
       );
     case 'reside':
-      return (await import('./resident/keep.ts')).installByHand(configuration);
+      return (await import('./install/keep.ts')).installByHand(configuration);
     case 'serve':
       return (await import('./serve.ts')).serve(configuration);
     case 'bridge':

@@ -1,5 +1,5 @@
 /**
- * Makes core/snapshot/kubernetes/messages.generated.ts: the numbers, names and types of the fields of Kubernetes' built-in objects, as facts.
+ * Makes core/kubernetes/messages.generated.ts: the numbers, names and types of the fields of Kubernetes' built-in objects, as facts.
  * Usage: node hack/kubernetes-messages.ts DIRECTORY VERSION
  * where DIRECTORY is src/k8s.io of Debian's golang-k8s-api-dev and golang-k8s-apimachinery-dev, unpacked. Field numbers and types come from
  * the generated.proto files; how a field is spelt in JSON, and whether it is left out when empty, from the tags beside them in the Go types.
@@ -43,7 +43,7 @@ for (const file of globSync('**/generated.proto', { cwd: directory }).sort()) {
   }
 }
 
-const out = path.join(import.meta.dirname, '../core/snapshot/kubernetes/messages.generated.ts');
+const out = path.join(import.meta.dirname, '../core/kubernetes/messages.generated.ts');
 const groupLines = [...groups].sort().map(([group, name]) => `${group} ${name}`);
 writeFileSync(
   out,

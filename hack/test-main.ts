@@ -98,7 +98,7 @@ async function runTier(run: TestRun, tier: Options['tier']): Promise<void> {
   run.skip(others, 'left to --all');
 }
 
-/** `status` and `plugin/status` both name the room `status`. */
+/** `status` and `plugin/commands/status` both name the room `status`. */
 function filesOfRoom(room: string): string[] {
   const name = basename(room);
   const isInRoom = (file: string) => file.split('/').some((part) => [name, `${name}.test.ts`].includes(part));

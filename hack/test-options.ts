@@ -3,7 +3,7 @@ import { messageOf } from '../core/failure.ts';
 
 export const usage = `usage: hack/test.sh [ROOM | --integration | --lab | --all | --timed] [--again] [--coverage]
   (nothing)      types, lint, format, the tests that start no process, and one story on real etcds; needs no root
-  ROOM           only the tests of one room, such as status or plugin/status
+  ROOM           only the tests of one room, such as status or plugin/commands/status
   --integration  adds the tests that start processes, and the compatibility check; needs root on Debian 12
   --lab          adds those and the most important stories on a real Kubernetes cluster
   --all          runs every case, with long fuzzing and simulation, and the lab also on Kubernetes 1.20; takes hours

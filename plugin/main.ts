@@ -3,10 +3,10 @@ import { CommanderError } from 'commander';
 import { exitCode, Failure } from '../core/failure.ts';
 import { kubectlEtcd } from './commands/program.ts';
 import { inOrder } from './commands/word-order.ts';
+import type { CommandContext } from './connect/context.ts';
 import { renderFailure } from './report/failure.ts';
 import { openKeyboard } from './report/keyboard.ts';
 import { Terminal } from './report/terminal.ts';
-import type { CommandContext } from './context.ts';
 
 // Where a certificate is not to be checked the kubeconfig says so. This would hold for agents and stores too, and hand them tokens and snapshots.
 delete process.env['NODE_TLS_REJECT_UNAUTHORIZED'];
@@ -59,13 +59,13 @@ async function main(): Promise<void> {
 
 async function act(): Promise<void> {
   if (argv.length === 0) {
-    const { runOverview } = await import('./overview/run-overview.ts');
+    const { runOverview } = await import('./commands/overview/run-overview.ts');
     exit = await runOverview(context, () => program.helpInformation());
     return;
   }
   // Asked by shells, at every Tab: no command line yet, and nothing to complain of.
   if (argv[0] === '__complete')
-    await (await import('./completion/run-complete.ts')).runComplete(program, argv.slice(1), terminal);
+    await (await import('./commands/completion/run-complete.ts')).runComplete(program, argv.slice(1), terminal);
   else await program.parseAsync(inOrder(program, argv), { from: 'user' });
 }
 

@@ -6,7 +6,7 @@ import { emptyRegister, register } from '../../core/access/register.ts';
 import type { Register } from '../../core/access/register.ts';
 import { Failure, messageOf, systemCode } from '../../core/failure.ts';
 import { decodeJson } from '../../core/protocol/decode.ts';
-import { writeDurably } from '../host/durable.ts';
+import { writeDurably } from '../host/fs/durable.ts';
 
 /** What the agent keeps on its node's disk: the authority with its key, as kubeadm keeps its own, and the register. Never in etcd. */
 export interface Kept {

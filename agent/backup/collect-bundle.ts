@@ -5,14 +5,14 @@
 import { createHash } from 'node:crypto';
 import { stat } from 'node:fs/promises';
 import { posix } from 'node:path';
-import type { BundleFile } from '../../core/bundle/bundle.ts';
-import { accessFolder } from '../../core/bundle/lacks.ts';
+import type { BundleFile } from '../../core/backup/bundle/bundle.ts';
+import { accessFolder } from '../../core/backup/bundle/lacks.ts';
 import { Failure, messageOf, systemCode } from '../../core/failure.ts';
-import { readFlags } from '../host/flags.ts';
-import { kubeletConfigurationFiles } from '../host/kubelet.ts';
-import { readManifests } from '../host/manifest-directory.ts';
-import type { HostRoot } from '../host/root.ts';
-import { containersOf } from '../host/static-manifest.ts';
+import type { HostRoot } from '../host/fs/root.ts';
+import { readFlags } from '../host/options/flags.ts';
+import { kubeletConfigurationFiles } from '../host/static-pod/kubelet.ts';
+import { readManifests } from '../host/static-pod/manifest-directory.ts';
+import { containersOf } from '../host/static-pod/static-manifest.ts';
 
 /** Whole folders, as far as they are there. What is in kubeadm's own ConfigMaps is in the snapshot. */
 const folders = [

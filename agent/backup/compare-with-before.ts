@@ -1,5 +1,5 @@
-import { whyNotOwn } from '../../core/retention/own.ts';
-import type { Own } from '../../core/retention/own.ts';
+import { whyNotOwn } from '../../core/backup/retention/own.ts';
+import type { Own } from '../../core/backup/retention/own.ts';
 import { entryOf } from '../../core/snapshot/catalog.ts';
 import { farLess } from '../../core/snapshot/holds-less.ts';
 import type { Holding } from '../../core/snapshot/holds-less.ts';

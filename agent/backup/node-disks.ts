@@ -4,11 +4,11 @@ import { presentDefinitions } from '../../core/access/register.ts';
 import { exitCode, Failure, systemCode } from '../../core/failure.ts';
 import { shell } from '../../core/shell.ts';
 import type { Installation } from '../access/installation.ts';
-import { Remembered } from '../host/remembered.ts';
-import type { HostRoot } from '../host/root.ts';
-import { backupFolder } from '../resident/places.ts';
+import { reservedBytes } from '../host/fs/disk.ts';
+import { Remembered } from '../host/fs/remembered.ts';
+import type { HostRoot } from '../host/fs/root.ts';
+import { backupFolder } from '../install/places.ts';
 import type { NodeEtcd } from '../serve/routes.ts';
-import { reservedBytes } from '../host/disk.ts';
 
 export interface NodeDisksParts {
   readonly node: string;

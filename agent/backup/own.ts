@@ -1,5 +1,5 @@
 import type { Register } from '../../core/access/register.ts';
-import type { Own } from '../../core/retention/own.ts';
+import type { Own } from '../../core/backup/retention/own.ts';
 import type { Installation } from '../access/installation.ts';
 
 /** By what this agent tells its installation's snapshots from others. */

@@ -4,7 +4,7 @@ import * as v from 'valibot';
 import { runRecord, type RunRecord } from '../../core/backup/node-state.ts';
 import { systemCode } from '../../core/failure.ts';
 import { SerialQueue } from '../../core/serial-queue.ts';
-import { backupFolder } from '../resident/places.ts';
+import { backupFolder } from '../install/places.ts';
 
 /** Of a schedule an hour that is half a year; at some 600 bytes each a few megabytes at most. */
 const keptRecords = 4_000;

@@ -1,16 +1,16 @@
+import { judgeSnapshots } from '../../core/backup/retention/judge.ts';
+import type { JudgedCandidate, Judging } from '../../core/backup/retention/judge.ts';
+import type { Decided, Retention } from '../../core/backup/retention/keep.ts';
+import { whyNotOwn } from '../../core/backup/retention/own.ts';
+import type { Own } from '../../core/backup/retention/own.ts';
 import { Failure } from '../../core/failure.ts';
-import { judgeSnapshots } from '../../core/retention/judge.ts';
-import type { JudgedCandidate, Judging } from '../../core/retention/judge.ts';
-import type { Decided, Retention } from '../../core/retention/keep.ts';
-import { whyNotOwn } from '../../core/retention/own.ts';
-import type { Own } from '../../core/retention/own.ts';
 import { entryOf, listSnapshots } from '../../core/snapshot/catalog.ts';
 import type { CatalogEntry } from '../../core/snapshot/catalog.ts';
 import { isConfirmed } from '../../core/snapshot/confirmed.ts';
 import { manifestPath } from '../../core/snapshot/manifest.ts';
 import { bundleSuffix, clusterInName, filesOf, parseStoredName } from '../../core/snapshot/store-names.ts';
 import type { Store, StoredFile } from '../../core/store/store.ts';
-import type { Remembered } from '../host/remembered.ts';
+import type { Remembered } from '../host/fs/remembered.ts';
 import { heldKey } from './node-stores.ts';
 import { prefixOf } from './take.ts';
 
@@ -37,7 +37,7 @@ export interface Retained extends Retention<InStore> {
 const refusals: ReadonlySet<string> = new Set(['store-forbidden', 'store-failed']);
 
 /**
- * Deletes what core/retention says may go. The manifest goes first: what is cut off in the middle leaves no snapshot that lacks its file. What the store does not let go of
+ * Deletes what core/backup/retention says may go. The manifest goes first: what is cut off in the middle leaves no snapshot that lacks its file. What the store does not let go of
  * stays, and the others go.
  */
 export async function retain({ store, held, dryRun, signal, ...judging }: RetainOptions): Promise<Retained> {

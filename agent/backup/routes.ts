@@ -1,5 +1,10 @@
-import { exitCode, Failure } from '../../core/failure.ts';
 import { runRequest, takeRequest } from '../../core/backup/messages.ts';
+import type { BackupEvent } from '../../core/backup/messages.ts';
+import { backupPath, checkQuery, runsQuery, storePath } from '../../core/backup/paths.ts';
+import { readBack } from '../../core/backup/read-back.ts';
+import type { Candidate } from '../../core/backup/retention/candidate.ts';
+import type { Decided } from '../../core/backup/retention/keep.ts';
+import { defaultLimitSeconds, readSchedules, type ScheduleRecord } from '../../core/backup/schedule.ts';
 import {
   deleteRequest,
   pruneRequest,
@@ -11,18 +16,13 @@ import {
   type PruneReply,
   type StoreTestReply,
 } from '../../core/backup/store-messages.ts';
-import { tryStore } from '../../core/store/try-store.ts';
-import type { BackupEvent } from '../../core/backup/messages.ts';
-import { readBack } from '../../core/backup/read-back.ts';
-import { backupPath, checkQuery, runsQuery, storePath } from '../../core/backup/paths.ts';
-import { defaultLimitSeconds, readSchedules, type ScheduleRecord } from '../../core/backup/schedule.ts';
+import { exitCode, Failure } from '../../core/failure.ts';
 import { writeBlocks } from '../../core/protocol/block-writer.ts';
 import { failureToRecord } from '../../core/protocol/failure-record.ts';
 import { DigestHash, observeChunks } from '../../core/seal/seal.ts';
 import { eachSnapshot, readStoredManifest } from '../../core/snapshot/catalog.ts';
 import type { CatalogEntry } from '../../core/snapshot/catalog.ts';
-import type { Decided } from '../../core/retention/keep.ts';
-import type { Candidate } from '../../core/retention/candidate.ts';
+import { tryStore } from '../../core/store/try-store.ts';
 import type { Reply, Routes } from '../serve/server.ts';
 import { scheduleNamed } from './backups.ts';
 import type { Backups } from './backups.ts';
@@ -32,9 +32,9 @@ import { eventReply } from './event-stream.ts';
 import { askOthers, heldAnywhere } from './others.ts';
 import { ownOf } from './own.ts';
 import { deleteSnapshot, retain, sweepLeavings } from './retain.ts';
+import { timeLimit } from './schedule/time-limit.ts';
 import { backupStateOf } from './state.ts';
 import { throttledProgress } from './take.ts';
-import { timeLimit } from './time-limit.ts';
 import { writeStored } from './write-stored.ts';
 
 type Tell = (event: BackupEvent) => void;

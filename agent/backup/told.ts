@@ -1,8 +1,8 @@
 import { join } from 'node:path';
 import * as v from 'valibot';
 import { toldNews, type ToldNews } from '../../core/backup/node-state.ts';
-import { Remembered } from '../host/remembered.ts';
-import { backupFolder } from '../resident/places.ts';
+import { Remembered } from '../host/fs/remembered.ts';
+import { backupFolder } from '../install/places.ts';
 
 /** What people were last told of each schedule, as far as this node knows: so that nobody hears the same twice. */
 export class Told {

@@ -5,7 +5,7 @@ import { asFailure } from '../../core/failure.ts';
 import { membersReply } from '../../core/protocol/messages.ts';
 import { path } from '../../core/protocol/paths.ts';
 import type { Installation } from '../access/installation.ts';
-import { surveyMembers } from '../etcd/survey.ts';
+import { surveyMembers } from '../etcd/inspect-member.ts';
 import type { NodeEtcd } from '../serve/routes.ts';
 
 /**

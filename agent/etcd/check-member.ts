@@ -1,6 +1,6 @@
 import { asFailure, Failure, messageOf } from '../../core/failure.ts';
-import { checkPages, type PagesVerdict } from '../../core/snapshot/check-pages.ts';
-import { openFile, type RandomAccess } from '../../core/snapshot/source.ts';
+import { openFile, type RandomAccess } from '../../core/files/source.ts';
+import { checkPages, type PagesVerdict } from '../../core/snapshot/file/check-pages.ts';
 import { describeSource } from './describe-source.ts';
 import { openLive } from './live-database.ts';
 import type { MemberEndpoint } from './member-client.ts';

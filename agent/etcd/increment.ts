@@ -1,9 +1,9 @@
+import type { Database } from '../../core/bbolt/database.ts';
 import { Failure } from '../../core/failure.ts';
-import type { Database } from '../../core/snapshot/bbolt/database.ts';
-import { lastRecordAt, readIncrement } from '../../core/snapshot/increment.ts';
+import { openDatabase } from '../../core/snapshot/file/open-database.ts';
+import { summarize, type SnapshotSummary } from '../../core/snapshot/file/summary.ts';
+import { lastRecordAt, readIncrement } from '../../core/snapshot/increment/increment.ts';
 import type { SnapshotManifest } from '../../core/snapshot/manifest.ts';
-import { openDatabase } from '../../core/snapshot/open-database.ts';
-import { summarize, type SnapshotSummary } from '../../core/snapshot/summary.ts';
 import { CountedBytes } from './counted-bytes.ts';
 import { describeSource } from './describe-source.ts';
 import { openLive, type LiveDatabase } from './live-database.ts';

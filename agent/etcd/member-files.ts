@@ -1,8 +1,8 @@
 import { readdir } from 'node:fs/promises';
 import { join } from 'node:path';
 import { Failure, systemCode } from '../../core/failure.ts';
-import { openFile } from '../../core/snapshot/source.ts';
-import { readSummary, type SnapshotSummary } from '../../core/snapshot/summary.ts';
+import { openFile } from '../../core/files/source.ts';
+import { readSummary, type SnapshotSummary } from '../../core/snapshot/file/summary.ts';
 import { readWal, type WalFacts } from '../../core/wal/read-wal.ts';
 
 /** Where a member's files lie, as this process finds them. */

@@ -126,7 +126,7 @@ export type StatusReply = v.InferOutput<typeof statusReply>;
 
 export const rangeReply = v.object({ header: replyHeader, count });
 
-/** A page of keys; each is a KeyValue as protobuf (core/snapshot/key-value.ts takes it apart). */
+/** A page of keys; each is a KeyValue as protobuf (core/snapshot/keys/key-value.ts takes it apart). */
 export const keyPageReply = v.object({
   header: replyHeader,
   kvs: v.array(v.instance(Buffer)),

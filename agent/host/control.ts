@@ -1,10 +1,10 @@
 import type { Workload } from '../../core/operation/workload.ts';
+import { assertNotManaged } from './distributions/installer-of.ts';
+import type { HostNode } from './fs/root.ts';
 import type { HostCommand } from './host-commands.ts';
-import { assertNotManaged } from './installer-of.ts';
 import { ProcessControl } from './process-control.ts';
-import type { HostNode } from './root.ts';
-import { StaticPodControl } from './static-pod-control.ts';
-import { SystemdControl } from './systemd-control.ts';
+import { StaticPodControl } from './static-pod/static-pod-control.ts';
+import { SystemdControl } from './systemd/systemd-control.ts';
 
 export interface ControlOptions {
   readonly signal: AbortSignal;

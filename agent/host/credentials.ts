@@ -2,9 +2,9 @@ import { createPrivateKey, type X509Certificate } from 'node:crypto';
 import { posix } from 'node:path';
 import { defined } from '../../core/defined.ts';
 import { Failure, messageOf } from '../../core/failure.ts';
-import type { TlsFiles } from './options.ts';
+import type { HostRoot } from './fs/root.ts';
+import type { TlsFiles } from './options/options.ts';
 import { certificatesIn, unreadable } from './read-certificates.ts';
-import type { HostRoot } from './root.ts';
 
 /** What a client of this node's etcd shows and trusts. PEM; keys are never logged, and never leave the agent. */
 export interface EtcdCredentials {

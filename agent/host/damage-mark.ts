@@ -2,7 +2,7 @@ import { stat } from 'node:fs/promises';
 import { join } from 'node:path';
 import * as v from 'valibot';
 import { memberDamage, type MemberDamage } from '../../core/protocol/messages.ts';
-import { Remembered } from './remembered.ts';
+import { Remembered } from './fs/remembered.ts';
 
 /** In the agent's state directory. */
 export const damageFile = 'damage.json';

@@ -1,8 +1,8 @@
 import { posix } from 'node:path';
-import type { DefragLeftover } from '../../core/examination/defrag-leftovers.ts';
-import { sizeOf } from './durable.ts';
-import { lockHolder } from './lock-holder.ts';
-import type { HostRoot } from './root.ts';
+import type { DefragLeftover } from '../../core/protocol/defrag-leftovers.ts';
+import { sizeOf } from './fs/durable.ts';
+import { lockHolder } from './fs/lock-holder.ts';
+import type { HostRoot } from './fs/root.ts';
 
 /** The copies that etcd writes while it defragments, and leaves behind if that fails. */
 export async function findDefragCopies(dataDir: string, root: HostRoot): Promise<DefragLeftover[]> {

@@ -1,18 +1,18 @@
 import { Failure, orFailure } from '../../core/failure.ts';
 import { shell } from '../../core/shell.ts';
 import { isLoopback } from '../../core/url.ts';
-import { findApiServer } from './api-server.ts';
+import { findApiServer } from './api-server/api-server.ts';
 import { chooseEtcd, type Candidate, type Choice } from './choose-etcd.ts';
-import { dockerEtcds } from './docker.ts';
+import { k0sEtcd } from './distributions/k0s.ts';
+import { k3sEtcd } from './distributions/k3s.ts';
+import type { HostNode } from './fs/root.ts';
 import type { EtcdHost, EtcdOnHost, EtcdSetUp } from './host.ts';
-import { k0sEtcd } from './k0s.ts';
-import { k3sEtcd } from './k3s.ts';
-import { readManifests, type Manifests } from './manifest-directory.ts';
 import type { OtherEtcds } from './other-etcds.ts';
 import { processEtcd } from './process.ts';
-import type { HostNode } from './root.ts';
-import { staticPodEtcds } from './static-pod.ts';
-import { systemdEtcds } from './systemd.ts';
+import { dockerEtcds } from './runtime/docker.ts';
+import { readManifests, type Manifests } from './static-pod/manifest-directory.ts';
+import { staticPodEtcds } from './static-pod/static-pod.ts';
+import { systemdEtcds } from './systemd/systemd.ts';
 
 export interface DetectOptions extends HostNode {
   /** Local mode: the folder with etcd.json. Nothing else is looked at then. */

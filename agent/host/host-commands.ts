@@ -1,8 +1,8 @@
 import { execFile } from 'node:child_process';
 import { promisify } from 'node:util';
 import { Failure, messageOf } from '../../core/failure.ts';
-import { hostSearchPath } from '../../core/host-path.ts';
-import { isSameFile } from './durable.ts';
+import { hostSearchPath } from '../../core/files/host-path.ts';
+import { isSameFile } from './fs/durable.ts';
 
 const runFile = promisify(execFile);
 const usualTimeoutMs = 60_000;

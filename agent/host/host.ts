@@ -1,7 +1,7 @@
 import type { Readable } from 'node:stream';
 import type { Failure } from '../../core/failure.ts';
 import type { EtcdProcess, FoundEtcd } from '../../core/protocol/messages.ts';
-import type { TlsFiles } from './options.ts';
+import type { TlsFiles } from './options/options.ts';
 
 /** What is known of the etcd of this node without asking it. */
 export interface EtcdOnHost {

@@ -1,7 +1,7 @@
 import { readFile } from 'node:fs/promises';
 import { join } from 'node:path';
 import * as v from 'valibot';
-import { writeDurably } from './durable.ts';
+import { writeDurably } from './fs/durable.ts';
 
 /** Remembers which etcds of the node are not the cluster's own, by where they are described: while its API server is stopped nothing else says so. */
 export interface OtherEtcds {

@@ -1,6 +1,6 @@
 /** What the kernel knows of the processes of the node. Of one that has ended since, or is not ours to look at, nothing is known. */
 import { posix } from 'node:path';
-import type { HostRoot } from './root.ts';
+import type { HostRoot } from './fs/root.ts';
 
 /** USER_HZ, the unit of process times in /proc: 100 on every architecture that Kubernetes runs on. */
 const ticksPerSecond = 100;

@@ -2,14 +2,14 @@ import { join, posix } from 'node:path';
 import * as v from 'valibot';
 import { defined } from '../../core/defined.ts';
 import { Failure, messageOf } from '../../core/failure.ts';
-import { recogniseEtcd } from './command-line.ts';
+import type { HostRoot } from './fs/root.ts';
 import type { EtcdHost, EtcdOnHost } from './host.ts';
-import { lastErrorOf } from './last-error.ts';
-import { lastLines, readLog } from './log-file.ts';
-import { plainLines } from './log-lines.ts';
+import { lastErrorOf } from './logs/last-error.ts';
+import { lastLines, readLog } from './logs/log-file.ts';
+import { plainLines } from './logs/log-lines.ts';
+import { recogniseEtcd } from './options/command-line.ts';
+import { readInvocation } from './options/read-invocation.ts';
 import { processStart } from './proc.ts';
-import { readInvocation } from './read-invocation.ts';
-import type { HostRoot } from './root.ts';
 
 /** `etcd.json` describes an etcd that runs as a plain process. Paths are relative to its folder. Replace it with a rename: it is read at any time. */
 export const processDescription = v.object({

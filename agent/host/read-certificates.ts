@@ -1,14 +1,14 @@
 import { createHash, createPrivateKey, X509Certificate } from 'node:crypto';
 import { posix } from 'node:path';
 import { defined } from '../../core/defined.ts';
-import type { CertificateReport, CertificateRole } from '../../core/examination/messages.ts';
 import { Failure, messageOf, orFailure } from '../../core/failure.ts';
 import { failureToRecord } from '../../core/protocol/failure-record.ts';
+import type { CertificateReport, CertificateRole } from '../../core/protocol/inspection.ts';
 import type { FoundEtcd } from '../../core/protocol/messages.ts';
 import { hostOf } from '../../core/url.ts';
-import { isThere } from './durable.ts';
-import type { TlsFiles } from './options.ts';
-import type { HostNode, HostRoot } from './root.ts';
+import { isThere } from './fs/durable.ts';
+import type { HostNode, HostRoot } from './fs/root.ts';
+import type { TlsFiles } from './options/options.ts';
 
 /** The files with which the API server of a node goes to etcd. */
 export interface ApiServerTls {

@@ -2,11 +2,11 @@
 import { readlink } from 'node:fs/promises';
 import { posix } from 'node:path';
 import type { EtcdProcess } from '../../core/protocol/messages.ts';
-import type { Invocation } from './command-line.ts';
-import { readVariables } from './environment-file.ts';
-import { effectiveOptions, type EtcdOptions } from './flags.ts';
+import type { HostRoot } from './fs/root.ts';
+import type { Invocation } from './options/command-line.ts';
+import { effectiveOptions, type EtcdOptions } from './options/flags.ts';
 import { allProcesses, processesOf, processStart, stringsOf } from './proc.ts';
-import type { HostRoot } from './root.ts';
+import { readVariables } from './systemd/environment-file.ts';
 
 /** From its processes, as systemd itself is not asked: running, or not. */
 export async function stateOfService(unit: string, root: HostRoot): Promise<EtcdProcess> {

@@ -1,10 +1,10 @@
 import { createCipheriv, createDecipheriv, randomBytes, type CipherGCMTypes } from 'node:crypto';
 import { secretbox } from '@noble/ciphers/salsa.js';
 import * as v from 'valibot';
-import { parseBoundedYaml } from '../../core/bounded-yaml.ts';
-import { encryptingProvider, type EncryptionConfiguration } from '../../core/snapshot/decryptable.ts';
-import { encryptionOf } from '../../core/snapshot/encryption.ts';
-import { KeyValueParser } from '../../core/snapshot/key-value.ts';
+import { parseBoundedYaml } from '../../core/files/bounded-yaml.ts';
+import { encryptionOf } from '../../core/kubernetes/encryption.ts';
+import { encryptingProvider, type EncryptionConfiguration } from '../../core/snapshot/keys/decryptable.ts';
+import { KeyValueParser } from '../../core/snapshot/keys/key-value.ts';
 
 const provider = v.nullish(v.object({ keys: v.array(v.object({ name: v.string(), secret: v.string() })) }));
 const configuration = v.object({

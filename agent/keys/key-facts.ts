@@ -1,10 +1,10 @@
 import { defined } from '../../core/defined.ts';
 import { asFailure } from '../../core/failure.ts';
-import type { KeyFacts, KeyQuestion } from '../../core/snapshot/key-facts.ts';
-import { parseEncryptionConfiguration } from '../../core/snapshot/encryption-configuration.ts';
+import { parseEncryptionConfiguration } from '../../core/snapshot/keys/encryption-configuration.ts';
+import type { KeyFacts, KeyQuestion } from '../../core/snapshot/keys/key-facts.ts';
 import type { MemberEndpoint } from '../etcd/member-client.ts';
-import { readEncryptionFile } from '../host/encryption-config.ts';
-import type { HostNode } from '../host/root.ts';
+import { readEncryptionFile } from '../host/api-server/encryption-config.ts';
+import type { HostNode } from '../host/fs/root.ts';
 import { KeysAtRest } from './decrypt.ts';
 
 /** Gathers what `put` and `del` need to know before a change. The encryption keys stay on this node. @throws {Failure} `keys-refused`. */

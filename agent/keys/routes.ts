@@ -1,10 +1,10 @@
 import { keyChange, keyChangePath, writesPath } from '../../core/protocol/key-changes.ts';
 import { etcdPrefixQuery, usagePath } from '../../core/protocol/live-usage.ts';
 import { path, readKeysQuery } from '../../core/protocol/paths.ts';
-import { keyFactsPath, keyQuestion } from '../../core/snapshot/key-facts.ts';
+import { keyFactsPath, keyQuestion } from '../../core/snapshot/keys/key-facts.ts';
 import { openLiveKeys } from '../etcd/live-keys.ts';
-import { readEncryptionFile } from '../host/encryption-config.ts';
-import type { HostNode } from '../host/root.ts';
+import { readEncryptionFile } from '../host/api-server/encryption-config.ts';
+import type { HostNode } from '../host/fs/root.ts';
 import { mayReadSecrets } from '../serve/permissions.ts';
 import { etcdMeant, keysReply, type NodeEtcd } from '../serve/routes.ts';
 import type { Routes } from '../serve/server.ts';

@@ -1,7 +1,7 @@
 import { once } from 'node:events';
 import { Failure, messageOf } from '../../core/failure.ts';
+import { writerOf } from '../../core/kubernetes/writer.ts';
 import type { KeyWrite } from '../../core/protocol/key-changes.ts';
-import { writerOf } from '../../core/snapshot/kubernetes/writer.ts';
 import type { MemberEndpoint } from '../etcd/member-client.ts';
 import { rangeOf } from '../etcd/next-range.ts';
 

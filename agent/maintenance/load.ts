@@ -1,8 +1,8 @@
-import type { MemberLoad } from '../../core/examination/maintenance.ts';
 import { defined } from '../../core/defined.ts';
+import type { MemberLoad } from '../../core/protocol/maintenance.ts';
+import { memberStatus } from '../etcd/inspect-member.ts';
 import type { MemberClient } from '../etcd/member-client.ts';
-import { memberStatus } from '../etcd/survey.ts';
-import { histogramIn, sumIn } from '../examine/metrics.ts';
+import { histogramIn, sumIn } from '../inspect/metrics.ts';
 
 const answerWithinMs = 1_500;
 

@@ -1,11 +1,11 @@
 import { Failure, refusal } from '../../core/failure.ts';
-import { compactRequest, disarmRequest, maintenancePath } from '../../core/examination/maintenance.ts';
+import { compactRequest, disarmRequest, maintenancePath } from '../../core/protocol/maintenance.ts';
 import { MemberClient } from '../etcd/member-client.ts';
 import { silentMember } from '../etcd/silent-member.ts';
+import { metricsOf } from '../inspect/inspect-node.ts';
 import type { Asked } from '../serve/asked.ts';
 import { etcdMeant, type NodeEtcd } from '../serve/routes.ts';
 import type { Reply, Routes } from '../serve/server.ts';
-import { metricsOf } from '../examine/examine.ts';
 import { readHistory } from './history.ts';
 import { readLoad } from './load.ts';
 import { testWrites } from './write-test.ts';

@@ -10,7 +10,7 @@ import { allSteps, type Plan } from '../../core/operation/plan.ts';
 import type { Backups } from '../backup/backups.ts';
 import { askOthers } from '../backup/others.ts';
 import { viewCluster } from '../backup/view-cluster.ts';
-import { surveyMembers } from '../etcd/survey.ts';
+import { surveyMembers } from '../etcd/inspect-member.ts';
 import { closeOperation } from '../operation/close.ts';
 import { requireNeeds } from '../operation/needs.ts';
 import { byPrefix, planScheduledDefrag } from './plan-defrag.ts';

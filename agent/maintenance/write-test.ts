@@ -1,6 +1,6 @@
 import { randomBytes } from 'node:crypto';
 import { setTimeout as sleep } from 'node:timers/promises';
-import type { WriteTest } from '../../core/examination/maintenance.ts';
+import type { WriteTest } from '../../core/protocol/maintenance.ts';
 import type { MemberClient } from '../etcd/member-client.ts';
 
 /** As `etcdctl check perf --load=s`, but for a sixth of its time. */

@@ -3,8 +3,8 @@ import type { JournalRecord, Outcome } from '../../core/operation/journal.ts';
 import type { KeptOperation } from '../../core/operation/messages.ts';
 import { allSteps, type Plan } from '../../core/operation/plan.ts';
 import { stateOf, type StepState } from '../../core/operation/state.ts';
-import { deleteBroughtAuthorities } from '../steps/fetch-authority.ts';
 import type { Operations } from './operations.ts';
+import { deleteBroughtAuthorities } from './steps/fetch-authority.ts';
 import { alreadyClosed } from './store.ts';
 
 /** What it leaves on the disk stays, but for what can be had again: the snapshot that was sent here. */

@@ -7,11 +7,11 @@ import type { KeptReply } from '../../core/operation/messages.ts';
 import { workload, type Workload } from '../../core/operation/workload.ts';
 import { decodeJson } from '../../core/protocol/decode.ts';
 import { shell } from '../../core/shell.ts';
+import { scaled } from '../../core/time-scale.ts';
 import type { Fences } from '../access/fences.ts';
 import type { WorkloadControl } from '../host/control.ts';
-import { isThere, writeDurably } from '../host/durable.ts';
-import type { HostNode } from '../host/root.ts';
-import { scaled } from '../../core/time-scale.ts';
+import { isThere, writeDurably } from '../host/fs/durable.ts';
+import type { HostNode } from '../host/fs/root.ts';
 
 /** Somebody may start it again, or put a manifest back. */
 const lookEveryMs = scaled(3_000);

@@ -2,11 +2,11 @@ import { mkdir, readFile, writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { messageOf } from '../../core/failure.ts';
-import { MemberClient } from '../etcd/member-client.ts';
-import type { HostRoot } from '../host/root.ts';
-import type { NodeEtcd } from '../serve/routes.ts';
-import { keepTools } from '../tools/keep-tools.ts';
 import { scaled } from '../../core/time-scale.ts';
+import { MemberClient } from '../etcd/member-client.ts';
+import { keepTools } from '../etcd/tools/keep-tools.ts';
+import type { HostRoot } from '../host/fs/root.ts';
+import type { NodeEtcd } from '../serve/routes.ts';
 
 const answerWithinMs = 2_000;
 const lookEveryMs = 60_000;

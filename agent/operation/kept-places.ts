@@ -1,14 +1,14 @@
 import { join, posix } from 'node:path';
 import type { Outcome } from '../../core/operation/journal.ts';
 import type { KeptOperation } from '../../core/operation/messages.ts';
+import type { DataPlaces } from '../../core/operation/places.ts';
 import { allSteps } from '../../core/operation/plan.ts';
 import type { Step } from '../../core/operation/steps.ts';
-import type { DataPlaces } from '../../core/operation/places.ts';
 import type { Workload } from '../../core/operation/workload.ts';
-import { freshFolder, keptFolder } from '../steps/certificates-beside.ts';
-import type { HostNode, HostRoot } from '../host/root.ts';
-import { copiedKeys } from '../steps/fetch-authority.ts';
-import { besidePaths } from '../steps/step.ts';
+import type { HostNode, HostRoot } from '../host/fs/root.ts';
+import { freshFolder, keptFolder } from './steps/certificates-beside.ts';
+import { copiedKeys } from './steps/fetch-authority.ts';
+import { besidePaths } from './steps/step.ts';
 
 export interface KeptPlace {
   /** In the operation's own folder as this process finds it, else of the host. */

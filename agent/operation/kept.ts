@@ -2,14 +2,14 @@ import { readdir, rm, rmdir, stat } from 'node:fs/promises';
 import { join, posix } from 'node:path';
 import { defined } from '../../core/defined.ts';
 import { refusal, type Failure } from '../../core/failure.ts';
+import { openFile } from '../../core/files/source.ts';
 import type { Outcome } from '../../core/operation/journal.ts';
 import type { KeptReply, NodeSurvey } from '../../core/operation/messages.ts';
-import { openFile } from '../../core/snapshot/source.ts';
 import type { Plan } from '../../core/operation/plan.ts';
 import { shell } from '../../core/shell.ts';
-import { readSummary, type SnapshotSummary } from '../../core/snapshot/summary.ts';
-import { isThere, sizeOf } from '../host/durable.ts';
-import type { HostRoot } from '../host/root.ts';
+import { readSummary, type SnapshotSummary } from '../../core/snapshot/file/summary.ts';
+import { isThere, sizeOf } from '../host/fs/durable.ts';
+import type { HostRoot } from '../host/fs/root.ts';
 import { outcomeOf, placesOf } from './kept-places.ts';
 import type { Operations } from './operations.ts';
 

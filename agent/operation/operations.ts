@@ -4,10 +4,10 @@ import { messageOf } from '../../core/failure.ts';
 import { authoritiesReply, type ConfigurationDraft, type MemberSite } from '../../core/operation/member-site.ts';
 import type { KeptOperation, NodeSurvey } from '../../core/operation/messages.ts';
 import type { NeedsReply, NeedsRequest } from '../../core/operation/needs.ts';
-import type { Workload } from '../../core/operation/workload.ts';
 import { authorityPath, filePath } from '../../core/operation/paths.ts';
 import type { Phase, Plan } from '../../core/operation/plan.ts';
 import { stateOf } from '../../core/operation/state.ts';
+import type { Workload } from '../../core/operation/workload.ts';
 import { givingBack } from '../../core/protocol/block-buffers.ts';
 import { decodeJson } from '../../core/protocol/decode.ts';
 import { path } from '../../core/protocol/paths.ts';
@@ -16,29 +16,29 @@ import type { Fences } from '../access/fences.ts';
 import type { FromPeer, RecordCluster } from '../access/open-access.ts';
 import type { Configuration } from '../configuration.ts';
 import { controlOf } from '../host/control.ts';
-import type { EtcdOnHost } from '../host/host.ts';
-import { readManifests } from '../host/manifest-directory.ts';
-import { otherEtcdsIn } from '../host/other-etcds.ts';
-import { HostRoot } from '../host/root.ts';
+import { HostRoot } from '../host/fs/root.ts';
 import { hostCommand } from '../host/host-commands.ts';
-import { checkNeeds } from '../survey/needs/check-needs.ts';
-import { lookAtSite } from '../survey/site.ts';
+import type { EtcdOnHost } from '../host/host.ts';
+import { otherEtcdsIn } from '../host/other-etcds.ts';
+import { readManifests } from '../host/static-pod/manifest-directory.ts';
+import { surveyNode, type SurveyParts } from '../inspect/inspect-for-operation.ts';
+import { lookAtSite } from '../inspect/inspected-node.ts';
+import { checkNeeds } from '../inspect/needs/check-needs.ts';
+import { StoppedSnapshots } from '../inspect/stopped-snapshot.ts';
+import { workloadsOn } from '../inspect/workloads.ts';
 import type { NodeEtcd } from '../serve/routes.ts';
-import type { StepContext } from '../steps/step.ts';
 import { leaveOperation } from './close.ts';
 import { FenceKeeper } from './fence-keeper.ts';
+import { keepToolsAlways, lastVersion } from './keep-tools.ts';
 import { safetySnapshots } from './kept.ts';
 import { checkBeforeCopying, requireNeeds } from './needs.ts';
-import { listSuccessions } from './successions.ts';
-import { keepToolsAlways, lastVersion } from './keep-tools.ts';
-import { workloadsSetAside, explainMissingEtcd } from './workloads-set-aside.ts';
 import { StepRunner } from './runner.ts';
+import type { StepContext } from './steps/step.ts';
 import { OperationStore } from './store.ts';
-import { StoppedSnapshots } from '../survey/stopped-snapshot.ts';
-import { surveyNode, type SurveyParts } from '../survey/survey.ts';
+import { listSuccessions } from './successions.ts';
 import { Verifications } from './verifications.ts';
 import { assertHolds } from './verify.ts';
-import { workloadsOn } from '../survey/workloads.ts';
+import { workloadsSetAside, explainMissingEtcd } from './workloads-set-aside.ts';
 
 export interface OperationParts {
   readonly configuration: Configuration;
@@ -98,7 +98,7 @@ export class Operations {
   readonly survey = async (): Promise<NodeSurvey> =>
     await this.#withOwn(await explainMissingEtcd(await surveyNode(this.#surveyParts()), this));
 
-  /** The same with what there is for a member that is to run here: see agent/survey/site.ts. */
+  /** The same with what there is for a member that is to run here: see agent/inspect/inspected-node.ts. */
   readonly site = async (draft: ConfigurationDraft | undefined): Promise<MemberSite> => {
     const { node, root, store } = this;
     const { processDirectory } = this.parts.configuration;

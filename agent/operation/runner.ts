@@ -5,8 +5,8 @@ import type { KeptOperation, StepEvent } from '../../core/operation/messages.ts'
 import type { PlacedStep, Plan } from '../../core/operation/plan.ts';
 import { failureToRecord } from '../../core/protocol/failure-record.ts';
 import { SerialQueue } from '../../core/serial-queue.ts';
-import { driverOf } from '../steps/drivers.ts';
-import type { StepContext } from '../steps/step.ts';
+import { driverOf } from './steps/drivers.ts';
+import type { StepContext } from './steps/step.ts';
 import { alreadyClosed, type OperationStore } from './store.ts';
 
 type Way = 'do' | 'undo';

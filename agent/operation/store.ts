@@ -2,13 +2,13 @@ import { link, mkdir, open, readdir, readFile, rename, rm, stat, truncate } from
 import { join } from 'node:path';
 import * as v from 'valibot';
 import { Failure, messageOf, refusal, systemCode, wrongUsage } from '../../core/failure.ts';
-import { decodeJson } from '../../core/protocol/decode.ts';
 import { parseJournal, type JournalRecord } from '../../core/operation/journal.ts';
 import type { KeptOperation } from '../../core/operation/messages.ts';
 import { allSteps, isNewer, plan, type Plan } from '../../core/operation/plan.ts';
+import { decodeJson } from '../../core/protocol/decode.ts';
 import { operationId } from '../../core/protocol/names.ts';
 import { shell } from '../../core/shell.ts';
-import { syncPath, writeDurably } from '../host/durable.ts';
+import { syncPath, writeDurably } from '../host/fs/durable.ts';
 import { ClosedOperations, snapshotsIn } from './closed-operations.ts';
 import type { ClosedOperation, SavedSnapshot, Successions } from './closed-operations.ts';
 

@@ -4,12 +4,12 @@ import { refusal, type Failure } from '../../core/failure.ts';
 import type { Assumption, AssumptionOf } from '../../core/operation/assumptions.ts';
 import { isConfirmed, MemberClient } from '../etcd/member-client.ts';
 import type { StatusReply } from '../etcd/messages.ts';
-import { awaitMembers } from '../steps/membership.ts';
-import { waitUntilServing } from '../steps/settle.ts';
-import type { StepContext } from '../steps/step.ts';
-import { raftOf } from '../survey/raft-survey.ts';
+import { fileHash } from '../host/fs/root.ts';
+import { raftOf } from '../inspect/inspect-raft.ts';
 import { findAnswering, type AskAgent } from './find-answering.ts';
-import { fileHash } from '../host/root.ts';
+import { awaitMembers } from './steps/membership.ts';
+import { waitUntilServing } from './steps/settle.ts';
+import type { StepContext } from './steps/step.ts';
 
 const answerWithinMs = 1_500;
 /** Elections come and go; a voter that stays away for longer than this is away. */

@@ -1,10 +1,10 @@
 import { posix } from 'node:path';
 import type { NodeSurvey } from '../../core/operation/messages.ts';
-import type { Workload } from '../../core/operation/workload.ts';
 import { allSteps } from '../../core/operation/plan.ts';
+import type { Workload } from '../../core/operation/workload.ts';
 import { shell } from '../../core/shell.ts';
-import { isThere } from '../host/durable.ts';
-import type { HostNode } from '../host/root.ts';
+import { isThere } from '../host/fs/durable.ts';
+import type { HostNode } from '../host/fs/root.ts';
 import { outcomeOf } from './kept-places.ts';
 import type { OperationStore } from './store.ts';
 

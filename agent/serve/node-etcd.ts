@@ -5,12 +5,12 @@ import type { TlsCredentials } from '../grpc/session.ts';
 import { chooseCredentials } from '../host/credentials.ts';
 import { DamageMark } from '../host/damage-mark.ts';
 import { detectEtcd } from '../host/detect.ts';
+import { HostRoot } from '../host/fs/root.ts';
+import { openScratchFile } from '../host/fs/scratch-file.ts';
 import type { EtcdHost } from '../host/host.ts';
-import type { TlsFiles } from '../host/options.ts';
+import type { TlsFiles } from '../host/options/options.ts';
 import { otherEtcdsIn } from '../host/other-etcds.ts';
-import { HostRoot } from '../host/root.ts';
-import { openScratchFile } from '../host/scratch-file.ts';
-import { etcdWithoutManifest } from '../host/static-pod.ts';
+import { etcdWithoutManifest } from '../host/static-pod/static-pod.ts';
 import type { NodeEtcd } from './routes.ts';
 
 type Told = Pick<Configuration, 'node' | 'hostRoot' | 'processDirectory'> &

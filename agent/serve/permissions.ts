@@ -1,10 +1,10 @@
 import { accessPath, allPrefix, nodesPrefix } from '../../core/access/paths.ts';
 import { backupPath, storePath } from '../../core/backup/paths.ts';
-import { examinationPath, hashPath } from '../../core/examination/messages.ts';
 import { exitCode, Failure } from '../../core/failure.ts';
-import { maintenancePath } from '../../core/examination/maintenance.ts';
+import { examinationPath, hashPath } from '../../core/protocol/inspection.ts';
 import { writesPath } from '../../core/protocol/key-changes.ts';
 import { usagePath } from '../../core/protocol/live-usage.ts';
+import { maintenancePath } from '../../core/protocol/maintenance.ts';
 import { path } from '../../core/protocol/paths.ts';
 import type { Caller } from './asked.ts';
 

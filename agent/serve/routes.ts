@@ -1,9 +1,9 @@
 import { createHash } from 'node:crypto';
 import { defined } from '../../core/defined.ts';
 import { Failure } from '../../core/failure.ts';
+import type { Compression } from '../../core/protocol/block-format.ts';
 import { writeBlocks } from '../../core/protocol/block-writer.ts';
 import { failureToRecord } from '../../core/protocol/failure-record.ts';
-import type { Compression } from '../../core/protocol/block-format.ts';
 import type { AgentReport, EtcdProcess, OpenOperation, SetBack, StreamEnd } from '../../core/protocol/messages.ts';
 import {
   allowDamagedQuery,
@@ -16,12 +16,12 @@ import {
   snapshotSourceHeader,
 } from '../../core/protocol/paths.ts';
 import type { LogsQuery } from '../../core/protocol/paths.ts';
-import { memberDamaged } from '../../core/snapshot/member-damaged.ts';
+import { memberDamaged } from '../../core/snapshot/file/member-damaged.ts';
 import { programVersion } from '../../core/version.ts';
-import type { MemberEndpoint } from '../etcd/member-client.ts';
+import { surveyMembers } from '../etcd/inspect-member.ts';
 import { openLiveKeys, type OpenKeys } from '../etcd/live-keys.ts';
+import type { MemberEndpoint } from '../etcd/member-client.ts';
 import { openSnapshot, type OpenSnapshot } from '../etcd/snapshot.ts';
-import { surveyMembers } from '../etcd/survey.ts';
 import type { DamageMark } from '../host/damage-mark.ts';
 import type { EtcdOnHost } from '../host/host.ts';
 import type { Reply, Routes } from './server.ts';

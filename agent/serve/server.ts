@@ -5,9 +5,9 @@ import { dirname } from 'node:path';
 import { Failure, systemCode } from '../../core/failure.ts';
 import { failureToRecord } from '../../core/protocol/failure-record.ts';
 import { sendPiece } from '../../core/protocol/send-piece.ts';
+import { listens } from '../host/runtime/socket.ts';
 import { bodyOf, callerOf, jsonBody, type Asked } from './asked.ts';
 import { assertPermitted } from './permissions.ts';
-import { listens } from '../host/socket.ts';
 
 /** What a route gives back: a value that goes out as JSON, or bytes with headers before them. */
 export type Reply =

@@ -3,7 +3,7 @@ import { Readable } from 'node:stream';
 import { Failure } from '../failure.ts';
 import { seal, type SealOptions } from '../seal/seal.ts';
 import { signManifest } from '../seal/sign.ts';
-import type { FileHashes, SnapshotHash } from '../snapshot/checksum.ts';
+import type { FileHashes, SnapshotHash } from '../snapshot/file/checksum.ts';
 import { manifestPath, manifestText, type SnapshotManifest } from '../snapshot/manifest.ts';
 import { isVouchedFor, type WriteOptions } from '../store/store.ts';
 import { readBack, type AlteredReason, type WritableStore } from './read-back.ts';

@@ -1,9 +1,9 @@
 /** A schedule: backups that the agents take by themselves. It is stored on the nodes' disks, not in etcd. */
 import * as v from 'valibot';
 import { presentDefinitions, type Register } from '../access/register.ts';
-import { isNotifyUrl } from './notify-url.ts';
-import { retentionRules } from '../retention/rules.ts';
 import { shortText, time } from '../protocol/values.ts';
+import { isNotifyUrl } from './notify-url.ts';
+import { retentionRules } from './retention/rules.ts';
 
 /** Of a store or a schedule: it becomes part of commands. */
 export const definitionName = v.pipe(

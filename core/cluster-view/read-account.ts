@@ -1,6 +1,6 @@
 /** From what an agent answers to what that says of the etcd of its node. Pure. */
-import type { NodeExamination } from '../examination/messages.ts';
 import { Failure } from '../failure.ts';
+import type { NodeExamination } from '../protocol/inspection.ts';
 import type { AgentReport, EtcdProcess, FailureRecord, FoundEtcd, MembersReply } from '../protocol/messages.ts';
 import type { EtcdAccount, NodeAccount } from './account.ts';
 

@@ -1,6 +1,6 @@
 /** What a node has for a member that is to run on it, and what another node has to give: asked before a plan is made. Nothing is changed by asking. */
 import * as v from 'valibot';
-import { certificateReport } from '../examination/messages.ts';
+import { certificateReport } from '../protocol/inspection.ts';
 import { failureRecord } from '../protocol/messages.ts';
 import { nodeSurvey } from './messages.ts';
 import { configurationText } from './steps.ts';

@@ -2,12 +2,12 @@
 import * as v from 'valibot';
 import { failureRecord, foundEtcd, memberDamage, memberStatus } from '../protocol/messages.ts';
 import { nodeName } from '../protocol/names.ts';
-import { encryptionConfiguration } from '../snapshot/decryptable.ts';
-import { journalRecord } from './journal.ts';
-import { plan } from './plan.ts';
-import { apiServerPlace } from './places.ts';
-import { workload } from './workload.ts';
 import { count, shortText } from '../protocol/values.ts';
+import { encryptionConfiguration } from '../snapshot/keys/decryptable.ts';
+import { journalRecord } from './journal.ts';
+import { apiServerPlace } from './places.ts';
+import { plan } from './plan.ts';
+import { workload } from './workload.ts';
 
 /** What is kept of an operation on one node. */
 export const keptOperation = v.object({ plan, journal: v.array(journalRecord), closed: v.boolean() });

@@ -1,6 +1,6 @@
 /** Hashes, compresses, encrypts and hashes plain bytes in one pass. The programs zstd, gzip and age can open the result. */
 import { createHash } from 'node:crypto';
-import { SnapshotHash, type FileHashes } from '../snapshot/checksum.ts';
+import { SnapshotHash, type FileHashes } from '../snapshot/file/checksum.ts';
 import { newAgeKey } from './age-header.ts';
 import { encryptPayload } from './age-payload.ts';
 import { compress } from './compress.ts';

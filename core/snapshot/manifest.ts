@@ -66,7 +66,7 @@ const knownFields = v.object({
       encryptTo: v.array(v.string()),
     }),
   ),
-  /** The recovery bundle beside it (core/bundle): always encrypted. */
+  /** The recovery bundle beside it (core/backup/bundle): always encrypted. */
   bundle: v.optional(v.object({ name: fileName, sizeBytes: count, sha256 })),
   /** The schedule that wanted it, and for which of its ticks (RFC 3339, UTC). */
   schedule: v.optional(
@@ -79,7 +79,7 @@ const knownFields = v.object({
   ),
   /** When it was last found whole in the store, and by what: `read-back`, `store-checksum`, `drill`. */
   verified: v.optional(v.object({ at: utcTime, how: v.string() })),
-  /** It has only what etcd has written since another backup: core/snapshot/chain.ts finds what else a restore needs. */
+  /** It has only what etcd has written since another backup: core/snapshot/increment/chain.ts finds what else a restore needs. */
   increment: v.optional(
     v.object({
       /** The last revision that it does not have. */

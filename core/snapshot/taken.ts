@@ -3,9 +3,9 @@ import { defined } from '../defined.ts';
 import { exitCode, Failure } from '../failure.ts';
 import type { SnapshotSource, StreamEnd, Unleased } from '../protocol/messages.ts';
 import { programVersion } from '../version.ts';
-import type { FileHashes } from './checksum.ts';
+import type { FileHashes } from './file/checksum.ts';
+import type { SnapshotSummary } from './file/summary.ts';
 import { manifestFormat, type SnapshotManifest } from './manifest.ts';
-import type { SnapshotSummary } from './summary.ts';
 
 /** All of it has come, as etcd sent it. @throws {Failure} `snapshot-damaged`. */
 export function assertWhole(hashes: FileHashes, end: StreamEnd): void {

@@ -1,7 +1,7 @@
 import { join } from 'node:path';
 import { Failure, messageOf } from '../failure.ts';
+import { pathOnHost } from '../files/host-path.ts';
 import { readTextFile } from '../files/text-file.ts';
-import { pathOnHost } from '../host-path.ts';
 import { credentialsFileBytes } from './definition.ts';
 import { credentialsMissing } from './store-failure.ts';
 

@@ -1,4 +1,4 @@
-import type { RandomAccess } from '../snapshot/source.ts';
+import type { RandomAccess } from '../files/source.ts';
 import { frameBytes, mostHeadBytes, readFrame, readHead, type RecordHead } from './record.ts';
 import { Window } from './window.ts';
 

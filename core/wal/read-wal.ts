@@ -1,8 +1,8 @@
 /** Reads etcd's write-ahead log like wal.ReadAll, in bounded memory. Changes nothing, and may run while etcd writes. */
+import { crc32c } from '../crc32c.ts';
 import { Failure } from '../failure.ts';
-import { NotProtobuf } from '../snapshot/protobuf.ts';
-import type { RandomAccess } from '../snapshot/source.ts';
-import { crc32c } from '../snapshot/crc32c.ts';
+import type { RandomAccess } from '../files/source.ts';
+import { NotProtobuf } from '../protobuf.ts';
 import {
   entryIn,
   frameBytes,

@@ -1,4 +1,4 @@
-import type { RandomAccess } from '../snapshot/source.ts';
+import type { RandomAccess } from '../files/source.ts';
 
 const windowBytes = 256 * 1024;
 

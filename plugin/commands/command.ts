@@ -1,9 +1,9 @@
 /** How every command is defined. Its own file holds its text, its flags, and the call that does the work. */
 import { Argument } from 'commander';
 import { Failure, type ExitCode } from '../../core/failure.ts';
-import { reach, withEtcd } from '../cluster/reach.ts';
-import type { CommandContext, CommandInput, ReachFlags } from '../context.ts';
-import type { Reach } from '../link/reach.ts';
+import type { Reach } from '../connect/agent/reach.ts';
+import type { CommandContext, CommandInput, ReachFlags } from '../connect/context.ts';
+import { reach, withEtcd } from '../connect/reach.ts';
 import { addFlag } from './add-flag.ts';
 import { withRoleRefusal, type Exits } from './exits.ts';
 import { connectionFlags, detailsOf, reachFlags, type Text, type Texts } from './flags.ts';
@@ -121,7 +121,7 @@ function describe(command: KubectlCommand, { summary, details, examples }: Commo
 
 async function connectBy(connect: string | undefined, flags: ReachFlags, context: CommandContext): Promise<Reach> {
   if (connect !== 'direct' && connect !== 'prefer-direct') return reach(flags, context, connect === 'quickly');
-  const { reachWithoutApiServer } = await import('../cluster/reach-without-api-server.ts');
+  const { reachWithoutApiServer } = await import('../connect/reach-without-api-server.ts');
   try {
     return await reachWithoutApiServer(flags, context);
   } catch (thrown) {

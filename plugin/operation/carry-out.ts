@@ -2,13 +2,13 @@ import { defined } from '../../core/defined.ts';
 import { exitCode, Failure, messageOf, type ExitCode } from '../../core/failure.ts';
 import type { Plan, PlacedStep } from '../../core/operation/plan.ts';
 import { stateOf, type StepState } from '../../core/operation/state.ts';
-import type { Reach } from '../link/reach.ts';
+import type { Reach } from '../connect/agent/reach.ts';
+import type { CommandContext } from '../connect/context.ts';
 import type { OutputFormat } from '../report/output.ts';
 import { execute, rollBack, StoppedInPhase, explainInterruption, type Execution } from './execute.ts';
 import { printReport } from './report.ts';
 import { close, isUnreachable, operationOnNodes, takeUp } from './session.ts';
 import { OperationView } from './view.ts';
-import type { CommandContext } from '../context.ts';
 
 export interface CarryOut {
   readonly reach: Reach;

@@ -2,7 +2,7 @@ import { exitCode, Failure } from '../../core/failure.ts';
 import type { StepEvent } from '../../core/operation/messages.ts';
 import { stepsOn, type Phase, type PlacedStep, type Plan } from '../../core/operation/plan.ts';
 import type { StepState } from '../../core/operation/state.ts';
-import type { Reach } from '../link/reach.ts';
+import type { Reach } from '../connect/agent/reach.ts';
 import { wordsOf } from './kinds.ts';
 import { needsOfPlan, requireNeeds } from './needs.ts';
 import { isUnreachable, runStep } from './session.ts';

@@ -2,8 +2,8 @@ import { accessState } from '../../core/access/messages.ts';
 import { accessPath } from '../../core/access/paths.ts';
 import { standingFences, type FenceRecord } from '../../core/access/register.ts';
 import { Failure } from '../../core/failure.ts';
-import { askAny } from '../link/ask-agents.ts';
-import type { Reach } from '../link/reach.ts';
+import { askAny } from '../connect/agent/ask-agents.ts';
+import type { Reach } from '../connect/agent/reach.ts';
 
 /** The nodes that must not run etcd, as the first agent that answers knows them; none where that cannot be found out. */
 export async function listFences(reach: Reach, signal: AbortSignal): Promise<FenceRecord[]> {

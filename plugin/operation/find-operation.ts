@@ -1,10 +1,10 @@
 /** What the commands about operations have in common: looking at them, and what they refuse. */
 import { refusal, wrongUsage } from '../../core/failure.ts';
-import type { Reach } from '../link/reach.ts';
+import type { Reach } from '../connect/agent/reach.ts';
+import type { CommandContext, CommandInput } from '../connect/context.ts';
 import { Progress } from '../report/progress.ts';
-import { savedRevision } from './unchanged-since-saved.ts';
 import { gatherOperation, stateText, type Gathered } from './gather.ts';
-import type { CommandContext, CommandInput } from '../context.ts';
+import { savedRevision } from './unchanged-since-saved.ts';
 
 /** What a command is given that is about one operation. */
 export type OfOne<Flags extends object = { readonly output?: string }> = CommandInput<Flags> & { readonly id: string };

@@ -5,7 +5,7 @@ import type { KeptOperation } from '../../core/operation/messages.ts';
 import { isNewer, type Plan } from '../../core/operation/plan.ts';
 import { stateOf, type OperationState } from '../../core/operation/state.ts';
 import { operationId } from '../../core/protocol/names.ts';
-import type { Reach } from '../link/reach.ts';
+import type { Reach } from '../connect/agent/reach.ts';
 import { allOperations, oneOperation } from './session.ts';
 
 /** An operation, joined from what its nodes keep of it. */

@@ -7,9 +7,9 @@ import { operationPath } from '../../core/operation/paths.ts';
 import type { PlacedStep, Plan } from '../../core/operation/plan.ts';
 import { defragmentationUse, unmetSpace, type SpaceUse } from '../../core/operation/unmet-space.ts';
 import { failureFrom } from '../../core/protocol/failure-record.ts';
-import type { CommandContext } from '../context.ts';
-import { askAgent, askEachNode } from '../link/ask-agents.ts';
-import type { NodeView, Reach } from '../link/reach.ts';
+import { askAgent, askEachNode } from '../connect/agent/ask-agents.ts';
+import type { NodeView, Reach } from '../connect/agent/reach.ts';
+import type { CommandContext } from '../connect/context.ts';
 import { Progress } from '../report/progress.ts';
 import { combineRefusals } from './refusals.ts';
 

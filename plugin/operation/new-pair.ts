@@ -1,5 +1,4 @@
 /** A certificate of etcd and its key that an operation issues, and puts in the place of what is there. Pure. */
-import type { CertificateReport, CertificateRole } from '../../core/examination/messages.ts';
 import {
   clientNames,
   clientProfile,
@@ -7,6 +6,7 @@ import {
   type CertificateProfile,
 } from '../../core/operation/certificate-profile.ts';
 import type { StepOf } from '../../core/operation/steps.ts';
+import type { CertificateReport, CertificateRole } from '../../core/protocol/inspection.ts';
 import type { FoundEtcd } from '../../core/protocol/messages.ts';
 import { hostOf } from '../../core/url.ts';
 

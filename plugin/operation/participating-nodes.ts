@@ -1,7 +1,7 @@
 /** On which nodes an operation is taken up that was planned from what the doctor sees. Pure. */
 import { refusal, type Failure } from '../../core/failure.ts';
-import { examined, type ExaminedNode } from '../doctor/facts.ts';
-import type { Observation } from '../doctor/observation.ts';
+import { examined, type ExaminedNode } from '../inspect/facts.ts';
+import type { Observation } from '../inspect/inspection.ts';
 
 /**
  * All nodes that answer, so that no other operation can begin. Not fenced ones: everything is stopped there. @throws {Failure} `operation-open`, exit

@@ -1,9 +1,9 @@
 import { setTimeout as sleep } from 'node:timers/promises';
 import type * as v from 'valibot';
 import { Failure } from '../../core/failure.ts';
+import type { Outcome } from '../../core/operation/journal.ts';
 import { keptOperation, operationsReply, stepEvent, takenReply } from '../../core/operation/messages.ts';
 import type { KeptOperation, StepEvent } from '../../core/operation/messages.ts';
-import type { Outcome } from '../../core/operation/journal.ts';
 import {
   closePath,
   doPath,
@@ -17,9 +17,9 @@ import {
 } from '../../core/operation/paths.ts';
 import type { PlacedStep, Plan } from '../../core/operation/plan.ts';
 import { failureFrom } from '../../core/protocol/failure-record.ts';
-import { askAgent, askEachNode } from '../link/ask-agents.ts';
-import { jsonLines } from '../link/json-lines.ts';
-import { nodeNamed, openSession, type Reach } from '../link/reach.ts';
+import { askAgent, askEachNode } from '../connect/agent/ask-agents.ts';
+import { jsonLines } from '../connect/agent/json-lines.ts';
+import { nodeNamed, openSession, type Reach } from '../connect/agent/reach.ts';
 
 /** An agent that has been started anew answers within seconds; a node that reboots takes longer, and then `resume` goes on. */
 const lostForMs = 40_000;

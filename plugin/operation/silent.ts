@@ -1,8 +1,8 @@
 import { Failure, refusal } from '../../core/failure.ts';
 import { allSteps, type Plan } from '../../core/operation/plan.ts';
 import type { MemberAnswer } from '../../core/protocol/messages.ts';
-import type { Reach } from '../link/reach.ts';
-import { lookAtCluster } from '../look/look-at-cluster.ts';
+import type { Reach } from '../connect/agent/reach.ts';
+import { lookAtCluster } from '../inspect/inspect-cluster.ts';
 
 /** Every member that one of those that answer lists, of whichever cluster it is, and whether it answered one of them: an etcd may run where its agent is silent. */
 export async function listSeenMembers(

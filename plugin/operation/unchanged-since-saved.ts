@@ -1,7 +1,7 @@
 import * as v from 'valibot';
-import type { Reach } from '../link/reach.ts';
+import type { Reach } from '../connect/agent/reach.ts';
 import type { Gathered } from './gather.ts';
-import { surveyNodes } from './survey-nodes.ts';
+import { surveyNodes } from './inspect-for-operation.ts';
 
 /** What the step `safeguard` has to say; that of the new data is no revision of the cluster. */
 const savedResult = v.object({ revision: v.number(), clusterId: v.string() });

@@ -4,8 +4,8 @@ import { Failure, refusal } from '../../core/failure.ts';
 import { verifyPath } from '../../core/operation/paths.ts';
 import type { Phase, Plan } from '../../core/operation/plan.ts';
 import { path } from '../../core/protocol/paths.ts';
-import { askAgent } from '../link/ask-agents.ts';
-import { nodeNamed, type Reach } from '../link/reach.ts';
+import { askAgent } from '../connect/agent/ask-agents.ts';
+import { nodeNamed, type Reach } from '../connect/agent/reach.ts';
 import { isUnreachable, ignoreUnknownRequest, retryWhileUnreachable } from './session.ts';
 
 /** Members elect, and files of an etcd that was just stopped come to rest. */

@@ -1,7 +1,7 @@
 /** `-o`: how a result is printed for the program that reads it. */
 import { Document, visit } from 'yaml';
 import { exitCode, Failure } from '../../core/failure.ts';
-import { escapeForYaml, stringifyExactly } from '../../core/snapshot/kubernetes/exact-json.ts';
+import { escapeForYaml, stringifyExactly } from '../../core/kubernetes/exact-json.ts';
 import { escapeUnseen, hasUnseen } from './text.ts';
 
 const outputFormats = ['wide', 'json', 'yaml', 'name'] as const;

@@ -1,10 +1,10 @@
 /** Why `status` is one exec: one agent that asks all members, against an exec to every node at once. */
 import { agentReport, membersReply } from '../../core/protocol/messages.ts';
 import { path } from '../../core/protocol/paths.ts';
-import { Cluster } from '../../plugin/cluster/cluster.ts';
-import { loadKubeConfig } from '../../plugin/cluster/connection.ts';
-import { reachOf } from '../../plugin/cluster/reach-through-api.ts';
-import { openSession } from '../../plugin/link/reach.ts';
+import { openSession } from '../../plugin/connect/agent/reach.ts';
+import { Cluster } from '../../plugin/connect/kubeconfig/cluster.ts';
+import { loadKubeConfig } from '../../plugin/connect/kubeconfig/connection.ts';
+import { reachOf } from '../../plugin/connect/reach-through-api.ts';
 import type { Lab } from '../lab/cluster.ts';
 import { seconds } from './results.ts';
 import type { Table } from './results.ts';

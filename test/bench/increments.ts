@@ -2,7 +2,7 @@
 import { existsSync } from 'node:fs';
 import { rm, stat } from 'node:fs/promises';
 import { join } from 'node:path';
-import { realEtcd, startEtcd, type RunningEtcd } from '../agent/tools/real-etcd.ts';
+import { realEtcd, startEtcd, type RunningEtcd } from '../agent/etcd/tools/real-etcd.ts';
 import { fixtures } from '../core/snapshot/fixtures/fixtures.ts';
 import { keyPrefix } from './fill.ts';
 import { kubernetesHistory } from './kubernetes-history.ts';

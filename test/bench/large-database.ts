@@ -1,12 +1,12 @@
 import { open } from 'node:fs/promises';
 import { createHash } from 'node:crypto';
-import { Database } from '../../core/snapshot/bbolt/database.ts';
-import { metaPage } from '../../core/snapshot/bbolt/meta.ts';
-import { PageWriter } from '../../core/snapshot/bbolt/page-writer.ts';
-import { bucketElementFlag } from '../../core/snapshot/bbolt/format.ts';
+import { Database } from '../../core/bbolt/database.ts';
+import { bucketElementFlag } from '../../core/bbolt/format.ts';
+import { metaPage } from '../../core/bbolt/meta.ts';
+import { PageWriter } from '../../core/bbolt/page-writer.ts';
+import { openFile } from '../../core/files/source.ts';
 import { piecesOf } from '../../core/protocol/block-buffers.ts';
 import { revisionKey } from '../../core/snapshot/revision.ts';
-import { openFile } from '../../core/snapshot/source.ts';
 import { keyPrefix } from './fill.ts';
 import { kubernetesHistory } from './kubernetes-history.ts';
 import { ProtobufWriter } from './protobuf-writer.ts';

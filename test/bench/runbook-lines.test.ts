@@ -3,8 +3,8 @@ import { execFileSync, spawnSync } from 'node:child_process';
 import { existsSync, mkdirSync, mkdtempSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
-import { kubeadm120 } from '../agent/host/manifests.ts';
-import { freePort, realEtcd, startEtcd } from '../agent/tools/real-etcd.ts';
+import { freePort, realEtcd, startEtcd } from '../agent/etcd/tools/real-etcd.ts';
+import { kubeadm120 } from '../agent/host/static-pod/manifests.ts';
 import { exchange, park, parkRest, placesFor, takeBack, unpark } from './runbook-lines.ts';
 import type { RunbookPlaces } from './runbook-lines.ts';
 

@@ -6,12 +6,12 @@ import { afterEach, beforeEach, describe, expect, test } from '@jest/globals';
 import { readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
-import { enrol } from '../../plugin/access/enrol.ts';
-import { reachByAccessFile } from '../../plugin/link/access-file.ts';
-import { consent, Scene } from './scene.ts';
-import { expectCode } from '../local/expect-code.ts';
 import { scaled } from '../../core/time-scale.ts';
+import { enrol } from '../../plugin/commands/access/enrol.ts';
+import { reachByAccessFile } from '../../plugin/connect/agent/access-file.ts';
+import { expectCode } from '../local/expect-code.ts';
 import { testAll, testEach } from '../local/tier.ts';
+import { consent, Scene } from './scene.ts';
 
 const stoppedWithinMs = 10_000;
 /** Longer than the keeper of fences waits between two looks. */

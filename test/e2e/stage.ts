@@ -6,15 +6,15 @@ import { test } from '@jest/globals';
 import { mkdtemp, rm } from 'node:fs/promises';
 import { join } from 'node:path';
 import { Failure, messageOf } from '../../core/failure.ts';
-import { run } from '../lab/command.ts';
-import type { CommandResult } from '../lab/command.ts';
+import type { StatusDocument } from '../../plugin/commands/status/document.ts';
 import { useLab } from '../lab/cluster.ts';
 import type { Lab } from '../lab/cluster.ts';
+import { run } from '../lab/command.ts';
+import type { CommandResult } from '../lab/command.ts';
 import { currentState } from '../lab/state.ts';
 import { up } from '../lab/up.ts';
 import { runPlugin } from '../local/run-plugin.ts';
 import type { Ran, RunOptions } from '../local/run-plugin.ts';
-import type { StatusDocument } from '../../plugin/status/document.ts';
 
 /** A case beyond the representatives: runs with `hack/test.sh --lab --all`. */
 export const testAll = process.env['KUBECTL_ETCD_TEST_ALL'] === 'yes' ? test : test.skip;

@@ -1,6 +1,6 @@
-import { Database } from '../../core/snapshot/bbolt/database.ts';
-import { scanLeaves } from '../../core/snapshot/bbolt/scan.ts';
-import { readKeys, readValue } from '../../core/snapshot/keyspace.ts';
+import { Database } from '../../core/bbolt/database.ts';
+import { scanLeaves } from '../../core/bbolt/scan.ts';
+import { readKeys, readValue } from '../../core/snapshot/keys/keyspace.ts';
 import type { fixtures } from '../core/snapshot/fixtures/fixtures.ts';
 import { inMemory, readFixture } from '../core/snapshot/fixtures/fixtures.ts';
 

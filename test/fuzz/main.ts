@@ -1,6 +1,6 @@
 /**
  * Fuzzes the decoders: node test/fuzz/main.ts [TARGET...] [--seconds N] [--seed TEXT]. Targets are page, record and object; each round has a seed of its own,
- * named when it fails: --seed gives that round again, alone. The tests run some thousand rounds of each (test/core/snapshot/fuzz.test.ts).
+ * named when it fails: --seed gives that round again, alone. The tests run some thousand rounds of each (test/core/snapshot/file/fuzz.test.ts).
  */
 import { parseArgs } from 'node:util';
 import { SeededRandom } from '../bench/seeded-random.ts';

@@ -1,12 +1,12 @@
 /** What must hold for any bytes whatever. Each target throws where it does not. */
-import { Damage } from '../../core/snapshot/bbolt/damage.ts';
-import { Page } from '../../core/snapshot/bbolt/page.ts';
-import { KeyValueParser } from '../../core/snapshot/key-value.ts';
-import { stringifyExactly } from '../../core/snapshot/kubernetes/exact-json.ts';
-import { decodeObject } from '../../core/snapshot/kubernetes/object.ts';
-import { messageOfKind, messageShape } from '../../core/snapshot/kubernetes/schema.ts';
-import { NotProtobuf, readFields } from '../../core/snapshot/protobuf.ts';
-import type { Field } from '../../core/snapshot/protobuf.ts';
+import { Damage } from '../../core/bbolt/damage.ts';
+import { Page } from '../../core/bbolt/page.ts';
+import { stringifyExactly } from '../../core/kubernetes/exact-json.ts';
+import { decodeObject } from '../../core/kubernetes/object.ts';
+import { messageOfKind, messageShape } from '../../core/kubernetes/schema.ts';
+import { NotProtobuf, readFields } from '../../core/protobuf.ts';
+import type { Field } from '../../core/protobuf.ts';
+import { KeyValueParser } from '../../core/snapshot/keys/key-value.ts';
 
 export type FuzzTarget = (bytes: Buffer) => void;
 

@@ -4,7 +4,7 @@ import { execFileSync } from 'node:child_process';
 import { mkdtempSync, rmSync } from 'node:fs';
 import { join } from 'node:path';
 import { howToLetIn } from '../../core/protocol/wants-user.ts';
-import type { StatusDocument } from '../../plugin/status/document.ts';
+import type { StatusDocument } from '../../plugin/commands/status/document.ts';
 import { directoryOfEtcd } from '../lab/etcd-packages.ts';
 import { expectCode } from '../local/expect-code.ts';
 import { startLocalCluster, type LocalCluster } from '../local/local-cluster.ts';

@@ -4,9 +4,11 @@ import { execFileSync } from 'node:child_process';
 import { existsSync, mkdirSync, mkdtempSync, readdirSync, readFileSync, rmSync, statSync, utimesSync } from 'node:fs';
 import { join } from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
-import { scheduleReply } from '../../core/backup/messages.ts';
 import { toldReply } from '../../core/access/messages.ts';
+import { scheduleReply } from '../../core/backup/messages.ts';
+import type { BackupEvent } from '../../core/backup/messages.ts';
 import { backupState } from '../../core/backup/node-state.ts';
+import { backupPath, storePath } from '../../core/backup/paths.ts';
 import {
   pruneReply,
   storeReply,
@@ -14,23 +16,21 @@ import {
   storeTestReply,
   type StoreChoice,
 } from '../../core/backup/store-messages.ts';
-import type { BackupEvent } from '../../core/backup/messages.ts';
-import { backupPath, storePath } from '../../core/backup/paths.ts';
 import { turnsOf } from '../../core/backup/turn.ts';
 import { operationsReply } from '../../core/operation/messages.ts';
 import { operationPath } from '../../core/operation/paths.ts';
 import { checkSignature } from '../../core/seal/sign.ts';
 import { parseManifest } from '../../core/snapshot/manifest.ts';
-import { reachByAccessFile } from '../../plugin/link/access-file.ts';
-import { nodeNamed, openSession } from '../../plugin/link/reach.ts';
-import type { Reach } from '../../plugin/link/reach.ts';
+import { reachByAccessFile } from '../../plugin/connect/agent/access-file.ts';
+import { nodeNamed, openSession } from '../../plugin/connect/agent/reach.ts';
+import type { Reach } from '../../plugin/connect/agent/reach.ts';
 import { directoryOfEtcd } from '../lab/etcd-packages.ts';
 import { asking, lastOf } from '../local/ask-agents.ts';
+import { expectCode } from '../local/expect-code.ts';
 import { startLocalCluster } from '../local/local-cluster.ts';
 import type { LocalCluster } from '../local/local-cluster.ts';
 import { runPlugin } from '../local/run-plugin.ts';
 import { snapshotFilesIn } from '../suites/snapshot-files.ts';
-import { expectCode } from '../local/expect-code.ts';
 
 /** Real etcd, real agents over mutual TLS, and a directory that all three have mounted, as far as they know. */
 let work: string;

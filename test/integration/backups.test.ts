@@ -6,16 +6,16 @@ import { randomBytes } from 'node:crypto';
 import { join } from 'node:path';
 import { gzipSync } from 'node:zlib';
 import { generateIdentity, identityToRecipient } from 'age-encryption';
-import type { NetworkAccess } from '../../plugin/link/access-file.ts';
+import type { NetworkAccess } from '../../plugin/connect/agent/access-file.ts';
 import { until } from '../lab/command.ts';
 import { directoryOfEtcd } from '../lab/etcd-packages.ts';
+import { expectCode } from '../local/expect-code.ts';
 import { startLocalCluster } from '../local/local-cluster.ts';
 import type { LocalCluster } from '../local/local-cluster.ts';
+import { onlyWaits } from '../local/only-waits.ts';
 import { runPlugin } from '../local/run-plugin.ts';
 import type { RunOptions } from '../local/run-plugin.ts';
-import { onlyWaits } from '../local/only-waits.ts';
 import { snapshotFilesIn } from '../suites/snapshot-files.ts';
-import { expectCode } from '../local/expect-code.ts';
 
 /** Each case starts the plugin many times; a busy machine takes a second for each. */
 jest.setTimeout(180_000);

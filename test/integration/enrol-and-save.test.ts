@@ -4,16 +4,16 @@ import { join } from 'node:path';
 import { accessState, revocationReply } from '../../core/access/messages.ts';
 import { accessPath } from '../../core/access/paths.ts';
 import { emptyRegister, register, withNode } from '../../core/access/register.ts';
-import { askAny } from '../../plugin/link/ask-agents.ts';
-import { enrolAndSave } from '../../plugin/access/enrol-and-save.ts';
-import { reachByAccessFile } from '../../plugin/link/access-file.ts';
-import type { NetworkAccess } from '../../plugin/link/access-file.ts';
-import { refuseSecondInstallation } from '../../plugin/install/refuse-second-installation.ts';
 import { checkSignature, signManifest } from '../../core/seal/sign.ts';
-import type { CommandContext } from '../../plugin/context.ts';
-import { signerOf } from '../../plugin/snapshot/signer.ts';
-import { manifestOf } from '../plugin/restore/facts.ts';
+import { enrolAndSave } from '../../plugin/commands/access/enrol-and-save.ts';
+import { refuseSecondInstallation } from '../../plugin/commands/install/refuse-second-installation.ts';
+import { signerOf } from '../../plugin/commands/snapshot/signer.ts';
+import { reachByAccessFile } from '../../plugin/connect/agent/access-file.ts';
+import type { NetworkAccess } from '../../plugin/connect/agent/access-file.ts';
+import { askAny } from '../../plugin/connect/agent/ask-agents.ts';
+import type { CommandContext } from '../../plugin/connect/context.ts';
 import { LoneAgent } from '../local/lone-agent.ts';
+import { manifestOf } from '../plugin/plans/restore/facts.ts';
 
 /** What install does after the agents answer, with a real agent, run after run. */
 let agent: LoneAgent;

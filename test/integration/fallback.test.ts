@@ -9,14 +9,14 @@ import type { Server } from 'node:net';
 import { join } from 'node:path';
 import { issueCertificate, makeAuthority, newKeys } from '../../core/access/certificates.ts';
 import type { Credentials } from '../../core/access/certificates.ts';
-import { writeAccessFile } from '../../plugin/access/issue-access.ts';
-import type { NetworkAccess } from '../../plugin/link/access-file.ts';
+import { writeAccessFile } from '../../plugin/commands/access/issue-access.ts';
+import type { NetworkAccess } from '../../plugin/connect/agent/access-file.ts';
 import { directoryOfEtcd } from '../lab/etcd-packages.ts';
+import { expectCode } from '../local/expect-code.ts';
 import { startLocalCluster } from '../local/local-cluster.ts';
 import type { LocalCluster } from '../local/local-cluster.ts';
 import { runPlugin } from '../local/run-plugin.ts';
 import { expectInTime } from '../local/time-limits.ts';
-import { expectCode } from '../local/expect-code.ts';
 
 /** The ways in which an API server can be no help, and the real plugin going around it to real agents, or not. */
 let work: string;

@@ -12,19 +12,19 @@ import {
 } from 'node:fs';
 import { join } from 'node:path';
 import { makeAuthority } from '../../core/access/certificates.ts';
-import { fingerprintOf } from '../../plugin/cluster/api-server.ts';
-import { enrol } from '../../plugin/access/enrol.ts';
-import { writeAccessFile } from '../../plugin/access/issue-access.ts';
-import { reachByAccessFile } from '../../plugin/link/access-file.ts';
-import type { NetworkAccess } from '../../plugin/link/access-file.ts';
+import { enrol } from '../../plugin/commands/access/enrol.ts';
+import { writeAccessFile } from '../../plugin/commands/access/issue-access.ts';
+import { reachByAccessFile } from '../../plugin/connect/agent/access-file.ts';
+import type { NetworkAccess } from '../../plugin/connect/agent/access-file.ts';
+import { fingerprintOf } from '../../plugin/connect/kubeconfig/api-server.ts';
 import { directoryOfEtcd } from '../lab/etcd-packages.ts';
+import { expectCode } from '../local/expect-code.ts';
 import { startLocalCluster } from '../local/local-cluster.ts';
 import type { LocalCluster } from '../local/local-cluster.ts';
 import { LoneAgent } from '../local/lone-agent.ts';
-import { runPlugin } from '../local/run-plugin.ts';
 import { besidesWaits, onlyWaits } from '../local/only-waits.ts';
+import { runPlugin } from '../local/run-plugin.ts';
 import { expectInTime } from '../local/time-limits.ts';
-import { expectCode } from '../local/expect-code.ts';
 
 /** Root on a node, with no kubeconfig and no access file: the real plugin, the node's real agent on its socket, and the others over mutual TLS. */
 let work: string;

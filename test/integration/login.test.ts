@@ -3,7 +3,7 @@ import { expect, test } from '@jest/globals';
 import { mkdirSync, mkdtempSync, rmSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { runAtTerminal } from '../local/run-at-terminal.ts';
-import { SmallApiServer } from '../plugin/cluster/small-api-server.ts';
+import { SmallApiServer } from '../plugin/connect/kubeconfig/small-api-server.ts';
 
 test('prompts stay on the screen, and are answered there; the authority is one that this machine was taught', async () => {
   await using server = await SmallApiServer.start();

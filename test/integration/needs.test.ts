@@ -8,7 +8,7 @@ import { join } from 'node:path';
 import type { ProcessDescription } from '../../agent/host/process.ts';
 import { withFlags } from '../../agent/host/process.ts';
 import type { Plan } from '../../core/operation/plan.ts';
-import { reachByAccessFile } from '../../plugin/link/access-file.ts';
+import { reachByAccessFile } from '../../plugin/connect/agent/access-file.ts';
 import { phaseOf } from '../../plugin/operation/plan-parts.ts';
 import { close, runStep, takeUp } from '../../plugin/operation/session.ts';
 import { directoryOfEtcd } from '../lab/etcd-packages.ts';

@@ -6,20 +6,20 @@ import { writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
 import { Encrypter, generateIdentity, identityToRecipient } from 'age-encryption';
 import { issueCertificate, makeAuthority, newKeys } from '../../core/access/certificates.ts';
-import { sealBundle } from '../../core/bundle/bundle.ts';
-import type { BundleFile } from '../../core/bundle/bundle.ts';
+import { sealBundle } from '../../core/backup/bundle/bundle.ts';
+import type { BundleFile } from '../../core/backup/bundle/bundle.ts';
 import { signManifest } from '../../core/seal/sign.ts';
 import { manifestText, parseManifest } from '../../core/snapshot/manifest.ts';
 import { bundleNameOf } from '../../core/snapshot/store-names.ts';
-import type { NetworkAccess } from '../../plugin/link/access-file.ts';
+import type { NetworkAccess } from '../../plugin/connect/agent/access-file.ts';
 import { directoryOfEtcd } from '../lab/etcd-packages.ts';
+import { expectCode } from '../local/expect-code.ts';
 import { startLocalCluster } from '../local/local-cluster.ts';
 import type { LocalCluster } from '../local/local-cluster.ts';
 import { runAtTerminal } from '../local/run-at-terminal.ts';
 import type { Typed } from '../local/run-at-terminal.ts';
 import { runPlugin } from '../local/run-plugin.ts';
 import { snapshotFilesIn } from '../suites/snapshot-files.ts';
-import { expectCode } from '../local/expect-code.ts';
 
 jest.setTimeout(120_000);
 

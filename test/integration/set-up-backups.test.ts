@@ -21,15 +21,15 @@ import { accessPath } from '../../core/access/paths.ts';
 import { backupPath } from '../../core/backup/paths.ts';
 import { newIdentity } from '../../core/seal/new-identity.ts';
 import { parseManifest } from '../../core/snapshot/manifest.ts';
-import { setUpBackups, type BackupFlags } from '../../plugin/install/set-up-backups.ts';
-import { reachByAccessFile } from '../../plugin/link/access-file.ts';
-import { askAny } from '../../plugin/link/ask-agents.ts';
+import { setUpBackups, type BackupFlags } from '../../plugin/commands/install/set-up-backups.ts';
+import { reachByAccessFile } from '../../plugin/connect/agent/access-file.ts';
+import { askAny } from '../../plugin/connect/agent/ask-agents.ts';
 import { Terminal } from '../../plugin/report/terminal.ts';
 import { run, until } from '../lab/command.ts';
 import { directoryOfEtcd } from '../lab/etcd-packages.ts';
+import { expectCode } from '../local/expect-code.ts';
 import { startLocalCluster, type LocalCluster } from '../local/local-cluster.ts';
 import { runPlugin } from '../local/run-plugin.ts';
-import { expectCode } from '../local/expect-code.ts';
 
 /** Where install saves its key, below the home directory. */
 const keys = '.kube/kubectl-etcd';

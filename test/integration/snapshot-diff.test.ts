@@ -6,22 +6,22 @@ import { mkdtempSync, readFileSync, renameSync, rmSync } from 'node:fs';
 import { connect, createServer } from 'node:net';
 import type { AddressInfo, Socket } from 'node:net';
 import { join } from 'node:path';
+import { openLiveKeys } from '../../agent/etcd/live-keys.ts';
 import { agentRoutes } from '../../agent/serve/routes.ts';
 import type { NodeEtcd } from '../../agent/serve/routes.ts';
-import { openLiveKeys } from '../../agent/etcd/live-keys.ts';
 import { agentServer } from '../../agent/serve/server.ts';
 import type { Routes } from '../../agent/serve/server.ts';
 import { path } from '../../core/protocol/paths.ts';
-import { AgentSession } from '../../plugin/link/agent-session.ts';
-import { compareWithLive } from '../../plugin/snapshot/lost.ts';
-import type { LostDocument } from '../../plugin/snapshot/lost.ts';
+import { compareWithLive } from '../../plugin/commands/snapshot/lost.ts';
+import type { LostDocument } from '../../plugin/commands/snapshot/lost.ts';
+import { AgentSession } from '../../plugin/connect/agent/agent-session.ts';
 import { directoryOfEtcd } from '../lab/etcd-packages.ts';
 import { etcdVersions } from '../lab/where.ts';
+import { expectCode } from '../local/expect-code.ts';
 import { startLocalCluster } from '../local/local-cluster.ts';
 import type { LocalCluster, LocalMember } from '../local/local-cluster.ts';
-import { runPlugin } from '../local/run-plugin.ts';
 import { onlyWaits } from '../local/only-waits.ts';
-import { expectCode } from '../local/expect-code.ts';
+import { runPlugin } from '../local/run-plugin.ts';
 import { describeEach } from '../local/tier.ts';
 
 const several = (count: number, path_: string) =>

@@ -6,10 +6,10 @@ import { existsSync, mkdirSync, mkdtempSync, readFileSync, rmSync, writeFileSync
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { PassThrough } from 'node:stream';
+import { SshDialer } from '../../plugin/connect/ssh/connection.ts';
+import { People } from '../../plugin/connect/ssh/people.ts';
+import { RootShell } from '../../plugin/connect/ssh/root-shell.ts';
 import { Terminal } from '../../plugin/report/terminal.ts';
-import { SshDialer } from '../../plugin/ssh/connection.ts';
-import { People } from '../../plugin/ssh/people.ts';
-import { RootShell } from '../../plugin/ssh/root-shell.ts';
 import { makeKey, startSftp } from '../stores/sftp-server.ts';
 import type { SftpServer } from '../stores/sftp-server.ts';
 

@@ -11,8 +11,8 @@ import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
 import * as v from 'valibot';
-import { exitedWith } from '../../plugin/link/link-failure.ts';
-import { installationObjects } from '../../plugin/install/objects.ts';
+import { installationObjects } from '../../plugin/commands/install/objects.ts';
+import { exitedWith } from '../../plugin/connect/agent/link-failure.ts';
 
 const onNodes = { image: 'registry.k8s.io/pause:3.10', program: '0.2.0-new', machines: ['amd64'] };
 const container = v.object({

@@ -1,11 +1,11 @@
 /** Requests to agents about backups, and what they tell while they work. */
 import type * as v from 'valibot';
-import { backupEvent } from '../../core/backup/messages.ts';
 import { drillEvent } from '../../core/backup/drill-messages.ts';
+import { backupEvent } from '../../core/backup/messages.ts';
 import { backupPath } from '../../core/backup/paths.ts';
 import { decodeJson } from '../../core/protocol/decode.ts';
-import { nodeNamed, openSession } from '../../plugin/link/reach.ts';
-import type { Reach } from '../../plugin/link/reach.ts';
+import { nodeNamed, openSession } from '../../plugin/connect/agent/reach.ts';
+import type { Reach } from '../../plugin/connect/agent/reach.ts';
 
 const within = () => AbortSignal.timeout(30_000);
 

@@ -6,16 +6,16 @@ import { mkdtempSync, openSync, readFileSync, rmSync, writeFileSync } from 'node
 import { createServer } from 'node:net';
 import { join } from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
+import { listens } from '../../agent/host/runtime/socket.ts';
 import { newKeys } from '../../core/access/certificates.ts';
 import type { Credentials } from '../../core/access/certificates.ts';
 import { authorityMessage, certificateReply } from '../../core/access/messages.ts';
 import { accessPath } from '../../core/access/paths.ts';
-import { enrol } from '../../plugin/access/enrol.ts';
-import { askAny } from '../../plugin/link/ask-agents.ts';
-import { reachByAccessFile } from '../../plugin/link/access-file.ts';
-import type { Reach } from '../../plugin/link/reach.ts';
+import { enrol } from '../../plugin/commands/access/enrol.ts';
+import { reachByAccessFile } from '../../plugin/connect/agent/access-file.ts';
+import { askAny } from '../../plugin/connect/agent/ask-agents.ts';
+import type { Reach } from '../../plugin/connect/agent/reach.ts';
 import { agentProgram } from './local-cluster.ts';
-import { listens } from '../../agent/host/socket.ts';
 
 export interface Person extends Credentials {
   readonly authority: string;

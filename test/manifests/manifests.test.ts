@@ -5,7 +5,7 @@ import { loadYaml } from '@kubernetes/client-node';
 import * as v from 'valibot';
 import { parse, parseAllDocuments } from 'yaml';
 import { programVersion } from '../../core/version.ts';
-import { agentNamespace, agentSelector } from '../../plugin/cluster/cluster.ts';
+import { agentNamespace, agentSelector } from '../../plugin/connect/kubeconfig/cluster.ts';
 
 const directory = join(import.meta.dirname, '../../manifests');
 const read = (name: string): Promise<string> => readFile(join(directory, name), 'utf8');

@@ -2,8 +2,8 @@
 import { expect, test } from '@jest/globals';
 import { readFile } from 'node:fs/promises';
 import { join } from 'node:path';
-import { registryOf } from '../../agent/signals/gauges.ts';
-import { everySignal } from '../agent/signals/every-signal.ts';
+import { registryOf } from '../../agent/metrics/gauges.ts';
+import { everySignal } from '../agent/metrics/every-signal.ts';
 
 const root = join(import.meta.dirname, '../..');
 const namesIn = (text: string) => new Set([...text.matchAll(/kubectl_etcd_\w+/g)].map(([name]) => name));

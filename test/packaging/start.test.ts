@@ -16,14 +16,14 @@ function packagesLoadedWith(source: string): string[] {
 }
 
 test.each([
-  'plugin/status/show.ts',
-  'plugin/link/reach-directly.ts',
-  'plugin/snapshot/run-save.ts',
-  'plugin/snapshot/run-verify.ts',
-  'plugin/restore/run-restore.ts',
+  'plugin/commands/status/show.ts',
+  'plugin/connect/agent/reach-directly.ts',
+  'plugin/commands/snapshot/save/run-save.ts',
+  'plugin/commands/snapshot/run-verify.ts',
+  'plugin/commands/restore/run-restore.ts',
   'agent/main.ts',
   'agent/serve.ts',
-  'agent/resident/keep.ts',
+  'agent/install/keep.ts',
   'agent/serve/bridge.ts',
 ])('%s loads none of the large packages', (source) => {
   expect(packagesLoadedWith(source).filter((name) => large.test(name))).toEqual([]);
@@ -34,7 +34,7 @@ test('--help loads only the packages that parse the command line and measure tex
 });
 
 test('connecting through the API server loads the Kubernetes client', () => {
-  expect(packagesLoadedWith('plugin/cluster/reach-cluster.ts')).toContain('@kubernetes/client-node');
+  expect(packagesLoadedWith('plugin/connect/reach-cluster.ts')).toContain('@kubernetes/client-node');
 });
 
 test('the notices name every bundled package with its licence', () => {

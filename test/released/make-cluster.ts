@@ -2,8 +2,8 @@
 import { execFileSync } from 'node:child_process';
 import { cpSync, mkdirSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
-import { enrol } from '../../plugin/access/enrol.ts';
-import { reachByAccessFile } from '../../plugin/link/access-file.ts';
+import { enrol } from '../../plugin/commands/access/enrol.ts';
+import { reachByAccessFile } from '../../plugin/connect/agent/access-file.ts';
 import { nodes, addressOf, folderOf, Cluster } from './cluster.ts';
 import { root } from './processes.ts';
 import type { Ran } from './processes.ts';

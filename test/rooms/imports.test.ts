@@ -18,19 +18,19 @@ const tools = [
 
 /** Who alone may import a package. */
 const onlyIn: Readonly<Record<string, readonly string[]>> = {
-  '@kubernetes/client-node': ['plugin/cluster/client-node.ts'],
-  ws: ['plugin/link'],
-  '@grpc/proto-loader': ['agent/grpc', 'agent/etcd', 'agent/runtime'],
+  '@kubernetes/client-node': ['plugin/connect/kubeconfig/client-node.ts'],
+  ws: ['plugin/connect/agent'],
+  '@grpc/proto-loader': ['agent/grpc', 'agent/etcd', 'agent/host/runtime'],
   '@peculiar/asn1-x509': ['core/access/certificates.ts', 'core/access/sign-certificate.ts', 'core/certificates'],
   '@peculiar/asn1-schema': ['core/access/certificates.ts', 'core/access/sign-certificate.ts', 'core/certificates'],
-  commander: ['plugin/main.ts', 'plugin/commands', 'plugin/completion'],
+  commander: ['plugin/main.ts', 'plugin/commands', 'plugin/commands/completion'],
   '@aws-sdk/client-s3': ['core/store/s3'],
   '@noble/ciphers': ['agent/keys/decrypt.ts'],
   etcd3: ['agent/keys/etcd3-client.ts'],
-  ssh2: ['core/store/sftp', 'plugin/ssh'],
+  ssh2: ['core/store/sftp', 'plugin/connect/ssh'],
   'age-encryption': ['core/seal'],
-  'crc-32': ['core/snapshot/crc32c.ts'],
-  tar: ['core/archive'],
+  'crc-32': ['core/crc32c.ts'],
+  tar: ['core/files/archive'],
 };
 
 interface Import {

@@ -1,11 +1,11 @@
 /** What a plugin reads and asks on the machine where it runs: snapshots as files, and the person before it. */
 import { createHash } from 'node:crypto';
 import { Failure } from '../../core/failure.ts';
-import type { LostDocument } from '../../plugin/snapshot/lost.ts';
-import type { SnapshotFacts } from '../../plugin/snapshot/snapshot-facts.ts';
-import type { LocalSnapshot } from '../../plugin/snapshot/local-snapshot.ts';
-import type { SaveOptions } from '../../plugin/snapshot/save.ts';
+import type { LostDocument } from '../../plugin/commands/snapshot/lost.ts';
+import type { SaveOptions } from '../../plugin/commands/snapshot/save/save.ts';
 import type { consent } from '../../plugin/report/ask.ts';
+import type { LocalSnapshot } from '../../plugin/snapshot-source/local-snapshot.ts';
+import type { SnapshotFacts } from '../../plugin/snapshot-source/snapshot-facts.ts';
 import { isFolder } from './files.ts';
 import { keysIn } from './log.ts';
 import type { Entry } from './log.ts';

@@ -1,11 +1,11 @@
-/** The way from a plugin to an agent: what plugin/link/agent-session.ts is to HTTP/2, without the wire. What is said is JSON all the same, and decoded. */
+/** The way from a plugin to an agent: what plugin/connect/agent/agent-session.ts is to HTTP/2, without the wire. What is said is JSON all the same, and decoded. */
 import type * as v from 'valibot';
 import type { Reply } from '../../agent/serve/server.ts';
-import type { ByteReply, Sent } from '../../plugin/link/agent-session.ts';
 import { Failure } from '../../core/failure.ts';
 import { operationPath } from '../../core/operation/paths.ts';
 import type { Plan } from '../../core/operation/plan.ts';
 import { failureFrom, failureToRecord } from '../../core/protocol/failure-record.ts';
+import type { ByteReply, Sent } from '../../plugin/connect/agent/agent-session.ts';
 import type { Agent } from './agent.ts';
 import { bytesOf } from './pieces.ts';
 import { current, outsideWithin } from './programs.ts';

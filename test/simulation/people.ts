@@ -1,14 +1,14 @@
 /** Those who type commands: each on a machine of their own. */
 import { PassThrough } from 'node:stream';
 import { Failure } from '../../core/failure.ts';
-import type { Reach } from '../../plugin/link/reach.ts';
+import type { Reach } from '../../plugin/connect/agent/reach.ts';
+import type { CommandContext } from '../../plugin/connect/context.ts';
 import { Terminal } from '../../plugin/report/terminal.ts';
 import type { OutputStream } from '../../plugin/report/terminal.ts';
 import type { Way } from './link.ts';
 import { current, Program } from './programs.ts';
 import { clusterName } from './stage.ts';
 import type { World } from './world.ts';
-import type { CommandContext } from '../../plugin/context.ts';
 
 export interface Outcome {
   /** Undefined where the command has failed, or was killed. */

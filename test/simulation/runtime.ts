@@ -1,6 +1,6 @@
-/** The container runtime of a node, as far as agent/runtime/cri.ts is asked for it. */
-import type { ContainerRuntime } from '../../agent/runtime/cri.ts';
-import type { PodSandbox, RuntimeContainer } from '../../agent/runtime/cri-messages.ts';
+/** The container runtime of a node, as far as agent/host/runtime/cri.ts is asked for it. */
+import type { PodSandbox, RuntimeContainer } from '../../agent/host/runtime/cri-messages.ts';
+import type { ContainerRuntime } from '../../agent/host/runtime/cri.ts';
 import type { EtcdProcess } from '../../core/protocol/messages.ts';
 import { manifestFolder } from './first-disks.ts';
 import type { Container } from './machine.ts';

@@ -1,15 +1,15 @@
 /** What agents run and read beside a member: etcd's own tools, an etcd of their own, and the files in which a member's data is. */
 import { createHash } from 'node:crypto';
 import { posix } from 'node:path';
-import type { BuildOptions, BuiltData } from '../../agent/tools/build-data.ts';
-import type { LoneMember } from '../../agent/tools/lone-member.ts';
 import type { MemberClient, MemberEndpoint, ReadConfirmation } from '../../agent/etcd/member-client.ts';
 import type { OpenSnapshot } from '../../agent/etcd/snapshot.ts';
-import type { ApiServerPlace } from '../../core/operation/places.ts';
+import type { BuildOptions, BuiltData } from '../../agent/etcd/tools/build-data.ts';
+import type { LoneMember } from '../../agent/etcd/tools/lone-member.ts';
 import { Failure } from '../../core/failure.ts';
+import type { RandomAccess } from '../../core/files/source.ts';
 import { identityOf } from '../../core/operation/identity.ts';
-import type { RandomAccess } from '../../core/snapshot/source.ts';
-import type { SnapshotSummary } from '../../core/snapshot/summary.ts';
+import type { ApiServerPlace } from '../../core/operation/places.ts';
+import type { SnapshotSummary } from '../../core/snapshot/file/summary.ts';
 import type { WalFacts, WalFolder } from '../../core/wal/read-wal.ts';
 import { forceNewCluster, genesis, initialMembers } from './boot.ts';
 import { SimulatedClient } from './etcd-client.ts';

@@ -55,8 +55,8 @@ standIn<typeof kept>('../../agent/operation/kept.ts', {
 });
 
 // Whether the data of a node is of a larger cluster than the one that it is to join.
-const may = await import('../../plugin/member/check-rejoin.ts');
-standIn<typeof may>('../../plugin/member/check-rejoin.ts', {
+const may = await import('../../plugin/plans/member/check-rejoin.ts');
+standIn<typeof may>('../../plugin/plans/member/check-rejoin.ts', {
   ...may,
   checkRejoin: unlessTrusted(may.checkRejoin, (node, look, joins) => {
     const dropped = look.surveys.flatMap(({ raft }) => (raft === undefined ? [] : [raft.clusterId]));
@@ -65,15 +65,15 @@ standIn<typeof may>('../../plugin/member/check-rejoin.ts', {
 });
 
 // Revisions that others may have seen, and alarms of members that are gone.
-const raise = await import('../../plugin/recover/raise.ts');
-standIn<typeof raise>('../../plugin/recover/raise.ts', {
+const raise = await import('../../plugin/plans/recover/raise.ts');
+standIn<typeof raise>('../../plugin/plans/recover/raise.ts', {
   chooseRaise: unlessTrusted(raise.chooseRaise, () => ({ by: undefined, why: undefined })),
 });
-const { disarmStep } = await import('../../agent/steps/disarm.ts');
-standIn('../../agent/steps/disarm.ts', {
+const { disarmStep } = await import('../../agent/operation/steps/disarm.ts');
+standIn('../../agent/operation/steps/disarm.ts', {
   disarmStep: { ...disarmStep, apply: unlessTrusted(disarmStep.apply, nothing) },
 });
-const { writeStep } = await import('../../agent/steps/write.ts');
-standIn('../../agent/steps/write.ts', {
+const { writeStep } = await import('../../agent/operation/steps/write.ts');
+standIn('../../agent/operation/steps/write.ts', {
   writeStep: { ...writeStep, apply: unlessTrusted(writeStep.apply, nothing) },
 });

@@ -9,7 +9,7 @@ import { manifestText } from '../../core/snapshot/manifest.ts';
 import type { OpenableStore } from '../../core/store/definition.ts';
 import { openStore } from '../../core/store/open-store.ts';
 import type { Store } from '../../core/store/store.ts';
-import { manifestOf, prod } from '../plugin/restore/facts.ts';
+import { manifestOf, prod } from '../plugin/plans/restore/facts.ts';
 import { inPieces, listed, readAll, storeSuite, withUrl } from '../suites/store.ts';
 import { startHttpProxy } from './fault-proxy.ts';
 import type { Fault, HttpProxy } from './fault-proxy.ts';

@@ -3,7 +3,9 @@ import { lstat, mkdir, open, opendir, rm } from 'node:fs/promises';
 import type { FileHandle } from 'node:fs/promises';
 import { dirname, join } from 'node:path';
 import { Failure, systemCode } from '../../failure.ts';
-import { pathOnHost } from '../../host-path.ts';
+import { pathOnHost } from '../../files/host-path.ts';
+import { isTaken } from '../../files/name-once.ts';
+import { syncDirectory } from '../../files/sync-directory.ts';
 import { nameOfPart, isStoreName, requireStoreName } from '../names.ts';
 import { fileExists, fileMissing, storeInterrupted } from '../store-failure.ts';
 import type { ReadRange, Store, StoredFile, WriteOptions, Written } from '../store.ts';
@@ -11,8 +13,6 @@ import { untilAborted } from '../until-aborted.ts';
 import { directoryFailure, directoryMissing } from './directory-failure.ts';
 import { FileCalls } from './file-calls.ts';
 import { PartFile } from './part-file.ts';
-import { isTaken } from '../../files/name-once.ts';
-import { syncDirectory } from '../../files/sync-directory.ts';
 
 /** Below 128 KiB, which the C library takes anew from the system each time: of a gigabyte that costs two seconds. */
 const readBytes = 120 * 1024;

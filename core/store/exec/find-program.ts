@@ -2,7 +2,7 @@ import { constants } from 'node:fs';
 import { access, stat } from 'node:fs/promises';
 import { dirname, join } from 'node:path';
 import { exitCode, Failure, messageOf, systemCode } from '../../failure.ts';
-import { pathOnHost } from '../../host-path.ts';
+import { pathOnHost } from '../../files/host-path.ts';
 import { shell } from '../../shell.ts';
 
 /** Where the programs of `exec://NAME` are. Only root can put one there, so nobody who defines a store decides what runs as root on a node. */

@@ -1,5 +1,5 @@
 import { homedir } from 'node:os';
-import { hostSearchPath } from '../../host-path.ts';
+import { hostSearchPath } from '../../files/host-path.ts';
 import type { OpenOptions } from '../open-store.ts';
 import type { StoreUrl } from '../parse-store-url.ts';
 import { findProgram } from './find-program.ts';

@@ -6,7 +6,7 @@ import { request as httpsRequest } from 'node:https';
 import { join } from 'node:path';
 import * as v from 'valibot';
 import { messageOf } from '../../failure.ts';
-import { pathOnHost } from '../../host-path.ts';
+import { pathOnHost } from '../../files/host-path.ts';
 import { credentialsFile } from '../credentials-file.ts';
 import type { OpenableStore } from '../definition.ts';
 import type { StoreUrl } from '../parse-store-url.ts';

@@ -1,6 +1,6 @@
 import { S3Client } from '@aws-sdk/client-s3';
 import { join } from 'node:path';
-import { pathOnHost } from '../../host-path.ts';
+import { pathOnHost } from '../../files/host-path.ts';
 import type { Setting } from '../settings/setting.ts';
 import type { KeysNow } from './s3-credentials.ts';
 

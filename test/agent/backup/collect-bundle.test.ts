@@ -1,7 +1,7 @@
 import { expect, test } from '@jest/globals';
 import { collectBundle, contentsPath } from '../../../agent/backup/collect-bundle.ts';
-import type { BundleFile } from '../../../core/bundle/bundle.ts';
-import { scratchRoot } from '../host/scratch-root.ts';
+import type { BundleFile } from '../../../core/backup/bundle/bundle.ts';
+import { scratchRoot } from '../host/fs/scratch-root.ts';
 
 const apiServer = `apiVersion: v1
 kind: Pod

@@ -5,9 +5,9 @@ import { join } from 'node:path';
 import { generateIdentity, identityToRecipient } from 'age-encryption';
 import { keepBundle } from '../../../agent/backup/keep-bundle.ts';
 import { deleteSnapshot } from '../../../agent/backup/retain.ts';
-import { readBundle } from '../../../core/bundle/bundle.ts';
+import { readBundle } from '../../../core/backup/bundle/bundle.ts';
 import { DirectoryStore } from '../../../core/store/directory/directory-store.ts';
-import { scratchRoot } from '../host/scratch-root.ts';
+import { scratchRoot } from '../host/fs/scratch-root.ts';
 
 const node = { '/etc/kubernetes/pki/ca.crt': 'certificate', '/etc/kubernetes/pki/ca.key': 'the key of the cluster' };
 const name = 'prod-20261121T101502Z.db.zst.age';

@@ -5,7 +5,7 @@ import { mkdirSync, mkdtempSync, readdirSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { NodeDisks } from '../../../agent/backup/node-disks.ts';
-import { HostRoot } from '../../../agent/host/root.ts';
+import { HostRoot } from '../../../agent/host/fs/root.ts';
 import { emptyRegister } from '../../../core/access/register.ts';
 import type { DefinitionRecord } from '../../../core/access/register.ts';
 import { openStore } from '../../../core/store/open-store.ts';

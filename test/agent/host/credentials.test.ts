@@ -5,8 +5,8 @@ import { join } from 'node:path';
 import { promisify } from 'node:util';
 import { afterAll, beforeAll, expect, test } from '@jest/globals';
 import { chooseCredentials } from '../../../agent/host/credentials.ts';
-import type { TlsFiles } from '../../../agent/host/options.ts';
-import { HostRoot } from '../../../agent/host/root.ts';
+import { HostRoot } from '../../../agent/host/fs/root.ts';
+import type { TlsFiles } from '../../../agent/host/options/options.ts';
 
 const run = promisify(execFile);
 let model = '';

@@ -1,7 +1,7 @@
 import { describe, expect, test } from '@jest/globals';
 import { detectEtcd } from '../../../agent/host/detect.ts';
-import { kubeadm120, podWith } from './manifests.ts';
-import { scratchRoot } from './scratch-root.ts';
+import { scratchRoot } from './fs/scratch-root.ts';
+import { kubeadm120, podWith } from './static-pod/manifests.ts';
 
 const manifest = '/etc/kubernetes/manifests/etcd.yaml';
 const find = async (files: Readonly<Record<string, string>>, processDirectory?: string) => {

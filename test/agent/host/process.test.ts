@@ -3,11 +3,11 @@ import { once } from 'node:events';
 import { rename, writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
 import { expect, test } from '@jest/globals';
+import { HostRoot } from '../../../agent/host/fs/root.ts';
+import { processStart } from '../../../agent/host/proc.ts';
 import { processEtcd } from '../../../agent/host/process.ts';
 import type { ProcessDescription } from '../../../agent/host/process.ts';
-import { processStart } from '../../../agent/host/proc.ts';
-import { HostRoot } from '../../../agent/host/root.ts';
-import { scratchRoot } from './scratch-root.ts';
+import { scratchRoot } from './fs/scratch-root.ts';
 
 test('a process is known by its pid and its start, so that a pid used again is not taken for it', async () => {
   await using scratch = await scratchRoot({ '/etcd.log': '{"level":"fatal","msg":"no space","error":"ENOSPC"}\n' });

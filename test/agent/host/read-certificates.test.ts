@@ -2,12 +2,12 @@
 import { afterAll, beforeAll, describe, expect, test } from '@jest/globals';
 import { cpSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
+import { HostRoot } from '../../../agent/host/fs/root.ts';
+import { readFlags } from '../../../agent/host/options/flags.ts';
+import { readMember } from '../../../agent/host/options/options.ts';
 import { certificatePlaces, readCertificateAt } from '../../../agent/host/read-certificates.ts';
-import { HostRoot } from '../../../agent/host/root.ts';
-import { readFlags } from '../../../agent/host/flags.ts';
-import { readMember } from '../../../agent/host/options.ts';
-import type { CertificateRole } from '../../../core/examination/messages.ts';
-import { judge } from '../../../plugin/doctor/judge-certificates.ts';
+import type { CertificateRole } from '../../../core/protocol/inspection.ts';
+import { judge } from '../../../plugin/inspect/judge-certificates.ts';
 import { makeEtcdPki } from '../../local/etcd-pki.ts';
 
 let work = '';

@@ -1,7 +1,7 @@
 /** An etcd that runs says itself how it was started; the files of its unit say how it would be started next. */
 import { expect, test } from '@jest/globals';
 import { detectEtcd } from '../../../agent/host/detect.ts';
-import { scratchRoot } from './scratch-root.ts';
+import { scratchRoot } from './fs/scratch-root.ts';
 import { service } from './setups.ts';
 
 const words = (...all: string[]) => all.map((word) => `${word}\0`).join('');

@@ -1,6 +1,6 @@
 import { expect, test } from '@jest/globals';
 import { detectEtcd } from '../../../agent/host/detect.ts';
-import { scratchRoot } from './scratch-root.ts';
+import { scratchRoot } from './fs/scratch-root.ts';
 import { setUps } from './setups.ts';
 
 test.each(Object.entries(setUps))('%s', async (_, { files, etcd, certFile, obstacles = [] }) => {

@@ -5,7 +5,7 @@ import { rename, rm } from 'node:fs/promises';
 import { join } from 'node:path';
 import { detectEtcd } from '../../../agent/host/detect.ts';
 import { otherEtcdsIn } from '../../../agent/host/other-etcds.ts';
-import { scratchRoot } from './scratch-root.ts';
+import { scratchRoot } from './fs/scratch-root.ts';
 import { service } from './setups.ts';
 
 const folder = '/etc/kubernetes/manifests';

@@ -2,11 +2,11 @@ import { mkdtemp, readFile, rm, writeFile } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { afterEach, beforeEach, describe, expect, test } from '@jest/globals';
-import { setConfigFile } from '../../../agent/host/edit-config-file.ts';
-import { editKeepingOriginal, restoreOriginal } from '../../../agent/host/edit-file.ts';
-import { readInvocation } from '../../../agent/host/read-invocation.ts';
-import { HostRoot } from '../../../agent/host/root.ts';
-import { parseManifest } from '../../../agent/host/static-manifest.ts';
+import { HostRoot } from '../../../agent/host/fs/root.ts';
+import { setConfigFile } from '../../../agent/host/options/edit-config-file.ts';
+import { editKeepingOriginal, restoreOriginal } from '../../../agent/host/options/edit-file.ts';
+import { readInvocation } from '../../../agent/host/options/read-invocation.ts';
+import { parseManifest } from '../../../agent/host/static-pod/static-manifest.ts';
 
 const config = '# Zürich\r\nname: cp1\r\ndata-dir: /data\r\ninitial-cluster-state: new\r\n';
 const file = '/etcd.yml';

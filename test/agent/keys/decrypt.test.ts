@@ -2,7 +2,7 @@ import { createCipheriv, randomBytes } from 'node:crypto';
 import { expect, test } from '@jest/globals';
 import { secretbox } from '@noble/ciphers/salsa.js';
 import { decrypter } from '../../../agent/keys/decrypt.ts';
-import { keyValueOf } from '../../../core/snapshot/key-value-stream.ts';
+import { keyValueOf } from '../../../core/snapshot/keys/key-value-stream.ts';
 import { ProtobufWriter } from '../../bench/protobuf-writer.ts';
 
 const secret = randomBytes(32);

@@ -7,7 +7,7 @@ import { MemberClient } from '../../../agent/etcd/member-client.ts';
 import { readHistory } from '../../../agent/maintenance/history.ts';
 import { metricsIn } from '../../../agent/maintenance/load.ts';
 import { testWrites } from '../../../agent/maintenance/write-test.ts';
-import { freePort, realEtcd, startEtcd } from '../tools/real-etcd.ts';
+import { freePort, realEtcd, startEtcd } from '../etcd/tools/real-etcd.ts';
 
 test.each(['3.4', '3.5'] as const)('etcd %s', async (suite) => {
   const directory = mkdtempSync('/tmp/maintenance-');

@@ -5,12 +5,12 @@ import { existsSync, mkdtempSync, readdirSync, readFileSync, rmSync, writeFileSy
 import { join } from 'node:path';
 import type { Fences } from '../../../agent/access/fences.ts';
 import { readConfiguration } from '../../../agent/configuration.ts';
-import { HostRoot } from '../../../agent/host/root.ts';
+import { HostRoot } from '../../../agent/host/fs/root.ts';
 import { closeOperation } from '../../../agent/operation/close.ts';
 import { deleteKept, listKept } from '../../../agent/operation/kept.ts';
 import { Operations } from '../../../agent/operation/operations.ts';
-import { fetchAuthorityStep } from '../../../agent/steps/fetch-authority.ts';
-import type { StepContext } from '../../../agent/steps/step.ts';
+import { fetchAuthorityStep } from '../../../agent/operation/steps/fetch-authority.ts';
+import type { StepContext } from '../../../agent/operation/steps/step.ts';
 import { makeAuthority } from '../../../core/access/certificates.ts';
 import { clientProfile } from '../../../core/operation/certificate-profile.ts';
 import type { Outcome } from '../../../core/operation/journal.ts';

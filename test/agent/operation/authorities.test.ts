@@ -1,14 +1,14 @@
 /** Who is given etcd's authority with its key: the agent of the node that the plan names, and what its plan names, and nobody and nothing else. */
 import { describe, expect, test } from '@jest/globals';
-import { authoritiesFor } from '../../../agent/operation/authorities.ts';
 import type { EtcdOnHost } from '../../../agent/host/host.ts';
+import { authoritiesFor } from '../../../agent/operation/authorities.ts';
 import type { Caller } from '../../../agent/serve/asked.ts';
 import { makeAuthority } from '../../../core/access/certificates.ts';
 import { Failure } from '../../../core/failure.ts';
 import type { Plan } from '../../../core/operation/plan.ts';
 import { phaseOf } from '../../../plugin/operation/plan-parts.ts';
-import { surveyOf } from '../../plugin/restore/facts.ts';
-import { scratchRoot } from '../host/scratch-root.ts';
+import { surveyOf } from '../../plugin/plans/restore/facts.ts';
+import { scratchRoot } from '../host/fs/scratch-root.ts';
 
 const pki = '/etc/kubernetes/pki/etcd';
 const { certificate, key } = makeAuthority({ clusterName: 'etcd' });

@@ -15,11 +15,11 @@ import {
 } from 'node:fs';
 import { dirname, join } from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
-import { FenceKeeper } from '../../../agent/operation/fence-keeper.ts';
-import { workloadsOn } from '../../../agent/survey/workloads.ts';
 import type { WorkloadControl } from '../../../agent/host/control.ts';
-import { readManifests } from '../../../agent/host/manifest-directory.ts';
-import { HostRoot } from '../../../agent/host/root.ts';
+import { HostRoot } from '../../../agent/host/fs/root.ts';
+import { readManifests } from '../../../agent/host/static-pod/manifest-directory.ts';
+import { workloadsOn } from '../../../agent/inspect/workloads.ts';
+import { FenceKeeper } from '../../../agent/operation/fence-keeper.ts';
 import type { FenceRecord } from '../../../core/access/register.ts';
 import { Failure } from '../../../core/failure.ts';
 import type { Workload } from '../../../core/operation/workload.ts';

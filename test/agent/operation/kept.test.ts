@@ -10,14 +10,14 @@ import {
   writeFileSync,
 } from 'node:fs';
 import { dirname, join } from 'node:path';
-import { deleteKept, listKept } from '../../../agent/operation/kept.ts';
+import { HostRoot } from '../../../agent/host/fs/root.ts';
 import type { FenceKeeper } from '../../../agent/operation/fence-keeper.ts';
+import { deleteKept, listKept } from '../../../agent/operation/kept.ts';
 import type { Operations } from '../../../agent/operation/operations.ts';
+import { besidePaths } from '../../../agent/operation/steps/step.ts';
 import { OperationStore } from '../../../agent/operation/store.ts';
-import { HostRoot } from '../../../agent/host/root.ts';
-import { besidePaths } from '../../../agent/steps/step.ts';
-import type { KeptReply } from '../../../core/operation/messages.ts';
 import { clientProfile } from '../../../core/operation/certificate-profile.ts';
+import type { KeptReply } from '../../../core/operation/messages.ts';
 import type { PlacedStep, Plan } from '../../../core/operation/plan.ts';
 import type { StepOf } from '../../../core/operation/steps.ts';
 import type { Workload } from '../../../core/operation/workload.ts';

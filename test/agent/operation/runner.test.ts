@@ -5,8 +5,8 @@ import { existsSync, mkdtempSync, readFileSync, renameSync, rmSync, writeFileSyn
 import { join, resolve } from 'node:path';
 import { setImmediate as turn } from 'node:timers/promises';
 import { StepRunner } from '../../../agent/operation/runner.ts';
+import type { StepContext } from '../../../agent/operation/steps/step.ts';
 import { OperationStore } from '../../../agent/operation/store.ts';
-import type { StepContext } from '../../../agent/steps/step.ts';
 import { Failure } from '../../../core/failure.ts';
 import type { StepEvent } from '../../../core/operation/messages.ts';
 import type { Plan, PlacedStep } from '../../../core/operation/plan.ts';

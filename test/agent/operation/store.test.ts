@@ -15,7 +15,7 @@ import type { JournalRecord } from '../../../core/operation/journal.ts';
 import { plan as planSchema } from '../../../core/operation/plan.ts';
 import type { Plan } from '../../../core/operation/plan.ts';
 import { planOf } from '../../core/operation/plans.ts';
-import { Killed, stoppable } from '../steps/stoppable-files.ts';
+import { Killed, stoppable } from './steps/stoppable-files.ts';
 
 const stop = stoppable();
 const { OperationStore, closedFile } = await import('../../../agent/operation/store.ts');

@@ -5,7 +5,7 @@ import { mkdtempSync, rmSync, writeFileSync } from 'node:fs';
 import { createServer } from 'node:net';
 import type { AddressInfo, Server } from 'node:net';
 import { join } from 'node:path';
-import { HostRoot } from '../../../agent/host/root.ts';
+import { HostRoot } from '../../../agent/host/fs/root.ts';
 import { assertHolds } from '../../../agent/operation/verify.ts';
 import type { Verifying } from '../../../agent/operation/verify.ts';
 import { Failure } from '../../../core/failure.ts';

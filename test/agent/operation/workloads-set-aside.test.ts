@@ -5,8 +5,8 @@ import type { KeptOperation } from '../../../core/operation/messages.ts';
 import type { Step } from '../../../core/operation/steps.ts';
 import type { Workload } from '../../../core/operation/workload.ts';
 import { phaseOf, withOwnAside } from '../../../plugin/operation/plan-parts.ts';
-import { podOf } from '../../plugin/restore/facts.ts';
-import { scratchRoot } from '../host/scratch-root.ts';
+import { podOf } from '../../plugin/plans/restore/facts.ts';
+import { scratchRoot } from '../host/fs/scratch-root.ts';
 
 const etcd = podOf('etcd', 'cp3');
 const manifest = '/etc/kubernetes/manifests/etcd.yaml';

@@ -1,16 +1,16 @@
 /** One value, and every reporter shows it. */
 import { expect, test } from '@jest/globals';
-import { judgeNews } from '../../../agent/notify/judge-news.ts';
-import { backupSignals } from '../../../agent/signals/backup-signals.ts';
+import { judgeNews } from '../../../agent/backup/notify/judge-news.ts';
+import { backupSignals } from '../../../agent/metrics/backup-signals.ts';
 import type { BackupState, ChainCheck, RunRecord } from '../../../core/backup/node-state.ts';
 import { restorableOf } from '../../../core/backup/restorable.ts';
 import type { ScheduleRecord } from '../../../core/backup/schedule.ts';
-import { diagnose } from '../../../plugin/doctor/diagnose.ts';
-import { statusLines } from '../../../plugin/schedule/status-lines.ts';
-import { newestVerifiedOf } from '../../../plugin/status/backup-states.ts';
-import { backupsView } from '../../../plugin/status/backups.ts';
-import { judgeSchedules } from '../../../plugin/status/judge-backups.ts';
-import { observed } from '../../plugin/doctor/observations.ts';
+import { diagnose } from '../../../plugin/commands/doctor/diagnose.ts';
+import { statusLines } from '../../../plugin/commands/schedule/status-lines.ts';
+import { backupsView } from '../../../plugin/commands/status/backups.ts';
+import { judgeSchedules } from '../../../plugin/commands/status/judge-backups.ts';
+import { newestVerifiedOf } from '../../../plugin/inspect/backup-states.ts';
+import { observed } from '../../plugin/commands/doctor/observations.ts';
 
 const { nowMs } = observed([{}]);
 const ago = (minutes: number) => new Date(nowMs - minutes * 60_000).toISOString();

@@ -4,7 +4,7 @@ import { networkAccess } from '../../../core/access/access-file.ts';
 import { clusterRecord } from '../../../core/access/register.ts';
 import { clusterName, clusterUid, fileName, nodeName } from '../../../core/protocol/names.ts';
 import { manifestText, parseManifest } from '../../../core/snapshot/manifest.ts';
-import { manifestOf, prod } from '../../plugin/restore/facts.ts';
+import { manifestOf, prod } from '../../plugin/plans/restore/facts.ts';
 
 /** What would leave its folder, act on a terminal, or make another command. */
 const harmful = ['../../etc/cron.d/x', '/etc/x', '..', '.ssh', '', 'a/b', 'a\nb', 'a\u001b[2Jb', 'a\u009b2Jb'];

@@ -4,9 +4,9 @@
  * bbolt 1.5 writes the same pages.
  */
 import { expect, test } from '@jest/globals';
+import { readStatus } from '../../../core/snapshot/file/status.ts';
+import { verifySnapshot } from '../../../core/snapshot/file/verify.ts';
 import { revisionKey } from '../../../core/snapshot/revision.ts';
-import { readStatus } from '../../../core/snapshot/status.ts';
-import { verifySnapshot } from '../../../core/snapshot/verify.ts';
 import { ProtobufWriter } from '../../bench/protobuf-writer.ts';
 import { writeSnapshot } from './fixtures/bbolt-writer.ts';
 import { inMemory } from './fixtures/fixtures.ts';

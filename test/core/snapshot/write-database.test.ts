@@ -1,11 +1,11 @@
 import { expect, test } from '@jest/globals';
 import fc from 'fast-check';
-import { checkDatabase } from '../../../core/snapshot/bbolt/check.ts';
-import { Database } from '../../../core/snapshot/bbolt/database.ts';
-import { scanLeaves } from '../../../core/snapshot/bbolt/scan.ts';
-import { writeDatabase } from '../../../core/snapshot/bbolt/write-database.ts';
-import { inMemory, readFixture } from './fixtures/fixtures.ts';
+import { checkDatabase } from '../../../core/bbolt/check.ts';
+import { Database } from '../../../core/bbolt/database.ts';
+import { scanLeaves } from '../../../core/bbolt/scan.ts';
+import { writeDatabase } from '../../../core/bbolt/write-database.ts';
 import { writeSnapshot } from './fixtures/bbolt-writer.ts';
+import { inMemory, readFixture } from './fixtures/fixtures.ts';
 
 async function rewritten(bytes: Buffer, pageBytes = 4096): Promise<Buffer> {
   const database = await Database.open(inMemory(bytes));

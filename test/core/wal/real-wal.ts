@@ -1,9 +1,9 @@
 /** Write-ahead logs that real etcds have written, and were killed in the middle of. */
 import { mkdtempSync, readdirSync, readFileSync, rmSync } from 'node:fs';
 import { join } from 'node:path';
-import { openFile } from '../../../core/snapshot/source.ts';
+import { openFile } from '../../../core/files/source.ts';
 import type { WalFolder } from '../../../core/wal/read-wal.ts';
-import { freePort, realEtcd, startEtcd } from '../../agent/tools/real-etcd.ts';
+import { freePort, realEtcd, startEtcd } from '../../agent/etcd/tools/real-etcd.ts';
 import type { EtcdVersion } from '../../lab/where.ts';
 import { inMemory } from '../snapshot/fixtures/fixtures.ts';
 

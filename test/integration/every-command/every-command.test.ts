@@ -9,7 +9,7 @@ import { join } from 'node:path';
 import { afterAll, beforeAll, expect, test } from '@jest/globals';
 import type { Command } from 'commander';
 import { kubectlEtcd } from '../../../plugin/commands/program.ts';
-import type { CommandContext } from '../../../plugin/context.ts';
+import type { CommandContext } from '../../../plugin/connect/context.ts';
 import { agentProgram } from '../../local/local-cluster.ts';
 import { runPlugin } from '../../local/run-plugin.ts';
 import { builtModules, programFolder } from '../../packaging/built-modules.ts';

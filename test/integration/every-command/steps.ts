@@ -142,5 +142,5 @@ export const steps: readonly Step[] = [...reading, ...keys, ...snapshots, ...sto
 
 /** Lazily loaded parts that no step can reach, and why. The test only loads them. */
 export const onlyLoaded: Readonly<Record<string, string>> = {
-  'agent/resident/keep.ts': 'installs the agent on the machine that runs it; test/e2e/resident.test.ts covers it',
+  'agent/install/keep.ts': 'installs the agent on the machine that runs it; test/e2e/resident.test.ts covers it',
 };

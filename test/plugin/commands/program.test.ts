@@ -5,7 +5,7 @@ import type { Command } from 'commander';
 import { exitCode, Failure } from '../../../core/failure.ts';
 import { kubectlEtcd } from '../../../plugin/commands/program.ts';
 import { inOrder } from '../../../plugin/commands/word-order.ts';
-import { knowEtcd } from '../../../plugin/look/other-etcd.ts';
+import { knowEtcd } from '../../../plugin/inspect/other-etcd.ts';
 import { Terminal } from '../../../plugin/report/terminal.ts';
 
 /** What a command line that reaches no action says, and on which stream. */

@@ -6,20 +6,20 @@ import { mkdirSync, mkdtempSync, rmSync, writeFileSync } from 'node:fs';
 import type { Http2Server, ServerHttp2Session } from 'node:http2';
 import { join } from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
+import type { Fences } from '../../../agent/access/fences.ts';
 import { readConfiguration } from '../../../agent/configuration.ts';
 import { Operations } from '../../../agent/operation/operations.ts';
 import { operationRoutes } from '../../../agent/operation/routes.ts';
 import { OperationStore } from '../../../agent/operation/store.ts';
-import type { Fences } from '../../../agent/access/fences.ts';
 import type { NodeEtcd } from '../../../agent/serve/routes.ts';
 import { agentServer, listenOnSocket } from '../../../agent/serve/server.ts';
 import { Failure } from '../../../core/failure.ts';
 import { operationPath } from '../../../core/operation/paths.ts';
 import type { Plan } from '../../../core/operation/plan.ts';
-import { reachByAccessFile } from '../../../plugin/link/access-file.ts';
-import type { Reach } from '../../../plugin/link/reach.ts';
+import { reachByAccessFile } from '../../../plugin/connect/agent/access-file.ts';
+import type { Reach } from '../../../plugin/connect/agent/reach.ts';
+import type { CommandContext } from '../../../plugin/connect/context.ts';
 import { openScreen } from '../report/screen.ts';
-import type { CommandContext } from '../../../plugin/context.ts';
 
 const noEtcd = () => Promise.reject(new Failure({ reason: 'etcd-not-found', what: 'there is no etcd on this node' }));
 const etcd: NodeEtcd = {

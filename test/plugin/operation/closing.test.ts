@@ -7,9 +7,9 @@ import type { Phase } from '../../../core/operation/plan.ts';
 import { carryOut } from '../../../plugin/operation/carry-out.ts';
 import { explainInterruption, StoppedInPhase } from '../../../plugin/operation/execute.ts';
 import { close, takeUp } from '../../../plugin/operation/session.ts';
+import { confirmed, runAgainst } from '../commands/operation/run-against.ts';
 import { Agents } from './agents.ts';
 import { planWith, snapshot } from './harmless-plans.ts';
-import { confirmed, runAgainst } from './run-against.ts';
 
 const { signal } = new AbortController();
 

@@ -2,9 +2,9 @@
 import { afterEach, beforeEach, describe, expect, test } from '@jest/globals';
 import { gatherOperations, gatherOperation } from '../../../plugin/operation/gather.ts';
 import { takeUp } from '../../../plugin/operation/session.ts';
+import { runAgainst } from '../commands/operation/run-against.ts';
 import { Agents } from './agents.ts';
 import { planWith } from './harmless-plans.ts';
-import { runAgainst } from './run-against.ts';
 
 const signal = new AbortController().signal;
 const plan = planWith('r-2222', 'a: n1 n2 n3', 'b!: n1 n2');

@@ -4,9 +4,9 @@ import { join } from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
 import type { Plan } from '../../../core/operation/plan.ts';
 import { carryOut } from '../../../plugin/operation/carry-out.ts';
+import { confirmed, runAgainst } from '../commands/operation/run-against.ts';
 import { Agents } from './agents.ts';
 import { planWith, snapshot } from './harmless-plans.ts';
-import { confirmed, runAgainst } from './run-against.ts';
 
 test('a phase in turn: one node after the other', async () => {
   await using agents = await Agents.start('n1', 'n2', 'n3');

@@ -1,9 +1,9 @@
 import { expect, test } from '@jest/globals';
-import type { StepState } from '../../../core/operation/state.ts';
 import { allSteps } from '../../../core/operation/plan.ts';
+import type { StepState } from '../../../core/operation/state.ts';
 import { nodesLeftStopped } from '../../../plugin/operation/left-stopped.ts';
-import { planRestore } from '../../../plugin/restore/plan-restore.ts';
-import { factsOf, surveyOf } from '../restore/facts.ts';
+import { planRestore } from '../../../plugin/plans/restore/plan-restore.ts';
+import { factsOf, surveyOf } from '../plans/restore/facts.ts';
 
 const { places } = surveyOf('cp3');
 if (places === undefined) throw new Error('no places');

@@ -5,8 +5,8 @@ import { needsRequestFor } from '../../../core/operation/needs-of.ts';
 import { needsRequest } from '../../../core/operation/needs.ts';
 import { decodeJson } from '../../../core/protocol/decode.ts';
 import { checkBySurvey } from '../../../plugin/operation/needs.ts';
-import { planRestore } from '../../../plugin/restore/plan-restore.ts';
-import { factsOf, snapshotWith, surveyOf } from '../restore/facts.ts';
+import { planRestore } from '../../../plugin/plans/restore/plan-restore.ts';
+import { factsOf, snapshotWith, surveyOf } from '../plans/restore/facts.ts';
 
 const mib = 1024 ** 2;
 const gib = 1024 * mib;

@@ -7,7 +7,7 @@ import { doPath, filePath, operationPath, undoPath } from '../../../core/operati
 import type { Plan } from '../../../core/operation/plan.ts';
 import { writeBlocks } from '../../../core/protocol/block-writer.ts';
 import { failureToRecord } from '../../../core/protocol/failure-record.ts';
-import { nodeNamed, openSession } from '../../../plugin/link/reach.ts';
+import { nodeNamed, openSession } from '../../../plugin/connect/agent/reach.ts';
 import { carryOut } from '../../../plugin/operation/carry-out.ts';
 import { close, runStep, sendFile, takeUp } from '../../../plugin/operation/session.ts';
 import { planOf } from '../../core/operation/plans.ts';

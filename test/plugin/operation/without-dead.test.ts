@@ -6,8 +6,8 @@ import type { Plan } from '../../../core/operation/plan.ts';
 import type { StepState } from '../../../core/operation/state.ts';
 import { stateOf } from '../../../core/operation/state.ts';
 import { mayHaveServed, restrictedTo, withoutDead } from '../../../plugin/operation/without-dead.ts';
-import { planRestore } from '../../../plugin/restore/plan-restore.ts';
-import { factsOf, snapshotWith, surveyOf } from '../restore/facts.ts';
+import { planRestore } from '../../../plugin/plans/restore/plan-restore.ts';
+import { factsOf, snapshotWith, surveyOf } from '../plans/restore/facts.ts';
 
 const cluster = (...nodes: string[]) => nodes.map((node) => surveyOf(node));
 const three = planRestore(factsOf(cluster('cp1', 'cp2', 'cp3')));

@@ -1,0 +1,168 @@
+import { join } from 'node:path';
+import { setImmediate, setTimeout as sleep } from 'node:timers/promises';
+import * as v from 'valibot';
+import { chainCheck, type ChainCheck, type RunRecord } from '../../../core/backup/node-state.ts';
+import { whyNotOwn, type Own } from '../../../core/backup/retention/own.ts';
+import { defaultLimitSeconds, type ScheduleRecord } from '../../../core/backup/schedule.ts';
+import { defined } from '../../../core/defined.ts';
+import { SerialQueue } from '../../../core/serial-queue.ts';
+import { listSnapshots, whyDamaged } from '../../../core/snapshot/catalog.ts';
+import type { SnapshotManifest } from '../../../core/snapshot/manifest.ts';
+import { clusterInName, parseStoredName } from '../../../core/snapshot/store-names.ts';
+import { takenAtMs } from '../../../core/snapshot/taken-at.ts';
+import type { Store } from '../../../core/store/store.ts';
+import { Remembered } from '../../host/fs/remembered.ts';
+import { backupFolder } from '../../install/places.ts';
+import type { Backups } from '../backups.ts';
+import { noteIfDamaged } from '../damage.ts';
+import { ownOf } from '../own.ts';
+import type { StoredSnapshot } from '../retain.ts';
+import { prefixOf } from '../take.ts';
+import { judgeChain, type Found, type JudgedChain } from './judge-chain.ts';
+
+/** What this node has found in the stores of the schedules. It survives a restart: a store that cannot be reached is unknown, not empty. */
+export class ChainChecks {
+  readonly #backups: Backups;
+  readonly #saved: Remembered;
+  readonly #last = new Map<string, ChainCheck>();
+  readonly #queues = new Map<string, SerialQueue>();
+  readonly #refreshing = new Map<string, Promise<unknown>>();
+  /** By manifest, which the catalog caches: checking hundreds of signatures takes a second. */
+  readonly #isOwn = new WeakMap<SnapshotManifest, { readonly own: string; readonly isOwn: boolean }>();
+  /** Files that were read again, and what had given cause for it. */
+  readonly #reread = new WeakMap<SnapshotManifest, { readonly cause: string; readonly isDamaged: boolean }>();
+  /** The drills of the other nodes, as last heard. */
+  othersDrills: readonly RunRecord[] = [];
+  /** Called when somebody else has found a damaged file. */
+  onDamage: () => void = () => undefined;
+
+  constructor(backups: Backups) {
+    this.#backups = backups;
+    this.#saved = new Remembered(join(backups.parts.stateDirectory, backupFolder, 'chains.json'));
+  }
+
+  async last(schedule: string): Promise<ChainCheck | undefined> {
+    const saved = v.safeParse(v.pipe(v.string(), v.parseJson(), chainCheck), await this.#saved.get(schedule));
+    return this.#last.get(schedule) ?? (saved.success ? saved.output : undefined);
+  }
+
+  /** Checks the schedule's store now. @throws {Failure} what the store throws; the last check stands then. */
+  async check(schedule: ScheduleRecord, signal: AbortSignal): Promise<JudgedChain> {
+    const queue = this.#queues.get(schedule.name) ?? new SerialQueue();
+    this.#queues.set(schedule.name, queue);
+    const limitMs = (schedule.limitSeconds ?? defaultLimitSeconds) * 1000;
+    return await queue.run(() => this.#check(schedule, AbortSignal.any([signal, AbortSignal.timeout(limitMs)])));
+  }
+
+  /** Checks on behalf of a request, which waits no longer than `withinMs`. Requests that arrive meanwhile share the check. Never fails. */
+  async refresh(schedules: readonly ScheduleRecord[], withinMs: number): Promise<void> {
+    const checks = schedules.map(async (schedule) => {
+      const check =
+        this.#refreshing.get(schedule.name) ??
+        this.check(schedule, new AbortController().signal)
+          // The schedule's own runs report a store that fails.
+          .catch(() => undefined)
+          .finally(() => this.#refreshing.delete(schedule.name));
+      this.#refreshing.set(schedule.name, check);
+      await check;
+    });
+    await Promise.race([Promise.all(checks), sleep(withinMs, undefined, { ref: false })]);
+  }
+
+  async #check(schedule: ScheduleRecord, signal: AbortSignal): Promise<JudgedChain> {
+    const { node, stores, records } = this.#backups;
+    const at = new Date().toISOString();
+    await using opened = await stores.open({ name: schedule.store }, signal);
+    const { store, definition } = opened;
+    const judged = await this.#judgeIntact(
+      store,
+      {
+        ...(await this.#list(store, schedule, signal)),
+        drills: [...records.all, ...this.othersDrills].filter(({ drilled }) => drilled?.schedule === schedule.name),
+        recipients: schedule.encryptTo ?? definition.encryptTo ?? [],
+      },
+      signal,
+    );
+    const newest = judged.links.at(-1);
+    const check: ChainCheck = {
+      at,
+      node,
+      store: schedule.store,
+      isShared: store.locality !== 'node',
+      ...defined({
+        newest: newest && pointAt(newest, schedule),
+        tick: newest?.manifest.schedule?.tick,
+        fullTick: judged.newestFull?.manifest.schedule?.tick,
+        broken: judged.broken,
+      }),
+    };
+    const before = this.#last.get(schedule.name);
+    this.#last.set(schedule.name, check);
+    // Every `status` checks, and etcd shares this disk: write only news.
+    if (JSON.stringify({ ...before, at }) !== JSON.stringify(check))
+      await this.#saved.set(schedule.name, JSON.stringify(check));
+    return judged;
+  }
+
+  async #list(
+    store: Store,
+    { name }: ScheduleRecord,
+    signal: AbortSignal,
+  ): Promise<Pick<Found, 'stored' | 'unusable'>> {
+    const own = ownOf(this.#backups.parts.installation, this.#backups.cluster());
+    const prefix = clusterInName(prefixOf(own.cluster.name, name));
+    const entries = await listSnapshots(store, { signal });
+    const stored: StoredSnapshot[] = [];
+    for (const entry of entries)
+      if (entry.kind === 'snapshot' && entry.manifest.schedule?.name === name && entry.manifest.verified !== undefined)
+        if (await this.#owns(entry, own)) stored.push(entry);
+    const unusable = entries.flatMap((entry) => {
+      if (entry.kind !== 'incomplete' || entry.there === 'file' || entry.there === 'bundle') return [];
+      const named = parseStoredName(entry.name);
+      // No new backup could make up for a name from the future.
+      return named?.cluster === prefix && named.time.getTime() <= Date.now() ? [entry] : [];
+    });
+    return { stored, unusable };
+  }
+
+  async #owns(entry: StoredSnapshot, grounds: Own): Promise<boolean> {
+    const own = JSON.stringify([grounds.cluster, grounds.authority, [...grounds.revoked]]);
+    const known = this.#isOwn.get(entry.manifest);
+    if (known?.own === own) return known.isOwn;
+    const isOwn = whyNotOwn(entry, grounds) === undefined;
+    this.#isOwn.set(entry.manifest, { own, isOwn });
+    // This thread also serves etcd's streams.
+    await setImmediate();
+    return isOwn;
+  }
+
+  /** Reads again every link that matters and is in doubt: because it was written to after it was saved, or because a drill has failed on it. */
+  async #judgeIntact(store: Store, found: Found, signal: AbortSignal): Promise<JudgedChain> {
+    const judged = judgeChain(found);
+    const { links, newestFull, suspects } = judged;
+    for (const link of new Set([...suspects.keys(), ...links, ...(newestFull === undefined ? [] : [newestFull])])) {
+      if (link.isTouched !== true && !suspects.has(link)) continue;
+      const cause = `${link.modifiedAt.getTime()} ${suspects.get(link)?.endedAt}`;
+      let read = this.#reread.get(link.manifest);
+      if (read?.cause !== cause) read = { cause, isDamaged: await noteIfDamaged(store, link, signal) };
+      this.#reread.set(link.manifest, read);
+      if (!read.isDamaged) continue;
+      const stored = found.stored.filter((each) => each !== link);
+      const unusable = [...found.unusable, { name: link.name, why: whyDamaged }];
+      return await this.#judgeIntact(store, { ...found, stored, unusable }, signal);
+    }
+    return judged;
+  }
+}
+
+function pointAt({ name, manifest, modifiedAt }: StoredSnapshot, schedule: ScheduleRecord): ChainCheck['newest'] {
+  return {
+    name,
+    store: schedule.store,
+    schedule: schedule.name,
+    time: new Date(takenAtMs(manifest, modifiedAt)).toISOString(),
+    revision: manifest.revision,
+    verified: manifest.verified?.how ?? '',
+    etcdClusterId: manifest.cluster.etcdClusterId,
+  };
+}

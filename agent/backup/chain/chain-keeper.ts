@@ -1,0 +1,106 @@
+import { setTimeout as sleep } from 'node:timers/promises';
+import type { RunRecord } from '../../../core/backup/node-state.ts';
+import type { ScheduleRecord } from '../../../core/backup/schedule.ts';
+import { turnsOf } from '../../../core/backup/turn.ts';
+import { whyOutside } from '../../../core/cluster-view/outside.ts';
+import { messageOf } from '../../../core/failure.ts';
+import type { Backups } from '../backups.ts';
+import { askOthers } from '../others.ts';
+import { viewCluster } from '../view-cluster.ts';
+
+const checksEveryMs = 5 * 60_000;
+/** How long each node waits for the one before it to begin. */
+const turnMs = 3_000;
+/** While another node is at it, or this one may not. */
+const asksAgainMs = 15_000;
+/** After a full backup that has failed or has not helped; doubled each time. */
+const firstBackOffMs = 60_000;
+const longestBackOffMs = 30 * 60_000;
+
+/** Takes a full backup when this node has no other under way, if it is still wanted then. */
+export type TakeFull = (isWanted: () => Promise<boolean>) => Promise<void>;
+
+/** Watches the store of one schedule, and takes a full backup as soon as its newest chain cannot be trusted or opened. Increments go on meanwhile. */
+export class ChainKeeper {
+  readonly #backups: Backups;
+  readonly #schedule: ScheduleRecord;
+  readonly #takeFull: TakeFull;
+  #woken = new AbortController();
+  /** Full backups taken since the chain was last in order, and when the next may be. */
+  #tried = { times: 0, againAtMs: 0 };
+
+  constructor(backups: Backups, schedule: ScheduleRecord, takeFull: TakeFull) {
+    this.#backups = backups;
+    this.#schedule = schedule;
+    this.#takeFull = takeFull;
+  }
+
+  /** Something has happened that may concern the chain. */
+  wake(): void {
+    this.#woken.abort();
+  }
+
+  /** Until `signal`. Never fails. */
+  async keep(signal: AbortSignal): Promise<void> {
+    while (!signal.aborted) {
+      this.#woken = new AbortController();
+      const waitMs = await this.#mend(signal).catch((thrown: unknown) => {
+        if (!signal.aborted) this.#say(`cannot check its backups: ${messageOf(thrown)}`);
+        return checksEveryMs;
+      });
+      const either = AbortSignal.any([signal, this.#woken.signal]);
+      await sleep(waitMs, undefined, { signal: either, ref: false }).catch(() => undefined);
+    }
+  }
+
+  /** @returns how long to wait until the next check, in ms. */
+  async #mend(signal: AbortSignal): Promise<number> {
+    if ((await this.#whyFull(signal)) === undefined) {
+      this.#tried = { times: 0, againAtMs: 0 };
+      return checksEveryMs;
+    }
+    const { times, againAtMs } = this.#tried;
+    if (Date.now() < againAtMs) return Math.min(againAtMs - Date.now(), checksEveryMs);
+    const { node, parts } = this.#backups;
+    const turn = turnsOf(this.#schedule.name, 0, parts.installation.nodes()).indexOf(node);
+    if (turn < 0) return checksEveryMs;
+    await sleep(turn * turnMs, undefined, { signal, ref: false });
+    await this.#takeFull(async () => {
+      const why = (await this.#mayTake(signal)) ? await this.#whyFull(signal) : undefined;
+      if (why === undefined) return false;
+      this.#say(`taking a full backup now: ${why}`);
+      const backOffMs = Math.min(firstBackOffMs * 2 ** times, longestBackOffMs);
+      this.#tried = { times: times + 1, againAtMs: Date.now() + backOffMs };
+      return true;
+    });
+    return asksAgainMs;
+  }
+
+  async #whyFull(signal: AbortSignal): Promise<string | undefined> {
+    const { checks, parts, records } = this.#backups;
+    const others = await askOthers(parts.installation, signal);
+    checks.othersDrills = others.flatMap(({ state }) => state.runs.filter(({ kind }) => kind === 'drill'));
+    const { needsFull, links } = await checks.check(this.#schedule, signal);
+    if (this.#schedule.paused === true) return undefined;
+    // A new schedule waits for its first tick. One that had backups has lost them, or has moved to another store.
+    const hadBackups = records.all.some((run) => this.#isOwnBackup(run) && run.result !== 'failed');
+    return needsFull ?? (links.length === 0 && hadBackups ? 'the store has none' : undefined);
+  }
+
+  /** Not during an operation, not while another node is at it, and only from a member that is known to have every write. */
+  async #mayTake(signal: AbortSignal): Promise<boolean> {
+    const { node, parts, underWay } = this.#backups;
+    if ((await this.#backups.held()) !== undefined || !(await this.#backups.isConfirmed())) return false;
+    if (whyOutside(await viewCluster(parts, signal), node) !== undefined) return false;
+    const others = await askOthers(parts.installation, signal);
+    return ![...underWay.all, ...others.flatMap(({ state }) => state.underWay)].some((run) => this.#isOwnBackup(run));
+  }
+
+  #isOwnBackup({ kind, schedule }: Pick<RunRecord, 'kind' | 'schedule'>): boolean {
+    return kind === 'backup' && schedule === this.#schedule.name;
+  }
+
+  #say(line: string): void {
+    this.#backups.parts.say(`schedule ${this.#schedule.name}: ${line}`);
+  }
+}

@@ -1,0 +1,123 @@
+/** What a schedule's backups in one store can restore, and whether their chain may go on. Pure. */
+import type { RunRecord } from '../../../core/backup/node-state.ts';
+import { isConfirmed, isSupersededBy } from '../../../core/snapshot/confirmed.ts';
+import { Chains, isEncryptedTo, type Break } from '../../../core/snapshot/increment/chain.ts';
+import { parseStoredName } from '../../../core/snapshot/store-names.ts';
+import type { StoredSnapshot } from '../retain.ts';
+
+export interface Unusable {
+  readonly name: string;
+  readonly why: string;
+}
+
+export interface Found {
+  /** The schedule's own verified backups, newest first. */
+  readonly stored: readonly StoredSnapshot[];
+  /** Its files that are damaged, or of which only the manifest is left. */
+  readonly unusable: readonly Unusable[];
+  /** Its drills, on any node. */
+  readonly drills: readonly RunRecord[];
+  /** To whom it encrypts now. */
+  readonly recipients: readonly string[];
+}
+
+export interface JudgedChain {
+  /** The newest chain that can be restored, its full backup first; empty if there is none. */
+  readonly links: readonly StoredSnapshot[];
+  readonly newestFull: StoredSnapshot | undefined;
+  /** Why newer backups cannot be restored. */
+  readonly broken: { readonly file: string; readonly why: string } | undefined;
+  /** The links of chains on which a drill has failed, and when it did. */
+  readonly suspects: ReadonlyMap<StoredSnapshot, RunRecord>;
+  /** The backup that the next increment continues, or why it must start a new chain. */
+  readonly before: StoredSnapshot | string;
+  /** Why a full backup is needed now. */
+  readonly needsFull: string | undefined;
+}
+
+/** A restore fetches every link: more would take minutes from a store far away. */
+const mostLinks = 500;
+const otherRecipients = 'the recipients have changed';
+
+export function judgeChain({ stored, unusable, drills, recipients }: Found): JudgedChain {
+  const chains = new Chains(stored, unusable);
+  const suspects = suspectsOf(stored, chains, drills);
+  const follow = (entry: StoredSnapshot): readonly StoredSnapshot[] | Break => {
+    const links = chains.follow(entry);
+    if ('why' in links) return links;
+    const drill = links.map((link) => suspects.get(link)).find((run) => run !== undefined);
+    if (drill === undefined) return links;
+    const file = stored.find((each) => wasDrilled(each, drill))?.name ?? entry.name;
+    return { file, why: `a drill of ${file} failed: ${drill.failure?.what ?? 'unknown reason'}` };
+  };
+  // A member that was cut off saves old data under a new time.
+  const counted = stored.filter(
+    ({ manifest }) => isConfirmed(manifest) || !stored.some((other) => isSupersededBy(manifest, other.manifest)),
+  );
+  const breaks: Break[] = [];
+  let links: readonly StoredSnapshot[] = [];
+  for (const entry of counted) {
+    const followed = follow(entry);
+    if ('why' in followed) breaks.push(followed);
+    else {
+      links = followed;
+      break;
+    }
+  }
+  const [broken] = [
+    ...breaks.flatMap(({ file, why }) => (file === undefined ? [] : [{ file, why }])),
+    ...unusable
+      .filter(({ name }) => timeIn(name) > timeIn(links.at(-1)?.name ?? ''))
+      .map(({ name, why }) => ({ file: name, why: `${name}: ${why}` })),
+  ];
+  const hasOtherKey = (some: readonly StoredSnapshot[]) =>
+    some.some(({ manifest }) => !isEncryptedTo(manifest, recipients));
+  const before = (): StoredSnapshot | string => {
+    // Increments bypass extra backups, so that deleting one of those takes no increments with it.
+    const last = counted.find(({ manifest }) => manifest.schedule?.extra !== true);
+    if (last === undefined) return 'it is the first';
+    const followed = follow(last);
+    if ('why' in followed && followed.file !== undefined) return followed.why;
+    return hasOtherKey('why' in followed ? [last] : followed) ? otherRecipients : last;
+  };
+  return {
+    links,
+    newestFull: counted.find((entry) => entry.manifest.increment === undefined && !suspects.has(entry)),
+    broken,
+    suspects,
+    before: before(),
+    needsFull:
+      broken?.why ??
+      breaks[0]?.why ??
+      (hasOtherKey(links) ? otherRecipients : undefined) ??
+      (links.length > mostLinks ? `there are ${links.length} increments since the last one` : undefined),
+  };
+}
+
+/** A failed drill does not say which link is at fault, so all of them are suspect until a later drill restores them. */
+function suspectsOf(
+  stored: readonly StoredSnapshot[],
+  chains: Chains<StoredSnapshot>,
+  drills: readonly RunRecord[],
+): ReadonlyMap<StoredSnapshot, RunRecord> {
+  const suspects = new Map<StoredSnapshot, RunRecord>();
+  for (const drill of drills.toSorted((one, other) => Date.parse(one.endedAt) - Date.parse(other.endedAt))) {
+    const drilled = stored.find((entry) => wasDrilled(entry, drill));
+    const links = drilled === undefined ? [] : chains.of(drilled);
+    // A missing or damaged link explains the failure, and the links before it are fine.
+    if (typeof links === 'string') continue;
+    for (const link of links)
+      if (drill.result === 'failed') suspects.set(link, drill);
+      else suspects.delete(link);
+  }
+  return suspects;
+}
+
+function wasDrilled({ manifest }: StoredSnapshot, { drilled }: RunRecord): boolean {
+  if (drilled === undefined || manifest.schedule?.tick !== drilled.tick) return false;
+  return drilled.time === undefined ? manifest.increment === undefined : drilled.time === manifest.time;
+}
+
+function timeIn(name: string): number {
+  return parseStoredName(name)?.time.getTime() ?? 0;
+}

@@ -1,0 +1,92 @@
+import { Failure } from '../../../core/failure.ts';
+import type { RandomAccess } from '../../../core/files/source.ts';
+import { openDatabase } from '../../../core/snapshot/file/open-database.ts';
+import type { KeyContent } from '../../../core/snapshot/file/status.ts';
+import { KeyValueParser } from '../../../core/snapshot/keys/key-value.ts';
+import { readRuns, readValue, type KeyRecord } from '../../../core/snapshot/keys/keyspace.ts';
+import type { MemberClient } from '../../etcd/member-client.ts';
+
+/** Counting and hashing walk through all keys; on a busy node with a database of gigabytes that takes a while. */
+const walkWithinMs = 300_000;
+const answerWithinMs = 10_000;
+
+/** What a snapshot says of itself, read by our own reader. */
+export interface Expected extends KeyContent {
+  readonly revision: number;
+  /** etcd's own floor: where all keys of the last revisions are compacted away it goes on from there. */
+  readonly compactedRevision: number | undefined;
+}
+
+/** @throws {Failure} `drill-differs`, naming the first thing that is not as the snapshot has it. */
+export function requireSameContent(expected: KeyContent, restored: KeyContent): void {
+  for (const [what, key] of [
+    ['revisions', 'revisions'],
+    ['keys', 'liveKeys'],
+    ['hash of all keys and values', 'hash'],
+  ] as const)
+    if (expected[key] !== restored[key]) throw differs(what, expected[key], restored[key]);
+}
+
+/** Asks the etcd that runs on the restored data for its revision, keys and hash. @returns its HashKV. @throws {Failure} `drill-differs`. */
+export async function compareWithEtcd(client: MemberClient, expected: Expected): Promise<number> {
+  const { header } = await client.status(answerWithinMs);
+  const least = Math.max(expected.revision, expected.compactedRevision ?? 0, 1);
+  if (header.revision !== least) throw differs('revision', least, header.revision);
+  const keys = await client.countKeys(header.revision, walkWithinMs);
+  if (keys !== expected.liveKeys) throw differs('keys', expected.liveKeys, keys);
+  return (await client.hashKv(header.revision, walkWithinMs)).hash;
+}
+
+/** Compares a sample of recently changed objects with the snapshot, byte by byte. @returns how many. @throws {Failure} `drill-differs`. */
+export async function compareSample(
+  client: MemberClient,
+  source: RandomAccess,
+  { most, signal }: { readonly most: number; readonly signal: AbortSignal },
+): Promise<number> {
+  const database = await openDatabase(source);
+  const records = await newestRecords({ source, signal });
+  const step = Math.max(1, Math.floor(records.length / most));
+  const sample = records.filter((_, index) => index % step === 0).slice(0, most);
+  for (const record of sample) {
+    const wanted = await readValue(database, record);
+    const given = valueIn(await client.keyValue(Buffer.from(record.key, 'latin1'), answerWithinMs));
+    if (given?.modRevision !== record.modRevision || !wanted.equals(given.value))
+      throw differs(
+        JSON.stringify(record.key),
+        `${wanted.length} bytes of revision ${record.modRevision}`,
+        given === undefined ? 'nothing' : `${given.value.length} bytes of revision ${given.modRevision}`,
+      );
+  }
+  return sample.length;
+}
+
+/** As many as fit into one run of the reader: some ten thousand. */
+async function newestRecords({
+  source,
+  signal,
+}: {
+  readonly source: RandomAccess;
+  readonly signal: AbortSignal;
+}): Promise<readonly KeyRecord[]> {
+  const database = await openDatabase(source);
+  for await (const run of readRuns({ database, prefixes: [''], signal, runBytes: sampledRunBytes }))
+    return [...run.sorted()].filter(({ version }) => version > 0);
+  return [];
+}
+
+const sampledRunBytes = 1024 * 1024;
+
+function valueIn(keyValue: Buffer | undefined): { readonly modRevision: number; readonly value: Buffer } | undefined {
+  const parser = new KeyValueParser();
+  if (keyValue === undefined || !parser.parse(keyValue, 0, keyValue.length)) return undefined;
+  return { modRevision: parser.modRevision, value: keyValue.subarray(parser.valueStart, parser.valueEnd) };
+}
+
+function differs(what: string, wanted: number | string, given: number | string): Failure {
+  return new Failure({
+    reason: 'drill-differs',
+    what: 'the restored data differs from the snapshot',
+    why: `${what}: ${wanted} in the snapshot, ${given} in the etcd restored from it`,
+    next: 'do not rely on this snapshot: save another, and drill that one',
+  });
+}

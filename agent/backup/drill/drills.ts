@@ -1,0 +1,279 @@
+import { posix } from 'node:path';
+import type { DrillEvent, DrillReport } from '../../../core/backup/drill-messages.ts';
+import { joinLinks, type Link } from '../../../core/backup/import/join-links.ts';
+import type { RunRecord } from '../../../core/backup/node-state.ts';
+import type { ScheduleRecord } from '../../../core/backup/schedule.ts';
+import type { StoreChoice } from '../../../core/backup/store-messages.ts';
+import { defined } from '../../../core/defined.ts';
+import { Failure } from '../../../core/failure.ts';
+import { failureToRecord } from '../../../core/protocol/failure-record.ts';
+import { unseal } from '../../../core/seal/unseal.ts';
+import { shell } from '../../../core/shell.ts';
+import { listSnapshots, readStoredManifest } from '../../../core/snapshot/catalog.ts';
+import { Chains } from '../../../core/snapshot/increment/chain.ts';
+import type { SnapshotManifest } from '../../../core/snapshot/manifest.ts';
+import type { Store } from '../../../core/store/store.ts';
+import type { HostRoot } from '../../host/fs/root.ts';
+import { isEncrypted, type Backups } from '../backups.ts';
+import { ownOf } from '../own.ts';
+import { drillFolder, runDrill, sweepDrill, type DrillPlace } from './drill.ts';
+import { newestToDrill } from './newest.ts';
+import { whileSaved } from './while-saved.ts';
+
+export interface DrillAsked {
+  readonly store: StoreChoice;
+  /** Its name, or `latest`: the newest of this cluster that is verified and signed. */
+  readonly snapshot: string;
+  readonly schedule?: { readonly name: string; readonly tick: string } | undefined;
+  readonly by?: string | undefined;
+}
+
+/** What comes from the plugin, unsealed: the key is there, and stays there. */
+export interface Uploaded {
+  readonly manifest: SnapshotManifest | undefined;
+  readonly plain: AsyncIterable<Buffer>;
+  readonly by?: string | undefined;
+}
+
+type Tell = (event: DrillEvent) => void;
+
+/** Called as soon as it is known which backup is drilled: a failure must be able to name it too. */
+type OnChosen = (chosen: Chosen | undefined) => void;
+type Chosen = Pick<SnapshotManifest, 'schedule'> & Partial<Pick<SnapshotManifest, 'time'>>;
+
+/** Failures that cast doubt on the backup. Others say only that this node could not try it. */
+const ofTheBackup: ReadonlySet<string> = new Set([
+  'drill-differs',
+  'increment-of-another-history',
+  'lone-member-failed',
+  'restore-failed',
+  'seal-damaged',
+  'snapshot-altered',
+  'snapshot-damaged',
+  'store-file-missing',
+]);
+
+/** The drills of this node, one at a time, each with a record of how it went. */
+export class Drills {
+  readonly #backups: Backups;
+  readonly #place: DrillPlace;
+  #isBusy = false;
+
+  constructor(backups: Backups, root: HostRoot) {
+    this.#backups = backups;
+    this.#place = { node: backups.node, root, stateDirectory: backups.parts.stateDirectory };
+  }
+
+  /** What an agent that was killed has left. Never fails: the next drill tries again. */
+  async sweep(): Promise<void> {
+    await sweepDrill(this.#place).catch(() => undefined);
+  }
+
+  /** As a schedule wants it: of the newest snapshot in its store; where only a key that is on no node opens that, of one that is saved now, on its way to the seal. */
+  async scheduled(schedule: ScheduleRecord, tick: string, signal: AbortSignal): Promise<void> {
+    if (isEncrypted(schedule, this.#backups.stores)) {
+      await this.#beforeSealing(schedule, tick, signal);
+      return;
+    }
+    const asked = { store: { name: schedule.store }, snapshot: 'latest', schedule: { name: schedule.name, tick } };
+    await this.ofStore(asked, signal, () => undefined);
+  }
+
+  /** The last event tells the same as the record; nothing is thrown. */
+  async ofStore(asked: DrillAsked, signal: AbortSignal, tell: Tell): Promise<RunRecord> {
+    const { stores } = this.#backups;
+    const label = 'name' in asked.store ? asked.store.name : asked.store.definition.url;
+    return await this.#recorded({ ...asked, label }, tell, signal, async (onEvent, onChosen) => {
+      await using opened = await stores.open(asked.store, signal);
+      const { store } = opened;
+      const { name, manifest, links, skipped } = await this.#chosen(store, asked.snapshot, signal);
+      onChosen(manifest);
+      using held = new DisposableStack();
+      for (const link of links) held.use(stores.hold(store.url, link.name));
+      const read = (link: { readonly name: string }) => store.read(link.name, undefined, signal);
+      const drill = { snapshot: name, from: 'stored', manifest, signal, onEvent } as const;
+      const folder = drillFolder(this.#place.stateDirectory);
+      const report = await this.#run(
+        manifest.increment === undefined
+          ? { ...drill, plain: unseal(read({ name }), { identities: [] }).bytes }
+          : {
+              ...drill,
+              plain: joinLinks(links, { ...{ read, folder, signal, identities: [] }, onFetched: () => undefined }),
+              expectedBytes: links.reduce((sum, link) => sum + link.manifest.sizeBytes, 0),
+            },
+      );
+      return skipped.length === 0 ? report : { ...report, skipped };
+    });
+  }
+
+  async #beforeSealing(schedule: ScheduleRecord, tick: string, signal: AbortSignal): Promise<void> {
+    const { compress, encryptTo, withPki, name, store } = schedule;
+    const wish = { store: { name: store }, compress, encryptTo, withPki, schedule: { name, tick } };
+    const cluster = this.#backups.cluster();
+    const facts = { label: store, schedule: { name, tick } };
+    const ignore = () => undefined;
+    await this.#recorded(facts, ignore, signal, async (onEvent, onChosen) => {
+      onChosen({ schedule: { name, tick } });
+      const saved = whileSaved((onPlain) => this.#backups.take({ ...wish, cluster, onPlain }, signal, ignore));
+      const how = { from: 'before-sealing', manifest: undefined, signal, onEvent } as const;
+      const report = await this.#run({ ...how, snapshot: 'the backup of this moment', plain: saved.plain });
+      return { ...report, snapshot: saved.name() };
+    });
+  }
+
+  async uploaded({ manifest, plain, by }: Uploaded, signal: AbortSignal, tell: Tell): Promise<RunRecord> {
+    return await this.#recorded({ label: 'uploaded', by }, tell, signal, async (onEvent, onChosen) => {
+      onChosen(manifest);
+      const snapshot = manifest?.stored?.name ?? 'a snapshot that was sent';
+      return await this.#run({ snapshot, from: 'uploaded', plain, manifest, signal, onEvent });
+    });
+  }
+
+  async #run(drill: {
+    readonly snapshot: string;
+    readonly from: DrillReport['from'];
+    readonly plain: AsyncIterable<Buffer>;
+    /** Of an increment: it says nothing of the file that is joined. */
+    readonly manifest: SnapshotManifest | undefined;
+    readonly expectedBytes?: number;
+    readonly signal: AbortSignal;
+    readonly onEvent: Tell;
+  }): Promise<DrillReport> {
+    const { operations } = this.#backups.parts;
+    const survey = await operations.survey();
+    const etcdVersion = drill.manifest?.etcdVersion ?? survey.etcdVersion;
+    if (etcdVersion === undefined)
+      throw new Failure({
+        reason: 'etcd-version-unknown',
+        what: 'cannot tell which etcd version the snapshot needs',
+        node: this.#place.node,
+        why: "it has no manifest, and this node's etcd has not answered since the agent was installed",
+        next: 'run the drill on a node where etcd is running: --node NODE',
+      });
+    const program = survey.etcd?.program;
+    return await runDrill({
+      ...drill,
+      manifest: drill.manifest?.increment === undefined ? drill.manifest : undefined,
+      ...{ etcdVersion, etcdFolder: program === undefined ? undefined : posix.dirname(program), place: this.#place },
+      expectedBytes: drill.expectedBytes ?? drill.manifest?.sizeBytes ?? survey.status?.dbSizeBytes ?? 0,
+    });
+  }
+
+  async #chosen(store: Store, snapshot: string, signal: AbortSignal) {
+    if (snapshot !== 'latest') {
+      const manifest = await readStoredManifest(store, snapshot, signal);
+      return {
+        name: snapshot,
+        manifest,
+        links: await linksOf(store, { name: snapshot, manifest }, signal),
+        skipped: [],
+      };
+    }
+    const own = ownOf(this.#backups.parts.installation, this.#backups.cluster());
+    const { entry, links, skipped } = await newestToDrill(store, { own, node: this.#place.node }, signal);
+    return { name: entry.name, manifest: entry.manifest, links, skipped };
+  }
+
+  async #recorded(
+    facts: Pick<DrillAsked, 'schedule' | 'by'> & { readonly label: string },
+    tell: Tell,
+    signal: AbortSignal,
+    work: (onEvent: Tell, onChosen: OnChosen) => Promise<DrillReport>,
+  ): Promise<RunRecord> {
+    const startedAt = new Date().toISOString();
+    const begunMs = performance.now();
+    const { schedule, by, label } = facts;
+    const tick = schedule === undefined ? {} : { schedule: schedule.name, tick: schedule.tick };
+    const common = { kind: 'drill' as const, node: this.#place.node, ...tick, store: label, startedAt };
+    let part: Extract<DrillEvent, { event: 'progress' }>['part'] | undefined;
+    let chosen: Chosen | undefined;
+    const verdictOn = () => defined({ drilled: drilledOf(chosen), schedule: schedule?.name ?? this.#newestOf(chosen) });
+    let record: RunRecord;
+    let last: DrillEvent;
+    try {
+      if (this.#isBusy) throw busy(this.#place.node);
+      const held = await this.#backups.held();
+      if (held !== undefined) throw notNow(held, this.#place.node);
+      this.#isBusy = true;
+      using _run = this.#backups.underWay.begin({ kind: 'drill', ...tick });
+      try {
+        const drill = await work(
+          (event) => {
+            if (event.event === 'progress') part = event.part;
+            tell(event);
+          },
+          (one) => (chosen = one),
+        );
+        last = { event: 'done', report: drill };
+        record = {
+          ...common,
+          ...verdictOn(),
+          endedAt: new Date().toISOString(),
+          result: 'done',
+          name: drill.snapshot,
+          drill,
+        };
+      } finally {
+        this.#isBusy = false;
+      }
+    } catch (thrown) {
+      const failure = failureToRecord(thrown, this.#place.node);
+      last = { event: 'failed', ...defined({ part }), tookMs: performance.now() - begunMs, failure };
+      const verdict = ofTheBackup.has(failure.reason) && !signal.aborted ? verdictOn() : {};
+      record = { ...common, ...verdict, endedAt: new Date().toISOString(), result: 'failed', failure };
+    }
+    await this.#backups.records.append(by === undefined ? record : { ...record, by });
+    tell(last);
+    return record;
+  }
+
+  /** The schedule whose newest backup that is: a drill by hand then counts as one of its own. */
+  #newestOf(chosen: Chosen | undefined): string | undefined {
+    const name = chosen?.schedule?.name;
+    const time = chosen?.time;
+    if (name === undefined || time === undefined) return undefined;
+    const isNewer = (run: RunRecord) => run.schedule === name && run.kind === 'backup' && run.startedAt > time;
+    return this.#backups.records.all.some((run) => run.result !== 'failed' && isNewer(run)) ? undefined : name;
+  }
+}
+
+function drilledOf(chosen: Chosen | undefined): RunRecord['drilled'] {
+  if (chosen?.schedule === undefined) return undefined;
+  return { schedule: chosen.schedule.name, tick: chosen.schedule.tick, ...defined({ time: chosen.time }) };
+}
+
+async function linksOf(store: Store, link: Link, signal: AbortSignal): Promise<readonly Link[]> {
+  if (link.manifest.increment === undefined) return [link];
+  const entries = await listSnapshots(store, { signal });
+  const usable = entries.filter((entry) => entry.kind === 'snapshot');
+  const links = new Chains<Link>(
+    usable,
+    entries.filter((entry) => entry.kind !== 'snapshot'),
+  ).of(link);
+  if (typeof links !== 'string') return links;
+  throw new Failure({
+    reason: 'increment-incomplete',
+    what: `${link.name} is an increment that cannot be restored`,
+    why: links,
+    next: shell`kubectl etcd snapshot list ${store.url}`,
+  });
+}
+
+function busy(node: string): Failure {
+  return new Failure({
+    reason: 'drill-busy',
+    what: 'a drill is already running on this node',
+    node,
+    next: 'wait for it, or run this one on another node: --node NODE',
+  });
+}
+
+function notNow(why: string, node: string): Failure {
+  return new Failure({
+    reason: 'drill-held',
+    what: 'this node cannot run a drill now',
+    node,
+    why,
+    next: 'use another node: --node NODE; kubectl etcd operation list shows what is open',
+  });
+}

@@ -1,0 +1,65 @@
+import type { DrillReport } from '../../../core/backup/drill-messages.ts';
+import { isSameCluster } from '../../../core/backup/retention/candidate.ts';
+import { whyNotOwn, type Own } from '../../../core/backup/retention/own.ts';
+import { Failure } from '../../../core/failure.ts';
+import { shell } from '../../../core/shell.ts';
+import { listSnapshots, type CatalogEntry } from '../../../core/snapshot/catalog.ts';
+import { isSupersededBy } from '../../../core/snapshot/confirmed.ts';
+import { Chains } from '../../../core/snapshot/increment/chain.ts';
+import type { Store } from '../../../core/store/store.ts';
+
+type Snapshot = Extract<CatalogEntry, { kind: 'snapshot' }>;
+
+interface Newest {
+  readonly entry: Snapshot;
+  /** What it is joined with where it is an increment, the full one first; else it alone. */
+  readonly links: readonly Snapshot[];
+  /** Newer ones of this cluster, and why it is none of them: the first few. */
+  readonly skipped: NonNullable<DrillReport['skipped']>;
+}
+
+const mostSkipped = 5;
+
+/** The newest snapshot that a restore would take: of this cluster, verified, and signed by this installation. @throws {Failure} `no-snapshot`. */
+export async function newestToDrill(
+  store: Store,
+  { own, node }: { readonly own: Own; readonly node: string },
+  signal: AbortSignal,
+): Promise<Newest> {
+  const skipped: { name: string; why: string }[] = [];
+  const entries = await listSnapshots(store, { signal });
+  const snapshots = entries.filter((entry) => entry.kind === 'snapshot');
+  const chains = new Chains(
+    snapshots.filter((entry) => whyNotDrilled(entry, own) === undefined),
+    entries.filter((entry) => entry.kind !== 'snapshot'),
+  );
+  for (const entry of snapshots) {
+    const links = chains.of(entry);
+    const against =
+      whyNotDrilled(entry, own) ??
+      (typeof links === 'string' ? links : undefined) ??
+      (snapshots.some(
+        (other) => isSupersededBy(entry.manifest, other.manifest) && whyNotDrilled(other, own) === undefined,
+      )
+        ? 'its member was cut off, and another snapshot has more data'
+        : undefined);
+    if (against === undefined && typeof links !== 'string')
+      return { entry, links, skipped: skipped.slice(0, mostSkipped) };
+    if (isSameCluster(entry.manifest.cluster, own.cluster)) skipped.push({ name: entry.name, why: against ?? '' });
+  }
+  const [newest] = skipped;
+  throw new Failure({
+    reason: 'no-snapshot',
+    what: `${store.url} has no snapshot of ${own.cluster.name} that is verified and signed by this installation`,
+    node,
+    why: newest === undefined ? undefined : `the newest, ${newest.name}: ${newest.why}`,
+    next: `${shell`kubectl etcd snapshot list ${store.url}`}; to drill another one, give its name`,
+  });
+}
+
+function whyNotDrilled(snapshot: Snapshot, own: Own): string | undefined {
+  if (snapshot.manifest.verified === undefined) return 'it was never verified';
+  // Without an authority nobody can say who has signed it; nothing is deleted here because of it.
+  if (own.authority === undefined && isSameCluster(snapshot.manifest.cluster, own.cluster)) return undefined;
+  return whyNotOwn(snapshot, own);
+}

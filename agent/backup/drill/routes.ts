@@ -1,0 +1,39 @@
+import { drillRequest, type DrillEvent } from '../../../core/backup/drill-messages.ts';
+import { backupPath, drillManifestHeader } from '../../../core/backup/paths.ts';
+import { readBlocks } from '../../../core/protocol/block-reader.ts';
+import { parseManifest, type SnapshotManifest } from '../../../core/snapshot/manifest.ts';
+import type { Routes } from '../../serve/server.ts';
+import { askerOf } from '../definitions.ts';
+import { eventReply } from '../event-stream.ts';
+import type { Drills } from './drills.ts';
+
+/** Trial restores, told line by line while they go on. Whoever hangs up ends one, and nothing of it stays. */
+export function drillRoutes(drills: Drills, node: string): Routes {
+  return {
+    [`POST ${backupPath.drill}`]: async (asked) => {
+      const request = await asked.json(drillRequest);
+      const { store, snapshot } = request;
+      const by = askerOf(asked, node, request.by);
+      return eventReply(asked.signal, async (tell: (event: DrillEvent) => void, signal) => {
+        await drills.ofStore({ store, snapshot, by }, signal, tell);
+      });
+    },
+
+    [`PUT ${backupPath.drillUpload}`]: (asked) => {
+      const manifest = manifestIn(asked.header(drillManifestHeader));
+      const by = askerOf(asked, node, undefined);
+      const plain = readBlocks(asked.bytes(), { what: 'the snapshot', node });
+      return Promise.resolve(
+        eventReply(asked.signal, async (tell: (event: DrillEvent) => void, signal) => {
+          await drills.uploaded({ manifest, plain, by }, signal, tell);
+        }),
+      );
+    },
+  };
+}
+
+/** @throws {Failure} `manifest-unreadable`. */
+function manifestIn(header: string | undefined): SnapshotManifest | undefined {
+  if (header === undefined) return undefined;
+  return parseManifest(Buffer.from(header, 'base64').toString('utf8'), 'that was sent with the snapshot');
+}

@@ -1,0 +1,47 @@
+import { PassThrough } from 'node:stream';
+import type { RunRecord } from '../../../core/backup/node-state.ts';
+import { failureFrom } from '../../../core/protocol/failure-record.ts';
+
+const heldBytes = 1024 * 1024;
+
+export interface WhileSaved {
+  /** Ends when the backup is in its store, whole and read back. @throws {Failure} why the backup has failed. */
+  readonly plain: AsyncIterable<Buffer>;
+  /** Of the backup: valid once `plain` has ended. */
+  name(): string;
+}
+
+/** The plain bytes of a backup while it is taken. Whoever stops reading does not stop the backup. */
+export function whileSaved(
+  take: (onPlain: (piece: Buffer) => Promise<void>) => Promise<Pick<RunRecord, 'result' | 'name' | 'failure' | 'node'>>,
+): WhileSaved {
+  let name = '';
+  async function* plain(): AsyncGenerator<Buffer, void, undefined> {
+    const passing = new PassThrough({ highWaterMark: heldBytes });
+    const taking = take(async (piece) => {
+      // etcd's buffers go round, and this one is read later.
+      if (!passing.destroyed && !passing.write(Buffer.from(piece))) await drained(passing);
+    }).finally(() => passing.end());
+    taking.catch(() => undefined);
+    try {
+      yield* passing as AsyncIterable<Buffer>;
+      const { failure, node, ...record } = await taking;
+      if (failure !== undefined) throw failureFrom(failure, node);
+      name = record.name ?? '';
+    } finally {
+      passing.destroy();
+      await taking;
+    }
+  }
+  return { plain: plain(), name: () => name };
+}
+
+function drained(stream: PassThrough): Promise<void> {
+  return new Promise((resolve) => {
+    const done = () => {
+      stream.off('drain', done).off('close', done);
+      resolve();
+    };
+    stream.once('drain', done).once('close', done);
+  });
+}

@@ -1,0 +1,56 @@
+import type { BackupState } from '../../../core/backup/node-state.ts';
+import { dueOf } from '../../../core/backup/overdue.ts';
+import { restorableOf } from '../../../core/backup/restorable.ts';
+import type { ScheduleRecord } from '../../../core/backup/schedule.ts';
+
+export interface News {
+  readonly event: 'failed' | 'overdue' | 'working';
+  /** After `CLUSTER: `. */
+  readonly text: string;
+}
+
+/** Another node takes over after two minutes at most: what it makes up for is no news. */
+const madeUpWithinMs = 5 * 60_000;
+
+/** How the backups of a schedule are, from what all nodes have written down; undefined while nobody can say. Pure. */
+export function judgeNews(schedule: ScheduleRecord, states: readonly BackupState[], nowMs: number): News | undefined {
+  const { name, store } = schedule;
+  const runs = states
+    .flatMap((state) => state.runs)
+    .filter((run) => run.kind === 'backup' && run.schedule === name)
+    .sort((one, other) => Date.parse(one.endedAt) - Date.parse(other.endedAt));
+  const lastGood = runs.findLast(({ result }) => result !== 'failed');
+  const failures = runs.slice(lastGood === undefined ? 0 : runs.lastIndexOf(lastGood) + 1);
+  const restorable = restorableOf(schedule, states);
+  const {
+    newest,
+    broken: [broken],
+  } = restorable;
+  const { missing, backupMs = 0 } = dueOf(schedule, restorable, nowMs);
+  const last =
+    newest === undefined
+      ? 'No backup is known to restore.'
+      : `The newest moment that can be restored is ${newest.time}.`;
+  const next = `kubectl etcd schedule status ${name}`;
+  const cause = broken === undefined ? '' : `: ${broken.why}`;
+  if (missing !== undefined) {
+    const what =
+      missing === 'backup'
+        ? `the backup of schedule ${name} due at ${new Date(backupMs).toISOString()} is missing`
+        : `the increments of schedule ${name} are overdue`;
+    return { event: 'overdue', text: `${what}${cause}. ${last} Next: ${next}` };
+  }
+  if (broken !== undefined)
+    return {
+      event: 'failed',
+      text: `the newest backups of schedule ${name} cannot be restored${cause}. ${last} Next: ${next}`,
+    };
+  const [first] = failures;
+  if (first === undefined)
+    return lastGood && { event: 'working', text: `backups of schedule ${name} to ${store} work again. ${last}` };
+  const haveAllFailed = states.every(({ node }) => failures.some((run) => run.node === node));
+  if (!haveAllFailed && nowMs - Date.parse(first.endedAt) < madeUpWithinMs) return undefined;
+  const { node, failure } = failures.at(-1) ?? first;
+  const why = [failure?.what, failure?.why].filter(Boolean).join(': ') || 'for an unknown reason';
+  return { event: 'failed', text: `backups of schedule ${name} fail on ${node}: ${why}. ${last} Next: ${next}` };
+}

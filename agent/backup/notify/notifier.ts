@@ -1,0 +1,87 @@
+import { setTimeout as sleep } from 'node:timers/promises';
+import type { BackupState } from '../../../core/backup/node-state.ts';
+import { readSchedules, type ScheduleRecord } from '../../../core/backup/schedule.ts';
+import { messageOf } from '../../../core/failure.ts';
+import type { Backups } from '../backups.ts';
+import { askOthers } from '../others.ts';
+import { backupStateOf } from '../state.ts';
+import { deliverNews } from './deliver-news.ts';
+import { judgeNews } from './judge-news.ts';
+import { tellDamage } from './tell-damage.ts';
+
+const everyMs = 30_000;
+const othersAnswerWithinMs = 10_000;
+/** A node that has not got through leaves it to the others for so long. */
+const triesAgainAfterMs = 120_000;
+
+/**
+ * Tells people when the backups of a schedule fail, are overdue, and work again: once each, by one node, the first of those that answer. Nodes that do not see each other may
+ * both tell it.
+ */
+export class Notifier {
+  readonly #backups: Backups;
+
+  constructor(backups: Backups) {
+    this.#backups = backups;
+  }
+
+  /** Until `signal`. Nothing here fails. */
+  async keep(signal: AbortSignal): Promise<void> {
+    const { records, parts } = this.#backups;
+    let changed = Promise.withResolvers<undefined>();
+    records.onRun(() => changed.resolve(undefined));
+    parts.etcd.damage?.onRecord(() => changed.resolve(undefined));
+    while (!signal.aborted) {
+      changed = Promise.withResolvers();
+      await this.#look(signal).catch((thrown: unknown) => {
+        if (!signal.aborted) parts.say(`cannot tell how backups are: ${messageOf(thrown)}`);
+      });
+      await Promise.race([changed.promise, sleep(everyMs, undefined, { signal, ref: false })]).catch(() => undefined);
+    }
+  }
+
+  async #look(signal: AbortSignal): Promise<void> {
+    const { installation } = this.#backups.parts;
+    const { schedules } = readSchedules(installation.register());
+    const wanted = schedules.filter(({ notify = [], paused }) => notify.length > 0 && paused !== true);
+    if (wanted.length === 0) return;
+    for (const schedule of wanted) await tellDamage(this.#backups, schedule);
+    const within = AbortSignal.any([signal, AbortSignal.timeout(othersAnswerWithinMs)]);
+    const [own, others] = await Promise.all([backupStateOf(this.#backups), askOthers(installation, within)]);
+    const states = [own, ...others.map(({ state }) => state)];
+    for (const schedule of wanted) await this.#tell(schedule, states);
+  }
+
+  async #tell(schedule: ScheduleRecord, states: readonly BackupState[]): Promise<void> {
+    const { node, told, parts } = this.#backups;
+    const { name, store, notify = [] } = schedule;
+    const nowMs = Date.now();
+    const news = judgeNews(schedule, states, nowMs);
+    const known = states.flatMap((state) =>
+      state.schedules.flatMap((each) =>
+        each.schedule.name === name && each.told !== undefined ? [{ node: state.node, ...each.told }] : [],
+      ),
+    );
+    const [last] = known.toSorted((one, other) => ((one.at ?? '') < (other.at ?? '') ? 1 : -1));
+    const own = await told.get(name);
+    // Whoever has told it may be off the next time.
+    if (last?.at !== undefined && last.at !== own?.at) await told.set(name, { event: last.event, at: last.at });
+    const before = last?.event ?? 'working';
+    if (news === undefined || news.event === before || (news.event === 'failed' && before === 'overdue')) return;
+    const isAway = (each: string) =>
+      known.some((one) => one.node === each && nowMs - Date.parse(one.failedAt ?? '') < triesAgainAfterMs);
+    const [first] = states
+      .map((state) => state.node)
+      .filter((each) => !isAway(each))
+      .sort();
+    if (first !== node) return;
+    const cluster = this.#backups.cluster().name;
+    const at = new Date(nowMs).toISOString();
+    const message = { text: `${cluster}: ${news.text}`, event: news.event, cluster, schedule: name, store, at };
+    const { isTold, why } = await deliverNews(notify, message, parts);
+    await told.set(name, {
+      ...(isTold ? { event: news.event, at } : { ...own, failedAt: at }),
+      ...(why === '' ? {} : { why }),
+    });
+  }
+}

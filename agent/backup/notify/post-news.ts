@@ -1,0 +1,47 @@
+import { Agent as HttpAgent } from 'node:http';
+import { Agent as HttpsAgent } from 'node:https';
+import { sendRequest } from '../../../core/http.ts';
+
+const answersWithinMs = 15_000;
+
+/** What is told: `text` for people, the rest for programs. */
+export interface Message {
+  readonly text: string;
+  readonly event: string;
+  readonly cluster: string;
+  readonly schedule: string;
+  readonly store: string;
+  readonly at: string;
+}
+
+/** In the form that the service behind it wants, which its host tells; others get everything. */
+export function bodyFor(url: string, message: Message): object {
+  const { hostname } = new URL(url);
+  const { text } = message;
+  if (/^(hooks\.slack(-gov)?\.com|chat\.googleapis\.com)$/.test(hostname)) return { text };
+  if (/^(.*\.)?discord(app)?\.com$/.test(hostname)) return { content: text };
+  if (/\.(webhook\.office\.com|logic\.azure\.com|api\.powerplatform\.com)$/.test(hostname)) return teamsCard(text);
+  return message;
+}
+
+function teamsCard(text: string): object {
+  const content = { type: 'AdaptiveCard', version: '1.4', body: [{ type: 'TextBlock', text, wrap: true }] };
+  return { type: 'message', attachments: [{ contentType: 'application/vnd.microsoft.card.adaptive', content }] };
+}
+
+/** @throws why it was not taken, without the address: that is a password. */
+export async function postNews(url: string, message: Message): Promise<void> {
+  const target = new URL(url);
+  const Agent = target.protocol === 'https:' ? HttpsAgent : HttpAgent;
+  const answer = await sendRequest(target, {
+    method: 'POST',
+    agent: new Agent({ proxyEnv: process.env }),
+    headers: { 'content-type': 'application/json' },
+    body: JSON.stringify(bodyFor(url, message)),
+    signal: AbortSignal.timeout(answersWithinMs),
+  });
+  const { statusCode = 0 } = answer;
+  // What else it has to say may have no end.
+  answer.destroy();
+  if (statusCode < 200 || statusCode > 299) throw new Error(`${target.hostname} answers ${statusCode}`);
+}

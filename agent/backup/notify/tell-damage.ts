@@ -1,0 +1,25 @@
+import type { ScheduleRecord } from '../../../core/backup/schedule.ts';
+import type { Backups } from '../backups.ts';
+import { deliverNews } from './deliver-news.ts';
+
+/**
+ * Tells a schedule's `--notify` targets once that this node's member is damaged, and once that it is sound again. The schedule's own news would not
+ * mention it: other members take over, so its backups keep working.
+ */
+export async function tellDamage(backups: Backups, { name, store, notify = [] }: ScheduleRecord): Promise<void> {
+  const { node, told, parts } = backups;
+  const topic = `${name} damage`;
+  const damage = await parts.etcd.damage?.current();
+  const wasTold = (await told.get(topic))?.event === 'damaged';
+  const isNews = damage === undefined ? wasTold && (await parts.etcd.damage?.isSuspect()) === false : !wasTold;
+  if (!isNews) return;
+  const event = damage === undefined ? 'repaired' : 'damaged';
+  const text =
+    damage === undefined
+      ? `the etcd database on ${node} is sound again.`
+      : `the etcd database on ${node} is damaged, and cannot be backed up: ${damage.why}. Next: kubectl etcd doctor`;
+  const cluster = backups.cluster().name;
+  const at = new Date().toISOString();
+  const message = { text: `${cluster}: ${text}`, event, cluster, schedule: name, store, at, node };
+  if ((await deliverNews(notify, message, parts)).isTold) await told.set(topic, { event, at });
+}

@@ -1,0 +1,72 @@
+import type { BackupState, RunRecord } from '../../../core/backup/node-state.ts';
+import type { ScheduleRecord } from '../../../core/backup/schedule.ts';
+import { whyOutside } from '../../../core/cluster-view/outside.ts';
+import { isConfirmed } from '../../../core/snapshot/confirmed.ts';
+import type { Backups } from '../backups.ts';
+import { askOthers } from '../others.ts';
+import { ownOf } from '../own.ts';
+import { findTick } from '../retain.ts';
+import type { StoredSnapshot } from '../retain.ts';
+import { viewCluster } from '../view-cluster.ts';
+import type { Seen } from './decide.ts';
+
+export const lookWithinMs = 60_000;
+
+export interface Looked extends Seen {
+  /** What the store has of this tick. */
+  readonly found: StoredSnapshot | undefined;
+}
+
+interface Tick {
+  readonly schedule: ScheduleRecord;
+  readonly kind: 'backup' | 'drill' | 'increment';
+  readonly tickMs: number;
+}
+
+/** What the store, the other agents and their members say of a tick, right before something is done about it. @throws {Failure} what the store says. */
+export async function lookAround(
+  backups: Backups,
+  { schedule, kind, tickMs }: Tick,
+  signal: AbortSignal,
+): Promise<Looked> {
+  const { node, parts } = backups;
+  const within = AbortSignal.any([signal, AbortSignal.timeout(lookWithinMs)]);
+  const [others, view, role, confirmed, found] = await Promise.all([
+    askOthers(parts.installation, within),
+    viewCluster(parts, within),
+    backups.role(),
+    kind === 'drill' || backups.isConfirmed(),
+    kind === 'drill' ? undefined : storedOf(backups, { schedule, kind, tickMs }, within),
+  ]);
+  const tick = new Date(tickMs).toISOString();
+  const isThis = (each: Partial<Pick<RunRecord, 'kind' | 'schedule' | 'tick'>>) =>
+    each.kind === kind && each.schedule === schedule.name && each.tick === tick;
+  // What a member has saved that was cut off is better than nothing, and no reason for one that is well to leave it at that.
+  const isEnough = (isUnconfirmed: boolean) => !isUnconfirmed || !confirmed;
+  const isDone = (run: RunRecord) => isThis(run) && run.result === 'done' && isEnough(run.unconfirmed === true);
+  const runsOf = ({ runs, increments = [] }: BackupState) => (kind === 'increment' ? increments : runs);
+  const isDamaged = (await parts.etcd.damage?.current()) !== undefined;
+  const able = others.filter(({ state }) => state.damage === undefined && state.openOperation === undefined);
+  // A damaged member lets every sound one go first, for increments too: the node that takes them also takes the full backup that a new chain needs.
+  const better = isDamaged
+    ? able.filter(({ state }) => state.role !== undefined)
+    : able.filter(({ state }) => state.role === 'follower' && role !== 'follower' && kind !== 'drill');
+  return {
+    ...{ tickMs, found, unconfirmed: !confirmed, outside: whyOutside(view, node) },
+    stored: found !== undefined && isEnough(!isConfirmed(found.manifest)),
+    doneBy: others.filter(({ state }) => runsOf(state).some(isDone)).map((other) => other.node),
+    failures: others.flatMap(({ state }) => runsOf(state).filter((run) => isThis(run) && run.result === 'failed'))
+      .length,
+    underWay: others.flatMap((other) =>
+      other.state.underWay.filter(isThis).map((run) => ({ node: other.node, sinceMs: Date.parse(run.startedAt) })),
+    ),
+    betterPlaced: better.map((other) => other.node),
+  };
+}
+
+async function storedOf(backups: Backups, { schedule, kind, tickMs }: Tick, signal: AbortSignal) {
+  await using opened = await backups.stores.open({ name: schedule.store }, signal);
+  const own = ownOf(backups.parts.installation, backups.cluster());
+  const isIncrement = kind === 'increment';
+  return await findTick({ store: opened.store, own, schedule: schedule.name, isIncrement, tickMs, signal });
+}

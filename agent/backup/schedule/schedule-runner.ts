@@ -1,0 +1,314 @@
+import { Ticks } from '../../../core/backup/cron.ts';
+import type { RunRecord } from '../../../core/backup/node-state.ts';
+import { defaultJitterSeconds, defaultLimitSeconds, readSchedules, sinceMsOf } from '../../../core/backup/schedule.ts';
+import type { ScheduleRecord } from '../../../core/backup/schedule.ts';
+import { Failure, messageOf } from '../../../core/failure.ts';
+import { failureToRecord } from '../../../core/protocol/failure-record.ts';
+import type { Backups } from '../backups.ts';
+import { ChainKeeper } from '../chain/chain-keeper.ts';
+import { takeIncrement } from '../chain/take-increment.ts';
+import type { StoredSnapshot } from '../retain.ts';
+import { decide } from './decide.ts';
+import type { Attempt, Known, Task } from './decide.ts';
+import { lookAround, lookWithinMs } from './look-around.ts';
+import type { Looked } from './look-around.ts';
+import { pauseUntil } from './pause-until.ts';
+import { timeLimit } from './time-limit.ts';
+
+/** Each fetches and restores a whole database: a second, as a rule on another node, tells a bad backup from a bad moment, and a third tells nothing new. */
+const mostDrillTries = 2;
+const leastDrillLimitMs = 3_600_000;
+
+/** Tries the newest snapshot of the schedule's store, and puts into the records how it went. */
+export type Drill = (schedule: ScheduleRecord, tick: string, signal: AbortSignal) => Promise<void>;
+
+/** What schedules want beside backups; without one of them it is left alone. */
+export interface BesideBackups {
+  readonly drill?: Drill;
+  /** After a backup that went well. Never fails. */
+  readonly defragment?: (schedule: ScheduleRecord, signal: AbortSignal) => Promise<void>;
+}
+
+type Kind = 'backup' | 'drill' | 'increment';
+
+/** Does what schedules say, one schedule beside the other; at most one backup or drill at a time. */
+export class ScheduleRunner {
+  readonly #backups: Backups;
+  readonly #beside: BesideBackups;
+  readonly #running = new Map<
+    string,
+    { readonly record: string; readonly stop: AbortController; readonly keeper: ChainKeeper }
+  >();
+  readonly #pause: typeof pauseUntil;
+  #turn: Promise<unknown> = Promise.resolve();
+
+  /** @param pause for tests whose hours are short. */
+  constructor(backups: Backups, beside: BesideBackups, pause = pauseUntil) {
+    this.#backups = backups;
+    this.#beside = beside;
+    this.#pause = pause;
+  }
+
+  /** Until `signal`. Nothing here fails: what does not go is recorded, and tried again. */
+  async keep(signal: AbortSignal): Promise<void> {
+    const { installation, say } = this.#backups.parts;
+    await this.#backups.records
+      .read()
+      .catch((thrown: unknown) => say(`cannot read the backup records: ${messageOf(thrown)}`));
+    const refresh = () => this.#refresh(signal);
+    installation.onChange(refresh);
+    this.#backups.records.onRun((run) => {
+      if (run.result !== 'failed' || run.drilled !== undefined)
+        this.#running.get(run.drilled?.schedule ?? run.schedule ?? '')?.keeper.wake();
+    });
+    this.#backups.checks.onDamage = () => this.#wakeKeepers();
+    refresh();
+  }
+
+  /** A loop for each schedule as it is now; those of earlier versions end, in the middle of what they are at. */
+  #refresh(signal: AbortSignal): void {
+    if (signal.aborted) return;
+    const { schedules } = readSchedules(this.#backups.parts.installation.register());
+    // The whole record: two that were made apart may have one version, and only one of them has won.
+    const wanted = new Map(schedules.map((schedule) => [schedule.name, JSON.stringify(schedule)]));
+    for (const [name, { record, stop }] of this.#running) {
+      if (wanted.get(name) === record) continue;
+      stop.abort(new Failure({ reason: 'schedule-changed', what: `schedule ${name} was changed or removed` }));
+      this.#running.delete(name);
+    }
+    // A store may have new recipients, or a new address.
+    this.#wakeKeepers();
+    for (const schedule of schedules) {
+      if (this.#running.has(schedule.name)) continue;
+      const stop = new AbortController();
+      const either = AbortSignal.any([signal, stop.signal]);
+      const keeper = new ChainKeeper(this.#backups, schedule, (isWanted) => this.#takeFull(schedule, isWanted, either));
+      this.#running.set(schedule.name, { record: JSON.stringify(schedule), stop, keeper });
+      void keeper.keep(either);
+      void this.#loop(schedule, 'backup', either);
+      if (schedule.incrementMinutes !== undefined) void this.#loop(schedule, 'increment', either);
+      if (schedule.drill !== undefined && this.#beside.drill !== undefined) void this.#loop(schedule, 'drill', either);
+    }
+  }
+
+  #wakeKeepers(): void {
+    for (const { keeper } of this.#running.values()) keeper.wake();
+  }
+
+  async #takeFull(schedule: ScheduleRecord, isWanted: () => Promise<boolean>, signal: AbortSignal): Promise<void> {
+    await this.#inTurn(async () => {
+      if (!(await isWanted())) return;
+      const { limitSeconds = defaultLimitSeconds } = schedule;
+      const limited = AbortSignal.any([signal, timeLimit(schedule.name, 'backup', limitSeconds * 1000)]);
+      await this.#take(schedule, new Date().toISOString(), limited);
+    });
+  }
+
+  async #loop(schedule: ScheduleRecord, kind: Kind, signal: AbortSignal): Promise<void> {
+    const { say } = this.#backups.parts;
+    while (!signal.aborted) {
+      let task: Task;
+      try {
+        // Anew each time: its store may have become another.
+        task = this.#taskOf(schedule, kind);
+      } catch (thrown) {
+        say(`cannot run schedule ${schedule.name}: ${messageOf(thrown)}`);
+        return;
+      }
+      try {
+        const known = await this.#known(schedule, kind);
+        let action = decide(Date.now(), task, known);
+        let seen: Looked | undefined;
+        if (action.do === 'look') {
+          seen = await this.#look(schedule, kind, action.tickMs, signal);
+          if (seen === undefined) continue;
+          action = decide(Date.now(), task, known, seen);
+        }
+        if (action.do === 'settle') await this.#settle(schedule, kind, action.tickMs, seen?.found);
+        else if (action.do === 'refuse')
+          await this.#failed(schedule, kind, action, memberOutside(this.#backups.node, action.because));
+        else if (action.do === 'take') {
+          const { tickMs } = action;
+          // Small, and late if it waited for a backup: what it is to save would be gone.
+          if (kind === 'increment') {
+            await this.#act(schedule, kind, task, tickMs, signal);
+            continue;
+          }
+          await this.#inTurn(async () => {
+            if (await this.#isStillDue(schedule, kind, task, tickMs, signal))
+              await this.#act(schedule, kind, task, tickMs, signal);
+          });
+        } else if (action.do === 'wait') await this.#pause(action.untilMs, signal);
+      } catch (thrown) {
+        if (isOver(signal)) return;
+        say(`schedule ${schedule.name}: ${messageOf(thrown)}`);
+        await this.#pause(Date.now() + lookWithinMs, signal).catch(() => undefined);
+      }
+    }
+  }
+
+  #taskOf(schedule: ScheduleRecord, kind: Kind): Task {
+    const { limitSeconds = defaultLimitSeconds, jitterSeconds = defaultJitterSeconds } = schedule;
+    const { uid, name } = this.#backups.cluster();
+    const when =
+      kind === 'drill' && schedule.drill !== undefined
+        ? schedule.drill
+        : kind === 'increment'
+          ? { cron: `*/${schedule.incrementMinutes} * * * *` }
+          : schedule;
+    const limitMs = limitSeconds * 1000;
+    const url = this.#backups.stores.definitions().find((each) => each.name === schedule.store)?.url ?? '';
+    return {
+      key: `${uid ?? name} ${schedule.name} ${kind}`,
+      ticks: new Ticks(when),
+      // A drill may have come with this very version.
+      sinceMs: kind === 'drill' ? Date.parse(schedule.at) : sinceMsOf(schedule),
+      jitterMs: jitterSeconds * 1000,
+      // What is given to a backup says little about how long it takes to fetch it, restore it and read all of it.
+      limitMs: kind === 'drill' ? Math.max(leastDrillLimitMs, 2 * limitMs) : limitMs,
+      ...(kind === 'drill' ? { mostTries: mostDrillTries } : {}),
+      // One drill is enough: that a snapshot can be restored does not depend on the node.
+      isSteady: kind === 'increment',
+      onEach: kind !== 'drill' && url.startsWith('node:'),
+    };
+  }
+
+  async #known(schedule: ScheduleRecord, kind: Kind): Promise<Known> {
+    const held = schedule.paused === true ? 'it is paused' : await this.#backups.held();
+    const attempts = this.#backups.records.all.flatMap((record): Attempt[] =>
+      record.kind === kind && record.schedule === schedule.name && record.tick !== undefined
+        ? [{ tickMs: Date.parse(record.tick), endedAtMs: Date.parse(record.endedAt), result: record.result }]
+        : [],
+    );
+    return { node: this.#backups.node, nodes: this.#backups.parts.installation.nodes(), attempts, held };
+  }
+
+  /** Its turn may have come long after it was decided: meanwhile another agent may have done it, or an operation may have begun. */
+  async #isStillDue(
+    schedule: ScheduleRecord,
+    kind: Kind,
+    task: Task,
+    tickMs: number,
+    signal: AbortSignal,
+  ): Promise<boolean> {
+    signal.throwIfAborted();
+    const known = await this.#known(schedule, kind);
+    const first = decide(Date.now(), task, known);
+    if (first.do !== 'look') return first.do === 'take' && first.tickMs === tickMs;
+    const seen = await this.#look(schedule, kind, first.tickMs, signal);
+    const action = seen === undefined ? undefined : decide(Date.now(), task, known, seen);
+    return action?.do === 'take' && action.tickMs === tickMs;
+  }
+
+  /** @returns undefined where the store cannot be looked at: that is an attempt that has failed. */
+  async #look(schedule: ScheduleRecord, kind: Kind, tickMs: number, signal: AbortSignal): Promise<Looked | undefined> {
+    const startedAt = new Date().toISOString();
+    try {
+      return await lookAround(this.#backups, { schedule, kind, tickMs }, signal);
+    } catch (thrown) {
+      signal.throwIfAborted();
+      await this.#failed(schedule, kind, { tickMs, startedAt }, thrown);
+      return undefined;
+    }
+  }
+
+  /** An attempt that has not come as far as a backup. */
+  async #failed(
+    { name, store }: ScheduleRecord,
+    kind: Kind,
+    { tickMs, startedAt }: { readonly tickMs: number; readonly startedAt?: string },
+    thrown: unknown,
+  ): Promise<void> {
+    const { node, records } = this.#backups;
+    const endedAt = new Date().toISOString();
+    const facts = { kind, node, schedule: name, tick: new Date(tickMs).toISOString(), store };
+    const failure = failureToRecord(thrown, node);
+    await records.append({ ...facts, startedAt: startedAt ?? endedAt, endedAt, result: 'failed', failure });
+  }
+
+  /** On the disk, as all else that was done: the node that has done it may be off when somebody asks whether there is a backup. */
+  async #settle(
+    schedule: ScheduleRecord,
+    kind: Kind,
+    tickMs: number,
+    found: StoredSnapshot | undefined,
+  ): Promise<void> {
+    const { node, records } = this.#backups;
+    const now = new Date().toISOString();
+    const tick = new Date(tickMs).toISOString();
+    const facts = { kind, node, schedule: schedule.name, tick, store: schedule.store, endedAt: now };
+    await records.append({
+      ...facts,
+      startedAt: now,
+      result: 'settled',
+      ...(found === undefined ? {} : factsOf(found)),
+    });
+  }
+
+  async #act(schedule: ScheduleRecord, kind: Kind, task: Task, tickMs: number, signal: AbortSignal): Promise<void> {
+    const tick = new Date(tickMs).toISOString();
+    const limited = AbortSignal.any([signal, timeLimit(schedule.name, kind, task.limitMs)]);
+    if (kind === 'drill') return await this.#beside.drill?.(schedule, tick, limited);
+    if (kind === 'increment') {
+      await takeIncrement(this.#backups, { schedule, tick }, limited);
+      return;
+    }
+    const record = await this.#take(schedule, tick, limited);
+    // In a time of its own; also after a failure, as what is in the way may be what earlier ones have left.
+    const tidying = AbortSignal.any([signal, timeLimit(schedule.name, kind, task.limitMs)]);
+    await this.#backups.cleanUp(schedule, { isThin: record.result === 'done', stopped: signal }, tidying);
+    if (record.result === 'done' && schedule.defrag !== undefined) await this.#beside.defragment?.(schedule, signal);
+  }
+
+  /** A schedule's backup now, whatever the time is. */
+  async #take(schedule: ScheduleRecord, tick: string, signal: AbortSignal): Promise<RunRecord> {
+    const { compress, encryptTo, withPki } = schedule;
+    return await this.#backups.take(
+      {
+        store: { name: schedule.store },
+        ...{ compress, encryptTo, withPki },
+        cluster: this.#backups.cluster(),
+        schedule: { name: schedule.name, tick },
+      },
+      signal,
+      () => undefined,
+    );
+  }
+
+  async #inTurn<Value>(action: () => Promise<Value>): Promise<Value> {
+    const mine = this.#turn.then(action);
+    this.#turn = mine.catch(() => undefined);
+    return await mine;
+  }
+}
+
+function factsOf({ name, sizeBytes: storedBytes, manifest }: StoredSnapshot) {
+  const { time: startedAt, revision, verified, cluster, holdsLess } = manifest;
+  return {
+    startedAt,
+    name,
+    storedBytes,
+    revision,
+    etcdClusterId: cluster.etcdClusterId,
+    ...(verified === undefined ? {} : { verified: verified.how }),
+    ...(cluster.uid === undefined ? {} : { clusterUid: cluster.uid }),
+    ...(holdsLess === undefined ? {} : { holdsLess }),
+  };
+}
+
+function memberOutside(node: string, why: string): Failure {
+  return new Failure({
+    ...{
+      reason: 'member-outside',
+      what: 'backups from this member are skipped: it may not belong to the cluster',
+      node,
+      why,
+    },
+    next: `kubectl etcd status shows which members do; to bring it back: kubectl etcd member rejoin ${node}; if nodes are gone for good: kubectl etcd install`,
+  });
+}
+
+/** A function, as the compiler believes that a signal stays what it was. */
+function isOver(signal: AbortSignal): boolean {
+  return signal.aborted;
+}

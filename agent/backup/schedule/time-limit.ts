@@ -1,0 +1,14 @@
+import type { RunRecord } from '../../../core/backup/node-state.ts';
+import { Failure } from '../../../core/failure.ts';
+
+/** Aborts after so long, with what to do about it. */
+export function timeLimit(name: string, kind: RunRecord['kind'], limitMs: number): AbortSignal {
+  const over = new AbortController();
+  const failure = new Failure({
+    reason: 'backup-too-slow',
+    what: `the ${kind} exceeded schedule ${name}'s limit of ${Math.round(limitMs / 1000)} s`,
+    next: `check the store and the network; or allow more time: kubectl etcd schedule set ${name} --timeout`,
+  });
+  setTimeout(() => over.abort(failure), limitMs).unref();
+  return over.signal;
+}

@@ -1,0 +1,86 @@
+import { lstat, mkdir, open, readdir, readFile, rename, rm } from 'node:fs/promises';
+import { join } from 'node:path';
+import { systemCode } from '../../core/failure.ts';
+import { isThere, syncPath } from '../host/fs/durable.ts';
+import type { HostRoot } from '../host/fs/root.ts';
+import { dropKnown, serially, parseKnown, type KnownMember } from './known-member.ts';
+
+/** By which it is known as ours; the rest is for whoever finds it. */
+const title = 'kubectl etcd keeps etcd from starting here.';
+const text = (known: KnownMember, node: string) => `${title}
+The data of member ${known.memberId} is gone. On an empty directory etcd would start with its old ID,
+and vote without knowing its data: acknowledged writes could be lost.
+  its file system is not mounted: mount it, and etcd starts
+  the data is gone:               kubectl etcd member rejoin ${node}
+  to start etcd anyway:           replace this file with an empty folder
+
+${JSON.stringify(known)}
+`;
+
+/**
+ * Puts a file in the place of etcd's folder `member`: etcd 3.4 to 3.6 then exits at once, whoever starts it. @param dataDir as this process finds it.
+ * @returns false if etcd was faster.
+ */
+export async function blockStart(dataDir: string, known: KnownMember, node: string): Promise<boolean> {
+  const { owner } = known;
+  // As it was before somebody deleted it: etcd may be another user than root.
+  if ((await mkdir(dataDir, { recursive: true, mode: owner.mode })) !== undefined) {
+    await using folder = await open(dataDir);
+    await folder.chown(owner.uid, owner.gid);
+  }
+  const path = join(dataDir, 'member');
+  try {
+    await using file = await open(path, 'wx', 0o644);
+    await file.writeFile(text(known, node));
+    await file.sync();
+  } catch (thrown) {
+    if (systemCode(thrown) === 'EEXIST') return await isStartBlocked(dataDir);
+    throw thrown;
+  }
+  await syncPath(dataDir);
+  return true;
+}
+
+export async function isStartBlocked(dataDir: string): Promise<boolean> {
+  const path = join(dataDir, 'member');
+  const status = await lstat(path).catch(() => undefined);
+  return status?.isFile() === true && (await readFile(path, 'utf8')).startsWith(title);
+}
+
+/** What was known of the member then: the agent itself may have been taken away, and come anew. */
+export async function memberWhenBlocked(dataDir: string): Promise<KnownMember | undefined> {
+  const lines = (await readFile(join(dataDir, 'member'), 'utf8')).trimEnd().split('\n');
+  return parseKnown(lines.at(-1) ?? '');
+}
+
+/** Whether somebody has put an empty folder there, as the file says: etcd leaves none. */
+export async function isOverridden(dataDir: string): Promise<boolean> {
+  return (await readdir(join(dataDir, 'member')).catch(() => undefined))?.length === 0;
+}
+
+/** Nothing where it is not held back. */
+export async function unblockStart(dataDir: string): Promise<void> {
+  if (await isStartBlocked(dataDir)) await rm(join(dataDir, 'member'));
+  if (await isThere(emptyMemberIn(dataDir))) await rm(emptyMemberIn(dataDir), { recursive: true });
+}
+
+/** What an etcd has begun that did not get as far as to have an entry in its log: nothing, but etcd would go on with it. */
+export async function moveEmptyAside(dataDir: string): Promise<void> {
+  await rm(emptyMemberIn(dataDir), { recursive: true, force: true });
+  await rename(join(dataDir, 'member'), emptyMemberIn(dataDir));
+}
+
+function emptyMemberIn(dataDir: string): string {
+  return join(dataDir, 'member.empty');
+}
+
+/** Call it before moving a member's data, and before bringing it back: the agent then accepts whatever comes next, and lets etcd start. */
+export async function forgetMember(
+  dataDir: string,
+  { stateDirectory, root }: { readonly stateDirectory: string; readonly root: HostRoot },
+): Promise<void> {
+  await serially(stateDirectory, async () => {
+    await dropKnown(stateDirectory);
+    await unblockStart(await root.here(dataDir));
+  });
+}

@@ -1,0 +1,49 @@
+import { readdir, stat } from 'node:fs/promises';
+import { join, posix } from 'node:path';
+import { systemCode } from '../../core/failure.ts';
+import { openFile } from '../../core/files/source.ts';
+import type { FoundEtcd } from '../../core/protocol/messages.ts';
+import type { WalFolder } from '../../core/wal/read-wal.ts';
+import type { HostRoot } from '../host/fs/root.ts';
+import type { KnownMember } from './known-member.ts';
+
+/** Whose a directory is, and where its file system is mounted; a path of the host. */
+export async function placeOf(directory: string, root: HostRoot): Promise<Pick<KnownMember, 'mountPoint' | 'owner'>> {
+  const { uid, gid, mode } = await stat(await root.here(directory));
+  return { mountPoint: await mountPointOf(directory, root), owner: { uid, gid, mode: mode & 0o7777 } };
+}
+
+/** Of what is not there: that of the nearest folder that is. */
+export async function mountPointOf(path: string, root: HostRoot): Promise<string> {
+  let at = await root.canonical(path);
+  for (let device = await deviceOf(at, root); at !== '/';) {
+    const above = posix.dirname(at);
+    const next = await deviceOf(above, root);
+    if (device !== undefined && next !== device) return at;
+    [at, device] = [above, next];
+  }
+  return at;
+}
+
+async function deviceOf(path: string, root: HostRoot): Promise<number | undefined> {
+  try {
+    return (await stat(await root.here(path))).dev;
+  } catch (thrown) {
+    if (systemCode(thrown) === 'ENOENT') return undefined;
+    throw thrown;
+  }
+}
+
+/** The write-ahead log; without a file where there is no such folder. @throws where it cannot be read: what is in it is not known then. */
+export async function logOf(
+  { dataDir, walDir }: Pick<FoundEtcd, 'dataDir' | 'walDir'>,
+  root: HostRoot,
+): Promise<WalFolder> {
+  const name = walDir ?? posix.join(dataDir, 'member/wal');
+  const folder = await root.here(name);
+  const files = await readdir(folder).catch((thrown: unknown) => {
+    if (['ENOENT', 'ENOTDIR'].includes(systemCode(thrown) ?? '')) return [];
+    throw thrown;
+  });
+  return { name, files, open: async (file) => openFile(join(folder, file)) };
+}

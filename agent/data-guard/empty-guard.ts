@@ -1,0 +1,129 @@
+import { lstat, stat } from 'node:fs/promises';
+import { join } from 'node:path';
+import { refusal, type Failure } from '../../core/failure.ts';
+import type { FoundEtcd } from '../../core/protocol/messages.ts';
+import type { LogGlance } from '../../core/wal/log-end.ts';
+import type { WalFolder } from '../../core/wal/read-wal.ts';
+import { segmentsAmong } from '../../core/wal/segments.ts';
+import type { TlsFiles } from '../host/options/options.ts';
+import {
+  blockStart,
+  isStartBlocked,
+  isOverridden,
+  memberWhenBlocked,
+  unblockStart,
+  moveEmptyAside,
+} from './block-start.ts';
+import { mountPointOf } from './data-place.ts';
+import { dropKnown, type KnownMember } from './known-member.ts';
+import type { MemoryParts } from './member-memory.ts';
+import { stillListed } from './still-listed.ts';
+
+/** An etcd that is to found a cluster is waited with for so long that the network of a node that boots is there, and no longer. */
+const founderWaitsMs = 30_000;
+/** A database into which nothing was written is a tenth of that. */
+const emptyDatabaseBytes = 1024 ** 2;
+
+interface Found {
+  readonly etcd: FoundEtcd;
+  readonly tls: TlsFiles | undefined;
+}
+interface Log {
+  readonly log: WalFolder;
+  readonly now: LogGlance | undefined;
+}
+
+/** Keeps etcd from starting where its member's data is gone, for as long as the others count on that member. */
+export class EmptyGuard {
+  readonly #parts: MemoryParts;
+  #held: { readonly sinceMs: number; readonly failure: Failure } | undefined;
+  /** There is no data, and there was, and whoever starts etcd may be about to. */
+  isWatching = false;
+
+  constructor(parts: MemoryParts) {
+    this.#parts = parts;
+  }
+
+  keptStopped(): Failure | undefined {
+    return this.#held?.failure;
+  }
+
+  /** @returns whether there is no member here, and so nothing to remember. */
+  async look(found: Found, remembered: KnownMember | undefined, { log, now }: Log): Promise<boolean> {
+    const dataDir = await this.#parts.root.here(found.etcd.dataDir);
+    const isHeld = await isStartBlocked(dataDir);
+    const known = remembered ?? (isHeld ? await memberWhenBlocked(dataDir) : undefined);
+    const isGone = isHeld || now === undefined || now.last.index === 0;
+    if (!isGone || known === undefined) {
+      this.isWatching = false;
+      this.#held = undefined;
+      // Nobody knows any more whom to ask about it.
+      if (isHeld) await unblockStart(dataDir);
+      return isGone;
+    }
+    if (await isOverridden(dataDir)) {
+      await dropKnown(this.#parts.stateDirectory);
+      return true;
+    }
+    this.isWatching = !isHeld;
+    if (
+      isHeld ||
+      ((await this.#mayHold(found, known, { log, now })) && (await blockStart(dataDir, known, this.#parts.node)))
+    )
+      await this.#reconsider(found, known, dataDir);
+    return true;
+  }
+
+  /** Before etcd has started, and where it is its own data directory that is empty: not one that it was told of since, nor one that others look after. */
+  async #mayHold({ etcd }: Found, known: KnownMember, { log, now }: Log): Promise<boolean> {
+    const { dataDir, walDir, managedBy, host } = etcd;
+    if (known.dataDir !== dataDir || known.walDir !== walDir) return false;
+    if (managedBy !== undefined || !['static-pod', 'systemd', 'process'].includes(host)) return false;
+    if (!['exited', 'created', 'absent'].includes((await this.#parts.etcd.process()).state)) return false;
+    const here = await this.#parts.root.here(dataDir);
+    if ((await lstat(join(here, 'member')).catch(() => undefined)) === undefined)
+      return segmentsAmong(log.files).length === 0;
+    // It has been started, has found nobody to join or has been thrown out, and will be started again.
+    const size = (await stat(join(here, 'member/snap/db')).catch(() => undefined))?.size ?? 0;
+    const isOurs = now === undefined || (now.memberId === known.memberId && now.clusterId === known.clusterId);
+    const isBegun = segmentsAmong(log.files).every(({ sequence }) => sequence === 0);
+    if (walDir !== undefined || size > emptyDatabaseBytes || !isOurs || !isBegun) return false;
+    await moveEmptyAside(here);
+    return true;
+  }
+
+  /** As long as the others list the member, or may. */
+  async #reconsider({ etcd, tls }: Found, known: KnownMember, dataDir: string): Promise<void> {
+    const { root, stateDirectory, say } = this.#parts;
+    const sinceMs = this.#held?.sinceMs ?? performance.now();
+    if (this.#held === undefined) say(`the data in ${etcd.dataDir} is gone: the agent keeps etcd from starting`);
+    this.#held = { sinceMs, failure: await this.#why(etcd, known) };
+    const listed = await stillListed(known, { tls, root });
+    const waits = etcd.initial?.state === 'existing' || performance.now() - sinceMs < founderWaitsMs;
+    if (listed === 'yes' || (listed === 'unknown' && waits && known.otherPeerUrls.length > 0)) return;
+    say(
+      listed === 'no'
+        ? `${known.memberId} has left the cluster: etcd may start`
+        : 'no other node knows it: etcd may start',
+    );
+    await dropKnown(stateDirectory);
+    await unblockStart(dataDir);
+    this.#held = undefined;
+  }
+
+  async #why({ dataDir }: FoundEtcd, { mountPoint }: KnownMember): Promise<Failure> {
+    const { node, root } = this.#parts;
+    const isMounted = (await mountPointOf(dataDir, root)) === mountPoint;
+    return refusal({
+      reason: 'data-gone',
+      what: `etcd is kept from starting: its data in ${dataDir} is gone, and the member could vote wrongly without it`,
+      node,
+      ...(isMounted
+        ? { next: `kubectl etcd member rejoin ${node}` }
+        : {
+            why: `the file system that was mounted at ${mountPoint} is missing`,
+            next: `on the node: mount ${mountPoint}, and etcd starts; if it is lost: kubectl etcd member rejoin ${node}`,
+          }),
+    });
+  }
+}

@@ -1,0 +1,176 @@
+import { setTimeout as sleep } from 'node:timers/promises';
+import { isDeepStrictEqual } from 'node:util';
+import { defined } from '../../core/defined.ts';
+import { Failure, messageOf } from '../../core/failure.ts';
+import type { EtcdProcess, FoundEtcd, SetBack } from '../../core/protocol/messages.ts';
+import { findMark, readNewEntries, hasEntry, wasRestored, type LogGlance } from '../../core/wal/log-end.ts';
+import type { WalFolder } from '../../core/wal/read-wal.ts';
+import { MemberClient, type MemberEndpoint } from '../etcd/member-client.ts';
+import type { HostNode } from '../host/fs/root.ts';
+import type { TlsFiles } from '../host/options/options.ts';
+import { logOf, placeOf } from './data-place.ts';
+import { EmptyGuard } from './empty-guard.ts';
+import { serially, readKnown, writeKnown, type KnownMember } from './known-member.ts';
+
+const lookEveryMs = 5_000;
+/** While there is no data: whoever starts etcd may be about to. */
+const lookAgainMs = 1_000;
+const askEveryMs = 60_000;
+const answerWithinMs = 2_000;
+const tellForMs = 7 * 24 * 3_600_000;
+
+export interface MemoryParts extends HostNode {
+  readonly stateDirectory: string;
+  readonly etcd: {
+    readonly find: () => Promise<{ readonly etcd: FoundEtcd; readonly tls: TlsFiles | undefined }>;
+    readonly process: () => Promise<EtcdProcess>;
+    readonly endpoint: () => Promise<MemberEndpoint>;
+  };
+  /** Into the agent's own log. */
+  readonly say: (line: string) => void;
+}
+
+/**
+ * Remembers how far the log of this node's member was, and reports if it comes back with less. If the data is gone, keeps etcd from starting. See
+ * DESIGN.md.
+ */
+export class MemberMemory {
+  readonly #parts: MemoryParts;
+  readonly #guard: EmptyGuard;
+  /** At the look before: what is remembered is so old that etcd has flushed it. */
+  #seen: (LogGlance & { readonly at: string }) | undefined;
+  #told: Pick<KnownMember, 'revision' | 'otherPeerUrls'> | undefined;
+  #toldAtMs = -Infinity;
+  #setBack: SetBack | undefined;
+  /** Whether the log reaches as far as it did: then it is known what is missing. */
+  #isCaughtUp = false;
+  #problem: string | undefined;
+
+  constructor(parts: MemoryParts) {
+    this.#parts = parts;
+    this.#guard = new EmptyGuard(parts);
+  }
+
+  /** Until `signal`. Nothing here fails: what cannot be read is looked at again. */
+  async keep(signal: AbortSignal): Promise<void> {
+    while (!signal.aborted) {
+      await this.look();
+      const afterMs = this.#guard.isWatching ? lookAgainMs : lookEveryMs;
+      await sleep(afterMs, undefined, { signal, ref: false }).catch(() => undefined);
+    }
+  }
+
+  /** That its member came back with less than it had, within the last week. */
+  get setBack(): SetBack | undefined {
+    return this.#setBack;
+  }
+
+  /** Why etcd is kept from starting, where that is so. */
+  keptStopped(): Failure | undefined {
+    return this.#guard.keptStopped();
+  }
+
+  async look(): Promise<void> {
+    try {
+      await serially(this.#parts.stateDirectory, () => this.#look());
+      this.#problem = undefined;
+    } catch (thrown) {
+      // A node without etcd is told of elsewhere.
+      const problem = thrown instanceof Failure && thrown.reason === 'etcd-not-found' ? undefined : messageOf(thrown);
+      if (problem !== undefined && problem !== this.#problem) this.#parts.say(`remembering the member: ${problem}`);
+      this.#problem = problem;
+    }
+  }
+
+  async #look(): Promise<void> {
+    const { root, stateDirectory, etcd } = this.#parts;
+    const found = await etcd.find();
+    const known = await readKnown(stateDirectory);
+    this.#setBack = known?.setBack;
+    const log = await logOf(found.etcd, root);
+    const seen = this.#seen && (await findMark(log, this.#seen.mark)) === 'there' ? this.#seen : undefined;
+    const now = await readNewEntries(log, seen);
+    this.#seen = now && { ...now, at: new Date().toISOString() };
+    if (await this.#guard.look(found, known, { log, now })) return;
+    // The first records are the same in every log that a member begins.
+    if (now === undefined || now.last.term < 2) return;
+    const isSame = known?.memberId === now.memberId && known.clusterId === now.clusterId;
+    const before = isSame ? await this.#compare(known, log) : undefined;
+    await this.#ask();
+    await this.#remember(found.etcd, { before, known, seen, now });
+  }
+
+  /** @returns what goes on being known of it; undefined where it begins anew. */
+  async #compare(known: KnownMember, log: WalFolder): Promise<KnownMember | undefined> {
+    const { log: had, setBack, ...rest } = known;
+    if (had !== undefined && (await findMark(log, had.mark)) === 'missing') {
+      if (await wasRestored(log)) return undefined;
+      const { term, index } = had;
+      const missing = await this.#missing(log, had);
+      const revision = defined({ revision: known.revision });
+      const foundAt = new Date().toISOString();
+      this.#parts.say(`member ${known.memberId} restarted with data missing (it had entry ${index} of term ${term})`);
+      return { ...rest, setBack: { foundAt, had: { at: known.seenAt, term, index, ...revision }, missing } };
+    }
+    if (setBack === undefined || Date.now() - Date.parse(setBack.foundAt) > tellForMs)
+      return { ...rest, ...defined({ log: had }) };
+    if (setBack.missing !== 'unknown' || this.#isCaughtUp) return known;
+    return { ...known, setBack: { ...setBack, missing: await this.#missing(log, setBack.had) } };
+  }
+
+  async #missing(log: WalFolder, had: { readonly term: number; readonly index: number }): Promise<SetBack['missing']> {
+    const has = await hasEntry(log, had);
+    this.#isCaughtUp = has !== 'not-yet';
+    return ({ yes: 'nothing', no: 'something', unknown: 'unknown', 'not-yet': 'unknown' } as const)[has];
+  }
+
+  /** What only etcd itself tells, and what is wanted when it does not answer any more. */
+  async #ask(): Promise<void> {
+    if (performance.now() - this.#toldAtMs < askEveryMs) return;
+    try {
+      using client = new MemberClient(await this.#parts.etcd.endpoint());
+      const [{ header }, { members }] = await Promise.all([
+        client.status(answerWithinMs),
+        client.members(answerWithinMs),
+      ]);
+      const others = members.filter(({ id }) => id !== header.memberId);
+      this.#told = { revision: header.revision, otherPeerUrls: others.flatMap(({ peerUrls }) => peerUrls) };
+      this.#toldAtMs = performance.now();
+    } catch {
+      // Its log is enough.
+    }
+  }
+
+  async #remember(
+    { dataDir, walDir }: FoundEtcd,
+    {
+      before,
+      known,
+      seen,
+      now,
+    }: {
+      readonly before: KnownMember | undefined;
+      readonly known: KnownMember | undefined;
+      readonly seen: (LogGlance & { readonly at: string }) | undefined;
+      readonly now: LogGlance;
+    },
+  ): Promise<void> {
+    // Committed by now, and in the same term, so that nothing has taken its place.
+    const isSure =
+      seen !== undefined && seen.last.index > 0 && seen.last.term === now.last.term && now.commit >= seen.last.index;
+    const log = isSure ? { ...seen.last, mark: seen.mark } : before?.log;
+    const told = this.#told ?? before;
+    const next: KnownMember = {
+      ...{ memberId: now.memberId, clusterId: now.clusterId, dataDir, ...defined({ walDir }) },
+      ...(await placeOf(dataDir, this.#parts.root)),
+      ...defined({ log }),
+      ...(told?.revision === undefined ? {} : { revision: told.revision }),
+      otherPeerUrls: told?.otherPeerUrls ?? [],
+      ...(before?.setBack === undefined ? {} : { setBack: before.setBack }),
+      seenAt: isSure ? seen.at : (before?.seenAt ?? new Date().toISOString()),
+    };
+    this.#setBack = next.setBack;
+    if (isDeepStrictEqual({ ...next, seenAt: '' }, { ...known, seenAt: '' })) return;
+    await writeKnown(this.#parts.stateDirectory, next);
+  }
+}

@@ -1,0 +1,111 @@
+/** What an installer that manages its etcd itself has on this node. Files are read, and nothing is started or asked. */
+import { createHash } from 'node:crypto';
+import { stat } from 'node:fs/promises';
+import { posix } from 'node:path';
+import { defined } from '../../core/defined.ts';
+import type { HandoverSite } from '../../core/protocol/distributions.ts';
+import type { FoundEtcd, Installer } from '../../core/protocol/messages.ts';
+import { rancherSetting } from '../host/distributions/rancher-folder.ts';
+import { diskOf } from '../host/fs/disk.ts';
+import type { HostNode, HostRoot } from '../host/fs/root.ts';
+
+type Found = Omit<HandoverSite, 'node' | 'installer' | 'freeBytes' | 'backups'> &
+  Partial<Pick<HandoverSite, 'backups'>>;
+
+export async function siteOf(
+  { installer, etcd }: { readonly installer: Installer; readonly etcd: FoundEtcd },
+  { root, node }: HostNode,
+): Promise<HandoverSite> {
+  const found = await readSite[installer](etcd, root);
+  const { folder } = found;
+  const free = folder === undefined ? {} : { freeBytes: (await diskOf(await root.here(folder))).freeBytes };
+  return { node, installer, backups: [], ...found, ...free };
+}
+
+const readSite: Readonly<Record<Installer, (etcd: FoundEtcd, root: HostRoot) => Promise<Found>>> = {
+  k3s: async (etcd, root) => rancher('k3s', etcd, root),
+  rke2: async (etcd, root) => rancher('rke2', etcd, root),
+  rke1: async () => Promise.resolve({ dataDir: '/var/lib/etcd', folder: '/opt/rke/etcd-snapshots' }),
+  openshift: async (_etcd, root) => ({
+    dataDir: '/var/lib/etcd',
+    folder: '/home/core/kubectl-etcd',
+    backups: await openshiftBackups(root),
+  }),
+  k0s: async ({ dataDir }, root) => ({
+    dataDir: posix.dirname(dataDir),
+    // Not below the folder of k0s: its reset deletes that.
+    folder: '/var/lib/k0s-restore',
+    backups: await filesNewestFirst(root, '/root', /^k0s_backup_.*\.tar\.gz$/),
+  }),
+  kops: async ({ source, dataDir }, root) => {
+    const store = /--backup-store[= ]["']?([^\s"']+)/.exec((await root.readTextIfThere(source)) ?? '')?.[1];
+    return { dataDir, ...defined({ backupStore: store }) };
+  },
+};
+
+/** k3s and RKE2 are one program with two sets of paths. */
+async function rancher(name: 'k3s' | 'rke2', etcd: FoundEtcd, root: HostRoot): Promise<Found> {
+  const dataDir = /^(.+)\/server\/db\/etcd\/?$/.exec(etcd.dataDir)?.[1] ?? `/var/lib/rancher/${name}`;
+  const token = await readIfAllowed(root, `${dataDir}/server/token`);
+  const joins = await serverToJoin(name, root);
+  return {
+    ...{ dataDir, folder: `${dataDir}/server/db/snapshots` },
+    ...(token === undefined ? {} : { tokenHash: hashOfToken(token) }),
+    ...defined({ joins }),
+  };
+}
+
+/** As both name the key of their bootstrap data: by the password alone, without the authority's hash and the user before it. */
+export function hashOfToken(token: string): string {
+  const credentials = token.trim().replace(/^K10[^:]*::/, '');
+  const password = credentials.includes(':') ? credentials.slice(credentials.indexOf(':') + 1) : credentials;
+  return createHash('sha256').update(password).digest('hex').slice(0, 12);
+}
+
+/** As the configuration says; else the unit. */
+async function serverToJoin(name: 'k3s' | 'rke2', root: HostRoot): Promise<HandoverSite['joins']> {
+  const configured = await rancherSetting(`/etc/rancher/${name}/config.yaml`, 'server', root);
+  if (configured !== undefined) return { url: configured.value, file: configured.file };
+  const unit = name === 'k3s' ? 'k3s' : 'rke2-server';
+  for (const file of [`/etc/systemd/system/${unit}.service.env`, `/etc/systemd/system/${unit}.service`]) {
+    const url = /(?:K3S_URL|RKE2_URL|--server)[\s'"\\=]+(https:\/\/[^\s'"\\]+)/.exec(
+      (await readIfAllowed(root, file)) ?? '',
+    );
+    if (url?.[1] !== undefined) return { url: url[1], file };
+  }
+  return undefined;
+}
+
+/** What cannot be read is not known: whoever follows the instructions finds out, and is told what it looks like. */
+async function readIfAllowed(root: HostRoot, path: string): Promise<string | undefined> {
+  return await root.readTextIfThere(path).catch(() => undefined);
+}
+
+/** Folders of cluster-backup.sh that have both files; Red Hat's manual puts them into the first. */
+async function openshiftBackups(root: HostRoot): Promise<HandoverSite['backups']> {
+  const folders = ['/home/core/assets/backup', '/home/core/backup'];
+  const complete = await Promise.all(
+    folders.map(async (folder) => {
+      const resources = await root.namesIn(folder).catch(() => undefined);
+      const pairs = (await filesNewestFirst(root, folder, /^snapshot_.*\.db$/)).filter(({ path }) => {
+        const stamp = /snapshot_(.*)\.db$/.exec(path)?.[1] ?? '';
+        return resources?.includes(`static_kuberesources_${stamp}.tar.gz`) === true;
+      });
+      // The script takes the newest in the folder that it is given.
+      return pairs.slice(0, 1).map(({ writtenAt }) => ({ path: folder, writtenAt }));
+    }),
+  );
+  return complete.flat();
+}
+
+async function filesNewestFirst(root: HostRoot, folder: string, name: RegExp): Promise<HandoverSite['backups']> {
+  const names = ((await root.namesIn(folder).catch(() => undefined)) ?? []).filter((each) => name.test(each));
+  const found = await Promise.all(
+    names.map(async (each) => {
+      const path = posix.join(folder, each);
+      const status = await stat(await root.here(path)).catch(() => undefined);
+      return status?.isFile() === true ? [{ path, writtenAt: status.mtime.toISOString() }] : [];
+    }),
+  );
+  return found.flat().sort((one, other) => (one.writtenAt < other.writtenAt ? 1 : -1));
+}

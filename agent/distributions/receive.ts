@@ -1,0 +1,78 @@
+/** A snapshot on its way into a folder of the installer's: whole and verified under its name, or not there at all. */
+import { createHash } from 'node:crypto';
+import { readFile, rm, rmdir, stat } from 'node:fs/promises';
+import { basename, dirname, join } from 'node:path';
+import { refusal } from '../../core/failure.ts';
+import { piecesOf } from '../../core/protocol/block-buffers.ts';
+import type { HandedFile } from '../../core/protocol/distributions.ts';
+import { isThere, makeFolders, writeDurably } from '../host/fs/durable.ts';
+import { receiveFile } from '../host/fs/receive-file.ts';
+
+/** Where it stands which file is arriving: an agent that was killed meanwhile takes its rest away when it starts again. */
+const recordIn = (stateDirectory: string) => join(stateDirectory, 'handover-arriving');
+
+export interface Arrival {
+  /** As this process finds it. */
+  readonly path: string;
+  /** As the node's own people know it. */
+  readonly hostPath: string;
+  readonly file: HandedFile;
+  readonly bytes: AsyncIterable<Buffer>;
+  readonly node: string;
+  readonly stateDirectory: string;
+}
+
+/** Mode 0600 and root's, as the agent is root. @throws {Failure} `file-exists`; `stream-damaged` and what the stream throws: nothing is left then. */
+export async function receive({ path, hostPath, file, bytes, node, stateDirectory }: Arrival): Promise<void> {
+  const state = await compare(path, file);
+  if (state === 'same') {
+    // Whoever sends is answered when all of it has been read.
+    const rest = bytes[Symbol.asyncIterator]();
+    while ((await rest.next()).done !== true);
+    return;
+  }
+  if (state === 'other')
+    throw refusal({
+      reason: 'file-exists',
+      what: `another file with that name is where the snapshot belongs: ${hostPath}`,
+      node,
+      next: 'move it away, or rename the snapshot; then run the same command again',
+    });
+  const folder = dirname(path);
+  const record = recordIn(stateDirectory);
+  await writeDurably(record, `${path}.part`);
+  try {
+    await makeFolders(folder);
+    const { sizeBytes, sha256 } = file;
+    await receiveFile({ file: basename(path), sizeBytes, sha256 }, bytes, { folder, node }, () => undefined);
+  } catch (thrown) {
+    await removePart(`${path}.part`);
+    throw thrown;
+  } finally {
+    await rm(record, { force: true });
+  }
+}
+
+/** Whether the snapshot is there already. */
+export async function compare(path: string, { sizeBytes, sha256 }: HandedFile): Promise<'absent' | 'same' | 'other'> {
+  if (!(await isThere(path))) return 'absent';
+  const { size } = await stat(path);
+  if (size !== sizeBytes) return 'other';
+  const hash = createHash('sha256');
+  for await (const piece of piecesOf(path)) hash.update(piece);
+  return hash.digest('hex') === sha256 ? 'same' : 'other';
+}
+
+/** What an agent has left that was killed in the middle. */
+export async function sweep(stateDirectory: string): Promise<void> {
+  const record = recordIn(stateDirectory);
+  const part = await readFile(record, 'utf8').catch(() => undefined);
+  if (part?.endsWith('.part') === true) await removePart(part);
+  await rm(record, { force: true });
+}
+
+/** With its folder, where that was made for it. */
+async function removePart(part: string): Promise<void> {
+  await rm(part, { force: true });
+  await rmdir(dirname(part)).catch(() => undefined);
+}

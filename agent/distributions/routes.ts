@@ -1,0 +1,69 @@
+import { refusal, type Failure } from '../../core/failure.ts';
+import { readBlocks } from '../../core/protocol/block-reader.ts';
+import { placeOf } from '../../core/protocol/delivery-place.ts';
+import { readFileQuery, type HandoverSite } from '../../core/protocol/distributions.ts';
+import type { Configuration } from '../configuration.ts';
+import { HostRoot } from '../host/fs/root.ts';
+import type { EtcdOnHost } from '../host/host.ts';
+import { siteOf } from './inspect-distribution.ts';
+import { receive, sweep } from './receive.ts';
+
+/** What an agent does where an installer manages etcd itself: it looks, and takes a snapshot in. */
+export class Handover {
+  readonly #node: string;
+  readonly #root: HostRoot;
+  readonly #stateDirectory: string;
+  readonly #find: () => Promise<EtcdOnHost>;
+  readonly #swept: Promise<void>;
+  #arriving = false;
+
+  constructor(
+    { node, hostRoot, stateDirectory }: Pick<Configuration, 'node' | 'hostRoot' | 'stateDirectory'>,
+    find: () => Promise<EtcdOnHost>,
+  ) {
+    this.#node = node;
+    this.#root = new HostRoot(hostRoot);
+    this.#stateDirectory = stateDirectory;
+    this.#find = find;
+    this.#swept = sweep(stateDirectory);
+    // A failure is reported when the next snapshot arrives.
+    this.#swept.catch(() => undefined);
+  }
+
+  /** @throws {Failure} `handover-refused` where no installer does. */
+  async site(): Promise<HandoverSite> {
+    const { etcd } = await this.#find();
+    if (etcd.managedBy === undefined) throw this.#refused("no installer manages this node's etcd");
+    return await siteOf({ installer: etcd.managedBy, etcd }, { root: this.#root, node: this.#node });
+  }
+
+  /** Stores a snapshot sent by `fileBlocks`. @returns its path on the host. */
+  async take(query: URLSearchParams, blocks: AsyncIterable<Buffer>): Promise<string> {
+    const file = readFileQuery(query);
+    const { installer, folder } = await this.site();
+    if (folder === undefined) throw this.#refused('its installer does not use snapshots from this node');
+    if (this.#arriving) throw this.#refused('another snapshot is arriving here right now');
+    this.#arriving = true;
+    try {
+      await this.#swept;
+      const path = placeOf(file.name, { installer, folder });
+      await receive({
+        ...{ file, path: await this.#root.here(path), hostPath: path },
+        ...{ node: this.#node, stateDirectory: this.#stateDirectory },
+        bytes: readBlocks(blocks, { what: 'the snapshot', node: this.#node }),
+      });
+      return path;
+    } finally {
+      this.#arriving = false;
+    }
+  }
+
+  #refused(what: string): Failure {
+    return refusal({
+      reason: 'handover-refused',
+      what,
+      node: this.#node,
+      next: 'kubectl etcd status -o wide; then run the same command again',
+    });
+  }
+}

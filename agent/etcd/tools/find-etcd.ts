@@ -1,0 +1,45 @@
+import { stat } from 'node:fs/promises';
+import { join } from 'node:path';
+import { parseVersion } from '../../../core/etcd-versions.ts';
+import { Failure } from '../../../core/failure.ts';
+import { askEither, placesOf, type FindToolOptions } from './find-tool.ts';
+import { librariesFolder } from './keep-tools.ts';
+import { loaderPrefix } from './shared-libraries.ts';
+
+/** etcd's own program, as it can be started here: it has been run, and has said its version. */
+export interface EtcdProgram {
+  /** As this process starts it. */
+  readonly path: string;
+  readonly version: string;
+  /** What stands before the path when it is started: its own loader, or nothing. */
+  readonly argvPrefix: readonly string[];
+}
+
+/**
+ * Finds an etcd of the same minor version: the kept copy, or the host's own. Others cannot read the data, or make it unreadable for the cluster.
+ * @throws {Failure} `no-etcd-program`, with all candidates.
+ */
+export async function findEtcd(options: Omit<FindToolOptions, 'needsBump'>): Promise<EtcdProgram> {
+  const { version } = options;
+  const said: string[] = [];
+  for await (const { name, here } of placesOf(options)) {
+    const path = join(here, 'etcd');
+    if ((await stat(path).catch(() => undefined))?.isFile() !== true) continue;
+    const answer = await askEither(path, await loaderPrefix(join(here, librariesFolder)), '--version');
+    if ('why' in answer) said.push(`${name}/etcd ${answer.why}`);
+    else if (sameMinor(answer.version, version)) return { path, ...answer };
+    else said.push(`${name}/etcd is ${answer.version}`);
+  }
+  throw new Failure({
+    reason: 'no-etcd-program',
+    what: `etcd ${version} itself is missing on this node`,
+    why:
+      said.length === 0 ? 'it has not run here since the agent was installed, and the host has none' : said.join('; '),
+    next: `put the program etcd ${version} in /usr/local/bin on the node: that release of etcd and its image contain it`,
+  });
+}
+
+function sameMinor(one: string, other: string): boolean {
+  const [first, second] = [parseVersion(one), parseVersion(other)];
+  return first !== undefined && first.major === second?.major && first.minor === second.minor;
+}

@@ -1,0 +1,67 @@
+import { readdir } from 'node:fs/promises';
+import { join } from 'node:path';
+import * as v from 'valibot';
+import { readFields, wire, WireReader } from '../../../core/protobuf.ts';
+import { HostRoot } from '../../host/fs/root.ts';
+
+export interface RaftMember {
+  /** Hexadecimal. */
+  readonly id: string;
+  readonly peerUrls: readonly string[];
+}
+
+/** That of a directory that was just built has a few KB. */
+const limitBytes = 16 * 1024 * 1024;
+
+const children = <Entries extends v.ObjectEntries>(entries: Entries) => v.object({ Children: v.object(entries) });
+const member = children({ raftAttributes: v.object({ Value: v.string() }) });
+const v2Store = v.object({
+  Root: children({ 0: children({ members: v.object({ Children: v.record(v.string(), member) }) }) }),
+});
+const raftAttributes = v.object({ peerURLs: v.array(v.string()) });
+
+export interface RaftSnapshot {
+  /** The ids of those who vote, hexadecimal: who the members are, whatever else says so. */
+  readonly voters: readonly string[];
+  /** The v2 store as JSON, in which etcd up to 3.4 keeps the members' addresses; empty where there is none any more. */
+  readonly store: Uint8Array;
+}
+
+/** Reads raft's own snapshot (`member/snap/TERM-INDEX.snap`): a checksum and a raftpb.Snapshot. @throws {Error} if it makes no sense. */
+export async function readRaftSnapshot(snapFolder: string): Promise<RaftSnapshot> {
+  const newest = (await readdir(snapFolder))
+    .filter((name) => name.endsWith('.snap'))
+    .sort()
+    .at(-1);
+  if (newest === undefined) throw new Error(`there is no raft snapshot in ${snapFolder}`);
+  const file = await new HostRoot('/').readFile(join(snapFolder, newest), limitBytes);
+  const snapshot = bytesOf(file, 2);
+  const configuration = bytesOf(bytesOf(snapshot, 2), 1);
+  return {
+    voters: [...numbersOf(configuration, 1)].map((id) => id.toString(16)),
+    store: [...readFields(snapshot)].find(({ number }) => number === 1)?.bytes ?? new Uint8Array(0),
+  };
+}
+
+/** A repeated number, each in a field of its own or packed into one: whoever writes it chooses. */
+function* numbersOf(message: Uint8Array, number: number): Generator<bigint, void, undefined> {
+  for (const field of readFields(message)) {
+    if (field.number !== number) continue;
+    if (field.wire !== wire.bytes) yield field.value;
+    for (const packed = new WireReader(field.bytes); !packed.atEnd();) yield packed.varint();
+  }
+}
+
+/** @throws an Error where it is no such store. */
+export function membersOf({ store }: RaftSnapshot): readonly RaftMember[] {
+  const { Root } = v.parse(v2Store, JSON.parse(Buffer.from(store).toString('utf8')));
+  return Object.entries(Root.Children[0].Children.members.Children).map(([id, { Children }]) => ({
+    id,
+    peerUrls: v.parse(raftAttributes, JSON.parse(Children.raftAttributes.Value)).peerURLs,
+  }));
+}
+
+function bytesOf(message: Uint8Array, number: number): Uint8Array {
+  for (const found of readFields(message)) if (found.number === number) return found.bytes;
+  throw new Error(`a raft snapshot without field ${number}`);
+}

@@ -1,0 +1,21 @@
+import { open } from 'node:fs/promises';
+import { join } from 'node:path';
+import type { WalFacts } from '../../../core/wal/read-wal.ts';
+import { hardStateRecord } from '../../../core/wal/record.ts';
+
+/**
+ * Marks log entries up to `commit` as committed, with one more record at the end of a log that nobody has open. Only for entries that are known to be
+ * committed. @param wal the folder, as this process finds it.
+ */
+export async function raiseCommit(wal: string, { end, hardState, last }: WalFacts, commit: number): Promise<void> {
+  if (hardState === undefined || commit > last.index) throw new Error(`entry ${commit} is not in the log`);
+  if (commit <= hardState.commit) return;
+  await using file = await open(join(wal, end.file), 'r+');
+  const record = hardStateRecord({ ...hardState, commit }, end.crc);
+  const { size } = await file.stat();
+  // Behind the last record there are zeros, or what was half written: those have to go.
+  await file.truncate(end.offset);
+  await file.truncate(Math.max(size, end.offset + record.length));
+  await file.write(record, 0, record.length, end.offset);
+  await file.sync();
+}

@@ -1,0 +1,39 @@
+/** Whose a node's control plane is: the last guard before anything of it is stopped or edited, whatever a plan says. */
+import type { Workload } from '../../../core/operation/workload.ts';
+import type { Installer } from '../../../core/protocol/messages.ts';
+import type { HostRoot } from '../fs/root.ts';
+import { readManifests } from '../static-pod/manifest-directory.ts';
+import { containersOf, type Pod } from '../static-pod/static-manifest.ts';
+import { managedElsewhere } from './installer.ts';
+import { managerFlags } from './kops.ts';
+
+const units: Readonly<Record<string, Installer>> = {
+  'k0scontroller.service': 'k0s',
+  'k3s.service': 'k3s',
+  'rke2-server.service': 'rke2',
+};
+
+/** Who writes this manifest anew whenever he likes. */
+export function installerOfPod(pod: Pod, node: string): Installer | undefined {
+  const { namespace, annotations } = pod.metadata;
+  if (namespace?.startsWith('openshift-') === true) return 'openshift';
+  if (annotations?.['etcd.k3s.io/initial'] !== undefined) return 'rke2';
+  return containersOf(pod, node).some((container) => managerFlags(container) !== undefined) ? 'kops' : undefined;
+}
+
+/** One who runs etcd by a static pod writes those of the control plane too. */
+async function installerOf(workload: Workload, root: HostRoot): Promise<Installer | undefined> {
+  if (workload.by === 'systemd') return units[workload.unit];
+  if (workload.by === 'process') return undefined;
+  const pods = (await readManifests(root))?.pods ?? [];
+  return pods.map(({ pod }) => installerOfPod(pod, '')).find((installer) => installer !== undefined);
+}
+
+/** @throws {Failure} `managed-elsewhere`. */
+export async function assertNotManaged(
+  workload: Workload,
+  { root, node }: { readonly root: HostRoot; readonly node?: string },
+): Promise<void> {
+  const installer = await installerOf(workload, root);
+  if (installer !== undefined) throw managedElsewhere(installer, node);
+}

@@ -1,0 +1,24 @@
+/** Installers that write their etcd's files anew at each start. What they own is read here, and never edited. */
+import { refusal, type Failure } from '../../../core/failure.ts';
+import type { Installer } from '../../../core/protocol/messages.ts';
+
+const productNames: Readonly<Record<Installer, string>> = {
+  k0s: 'k0s',
+  k3s: 'k3s',
+  kops: 'kOps',
+  openshift: 'OpenShift',
+  rke1: 'RKE',
+  rke2: 'RKE2',
+};
+
+/** Why nothing here may stop it, or change how it runs. */
+export function managedElsewhere(installer: Installer, node: string | undefined): Failure {
+  const name = productNames[installer];
+  return refusal({
+    reason: 'managed-elsewhere',
+    what: `${name} runs etcd here: kubectl etcd cannot change its files`,
+    node,
+    why: `${name} overwrites them at its next start`,
+    next: `use the tools of ${name}`,
+  });
+}

@@ -1,0 +1,63 @@
+/** Where a server of k3s or RKE2 keeps all that it writes. */
+import { posix } from 'node:path';
+import { parseBoundedYaml } from '../../../core/files/bounded-yaml.ts';
+import type { HostNode, HostRoot } from '../fs/root.ts';
+import { findUnit, readService } from '../systemd/service.ts';
+
+type Product = 'k3s' | 'rke2';
+/** As their installers call them. */
+export const serverUnit = { k3s: 'k3s.service', rke2: 'rke2-server.service' } as const;
+
+/** The --data-dir of a server of that kind: its flags, then its configuration with the files beside it, then its variable. */
+export async function rancherFolder(product: Product, { root, node }: HostNode): Promise<string> {
+  const { words, environment } = await serverCommand(product, { root, node });
+  const config = flagIn(words, 'config', 'c') ?? environment[`${product.toUpperCase()}_CONFIG_FILE`];
+  return (
+    flagIn(words, 'data-dir', 'd') ??
+    (await rancherSetting(config ?? `/etc/rancher/${product}/config.yaml`, 'data-dir', root))?.value ??
+    environment[`${product.toUpperCase()}_DATA_DIR`] ??
+    `/var/lib/rancher/${product}`
+  );
+}
+
+async function serverCommand(product: Product, { root, node }: HostNode) {
+  const file = await findUnit(root, serverUnit[product]);
+  const service = file === undefined ? undefined : await readService(file, { root, node }).catch(() => undefined);
+  return { words: service?.argv ?? [], environment: service?.environment ?? {} };
+}
+
+/** `--data-dir=/x`, `--data-dir /x`, `-d /x`: the last counts. */
+function flagIn(words: readonly string[], long: string, short: string): string | undefined {
+  const at = words.findLastIndex((word) => [`--${long}`, `-${short}`].includes(word) || word.startsWith(`--${long}=`));
+  const word = words[at];
+  return word?.includes('=') === true ? word.slice(word.indexOf('=') + 1) : at === -1 ? undefined : words[at + 1];
+}
+
+/** What a server's configuration says, and the files in the folder beside it: of several the last that does. */
+export async function rancherSetting(
+  config: string,
+  name: string,
+  root: HostRoot,
+): Promise<{ readonly value: string; readonly file: string } | undefined> {
+  const more = ((await root.namesIn(`${config}.d`).catch(() => undefined)) ?? []).filter((each) =>
+    /\.ya?ml$/.test(each),
+  );
+  for (const file of [config, ...more.map((each) => posix.join(`${config}.d`, each))].reverse()) {
+    const text = await root.readTextIfThere(file).catch(() => undefined);
+    const value = text === undefined ? undefined : settingIn(text, name);
+    if (value !== undefined) return { value, file };
+  }
+  return undefined;
+}
+
+function settingIn(text: string, name: string): string | undefined {
+  try {
+    const config: unknown = parseBoundedYaml(text);
+    const value: unknown =
+      typeof config === 'object' && config !== null ? new Map(Object.entries(config)).get(name) : undefined;
+    return typeof value === 'string' && value !== '' ? value : undefined;
+  } catch {
+    // The server would not start with it either, and says so better than we.
+    return undefined;
+  }
+}

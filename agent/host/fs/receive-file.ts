@@ -1,0 +1,42 @@
+import { createHash } from 'node:crypto';
+import { open, rename } from 'node:fs/promises';
+import { join } from 'node:path';
+import { Failure } from '../../../core/failure.ts';
+import { GrowingFile } from '../../../core/files/growing-file.ts';
+import { syncPath } from './durable.ts';
+
+/** Stores what arrives; under its name only when its length and its sha256 are those that were announced. */
+export async function receiveFile(
+  step: { readonly file: string; readonly sizeBytes: number; readonly sha256: string },
+  bytes: AsyncIterable<Buffer>,
+  { folder, node }: { readonly folder: string; readonly node: string },
+  onBytes: (doneBytes: number) => void,
+): Promise<void> {
+  const path = join(folder, step.file);
+  const part = `${path}.part`;
+  const hash = createHash('sha256');
+  let arrivedBytes = 0;
+  {
+    await using handle = await open(part, 'w', 0o600);
+    const written = new GrowingFile(handle);
+    for await (const piece of bytes) {
+      hash.update(piece);
+      arrivedBytes += piece.length;
+      // What has no end would fill the disk.
+      if (arrivedBytes > step.sizeBytes) break;
+      await written.write(piece);
+      onBytes(arrivedBytes);
+    }
+    await written.sync();
+  }
+  if (arrivedBytes !== step.sizeBytes || hash.digest('hex') !== step.sha256)
+    throw new Failure({
+      reason: 'stream-damaged',
+      what: 'the received snapshot differs from the announced one',
+      node,
+      why: `${arrivedBytes} of ${step.sizeBytes} bytes`,
+      next: 'run the command again',
+    });
+  await rename(part, path);
+  await syncPath(folder);
+}

@@ -1,0 +1,141 @@
+import { constants } from 'node:fs';
+import { open, readdir } from 'node:fs/promises';
+import { join } from 'node:path';
+import { Failure, messageOf, systemCode } from '../../../core/failure.ts';
+import { pathOnHost } from '../../../core/files/host-path.ts';
+import { decodeYaml } from '../../../core/files/yaml-encoding.ts';
+import { createHash } from 'node:crypto';
+import { yamlLimitBytes } from '../../../core/files/bounded-yaml.ts';
+
+/** Configuration, certificates and manifests are a few KiB; what is larger is none. */
+export const defaultFileLimitBytes = 1024 * 1024;
+
+/**
+ * The host's file system as seen from here: at `/host` in the pod, at `/` as a plain process. Paths that go in and come out are the host's
+ * own. A symbolic link on the host means what it means to the host: `/etc/kubernetes/pki -> /data/pki` leads to `/host/data/pki`, where the
+ * kernel, asked for `/host/etc/kubernetes/pki`, would look into the agent's own `/data`. So links are followed here, one by one.
+ * Not for the magic links of /proc: those are no paths.
+ */
+export class HostRoot {
+  readonly #root: string;
+
+  constructor(root: string) {
+    this.#root = root;
+  }
+
+  /**
+   * The host's path without symbolic links. A path that does not exist resolves to itself. @throws {Failure} `host-path-loop` after 40 links;
+   * `host-file-unreadable`.
+   */
+  canonical(hostPath: string): Promise<string> {
+    return pathOnHost(this.#root, hostPath);
+  }
+
+  /** Where this process finds that file: for opening it, and for nothing that a person reads. Fails as `canonical` does. */
+  async here(hostPath: string): Promise<string> {
+    return join(this.#root, await this.canonical(hostPath));
+  }
+
+  /** Whether the host's root is this process's own. */
+  get isOwn(): boolean {
+    return this.#root === '/';
+  }
+
+  /** Reads a whole regular file, up to the limit. @throws {Failure} `host-file-missing`, `host-file-unreadable`, `host-file-too-large`, `host-path-loop`. */
+  async readFile(hostPath: string, limitBytes: number = defaultFileLimitBytes): Promise<Buffer> {
+    try {
+      await using file = await open(
+        await this.here(hostPath),
+        constants.O_RDONLY | constants.O_NONBLOCK | constants.O_NOFOLLOW,
+      );
+      const status = await file.stat();
+      if (!status.isFile())
+        throw new Failure({ reason: 'host-file-unreadable', what: `cannot read ${hostPath}`, why: 'it is not a file' });
+      // Files of /proc and /sys say that they are empty: what is read counts, not what is announced.
+      const bytes = Buffer.alloc(Math.min(Math.max(status.size, 4096), limitBytes) + 1);
+      const gathered: Buffer[] = [];
+      for (let total = 0; ;) {
+        const { bytesRead } = await file.read(bytes, 0, bytes.length, null);
+        if (bytesRead === 0) return Buffer.concat(gathered);
+        total += bytesRead;
+        if (total > limitBytes) {
+          const why = `it is larger than ${limitBytes} bytes`;
+          throw new Failure({ reason: 'host-file-too-large', what: `cannot read ${hostPath}`, why });
+        }
+        gathered.push(Buffer.from(bytes.subarray(0, bytesRead)));
+      }
+    } catch (thrown) {
+      throw unreadable(hostPath, thrown);
+    }
+  }
+
+  /** The first bytes of a regular file, which may be of any size; fewer where it has no more. Fails as `readFile` does. */
+  async firstBytes(hostPath: string, count: number): Promise<Buffer> {
+    try {
+      await using file = await open(await this.here(hostPath), constants.O_RDONLY | constants.O_NONBLOCK);
+      const { buffer, bytesRead } = await file.read(Buffer.alloc(count), 0, count, 0);
+      return buffer.subarray(0, bytesRead);
+    } catch (thrown) {
+      throw unreadable(hostPath, thrown);
+    }
+  }
+
+  async readText(hostPath: string, limitBytes?: number): Promise<string> {
+    return (await this.readFile(hostPath, limitBytes)).toString('utf8');
+  }
+
+  /** The text of a manifest or of etcd's configuration file, in any encoding that those programs accept. */
+  async readYaml(hostPath: string, limitBytes?: number): Promise<string> {
+    return decodeYaml(await this.readFile(hostPath, limitBytes));
+  }
+
+  /** Like `readText`, and undefined where there is no such file: for what need not be there. */
+  async readTextIfThere(hostPath: string): Promise<string | undefined> {
+    try {
+      return await this.readText(hostPath);
+    } catch (thrown) {
+      if (thrown instanceof Failure && thrown.reason === 'host-file-missing') return undefined;
+      throw thrown;
+    }
+  }
+
+  /** The names in a folder, sorted; undefined if there is no such folder. @throws {Failure} `host-file-unreadable`, `host-path-loop`. */
+  async namesIn(hostFolder: string): Promise<readonly string[] | undefined> {
+    try {
+      return (await readdir(await this.here(hostFolder))).sort();
+    } catch (thrown) {
+      if (systemCode(thrown) === 'ENOENT') return undefined;
+      throw unreadable(hostFolder, thrown);
+    }
+  }
+}
+
+/** A node whose files are looked at. */
+export interface HostNode {
+  readonly root: HostRoot;
+  /** Its name as the kubelet uses it. */
+  readonly node: string;
+}
+
+function unreadable(hostPath: string, thrown: unknown): Failure {
+  if (thrown instanceof Failure) return thrown;
+  const missing = systemCode(thrown) === 'ENOENT' || systemCode(thrown) === 'ENOTDIR';
+  return new Failure({
+    reason: missing ? 'host-file-missing' : 'host-file-unreadable',
+    what: `cannot read ${hostPath}`,
+    why: missing ? 'it does not exist' : messageOf(thrown),
+    cause: thrown,
+  });
+}
+
+/** Undefined where there is no such file. */
+export async function fileHash(path: string, { root }: { readonly root: HostRoot }): Promise<string | undefined> {
+  try {
+    return createHash('sha256')
+      .update(await root.readFile(path, yamlLimitBytes))
+      .digest('hex');
+  } catch (thrown) {
+    if (thrown instanceof Failure && thrown.reason === 'host-file-missing') return undefined;
+    throw thrown;
+  }
+}

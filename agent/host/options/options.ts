@@ -1,0 +1,167 @@
+import { defined } from '../../../core/defined.ts';
+import { Failure } from '../../../core/failure.ts';
+import type { FoundEtcd } from '../../../core/protocol/messages.ts';
+import { forOthers, isLoopback } from '../../../core/url.ts';
+import type { EtcdOptions } from './flags.ts';
+
+/** The files of etcd's TLS, as paths of the host. */
+export interface TlsFiles {
+  readonly certFile: string;
+  readonly keyFile: string;
+  /** Of the clients' certificates; etcd asks for one as soon as this is set, or `--client-cert-auth`. */
+  readonly trustedCaFile: string | undefined;
+  readonly clientCertAuth: boolean;
+  readonly peer:
+    { readonly certFile: string; readonly keyFile: string; readonly trustedCaFile?: string | undefined } | undefined;
+}
+
+export interface Member {
+  readonly etcd: Omit<FoundEtcd, 'host' | 'source' | 'image' | 'program' | 'environmentFile'>;
+  /** Absent where all clients speak plain HTTP; where some do, the URL that was chosen may still be one of theirs. */
+  readonly tls: TlsFiles | undefined;
+  /** Sentences about what a person should mend and what does not stop us. */
+  readonly warnings: readonly string[];
+  /** Directories that are in etcd's container alone, by their flags. */
+  readonly inContainer: readonly string[];
+}
+
+/** etcd's default of --quota-backend-bytes (server/storage/quota.go, DefaultQuotaBytes). */
+const defaultQuotaBytes = 2 * 1024 ** 3;
+
+/** Reads the options of a member, with etcd's defaults. @param hostPath maps a path to the host. @throws {Failure} `etcd-options-unreadable`. */
+export function readMember(options: EtcdOptions, hostPath: (path: string) => string | undefined): Member {
+  const warnings: string[] = [];
+  const inContainer: string[] = [];
+  const onHost = (option: string, path: string): string => {
+    const found = hostPath(path);
+    if (found === undefined) {
+      inContainer.push(`--${option} ${path}`);
+      warnings.push(
+        `--${option} ${path} is inside etcd's container, not on a host volume: it is lost with the container`,
+      );
+    }
+    return found ?? path;
+  };
+  const name = valueOf(options, 'name') ?? 'default';
+  const dataDirInside = valueOf(options, 'data-dir') ?? `${name}.etcd`;
+  const dataDir = onHost('data-dir', dataDirInside);
+  const walDir = valueOf(options, 'wal-dir');
+  const listen = urls(options, 'listen-client-urls') ?? ['http://localhost:2379'];
+  const clientUrl = reachableUrl(listen);
+  const speaksTls = listen.some((url) => url.startsWith('https:'));
+  return {
+    etcd: {
+      name,
+      dataDir,
+      ...(walDir === undefined ? {} : { walDir: onHost('wal-dir', walDir) }),
+      clientUrl,
+      advertisedClientUrls: forOthers(urls(options, 'advertise-client-urls') ?? listen),
+      peerUrls: urls(options, 'initial-advertise-peer-urls') ??
+        forPeers(urls(options, 'listen-peer-urls')) ?? ['http://localhost:2380'],
+      quotaBytes: quotaBytes(options),
+      // With a listener of its own for HTTP, the clients' one speaks gRPC alone (server/embed/serve.go).
+      metricsUrl: reachableUrl(
+        urls(options, 'listen-metrics-urls') ?? urls(options, 'listen-client-http-urls') ?? listen,
+      ),
+      initial: initialOf(options),
+      ...(comparesFirst(options) ? { comparesFirst: true } : {}),
+    },
+    tls: speaksTls ? tlsFiles(options, dataDir, (path) => hostPath(path) ?? path) : undefined,
+    warnings,
+    inContainer,
+  };
+}
+
+/** Of those that it listens on, the ones that other nodes reach. */
+function forPeers(listen: readonly string[] | undefined): string[] | undefined {
+  const others = listen?.filter((url) => !isLoopback(url)) ?? [];
+  return others.length > 0 ? others : listen?.slice();
+}
+
+function tlsFiles(options: EtcdOptions, dataDir: string, onHost: (path: string) => string): TlsFiles {
+  const file = (option: string) => {
+    const path = valueOf(options, option);
+    return path === undefined ? undefined : onHost(path);
+  };
+  const peerCert = file('peer-cert-file');
+  const peerKey = file('peer-key-file');
+  // With --auto-tls etcd writes its own certificate here (server/embed/config.go, ClientSelfCert).
+  const generated = `${dataDir}/fixtures/client`;
+  return {
+    certFile: file('cert-file') ?? `${generated}/cert.pem`,
+    keyFile: file('key-file') ?? `${generated}/key.pem`,
+    trustedCaFile: file('trusted-ca-file'),
+    clientCertAuth: isTrue(valueOf(options, 'client-cert-auth')) || file('trusted-ca-file') !== undefined,
+    peer:
+      peerCert === undefined || peerKey === undefined
+        ? undefined
+        : { certFile: peerCert, keyFile: peerKey, trustedCaFile: file('peer-trusted-ca-file') },
+  };
+}
+
+/** The address at which a process on the same node reaches etcd: loopback if it listens there, else the first. */
+export function reachableUrl(listen: readonly string[]): string {
+  const candidates = listen.map((url) => new URL(url)).map(throughLoopback);
+  const chosen =
+    candidates.find(({ hostname }) => /^(?:localhost|127\.[\d.]+|\[::1\])$/.test(hostname)) ?? candidates[0];
+  if (chosen === undefined) throw unreadableOption('listen-client-urls', 'it is empty');
+  // etcd wants a port in every URL; the parser leaves out the one that is the scheme's own.
+  const port = chosen.port === '' ? (chosen.protocol === 'https:' ? '443' : '80') : chosen.port;
+  return `${chosen.protocol}//${chosen.hostname}:${port}`;
+}
+
+function throughLoopback(url: URL): { readonly protocol: string; readonly hostname: string; readonly port: string } {
+  const { protocol, hostname, port } = url;
+  if (hostname === '0.0.0.0') return { protocol, hostname: '127.0.0.1', port };
+  if (hostname === '[::]') return { protocol, hostname: '[::1]', port };
+  return { protocol, hostname, port };
+}
+
+/** etcd's boolean flags are read by Go's strconv.ParseBool. */
+function isTrue(text: string | undefined): boolean {
+  return text !== undefined && ['1', 't', 'T', 'true', 'TRUE', 'True'].includes(text);
+}
+
+/** A feature gate since 3.6. */
+function comparesFirst(options: EtcdOptions): boolean {
+  return (
+    isTrue(valueOf(options, 'experimental-initial-corrupt-check')) ||
+    /\bInitialCorruptCheck=true\b/i.test(valueOf(options, 'feature-gates') ?? '')
+  );
+}
+
+function initialOf(options: EtcdOptions) {
+  const cluster = valueOf(options, 'initial-cluster');
+  const state = valueOf(options, 'initial-cluster-state');
+  return {
+    ...defined({ cluster, state }),
+    forcesNewCluster: isTrue(valueOf(options, 'force-new-cluster')),
+  };
+}
+
+function quotaBytes(options: EtcdOptions): number {
+  const text = valueOf(options, 'quota-backend-bytes') ?? '0';
+  const bytes = Number(text);
+  if (!/^-?\d+$/.test(text)) throw unreadableOption('quota-backend-bytes', `"${text}" is not a number`);
+  if (bytes === 0) return defaultQuotaBytes;
+  // Negative turns the quota off.
+  return bytes < 0 ? Number.MAX_SAFE_INTEGER : Math.min(bytes, Number.MAX_SAFE_INTEGER);
+}
+
+function urls(options: EtcdOptions, option: string): string[] | undefined {
+  const text = valueOf(options, option);
+  if (text === undefined) return undefined;
+  const list = text.split(',').map((url) => url.trim());
+  const wrong = list.find((url) => !URL.canParse(url) || !/^(?:https?|unixs?):\/\/./.test(url));
+  if (wrong !== undefined) throw unreadableOption(option, `"${wrong}" is not a URL that etcd can listen on`);
+  return list.filter((url) => url.startsWith('http'));
+}
+
+function valueOf(options: EtcdOptions, option: string): string | undefined {
+  const text = options.get(option);
+  return text === '' ? undefined : text;
+}
+
+function unreadableOption(option: string, why: string): Failure {
+  return new Failure({ reason: 'etcd-options-unreadable', what: `cannot understand etcd's option --${option}`, why });
+}

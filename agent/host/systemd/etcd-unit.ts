@@ -1,0 +1,114 @@
+/** What the files of a unit say of the etcd that it starts: all that there is to go by while it does not run. */
+import { posix } from 'node:path';
+import { exitCode, Failure } from '../../../core/failure.ts';
+import type { FoundEtcd } from '../../../core/protocol/messages.ts';
+import { shell } from '../../../core/shell.ts';
+import type { HostNode } from '../fs/root.ts';
+import type { EtcdOnHost } from '../host.ts';
+import { effectiveOptions, findFlags, type EtcdOptions } from '../options/flags.ts';
+import { readInvocation } from '../options/read-invocation.ts';
+import { findEtcdAmong } from '../running.ts';
+import { variableOf } from '../static-pod/edit-manifest.ts';
+import { readEnvironmentFile } from './environment-file.ts';
+import { insideContainer, launchOf, type Launch } from './launch.ts';
+import { readService, type Service } from './service.ts';
+
+export interface UnitOnHost extends HostNode {
+  /** Its file: for `etcd@cp1.service` that of the template. */
+  readonly file: string;
+  readonly name: string;
+}
+
+export interface EtcdUnit extends EtcdOnHost {
+  readonly obstacles: readonly Failure[];
+  /** What etcd will be told: see effectiveOptions. */
+  readonly options: EtcdOptions;
+}
+
+/** What a restore changes, by the names of its flags. */
+const initialCluster = ['initial-cluster', 'initial-cluster-state'];
+
+/** @throws {Failure} `etcd-command-unreadable`, and those of readInvocation; `host-file-missing` where a file of variables that has to be there is not. */
+export async function readEtcdUnit(unit: UnitOnHost): Promise<EtcdUnit> {
+  const { root, file, name } = unit;
+  const service = await readService(file, unit);
+  if (service === undefined) throw unreadable(unit, 'it has no ExecStart');
+  const launch = await launchOf(service, root);
+  const { invocation, hostPath, files, more } = await startOf(launch, service, unit);
+  const { etcd, ...others } = await readInvocation({ root, source: file, invocation, hostPath });
+  const told = invocation.kind === 'etcd' ? invocation : { words: [], environment: {} };
+  const isByFlag = initialFlags(told.words, service).length > 0 || etcd.configFile !== undefined;
+  const named = files.findLast(({ variables }) =>
+    initialCluster.some((flag) => Object.hasOwn(variables, variableOf(flag))),
+  );
+  return {
+    ...others,
+    etcd: {
+      ...{ source: posix.join(posix.dirname(file), name), ...etcd, ...more },
+      ...(named === undefined || isByFlag ? {} : { environmentFile: named.path }),
+    },
+    obstacles: [...(others.obstacles ?? []), ...(launch.throughWrapper === true ? [unclearUnit(service, unit)] : [])],
+    options: effectiveOptions(told),
+  };
+}
+
+/** A script runs it with options of its own or handed on, or in a container. One that only names etcd saves it, or talks to it. */
+const callsEtcd = /(?:^|[\s/"'])etcd["']?\s+(?:-|["']?\$)|\b(?:docker|podman|nerdctl|ctr)\s[^]*\brun\b[^]*\betcd\b/m;
+
+/** Whether the unit starts an etcd, in whatever way. @param pids its processes. */
+export async function startsEtcd(unit: UnitOnHost, pids: readonly number[]): Promise<boolean> {
+  // One whose files of variables are missing does not start; what it would run is told all the same.
+  const service = await readService(unit.file, unit).catch(() => undefined);
+  if (service === undefined) return false;
+  const { invocation } = await launchOf(service, unit.root);
+  if (invocation.kind !== 'script') return invocation.kind !== 'other';
+  return callsEtcd.test(invocation.script) || (await findEtcdAmong(pids, unit.root)) !== undefined;
+}
+
+/** etcd itself, or what a container of it is given. */
+async function startOf({ invocation, throughWrapper }: Launch, service: Service, unit: UnitOnHost) {
+  const { workingDirectory, program } = service;
+  if (invocation.kind === 'container') {
+    const { run } = invocation;
+    const inside = await insideContainer(run, invocation.environment, unit.root);
+    return { ...inside, more: { host: 'container', image: run.image } satisfies Partial<FoundEtcd> };
+  }
+  if (invocation.kind === 'other')
+    throw unreadable(unit, `its ExecStart runs ${program ?? 'nothing'}, not etcd itself`);
+  const isEtcd = program?.startsWith('/') === true && throughWrapper === undefined;
+  return {
+    invocation,
+    hostPath: (path: string) => posix.resolve(workingDirectory, path),
+    files: service.files.flatMap(({ path, text, isEnvironment }) =>
+      isEnvironment ? [{ path, variables: readEnvironmentFile(text) }] : [],
+    ),
+    more: { host: 'systemd', ...(isEtcd ? { program } : {}) } satisfies Partial<FoundEtcd>,
+  };
+}
+
+/** Those that stand in the command itself; one that only hands on the variable of its name is changed with that. */
+function initialFlags(words: readonly string[], { files }: Service): readonly string[] {
+  const says = (variable: string) =>
+    files.some(({ text, isEnvironment }) => !isEnvironment && text.includes(`{${variable}}`));
+  return findFlags(words)
+    .map(({ name }) => name)
+    .filter((name) => initialCluster.includes(name) && !says(variableOf(name)));
+}
+
+function unreadable({ file, node, name }: UnitOnHost, why: string): Failure {
+  return new Failure({
+    reason: 'etcd-command-unreadable',
+    what: `cannot tell etcd's options from ${file}`,
+    ...{ node, why, next: `on the node: ${shell`systemctl cat ${name}`}` },
+  });
+}
+
+function unclearUnit({ program = '' }: Service, { node, name }: UnitOnHost): Failure {
+  return new Failure({
+    reason: 'etcd-command-unreadable',
+    what: `cannot tell how ${name} runs etcd`,
+    ...{ node, exit: exitCode.refused },
+    why: `${program} is a script, and what it does with the data is unknown`,
+    next: `change ${name} to run etcd itself`,
+  });
+}

@@ -1,0 +1,142 @@
+/** Services of systemd as their files describe them: what one does that does not run, and which file says so. */
+import { posix } from 'node:path';
+import type { HostNode, HostRoot } from '../fs/root.ts';
+import { readEnvironmentFile } from './environment-file.ts';
+import { expandWords, readUnit, specifiersOf } from './systemd-unit.ts';
+
+/** The first folder that has a unit hides those after it (systemd.unit(5)). */
+const unitFolders = [
+  '/etc/systemd/system',
+  '/run/systemd/system',
+  '/run/systemd/generator',
+  '/usr/local/lib/systemd/system',
+  '/usr/lib/systemd/system',
+  '/lib/systemd/system',
+];
+
+/** The folders of units that are there, each with the names in it. */
+async function foldersOn(
+  root: HostRoot,
+): Promise<readonly { readonly folder: string; readonly names: readonly string[] }[]> {
+  const found = await Promise.all(unitFolders.map(async (folder) => ({ folder, names: await root.namesIn(folder) })));
+  return found.flatMap(({ folder, names }) => (names === undefined ? [] : [{ folder, names }]));
+}
+
+/** The unit's file, for `etcd@cp1.service` that of its template; undefined where there is none or it is masked (a link to /dev/null, or empty). */
+export async function findUnit(root: HostRoot, name: string): Promise<string | undefined> {
+  const folders = await foldersOn(root);
+  for (const each of [name, templateOf(name)]) {
+    const folder = folders.find(({ names }) => each !== undefined && names.includes(each))?.folder;
+    if (folder === undefined || each === undefined) continue;
+    const file = posix.join(folder, each);
+    if ((await root.canonical(file)) === '/dev/null') return undefined;
+    return ((await root.readTextIfThere(file)) ?? '').trim() === '' ? undefined : file;
+  }
+  return undefined;
+}
+
+/** The services whose names fit, each by one name; of a template those that something starts. */
+export async function servicesNamed(root: HostRoot, fits: RegExp): Promise<readonly string[]> {
+  const found = new Set<string>();
+  const folders = await foldersOn(root);
+  const fitting = folders.flatMap(({ folder, names }) =>
+    names.filter((name) => name.endsWith('.service') && fits.test(name)).map((name) => ({ folder, name })),
+  );
+  for (const { folder, name } of fitting) {
+    // Another name for a unit is a symbolic link to it.
+    const file = posix.basename(await root.canonical(posix.join(folder, name)));
+    if (!name.endsWith('@.service')) found.add(file.endsWith('.service') && file !== templateOf(name) ? file : name);
+  }
+  if (!fitting.some(({ name }) => name.endsWith('@.service'))) return [...found].sort();
+  for (const { folder, names } of folders)
+    for (const wants of names.filter((name) => /\.(?:wants|requires)$/.test(name)))
+      for (const name of (await root.namesIn(posix.join(folder, wants))) ?? [])
+        if (templateOf(name) !== undefined && fits.test(name)) found.add(name);
+  return [...found].sort();
+}
+
+/** `etcd@.service` of `etcd@cp1.service`. */
+function templateOf(name: string): string | undefined {
+  return /^[^@]+@(?=.)/.test(name) ? name.replace(/@.*\./, '@.') : undefined;
+}
+
+export interface Service {
+  /** What it runs, variables filled in. */
+  readonly argv: readonly string[];
+  /** The program as the unit names it. */
+  readonly program: string | undefined;
+  /** What it runs before that. */
+  readonly before: readonly (readonly string[])[];
+  readonly environment: Readonly<Record<string, string>>;
+  readonly workingDirectory: string;
+  /** The unit, its drop-ins and its files of variables, those that are there, in the order in which they count. */
+  readonly files: readonly { readonly path: string; readonly text: string; readonly isEnvironment: boolean }[];
+}
+
+/**
+ * Reads a service; undefined without ExecStart. @param name of the unit, if its file is a template. @throws {Failure} if a required file of variables
+ * is missing.
+ */
+export async function readService(
+  unitFile: string,
+  { root, node, name = posix.basename(unitFile) }: HostNode & { name?: string },
+): Promise<Service | undefined> {
+  const own = [
+    { path: unitFile, text: await root.readText(unitFile), isEnvironment: false },
+    ...(await dropIns(root, name)),
+  ];
+  const unit = readUnit(
+    own.map(({ text }) => text),
+    await specifiersOf(name, root, node),
+  );
+  if (unit === undefined) return undefined;
+  const variables: { path: string; text: string; isEnvironment: boolean }[] = [];
+  for (const { path: pattern, optional } of unit.environmentFiles)
+    for (const path of await filesLike(pattern, root)) {
+      const text = optional ? await root.readTextIfThere(path) : await root.readText(path);
+      if (text !== undefined) variables.push({ path, text, isEnvironment: true });
+    }
+  const files = [...own, ...variables];
+  const environment = { ...unit.environment };
+  for (const { text, isEnvironment } of files) if (isEnvironment) Object.assign(environment, readEnvironmentFile(text));
+  for (const each of unit.unset) Reflect.deleteProperty(environment, each);
+  const { argv, before, workingDirectory } = unit;
+  return {
+    ...{ argv: expandWords(argv, environment), program: argv[0], environment, workingDirectory, files },
+    before: before.map((words) => expandWords(words, environment)),
+  };
+}
+
+/** It may be a pattern: all that fit, in the order of their names. */
+async function filesLike(pattern: string, root: HostRoot): Promise<readonly string[]> {
+  if (!/[*?[]/.test(pattern)) return [pattern];
+  const folder = posix.dirname(pattern);
+  return ((await root.namesIn(folder)) ?? [])
+    .map((name) => posix.join(folder, name))
+    .filter((path) => posix.matchesGlob(path, pattern));
+}
+
+/** Those of the unit itself, of its template and of all that share the beginning of its name (`etcd-.service.d`). */
+async function dropIns(root: HostRoot, unit: string): Promise<Service['files']> {
+  const prefixes = [...unit.matchAll(/-(?=[^-])/g)].map(({ index }) => `${unit.slice(0, index + 1)}.service`).reverse();
+  const template = templateOf(unit);
+  const names = [unit, ...(template === undefined ? [] : [template]), ...prefixes, 'service'].map(
+    (name) => `${name}.d`,
+  );
+  const there = await foldersOn(root);
+  const folders = names.flatMap((name) =>
+    there.flatMap(({ folder, names: has }) => (has.includes(name) ? [posix.join(folder, name)] : [])),
+  );
+  // One name in several folders counts once, from the first; then all in the order of their names.
+  const files = new Map<string, string>();
+  for (const folder of folders)
+    for (const name of (await root.namesIn(folder)) ?? [])
+      if (name.endsWith('.conf') && !files.has(name)) files.set(name, posix.join(folder, name));
+  const sorted = [...files].sort(([one], [other]) => (one < other ? -1 : 1));
+  return Promise.all(
+    sorted.map(async ([, path]) => {
+      const masked = (await root.canonical(path)) === '/dev/null';
+      return { path, text: masked ? '' : ((await root.readTextIfThere(path)) ?? ''), isEnvironment: false };
+    }),
+  );
+}

@@ -1,0 +1,110 @@
+import { mkdir, rm, rmdir, writeFile } from 'node:fs/promises';
+import { dirname } from 'node:path';
+import { asFailure, Failure } from '../../../core/failure.ts';
+import type { Workload } from '../../../core/operation/workload.ts';
+import { shell } from '../../../core/shell.ts';
+import type { ControlOptions, ControlParts, WorkloadControl } from '../control.ts';
+import { syncPath } from '../fs/durable.ts';
+import { restoreOriginal, editKeepingOriginal } from '../options/edit-file.ts';
+
+const held = `# Written by kubectl etcd while an operation keeps this stopped, and taken away when it is started again: kubectl etcd operation list
+[Unit]
+ConditionPathExists=/run/kubectl-etcd/an-operation-keeps-this-stopped
+`;
+
+/** The drop-in by which systemd starts a unit at no boot, until an operation does. */
+export function holdOf(unit: string): { readonly path: string; readonly text: string } {
+  return { path: `/etc/systemd/system/${unit}.d/99-kubectl-etcd-stopped.conf`, text: held };
+}
+
+type SystemdUnit = Extract<Workload, { by: 'systemd' }>;
+
+/** A service of systemd: systemd itself waits until it has stopped, or has started. */
+export class SystemdControl implements WorkloadControl {
+  readonly #unit: string;
+  readonly #configuration: SystemdUnit['configuration'];
+  readonly #parts: ControlParts;
+
+  constructor({ unit, configuration }: SystemdUnit, parts: ControlParts) {
+    this.#unit = unit;
+    this.#configuration = configuration;
+    this.#parts = parts;
+  }
+
+  async isRunning(): Promise<boolean> {
+    // is-active ends with another exit code where it does not run.
+    const state = await this.#parts.run(['systemctl', 'show', '--property=ActiveState', '--value', this.#unit]);
+    return !['inactive', 'failed'].includes(state.trim());
+  }
+
+  async stop(_graceSeconds: number, { progress }: ControlOptions): Promise<void> {
+    progress(`stopping ${this.#unit}`);
+    await this.#hold();
+    await this.#systemctl('stop');
+    if (await this.isRunning())
+      throw new Failure({
+        reason: 'not-stopped',
+        what: `${this.#unit} does not stop`,
+        node: this.#parts.node,
+        next: `on the node: ${shell`systemctl status ${this.#unit}`}`,
+      });
+  }
+
+  writeDraft(): Promise<void> {
+    const what = `kubectl etcd cannot write ${this.#unit}`;
+    return Promise.reject(new Failure({ reason: 'host-not-supported', what, node: this.#parts.node }));
+  }
+
+  deleteDraft(): Promise<void> {
+    return Promise.resolve();
+  }
+
+  async undoStart(graceSeconds: number, options: ControlOptions): Promise<void> {
+    await this.stop(graceSeconds, options);
+    if (this.#configuration !== undefined) await restoreOriginal(this.#configuration, this.#parts.root);
+  }
+
+  async start({ progress, edit }: Parameters<WorkloadControl['start']>[0]): Promise<void> {
+    progress(`starting ${this.#unit}`);
+    if (edit !== undefined && this.#configuration !== undefined)
+      await editKeepingOriginal(this.#configuration, edit, this.#parts.root);
+    await this.#release();
+    // One that failed too often is not started again before this is forgotten.
+    await this.#parts.run(['systemctl', 'reset-failed', this.#unit]).catch(() => undefined);
+    await this.#systemctl('start', '--no-block');
+  }
+
+  /** Stopped is not enough: a node that reboots now would start it, on data that is being exchanged. */
+  async #hold(): Promise<void> {
+    const path = await this.#parts.root.here(this.#dropIn);
+    await mkdir(dirname(path), { recursive: true, mode: 0o755 });
+    await writeFile(path, held);
+    await syncPath(path);
+    await syncPath(dirname(path));
+    await this.#parts.run(['systemctl', 'daemon-reload']);
+  }
+
+  async #release(): Promise<void> {
+    const path = await this.#parts.root.here(this.#dropIn);
+    await rm(path, { force: true });
+    // Ours, where nobody else has put anything into it.
+    await rmdir(dirname(path)).catch(() => undefined);
+    await this.#parts.run(['systemctl', 'daemon-reload']);
+  }
+
+  get #dropIn(): string {
+    return holdOf(this.#unit).path;
+  }
+
+  async #systemctl(...words: string[]): Promise<void> {
+    try {
+      await this.#parts.run(['systemctl', ...words, this.#unit]);
+    } catch (thrown) {
+      throw asFailure(thrown, {
+        reason: 'host-command-failed',
+        what: `cannot ${words[0] ?? ''} ${this.#unit}`,
+        node: this.#parts.node,
+      });
+    }
+  }
+}

@@ -1,0 +1,105 @@
+import { posix } from 'node:path';
+import { defined } from '../../../core/defined.ts';
+import { Failure, orFailure, refusal } from '../../../core/failure.ts';
+import { shell } from '../../../core/shell.ts';
+import type { EtcdHost, EtcdOnHost, EtcdSetUp } from '../host.ts';
+import { readJournal } from '../logs/journal.ts';
+import { effectiveOptions, type EtcdOptions } from '../options/flags.ts';
+import { readInvocation } from '../options/read-invocation.ts';
+import { processesOf } from '../proc.ts';
+import { findEtcdAmong, findEtcdWith, runningState, stateOfService, type RunningEtcd } from '../running.ts';
+import { startsEtcd, readEtcdUnit, type UnitOnHost, type EtcdUnit } from './etcd-unit.ts';
+import { findUnit, servicesNamed } from './service.ts';
+
+/** The unit of etcd, where nobody has given it another name. */
+export const unitName = 'etcd.service';
+/** But no agent of ours, which is looked at in every request otherwise. */
+const maybeEtcd = /(?<!kubectl-)etcd/;
+/** Options by which a running etcd is found; others may be changed at any time, and count from the next start. */
+const finds = /^(?:name|config-file)$|-(?:dir|urls|file)$/;
+
+/** Every unit that starts an etcd, whatever its name; `etcd.service` also where it does not. */
+export async function systemdEtcds({
+  root,
+  node,
+}: Pick<UnitOnHost, 'root' | 'node'>): Promise<readonly (EtcdSetUp & { readonly isRunning: boolean })[]> {
+  const found = await Promise.all(
+    (await servicesNamed(root, maybeEtcd)).map(async (name) => {
+      const file = await findUnit(root, name);
+      const unit = file === undefined ? undefined : { root, node, file, name };
+      const pids = await processesOf(name, root);
+      if (unit === undefined || (name !== unitName && !(await startsEtcd(unit, pids)))) return [];
+      const isRunning = pids.length > 0;
+      const isIdle = !isRunning && !/^\/(?:etc|run)\//.test(unit.file);
+      const source = posix.join(posix.dirname(unit.file), name);
+      return [{ name: posix.basename(name, '.service'), source, isIdle, isRunning, host: systemdEtcd(unit) }];
+    }),
+  );
+  return found.flat();
+}
+
+/** etcd as a service of systemd, in a container or not. It is stopped and started by SystemdControl. */
+function systemdEtcd(unit: UnitOnHost): EtcdHost {
+  const { name, root } = unit;
+  return {
+    // One that runs is described as it was started; what its next start will be stands in its files, which may have been edited since.
+    find: async () => {
+      const [says, running] = await Promise.all([
+        orFailure(readEtcdUnit(unit)),
+        processesOf(name, root).then((pids) => findEtcdAmong(pids, root)),
+      ]);
+      if (running !== undefined) return describeRunning(unit, running, says);
+      if (says instanceof Failure) throw says;
+      return onHost(says);
+    },
+    state: async () => {
+      const state = await stateOfService(name, root);
+      const says = state.state === 'running' ? await readEtcdUnit(unit).catch(() => undefined) : undefined;
+      if (says?.etcd.host !== 'container') return state;
+      // What runs in the unit is whoever waits for the container.
+      const pid = await findEtcdWith(says.options, root);
+      return pid === undefined ? state : await runningState(pid, root);
+    },
+    logs: (wanted) => readJournal({ ...unit, unit: name }, wanted),
+  };
+}
+
+async function describeRunning(unit: UnitOnHost, running: RunningEtcd, says: EtcdUnit | Failure): Promise<EtcdOnHost> {
+  const { invocation, workingDirectory } = running;
+  const { root, node, file, name } = unit;
+  const edited = says instanceof Failure ? [] : changedFlags(effectiveOptions(invocation), says.options);
+  if (!(says instanceof Failure) && edited.length === 0) return onHost(says);
+  const source = posix.join(posix.dirname(file), name);
+  const { etcd, ...found } = await readInvocation({
+    ...{ root, source, invocation },
+    hostPath: (path) => posix.resolve(workingDirectory, path),
+  });
+  if (says instanceof Failure) {
+    const { reason, what, why, next } = says;
+    const obstacle = refusal({ reason, what, node, why, next });
+    return { ...found, etcd: { host: 'systemd', source, ...etcd }, obstacles: [obstacle] };
+  }
+  const { initial, environmentFile, program } = says.etcd;
+  const obstacle = refusal({
+    reason: 'etcd-edited-since-start',
+    what: `${name} was edited after etcd started: its next start would use a different ${edited.join(', ')}`,
+    node,
+    next: `on the node: ${shell`systemctl restart ${name}`}, or undo the edit`,
+  });
+  return {
+    ...found,
+    etcd: { host: 'systemd', source, ...etcd, ...defined({ program, environmentFile, initial }) },
+    warnings: [...found.warnings, obstacle.what],
+    obstacles: [obstacle],
+  };
+}
+
+function onHost({ etcd, tls, warnings, obstacles }: EtcdUnit): EtcdOnHost {
+  return { etcd, tls, warnings, obstacles };
+}
+
+/** The flags of what is another in the one than in the other, among those by which it is found. */
+function changedFlags(one: EtcdOptions, other: EtcdOptions): readonly string[] {
+  const names = [...new Set([...one.keys(), ...other.keys()])].filter((name) => finds.test(name));
+  return names.filter((name) => (one.get(name) ?? '') !== (other.get(name) ?? '')).map((name) => `--${name}`);
+}

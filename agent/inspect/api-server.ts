@@ -1,0 +1,23 @@
+import { messageOf } from '../../core/failure.ts';
+import type { NodeExamination } from '../../core/protocol/inspection.ts';
+import type { ApiServerOnHost } from '../host/api-server/api-server.ts';
+import { askIfReady, failedChecks } from '../host/api-server/ask-api-server.ts';
+import type { HostRoot } from '../host/fs/root.ts';
+
+/** Whether the API server of this node serves, in its own words. Never fails, and never takes longer than the signal. */
+export async function examineApiServer(
+  found: Pick<ApiServerOnHost, 'place' | 'etcdServers'>,
+  { root, signal }: { readonly root: HostRoot; readonly signal: AbortSignal },
+): Promise<NodeExamination['apiServer']> {
+  const { url } = found.place;
+  const etcdServers = found.etcdServers.split(',').filter(Boolean);
+  try {
+    const { status, body } = await askIfReady(found.place, { root, signal });
+    // One that lets nobody in whom it does not know is up.
+    if ([200, 401, 403].includes(status)) return { url, etcdServers, state: 'ready' };
+    return { url, etcdServers, state: 'not-ready', why: failedChecks(body) || `HTTP ${status}` };
+  } catch (thrown) {
+    const why = signal.aborted ? 'no answer in time' : messageOf(thrown);
+    return { url, etcdServers, state: 'silent', why: why.slice(0, 200) };
+  }
+}

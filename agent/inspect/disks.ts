@@ -1,0 +1,27 @@
+import type { NodeSurvey } from '../../core/operation/messages.ts';
+import type { FoundEtcd } from '../../core/protocol/messages.ts';
+import { diskOf } from '../host/fs/disk.ts';
+import type { HostRoot } from '../host/fs/root.ts';
+import { ContainerRuntime } from '../host/runtime/cri.ts';
+import { findRuntimeSocket } from '../host/runtime/socket.ts';
+
+/** The file system of the container images, and what an operation writes there; undefined where it cannot be found out, as only a warning hangs on it. */
+export async function imageDiskOf(
+  { dataDir }: Pick<FoundEtcd, 'dataDir'>,
+  { root, stateDirectory }: { readonly root: HostRoot; readonly stateDirectory: string },
+): Promise<NodeSurvey['imageDisk']> {
+  try {
+    using runtime = new ContainerRuntime(await findRuntimeSocket(root));
+    const folder = await runtime.imageFolder();
+    if (folder === undefined) return undefined;
+    const [images, data, state] = await Promise.all([
+      root.here(folder).then(diskOf),
+      root.here(dataDir).then(diskOf),
+      diskOf(stateDirectory),
+    ]);
+    const { totalBytes, freeBytes, device } = images;
+    return { totalBytes, freeBytes, hasData: data.device === device, hasState: state.device === device };
+  } catch {
+    return undefined;
+  }
+}

@@ -1,0 +1,41 @@
+import { defined } from '../../core/defined.ts';
+import { messageOf } from '../../core/failure.ts';
+import { yamlLimitBytes } from '../../core/files/bounded-yaml.ts';
+import type { NodeSurvey } from '../../core/operation/messages.ts';
+import type { Workload } from '../../core/operation/workload.ts';
+import { findApiServer } from '../host/api-server/api-server.ts';
+import { serversFileOf, withEtcdServers } from '../host/api-server/etcd-servers.ts';
+import { isThere } from '../host/fs/durable.ts';
+import type { HostNode, HostRoot } from '../host/fs/root.ts';
+import type { Manifests } from '../host/static-pod/manifest-directory.ts';
+import { controlPlaneOf, isSamePod } from './workloads.ts';
+
+/** Of any length and with commas: what can be put there can be whatever is wanted. */
+const anyServers = 'https://10.0.0.1:2379,https://10.0.0.2:2379';
+
+/** The API server's --etcd-servers, and whether it can be edited. @param stopped workloads whose manifests were moved aside. */
+export async function etcdServersOf(
+  manifests: Manifests | undefined,
+  stopped: readonly Workload[],
+  parts: HostNode,
+): Promise<NodeSurvey['etcdServers']> {
+  const list = (await findApiServer(manifests, parts))?.etcdServers ?? '';
+  const found = (await controlPlaneOf(manifests, parts)).find(({ component }) => component === 'kube-apiserver');
+  if (list === '' || found === undefined) return undefined;
+  const workload = stopped.find((each) => isSamePod(each, found)) ?? found;
+  const fixed = await whyFixed(list, workload, parts);
+  return { list, workload, ...defined({ fixed }) };
+}
+
+async function whyFixed(list: string, workload: Workload, { root }: { readonly root: HostRoot }) {
+  const file = serversFileOf(workload);
+  if (file === undefined) return 'no file below /etc contains the whole list';
+  const aside = workload.by === 'static-pod' ? workload.aside : file;
+  try {
+    const text = await root.readYaml((await isThere(await root.here(file))) ? file : aside, yamlLimitBytes);
+    withEtcdServers(text, { from: list, to: anyServers }, workload);
+    return undefined;
+  } catch (thrown) {
+    return messageOf(thrown);
+  }
+}

@@ -1,0 +1,276 @@
+import { join, posix } from 'node:path';
+import { defined } from '../../core/defined.ts';
+import { Failure, orFailure } from '../../core/failure.ts';
+import { openFile } from '../../core/files/source.ts';
+import type { NodeSurvey } from '../../core/operation/messages.ts';
+import type { Workload } from '../../core/operation/workload.ts';
+import { failureToRecord } from '../../core/protocol/failure-record.ts';
+import type { FoundEtcd } from '../../core/protocol/messages.ts';
+import { readSummary } from '../../core/snapshot/file/summary.ts';
+import { memberStatus } from '../etcd/inspect-member.ts';
+import { MemberClient, type MemberEndpoint } from '../etcd/member-client.ts';
+import type { StatusReply } from '../etcd/messages.ts';
+import { readUnchanged } from '../etcd/read-unchanged.ts';
+import { silentMember } from '../etcd/silent-member.ts';
+import { askVersion } from '../etcd/tools/ask-version.ts';
+import { findEtcd } from '../etcd/tools/find-etcd.ts';
+import { findTool } from '../etcd/tools/find-tool.ts';
+import { findApiServer } from '../host/api-server/api-server.ts';
+import { readEncryptionConfiguration } from '../host/api-server/encryption-config.ts';
+import { diskOf } from '../host/fs/disk.ts';
+import { hasMember, sizeOf } from '../host/fs/durable.ts';
+import { findFullDisks } from '../host/fs/full-disks.ts';
+import { lockHolder } from '../host/fs/lock-holder.ts';
+import { fileHash, type HostNode, type HostRoot } from '../host/fs/root.ts';
+import type { HostCommand } from '../host/host-commands.ts';
+import type { EtcdOnHost } from '../host/host.ts';
+import type { TlsFiles } from '../host/options/options.ts';
+import { otherEtcdsIn } from '../host/other-etcds.ts';
+import { readManifests, withStopped, type Manifests } from '../host/static-pod/manifest-directory.ts';
+import { etcdManifests, readEtcdManifest } from '../host/static-pod/static-pod.ts';
+import { findStopObstacles } from '../host/static-pod/stop-obstacles.ts';
+import { invalidCertificates } from './check-certificates.ts';
+import { imageDiskOf } from './disks.ts';
+import { whyFlagsNotEditable } from './etcd-flags.ts';
+import { etcdServersOf } from './etcd-servers.ts';
+import { raftOf } from './inspect-raft.ts';
+import { mountPoints, separateWalDir } from './mounts.ts';
+import { asideName, isSamePod, workloadsOf } from './workloads.ts';
+
+const answerWithinMs = 2_000;
+
+export interface SurveyParts extends HostNode {
+  readonly stateDirectory: string;
+  readonly find: () => Promise<Pick<EtcdOnHost, 'etcd' | 'tls' | 'obstacles'>>;
+  readonly endpoint: () => Promise<MemberEndpoint>;
+  /** Commands of the host. */
+  readonly run: HostCommand;
+  readonly openOperation: () => Promise<string | undefined>;
+  /** The version of an etcd that does not answer, where it is known. */
+  readonly lastVersion: () => Promise<string | undefined>;
+  /** What a fence has stopped: seen as it is set up, though its manifests are aside. */
+  readonly stopped: () => Promise<readonly Workload[]>;
+  /** A manifest that is not there yet, seen as if it were. */
+  readonly drafted?: Manifests['pods'][number] | undefined;
+}
+
+/** Everything about this node that a plan is made of. Looks, and changes nothing. */
+export async function surveyNode(parts: SurveyParts): Promise<NodeSurvey> {
+  const { node } = parts;
+  const stopped = await parts.stopped();
+  const manifests = await manifestsOf(parts, stopped);
+  const openOperation = await parts.openOperation();
+  const [apiServer, etcdServers] = await Promise.all([
+    findApiServer(manifests, parts),
+    etcdServersOf(manifests, stopped, parts),
+  ]);
+  const common = {
+    node,
+    ...defined({ openOperation }),
+    ...(apiServer === undefined ? {} : { apiServer: apiServer.place, ...(await encryptionOf(parts)) }),
+    ...defined({ etcdServers }),
+  };
+  try {
+    const { etcd, tls, obstacles = [] } = await findEtcdOrStopped(manifests, parts);
+    const { reply, ...asked } = await askMember(parts);
+    const members = asked.members ?? (await membersOnDisk(etcd, parts));
+    const etcdVersion = asked.status?.version ?? (await parts.lastVersion()) ?? (await versionOf(etcd, parts));
+    const [places, imageDisk, raft, tool, { workloads, configuration }, invalid] = await Promise.all([
+      placesOf(etcd, manifests, parts),
+      imageDiskOf(etcd, parts),
+      raftOf(etcd, reply, parts),
+      toolsFor(etcdVersion, etcd, parts),
+      workloadsOf(etcd, manifests, parts).then(async (found) => ({
+        workloads: found,
+        configuration: await configurationOf(found, parts),
+      })),
+      invalidCertificates([...etcdCertificates(tls), ...(apiServer?.certificates ?? [])], parts),
+    ]);
+    const whereTheyAre = workloads.map((each) => stopped.find((other) => isSamePod(each, other)) ?? each);
+    // A draft is in no file yet, and says what it is to say.
+    const hindered = await Promise.all([findStopObstacles(whereTheyAre, parts), findFullDisks(places, parts)]);
+    const etcdFlagsFixed =
+      parts.drafted === undefined ? await whyFlagsNotEditable(whereTheyAre, parts.root) : undefined;
+    return {
+      ...{ ...common, ...asked, ...raft, ...tool, etcd, places },
+      workloads: whereTheyAre,
+      configuration,
+      ...defined({ etcdFlagsFixed }),
+      obstacles: [
+        ...obstacles.map((each) => failureToRecord(each, node)),
+        ...invalid,
+        ...hindered.flat().map((each) => failureToRecord(each, node)),
+      ],
+      ...defined({ members, imageDisk, etcdVersion }),
+    };
+  } catch (thrown) {
+    if (!(thrown instanceof Failure)) throw thrown;
+    return { ...common, workloads: [], obstacles: [], noEtcd: failureToRecord(thrown, node) };
+  }
+}
+
+/** What an operation that was planned with them is held to. */
+async function configurationOf(
+  workloads: readonly Workload[],
+  parts: Pick<SurveyParts, 'root'>,
+): Promise<NonNullable<NodeSurvey['configuration']>> {
+  const files = workloads.flatMap((each) => {
+    if (each.by === 'process') return [];
+    const file = each.by === 'static-pod' ? each.file : each.configuration?.file;
+    return file === undefined ? [] : [file];
+  });
+  const hashed = await Promise.all(
+    [...new Set(files)].map(async (path) => ({ path, sha256: await fileHash(path, parts) })),
+  );
+  // One that is aside is not edited by anybody else.
+  return hashed.flatMap(({ path, sha256 }) => (sha256 === undefined ? [] : [{ path, sha256 }]));
+}
+
+/** Those in their places, those that were stopped, and a draft; not those of etcds that are another's. */
+export async function manifestsOf(
+  { root, drafted, stateDirectory }: Pick<SurveyParts, 'root' | 'drafted' | 'stateDirectory'>,
+  stopped: readonly Workload[],
+): Promise<Manifests | undefined> {
+  const all = await withStopped(await readManifests(root), stopped, root);
+  const others = await otherEtcdsIn(stateDirectory).all();
+  const manifests = all && { ...all, pods: all.pods.filter(({ file }) => !others.includes(file)) };
+  if (drafted === undefined) return manifests;
+  const { folder = posix.dirname(drafted.file), pods = [], unreadable = [] } = manifests ?? {};
+  return { folder, pods: [...pods, drafted], unreadable };
+}
+
+/** A fence's manifests are aside: the etcd of one of them is the one of this node all the same. */
+export async function findEtcdOrStopped(
+  manifests: Manifests | undefined,
+  { find, root, node }: Pick<SurveyParts, 'find' | 'root' | 'node'>,
+) {
+  try {
+    return await find();
+  } catch (thrown) {
+    const [aside] = manifests === undefined ? [] : etcdManifests(manifests, node);
+    if (!(thrown instanceof Failure) || thrown.reason !== 'etcd-not-found' || aside === undefined) throw thrown;
+    return await readEtcdManifest(root, aside, node);
+  }
+}
+
+async function askMember({
+  endpoint,
+  node,
+}: SurveyParts): Promise<Pick<NodeSurvey, 'status' | 'members' | 'silent'> & { readonly reply?: StatusReply }> {
+  try {
+    using client = new MemberClient(await endpoint());
+    const [status, { members }] = await Promise.all([client.status(answerWithinMs), client.members(answerWithinMs)]);
+    return {
+      reply: status,
+      status: memberStatus(status, undefined),
+      members: members.map(({ id, name, peerUrls, learner }) => ({ id, name, peerUrls, learner })),
+    };
+  } catch (thrown) {
+    return { silent: failureToRecord(silentMember(thrown, node), node) };
+  }
+}
+
+/** The members in the database of an etcd that does not answer; undefined while something writes to it. */
+async function membersOnDisk({ dataDir }: FoundEtcd, { root }: SurveyParts): Promise<NodeSurvey['members']> {
+  try {
+    const snap = join(await root.here(dataDir), 'member/snap');
+    const isOpen = (await lockHolder(join(snap, 'db'), root)) !== undefined;
+    const summary = await readUnchanged(snap, { isOpen }, async () => {
+      await using source = await openFile(join(snap, 'db'));
+      return await readSummary(source);
+    });
+    return summary?.members.map(({ id, name, peerUrls, learner }) => ({
+      ...{ id, name, learner },
+      peerUrls: [...peerUrls],
+    }));
+  } catch {
+    // None there, or damaged: that is what the restore is for.
+    return undefined;
+  }
+}
+
+/** What the program on the host says of itself: a container's is gone with it. */
+async function versionOf({ program }: FoundEtcd, { root }: SurveyParts): Promise<string | undefined> {
+  if (program === undefined) return undefined;
+  const answer = await askVersion([await root.here(program), '--version']);
+  return 'version' in answer ? answer.version : undefined;
+}
+
+async function encryptionOf({ root, node }: SurveyParts): Promise<Pick<NodeSurvey, 'encryption'>> {
+  const found = await orFailure(readEncryptionConfiguration({ root, node }));
+  return found instanceof Failure ? {} : { encryption: found ?? null };
+}
+
+function etcdCertificates(tls: TlsFiles | undefined): string[] {
+  if (tls === undefined) return [];
+  const { certFile, trustedCaFile, peer } = tls;
+  return [
+    certFile,
+    ...(trustedCaFile === undefined ? [] : [trustedCaFile]),
+    ...(peer === undefined ? [] : [peer.certFile]),
+  ];
+}
+
+/** What builds data, and what runs on it: both are looked for where etcd's own program may be gone with its container. */
+async function toolsFor(
+  version: string | undefined,
+  { program }: FoundEtcd,
+  { stateDirectory, root, node }: SurveyParts,
+): Promise<Pick<NodeSurvey, 'tool' | 'noTool' | 'etcdProgram' | 'noEtcdProgram'>> {
+  if (version === undefined) return {};
+  const etcdFolder = program === undefined ? undefined : posix.dirname(program);
+  const wanted = { version, stateDirectory, root, etcdFolder };
+  const [tool, etcd] = await Promise.all([
+    // As the step that builds does: a newer one on the host before the kept one, where that cannot bump the revision.
+    orFailure(findTool({ ...wanted, needsBump: true }).catch(() => findTool(wanted))),
+    orFailure(findEtcd(wanted)),
+  ]);
+  return {
+    ...(tool instanceof Failure
+      ? { noTool: failureToRecord(tool, node) }
+      : { tool: { program: tool.program, version: tool.version, path: tool.path, canBump: tool.canBump } }),
+    ...(etcd instanceof Failure
+      ? { noEtcdProgram: failureToRecord(etcd, node) }
+      : { etcdProgram: { version: etcd.version, path: etcd.path } }),
+  };
+}
+
+async function placesOf(
+  { dataDir, walDir }: FoundEtcd,
+  manifests: Manifests | undefined,
+  { root, node, stateDirectory }: SurveyParts,
+) {
+  const mounts = await mountPoints(root);
+  const besideData = await folderBeside(dataDir, mounts, root);
+  const wal = await separateWalDir({ dataDir, walDir }, mounts, root);
+  const besideWal = wal === undefined ? undefined : await folderBeside(wal, mounts, root);
+  const pods = manifests === undefined ? [] : etcdManifests(manifests, node);
+  const walIsMounted =
+    wal !== undefined &&
+    (mounts.has(await root.canonical(wal)) || pods.some(({ container }) => container.mounted.includes(wal)));
+  const here = await root.here(dataDir);
+  const [data, state, usedBytes, isMember] = await Promise.all([
+    diskOf(here),
+    diskOf(stateDirectory),
+    sizeOf(join(here, 'member')),
+    hasMember(here),
+  ]);
+  return {
+    dataDir,
+    ...defined({ walDir: wal }),
+    ...(walIsMounted ? { walIsMounted } : {}),
+    besideData,
+    ...defined({ besideWal }),
+    usedBytes,
+    freeBytes: data.freeBytes,
+    stateFreeBytes: state.freeBytes,
+    oneFileSystem: data.device === state.device,
+    hasMember: isMember,
+  };
+}
+
+/** A folder to which a rename leads: beside the directory, or in it where it is a mount point of its own. etcd only warns of what it does not know there. */
+async function folderBeside(directory: string, mounts: ReadonlySet<string>, root: HostRoot): Promise<string> {
+  const real = await root.canonical(directory);
+  return mounts.has(real) ? posix.join(real, `.${asideName}`) : `${real}-${asideName}`;
+}

@@ -1,0 +1,202 @@
+import { defined } from '../../core/defined.ts';
+import { Failure } from '../../core/failure.ts';
+import { roomAt } from '../../core/files/room.ts';
+import { allSteps } from '../../core/operation/plan.ts';
+import { stateOf } from '../../core/operation/state.ts';
+import { failureToRecord } from '../../core/protocol/failure-record.ts';
+import type { NodeExamination, OwnMember } from '../../core/protocol/inspection.ts';
+import type { FoundEtcd } from '../../core/protocol/messages.ts';
+import type { MemberMemory } from '../data-guard/member-memory.ts';
+import { memberStatus } from '../etcd/inspect-member.ts';
+import { MemberClient } from '../etcd/member-client.ts';
+import { silentMember } from '../etcd/silent-member.ts';
+import { findApiServer, type ApiServerOnHost } from '../host/api-server/api-server.ts';
+import { findDefragLeftovers } from '../host/defrag-leftovers.ts';
+import { hasMember } from '../host/fs/durable.ts';
+import type { HostNode, HostRoot } from '../host/fs/root.ts';
+import type { EtcdOnHost } from '../host/host.ts';
+import { certificatePlaces, readCertificateAt } from '../host/read-certificates.ts';
+import { readManifests, type Manifests } from '../host/static-pod/manifest-directory.ts';
+import { etcdContainer } from '../host/static-pod/static-manifest.ts';
+import type { Operations } from '../operation/operations.ts';
+import type { NodeEtcd } from '../serve/routes.ts';
+import { examineApiServer } from './api-server.ts';
+import { histogramIn, readMetrics, sumIn } from './metrics.ts';
+import { otherLockHolder } from './other-lock-holder.ts';
+
+/** Each part gets this long, all at once: the whole answer is there within two seconds whatever is silent. */
+const partWithinMs = 1_500;
+
+export interface Examined {
+  readonly etcd: NodeEtcd;
+  readonly operations: Operations;
+  readonly memory: Pick<MemberMemory, 'keptStopped' | 'setBack'>;
+}
+
+/** Everything about this node from which one can tell what is wrong. Looks, and changes nothing; what does not answer is said, not waited for. */
+export async function examineNode({ etcd, operations, memory }: Examined): Promise<NodeExamination> {
+  const { root, node, store, fenceKeeper } = operations;
+  const receivedAt = new Date().toISOString();
+  const signal = AbortSignal.timeout(partWithinMs);
+  const manifests = await readManifests(root);
+  const server = await findApiServer(manifests, { root, node });
+  const [found, apiServer, open, snapshots] = await Promise.all([
+    etcdOf(etcd, { server, root, node, signal }),
+    server && examineApiServer(server, { root, signal }),
+    store.open(),
+    store.snapshots(),
+  ]);
+  const keptStopped = memory.keptStopped();
+  return {
+    ...{ node, receivedAt },
+    ...found,
+    ...defined({
+      manifests: manifests && manifestsOf(manifests, node),
+      apiServer,
+      openOperation: open && operationOf(open, node),
+      fencedBy: fenceKeeper.fence?.operation,
+      keptStopped: keptStopped && failureToRecord(keptStopped, node),
+      setBack: memory.setBack,
+    }),
+    snapshots: snapshots.map(({ path, takenAt, sizeBytes }) => ({ path, takenAt, sizeBytes })),
+    answeredAt: new Date().toISOString(),
+  };
+}
+
+/** Of an etcd that is not the API server's: what the control plane, fences and backups of this node are like has nothing to do with it. */
+export async function examineOtherEtcd({ etcd, operations }: Examined, otherEtcd: string): Promise<NodeExamination> {
+  const { root, node, store } = operations;
+  const receivedAt = new Date().toISOString();
+  const signal = AbortSignal.timeout(partWithinMs);
+  const [found, open] = await Promise.all([etcdOf(etcd, { server: undefined, root, node, signal }), store.open()]);
+  return {
+    ...{ node, otherEtcd, receivedAt },
+    ...found,
+    ...(open === undefined ? {} : { openOperation: operationOf(open, node) }),
+    snapshots: [],
+    answeredAt: new Date().toISOString(),
+  };
+}
+
+interface Look extends HostNode {
+  readonly server: ApiServerOnHost | undefined;
+  readonly signal: AbortSignal;
+}
+
+async function etcdOf(etcd: NodeEtcd, look: Look) {
+  const { node, root, server } = look;
+  try {
+    const found = await etcd.find();
+    const places = await certificatePlaces({ root, etcd: found.etcd, tls: found.tls, apiServer: server?.etcdTls });
+    const [process, member, disk, measured, certificates] = await Promise.all([
+      etcd.process(),
+      askMember(etcd, node),
+      diskOf(found.etcd, root),
+      measuredBy(etcd, found, look.signal),
+      Promise.all(places.map((place) => readCertificateAt(place, { root, node }))),
+    ]);
+    const lockedBy =
+      'silent' in member && process.state === 'running' ? await otherLockHolder(found.etcd, process, root) : undefined;
+    return {
+      ...{ etcd: found.etcd, warnings: [...found.warnings], process, ...member, certificates },
+      ...defined({ lockedBy, disk }),
+      ...measured,
+    };
+  } catch (thrown) {
+    if (!(thrown instanceof Failure)) throw thrown;
+    // What the last container said is of interest most of all where nothing says any more how it was run.
+    const process = await etcd.process().catch(() => undefined);
+    const state = defined({ process });
+    return { noEtcd: failureToRecord(thrown, node), warnings: [], certificates: [], ...state };
+  }
+}
+
+async function askMember(
+  etcd: NodeEtcd,
+  node: string,
+): Promise<{ readonly member: OwnMember } | { readonly silent: ReturnType<typeof failureToRecord> }> {
+  try {
+    using client = new MemberClient(await etcd.endpoint());
+    const [status, members, read] = await Promise.all([
+      client.status(partWithinMs),
+      // A learner does not tell (server/etcdserver/api/v3rpc/interceptor.go).
+      client.members(partWithinMs).then(
+        (list) => list.members,
+        () => [],
+      ),
+      client.confirmRead(partWithinMs),
+    ]);
+    const { clusterId: etcdClusterId, memberId } = status.header;
+    return { member: { etcdClusterId, memberId, status: memberStatus(status, read), members } };
+  } catch (thrown) {
+    return { silent: failureToRecord(silentMember(thrown, node), node) };
+  }
+}
+
+async function diskOf({ dataDir }: FoundEtcd, root: HostRoot): Promise<NodeExamination['disk']> {
+  try {
+    const here = await root.here(dataDir);
+    const [{ totalBytes, freeBytes }, isMember, leftovers] = await Promise.all([
+      roomAt(here),
+      hasMember(here),
+      findDefragLeftovers(dataDir, root),
+    ]);
+    return { dataDir, totalBytes, freeBytes, hasMember: isMember, ...(leftovers.length === 0 ? {} : { leftovers }) };
+  } catch {
+    // The directory itself is missing: what etcd says of that is said elsewhere.
+    return undefined;
+  }
+}
+
+/** By etcd's own metrics. */
+async function measuredBy(
+  etcd: NodeEtcd,
+  found: EtcdOnHost,
+  signal: AbortSignal,
+): Promise<Pick<NodeExamination, 'durations' | 'receivesSnapshot'>> {
+  const text = await metricsOf(etcd, found, signal);
+  if (text === undefined) return {};
+  const walFsync = histogramIn(text, 'etcd_disk_wal_fsync_duration_seconds');
+  const backendCommit = histogramIn(text, 'etcd_disk_backend_commit_duration_seconds');
+  return {
+    durations: defined({ walFsync, backendCommit }),
+    receivesSnapshot: sumIn(text, 'etcd_network_snapshot_receive_inflights_total') > 0,
+  };
+}
+
+/** A member's metrics as text; undefined where they cannot be had: they are an extra. */
+export async function metricsOf(
+  etcd: NodeEtcd,
+  { etcd: { metricsUrl } }: EtcdOnHost,
+  signal: AbortSignal,
+): Promise<string | undefined> {
+  if (metricsUrl === undefined) return undefined;
+  try {
+    const credentials = metricsUrl.startsWith('https:') ? (await etcd.endpoint()).credentials : {};
+    return await readMetrics(metricsUrl, credentials, signal);
+  } catch {
+    return undefined;
+  }
+}
+
+function manifestsOf({ folder, pods, unreadable }: Manifests, node: string): NodeExamination['manifests'] {
+  return {
+    folder,
+    pods: pods.map(({ file, pod }) => ({
+      file,
+      namespace: pod.metadata.namespace ?? 'default',
+      name: pod.metadata.name,
+      runsEtcd: etcdContainer(pod, node) !== undefined,
+    })),
+    unreadable: unreadable.map(({ message }) => message),
+  };
+}
+
+function operationOf(
+  { plan, journal }: NonNullable<Awaited<ReturnType<Operations['store']['open']>>>,
+  node: string,
+): NodeExamination['openOperation'] {
+  const { undoing } = stateOf(plan, new Map([[node, journal]]));
+  const stopsEtcd = allSteps(plan).some((step) => step.node === node && ['stop', 'start'].includes(step.does.kind));
+  return { id: plan.id, title: plan.title, by: plan.by, undoing, stopsEtcd };
+}

@@ -1,0 +1,85 @@
+import { stat } from 'node:fs/promises';
+import { posix } from 'node:path';
+import { Failure } from '../../core/failure.ts';
+import type { NodeSurvey } from '../../core/operation/messages.ts';
+import { failureToRecord } from '../../core/protocol/failure-record.ts';
+import type { FoundEtcd } from '../../core/protocol/messages.ts';
+import { readHeld, readLog, type MemberFiles } from '../etcd/member-files.ts';
+import type { StatusReply } from '../etcd/messages.ts';
+import { readUnchanged } from '../etcd/read-unchanged.ts';
+import { filesOfMember } from '../etcd/tools/copy-member.ts';
+import { lockHolder } from '../host/fs/lock-holder.ts';
+import type { HostNode, HostRoot } from '../host/fs/root.ts';
+
+/** How much of the cluster's log this member holds, from etcd, or from its files if it does not answer. */
+export async function raftOf(
+  etcd: Pick<FoundEtcd, 'dataDir' | 'walDir'>,
+  status: StatusReply | undefined,
+  { root, node }: HostNode,
+): Promise<Pick<NodeSurvey, 'raft' | 'noRaft'>> {
+  const files = await filesOfMember(etcd, root);
+  try {
+    const raft = status === undefined ? await onDisk(files, root) : await fromRunningMember(files, status);
+    const { mtime } = await stat(posix.join(files.member, 'snap/db')).catch(() => ({ mtime: undefined }));
+    return { raft: { ...raft, ...(mtime === undefined ? {} : { writtenAt: mtime.toISOString() }) } };
+  } catch (thrown) {
+    if (!(thrown instanceof Failure)) throw thrown;
+    return { noRaft: failureToRecord(thrown, node) };
+  }
+}
+
+type Raft = NonNullable<NodeSurvey['raft']>;
+
+async function fromRunningMember(files: MemberFiles, status: StatusReply): Promise<Raft> {
+  const { header, raftIndex: commitIndex, raftAppliedIndex: appliedIndex } = status;
+  // Status does not tell the newest entry. Entries are flushed before they count, so that the file has them.
+  const last = await readLog(files).then(
+    (log) => log.last,
+    () => undefined,
+  );
+  return {
+    ...{ clusterId: header.clusterId, memberId: header.memberId, revision: header.revision, source: 'live' },
+    ...{ commitIndex, appliedIndex },
+    ...(last === undefined
+      ? {}
+      : { lastEntry: last, entriesAboveCommit: Math.max(0, last.index - Math.max(commitIndex, appliedIndex)) }),
+  };
+}
+
+/** Also where nobody holds the lock: an etcd that crashes again and again may begin and write in between. */
+async function onDisk(files: MemberFiles, root: HostRoot): Promise<Raft> {
+  const holder = await lockHolder(posix.join(files.member, 'snap/db'), root);
+  const held = await readUnchanged(posix.join(files.member, 'snap'), { isOpen: holder !== undefined }, () =>
+    readHeld(files),
+  );
+  if (held === undefined) {
+    await assertLog(files);
+    throw new Failure({
+      reason: 'data-in-use',
+      what:
+        holder === undefined
+          ? "cannot read this member's data: it changed in the meantime"
+          : "cannot read this member's data: etcd is writing to it, and does not answer",
+      why:
+        holder === undefined
+          ? 'etcd is starting here, or crashes repeatedly'
+          : `process ${holder} has locked its database`,
+      next: 'if it has just started, it can be read after a few seconds: run the command again',
+    });
+  }
+  const { wal, summary, commitIndex, appliedIndex } = held;
+  return {
+    ...{ clusterId: wal.clusterId, memberId: wal.memberId, revision: summary.revision, source: 'disk' },
+    ...{ commitIndex, appliedIndex, lastEntry: wal.last, entriesAboveCommit: wal.last.index - commitIndex },
+  };
+}
+
+/** An etcd that does not get as far as to be a member, and is started again and again, has an empty database open and no log: it holds nothing, also later. */
+async function assertLog(files: MemberFiles): Promise<void> {
+  try {
+    await readLog(files);
+  } catch (thrown) {
+    // Whatever else is wrong with a log that is written to may be right a moment later.
+    if (thrown instanceof Failure && thrown.reason === 'wal-missing') throw thrown;
+  }
+}

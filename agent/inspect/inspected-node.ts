@@ -1,0 +1,91 @@
+import { posix } from 'node:path';
+import { Failure, orFailure, refusal } from '../../core/failure.ts';
+import type { ConfigurationDraft, MemberSite } from '../../core/operation/member-site.ts';
+import type { Workload } from '../../core/operation/workload.ts';
+import { findApiServer } from '../host/api-server/api-server.ts';
+import type { EtcdOnHost } from '../host/host.ts';
+import { decodeDescription, describedEtcd } from '../host/process.ts';
+import { certificatePlaces, readCertificateAt } from '../host/read-certificates.ts';
+import { manifestFolder, type Manifests } from '../host/static-pod/manifest-directory.ts';
+import { etcdContainer, parseManifest } from '../host/static-pod/static-manifest.ts';
+import { readEtcdManifest } from '../host/static-pod/static-pod.ts';
+import { invalidCertificates } from './check-certificates.ts';
+import { findEtcdOrStopped, manifestsOf, surveyNode, type SurveyParts } from './inspect-for-operation.ts';
+import { isSamePod } from './workloads.ts';
+
+export interface SiteParts extends SurveyParts {
+  readonly parked: () => Promise<readonly Workload[]>;
+  /** The local mode's folder. */
+  readonly processDirectory: string | undefined;
+}
+
+/**
+ * Surveys the node for a member that is to run there, as if a draft and manifests that were set aside were in place. Lists missing certificates.
+ * Changes nothing.
+ */
+export async function lookAtSite(parts: SiteParts, draft: ConfigurationDraft | undefined): Promise<MemberSite> {
+  const { root, node } = parts;
+  const parked = await parts.parked();
+  const stopped = [...(await parts.stopped())];
+  const all = [...stopped, ...parked.filter((each) => !stopped.some((other) => isSamePod(each, other)))];
+  const drafted = draft === undefined ? undefined : await readDraft(draft, parts);
+  const withDraft = { ...parts, drafted: drafted?.pod };
+  const manifests = await manifestsOf(withDraft, all);
+  const found = await orFailure(drafted?.findEtcd() ?? findEtcdOrStopped(manifests, parts));
+  const survey = await surveyNode({
+    ...withDraft,
+    find: () => (found instanceof Failure ? Promise.reject(found) : Promise.resolve(found)),
+    stopped: () => Promise.resolve(all),
+  });
+  const certificates = found instanceof Failure ? [] : await certificatesFor(found, manifests, parts);
+  const others = (await findApiServer(manifests, { root, node }))?.certificates ?? [];
+  const invalid = await invalidCertificates(
+    others.filter((file) => !certificates.some((each) => each.file === file)),
+    { root, node },
+  );
+  const obstacles = [...survey.obstacles.filter(({ reason }) => !reason.startsWith('certificate-')), ...invalid];
+  return {
+    survey: { ...survey, ...(found instanceof Failure ? {} : { obstacles }) },
+    parked: [...parked],
+    certificates,
+  } satisfies MemberSite;
+}
+
+/** Also those that are not there: they are to be issued. */
+export async function certificatesFor(
+  { etcd, tls }: Pick<EtcdOnHost, 'etcd' | 'tls'>,
+  manifests: Manifests | undefined,
+  { root, node }: Pick<SurveyParts, 'root' | 'node'>,
+): Promise<MemberSite['certificates']> {
+  const apiServer = (await findApiServer(manifests, { root, node }))?.etcdTls;
+  const places = await certificatePlaces({ root, etcd, tls, apiServer, missingToo: true });
+  return await Promise.all(places.map((place) => readCertificateAt(place, { root, node })));
+}
+
+/** What it would be, if it were in its place. @throws {Failure} where that makes no sense on this node. */
+async function readDraft(
+  { host, fileName, text }: ConfigurationDraft,
+  { root, node, processDirectory }: SiteParts,
+): Promise<{ readonly findEtcd: () => Promise<EtcdOnHost>; readonly pod?: Manifests['pods'][number] }> {
+  if (host === 'process') {
+    if (processDirectory === undefined) throw cannotRunHere(node, 'there is no local mode here');
+    const description = decodeDescription(text, fileName);
+    return { findEtcd: () => describedEtcd(description, { root, folder: processDirectory }) };
+  }
+  if (processDirectory !== undefined) throw cannotRunHere(node, 'this agent runs in local mode');
+  const file = posix.join(await manifestFolder(root), fileName);
+  const pod = parseManifest(Buffer.from(text), file);
+  const container = pod === undefined ? undefined : etcdContainer(pod, node);
+  if (pod === undefined || container === undefined) throw cannotRunHere(node, 'it is not an etcd manifest');
+  return { findEtcd: () => readEtcdManifest(root, { file, container }, node), pod: { file, pod } };
+}
+
+function cannotRunHere(node: string, why: string): Failure {
+  return refusal({
+    reason: 'host-not-supported',
+    what: 'etcd cannot run here the way it does on the other node',
+    node,
+    why,
+    next: 'kubectl etcd status -o wide shows how each node runs etcd',
+  });
+}

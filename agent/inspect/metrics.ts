@@ -1,0 +1,45 @@
+import { Failure } from '../../core/failure.ts';
+import type { Histogram } from '../../core/protocol/inspection.ts';
+import { readPage } from '../etcd/read-page.ts';
+import type { TlsCredentials } from '../grpc/session.ts';
+
+/** The metrics of an etcd as text. @throws {Failure} `metrics-silent`; the signal's reason. */
+export async function readMetrics(url: string, credentials: TlsCredentials, signal: AbortSignal): Promise<string> {
+  try {
+    return (await readPage(new URL('/metrics', url), credentials, signal)).text;
+  } catch (cause) {
+    signal.throwIfAborted();
+    const why = cause instanceof Error ? cause.message : String(cause);
+    throw new Failure({ reason: 'metrics-silent', what: `etcd's metrics at ${url} cannot be read`, why, cause });
+  }
+}
+
+/** A histogram without labels out of Prometheus' text; undefined where there is none of that name, or it makes no sense. */
+export function histogramIn(text: string, name: string): Histogram | undefined {
+  const buckets: { upToSeconds: number; count: number }[] = [];
+  let total: number | undefined;
+  let sumSeconds: number | undefined;
+  for (const line of text.split('\n')) {
+    if (!line.startsWith(name)) continue;
+    const bucket = /^_bucket\{le="([^"]+)"\} (\S+)$/.exec(line.slice(name.length));
+    if (bucket !== null) {
+      // The last bound is infinity, which JSON does not have; it holds all, which `total` says.
+      if (bucket[1] !== '+Inf') buckets.push({ upToSeconds: Number(bucket[1]), count: Number(bucket[2]) });
+      continue;
+    }
+    const whole = /^_(sum|count) (\S+)$/.exec(line.slice(name.length));
+    if (whole?.[1] === 'sum') sumSeconds = Number(whole[2]);
+    if (whole?.[1] === 'count') total = Number(whole[2]);
+  }
+  const numbers = buckets.flatMap(({ upToSeconds, count }) => [upToSeconds, count]);
+  if (total === undefined || sumSeconds === undefined) return undefined;
+  return [...numbers, total, sumSeconds].every(Number.isFinite) ? { total, sumSeconds, buckets } : undefined;
+}
+
+/** The sum of a metric over all of its labels; 0 where there is none of that name. */
+export function sumIn(text: string, name: string): number {
+  return text
+    .split('\n')
+    .filter((line) => line.startsWith(`${name}{`) || line.startsWith(`${name} `))
+    .reduce((sum, line) => sum + Number(line.slice(line.lastIndexOf(' ') + 1)), 0);
+}

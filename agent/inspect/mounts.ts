@@ -1,0 +1,50 @@
+import { posix } from 'node:path';
+import { Failure } from '../../core/failure.ts';
+import type { FoundEtcd } from '../../core/protocol/messages.ts';
+import type { HostRoot } from '../host/fs/root.ts';
+
+/**
+ * Refuses data that cannot be moved with one rename, because of a mount or a link. @returns the WAL directory if it is separate. @throws {Failure}
+ * `cannot-move`.
+ */
+export async function separateWalDir(
+  { dataDir, walDir }: Pick<FoundEtcd, 'dataDir' | 'walDir'>,
+  mounts: ReadonlySet<string>,
+  root: HostRoot,
+): Promise<string | undefined> {
+  const member = posix.join(await root.canonical(dataDir), 'member');
+  const isWithin = (path: string) => `${path}/`.startsWith(`${member}/`);
+  const [point] = [...mounts].filter(isWithin);
+  if (point !== undefined) throw cannotMove(dataDir, `${point} is a mount point`);
+  if ((await root.canonical(member)) !== member) throw cannotMove(dataDir, 'it is a symbolic link');
+  if (walDir === undefined) return undefined;
+  const wal = await root.canonical(walDir);
+  if (!isWithin(wal)) return walDir;
+  if (wal === posix.join(member, 'wal')) return undefined;
+  throw cannotMove(dataDir, `--wal-dir is ${walDir}, inside it, but not etcd's default location`);
+}
+
+function cannotMove(dataDir: string, why: string): Failure {
+  return new Failure({
+    reason: 'cannot-move',
+    what: `cannot replace the data in ${dataDir}/member by renaming it`,
+    why,
+    next: 'mount file systems at the data directory itself, or outside it, with a directory in them for --wal-dir',
+  });
+}
+
+/** Where file systems are mounted on the host, from the mountinfo of its first process (proc_pid_mountinfo(5)). */
+export async function mountPoints(root: HostRoot): Promise<ReadonlySet<string>> {
+  return parseMountPoints((await root.readTextIfThere('/proc/1/mountinfo')) ?? '');
+}
+
+/** The fifth field of each line, with its octal escapes read. */
+export function parseMountPoints(mountinfo: string): ReadonlySet<string> {
+  return new Set(
+    mountinfo
+      .split('\n')
+      .map((line) => line.split(' ')[4])
+      .filter((point) => point !== undefined)
+      .map((point) => point.replace(/\\([0-7]{3})/g, (_, code: string) => String.fromCharCode(parseInt(code, 8)))),
+  );
+}

@@ -1,0 +1,76 @@
+import { Failure, messageOf } from '../../../core/failure.ts';
+import type { Need, NeedsReply, NeedsRequest, NextEtcd } from '../../../core/operation/needs.ts';
+import { unmetSpace, type SpaceUse } from '../../../core/operation/unmet-space.ts';
+import { failureToRecord } from '../../../core/protocol/failure-record.ts';
+import { findFullDisks } from '../../host/fs/full-disks.ts';
+import { checkListeners } from './listeners.ts';
+import { checkMemory } from './memory.ts';
+import { readNextStart, type NextStart } from './next-start.ts';
+import type { CheckedNode } from './node.ts';
+import { checkOwnership } from './ownership.ts';
+import { checkQuota } from './quota.ts';
+import { compactionSpace, defragmentationSpace, plainSpace } from './space.ts';
+import { checkReplaceable, checkWritable } from './writable.ts';
+
+/** An unmet need, a warning, or space that has yet to be added up. */
+type Finding = Failure | string | SpaceUse;
+
+/** Checks needs on this node, and changes nothing. A check that fails gives a warning: unknown is not a reason to refuse. */
+export async function checkNeeds({ purpose, needs }: NeedsRequest, on: CheckedNode): Promise<NeedsReply> {
+  const { node } = on;
+  const starts = new Map<string, Promise<NextStart>>();
+  const startOf = (etcd: NextEtcd) => {
+    const key = JSON.stringify(etcd);
+    const start = starts.get(key) ?? readNextStart(etcd, on);
+    starts.set(key, start);
+    return start;
+  };
+  const findings: Finding[] = [];
+  for (const need of needs)
+    try {
+      if (need === undefined) findings.push('its agent is too old for one of the checks');
+      else findings.push(...(await check(need, on, startOf)));
+    } catch (thrown) {
+      findings.push(`could not check ${need?.need.replaceAll('-', ' ') ?? ''}: ${messageOf(thrown)}`);
+    }
+  const uses = findings.flatMap((each) => (typeof each === 'string' || each instanceof Failure ? [] : [each]));
+  const tooSmall = unmetSpace(uses, { node, purpose });
+  // A disk that is too small for the data need not be reported again as too full to start on.
+  const others = findings
+    .filter((each) => each instanceof Failure)
+    .filter(({ reason }) => reason !== 'no-room' || tooSmall.length === 0);
+  const unmet = new Map([...tooSmall, ...others].map((failure) => [failure.message, failure]));
+  return {
+    unmet: [...unmet.values()].map((failure) => failureToRecord(failure, node)),
+    warnings: [...new Set(findings.filter((each) => typeof each === 'string'))],
+  };
+}
+
+async function check(
+  need: Need,
+  on: CheckedNode,
+  startOf: (etcd: NextEtcd) => Promise<NextStart>,
+): Promise<readonly Finding[]> {
+  switch (need.need) {
+    case 'space':
+      return [await plainSpace(need, on)];
+    case 'space-to-defragment':
+      return await defragmentationSpace(need, on);
+    case 'space-to-compact':
+      return await compactionSpace(on);
+    case 'space-to-start':
+      return await findFullDisks((await startOf(need.etcd)).etcd, on);
+    case 'writable':
+      return await checkWritable(need.folder, on);
+    case 'replaceable':
+      return await checkReplaceable(need.file, on);
+    case 'memory':
+      return await checkMemory(on);
+    case 'listeners':
+      return await checkListeners(await startOf(need.etcd), on);
+    case 'ownership':
+      return await checkOwnership(need.data, await startOf(need.etcd), on);
+    case 'quota':
+      return await checkQuota(need.database, await startOf(need.etcd), on);
+  }
+}

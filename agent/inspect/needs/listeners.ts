@@ -1,0 +1,110 @@
+/** Whether etcd will be able to listen where its configuration says. */
+import { once } from 'node:events';
+import { createServer, isIP } from 'node:net';
+import { refusal, systemCode, type Failure } from '../../../core/failure.ts';
+import { hostOf } from '../../../core/url.ts';
+import { lockHolder } from '../../host/fs/lock-holder.ts';
+import type { EtcdOptions } from '../../host/options/flags.ts';
+import { stringsOf } from '../../host/proc.ts';
+import type { NextStart } from './next-start.ts';
+import type { CheckedNode } from './node.ts';
+import { findListeningProcesses, isDescendantOf } from './port-holders.ts';
+
+type On = Pick<CheckedNode, 'root' | 'node'>;
+
+/** etcd exits if it cannot listen on any one of these. The values are its defaults. */
+const listenOptions: Readonly<Record<string, string>> = {
+  'listen-peer-urls': 'http://localhost:2380',
+  'listen-client-urls': 'http://localhost:2379',
+  'listen-client-http-urls': '',
+  'listen-metrics-urls': '',
+};
+
+export interface Listener {
+  readonly option: string;
+  readonly url: string;
+  readonly address: string;
+  readonly port: number;
+}
+
+/** @returns refusals, and warnings as text. Nothing if etcd has a network of its own. */
+export async function checkListeners(start: NextStart, on: On): Promise<(Failure | string)[]> {
+  if (!start.sharesNetwork) return [];
+  const listeners = listenersOf(start.options);
+  const found: (Failure | string)[] = [];
+  for (const [address, same] of Map.groupBy(listeners, (each) => each.address))
+    if (await isMissing(address)) found.push(addressMissing(address, same, start, on));
+    else for (const listener of same) found.push(...(await checkPort(listener, start, on)));
+  // Behind NAT or a load balancer it is normal to advertise an address that the node doesn't have.
+  for (const address of new Set(start.etcd.peerUrls.map(hostOf)))
+    if (!listeners.some((each) => each.address === address) && (await isMissing(address)))
+      found.push(`etcd advertises ${address}, which is not an address of this node; make sure that it leads here`);
+  return found;
+}
+
+/** Unix sockets and host names are left out, except for `localhost`. */
+export function listenersOf(options: EtcdOptions): Listener[] {
+  return Object.entries(listenOptions).flatMap(([option, byDefault]) =>
+    (options.get(option) || byDefault).split(',').flatMap((text) => {
+      const url = text.trim();
+      const port = Number(/^https?:\/\/.+:(\d+)\/?$/.exec(url)?.[1] ?? 0);
+      if (port === 0 || !URL.canParse(url)) return [];
+      const address = hostOf(url) === 'localhost' ? '127.0.0.1' : hostOf(url);
+      return isIP(address) === 0 ? [] : [{ option, url, address, port }];
+    }),
+  );
+}
+
+/** Binds a spare port instead of listing interfaces, so that ip_nonlocal_bind and local routes count as they will for etcd. */
+async function isMissing(address: string): Promise<boolean> {
+  if (isIP(address) === 0 || address === '0.0.0.0' || address === '::') return false;
+  const server = createServer((socket) => socket.destroy());
+  try {
+    await once(server.listen({ host: address, port: 0 }), 'listening');
+    return false;
+  } catch (thrown) {
+    return systemCode(thrown) === 'EADDRNOTAVAIL';
+  } finally {
+    server.close();
+  }
+}
+
+function addressMissing(address: string, listeners: readonly Listener[], { etcd }: NextStart, { node }: On): Failure {
+  return refusal({
+    reason: 'address-missing',
+    what: `etcd could not start: it listens on ${address}, which is not an address of this node`,
+    node,
+    why: listeners.map(({ option, url }) => `--${option} ${url}`).join(', '),
+    next: `on ${node}: ip -brief address; give the node ${address} again, or replace it everywhere in ${etcd.configFile ?? etcd.environmentFile ?? etcd.source}`,
+  });
+}
+
+async function checkPort({ option, url, address, port }: Listener, start: NextStart, on: On): Promise<Failure[]> {
+  const { root, node } = on;
+  for (const pid of await findListeningProcesses(address, port)) {
+    if (await mayBeOwn(pid, start, on)) continue;
+    // An etcd that crashes in a loop may have exited before we asked whose process it is.
+    if (!(await findListeningProcesses(address, port)).includes(pid)) continue;
+    const [program = 'unknown'] = await stringsOf(pid, 'cmdline', root);
+    return [
+      refusal({
+        reason: 'port-taken',
+        what: `etcd could not start: another process listens on port ${port}`,
+        node,
+        // Only the program: its arguments may hold secrets.
+        why: `process ${pid} (${program.split(' ')[0] ?? ''}) is in the way of --${option} ${url}`,
+        next: `on ${node}: ps -fp ${pid} shows what it is; stop it, or move it to another port`,
+      }),
+    ];
+  }
+  return [];
+}
+
+/** The etcd that is about to be stopped frees its ports. */
+async function mayBeOwn(pid: number, { etcd: { dataDir }, pids }: NextStart, { root }: On): Promise<boolean> {
+  const own = await pids();
+  if (own === undefined || (await isDescendantOf(pid, own))) return true;
+  // It may outlive its manifest or its description for a moment.
+  if ((await stringsOf(pid, 'cmdline', root)).includes(`--data-dir=${dataDir}`)) return true;
+  return (await lockHolder(await root.here(`${dataDir}/member/snap/db`), root)) === pid;
+}

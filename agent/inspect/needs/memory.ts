@@ -1,0 +1,23 @@
+import { refusal, type Failure } from '../../../core/failure.ts';
+import { formatSize } from '../../../core/files/format-size.ts';
+import type { HostNode } from '../../host/fs/root.ts';
+
+/** etcd and its tools map the database, so the kernel can reclaim most of what they use. This is what they need whatever its size. */
+const leastBytes = 64 * 1024 ** 2;
+
+/** Refuses to start one of etcd's programs on a node where that would make the kernel kill something, possibly etcd itself. */
+export async function checkMemory({ root, node }: HostNode): Promise<Failure[]> {
+  const meminfo = (await root.readTextIfThere('/proc/meminfo').catch(() => undefined)) ?? '';
+  const bytesOf = (field: string) => 1024 * Number(new RegExp(`^${field}: +(\\d+) kB`, 'm').exec(meminfo)?.[1]);
+  const availableBytes = bytesOf('MemAvailable') + (bytesOf('SwapFree') || 0);
+  if (Number.isNaN(availableBytes) || availableBytes >= leastBytes) return [];
+  return [
+    refusal({
+      reason: 'no-memory',
+      what: "not enough memory to run etcd's restore tool",
+      node,
+      why: `it needs at least ${formatSize(leastBytes)}, but only ${formatSize(availableBytes)} is available`,
+      next: `on ${node}: ps aux --sort=-rss | head shows what uses it`,
+    }),
+  ];
+}

@@ -1,0 +1,116 @@
+/** How etcd will run when it is started next. That may differ from the etcd that runs now, and its manifest may be aside or not written yet. */
+import { posix } from 'node:path';
+import type { NextEtcd } from '../../../core/operation/needs.ts';
+import type { Workload } from '../../../core/operation/workload.ts';
+import type { FoundEtcd } from '../../../core/protocol/messages.ts';
+import { isSameFile, isThere } from '../../host/fs/durable.ts';
+import { recogniseEtcd } from '../../host/options/command-line.ts';
+import { readCommandLine, readConfigFile, type EtcdOptions } from '../../host/options/flags.ts';
+import { processesOf } from '../../host/proc.ts';
+import { decodeDescription, describedEtcd } from '../../host/process.ts';
+import { containerState } from '../../host/runtime/etcd-container.ts';
+import { etcdContainer, parseManifest } from '../../host/static-pod/static-manifest.ts';
+import { readEtcdManifest } from '../../host/static-pod/static-pod.ts';
+import { readEtcdUnit } from '../../host/systemd/etcd-unit.ts';
+import { findUnit } from '../../host/systemd/service.ts';
+import type { CheckedNode } from './node.ts';
+
+export interface NextStart {
+  readonly etcd: FoundEtcd;
+  readonly options: EtcdOptions;
+  /** True only if etcd certainly uses the same network as this agent. */
+  readonly sharesNetwork: boolean;
+  /** Undefined if it is unknown, or if something may fix the ownership of the data at each start. */
+  readonly uid: number | undefined;
+  /** The processes that the operation stops before it starts etcd; undefined if they are unknown. */
+  readonly pids: () => Promise<readonly number[] | undefined>;
+}
+
+type By<Kind extends Workload['by']> = Extract<Workload, { by: Kind }>;
+
+/** @throws where the configuration cannot be read. */
+export async function readNextStart({ workload, draft }: NextEtcd, on: CheckedNode): Promise<NextStart> {
+  const start = await (workload.by === 'static-pod'
+    ? ofStaticPod(workload, draft, on)
+    : workload.by === 'systemd'
+      ? ofUnit(workload, on)
+      : ofProcess(draft, on));
+  const { configFile } = start.etcd;
+  if (configFile === undefined) return start;
+  return { ...start, options: readConfigFile(await on.root.readYaml(configFile), configFile) };
+}
+
+async function ofStaticPod(workload: By<'static-pod'>, draft: string | undefined, on: CheckedNode): Promise<NextStart> {
+  const { root, node } = on;
+  const isAside = draft === undefined && !(await isThere(await root.here(workload.file)));
+  const file = isAside ? workload.aside : workload.file;
+  const pod = parseManifest(draft === undefined ? await root.readFile(file) : Buffer.from(draft), file);
+  const container = pod && etcdContainer(pod, node);
+  if (pod === undefined || container === undefined) throw new Error(`${file} does not run etcd`);
+  const { invocation } = container;
+  const { hostNetwork, initContainers, securityContext, containers } = pod.spec;
+  const own = containers.find(({ name }) => name === container.name)?.securityContext;
+  const mayFixOwner = (initContainers ?? []).length > 0;
+  return {
+    etcd: (await readEtcdManifest(root, { file, container }, node)).etcd,
+    options: invocation.kind === 'etcd' ? readCommandLine(invocation).options : new Map(),
+    sharesNetwork: hostNetwork === true && (await isOnHostNetwork(on)),
+    uid: mayFixOwner ? undefined : (own?.runAsUser ?? securityContext?.runAsUser),
+    pids: async () => {
+      const { state, pid } = await containerState(root, workload);
+      if (pid !== undefined) return [pid];
+      return state === 'running' || state === 'unknown' ? undefined : [];
+    },
+  };
+}
+
+const otherNetwork = ['PrivateNetwork', 'NetworkNamespacePath'];
+/** systemd changes the owner of a StateDirectory itself. */
+const mayFixOwner = ['ExecStartPre', 'StateDirectory', 'DynamicUser', 'AmbientCapabilities'];
+
+async function ofUnit({ unit: name }: By<'systemd'>, on: CheckedNode): Promise<NextStart> {
+  const { root, node, run } = on;
+  const file = await findUnit(root, name);
+  if (file === undefined) throw new Error(`there is no unit ${name}`);
+  const { etcd, options } = await readEtcdUnit({ root, node, file, name });
+  const properties = ['User', 'MainPID', ...otherNetwork, ...mayFixOwner].join(',');
+  const shown = await run(['systemctl', 'show', `--property=${properties}`, name]);
+  const valueOf = (property: string) => new RegExp(`^${property}=(.*)$`, 'm').exec(shown)?.[1] ?? '';
+  const isSet = (property: string) => !['', 'no'].includes(valueOf(property));
+  // A container has its own network and users, as far as we know.
+  const isPlain = etcd.host === 'systemd';
+  return {
+    etcd,
+    options,
+    sharesNetwork: isPlain && !otherNetwork.some(isSet) && (await isOnHostNetwork(on)),
+    uid: isPlain && !mayFixOwner.some(isSet) ? await uidOf(valueOf('User'), on) : undefined,
+    pids: async () => [...(await processesOf(name, root)), Number(valueOf('MainPID'))].filter((pid) => pid > 0),
+  };
+}
+
+/** The local mode: the agent starts etcd itself. */
+async function ofProcess(draft: string | undefined, on: CheckedNode): Promise<NextStart> {
+  const { root, processDirectory: folder } = on;
+  if (folder === undefined) throw new Error('this agent does not run in local mode');
+  const file = posix.join(folder, 'etcd.json');
+  const description = decodeDescription((await root.readTextIfThere(file)) ?? draft ?? '', file);
+  const invocation = recogniseEtcd(description.command, description.env);
+  return {
+    etcd: (await describedEtcd(description, { root, folder })).etcd,
+    options: invocation.kind === 'etcd' ? readCommandLine(invocation).options : new Map(),
+    sharesNetwork: true,
+    uid: process.getuid?.(),
+    pids: () => Promise.resolve(description.process === undefined ? [] : [description.process.pid]),
+  };
+}
+
+/** False if the host's root is only a copy of a node's files. */
+async function isOnHostNetwork({ root }: CheckedNode): Promise<boolean> {
+  return root.isOwn || (await isSameFile('/proc/self/ns/net', `${await root.here('/proc/1/ns')}/net`));
+}
+
+async function uidOf(user: string, { run }: CheckedNode): Promise<number | undefined> {
+  if (/^\d*$/.test(user)) return Number(user);
+  const uid = (await run(['id', '-u', '--', user]).catch(() => '')).trim();
+  return /^\d+$/.test(uid) ? Number(uid) : undefined;
+}

@@ -1,0 +1,44 @@
+import { stat } from 'node:fs/promises';
+import { posix } from 'node:path';
+import { refusal, type Failure } from '../../../core/failure.ts';
+import type { NeedOf } from '../../../core/operation/needs.ts';
+import { shell } from '../../../core/shell.ts';
+import { isFolder } from '../../host/fs/durable.ts';
+import type { NextStart } from './next-start.ts';
+import type { CheckedNode } from './node.ts';
+
+type On = Pick<CheckedNode, 'root' | 'node'>;
+
+/** New data gets the owner of the old (copy-ownership.ts), and a missing folder that of its parent. That owner must suit an etcd that isn't root. */
+export async function checkOwnership(
+  data: NeedOf<'ownership'>['data'],
+  { etcd: { dataDir, walDir }, uid }: Pick<NextStart, 'etcd' | 'uid'>,
+  on: On,
+): Promise<Failure[]> {
+  if (uid === undefined || uid === 0) return [];
+  const checked = [
+    { directory: dataDir, from: data === 'empty' ? dataDir : posix.join(dataDir, 'member') },
+    ...(walDir === undefined ? [] : [{ directory: walDir, from: walDir }]),
+  ];
+  const found: Failure[] = [];
+  for (const { directory, from } of checked) {
+    const folder = await nearestFolder(from, on);
+    const { uid: owner, mode } = await stat(await on.root.here(folder));
+    // We don't know etcd's groups. An ACL shows in the group bits too.
+    if (owner === uid || (mode & 0o022) !== 0) continue;
+    found.push(
+      refusal({
+        reason: 'wrong-owner',
+        what: `etcd could not write to ${directory}`,
+        node: on.node,
+        why: `it runs as user ${uid}, but ${folder} belongs to user ${owner}`,
+        next: `on ${on.node}: ${shell`mkdir -p -m 700 ${directory} && chown -R ${String(uid)} ${directory}`}`,
+      }),
+    );
+  }
+  return found;
+}
+
+async function nearestFolder(path: string, on: On): Promise<string> {
+  return path === '/' || (await isFolder(await on.root.here(path))) ? path : nearestFolder(posix.dirname(path), on);
+}

@@ -1,0 +1,45 @@
+import { refusal, type Failure } from '../../../core/failure.ts';
+import { formatSize } from '../../../core/files/format-size.ts';
+import { openFile } from '../../../core/files/source.ts';
+import type { NeedOf } from '../../../core/operation/needs.ts';
+import { readSummary } from '../../../core/snapshot/file/summary.ts';
+import { otherMember } from '../../etcd/other-member.ts';
+import type { NextStart } from './next-start.ts';
+import type { CheckedNode } from './node.ts';
+import { ownStatus } from './space.ts';
+
+const answerWithinMs = 2_000;
+
+type Database = NeedOf<'quota'>['database'];
+
+/** A member whose database is larger than its quota raises NOSPACE at the first write, which blocks writes in the whole cluster. */
+export async function checkQuota(database: Database, { etcd }: NextStart, on: CheckedNode): Promise<Failure[]> {
+  const { quotaBytes, dataDir, configFile, environmentFile, source } = etcd;
+  const sizeBytes = await sizeOfDatabase(database, dataDir, on).catch(() => undefined);
+  if (sizeBytes === undefined || sizeBytes < quotaBytes) return [];
+  const enoughBytes = 2 ** Math.ceil(Math.log2(1.25 * sizeBytes));
+  return [
+    refusal({
+      reason: 'quota-too-small',
+      what: "the database is larger than this member's quota, so the cluster would refuse all writes",
+      node: on.node,
+      why: `it has ${formatSize(sizeBytes)}, and the quota is ${formatSize(quotaBytes)}`,
+      next: `on ${on.node}: set quota-backend-bytes to ${enoughBytes} in ${configFile ?? environmentFile ?? source}`,
+    }),
+  ];
+}
+
+async function sizeOfDatabase(database: Database, dataDir: string, on: CheckedNode): Promise<number | undefined> {
+  if (database === 'own') return (await ownStatus(on).catch(() => undefined))?.dbSize ?? (await onDisk(dataDir, on));
+  if ('bytes' in database) return database.bytes;
+  using client = otherMember(database.url, await on.etcd.endpoint());
+  const { dbSize, errors } = await client.status(answerWithinMs);
+  // Under NOSPACE nothing gets worse, and the member may have to come back before `defrag` can run.
+  return errors.some((error) => error.includes('NOSPACE')) ? undefined : dbSize;
+}
+
+/** Not the size of the file, which etcd grows ahead of need. */
+async function onDisk(dataDir: string, { root }: CheckedNode): Promise<number> {
+  await using source = await openFile(await root.here(`${dataDir}/member/snap/db`));
+  return (await readSummary(source)).databaseBytes;
+}

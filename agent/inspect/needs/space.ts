@@ -1,0 +1,69 @@
+/** Measures how much space a need takes on this node, and on which file system. */
+import { Failure, orFailure } from '../../../core/failure.ts';
+import type { NeedOf } from '../../../core/operation/needs.ts';
+import { defragmentationUse, type SpaceUse } from '../../../core/operation/unmet-space.ts';
+import { describeLeftover, removeLeftover } from '../../../core/protocol/defrag-leftovers.ts';
+import { readLiveBytes } from '../../../core/snapshot/file/live-bytes.ts';
+import { HeldDatabase } from '../../etcd/held-database.ts';
+import { MemberClient } from '../../etcd/member-client.ts';
+import { findDefragLeftovers } from '../../host/defrag-leftovers.ts';
+import { diskOf } from '../../host/fs/disk.ts';
+import { sizeOf } from '../../host/fs/durable.ts';
+import type { CheckedNode } from './node.ts';
+
+const answerWithinMs = 2_000;
+/** The pages that one batch of a compaction rewrites. */
+const compactionBytes = 2 * 1024 ** 2;
+
+export async function plainSpace({ folder, bytes, copyOf }: NeedOf<'space'>, on: CheckedNode): Promise<SpaceUse> {
+  const { root, stateDirectory } = on;
+  const copyBytes = copyOf === undefined ? 0 : await sizeOf(await root.here(copyOf));
+  const disk = await diskOf(folder === undefined ? stateDirectory : await root.here(folder));
+  return { folder, bytes: bytes + copyBytes, disk };
+}
+
+export async function defragmentationSpace(
+  { members, compactsFirst }: NeedOf<'space-to-defragment'>,
+  on: CheckedNode,
+): Promise<SpaceUse[]> {
+  const found = await orFailure(on.etcd.find());
+  if (found instanceof Failure || !members.includes(found.etcd.name)) return [];
+  const { dataDir } = found.etcd;
+  const disk = await databaseDisk(dataDir, on);
+  const { dbSize, dbSizeInUse } = await ownStatus(on);
+  // etcd 3.3 does not report what is in use.
+  const asItIs = defragmentationUse(dbSizeInUse || dbSize);
+  // Reading the whole database takes a while, so do it only if the answer depends on it.
+  const { bytes, explain } =
+    compactsFirst && asItIs.bytes > disk.freeBytes ? defragmentationUse(await liveBytes(on)) : asItIs;
+  const leftovers = await findDefragLeftovers(dataDir, on.root);
+  const why = [explain?.why, ...leftovers.map(describeLeftover)].join('\n');
+  const next = leftovers.map((each) => removeLeftover(each, on.node)).join('\n');
+  return [{ folder: dataDir, bytes, disk, explain: { why, next } }];
+}
+
+/** A member that is down does not compact now, and needs nothing. */
+export async function compactionSpace(on: CheckedNode): Promise<SpaceUse[]> {
+  const status = await ownStatus(on).catch(() => undefined);
+  const bytes = status === undefined ? 0 : compactionBytes - (status.dbSize - status.dbSizeInUse);
+  if (bytes <= 0) return [];
+  const { dataDir } = (await on.etcd.find()).etcd;
+  const explain = { why: 'etcd writes new pages before it frees the old ones, and exits if the disk fills up' };
+  return [{ folder: dataDir, bytes, disk: await databaseDisk(dataDir, on), explain }];
+}
+
+export async function ownStatus({ etcd }: CheckedNode) {
+  using client = new MemberClient(await etcd.endpoint());
+  return await client.status(answerWithinMs);
+}
+
+/** `member` or `snap` may be a link to another disk. */
+async function databaseDisk(dataDir: string, { root }: CheckedNode) {
+  return await diskOf(await root.here(`${dataDir}/member/snap`));
+}
+
+/** 0 if the file cannot be read: the check right before the step then has the exact figure. */
+async function liveBytes({ etcd, signal }: CheckedNode): Promise<number> {
+  await using held = await HeldDatabase.of(await etcd.endpoint(), signal);
+  return held === undefined ? 0 : await readLiveBytes(held.source(), signal);
+}

@@ -1,0 +1,21 @@
+import { posix } from 'node:path';
+import type { NodeExamination } from '../../core/protocol/inspection.ts';
+import type { EtcdProcess, FoundEtcd } from '../../core/protocol/messages.ts';
+import { lockHolder } from '../host/fs/lock-holder.ts';
+import type { HostRoot } from '../host/fs/root.ts';
+
+/** Another process that has this etcd's database open. etcd waits for it forever, and says so only in its log. */
+export async function otherLockHolder(
+  { dataDir }: Pick<FoundEtcd, 'dataDir'>,
+  { pid: own }: Pick<EtcdProcess, 'pid'>,
+  root: HostRoot,
+): Promise<NodeExamination['lockedBy']> {
+  const file = posix.join(dataDir, 'member/snap/db');
+  try {
+    const pid = await lockHolder(await root.here(file), root);
+    if (pid === undefined || pid <= 0 || own === undefined || pid === own) return undefined;
+    return { pid, command: (await root.readText(`/proc/${pid}/comm`)).trim(), file };
+  } catch {
+    return undefined;
+  }
+}

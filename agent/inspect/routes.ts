@@ -1,0 +1,42 @@
+import { Failure } from '../../core/failure.ts';
+import { examinationPath, hashPath, type KeySpaceHash } from '../../core/protocol/inspection.ts';
+import { etcdQuery } from '../../core/protocol/paths.ts';
+import { memberDamaged } from '../../core/snapshot/file/member-damaged.ts';
+import { checkMember } from '../etcd/check-member.ts';
+import { MemberClient } from '../etcd/member-client.ts';
+import { silentMember } from '../etcd/silent-member.ts';
+import { etcdMeant } from '../serve/routes.ts';
+import type { Routes } from '../serve/server.ts';
+import { examineNode, examineOtherEtcd, type Examined } from './inspect-node.ts';
+
+/** Hashing takes etcd about a second for 200 MB; whoever asks decides whether that is worth it. */
+const hashWithinMs = 10 * 60_000;
+
+/** What an agent answers to whoever looks for what is wrong. */
+export function examinationRoutes(examined: Examined): Routes {
+  const { node } = examined.operations;
+  return {
+    [examinationPath]: async ({ query }) => {
+      const wanted = query.get(etcdQuery);
+      if (wanted === null) return { json: await examineNode(examined) };
+      return { json: await examineOtherEtcd({ ...examined, etcd: etcdMeant(examined.etcd, query) }, wanted) };
+    },
+
+    [hashPath]: async ({ query, signal }) => {
+      const revision = Number(query.get('revision'));
+      if (!Number.isSafeInteger(revision) || revision < 1)
+        throw new Failure({ reason: 'unknown-request', what: `there is no revision ${revision}`, node });
+      const own = await etcdMeant(examined.etcd, query).endpoint();
+      // To hash its data etcd reads every page, and it crashes on a bad one. If it is silent, the call below says so.
+      const verdict = await checkMember(own, node, signal).catch(() => undefined);
+      signal.throwIfAborted();
+      if (verdict !== undefined && 'damage' in verdict) throw memberDamaged(node, verdict.damage);
+      using client = new MemberClient(own);
+      const { hash, compactRevision } = await client.hashKv(revision, hashWithinMs).catch((thrown: unknown) => {
+        throw silentMember(thrown, node);
+      });
+      const json: KeySpaceHash = { revision, hash, compactRevision };
+      return { json };
+    },
+  };
+}

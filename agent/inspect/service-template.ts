@@ -1,0 +1,115 @@
+import { stat } from 'node:fs/promises';
+import { posix } from 'node:path';
+import { refusal } from '../../core/failure.ts';
+import type { FileToArchive } from '../../core/files/archive/write-tar.ts';
+import type { TemplateRequest } from '../../core/operation/member-site.ts';
+import type { HostNode, HostRoot } from '../host/fs/root.ts';
+import type { HostCommand } from '../host/host-commands.ts';
+import type { EtcdOnHost } from '../host/host.ts';
+import { flagsFor, hostsExchanged } from '../host/options/configuration-for.ts';
+import { readEtcdUnit } from '../host/systemd/etcd-unit.ts';
+import { serviceFileFor, type ServiceFile } from '../host/systemd/service-for.ts';
+import { findUnit, readService } from '../host/systemd/service.ts';
+import { holdOf } from '../host/systemd/systemd-control.ts';
+
+/** etcd's own programs have 20 to 30 MB. */
+const mostProgramBytes = 128 * 1024 * 1024;
+const programs = ['etcd', 'etcdctl', 'etcdutl'];
+
+/**
+ * Programs, unit, drop-ins, configuration and certificates of an etcd that is a service here, for a machine that has nothing of the kind. What the
+ * files cannot say comes first: `accounts`, `folders` and `contexts`, a line each, and the `unit`.
+ * @throws {Failure} `host-not-supported` where it is no plain service.
+ */
+export async function serviceFor(
+  wanted: TemplateRequest,
+  { find, run, root, node }: HostNode & { readonly find: () => Promise<EtcdOnHost>; readonly run: HostCommand },
+): Promise<AsyncGenerator<FileToArchive, void, undefined>> {
+  const { etcd, tls } = await find();
+  const name = posix.basename(etcd.source);
+  const file = etcd.host === 'systemd' ? await findUnit(root, name) : undefined;
+  const [unit, service] =
+    file === undefined
+      ? [undefined, undefined]
+      : await Promise.all([readEtcdUnit({ root, node, file, name }), readService(file, { root, node, name })]);
+  if (unit === undefined || service === undefined || etcd.program === undefined)
+    throw refusal({
+      reason: 'host-not-supported',
+      what: 'etcd is not a plain systemd service here, so its files cannot be copied to another node',
+      node,
+      next: 'kubectl etcd status -o wide shows how each node runs etcd',
+    });
+  const flags = flagsFor(unit.options, wanted, etcd.source);
+  const exchanged = { flags, hosts: hostsExchanged(unit.options, flags) };
+  const texts: ServiceFile[] = service.files.map(({ path, text, isEnvironment }) => ({
+    ...{ path, text },
+    kind: isEnvironment ? 'environment' : 'unit',
+  }));
+  if (etcd.configFile !== undefined)
+    texts.push({ path: etcd.configFile, text: await root.readYaml(etcd.configFile), kind: 'config-file' });
+  const changed = new Map(texts.map((each) => [each.path, serviceFileFor(each, exchanged)]));
+  const folder = posix.dirname(etcd.program);
+  const copied = [
+    ...programs.map((program) => posix.join(folder, program)),
+    ...[tls?.certFile, tls?.keyFile, tls?.trustedCaFile, tls?.peer?.certFile, tls?.peer?.keyFile],
+    tls?.peer?.trustedCaFile,
+  ].filter((path) => path !== undefined);
+  const places = [etcd.dataDir, etcd.walDir, ...[...changed.keys(), ...copied].map((path) => posix.dirname(path))];
+  const folders = await Promise.all(
+    [...new Set(places)].flatMap((path) => (path === undefined ? [] : [line(path, root)])),
+  );
+  const owners = await Promise.all([etcd.dataDir, ...copied].map((path) => factsOf(path, root).catch(() => undefined)));
+  const accounts = await accountsOf(new Set(owners.map((facts) => String(facts?.uid ?? 0))), root);
+  const contexts = await contextsOf([...places, ...changed.keys(), ...copied], { root, run });
+  const said = (path: string, text: string) => ({ path, mode: 0o600, bytes: Buffer.from(text) });
+  return (async function* all() {
+    yield said('accounts', accounts);
+    yield said('folders', folders.sort().join(''));
+    yield said('contexts', contexts);
+    yield said('unit', `${name}\n`);
+    // It is enabled at once, and must not start at a boot before it is a member.
+    const hold = holdOf(name);
+    yield { path: `root${hold.path}`, mode: 0o644, bytes: Buffer.from(hold.text) };
+    for (const [path, text] of changed) yield { ...(await factsOf(path, root)), bytes: Buffer.from(text) };
+    for (const path of new Set(copied)) {
+      const facts = await factsOf(path, root).catch(() => undefined);
+      if (facts !== undefined) yield { ...facts, bytes: await root.readFile(path, mostProgramBytes) };
+    }
+  })();
+}
+
+async function factsOf(path: string, root: HostRoot): Promise<Omit<FileToArchive, 'bytes'>> {
+  const { mode, uid, gid } = await stat(await root.here(path));
+  return { path: `root${path}`, mode: mode & 0o7777, uid, gid };
+}
+
+/** `700 998 998 /var/lib/etcd` */
+async function line(path: string, root: HostRoot): Promise<string> {
+  const { mode, uid, gid } = await stat(await root.here(path));
+  return `${(mode & 0o7777).toString(8)} ${uid} ${gid} ${path}\n`;
+}
+
+/** `system_u:object_r:etcd_var_lib_t:s0 /var/lib/etcd`; nothing without SELinux. */
+async function contextsOf(
+  paths: readonly (string | undefined)[],
+  { root, run }: { readonly root: HostRoot; readonly run: HostCommand },
+): Promise<string> {
+  if ((await root.readTextIfThere('/sys/fs/selinux/enforce')) === undefined) return '';
+  const known = paths.filter((path) => path !== undefined);
+  // Not all of them need be there.
+  return await run(['/bin/sh', '-c', 'stat -L -c "%C %n" "$@" 2> /dev/null || :', 'stat', ...known]);
+}
+
+/** `etcd 998 etcd 998`: whom these files belong to. */
+async function accountsOf(uids: ReadonlySet<string>, root: HostRoot): Promise<string> {
+  const [users, groups] = await Promise.all(
+    ['/etc/passwd', '/etc/group'].map(async (file) =>
+      ((await root.readTextIfThere(file)) ?? '').split('\n').map((each) => each.split(':')),
+    ),
+  );
+  const nameOf = new Map((groups ?? []).map(([name = '', , gid = '']) => [gid, name]));
+  return (users ?? [])
+    .filter(([, , uid = '0']) => uid !== '0' && uids.has(uid))
+    .map(([name, , uid, gid = '']) => `${name} ${uid} ${nameOf.get(gid) ?? name} ${gid}\n`)
+    .join('');
+}

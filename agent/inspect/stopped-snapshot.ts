@@ -1,0 +1,185 @@
+import { rm, rmdir } from 'node:fs/promises';
+import { join, posix } from 'node:path';
+import { setTimeout as sleep } from 'node:timers/promises';
+import { Failure } from '../../core/failure.ts';
+import { requireRoom } from '../../core/files/room.ts';
+import type { NodeSurvey } from '../../core/operation/messages.ts';
+import { failureFrom } from '../../core/protocol/failure-record.ts';
+import { readHeld, type MemberFiles } from '../etcd/member-files.ts';
+import { readUnchanged } from '../etcd/read-unchanged.ts';
+import { openSnapshot, type OpenSnapshot } from '../etcd/snapshot.ts';
+import { copyMember, filesOfCopy, filesOfMember, type CopyPlaces } from '../etcd/tools/copy-member.ts';
+import { findEtcd } from '../etcd/tools/find-etcd.ts';
+import { endLoneMember, withLoneMember } from '../etcd/tools/lone-member.ts';
+import { raiseCommit } from '../etcd/tools/raise-commit.ts';
+import { isThere, makeFolders } from '../host/fs/durable.ts';
+import { lockHolder } from '../host/fs/lock-holder.ts';
+import type { HostNode } from '../host/fs/root.ts';
+
+export interface StoppedSnapshotParts extends HostNode {
+  readonly stateDirectory: string;
+  readonly survey: () => Promise<NodeSurvey>;
+}
+
+/** What etcd writes beside the database while it starts. */
+const besideDataBytes = 256 * 1024 ** 2;
+
+/** An etcd that has lost its quorum just now ends what it was writing, and counts as quiet some seconds later. */
+const quietWithinMs = 15_000;
+
+/**
+ * Snapshots of a member that is stopped, or has no quorum. Its database lacks what is only in its write-ahead log, so a private etcd applies the log
+ * to a copy. The copy is deleted afterwards, also after a crash.
+ */
+export class StoppedSnapshots {
+  readonly #parts: StoppedSnapshotParts;
+  #isBusy = false;
+
+  constructor(parts: StoppedSnapshotParts) {
+    this.#parts = parts;
+  }
+
+  /** Takes the snapshot. @param signal aborted when the caller is gone. @throws {Failure} `data-in-use`, `no-room`, `snapshot-busy`, `lone-member-failed`. */
+  async open(signal: AbortSignal): Promise<OpenSnapshot> {
+    const { node } = this.#parts;
+    if (this.#isBusy)
+      throw new Failure({
+        reason: 'snapshot-busy',
+        what: 'another snapshot of the stopped member is in progress',
+        node,
+        next: 'run the command again in a moment',
+      });
+    this.#isBusy = true;
+    const opened = Promise.withResolvers<OpenSnapshot>();
+    const read = Promise.withResolvers<undefined>();
+    if (signal.aborted) read.resolve(undefined);
+    else signal.addEventListener('abort', () => read.resolve(undefined), { once: true });
+    this.#take(signal, async (snapshot) => {
+      opened.resolve(snapshot);
+      await read.promise;
+    })
+      .catch(opened.reject)
+      .finally(() => (this.#isBusy = false));
+    const { source, bytes, end } = await opened.promise;
+    return { source, bytes: untilEnd(bytes, () => read.resolve(undefined)), end };
+  }
+
+  /** What an agent that was killed in the middle has left. */
+  async sweep(): Promise<void> {
+    const { root, survey } = this.#parts;
+    const { places } = await survey();
+    if (places === undefined || this.#isBusy) return;
+    await this.#drop(await root.here(copyFolder(places)));
+  }
+
+  async #drop(beside: string): Promise<void> {
+    const { root, stateDirectory } = this.#parts;
+    if (!(await isThere(beside))) return;
+    await endLoneMember(join(beside, 'data'), root);
+    for (const path of [beside, socketsIn(stateDirectory)]) await rm(path, { recursive: true, force: true });
+    // The folder around it goes unless something is kept in it.
+    await rmdir(posix.dirname(beside)).catch(() => undefined);
+  }
+
+  async #take(signal: AbortSignal, use: (snapshot: OpenSnapshot) => Promise<void>): Promise<void> {
+    const { node, root, stateDirectory, survey } = this.#parts;
+    const { etcd, etcdVersion: version, places, member } = stoppedMember(await survey());
+    const from = await filesOfMember(places, root);
+    const beside = await root.here(copyFolder(places));
+    const walDir = places.walDir === undefined ? undefined : join(beside, 'wal');
+    const copy: CopyPlaces = { dataDir: join(beside, 'data'), walDir };
+    const folder = socketsIn(stateDirectory);
+    const etcdFolder = etcd.program === undefined ? undefined : posix.dirname(etcd.program);
+    const program = await findEtcd({ version, stateDirectory, root, etcdFolder });
+    await this.#drop(beside);
+    try {
+      await copyWhole(from, copy, { node, root, signal });
+      const { wal } = await readHeld(filesOfCopy(copy));
+      // As recover does it: the commit index on a disk lags behind what was acknowledged.
+      await raiseCommit(filesOfCopy(copy).wal, wal, wal.last.index);
+      await makeFolders(folder);
+      const next = `the data itself is unchanged: kubectl etcd logs ${node}; save a snapshot from another member`;
+      await withLoneMember({ data: 'copy', program, ...copy, ...member, folder, next, signal }, async (_, endpoint) => {
+        await use(await openSnapshot(endpoint, node, signal));
+      });
+    } finally {
+      await this.#drop(beside);
+    }
+  }
+}
+
+/** On the file system of the data: a copy may share its blocks. */
+function copyFolder({ besideData }: Pick<NonNullable<NodeSurvey['places']>, 'besideData'>): string {
+  return posix.join(besideData, 'snapshot-of-stopped');
+}
+
+/** Short: the path of a socket has a limit of about a hundred letters. */
+function socketsIn(stateDirectory: string): string {
+  return join(stateDirectory, 'snapshot-of-stopped');
+}
+
+/** @throws {Failure} where there is nothing that could be started. */
+function stoppedMember(survey: NodeSurvey) {
+  const { node, etcd, noEtcd, etcdVersion, raft, noRaft, places, members = [] } = survey;
+  for (const record of [noEtcd, noRaft]) if (record !== undefined) throw failureFrom(record, node);
+  if (etcd === undefined || raft === undefined || places === undefined || etcdVersion === undefined)
+    throw new Failure({
+      reason: 'etcd-version-unknown',
+      what: 'cannot tell which etcd version runs here',
+      node,
+      why: 'it does not answer, and has not since the agent was installed here',
+      next: `kubectl etcd logs ${node}`,
+    });
+  requireRoom(
+    places,
+    { bytes: places.usedBytes + besideDataBytes },
+    (why) =>
+      new Failure({
+        reason: 'no-room',
+        what: `not enough space to copy the data on the file system of ${places.dataDir}`,
+        node,
+        why,
+        next: 'kubectl etcd kept list shows what earlier operations keep',
+      }),
+  );
+  const listed = members.find(({ id }) => id === raft.memberId)?.peerUrls ?? [];
+  return {
+    ...{ etcd, etcdVersion, places },
+    member: {
+      name: etcd.name,
+      peerUrls: listed.length > 0 ? listed : etcd.peerUrls,
+      clientUrls: etcd.advertisedClientUrls.length > 0 ? etcd.advertisedClientUrls : [etcd.clientUrl],
+    },
+  };
+}
+
+/** A kubelet may start it at any moment, and an etcd that crashes at once has written all the same: a copy counts where nothing has changed meanwhile. */
+async function copyWhole(
+  from: MemberFiles,
+  copy: CopyPlaces,
+  { node, root, signal }: HostNode & { readonly signal: AbortSignal },
+): Promise<void> {
+  for (const endMs = performance.now() + quietWithinMs; ;) {
+    const pid = await lockHolder(join(from.member, 'snap/db'), root);
+    const isOpen = pid !== undefined;
+    const copied = await readUnchanged(join(from.member, 'snap'), { isOpen }, () => copyMember(from, copy));
+    if (copied !== undefined) return;
+    if (performance.now() >= endMs)
+      throw new Failure({
+        reason: 'data-in-use',
+        what: "cannot copy the member's data: a process is writing to it, or did so a moment ago",
+        node,
+        why: pid === undefined ? undefined : `process ${pid} has locked its database`,
+        next: `run the command again in a few seconds; kubectl etcd logs ${node}`,
+      });
+    await sleep(500, undefined, { signal });
+  }
+}
+
+async function* untilEnd(bytes: AsyncIterable<Buffer>, ended: () => void): AsyncGenerator<Buffer, void, undefined> {
+  try {
+    yield* bytes;
+  } finally {
+    ended();
+  }
+}

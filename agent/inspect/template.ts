@@ -1,0 +1,48 @@
+import { posix } from 'node:path';
+import { Failure, refusal } from '../../core/failure.ts';
+import { yamlLimitBytes } from '../../core/files/bounded-yaml.ts';
+import type { ConfigurationDraft, MemberTemplate, TemplateRequest } from '../../core/operation/member-site.ts';
+import { failureToRecord } from '../../core/protocol/failure-record.ts';
+import type { HostNode } from '../host/fs/root.ts';
+import type { EtcdOnHost } from '../host/host.ts';
+import { descriptionFor, manifestFor } from '../host/options/configuration-for.ts';
+import { readManifests } from '../host/static-pod/manifest-directory.ts';
+import { certificatesFor } from './inspected-node.ts';
+
+interface TemplateParts extends HostNode {
+  readonly find: () => Promise<EtcdOnHost>;
+}
+
+/** How etcd would be run on another node: as it is on this one, with name, addresses and initial cluster exchanged. */
+export async function templateFor(
+  wanted: TemplateRequest,
+  { find, root, node }: TemplateParts,
+): Promise<MemberTemplate> {
+  const found = await find();
+  const certificates = await certificatesFor(found, await readManifests(root), { root, node });
+  try {
+    return { draft: await draftFor(wanted, found, { root, node }), certificates };
+  } catch (thrown) {
+    if (!(thrown instanceof Failure)) throw thrown;
+    // The other node may have its own.
+    return { noDraft: failureToRecord(thrown, node), certificates };
+  }
+}
+
+async function draftFor(
+  wanted: TemplateRequest,
+  { etcd: { host, source } }: EtcdOnHost,
+  { root, node }: Pick<TemplateParts, 'root' | 'node'>,
+): Promise<ConfigurationDraft> {
+  if (host !== 'static-pod' && host !== 'process')
+    throw refusal({
+      reason: 'host-not-supported',
+      what: 'etcd is a service here, whose configuration cannot be copied to another node',
+      node,
+      next: `on the other node, without starting it: create ${source} and its environment file, with that node's name and addresses; then try again`,
+    });
+  const text = await root.readYaml(source, yamlLimitBytes);
+  const draft =
+    host === 'static-pod' ? manifestFor(text, wanted, source) : descriptionFor(text, wanted, posix.dirname(source));
+  return { host, fileName: posix.basename(source), text: draft };
+}

@@ -1,0 +1,104 @@
+import { posix } from 'node:path';
+import type { Workload } from '../../core/operation/workload.ts';
+import type { FoundEtcd } from '../../core/protocol/messages.ts';
+import { apiServerUnit, findApiServer } from '../host/api-server/api-server.ts';
+import type { HostNode } from '../host/fs/root.ts';
+import type { Manifests } from '../host/static-pod/manifest-directory.ts';
+import { containerRunning, type PodContainer } from '../host/static-pod/static-manifest.ts';
+import { etcdManifests } from '../host/static-pod/static-pod.ts';
+import { findUnit } from '../host/systemd/service.ts';
+import { systemdEtcds } from '../host/systemd/systemd.ts';
+
+const controlPlane = ['kube-apiserver', 'kube-controller-manager', 'kube-scheduler'];
+/** Beside what it belongs to, so that a rename leads there. */
+export const asideName = 'kubectl-etcd';
+
+/** etcd first, then what there is of the control plane: static pods, else units of systemd. */
+export async function workloadsOf(
+  etcd: FoundEtcd,
+  manifests: Manifests | undefined,
+  { root, node }: HostNode,
+): Promise<Workload[]> {
+  if (etcd.host === 'process') return [{ by: 'process', component: 'etcd' }];
+  return [...etcdWorkloads(etcd, manifests, node), ...(await controlPlaneOf(manifests, { root, node }))];
+}
+
+/** None where another program starts it, or a container runtime: what these do is not ours to take up. */
+function etcdWorkloads(etcd: FoundEtcd, manifests: Manifests | undefined, node: string): Workload[] {
+  if (etcd.host === 'embedded-process' || !(etcd.host === 'static-pod' || etcd.source.endsWith('.service'))) return [];
+  if (etcd.host !== 'static-pod' || manifests === undefined) return [etcdUnit(etcd)];
+  const others = (etcd.others ?? []).map(({ source }) => source);
+  return etcdPods(manifests, node)
+    .filter((each) => each.by !== 'static-pod' || !others.includes(each.file))
+    .map((each) => ({ ...each, ...configuredBy(etcd.configFile, true) }));
+}
+
+/** Finds etcd and the control plane in manifests and units, even if etcd itself cannot be read. @param others etcds to ignore, by their source. */
+export async function workloadsOn(
+  manifests: Manifests | undefined,
+  { others, ...on }: HostNode & { readonly others: readonly string[] },
+): Promise<Workload[]> {
+  const all = manifests === undefined ? [] : etcdPods(manifests, on.node);
+  const pods = all.filter((each) => each.by !== 'static-pod' || !others.includes(each.file));
+  const units = pods.length > 0 ? [] : await systemdEtcds(on);
+  const own = units
+    .filter(({ source, isIdle }) => !others.includes(source) && (isIdle !== true || units.length === 1))
+    .map(({ source }): Workload => ({ by: 'systemd', component: 'etcd', unit: posix.basename(source) }));
+  return [...pods, ...own, ...(await controlPlaneOf(manifests, on))];
+}
+
+function etcdUnit({ source, environmentFile, configFile }: FoundEtcd): Workload {
+  const configured = configFile === undefined ? configuredBy(environmentFile) : configuredBy(configFile, true);
+  return { by: 'systemd', component: 'etcd', unit: posix.basename(source), ...configured };
+}
+
+/** @param isConfigFile etcd's own, in place of flags and variables. */
+function configuredBy(file: string | undefined, isConfigFile = false) {
+  if (file === undefined) return {};
+  const aside = posix.join(posix.dirname(file), asideName, posix.basename(file));
+  return { configuration: { file, aside, ...(isConfigFile ? { isConfigFile } : {}) } };
+}
+
+function etcdPods(manifests: Manifests, node: string): Workload[] {
+  return etcdManifests(manifests, node).map(({ file, container }) => podWorkload('etcd', file, container, node));
+}
+
+/** Whether they are run by one and the same manifest, wherever that is aside. */
+export function isSamePod(one: Workload, other: Workload): boolean {
+  return one.by === 'static-pod' && other.by === 'static-pod' && one.file === other.file;
+}
+
+function podWorkload(
+  component: string,
+  file: string,
+  { namespace, podName, name }: PodContainer,
+  node: string,
+): Workload {
+  return {
+    by: 'static-pod',
+    component,
+    file,
+    // Beside the kubelet's folder, not in it.
+    aside: posix.join(posix.dirname(posix.dirname(file)), asideName, posix.basename(file)),
+    namespace,
+    pod: `${podName}-${node}`,
+    container: name,
+  };
+}
+
+export async function controlPlaneOf(manifests: Manifests | undefined, { root, node }: HostNode): Promise<Workload[]> {
+  const others = await Promise.all(
+    controlPlane.map(async (component): Promise<Workload[]> => {
+      const pods = (manifests?.pods ?? []).flatMap(({ file, pod: manifest }) => {
+        const container = containerRunning(manifest, component, node);
+        return container === undefined ? [] : [podWorkload(component, file, container, node)];
+      });
+      if (pods.length > 0) return pods;
+      const unit = `${component}.service`;
+      if ((await findUnit(root, unit)) === undefined) return [];
+      const file = unit === apiServerUnit ? (await findApiServer(undefined, { root, node }))?.source : undefined;
+      return [{ by: 'systemd', component, unit, ...configuredBy(file) }];
+    }),
+  );
+  return others.flat();
+}

@@ -1,0 +1,189 @@
+import { mkdir, readdir, readFile, readlink, realpath, rm, stat, writeFile } from 'node:fs/promises';
+import { dirname, join } from 'node:path';
+import { setTimeout as sleep } from 'node:timers/promises';
+import { Failure, messageOf } from '../../core/failure.ts';
+import { shell } from '../../core/shell.ts';
+import { programVersion } from '../../core/version.ts';
+import type { Configuration } from '../configuration.ts';
+import { isThere } from '../host/fs/durable.ts';
+import { listens } from '../host/runtime/socket.ts';
+import { nodeName } from './node-name.ts';
+import { installedFile, unitName } from './places.ts';
+import { isInPlace, leaveProgram, linkCommand, type ProgramSource } from './program.ts';
+import { chooseResidence, type Residence } from './residence.ts';
+import { takeOver, whyNotTakenOver } from './take-over.ts';
+
+const answersWithinMs = 30_000;
+const lookEveryMs = 5_000;
+/** After so many looks without an answer the agent is started anew. */
+const silentLooks = 3;
+/** So long an agent that was removed is let rest: whoever removed it is about to delete this keeper as well. */
+const leavingMs = 60_000;
+
+const lingerMs = 25_000;
+
+/** As the image has it (Dockerfile); where the program was brought to the node, this folder is a link to it. */
+const own: ProgramSource = {
+  folder: '/usr/local/lib/kubectl-etcd',
+  node: '/usr/local/bin/node',
+  libraryFolders: ['/lib64', '/lib', '/usr/lib'].flatMap((folder) => [
+    folder,
+    ...['x86_64-linux-gnu', 'aarch64-linux-gnu'].map((architecture) => join(folder, architecture)),
+  ]),
+};
+
+/** Runs in the DaemonSet's pod: installs this version of the agent on the node, and keeps it running until SIGTERM. @returns the exit code. */
+export async function keep(configuration: Configuration, serveHere: (why: string) => Promise<number>): Promise<number> {
+  const { node, socketPath } = configuration;
+  const told = new AbortController();
+  for (const signal of ['SIGTERM', 'SIGINT'] as const) process.once(signal, () => told.abort());
+  await rm(leavingMark(socketPath), { force: true });
+  let residence: Residence;
+  let stays: string | undefined;
+  try {
+    residence = await chooseResidence(configuration);
+    stays = await bring(configuration, residence, !(await listens(socketPath)));
+    await waitForAgent(socketPath);
+  } catch (thrown) {
+    const why = thrown instanceof Failure ? [thrown.what, thrown.why].filter(Boolean).join(': ') : messageOf(thrown);
+    say(`the agent cannot run on ${node} itself: ${why}; it runs in this pod`);
+    return await serveHere(why);
+  }
+  say(
+    stays === undefined
+      ? `${programVersion} is installed on ${node} (${residence.kind}) and answers on ${socketPath}`
+      : `the agent on ${node} answers, and is not changed: ${stays}`,
+  );
+  await watch(configuration, { residence, stays }, told.signal);
+  await bridgesDone();
+  await rm(leavingMark(socketPath), { force: true });
+  return 0;
+}
+
+/** Installs the agent on this node by hand, for machines that no DaemonSet reaches. @returns the exit code. */
+export async function installByHand(configuration: Configuration): Promise<number> {
+  const { hostRoot, stateDirectory, socketPath, variables } = configuration;
+  const node = variables['NODE_NAME'] ?? (await nodeName(hostRoot));
+  try {
+    const stays = await whyNotTakenOver({ ...configuration, installedAt: undefined });
+    if (stays !== undefined && (await listens(socketPath))) {
+      process.stdout.write(`The agent on ${node} answers, and is not changed: ${stays}\n`);
+      return 0;
+    }
+    const folder = dirname(await realpath(process.argv[1] ?? ''));
+    const isOther =
+      !(await isInPlace(folder, stateDirectory)) || (await leaveProgram({ ...own, folder }, stateDirectory)).changed;
+    const residence = await chooseResidence({ ...configuration, variables: { ...variables, NODE_NAME: node } });
+    const noLink = await linkCommand(hostRoot, stateDirectory);
+    if (noLink !== undefined) process.stderr.write(`warning: ${noLink}\n`);
+    // A DaemonSet that a restore brings back finds that somebody lives here, and lets an operation end first.
+    if (!(await isThere(join(stateDirectory, installedFile))))
+      await takeOver({ ...configuration, installedAt: undefined });
+    await residence.settle(isOther || !(await listens(socketPath)));
+    await waitForAgent(socketPath);
+  } catch (thrown) {
+    if (!(thrown instanceof Failure)) throw thrown;
+    process.stderr.write(`error: ${thrown.message}\n${thrown.next === undefined ? '' : `  next  ${thrown.next}\n`}`);
+    return thrown.exit;
+  }
+  process.stdout.write(`The agent ${programVersion} is installed on ${node}, and answers.\n`);
+  return 0;
+}
+
+/** Tells the keeper that silence is meant. */
+export async function markLeaving(socketPath: string): Promise<void> {
+  await mkdir(dirname(socketPath), { recursive: true, mode: 0o700 });
+  await writeFile(leavingMark(socketPath), '');
+}
+
+/** Installs this keeper's version, and restarts the agent if it is `silent` or was another version. @returns why the present agent was left alone. */
+async function bring(configuration: Configuration, residence: Residence, silent: boolean): Promise<string | undefined> {
+  const { hostRoot, stateDirectory } = configuration;
+  const stays = await whyNotTakenOver(configuration);
+  if (stays !== undefined) {
+    if (silent) await residence.restart();
+    return stays;
+  }
+  const { changed } = await leaveProgram(own, stateDirectory);
+  const noLink = await linkCommand(hostRoot, stateDirectory);
+  if (noLink !== undefined) say(noLink);
+  await takeOver(configuration);
+  await residence.settle(changed || silent);
+  return undefined;
+}
+
+async function watch(
+  configuration: Configuration,
+  { residence, stays }: { readonly residence: Residence; stays: string | undefined },
+  told: AbortSignal,
+): Promise<void> {
+  const { socketPath } = configuration;
+  for (let silentFor = 0; ;) {
+    await sleep(lookEveryMs, undefined, { signal: told }).catch(() => undefined);
+    if (told.aborted) return;
+    silentFor = (await listens(socketPath)) ? 0 : silentFor + 1;
+    // The operation for which the agent was left as it is may have ended.
+    const mayFollow = stays !== undefined && (await whyNotTakenOver(configuration)) === undefined;
+    // Looked for last: whoever takes the agent away says so first, and what is missing then is missing for that.
+    if (await isLeaving(socketPath)) silentFor = 0;
+    // Somebody has deleted what was brought here. In a new container it is waited for again.
+    else if ((await stat(own.folder).catch(() => undefined)) === undefined) return;
+    else if (silentFor >= silentLooks || mayFollow) {
+      const silent = silentFor >= silentLooks;
+      if (silent) say('the agent does not answer; restarting it');
+      try {
+        stays = await bring(configuration, residence, silent);
+      } catch (thrown) {
+        // systemd itself may be what does not answer. The next look is in a few seconds.
+        say(messageOf(thrown));
+      }
+      silentFor = 0;
+    }
+  }
+}
+
+/** Streams through this container get time to end; the kubelet waits 30 s. */
+async function bridgesDone(): Promise<void> {
+  const endMs = performance.now() + lingerMs;
+  while ((await countBridges()) > 0 && performance.now() < endMs) await sleep(200);
+}
+
+/** An exec's process sees the same mounts as its container, and no other does. */
+async function countBridges(): Promise<number> {
+  const own = await readlink('/proc/self/ns/mnt');
+  const looks = (await readdir('/proc'))
+    .filter((name) => /^\d+$/.test(name))
+    .map(async (pid) => {
+      const argv = (await readFile(`/proc/${pid}/cmdline`, 'utf8')).split('\0');
+      return argv.at(-2) === 'bridge' && (await readlink(`/proc/${pid}/ns/mnt`)) === own;
+    });
+  // Processes come and go while we look.
+  return (await Promise.allSettled(looks)).filter((look) => look.status === 'fulfilled' && look.value).length;
+}
+
+async function waitForAgent(socketPath: string): Promise<void> {
+  const endMs = performance.now() + answersWithinMs;
+  while (!(await listens(socketPath))) {
+    if (performance.now() > endMs)
+      throw new Failure({
+        reason: 'resident-silent',
+        what: `it did not answer within ${answersWithinMs / 1000} s after it started`,
+        next: `on the node: ${shell`journalctl -u ${unitName}`}`,
+      });
+    await sleep(200);
+  }
+}
+
+async function isLeaving(socketPath: string): Promise<boolean> {
+  const mark = await stat(leavingMark(socketPath)).catch(() => undefined);
+  return mark !== undefined && Date.now() - mark.mtimeMs < leavingMs;
+}
+
+/** Beside the socket, which agent and keeper share and a reboot clears. */
+function leavingMark(socketPath: string): string {
+  return join(dirname(socketPath), 'leaving');
+}
+
+function say(line: string): void {
+  process.stdout.write(`kubectl-etcd-agent keeper: ${line}\n`);
+}

@@ -1,0 +1,134 @@
+import { createHash } from 'node:crypto';
+import {
+  copyFile,
+  cp,
+  lstat,
+  mkdir,
+  readdir,
+  readFile,
+  readlink,
+  realpath,
+  rename,
+  rm,
+  symlink,
+} from 'node:fs/promises';
+import { basename, dirname, join } from 'node:path';
+import { messageOf } from '../../core/failure.ts';
+import { programFiles } from '../../core/files/program-files.ts';
+import { programVersion } from '../../core/version.ts';
+import { isThere, syncPath, syncTree } from '../host/fs/durable.ts';
+import { commandLink, currentLink, programFolder } from './places.ts';
+
+/** The files of the program as the image has them. */
+export interface ProgramSource {
+  /** The folder with the bundles and their launchers. */
+  readonly folder: string;
+  readonly node: string;
+  /** Where the image keeps shared libraries; those that are not there are passed over. */
+  readonly libraryFolders: readonly string[];
+}
+
+/** How the folder of a program begins that is still on its way here; whoever brings it clears up after itself. */
+const arriving = '.arriving.';
+
+/**
+ * Copies the program to the node's disk, with its Node.js, and makes it `current` with a rename. Keeps the version before. @returns its folder, and
+ * whether it has `changed`.
+ */
+export async function leaveProgram(
+  source: ProgramSource,
+  stateDirectory: string,
+): Promise<{ readonly folder: string; readonly changed: boolean }> {
+  const programs = join(stateDirectory, programFolder);
+  await mkdir(programs, { recursive: true, mode: 0o755 });
+  const brought = await nameIn(programs, source.folder);
+  const name = brought ?? `${programVersion}-${await digestOf(source)}`;
+  const folder = join(programs, name);
+  // Whoever has brought it has written it; that a power cut leaves it whole is seen to here.
+  if (brought !== undefined) await syncTree(folder);
+  else if (!(await isThere(folder))) {
+    const part = join(programs, `.${name}.part`);
+    await rm(part, { recursive: true, force: true });
+    await write(source, part);
+    await syncTree(part);
+    await rename(part, folder);
+  }
+  const current = join(programs, currentLink);
+  const before = await readlink(current).catch(() => undefined);
+  const changed = before !== name;
+  if (changed) {
+    const next = join(programs, `.${currentLink}.part`);
+    await rm(next, { force: true });
+    await symlink(name, next);
+    await rename(next, current);
+    await syncPath(programs);
+  }
+  for (const other of await readdir(programs))
+    if (![name, before, currentLink].includes(other) && !other.startsWith(arriving))
+      await rm(join(programs, other), { recursive: true, force: true });
+  return { folder, changed };
+}
+
+/** Whether the program in `folder` was brought here under a name of its own. */
+export async function isInPlace(folder: string, stateDirectory: string): Promise<boolean> {
+  const programs = join(stateDirectory, programFolder);
+  return (await isThere(programs)) && (await nameIn(programs, folder)) !== undefined;
+}
+
+/** The name of a program that lies in its place; undefined where it is elsewhere, as in an image, or by hand under the name of the link itself. */
+async function nameIn(programs: string, folder: string): Promise<string | undefined> {
+  const [parent, real] = await Promise.all([realpath(programs), realpath(folder)]);
+  const name = basename(real);
+  return dirname(real) === parent && name !== currentLink ? name : undefined;
+}
+
+/**
+ * Links the command into root's PATH, unless another program has its name. @returns why that failed, for example on a read-only /usr: the agent works
+ * without it.
+ */
+export async function linkCommand(hostRoot: string, stateDirectory: string): Promise<string | undefined> {
+  const link = join(hostRoot, commandLink);
+  const target = join(stateDirectory, programFolder, currentLink, 'kubectl-etcd');
+  try {
+    const there = await lstat(link).catch(() => undefined);
+    if (there !== undefined && !(await isOurLink(link, stateDirectory))) return undefined;
+    await mkdir(join(link, '..'), { recursive: true });
+    await rm(link, { force: true });
+    await symlink(target, link);
+    return undefined;
+  } catch (thrown) {
+    return `cannot create ${commandLink}: ${messageOf(thrown)}; the command is ${target}`;
+  }
+}
+
+/** Whether the command's link leads into the state directory, and is thus ours to replace or to take away. */
+export async function isOurLink(link: string, stateDirectory: string): Promise<boolean> {
+  const target = await readlink(link).catch(() => undefined);
+  return target?.startsWith(`${stateDirectory}/`) === true;
+}
+
+async function write(source: ProgramSource, into: string): Promise<void> {
+  await mkdir(join(into, 'lib'), { recursive: true, mode: 0o755 });
+  for (const name of await programFiles(source.folder)) {
+    await mkdir(dirname(join(into, name)), { recursive: true, mode: 0o755 });
+    await copyFile(join(source.folder, name), join(into, name));
+  }
+  await copyFile(source.node, join(into, 'node'));
+  for (const library of await librariesOf(source))
+    await cp(library, join(into, 'lib', basename(library)), { dereference: true });
+}
+
+async function librariesOf({ libraryFolders }: ProgramSource): Promise<string[]> {
+  const found = new Map<string, string>();
+  for (const folder of libraryFolders)
+    for (const name of (await readdir(folder).catch(() => [])).sort())
+      if (/\.so(?:\.|$)/.test(name) && !found.has(name)) found.set(name, join(folder, name));
+  return [...found.values()];
+}
+
+/** Of the programs and of the version of Node: builds of one version differ while it is being written. */
+async function digestOf({ folder }: ProgramSource): Promise<string> {
+  const hash = createHash('sha256').update(`${process.version} ${process.arch}`);
+  for (const name of await programFiles(folder)) hash.update(name).update(await readFile(join(folder, name)));
+  return hash.digest('hex').slice(0, 12);
+}

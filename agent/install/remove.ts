@@ -1,0 +1,41 @@
+import { readdir, rm, rmdir } from 'node:fs/promises';
+import { join } from 'node:path';
+import type { Configuration } from '../configuration.ts';
+import { memoryFile } from '../data-guard/known-member.ts';
+import { toolsFolder } from '../etcd/tools/keep-tools.ts';
+import { damageFile } from '../host/damage-mark.ts';
+import { otherEtcdsFile } from '../host/other-etcds.ts';
+import { versionFile } from '../operation/keep-tools.ts';
+import { closedFile } from '../operation/store.ts';
+import { markLeaving } from './keep.ts';
+import { accessFolder, backupFolder, commandLink, environmentFile, installedFile, programFolder } from './places.ts';
+import { isOurLink } from './program.ts';
+import { chooseResidence } from './residence.ts';
+
+/** Removes the agent from its node: unit, program, keys. @returns the names of what stays: old data of operations. */
+export async function removeResident(configuration: Configuration): Promise<readonly string[]> {
+  const { hostRoot, stateDirectory, socketPath } = configuration;
+  await markLeaving(socketPath);
+  if (configuration.residence !== undefined) await (await chooseResidence(configuration)).clear();
+  const link = join(hostRoot, commandLink);
+  if (await isOurLink(link, stateDirectory)) await rm(link, { force: true });
+  const installed = [programFolder, accessFolder, backupFolder, environmentFile, installedFile, closedFile];
+  await removeFrom(stateDirectory, installed);
+  return await removeLearned(stateDirectory);
+}
+
+/** Removes what the agent has learned of etcd, and the state directory if that was all. A running agent writes it again. @returns what else is there. */
+export async function removeLearned(stateDirectory: string): Promise<readonly string[]> {
+  const learned = [toolsFolder, versionFile, memoryFile, `${memoryFile}.part`, otherEtcdsFile, damageFile];
+  await removeFrom(stateDirectory, learned);
+  // It stays where operations have kept something.
+  await rmdir(join(stateDirectory, 'operations')).catch(() => undefined);
+  const kept = (await readdir(stateDirectory).catch(() => [])).filter((name) => !learned.includes(name));
+  // A mount point of the agent's pod cannot be removed, and need not be.
+  if (kept.length === 0) await rmdir(stateDirectory).catch(() => undefined);
+  return kept;
+}
+
+async function removeFrom(directory: string, names: readonly string[]): Promise<void> {
+  for (const name of names) await rm(join(directory, name), { recursive: true, force: true });
+}

@@ -1,0 +1,46 @@
+import { refusal, type Failure } from '../../core/failure.ts';
+import type { RemovalReply } from '../../core/protocol/messages.ts';
+import { path } from '../../core/protocol/paths.ts';
+import type { Configuration } from '../configuration.ts';
+import { onlyOnSocket } from '../serve/asked.ts';
+import type { Routes } from '../serve/server.ts';
+import { removeResident } from './remove.ts';
+
+const answerArrivesWithinMs = 1_000;
+
+interface RemovalParts {
+  /** Called when nothing of the agent is left but its process. */
+  readonly onRemoved: () => void;
+  /** The operation that still needs the agent. */
+  readonly openOperation: () => Promise<string | undefined>;
+  readonly forgetLiftedFence: () => Promise<void>;
+}
+
+export function residentRoutes(
+  configuration: Configuration,
+  { onRemoved, openOperation, forgetLiftedFence }: RemovalParts,
+): Routes {
+  return {
+    [`DELETE ${path.agent}`]: async (asked) => {
+      onlyOnSocket(asked);
+      const open = await openOperation();
+      if (open !== undefined) throw stillNeeded(open, configuration.node);
+      // If the runtime cannot say whether etcd runs, the record stays and is named among what is kept.
+      await forgetLiftedFence().catch(() => undefined);
+      const kept = await removeResident(configuration);
+      // When the answer has arrived: an exec stream whose far end goes away drops what it has not handed over yet.
+      asked.signal.addEventListener('abort', () => setTimeout(onRemoved, answerArrivesWithinMs));
+      const json: RemovalReply = { kept: [...kept] };
+      return { json };
+    },
+  };
+}
+
+function stillNeeded(operation: string, node: string): Failure {
+  return refusal({
+    reason: 'operation-open',
+    what: `operation ${operation} is not finished, and needs the agent`,
+    node,
+    next: `kubectl etcd operation show ${operation}; first resume, rollback or abandon it`,
+  });
+}

@@ -1,0 +1,71 @@
+import { randomUUID } from 'node:crypto';
+import type { RunRecord } from '../../core/backup/node-state.ts';
+import { findApiServer } from '../host/api-server/api-server.ts';
+import { askApiServer } from '../host/api-server/ask-api-server.ts';
+import type { HostNode, HostRoot } from '../host/fs/root.ts';
+import { readManifests } from '../host/static-pod/manifest-directory.ts';
+import { runEvent } from './run-event.ts';
+
+/** Where events about nodes are: nodes are in no namespace. */
+const events = '/api/v1/namespaces/default/events';
+const postWithinMs = 10_000;
+/** A store that is away for a day fails at every try: the same again tells nobody anything. */
+const quietForMs = 3_600_000;
+
+/** Reports what the agent did by itself as a Kubernetes event of its node. Best effort. */
+export class NodeEvents {
+  readonly #root: HostRoot;
+  readonly #node: string;
+  readonly #told = new Map<string, number>();
+
+  constructor({ root, node }: HostNode) {
+    this.#root = root;
+    this.#node = node;
+  }
+
+  /** @returns whether it was posted. Never rejects. */
+  async tell(record: RunRecord): Promise<boolean> {
+    const event = runEvent(record);
+    if (event === undefined || this.#isNoNews(record)) return false;
+    try {
+      const here = { root: this.#root, node: this.#node };
+      const apiServer = await findApiServer(await readManifests(this.#root), here);
+      if (apiServer === undefined) return false;
+      const json = eventObject(event, this.#node, record.endedAt);
+      const context = { root: this.#root, signal: AbortSignal.timeout(postWithinMs) };
+      return (await askApiServer(apiServer.place, { path: events, method: 'POST', json }, context)).status === 201;
+    } catch {
+      return false;
+    }
+  }
+
+  #isNoNews({ kind, schedule = '', result, failure }: RunRecord): boolean {
+    const key = `${kind} ${schedule}`;
+    // After a success the next failure is news again.
+    if (result === 'done') {
+      for (const told of this.#told.keys()) if (told.startsWith(`${key} `)) this.#told.delete(told);
+      return false;
+    }
+    const failed = `${key} ${failure?.reason ?? ''}`;
+    const nowMs = Date.now();
+    const isNoNews = nowMs - (this.#told.get(failed) ?? -Infinity) < quietForMs;
+    if (!isNoNews) this.#told.set(failed, nowMs);
+    return isNoNews;
+  }
+}
+
+function eventObject(
+  { type, reason, message }: NonNullable<ReturnType<typeof runEvent>>,
+  node: string,
+  at: string,
+): Record<string, unknown> {
+  const time = `${at.slice(0, 19)}Z`;
+  return {
+    ...{ apiVersion: 'v1', kind: 'Event', type, reason, message },
+    metadata: { name: `${node}.kubectl-etcd.${randomUUID().slice(0, 8)}`, namespace: 'default' },
+    // As the kubelet names its node in its events: kubectl describe node looks for this.
+    involvedObject: { kind: 'Node', name: node, uid: node },
+    source: { component: 'kubectl-etcd-agent', host: node },
+    ...{ firstTimestamp: time, lastTimestamp: time, count: 1 },
+  };
+}

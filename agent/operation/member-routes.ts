@@ -1,0 +1,84 @@
+import { refusal, type Failure } from '../../core/failure.ts';
+import { writeTar } from '../../core/files/archive/write-tar.ts';
+import { memberPath, memberRequest, type MemberRequest } from '../../core/operation/member-requests.ts';
+import { siteRequest, templateRequest } from '../../core/operation/member-site.ts';
+import type { ConfigurationDraft, MemberSite } from '../../core/operation/member-site.ts';
+import { MemberClient, type MemberEndpoint } from '../etcd/member-client.ts';
+import { otherMember } from '../etcd/other-member.ts';
+import { GrpcError } from '../grpc/session.ts';
+import type { HostNode } from '../host/fs/root.ts';
+import type { HostCommand } from '../host/host-commands.ts';
+import type { EtcdOnHost } from '../host/host.ts';
+import { serviceFor } from '../inspect/service-template.ts';
+import { templateFor } from '../inspect/template.ts';
+import type { Routes } from '../serve/server.ts';
+import { answerWithinMs, changedWithinMs, listMembers } from './steps/membership.ts';
+
+interface MemberParts extends HostNode {
+  readonly run: HostCommand;
+  readonly find: () => Promise<EtcdOnHost>;
+  readonly etcd: () => Promise<MemberEndpoint>;
+  readonly site: (draft: ConfigurationDraft | undefined) => Promise<MemberSite>;
+}
+
+/** What this agent changes through its own member, with the quorum that it is part of; and what is asked before a member is added. */
+export function memberRoutes(parts: MemberParts): Routes {
+  return {
+    [`POST ${memberPath.leader}`]: async (asked) => ({
+      json: { changed: await lead(await asked.json(memberRequest), parts) },
+    }),
+    [`POST ${memberPath.promote}`]: async (asked) => ({
+      json: { changed: await promote(await asked.json(memberRequest), parts) },
+    }),
+    [`POST ${memberPath.site}`]: async (asked) => ({ json: await parts.site((await asked.json(siteRequest)).draft) }),
+    [`POST ${memberPath.template}`]: async (asked) => ({
+      json: await templateFor(await asked.json(templateRequest), parts),
+    }),
+    [`POST ${memberPath.service}`]: async (asked) => ({
+      headers: { 'content-type': 'application/x-tar' },
+      bytes: writeTar(await serviceFor(await asked.json(templateRequest), parts), { modifiedAt: new Date() }),
+    }),
+  };
+}
+
+/** Only the one that leads can give that away: it is asked over the address that it serves its clients at. */
+async function lead({ id, name }: MemberRequest, { node, etcd }: MemberParts): Promise<boolean> {
+  const own = await etcd();
+  using client = new MemberClient(own);
+  const members = await listMembers(client, { node });
+  const { leader } = await client.status(answerWithinMs);
+  if (leader === id) return false;
+  const url = members.find((member) => member.id === leader)?.clientUrls[0];
+  if (url === undefined) throw refused(`${name} cannot lead now`, node, 'no member can lead right now');
+  try {
+    using leading = otherMember(url, own);
+    await leading.moveLeader(id, changedWithinMs);
+    return true;
+  } catch (thrown) {
+    if (!(thrown instanceof GrpcError)) throw thrown;
+    throw refused(`leadership did not move to ${name}`, node, thrown.message);
+  }
+}
+
+async function promote({ id, name }: MemberRequest, { node, etcd }: MemberParts): Promise<boolean> {
+  using client = new MemberClient(await etcd());
+  const member = (await listMembers(client, { node })).find((each) => each.id === id);
+  if (member?.learner === false) return false;
+  try {
+    await client.promoteMember(id, changedWithinMs);
+    return true;
+  } catch (thrown) {
+    if (!(thrown instanceof GrpcError)) throw thrown;
+    throw refused(`${name} was not promoted`, node, thrown.message);
+  }
+}
+
+function refused(what: string, node: string, why: string): Failure {
+  return refusal({
+    reason: 'membership-refused',
+    what,
+    node,
+    why,
+    next: 'kubectl etcd member list',
+  });
+}

@@ -1,0 +1,82 @@
+import { rmdir } from 'node:fs/promises';
+import { join, posix } from 'node:path';
+import { defined } from '../../../core/defined.ts';
+import { Failure } from '../../../core/failure.ts';
+import { initialClusterOf, type ClusterIdentity } from '../../../core/operation/identity.ts';
+import type { DataPlaces } from '../../../core/operation/places.ts';
+import { buildData, removeLeftovers } from '../../etcd/tools/build-data.ts';
+import { copyOwnership, makeFolderLikeParent } from '../../etcd/tools/copy-ownership.ts';
+import { findTool } from '../../etcd/tools/find-tool.ts';
+import { besidePaths, type StepContext, type StepDriver } from './step.ts';
+
+/** etcd's own tool builds the new data beside the old: the trial restore, and what will be used. */
+export const buildStep: StepDriver<'build'> = {
+  apply: async (step, context) => {
+    const { node, root, stateDirectory, folder, run, signal, progress } = context;
+    const { built, builtWal } = besidePaths(step.places);
+    const tool = await findTool({
+      version: step.etcdVersion,
+      stateDirectory,
+      root,
+      needsBump: step.bumpRevision !== undefined,
+      etcdFolder: step.etcdFolder,
+    });
+    progress(`building with ${tool.program} ${tool.version}`);
+    const own = step.identity.members.find(({ name }) => name === step.name);
+    if (own === undefined) throw new Error(`${step.name} is not among the members`);
+    const { dataDir, walDir } = step.places;
+    // Before anything is built beside them: that makes folders of its own.
+    for (const directory of [dataDir, walDir]) if (directory !== undefined) await makeFolderLikeParent(directory, root);
+    const into = await root.here(built);
+    const data = await buildData({
+      tool,
+      snapshot: join(folder, step.snapshot),
+      into,
+      ...(builtWal === undefined ? {} : { walInto: await root.here(builtWal) }),
+      name: step.name,
+      initialCluster: initialClusterOf(step.identity.members),
+      token: step.token,
+      peerUrls: own.peerUrls,
+      ...defined({ bumpRevision: step.bumpRevision }),
+      skipHashCheck: step.withoutChecksum,
+      signal,
+    });
+    assertMembersAsPlanned(step.identity, data.members, node);
+    await copyOwnership({ newDirectory: built, oldDirectory: dataDir, root, run });
+    if (walDir !== undefined && builtWal !== undefined)
+      await copyOwnership({ newDirectory: builtWal, oldDirectory: walDir, root, run });
+    return { revision: data.revision, sizeBytes: data.sizeBytes, tool: `${tool.program} ${tool.version}` };
+  },
+
+  undo: async ({ places }, context) => dropBuilt(places, context),
+};
+
+/** Deletes what was built beside the data. As it was before: the operation's own folders go too, unless something is kept in them. */
+export async function dropBuilt(places: DataPlaces, { root }: Pick<StepContext, 'root'>): Promise<void> {
+  const { built, builtWal } = besidePaths(places);
+  const here = [built, builtWal].flatMap((path) => (path === undefined ? [] : [root.here(path)]));
+  await removeLeftovers(await Promise.all(here));
+  for (const folder of [places.besideData, places.besideWal])
+    if (folder !== undefined)
+      for (const each of [folder, posix.dirname(folder)]) await rmdir(await root.here(each)).catch(() => undefined);
+}
+
+/** Every node is held to the ids of the plan: so all of them are the same. */
+export function assertMembersAsPlanned(
+  identity: ClusterIdentity,
+  members: readonly { readonly id: string; readonly name: string }[],
+  node: string,
+): void {
+  const facts = (list: readonly { readonly id: string; readonly name: string }[]) =>
+    list
+      .map(({ id, name }) => `${name} ${id}`)
+      .sort()
+      .join(', ');
+  if (facts(members) === facts(identity.members)) return;
+  throw new Failure({
+    reason: 'members-differ',
+    what: 'the members in the new data differ from the plan',
+    node,
+    why: `${facts(members)}; the plan has ${facts(identity.members)}`,
+  });
+}

@@ -1,0 +1,75 @@
+import { setTimeout as sleep } from 'node:timers/promises';
+import { defined } from '../../../core/defined.ts';
+import { Failure, messageOf } from '../../../core/failure.ts';
+import type { Defragmented } from '../../../core/operation/defragmented.ts';
+import { describeLeftover, removeLeftover } from '../../../core/protocol/defrag-leftovers.ts';
+import type { MemberClient } from '../../etcd/member-client.ts';
+import { otherMember } from '../../etcd/other-member.ts';
+import { findDefragCopies } from '../../host/defrag-leftovers.ts';
+import type { OneWayStep, StepContext } from './step.ts';
+
+const answerWithinMs = 10_000;
+/** Of a database at its quota, on a slow disk. */
+const defragmentedWithinMs = 30 * 60_000;
+/** A compaction goes on in the background of each member: what it has not taken out yet would stay in the new file. */
+const compactedWithinMs = 60_000;
+const lookEveryMs = 250;
+const sameLooks = 4;
+
+/** Defragments one member after the other. Can be repeated at any time. */
+export const defragmentStep: OneWayStep<'defragment'> = {
+  apply: async ({ endpoints }, context) => {
+    const own = await context.etcd();
+    const found = await context.findEtcd();
+    const members: Defragmented['members'][number][] = [];
+    for (const { name, url, quotaBytes } of endpoints) {
+      using client = otherMember(url, own);
+      context.progress(`waiting until ${name} has compacted`);
+      await untilCompacted(client, context.signal);
+      const beforeBytes = (await client.status(answerWithinMs)).dbSize;
+      const isOwn = name === found.name;
+      await context.requireNeeds({ kind: 'defragment', endpoints: [{ name, url }] }, isOwn ? 'here' : 'everywhere');
+      context.progress(`defragmenting ${name}`);
+      try {
+        await client.defragment(defragmentedWithinMs);
+      } catch (thrown) {
+        throw await defragmentationFailed(thrown, { name, dataDir: isOwn ? found.dataDir : undefined }, context);
+      }
+      const afterBytes = (await client.status(answerWithinMs)).dbSize;
+      members.push({ name, beforeBytes, afterBytes, ...defined({ quotaBytes }) });
+    }
+    return { members } satisfies Defragmented;
+  },
+};
+
+/** @param dataDir undefined for a member on another node. */
+async function defragmentationFailed(
+  cause: unknown,
+  { name, dataDir }: { readonly name: string; readonly dataDir: string | undefined },
+  { root, node }: StepContext,
+): Promise<Failure> {
+  const leftovers = dataDir === undefined ? [] : await findDefragCopies(dataDir, root);
+  return new Failure({
+    reason: 'defragment-failed',
+    what: `etcd could not defragment ${name}`,
+    node,
+    why: [messageOf(cause), ...leftovers.map(describeLeftover)].join('\n'),
+    next: [
+      ...leftovers.map((each) => removeLeftover(each, node)),
+      'kubectl etcd doctor shows whether the member still runs, and any unfinished copy on its disk',
+    ].join('\n'),
+    cause,
+  });
+}
+
+/** Waits until the space in use has not shrunk for a second. */
+async function untilCompacted(client: MemberClient, signal: AbortSignal): Promise<void> {
+  const endMs = performance.now() + compactedWithinMs;
+  let lastBytes = Infinity;
+  for (let same = 0; same < sameLooks && performance.now() < endMs;) {
+    const { dbSizeInUse } = await client.status(answerWithinMs);
+    same = dbSizeInUse < lastBytes ? 0 : same + 1;
+    lastBytes = dbSizeInUse;
+    await sleep(lookEveryMs, undefined, { signal });
+  }
+}

@@ -1,0 +1,80 @@
+import type { Step, StepKind, StepOf } from '../../../core/operation/steps.ts';
+import { buildStep } from './build.ts';
+import { canaryStep } from './canary.ts';
+import { catchUpStep } from './catch-up.ts';
+import { checkStep } from './check.ts';
+import { compactStep } from './compact.ts';
+import { defragmentStep } from './defragment.ts';
+import { disarmStep } from './disarm.ts';
+import { draftConfigurationStep } from './draft-configuration.ts';
+import { exchangeCertificatesStep } from './exchange-certificates.ts';
+import { exchangeStep } from './exchange.ts';
+import { fenceStep } from './fence.ts';
+import { fetchAuthorityStep } from './fetch-authority.ts';
+import { forceNewClusterStep } from './force-new-cluster.ts';
+import { issueCertificatesStep } from './issue-certificates.ts';
+import { liftFenceStep } from './lift-fence.ts';
+import { listMembersStep } from './list-members.ts';
+import { memberAddStep } from './member-add.ts';
+import { memberPromoteStep } from './member-promote.ts';
+import { memberRemoveStep } from './member-remove.ts';
+import { receiveStep } from './receive.ts';
+import { recordClusterStep } from './record-cluster.ts';
+import { rehearseStep } from './rehearse.ts';
+import { restartKubeletStep } from './restart-kubelet.ts';
+import { safeguardStep } from './safeguard.ts';
+import { setAsideStep } from './set-aside.ts';
+import { settleStep } from './settle.ts';
+import { startStep } from './start.ts';
+import type { OneWayStep, StepContext, StepDriver } from './step.ts';
+import { stopStep } from './stop.ts';
+import { updateRecordsStep } from './update-records.ts';
+import { writeStep } from './write.ts';
+
+const drivers: { readonly [Kind in StepKind]: StepDriver<Kind> | OneWayStep<Kind> } = {
+  receive: receiveStep,
+  safeguard: safeguardStep,
+  build: buildStep,
+  'force-new-cluster': forceNewClusterStep,
+  rehearse: rehearseStep,
+  stop: stopStep,
+  exchange: exchangeStep,
+  fence: fenceStep,
+  'lift-fence': liftFenceStep,
+  'set-aside': setAsideStep,
+  'member-remove': memberRemoveStep,
+  'member-add': memberAddStep,
+  'catch-up': catchUpStep,
+  'member-promote': memberPromoteStep,
+  start: startStep,
+  'list-members': listMembersStep,
+  check: checkStep,
+  compact: compactStep,
+  defragment: defragmentStep,
+  disarm: disarmStep,
+  write: writeStep,
+  canary: canaryStep,
+  'record-cluster': recordClusterStep,
+  'restart-kubelet': restartKubeletStep,
+  'issue-certificates': issueCertificatesStep,
+  'exchange-certificates': exchangeCertificatesStep,
+  'fetch-authority': fetchAuthorityStep,
+  'draft-configuration': draftConfigurationStep,
+  settle: settleStep,
+  'update-records': updateRecordsStep,
+};
+
+/** A step with its driver. */
+export interface BoundStep {
+  readonly apply: (context: StepContext) => Promise<unknown>;
+  readonly undo: (context: StepContext) => Promise<void>;
+}
+
+export function driverOf<Kind extends StepKind>(step: StepOf<Kind> & Step): BoundStep {
+  // The table has for each kind the driver of that kind: what the compiler cannot follow through a union.
+  const driver = drivers[step.kind] as OneWayStep<Kind> & Partial<StepDriver<Kind>>;
+  return {
+    apply: (context) => driver.apply(step, context),
+    undo: async (context) => driver.undo?.(step, context),
+  };
+}

@@ -1,0 +1,111 @@
+import { posix } from 'node:path';
+import { chmod, link, rename, rm, stat } from 'node:fs/promises';
+import { Failure } from '../../../core/failure.ts';
+import type { StepOf } from '../../../core/operation/steps.ts';
+import { isSameFile, isThere, makeFolders, renameDurably, syncPath } from '../../host/fs/durable.ts';
+import { freshFolder, keptFolder } from './certificates-beside.ts';
+import type { StepContext, StepDriver } from './step.ts';
+
+/**
+ * Exchanges certificates by renames, so that no file is ever missing; the old ones are kept. While the new file waits in its folder, the present one
+ * is old. So it can be repeated at any point, in both directions.
+ */
+export const exchangeCertificatesStep: StepDriver<'exchange-certificates'> = {
+  apply: async (step, context) => {
+    const places = await placesOf(step, context);
+    for (const each of places) await keepOld(each, context);
+    // Nothing else between them.
+    for (const { file, fresh } of places) if (await isThere(fresh)) await rename(fresh, file);
+    for (const { file, fresh, old, had } of places) {
+      await syncPath(posix.dirname(file));
+      await syncPath(posix.dirname(fresh));
+      // The key was nobody else's before either; a certificate in the same folder shall not tempt anybody.
+      if (had) await chmod(old, 0o600);
+      if (had) await syncPath(old);
+    }
+  },
+
+  undo: async (step, context) => {
+    for (const each of (await placesOf(step, context)).reverse()) await bringBack(each);
+  },
+};
+
+interface Place {
+  /** As this process finds them. */
+  readonly file: string;
+  readonly fresh: string;
+  readonly old: string;
+  readonly had: boolean;
+  /** As the host calls it. */
+  readonly called: string;
+}
+
+async function placesOf(
+  { pairs }: StepOf<'exchange-certificates'>,
+  { root, operation }: StepContext,
+): Promise<Place[]> {
+  const files = pairs.flatMap(({ certFile, keyFile, hadCert, hadKey }) => [
+    { path: keyFile, had: hadKey },
+    { path: certFile, had: hadCert },
+  ]);
+  return Promise.all(
+    files.map(async ({ path, had }) => {
+      const real = await root.canonical(path);
+      const name = posix.basename(real);
+      return {
+        file: await root.here(real),
+        fresh: await root.here(posix.join(freshFolder(real, operation), name)),
+        old: await root.here(posix.join(keptFolder(real, operation), name)),
+        ...{ had, called: path },
+      };
+    }),
+  );
+}
+
+async function keepOld({ file, fresh, old, had, called }: Place, { node }: StepContext): Promise<void> {
+  const [hasFresh, hasOld, hasFile] = await Promise.all([isThere(fresh), isThere(old), isThere(file)]);
+  if (!hasFresh) {
+    if (hasFile && (hasOld || !had)) return;
+    throw new Failure({
+      reason: 'certificate-not-issued',
+      what: `there is no new file for ${called}`,
+      node,
+      next: 'kubectl etcd operation rollback: nothing is lost',
+    });
+  }
+  if (hasFile && (hasOld || !had) && !(await isSameFile(file, old))) throw reappeared(called, node);
+  if (hasFile && !hasOld) await linkDurably(file, old);
+}
+
+/** The new one back to where it waits, by a second name as well: taking the issuing back deletes it. */
+async function bringBack({ file, fresh, old, had }: Place): Promise<void> {
+  const [hasFresh, hasOld, hasFile] = await Promise.all([isThere(fresh), isThere(old), isThere(file)]);
+  if (!had) {
+    if (!hasFresh && hasFile) await renameDurably(file, fresh);
+    return;
+  }
+  if (!hasOld) return;
+  if (!hasFresh && hasFile) await linkDurably(file, fresh);
+  // The new one has the mode that the old one had.
+  const like = await stat(fresh).catch(() => undefined);
+  if (like !== undefined) await chmod(old, like.mode & 0o7777);
+  // A rename onto another name of the same file does nothing.
+  if (await isSameFile(file, old)) await rm(old);
+  else await renameDurably(old, file);
+}
+
+async function linkDurably(from: string, to: string): Promise<void> {
+  await makeFolders(posix.dirname(to));
+  await link(from, to);
+  await syncPath(posix.dirname(to));
+}
+
+function reappeared(called: string, node: string): Failure {
+  return new Failure({
+    reason: 'certificate-came-back',
+    what: `there is a file ${called} again`,
+    node,
+    why: 'it was moved aside, and someone has put another in its place',
+    next: 'on the node: keep the right one, and move the other away; then resume or rollback',
+  });
+}

@@ -1,0 +1,179 @@
+import { createHash, createPrivateKey, X509Certificate } from 'node:crypto';
+import { open, readFile, rename, rm, rmdir } from 'node:fs/promises';
+import { dirname, join } from 'node:path';
+import * as v from 'valibot';
+import { Failure, orFailure, refusal } from '../../../core/failure.ts';
+import type { StepOf } from '../../../core/operation/steps.ts';
+import { decodeJson } from '../../../core/protocol/decode.ts';
+import { isThere, makeFolders, syncPath, writeDurably } from '../../host/fs/durable.ts';
+import type { StepContext, StepDriver } from './step.ts';
+
+type Authority = StepOf<'fetch-authority'>['authorities'][number];
+
+/** The files that this operation brings, and what each holds: what was there before, or came from others, is not taken away again. */
+const broughtFiles = v.array(v.object({ file: v.string(), sha256: v.string() }));
+type Brought = v.InferOutput<typeof broughtFiles>;
+const listFile = 'brought-authorities.json';
+
+/** Copies etcd's CA with its private key onto the node. Undo deletes what was copied: a private key must not stay behind unnoticed. */
+export const fetchAuthorityStep: StepDriver<'fetch-authority'> = {
+  apply: async ({ from, authorities }, context) => {
+    const missing = [];
+    for (const each of authorities) if (!(await hasAuthority(each, context))) missing.push(each);
+    if (missing.length === 0) return;
+    context.progress(`etcd's CA, from ${from}`);
+    const brought = await context.fetchAuthorities(from);
+    const pairs = missing.map((each) => {
+      const pair = brought[authorities.indexOf(each)];
+      if (pair === undefined || !isAuthority(pair, each)) throw wrongAuthority(each, from);
+      return { authority: each, pair };
+    });
+    for (const { authority, pair } of pairs) await assertKeyIsOf(pair.certificate, authority, context);
+    // The key first, so that a certificate that is there has one.
+    const files = pairs.flatMap(({ authority: { keyFile, certFile }, pair }) => [
+      { file: keyFile, text: pair.key, mode: 0o600 },
+      { file: certFile, text: pair.certificate, mode: 0o644 },
+    ]);
+    await keepList(files, context);
+    for (const { file, text, mode } of files) await write(file, text, mode, context);
+    // Somebody may have put a file there meanwhile, which was not touched.
+    for (const { authority } of pairs)
+      if (!(await hasAuthority(authority, context))) throw foreignAuthority(authority.keyFile, context.node);
+  },
+
+  undo: (_, context) => deleteBroughtAuthorities(context),
+};
+
+/** All that the operation has brought, unless others have exchanged it since. */
+export async function deleteBroughtAuthorities({ root, folder }: Pick<StepContext, 'root' | 'folder'>): Promise<void> {
+  for (const { file, sha256 } of await readList({ folder })) {
+    const here = await root.here(file);
+    if ((await sha256Of(file, root)) === sha256) await rm(here, { force: true });
+    await rm(partOf(here), { force: true });
+    if (await isThere(dirname(here))) await syncPath(dirname(here));
+    // One that was made for it, and holds nothing else.
+    await rmdir(dirname(here)).catch(() => undefined);
+  }
+}
+
+/** @throws {Failure} `authority-foreign` where another one is there. */
+async function hasAuthority(authority: Authority, { root, node }: StepContext): Promise<boolean> {
+  const { certFile, keyFile } = authority;
+  const [certificate, key] = await Promise.all([root.readTextIfThere(certFile), root.readTextIfThere(keyFile)]);
+  if (certificate !== undefined && fingerprintOf(certificate) !== authority.fingerprint)
+    throw foreignAuthority(certFile, node);
+  if (certificate === undefined || key === undefined) return false;
+  if (!isAuthority({ certificate, key }, authority)) throw foreignAuthority(keyFile, node);
+  return true;
+}
+
+/** A key without its certificate: what it is the key of is seen when the certificate has come. @throws {Failure} `authority-foreign`. */
+async function assertKeyIsOf(certificate: string, authority: Authority, { root, node }: StepContext): Promise<void> {
+  const key = await root.readTextIfThere(authority.keyFile);
+  if (key !== undefined && !isAuthority({ certificate, key }, authority))
+    throw foreignAuthority(authority.keyFile, node);
+}
+
+function isAuthority(
+  { certificate, key }: { readonly certificate: string; readonly key: string },
+  { fingerprint }: Authority,
+): boolean {
+  try {
+    return (
+      fingerprintOf(certificate) === fingerprint &&
+      new X509Certificate(certificate).checkPrivateKey(createPrivateKey(key))
+    );
+  } catch {
+    // The parser's words could hold what it parsed.
+    return false;
+  }
+}
+
+/** Of the first certificate in it. */
+function fingerprintOf(pem: string): string | undefined {
+  try {
+    return createHash('sha256').update(new X509Certificate(pem).raw).digest('hex');
+  } catch {
+    return undefined;
+  }
+}
+
+/** Written before the files are: only what it lists was copied by us. */
+async function keepList(
+  files: readonly { readonly file: string; readonly text: string }[],
+  context: StepContext,
+): Promise<void> {
+  const list = new Map((await readList(context)).map((each) => [each.file, each]));
+  for (const { file, text } of files)
+    if (!(await isThere(await context.root.here(file)))) list.set(file, { file, sha256: hashOf(text) });
+  await writeDurably(join(context.folder, listFile), JSON.stringify([...list.values()]));
+}
+
+async function readList({ folder }: Pick<StepContext, 'folder'>): Promise<Brought> {
+  const path = join(folder, listFile);
+  return (await isThere(path)) ? decodeJson(broughtFiles, await readFile(path, 'utf8'), { what: path }) : [];
+}
+
+/** The copied private keys that are still there unchanged, as paths of the host. */
+export async function copiedKeys(
+  { authorities }: StepOf<'fetch-authority'>,
+  { root, folder }: Pick<StepContext, 'root' | 'folder'>,
+): Promise<string[]> {
+  const found: string[] = [];
+  for (const { file, sha256 } of await readList({ folder })) {
+    if (!authorities.some(({ keyFile }) => keyFile === file)) continue;
+    const here = await root.here(file);
+    if ((await sha256Of(file, root)) === sha256) found.push(file);
+    if (await isThere(partOf(here))) found.push(partOf(await root.canonical(file)));
+  }
+  return found;
+}
+
+function hashOf(bytes: string | Buffer): string {
+  return createHash('sha256').update(bytes).digest('hex');
+}
+
+/** Undefined where there is no such file, or one that is none of ours: too large, a folder. */
+async function sha256Of(file: string, root: StepContext['root']): Promise<string | undefined> {
+  const bytes = await orFailure(root.readFile(file));
+  return bytes instanceof Failure ? undefined : hashOf(bytes);
+}
+
+async function write(file: string, text: string, mode: number, { root }: StepContext): Promise<void> {
+  const here = await root.here(file);
+  if (await isThere(here)) return;
+  await makeFolders(dirname(here));
+  await rm(partOf(here), { force: true });
+  {
+    await using handle = await open(partOf(here), 'wx', 0o600);
+    await handle.writeFile(text);
+    await handle.chmod(mode);
+    await handle.sync();
+  }
+  await rename(partOf(here), here);
+  for (let at = dirname(here), steps = 0; steps < 3; at = dirname(at), steps += 1) await syncPath(at);
+}
+
+function partOf(file: string): string {
+  return `${file}.kubectl-etcd.part`;
+}
+
+function foreignAuthority(file: string, node: string): Failure {
+  return refusal({
+    reason: 'authority-foreign',
+    what: `${file} is not signed by the CA that this cluster's members trust`,
+    node,
+    why: 'the node may have belonged to another cluster',
+    next: `on the node: inspect it, and move it away with everything issued from it; then start again`,
+  });
+}
+
+function wrongAuthority({ source }: Authority, from: string): Failure {
+  return refusal({
+    reason: 'authority-foreign',
+    what: `${source.certFile} and its key are not the planned ones`,
+    node: from,
+    why: 'it was replaced in the meantime, or its key does not match',
+    next: `kubectl etcd certs check ${from}; then start again`,
+  });
+}

@@ -1,0 +1,170 @@
+import { stat } from 'node:fs/promises';
+import { Failure } from '../../../core/failure.ts';
+import type { StepOf } from '../../../core/operation/steps.ts';
+import type { MemberClient } from '../../etcd/member-client.ts';
+import { readHeld, type HeldByFiles, type MemberFiles } from '../../etcd/member-files.ts';
+import { copyMember, filesOfCopy, filesOfMember } from '../../etcd/tools/copy-member.ts';
+import { copyOwnership } from '../../etcd/tools/copy-ownership.ts';
+import { findEtcd } from '../../etcd/tools/find-etcd.ts';
+import { endLoneMember, withLoneMember } from '../../etcd/tools/lone-member.ts';
+import { raiseCommit } from '../../etcd/tools/raise-commit.ts';
+import { syncTree } from '../../host/fs/durable.ts';
+import { dropBuilt } from './build.ts';
+import { assertNotInUse } from './move-data.ts';
+import { dropRaised, raiseRevision } from './raise-revision.ts';
+import { besidePaths, type StepContext, type StepDriver } from './step.ts';
+
+const answerWithinMs = 10_000;
+
+type ForceNewCluster = StepOf<'force-new-cluster'>;
+
+/**
+ * Makes a copy of the stopped member the only member of its cluster, with --force-new-cluster; `exchange` then puts it in place. The flag appears in
+ * no manifest, and the data itself is not changed.
+ */
+export const forceNewClusterStep: StepDriver<'force-new-cluster'> = {
+  apply: async (step, context) => {
+    const { root, node } = context;
+    const places = await placesHere(step, context);
+    await assertNotInUse(step.places, places.old.member, context);
+    await endLoneMember(places.dataDir, root);
+    const copiedBytes = await copyMember(places.old, places, (done, total) =>
+      context.progress('copying its data', done, total),
+    );
+    // Its end, and who it is of: etcd itself checks all of it when it starts.
+    const found = assertAsPlanned(step, await readHeld(places.copy), node);
+    const commitIndex = Math.max(found.commitIndex, step.commitAtLeast);
+    // etcd would drop what is above the commit index that it finds on the disk, which lags: writes that were acknowledged are there.
+    await raiseCommit(places.copy.wal, found.wal, found.wal.last.index);
+    context.progress('starting it as a cluster of its own');
+    const { revision, removed } = await run(step, places, context);
+    await assertAlone(step, places.copy, node);
+    const raisedTo = step.raised === undefined ? undefined : await raiseRevision(step, step.raised, places, context);
+    await copyOwnershipOfOld(step, context);
+    context.progress('flushing it to disk');
+    for (const folder of [places.dataDir, ...(places.walDir === undefined ? [] : [places.walDir])])
+      await syncTree(folder);
+    const entriesAboveCommit = found.wal.last.index - commitIndex;
+    return {
+      ...{ copiedBytes, revision: raisedTo ?? revision, commitIndex, entriesAboveCommit, removedMembers: removed },
+      ...(entriesAboveCommit === 0 ? {} : { warning: uncommittedWarning(node, entriesAboveCommit, commitIndex) }),
+    };
+  },
+
+  undo: async (step, context) => {
+    const { dataDir } = await placesHere(step, context);
+    await endLoneMember(dataDir, context.root);
+    await dropRaised(step.places, context);
+    await dropBuilt(step.places, context);
+  },
+};
+
+function uncommittedWarning(node: string, count: number, commitIndex: number): string {
+  const entries = count === 1 ? '1 entry' : `${count} entries`;
+  return `${node} had ${entries} in its log after ${commitIndex}, the last one known to be committed; they were kept, as their writes may have been acknowledged`;
+}
+
+/** As this process finds them: the member, and the copy that is made of it. */
+async function placesHere({ places }: ForceNewCluster, { root }: StepContext) {
+  const { built, builtWal } = besidePaths(places);
+  const dataDir = await root.here(built);
+  const walDir = builtWal === undefined ? undefined : await root.here(builtWal);
+  return { old: await filesOfMember(places, root), copy: filesOfCopy({ dataDir, walDir }), dataDir, walDir };
+}
+
+type Here = Awaited<ReturnType<typeof placesHere>>;
+
+/** It is the very member that was looked at, and knows no less than it did then. @throws {Failure} `member-changed`. */
+function assertAsPlanned({ member, clusterId, commitAtLeast }: ForceNewCluster, found: HeldByFiles, node: string) {
+  const { wal } = found;
+  const changed = (why: string) =>
+    new Failure({
+      reason: 'member-changed',
+      what: 'the data has changed since the plan was made',
+      node,
+      why,
+      next: 'rollback, then check again: kubectl etcd recover --dry-run',
+    });
+  if (wal.clusterId !== clusterId || wal.memberId !== member.id)
+    throw changed(`it belongs to member ${wal.memberId} of cluster ${wal.clusterId}, not ${member.id} of ${clusterId}`);
+  if (wal.last.index < commitAtLeast)
+    throw changed(`its log ends at entry ${wal.last.index}, but ${commitAtLeast} were committed`);
+  return found;
+}
+
+async function run(step: ForceNewCluster, { dataDir, walDir }: Here, context: StepContext) {
+  const { member, clientUrls, etcdVersion, etcdFolder, clusterId, revisionAtLeast } = step;
+  const { stateDirectory, root, folder, signal, node } = context;
+  const program = await findEtcd({ version: etcdVersion, stateDirectory, root, etcdFolder });
+  return await withLoneMember(
+    {
+      ...{
+        data: 'copy',
+        program,
+        dataDir,
+        walDir,
+        name: member.name,
+        peerUrls: member.peerUrls,
+        clientUrls,
+        folder,
+        signal,
+      },
+      next: 'the data itself is unchanged: rollback, then recover from another member, or with --method restore',
+    },
+    async (client) => {
+      const removed = await removeOthers(client, member.id);
+      const left = (await client.members(answerWithinMs)).members.map(({ id }) => id);
+      if (left.join() !== member.id) throw notAlone(`its members are ${left.join(', ')}`, node);
+      const { header } = await client.status(answerWithinMs);
+      if (header.clusterId !== clusterId || header.memberId !== member.id)
+        throw notAlone(`it identifies itself as ${header.memberId} of cluster ${header.clusterId}`, node);
+      if (header.revision < revisionAtLeast)
+        throw notAlone(`its revision is ${header.revision}; it was ${revisionAtLeast}`, node);
+      return { revision: header.revision, removed };
+    },
+  );
+}
+
+/** Learners and members that were never started survive --force-new-cluster in some versions (etcd#20893, #20339). */
+async function removeOthers(client: MemberClient, own: string): Promise<string[]> {
+  const { members } = await client.members(answerWithinMs);
+  const others = members.filter(({ id }) => id !== own).map(({ id }) => id);
+  for (const id of others) await client.removeMember(id, answerWithinMs);
+  return others;
+}
+
+/** As the disk has it, which is what will be started. */
+async function assertAlone({ member }: ForceNewCluster, copy: MemberFiles, node: string): Promise<void> {
+  const { summary, wal } = await readHeld(copy);
+  if (wal.torn) throw notAlone('its write-ahead log is incomplete', node);
+  // 3.4 goes by its v2 store, and may keep members of long ago in its database.
+  if (summary.confState === undefined) return;
+  const ids = summary.members.map(({ id }) => id).join(', ');
+  const { voters, learners } = summary.confState;
+  if (ids !== member.id || [...voters, ...learners].join() !== member.id)
+    throw notAlone(
+      `its members are ${ids}; ${voters.join(', ')} are voters, and ${learners.join(', ') || 'none'} are learners`,
+      node,
+    );
+}
+
+function notAlone(why: string, node: string): Failure {
+  return new Failure({
+    reason: 'not-alone',
+    what: 'the copy did not become the only member of its cluster',
+    node,
+    why,
+    next: 'the data itself is unchanged: rollback, then kubectl etcd recover --method restore',
+  });
+}
+
+async function copyOwnershipOfOld({ places }: ForceNewCluster, { root, run: command }: StepContext): Promise<void> {
+  const { built, builtWal } = besidePaths(places);
+  await copyOwnership({ newDirectory: built, oldDirectory: places.dataDir, root, run: command });
+  if (
+    builtWal !== undefined &&
+    places.walDir !== undefined &&
+    (await stat(await root.here(places.walDir))).isDirectory()
+  )
+    await copyOwnership({ newDirectory: builtWal, oldDirectory: places.walDir, root, run: command });
+}

@@ -1,0 +1,82 @@
+import { readFile } from 'node:fs/promises';
+import { join } from 'node:path';
+import * as v from 'valibot';
+import { refusal, type Failure } from '../../../core/failure.ts';
+import { decodeJson } from '../../../core/protocol/decode.ts';
+import { MemberClient } from '../../etcd/member-client.ts';
+import { isThere, writeDurably } from '../../host/fs/durable.ts';
+import { removeMember } from './member-remove.ts';
+import { changedWithinMs, changeMembership, awaitMembers, withPeerUrls } from './membership.ts';
+import type { StepContext, StepDriver } from './step.ts';
+
+/** The ids that there were: whichever has these peer URLs and is not among them is ours. */
+const knownBefore = v.array(v.string());
+
+/** Adds a member by its peer URLs. Undo removes it again, but not one that was there before. */
+export const memberAddStep: StepDriver<'member-add'> = {
+  apply: async ({ name, peerUrls, asLearner }, context) => {
+    using client = new MemberClient(await context.etcd());
+    const members = await awaitMembers(client, context);
+    const found = withPeerUrls(members, peerUrls);
+    // Of an earlier attempt, and never started, so that it has no data of its own.
+    if (found?.name === '' && found.learner === asLearner) return { id: found.id };
+    if (found !== undefined) throw taken(found.name || found.id, peerUrls, context.node);
+    await keepKnown(
+      members.map(({ id }) => id),
+      peerUrls,
+      context,
+    );
+    await changeMembership(
+      {
+        what: `adding ${name}${asLearner ? ' as a learner' : ''}`,
+        send: (asked) => asked.addMember({ peerUrls, learner: asLearner }, changedWithinMs),
+        isDone: (now) => withPeerUrls(now, peerUrls) !== undefined,
+      },
+      context,
+    );
+    const added = withPeerUrls(await awaitMembers(client, context), peerUrls);
+    return { id: added?.id };
+  },
+
+  undo: async (step, context) => removeAddedMember(step, context),
+};
+
+/** Takes out what this operation has added, and nobody else: a member that was there before stays. @throws {Failure} `would-lose-quorum`. */
+export async function removeAddedMember(
+  { name, peerUrls }: { readonly name: string; readonly peerUrls: readonly string[] },
+  context: StepContext,
+): Promise<void> {
+  const known = await readKnown(peerUrls, context);
+  if (known === undefined) return;
+  using client = new MemberClient(await context.etcd());
+  const added = withPeerUrls(await awaitMembers(client, context), peerUrls);
+  if (added === undefined || known.includes(added.id)) return;
+  await removeMember({ id: added.id, name }, context);
+}
+
+/** Durable before anything is added; what was written down first stays, as a second look would find what was added among them. */
+async function keepKnown(ids: readonly string[], peerUrls: readonly string[], context: StepContext): Promise<void> {
+  const path = fileOf(peerUrls, context);
+  // Half of it could be read by nobody, and what was added would stay.
+  if (!(await isThere(path))) await writeDurably(path, JSON.stringify(ids));
+}
+
+async function readKnown(peerUrls: readonly string[], context: StepContext): Promise<string[] | undefined> {
+  const path = fileOf(peerUrls, context);
+  return (await isThere(path)) ? decodeJson(knownBefore, await readFile(path, 'utf8'), { what: path }) : undefined;
+}
+
+/** An operation may add several. */
+function fileOf(peerUrls: readonly string[], { folder }: StepContext): string {
+  return join(folder, `before-${Buffer.from(peerUrls.join()).toString('hex').slice(-40)}.json`);
+}
+
+function taken(by: string, peerUrls: readonly string[], node: string): Failure {
+  return refusal({
+    reason: 'peer-url-taken',
+    what: `the cluster already has a member with the peer URL ${peerUrls.join(', ')}`,
+    node,
+    why: `it is ${by}`,
+    next: 'kubectl etcd member list; to replace one: kubectl etcd member rejoin NODE',
+  });
+}

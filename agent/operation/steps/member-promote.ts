@@ -1,0 +1,69 @@
+import { setTimeout as sleep } from 'node:timers/promises';
+import { Failure } from '../../../core/failure.ts';
+import { MemberClient } from '../../etcd/member-client.ts';
+import { whyNotServing } from '../../etcd/other-member.ts';
+import { removeAddedMember } from './member-add.ts';
+import { changedWithinMs, changeMembership, awaitMembers, withPeerUrls } from './membership.ts';
+import type { StepContext, StepDriver } from './step.ts';
+
+const votesWithinMs = 60_000;
+const lookEveryMs = 150;
+
+/** Promotes a learner, and waits until it confirms reads. Retries while etcd says that it is not in sync. */
+export const memberPromoteStep: StepDriver<'member-promote'> = {
+  apply: async ({ name, peerUrls }, context) => {
+    using client = new MemberClient(await context.etcd());
+    const found = withPeerUrls(await awaitMembers(client, context), peerUrls);
+    if (found === undefined) throw gone(name, context.node);
+    const { id } = found;
+    await changeMembership(
+      {
+        what: `promoting ${name}`,
+        send: (asked) => asked.promoteMember(id, changedWithinMs),
+        isDone: (now) => now.some((member) => member.id === id && !member.learner),
+      },
+      context,
+    );
+    await waitUntilVoting(id, name, client, context);
+    return { id };
+  },
+
+  // It has a vote: it leaves while it runs. Stopped first, two members of two would be needed to let it go, and one is left.
+  undo: async (step, context) => removeAddedMember(step, context),
+};
+
+async function waitUntilVoting(id: string, name: string, client: MemberClient, context: StepContext): Promise<void> {
+  const own = await context.etcd();
+  const endMs = performance.now() + votesWithinMs;
+  for (;;) {
+    const member = (await awaitMembers(client, context)).find((each) => each.id === id);
+    if (member === undefined) throw gone(name, context.node);
+    const [url] = member.clientUrls;
+    const why = member.learner
+      ? 'is still listed as a learner'
+      : url === undefined
+        ? 'has not published its client URLs'
+        : await whyNotServing(url, own, id);
+    if (why === undefined) return;
+    if (performance.now() > endMs)
+      throw new Failure({
+        reason: 'member-not-well',
+        what: `${name} votes, but does not confirm reads`,
+        node: context.node,
+        why: `it ${why}`,
+        next: `kubectl etcd logs ${name}; then resume`,
+      });
+    context.progress(`waiting for ${name}: it ${why}`);
+    await sleep(lookEveryMs, undefined, { signal: context.signal });
+  }
+}
+
+function gone(name: string, node: string): Failure {
+  return new Failure({
+    reason: 'member-gone',
+    what: `${name} is no longer a member`,
+    node,
+    why: 'someone has removed it in the meantime',
+    next: 'kubectl etcd member list; then roll back, and start again',
+  });
+}

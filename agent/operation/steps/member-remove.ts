@@ -1,0 +1,147 @@
+import { setTimeout as sleep } from 'node:timers/promises';
+import { Failure, refusal } from '../../../core/failure.ts';
+import { staysQuorate } from '../../../core/operation/quorum.ts';
+import { MemberClient } from '../../etcd/member-client.ts';
+import type { ListedMember } from '../../etcd/messages.ts';
+import { otherMember } from '../../etcd/other-member.ts';
+import { GrpcError } from '../../grpc/session.ts';
+import { answerWithinMs, changedWithinMs, changeMembership, listMembers } from './membership.ts';
+import type { OneWayStep, StepContext } from './step.ts';
+
+const ledAnewWithinMs = 15_000;
+/** As the check waits for the members of a cluster that has just been started. */
+const quorumWithinMs = 90_000;
+const lookEveryMs = 100;
+const quorumAgainMs = 300;
+
+/**
+ * Removes a member for good, after moving its leadership away, and only if the others keep quorum. Cannot be undone. Waits for a quorum that is about
+ * to form.
+ */
+export const memberRemoveStep: OneWayStep<'member-remove'> = {
+  apply: async ({ member: { id, name } }, context) => {
+    for (const endMs = performance.now() + quorumWithinMs; ;)
+      try {
+        const removed = await removeMember({ id, name }, context);
+        await disarmAlarmsOf(id, context);
+        return { id, removed };
+      } catch (thrown) {
+        const mayCome = thrown instanceof Failure && ['no-quorum', 'would-lose-quorum'].includes(thrown.reason);
+        if (!mayCome || performance.now() > endMs) throw thrown;
+        context.progress(`waiting for quorum: ${thrown.why ?? thrown.what}`);
+        await sleep(quorumAgainMs, undefined, { signal: context.signal });
+      }
+  },
+};
+
+/** An alarm outlives its member, and CORRUPT keeps all others from taking writes: nobody else would take it back. */
+async function disarmAlarmsOf(id: string, context: Context): Promise<void> {
+  using client = new MemberClient(await context.etcd());
+  // Asking for them goes through raft; whether there are any, each member knows.
+  if (!(await client.status(answerWithinMs)).errors.some((error) => error.includes('alarm:'))) return;
+  for (const { memberId, alarm } of await client.alarms(changedWithinMs))
+    if (memberId === id) await client.disarm(id, alarm, changedWithinMs);
+}
+
+type Context = Pick<StepContext, 'node' | 'etcd' | 'signal' | 'progress'>;
+
+/** @returns whether it was there. @throws {Failure} `would-lose-quorum`, `leader-not-moved` and what changeMembership throws. */
+export async function removeMember(
+  { id, name }: { readonly id: string; readonly name: string },
+  context: Context,
+): Promise<boolean> {
+  using client = new MemberClient(await context.etcd());
+  const members = await listMembers(client, context);
+  const leaving = members.find((member) => member.id === id);
+  if (leaving === undefined) return false;
+  if (!leaving.learner) {
+    await assertQuorumWithout(leaving, members, context);
+    await moveLeaderAway(leaving, client, context);
+  }
+  await changeMembership(
+    {
+      what: `removing member ${name || id}`,
+      send: (asked) => asked.removeMember(id, changedWithinMs),
+      isDone: (now) => !now.some((member) => member.id === id),
+    },
+    context,
+  );
+  return true;
+}
+
+/** etcd looks at this as well, but for a member that it finds down, or where --strict-reconfig-check is off. */
+async function assertQuorumWithout(leaving: ListedMember, members: readonly ListedMember[], context: Context) {
+  const voters = await Promise.all(
+    members
+      .filter(({ learner }) => !learner)
+      .map(async (member) => ({ id: member.id, isWell: (await statusOf(member, context)) !== undefined })),
+  );
+  if (staysQuorate(voters, leaving.id)) return;
+  throw refusal({
+    reason: 'would-lose-quorum',
+    what: `without ${leaving.name || leaving.id} the others would lose quorum`,
+    node: context.node,
+    why: `${voters.filter(({ isWell, id }) => isWell && id !== leaving.id).length} of the ${voters.length - 1} remaining members answer`,
+    next: 'kubectl etcd status; first bring back another member',
+  });
+}
+
+async function moveLeaderAway(leaving: ListedMember, client: MemberClient, context: Context): Promise<void> {
+  const endMs = performance.now() + ledAnewWithinMs;
+  let why = '';
+  for (;;) {
+    const [{ leader }, { members }] = await Promise.all([
+      client.status(answerWithinMs),
+      client.members(answerWithinMs),
+    ]);
+    if (leader !== leaving.id && leader !== '0') return;
+    if (performance.now() > endMs)
+      throw new Failure({
+        reason: 'leader-not-moved',
+        what: `${leaving.name} does not hand over leadership`,
+        node: context.node,
+        why,
+        next: 'kubectl etcd status; then resume',
+      });
+    context.progress(`moving leadership away from ${leaving.name}`);
+    if (leader === leaving.id)
+      try {
+        const heir = await mostAdvanced(
+          members.filter(({ id, learner }) => id !== leaving.id && !learner),
+          context,
+        );
+        using asked = await clientOf(leaving, context);
+        if (heir !== undefined) await asked.moveLeader(heir.id, changedWithinMs);
+      } catch (thrown) {
+        // Asked again as long as it leads: who leads is no fact that could be made twice.
+        if (!(thrown instanceof GrpcError)) throw thrown;
+        why = thrown.message;
+      }
+    await sleep(lookEveryMs, undefined, { signal: context.signal });
+  }
+}
+
+async function mostAdvanced(members: readonly ListedMember[], context: Context): Promise<ListedMember | undefined> {
+  const asked = await Promise.all(
+    members.map(async (member) => ({ member, applied: (await statusOf(member, context))?.raftAppliedIndex ?? -1 })),
+  );
+  return asked.filter(({ applied }) => applied >= 0).sort((one, other) => other.applied - one.applied)[0]?.member;
+}
+
+/** Undefined where it does not answer, or has nobody to follow. */
+async function statusOf(member: ListedMember, context: Context) {
+  try {
+    using client = await clientOf(member, context);
+    const status = await client.status(answerWithinMs);
+    return status.leader === '0' || status.header.memberId !== member.id ? undefined : status;
+  } catch (thrown) {
+    if (!(thrown instanceof GrpcError)) throw thrown;
+    return undefined;
+  }
+}
+
+async function clientOf({ clientUrls, name, id }: ListedMember, context: Context): Promise<MemberClient> {
+  const [url] = clientUrls;
+  if (url === undefined) throw new GrpcError(0, `${name || id} was never started`);
+  return otherMember(url, await context.etcd());
+}

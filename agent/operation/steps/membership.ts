@@ -1,0 +1,134 @@
+/** What the steps that change the membership have in common. They run on a node whose own member is well, and ask that one. */
+import { setTimeout as sleep } from 'node:timers/promises';
+import { Failure } from '../../../core/failure.ts';
+import { isConfirmed, MemberClient } from '../../etcd/member-client.ts';
+import type { ListedMember } from '../../etcd/messages.ts';
+import { GrpcError } from '../../grpc/session.ts';
+import type { StepContext } from './step.ts';
+
+export const answerWithinMs = 2_000;
+/** etcd itself gives a proposal up after 7 s. */
+export const changedWithinMs = 10_000;
+const refusedForMs = 60_000;
+const askAgainMs = 300;
+/** An election takes a second or two, and now and then it takes several. */
+const electedWithinMs = 20_000;
+
+/** The members as a quorum has them. @throws {Failure} `no-quorum`. */
+export async function listMembers(client: MemberClient, { node }: Pick<StepContext, 'node'>): Promise<ListedMember[]> {
+  try {
+    // A member that lags behind lists what was: the read confirms that it does not (3.4 answers for itself alone).
+    const read = await client.confirmRead(changedWithinMs);
+    if (!isConfirmed(read)) throw new GrpcError(0, read.unconfirmed);
+    return (await client.membersNow(changedWithinMs)).members;
+  } catch (thrown) {
+    if (!(thrown instanceof GrpcError)) throw thrown;
+    throw new Failure({
+      reason: 'no-quorum',
+      what: 'the members cannot agree: too few are healthy for quorum',
+      node,
+      why: thrown.message,
+      next: 'kubectl etcd status; then kubectl etcd operation resume',
+      cause: thrown,
+    });
+  }
+}
+
+/** The same, but waits for an election to end: members that have just started elect again on busy machines. @throws {Failure} `no-quorum` after 20 s. */
+export async function awaitMembers(
+  client: MemberClient,
+  context: Pick<StepContext, 'node' | 'signal' | 'progress'>,
+): Promise<ListedMember[]> {
+  for (const endMs = performance.now() + electedWithinMs; ;)
+    try {
+      return await listMembers(client, context);
+    } catch (thrown) {
+      if (!(thrown instanceof Failure) || thrown.reason !== 'no-quorum' || performance.now() > endMs) throw thrown;
+      context.progress(`waiting for quorum: ${thrown.why ?? thrown.what}`);
+      await sleep(askAgainMs, undefined, { signal: context.signal });
+    }
+}
+
+/** Those whose peer URLs are these, in whatever order. */
+export function withPeerUrls(members: readonly ListedMember[], peerUrls: readonly string[]): ListedMember | undefined {
+  const wanted = [...peerUrls].sort().join();
+  return members.find((member) => [...member.peerUrls].sort().join() === wanted);
+}
+
+/**
+ * Changes the membership. Only refusals that may be temporary are retried; if no answer comes, the member list shows the result. @throws {Failure}
+ * `membership-refused`, `membership-unclear`, `no-quorum`.
+ */
+export async function changeMembership(
+  options: {
+    /** `removing n3`, for people. */
+    readonly what: string;
+    readonly send: (client: MemberClient) => Promise<unknown>;
+    readonly isDone: (members: readonly ListedMember[]) => boolean;
+  },
+  context: Pick<StepContext, 'node' | 'etcd' | 'signal' | 'progress'>,
+): Promise<void> {
+  const { what, send, isDone } = options;
+  const { node, signal, progress } = context;
+  using client = new MemberClient(await context.etcd());
+  const endMs = performance.now() + refusedForMs;
+  for (;;) {
+    if (isDone(await awaitMembers(client, context))) return;
+    progress(what);
+    try {
+      await send(client);
+      return;
+    } catch (thrown) {
+      if (!(thrown instanceof GrpcError)) throw thrown;
+      if (!isRefusal(thrown)) {
+        await awaitChange(client, isDone, { thrown, what }, context);
+        return;
+      }
+      if (!isWorthRetrying(thrown) || performance.now() > endMs)
+        throw new Failure({
+          reason: 'membership-refused',
+          what: `${what}: etcd refuses it`,
+          node,
+          why: thrown.message,
+          next: 'kubectl etcd member list; kubectl etcd status',
+          cause: thrown,
+        });
+      progress(`${what}: ${thrown.message}`);
+      await sleep(askAgainMs, undefined, { signal });
+    }
+  }
+}
+
+/** Nobody knows whether it was heard: that is looked at, and not asked for again. */
+async function awaitChange(
+  client: MemberClient,
+  isDone: (members: readonly ListedMember[]) => boolean,
+  { thrown, what }: { readonly thrown: GrpcError; readonly what: string },
+  context: Pick<StepContext, 'node' | 'signal' | 'progress'>,
+): Promise<void> {
+  const endMs = performance.now() + changedWithinMs;
+  do {
+    context.progress(`${what}: ${thrown.message}; checking the result`);
+    await sleep(askAgainMs, undefined, { signal: context.signal });
+    if (isDone(await awaitMembers(client, context))) return;
+  } while (performance.now() < endMs);
+  throw new Failure({
+    reason: 'membership-unclear',
+    what: `${what}: etcd did not answer, and the members are unchanged`,
+    node: context.node,
+    why: thrown.message,
+    next: 'kubectl etcd status; then resume: any completed change is detected',
+    cause: thrown,
+  });
+}
+
+const definiteCodes: ReadonlySet<number> = new Set([3, 5, 7, 9, 12, 16]);
+
+/** Whether etcd has said no, so that it will not be done (api/v3rpc/rpctypes/error.go); all else may be carried out yet. */
+function isRefusal({ code, message }: GrpcError): boolean {
+  return definiteCodes.has(code) || /unhealthy cluster/.test(message);
+}
+
+function isWorthRetrying({ message }: GrpcError): boolean {
+  return /unhealthy cluster|not enough started members|in sync with leader/.test(message);
+}

@@ -1,0 +1,93 @@
+/** The renames by which a member's data goes aside and comes back; each either has happened or not, and can be gone through again. */
+import { mkdir, readdir, rename, rmdir } from 'node:fs/promises';
+import { join, posix } from 'node:path';
+import { Failure, refusal, systemCode } from '../../../core/failure.ts';
+import type { DataPlaces } from '../../../core/operation/places.ts';
+import { isThere, renameDurably, syncPath } from '../../host/fs/durable.ts';
+import { lockHolder } from '../../host/fs/lock-holder.ts';
+import type { StepContext } from './step.ts';
+
+/** What etcd writes into its WAL directory, and nothing else that may lie in it: `lost+found`, or a folder of ours. */
+export async function walFiles(directory: string): Promise<string[]> {
+  return (await namesIn(directory)).filter((name) => /\.(?:wal|tmp|broken)$/.test(name));
+}
+
+/** None where there is no such folder. One that cannot be read is no empty one: what is in it would be mixed with what comes. */
+export async function namesIn(folder: string): Promise<string[]> {
+  try {
+    return await readdir(folder);
+  } catch (thrown) {
+    if (systemCode(thrown) === 'ENOENT') return [];
+    throw thrown;
+  }
+}
+
+export async function moveAll(names: readonly string[], from: string, to: string): Promise<void> {
+  if (names.length === 0) return;
+  await mkdir(to, { recursive: true, mode: 0o700 });
+  for (const name of names) {
+    await assertFree(join(to, name));
+    await rename(join(from, name), join(to, name));
+  }
+  await syncPath(to);
+  await syncPath(from);
+}
+
+export async function moveDurably(from: string, to: string): Promise<void> {
+  await assertFree(to);
+  await renameDurably(from, to);
+}
+
+/** A rename would put one in the place of the other. */
+async function assertFree(path: string): Promise<void> {
+  if (!(await isThere(path))) return;
+  throw new Failure({
+    reason: 'data-came-back',
+    what: `something is already at the destination: ${path}`,
+    why: 'someone has put it there in the meantime, for example an etcd started by hand',
+    next: 'on the node: inspect it, and move it elsewhere; then resume or rollback',
+  });
+}
+
+export async function makeFolder(path: string): Promise<void> {
+  await mkdir(path, { recursive: true, mode: 0o700 });
+  await syncPath(posix.dirname(path));
+}
+
+/** Takes away a folder that has become empty; what somebody else has put into it stays. */
+export async function dropFolder(path: string): Promise<void> {
+  await rmdir(path).catch((thrown: unknown) => {
+    if (!['ENOENT', 'ENOTEMPTY', 'EEXIST'].includes(systemCode(thrown) ?? '')) throw thrown;
+  });
+}
+
+export async function anyExists(paths: readonly string[]): Promise<boolean> {
+  for (const path of paths) if (await isThere(path)) return true;
+  return false;
+}
+
+/** bbolt locks its file: who holds it is asked of the kernel, not of a runtime that may not know. */
+export async function assertNotInUse(
+  { dataDir }: Pick<DataPlaces, 'dataDir'>,
+  member: string,
+  { root, node }: Pick<StepContext, 'root' | 'node'>,
+): Promise<void> {
+  const pid = await lockHolder(join(member, 'snap/db'), root);
+  if (pid === undefined) return;
+  throw new Failure({
+    reason: 'data-in-use',
+    what: `a process is still using the data in ${dataDir}`,
+    node,
+    why: `process ${pid} has locked its database`,
+    next: `on the node: ps -fp ${pid}; stop it, then resume`,
+  });
+}
+
+export function alreadyMovedBack({ dataDir }: DataPlaces, node: string): Failure {
+  return refusal({
+    reason: 'being-rolled-back',
+    what: `the old data of ${dataDir} has already been moved back, or is being moved`,
+    node,
+    next: 'kubectl etcd operation rollback goes on with that',
+  });
+}

@@ -1,0 +1,59 @@
+import { rename, rm } from 'node:fs/promises';
+import { dirname, join, posix } from 'node:path';
+import { defined } from '../../../core/defined.ts';
+import { initialClusterOf } from '../../../core/operation/identity.ts';
+import type { DataPlaces } from '../../../core/operation/places.ts';
+import type { StepOf } from '../../../core/operation/steps.ts';
+import { buildData, removeLeftovers } from '../../etcd/tools/build-data.ts';
+import { filesOfCopy, type CopyPlaces } from '../../etcd/tools/copy-member.ts';
+import { findTool } from '../../etcd/tools/find-tool.ts';
+import { syncPath } from '../../host/fs/durable.ts';
+import { assertMembersAsPlanned } from './build.ts';
+import { besidePaths, type StepContext } from './step.ts';
+
+type ForceNewCluster = StepOf<'force-new-cluster'>;
+
+/** Rebuilds the copy from its own database, with higher revisions and as a new cluster. @returns its revision. */
+export async function raiseRevision(
+  step: ForceNewCluster,
+  { by, token, identity }: NonNullable<ForceNewCluster['raised']>,
+  copy: CopyPlaces,
+  context: StepContext,
+): Promise<number> {
+  const { root, stateDirectory, node, signal, progress } = context;
+  const { etcdVersion: version, etcdFolder, member } = step;
+  const tool = await findTool({ version, stateDirectory, root, etcdFolder, needsBump: true });
+  progress('raising its revisions above any seen');
+  const into = await raisedHere(step.places, context);
+  const data = await buildData({
+    ...{ tool, into: into.data, token, signal, name: member.name, peerUrls: member.peerUrls, bumpRevision: by },
+    snapshot: join(filesOfCopy(copy).member, 'snap/db'),
+    initialCluster: initialClusterOf(identity.members),
+    // It ends as etcd has left it, without the checksum of a snapshot.
+    skipHashCheck: true,
+    ...defined({ walInto: into.wal }),
+  });
+  assertMembersAsPlanned(identity, data.members, node);
+  for (const [from, to] of [
+    [into.wal, copy.walDir],
+    [into.data, copy.dataDir],
+  ] as const) {
+    if (from === undefined || to === undefined) continue;
+    await rm(to, { recursive: true, force: true });
+    await rename(from, to);
+    await syncPath(dirname(to));
+  }
+  return data.revision;
+}
+
+/** What an interrupted try has left. */
+export async function dropRaised(places: DataPlaces, context: Pick<StepContext, 'root'>): Promise<void> {
+  const { data, wal } = await raisedHere(places, context);
+  await removeLeftovers(wal === undefined ? [data] : [data, wal]);
+}
+
+async function raisedHere(places: DataPlaces, { root }: Pick<StepContext, 'root'>) {
+  const { built, builtWal } = besidePaths(places);
+  const beside = async (path: string) => root.here(posix.join(posix.dirname(path), `${posix.basename(path)}-raised`));
+  return { data: await beside(built), wal: builtWal === undefined ? undefined : await beside(builtWal) };
+}

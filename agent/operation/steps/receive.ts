@@ -1,0 +1,68 @@
+import { rm } from 'node:fs/promises';
+import { join } from 'node:path';
+import { setTimeout as sleep } from 'node:timers/promises';
+import { Failure } from '../../../core/failure.ts';
+import { openFile } from '../../../core/files/source.ts';
+import type { StepOf } from '../../../core/operation/steps.ts';
+import { verifySnapshot } from '../../../core/snapshot/file/verify.ts';
+import { isThere } from '../../host/fs/durable.ts';
+import { receiveFile } from '../../host/fs/receive-file.ts';
+import type { StepContext, StepDriver } from './step.ts';
+
+const awayForMs = 30_000;
+const againAfterMs = 500;
+
+/** A snapshot comes onto the node and every page of it is verified there: what was sent well may have been written badly. */
+export const receiveStep: StepDriver<'receive'> = {
+  apply: async (step, context) => {
+    const { file, from } = step;
+    const path = join(context.folder, file);
+    if (!(await isThere(path))) {
+      if (from === undefined)
+        throw new Failure({
+          reason: 'file-not-sent',
+          what: 'the snapshot has not arrived here',
+          node: context.node,
+          next: 'run the command with the snapshot again',
+        });
+      await fetchFile(step, from, context);
+    }
+    await using source = await openFile(path);
+    const verdict = await verifySnapshot({
+      source,
+      signal: context.signal,
+      onProgress: (done, total) => context.progress('verifying', done, total),
+    });
+    if (verdict.sound && verdict.sha256 === step.sha256) return;
+    // Not this file again, when it is asked for once more.
+    await rm(path, { force: true });
+    throw new Failure({
+      reason: 'snapshot-damaged',
+      what: 'the snapshot stored on this node is damaged',
+      node: context.node,
+      why: verdict.problems[0]?.text ?? 'its sha256 differs',
+      next: "check this node's disk; you can run the command again",
+    });
+  },
+
+  undo: async ({ file }, { folder }) => {
+    await rm(join(folder, file), { force: true });
+    await rm(join(folder, `${file}.part`), { force: true });
+  },
+};
+
+/** From the agent of another node, which may just be starting anew. */
+async function fetchFile(step: StepOf<'receive'>, from: string, context: StepContext): Promise<void> {
+  const endMs = performance.now() + awayForMs;
+  for (;;)
+    try {
+      const onBytes = (doneBytes: number) => context.progress(`from ${from}`, doneBytes, step.sizeBytes);
+      await receiveFile(step, context.fetch(from, step.file), context, onBytes);
+      return;
+    } catch (thrown) {
+      const away = thrown instanceof Failure && ['agent-unreachable', 'agent-silent'].includes(thrown.reason);
+      if (!away || performance.now() > endMs) throw thrown;
+      context.progress(`waiting for the agent of ${from}`);
+      await sleep(againAfterMs, undefined, { signal: context.signal });
+    }
+}

@@ -1,0 +1,81 @@
+import { open, rename, rm, rmdir } from 'node:fs/promises';
+import { join, posix } from 'node:path';
+import { Failure, messageOf, systemCode } from '../../../core/failure.ts';
+import type { StepOf } from '../../../core/operation/steps.ts';
+import { shell } from '../../../core/shell.ts';
+import { makeFolderLikeParent } from '../../etcd/tools/copy-ownership.ts';
+import { makeFolders } from '../../host/fs/durable.ts';
+import { findFullDisks } from '../../host/fs/full-disks.ts';
+import { tryFlags } from '../../host/options/etcd-configuration.ts';
+import { findStopObstacles } from '../../host/static-pod/stop-obstacles.ts';
+import type { StepContext, StepDriver } from './step.ts';
+
+/**
+ * Tries everything that will happen while all is stopped: each rename (to find mounts and subvolumes), the edit of etcd's manifest, stopping and
+ * starting, and the free space.
+ */
+export const rehearseStep: StepDriver<'rehearse'> = {
+  apply: async (step, context) => {
+    const { places, workloads } = step;
+    const [reason] = [...(await findStopObstacles(workloads, context)), ...(await findFullDisks(places, context))];
+    if (reason !== undefined) throw reason;
+    // Otherwise the trial would create a missing directory for root, and an etcd with its own user could not write to it.
+    for (const directory of [places.dataDir, places.walDir])
+      if (directory !== undefined) await makeFolderLikeParent(directory, context.root);
+    for (const [from, to] of plannedMoves(step)) await tryRename(from, to, context);
+    if (step.etcdFlags === undefined) return;
+    for (const each of step.workloads) await tryFlags(each, step.etcdFlags, context.root);
+  },
+
+  undo: async (step, context) => {
+    for (const [from, to] of plannedMoves(step)) {
+      const { here, there } = await tryMove(from, to, context);
+      for (const path of [here, there]) await rm(path, { force: true });
+      // As it was before, unless something is kept in them.
+      for (const folder of [to, posix.dirname(to)]) await rmdir(await context.root.here(folder)).catch(() => undefined);
+    }
+  },
+};
+
+/** From which folder to which. */
+function plannedMoves({ places, workloads }: StepOf<'rehearse'>): [from: string, to: string][] {
+  const { dataDir, walDir, besideData, besideWal } = places;
+  return [
+    [dataDir, besideData],
+    ...(walDir === undefined || besideWal === undefined ? [] : [[walDir, besideWal] satisfies [string, string]]),
+    ...workloads.flatMap((each): [string, string][] => {
+      const moved = [each.by === 'static-pod' ? each : [], each.by === 'process' ? [] : (each.configuration ?? [])];
+      return moved.flat().map(({ file, aside }) => [posix.dirname(file), posix.dirname(aside)]);
+    }),
+  ];
+}
+
+/** The kubelet passes over what begins with a dot, and etcd over what it does not know. */
+async function tryMove(from: string, to: string, { root, operation }: StepContext) {
+  const name = `.kubectl-etcd-${operation}.probe`;
+  return { here: join(await root.here(from), name), there: join(await root.here(to), name) };
+}
+
+async function tryRename(from: string, to: string, context: StepContext): Promise<void> {
+  const { root, node } = context;
+  const { here, there } = await tryMove(from, to, context);
+  try {
+    await makeFolders(await root.here(from));
+    await makeFolders(await root.here(to));
+    await (await open(here, 'w', 0o600)).close();
+    await rename(here, there);
+  } catch (thrown) {
+    const apart = systemCode(thrown) === 'EXDEV';
+    throw new Failure({
+      reason: 'cannot-move',
+      what: `cannot move the data in ${from} to ${to}`,
+      node,
+      why: apart ? 'they are on different file systems, mounts or subvolumes' : messageOf(thrown),
+      next: `nothing was stopped; on the node: ${shell`findmnt -T ${from}`}; ${shell`findmnt -T ${to}`}`,
+      cause: thrown,
+    });
+  } finally {
+    await rm(here, { force: true });
+    await rm(there, { force: true });
+  }
+}

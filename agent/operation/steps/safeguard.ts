@@ -1,0 +1,118 @@
+import { constants } from 'node:fs';
+import { cp, open, rename, rm } from 'node:fs/promises';
+import { basename, join } from 'node:path';
+import { defined } from '../../../core/defined.ts';
+import { Failure } from '../../../core/failure.ts';
+import { openFile, type RandomAccess } from '../../../core/files/source.ts';
+import type { StepOf } from '../../../core/operation/steps.ts';
+import type { PagesVerdict } from '../../../core/snapshot/file/check-pages.ts';
+import { SnapshotHash } from '../../../core/snapshot/file/checksum.ts';
+import { readSummary } from '../../../core/snapshot/file/summary.ts';
+import { verifySnapshot } from '../../../core/snapshot/file/verify.ts';
+import { openSnapshot } from '../../etcd/snapshot.ts';
+import { isThere, syncPath, syncTree } from '../../host/fs/durable.ts';
+import type { StepContext, StepDriver } from './step.ts';
+
+/**
+ * Saves the current data before anything is touched: a snapshot of this member, or a copy of its files if it does not answer. It is kept.
+ * A damaged snapshot does not stop the operation, which may be the cure, but it gets another name and is never offered for a restore.
+ */
+export const safeguardStep: StepDriver<'safeguard'> = {
+  apply: async (step, context) => {
+    const saved = join(context.folder, step.file);
+    if ((await isThere(saved)) || (await isThere(copyOf(saved)))) return undefined;
+    if (await isThere(damagedOf(saved))) return { warning: damageWarning(context.node, damagedOf(step.file)) };
+    try {
+      return await saveFromMember(step, context);
+    } catch (thrown) {
+      if (context.signal.aborted || !(thrown instanceof Failure)) throw thrown;
+      return await copyFiles(step, context, thrown);
+    }
+  },
+
+  // It is no harm, and may be all there is.
+  undo: () => Promise.resolve(),
+};
+
+async function saveFromMember({ file }: StepOf<'safeguard'>, { etcd, node, folder, signal, progress }: StepContext) {
+  const hash = new SnapshotHash();
+  const { source, bytes, end, verdict } = await openSnapshot(await etcd(), node, signal, {
+    hashed: hash,
+    allowDamaged: true,
+  });
+  const path = join(folder, file);
+  const part = `${path}.part`;
+  {
+    await using handle = await open(part, 'w', 0o600);
+    for await (const piece of bytes) {
+      hash.update(piece);
+      for (let at = 0; at < piece.length;) at += (await handle.write(piece, at)).bytesWritten;
+      progress('saving the current data', hash.sizeBytes, source.dbSizeBytes);
+    }
+    await handle.sync();
+  }
+  const { sizeBytes, trailer, contentSha256 } = hash.finish();
+  if (trailer !== 'matches' || contentSha256 !== end().sha256)
+    throw new Failure({ reason: 'snapshot-damaged', what: 'the data from etcd does not match its checksum', node });
+  await using saved = await openFile(part);
+  const damage = await damageOf(saved, verdict?.(), signal);
+  const clusterId = source.etcdClusterId;
+  if (damage !== undefined) {
+    const summary = await readSummary(saved).catch(() => undefined);
+    await rename(part, damagedOf(path));
+    await syncPath(folder);
+    // Without `file`, no version lists it as a snapshot to restore.
+    const warning = `${damageWarning(node, damagedOf(file))} (${damage})`;
+    return { warning, clusterId, ...defined({ revision: summary?.revision }) };
+  }
+  const { revision } = await readSummary(saved);
+  await rename(part, path);
+  await syncPath(folder);
+  return { file, sizeBytes, revision, clusterId };
+}
+
+/** @param verdict undefined if the pages could not be checked while they were read. */
+async function damageOf(
+  source: RandomAccess,
+  verdict: PagesVerdict | undefined,
+  signal: AbortSignal,
+): Promise<string | undefined> {
+  if (verdict === undefined) return (await verifySnapshot({ source, signal })).problems[0]?.text;
+  return 'damage' in verdict ? verdict.damage : undefined;
+}
+
+function damageWarning(node: string, file: string): string {
+  return `the database of ${node} was damaged before this operation, so its safety snapshot ${file} cannot be restored`;
+}
+
+/** Of a member that does not answer. The database alone lacks what is only in the write-ahead log. */
+async function copyFiles({ file, places }: StepOf<'safeguard'>, context: StepContext, because: Failure) {
+  const { root, folder, progress } = context;
+  const member = await root.here(`${places.dataDir}/member`);
+  if (!(await isThere(member))) return { nothing: `${places.dataDir} has no member` };
+  progress('copying the current data');
+  const copy = join(folder, copyOf(file));
+  const part = `${copy}.part`;
+  await rm(part, { recursive: true, force: true });
+  // Shares the blocks where the file system can.
+  const options = { recursive: true, preserveTimestamps: true, mode: constants.COPYFILE_FICLONE } as const;
+  await cp(member, join(part, 'member'), options);
+  if (places.walDir !== undefined) {
+    const wal = await root.here(places.walDir);
+    // Where it is a mount point, what earlier operations keep lies in it as well.
+    const filter = (path: string) => path === wal || basename(path) !== '.kubectl-etcd';
+    await cp(wal, join(part, 'wal'), { ...options, filter });
+  }
+  await syncTree(part);
+  await rename(part, copy);
+  await syncPath(folder);
+  return { file: copyOf(file), because: because.message };
+}
+
+function damagedOf(file: string): string {
+  return `${file}.damaged`;
+}
+
+function copyOf(file: string): string {
+  return `${file}.copy`;
+}

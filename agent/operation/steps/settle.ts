@@ -1,0 +1,87 @@
+import { setTimeout as sleep } from 'node:timers/promises';
+import { Failure } from '../../../core/failure.ts';
+import type { StepOf } from '../../../core/operation/steps.ts';
+import { MemberClient, type MemberEndpoint } from '../../etcd/member-client.ts';
+import { otherMember, whyNotServing } from '../../etcd/other-member.ts';
+import type { StepContext, StepDriver } from './step.ts';
+
+const settledWithinMs = 90_000;
+/** Going back does not depend on it: who is gone keeps nobody from it, and costs no more than this. */
+const undoneWithinMs = 30_000;
+const lookEveryMs = 150;
+const answerWithinMs = 2_000;
+
+/** Waits until the members that are named serve: each answers over its client URL, knows a leader, and confirms a read. Whatever stops next finds a whole cluster. */
+export const settleStep: StepDriver<'settle'> = {
+  apply: async ({ endpoints }, context) => {
+    const why = await waitUntilServing(endpoints, context, settledWithinMs);
+    if (why === undefined) return;
+    throw new Failure({
+      reason: 'members-not-healthy',
+      what: `the members are not all ready within ${settledWithinMs / 1000} s`,
+      node: context.node,
+      why,
+      next: 'kubectl etcd doctor says what brings them back',
+    });
+  },
+
+  undo: async ({ endpoints, whenUndone }, context) => {
+    if (whenUndone !== true) return;
+    try {
+      await waitUntilServing(endpoints, context, undoneWithinMs);
+    } catch (thrown) {
+      // The certificates of before may have expired, and nobody can be asked.
+      if (!(thrown instanceof Failure)) throw thrown;
+    }
+  },
+};
+
+/** @returns who does not serve when the time is over, and why; undefined as soon as all do. */
+export async function waitUntilServing(
+  endpoints: StepOf<'settle'>['endpoints'],
+  context: Pick<StepContext, 'etcd' | 'progress' | 'signal'>,
+  withinMs: number,
+): Promise<string | undefined> {
+  const endMs = performance.now() + withinMs;
+  for (;;) {
+    const own = await context.etcd();
+    const reasons = await Promise.all(
+      endpoints.map(async ({ name, url }) => ({ name, why: await whyNotServing(url, own) })),
+    );
+    const ailing = reasons.find(({ why }) => why !== undefined) ?? (await findDivided(endpoints, own));
+    if (ailing === undefined) return undefined;
+    const why = `${ailing.name} ${ailing.why ?? ''}`;
+    if (performance.now() > endMs) return why;
+    context.progress(`waiting for the members: ${why}`);
+    await sleep(lookEveryMs, undefined, { signal: context.signal });
+  }
+}
+
+/** A wiped node may run an empty cluster at its old address and under its old id, but with fewer members. @returns the member that differs. */
+async function findDivided(
+  endpoints: StepOf<'settle'>['endpoints'],
+  own: MemberEndpoint,
+): Promise<{ readonly name: string; readonly why: string } | undefined> {
+  const lists = await Promise.all([
+    ...endpoints.map(async ({ name, url }) => ({ name, ids: await idsListed(otherMember(url, own)) })),
+    // The one that asks may be the one that was stopped.
+    idsListed(new MemberClient(own)).then((ids) => ({ name: 'the member on this node', ids })),
+  ]);
+  const known = lists.flatMap(({ name, ids }) => (ids === undefined ? [] : [{ name, ids }]));
+  const most = known.toSorted((one, other) => other.ids.length - one.ids.length)[0];
+  const other = known.find(({ ids }) => ids.join() !== most?.ids.join());
+  if (most === undefined || other === undefined) return undefined;
+  return {
+    name: other.name,
+    why: `has another member list than ${most.name}: it may have its own cluster`,
+  };
+}
+
+async function idsListed(client: MemberClient): Promise<string[] | undefined> {
+  using asked = client;
+  try {
+    return (await asked.members(answerWithinMs)).members.map(({ id }) => id).sort();
+  } catch {
+    return undefined;
+  }
+}

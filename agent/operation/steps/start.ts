@@ -1,0 +1,38 @@
+import type { StepOf } from '../../../core/operation/steps.ts';
+import type { Workload } from '../../../core/operation/workload.ts';
+import { waitUntilReady } from '../../host/api-server/ask-api-server.ts';
+import { withEtcdServers } from '../../host/api-server/etcd-servers.ts';
+import { etcdConfigurationOf } from '../../host/options/etcd-configuration.ts';
+import { withPatientProbe } from '../../host/static-pod/edit-probe.ts';
+import type { StepDriver } from './step.ts';
+import { untilServes } from './until-serves.ts';
+
+/** An API server whose etcd has just gone would wait half a minute; the new state is taken back anyway. */
+const graceSeconds = 2;
+
+/** What was stopped runs again, etcd with the flags of the new cluster, the API server with its members. Undone, it is stopped, and its manifest of before is what will be placed. */
+export const startStep: StepDriver<'start'> = {
+  apply: async (step, context) => {
+    const { workloads, apiServer, servesAt } = step;
+    await Promise.all(workloads.map((each) => context.control(each).start({ ...context, edit: editOf(each, step) })));
+    if (servesAt !== undefined) await untilServes(servesAt, context);
+    if (apiServer !== undefined) await waitUntilReady(apiServer, context);
+  },
+
+  undo: async ({ workloads }, context) => {
+    await Promise.all(workloads.map((each) => context.control(each).undoStart(graceSeconds, context)));
+  },
+};
+
+/** What changes in the file that starts it: etcd's flags, or whom an API server is told of. */
+function editOf(
+  workload: Workload,
+  { etcdFlags, etcdServers, copiesFirst }: Pick<StepOf<'start'>, 'etcdFlags' | 'etcdServers' | 'copiesFirst'>,
+): ((text: string) => string) | undefined {
+  if (workload.component === 'kube-apiserver')
+    return etcdServers && ((text) => withEtcdServers(text, etcdServers, workload));
+  const configuration = etcdFlags && etcdConfigurationOf(workload);
+  const edit = configuration && ((text: string) => configuration.withFlags(text, etcdFlags));
+  if (copiesFirst !== true || workload.by !== 'static-pod') return edit;
+  return (text) => withPatientProbe(edit?.(text) ?? text, workload.file);
+}

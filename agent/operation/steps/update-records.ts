@@ -1,0 +1,134 @@
+import { setTimeout as sleep } from 'node:timers/promises';
+import * as v from 'valibot';
+import { Failure } from '../../../core/failure.ts';
+import type { StepOf } from '../../../core/operation/steps.ts';
+import { askApiServer } from '../../host/api-server/ask-api-server.ts';
+import type { OneWayStep, StepContext } from './step.ts';
+
+type UpdateRecords = StepOf<'update-records'>;
+
+/** A kubelet that could not reach an API server for long asks again within seconds. */
+const registeredWithinMs = 120_000;
+/** API servers enter themselves every 10 s, and forget who has not for 15 s. */
+const settledWithinMs = 60_000;
+const lookEveryMs = 500;
+
+const configMap = v.object({ data: v.nullish(v.record(v.string(), v.string())) });
+const endpoints = v.object({
+  subsets: v.nullish(v.array(v.object({ addresses: v.nullish(v.array(v.object({ ip: v.string() }))) }))),
+});
+
+/** Nodes, kubeadm's ConfigMaps and the endpoints of the Service `kubernetes` name the machines of now. */
+export const updateRecordsStep: OneWayStep<'update-records'> = {
+  apply: async (step, context) => {
+    const { gone, joined, labels, taints } = step;
+    const api = apiFor(step, context);
+    for (const name of gone) {
+      context.progress(`removing node ${name}`);
+      await api.delete(`/apis/coordination.k8s.io/v1/namespaces/kube-node-lease/leases/${name}`);
+      await api.delete(`/api/v1/nodes/${name}`);
+    }
+    for (const name of joined) {
+      context.progress(`waiting for node ${name} to register`);
+      const path = `/api/v1/nodes/${name}`;
+      await until(registeredWithinMs, context, () => api.has(path)).catch(() => {
+        throw notRegistered(name);
+      });
+      await api.patch(path, { metadata: { labels }, spec: { taints } });
+    }
+    for (const [place, edit] of edits(step)) {
+      const path = `/api/v1/namespaces/${place}`;
+      const found = v.safeParse(configMap, await api.get(path));
+      const before = (found.success ? found.output.data : undefined) ?? {};
+      const data = Object.fromEntries(Object.entries(before).map(([name, text]) => [name, edit(name, text)]));
+      if (JSON.stringify(data) !== JSON.stringify(before)) await api.patch(path, { data });
+    }
+    context.progress('waiting for the endpoints of the API servers');
+    const wanted = step.nodes.map(({ address }) => address).sort();
+    const isSettled = async () => {
+      const found = v.safeParse(endpoints, await api.get('/api/v1/namespaces/default/endpoints/kubernetes'));
+      const subsets = found.success ? (found.output.subsets ?? []) : [];
+      const listed = subsets.flatMap(({ addresses }) => (addresses ?? []).map(({ ip }) => ip));
+      return JSON.stringify(listed.sort()) === JSON.stringify(wanted);
+    };
+    const isLate = await until(settledWithinMs, context, isSettled).then(
+      () => false,
+      () => true,
+    );
+    if (!isLate) return undefined;
+    return {
+      warning: 'the Service "kubernetes" does not lead to all API servers yet: kubectl get endpoints kubernetes',
+    };
+  },
+};
+
+/** By `NAMESPACE/configmaps/NAME`: what becomes of each text in it. */
+function edits({ nodes, endpoint }: UpdateRecords): [place: string, edit: (name: string, text: string) => string][] {
+  const moved = (text: string) =>
+    endpoint === undefined ? text : text.replaceAll(`https://${endpoint.from}`, `https://${endpoint.to}`);
+  return [
+    [
+      'kube-system/configmaps/kubeadm-config',
+      (name, text) => (name === 'ClusterStatus' ? statusOf(text, nodes) : withEndpoint(text, endpoint)),
+    ],
+    ...(endpoint === undefined
+      ? []
+      : ['kube-public/configmaps/cluster-info', 'kube-system/configmaps/kube-proxy'].map(
+          (place): [string, (name: string, text: string) => string] => [place, (_, text) => moved(text)],
+        )),
+  ];
+}
+
+/** kubeadm up to 1.21 lists the API servers there. */
+function statusOf(text: string, nodes: UpdateRecords['nodes']): string {
+  const lines = nodes.map(
+    ({ name, address, port }) => `  ${name}:\n    advertiseAddress: ${address}\n    bindPort: ${port}\n`,
+  );
+  return `apiEndpoints:\n${lines.join('')}${text.slice(Math.max(0, text.search(/^apiVersion:/m)))}`;
+}
+
+function withEndpoint(text: string, endpoint: UpdateRecords['endpoint']): string {
+  return endpoint === undefined
+    ? text
+    : text.replace(/^controlPlaneEndpoint:.*$/m, `controlPlaneEndpoint: ${endpoint.to}`);
+}
+
+function apiFor({ apiServer }: UpdateRecords, context: StepContext) {
+  const ask = async (method: string, path: string, json?: unknown): Promise<string | undefined> => {
+    const contentType = method === 'PATCH' ? ({ contentType: 'application/merge-patch+json' } as const) : {};
+    const { status, body } = await askApiServer(apiServer, { path, method, json, ...contentType }, context);
+    if (status === 404) return undefined;
+    if (status >= 200 && status < 300) return body;
+    throw new Failure({
+      reason: 'records-not-updated',
+      what: "the API server does not accept a change of the cluster's records",
+      node: context.node,
+      why: `${method} ${path}: ${status} ${body.slice(0, 200)}`,
+      next: 'kubectl etcd operation resume tries it again',
+    });
+  };
+  return {
+    has: async (path: string) => (await ask('GET', path)) !== undefined,
+    get: async (path: string): Promise<unknown> => JSON.parse((await ask('GET', path)) ?? 'null'),
+    delete: (path: string) => ask('DELETE', path),
+    patch: (path: string, json: unknown) => ask('PATCH', path, json),
+  };
+}
+
+async function until(withinMs: number, { signal }: StepContext, isTrue: () => Promise<boolean>): Promise<void> {
+  const endMs = performance.now() + withinMs;
+  // An API server that has just begun may not let anybody in yet.
+  while (!(await isTrue().catch(() => false))) {
+    if (performance.now() > endMs) throw new Error('it takes too long');
+    await sleep(lookEveryMs, undefined, { signal });
+  }
+}
+
+function notRegistered(node: string): Failure {
+  return new Failure({
+    reason: 'node-not-registered',
+    what: 'its kubelet has not registered with the API server',
+    node,
+    next: 'on the node: journalctl -u kubelet; then kubectl etcd operation resume',
+  });
+}

@@ -1,0 +1,117 @@
+/** What a rebuild from nothing needs, and a bundle may lack: said while the cluster still has it. Pure. */
+import { createPrivateKey, X509Certificate } from 'node:crypto';
+import { posix } from 'node:path';
+import * as v from 'valibot';
+import { parseBoundedYaml } from '../../files/bounded-yaml.ts';
+
+/** By absolute path, as on the node that they are from. */
+export type BundleFiles = ReadonlyMap<string, Buffer>;
+
+/** Where an installation keeps its own authority, the stores and the schedules. */
+export const accessFolder = '/var/lib/kubectl-etcd/access';
+const manifestFolder = '/etc/kubernetes/manifests';
+const components = ['kube-apiserver', 'kube-controller-manager', 'kube-scheduler', 'etcd'] as const;
+type Component = (typeof components)[number];
+
+const list = <Item extends v.GenericSchema>(item: Item) => v.nullish(v.array(item));
+const pod = v.object({
+  spec: v.object({
+    containers: v.array(
+      v.object({
+        command: list(v.string()),
+        args: list(v.string()),
+        volumeMounts: list(v.object({ name: v.string(), mountPath: v.string() })),
+      }),
+    ),
+    volumes: list(v.object({ name: v.string(), hostPath: v.nullish(v.object({ path: v.string() })) })),
+  }),
+});
+
+/** The flags of a control plane's component that name files of the host, by flag; undefined where the bundle has no manifest of it. */
+export function filesNamedBy(component: Component, files: BundleFiles): ReadonlyMap<string, string> | undefined {
+  const read = v.safeParse(pod, parsed(manifestOf(component, files)));
+  if (!read.success) return undefined;
+  const { containers, volumes } = read.output.spec;
+  const named = new Map<string, string>();
+  for (const { command, args, volumeMounts } of containers)
+    for (const word of [...(command ?? []), ...(args ?? [])]) {
+      const [, flag, path] = /^--([a-z-]+(?:file|config|kubeconfig|cafile))=(\/.+)$/.exec(word) ?? [];
+      if (flag === undefined || path === undefined) continue;
+      const mount = (volumeMounts ?? [])
+        .filter(({ mountPath }) => path === mountPath || path.startsWith(`${mountPath}/`))
+        .sort((one, other) => other.mountPath.length - one.mountPath.length)[0];
+      const from = volumes?.find(({ name }) => name === mount?.name)?.hostPath?.path;
+      named.set(flag, from === undefined ? path : posix.join(from, path.slice(mount?.mountPath.length)));
+    }
+  return named;
+}
+
+/** Undefined for what is no YAML: the kubelet would not run it either. */
+function parsed(text = ''): unknown {
+  try {
+    return parseBoundedYaml(text);
+  } catch {
+    return undefined;
+  }
+}
+
+/** A manifest of kubeadm's is called after what it runs. */
+export function manifestOf(component: Component, files: BundleFiles): string | undefined {
+  return files.get(posix.join(manifestFolder, `${component}.yaml`))?.toString('utf8');
+}
+
+/** As sentences; empty if new machines can be set up with what is there. */
+export function lacksOf(files: BundleFiles, now = new Date()): readonly string[] {
+  const apiServer = filesNamedBy('kube-apiserver', files);
+  if (apiServer === undefined)
+    return [`there is no ${manifestFolder}/kube-apiserver.yaml: only a control plane made by kubeadm can be rebuilt`];
+  const pki = posix.dirname(apiServer.get('client-ca-file') ?? '/etc/kubernetes/pki/ca.crt');
+  const tokenKeys = [
+    apiServer.get('service-account-signing-key-file') ?? posix.join(pki, 'sa.key'),
+    apiServer.get('service-account-key-file') ?? posix.join(pki, 'sa.pub'),
+  ];
+  const told = new Set([
+    ...authorities.map((name) => posix.join(pki, `${name}.crt`)),
+    ...[...tokenKeys, ...issuedByKubeadm(pki)],
+  ]);
+  return [
+    ...components
+      .filter((component) => manifestOf(component, files) === undefined)
+      .map((component) => `there is no static manifest of ${component}`),
+    ...authorities.flatMap((name) => authorityLacks(posix.join(pki, name), files, now)),
+    ...tokenKeys
+      .filter((path) => !files.has(path))
+      .map((path) => `${path} is missing: tokens of service accounts would no longer be valid`),
+    ...[...apiServer]
+      .filter(([, path]) => !files.has(path) && !told.has(path))
+      .map(([flag, path]) => `${path} is missing, which the API server reads (--${flag})`),
+    ...(files.has(`${accessFolder}/register.json`) && files.has(`${accessFolder}/ca.key`)
+      ? []
+      : ["the agents' own keys, stores and schedules are missing: they would have to be set up again"]),
+  ];
+}
+
+const authorities = ['ca', 'front-proxy-ca', 'etcd/ca'] as const;
+
+function authorityLacks(path: string, files: BundleFiles, now: Date): readonly string[] {
+  const [certificate, key] = [files.get(`${path}.crt`), files.get(`${path}.key`)];
+  if (certificate === undefined) return [`${path}.crt is missing, the certificate of a CA`];
+  if (key === undefined) return [`${path}.key is missing: new machines could not get certificates from that CA`];
+  try {
+    const x509 = new X509Certificate(certificate);
+    if (!x509.checkPrivateKey(createPrivateKey(key))) return [`${path}.key is not the key of ${path}.crt`];
+    return x509.validToDate > now ? [] : [`${path}.crt expired on ${x509.validToDate.toISOString().slice(0, 10)}`];
+  } catch {
+    // The parser's words could hold what it parsed.
+    return [`${path}.crt or ${path}.key is damaged`];
+  }
+}
+
+/** What `kubeadm init phase certs` issues anew for each machine. */
+export function issuedByKubeadm(pki: string): readonly string[] {
+  const names = [
+    ...['apiserver', 'apiserver-kubelet-client', 'apiserver-etcd-client', 'front-proxy-client'],
+    ...['etcd/server', 'etcd/peer', 'etcd/healthcheck-client'],
+  ];
+  return names.flatMap((name) => ['crt', 'key'].map((suffix) => posix.join(pki, `${name}.${suffix}`)));
+}

@@ -1,0 +1,92 @@
+import { open, rm } from 'node:fs/promises';
+import { join } from 'node:path';
+import { GrowingFile } from '../../files/growing-file.ts';
+import { unseal, type Identities } from '../../seal/unseal.ts';
+import { snapshotAltered } from '../../snapshot/file/altered.ts';
+import { SnapshotHash } from '../../snapshot/file/checksum.ts';
+import { joinFiles } from '../../snapshot/increment/join.ts';
+import type { SnapshotManifest } from '../../snapshot/manifest.ts';
+import { blamed } from './unreadable-link.ts';
+
+/** A stored snapshot or increment. */
+export interface Link {
+  readonly name: string;
+  readonly manifest: SnapshotManifest;
+}
+
+/** Increments are small, and a store far away answers each in tenths of a second. */
+const fetchedAtOnce = 8;
+
+/**
+ * The snapshot that an increment is with all that it needs, as etcd would have given it then. Each link is fetched first, into files of the folder that are gone in the end: as much as a whole database.
+ * @param links as `Chains` finds them. @throws {Failure} an `UnreadableLink`; what the store and joining throw.
+ */
+export async function* joinLinks<Each extends Link>(
+  links: readonly Each[],
+  how: {
+    readonly read: (link: Each) => AsyncIterable<Buffer>;
+    readonly identities: Identities;
+    readonly folder: string;
+    readonly signal: AbortSignal;
+    /** Called with the bytes fetched so far, unsealed. */
+    readonly onFetched: (doneBytes: number) => void;
+  },
+): AsyncGenerator<Buffer, void, undefined> {
+  const files = links.map((_, index) => join(how.folder, `link-${index}`));
+  await using undo = new AsyncDisposableStack();
+  undo.defer(async () => {
+    for (const file of files) await rm(file, { force: true });
+  });
+  let doneBytes = 0;
+  const stop = new AbortController();
+  const signal = AbortSignal.any([how.signal, stop.signal]);
+  const waiting = links.entries();
+  const fetchNext = async () => {
+    for (const [index, link] of waiting)
+      await fetchPlain(link, how.read(link), {
+        ...{ file: files[index] ?? '', identities: how.identities, signal },
+        onBytes: (bytes) => how.onFetched((doneBytes += bytes)),
+      }).catch((thrown: unknown) => {
+        throw blamed(link.name, thrown);
+      });
+  };
+  const fetching = Array.from({ length: fetchedAtOnce }, async () => {
+    await fetchNext().catch((thrown: unknown) => {
+      stop.abort(thrown);
+      throw thrown;
+    });
+  });
+  // None still writes when the files are taken away.
+  await Promise.allSettled(fetching);
+  await Promise.all(fetching);
+  const [first = '', ...increments] = files;
+  await using joined = await joinFiles([first, ...increments]);
+  for await (const piece of joined.bytes) {
+    how.signal.throwIfAborted();
+    yield piece;
+  }
+}
+
+async function fetchPlain(
+  { name, manifest }: Link,
+  stored: AsyncIterable<Buffer>,
+  to: {
+    readonly file: string;
+    readonly identities: Identities;
+    readonly signal: AbortSignal;
+    readonly onBytes: (bytes: number) => void;
+  },
+): Promise<void> {
+  await using handle = await open(to.file, 'wx', 0o600);
+  const written = new GrowingFile(handle);
+  const hash = new SnapshotHash();
+  for await (const piece of unseal(stored, to).bytes) {
+    to.signal.throwIfAborted();
+    await written.write(piece);
+    hash.update(piece);
+    to.onBytes(piece.length);
+  }
+  await written.sync();
+  if (hash.finish().sha256 !== manifest.sha256)
+    throw snapshotAltered(name, 'its unpacked content does not match its manifest');
+}

@@ -1,0 +1,173 @@
+/** The one place that says what becomes of the snapshots in a store: for the agents after each backup, and for `snapshot prune`. */
+import { setImmediate } from 'node:timers/promises';
+import { isConfirmed } from '../../snapshot/confirmed.ts';
+import { Chains } from '../../snapshot/increment/chain.ts';
+import type { SnapshotManifest } from '../../snapshot/manifest.ts';
+import { takenAtMs } from '../../snapshot/taken-at.ts';
+import type { Candidate } from './candidate.ts';
+import { keepIncrements } from './keep-increments.ts';
+import { keep, surplusOfTicks, type Decided, type Retention, type RetentionContext } from './keep.ts';
+import { whyNotOwn, type Own } from './own.ts';
+import type { RetentionRules } from './rules.ts';
+
+/** A complete snapshot, as a catalog lists it. */
+export interface Listed {
+  readonly name: string;
+  /** As it is stored. */
+  readonly sizeBytes: number;
+  readonly modifiedAt: Date | string;
+  readonly manifest: SnapshotManifest;
+}
+
+export interface JudgedCandidate<Entry extends Listed> extends Candidate {
+  readonly entry: Entry;
+}
+
+export interface Judging {
+  readonly rules: RetentionRules;
+  readonly own: Own;
+  /** Only those of this schedule, and of several of one tick one; absent: all of the cluster. */
+  readonly schedule?: string | undefined;
+  /** What is being read. */
+  readonly inUse: (name: string) => boolean;
+  readonly nowMs: number;
+  readonly signal: AbortSignal;
+}
+
+/** What is not this installation's is neither counted nor deleted, whatever its manifest says. The newest come first. */
+export async function judgeSnapshots<Entry extends Listed>(
+  entries: readonly Entry[],
+  { rules, own, schedule, inUse: isInUse, nowMs, signal }: Judging,
+): Promise<Retention<JudgedCandidate<Entry>>> {
+  const { cluster } = own;
+  const counted: JudgedCandidate<Entry>[] = [];
+  const others: Decided<JudgedCandidate<Entry>>[] = [];
+  for (const entry of entries) {
+    if (schedule !== undefined && entry.manifest.schedule?.name !== schedule) continue;
+    const why = whyNotOwn(entry, own);
+    if (why === undefined) counted.push(candidateOf(entry));
+    else others.push({ snapshot: candidateOf(entry), because: [`${why}: neither counted nor deleted`] });
+    // Thousands of signatures are seconds: an agent's thread serves etcd's streams too.
+    await setImmediate(undefined, { signal });
+  }
+  const inUse = new Set(counted.map(({ name }) => name).filter(isInUse));
+  const [increments, whole] = [true, false].map((isIncrement) =>
+    counted.filter(({ entry }) => (entry.manifest.increment !== undefined) === isIncrement),
+  ) as [JudgedCandidate<Entry>[], JudgedCandidate<Entry>[]];
+  const surplus = new Set(schedule === undefined ? [] : surplusOfTicks(whole, { cluster, inUse }));
+  const rest = whole.filter((each) => !surplus.has(each));
+  const chains = chainsOf(rest, increments, nowMs);
+  // Somebody who reads an increment needs its full snapshot too.
+  for (const [base, own] of chains) if (own.some(({ name }) => inUse.has(name))) inUse.add(base);
+  const sized = rest.map((each) => withIncrements(each, chains.get(each.name) ?? []));
+  const decided = decideWhole(sized, rules, { nowMs, cluster, inUse });
+  // Increments bypass an extra backup, and so they outlive it.
+  const gone = new Set(
+    decided.remove.flatMap(({ snapshot }) => (isExtra(snapshot) ? [] : (chains.get(snapshot.name) ?? []))),
+  );
+  const ofIncrements = decideIncrements(increments, decided.keep, { rules, inUse, nowMs, gone });
+  const twice = [...surplus].map((snapshot) => ({ snapshot, because: ['there is another of its tick'] }));
+  return {
+    keep: [...decided.keep, ...ofIncrements.keep, ...others].sort(newerFirst),
+    remove: [...decided.remove, ...ofIncrements.remove, ...twice].sort(newerFirst),
+  };
+}
+
+/** The increments that are young enough to stay, by the name of the full snapshot that they build on. */
+function chainsOf<Entry extends Listed>(
+  whole: readonly JudgedCandidate<Entry>[],
+  increments: readonly JudgedCandidate<Entry>[],
+  nowMs: number,
+): ReadonlyMap<string, readonly JudgedCandidate<Entry>[]> {
+  const wanted = keepIncrements(increments.map(linkOf), whole.map(linkOf), nowMs);
+  const chains = new Chains([...whole, ...increments].map(linkOf));
+  const byBase = Map.groupBy(
+    increments.filter(({ name }) => wanted.has(name)),
+    (increment) => {
+      const links = chains.of(linkOf(increment));
+      return typeof links === 'string' ? '' : (links[0]?.name ?? '');
+    },
+  );
+  byBase.delete('');
+  return byBase;
+}
+
+function withIncrements<Whole extends Candidate>(whole: Whole, increments: readonly Candidate[]): Whole {
+  const storedBytes = increments.reduce((sum, each) => sum + each.storedBytes, 0);
+  const endMs = Math.max(whole.timeMs, ...increments.map(({ timeMs }) => timeMs));
+  return { ...whole, increments: { storedBytes, endMs } };
+}
+
+/**
+ * The role `backup` can take any number of backups but may not delete any. So the rules ignore its extra backups, and each of these stays as long as
+ * it would if it were the only one.
+ */
+function decideWhole<Entry extends Listed>(
+  whole: readonly JudgedCandidate<Entry>[],
+  rules: RetentionRules,
+  context: RetentionContext,
+): Retention<JudgedCandidate<Entry>> {
+  const regular = whole.filter((each) => !isExtra(each));
+  const decided = keep(regular, rules, context);
+  const [kept, removed] = [[...decided.keep], [...decided.remove]];
+  for (const extra of whole.filter(isExtra)) {
+    const alone = keep([...regular, extra], rules, context);
+    kept.push(...alone.keep.filter(({ snapshot }) => snapshot === extra));
+    removed.push(...alone.remove.filter(({ snapshot }) => snapshot === extra));
+  }
+  return { keep: kept.sort(newerFirst), remove: removed };
+}
+
+function decideIncrements<Entry extends Listed>(
+  increments: readonly JudgedCandidate<Entry>[],
+  whole: readonly Decided<JudgedCandidate<Entry>>[],
+  context: Pick<Judging, 'rules' | 'nowMs'> & {
+    readonly inUse: ReadonlySet<string>;
+    /** Those whose full snapshot is deleted. */
+    readonly gone: ReadonlySet<JudgedCandidate<Entry>>;
+  },
+): Retention<JudgedCandidate<Entry>> {
+  const { rules, nowMs, inUse, gone } = context;
+  const wanted = keepIncrements(
+    increments.filter((each) => !gone.has(each)).map(linkOf),
+    whole.map(({ snapshot }) => linkOf(snapshot)),
+    nowMs,
+  );
+  const decided = increments.map((snapshot) => {
+    const { name } = snapshot;
+    const why = Object.keys(rules).length === 0 ? 'no rules are set' : wanted.get(name);
+    return { snapshot, why: inUse.has(name) ? 'it is being read' : why };
+  });
+  const whyNot = (snapshot: JudgedCandidate<Entry>) =>
+    gone.has(snapshot) ? 'no rule keeps its full snapshot' : 'it is more than two days old, or cannot be restored';
+  return {
+    keep: decided.flatMap(({ snapshot, why }) => (why === undefined ? [] : [{ snapshot, because: [why] }])),
+    remove: decided.flatMap(({ snapshot, why }) =>
+      why === undefined ? [{ snapshot, because: [whyNot(snapshot)] }] : [],
+    ),
+  };
+}
+
+function isExtra({ entry }: JudgedCandidate<Listed>): boolean {
+  return entry.manifest.schedule?.extra === true;
+}
+
+function linkOf({ name, timeMs, entry: { manifest } }: JudgedCandidate<Listed>) {
+  return { name, timeMs, manifest };
+}
+
+function candidateOf<Entry extends Listed>(entry: Entry): JudgedCandidate<Entry> {
+  const { name, sizeBytes, modifiedAt, manifest } = entry;
+  return {
+    ...{ name, entry, timeMs: takenAtMs(manifest, modifiedAt), storedBytes: sizeBytes },
+    cluster: manifest.cluster,
+    verified: manifest.verified !== undefined,
+    confirmed: isConfirmed(manifest),
+    holding: manifest,
+    schedule: manifest.schedule,
+  };
+}
+
+function newerFirst(one: Decided<Candidate>, other: Decided<Candidate>): number {
+  return other.snapshot.timeMs - one.snapshot.timeMs;
+}

@@ -1,0 +1,128 @@
+import type { RandomAccess } from '../files/source.ts';
+import {
+  formatVersion,
+  largestPageBytes,
+  magic,
+  noFreelist,
+  pageFlag,
+  pageHeadBytes,
+  readPageId,
+  smallestPageBytes,
+} from './format.ts';
+
+export interface Meta {
+  /** 0 or 1. */
+  readonly page: number;
+  readonly pageBytes: number;
+  /** The page of the bucket of buckets. */
+  readonly root: number;
+  /** Absent where bbolt keeps none on disk. */
+  readonly freelist: number | undefined;
+  /** One more than the highest page in use or free: the database's size in pages. */
+  readonly pageCount: number;
+  readonly transaction: bigint;
+}
+
+/** A meta page that cannot be used: its place and what is wrong with it. */
+export interface BadMeta {
+  readonly page: number;
+  readonly offset: number;
+  readonly why: string;
+}
+
+/** The meta itself behind the page's head: 56 bytes and their FNV-64a. */
+const metaBytes = 64;
+const checksumOffset = 56;
+/** Head and meta: what must be there for a file to be looked at at all. */
+export const smallestMetaPage = pageHeadBytes + metaBytes;
+
+export interface Metas {
+  /** The one that counts: valid, and of the later transaction. */
+  readonly current: Meta | undefined;
+  /** bbolt writes both; one that is not valid is damage, though the database can be read through the other. */
+  readonly bad: readonly BadMeta[];
+}
+
+/** Where the second meta may lie: the size of a page is a power of two. */
+export const pageSizes: readonly number[] = Array.from(
+  { length: Math.log2(largestPageBytes / smallestPageBytes) + 1 },
+  (_, power) => smallestPageBytes * 2 ** power,
+);
+
+/** Reads both metas. If meta 0 is unreadable, looks for meta 1 at every page size. */
+export async function readMetas(source: RandomAccess): Promise<Metas> {
+  const first = await readMeta(source, 0, 0);
+  let second: Meta | BadMeta | undefined;
+  for (const offset of 'why' in first ? pageSizes : [first.pageBytes]) {
+    second = await readMeta(source, 1, offset);
+    if (!('why' in second)) break;
+  }
+  const read = [first, ...(second === undefined ? [] : [second])];
+  const good = read.flatMap((meta) => ('why' in meta ? [] : [meta]));
+  const [current] = good.sort((a, b) => (b.transaction > a.transaction ? 1 : -1));
+  return { current, bad: read.filter((meta) => 'why' in meta) };
+}
+
+async function readMeta(source: RandomAccess, page: number, offset: number): Promise<Meta | BadMeta> {
+  if (offset + smallestMetaPage > source.sizeBytes)
+    return { page, offset: source.sizeBytes, why: 'the file ends before this meta page' };
+  return metaOf(await source.read(offset, smallestMetaPage), page, offset);
+}
+
+/** Reads the meta out of the beginning of its page: of page 0 or 1, which lies at `offset`. */
+export function metaOf(bytes: Buffer, page: number, offset: number): Meta | BadMeta {
+  if (bytes.length < smallestMetaPage) return { page, offset, why: 'this meta page is cut short' };
+  const view = new DataView(bytes.buffer, bytes.byteOffset, bytes.length);
+  const bad = (at: number, why: string): BadMeta => ({ page, offset: offset + at, why });
+  const at = pageHeadBytes;
+  const foundMagic = view.getUint32(at, true);
+  if (foundMagic !== magic)
+    return bad(at, `the magic number is 0x${foundMagic.toString(16)}, not 0x${magic.toString(16)}`);
+  const foundVersion = view.getUint32(at + 4, true);
+  if (foundVersion !== formatVersion)
+    return bad(at + 4, `the format's version is ${foundVersion}, not ${formatVersion}`);
+  const checksum = view.getBigUint64(at + checksumOffset, true);
+  if (fnv64a(bytes.subarray(at, at + checksumOffset)) !== checksum)
+    return bad(at + checksumOffset, "the meta's checksum does not match");
+  const id = readPageId(view, 0);
+  if (id !== page) return bad(0, `the page says that it is page ${id}`);
+  if (view.getUint16(8, true) !== pageFlag.meta)
+    return bad(8, `the flags 0x${view.getUint16(8, true).toString(16)} are not a meta's`);
+  const pageBytes = view.getUint32(at + 8, true);
+  if (pageBytes < smallestPageBytes || pageBytes > largestPageBytes || (pageBytes & (pageBytes - 1)) !== 0)
+    return bad(at + 8, `${pageBytes} is no page size`);
+  if (page === 1 && pageBytes !== offset)
+    return bad(at + 8, `the page size is ${pageBytes}, and this page lies at ${offset}`);
+  return {
+    page,
+    pageBytes,
+    root: readPageId(view, at + 16),
+    freelist: view.getBigUint64(at + 32, true) === noFreelist ? undefined : readPageId(view, at + 32),
+    pageCount: readPageId(view, at + 40),
+    transaction: view.getBigUint64(at + 48, true),
+  };
+}
+
+/** A whole meta page as bbolt writes it, but for the number of the transaction: the first. */
+export function metaPage({ page, pageBytes, root, freelist, pageCount }: Required<Omit<Meta, 'transaction'>>): Buffer {
+  const bytes = Buffer.alloc(pageBytes);
+  bytes.writeBigUInt64LE(BigInt(page), 0);
+  bytes.writeUInt16LE(pageFlag.meta, 8);
+  const meta = bytes.subarray(pageHeadBytes, smallestMetaPage);
+  meta.writeUInt32LE(magic, 0);
+  meta.writeUInt32LE(formatVersion, 4);
+  meta.writeUInt32LE(pageBytes, 8);
+  meta.writeBigUInt64LE(BigInt(root), 16);
+  meta.writeBigUInt64LE(freelist === undefined ? noFreelist : BigInt(freelist), 32);
+  meta.writeBigUInt64LE(BigInt(pageCount), 40);
+  meta.writeBigUInt64LE(BigInt(page), 48);
+  meta.writeBigUInt64LE(fnv64a(meta.subarray(0, checksumOffset)), checksumOffset);
+  return bytes;
+}
+
+/** FNV-1a, 64 bits: what bbolt puts behind a meta. */
+export function fnv64a(bytes: Uint8Array): bigint {
+  let hash = 0xcbf29ce484222325n;
+  for (const byte of bytes) hash = ((hash ^ BigInt(byte)) * 0x100000001b3n) & 0xffff_ffff_ffff_ffffn;
+  return hash;
+}

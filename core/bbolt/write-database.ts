@@ -1,0 +1,56 @@
+import { bucketElementFlag, bucketHeadBytes, pageFlag, pageHeadBytes } from './format.ts';
+import { metaPage } from './meta.ts';
+import { PageWriter } from './page-writer.ts';
+import type { Page } from './page.ts';
+
+/** A bucket as it is to be: some or all elements of leaves that come in the order of their keys. */
+export interface NewBucket {
+  readonly name: string;
+  readonly leaves: AsyncIterable<readonly Page[]>;
+  /** Absent: all are wanted. */
+  readonly isWanted?: ((page: Page, index: number) => boolean) | undefined;
+}
+
+/**
+ * Writes a database in one pass and constant memory, as compact as a new one. @param buckets in the order of their names. @returns what stands before all
+ * that was yielded: both meta pages, as they name the last page.
+ */
+export async function* writeDatabase(
+  buckets: AsyncIterable<NewBucket>,
+  pageBytes: number,
+): AsyncGenerator<Buffer, Buffer, undefined> {
+  const writer = new PageWriter(pageBytes);
+  const heads: { readonly name: Buffer; readonly head: Buffer }[] = [];
+  for await (const { name, leaves, isWanted } of buckets) {
+    for await (const pages of leaves)
+      for (const page of pages) {
+        for (let index = 0; index < page.count; index += 1)
+          if (isWanted?.(page, index) !== false)
+            writer.add(
+              page.bytes.subarray(page.keyStart(index), page.valueEnd(index)),
+              page.keyEnd(index) - page.keyStart(index),
+            );
+        if (writer.isBlockFull) yield writer.take();
+      }
+    heads.push({ name: Buffer.from(name), head: bucketHead(writer.endTree()) });
+  }
+  for (const { name, head } of heads) writer.add(Buffer.concat([name, head]), name.length, bucketElementFlag);
+  const root = writer.endTree();
+  if (root === undefined) throw new Error('a database without buckets');
+  const freelist = writer.emptyFreelist();
+  yield writer.take();
+  const metas = [0, 1].map((page) => metaPage({ page, pageBytes, root, freelist, pageCount: writer.next }));
+  return Buffer.concat(metas);
+}
+
+/** An empty bucket has no page of its own: it lies within its head. */
+function bucketHead(root: number | undefined): Buffer {
+  if (root === undefined) {
+    const inline = Buffer.alloc(bucketHeadBytes + pageHeadBytes);
+    inline.writeUInt16LE(pageFlag.leaf, bucketHeadBytes + 8);
+    return inline;
+  }
+  const head = Buffer.alloc(bucketHeadBytes);
+  head.writeBigUInt64LE(BigInt(root));
+  return head;
+}

@@ -1,0 +1,81 @@
+/** Reads zip archives, as k3s and RKE2 write them. Their index is at the end, so the archive is stored in an unnamed temporary file first. */
+import { mkdtemp, open, rm, type FileHandle } from 'node:fs/promises';
+import { tmpdir } from 'node:os';
+import { join } from 'node:path';
+import { crc32 } from 'node:zlib';
+import { fromFdPromise } from 'yauzl';
+import { Failure, messageOf, systemCode } from '../../failure.ts';
+import { archiveDamaged, mostEntries, type TarEntry } from './read-tar.ts';
+
+/** @param beginning four bytes of it. */
+export function isZip(beginning: Buffer): boolean {
+  return beginning.toString('latin1', 0, 4) === 'PK\x03\x04';
+}
+
+/** Each file must be read before the next. @param mostBytes limits the archive, not its unpacked files. @throws {Failure} `archive-damaged`, `disk-full`. */
+export async function* readZip(
+  archive: AsyncIterable<Buffer>,
+  { mostBytes }: { readonly mostBytes: number },
+): AsyncGenerator<TarEntry, void, undefined> {
+  await using file = await onDisk(archive, mostBytes);
+  const asked = async <Value>(asking: Promise<Value>): Promise<Value> =>
+    await asking.catch((thrown: unknown) => {
+      throw archiveDamaged(messageOf(thrown), thrown);
+    });
+  const zip = await asked(fromFdPromise(file.fd, { lazyEntries: true, autoClose: false }));
+  if (zip.entryCount > mostEntries) throw archiveDamaged(`it has more than ${mostEntries} entries`);
+  const entries = zip.eachEntry()[Symbol.asyncIterator]();
+  for (let next = await asked(entries.next()); next.done !== true; next = await asked(entries.next())) {
+    const entry = next.value;
+    if (entry.isEncrypted()) throw archiveDamaged(`${entry.fileName} is encrypted with a password: unpack it first`);
+    async function* bytes(): AsyncGenerator<Buffer, void, undefined> {
+      const stream = await asked(zip.openReadStreamPromise(entry));
+      let found = 0;
+      try {
+        for await (const piece of stream) {
+          found = crc32(piece, found);
+          yield piece;
+        }
+        if (found !== entry.crc32) throw new Error(`${entry.fileName} does not match its checksum`);
+      } catch (thrown) {
+        throw archiveDamaged(messageOf(thrown), thrown);
+      } finally {
+        stream.destroy();
+      }
+    }
+    yield {
+      path: entry.fileName,
+      kind: entry.fileName.endsWith('/') ? 'folder' : 'file',
+      sizeBytes: entry.uncompressedSize,
+      mode: (entry.externalFileAttributes >>> 16) & 0o7777,
+      bytes: bytes(),
+    };
+  }
+}
+
+/** It holds every Secret of a cluster: nobody else can open it, and nothing of it is left, whatever ends the process. */
+async function onDisk(archive: AsyncIterable<Buffer>, mostBytes: number): Promise<FileHandle> {
+  const folder = await mkdtemp(join(tmpdir(), 'kubectl-etcd-zip-'));
+  let file: FileHandle | undefined;
+  try {
+    file = await open(join(folder, 'archive'), 'wx+', 0o600);
+    await rm(folder, { recursive: true });
+    let sizeBytes = 0;
+    for await (const piece of archive) {
+      sizeBytes += piece.length;
+      if (sizeBytes > mostBytes) throw archiveDamaged(`it is larger than ${mostBytes} bytes`);
+      for (let at = 0; at < piece.length;) at += (await file.write(piece, at)).bytesWritten;
+    }
+    return file;
+  } catch (thrown) {
+    await file?.close();
+    await rm(folder, { recursive: true, force: true });
+    if (systemCode(thrown) !== 'ENOSPC') throw thrown;
+    throw new Failure({
+      reason: 'disk-full',
+      what: `not enough space for the archive in ${tmpdir()}`,
+      next: 'free up space there, or use another directory: TMPDIR=DIR before the command',
+      cause: thrown,
+    });
+  }
+}

@@ -1,0 +1,45 @@
+/**
+ * Lets an API server decode an object by a dry-run creation, in protobuf with a JSON reply. Used only for parts that this program does not know:
+ * defaults and admission may change the others.
+ */
+import { readFields } from '../protobuf.ts';
+import type { Json } from './decode-message.ts';
+import { protobufMagic, type StoredObject } from './object.ts';
+
+/** An object under another name, as what is there already cannot be created even for a try: what is written last of a field counts. */
+export function renamed(value: Buffer, name: string): Buffer {
+  const bytes = Buffer.from(name, 'utf8');
+  // ObjectMeta is field 1 of an object, and the name field 1 of it.
+  const metadata = lengthDelimited(1, lengthDelimited(1, bytes));
+  const parts: Buffer[] = [protobufMagic];
+  for (const field of readFields(value.subarray(protobufMagic.length))) {
+    if (field.number > 2) continue;
+    const content = Buffer.from(field.bytes);
+    parts.push(lengthDelimited(field.number, field.number === 2 ? Buffer.concat([content, metadata]) : content));
+  }
+  return Buffer.concat(parts);
+}
+
+function lengthDelimited(number: number, bytes: Buffer): Buffer {
+  const head = [(number << 3) | 2];
+  let rest = bytes.length;
+  for (; rest >= 0x80; rest = Math.floor(rest / 0x80)) head.push((rest % 0x80) | 0x80);
+  return Buffer.concat([Buffer.from([...head, rest]), bytes]);
+}
+
+/** Parts that only the file knows. */
+const ownParts = ['apiVersion', 'kind', 'metadata', 'status'];
+
+/** Completes the object with the server's answer. @returns what remains unknown: parts of metadata and status. */
+export function completedBy(
+  served: Readonly<Record<string, Json>>,
+  stored: Extract<StoredObject, { form: 'protobuf' | 'json' }>,
+): { readonly object: Readonly<Record<string, Json>>; readonly unknown: readonly string[] } {
+  const partOf = (path: string) => /^[^.[]*/.exec(path)?.[0] ?? path;
+  const incomplete = new Set(stored.unknown.map(partOf).filter((part) => !ownParts.includes(part)));
+  const object: Record<string, Json> = {};
+  for (const [part, value] of Object.entries(stored.object)) if (!incomplete.has(part)) object[part] = value;
+  for (const [part, value] of Object.entries(served))
+    if (!ownParts.includes(part) && !(part in object)) object[part] = value;
+  return { object, unknown: stored.unknown.filter((path) => !incomplete.has(partOf(path))) };
+}

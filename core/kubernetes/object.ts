@@ -1,0 +1,116 @@
+/** What the API server put into a key: an object in protobuf or JSON, something encrypted, or something else. */
+import { ifProtobuf, NotProtobuf, readFields, wire } from '../protobuf.ts';
+import { decodeMessage, isObject, type Json } from './decode-message.ts';
+import { encryptionOf, type Encryption } from './encryption.ts';
+import { parseExactly } from './exact-json.ts';
+import { messageOfKind } from './schema.ts';
+
+export type StoredObject =
+  | {
+      readonly form: 'protobuf' | 'json';
+      readonly apiVersion: string;
+      readonly kind: string;
+      readonly object: Readonly<Record<string, Json>>;
+      /** Paths of fields that this program does not know; they are in the object as `unknownFieldN`. */
+      readonly unknown: readonly string[];
+    }
+  | { readonly form: 'encrypted'; readonly encryption: Encryption }
+  | { readonly form: 'other'; readonly why: string };
+
+/** runtime.Unknown behind four bytes: apimachinery's protobuf serializer. */
+export const protobufMagic = Buffer.from('k8s\0');
+
+/** Never throws: what cannot be decoded is `other`, with the reason. */
+export function decodeObject(value: Buffer): StoredObject {
+  const encryption = encryptionOf(value);
+  if (encryption !== undefined) return { form: 'encrypted', encryption };
+  if (isProtobuf(value)) return decodeProtobuf(value);
+  if (/^\s*\{/.test(value.subarray(0, 16).toString('latin1'))) return decodeJson(value);
+  return { form: 'other', why: value.length === 0 ? 'it is empty' : 'it is neither protobuf nor JSON of Kubernetes' };
+}
+
+/** The metadata alone, which takes much less than decoding all of an object; undefined where there is none. */
+export function metadataOf(value: Buffer): Readonly<Record<string, Json>> | undefined {
+  const stored = isProtobuf(value) ? undefined : decodeObject(value);
+  const metadata =
+    stored === undefined
+      ? ifProtobuf(() => decodeMetadata(envelopeOf(value).raw, []))
+      : 'object' in stored
+        ? stored.object['metadata']
+        : undefined;
+  return isObject(metadata) ? metadata : undefined;
+}
+
+function isProtobuf(value: Buffer): boolean {
+  return value.subarray(0, protobufMagic.length).equals(protobufMagic);
+}
+
+/** Of which kind an object is, and its own message. @throws {NotProtobuf} */
+function envelopeOf(value: Buffer): { readonly apiVersion: string; readonly kind: string; readonly raw: Uint8Array } {
+  const fieldsOf = (message: Uint8Array) =>
+    new Map(
+      [...readFields(message)].filter((field) => field.wire === wire.bytes).map((field) => [field.number, field]),
+    );
+  const envelope = fieldsOf(value.subarray(protobufMagic.length));
+  const type = fieldsOf(envelope.get(1)?.bytes ?? nothing);
+  const text = (number: number) => Buffer.from(type.get(number)?.bytes ?? nothing).toString('utf8');
+  return { apiVersion: text(1), kind: text(2), raw: envelope.get(2)?.bytes ?? nothing };
+}
+
+const nothing = new Uint8Array(0);
+
+function decodeProtobuf(value: Buffer): StoredObject {
+  try {
+    const { apiVersion, kind, raw } = envelopeOf(value);
+    const unknown: string[] = [];
+    const message = messageOfKind(apiVersion, kind);
+    const content = message === undefined ? ofUnknownKind(raw, unknown) : decodeMessage(raw, message, unknown);
+    const object = { apiVersion, kind, ...(isObject(content) ? content : {}) };
+    return { form: 'protobuf', apiVersion, kind, object, unknown };
+  } catch (thrown) {
+    if (thrown instanceof NotProtobuf) return { form: 'other', why: `its protobuf is damaged: ${thrown.message}` };
+    throw thrown;
+  }
+}
+
+/** Every field is unknown, and shown by its number, but for the first: it is the metadata in every object of Kubernetes. */
+function ofUnknownKind(raw: Uint8Array, unknown: string[]): Json {
+  const paths: string[] = [];
+  const content = decodeMessage(raw, 'unknown kind', paths);
+  const inMetadata: string[] = [];
+  const metadata = ifProtobuf(() => decodeMetadata(raw, inMetadata));
+  if (!isObject(content) || !isObject(metadata) || typeof metadata['name'] !== 'string') {
+    for (const path of paths) unknown.push(path);
+    return content;
+  }
+  // One by one: a call takes some 120,000 arguments, and a value may have more fields.
+  for (const path of inMetadata) unknown.push(`metadata.${path}`);
+  for (const path of paths) if (path !== 'unknownField1') unknown.push(path);
+  delete content['unknownField1'];
+  return { metadata, ...content };
+}
+
+/** undefined where the first field is none. In several pieces it is all of them, by protobuf's rule: so an object is renamed for `--via-server`. */
+function decodeMetadata(raw: Uint8Array, unknown: string[]): Json | undefined {
+  const pieces = [...readFields(raw)].filter((field) => field.number === 1);
+  if (pieces.length === 0 || pieces.some((field) => field.wire !== wire.bytes)) return undefined;
+  const bytes = Buffer.concat(pieces.map((field) => field.bytes));
+  return decodeMessage(bytes, '~apis.meta.v1.ObjectMeta', unknown);
+}
+
+function decodeJson(value: Buffer): StoredObject {
+  try {
+    const object: Json = parseExactly(value.toString('utf8')) as Json;
+    if (!isObject(object)) return { form: 'other', why: 'its JSON is no object' };
+    const { apiVersion, kind } = object;
+    return {
+      form: 'json',
+      apiVersion: typeof apiVersion === 'string' ? apiVersion : '',
+      kind: typeof kind === 'string' ? kind : '',
+      object,
+      unknown: [],
+    };
+  } catch {
+    return { form: 'other', why: 'its JSON is damaged' };
+  }
+}

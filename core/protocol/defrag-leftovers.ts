@@ -1,0 +1,16 @@
+import * as v from 'valibot';
+import { formatSize } from '../files/format-size.ts';
+import { shell } from '../shell.ts';
+import { count } from './values.ts';
+
+/** A `db.tmp.*` file that etcd left behind when it exited during a defragmentation. */
+export const defragLeftover = v.object({ file: v.string(), sizeBytes: count });
+export type DefragLeftover = v.InferOutput<typeof defragLeftover>;
+
+export function describeLeftover({ file, sizeBytes }: DefragLeftover): string {
+  return `${file} (${formatSize(sizeBytes)}) is an unfinished copy from a defragmentation; etcd does not use it`;
+}
+
+export function removeLeftover({ file }: DefragLeftover, node: string): string {
+  return `on ${node}: ${shell`rm ${file}`}`;
+}

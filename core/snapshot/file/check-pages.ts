@@ -1,0 +1,45 @@
+/** The check that a database must pass before a backup of it counts. */
+import { checkDatabase } from '../../bbolt/check.ts';
+import { Failure } from '../../failure.ts';
+import type { RandomAccess } from '../../files/source.ts';
+import type { Unleased } from '../../protocol/messages.ts';
+import { UnleasedKeys } from '../keys/unleased-keys.ts';
+import { openDatabase } from './open-database.ts';
+import { RecordCheck } from './record-check.ts';
+import { summarize, type SnapshotSummary } from './summary.ts';
+
+export interface SoundDatabase {
+  readonly summary: SnapshotSummary;
+  readonly unleased: Unleased;
+}
+
+export type PagesVerdict = SoundDatabase | { /** The first problem, with its page. */ readonly damage: string };
+
+/**
+ * Applies the page and record rules of `verifySnapshot`, and stops at the first problem. It hashes nothing: callers have just hashed the same bytes.
+ * Needs one bit per page and a few MiB.
+ * @throws what the source throws; the signal's reason.
+ */
+export async function checkPages(source: RandomAccess, signal?: AbortSignal): Promise<PagesVerdict> {
+  const keys = new UnleasedKeys();
+  const records = new RecordCheck({ onRevision: (bytes, record, isDeletion) => keys.see(bytes, record, isDeletion) });
+  try {
+    const database = await openDatabase(source);
+    await checkDatabase(database, {
+      onBranch: (bucket, page) => records.page(bucket, page),
+      onLeaf: (bucket, page) => records.page(bucket, page),
+      signal,
+    });
+    return { summary: await summarize(database), unleased: keys.total() };
+  } catch (thrown) {
+    const damage = damageIn(thrown);
+    if (damage === undefined) throw thrown;
+    return { damage };
+  }
+}
+
+/** What is wrong with the database, if that is why reading it failed. */
+export function damageIn(thrown: unknown): string | undefined {
+  const isDamage = thrown instanceof Failure && ['snapshot-damaged', 'not-a-database'].includes(thrown.reason);
+  return isDamage ? (thrown.why ?? thrown.what) : undefined;
+}

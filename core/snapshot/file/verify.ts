@@ -1,0 +1,239 @@
+/** Is this file the snapshot it claims to be? Every answer names what is wrong, where, and what was expected. */
+import { checkDatabase, type CheckedDatabase } from '../../bbolt/check.ts';
+import { Damage } from '../../bbolt/damage.ts';
+import type { Database } from '../../bbolt/database.ts';
+import { defined } from '../../defined.ts';
+import { Failure } from '../../failure.ts';
+import type { RandomAccess } from '../../files/source.ts';
+import type { SnapshotManifest } from '../manifest.ts';
+import { hasTrailer, trailerBytes, type FileHashes } from './checksum.ts';
+import { hashInThread, hashSource, worthAThreadBytes } from './hash-source.ts';
+import { openDatabase } from './open-database.ts';
+import { RecordCheck } from './record-check.ts';
+import { summarize, type SnapshotSummary } from './summary.ts';
+
+export interface SnapshotProblem {
+  /** A stable word for scripts. */
+  readonly reason:
+    'empty' | 'not-a-database' | 'truncated' | 'too-long' | 'altered' | 'damaged' | 'differs-from-manifest';
+  /** A sentence without a full stop. */
+  readonly text: string;
+  readonly page?: number;
+  readonly offset?: number;
+}
+
+export interface SnapshotVerdict {
+  readonly name: string;
+  /** No problem was found. A file without etcd's checksum can be sound: `trailer` says so. */
+  readonly sound: boolean;
+  /** In the order of their finding; at most `mostProblems`. */
+  readonly problems: readonly SnapshotProblem[];
+  /** How many more there were. */
+  readonly problemsNotListed: number;
+  /** Whether etcd's checksum was there and agrees; absent from a member's own database file. */
+  readonly trailer: FileHashes['trailer'];
+  readonly sizeBytes: number;
+  readonly sha256: string;
+  readonly manifest: 'agrees' | 'differs' | 'absent';
+  /** Where the database could be read at all. */
+  readonly summary: SnapshotSummary | undefined;
+  /** What the walk over all pages counted; absent where there was no walk (no database, truncated). */
+  readonly checked: CheckedDatabase | undefined;
+}
+
+/** A file full of noise is described well enough by these. */
+const mostProblems = 100;
+
+export interface VerifyOptions {
+  readonly source: RandomAccess;
+  readonly manifest?: SnapshotManifest | undefined;
+  /** Called as bytes are hashed, a few times a mebibyte at most. */
+  readonly onProgress?: ((doneBytes: number, totalBytes: number) => void) | undefined;
+  /** Called once all is hashed, where the walk over the pages is still to do; `onProgress` then tells of pages met. */
+  readonly onPages?: (() => void) | undefined;
+  /** What is smaller is hashed first, not beside the walk. Tests lower it. */
+  readonly leastBytesBeside?: number | undefined;
+  readonly signal?: AbortSignal | undefined;
+}
+
+/** Reads the whole file in bounded memory. Problems are in the verdict. @throws {Failure} `snapshot-changed`, `snapshot-unreadable`. */
+export async function verifySnapshot(options: VerifyOptions): Promise<SnapshotVerdict> {
+  const { source, manifest } = options;
+  const { hashes, walk } = await hashAndWalk(options);
+  const { database, checked } = walk;
+  const isAltered = checked !== undefined && hashes.trailer === 'differs';
+  const found = [...walk.problems, ...(isAltered ? [alteredProblem(hashes)] : []), ...walk.damages];
+  const summary =
+    database &&
+    (await summarize(database).catch((thrown: unknown) => {
+      if (!(thrown instanceof Damage)) throw thrown;
+      // Most often the walk has met it already; of a truncated file it is expected.
+      if (found.length === 0) found.push(damageProblem(thrown));
+      return undefined;
+    }));
+  await source.assertUnchanged();
+  const differences = manifest === undefined ? [] : compareWithManifest(manifest, hashes, summary);
+  const problems = [...found.slice(0, mostProblems), ...differences];
+  return {
+    name: source.name,
+    sound: problems.length === 0,
+    problems,
+    problemsNotListed: walk.damagesNotListed + Math.max(0, found.length - mostProblems),
+    trailer: hashes.trailer,
+    sizeBytes: hashes.sizeBytes,
+    sha256: hashes.sha256,
+    manifest: manifest === undefined ? 'absent' : differences.length === 0 ? 'agrees' : 'differs',
+    summary,
+    checked,
+  };
+}
+
+/** Both need every byte: beside each other where that is worth a thread, else one after the other. */
+async function hashAndWalk(options: VerifyOptions): Promise<{ readonly hashes: FileHashes; readonly walk: Walk }> {
+  const { source, onProgress, onPages, leastBytesBeside = worthAThreadBytes } = options;
+  const { descriptor, sizeBytes } = source;
+  if (descriptor === undefined || sizeBytes < Math.max(leastBytesBeside, trailerBytes)) {
+    const hashes = await hashSource(options);
+    return { hashes, walk: await walkDatabase(options) };
+  }
+  const stop = new AbortController();
+  const signal = AbortSignal.any([stop.signal, ...(options.signal === undefined ? [] : [options.signal])]);
+  const hashing = hashInThread({
+    ...{ descriptor, sizeBytes, signal },
+    onProgress: (done) => onProgress?.(done, sizeBytes),
+  });
+  let isHashed = false;
+  let isWalked = false;
+  hashing.then(
+    (hashes) => {
+      isHashed = hashes !== undefined;
+      if (isHashed && !isWalked) onPages?.();
+    },
+    () => undefined,
+  );
+  try {
+    const walk = await walkDatabase({
+      ...{ source, signal: options.signal },
+      onPages: onPages && (() => undefined),
+      onProgress: (done, total) => isHashed && onProgress?.(done, total),
+    });
+    isWalked = true;
+    // What kept the thread from reading is met here again, and said.
+    return { hashes: (await hashing) ?? (await hashSource(options)), walk };
+  } finally {
+    stop.abort();
+    // The file is its owner's to close only when nobody reads it any more.
+    await hashing.catch(() => undefined);
+  }
+}
+
+/** What the pages alone tell. */
+interface Walk {
+  /** Where there is one. */
+  readonly database?: Database;
+  /** Of the file as a whole. */
+  readonly problems: readonly SnapshotProblem[];
+  /** Of pages and records, at most `mostProblems`. */
+  readonly damages: readonly SnapshotProblem[];
+  readonly damagesNotListed: number;
+  readonly checked?: CheckedDatabase;
+}
+
+async function walkDatabase({ source, signal, onPages, onProgress }: VerifyOptions): Promise<Walk> {
+  const unwalked = { damages: [], damagesNotListed: 0 };
+  if (source.sizeBytes === 0) return { ...unwalked, problems: [{ reason: 'empty', text: 'the file is empty' }] };
+  let database: Database;
+  try {
+    database = await openDatabase(source);
+  } catch (thrown) {
+    if (!(thrown instanceof Failure) || thrown.reason !== 'not-a-database') throw thrown;
+    return {
+      ...unwalked,
+      problems: [{ reason: 'not-a-database', text: `it is not a bbolt database: ${thrown.why ?? ''}` }],
+    };
+  }
+  const problems = sizeProblems(database, source);
+  // Of a truncated file nothing else is expected than that pages are missing.
+  if (problems.some(({ reason }) => reason === 'truncated')) return { ...unwalked, database, problems };
+  const damages: SnapshotProblem[] = [];
+  let damagesNotListed = 0;
+  const onDamage = (damage: Damage) => {
+    if (damages.length < mostProblems) damages.push(damageProblem(damage));
+    else damagesNotListed += 1;
+  };
+  const records = new RecordCheck({ onDamage });
+  onPages?.();
+  const checked = await checkDatabase(database, {
+    onDamage,
+    onBranch: (bucket, page) => records.page(bucket, page),
+    onLeaf: (bucket, page) => records.page(bucket, page),
+    onProgress: (pages) => onPages && onProgress?.(pages * database.meta.pageBytes, database.sizeBytes),
+    signal,
+  });
+  return { database, problems, damages, damagesNotListed, checked };
+}
+
+function damageProblem(damage: Damage): SnapshotProblem {
+  const { page, offset } = damage;
+  return { reason: 'damaged', text: damage.why ?? damage.what, offset, ...defined({ page }) };
+}
+
+function alteredProblem(hashes: FileHashes): SnapshotProblem {
+  return {
+    reason: 'altered',
+    text: `its content was altered after etcd wrote it: its sha256 is ${hashes.contentSha256}, not the one that etcd put in its last ${trailerBytes} bytes`,
+    offset: hashes.sizeBytes - trailerBytes,
+  };
+}
+
+/** A snapshot is exactly the database and 32 bytes; a member's own file is at least the database. */
+function sizeProblems(database: Database, source: RandomAccess): SnapshotProblem[] {
+  const { sizeBytes } = source;
+  const databaseBytes = database.sizeBytes;
+  const snapshotBytes = databaseBytes + trailerBytes;
+  if (sizeBytes < databaseBytes || (hasTrailer(sizeBytes) && sizeBytes < snapshotBytes))
+    return [
+      {
+        reason: 'truncated',
+        text: `it is truncated: ${sizeBytes} bytes of ${snapshotBytes}; ${snapshotBytes - sizeBytes} are missing`,
+        offset: sizeBytes,
+      },
+    ];
+  if (sizeBytes > databaseBytes && sizeBytes < snapshotBytes)
+    return [
+      {
+        reason: 'truncated',
+        text: `it is truncated inside etcd's checksum: ${sizeBytes} bytes of ${snapshotBytes}`,
+        offset: sizeBytes,
+      },
+    ];
+  if (sizeBytes === snapshotBytes || (!hasTrailer(sizeBytes) && sizeBytes % 512 === 0)) return [];
+  return [
+    {
+      reason: 'too-long',
+      text: `it is too long: ${sizeBytes} bytes, ${sizeBytes - snapshotBytes} more than the database and its checksum`,
+      offset: snapshotBytes,
+    },
+  ];
+}
+
+/** Only what the file itself can contradict: cluster, node and time are the manifest's word alone. */
+function compareWithManifest(
+  manifest: SnapshotManifest,
+  hashes: FileHashes,
+  summary: SnapshotSummary | undefined,
+): SnapshotProblem[] {
+  const fields: [field: string, expected: string | number, found: string | number | undefined][] = [
+    ['sizeBytes', manifest.sizeBytes, hashes.sizeBytes],
+    ['sha256', manifest.sha256, hashes.sha256],
+    ['revision', manifest.revision, summary?.revision],
+    ['raftIndex', manifest.raftIndex, summary?.consistentIndex],
+    ['raftTerm', manifest.raftTerm, summary?.term],
+  ];
+  return fields
+    .filter(([, expected, found]) => found !== undefined && found !== expected)
+    .map(([field, expected, found]) => ({
+      reason: 'differs-from-manifest' as const,
+      text: `the manifest says ${field} ${expected}, but it is ${found ?? 'unknown'}`,
+    }));
+}

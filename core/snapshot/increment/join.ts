@@ -1,0 +1,137 @@
+/** A snapshot and the increments after it, as the one snapshot that they are together: DESIGN.md says how. */
+import type { Bucket } from '../../bbolt/bucket.ts';
+import type { Database } from '../../bbolt/database.ts';
+import type { Page } from '../../bbolt/page.ts';
+import { scanLeaves } from '../../bbolt/scan.ts';
+import { Failure } from '../../failure.ts';
+import { openFile, type RandomAccess } from '../../files/source.ts';
+import { openDatabase } from '../file/open-database.ts';
+import { summarize } from '../file/summary.ts';
+import { KeyValueParser } from '../keys/key-value.ts';
+import { mainRevision, plainBytes, revisionKey } from '../revision.ts';
+import { incrementHeadBytes, writeTwice, type WrittenDatabase } from './increment.ts';
+
+/**
+ * Opens plain files as one snapshot; dispose of it when it was read. @param files the snapshot first, then the increments as they follow each other.
+ * @throws {Failure} `not-a-database`, `snapshot-damaged`, `increment-of-another-history`.
+ */
+export async function joinFiles(files: readonly [string, ...string[]]): Promise<WrittenDatabase & AsyncDisposable> {
+  await using opened = new AsyncDisposableStack();
+  const [first, ...more] = files;
+  const links: [Database, ...Database[]] = [await openDatabase(opened.use(await openFile(first)))];
+  for (const file of more) links.push(await openDatabase(behindHead(opened.use(await openFile(file)))));
+  const joined = await joinLinks(links);
+  const kept = opened.move();
+  return { ...joined, [Symbol.asyncDispose]: () => kept.disposeAsync() };
+}
+
+/** The database in an increment. */
+function behindHead(source: RandomAccess): RandomAccess {
+  return {
+    name: source.name,
+    sizeBytes: source.sizeBytes - incrementHeadBytes,
+    read: (offset, lengthBytes, into) => source.read(offset + incrementHeadBytes, lengthBytes, into),
+    assertUnchanged: () => source.assertUnchanged(),
+    [Symbol.asyncDispose]: () => source[Symbol.asyncDispose](),
+  };
+}
+
+/**
+ * Leaves out what etcd's own compaction has removed by then: the whole is as large as the member's database was. Holds the keys that have changed since the snapshot's
+ * own compaction.
+ */
+async function joinLinks(links: readonly [Database, ...Database[]]): Promise<WrittenDatabase> {
+  const last = links.at(-1) ?? links[0];
+  const { compactedRevision: to = 0 } = await summarize(last);
+  const { compactedRevision: from = 0 } = await summarize(links[0]);
+  const revisions = new Revisions(links);
+  const newest = await newestOfEach(revisions, { from, to });
+  const isWanted = (page: Page, index: number) => {
+    const revision = revisions.newAt(page, index);
+    if (revision === undefined) return false;
+    // Newer etcds keep a deletion at that very revision; older ones pass over it.
+    if (revision >= to) return true;
+    const isDeletion = page.keyEnd(index) - page.keyStart(index) > plainBytes;
+    return !isDeletion && (newest.get(revisions.keyAt(page, index)) ?? revision) === revision;
+  };
+  return await writeTwice(last, () => ({ leaves: revisions.leaves(), isWanted }));
+}
+
+/** What etcd's own compaction asks: of each key that was written behind `from`, the last revision up to `to`. */
+async function newestOfEach(
+  revisions: Revisions,
+  { from, to }: { readonly from: number; readonly to: number },
+): Promise<ReadonlyMap<string, number>> {
+  const newest = new Map<string, number>();
+  for await (const pages of revisions.leaves(from + 1))
+    for (const page of pages)
+      for (let index = 0; index < page.count; index += 1) {
+        const revision = revisions.newAt(page, index) ?? 0;
+        if (revision > to) return newest;
+        if (revision > 0) newest.set(revisions.keyAt(page, index), revision);
+      }
+  return newest;
+}
+
+/** What is to be written of the links: each in turn, from the revision on that the ones before do not have. */
+class Revisions {
+  readonly #links: readonly Database[];
+  readonly #record = new KeyValueParser();
+  /** Of the links before the one that is read. */
+  #reached = 0;
+
+  constructor(links: readonly Database[]) {
+    this.#links = links;
+  }
+
+  /** @param from the first revision of interest; pages may have some from before it. @throws {Failure} `increment-of-another-history`. */
+  async *leaves(from = 0): AsyncGenerator<readonly Page[], void, undefined> {
+    this.#reached = from - 1;
+    let before: { readonly key: Buffer; readonly value: Buffer } | undefined;
+    for (const { pages, bucket } of await this.#buckets()) {
+      if (before !== undefined) await assertContinues(bucket, before);
+      yield* scanLeaves(pages, bucket, { from: revisionKey(this.#reached + 1) });
+      const last = await bucket.last();
+      if (last !== undefined) before = { key: last.page.key(last.first), value: last.page.value(last.first) };
+      this.#reached = Math.max(
+        this.#reached,
+        before === undefined ? 0 : mainRevision(before.key, 0, before.key.length),
+      );
+    }
+  }
+
+  /** Of an element of the page that was yielded last: its revision; undefined where a link before had it. */
+  newAt(page: Page, index: number): number | undefined {
+    const revision = mainRevision(page.bytes, page.keyStart(index), page.keyEnd(index));
+    if (revision < 0) throw page.damageAt(index, 'its key is no revision');
+    return revision > this.#reached ? revision : undefined;
+  }
+
+  keyAt(page: Page, index: number): string {
+    const record = this.#record;
+    if (!record.parse(page.bytes, page.keyEnd(index), page.valueEnd(index)))
+      throw page.damageAt(index, 'its value is no KeyValue');
+    return page.bytes.toString('latin1', record.keyStart, record.keyEnd);
+  }
+
+  async #buckets() {
+    const found = await Promise.all(this.#links.map(async (link) => ({ link, bucket: await link.bucket('key') })));
+    return found.flatMap(({ link: { pages }, bucket }) => (bucket === undefined ? [] : [{ pages, bucket }]));
+  }
+}
+
+/** An increment that has revisions of the snapshot's has its very last one too: else etcd was restored between them, and has written others in their place. */
+async function assertContinues(
+  bucket: Bucket,
+  before: { readonly key: Buffer; readonly value: Buffer },
+): Promise<void> {
+  for await (const { page, first } of bucket.leaves()) {
+    if (Buffer.compare(page.key(first), before.key) > 0 || (await bucket.get(before.key))?.equals(before.value)) return;
+    throw new Failure({
+      reason: 'increment-of-another-history',
+      what: 'an increment does not continue the snapshot before it',
+      why: 'both have another write at the same revision: etcd was restored between them',
+      next: 'use an earlier snapshot, or a later full one: kubectl etcd snapshot list STORE',
+    });
+  }
+}

@@ -1,0 +1,180 @@
+/**
+ * The keys of etcd at a revision. The file is sorted by revision, so every read scans it, newest first. Keeps keys without values in memory, and
+ * sorted runs in a temporary file once there are too many.
+ */
+import type { Database } from '../../bbolt/database.ts';
+import type { Page } from '../../bbolt/page.ts';
+import { scanLeaves } from '../../bbolt/scan.ts';
+import { exitCode, Failure } from '../../failure.ts';
+import { summarize } from '../file/summary.ts';
+import { revisionKey } from '../revision.ts';
+import { KeyRun } from './key-run.ts';
+import { KeySet } from './key-set.ts';
+import { KeyValueParser } from './key-value.ts';
+import { RevisionMatch, type KeyRecord } from './revision-match.ts';
+import { mergeRuns } from './run-file.ts';
+import { SpilledRuns } from './spilled-runs.ts';
+
+export type { KeyRecord } from './revision-match.ts';
+
+export interface KeyspaceOptions {
+  readonly database: Database;
+  /** Keys that begin with one of these. */
+  readonly prefixes: readonly string[];
+  /** The state right after this revision; the last one without it. */
+  readonly revision?: number | undefined;
+  readonly signal?: AbortSignal | undefined;
+  readonly onProgress?: ((doneBytes: number, totalBytes: number) => void) | undefined;
+  /** Keys in memory before they go to disk; tests lower it. */
+  readonly runBytes?: number | undefined;
+}
+
+/** More would take more memory and no less time: sorting runs over the processor's cache. */
+const defaultRunBytes = 4 * 1024 * 1024;
+
+/**
+ * The keys that exist at a revision, ascending, without values: see `readValue`. @throws {Failure} `revision-compacted`, `revision-future`,
+ * `snapshot-damaged`.
+ */
+export async function* readKeys(options: KeyspaceOptions): AsyncGenerator<KeyRecord, void, undefined> {
+  await using spilled = new SpilledRuns();
+  const inMemory: KeyRun[] = [];
+  for await (const run of readRuns(options))
+    if (run.isFull) await spilled.write(run);
+    else inMemory.push(run);
+  yield* mergeRuns([...spilled.read(), ...inMemory.map((run) => run.sorted())]);
+}
+
+/**
+ * The states of keys at a revision, deletions included, in runs that fit in memory, newest first. A run is valid until the next is requested. Throws
+ * as `readKeys`.
+ */
+export async function* readRuns(options: KeyspaceOptions): AsyncGenerator<KeyRun, void, undefined> {
+  const { database, prefixes, runBytes = defaultRunBytes } = options;
+  const limit = await assertReadable(database, options.revision);
+  // Of what was met in earlier runs the older states are met again, and merged away: so memory has a bound, whatever the number of keys.
+  const seen = new KeySet();
+  const run = new KeyRun(runBytes);
+  for await (const record of matches(options, new RevisionMatch({ prefixes, limit, seen }))) {
+    run.add(record);
+    if (!run.isFull) continue;
+    yield run;
+    run.clear();
+    seen.clear();
+  }
+  yield run;
+}
+
+/** The first of these keys that exists at a revision; if several do, the one changed last. @throws as `readKeys`. */
+export async function readKey(options: {
+  readonly database: Database;
+  readonly keys: readonly string[];
+  readonly revision?: number | undefined;
+  readonly signal?: AbortSignal | undefined;
+  readonly onProgress?: KeyspaceOptions['onProgress'];
+}): Promise<KeyRecord | undefined> {
+  const { database } = options;
+  // Deleted then, though it may have existed before: its older revisions do not count.
+  const open = new Set(options.keys);
+  const limit = await assertReadable(database, options.revision);
+  const match = new RevisionMatch({ prefixes: options.keys, limit });
+  for await (const record of matches(options, match)) {
+    if (!open.has(record.key)) continue;
+    if (record.version > 0) return record;
+    open.delete(record.key);
+    if (open.size === 0) return undefined;
+  }
+  return undefined;
+}
+
+/** The value of a key that was read. */
+export async function readValue(database: Database, record: KeyRecord): Promise<Buffer> {
+  const { bytes, parser } = await findRevision(database, record);
+  return bytes.subarray(parser.valueStart, parser.valueEnd);
+}
+
+/** All that etcd has of a key that was read: its KeyValue message. */
+export async function readKeyValue(database: Database, record: KeyRecord): Promise<Buffer> {
+  const { bytes, start, end } = await findRevision(database, record);
+  return bytes.subarray(start, end);
+}
+
+async function findRevision(database: Database, record: KeyRecord) {
+  const keys = await database.bucket('key');
+  const found = await keys?.find(revisionKey(record.modRevision, record.sub));
+  if (found === undefined) throw new Error(`revision ${record.modRevision} was there a moment ago`);
+  const { page, first } = found;
+  const { bytes } = page;
+  const [start, end] = [page.keyEnd(first), page.valueEnd(first)];
+  const parser = new KeyValueParser();
+  if (!parser.parse(bytes, start, end)) throw page.damageAt(first, 'its value is no KeyValue');
+  if (bytes.toString('latin1', parser.keyStart, parser.keyEnd) !== record.key)
+    throw page.damageAt(first, `holds another key than ${JSON.stringify(record.key)}`);
+  return { bytes, start, end, parser };
+}
+
+/** What of the `key` bucket matters, the newest revision first. */
+async function* matches(
+  { database, signal, onProgress }: Pick<KeyspaceOptions, 'database' | 'signal' | 'onProgress'>,
+  match: RevisionMatch,
+): AsyncGenerator<KeyRecord, void, undefined> {
+  const { pages } = database;
+  const keys = await database.bucket('key');
+  if (keys === undefined) return;
+  const head = Buffer.alloc(longestHeadBytes);
+  let pagesDone = 0;
+  for await (const leaves of scanLeaves(pages, keys, { reverse: true, heads: match.headBytes > 2 })) {
+    signal?.throwIfAborted();
+    onProgress?.(pagesDone * pages.meta.pageBytes, database.sizeBytes);
+    for (const leaf of leaves) {
+      pagesDone += 1 + leaf.overflow;
+      let page = leaf;
+      for (let index = page.count - 1; index >= 0; index--) {
+        if (!page.isWhole) {
+          if (await isAnother(page, index)) continue;
+          page = await pages.load(page.id, (why) => leaf.damage(0, why));
+        }
+        const record = match.at(page, index);
+        if (record !== undefined) yield record;
+      }
+    }
+  }
+
+  /** Of a page of which only the beginning was read. */
+  async function isAnother(page: Page, index: number): Promise<boolean> {
+    if (page.holds(index, match.headBytes)) return match.surelyAnother(page.bytes, page.keyEnd(index));
+    const [start, keyEnd] = [page.keyStart(index), page.keyEnd(index)];
+    const lengthBytes = Math.min(keyEnd + match.headBytes, page.valueEnd(index)) - start;
+    if (lengthBytes > longestHeadBytes) return false;
+    const bytes = await pages.source.read(page.place.offset + start, lengthBytes, head);
+    return lengthBytes > keyEnd - start + 2 && match.surelyAnother(bytes, keyEnd - start);
+  }
+}
+
+const longestHeadBytes = 4096;
+
+/** Checks that the file still holds a revision. @returns the revision to stop at; Infinity for the end. */
+async function assertReadable(database: Database, revision: number | undefined): Promise<number> {
+  if (revision === undefined) return Infinity;
+  const { compactedRevision = 0, scheduledCompactRevision = 0, revision: last } = await summarize(database);
+  const oldest = Math.max(compactedRevision, scheduledCompactRevision, 1);
+  const newest = Math.max(last, compactedRevision);
+  const file = database.pages.source.name;
+  if (revision < oldest)
+    throw new Failure({
+      reason: 'revision-compacted',
+      what: `${file} no longer holds revision ${revision}`,
+      why: `it was compacted at revision ${oldest}${oldest === newest ? ', its last' : `: it has revisions ${oldest} to ${newest}`}`,
+      next: `--revision ${oldest}`,
+      exit: exitCode.failed,
+    });
+  if (revision > newest)
+    throw new Failure({
+      reason: 'revision-future',
+      what: `${file} does not have revision ${revision}`,
+      why: `it ends at revision ${newest}`,
+      next: `omit --revision for the newest state`,
+      exit: exitCode.failed,
+    });
+  return revision;
+}

@@ -1,0 +1,48 @@
+import type { Unleased } from '../../protocol/messages.ts';
+import type { KeyValueParser } from './key-value.ts';
+
+/** A few MiB as a Map of small integers. */
+const mostTracked = 65_536;
+
+/**
+ * Measures the data that is meant to last: live keys without a lease. Old revisions, free pages and events come and go, and say nothing about lost data.
+ * Beyond 65,536 keys it tracks a sample chosen by hash, so that memory stays bounded; the totals are then estimates.
+ */
+export class UnleasedKeys {
+  /** Bytes of key and value, by the key's hash. */
+  readonly #sizes = new Map<number, number>();
+  /** A key is in the sample if none of these bits is set in its hash. */
+  #mask = 0;
+
+  /** Takes the records of the `key` bucket, oldest first. */
+  see(bytes: Uint8Array, record: KeyValueParser, isDeletion: boolean): void {
+    const { keyStart, keyEnd } = record;
+    // `snapshot restore --bump-revision` leaves an empty key, which no client can read.
+    if (keyEnd === keyStart) return;
+    const hash = hashOf(bytes, keyStart, keyEnd);
+    if ((hash & this.#mask) !== 0) return;
+    if (isDeletion || record.leaseAt >= 0) this.#sizes.delete(hash);
+    else this.#sizes.set(hash, keyEnd - keyStart + record.valueEnd - record.valueStart);
+    if (this.#sizes.size > mostTracked) this.#halveSample();
+  }
+
+  total(): Unleased {
+    const scale = this.#mask + 1;
+    return {
+      keys: this.#sizes.size * scale,
+      bytes: [...this.#sizes.values()].reduce((sum, size) => sum + size, 0) * scale,
+    };
+  }
+
+  #halveSample(): void {
+    this.#mask = this.#mask * 2 + 1;
+    for (const hash of this.#sizes.keys()) if ((hash & this.#mask) !== 0) this.#sizes.delete(hash);
+  }
+}
+
+/** FNV-1a, folded so that the low bits depend on every bit of the key. */
+function hashOf(bytes: Uint8Array, start: number, end: number): number {
+  let hash = 0x811c9dc5 | 0;
+  for (let at = start; at < end; at++) hash = Math.imul(hash ^ (bytes[at] ?? 0), 0x01000193);
+  return hash ^ (hash >>> 16);
+}

@@ -1,8 +1,0 @@
-import type { RandomAccess } from './source.ts';
-import { readUsage } from './usage.ts';
-
-/** The size of the current keys and values: no compaction and defragmentation can make the database smaller. Reads the whole database. */
-export async function readLiveBytes(source: RandomAccess, signal: AbortSignal): Promise<number> {
-  const { entries } = await readUsage(source, { signal });
-  return entries.reduce((sum, { liveBytes }) => sum + liveBytes, 0);
-}

@@ -1,0 +1,85 @@
+import { join } from 'node:path';
+import { isDeepStrictEqual } from 'node:util';
+import type { NetworkAccess } from '../../../core/access/access-file.ts';
+import { readCertificate } from '../../../core/access/read-certificate.ts';
+import { presentNodes, type ApiServer, type Register } from '../../../core/access/register.ts';
+import { holderRoleOf } from '../../../core/access/roles.ts';
+import type { Failure } from '../../../core/failure.ts';
+import { accessDirectory, accessFiles, usualHolder, type FoundAccess } from '../../connect/agent/access-directory.ts';
+import { followed } from '../../connect/agent/follow-agents.ts';
+import type { Reach } from '../../connect/agent/reach.ts';
+import { enrol } from './enrol.ts';
+import { issueAccess, placesOf, writeAccessFile } from './issue-access.ts';
+
+export interface EnrolledAndSaved {
+  /** Nodes that can be reached without the API server now. */
+  readonly enrolled: readonly string[];
+  readonly failures: ReadonlyMap<string, Failure>;
+  readonly file: FoundAccess;
+  /** Whether the file was written just now; else it was there, and good for long enough. */
+  readonly written: boolean;
+}
+
+/**
+ * What `install` does once the agents answer: enrols their nodes, and sees that whoever installs has an access file that is good. One that is two
+ * thirds through its life is replaced, a younger one says afterwards where the agents are now; one of the same name that is another cluster's is left alone.
+ * @throws {Failure} `two-authorities`; what issueAccess and writeAccessFile throw.
+ */
+export async function enrolAndSave(options: {
+  readonly reach: Reach;
+  readonly clusterName: string;
+  readonly apiServer: ApiServer | undefined;
+  readonly lifeSeconds: number;
+  /** See `enrol`. */
+  readonly isWhole?: boolean;
+  readonly confirmNew?: (nodes: readonly string[]) => Promise<void>;
+  readonly signal: AbortSignal;
+  readonly directory?: string;
+}): Promise<EnrolledAndSaved> {
+  const { reach, apiServer, lifeSeconds, signal, directory = accessDirectory() } = options;
+  const { authority, register, failures } = await enrol(options);
+  const enrolled = presentNodes(register).map(({ name }) => name);
+  const { found } = await accessFiles(directory);
+  const revoked = new Set(register.revocations.map(({ serial }) => serial));
+  const good = found.find(({ access }) => access.authority === authority && isGoodForLong(access, revoked));
+  if (good !== undefined) {
+    const access = broughtUpToDate(good.access, register, reach);
+    if (!isDeepStrictEqual(access, good.access)) await writeAccessFile(good.path, access, 'always');
+    return { enrolled, failures, file: { path: good.path, access }, written: false };
+  }
+
+  const { access } = await issueAccess({ reach, holder: usualHolder(), lifeSeconds, apiServer, signal });
+  const path = pathFor(access, found, directory);
+  await writeAccessFile(path, access, 'always');
+  return { enrolled, failures, file: { path, access }, written: true };
+}
+
+function isGoodForLong({ certificate, issuedAt, expiresAt }: NetworkAccess, revoked: ReadonlySet<string>): boolean {
+  const { serial, role } = readCertificate(certificate);
+  if (revoked.has(serial) || holderRoleOf(role) !== 'admin') return false;
+  const [fromMs, untilMs] = [Date.parse(issuedAt), Date.parse(expiresAt)];
+  return Date.now() < fromMs + (untilMs - fromMs) * (2 / 3);
+}
+
+/**
+ * The file as it would be if it were issued now: it may be of before the agents got another port, the nodes were exchanged, or the API server another address, and would lead
+ * nowhere on the day on which it is needed.
+ */
+function broughtUpToDate(access: NetworkAccess, register: Register, reach: Reach): NetworkAccess {
+  const { name, uid, apiServers } = register.cluster ?? access.cluster;
+  const others = access.cluster.apiServers.filter(({ url }) => !apiServers.some((known) => known.url === url));
+  return {
+    ...access,
+    cluster: { ...access.cluster, name, ...(uid === undefined ? {} : { uid }), apiServers: [...others, ...apiServers] },
+    nodes: followed(access.nodes, placesOf(presentNodes(register), reach)) ?? access.nodes,
+  };
+}
+
+/** Clusters are called alike more often than one would think. */
+function pathFor(access: NetworkAccess, found: readonly FoundAccess[], directory: string): string {
+  const usual = join(directory, `${access.cluster.name}.json`);
+  const there = found.find(({ path }) => path === usual);
+  const isSame = there?.access.authority === access.authority || there?.access.cluster.uid === access.cluster.uid;
+  if (there === undefined || isSame) return usual;
+  return join(directory, `${access.cluster.name}-${(access.cluster.uid ?? access.holder).slice(0, 8)}.json`);
+}

@@ -1,0 +1,17 @@
+import { exitCode, Failure } from '../../../core/failure.ts';
+import { parseDuration } from '../../report/time-flag.ts';
+
+const tenYearsSeconds = 10 * 365 * 86_400;
+export const usualLife = '365d';
+
+/** `90d`, `12h`, `1y` in seconds. @throws {Failure} `bad-life`, exit code 2. */
+export function lifeFlag(text: string): number {
+  const seconds = parseDuration(text) ?? 0;
+  if (Number.isInteger(seconds) && seconds >= 60 && seconds <= tenYearsSeconds) return seconds;
+  throw new Failure({
+    reason: 'bad-life',
+    what: `--life takes a duration from one minute to ten years, not "${text}"`,
+    next: '--life 90d',
+    exit: exitCode.usage,
+  });
+}

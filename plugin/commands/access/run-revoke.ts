@@ -1,0 +1,50 @@
+import { revocationReply } from '../../../core/access/messages.ts';
+import { accessPath } from '../../../core/access/paths.ts';
+import { exitCode, type ExitCode } from '../../../core/failure.ts';
+import { shell } from '../../../core/shell.ts';
+import { usualHolder } from '../../connect/agent/access-directory.ts';
+import { askAny } from '../../connect/agent/ask-agents.ts';
+import { noteUnreached } from '../../connect/agent/unreached.ts';
+import type { CommandInput } from '../../connect/context.ts';
+import { formatValue, parseOutputFormat } from '../../report/output.ts';
+import { Progress } from '../../report/progress.ts';
+
+/** Withdraws access files on all nodes at once: one agent tells the others. 3 where one was not told yet. */
+export async function runAccessRevoke(
+  options: CommandInput<{ readonly output?: string }> & {
+    readonly name: string;
+  },
+): Promise<ExitCode> {
+  const { name, flags, context, open } = options;
+  const { terminal, signal } = context;
+  const format = parseOutputFormat(flags.output, ['json', 'yaml']);
+  using progress = new Progress(terminal, 'connecting to the cluster');
+  const reach = await open();
+  progress.wait(`telling ${reach.nodes.length} nodes`);
+  const send = { method: 'POST', json: { name, by: usualHolder() } } as const;
+  const reply = await askAny(reach, { target: accessPath.revocations, schema: revocationReply, send }, signal);
+  progress.end();
+  const { revoked, told, unreached, issuedByThem, stores } = reply;
+  if (format === 'json' || format === 'yaml') terminal.print(formatValue(reply, format));
+  else
+    for (const { certificate } of revoked) {
+      const { name: owner, serial, issuedBy, issuedWith } = certificate;
+      const isOfOther = revoked.some((other) => other.certificate.serial === issuedWith);
+      const why = isOfOther ? `, requested by ${issuedBy},` : '';
+      terminal.print(`revoked ${owner} (${serial.slice(0, 8)})${why} on ${told.join(', ')}\n`);
+    }
+  noteUnreached(terminal, unreached, 'does not know it yet, and still accepts it');
+  if (unreached.length > 0)
+    terminal.note(
+      `These nodes learn of it from the others when they are back. To make sure, run again: ${shell`kubectl etcd access revoke ${name}`}`,
+    );
+  for (const { name: other, issuedAt } of issuedByThem)
+    terminal.note(
+      `warning: ${other} was issued at the request of a holder who is now revoked (${issuedAt.slice(0, 10)}): ${shell`kubectl etcd access revoke ${other}`}`,
+    );
+  if (stores.length > 0)
+    terminal.note(
+      `The credentials of these stores were in the file and are still valid: ${stores.join(', ')}. Replace them there, then run for each: kubectl etcd store add NAME URL --overwrite`,
+    );
+  return unreached.length === 0 ? exitCode.done : exitCode.degraded;
+}

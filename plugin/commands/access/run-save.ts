@@ -1,0 +1,84 @@
+import { relative } from 'node:path';
+import type { NetworkAccess } from '../../../core/access/access-file.ts';
+import { readCertificate } from '../../../core/access/read-certificate.ts';
+import { holderRoleOf, type HolderRole } from '../../../core/access/roles.ts';
+import { exitCode, type ExitCode } from '../../../core/failure.ts';
+import { shell } from '../../../core/shell.ts';
+import { usualAccessPath, usualHolder } from '../../connect/agent/access-directory.ts';
+import { noteUnreached } from '../../connect/agent/unreached.ts';
+import type { CommandInput } from '../../connect/context.ts';
+import { formatValue, parseOutputFormat } from '../../report/output.ts';
+import { Progress } from '../../report/progress.ts';
+import { issueAccess, refuseExisting, writeAccessFile } from './issue-access.ts';
+import { lifeFlag } from './life-flag.ts';
+
+/** Clocks differ, and asking takes time. */
+const sameEndSeconds = 86_400;
+
+export interface SaveFlags {
+  readonly name?: string;
+  readonly life: string;
+  readonly role: HolderRole;
+  readonly force?: boolean;
+  readonly output?: string;
+}
+
+/** Has an access file issued and writes it. */
+export async function runAccessSave(
+  options: CommandInput<SaveFlags> & {
+    readonly file: string | undefined;
+  },
+): Promise<ExitCode> {
+  const { file, flags, context } = options;
+  const { terminal, signal } = context;
+  const format = parseOutputFormat(flags.output, ['json', 'yaml']);
+  const lifeSeconds = lifeFlag(flags.life);
+  using progress = new Progress(terminal, 'connecting to the cluster');
+  const reach = await options.open();
+  const { apiServer } = reach;
+  const replace = flags.force === true ? 'always' : 'never';
+  // Before a certificate is issued that nobody would have.
+  await refuseExisting(file ?? usualAccessPath(reach.cluster.name), replace);
+  progress.wait('requesting a certificate');
+  const holder = flags.name ?? usualHolder();
+  const { role } = flags;
+  const { access, unreached } = await issueAccess({ reach, holder, lifeSeconds, role, apiServer, signal });
+  const path = file ?? usualAccessPath(access.cluster.name);
+  await writeAccessFile(path, access, replace);
+  progress.end();
+
+  if (format === 'json' || format === 'yaml') terminal.print(formatValue({ file: path, ...described(access) }, format));
+  else terminal.print(`${file === undefined ? path : relative('', file) || file}: ${summary(access)}\n`);
+  terminal.note(whatItIs(access));
+  if (Date.parse(access.expiresAt) < Date.now() + (lifeSeconds - sameEndSeconds) * 1000)
+    terminal.note(
+      'It does not outlive the access file that requested it. For a longer validity, request it through the API server, or as root on a control-plane node.',
+    );
+  noteUnreached(terminal, unreached, 'does not list it yet, but accepts it');
+  return exitCode.done;
+}
+
+/** What may be shown of an access file: all but its key. */
+export function described({ cluster, nodes, holder, issuedAt, expiresAt, certificate }: NetworkAccess) {
+  return { cluster, holder, role: holderRoleOf(readCertificate(certificate).role), issuedAt, expiresAt, nodes };
+}
+
+export function summary(access: NetworkAccess): string {
+  const { cluster, holder, role, expiresAt, nodes } = described(access);
+  const may = role === 'admin' ? '' : ` (${role})`;
+  return `${cluster.name}, ${nodes.length} ${nodes.length === 1 ? 'node' : 'nodes'}, for ${holder}${may}, until ${expiresAt.slice(0, 10)}`;
+}
+
+const mayDo: Readonly<Record<HolderRole, string>> = {
+  'read-only': 'Anyone with this file can see the state of etcd and its logs, and change nothing.',
+  backup: 'Anyone with this file can save snapshots, and with them read every Secret.',
+  admin: 'Anyone with this file is root on the control plane.',
+};
+
+export function whatItIs(access: NetworkAccess): string {
+  const { holder, role } = described(access);
+  return [
+    `${mayDo[role]} It is used automatically when the API server does not answer.`,
+    `If you lose it: ${shell`kubectl etcd access revoke ${holder}`}`,
+  ].join('\n');
+}

@@ -1,0 +1,31 @@
+import { defineCommand, type Given } from '../command.ts';
+import { outputFlag, overwriteFlag } from '../flags.ts';
+import type { SaveFlags } from './run-save.ts';
+
+export const save = defineCommand({
+  name: 'save',
+  summary: 'Save a new access file',
+  details:
+    'The file has mode 0600. The plugin uses it automatically when the API server of its cluster does not answer. If you save it elsewhere, name it with --access.',
+  arguments: { '[file]': 'File to write; default: ~/.kube/kubectl-etcd/CLUSTER.json' },
+  flags: {
+    '--name <name>': 'Owner of the file, as shown by "access list"; default: USER@HOST',
+    '--life <time>': { text: 'Validity period: 12h, 90d, 1y', default: '365d' },
+    '--role <role>': {
+      text: 'What the owner may do: read-only, backup (also save snapshots and run schedules) or admin (everything)',
+      default: 'admin',
+      choices: ['read-only', 'backup', 'admin'],
+    },
+    ...overwriteFlag,
+    ...outputFlag('json or yaml, without the key'),
+  },
+  examples: {
+    'Save an access file for yourself': 'kubectl etcd access save',
+    'Save one for the people on call': 'kubectl etcd access save on-call.json --name on-call --life 90d',
+    'Save one that can only take backups': 'kubectl etcd access save backup.json --name backup-job --role backup',
+    'Renew a file that is still valid': 'kubectl etcd access save --overwrite',
+  },
+  exits: { done: 'saved', refused: 'refused, because the file exists; nothing was changed' },
+  run: async (given: Given<SaveFlags>, file?: string) =>
+    (await import('./run-save.ts')).runAccessSave({ ...given, file }),
+});

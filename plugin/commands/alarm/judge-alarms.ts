@@ -1,0 +1,81 @@
+/** Which alarms are raised, and whether what they are about is gone. Pure. */
+import { alarmsIn, type RaisedAlarm } from '../../../core/protocol/alarm-text.ts';
+import { shell } from '../../../core/shell.ts';
+import { factsOf, isFull, nameOf, type Facts, type SeenMember } from '../../inspect/facts.ts';
+import type { Observation } from '../../inspect/inspection.ts';
+import { formatSize } from '../../report/units.ts';
+import { hashesDiffer } from '../doctor/rules/same-data.ts';
+
+/** A contract with scripts: fields are only added. */
+export interface JudgedAlarm extends RaisedAlarm {
+  /** Null where the member is on no node, or has left. */
+  readonly node: string | null;
+  /** Why it is raised, or why it may go. */
+  readonly why: string;
+  /** Whether its cause is known to be gone. */
+  readonly isOver: boolean;
+  /** What removes the cause; null where there is none. */
+  readonly next: string | null;
+}
+
+export function judgeAlarms(observation: Observation): JudgedAlarm[] {
+  const facts = factsOf(observation);
+  return alarmsIn(facts.members.flatMap(({ status }) => status?.errors ?? [])).map((raised): JudgedAlarm => {
+    const member = facts.members.find(({ id }) => id === raised.memberId);
+    const node = member === undefined ? null : nameOf(member);
+    return { ...raised, node, ...judge(raised, member, { facts, observation }) };
+  });
+}
+
+type Judgement = Pick<JudgedAlarm, 'why' | 'isOver' | 'next'>;
+
+function judge(
+  { alarm }: RaisedAlarm,
+  member: SeenMember | undefined,
+  seen: { readonly facts: Facts; readonly observation: Observation },
+): Judgement {
+  switch (alarm) {
+    case 'NOSPACE':
+      return member === undefined ? over('its member has left the cluster') : noSpace(member, seen.facts);
+    case 'CORRUPT':
+      return corrupt(member, seen);
+    default:
+      return { why: 'this version does not know this alarm', isOver: false, next: 'etcdctl alarm list' };
+  }
+}
+
+/** Near its quota a member raises the alarm again with the next write. */
+function noSpace(member: SeenMember, { answering }: Facts): Judgement {
+  const on = answering.find(({ examination }) => examination.member?.memberId === member.id);
+  const next = 'kubectl etcd defrag';
+  if (on?.examination.etcd === undefined)
+    return { why: 'its database has reached its quota; how large it is now is unknown', isOver: false, next };
+  const sizes = `${formatSize(on.examination.member?.status.dbSizeBytes ?? 0)} of ${formatSize(on.examination.etcd.quotaBytes)}`;
+  return !isFull(on)
+    ? over(`the database is well below its quota again: ${sizes}`)
+    : { why: `the database has reached its quota: ${sizes}`, isOver: false, next };
+}
+
+/** Only equal hashes of all members, at one revision, prove that the data is the same. */
+function corrupt(
+  member: SeenMember | undefined,
+  { facts, observation }: { readonly facts: Facts; readonly observation: Observation },
+): Judgement {
+  const { members, answering } = facts;
+  if (members.length === 1) return over('there is no other member that it could differ from');
+  const hashes = answering.flatMap(({ hash }) => (hash === undefined ? [] : [hash]));
+  const different = hashesDiffer(observation).length > 0;
+  const compared = new Set(hashes.map(({ revision, compactRevision }) => `${revision} ${compactRevision}`));
+  if (!different && hashes.length === members.length && compared.size === 1)
+    return over(`all members hold the same data at revision ${hashes[0]?.revision ?? ''}`);
+  const node = member?.node;
+  return {
+    why: different ? "the members' data differs" : "whether the members' data is the same is unknown",
+    isOver: false,
+    next: different && node !== undefined ? shell`kubectl etcd member rejoin ${node}` : 'kubectl etcd doctor',
+  };
+}
+
+function over(why: string): Judgement {
+  return { why, isOver: true, next: null };
+}

@@ -1,0 +1,98 @@
+import { exitCode, refusal, type ExitCode } from '../../../core/failure.ts';
+import { alarmsReply, maintenancePath } from '../../../core/protocol/maintenance.ts';
+import { askAgent } from '../../connect/agent/ask-agents.ts';
+import type { Reach } from '../../connect/agent/reach.ts';
+import type { CommandContext, CommandInput } from '../../connect/context.ts';
+import { assertSeen, observeAll, patientMs } from '../../inspect/inspect-nodes.ts';
+import { nodeOfCluster } from '../../inspect/node-of-cluster.ts';
+import { forEtcd } from '../../inspect/other-etcd.ts';
+import { formatValue, parseOutputFormat, type OutputFormat } from '../../report/output.ts';
+import { Progress } from '../../report/progress.ts';
+import { renderTable } from '../../report/table.ts';
+import { judgeAlarms, type JudgedAlarm } from './judge-alarms.ts';
+
+/** `alarm list` */
+export async function runAlarmList({ flags, context, open }: CommandInput): Promise<ExitCode> {
+  const format = parseOutputFormat(flags.output, ['json', 'yaml']);
+  const { reach, alarms } = await look({ context, open });
+  show({ reach, alarms, context, format }, alarms.length === 0 ? 'no alarms' : `${count(alarms)} raised`);
+  return alarms.length === 0 ? exitCode.done : exitCode.degraded;
+}
+
+/** `alarm disarm`: clears the alarms whose cause is gone. Others would come back with the next write, or hide that data is damaged. */
+export async function runAlarmDisarm({ flags, context, open }: CommandInput): Promise<ExitCode> {
+  const format = parseOutputFormat(flags.output, ['json', 'yaml']);
+  const { reach, alarms } = await look({ context, open });
+  const over = alarms.filter(({ isOver }) => isOver);
+  const left = alarms.filter(({ isOver }) => !isOver);
+  if (over.length === 0 && left[0] !== undefined)
+    throw refusal({
+      reason: 'alarm-not-over',
+      what: `the cause of alarm ${left[0].alarm} is not gone`,
+      node: left[0].node ?? undefined,
+      why: left[0].why,
+      next: left[0].next ?? undefined,
+    });
+  if (over.length > 0) {
+    const send = {
+      method: 'POST',
+      json: { alarms: over.map(({ memberId, alarm }) => ({ memberId, alarm })) },
+    } as const;
+    const request = { target: maintenancePath.disarm, schema: alarmsReply, send };
+    await askAgent(reach, await nodeOfCluster(reach, context.signal), request, context.signal);
+  }
+  const what = alarms.length === 0 ? 'no alarms' : `${count(over)} cleared`;
+  show({ reach, alarms: left, context, format }, left.length === 0 ? what : `${what}, ${left.length} left`);
+  return left.length === 0 ? exitCode.done : exitCode.degraded;
+}
+
+/** Hashing takes a second for 200 MB: only where an alarm is about that. */
+async function look({ context, open }: Pick<CommandInput, 'context' | 'open'>) {
+  using progress = new Progress(context.terminal, 'connecting to the nodes');
+  const reach = await open();
+  progress.wait('looking for alarms');
+  const observation = await observeAll(reach, context.signal, { reachWithinMs: patientMs });
+  assertSeen(observation);
+  const alarms = judgeAlarms(observation);
+  const isUnclear = alarms.some(({ alarm, isOver }) => alarm === 'CORRUPT' && !isOver);
+  if (isUnclear) progress.wait("comparing the members' data");
+  const judged = isUnclear
+    ? judgeAlarms(await observeAll(reach, context.signal, { hashes: 'all', reachWithinMs: patientMs }))
+    : alarms;
+  return { reach, alarms: judged.map((each) => ({ ...each, next: each.next && forEtcd(each.next, reach.etcd) })) };
+}
+
+function show(
+  {
+    reach,
+    alarms,
+    context: { terminal },
+    format,
+  }: {
+    readonly reach: Reach;
+    readonly alarms: readonly JudgedAlarm[];
+    readonly context: CommandContext;
+    readonly format: OutputFormat;
+  },
+  headline: string,
+): void {
+  const { name } = reach.cluster;
+  if (format === 'json' || format === 'yaml') {
+    terminal.print(formatValue({ cluster: name, alarms }, format));
+    return;
+  }
+  const columns = [
+    { header: 'node', cell: ({ node }: JudgedAlarm) => node ?? '' },
+    { header: 'member', cell: ({ memberId }: JudgedAlarm) => memberId },
+    { header: 'alarm', cell: ({ alarm }: JudgedAlarm) => alarm },
+    { header: 'why', cell: ({ why }: JudgedAlarm) => why, givesWay: true },
+  ];
+  const nexts = alarms.map(({ next, isOver }) => (isOver ? 'kubectl etcd alarm disarm' : next));
+  const table = alarms.length === 0 ? [] : ['', ...renderTable(columns, alarms, terminal), ''];
+  const lines = [`${name}: ${headline}`, ...table, ...[...new Set(nexts)].map((next) => `Next: ${next ?? ''}`)];
+  terminal.print(lines.map((line) => `${line}\n`).join(''));
+}
+
+function count({ length }: readonly unknown[]): string {
+  return length === 1 ? '1 alarm' : `${length} alarms`;
+}

@@ -1,0 +1,109 @@
+import { access } from 'node:fs/promises';
+import { basename } from 'node:path';
+import { Readable } from 'node:stream';
+import { exitCode, Failure } from '../../../core/failure.ts';
+import { fileBytes } from '../../../core/files/file-bytes.ts';
+import { DigestHash } from '../../../core/seal/seal.ts';
+import { snapshotAltered } from '../../../core/snapshot/file/altered.ts';
+import { readManifest } from '../../../core/snapshot/manifest.ts';
+import type { SnapshotManifest } from '../../../core/snapshot/manifest.ts';
+import { bundleSuffix } from '../../../core/snapshot/store-names.ts';
+import { latestOf } from '../../snapshot-source/latest.ts';
+import { parseSnapshotPlace } from '../../snapshot-source/store/place.ts';
+import type { SnapshotPlace } from '../../snapshot-source/store/place.ts';
+import { findStore, reachStore } from '../../snapshot-source/store/reach-store.ts';
+import type { ReachedStores, StoreParts } from '../../snapshot-source/store/reach-store.ts';
+import { clusterIfKnown, readCatalog, type StoredSnapshot } from '../../snapshot-source/stored-snapshot.ts';
+import { judge, trustOf } from '../../snapshot-source/trust.ts';
+
+/** More than any that an agent makes. */
+const mostBytes = 256 * 1024 ** 2;
+
+/**
+ * The recovery bundle that a person names, as it is stored: a file of this machine, or what lies beside a snapshot in a store. Whoever may write there could encrypt another to the
+ * same key, with an authority of his own in it: so it is held to the signed manifest of its snapshot before anything of it is used.
+ * @throws {Failure} `bundle-missing`, `snapshot-altered`; what `judge` throws of one that is not signed by this installation; what the store throws.
+ */
+export async function findBundle(
+  given: string,
+  { store, parts }: { readonly store: string | undefined; readonly parts: StoreParts },
+): Promise<AsyncIterable<Buffer>> {
+  const { terminal, signal } = parts.context;
+  const place = parseSnapshotPlace(given, store);
+  if (place.kind === 'stored') {
+    await using stores = await reachStore(await findStore(place.place, parts), parts);
+    const { store: from, manifest } = await snapshotWithBundle(stores, place, parts);
+    return await checked((name) => from.read(name, signal), manifest, parts);
+  }
+  const manifest = await manifestBeside(place.file);
+  const read = () => fileBytes(place.file, signal);
+  if (manifest !== undefined) return await checked(read, manifest, parts);
+  // Of a file that is not there nobody asks who has made it.
+  await access(place.file);
+  terminal.note(`warning: ${place.file} has no snapshot manifest beside it: nothing shows who made it`);
+  return read();
+}
+
+/** By the snapshot's name or the bundle's own; `latest` is the newest verified snapshot that has one. */
+async function snapshotWithBundle(
+  stores: ReachedStores,
+  { name }: Extract<SnapshotPlace, { kind: 'stored' }>,
+  parts: StoreParts,
+): Promise<StoredSnapshot> {
+  const { entries, unreached } = await readCatalog(stores, parts.context.signal);
+  const having = entries.filter(({ entry }) => entry.kind === 'snapshot' && entry.manifest.bundle !== undefined);
+  if (name === 'latest' && having.length > 0)
+    return latestOf(
+      { entries: having, unreached },
+      { cluster: await clusterIfKnown(parts), trust: await trustOf(parts), terminal: parts.context.terminal },
+    );
+  for (const { store, entry } of having)
+    if (entry.kind === 'snapshot' && [entry.name, entry.manifest.bundle?.name].includes(name))
+      return { store, name: entry.name, manifest: entry.manifest };
+  throw new Failure({
+    reason: 'bundle-missing',
+    what: name === 'latest' ? 'no snapshot there has a recovery bundle' : `${name} has no recovery bundle`,
+    why: having.length === 0 ? undefined : `the newest snapshot with one is ${having[0]?.entry.name ?? ''}`,
+    next: 'to save bundles, use --with-pki with snapshot save and schedule set',
+    exit: exitCode.refused,
+  });
+}
+
+/** A copy of the store's files has it there. A bundle's name says all of its snapshot's but how that was compressed. */
+async function manifestBeside(file: string): Promise<SnapshotManifest | undefined> {
+  if (!file.endsWith(bundleSuffix)) return undefined;
+  for (const suffix of ['.db.zst.age', '.db.gz.age', '.db.age']) {
+    const manifest = await readManifest(`${file.slice(0, -bundleSuffix.length)}${suffix}`);
+    if (manifest?.bundle?.name === basename(file)) return manifest;
+  }
+  return undefined;
+}
+
+/** All of it, as nothing of what may be somebody else's is to be unpacked. */
+async function checked(
+  read: (name: string) => AsyncIterable<Buffer>,
+  manifest: SnapshotManifest | undefined,
+  parts: StoreParts,
+): Promise<AsyncIterable<Buffer>> {
+  if (manifest?.bundle === undefined) throw new Error('a manifest without a bundle');
+  const { name, sizeBytes, sha256 } = manifest.bundle;
+  const warning = judge(
+    name,
+    (await trustOf(parts)).of(manifest),
+    ['unsigned', 'foreign', 'revoked'],
+    'a CA of somebody else would get into your cluster; to check one of an earlier installation, give its access file: --access FILE',
+  );
+  if (warning !== undefined) parts.context.terminal.note(`warning: ${warning}`);
+  const pieces: Buffer[] = [];
+  const hash = new DigestHash();
+  let readBytes = 0;
+  for await (const piece of read(name)) {
+    readBytes += piece.length;
+    if (readBytes > Math.min(sizeBytes, mostBytes)) throw snapshotAltered(name, 'it is longer than its manifest says');
+    hash.update(piece);
+    // Its memory may go round.
+    pieces.push(Buffer.from(piece));
+  }
+  if (hash.finish().sha256 !== sha256) throw snapshotAltered(name, 'its content does not match its manifest');
+  return Readable.from([Buffer.concat(pieces)]);
+}

@@ -1,0 +1,92 @@
+import { readBundle } from '../../../core/backup/bundle/bundle.ts';
+import type { BundleFile } from '../../../core/backup/bundle/bundle.ts';
+import { extractBundle } from '../../../core/backup/bundle/extract.ts';
+import { asFailure, exitCode, Failure } from '../../../core/failure.ts';
+import type { ExitCode } from '../../../core/failure.ts';
+import { shell } from '../../../core/shell.ts';
+import type { ReachFlags, CommandInput } from '../../connect/context.ts';
+import { formatNames, formatValue, parseOutputFormat } from '../../report/output.ts';
+import { renderTable } from '../../report/table.ts';
+import type { Column } from '../../report/table.ts';
+import { formatSize } from '../../report/units.ts';
+import type { IdentityFlags } from '../../snapshot-source/flags.ts';
+import { identitiesFrom } from '../../snapshot-source/identities.ts';
+import { once } from '../../snapshot-source/store/reach-store.ts';
+import { findBundle } from './find-bundle.ts';
+
+export type BundleFlags = ReachFlags & IdentityFlags & { readonly store?: string; readonly output?: string };
+
+interface Parts extends CommandInput<BundleFlags> {
+  /** As `findBundle` takes it. */
+  readonly given: string;
+}
+
+interface Listed {
+  readonly path: string;
+  readonly sizeBytes: number;
+  /** Octal, as on the node it came from. */
+  readonly mode: string;
+}
+
+/** `bundle show` */
+export async function runBundleShow(parts: Parts): Promise<ExitCode> {
+  const { flags, context } = parts;
+  const { terminal } = context;
+  const format = parseOutputFormat(flags.output, ['json', 'yaml', 'name']);
+  const files: Listed[] = [];
+  for await (const { path, mode, bytes } of filesOf(parts))
+    files.push({ path, sizeBytes: bytes.length, mode: mode.toString(8).padStart(4, '0') });
+  if (format === 'json' || format === 'yaml') terminal.print(formatValue({ files }, format));
+  else if (format === 'name')
+    terminal.print(
+      formatNames(
+        'file',
+        files.map(({ path }) => path),
+      ),
+    );
+  else
+    terminal.print(
+      renderTable(columns, files, terminal)
+        .map((line) => `${line}\n`)
+        .join(''),
+    );
+  return exitCode.done;
+}
+
+const columns: readonly Column<Listed>[] = [
+  { header: 'FILE', cell: ({ path }) => path },
+  { header: 'SIZE', cell: ({ sizeBytes }) => formatSize(sizeBytes) },
+  { header: 'MODE', cell: ({ mode }) => mode },
+];
+
+/** `bundle extract` */
+export async function runBundleExtract(parts: Parts & { readonly directory: string }): Promise<ExitCode> {
+  const { directory, flags, context } = parts;
+  const { terminal } = context;
+  const format = parseOutputFormat(flags.output, ['json', 'yaml', 'name']);
+  const written = await extractBundle(filesOf(parts), directory);
+  if (format === 'json' || format === 'yaml') terminal.print(formatValue({ files: written }, format));
+  else if (format === 'name') terminal.print(formatNames('file', [...written]));
+  else {
+    terminal.print(`Extracted ${written.length} files into ${directory}\n`);
+    terminal.note(`They contain the cluster's private keys. Once they are in place: ${shell`rm -r ${directory}`}`);
+  }
+  return exitCode.done;
+}
+
+async function* filesOf({ given, flags, context, open }: Parts): AsyncGenerator<BundleFile, void, undefined> {
+  const identities = await identitiesFrom(flags.identity, context);
+  const { signal } = context;
+  try {
+    const parts = { flags, context, open: once(open) };
+    yield* readBundle(await findBundle(given, { store: flags.store, parts }), { identities });
+  } catch (thrown) {
+    signal.throwIfAborted();
+    if (thrown instanceof Failure) throw thrown;
+    throw asFailure(thrown, {
+      reason: 'bundle-unreadable',
+      what: `cannot read ${given}`,
+      next: 'name a bundle, stored beside its snapshot: CLUSTER-TIME.pki.tar.zst.age',
+    });
+  }
+}

@@ -1,0 +1,21 @@
+import { defineCommand, type Given } from '../command.ts';
+import { etcdFlag, outputFlag } from '../flags.ts';
+
+export const check = defineCommand({
+  name: 'check',
+  summary: 'Check all certificates of etcd on every node',
+  details:
+    'Reads the files on the nodes. Checks validity period, key, authority, usage and host names. Includes the certificates with which API servers connect to etcd, and those of the agents.',
+  flags: { ...etcdFlag, ...outputFlag('wide, json or yaml') },
+  examples: {
+    'Check all certificates': 'kubectl etcd certs check',
+    'Print how many days are left': "kubectl etcd certs check -o json | jq '[.certificates[].daysLeft] | min'",
+  },
+  anyRole: true,
+  exits: {
+    done: 'all certificates are valid',
+    failed: 'one has expired, is missing, or does not match its key or authority',
+    degraded: 'one expires within 30 days (an authority: 180), or a node could not be reached',
+  },
+  run: async (given: Given<{ readonly output?: string }>) => (await import('./run-certs.ts')).runCheck(given),
+});

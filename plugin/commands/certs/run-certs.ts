@@ -1,0 +1,67 @@
+import type { ExitCode } from '../../../core/failure.ts';
+import { usualHolder } from '../../connect/agent/access-directory.ts';
+import type { Reach } from '../../connect/agent/reach.ts';
+import type { CommandInput } from '../../connect/context.ts';
+import { handOver } from '../../distributions/hand-over.ts';
+import { observeAll, patientMs } from '../../inspect/inspect-nodes.ts';
+import { agreeAndCarryOut, type PlanFlags } from '../../operation/agree-and-carry-out.ts';
+import { surveyNodes } from '../../operation/inspect-for-operation.ts';
+import { newOperationId } from '../../operation/kinds.ts';
+import { planRenew } from '../../plans/certs/plan-renew.ts';
+import { parseOutputFormat } from '../../report/output.ts';
+import { Progress } from '../../report/progress.ts';
+import { certificatesOf, exitCodeOfCertificates } from './check.ts';
+import { renderCertificates, renewLines } from './view.ts';
+
+type Parts = Pick<CommandInput, 'context' | 'open'>;
+
+/** `certs check`: every certificate of etcd on every node; the exit code says whether one needs attention. */
+export async function runCheck({
+  flags,
+  context,
+  open,
+}: Parts & { readonly flags: { readonly output?: string; readonly etcd?: string } }): Promise<ExitCode> {
+  const { terminal, signal } = context;
+  const format = parseOutputFormat(flags.output, ['wide', 'json', 'yaml']);
+  const { observation } = await withReach({ context, open }, async (reach) => ({
+    observation: await observeAll(reach, signal),
+  }));
+  const document = certificatesOf(observation);
+  const { widthColumns, paint } = terminal;
+  terminal.print(renderCertificates(document, { format, etcd: flags.etcd, widthColumns, paint }));
+  return exitCodeOfCertificates(document);
+}
+
+export interface RenewFlags extends PlanFlags {
+  readonly output?: string;
+}
+
+/** `certs renew`: looks, shows the plan, asks, carries it out, and says what it took. */
+export async function runRenew({
+  node,
+  flags,
+  context,
+  open,
+}: Parts & { readonly node: string | undefined; readonly flags: RenewFlags }): Promise<ExitCode> {
+  const { signal } = context;
+  const format = parseOutputFormat(flags.output, ['json', 'yaml']);
+  const { observation, surveyed, reach } = await withReach({ context, open }, async (at) => {
+    const [seen, looked] = await Promise.all([
+      observeAll(at, signal, { reachWithinMs: patientMs }),
+      surveyNodes(at, signal),
+    ]);
+    return { observation: seen, surveyed: looked, reach: at };
+  });
+  await handOver({ does: 'renew', node }, { reach, surveys: surveyed.surveys, flags, context });
+  const id = newOperationId('certs-renew');
+  const plan = planRenew({ id, now: new Date(), by: usualHolder(), observation, ...surveyed, only: node });
+  const lines = renewLines(plan, certificatesOf(observation));
+  return await agreeAndCarryOut({ reach, plan, context, format, flags, lines });
+}
+
+async function withReach<Found>({ context, open }: Parts, look: (reach: Reach) => Promise<Found>): Promise<Found> {
+  using progress = new Progress(context.terminal, 'connecting to the nodes');
+  const reach = await open();
+  progress.wait(`checking ${reach.nodes.length} ${reach.nodes.length === 1 ? 'node' : 'nodes'}`);
+  return await look(reach);
+}

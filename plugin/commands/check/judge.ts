@@ -1,0 +1,154 @@
+/** Whether the members hold the same data, and disks, network and writes are as quick as etcd recommends. Pure. */
+import { exitCode, Failure, type ExitCode } from '../../../core/failure.ts';
+import type { Histogram } from '../../../core/protocol/inspection.ts';
+import type { MemberLoad, WriteTest } from '../../../core/protocol/maintenance.ts';
+import { factsOf } from '../../inspect/facts.ts';
+import type { Observation } from '../../inspect/inspection.ts';
+import { hashesDiffer } from '../doctor/rules/same-data.ts';
+
+/** A contract with scripts: fields are only added. */
+export interface Check {
+  readonly check: 'same-data' | 'log-fsync' | 'database-commit' | 'network' | 'writes';
+  /** `unknown`: it could not be measured everywhere. */
+  readonly result: 'passed' | 'failed' | 'unknown';
+  /** For people. */
+  readonly measured: string;
+  readonly recommended: string;
+  /** Milliseconds by node. */
+  readonly milliseconds: Readonly<Record<string, number>>;
+}
+
+export type Loads = ReadonlyMap<string, MemberLoad | Failure>;
+
+export interface Measured {
+  readonly observation: Observation;
+  /** Of each node, right before the writes and right after them. */
+  readonly before: Loads;
+  readonly after: Loads;
+  /** Or why there were none; undefined where none were wanted. */
+  readonly writes: WriteTest | Failure | undefined;
+}
+
+/** https://etcd.io/docs/latest/faq/ and /tuning/; the writes as `etcdctl check perf` judges them. */
+const most = { walFsyncMs: 10, backendCommitMs: 25, roundTripMs: 100, slowestMs: 500, deviationMs: 100 } as const;
+const leastWritesPerSecond = 135;
+
+export function judge(measured: Measured): Check[] {
+  return [
+    sameData(measured.observation),
+    disk('log-fsync', 'walFsync', most.walFsyncMs, measured),
+    disk('database-commit', 'backendCommit', most.backendCommitMs, measured),
+    network(measured),
+    ...(measured.writes === undefined ? [] : [writes(measured.writes)]),
+  ].map(({ check, result, measured: text, recommended, milliseconds }) => ({
+    ...{ check, result, measured: text, recommended, milliseconds },
+  }));
+}
+
+/** Different data is a fault; what is slow, or unknown, needs attention. */
+export function exitCodeOfChecks(checks: readonly Check[]): ExitCode {
+  if (checks.some(({ check, result }) => check === 'same-data' && result === 'failed')) return exitCode.failed;
+  return checks.every(({ result }) => result === 'passed') ? exitCode.done : exitCode.degraded;
+}
+
+function sameData(observation: Observation): Check {
+  const common = { check: 'same-data', recommended: 'equal hashes', milliseconds: {} } as const;
+  const { answering, members } = factsOf(observation);
+  const [differing] = hashesDiffer(observation);
+  if (differing !== undefined) return { ...common, result: 'failed', measured: differing.what };
+  const hashes = answering.flatMap(({ hash }) => (hash === undefined ? [] : [hash]));
+  const alike = new Set(hashes.map(({ revision, compactRevision }) => `${revision} ${compactRevision}`)).size === 1;
+  if (members.length === 1) return { ...common, result: 'passed', measured: 'there is only one member' };
+  if (!alike || hashes.length < members.length)
+    return { ...common, result: 'unknown', measured: `${hashes.length} of ${members.length} members gave a hash` };
+  const { hash, revision } = hashes[0] ?? { hash: 0, revision: 0 };
+  const measured = `${hashes.length} members have hash ${hash.toString(16)} at revision ${revision}`;
+  return { ...common, result: 'passed', measured };
+}
+
+function disk(
+  check: 'log-fsync' | 'database-commit',
+  of: 'walFsync' | 'backendCommit',
+  mostMs: number,
+  { before, after }: Measured,
+): Check {
+  const milliseconds = byNode(after, (node, { metrics }) => {
+    const earlier = before.get(node);
+    const since = earlier instanceof Failure ? undefined : earlier?.metrics?.[of];
+    return metrics?.[of] && percentileMs(metrics[of], since, 0.99);
+  });
+  const recommended = `99 % below ${mostMs} ms`;
+  return { check, ...compare(milliseconds, mostMs, after), recommended };
+}
+
+/** The slowest way from each node: etcd's heartbeats have to get through within their interval. Not the mean, in which the start of a cluster weighs most. */
+function network({ after }: Measured): Check {
+  const milliseconds = byNode(after, (_, { metrics }) => {
+    const usual = metrics?.peers.flatMap(({ roundTrips }) => percentileMs(roundTrips, undefined, 0.5) ?? []);
+    return usual === undefined || usual.length === 0 ? undefined : Math.max(...usual);
+  });
+  const recommended = `round trips below ${most.roundTripMs} ms`;
+  if (after.size === 1) return { check: 'network', result: 'passed', measured: 'one node', recommended, milliseconds };
+  return { check: 'network', ...compare(milliseconds, most.roundTripMs, after), recommended };
+}
+
+function writes(test: WriteTest | Failure): Check {
+  const common = { check: 'writes', recommended: '150/s, slowest 500 ms, deviation 100 ms' } as const;
+  if (test instanceof Failure)
+    return {
+      ...common,
+      result: 'unknown',
+      measured: [test.what, test.why].filter(Boolean).join(': '),
+      milliseconds: {},
+    };
+  const { perSecond, slowestMs, deviationMs } = test;
+  const isQuick = perSecond > leastWritesPerSecond && slowestMs <= most.slowestMs && deviationMs <= most.deviationMs;
+  return {
+    ...{
+      ...common,
+      result: isQuick ? 'passed' : 'failed',
+      milliseconds: { slowest: slowestMs, deviation: deviationMs },
+    },
+    measured: `${Math.round(perSecond)}/s, slowest ${formatMs(slowestMs)}, deviation ${formatMs(deviationMs)}`,
+  };
+}
+
+function compare(milliseconds: Check['milliseconds'], mostMs: number, { size }: Loads) {
+  const known = Object.entries(milliseconds);
+  const isSlow = known.some(([, each]) => each > mostMs);
+  return {
+    result: isSlow ? ('failed' as const) : known.length < size ? ('unknown' as const) : ('passed' as const),
+    measured: known.map(([node, each]) => `${node} ${formatMs(each)}`).join(', ') || 'no metrics',
+    milliseconds,
+  };
+}
+
+function byNode(
+  loads: Loads,
+  measure: (node: string, load: MemberLoad) => number | undefined,
+): Readonly<Record<string, number>> {
+  return Object.fromEntries(
+    [...loads].flatMap(([node, load]) => {
+      const value = load instanceof Failure ? undefined : measure(node, load);
+      return value === undefined ? [] : [[node, value]];
+    }),
+  );
+}
+
+/** Of what has come to a histogram since `before`, as Prometheus computes it: evenly spread within a bucket. Undefined where nothing has. */
+export function percentileMs(now: Histogram, before: Histogram | undefined, share: number): number | undefined {
+  const counts = now.buckets.map(({ count }, at) => count - (before?.buckets[at]?.count ?? 0));
+  const total = now.total - (before?.total ?? 0);
+  if (total <= 0) return undefined;
+  const wanted = share * total;
+  const at = counts.findIndex((count) => count >= wanted);
+  const lower = now.buckets[at - 1]?.upToSeconds ?? 0;
+  const upper = now.buckets[at]?.upToSeconds;
+  if (upper === undefined) return 1000 * (now.buckets.at(-1)?.upToSeconds ?? 0);
+  const below = counts[at - 1] ?? 0;
+  return 1000 * (lower + ((upper - lower) * (wanted - below)) / ((counts[at] ?? 0) - below));
+}
+
+function formatMs(milliseconds: number): string {
+  return `${milliseconds < 10 ? milliseconds.toFixed(1) : Math.round(milliseconds)} ms`;
+}

@@ -1,0 +1,91 @@
+import { Failure, orFailure, type ExitCode } from '../../../core/failure.ts';
+import { maintenancePath, memberLoad, writeTest } from '../../../core/protocol/maintenance.ts';
+import { askAgent, askEach } from '../../connect/agent/ask-agents.ts';
+import type { Reach } from '../../connect/agent/reach.ts';
+import type { CommandInput } from '../../connect/context.ts';
+import { factsOf, isFull } from '../../inspect/facts.ts';
+import { hasNoSuchEtcd } from '../../inspect/inspect-cluster.ts';
+import { assertSeen, observeAll, patientMs } from '../../inspect/inspect-nodes.ts';
+import type { Observation } from '../../inspect/inspection.ts';
+import { nodeOfCluster } from '../../inspect/node-of-cluster.ts';
+import { forEtcd } from '../../inspect/other-etcd.ts';
+import { formatValue, parseOutputFormat } from '../../report/output.ts';
+import { Progress } from '../../report/progress.ts';
+import { renderTable } from '../../report/table.ts';
+import { exitCodeOfChecks, judge, type Check } from './judge.ts';
+
+export interface CheckFlags {
+  /** False after --no-writes. */
+  readonly writes?: boolean;
+  readonly output?: string;
+}
+
+/** Ten seconds, and what is slow. */
+const writtenWithinMs = 60_000;
+
+/** `check`: compares the members' data, then measures while some seconds of writes go through. */
+export async function runCheck({ flags, context, open }: CommandInput<CheckFlags>): Promise<ExitCode> {
+  const { terminal, signal } = context;
+  const format = parseOutputFormat(flags.output, ['json', 'yaml']);
+  using progress = new Progress(terminal, 'connecting to the nodes');
+  const reach = await open();
+  progress.wait("comparing the members' data");
+  const observation = await observeAll(reach, signal, { hashes: 'all', reachWithinMs: patientMs });
+  assertSeen(observation);
+  const loads = async () => {
+    const answers = await askEach(reach, { target: maintenancePath.load, schema: memberLoad }, signal);
+    return new Map([...answers].filter(([, answer]) => !hasNoSuchEtcd(answer)));
+  };
+  const before = await loads();
+  if (flags.writes !== false) progress.wait('writing 150 small keys a second, for 10 s');
+  const writes =
+    flags.writes === false ? undefined : (whyNotWrite(observation) ?? (await orFailure(testWrites(reach, signal))));
+  signal.throwIfAborted();
+  const after = await loads();
+  progress.end();
+  // Without writes there is little to measure: then it is what etcd has measured since it was started.
+  const checks = judge({
+    observation,
+    before: writes === undefined || writes instanceof Failure ? new Map() : before,
+    after,
+    writes,
+  });
+  const { cluster, etcd } = reach;
+  const next = forEtcd('kubectl etcd doctor', etcd);
+  terminal.print(
+    format === 'table' ? tableOf(checks, cluster.name, next) : formatValue({ cluster: cluster.name, checks }, format),
+  );
+  return exitCodeOfChecks(checks);
+}
+
+async function testWrites(reach: Reach, signal: AbortSignal) {
+  const send = { method: 'POST', json: {} } as const;
+  const request = { target: maintenancePath.writeTest, schema: writeTest, send, withinMs: writtenWithinMs };
+  return await askAgent(reach, await nodeOfCluster(reach, signal), request, signal);
+}
+
+/** Two megabytes more are too many for a database that has reached its quota. */
+function whyNotWrite(observation: Observation): Failure | undefined {
+  const full = factsOf(observation).answering.filter(isFull);
+  if (full.length === 0) return undefined;
+  const why = `the database is close to its quota on ${full.map(({ name }) => name).join(', ')}`;
+  return new Failure({ reason: 'database-full', what: 'not tested', why });
+}
+
+function tableOf(checks: readonly Check[], cluster: string, mend: string): string {
+  const passed = checks.filter(({ result }) => result === 'passed').length;
+  const columns = [
+    { header: 'check', cell: ({ check }: Check) => check.replace('-', ' ') },
+    { header: 'result', cell: ({ result }: Check) => result },
+    { header: 'measured', cell: ({ measured }: Check) => measured },
+    { header: 'recommended', cell: ({ recommended }: Check) => recommended },
+  ];
+  const next = checks.some(({ result }) => result === 'failed') ? ['', `Next: ${mend}`] : [];
+  const lines = [
+    `${cluster}: ${passed} of ${checks.length} checks passed`,
+    '',
+    ...renderTable(columns, checks),
+    ...next,
+  ];
+  return lines.map((line) => `${line}\n`).join('');
+}

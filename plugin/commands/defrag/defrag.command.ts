@@ -1,0 +1,25 @@
+import { defineCommand, type Given } from '../command.ts';
+import { consentFlags, dryRunFlag, etcdFlag, outputFlag } from '../flags.ts';
+import type { DefragFlags } from './run-defrag.ts';
+
+export const defrag = defineCommand({
+  name: 'defrag',
+  summary: "Free unused space in etcd's databases",
+  details:
+    'Defragments one member after the other, the leader last, each only while all others serve. If a database has reached its quota, also compacts the history and clears the NOSPACE alarm, so that the cluster accepts writes again.',
+  arguments: { '[node...]': 'Nodes to defragment, however little it frees; default: all where it is worthwhile' },
+  connect: 'direct',
+  flags: { ...etcdFlag, ...consentFlags, ...dryRunFlag, ...outputFlag('json or yaml') },
+  examples: {
+    'Show how much space it would free': 'kubectl etcd defrag --dry-run',
+    'Free space, and clear a NOSPACE alarm': 'kubectl etcd defrag',
+    'Run it in a script': 'kubectl etcd defrag --yes --cluster-name prod-eu1',
+  },
+  exits: {
+    done: 'defragmented, or there was nothing to free',
+    refused: 'refused, because a member is down or there is no quorum; nothing was changed',
+    resumable: 'interrupted half-way; resume it',
+  },
+  run: async (given: Given<DefragFlags>, nodes: string[]) =>
+    (await import('./run-defrag.ts')).runDefrag({ ...given, nodes }),
+});

@@ -1,0 +1,80 @@
+import { exitCode, type ExitCode } from '../../../core/failure.ts';
+import { usualHolder } from '../../connect/agent/access-directory.ts';
+import type { CommandInput } from '../../connect/context.ts';
+import { observeAll, patientMs } from '../../inspect/inspect-nodes.ts';
+import { agreeAndCarryOut, type PlanFlags } from '../../operation/agree-and-carry-out.ts';
+import { newOperationId } from '../../operation/kinds.ts';
+import { phaseTable } from '../../operation/phase-table.ts';
+import { planDefrag, type DefragMember, type DefragPlan } from '../../plans/plan-defrag.ts';
+import { formatValue, parseOutputFormat } from '../../report/output.ts';
+import { Progress } from '../../report/progress.ts';
+import { renderTable } from '../../report/table.ts';
+import { formatSize } from '../../report/units.ts';
+
+export interface DefragFlags extends PlanFlags {
+  readonly output?: string;
+}
+
+/** `defrag`: looks, shows the plan, asks, carries it out, and says what was given back. */
+export async function runDefrag({
+  nodes: named,
+  flags,
+  context,
+  open,
+}: CommandInput<DefragFlags> & {
+  readonly nodes: readonly string[];
+}): Promise<ExitCode> {
+  const { terminal, signal } = context;
+  const format = parseOutputFormat(flags.output, ['json', 'yaml']);
+  using progress = new Progress(terminal, 'connecting to the nodes');
+  const reach = await open();
+  progress.wait(`checking ${reach.nodes.length} ${reach.nodes.length === 1 ? 'node' : 'nodes'}`);
+  const observation = await observeAll(reach, signal, { reachWithinMs: patientMs });
+  progress.end();
+  const planned = planDefrag({ id: newOperationId('defrag'), now: new Date(), by: usualHolder(), observation, named });
+  if (planned === undefined) {
+    const nothing = [
+      'Nothing to do: no file has much free space.',
+      'Deleted objects keep their space until the history is compacted, which API servers do within ten minutes.',
+      'To free it now: kubectl etcd compact --revision latest, then kubectl etcd defrag',
+      'To defragment anyway: kubectl etcd defrag NODE',
+    ].join('\n');
+    terminal.print(
+      format === 'table' ? `${nothing}\n` : formatValue({ outcome: 'nothing-to-do', defragmented: [] }, format),
+    );
+    return exitCode.done;
+  }
+  const { plan } = planned;
+  return await agreeAndCarryOut({ reach, plan, context, format, flags, lines: planLines(planned) });
+}
+
+function planLines({ plan, members, alarmed, warnings }: DefragPlan): string {
+  const columns = [
+    { header: 'node', cell: ({ node }: DefragMember) => node },
+    { header: 'db size', cell: ({ sizeBytes }: DefragMember) => formatSize(sizeBytes) },
+    { header: 'in use', cell: ({ inUseBytes }: DefragMember) => formatSize(inUseBytes) },
+    { header: 'role', cell: ({ leads }: DefragMember) => (leads ? 'leader' : '') },
+  ];
+  const { name } = plan.cluster;
+  const title =
+    members.length === 1
+      ? `Defragment the member on ${members[0]?.node ?? ''} of ${name}`
+      : `Defragment ${members.length} members of ${name}, one at a time`;
+  return [
+    title,
+    `  during its turn, each member and its API server are unavailable: a few seconds per GiB in use`,
+    ...(alarmed
+      ? [
+          '  alarm NOSPACE: history is removed first, and the alarm cleared at the end, so that the cluster accepts writes again',
+        ]
+      : []),
+    ...warnings.map((warning) => `  warning: ${warning}`),
+    '',
+    ...renderTable(columns, members).map((line) => `  ${line}`),
+    '',
+    ...phaseTable(plan).map((line) => `  ${line}`),
+    '',
+  ]
+    .map((line) => `${line}\n`)
+    .join('');
+}

@@ -1,0 +1,121 @@
+import type { ExitCode } from '../../../core/failure.ts';
+import { adviceFor } from '../../distributions/advice.ts';
+import { installerOf } from '../../distributions/servers.ts';
+import { examined, factsOf } from '../../inspect/facts.ts';
+import type { Observation } from '../../inspect/inspection.ts';
+import { forEtcd } from '../../inspect/other-etcd.ts';
+import { byUrgency, exitCodeOf, type Finding, type Rule } from './finding.ts';
+import { backups, snapshots } from './rules/backups.ts';
+import { apiServerTrusts, authoritiesDiffer, certificateTroubles } from './rules/certificates.ts';
+import { alarms, defragLeftovers, diskNearlyFull, quotaNearlyFull } from './rules/data.ts';
+import { apiServerNotReady, copyLeft, forceLeft, unreadableManifest, wouldBeAlone } from './rules/manifests.ts';
+import { memberDamaged } from './rules/member-damaged.ts';
+import {
+  cutOff,
+  evenNumber,
+  memberDown,
+  neverStarted,
+  readsUnconfirmed,
+  staysBehind,
+  stillLearner,
+  wantsUser,
+} from './rules/members.ts';
+import {
+  addressesDiffer,
+  clusterOfItsOwn,
+  clusterUnclear,
+  initialClusterStale,
+  listsDiffer,
+  nodeWithoutMember,
+  onNoNode,
+  serversGone,
+} from './rules/membership.ts';
+import { pkiNotSaved } from './rules/pki.ts';
+import { noLeader, quorumLost, quorumUnknown, quorumUnseen } from './rules/quorum.ts';
+import { hashesDiffer, revisionsDiffer } from './rules/same-data.ts';
+import { memberSetBack } from './rules/set-back.ts';
+import { clocksDiffer, slowDisk } from './rules/speed.ts';
+import { access, agentSilent, agentWarnings, fenced, operationOpen, otherVersions } from './rules/upkeep.ts';
+import { restartTrap, upgradeTrap } from './rules/versions.ts';
+
+/** What `kubectl etcd doctor -o json` prints. Fields are only ever added. */
+export interface Diagnosis {
+  readonly cluster: { readonly name: string; readonly uid: string | null; readonly etcdClusterId: string | null };
+  readonly quorum: {
+    readonly state: string;
+    readonly voters: number;
+    readonly needed: number;
+    readonly voting: number;
+  };
+  readonly critical: number;
+  readonly warnings: number;
+  readonly infos: number;
+  readonly findings: readonly Finding[];
+}
+
+/** Within a severity they are shown in this order: what decides comes first, what is only good to know last. */
+const rules: readonly Rule[] = [
+  ...[quorumLost, noLeader, quorumUnseen, quorumUnknown, clusterUnclear, clusterOfItsOwn, memberSetBack],
+  ...[wantsUser, alarms, memberDamaged, hashesDiffer, revisionsDiffer, memberDown, forceLeft],
+  ...[operationOpen, backups, certificateTroubles, authoritiesDiffer, apiServerTrusts, diskNearlyFull, quotaNearlyFull],
+  defragLeftovers,
+  ...[
+    fenced,
+    neverStarted,
+    stillLearner,
+    listsDiffer,
+    nodeWithoutMember,
+    onNoNode,
+    addressesDiffer,
+    staysBehind,
+    readsUnconfirmed,
+    cutOff,
+  ],
+  ...[apiServerNotReady, serversGone, copyLeft, unreadableManifest, clocksDiffer, slowDisk, evenNumber],
+  ...[
+    agentSilent,
+    otherVersions,
+    agentWarnings,
+    access,
+    wouldBeAlone,
+    initialClusterStale,
+    restartTrap,
+    upgradeTrap,
+    snapshots,
+    pkiNotSaved,
+  ],
+];
+
+/** What changes the members is refused before a quorum agrees to it, whatever finding it would mend. */
+function afterQuorum({ commands, ...finding }: Finding): Finding {
+  const needsQuorum = /kubectl etcd (?=member (?!list)|defrag)/;
+  return {
+    ...finding,
+    commands: commands.map((command) => command.replace(needsQuorum, 'once quorum is back: $&')),
+  };
+}
+
+/** What the observations come to. Pure: the same observation gives the same diagnosis. */
+export function diagnose(observation: Observation): { readonly diagnosis: Diagnosis; readonly exit: ExitCode } {
+  const { main, quorum, voters, needed, voting } = factsOf(observation);
+  const installer = installerOf(examined(observation).map(({ examination }) => examination.etcd));
+  const found = byUrgency(rules.flatMap((rule) => rule(observation))).flatMap((each) => adviceFor(installer, each));
+  const { etcd } = observation;
+  const findings = (quorum === 'kept' ? found : found.map(afterQuorum)).map((each) => ({
+    ...each,
+    commands: [...new Set(each.commands.map((command) => forEtcd(command, etcd)))],
+  }));
+  const count = (severity: Finding['severity']) => findings.filter((each) => each.severity === severity).length;
+  const { name, uid } = observation.cluster;
+  return {
+    diagnosis: {
+      cluster: { name, uid: uid ?? null, etcdClusterId: main?.clusterId ?? null },
+      quorum: { state: quorum, voters, needed, voting },
+      critical: count('critical'),
+      warnings: count('warning'),
+      infos: count('info'),
+      findings,
+    },
+    exit: exitCodeOf(findings),
+  };
+}

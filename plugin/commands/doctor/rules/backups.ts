@@ -1,0 +1,162 @@
+/** Whether there is something to go back to: snapshots, schedules and drills. */
+import type { BackupState, RunRecord } from '../../../../core/backup/node-state.ts';
+import { shell } from '../../../../core/shell.ts';
+import { newestRecords, newestVerifiedOf } from '../../../inspect/backup-states.ts';
+import { examined, factsOf } from '../../../inspect/facts.ts';
+import type { Observation } from '../../../inspect/inspection.ts';
+import { formatAge } from '../../../report/units.ts';
+import { judgeSchedules, type JudgedSchedule } from '../../status/judge-backups.ts';
+import { restorableText } from '../../status/restorable-text.ts';
+import type { Finding, Findings, Rule } from '../finding.ts';
+
+const dayMs = 24 * 3_600_000;
+
+/** As far as agents know: what people save themselves is in no register. */
+export const snapshots: Rule = (observation) => {
+  // Where it matters, saving one stands first already.
+  if (factsOf(observation).quorum !== 'kept') return [];
+  const known = examined(observation).flatMap(({ name, examination }) =>
+    examination.snapshots.map((snapshot) => ({ name, ...snapshot })),
+  );
+  const [newest] = known.toSorted((one, other) => (one.takenAt < other.takenAt ? 1 : -1));
+  const ageMs = newest === undefined ? Infinity : observation.nowMs - Date.parse(newest.takenAt);
+  const backup = newestVerifiedOf(backupsOf(observation));
+  const backupAgeMs = backup === undefined ? Infinity : observation.nowMs - Date.parse(backup.time);
+  if (Math.min(ageMs, backupAgeMs) < dayMs) return [];
+  return {
+    severity: 'info',
+    rule: 'no-recent-snapshot',
+    what: 'no known snapshot in the last 24 hours',
+    where: [],
+    evidence: [
+      ...(backup === undefined
+        ? []
+        : [`the newest verified backup is ${formatAge(backupAgeMs)} old: ${backup.name} in ${backup.store}`]),
+      newest === undefined
+        ? 'no operation has left one on a node'
+        : `the newest one the agents know of is ${formatAge(ageMs)} old: ${newest.path} on ${newest.name}`,
+      'agents know their own backups and what operations left on the nodes, but not files on your machine',
+    ],
+    commands: [oneThatAgentsKnow(observation)],
+  };
+};
+
+/** A file on somebody's machine would leave the finding as it is. */
+function oneThatAgentsKnow(observation: Observation): string {
+  const schedule = newestRecords(backupsOf(observation)).find(({ paused }) => paused !== true);
+  if (schedule !== undefined) return `kubectl etcd schedule run ${schedule.name}`;
+  const [store] = observation.nodes.flatMap(({ stores = [] }) => stores);
+  return store === undefined
+    ? 'kubectl etcd install --backup-to s3://BUCKET/PREFIX --every 2h'
+    : shell`kubectl etcd snapshot save --store ${store.name}`;
+}
+
+/** What is relied upon and does not hold: a schedule that has missed its time, backups that fail or hold far less than before, a drill that has failed. */
+export const backups: Rule = (observation) => {
+  const { main } = factsOf(observation);
+  // It has come back since; its own next backup would be the first to say so.
+  const isMended = ({ node, failure }: RunRecord) =>
+    failure?.reason === 'member-outside' && main?.nodes.includes(node) === true;
+  return judgeSchedules(backupsOf(observation), observation.nowMs).flatMap((schedule) => {
+    const failures = schedule.failures.filter((run) => !isMended(run));
+    return [
+      schedule.overdue ? overdue({ ...schedule, failures }, observation.nowMs) : failing({ ...schedule, failures }),
+      brokenChain(schedule, observation.nowMs),
+      holdsLess(schedule),
+      failedDrill(schedule),
+    ].flat();
+  });
+};
+
+function overdue(schedule: JudgedSchedule, nowMs: number): Finding {
+  const { name, dueAt, missing, failures } = schedule;
+  return {
+    severity: 'warning',
+    rule: 'backup-overdue',
+    where: [],
+    what:
+      missing === 'increment'
+        ? `the increments of schedule ${name} are overdue`
+        : `the backup for schedule ${name} is overdue`,
+    evidence: [
+      `it was due at ${dueAt ?? 'a time in the past'}`,
+      restorableText(schedule, nowMs),
+      ...failures.map(failedOn),
+    ],
+    commands: [
+      `kubectl etcd schedule status ${name}`,
+      ...cures(failures),
+      ...(missing === 'backup' ? [again(name)] : []),
+    ],
+  };
+}
+
+function brokenChain(schedule: JudgedSchedule, nowMs: number): Findings {
+  const { name, store, broken } = schedule;
+  if (broken.length === 0) return [];
+  return {
+    severity: 'warning',
+    rule: 'backup-chain-broken',
+    where: broken.flatMap(({ node }) => node ?? []),
+    what: `the newest backups of schedule ${name} cannot be restored`,
+    evidence: [...new Set(broken.map(({ why }) => why)), restorableText(schedule, nowMs)],
+    commands: [again(name), shell`kubectl etcd snapshot list ${store}`],
+  };
+}
+
+function failing({ name, failures }: JudgedSchedule): Findings {
+  if (failures.length === 0) return [];
+  return {
+    ...{ severity: 'warning', rule: 'backup-failed', where: [...new Set(failures.map(({ node }) => node))] },
+    what: `backups for schedule ${name} are failing`,
+    evidence: failures.map(failedOn),
+    // Increments are tried again within minutes, whoever asks.
+    commands: [...cures(failures), ...(failures.some(({ kind }) => kind === 'backup') ? [again(name)] : [])],
+  };
+}
+
+/** What the failures themselves say is to be done. */
+function cures(failures: readonly RunRecord[]): string[] {
+  return [...new Set(failures.flatMap(({ failure }) => failure?.next ?? []))];
+}
+
+function again(schedule: string): string {
+  return `kubectl etcd schedule run ${schedule}`;
+}
+
+function holdsLess({ name, store, lastSuccess }: JudgedSchedule): Findings {
+  const less = lastSuccess?.holdsLess;
+  if (less === undefined) return [];
+  return {
+    ...{ severity: 'warning', rule: 'backup-holds-less', where: [] },
+    what: `the last backup for schedule ${name} holds far less than an earlier one`,
+    evidence: [`${less.why} in ${less.than}, which retention never deletes`],
+    commands: [
+      shell`kubectl etcd snapshot diff ${less.than} --store ${store}`,
+      `if nothing is missing: ${shell`kubectl etcd snapshot delete ${store} ${less.than}`}`,
+      again(name),
+    ],
+  };
+}
+
+function failedDrill({ name, store, lastDrill }: JudgedSchedule): Findings {
+  if (lastDrill?.result !== 'failed') return [];
+  return {
+    ...{ severity: 'warning', rule: 'drill-failed', where: [lastDrill.node] },
+    what: `the last drill for schedule ${name} failed: its snapshots may not restore`,
+    evidence: [whyOf(lastDrill)],
+    commands: [...cures([lastDrill]), shell`kubectl etcd drill latest --store ${store}`],
+  };
+}
+
+function backupsOf({ nodes }: Observation): BackupState[] {
+  return nodes.flatMap(({ backups: state }) => (state === undefined ? [] : [state]));
+}
+
+function failedOn(run: RunRecord): string {
+  return `${run.node}: ${whyOf(run)}`;
+}
+
+function whyOf({ failure }: RunRecord): string {
+  return [failure?.what, failure?.why].filter(Boolean).join(': ');
+}

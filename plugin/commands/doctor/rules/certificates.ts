@@ -1,0 +1,128 @@
+/** Certificates of etcd and of its clients: see plugin/inspect/judge-certificates.ts for what is wrong with one. */
+import type { CertificateReport } from '../../../../core/protocol/inspection.ts';
+import { shell } from '../../../../core/shell.ts';
+import { examined } from '../../../inspect/facts.ts';
+import type { Observation } from '../../../inspect/inspection.ts';
+import { isAuthority, judge, type Judgement, type Trouble } from '../../../inspect/judge-certificates.ts';
+import type { Rule, Severity, Findings } from '../finding.ts';
+
+interface Judged extends Judgement {
+  readonly node: string;
+  readonly report: CertificateReport;
+}
+
+const called: readonly (readonly [Trouble, Severity, (count: string) => string])[] = [
+  ['expired', 'critical', (count) => `${count} expired: connections that use it are refused`],
+  ['not-yet-valid', 'critical', (count) => `${count} not valid yet: is a clock wrong?`],
+  ['missing', 'critical', (count) => `${count} missing: what needs it will not start again`],
+  ['unreadable', 'critical', (count) => `${count} unreadable`],
+  ['key', 'critical', (count) => `${count} without a matching key`],
+  ['authority', 'critical', (count) => `${count} signed by a CA that is not trusted here`],
+  ['names', 'warning', (count) => `${count} missing the member's address: the others refuse it`],
+  ['usage', 'warning', (count) => `${count} not valid for its use`],
+  ['soon', 'warning', (count) => `${count} about to expire`],
+];
+
+/** One finding a kind of trouble, over all nodes: a year after kubeadm init they all have the same. */
+export const certificateTroubles: Rule = (observation) => {
+  const all = judgeAll(observation);
+  return [false, true].flatMap((ofAuthorities) =>
+    called.flatMap(([trouble, severity, what]): Findings => {
+      const found = all.filter((each) => each.trouble === trouble && isAuthority(each.report.role) === ofAuthorities);
+      if (found.length === 0) return [];
+      const where = [...new Set(found.map(({ node }) => node))];
+      const kind = ofAuthorities ? "etcd's CA" : 'certificate';
+      const plural = ofAuthorities ? 'etcd CA files' : 'certificates';
+      return {
+        severity,
+        rule: `${ofAuthorities ? 'authority' : 'certificate'}-${trouble}`,
+        what: `on ${where.join(', ')}: ${what(found.length === 1 ? `${ofAuthorities ? '' : 'a '}${kind} is` : `${found.length} ${plural} are`)}`,
+        where,
+        evidence: found.map(({ node, report, text }) => `${node}: ${report.file} ${text}`),
+        commands: ofAuthorities ? mendAuthority(trouble) : repairCertificate(trouble, where, found, observation),
+      };
+    }),
+  );
+};
+
+function judgeAll(observation: Observation): Judged[] {
+  return examined(observation).flatMap(({ name, examination: { certificates } }) =>
+    certificates.flatMap((report) =>
+      judge(report, observation.nowMs).map((judgement) => ({ node: name, report, ...judgement })),
+    ),
+  );
+}
+
+function repairCertificate(
+  trouble: Trouble,
+  all: readonly string[],
+  found: readonly Judged[],
+  observation: Observation,
+): string[] {
+  const { nodes } = observation;
+  // A fenced node gets new ones when it rejoins, and is refused before.
+  const fenced = examined(observation).filter(({ examination }) => examination.fencedBy !== undefined);
+  const where = all.filter((node) => !fenced.some(({ name }) => name === node));
+  if (where.length === 0) return all.map((node) => shell`kubectl etcd member rejoin ${node}`);
+  if (trouble === 'not-yet-valid') return where.map((node) => `on ${node}: timedatectl`);
+  // Renewing keeps names and uses as they are: these have to be made anew.
+  if (trouble === 'names' || trouble === 'usage')
+    return found.flatMap(({ node, report }) => [
+      `on ${node}: ${shell`mv ${report.file} ${report.file}.old`}; then create it again, as kubeadm would: ${shell`kubectl etcd certs renew ${node}`}`,
+    ]);
+  return where.length > 1 && where.length === nodes.length
+    ? ['kubectl etcd certs renew']
+    : where.map((node) => shell`kubectl etcd certs renew ${node}`);
+}
+
+function mendAuthority(trouble: Trouble): string[] {
+  if (trouble === 'missing' || trouble === 'unreadable' || trouble === 'key')
+    return ["copy etcd's ca.crt and its ca.key from a control-plane node that has them"];
+  return [
+    'first distribute a new CA to all nodes, beside the old one: see "manual rotation of CA certificates" in the Kubernetes documentation',
+  ];
+}
+
+/** Members of one cluster trust one authority: where two do not share any, they refuse each other. */
+export const authoritiesDiffer: Rule = (observation) => {
+  const known = examined(observation).flatMap(({ name, examination: { certificates } }) => {
+    const facts = certificates.find(({ role }) => role === 'etcd-ca')?.facts;
+    return facts === undefined ? [] : [{ name, prints: facts.fingerprints, subject: facts.subject }];
+  });
+  const most = mostShared(known.flatMap(({ prints }) => prints));
+  const odd = known.filter(({ prints }) => most !== undefined && !prints.includes(most));
+  if (odd.length === 0) return [];
+  return {
+    severity: 'critical',
+    rule: 'authorities-differ',
+    what: `${odd.map(({ name }) => name).join(', ')} trusts a different etcd CA than the other nodes`,
+    where: odd.map(({ name }) => name),
+    evidence: known.map(
+      ({ name, prints }) => `${name}: sha256 ${prints.map((print) => print.slice(0, 16)).join(', ')}`,
+    ),
+    commands: [
+      `copy etcd's ca.crt and ca.key from ${known.find((each) => !odd.includes(each))?.name ?? ''} there, then: ${shell`kubectl etcd certs renew ${odd[0]?.name ?? ''}`}`,
+    ],
+  };
+};
+
+/** The API server goes to etcd with an authority of its own file: it has to be etcd's. */
+export const apiServerTrusts: Rule = (observation) =>
+  examined(observation).flatMap(({ name, examination: { certificates } }): Findings => {
+    const printsOf = (role: string) => certificates.find((each) => each.role === role)?.facts?.fingerprints;
+    const [own, etcds] = [printsOf('apiserver-etcd-ca'), printsOf('etcd-ca')];
+    if (own === undefined || etcds === undefined || own.some((print) => etcds.includes(print))) return [];
+    return {
+      severity: 'critical',
+      rule: 'api-server-distrusts',
+      what: `the API server on ${name} does not trust etcd's CA`,
+      where: [name],
+      evidence: [`--etcd-cafile is ${certificates.find(({ role }) => role === 'apiserver-etcd-ca')?.file ?? ''}`],
+      commands: [`on ${name}: set --etcd-cafile of kube-apiserver to etcd's ca.crt`],
+    };
+  });
+
+function mostShared(prints: readonly string[]): string | undefined {
+  const counted = [...Map.groupBy(prints, (print) => print)].sort((one, other) => other[1].length - one[1].length);
+  return counted[0]?.[0];
+}

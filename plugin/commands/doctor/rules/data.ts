@@ -1,0 +1,158 @@
+/** What the members hold: alarms, quota, room. */
+import { alarmsIn } from '../../../../core/protocol/alarm-text.ts';
+import { describeLeftover, removeLeftover } from '../../../../core/protocol/defrag-leftovers.ts';
+import { shell } from '../../../../core/shell.ts';
+import { appliedTwice } from '../../../inspect/applied-twice.ts';
+import { examined, factsOf, nameOf, saveable, type ExaminedNode, type Facts } from '../../../inspect/facts.ts';
+import { formatShare, formatSize } from '../../../report/units.ts';
+import type { Rule, Findings } from '../finding.ts';
+import { backBefore, safety } from './quorum.ts';
+
+/** From this share of its quota on; at the quota etcd refuses every write. */
+const fullShare = 0.8;
+/** The kubelet begins to evict pods at 10 %; etcd ends where nothing is left. */
+const diskWarningShare = 0.1;
+const diskCriticalShare = 0.03;
+
+/** Alarms as every member tells them among its errors: listing them goes through raft, and hangs without a quorum. */
+export const alarms: Rule = (observation) => {
+  const facts = factsOf(observation);
+  const raised = alarmsIn(facts.members.flatMap(({ status }) => status?.errors ?? []));
+  const by = (wanted: string) => raised.filter(({ alarm }) => alarm === wanted).map(({ memberId: id }) => ({ id }));
+  return [noSpace(by('NOSPACE'), facts), corrupt(by('CORRUPT'), facts)].flat();
+};
+
+type Raised = readonly { readonly id: string }[];
+
+function noSpace(raised: Raised, facts: Facts): Findings {
+  if (raised.length === 0) return [];
+  return {
+    severity: 'critical',
+    rule: 'alarm-nospace',
+    what: 'alarm NOSPACE: a database has reached its quota, and the whole cluster refuses writes',
+    where: nodesOfAlarm(raised, facts),
+    evidence: [
+      ...facts.members.flatMap((member) =>
+        member.status === undefined
+          ? []
+          : [
+              `${nameOf(member)}: ${formatSize(member.status.dbSizeBytes)}, ${formatSize(member.status.dbInUseBytes)} in use`,
+            ],
+      ),
+      ...appliedTwice(versionsOf(facts)),
+    ],
+    commands: [
+      ...safety(saveable(facts).slice(0, 1)),
+      ...promoteFirst(facts),
+      // Each member pauses while it is its turn: with another one away there would be no quorum.
+      ...(facts.voters > 2 && facts.alive - 1 < facts.needed ? backBefore(facts.members) : []),
+      'kubectl etcd defrag',
+    ],
+  };
+}
+
+/** etcd does not defragment a learner, and one that is full raises the alarm again. */
+function promoteFirst({ members }: Facts): string[] {
+  const learners = members.filter(({ learner, status }) => learner && status !== undefined);
+  return learners.map((member) => shell`kubectl etcd member promote ${nameOf(member)}`);
+}
+
+function versionsOf({ members }: Facts) {
+  return members.flatMap((member) =>
+    member.status === undefined ? [] : [{ name: nameOf(member), version: member.status.version }],
+  );
+}
+
+function corrupt(raised: Raised, facts: Facts): Findings {
+  if (raised.length === 0) return [];
+  const where = nodesOfAlarm(raised, facts);
+  // The sound ones first; what only the other one holds may be wanted yet.
+  const all = saveable(facts);
+  const first = [...all.filter((node) => !where.includes(node)), ...all.filter((node) => where.includes(node))];
+  return {
+    severity: 'critical',
+    rule: 'alarm-corrupt',
+    what: "alarm CORRUPT: a member's data differs from the others', and etcd refuses requests",
+    where,
+    evidence: raised.map(({ id }) => `raised for member ${id}`),
+    commands: [
+      ...safety(first),
+      ...where.map((node) => shell`kubectl etcd member rejoin ${node}`),
+      // Of a member that was taken out by hand, or of `0`, as etcd raises it before 3.5.5: it stays until somebody takes it back.
+      ...(raised.every(({ id }) => facts.members.some((member) => member.id === id))
+        ? []
+        : ['raised for a member that no longer exists: kubectl etcd alarm disarm compares the data and clears it']),
+    ],
+  };
+}
+
+function nodesOfAlarm(raised: Raised, { members }: Facts): string[] {
+  return raised.flatMap(({ id }) => members.find((member) => member.id === id)?.node ?? []);
+}
+
+export const quotaNearlyFull: Rule = (observation) => {
+  const { answering, members } = factsOf(observation);
+  const alarmed = alarmsIn(members.flatMap(({ status }) => status?.errors ?? [])).some(
+    ({ alarm }) => alarm === 'NOSPACE',
+  );
+  const full = answering.flatMap(({ name, examination: { etcd, member } }) =>
+    etcd !== undefined && member !== undefined && member.status.dbSizeBytes >= fullShare * etcd.quotaBytes
+      ? [{ name, ...member.status, quotaBytes: etcd.quotaBytes }]
+      : [],
+  );
+  if (alarmed || full.length === 0) return [];
+  // What is free within the file is written into before the file grows.
+  const inUse = full.some(({ dbInUseBytes, quotaBytes }) => dbInUseBytes >= fullShare * quotaBytes);
+  return {
+    severity: inUse ? 'warning' : 'info',
+    rule: 'quota-nearly-full',
+    what: `the database is close to its quota, where etcd refuses all writes`,
+    where: full.map(({ name }) => name),
+    evidence: [
+      ...full.map(
+        ({ name, dbSizeBytes, dbInUseBytes, quotaBytes }) =>
+          `${name}: ${formatSize(dbSizeBytes)} (${formatShare(dbSizeBytes, quotaBytes)}) of ${formatSize(quotaBytes)}, ${formatSize(dbInUseBytes)} in use`,
+      ),
+      ...(inUse ? [] : appliedTwice(full)),
+    ],
+    commands: inUse
+      ? [
+          'kubectl etcd snapshot save',
+          'what uses the space: kubectl etcd snapshot usage SNAPSHOT',
+          'raise --quota-backend-bytes, to at most 8 GiB',
+        ]
+      : ['kubectl etcd defrag'],
+  };
+};
+
+export const diskNearlyFull: Rule = (observation) =>
+  examined(observation).flatMap(({ name, examination: { disk } }: ExaminedNode): Findings => {
+    if (disk === undefined || disk.totalBytes === 0) return [];
+    const share = disk.freeBytes / disk.totalBytes;
+    if (share >= diskWarningShare) return [];
+    return {
+      severity: share < diskCriticalShare ? 'critical' : 'warning',
+      rule: 'disk-nearly-full',
+      what: `the disk of etcd on ${name} is nearly full: ${formatSize(disk.freeBytes)} of ${formatSize(disk.totalBytes)} free`,
+      where: [name],
+      evidence: [`the file system of ${disk.dataDir}; etcd exits when it cannot write`],
+      commands: [
+        `on ${name}: ${shell`df -h ${disk.dataDir}`}; du -xsh /var/lib/* /var/log | sort -h`,
+        'kubectl etcd kept list shows what operations have left there',
+      ],
+    };
+  });
+
+export const defragLeftovers: Rule = (observation) =>
+  examined(observation).flatMap(({ name, examination: { disk } }: ExaminedNode): Findings => {
+    const leftovers = disk?.leftovers ?? [];
+    if (leftovers.length === 0) return [];
+    return {
+      severity: 'warning',
+      rule: 'defrag-leftover',
+      what: `a defragmentation on ${name} did not finish, and its copy still takes up disk space`,
+      where: [name],
+      evidence: leftovers.map(describeLeftover),
+      commands: leftovers.map((each) => removeLeftover(each, name)),
+    };
+  });

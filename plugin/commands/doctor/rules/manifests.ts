@@ -1,0 +1,134 @@
+/** What the kubelets are told to run. */
+import { posix } from 'node:path';
+import { shell } from '../../../../core/shell.ts';
+import { examined, factsOf } from '../../../inspect/facts.ts';
+import type { Rule, Findings } from '../finding.ts';
+import { whyStopped } from '../why-stopped.ts';
+
+/** A file that was put aside in the kubelet's own folder: it runs, whatever its name (k8s#129364). */
+export const copyLeft: Rule = (observation) =>
+  examined(observation).flatMap(({ name: node, examination: { manifests, noEtcd, etcd } }): Findings => {
+    // An etcd of its own is needed, whatever it holds.
+    const others = etcd?.others?.map(({ source }) => source) ?? [];
+    const pods = manifests?.pods.filter(({ file }) => !others.includes(file)) ?? [];
+    // One pod twice, or one member by two names; of two members nobody knows here which one is needed.
+    const isOneMember = noEtcd === undefined;
+    const keyOf = ({ namespace, name, runsEtcd }: (typeof pods)[number]) =>
+      runsEtcd && isOneMember ? 'etcd' : `${namespace}/${name}`;
+    const twice = [...Map.groupBy(pods, keyOf).values()];
+    return twice.flatMap((files): Findings => {
+      if (files.length < 2) return [];
+      const original = files.find(({ file, name }) => posix.basename(file) === `${name}.yaml`) ?? files[0];
+      const copies = files.filter((each) => each !== original).map(({ file }) => file);
+      const differ = noEtcd?.reason === 'two-etcd-manifests' && files.some(({ runsEtcd }) => runsEtcd);
+      return {
+        severity: differ ? 'critical' : 'warning',
+        rule: 'manifest-copy',
+        what: `the kubelet's manifest folder on ${node} has a copy of ${original?.name ?? ''}'s manifest, which the kubelet may run instead`,
+        where: [node],
+        evidence: [
+          ...files.map(({ file, namespace, name }) => `${file} is the pod ${namespace}/${name}`),
+          'the kubelet reads every file there whose name does not start with a dot (k8s#129364)',
+          ...(differ ? [noEtcd.why ?? noEtcd.what] : []),
+        ],
+        commands: [
+          differ
+            ? `on ${node}: diff ${files.map(({ file }) => file).join(' ')}; keep only the right one there`
+            : `on ${node}, if that is the wrong one: ${shell`mv ${copies} /root/`}`,
+        ],
+      };
+    });
+  });
+
+export const unreadableManifest: Rule = (observation) =>
+  examined(observation).flatMap(({ name, examination: { manifests } }): Findings =>
+    (manifests?.unreadable ?? []).length === 0
+      ? []
+      : {
+          severity: 'warning',
+          rule: 'manifest-unreadable',
+          what: `the kubelet's manifest folder on ${name} holds files that are not manifests`,
+          where: [name],
+          evidence: manifests?.unreadable ?? [],
+          commands: [`on ${name}: ${shell`ls -la ${manifests?.folder ?? ''}`}`],
+        },
+  );
+
+/**
+ * kubeadm writes --initial-cluster with only this node and no state. That is ignored while there is data, but a wiped node would start its own, empty
+ * cluster, and its API server would serve it.
+ */
+export const wouldBeAlone: Rule = (observation) => {
+  const facts = factsOf(observation);
+  // Before the members are known, nobody can say that there are others.
+  if (facts.members.length < 2) return [];
+  const alone = examined(observation).filter(({ examination: { etcd } }) => {
+    const { cluster, state } = etcd?.initial ?? {};
+    return cluster !== undefined && state !== 'existing' && cluster.split(',').length === 1;
+  });
+  if (alone.length === 0) return [];
+  // Where the data has gone already, the next start is the one that does it.
+  const imminent = alone.filter(({ examination }) => {
+    const stopped = whyStopped(examination);
+    return examination.disk?.hasMember === false || stopped?.ailment === 'data-missing';
+  });
+  const where = alone.map(({ name }) => name);
+  return {
+    severity: imminent.length > 0 ? 'critical' : facts.quorum === 'kept' ? 'info' : 'warning',
+    rule: 'initial-cluster-alone',
+    what:
+      imminent.length > 0
+        ? `${imminent.map(({ name }) => name).join(', ')} has no data, and its manifest would start a new, empty cluster`
+        : `${where.join(', ')} would start a new, empty cluster if its data were lost: its manifest lists only itself (kubeadm's default)`,
+    where,
+    evidence: alone.map(
+      ({ name, examination: { etcd } }) =>
+        `${name}: --initial-cluster=${etcd?.initial?.cluster ?? ''}, without --initial-cluster-state=existing`,
+    ),
+    commands: [
+      ...imminent.map(({ name }) => shell`kubectl etcd member rejoin ${name}`),
+      'in kubeadm-config (kubectl -n kube-system edit configmap kubeadm-config), under etcd.local.extraArgs, "initial-cluster-state: existing"; as kubeadm v1beta4 writes it: "- name: initial-cluster-state", "value: existing"',
+      ...where.map(
+        (node) =>
+          `on ${node}: add --initial-cluster-state=existing to etcd's manifest, at a quiet time: this restarts etcd`,
+      ),
+    ],
+  };
+};
+
+/** What a recovery by hand has left: with the next start it leaves the others, and there are two clusters. */
+export const forceLeft: Rule = (observation) => {
+  const forcing = examined(observation).filter(
+    ({ examination: { etcd, openOperation } }) =>
+      etcd?.initial?.forcesNewCluster === true && openOperation === undefined,
+  );
+  if (forcing.length === 0) return [];
+  const where = forcing.map(({ name }) => name);
+  return {
+    severity: 'critical',
+    rule: 'force-new-cluster-left',
+    what: `${where.join(', ')} still has --force-new-cluster: at its next start it leaves the other members`,
+    where,
+    evidence: forcing.map(({ name, examination: { etcd } }) => `${name}: ${etcd?.source ?? ''}`),
+    commands: where.map((node) => `on ${node}: remove --force-new-cluster from etcd's manifest`),
+  };
+};
+
+/** While etcd serves, an API server that does not is another's fault. */
+export const apiServerNotReady: Rule = (observation) => {
+  if (factsOf(observation).quorum !== 'kept') return [];
+  const down = examined(observation).filter(
+    ({ examination: { apiServer, member } }) =>
+      apiServer !== undefined && apiServer.state !== 'ready' && member !== undefined,
+  );
+  if (down.length === 0) return [];
+  const where = down.map(({ name }) => name);
+  return {
+    severity: 'warning',
+    rule: 'api-server-not-ready',
+    what: `etcd works, but the API server on ${where.join(', ')} does not`,
+    where,
+    evidence: down.map(({ name, examination: { apiServer } }) => `${name}: ${apiServer?.why ?? 'it does not answer'}`),
+    commands: where.map((node) => `on ${node}: crictl ps -a --name kube-apiserver; crictl logs of the newest`),
+  };
+};

@@ -1,0 +1,268 @@
+/** Single members, while there is a quorum. Without one they are all in the one finding about that: see quorum.ts. */
+import { Failure } from '../../../../core/failure.ts';
+import { canAddWhileDown, quorumOf } from '../../../../core/operation/quorum.ts';
+import { alarmIn } from '../../../../core/protocol/alarm-text.ts';
+import { howToLetIn, wantsUserText } from '../../../../core/protocol/wants-user.ts';
+import { shell } from '../../../../core/shell.ts';
+import { examined, factsOf, nameOf, quorumLeft, saveable, type Facts, type SeenMember } from '../../../inspect/facts.ts';
+import type { Observation } from '../../../inspect/inspection.ts';
+import { stuckBehind } from '../../../inspect/lag.ts';
+import type { Finding, Rule, Findings } from '../finding.ts';
+import { returnsWithData, repairsFor, whyStopped, type Stopped } from '../why-stopped.ts';
+import { backBefore, safety } from './quorum.ts';
+
+/** A member that was started once and does not answer. */
+export const memberDown: Rule = (observation) => {
+  const facts = factsOf(observation);
+  if (facts.quorum !== 'kept') return [];
+  // One that has a cluster of its own has a finding of its own.
+  const apart = new Set(facts.view.verdict === 'found' ? facts.view.others.flatMap(({ nodes }) => nodes) : []);
+  return facts.members
+    .filter(({ started, status, node }) => started && status === undefined && !apart.has(node ?? ''))
+    .map((member) => ofMember(member, observation, facts));
+};
+
+function ofMember(member: SeenMember, observation: Observation, facts: Facts): Finding {
+  const name = nameOf(member);
+  const node = observation.nodes.find((each) => each.name === member.node);
+  const mayLose = facts.voting - facts.needed;
+  const common = {
+    severity: mayLose === 0 && !member.learner ? ('critical' as const) : ('warning' as const),
+    rule: 'member-down',
+    where: member.node === undefined ? [] : [member.node],
+  };
+  const quorum = quorumLeft(facts);
+  // A snapshot of one that is well, before the next thing goes wrong.
+  const first = mayLose === 0 ? safety(saveable(facts).slice(0, 1)) : [];
+  if (node === undefined)
+    return {
+      ...common,
+      what: `member ${name} is not on any node of this cluster, and does not answer`,
+      evidence: [`its URLs: ${[...member.clientUrls, ...member.peerUrls].join(', ')}`, quorum],
+      commands: [...first, `if it is gone for good: ${shell`kubectl etcd member remove ${member.id}`}`],
+    };
+  if (node.examination instanceof Failure)
+    return {
+      ...common,
+      what: `${name} does not answer: neither etcd nor the agent`,
+      evidence: [node.examination.message, quorum],
+      commands: [
+        ...first,
+        `switch ${name} on or reconnect it: its etcd rejoins by itself`,
+        // Its agent alone may be silent: it is the other members' word that nobody hears of its etcd.
+        ...(wasAsked(member, observation)
+          ? [
+              `if it is gone for good: ${shell`kubectl etcd member replace ${name} --with NEWNODE --dead ${name}`}; or set up a new machine with that name, then: ${shell`kubectl etcd member replace ${name}`}`,
+            ]
+          : []),
+      ],
+    };
+  const stopped = whyStopped(node.examination);
+  const own = node.examination.member;
+  // The node has its name or its address from one that is gone, and a member of its own, which is well.
+  if (stopped === undefined && own !== undefined && facts.main?.nodes.includes(node.name) === true)
+    return {
+      ...common,
+      what: `member ${member.id} does not answer, and is not the one running on ${name}`,
+      evidence: [
+        `its URLs: ${[...member.clientUrls, ...member.peerUrls].join(', ')}; ${name} runs ${own.memberId}`,
+        quorum,
+      ],
+      commands: [...first, `if it is gone for good: ${shell`kubectl etcd member remove ${member.id}`}`],
+    };
+  if (stopped === undefined)
+    return {
+      ...common,
+      what: `etcd on ${name} is no longer that member of the cluster`,
+      evidence: [
+        `it is in a cluster of its own, ${own?.etcdClusterId ?? ''}; the others are in ${facts.main?.clusterId ?? ''}`,
+        quorum,
+      ],
+      commands: [...first, shell`kubectl etcd member rejoin ${name}`],
+    };
+  if (stopped.ailment === 'unread' || stopped.ailment === 'no-manifest')
+    return {
+      ...common,
+      what: `the member on ${name} does not answer, and how etcd runs there is unknown`,
+      evidence: [stopped.text, quorum],
+      commands: [...first, ...repairsFor(name, stopped, node.examination)],
+    };
+  const loops = (node.examination.process?.restarts ?? 0) > 2 ? ', repeatedly' : '';
+  return {
+    ...common,
+    what: `the member on ${name} is down${loops}: ${stopped.text}`,
+    evidence: [quorum],
+    commands: [...first, ...othersFirst(member, stopped, facts), ...repairsFor(name, stopped, node.examination)],
+  };
+}
+
+/** Whether another node's agent has asked it, and had no answer. */
+function wasAsked({ id }: SeenMember, observation: Observation): boolean {
+  return examined(observation).some(
+    ({ seen }) =>
+      seen !== undefined &&
+      !(seen instanceof Failure) &&
+      seen.members.some((member) => member.id === id && member.error !== undefined),
+  );
+}
+
+/** Most etcds take no new member while a voter is away, and one that rejoins is new. */
+function othersFirst(member: SeenMember, { ailment }: Stopped, { members }: Facts): string[] {
+  const others = members.filter((other) => other !== member);
+  const voters = others.filter(({ learner }) => !learner);
+  const there = voters.flatMap(({ status }) => status?.version ?? []);
+  const counts = { voters: voters.length, well: there.length };
+  if (returnsWithData(ailment) || there.every((version) => canAddWhileDown({ ...counts, version }))) return [];
+  return backBefore(others);
+}
+
+/** A member that was added and never started: what a join that failed leaves. */
+export const neverStarted: Rule = (observation) => {
+  const facts = factsOf(observation);
+  return facts.members
+    .filter(({ started }) => !started)
+    .map((member) => ({
+      severity: member.learner ? ('warning' as const) : ('critical' as const),
+      rule: 'member-never-started',
+      what: member.learner
+        ? `a learner was added but never started: no other can join until it is removed`
+        : `a voting member was added but never started: it still counts towards quorum`,
+      where: [],
+      evidence: [
+        `member ${member.id} at ${member.peerUrls.join(', ')}, unnamed: a failed join leaves one behind`,
+        ...(member.learner ? [] : [`${facts.voting} of ${facts.voters} vote, ${facts.needed} needed`]),
+      ],
+      commands: [`if no join is in progress: ${shell`kubectl etcd member remove ${member.id}`}`],
+    }));
+};
+
+/** A learner that answers: somebody has to promote it. */
+export const stillLearner: Rule = (observation) =>
+  factsOf(observation)
+    .members.filter(({ learner, status }) => learner && status !== undefined)
+    .map((member) => ({
+      severity: 'warning',
+      rule: 'learner',
+      what: `${nameOf(member)} is a learner: it cannot vote or serve requests`,
+      where: member.node === undefined ? [] : [member.node],
+      evidence: [`applied up to ${member.status?.raftAppliedIndex ?? 0}`],
+      commands: [shell`kubectl etcd member promote ${nameOf(member)}`],
+    }));
+
+/** One more than an odd number is one more that can break, and none that may. */
+export const evenNumber: Rule = (observation) => {
+  const { voters, main } = factsOf(observation);
+  if (main === undefined || voters % 2 === 1) return [];
+  return {
+    severity: voters === 2 ? 'warning' : 'info',
+    rule: 'even-number',
+    what: `${voters} voting members tolerate the loss of ${voters - quorumOf(voters)}, no more than ${voters - 1} would`,
+    where: [],
+    evidence: [`quorum needs ${quorumOf(voters)} of ${voters}`],
+    commands: [
+      'add a control-plane node: kubectl etcd install installs its agent, kubectl etcd member add NODE its member',
+    ],
+  };
+};
+
+/** Members that answer their own agent, and not the others. */
+export const cutOff: Rule = (observation) => {
+  const facts = factsOf(observation);
+  return facts.members.flatMap((member): Findings => {
+    // One that has a cluster of its own is no news of the network.
+    const own = facts.answering.find(({ examination }) => examination.member?.memberId === member.id);
+    if (own === undefined) return [];
+    const blind = examined(observation).flatMap(({ name, seen }) => {
+      if (name === own.name || seen === undefined || seen instanceof Failure) return [];
+      const error = seen.members.find(({ id }) => id === member.id)?.error;
+      return error === undefined ? [] : [{ name, error }];
+    });
+    if (blind.length === 0) return [];
+    return {
+      severity: 'warning',
+      rule: 'member-cut-off',
+      what: `etcd on ${own.name} answers on its own node, but not from ${blind.map(({ name }) => name).join(', ')}`,
+      where: [own.name],
+      evidence: blind.map(({ name, error }) => `from ${name} to ${member.clientUrls.join(', ')}: ${error}`),
+      // Not its /health, which --listen-client-http-urls moves to another port.
+      commands: [
+        `on ${blind[0]?.name ?? ''}: curl -vk ${member.clientUrls[0] ?? ''}: a firewall, a route, a certificate?`,
+      ],
+    };
+  });
+};
+
+/** A follower that the leader no longer reaches with what it lacks: it answers, and never has all. */
+export const staysBehind: Rule = (observation) => {
+  const facts = factsOf(observation);
+  if (facts.quorum !== 'kept') return [];
+  return stuckBehind(observation).flatMap(({ id, entries, entriesLater }): Findings => {
+    const member = facts.members.find((each) => each.id === id);
+    if (member?.node === undefined) return [];
+    return {
+      severity: 'warning',
+      rule: 'member-stays-behind',
+      what: `${member.node} does not catch up with the others`,
+      where: [member.node],
+      evidence: [
+        `${entries} log entries behind the leader, and ${entriesLater} some seconds later; it is not being sent a snapshot`,
+        quorumLeft(facts),
+      ],
+      commands: [...backBefore(facts.members), shell`kubectl etcd member rejoin ${member.node}`],
+    };
+  });
+};
+
+/** A member that answers and serves no reads that are sure to be the newest: its disk is stuck, or the others do not hear it. */
+export const readsUnconfirmed: Rule = (observation) => {
+  const facts = factsOf(observation);
+  if (facts.quorum !== 'kept') return [];
+  const behind = new Set(stuckBehind(observation).map(({ id }) => id));
+  const stuck = facts.members.filter(
+    ({ id, learner, status }) =>
+      !learner &&
+      !behind.has(id) &&
+      status !== undefined &&
+      status.readMs === undefined &&
+      !status.errors.some((error) => alarmIn(error) !== undefined),
+  );
+  if (stuck.length === 0) return [];
+  const where = stuck.map(nameOf);
+  return {
+    severity: 'warning',
+    rule: 'reads-unconfirmed',
+    what: `${where.join(', ')} ${stuck.length === 1 ? 'answers but does' : 'answer but do'} not confirm reads`,
+    where,
+    evidence: stuck.map(
+      (member) =>
+        `${nameOf(member)}: ${member.status?.leader === '0' ? 'knows no leader' : 'knows a leader'}, and a read that needs the others timed out after 1.5 s`,
+    ),
+    commands: [
+      'run kubectl etcd doctor again: an election takes seconds',
+      ...where.map((node) => shell`kubectl etcd logs ${node}`),
+    ],
+  };
+};
+
+/** Members that confirm reads, and let no agent have them. It is the same on all. */
+export const wantsUser: Rule = (observation) => {
+  const facts = factsOf(observation);
+  const refusing = facts.members.flatMap((member) =>
+    member.status?.wantsUser === undefined ? [] : [{ name: nameOf(member), words: member.status.wantsUser }],
+  );
+  const refused = examined(observation).flatMap(({ name, examination: { silent } }) =>
+    silent?.reason === 'etcd-wants-user' ? [{ name, words: silent.why ?? silent.what }] : [],
+  );
+  const [first] = [...refusing, ...refused];
+  if (first === undefined) return [];
+  return {
+    severity: 'critical',
+    rule: 'etcd-wants-user',
+    what: wantsUserText(first.words),
+    where: [...refusing, ...refused].map(({ name }) => name),
+    evidence: [
+      'API servers and agents have only a certificate: unless its name is an etcd user, they cannot read or write, and no backup works',
+    ],
+    commands: [howToLetIn],
+  };
+};

@@ -1,0 +1,237 @@
+/** Who the members are: by their own lists, by the manifests, by the nodes, and by what the API servers are told. */
+import { whyOutside } from '../../../../core/cluster-view/outside.ts';
+import { etcdIs } from '../../../../core/etcd-versions.ts';
+import { shell } from '../../../../core/shell.ts';
+import { hostAndPort, isLoopback } from '../../../../core/url.ts';
+import { examined, factsOf, nameOf, quorumLeft, type ExaminedNode, type Facts } from '../../../inspect/facts.ts';
+import type { Observation } from '../../../inspect/inspection.ts';
+import type { Rule, Findings } from '../finding.ts';
+import { safety } from './quorum.ts';
+
+/** A node that was wiped and started on a manifest that names it alone: it serves an empty cluster, and its API server beside it. */
+export const clusterOfItsOwn: Rule = (observation) => {
+  const facts = factsOf(observation);
+  const { view } = facts;
+  if (view.verdict !== 'found') return [];
+  const { cluster, others } = view;
+  return others
+    .filter(({ nodes }) => nodes.length > 0)
+    .map(({ clusterId, nodes, members }) => ({
+      severity: 'critical',
+      rule: 'cluster-of-its-own',
+      what: `${nodes.join(', ')} ${nodes.length === 1 ? 'is a cluster' : 'are a cluster'} of ${nodes.length === 1 ? 'its' : 'their'} own, and writes there do not reach the other`,
+      where: nodes,
+      evidence: [
+        `cluster ${clusterId} with members ${members.map(nameOfListed).join(', ')}; the others are in ${cluster.clusterId} with ${cluster.members.map(nameOfListed).join(', ')}`,
+        ...whyFounded(observation, nodes),
+        ...(facts.quorum === 'kept' ? [quorumLeft(facts)] : []),
+      ],
+      commands: [
+        ...safety([...nodes, ...cluster.nodes]),
+        ...nodes.map((node) => shell`kubectl etcd member rejoin ${node}`),
+      ],
+    }));
+};
+
+/** Several clusters, or one member that lists itself alone beside nodes of which nothing is known: only a person knows which is meant, and nothing is mended before. */
+export const clusterUnclear: Rule = (observation) => {
+  const { view } = factsOf(observation);
+  if (view.verdict === 'found' || view.others.length === 0) return [];
+  const nodes = view.others.flatMap((side) => side.nodes);
+  return {
+    severity: 'critical',
+    rule: 'cluster-unclear',
+    what: whyOutside(view, nodes.join(', ')) ?? '',
+    where: nodes,
+    evidence: [
+      ...view.others.map(
+        ({ clusterId, nodes: on, members, revision }) =>
+          `${on.join(', ')}: cluster ${clusterId} with members ${members.map(nameOfListed).join(', ')}, revision ${revision}`,
+      ),
+      ...view.unknown.map(({ node, why }) => `${node}: ${why}`),
+      ...whyFounded(observation, nodes),
+    ],
+    commands: [
+      ...safety(nodes),
+      ...(view.unknown.length === 0
+        ? []
+        : [
+            `${view.unknown.map(({ node }) => node).join(', ')}: bring the agents back, or change etcd's configuration to a form they can read`,
+          ]),
+      'kubectl etcd snapshot usage SNAPSHOT shows what each holds: the one your API servers have used has your objects',
+    ],
+  };
+};
+
+function whyFounded(observation: Observation, nodes: readonly string[]): string[] {
+  return examined(observation).flatMap(({ name, examination: { etcd, apiServer } }) => [
+    ...(nodes.includes(name) && etcd?.initial?.cluster !== undefined
+      ? [`${name}: --initial-cluster=${etcd.initial.cluster}, state ${etcd.initial.state ?? 'new (the default)'}`]
+      : []),
+    ...(nodes.includes(name) && apiServer?.state === 'ready' ? [`${name}: its API server uses that cluster`] : []),
+  ]);
+}
+
+function nameOfListed({ name, id }: { readonly name: string; readonly id: string }): string {
+  return name === '' ? id : name;
+}
+
+/** Members of one cluster that do not agree on who its members are: one is stale, or was removed in one store and not in the other (etcd#20967). */
+export const listsDiffer: Rule = (observation) => {
+  const { main, answering } = factsOf(observation);
+  const told = answering.filter(({ examination }) => (examination.member?.members.length ?? 0) > 0);
+  const lists = told.map(({ name, examination }) => ({
+    name,
+    version: examination.member?.status.version ?? '',
+    ids: (examination.member?.members ?? []).map(({ id, learner }) => `${id}${learner ? ' (learner)' : ''}`).sort(),
+  }));
+  if (main === undefined || new Set(lists.map(({ ids }) => ids.join())).size < 2) return [];
+  const trap = lists.some(
+    ({ version }) => etcdIs(version, 'keepsRemovedMembers') || etcdIs(version, 'believesDatabase'),
+  );
+  return {
+    severity: 'warning',
+    rule: 'member-lists-differ',
+    what: 'the members disagree on the member list: one is behind, or some are zombies',
+    where: lists.map(({ name }) => name),
+    evidence: [
+      ...lists.map(({ name, ids }) => `${name}: ${ids.join(', ')}`),
+      ...(trap
+        ? ['etcd 3.5 may keep removed members in one of its two stores, and 3.6 brings them back (etcd#20967)']
+        : []),
+    ],
+    commands: [
+      'run kubectl etcd doctor again: a recent change reaches all members within moments',
+      ...(trap ? ['do not upgrade to 3.6 until all members run 3.5.26 or later'] : []),
+    ],
+  };
+};
+
+/** A member that answers and is on no node that Kubernetes knows: it votes, and nobody looks after it. */
+export const onNoNode: Rule = (observation) =>
+  factsOf(observation)
+    .members.filter(({ node, started, status }) => node === undefined && started && status !== undefined)
+    .map((member) => ({
+      severity: 'warning',
+      rule: 'member-on-no-node',
+      what: `member ${nameOf(member)} answers, but is not on any control-plane node of this cluster`,
+      where: [],
+      evidence: [`member ${member.id} at ${member.clientUrls.join(', ')}`],
+      commands: [
+        'kubectl get nodes -o wide',
+        `if it should not be there: ${shell`kubectl etcd member remove ${member.id}`}`,
+      ],
+    }));
+
+/** A control-plane node whose etcd is set up, or expected by its API server, and whom the list does not name. */
+export const nodeWithoutMember: Rule = (observation) => {
+  const facts = factsOf(observation);
+  if (facts.main === undefined) return [];
+  return examined(observation).flatMap(({ name, examination }): Findings => {
+    const { member, etcd, noEtcd, fencedBy } = examination;
+    const isMember = facts.members.some(({ node }) => node === name);
+    // One of another cluster, and one that is fenced, have findings of their own; an external etcd is not on these nodes.
+    if (isMember || member !== undefined || fencedBy !== undefined) return [];
+    // How etcd is run there may only not have been understood.
+    if (noEtcd !== undefined && noEtcd.reason !== 'etcd-not-found') return [];
+    return {
+      severity: 'warning',
+      rule: 'node-without-member',
+      what: `control-plane node ${name} has no member`,
+      where: [name],
+      evidence: [
+        etcd === undefined
+          ? (noEtcd?.what ?? '')
+          : `${etcd.source} runs etcd as ${etcd.name}, which is in no member list`,
+        `members: ${facts.members.map(nameOf).join(', ')}`,
+      ],
+      commands: [shell`kubectl etcd member add ${name}`],
+    };
+  });
+};
+
+/** What a member is listed with, against what its manifest starts it with. */
+export const addressesDiffer: Rule = (observation) => {
+  const facts = factsOf(observation);
+  return facts.answering.flatMap(({ name, examination: { etcd, member } }): Findings => {
+    const listed = facts.members.find(({ id }) => id === member?.memberId);
+    if (etcd === undefined || listed === undefined) return [];
+    const wanted = etcd.peerUrls.toSorted().join(', ');
+    const known = listed.peerUrls.toSorted().join(', ');
+    if (wanted === known) return [];
+    return {
+      severity: 'warning',
+      rule: 'peer-urls-differ',
+      what: `${name} is listed with peer URLs that differ from its manifest's`,
+      where: [name],
+      evidence: [`listed: ${known}`, `${etcd.source}: ${wanted}`],
+      commands: [
+        shell`kubectl etcd logs ${name}`,
+        // One that is alone has nobody to join.
+        facts.members.length === 1
+          ? `on ${name}: etcdctl member update ${listed.id} --peer-urls=${etcd.peerUrls.join(',')}`
+          : shell`kubectl etcd member rejoin ${name}`,
+      ],
+    };
+  });
+};
+
+/** Whom a manifest names and no member is: etcd does not look at it while it has data, and asks in vain there when it has none. */
+export const initialClusterStale: Rule = (observation) => {
+  const facts = factsOf(observation);
+  if (facts.main === undefined || facts.quorum !== 'kept') return [];
+  // One whose node is there may come back: that is told of the node.
+  const names = new Set([
+    ...facts.members.map(({ name }) => name),
+    ...observation.nodes.map(({ name }) => name),
+    ...examined(observation).flatMap(({ examination: { etcd } }) => etcd?.name ?? []),
+  ]);
+  const stale = examined(observation).flatMap(({ name, examination: { etcd, openOperation } }) => {
+    const listed = (etcd?.initial?.cluster ?? '').split(',').flatMap((each) => /^(.+)=/.exec(each)?.[1] ?? []);
+    const gone = [...new Set(listed)].filter((each) => !names.has(each));
+    return gone.length === 0 || openOperation !== undefined ? [] : [{ name, gone, source: etcd?.source ?? '' }];
+  });
+  if (stale.length === 0) return [];
+  return {
+    severity: 'info',
+    rule: 'initial-cluster-stale',
+    what: `the etcd configuration on ${stale.map(({ name }) => name).join(', ')} names members that no longer exist`,
+    where: stale.map(({ name }) => name),
+    evidence: [
+      ...stale.map(({ name, gone, source }) => `${name}: ${gone.join(', ')} in --initial-cluster of ${source}`),
+      `members: ${facts.members.map(nameOfListed).join(', ')}; etcd ignores the list while it has data`,
+    ],
+    commands: ['remove them at a quiet time: this restarts etcd; kubectl etcd member rejoin also writes the list'],
+  };
+};
+
+/** API servers that are told of members that are gone: they lose time with each, and have none when the others go. */
+export const serversGone: Rule = (observation) => {
+  const facts = factsOf(observation);
+  if (facts.main === undefined) return [];
+  const known = new Set([...facts.members.flatMap(({ clientUrls }) => clientUrls), ...ownUrls(facts)].map(hostAndPort));
+  return examined(observation).flatMap(({ name, examination }): Findings => {
+    const servers = examination.apiServer?.etcdServers ?? [];
+    const gone = servers.filter((url) => isAddress(url) && !isLoopback(url) && !known.has(hostAndPort(url)));
+    if (gone.length === 0) return [];
+    return {
+      severity: gone.length === servers.length ? 'critical' : 'warning',
+      rule: 'etcd-servers-gone',
+      what: `the API server on ${name} is configured with members that do not exist: ${gone.join(', ')}`,
+      where: [name],
+      evidence: [`--etcd-servers=${servers.join(',')}`, `members: ${[...known].join(', ')}`],
+      commands: [`on ${name}: correct --etcd-servers in kube-apiserver's manifest and in kubeadm's configuration`],
+    };
+  });
+};
+
+function ownUrls({ answering }: Facts): string[] {
+  return answering.flatMap(({ examination: { etcd } }: ExaminedNode) =>
+    etcd === undefined ? [] : [etcd.clientUrl, ...etcd.advertisedClientUrls],
+  );
+}
+
+/** What a name leads to is not known from here. */
+function isAddress(url: string): boolean {
+  return URL.canParse(url) && /^(?:[\d.]+|\[.*\])$/.test(new URL(url).hostname);
+}

@@ -1,0 +1,74 @@
+/** Whether the schedules save all that new machines need. */
+import type { BackupState } from '../../../../core/backup/node-state.ts';
+import type { ScheduleRecord } from '../../../../core/backup/schedule.ts';
+import { installerOf } from '../../../distributions/servers.ts';
+import { newestRecords } from '../../../inspect/backup-states.ts';
+import { examined } from '../../../inspect/facts.ts';
+import type { Observation } from '../../../inspect/inspection.ts';
+import type { Rule, Findings } from '../finding.ts';
+
+const lostForGood =
+  'if all control-plane machines were lost, the scheduled backups alone could not rebuild this cluster';
+
+/** What people save themselves is in no register, so this is only a note. */
+export const pkiNotSaved: Rule = (observation) => {
+  const states = observation.nodes.flatMap(({ backups }) => backups ?? []);
+  // One that only a newer version understands may save it.
+  if (states.some(({ unreadable }) => unreadable.length > 0)) return [];
+  // Backups with --with-pki would fail where there is no control plane, or where an installer keeps its PKI in a place of its own.
+  const nodes = examined(observation).map(({ examination }) => examination);
+  if (nodes.every(({ apiServer }) => apiServer === undefined) || installerOf(nodes.map(({ etcd }) => etcd))) return [];
+  const schedules = newestRecords(states)
+    .filter(({ paused }) => paused !== true)
+    .map((schedule) => ({ ...schedule, encrypts: encrypts(schedule, observation) }));
+  if (schedules.some(({ encrypts }) => encrypts === undefined)) return [];
+  const saving = schedules.filter((each) => each.encrypts === true && each.withPki === true);
+  if (saving.length > 0) return incomplete(saving, states);
+  const best = schedules.find((each) => each.encrypts) ?? schedules[0];
+  if (best === undefined) return [];
+  const command = `kubectl etcd schedule set ${best.name} --with-pki`;
+  return {
+    ...{ severity: 'info', rule: 'pki-not-saved', where: [] },
+    what: lostForGood,
+    evidence: [
+      "no schedule saves an encrypted copy of the cluster's PKI (certificates and keys), which is not in etcd",
+    ],
+    commands: best.encrypts
+      ? [command]
+      : [
+          'on a machine outside the cluster, create a key and keep it safe: age-keygen -o backup-key.txt',
+          `with the public key that this prints: ${command} --encrypt-to age1...`,
+        ],
+  };
+};
+
+/** Where every schedule's newest bundle lacks something; one that has not been saved yet may have it all. */
+function incomplete(saving: readonly ScheduleRecord[], states: readonly BackupState[]): Findings {
+  const newest = saving.map(({ name }) => ({
+    name,
+    lacks: states
+      .flatMap(({ runs }) => runs)
+      .filter((run) => run.schedule === name && run.lacks !== undefined)
+      .toSorted((one, other) => (one.endedAt < other.endedAt ? 1 : -1))[0]?.lacks,
+  }));
+  const [best] = newest.toSorted((one, other) => (one.lacks?.length ?? 0) - (other.lacks?.length ?? 0));
+  if (best?.lacks === undefined || best.lacks.length === 0) return [];
+  return {
+    ...{ severity: 'info', rule: 'pki-not-saved', where: [], what: lostForGood, evidence: best.lacks },
+    commands: [
+      `once the node has what is missing: kubectl etcd schedule run ${best.name}`,
+      'kubectl etcd drill --rebuild checks the whole',
+    ],
+  };
+}
+
+/** By its own recipients, else by its store's; undefined where no node says what the store has. */
+function encrypts({ encryptTo, store }: ScheduleRecord, { nodes }: Observation): boolean | undefined {
+  if (encryptTo !== undefined) return encryptTo.length > 0;
+  const known = nodes.flatMap(({ stores = [] }) => stores.filter(({ name }) => name === store));
+  // A node that was away may know an older version.
+  const [newest] = known.toSorted((one, other) => other.version - one.version);
+  if (newest === undefined) return undefined;
+  const recipients = newest['encryptTo'];
+  return Array.isArray(recipients) && recipients.length > 0;
+}

@@ -1,0 +1,258 @@
+/** The decision: whether anything can be written, and when not, which of recover, restore, or neither. */
+import { Failure } from '../../../../core/failure.ts';
+import { shell } from '../../../../core/shell.ts';
+import { examined, factsOf, nameOf, saveable, type Facts, type SeenMember } from '../../../inspect/facts.ts';
+import type { Observation } from '../../../inspect/inspection.ts';
+import type { Finding, Rule } from '../finding.ts';
+import { returnsWithData, repairsFor, operationCommands, whyStopped, type Stopped } from '../why-stopped.ts';
+
+interface Lost {
+  readonly node: string;
+  /** Undefined where not even its agent answers. */
+  readonly stopped: Stopped | undefined;
+  /** What is known of it, in words. */
+  readonly text: string;
+  readonly mending: readonly string[];
+}
+
+/**
+ * Quorum is lost. Suggests, in this order: a safety snapshot; bringing members back with their data; a new cluster from the best member; a snapshot.
+ * Neither of the last two while a member could not be read.
+ */
+export const quorumLost: Rule = (observation) => {
+  const facts = factsOf(observation);
+  if (facts.quorum !== 'lost') return [];
+  const lost = lostNodes(observation, facts);
+  const dead = lost.filter(({ stopped }) => stopped === undefined).map(({ node }) => node);
+  const mendable = lost.filter(({ stopped }) => stopped !== undefined && returnsWithData(stopped.ailment));
+  const unread = mendable.filter(({ stopped }) => stopped !== undefined && isUnread(stopped));
+  const survivors = saveable(facts);
+  const canMend = facts.alive + mendable.length >= facts.needed;
+  const hasData = survivors.length > 0 || mendable.length > 0;
+  const open = openOperations(observation);
+  // Nothing else can be begun before it is ended, and an end that puts things in their places is the better one.
+  const lastResort =
+    unread.length > 0
+      ? []
+      : [
+          ...open.map(({ id }) => `kubectl etcd operation abandon ${id}`),
+          ...(hasData ? recover(dead) : restore(observation, dead)),
+        ];
+  const mayHelp = canMend || open.length > 0;
+  const finding: Finding = {
+    severity: 'critical',
+    rule: 'quorum-lost',
+    what: `quorum is lost: ${facts.alive} of ${facts.voters} voting members answer, ${facts.needed} needed`,
+    where: lost.map(({ node }) => node),
+    evidence: [
+      ...describeMembers(facts),
+      ...lost.map(({ node, text }) => `${node}: ${text}`),
+      ...apiEvidence(observation),
+      unread.length > 0
+        ? `why no recover or restore: the data on ${unread.map(({ node }) => node).join(', ')} is unknown`
+        : canMend
+          ? 'why no recover or restore: enough members have their data and return once the cause is fixed'
+          : hasData
+            ? 'why recover, not restore: a member has its data, which is newer than any snapshot'
+            : 'why restore: no node that answers has usable data',
+    ],
+    commands: [
+      ...new Set([
+        ...safety(survivors),
+        ...(canMend || unread.length > 0 ? combineRepairs(mendable) : []),
+        ...(dead.length > 0 && !canMend ? [comeBack(dead)] : []),
+        ...open.flatMap(operationCommands),
+        ...lastResort.map((command) => (mayHelp ? `if that does not help: ${command}` : command)),
+      ]),
+    ],
+  };
+  return [finding];
+};
+
+/** Enough members answer, and none leads them: that is a network or an overload, and nothing to be recovered from. */
+export const noLeader: Rule = (observation) => {
+  const facts = factsOf(observation);
+  if (facts.quorum !== 'leaderless') return [];
+  const peers = [...new Set(facts.members.flatMap(({ peerUrls }) => peerUrls))].join(', ');
+  return {
+    severity: 'critical',
+    rule: 'no-leader',
+    what: `etcd cannot accept writes: ${facts.alive} of ${facts.voters} voting members answer, but too few know a leader`,
+    where: [],
+    evidence: [
+      ...describeMembers(facts),
+      'they cannot reach each other at their peer URLs, or an election is in progress, which takes seconds',
+      'why no recover or restore: enough members are up, with their data',
+    ],
+    commands: [
+      ...safety(saveable(facts)),
+      'run kubectl etcd doctor again: an election ends in seconds',
+      `on each control-plane node: can the others be reached? ${peers}`,
+      ...facts.answering.slice(0, 1).map(({ name }) => shell`kubectl etcd logs ${name}`),
+    ],
+  };
+};
+
+/** What answers has no quorum, and the others may go on without it: a machine that is off and one behind a cut cable look alike from here. */
+export const quorumUnseen: Rule = (observation) => {
+  const facts = factsOf(observation);
+  if (facts.quorum !== 'unseen') return [];
+  const others = lostNodes(observation, facts);
+  const here = facts.members.filter(({ status }) => status !== undefined).map(nameOf);
+  return {
+    severity: 'critical',
+    rule: 'quorum-unseen',
+    what: `etcd cannot accept writes on ${here.join(', ')}; whether ${others.map(({ node }) => node).join(', ')} ${others.length === 1 ? 'continues' : 'continue'} without it is unknown`,
+    where: others.map(({ node }) => node),
+    evidence: [
+      `${facts.alive} of ${facts.voters} voting members answer, ${facts.needed} needed`,
+      ...describeMembers(facts),
+      ...others.map(({ node, text }) => `${node}: ${text}`),
+      ...apiEvidence(observation),
+    ],
+    commands: [...new Set([...safety(saveable(facts)), ...lookAgain(others)])],
+  };
+};
+
+/** Nobody can tell: too few agents answer, or they cannot read how etcd is run. */
+export const quorumUnknown: Rule = (observation) => {
+  const facts = factsOf(observation);
+  // Of those that answer, and may not be the cluster, another rule tells.
+  if (facts.quorum !== 'unknown' || (facts.main === undefined && facts.view.others.length > 0)) return [];
+  const unknown = lostNodes(observation, facts);
+  const elsewhere = facts.voters === 0;
+  return {
+    severity: 'critical',
+    rule: 'quorum-unknown',
+    what: elsewhere
+      ? 'cannot tell whether etcd works: it runs on other machines, which have no agent'
+      : `cannot tell whether etcd works: its state on ${unknown.map(({ node }) => node).join(', ')} is unknown`,
+    where: elsewhere ? [] : unknown.map(({ node }) => node),
+    evidence: [...unknown.map(({ node, text }) => `${node}: ${text}`), ...apiEvidence(observation)],
+    commands: ['kubectl etcd status', ...(elsewhere ? [] : lookAgain(unknown))],
+  };
+};
+
+/** What shows more, and changes nothing. */
+function lookAgain(nodes: readonly Lost[]): string[] {
+  const silent = nodes.filter(({ stopped }) => stopped === undefined).map(({ node }) => node);
+  return [
+    // What would set data aside is for later.
+    ...new Set(
+      nodes
+        .filter(({ stopped }) => stopped === undefined || returnsWithData(stopped.ailment))
+        .flatMap(({ mending }) => mending),
+    ),
+    ...(silent.length === 0
+      ? []
+      : [
+          comeBack(silent),
+          `if they are off for good, which cannot be seen from here, see docs/recover.md for how the cluster continues without them`,
+        ]),
+  ];
+}
+
+/** Each once, though all of its nodes tell of it. */
+function openOperations(observation: Observation) {
+  const told = examined(observation).flatMap(({ examination: { openOperation: open } }) =>
+    open === undefined ? [] : [[open.id, open] as const],
+  );
+  return [...new Map(told).values()];
+}
+
+/** Each thing once: an operation is that of all nodes, and certificates that have expired on several are renewed on all at once. */
+function combineRepairs(mendable: readonly Lost[]): string[] {
+  const expired = mendable.filter(({ stopped }) => stopped?.ailment === 'certificates');
+  const others = mendable.filter((each) => expired.length < 2 || !expired.includes(each));
+  return [
+    ...(expired.length < 2 ? [] : ['kubectl etcd certs renew']),
+    ...new Set(others.flatMap(({ mending }) => mending)),
+  ];
+}
+
+/** Of how etcd is run there, or whether it is, nothing could be found out. */
+function isUnread({ ailment }: Stopped): boolean {
+  return ailment === 'unread' || ailment === 'no-manifest';
+}
+
+/** Voters that do not answer, and control-plane nodes where nobody gave a list. */
+function lostNodes(observation: Observation, facts: Facts): Lost[] {
+  const names =
+    facts.main === undefined
+      ? observation.nodes.map(({ name }) => name)
+      : facts.members.filter(({ learner, status }) => !learner && status === undefined).map(nameOf);
+  return names.map((node) => {
+    const examination = observation.nodes.find(({ name }) => name === node)?.examination;
+    if (examination === undefined)
+      return { node, stopped: undefined, text: 'it is not on any node of the cluster', mending: [] };
+    if (examination instanceof Failure) {
+      const { what, why, next } = examination;
+      const text = [what, why].filter(Boolean).join(': ');
+      return { node, stopped: undefined, text, mending: next?.split('\n') ?? [] };
+    }
+    // One that answers and is of another cluster has left this one.
+    const stopped = whyStopped(examination) ?? {
+      ailment: 'not-a-member' as const,
+      text: `its etcd is in a cluster of its own, ${examination.member?.etcdClusterId ?? ''}`,
+    };
+    return { node, stopped, text: stopped.text, mending: repairsFor(node, stopped, examination) };
+  });
+}
+
+function describeMembers({ answering }: Facts): string[] {
+  return answering.map(({ name, examination }) => {
+    const { raftAppliedIndex = 0, revision = 0, leader = '0' } = examination.member?.status ?? {};
+    return `${name}: answers, applied up to ${raftAppliedIndex}, revision ${revision}${leader === '0' ? ', knows no leader' : ''}`;
+  });
+}
+
+/** While objects can be read nothing is lost that a restore would bring back. */
+function apiEvidence(observation: Observation): string[] {
+  const ready = examined(observation).filter(({ examination }) => examination.apiServer?.state === 'ready');
+  return ready.length === 0
+    ? []
+    : [`the API server on ${ready.map(({ name }) => name).join(', ')} still reports that it is ready`];
+}
+
+/** Needs neither quorum nor leader, and is the first thing to do in any disaster. */
+export function safety(nodes: readonly string[]): string[] {
+  return nodes.map((node) => shell`kubectl etcd snapshot save --node ${node}`);
+}
+
+/** For what is refused while a voter is away. Only one that is known to be gone may be taken out for it. */
+export function backBefore(members: readonly SeenMember[]): string[] {
+  return members
+    .filter(({ learner, status }) => !learner && status === undefined)
+    .map((away) => {
+      const back = `${nameOf(away)} has to return first`;
+      if (away.standing !== 'gone') return back;
+      return `${back}; if it cannot: ${shell`kubectl etcd member remove ${away.node ?? away.id}`}`;
+    });
+}
+
+function comeBack(dead: readonly string[]): string {
+  return `switch ${dead.join(', ')} back on, or reconnect, if possible: quorum may then return by itself`;
+}
+
+/** From whom, it finds out by itself: it reads the disks of those that are silent as well, and would refuse one that has less. */
+function recover(dead: readonly string[]): string[] {
+  return [`${off(dead)}${['kubectl etcd recover', ...dead.map((node) => `--dead ${node}`)].join(' ')}`];
+}
+
+/** Declared dead is only who is. */
+function off(dead: readonly string[]): string {
+  return dead.length === 0 ? '' : `make sure that ${dead.join(', ')} ${dead.length === 1 ? 'is' : 'are'} off, then: `;
+}
+
+/** The newest that is known of; people have theirs elsewhere. */
+function restore(observation: Observation, dead: readonly string[]): string[] {
+  const [newest] = examined(observation)
+    .flatMap(({ name, examination }) => examination.snapshots.map((snapshot) => ({ name, ...snapshot })))
+    .sort((one, other) => (one.takenAt < other.takenAt ? 1 : -1));
+  const ofNode = newest === undefined ? [] : [`on ${newest.name}: ${newest.path}, taken ${newest.takenAt}`];
+  const without = dead.length === 0 ? '' : ` --dead ${dead.join(',')}`;
+  return [
+    ...ofNode,
+    `${off(dead)}kubectl etcd restore SNAPSHOT${without}, with your newest one: kubectl etcd snapshot status shows its age`,
+  ];
+}

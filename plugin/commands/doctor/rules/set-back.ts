@@ -1,0 +1,45 @@
+/** A voter that came back with less than it had: by all else that can be seen the cluster is well. */
+import type { SetBack } from '../../../../core/protocol/messages.ts';
+import { shell } from '../../../../core/shell.ts';
+import { examined, factsOf, saveable } from '../../../inspect/facts.ts';
+import type { Rule, Severity, Findings } from '../finding.ts';
+import { safety } from './quorum.ts';
+
+const severities: Readonly<Record<SetBack['missing'], Severity>> = {
+  nothing: 'info',
+  something: 'critical',
+  unknown: 'warning',
+};
+const consequences: Readonly<Record<SetBack['missing'], string>> = {
+  nothing: 'the others had all of it, and it has caught up',
+  something: 'the cluster has other entries in their place: acknowledged writes are lost',
+  unknown: "acknowledged writes may be lost: the cluster's log does not go back that far",
+};
+
+export const memberSetBack: Rule = (observation) =>
+  examined(observation).flatMap(({ name, examination: { setBack, disk } }): Findings => {
+    if (setBack === undefined) return [];
+    const { had, foundAt, missing } = setBack;
+    const revision = had.revision === undefined ? '' : `, and revision ${had.revision} or later`;
+    return {
+      severity: severities[missing],
+      rule: 'member-set-back',
+      what: `etcd on ${name} restarted with data missing, and votes`,
+      where: [name],
+      evidence: [
+        `at ${had.at} it had the log up to entry ${had.index} of term ${had.term}${revision}; found at ${foundAt}`,
+        consequences[missing],
+        'a lost, emptied or reverted disk causes this: etcd starts on it with its old ID',
+      ],
+      commands:
+        missing === 'nothing'
+          ? [
+              `on ${name}: what happened to the data? ${shell`df ${disk?.dataDir ?? '/var/lib/etcd'}`}; journalctl -k -p err`,
+            ]
+          : [
+              ...safety(saveable(factsOf(observation))),
+              'what an earlier backup has and the cluster lacks: kubectl etcd snapshot diff SNAPSHOT',
+              shell`kubectl etcd member rejoin ${name}`,
+            ],
+    };
+  });

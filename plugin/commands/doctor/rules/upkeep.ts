@@ -1,0 +1,130 @@
+/** What keeps recovery possible: agents, enrolment, fences, operations, snapshots. */
+import { presentNodes } from '../../../../core/access/register.ts';
+import { Failure } from '../../../../core/failure.ts';
+import { shell } from '../../../../core/shell.ts';
+import { examined, factsOf } from '../../../inspect/facts.ts';
+import { accessProblems, accessView } from '../../status/access.ts';
+import type { Finding, Rule, Findings } from '../finding.ts';
+import { operationCommands } from '../why-stopped.ts';
+
+/** Nodes without an agent, or whose agent is too old to be asked. */
+export const agentSilent: Rule = (observation) => {
+  const facts = factsOf(observation);
+  if (facts.quorum === 'unknown' || facts.quorum === 'unseen') return [];
+  const isDown = (name: string) => facts.members.some(({ node, status }) => node === name && status === undefined);
+  return observation.nodes.flatMap(({ name, examination }): Findings => {
+    // Where etcd is down too the member is the news, or the quorum.
+    if (!(examination instanceof Failure) || isDown(name) || facts.main === undefined) return [];
+    const old = examination.reason === 'unknown-request';
+    // After a recovery without it, say: nobody knows whether anything runs there.
+    if (!old && examination.reason !== 'no-agent' && !facts.members.some(({ node }) => node === name))
+      return [withoutMember(name, examination)];
+    return {
+      severity: 'warning',
+      rule: 'agent-silent',
+      what: old
+        ? `the agent on ${name} is too old to answer this`
+        : examination.reason === 'no-agent'
+          ? `there is no agent on ${name}`
+          : `the agent on ${name} does not answer, but its etcd does`,
+      where: [name],
+      evidence: [examination.message],
+      commands:
+        old || examination.reason === 'no-agent'
+          ? ['kubectl etcd install']
+          : [`on ${name}: systemctl status kubectl-etcd-agent`],
+    };
+  });
+};
+
+function withoutMember(name: string, { message }: Failure): Finding {
+  return {
+    severity: 'warning',
+    rule: 'agent-silent',
+    what: `${name} has no member, and its agent does not answer`,
+    where: [name],
+    evidence: [message],
+    commands: [`switch ${name} on or reconnect it, then: kubectl etcd doctor`],
+  };
+}
+
+/** The way that is left when the API server is down, as `status` judges it. */
+export const access: Rule = (observation) => {
+  const { nodes, nowMs, accessFile: file, expectsEnrolment: expected } = observation;
+  const [first, ...others] = nodes.flatMap(({ access: state }) => (state === undefined ? [] : [state]));
+  const known = { state: first, file, expected, peers: new Map(others.map((state) => [state.node, state])) };
+  const names = nodes.map(({ name }) => name);
+  return accessProblems(accessView(known, names), known, { nowMs }).map(({ node, what, next }) => ({
+    severity: 'warning',
+    rule: 'access',
+    what: node === null ? what : `${node}${what.startsWith('not enrolled') ? ' is' : ':'} ${what}`,
+    where: node === null ? [] : [node],
+    evidence:
+      first === undefined
+        ? []
+        : [`according to the agent on ${first.node}, ${presentNodes(first.register).length} nodes are enrolled`],
+    commands: next === null ? [] : [next],
+  }));
+};
+
+export const fenced: Rule = (observation) => {
+  const found = examined(observation).flatMap(({ name, examination: { fencedBy } }) =>
+    fencedBy === undefined ? [] : [{ name, fencedBy }],
+  );
+  return found.map(({ name, fencedBy }) => ({
+    severity: 'warning',
+    rule: 'fenced',
+    what: `${name} is fenced: its agent keeps etcd and the API server stopped`,
+    where: [name],
+    evidence: [`${fencedBy} left it out, and it holds the old data`],
+    commands: [`kubectl etcd operation show ${fencedBy}`, shell`kubectl etcd member rejoin ${name}`],
+  }));
+};
+
+/** Nothing else can be begun before it is ended. */
+export const operationOpen: Rule = (observation) => {
+  const open = examined(observation).flatMap(({ name, examination: { openOperation } }) =>
+    openOperation === undefined ? [] : [{ name, ...openOperation }],
+  );
+  return [...Map.groupBy(open, ({ id }) => id).values()].flatMap((on): Findings => {
+    const [first] = on;
+    if (first === undefined) return [];
+    return {
+      severity: 'warning',
+      rule: 'operation-open',
+      what: `operation ${first.id} is not finished: ${first.title}`,
+      where: on.map(({ name }) => name),
+      evidence: [`started by ${first.by}${on.some(({ undoing }) => undoing) ? '; it is being rolled back' : ''}`],
+      commands: operationCommands({ ...first, undoing: on.some(({ undoing }) => undoing) }),
+    };
+  });
+};
+
+/** What the agents themselves have to say, but for what has a finding of its own. */
+export const agentWarnings: Rule = (observation) =>
+  examined(observation).flatMap(({ name, examination: { warnings } }) =>
+    warnings
+      .filter((text) => !/is a second manifest of etcd|fenced|cannot read the static manifest/.test(text))
+      .map((text) => ({
+        // How a node is set up, and nothing that somebody should change.
+        severity: /is another etcd of this node/.test(text) ? 'info' : 'warning',
+        rule: 'agent-warning',
+        what: `${name}: ${text}`,
+        where: [name],
+        evidence: [],
+        commands: [],
+      })),
+  );
+
+export const otherVersions: Rule = ({ nodes, pluginVersion }) => {
+  const others = nodes.filter(({ agentVersion }) => (agentVersion ?? pluginVersion) !== pluginVersion);
+  if (others.length === 0) return [];
+  return {
+    severity: 'warning',
+    rule: 'agent-version',
+    what: "the agents' version differs from this program's",
+    where: others.map(({ name }) => name),
+    evidence: others.map(({ name, agentVersion }) => `${name}: ${agentVersion ?? ''}; this program: ${pluginVersion}`),
+    commands: ['kubectl etcd install'],
+  };
+};

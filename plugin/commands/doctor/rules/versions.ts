@@ -1,0 +1,50 @@
+/** What the etcd versions that run hold in store for whoever changes members, restarts etcd or upgrades it. */
+import { etcdIs } from '../../../../core/etcd-versions.ts';
+import { factsOf, type Facts } from '../../../inspect/facts.ts';
+import type { Rule } from '../finding.ts';
+
+function versionsOf({ answering }: Facts): { readonly name: string; readonly version: string }[] {
+  return answering.map(({ name, examination }) => ({ name, version: examination.member?.status.version ?? '' }));
+}
+
+/** The way from 3.5 to 3.6 leads through 3.5.26 (etcd#20967): before, learners and removed members may come back to life. */
+export const upgradeTrap: Rule = (observation) => {
+  const facts = factsOf(observation);
+  if (facts.quorum !== 'kept') return [];
+  const versions = versionsOf(facts);
+  const old = versions.filter(({ version }) => etcdIs(version, 'keepsRemovedMembers'));
+  if (old.length === 0) return [];
+  const underWay = versions.some(({ version }) => etcdIs(version, 'believesDatabase'));
+  return {
+    severity: underWay ? 'critical' : 'info',
+    rule: 'upgrade-trap',
+    what: underWay
+      ? 'etcd 3.6 members run beside members older than 3.5.26: removed members may come back'
+      : 'before upgrading to etcd 3.6, upgrade all members to 3.5.26 or later',
+    where: old.map(({ name }) => name),
+    evidence: [
+      versions.map(({ name, version }) => `${name} ${version}`).join(', '),
+      'etcd#20967: membership is kept in two stores that can diverge in older versions, and 3.6 reads the other one',
+    ],
+    commands: underWay
+      ? ['kubectl etcd snapshot save', 'stop the upgrade; first upgrade the 3.5 members to 3.5.26 or later']
+      : [],
+  };
+};
+
+/** etcd 3.6.0 to 3.6.3 may not start again once a member has left that had joined as a learner (etcd#20340); kubeadm joins all but the first so. */
+export const restartTrap: Rule = (observation) => {
+  const affected = versionsOf(factsOf(observation)).filter(({ version }) => etcdIs(version, 'failsAfterPromotion'));
+  if (affected.length === 0) return [];
+  return {
+    severity: 'warning',
+    rule: 'restart-trap',
+    what: 'etcd may not start again after a member was removed: upgrade it to 3.6.4 or later first',
+    where: affected.map(({ name }) => name),
+    evidence: [
+      affected.map(({ name, version }) => `${name} ${version}`).join(', '),
+      'etcd#20340: etcd 3.6.0 to 3.6.3 exits with "failed to nodeToMember" if the removed member had joined as a learner; the data is intact',
+    ],
+    commands: [],
+  };
+};

@@ -1,0 +1,185 @@
+/** Why an etcd does not run, told from the last words of its log, and what that calls for. Pure. */
+import { removeLeftover } from '../../../core/protocol/defrag-leftovers.ts';
+import type { NodeExamination } from '../../../core/protocol/inspection.ts';
+import { howToLetIn } from '../../../core/protocol/wants-user.ts';
+import { shell } from '../../../core/shell.ts';
+import { otherVersion } from './other-version.ts';
+
+/**
+ * `certificates`, `disk-full`, `operation`, `fenced`, `no-manifest`, `unread`, `port`, `locked`, `memory`, `version`: the data is not to blame, and it comes back when that is mended.
+ * `data-damaged`, `data-missing`, `not-a-member`: its data is of no more use here. `wants-user`: it runs and refuses the agent.
+ * `silent`: it runs and says nothing. `stopped`: nobody knows why.
+ */
+export type Ailment =
+  | 'certificates'
+  | 'disk-full'
+  | 'operation'
+  | 'fenced'
+  | 'no-manifest'
+  | 'unread'
+  | 'port'
+  | 'locked'
+  | 'memory'
+  | 'version'
+  | 'data-damaged'
+  | 'data-missing'
+  | 'not-a-member'
+  | 'wants-user'
+  | 'silent'
+  | 'stopped';
+
+export interface Stopped {
+  readonly ailment: Ailment;
+  /** As a clause after the node's name: `cp3's etcd exits: "walpb: crc mismatch" (6 restarts)`. */
+  readonly text: string;
+}
+
+/** etcd's own words and Go's, in the order in which they count (etcd 3.4 to 3.7). */
+const words: readonly (readonly [RegExp, Ailment])[] = [
+  [/no space left on device|disk quota exceeded|read-only file system/i, 'disk-full'],
+  [
+    /certificate has expired|not yet valid|x509:|tls: (?:bad|failed)|failed to find any PEM data|private key does not match|open \S+\.(?:crt|key|pem): no such file/i,
+    'certificates',
+  ],
+  [/address already in use|already locked|flocked by another process|resource temporarily unavailable/i, 'port'],
+  [/out of memory|cannot allocate memory/i, 'memory'],
+  [
+    /permanently removed|not part of the cluster|member .* has already been bootstrapped|member count is unequal|error validating peerURLs|couldn't find local name|cluster ID mismatch|mismatch(?:ed)? (?:member|cluster)|cannot fetch cluster info from peer urls/i,
+    'not-a-member',
+  ],
+  [
+    /crc mismatch|walpb|wal: |(?:open|read) wal error|cannot (?:be repaired|open database)|file not found \(wal\)|snap(?:shot)? (?:file )?(?:doesn't exist|not found)|invalid (?:database|freelist|checksum)|checksum (?:mismatch|error)|failed to (?:open|recover|read|find) (?:database|WAL|v3 backend|snapshot)|database (?:snapshot )?file|(?:freepages|page \d+)\b.*(?:invalid|already freed|type|references|unreachable|reachable)|unexpected page|corrupt|data inconsistency|unexpected fault address|index out of range|assertion failed|slice bounds out of range/i,
+    'data-damaged',
+  ],
+];
+
+/** Undefined where it answers. */
+export function whyStopped(examination: NodeExamination): Stopped | undefined {
+  const { noEtcd, process, silent, disk, openOperation, fencedBy, keptStopped, member, certificates, lockedBy } =
+    examination;
+  if (member !== undefined) return undefined;
+  const runs = process?.state === 'running';
+  const { restarts = 0, lastError, exitCode: code } = process ?? {};
+  const often = restarts > 0 ? ` (${restarts} ${restarts === 1 ? 'restart' : 'restarts'})` : '';
+  const said = runs || lastError === undefined ? undefined : `etcd exits: "${lastError}"${often}`;
+  if (fencedBy !== undefined) return { ailment: 'fenced', text: `it is fenced by ${fencedBy}` };
+  if (openOperation !== undefined && openOperation.stopsEtcd !== false && !runs)
+    return { ailment: 'operation', text: `operation ${openOperation.id} keeps etcd stopped` };
+  if (keptStopped !== undefined)
+    return { ailment: 'data-missing', text: [keptStopped.what, keptStopped.why].filter(Boolean).join(': ') };
+  if (noEtcd !== undefined) {
+    const ailment = noEtcd.reason === 'etcd-not-found' ? 'no-manifest' : 'unread';
+    return { ailment, text: [noEtcd.what, noEtcd.why].filter(Boolean).join(': ') };
+  }
+  const expired = certificates.find(
+    ({ role, facts }) => role.startsWith('etcd-') && facts !== undefined && facts.notAfter < examination.answeredAt,
+  );
+  if (!runs && disk?.hasMember === false)
+    return { ailment: 'data-missing', text: `${said ?? 'etcd is not running'}; no data in ${disk.dataDir}` };
+  const matched = said === undefined ? undefined : classifyError(said);
+  if (expired !== undefined && (matched === undefined || matched === 'certificates'))
+    return {
+      ailment: 'certificates',
+      text: `${expired.file} expired${runs ? '' : `; ${said ?? 'etcd is not running'}`}`,
+    };
+  if (disk !== undefined && !runs && disk.freeBytes < fullBytes && matched === undefined)
+    return { ailment: 'disk-full', text: `${said ?? 'etcd is not running'}; the disk of ${disk.dataDir} is full` };
+  if (silent?.reason.startsWith('certificate-') === true)
+    return { ailment: 'certificates', text: [silent.what, silent.why].filter(Boolean).join(': ') };
+  if (silent?.reason === 'etcd-wants-user') return { ailment: 'wants-user', text: silent.what };
+  if (lockedBy !== undefined)
+    return {
+      ailment: 'locked',
+      text: `etcd is waiting for its database: process ${lockedBy.pid} (${lockedBy.command}) has locked ${lockedBy.file}`,
+    };
+  if (runs)
+    return { ailment: 'silent', text: `etcd is running but does not answer${inBrackets(silent?.why ?? silent?.what)}` };
+  if (said !== undefined) return { ailment: matched ?? 'stopped', text: said };
+  if (process?.state === 'exited')
+    return { ailment: 'stopped', text: `etcd exited${code === undefined ? '' : ` with ${code}`}${often}` };
+  if (process?.state === 'unknown')
+    return { ailment: 'stopped', text: `etcd does not answer${inBrackets(silent?.why)}` };
+  return { ailment: 'stopped', text: 'etcd is not running' };
+}
+
+function classifyError(said: string): Ailment | undefined {
+  return otherVersion(said) === undefined ? words.find(([pattern]) => pattern.test(said))?.[1] : 'version';
+}
+
+const fullBytes = 16 * 1024 * 1024;
+
+function inBrackets(why: string | undefined): string {
+  return why === undefined ? '' : ` (${why})`;
+}
+
+/** Whether the member comes back with its data when something beside it is mended. */
+export function returnsWithData(ailment: Ailment): boolean {
+  return !['data-damaged', 'data-missing', 'not-a-member', 'fenced'].includes(ailment);
+}
+
+/** What to do about it on this node, while there is a quorum. */
+export function repairsFor(
+  node: string,
+  { ailment, text }: Stopped,
+  { disk, openOperation, etcd, noEtcd, lockedBy, keptStopped }: NodeExamination,
+): string[] {
+  const rejoin = shell`kubectl etcd member rejoin ${node}`;
+  switch (ailment) {
+    case 'certificates':
+      return [shell`kubectl etcd certs renew ${node}`];
+    case 'disk-full':
+      return [
+        ...(disk?.leftovers ?? []).map((each) => removeLeftover(each, node)),
+        `on ${node}: free up space on the file system of ${disk?.dataDir ?? "etcd's data"}; ${shell`df -h ${disk?.dataDir ?? '/var/lib/etcd'}`}`,
+      ];
+    case 'operation':
+      return openOperation === undefined ? [] : operationCommands(openOperation);
+    case 'no-manifest':
+      // How else it may be run there the agent does not know.
+      return [
+        shell`kubectl etcd logs ${node}`,
+        `on ${node}: put etcd's manifest back if it was moved; if it is lost, see docs/members.md for giving the node a new member`,
+      ];
+    case 'unread':
+      return noEtcd?.next === undefined || /\bmv /.test(noEtcd.next)
+        ? [`on ${node}: ps -ef | grep [e]tcd shows whether etcd is running, and how`]
+        : [noEtcd.next];
+    case 'locked':
+      return [`on ${node}: ps -fp ${lockedBy?.pid ?? ''} shows what it is; etcd continues when it exits`];
+    case 'port':
+      return [
+        `on ${node}: ss -ltnp 'sport = :2379 or sport = :2380'; ps -ef | grep [e]tcd shows what uses etcd's ports or its data`,
+      ];
+    case 'memory':
+      return [`on ${node}: free -m; journalctl -k | grep -i oom shows what uses the memory`];
+    case 'version':
+      return [`on ${node}: ${otherVersion(text) ?? ''}; its data is intact`];
+    case 'data-missing':
+      return [keptStopped?.next ?? rejoin];
+    case 'data-damaged':
+    case 'not-a-member':
+    case 'fenced':
+      return [rejoin];
+    case 'wants-user':
+      return [howToLetIn];
+    case 'silent':
+      return [
+        shell`kubectl etcd logs ${node}`,
+        `on ${node}: top; iostat -x 1: is the CPU overloaded, or the disk stuck?`,
+      ];
+    case 'stopped':
+      return [
+        shell`kubectl etcd logs ${node}`,
+        ...(etcd?.host === 'systemd' ? [`on ${node}: systemctl status etcd; systemctl start etcd`] : []),
+        ...(etcd?.host === 'static-pod' ? [`on ${node}: journalctl -u kubelet -n 50`] : []),
+      ];
+  }
+}
+
+export function operationCommands({ id, undoing }: NonNullable<NodeExamination['openOperation']>): string[] {
+  const rollback = `kubectl etcd operation rollback ${id}`;
+  return [
+    `kubectl etcd operation show ${id}`,
+    ...(undoing ? [rollback] : [`kubectl etcd operation resume ${id}`, `or undo it: ${rollback}`]),
+  ];
+}

@@ -1,0 +1,38 @@
+import { defineCommand, type Given } from '../command.ts';
+import { identityFlag, outputFlag, sourceStoreFlag } from '../flags.ts';
+import type { DrillFlags } from './flags.ts';
+
+export const drill = defineCommand({
+  name: 'drill',
+  summary: 'Test that a snapshot restores',
+  details:
+    "Restores the snapshot with etcd's own tool to a scratch directory on a node and starts an isolated etcd on it. Compares revision, keys and hash, reads a sample of the objects, and cleans up. The cluster's own etcd is not affected.",
+  arguments: {
+    '[snapshot]': {
+      text: 'File, data directory, backup folder, - for standard input, URL (s3://BUCKET/PREFIX/NAME), name in --store, or latest',
+      default: 'latest',
+    },
+  },
+  flags: {
+    '--rebuild':
+      'Only check that the snapshot and its recovery bundle have everything to rebuild the cluster on new machines',
+    ...identityFlag,
+    ...sourceStoreFlag,
+    '--node <name>': 'Node to restore on; default: that of a healthy member',
+    ...outputFlag('json or yaml'),
+  },
+  examples: {
+    'Test the newest snapshot in a store': 'kubectl etcd drill --store offsite',
+    'Check that the cluster could be rebuilt from a bucket':
+      'kubectl etcd drill s3://etcd-backups/prod-eu1/latest --rebuild --identity key.txt',
+    'Test an encrypted snapshot': 'kubectl etcd drill latest --store offsite --identity key.txt',
+  },
+  exits: {
+    done: 'the snapshot restores and is complete',
+    failed: 'it does not; the output says why',
+  },
+  run: async (given: Given<DrillFlags & { readonly rebuild?: boolean }>, snapshot: string) =>
+    given.flags.rebuild === true
+      ? (await import('../rebuild/run-check.ts')).runRebuildCheck({ ...given, snapshot })
+      : (await import('./run-drill.ts')).runDrill({ ...given, snapshot }),
+});

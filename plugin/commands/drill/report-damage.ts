@@ -1,0 +1,24 @@
+import { UnreadableLink } from '../../../core/backup/import/unreadable-link.ts';
+import { storePath } from '../../../core/backup/paths.ts';
+import { recheckReply, type StoreChoice } from '../../../core/backup/store-messages.ts';
+import { Failure } from '../../../core/failure.ts';
+import { askEach } from '../../connect/agent/ask-agents.ts';
+import type { Reach } from '../../connect/agent/reach.ts';
+
+/** An agent reads the file twice. */
+const readsWithinMs = 10 * 60_000;
+
+/**
+ * A drill that fails while this machine fetches the backup never reaches a node. So the agents are told which file to read again; otherwise they would
+ * go on extending its chain. An agent that does not have the file, or does not know the request, is ignored: the drill's own failure is the result.
+ */
+export async function reportDamage(
+  thrown: unknown,
+  { reach, store, signal }: { readonly reach: Reach; readonly store: StoreChoice; readonly signal: AbortSignal },
+): Promise<void> {
+  const link = thrown instanceof Failure && thrown.cause instanceof UnreadableLink ? thrown.cause : undefined;
+  // Schedules use only named stores.
+  if (link === undefined || !('name' in store)) return;
+  const send = { method: 'POST', json: { store, name: link.file } } as const;
+  await askEach(reach, { target: storePath.recheck, schema: recheckReply, send, withinMs: readsWithinMs }, signal);
+}

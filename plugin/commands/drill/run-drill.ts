@@ -1,0 +1,170 @@
+import { drillEvent, type DrillEvent, type DrillReport } from '../../../core/backup/drill-messages.ts';
+import { backupPath, drillManifestHeader } from '../../../core/backup/paths.ts';
+import { exitCode, Failure, type ExitCode } from '../../../core/failure.ts';
+import { piecesOf } from '../../../core/protocol/block-buffers.ts';
+import { writeBlocks } from '../../../core/protocol/block-writer.ts';
+import { failureFrom, failureToRecord } from '../../../core/protocol/failure-record.ts';
+import { readManifest } from '../../../core/snapshot/manifest.ts';
+import { parseStoreUrl } from '../../../core/store/parse-store-url.ts';
+import { savedKeyFiles, usualHolder } from '../../connect/agent/access-directory.ts';
+import type { Sent } from '../../connect/agent/agent-session.ts';
+import { brokenOff, jsonLines } from '../../connect/agent/json-lines.ts';
+import { nodeNamed, openSession, type NodeView, type Reach } from '../../connect/agent/reach.ts';
+import type { CommandContext, CommandInput } from '../../connect/context.ts';
+import { memberFrom } from '../../inspect/choose-member.ts';
+import { formatValue, parseOutputFormat } from '../../report/output.ts';
+import { Progress } from '../../report/progress.ts';
+import { renderTable } from '../../report/table.ts';
+import { formatDuration } from '../../report/units.ts';
+import { localSnapshot } from '../../snapshot-source/local-snapshot.ts';
+import { readSnapshotFacts } from '../../snapshot-source/snapshot-facts.ts';
+import { parseSnapshotPlace } from '../../snapshot-source/store/place.ts';
+import { findStore, once, type FoundStore, type StoreParts } from '../../snapshot-source/store/reach-store.ts';
+import type { DrillFlags } from './flags.ts';
+import { reportDamage } from './report-damage.ts';
+
+const doing: Readonly<Record<Extract<DrillEvent, { event: 'progress' }>['part'], string>> = {
+  fetch: 'fetching it',
+  verify: 'verifying it',
+  restore: 'restoring it into a scratch directory',
+  start: 'starting a temporary etcd',
+  compare: 'comparing revision, keys and hash',
+  sample: 'reading a sample of its objects',
+};
+
+/** `drill`: with what the store holds where the node can open it; else it is opened on this machine, and sent. */
+export async function runDrill(
+  options: CommandInput<DrillFlags> & {
+    readonly snapshot: string;
+  },
+): Promise<ExitCode> {
+  const { snapshot: given, flags, context } = options;
+  const { terminal, signal } = context;
+  const format = parseOutputFormat(flags.output, ['json', 'yaml']);
+  const parts = { flags, context, open: once(options.open) };
+  const place = parseSnapshotPlace(given, flags.store);
+  using progress = new Progress(terminal, 'connecting to the cluster');
+  const reach = await parts.open();
+  const node = flags.node === undefined ? await memberFrom(reach, undefined, signal) : nodeNamed(reach, flags.node);
+  const found = place.kind === 'file' ? undefined : await findStore(place.place, parts);
+  const fromHere = () =>
+    uploaded(given, { flags, parts, reach, node, progress }).catch(async (thrown: unknown) => {
+      if (found !== undefined) await reportDamage(thrown, { reach, store: found.choice, signal });
+      throw thrown;
+    });
+  const report =
+    place.kind === 'file' || found === undefined || isForeign(place.name) || !isForTheNode(found, flags)
+      ? await fromHere()
+      : await stored(found, place.name, { reach, node, progress, signal }).catch(async (thrown: unknown) => {
+          // Nodes never get the key. Decrypt on this machine, with a saved key or one that the user enters.
+          if (!(thrown instanceof Failure) || thrown.reason !== 'seal-identity-needed') throw thrown;
+          if (terminal.canAsk || (await savedKeyFiles()).length > 0) return await fromHere();
+          throw identityNeeded(thrown);
+        });
+  progress.end();
+  for (const { name, why } of report.skipped ?? []) terminal.note(`warning: skipping ${name}, which is newer: ${why}`);
+  if (format === 'json' || format === 'yaml') terminal.print(formatValue({ node: node.name, ...report }, format));
+  else terminal.print(lines(report, node.name, context));
+  return exitCode.done;
+}
+
+/** The agents read only the formats that we write. Those of other tools are unpacked on this machine. */
+function isForeign(name: string): boolean {
+  return /\.(xz|bz2|zip|tar|tgz|txz|tbz2)(\.|$)/i.test(name);
+}
+
+/** What is sealed is opened on this machine; a directory of one machine is not on the node that makes the drill. */
+function isForTheNode({ openable }: FoundStore, { identity = [] }: DrillFlags): boolean {
+  const { kind } = parseStoreUrl(openable.url);
+  return identity.length === 0 && ['s3', 'azure', 'google', 'sftp', 'exec'].includes(kind);
+}
+
+function identityNeeded({ reason, what, why }: Failure): Failure {
+  return new Failure({
+    ...{ reason, what, why, exit: exitCode.usage },
+    next: 'run the same command with --identity FILE: the snapshot is decrypted on this machine, and the key stays here',
+  });
+}
+
+interface Asked {
+  readonly reach: Reach;
+  readonly node: NodeView;
+  readonly progress: Progress;
+}
+
+async function stored(
+  { choice }: FoundStore,
+  snapshot: string,
+  { signal, ...asked }: Asked & { readonly signal: AbortSignal },
+): Promise<DrillReport> {
+  const json = { store: choice, snapshot, by: usualHolder() };
+  return await follow({ ...asked, signal, target: backupPath.drill, send: { method: 'POST', json } });
+}
+
+async function uploaded(
+  given: string,
+  { flags, parts, ...asked }: Asked & { readonly flags: DrillFlags; readonly parts: StoreParts },
+): Promise<DrillReport> {
+  const { signal } = parts.context;
+  const { node, progress } = asked;
+  await using local = await localSnapshot(given, { flags, parts, progress, refused: [] });
+  const { sizeBytes, sha256 } = await readSnapshotFacts(local.file, { title: local.title, progress, signal });
+  const manifest = await readManifest(local.file);
+  progress.wait(`sending it to ${node.name}`);
+  async function* read(): AsyncGenerator<Buffer, void, undefined> {
+    let doneBytes = 0;
+    for await (const piece of piecesOf(local.file)) {
+      yield piece;
+      progress.bytes((doneBytes += piece.length), sizeBytes);
+    }
+  }
+  const bytes = writeBlocks(read(), {
+    compression: 'zstd',
+    end: () => ({ lengthBytes: sizeBytes, sha256 }),
+    failure: (thrown) => failureToRecord(thrown, 'this machine'),
+  });
+  const headers =
+    manifest === undefined
+      ? {}
+      : { headers: { [drillManifestHeader]: Buffer.from(JSON.stringify(manifest)).toString('base64') } };
+  const send = { method: 'PUT', bytes, ...headers } as const;
+  // The node does not know what it is called here.
+  return { ...(await follow({ ...asked, signal, target: backupPath.drillUpload, send })), snapshot: local.title };
+}
+
+async function follow({
+  reach,
+  node,
+  progress,
+  signal,
+  target,
+  send,
+}: Asked & { readonly signal: AbortSignal; readonly target: string; readonly send: Sent }): Promise<DrillReport> {
+  using session = await openSession(reach, node, signal);
+  const { bytes } = await session.stream(target, signal, send);
+  let part = '';
+  for await (const event of jsonLines(bytes, drillEvent, { what: "the agent's account of a drill", node: node.name })) {
+    if (event.event === 'done') return event.report;
+    if (event.event === 'failed') throw failureFrom(event.failure, node.name);
+    if (event.part !== part) progress.state(`drill on ${node.name}: ${doing[event.part]}`);
+    part = event.part;
+    if (event.doneBytes !== undefined) progress.bytes(event.doneBytes, event.totalBytes);
+  }
+  throw brokenOff('the drill', node.name);
+}
+
+function lines(report: DrillReport, node: string, { terminal }: CommandContext): string {
+  const { snapshot, from, revision, keys, sampledObjects, parts, tookMs, etcdVersion } = report;
+  const columns = [
+    { header: 'part', cell: ({ part }: DrillReport['parts'][number]) => part },
+    { header: 'took', cell: (each: DrillReport['parts'][number]) => formatDuration(each.tookMs) },
+  ];
+  return [
+    `${snapshot} restores: revision ${revision}, ${keys} keys, ${sampledObjects} objects read   ${formatDuration(tookMs)} on ${node}, etcd ${etcdVersion}`,
+    ...(from === 'uploaded' ? ['It was opened and checked on this machine, then sent to the node.'] : []),
+    '',
+    ...renderTable(columns, parts, { paint: terminal.paint }),
+  ]
+    .map((line) => `${line}\n`)
+    .join('');
+}

@@ -1,0 +1,210 @@
+import type { Duplex } from 'node:stream';
+import { accessState } from '../../../core/access/messages.ts';
+import { accessPath } from '../../../core/access/paths.ts';
+import type { ApiServer, Register } from '../../../core/access/register.ts';
+import { asFailure, Failure, wrongUsage } from '../../../core/failure.ts';
+import { AgentSession } from '../../connect/agent/agent-session.ts';
+import type { NodeView, Reach } from '../../connect/agent/reach.ts';
+import type { CommandContext } from '../../connect/context.ts';
+import { apiServerOf } from '../../connect/kubeconfig/api-server.ts';
+import { KubeConfig } from '../../connect/kubeconfig/client-node.ts';
+import { loadKubeConfig } from '../../connect/kubeconfig/connection.ts';
+import type { LoggedIn } from '../../connect/ssh/logins.ts';
+import { resumable } from '../../connect/ssh/resumable.ts';
+import type { Progress } from '../../report/progress.ts';
+import { enrolAndSave, type EnrolledAndSaved } from '../access/enrol-and-save.ts';
+import { defaultName } from './cluster-name.ts';
+import { arriveCommand, deliver } from './deliver.ts';
+import { metricsFlag } from './metrics-flag.ts';
+import { portFlag } from './port-flag.ts';
+import { ProgramStock } from './program-stock.ts';
+import { refuseSecondInstallation } from './refuse-second-installation.ts';
+import type { InstallFlags } from './run-install.ts';
+import { Sending } from './sending.ts';
+
+export interface BroughtAgents {
+  /** Through the SSH connections, so only while they are open. */
+  readonly reach: Reach;
+  readonly access: EnrolledAndSaved;
+  readonly refused: readonly { readonly destination: string; readonly failure: Failure }[];
+  readonly apiServer: ReturnType<typeof apiServerFrom>;
+  /** The first machine that has an agent now. */
+  readonly first: string;
+}
+
+const programs = '/var/lib/kubectl-etcd/program';
+/** It has just been started, and a busy machine takes its time. */
+const answersWithinMs = 60_000;
+/** What a kubelet knows of its API server: of kubeadm and OpenShift, of RKE2, of k3s. Without the kubelet's own key, which old ones have in there. */
+const readKubeletConfig = `for file in \
+  /etc/kubernetes/kubelet.conf /var/lib/kubelet/kubeconfig \
+  /var/lib/rancher/rke2/agent/kubelet.kubeconfig /var/lib/rancher/k3s/agent/kubelet.kubeconfig
+do [ ! -r "$file" ] || exec sed /client-key-data/d "$file"; done`;
+
+interface Settled {
+  readonly destination: string;
+  readonly node: NodeView;
+  readonly open: () => Promise<Duplex>;
+  readonly apiServer: ApiServer | undefined;
+  readonly isEnrolled: boolean;
+  /** As an earlier installation has called it. */
+  readonly cluster: Register['cluster'];
+}
+
+/**
+ * Copies the program to the machines, starts an agent on each, gives all of them one CA, and writes the access file. One that refuses does not keep the others from it.
+ * @throws {Failure} why the first refuses, where all do.
+ */
+export async function bringAgents(options: {
+  readonly destinations: readonly string[];
+  readonly logIn: (destination: string) => Promise<LoggedIn>;
+  readonly flags: InstallFlags;
+  readonly lifeSeconds: number;
+  /** Of the cluster's kube-system, where none of the machines knows it. */
+  readonly clusterUid?: string | undefined;
+  /** What else each machine needs before its agent starts; done while the program is on its way. */
+  readonly prepare?: (destination: string) => Promise<void>;
+  /** The installation that the machines join, where none of them has an agent of it yet. */
+  readonly others?: () => Promise<Reach>;
+  readonly progress: Progress;
+  readonly context: CommandContext;
+}): Promise<BroughtAgents> {
+  const { destinations, logIn, flags, lifeSeconds, progress, context } = options;
+  const { signal } = context;
+  const told = agentVariables(flags);
+  await using stock = await ProgramStock.open();
+  const { name: program } = stock.program;
+  const sending = new Sending(destinations, progress);
+
+  const settle = async (destination: string): Promise<Settled> => {
+    const { host, root } = await logIn(destination);
+    const onProgress = (sentBytes: number, totalBytes: number) => sending.bytes(destination, sentBytes, totalBytes);
+    const send = async () => {
+      const stream = await root.open(arriveCommand(program));
+      await deliver({ node: host, stream, programFor: stock.for, onProgress });
+      sending.done(destination);
+    };
+    await Promise.all([send(), options.prepare?.(destination).then(() => sending.tell())]);
+    const agent = `${programs}/${program}/kubectl-etcd-agent`;
+    const started = await root.run(['/usr/bin/env', ...told, agent, 'reside']);
+    if (started.code !== 0) throw notStarted(host, started.stderr || started.stdout);
+    const open = () => root.open([agent, 'bridge']);
+    const { node, authority, register } = await stateOf(await open(), host, signal);
+    progress.state(`${node}: the agent answers`);
+    sending.tell();
+    const config = await root.run(['/bin/sh', '-c', readKubeletConfig]);
+    return {
+      ...{ destination, open, apiServer: apiServerIn(config.stdout) },
+      node: { name: node, addresses: [host], agent: { pod: '', ready: true } },
+      isEnrolled: authority !== undefined,
+      cluster: register.cluster,
+    };
+  };
+
+  const outcomes = await resumable(
+    Promise.all(
+      destinations.map((destination) =>
+        settle(destination).catch((thrown: unknown) => {
+          signal.throwIfAborted();
+          return asFailure(thrown, { reason: 'agent-not-started', what: 'cannot install the agent there' });
+        }),
+      ),
+    ),
+    signal,
+  );
+  const settled = outcomes.filter((one): one is Settled => !(one instanceof Failure));
+  const refused = destinations.flatMap((destination, at) => {
+    const outcome = outcomes[at];
+    return outcome instanceof Failure ? [{ destination, failure: outcome }] : [];
+  });
+  const [first] = settled;
+  if (first === undefined) throw refused[0]?.failure ?? noNodesNamed();
+
+  progress.wait('enrolling the nodes');
+  const joined = settled.some(({ isEnrolled }) => isEnrolled) ? undefined : await options.others?.();
+  if (joined === undefined && !settled.some(({ isEnrolled }) => isEnrolled)) {
+    const machines = settled.map(({ destination }) => destination);
+    await refuseSecondInstallation({ machines, apiServer: first.apiServer }, signal);
+  }
+  const apiServer = apiServerFrom(first.apiServer, flags, context);
+  const known = settled.find(({ cluster }) => cluster !== undefined)?.cluster;
+  const clusterName = flags.name ?? known?.name ?? defaultName(apiServer?.clusterName, undefined);
+  const ofSettled = new Set(settled.map(({ node }) => node.name));
+  const others = (joined?.nodes ?? []).filter(({ name, agent }) => agent !== undefined && !ofSettled.has(name));
+  const reach: Reach = {
+    cluster: { name: clusterName, uid: joined?.cluster.uid ?? known?.uid ?? options.clusterUid },
+    nodes: [...settled.map(({ node }) => node), ...others],
+    open: async (node, aborted) => {
+      const machine = settled.find((each) => each.node.name === node.name);
+      return await (machine === undefined && joined !== undefined
+        ? joined.open(node, aborted)
+        : (machine ?? first).open());
+    },
+  };
+  const access = await enrolAndSave({
+    ...{ reach, clusterName, apiServer: apiServer?.server, lifeSeconds, signal },
+    isWhole: false,
+  });
+  return { reach, access, refused, apiServer, first: first.destination };
+}
+
+/** For whoever needs an agent on each of these nodes. @throws {Failure} why one was not installed, or not enrolled. */
+export function checkBrought({ refused, access }: BroughtAgents, nodes: readonly string[]): void {
+  const failure = refused[0]?.failure ?? nodes.flatMap((node) => access.failures.get(node) ?? [])[0];
+  if (failure !== undefined) throw failure;
+}
+
+/** What the agent's pod would be told by manifests/daemonset.yaml. */
+function agentVariables(flags: InstallFlags): string[] {
+  const port = flags.port === undefined ? [] : [`KUBECTL_ETCD_PORT=${portFlag(flags.port)}`];
+  const metrics = flags.metrics === undefined ? '127.0.0.1:2382' : metricsFlag(flags.metrics);
+  return [...port, `KUBECTL_ETCD_METRICS=${metrics}`];
+}
+
+async function stateOf(stream: Duplex, host: string, signal: AbortSignal) {
+  using session = new AgentSession(stream, host);
+  return await session.get(accessPath.state, accessState, { timeoutMs: answersWithinMs, signal });
+}
+
+/** The API server that a kubelet goes to: its authority is the cluster's, though its address may be good on that node alone. */
+function apiServerIn(text: string): ApiServer | undefined {
+  const config = new KubeConfig();
+  try {
+    config.loadFromString(text);
+    return apiServerOf(config);
+  } catch {
+    return undefined;
+  }
+}
+
+/** The API server for the access file: that of the kubeconfig, but only if it has the same CA as the node's own. */
+function apiServerFrom(onNode: ApiServer | undefined, flags: InstallFlags, context: CommandContext) {
+  try {
+    const config = loadKubeConfig(flags, context);
+    const server = apiServerOf(config);
+    if (server.caFingerprint !== undefined && server.caFingerprint === onNode?.caFingerprint)
+      return { server, clusterName: config.getCurrentCluster()?.name, isOfKubeconfig: true };
+  } catch (thrown) {
+    if (!(thrown instanceof Failure) || flags.kubeconfig !== undefined || flags.context !== undefined) throw thrown;
+  }
+  if (onNode === undefined || /^https:\/\/(?:127\.|localhost|\[::1\])/.test(onNode.url)) return undefined;
+  return { server: onNode, clusterName: undefined, isOfKubeconfig: false };
+}
+
+function notStarted(host: string, said: string): Failure {
+  return new Failure({
+    reason: 'agent-not-started',
+    what: 'the agent does not start there',
+    node: host,
+    why: said.trim(),
+    next: `on ${host}: journalctl -u kubectl-etcd-agent`,
+  });
+}
+
+function noNodesNamed(): Failure {
+  return wrongUsage({
+    reason: 'wrong-usage',
+    what: '--ssh has no hosts',
+    next: 'kubectl etcd install --ssh root@cp1,root@cp2,root@cp3',
+  });
+}

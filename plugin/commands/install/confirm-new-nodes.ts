@@ -1,0 +1,29 @@
+import { Failure } from '../../../core/failure.ts';
+import { shell } from '../../../core/shell.ts';
+import type { CommandContext } from '../../connect/context.ts';
+import { consent, type ConsentFlags } from '../../report/ask.ts';
+
+/** Asks before new nodes get the CA's key: anyone who may label nodes could add a machine. @returns the question for `enrol`; throws if refused. */
+export function confirmNewNodes(
+  flags: ConsentFlags,
+  { terminal, signal }: Pick<CommandContext, 'terminal' | 'signal'>,
+  cluster: string,
+): (nodes: readonly string[]) => Promise<void> {
+  return async (nodes) => {
+    const [are, them] = nodes.length === 1 ? ['is', 'it'] : ['are', 'them'];
+    const mind = `${nodes.join(', ')} ${are} new to ${cluster}. Enrolling ${them} hands over the key of the agents' CA, and with it every control-plane node.`;
+    if (flags.yes !== true) terminal.note(mind);
+    try {
+      await consent(flags, { terminal, cluster, signal });
+    } catch (thrown) {
+      if (!(thrown instanceof Failure) || thrown.reason !== 'not-confirmed') throw thrown;
+      throw new Failure({
+        reason: 'not-confirmed',
+        what: 'it is new to the installation, and was not confirmed',
+        next: `if it is a control-plane node of yours: ${shell`kubectl etcd install --yes --cluster-name ${cluster}`}`,
+        exit: thrown.exit,
+        cause: thrown,
+      });
+    }
+  };
+}

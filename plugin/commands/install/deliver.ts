@@ -1,0 +1,90 @@
+import type { Duplex } from 'node:stream';
+import { Failure, messageOf } from '../../../core/failure.ts';
+import script from './arrive.sh';
+import type { PackedProgram } from './packed-program.ts';
+
+const programs = '/var/lib/kubectl-etcd/program';
+
+/** What is to run on the node, as root, joined to the stream that `deliver` is given. */
+export function arriveCommand(name: string, folder = programs): string[] {
+  return ['/bin/sh', '-c', script.replace(/^ *#.*\n/gm, ''), 'kubectl-etcd', folder, name];
+}
+
+export interface Delivery {
+  readonly node: string;
+  /** The standard streams of `arriveCommand` on the node. */
+  readonly stream: Duplex;
+  /** For a kind of machine as `uname -m` names it. */
+  readonly programFor: (machine: string) => Promise<PackedProgram>;
+  readonly onProgress?: (sentBytes: number, totalBytes: number) => void;
+}
+
+/**
+ * Sends a node what it lacks of the program, checks it, and cleans up after a failure. @returns whether anything was sent. @throws {Failure}
+ * `program-not-delivered`, with what the node said.
+ */
+export async function deliver({ node, stream, programFor, onProgress }: Delivery): Promise<boolean> {
+  const lines = linesOf(stream);
+  try {
+    const program = await programFor(await parseAnswer(lines, /^machine (\S+)$/));
+    await write(stream, `${program.listSha256} ${program.nodeSha256}\n`);
+    const wanted = await parseAnswer(lines, /^(there|rest|all)$/);
+    if (wanted !== 'there') {
+      const { sizeBytes, read } = wanted === 'all' ? await program.all() : await program.rest();
+      await write(stream, `${sizeBytes}\n`);
+      let sentBytes = 0;
+      for await (const piece of read()) {
+        await write(stream, piece);
+        onProgress?.((sentBytes += piece.length), sizeBytes);
+      }
+      await parseAnswer(lines, /^(arrived)$/);
+    }
+    await write(stream, '\n').catch(() => undefined);
+    return wanted !== 'there';
+  } catch (thrown) {
+    if (thrown instanceof Failure && thrown.node === undefined) throw thrown;
+    throw new Failure({
+      reason: 'program-not-delivered',
+      what: "could not install the agent's program there",
+      node,
+      why: thrown instanceof Failure ? (thrown.why ?? thrown.what) : messageOf(thrown),
+      next: 'to continue, run kubectl etcd install again; install --image gets the program from an image instead',
+      cause: thrown,
+    });
+  } finally {
+    // Its end is no news any more.
+    stream.on('error', () => undefined);
+    stream.destroy();
+  }
+}
+
+/** Resolves when it has left this process; a stream that closes says so to nobody who waits for room in it. */
+function write(stream: Duplex, bytes: Buffer | string): Promise<void> {
+  return new Promise((resolve, reject) => {
+    const closed = () => reject(stream.errored ?? new Error('the connection was closed'));
+    if (stream.destroyed) return closed();
+    stream.once('close', closed);
+    stream.write(bytes, (error) => {
+      stream.off('close', closed);
+      if (error) reject(error);
+      else resolve();
+    });
+  });
+}
+
+async function parseAnswer(lines: AsyncGenerator<string>, expected: RegExp): Promise<string> {
+  const line = await lines.next();
+  const found = line.done === true ? undefined : expected.exec(line.value)?.[1];
+  if (found === undefined) throw new Error(`the node answered ${JSON.stringify(line.value ?? 'nothing')}`);
+  return found;
+}
+
+async function* linesOf(stream: Duplex): AsyncGenerator<string> {
+  let text = '';
+  for await (const chunk of stream.iterator({ destroyOnReturn: false })) {
+    text += String(chunk);
+    const lines = text.split('\n');
+    text = (lines.pop() ?? '').slice(0, 4_096);
+    yield* lines;
+  }
+}

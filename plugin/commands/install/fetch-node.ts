@@ -1,0 +1,69 @@
+import { execFile } from 'node:child_process';
+import { createHash } from 'node:crypto';
+import { createReadStream, createWriteStream } from 'node:fs';
+import { join } from 'node:path';
+import { pipeline } from 'node:stream/promises';
+import { promisify } from 'node:util';
+import { Failure, messageOf } from '../../../core/failure.ts';
+import { readTar } from '../../../core/files/archive/read-tar.ts';
+import { gunzippedBytes } from '../../../core/files/file-bytes.ts';
+
+/** A package of npm's registry that is nothing but a Node.js, as the lock file names it. */
+export interface NodePackage {
+  readonly name: string;
+  readonly version: string;
+  /** `sha512-` and base64. */
+  readonly integrity: string;
+}
+
+/**
+ * Fetches the Node.js package for another kind of machine, through npm's cache. @param directory where to put it. @throws {Failure}
+ * `node-unavailable`, `node-altered`
+ */
+export async function fetchNode(wanted: NodePackage, directory: string): Promise<string> {
+  const archive = await fetchPackage(`${wanted.name}@${wanted.version}`, directory);
+  await checkIntegrity(archive, wanted.integrity);
+  const path = join(directory, wanted.name);
+  for await (const entry of readTar(gunzippedBytes(archive))) {
+    if (!/^package\/bin\/node(?:\.exe)?$/.test(entry.path)) continue;
+    await pipeline(entry.bytes, createWriteStream(path, { mode: 0o755 }));
+    return path;
+  }
+  throw new Failure({
+    reason: 'node-altered',
+    what: `${archive} does not contain Node.js`,
+    next: 'npm cache clean --force, and try again',
+  });
+}
+
+async function fetchPackage(specifier: string, directory: string): Promise<string> {
+  const argv = ['pack', specifier, '--silent', '--prefer-offline', '--pack-destination', directory];
+  try {
+    // On Windows npm is a script, which only a shell starts.
+    const { stdout } = await promisify(execFile)('npm', argv, { shell: process.platform === 'win32' });
+    return join(directory, stdout.trim());
+  } catch (thrown) {
+    throw new Failure({
+      reason: 'node-unavailable',
+      what: `cannot get ${specifier}, Node.js for another architecture`,
+      why: messageOf(thrown).trim(),
+      next: 'try again where npm can reach its registry; release archives include it',
+      cause: thrown,
+    });
+  }
+}
+
+/** @throws {Failure} `node-altered` unless the file has the checksum, which is in the lock file's form: `sha512-` and base64. */
+export async function checkIntegrity(file: string, integrity: string): Promise<void> {
+  const [algorithm = '', expected] = integrity.split('-', 2);
+  const hash = createHash(algorithm);
+  await pipeline(createReadStream(file), hash);
+  const found = hash.digest('base64');
+  if (found !== expected)
+    throw new Failure({
+      reason: 'node-altered',
+      what: `${file} does not match package-lock.json`,
+      why: `${algorithm} is ${found}, not ${String(expected)}`,
+      next: 'npm cache clean --force, and try again; if it still differs, do not ship it',
+    });
+}

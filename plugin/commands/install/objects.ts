@@ -1,0 +1,136 @@
+import { createHash } from 'node:crypto';
+import { parse, parseAllDocuments } from 'yaml';
+import * as v from 'valibot';
+import { wrongUsage } from '../../../core/failure.ts';
+import { programVersion } from '../../../core/version.ts';
+import daemonSetText from '../../../manifests/daemonset.yaml';
+import namespaceText from '../../../manifests/namespace.yaml';
+import rbacText from '../../../manifests/rbac.yaml';
+import type { KubernetesObject } from '../../connect/kubeconfig/client-node.ts';
+import { clusterNameAnnotation, programLabel, templateLabel, versionLabel } from '../../connect/kubeconfig/cluster.ts';
+import openShiftText from './openshift.yaml';
+import withoutImageText from './without-image.yaml';
+
+const anObject = v.looseObject({
+  apiVersion: v.string(),
+  kind: v.string(),
+  metadata: v.looseObject({ name: v.string() }),
+});
+
+const named = v.looseObject({ name: v.string() });
+const changes = v.strictObject({
+  command: v.array(v.string()),
+  args: v.array(v.string()),
+  volumeMounts: v.array(named),
+  volumes: v.array(named),
+});
+
+const daemonSet = v.looseObject({
+  ...anObject.entries,
+  kind: v.literal('DaemonSet'),
+  spec: v.looseObject({
+    template: v.looseObject({
+      metadata: v.looseObject({
+        labels: v.record(v.string(), v.string()),
+        annotations: v.optional(v.record(v.string(), v.string())),
+      }),
+      spec: v.looseObject({
+        containers: v.tuple([
+          v.looseObject({
+            image: v.string(),
+            env: v.array(v.looseObject({ name: v.string(), value: v.optional(v.string()) })),
+            volumeMounts: v.array(named),
+          }),
+        ]),
+        volumes: v.array(named),
+      }),
+    }),
+  }),
+});
+
+export interface InstallationChoices {
+  readonly clusterName: string;
+  /** One of ours, with the program in it. */
+  readonly image?: string | undefined;
+  /** Instead: any image that the nodes have, and the program that is brought to their disks. */
+  readonly onNodes?: ProgramOnNodes | undefined;
+  /** Of the agents, for other machines; what stands in the manifest where undefined. */
+  readonly port?: number | undefined;
+  /** Where the agents tell their metrics; what stands in the manifest where undefined. */
+  readonly metrics?: string | undefined;
+  readonly isOpenShift?: boolean | undefined;
+  /** ISO 8601: an older installation does not take the place of a newer one by itself. */
+  readonly installedAt?: string | undefined;
+}
+
+export interface ProgramOnNodes {
+  readonly image: string;
+  readonly program: string;
+  /** What kinds of machine the nodes are, as Go names them. */
+  readonly machines: readonly string[];
+}
+
+/** Everything that an installation consists of, in the order in which it is created: manifests/, with the choices made at install. */
+export function installationObjects(options: InstallationChoices): KubernetesObject[] {
+  const more = options.isOpenShift === true ? documents(openShiftText) : [];
+  return [...documents(namespaceText), ...documents(rbacText), ...more, agentDaemonSetWith(options)];
+}
+
+function agentDaemonSetWith(options: InstallationChoices): KubernetesObject {
+  const [document] = documents(daemonSetText);
+  const set = v.parse(daemonSet, document);
+  const { metadata, spec } = set.spec.template;
+  const [container] = spec.containers;
+  metadata.labels[versionLabel] = programVersion;
+  metadata.annotations = { ...metadata.annotations, [clusterNameAnnotation]: options.clusterName };
+  container.image = options.onNodes?.image ?? options.image ?? container.image;
+  const values = new Map([
+    ['KUBECTL_ETCD_CLUSTER_NAME', options.clusterName],
+    ['KUBECTL_ETCD_IMAGE', options.onNodes === undefined ? container.image : ''],
+    ...(options.port === undefined ? [] : [['KUBECTL_ETCD_PORT', String(options.port)] as const]),
+    ...(options.metrics === undefined ? [] : [['KUBECTL_ETCD_METRICS', options.metrics] as const]),
+    ...(options.installedAt === undefined ? [] : [['KUBECTL_ETCD_INSTALLED', options.installedAt] as const]),
+  ]);
+  for (const variable of container.env) variable.value = values.get(variable.name) ?? variable.value;
+  if (options.onNodes !== undefined) useProgramOnNodes(set, options.onNodes);
+  metadata.labels[templateLabel] = templateOf(set);
+  return set;
+}
+
+function useProgramOnNodes(set: v.InferOutput<typeof daemonSet>, { program, machines }: ProgramOnNodes): void {
+  const { metadata, spec } = set.spec.template;
+  const [container] = spec.containers;
+  const { command, args, volumeMounts, volumes } = v.parse(changes, parse(withoutImageText));
+  // A folder that is not there is one that a container runtime makes.
+  const has = ({ name }: { readonly name: string }) => name !== 'lib64' || machines.includes('amd64');
+  metadata.labels[programLabel] = program;
+  container.env.push({ name: 'PROGRAM', value: program });
+  Object.assign(container, { command, args, volumeMounts: [...container.volumeMounts, ...volumeMounts.filter(has)] });
+  spec.volumes.push(...volumes.filter(has));
+}
+
+/** The same for the same choices, so that installing again replaces nothing. */
+function templateOf(set: v.InferOutput<typeof daemonSet>): string {
+  return createHash('sha256').update(JSON.stringify(set.spec.template)).digest('hex').slice(0, 10);
+}
+
+/** What pods of the DaemonSet among `objects` carry as `templateLabel`. */
+export function templateIn(objects: readonly KubernetesObject[]): string | undefined {
+  const set = objects.find(({ kind }) => kind === 'DaemonSet');
+  return v.parse(daemonSet, set).spec.template.metadata.labels[templateLabel];
+}
+
+function documents(text: string): v.InferOutput<typeof anObject>[] {
+  return parseAllDocuments(text).map((document) => v.parse(anObject, document.toJS()));
+}
+
+/** The name is used in file names and typed for confirmation. @throws {Failure} `bad-cluster-name`. */
+export function checkedClusterName(name: string): string {
+  if (/^[a-z0-9]([-a-z0-9.]{0,61}[a-z0-9])?$/i.test(name)) return name;
+  throw wrongUsage({
+    reason: 'bad-cluster-name',
+    what: `"${name}" is not a valid cluster name`,
+    why: 'it is used in file names: letters, digits, dots and dashes, at most 63',
+    next: 'choose one with --name, such as prod-eu1',
+  });
+}

@@ -1,0 +1,65 @@
+/** What an installation says in the end, whichever way it went. */
+import type { Failure } from '../../../core/failure.ts';
+import type { AgentReport } from '../../../core/protocol/messages.ts';
+import type { NodeView, Reach } from '../../connect/agent/reach.ts';
+import { renderTable } from '../../report/table.ts';
+import type { Terminal } from '../../report/terminal.ts';
+import type { EnrolledAndSaved } from '../access/enrol-and-save.ts';
+import { isAgent, type Agents } from './wait-for-agents.ts';
+
+/** @returns whether every agent answers, and can be reached past the API server. */
+export function showOutcome(
+  terminal: Terminal,
+  outcome: { readonly clusterName: string; readonly agents: Agents; readonly access: EnrolledAndSaved },
+): boolean {
+  const { clusterName, access } = outcome;
+  const { reach, reports } = outcome.agents;
+  const answering = reach.nodes.filter((node) => isAgent(reports.get(node.name)));
+  terminal.print(`${clusterName}: ${answering.length} of ${reach.nodes.length} agents answer\n\n`);
+  for (const line of nodeTable(reach, reports)) terminal.print(`${line}\n`);
+  for (const [node, report] of reports)
+    if (isAgent(report)) for (const warning of report.warnings ?? []) terminal.note(`warning: ${node}: ${warning}`);
+  for (const [node, { what, why, next }] of access.failures)
+    terminal.note(
+      `warning: ${node}: cannot be reached without the API server: ${[what, why].filter(Boolean).join(': ')}${next === undefined ? '' : `\n  next  ${next}`}`,
+    );
+  terminal.note(`\n${accessLine(access)}`);
+  terminal.note(
+    'Anyone who has it, or can exec into pods in the namespace kubectl-etcd, is root on the control plane.',
+  );
+  return answering.length === reach.nodes.length && access.failures.size === 0;
+}
+
+function nodeTable(reach: Reach, reports: Agents['reports']): string[] {
+  return renderTable<NodeView>(
+    [
+      { header: 'NODE', cell: ({ name }) => name },
+      { header: 'AGENT', cell: (node) => agentCell(node, reports.get(node.name)) },
+      { header: 'ETCD', cell: ({ name }) => etcdCell(reports.get(name)) },
+    ],
+    reach.nodes,
+  );
+}
+
+function agentCell(node: NodeView, report: AgentReport | Failure | undefined): string {
+  if (isAgent(report)) return report.version;
+  const { agent } = node;
+  if (agent === undefined) return 'no pod';
+  // What Kubernetes says of the pod explains more than that nobody answers in it.
+  if (agent.reason !== undefined) return agent.reason;
+  return report === undefined
+    ? 'still from an earlier installation'
+    : [report.what, report.why].filter(Boolean).join(': ');
+}
+
+function etcdCell(report: AgentReport | Failure | undefined): string {
+  if (!isAgent(report)) return '';
+  if (report.etcd !== undefined) return `${report.etcd.name}, ${report.etcd.host}, ${report.etcd.source}`;
+  return report.noEtcd === undefined ? '' : [report.noEtcd.what, report.noEtcd.why].filter(Boolean).join(': ');
+}
+
+function accessLine({ file, written, enrolled }: EnrolledAndSaved): string {
+  const { path, access } = file;
+  const until = access.expiresAt.slice(0, 10);
+  return `${written ? 'Wrote' : 'Kept'} ${path}: connects to ${enrolled.join(', ')} when the API server is down, valid until ${until}.`;
+}

@@ -1,0 +1,119 @@
+import { createHash } from 'node:crypto';
+import { createReadStream, createWriteStream } from 'node:fs';
+import { stat } from 'node:fs/promises';
+import { join } from 'node:path';
+import { pipeline } from 'node:stream/promises';
+import { promisify } from 'node:util';
+import { gzip } from 'node:zlib';
+import { fillerAfter, headOf, writeTar } from '../../../core/files/archive/write-tar.ts';
+import type { NodeBinary, NodeProgram } from './node-program.ts';
+
+const modifiedAt = new Date(0);
+const pieceBytes = 4 * 1024 * 1024;
+/** zlib works in the threads that Node has for it, of which there are four. */
+const piecesAtOnce = 4;
+const executables = new Set(['kubectl-etcd', 'kubectl-etcd-agent']);
+/** Every node has gzip. What gzip unpacks may be packed in parts that follow each other. */
+const pack = promisify(gzip);
+
+export interface Packed {
+  readonly sizeBytes: number;
+  readonly read: () => AsyncIterable<Buffer>;
+}
+
+/** The program for one kind of machine: a compressed tar with checksums. Packed once, when the first node needs it. */
+export class PackedProgram {
+  readonly name: string;
+  readonly nodeSha256: string;
+  /** Of the list of checksums, and so of everything. */
+  readonly listSha256: string;
+  readonly #node: NodeBinary;
+  readonly #files: readonly { readonly path: string; readonly mode: number; readonly bytes: Buffer }[];
+  readonly #scratch: () => Promise<string>;
+  #packedNode: Promise<string> | undefined;
+  #packedRest: Promise<Buffer> | undefined;
+
+  /** @param scratch a directory for what is packed here. */
+  constructor(program: NodeProgram, node: NodeBinary, scratch: () => Promise<string>) {
+    this.#scratch = scratch;
+    const list = [...program.files.map(({ name, bytes }) => [sha256(bytes), name]), [node.sha256, 'node']];
+    const listBytes = Buffer.from(list.map((line) => `${line.join('  ')}\n`).join(''));
+    this.name = program.name;
+    this.nodeSha256 = node.sha256;
+    this.listSha256 = sha256(listBytes);
+    this.#node = node;
+    this.#files = [...program.files, { name: 'SHA256SUMS', bytes: listBytes }].map(({ name, bytes }) => ({
+      path: name,
+      mode: executables.has(name) ? 0o755 : 0o644,
+      bytes,
+    }));
+  }
+
+  /** All but Node.js: for a node that has it already. */
+  async rest(): Promise<Packed> {
+    const rest = await (this.#packedRest ??= this.#packRest());
+    return { sizeBytes: rest.length, read: () => inPieces(rest) };
+  }
+
+  async all(): Promise<Packed> {
+    const { sizeBytes } = this.#node;
+    const [head, filler] = await Promise.all([
+      pack(headOf({ path: 'node', mode: 0o755, sizeBytes, modifiedAt })),
+      pack(fillerAfter(sizeBytes)),
+    ]);
+    const node = await (this.#packedNode ??= this.#packNode());
+    const rest = await this.rest();
+    const read = async function* () {
+      yield head;
+      yield* createReadStream(node) as AsyncIterable<Buffer>;
+      yield filler;
+      yield* rest.read();
+    };
+    return { sizeBytes: head.length + (await stat(node)).size + filler.length + rest.sizeBytes, read };
+  }
+
+  /** When nothing is written any more, also after an interruption. */
+  async quiet(): Promise<void> {
+    await this.#packedNode?.catch(() => undefined);
+  }
+
+  async #packRest(): Promise<Buffer> {
+    const archive: Buffer[] = [];
+    for await (const piece of writeTar(this.#each(), { modifiedAt })) archive.push(piece);
+    return await pack(Buffer.concat(archive));
+  }
+
+  // eslint-disable-next-line @typescript-eslint/require-await -- writeTar takes what may have to be waited for
+  async *#each() {
+    yield* this.#files;
+  }
+
+  async #packNode(): Promise<string> {
+    const { path, isCompressed, sha256 } = this.#node;
+    if (isCompressed) return path;
+    const packed = join(await this.#scratch(), `${sha256.slice(0, 12)}.gz`);
+    await pipeline(createReadStream(path, { highWaterMark: pieceBytes }), packEach, createWriteStream(packed));
+    return packed;
+  }
+}
+
+/** Quickly rather than well: it is read once by each node, and waited for. */
+async function* packEach(pieces: AsyncIterable<Buffer>): AsyncGenerator<Buffer> {
+  const underWay: Promise<Buffer>[] = [];
+  for await (const piece of pieces) {
+    const packing = pack(piece, { level: 1, memLevel: 9 });
+    packing.catch(() => undefined);
+    underWay.push(packing);
+    if (underWay.length >= piecesAtOnce) yield (await underWay.shift()) ?? Buffer.alloc(0);
+  }
+  for (const packed of underWay) yield await packed;
+}
+
+// eslint-disable-next-line @typescript-eslint/require-await -- read like what comes from a file
+async function* inPieces(bytes: Buffer): AsyncGenerator<Buffer> {
+  for (let at = 0; at < bytes.length; at += 65_536) yield bytes.subarray(at, at + 65_536);
+}
+
+function sha256(bytes: Buffer): string {
+  return createHash('sha256').update(bytes).digest('hex');
+}

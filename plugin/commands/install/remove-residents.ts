@@ -1,0 +1,35 @@
+import { Failure } from '../../../core/failure.ts';
+import { removalReply } from '../../../core/protocol/messages.ts';
+import { path } from '../../../core/protocol/paths.ts';
+import { askEach } from '../../connect/agent/ask-agents.ts';
+import type { Reach } from '../../connect/agent/reach.ts';
+
+export interface Removal {
+  /** Nodes whose state directory still holds what operations have kept there, with the names. */
+  readonly kept: ReadonlyMap<string, readonly string[]>;
+  /** Nodes whose agent could not be asked, and why. */
+  readonly failed: ReadonlyMap<string, Failure>;
+}
+
+/** By hand, on a node whose agent cannot be asked: what it would have done. In bash, which is root's shell. */
+export const removeByHand =
+  'systemctl disable --now kubectl-etcd-agent; rm -rf /etc/systemd/system/kubectl-etcd-agent.service ' +
+  '/var/lib/kubectl-etcd/{program,access,backup,tools,agent.env,installed,etcd-version,member.json} /usr/local/bin/kubectl-etcd';
+
+/** Removes the agent from every node: unit, program, keys. The caller deletes the pods. A node without a pod counts as not reached. */
+export async function removeResidents(reach: Reach, signal: AbortSignal): Promise<Removal> {
+  const withAgent = { ...reach, nodes: reach.nodes.filter(({ agent }) => agent !== undefined) };
+  const request = { target: path.agent, schema: removalReply, send: { method: 'DELETE', json: {} } } as const;
+  const kept = new Map<string, readonly string[]>();
+  const failed = new Map<string, Failure>();
+  for (const [node, answer] of await askEach(withAgent, request, signal))
+    if (answer instanceof Failure) failed.set(node, answer);
+    else if (answer.kept.length > 0) kept.set(node, answer.kept);
+  if (withAgent.nodes.length > 0)
+    for (const { name, agent } of reach.nodes) if (agent === undefined) failed.set(name, withoutPod(name));
+  return { kept, failed };
+}
+
+function withoutPod(node: string): Failure {
+  return new Failure({ reason: 'no-agent', what: 'it has no pod through which to ask it', node });
+}

@@ -1,0 +1,155 @@
+import type { ApiServer } from '../../../core/access/register.ts';
+import { exitCode, Failure, refusal, type ExitCode } from '../../../core/failure.ts';
+import { programVersion } from '../../../core/version.ts';
+import { accessFiles, accessFor } from '../../connect/agent/access-directory.ts';
+import type { ConnectionFlags, CommandContext } from '../../connect/context.ts';
+import { apiServerOf } from '../../connect/kubeconfig/api-server.ts';
+import { Cluster } from '../../connect/kubeconfig/cluster.ts';
+import { loadKubeConfig } from '../../connect/kubeconfig/connection.ts';
+import { backupStates, newestVerifiedOf } from '../../inspect/backup-states.ts';
+import { checkConsentFlags, type ConsentFlags } from '../../report/ask.ts';
+import { Progress } from '../../report/progress.ts';
+import { enrolAndSave } from '../access/enrol-and-save.ts';
+import { lifeFlag } from '../access/life-flag.ts';
+import { showStatus } from '../status/show.ts';
+import { defaultName } from './cluster-name.ts';
+import { confirmNewNodes } from './confirm-new-nodes.ts';
+import { Courier } from './courier.ts';
+import { laterThan, dateOf } from './installed-at.ts';
+import { metricsFlag } from './metrics-flag.ts';
+import { checkedClusterName, installationObjects, templateIn } from './objects.ts';
+import { showOutcome } from './outcome.ts';
+import { portFlag } from './port-flag.ts';
+import { ProgramStock } from './program-stock.ts';
+import { checkBackupFlags, setUpBackups, type BackupFlags } from './set-up-backups.ts';
+import { sharedImage } from './shared-image.ts';
+import { timeoutFlag } from './timeout-flag.ts';
+import { isAgent, waitForAgents, type Agents } from './wait-for-agents.ts';
+
+export interface InstallFlags extends ConnectionFlags, BackupFlags, ConsentFlags {
+  readonly name?: string;
+  readonly image?: string;
+  /** The machines to log in to, for a cluster without an API server. */
+  readonly ssh?: readonly string[];
+  readonly port?: string;
+  readonly metrics?: string;
+  readonly life: string;
+  readonly timeout: string;
+}
+
+/**
+ * Applies manifests/, copies the program to the nodes, waits for the agents, gives them the installation's CA, writes an access file, and reports
+ * what each agent found.
+ */
+export async function runInstall(options: {
+  readonly flags: InstallFlags;
+  readonly context: CommandContext;
+}): Promise<ExitCode> {
+  const { flags, context } = options;
+  const { terminal, signal } = context;
+  const timeoutMs = timeoutFlag(flags.timeout);
+  const lifeSeconds = lifeFlag(flags.life);
+  const port = flags.port === undefined ? undefined : portFlag(flags.port);
+  const metrics = flags.metrics === undefined ? undefined : metricsFlag(flags.metrics);
+  if (flags.name !== undefined) checkedClusterName(flags.name);
+  checkBackupFlags(flags);
+  checkConsentFlags(flags);
+  const config = loadKubeConfig(flags, context);
+  const cluster = new Cluster(config, signal);
+  using progress = new Progress(terminal, 'connecting to the API server');
+
+  const { nodes, uid } = await cluster.discover();
+  if (nodes.length === 0) throw noControlPlane();
+  const [present, isOpenShift, kinds] = await Promise.all([
+    cluster.installed(),
+    cluster.isOpenShift(),
+    flags.image === undefined ? cluster.nodeKinds() : [],
+  ]);
+  const apiServer = apiServerOf(config);
+  const clusterName = checkedClusterName(
+    flags.name ?? present?.name ?? (await nameBySsh(apiServer)) ?? defaultName(config.getCurrentCluster()?.name, uid),
+  );
+
+  progress.state(`installing the agents of ${clusterName} ${programVersion} on ${nodes.length} control-plane nodes`);
+  await using stock = flags.image === undefined ? await ProgramStock.open() : undefined;
+  await using courier = stock && new Courier(cluster, stock, signal);
+  // Where pods of an earlier version can take it: then it is at hand on all nodes before the first agent is replaced.
+  courier?.setOut(nodes);
+  await courier?.allBack(progress);
+  const onNodes = stock && {
+    image: sharedImage(kinds, present?.program === undefined ? undefined : present.image),
+    program: stock.program.name,
+    machines: kinds.map(({ machine }) => machine),
+  };
+  const choices = { clusterName, image: flags.image, port, metrics, onNodes, isOpenShift };
+  const install = async (installedAt: string) => {
+    const objects = installationObjects({ ...choices, installedAt });
+    for (const object of objects) await cluster.apply(object);
+    const template = templateIn(objects);
+    return waitForAgents({ cluster, template, installedAt, courier, progress, timeoutMs, signal });
+  };
+  const installedAt = dateOf(choices, present);
+  let agents = await install(installedAt);
+  // After a restore they may be newer than the DaemonSet, and would stay as they are.
+  const newest = newestOf(agents.reports);
+  if (newest > installedAt) agents = await install(laterThan(newest));
+  const { reach, reports } = agents;
+  const failures = [...reports.values()].filter((report) => report instanceof Failure);
+  // On a new cluster: there is nothing that could be enrolled.
+  const undelivered = failures.find(({ reason }) => reason !== 'agent-not-answering');
+  if (undelivered !== undefined && failures.length === reach.nodes.length && present === undefined) throw undelivered;
+  progress.wait('enrolling the nodes');
+  const confirmNew = confirmNewNodes(flags, context, clusterName);
+  const access = await enrolAndSave({ reach, clusterName, apiServer, lifeSeconds, confirmNew, signal });
+  progress.end();
+
+  const complete = showOutcome(terminal, { clusterName, agents, access });
+  const noPod = reach.nodes.some(({ agent }) => agent === undefined) ? await cluster.whyNoPod() : undefined;
+  if (noPod !== undefined) terminal.note(`warning: Kubernetes does not create the agent's pod: ${noPod}`);
+  if (!complete) {
+    const nexts = new Set(failures.flatMap(({ next }) => next ?? []));
+    for (const next of nexts) terminal.note(`Next: ${next}`);
+    terminal.note(
+      'Next: kubectl -n kubectl-etcd get pods -o wide; kubectl -n kubectl-etcd describe pods; then install again',
+    );
+    return exitCode.degraded;
+  }
+  const known = { ...reach, apiServer };
+  terminal.print('\n');
+  const backups =
+    flags.backupTo === undefined
+      ? exitCode.done
+      : await setUpBackups({ url: flags.backupTo, flags, clusterName, reach: known, context });
+  if (flags.backupTo !== undefined) terminal.print('\n');
+  // How etcd is has its own exit code, that of status: here it is that of the installation.
+  await showStatus({ flags: {}, context, open: () => Promise.resolve(known) });
+  if (newestVerifiedOf((await backupStates(known, signal)).states) === undefined)
+    terminal.note(
+      `\nFirst backup: kubectl etcd ${flags.backupTo === undefined ? 'snapshot save' : 'schedule run main'}`,
+    );
+  return backups;
+}
+
+/** What the cluster was called when its agents were installed over SSH: an access file of that day does not know the cluster's UID. */
+async function nameBySsh(apiServer: ApiServer): Promise<string | undefined> {
+  const { found } = await accessFiles();
+  const cluster = accessFor(apiServer, found)?.access.cluster;
+  return cluster?.uid === undefined ? cluster?.name : undefined;
+}
+
+/** When the newest of them was installed; empty where none says it. */
+function newestOf(reports: Agents['reports']): string {
+  return [...reports.values()].reduce((newest, report) => {
+    const at = isAgent(report) ? (report.installedAt ?? '') : '';
+    return at > newest ? at : newest;
+  }, '');
+}
+
+function noControlPlane(): Failure {
+  return refusal({
+    reason: 'no-control-plane-nodes',
+    what: 'Kubernetes lists no control-plane nodes in this cluster',
+    why: 'no node has the label node-role.kubernetes.io/control-plane or node-role.kubernetes.io/master; managed clusters hide theirs',
+    next: 'in a managed cluster the provider runs etcd; otherwise label the nodes that run etcd',
+  });
+}

@@ -1,0 +1,66 @@
+import { setTimeout as sleep } from 'node:timers/promises';
+import { exitCode, Failure, type ExitCode } from '../../../core/failure.ts';
+import type { ConnectionFlags, CommandContext } from '../../connect/context.ts';
+import { Cluster } from '../../connect/kubeconfig/cluster.ts';
+import { loadKubeConfig } from '../../connect/kubeconfig/connection.ts';
+import { reachOf } from '../../connect/reach-through-api.ts';
+import { Progress } from '../../report/progress.ts';
+import { installationObjects } from './objects.ts';
+import { removeByHand, removeResidents } from './remove-residents.ts';
+import { timeoutFlag } from './timeout-flag.ts';
+
+const lookEveryMs = 500;
+
+/** Removes the agents from their nodes, then all objects that install has created. Exit code 3 if a node could not be cleaned. */
+export async function runUninstall(options: {
+  readonly flags: ConnectionFlags & { readonly timeout: string };
+  readonly context: CommandContext;
+}): Promise<ExitCode> {
+  const { flags, context } = options;
+  const { terminal, signal } = context;
+  const endMs = performance.now() + timeoutFlag(flags.timeout);
+  const cluster = new Cluster(loadKubeConfig(flags, context), signal);
+  using progress = new Progress(terminal, 'deleting the agents');
+
+  const untilGone = async (what: string, isThere: () => Promise<boolean>) => {
+    progress.wait(`waiting until ${what} gone`);
+    while (await isThere()) {
+      if (performance.now() > endMs)
+        throw new Failure({
+          reason: 'not-gone',
+          what: `timed out waiting until ${what} gone`,
+          next: 'kubectl get namespace kubectl-etcd -o yaml shows what it is waiting for',
+        });
+      await sleep(lookEveryMs, undefined, { signal });
+    }
+  };
+
+  const { kept, failed } = await removeResidents(reachOf(cluster, await cluster.discover()), signal);
+  const objects = installationObjects({ clusterName: '' }).reverse();
+  const deleted = [];
+  for (const object of objects) {
+    if (!(await cluster.remove(object))) continue;
+    deleted.push(object);
+    // A namespace that is deleted with pods in it is looked at again only after half their grace period, and again after that.
+    if (object.kind === 'DaemonSet')
+      await untilGone('the agents are', async () => (await cluster.agentPods()).length > 0);
+  }
+  for (const object of deleted)
+    await untilGone(`the ${object.kind ?? ''} ${object.metadata?.name ?? ''} is`, () => cluster.exists(object));
+  progress.end();
+  terminal.print(
+    deleted.length === 0 ? 'nothing is installed\n' : 'the agents are gone; etcd and its snapshots were not touched\n',
+  );
+  // Deleted by kubectl, or restored to a state of before: then nothing leads to them any more.
+  if (deleted.length === 0)
+    terminal.note('to remove agents that still run on their nodes: kubectl etcd install, then kubectl etcd uninstall');
+  for (const [node, names] of kept)
+    terminal.note(
+      `${node}: /var/lib/kubectl-etcd still has ${names.join(', ')}: old data from operations, which you can delete`,
+    );
+  for (const [node, { what, why }] of failed)
+    terminal.note(
+      `${node}: the agent may still be on the node: ${[what, why].filter(Boolean).join(': ')}\n  there, as root: ${removeByHand}`,
+    );
+  return failed.size === 0 ? exitCode.done : exitCode.degraded;
+}

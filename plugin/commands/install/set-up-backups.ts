@@ -1,0 +1,148 @@
+import { mkdir, open } from 'node:fs/promises';
+import { dirname, join } from 'node:path';
+import { schedulesReply } from '../../../core/backup/messages.ts';
+import { backupPath } from '../../../core/backup/paths.ts';
+import { defined } from '../../../core/defined.ts';
+import { exitCode, Failure, systemCode, wrongUsage, type ExitCode } from '../../../core/failure.ts';
+import { readIdentityFile } from '../../../core/seal/identity.ts';
+import { newIdentity, recipientsOf } from '../../../core/seal/new-identity.ts';
+import { parseStoreUrl } from '../../../core/store/parse-store-url.ts';
+import { accessDirectory, keyFileEnding } from '../../connect/agent/access-directory.ts';
+import { askAny } from '../../connect/agent/ask-agents.ts';
+import type { Reach } from '../../connect/agent/reach.ts';
+import type { CommandContext, CommandInput } from '../../connect/context.ts';
+import { backupStates, newestVerifiedOf } from '../../inspect/backup-states.ts';
+import { knownStores } from '../../snapshot-source/store/known-stores.ts';
+import { cronEvery } from '../schedule/every.ts';
+import { runScheduleRun } from '../schedule/run-run.ts';
+import { runScheduleSet } from '../schedule/run-set.ts';
+import { runStoreAdd } from '../store/run-add.ts';
+
+/** Of the store and of the schedule: whoever wants more than one gives names. */
+const name = 'main';
+const usualTime = '2h';
+/** A day in hours, a week in days, a month in weeks. */
+const keep = { keepLast: '3', keepHourly: '24', keepDaily: '7', keepWeekly: '4' };
+
+export interface BackupFlags {
+  readonly backupTo?: string;
+  readonly every?: string;
+  readonly credentialsFile?: string;
+  readonly credentialsSecret?: string;
+  readonly encryptTo?: readonly string[];
+  /** False where --no-encryption was given. */
+  readonly encryption?: boolean;
+}
+
+/** Before anything is installed. @throws {Failure} exit code 2 */
+export function checkBackupFlags({ backupTo, every, ...others }: BackupFlags): void {
+  if (backupTo !== undefined) {
+    if (parseStoreUrl(backupTo).kind === 'file') throw onThisMachine(backupTo);
+    cronEvery(every ?? usualTime);
+    return;
+  }
+  const { credentialsFile, credentialsSecret, encryptTo } = others;
+  if ([every, credentialsFile, credentialsSecret, encryptTo].every((flag) => flag === undefined)) return;
+  throw wrongUsage({
+    reason: 'wrong-usage',
+    what: 'no destination given for the backups',
+    next: 'kubectl etcd install --backup-to s3://BUCKET/PREFIX --every 2h',
+  });
+}
+
+function onThisMachine(url: string): Failure {
+  return wrongUsage({
+    reason: 'store-elsewhere',
+    what: `${url} is a directory on this machine, but the nodes write the backups`,
+    next: `for a directory on the nodes: --backup-to node://${url.startsWith('/') ? url : '/DIR'}`,
+  });
+}
+
+/** Creates store, schedule and encryption, and takes the first backup. Without a recipient, creates a key beside the access file, and nowhere else. */
+export async function setUpBackups(options: {
+  readonly url: string;
+  readonly flags: BackupFlags;
+  readonly clusterName: string;
+  readonly reach: Reach;
+  readonly context: CommandContext;
+  /** Where the key lies. */
+  readonly directory?: string;
+}): Promise<ExitCode> {
+  const { url, flags, clusterName, reach, context, directory = accessDirectory() } = options;
+  const { terminal, environment, signal } = context;
+  const common = { context, open: () => Promise.resolve(reach) };
+  const { stores } = await knownStores({ flags: {}, ...common });
+  const before = stores.find((store) => store.name === name);
+  const isThere = before?.url === url;
+  const key =
+    flags.encryption === false || flags.encryptTo !== undefined || isThere
+      ? undefined
+      : await keyIn(directory, clusterName);
+  const encryptTo = key === undefined ? flags.encryptTo : [key.recipient];
+  const { credentialsFile, credentialsSecret } = flags;
+  const hasAws = /^s3:/.test(url) && (environment['AWS_ACCESS_KEY_ID'] ?? '') !== '';
+  const access =
+    credentialsFile !== undefined
+      ? { credentialsFile }
+      : credentialsSecret !== undefined
+        ? { credentialsSecret }
+        : hasAws
+          ? { credentialsEnv: true }
+          : {};
+  const storeFlags = {
+    ...access,
+    ...defined({ encryptTo }),
+    ...(isThere ? { replace: true } : {}),
+    ...(isThere && flags.encryption === false ? { encryption: false } : {}),
+  };
+  // Without credentials of its own the one that is there keeps those that it has.
+  const stored =
+    isThere && Object.keys(access).length === 0 && flags.encryptTo === undefined && flags.encryption !== false
+      ? exitCode.done
+      : await runStoreAdd({ name, url, flags: storeFlags, ...common });
+  const known = { target: backupPath.schedules, schema: schedulesReply };
+  const { schedules } = await askAny(reach, known, signal);
+  const isScheduled = schedules.some((schedule) => schedule.name === name);
+  // What somebody has changed since stays: with the rules from here his older backups would be deleted.
+  const rules = isScheduled ? {} : keep;
+  const time = isScheduled && flags.every === undefined ? {} : { cron: cronEvery(flags.every ?? usualTime) };
+  const scheduled = await runScheduleSet({ name, flags: { ...time, store: name, ...rules }, ...common });
+  if (key !== undefined)
+    terminal.note(
+      `Backups are encrypted. Only the key in ${key.path}${key.isNew ? ', which is new,' : ''} can decrypt them: keep a copy outside this machine and this cluster.`,
+    );
+  const hasBackup = isScheduled && newestVerifiedOf((await backupStates(reach, signal)).states) !== undefined;
+  const backedUp = hasBackup ? exitCode.done : await firstBackup({ flags: {}, ...common });
+  return Math.max(stored, scheduled, backedUp) === exitCode.done ? exitCode.done : exitCode.degraded;
+}
+
+/** A failure is only a warning, because the agents are installed and the schedule will try again. */
+async function firstBackup(input: CommandInput): Promise<ExitCode> {
+  const { terminal, signal } = input.context;
+  try {
+    return await runScheduleRun({ ...input, name });
+  } catch (thrown) {
+    signal.throwIfAborted();
+    if (!(thrown instanceof Failure)) throw thrown;
+    terminal.note(`warning: the first backup failed: ${thrown.message}`);
+    terminal.note(`  next  ${thrown.next ?? `kubectl etcd store test ${name}`}`);
+    return exitCode.degraded;
+  }
+}
+
+/** As age-keygen writes it. One that is there is taken: older backups are encrypted to it. */
+async function keyIn(directory: string, clusterName: string) {
+  const path = join(directory, `${clusterName}${keyFileEnding}`);
+  try {
+    await mkdir(dirname(path), { recursive: true, mode: 0o700 });
+    await using file = await open(path, 'wx', 0o600);
+    const { text, recipient } = await newIdentity();
+    await file.writeFile(text);
+    await file.sync();
+    return { path, recipient, isNew: true };
+  } catch (thrown) {
+    if (systemCode(thrown) !== 'EEXIST') throw thrown;
+    const [recipient = ''] = await recipientsOf(await readIdentityFile(path));
+    return { path, recipient, isNew: false };
+  }
+}

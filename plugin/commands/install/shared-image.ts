@@ -1,0 +1,42 @@
+import { refusal } from '../../../core/failure.ts';
+import type { NodeKind } from '../../connect/kubeconfig/cluster.ts';
+
+/**
+ * An image that the nodes already have: its content does not matter. Prefers one on all nodes, then the pause image, which is never deleted, then the
+ * API server's. @param present is kept while it is as good. @throws {Failure} `no-shared-image`
+ */
+export function sharedImage(
+  nodes: readonly Pick<NodeKind, 'images' | 'ofStaticPods'>[],
+  present: string | undefined,
+): string {
+  const counts = new Map<string, number>();
+  for (const { images, ofStaticPods } of nodes)
+    for (const image of new Set([...images, ...ofStaticPods])) counts.set(image, (counts.get(image) ?? 0) + 1);
+  const fromStaticPods = new Set(nodes.flatMap(({ ofStaticPods }) => ofStaticPods));
+  const rank = (image: string) => {
+    const name = /([^/]+?)(?:@.*|:[^:/]*)?$/.exec(image)?.[1] ?? '';
+    // Those of static pods need no Secret, as these can refer to none. From Kubernetes 1.35 on an image that was pulled with one is not given to a pod without it.
+    const kind = /(?:^|-)pause$/.test(name) ? 0 : fromStaticPods.has(image) ? (/apiserver/.test(name) ? 1 : 2) : 3;
+    // A name with a digest is gone when the image was loaded from a file.
+    return [-(counts.get(image) ?? 0), image === present ? 0 : 1, kind, image.includes('@') ? 1 : 0];
+  };
+  const [best] = [...counts.keys()].sort((one, other) => compare(rank(one), rank(other)) || newestFirst(one, other));
+  if (best !== undefined) return best;
+  throw refusal({
+    reason: 'no-shared-image',
+    what: "no node lists its images, and the agent's pods need one",
+    next: 'kubectl get nodes; to use your own image: kubectl etcd install --image REF',
+  });
+}
+
+function compare(one: readonly number[], other: readonly number[]): number {
+  for (const [index, value] of one.entries()) {
+    const difference = value - (other[index] ?? 0);
+    if (difference !== 0) return difference;
+  }
+  return 0;
+}
+
+function newestFirst(one: string, other: string): number {
+  return other.localeCompare(one, 'en', { numeric: true });
+}

@@ -1,0 +1,24 @@
+import { defineCommand, type Given } from '../command.ts';
+
+export const uninstall = defineCommand({
+  name: 'uninstall',
+  summary: 'Remove the agents from all nodes',
+  details: 'Also deletes their DaemonSet, namespace and RBAC. Does not touch etcd or snapshots.',
+  connect: 'api-server',
+  flags: {
+    '--timeout <time>': {
+      text: 'How long to wait until everything is removed: 5m, or a number of seconds',
+      default: '120',
+    },
+  },
+  examples: { 'Remove the agents': 'kubectl etcd uninstall' },
+  exits: {
+    done: 'removed, or there was nothing to remove',
+    degraded: 'removed, but something may be left on the nodes named in the output',
+  },
+  run: async ({ flags, context }: Given<{ readonly timeout: string }>) => {
+    const { runUninstall } = await import('./run-uninstall.ts');
+    const { throughApiAlone } = await import('../../connect/kubeconfig/api-failure.ts');
+    return await throughApiAlone('uninstall', () => runUninstall({ flags, context }));
+  },
+});

@@ -1,0 +1,13 @@
+import { defineCommand, type Given } from '../command.ts';
+import { outputFlag } from '../flags.ts';
+
+export const list = defineCommand({
+  name: 'list',
+  summary: 'List old data by node and size',
+  connect: 'prefer-direct',
+  flags: outputFlag('json or yaml'),
+  examples: { 'See how much space old data takes': 'kubectl etcd kept list' },
+  exits: { done: 'listed', degraded: 'listed, except for nodes that do not answer' },
+  run: async (given: Given<{ readonly output?: string }>) =>
+    (await import('./run-kept.ts')).runKeptList(given),
+});

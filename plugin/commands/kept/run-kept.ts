@@ -1,0 +1,158 @@
+import { exitCode, Failure, wrongUsage, type ExitCode } from '../../../core/failure.ts';
+import { keptReply, type KeptReply } from '../../../core/operation/messages.ts';
+import { operationPath } from '../../../core/operation/paths.ts';
+import { failureFrom } from '../../../core/protocol/failure-record.ts';
+import { membersReply } from '../../../core/protocol/messages.ts';
+import { path } from '../../../core/protocol/paths.ts';
+import { askEach } from '../../connect/agent/ask-agents.ts';
+import type { Reach } from '../../connect/agent/reach.ts';
+import type { CommandContext, CommandInput } from '../../connect/context.ts';
+import { surveyNodes } from '../../operation/inspect-for-operation.ts';
+import { combineRefusals } from '../../operation/refusals.ts';
+import { ancestorsOf } from '../../plans/member/check-rejoin.ts';
+import { consent, type ConsentFlags } from '../../report/ask.ts';
+import { formatValue, parseOutputFormat } from '../../report/output.ts';
+import { Progress } from '../../report/progress.ts';
+import { renderTable } from '../../report/table.ts';
+import { asText } from '../../report/text.ts';
+import { formatAge, formatSize } from '../../report/units.ts';
+
+/** Every operation that ever was is looked through. */
+const withinMs = 60_000;
+
+type Kept = KeptReply['kept'][number] & { readonly node: string };
+
+interface Served {
+  /** 0 where nobody has a quorum. */
+  readonly revision: number;
+  readonly members: number;
+  /** By etcd's ids: its own, and those of the clusters in whose place operations have put it. */
+  readonly clusters: readonly string[];
+}
+
+/** `kept list` */
+export async function runKeptList({ context, open, flags }: CommandInput): Promise<ExitCode> {
+  const { terminal } = context;
+  const format = parseOutputFormat(flags.output, ['json', 'yaml']);
+  const { kept, unreached } = await ask(context, open, undefined);
+  if (format === 'json' || format === 'yaml')
+    terminal.print(formatValue({ kept, notReached: [...unreached.keys()] }, format));
+  else if (kept.length === 0) terminal.note('No old data.');
+  else terminal.print(table(kept, context));
+  noteUnreached(terminal, unreached);
+  return unreached.size === 0 ? exitCode.done : exitCode.degraded;
+}
+
+/** `kept delete`: the one command that deletes what operations have moved aside. */
+export async function runKeptDelete(
+  parts: CommandInput & { readonly ids: readonly string[]; readonly flags: ConsentFlags & { readonly all?: boolean } },
+): Promise<ExitCode> {
+  const { context, open, flags } = parts;
+  const { terminal, signal } = context;
+  const { kept: all, reach } = await ask(context, open, undefined);
+  const kept = all.filter(({ held }) => held !== true);
+  const ids = flags.all === true ? [...new Set(kept.map(({ operation }) => operation))] : parts.ids;
+  if (ids.length === 0 && flags.all !== true)
+    throw wrongUsage({
+      reason: 'wrong-usage',
+      what: 'name operations, or use --all',
+      next: 'kubectl etcd kept list',
+    });
+  const unknown = ids.find((id) => !kept.some(({ operation }) => operation === id));
+  if (unknown !== undefined)
+    throw wrongUsage({
+      reason: 'unknown-operation',
+      what: `there is no old data from operation ${unknown}`,
+      next: 'kubectl etcd kept list',
+    });
+  const doomed = kept.filter(({ operation }) => ids.includes(operation));
+  if (doomed.length === 0) {
+    terminal.note('No old data.');
+    return exitCode.done;
+  }
+  terminal.note(`To be deleted, ${sum(doomed)} in total:\n${table(doomed, context)}`);
+  await consent(flags, { terminal, cluster: reach.cluster.name, signal });
+  const served = await servedNow(reach, signal);
+  const deleted = await ask(context, () => Promise.resolve(reach), { ids, served });
+  const [needed] = deleted.needed;
+  // All that was to go, and nothing has.
+  if (needed !== undefined && deleted.needed.length === doomed.length)
+    throw combineRefusals('nothing was deleted', deleted.needed);
+  terminal.print(`Deleted ${sum(deleted.kept)}.\n`);
+  for (const { message, next } of deleted.needed)
+    terminal.note([`warning: ${message}`, ...(next === undefined ? [] : [`  ${next}`])].join('\n'));
+  for (const failure of deleted.unreached.values()) throw failure;
+  return needed === undefined ? exitCode.done : exitCode.degraded;
+}
+
+/** What a quorum stands behind right now: while a person thinks, others may lose their disks. 0 where there is none. */
+async function servedNow(reach: Reach, signal: AbortSignal): Promise<Served> {
+  const [answers, { surveys }] = await Promise.all([
+    askEach(reach, { target: path.members, schema: membersReply }, signal),
+    surveyNodes(reach, signal),
+  ]);
+  const serving = [...answers.values()].flatMap((answer) => {
+    if (answer instanceof Failure) return [];
+    const { members, memberId, etcdClusterId } = answer;
+    const own = members.find(({ id }) => id === memberId)?.status;
+    if (own?.readMs === undefined) return [];
+    return [{ revision: own.revision, members: members.length, clusters: [...ancestorsOf(etcdClusterId, surveys)] }];
+  });
+  const [first] = serving.sort((one, other) => other.members - one.members || other.revision - one.revision);
+  return first ?? { revision: 0, members: 0, clusters: [] };
+}
+
+/** @param doomed deletes what these operations keep, and tells what that was. */
+async function ask(
+  { terminal, signal }: CommandContext,
+  open: () => Promise<Reach>,
+  doomed: { readonly ids: readonly string[]; readonly served: Served } | undefined,
+) {
+  using progress = new Progress(terminal, 'connecting to the nodes');
+  const reach = await open();
+  progress.wait(`asking ${reach.nodes.length} nodes`);
+  const query = new URLSearchParams((doomed?.ids ?? []).map((id): [string, string] => ['operation', id]));
+  if (doomed !== undefined) {
+    const { revision, members, clusters } = doomed.served;
+    query.set('served', String(revision));
+    query.set('members', String(members));
+    for (const cluster of clusters) query.append('cluster', cluster);
+  }
+  const send = { method: 'DELETE', json: {} } as const;
+  const request =
+    doomed === undefined
+      ? { target: operationPath.kept, schema: keptReply, withinMs }
+      : { target: `${operationPath.kept}?${query.toString()}`, schema: keptReply, send, withinMs };
+  const kept: Kept[] = [];
+  const needed: Failure[] = [];
+  const unreached = new Map<string, Failure>();
+  for (const [node, answer] of await askEach(reach, request, signal))
+    if (answer instanceof Failure) unreached.set(node, answer);
+    else {
+      for (const each of answer.kept) kept.push({ ...each, node });
+      for (const record of answer.needed ?? []) needed.push(failureFrom(record, node));
+    }
+  if (unreached.size === reach.nodes.length) for (const failure of unreached.values()) throw failure;
+  return { kept, needed, unreached, reach };
+}
+
+function table(kept: readonly Kept[], { terminal }: CommandContext): string {
+  const columns = [
+    { header: 'node', cell: ({ node }: Kept) => node },
+    { header: 'operation', cell: ({ operation }: Kept) => operation },
+    { header: 'what', cell: ({ what }: Kept) => what },
+    { header: 'size', cell: ({ sizeBytes }: Kept) => formatSize(sizeBytes) },
+    { header: 'age', cell: ({ since }: Kept) => formatAge(Date.now() - Date.parse(since)) },
+    { header: 'path', cell: ({ path }: Kept) => path },
+  ];
+  return asText(renderTable(columns, kept, { widthColumns: terminal.widthColumns, paint: terminal.paint }));
+}
+
+function sum(kept: readonly Kept[]): string {
+  return formatSize(kept.reduce((total, { sizeBytes }) => total + sizeBytes, 0));
+}
+
+function noteUnreached(terminal: CommandContext['terminal'], unreached: ReadonlyMap<string, Failure>): void {
+  for (const [node, { what, why }] of unreached)
+    terminal.note(`warning: ${node} is not listed: ${[what, why].filter(Boolean).join(': ')}`);
+}

@@ -1,0 +1,49 @@
+import { groupResourceOf } from '../../../core/kubernetes/api-group.ts';
+import { isObject } from '../../../core/kubernetes/decode-message.ts';
+import { keyPrefixesOf, keysOf, resourcesMeant } from '../../../core/kubernetes/key-name.ts';
+import { decodeObject } from '../../../core/kubernetes/object.ts';
+import { keyBytes, type KeyReader, type KeyWithValue } from './reader.ts';
+
+/** The object that a person names, as `reader.find` chooses it; of a custom resource also by its singular or short name, and without its group. */
+export async function findObject(
+  reader: KeyReader,
+  named: Parameters<typeof keysOf>[0],
+): Promise<KeyWithValue | undefined> {
+  const found = await reader.find(keysOf(named));
+  if (found !== undefined) return found;
+  const typed = await customResourceMeant(reader, named.typed, named.prefix);
+  return typed === undefined ? undefined : await reader.find(keysOf({ ...named, typed }));
+}
+
+/** Resolves a typed resource so that `keyPrefixesOf` finds its keys; undefined if it is not built in, not defined, and has no keys. */
+export async function knownResource(reader: KeyReader, typed: string, prefix: string): Promise<string | undefined> {
+  const isBuiltIn = (resource: string) => !resource.includes('.') && groupResourceOf(resource).group !== undefined;
+  if (resourcesMeant(typed).some(isBuiltIn)) return typed;
+  for await (const _ of reader.keys(keyPrefixesOf({ typed, namespace: undefined, prefix }))) return typed;
+  const definitions = `${prefix}/apiextensions.k8s.io/customresourcedefinitions/`;
+  const isDefined = (await reader.find([keyBytes(`${definitions}${typed}`)])) !== undefined;
+  return isDefined || /^(crds?|customresourcedefinitions?)(\.|$)/i.test(typed)
+    ? typed
+    : await customResourceMeant(reader, typed, prefix);
+}
+
+/** As `widgets.example.com`, by the definitions that lie among the same keys; undefined where none has that name, or it is that already. */
+export async function customResourceMeant(
+  reader: KeyReader,
+  typed: string,
+  prefix: string,
+): Promise<string | undefined> {
+  const [word = '', ...group] = typed.toLowerCase().split('.');
+  for await (const { value } of reader.keysWithValues([`${prefix}/apiextensions.k8s.io/customresourcedefinitions/`])) {
+    const stored = decodeObject(value);
+    const spec = 'object' in stored ? stored.object['spec'] : undefined;
+    if (!isObject(spec) || !isObject(spec['names'])) continue;
+    const { plural, singular, shortNames } = spec['names'];
+    const { group: ownGroup } = spec;
+    if (typeof plural !== 'string' || typeof ownGroup !== 'string') continue;
+    const names = [plural, singular, ...(Array.isArray(shortNames) ? shortNames : [])];
+    const whole = `${plural}.${ownGroup}`;
+    if (names.includes(word) && (group.length === 0 || group.join('.') === ownGroup) && whole !== typed) return whole;
+  }
+  return undefined;
+}

@@ -1,0 +1,76 @@
+/** Finds out whether a change by hand could break the cluster or destroy data, whatever the new value's encoding. */
+import { textAt } from '../../../core/kubernetes/fields.ts';
+import { parseKeyName } from '../../../core/kubernetes/key-name.ts';
+import { decodeObject } from '../../../core/kubernetes/object.ts';
+import { keyBytes, type KeyReader } from './reader.ts';
+
+/** Keys below the API server's prefix that a cluster cannot do without. */
+const vital: readonly (readonly [path: RegExp, why: string])[] = [
+  [/^ranges\//, 'it records which service addresses and node ports are taken'],
+  [/^masterleases\//, 'it tells the cluster where its API servers are'],
+  [
+    /^(services\/specs|services\/endpoints|endpointslices)\/default\/kubernetes$/,
+    'every pod reaches the API server through it',
+  ],
+  [/^namespaces\//, 'without it, the objects in the namespace can neither be listed by namespace nor deleted'],
+  [
+    /^clusterrole(binding)?s\/(cluster-admin|system:)/,
+    'administrators and the control plane have their rights from it',
+  ],
+  [/^role(binding)?s\/kube-system\//, 'the control plane has its rights from it'],
+  [/^(configmaps|secrets|serviceaccounts)\/kube-system\//, 'the control plane uses it'],
+  [/^minions\//, 'the pods of a node that has gone are deleted'],
+];
+
+export interface ChangeOfKey {
+  /** As text. */
+  readonly key: string;
+  /** Decrypted if possible; undefined if the key is deleted. */
+  readonly value: Buffer | undefined;
+  readonly etcdPrefix: string;
+}
+
+/** Returns the reasons against the change, if any. `reader` is asked for the objects that depend on the key. */
+export async function dangersOf(change: ChangeOfKey, reader: Pick<KeyReader, 'keys' | 'find'>): Promise<string[]> {
+  const { key, value, etcdPrefix } = change;
+  if (key === 'compact_rev_key') return ['the API servers agree through it on what history to remove'];
+  if (!key.startsWith(`${etcdPrefix}/`)) return [];
+  const path = key.slice(etcdPrefix.length + 1);
+  const objectAt = async (other: string) =>
+    objectIn(other === path ? value : (await reader.find([keyBytes(`${etcdPrefix}/${other}`)]))?.value);
+  return [
+    vital.find(([pattern]) => pattern.test(path))?.[1],
+    value === undefined ? await whyDefinitionIsNeeded() : undefined,
+    await whyVolumeIsReleased(),
+  ].filter((why) => why !== undefined);
+
+  async function whyDefinitionIsNeeded(): Promise<string | undefined> {
+    const [, plural, group] = /^apiextensions\.k8s\.io\/customresourcedefinitions\/([^.]+)\.(.+)$/.exec(path) ?? [];
+    if (plural === undefined || group === undefined) return undefined;
+    for await (const _ of reader.keys([keyBytes(`${etcdPrefix}/${group}/${plural}/`)]))
+      return 'there are objects of this definition, which nobody could read any more';
+    return undefined;
+  }
+
+  /** No undo brings back a disk that Kubernetes has deleted. */
+  async function whyVolumeIsReleased(): Promise<string | undefined> {
+    const { resource, name = '' } = parseKeyName(key, etcdPrefix) ?? {};
+    const isClaim = resource === 'persistentvolumeclaims';
+    if (!isClaim && resource !== 'persistentvolumes') return undefined;
+    const current = isClaim ? objectIn((await reader.find([keyBytes(key)]))?.value) : undefined;
+    const volumeName = isClaim ? textAt(current, 'spec', 'volumeName') : name;
+    const volume = volumeName === undefined ? undefined : await objectAt(`persistentvolumes/${volumeName}`);
+    const claimRef = (field: string) => textAt(volume, 'spec', 'claimRef', field);
+    const policy = textAt(volume, 'spec', 'persistentVolumeReclaimPolicy') ?? 'Retain';
+    if (claimRef('uid') === undefined || policy === 'Retain') return undefined;
+    const claim = await objectAt(`persistentvolumeclaims/${claimRef('namespace') ?? ''}/${claimRef('name') ?? ''}`);
+    const isHeld = textAt(claim, 'metadata', 'uid') === claimRef('uid');
+    if (isHeld && (textAt(claim, 'spec', 'volumeName') ?? volumeName) === volumeName) return undefined;
+    return `volume ${volumeName ?? ''} would be left without its claim, and its reclaim policy ${policy} would destroy its data`;
+  }
+}
+
+function objectIn(value: Buffer | undefined): unknown {
+  const stored = value && decodeObject(value);
+  return stored !== undefined && 'object' in stored ? stored.object : undefined;
+}

@@ -1,0 +1,158 @@
+/** Works out what `put` or `del` would store, how to undo that, and what speaks against either. Changes nothing. */
+import { Failure, refusal } from '../../../core/failure.ts';
+import { encryptionOf } from '../../../core/kubernetes/encryption.ts';
+import { keyPrefixesOf, parseKeyName, type KeyName } from '../../../core/kubernetes/key-name.ts';
+import { decodeObject } from '../../../core/kubernetes/object.ts';
+import { nodeSurvey } from '../../../core/operation/messages.ts';
+import { operationPath } from '../../../core/operation/paths.ts';
+import { encryptingProvider } from '../../../core/snapshot/keys/decryptable.ts';
+import { keyFacts, keyFactsPath, type KeyFacts, type KeyQuestion } from '../../../core/snapshot/keys/key-facts.ts';
+import { dangersOf } from './dangers.ts';
+import type { LiveKeys } from './live-keys.ts';
+import { oldValueFile, savedAs } from './old-value-file.ts';
+import { keyBytes, keyText, type KeyWithValue, type ListedKey } from './reader.ts';
+import { whyUnreadable, type NewValue, type Surroundings } from './unreadable-value.ts';
+
+export interface WantedChange {
+  /** Bytes, one character each. */
+  readonly key: string;
+  /** As `get` reads it: decrypted, if the node has the key. */
+  readonly before: KeyWithValue | undefined;
+  /** Undefined deletes the key. */
+  readonly value: Buffer | undefined;
+  readonly flags: {
+    readonly file?: string;
+    readonly encrypt?: boolean;
+    readonly lease?: string;
+    readonly etcdPrefix: string;
+  };
+}
+
+export interface InspectedChange {
+  /** The bytes to store. */
+  readonly value: Buffer | undefined;
+  readonly isEncryptedHere: boolean;
+  /** The bytes that are stored now, and where to save them. */
+  readonly old: { readonly value: Buffer; readonly file: string } | undefined;
+  /** An old agent cannot attach a key to a lease. */
+  readonly canSetLease: boolean;
+  readonly dangers: readonly string[];
+  /** Whether the undo will need --allow-dangerous. */
+  readonly isUndoDangerous: boolean;
+}
+
+const timeoutMs = 15_000;
+const mostSamples = 3;
+
+/** @throws {Failure} `key-changed`, `cannot-encrypt`; `unknown-request` if the agent is too old for --lease or --encrypt. */
+export async function inspectChange(
+  change: WantedChange,
+  reader: LiveKeys,
+  signal: AbortSignal,
+): Promise<InspectedChange> {
+  const { key, before, value: given, flags } = change;
+  const { etcdPrefix } = flags;
+  const text = keyText(change);
+  const name = parseKeyName(text, etcdPrefix);
+  const saved = savedAs(flags.file, text);
+  const isPlain = given !== undefined && encryptionOf(given) === undefined;
+  // Our own files hold the stored bytes, but the first release saved them decrypted.
+  const encryptAs = isPlain && (flags.encrypt === true || saved === 'value') ? name?.resource : undefined;
+  const { facts, isOldAgent } = await askAgent({ key, value: given?.toString('base64'), encryptAs });
+  if (!isOldAgent && facts.stored?.modRevision !== before?.modRevision)
+    throw refusal({
+      reason: 'key-changed',
+      what: 'somebody else has just changed this key',
+      next: 'nothing was touched; run this again',
+    });
+  const provider = name && encryptingProvider(name.resource, facts.encryption ?? undefined)?.provider;
+  const encrypted = fromBase64(facts.encrypted);
+  const mustEncrypt = flags.encrypt === true ? isPlain : encryptAs !== undefined && provider !== undefined;
+  if (mustEncrypt && encrypted === undefined) throw cannotEncrypt(facts, provider, isOldAgent);
+
+  const around = name && (await surroundingsOf(name, facts, { reader, etcdPrefix }));
+  const dangersIn = async (value: NewValue | undefined) => {
+    const unreadable = value && around && whyUnreadable(value, around);
+    const others = await dangersOf({ key: text, value: value?.decrypted ?? value?.stored, etcdPrefix }, reader);
+    return unreadable === undefined ? others : [...others, unreadable];
+  };
+  const value = given && {
+    stored: encrypted ?? given,
+    decrypted: encrypted === undefined ? fromBase64(facts.decrypted) : given,
+    isOldValue: saved !== undefined,
+  };
+  const stored = fromBase64(facts.stored?.value) ?? before?.value;
+  const decrypted = stored !== undefined && before?.value.equals(stored) === false ? before.value : undefined;
+  const looksPlain = stored !== undefined && provider !== undefined && encryptionOf(stored) === undefined;
+  const inexact = `the agent on ${reader.session.node} is too old to save the old value encrypted; kubectl etcd install updates it`;
+  return {
+    value: value?.stored,
+    isEncryptedHere: encrypted !== undefined,
+    old: before && {
+      value: stored ?? before.value,
+      file: oldValueFile(text, before.modRevision, looksPlain && !isOldAgent),
+    },
+    canSetLease: !isOldAgent,
+    dangers: [...(await dangersIn(value)), ...(looksPlain && isOldAgent ? [inexact] : [])],
+    isUndoDangerous: (await dangersIn(stored && { stored, decrypted, isOldValue: true })).length > 0,
+  };
+
+  async function askAgent(json: KeyQuestion): Promise<{ readonly facts: KeyFacts; readonly isOldAgent: boolean }> {
+    const { session } = reader;
+    try {
+      const send = { method: 'POST', json } as const;
+      return { facts: await session.get(keyFactsPath, keyFacts, { timeoutMs, signal, send }), isOldAgent: false };
+    } catch (thrown) {
+      // An old agent would silently ignore the lease.
+      if (!(thrown instanceof Failure) || thrown.reason !== 'unknown-request' || flags.lease !== undefined)
+        throw thrown;
+      const { encryption } =
+        name === undefined ? {} : await session.get(operationPath.survey, nodeSurvey, { timeoutMs, signal });
+      return { facts: { encryption }, isOldAgent: true };
+    }
+  }
+}
+
+async function surroundingsOf(
+  name: KeyName,
+  { encryption }: KeyFacts,
+  { reader, etcdPrefix: prefix }: { readonly reader: LiveKeys; readonly etcdPrefix: string },
+): Promise<Surroundings> {
+  const listed: ListedKey[] = [];
+  for await (const key of reader.keys(
+    keyPrefixesOf({ typed: name.resource, namespace: undefined, prefix }).slice(0, 1),
+  ))
+    if (listed.push(key) === mostSamples) break;
+  const samples = await Array.fromAsync(reader.withValues(listed), ({ value }) => decodeObject(value));
+  const found = await reader.find([
+    keyBytes(`${prefix}/apiextensions.k8s.io/customresourcedefinitions/${name.resource}`),
+  ]);
+  const definition = found && decodeObject(found.value);
+  return {
+    name,
+    encryption,
+    samples,
+    definition: definition !== undefined && 'object' in definition ? definition.object : undefined,
+  };
+}
+
+function cannotEncrypt({ encryption }: KeyFacts, provider: string | undefined, isOldAgent: boolean): Failure {
+  const [why, next] =
+    encryption === undefined
+      ? ['this node has no readable encryption configuration of an API server', 'write the object with kubectl']
+      : provider === undefined
+        ? ['the API server does not encrypt this key', 'leave out --encrypt']
+        : provider !== 'kms' && isOldAgent
+          ? ['the agent is too old for that', 'kubectl etcd install updates it']
+          : [`the key of provider ${provider} is not available on the node`, 'write the object with kubectl'];
+  return refusal({
+    reason: 'cannot-encrypt',
+    what: 'cannot encrypt the new value',
+    why,
+    next: `nothing was touched; ${next}`,
+  });
+}
+
+function fromBase64(text: string | undefined): Buffer | undefined {
+  return text === undefined ? undefined : Buffer.from(text, 'base64');
+}

@@ -1,0 +1,74 @@
+import { isUtf8 } from 'node:buffer';
+import { exitCode, Failure, wrongUsage } from '../../../core/failure.ts';
+import type { ExitCode } from '../../../core/failure.ts';
+import { jsonText } from '../../report/output.ts';
+import type { Terminal } from '../../report/terminal.ts';
+import { oneLine } from '../../report/text.ts';
+import { keyBytes, keyText, type KeyReader, type KeyWithValue, type ListedKey } from './reader.ts';
+
+const linesAtOnce = 500;
+
+/** `snapshot keys`, and `ls` and `get` of raw keys: a line a key, as they are found. */
+export async function listKeys(options: {
+  readonly reader: KeyReader;
+  readonly prefix: string;
+  readonly withValues: boolean;
+  readonly isJson: boolean;
+  readonly terminal: Terminal;
+}): Promise<ExitCode> {
+  await options.terminal.printAll(lines(options));
+  return exitCode.done;
+}
+
+/** @throws {Failure} `wrong-usage`: -n would be ignored. */
+export function assertNoNamespace(prefix: string, namespace: string | undefined): void {
+  if (namespace === undefined) return;
+  throw wrongUsage({
+    reason: 'wrong-usage',
+    what: `-n cannot be used with the prefix ${prefix}`,
+    next: 'name a resource instead of the prefix, or make the namespace part of the prefix',
+  });
+}
+
+async function* lines({ reader, prefix, withValues, isJson }: Parameters<typeof listKeys>[0]) {
+  const prefixes = [keyBytes(prefix)];
+  const keys: AsyncIterable<ListedKey | KeyWithValue> = withValues
+    ? reader.keysWithValues(prefixes)
+    : reader.keys(prefixes);
+  let found = 0;
+  let text = '';
+  for await (const key of keys) {
+    const value = 'value' in key ? shownValue(key.value) : undefined;
+    text += isJson ? `${jsonText(keyDocument(key, value))}\n` : `${line(key, value)}\n`;
+    found += 1;
+    if (found % linesAtOnce !== 0 && !withValues) continue;
+    yield text;
+    text = '';
+  }
+  if (text !== '') yield text;
+  if (found > 0) return;
+  throw new Failure({
+    reason: 'nothing-found',
+    what: `${reader.title} has no keys${prefix === '' ? '' : ` that start with ${JSON.stringify(prefix)}`}`,
+    ...(prefix === '' ? {} : { next: reader.command('keys', []) }),
+  });
+}
+
+function line(key: ListedKey, value: string | undefined): string {
+  return value === undefined ? oneLine(keyText(key)) : `${oneLine(keyText(key))}\t${oneLine(value)}`;
+}
+
+/** What etcd has of a key, for `-o json`. */
+export function keyDocument(key: ListedKey, value: string | undefined): object {
+  const { createRevision, modRevision, version, lease, valueBytes } = key;
+  // What `put --hex` and `del --hex` take.
+  const bytes = Buffer.from(key.key, 'latin1');
+  const keyHex = isUtf8(bytes) && !bytes.includes(0) ? undefined : bytes.toString('hex');
+  return { key: keyText(key), keyHex, createRevision, modRevision, version, lease, valueBytes, value };
+}
+
+/** Text where it is text; what is not, in base64 and marked so. */
+export function shownValue(value: Buffer): string {
+  const text = value.toString('utf8');
+  return /^[^\p{Cc}\ufffd]*$/u.test(text.replaceAll(/[\t\n\r]/g, '')) ? text : `base64:${value.toString('base64')}`;
+}

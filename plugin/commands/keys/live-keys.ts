@@ -1,0 +1,160 @@
+import { decodeJson } from '../../../core/protocol/decode.ts';
+import { readKeyStream } from '../../../core/protocol/key-records.ts';
+import { keysSource, type KeysSource } from '../../../core/protocol/messages.ts';
+import { keysSourceHeader, rangePath, type KeysQuery } from '../../../core/protocol/paths.ts';
+import { shell } from '../../../core/shell.ts';
+import { readKeyValueStream } from '../../../core/snapshot/keys/key-value-stream.ts';
+import type { AgentSession, ByteReply } from '../../connect/agent/agent-session.ts';
+import { directOnceLetIn, type Reach } from '../../connect/agent/reach.ts';
+import type { CommandInput } from '../../connect/context.ts';
+import { firstSession } from '../../inspect/first-answer.ts';
+import { Progress } from '../../report/progress.ts';
+import type { Terminal } from '../../report/terminal.ts';
+import { createdText, type KeyReader, type KeyWithValue, type ListedKey } from './reader.ts';
+
+/** As many names as a request may well have. */
+const keysAtOnce = 40;
+
+/** What was asked for when the session was opened. */
+interface Begun {
+  readonly session: AgentSession;
+  readonly target: string;
+  readonly reply: ByteReply;
+}
+
+/** The keys of the running etcd, as one member has them. */
+export class LiveKeys implements KeyReader, Disposable {
+  readonly title = 'etcd';
+  readonly session: AgentSession;
+  readonly #options: Parameters<typeof LiveKeys.open>[0];
+  #begun: Begun | undefined;
+
+  /**
+   * @param options.revision the state right after it; the newest without it. @param options.first what will be read first: it is asked for at once. @throws {Failure} as
+   * `openMember`.
+   */
+  static async open(
+    options: CommandInput<{ readonly from?: string }> & {
+      readonly revision: number | undefined;
+      readonly first?: KeysQuery | undefined;
+    },
+  ): Promise<LiveKeys> {
+    const { context, flags, open, first, revision } = options;
+    const { signal } = context;
+    using _progress = new Progress(context.terminal, 'connecting to etcd');
+    const soon = directOnceLetIn(await open());
+    const begun =
+      first === undefined || flags.from !== undefined
+        ? undefined
+        : await beginAnywhere(soon, rangePath({ ...first, revision }), signal);
+    if (begun !== undefined) return new LiveKeys(begun.session, options, begun);
+    const reach = soon.ahead === undefined ? soon : directOnceLetIn(await soon.ahead.decide());
+    const { openMember } = await import('../../inspect/choose-member.ts');
+    return new LiveKeys(await openMember(reach, flags.from, signal), options, undefined);
+  }
+
+  private constructor(session: AgentSession, options: Parameters<typeof LiveKeys.open>[0], begun: Begun | undefined) {
+    this.session = session;
+    this.#options = options;
+    this.#begun = begun;
+  }
+
+  async *keys(prefixes: readonly string[]): AsyncGenerator<ListedKey, void, undefined> {
+    yield* this.#read({ prefixes }, readKeyStream);
+  }
+
+  async *keysWithValues(prefixes: readonly string[]): AsyncGenerator<KeyWithValue, void, undefined> {
+    yield* this.#read({ prefixes, values: true }, readKeyValueStream);
+  }
+
+  async *keysWithTimes(prefixes: readonly string[]) {
+    for await (const key of this.keysWithValues(prefixes)) yield { ...key, created: createdText(key.value) };
+  }
+
+  async *withValues(listed: readonly ListedKey[]): AsyncGenerator<KeyWithValue, void, undefined> {
+    for (let at = 0; at < listed.length; at += keysAtOnce) {
+      const keys = listed.slice(at, at + keysAtOnce).map(({ key }) => key);
+      yield* this.#read({ keys, values: true }, readKeyValueStream);
+    }
+  }
+
+  async find(keys: readonly string[]): Promise<KeyWithValue | undefined> {
+    let found: KeyWithValue | undefined;
+    for await (const key of this.#read({ keys, values: true }, readKeyValueStream))
+      if (found === undefined || key.modRevision > found.modRevision) found = key;
+    return found;
+  }
+
+  command(verb: 'ls' | 'get' | 'keys', words: readonly string[]): string {
+    return shell`kubectl etcd ${verb === 'keys' ? ['ls', '/'] : [verb, ...words]}`;
+  }
+
+  [Symbol.dispose](): void {
+    this.session[Symbol.dispose]();
+  }
+
+  async *#read<Key>(
+    query: KeysQuery,
+    read: (bytes: AsyncIterable<Buffer>, from: { what: string; node: string }) => AsyncIterable<Key>,
+  ): AsyncGenerator<Key, void, undefined> {
+    const { revision, context } = this.#options;
+    const { terminal, signal } = context;
+    const { node } = this.session;
+    const from = { what: 'the list of keys', node };
+    using progress = new Progress(terminal, `reading keys from ${node}`);
+    const target = rangePath({ ...query, revision });
+    const begun = this.#begun?.target === target ? this.#begun.reply : undefined;
+    this.#begun = undefined;
+    const reply = begun ?? (await this.session.stream(target, signal));
+    const source = sourceOf(reply, node);
+    for await (const key of read(counted(reply.bytes, progress), from)) {
+      // It would be drawn between the results.
+      if (terminal.isTerminal) progress.end();
+      yield key;
+    }
+    progress.end();
+    warnUnlessConfirmed(source, terminal);
+  }
+}
+
+/** The first agent that answers, if its member is one of the cluster: a member that has split off knows of too few. Undefined where that takes a closer look. */
+async function beginAnywhere(reach: Reach, target: string, signal: AbortSignal): Promise<Begun | undefined> {
+  try {
+    const { open, isLetIn } = reach.ahead ?? { open: reach.open, isLetIn: true };
+    const { session, answer } = await firstSession({ ...reach, open }, signal, (asked) => asked.stream(target, signal));
+    const { unconfirmed, members = 0 } = sourceOf(answer, session.node);
+    const majority = Math.floor(members / 2) + 1;
+    if ((await isLetIn) && unconfirmed === undefined && members > 0 && 2 * majority > reach.nodes.length)
+      return { session, target, reply: answer };
+    session[Symbol.dispose]();
+  } catch {
+    // Whoever looks closer says why.
+    signal.throwIfAborted();
+  }
+  return undefined;
+}
+
+function sourceOf({ headers }: ByteReply, node: string): KeysSource {
+  return decodeJson(keysSource, String(headers[keysSourceHeader]), { what: 'the list of keys', node });
+}
+
+async function* counted(chunks: AsyncIterable<Buffer>, progress: Progress): AsyncGenerator<Buffer, void, undefined> {
+  let doneBytes = 0;
+  for await (const chunk of chunks) {
+    doneBytes += chunk.length;
+    progress.bytes(doneBytes);
+    yield chunk;
+  }
+}
+
+/** Says it where a member may lack what others have acknowledged. */
+export function warnUnlessConfirmed({ node, revision, unconfirmed }: KeysSource, terminal: Terminal): void {
+  if (unconfirmed === undefined) return;
+  terminal.note(
+    [
+      `warning: ${node} could not confirm that it has every acknowledged write`,
+      `  why   ${unconfirmed}`,
+      `  this is the data that the member had applied, up to revision ${revision}`,
+    ].join('\n'),
+  );
+}

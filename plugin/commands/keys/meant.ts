@@ -1,0 +1,35 @@
+import { keysOf } from '../../../core/kubernetes/key-name.ts';
+import { findObject } from './custom-resources.ts';
+import { keyBytes, type KeyReader, type KeyWithValue } from './reader.ts';
+
+/** How a person names one key of the running etcd. */
+export interface NamedKey {
+  /** `deployment`, `deployment/cart`, `/registry/...` */
+  readonly what: string;
+  readonly name: string | undefined;
+  readonly flags: { readonly namespace?: string; readonly etcdPrefix: string };
+}
+
+/** `deployment cart` and `deployment/cart` are objects; what has no such form, or is there by just this name, is a key. */
+export function keysMeant(named: NamedKey): string[] {
+  const object = objectMeant(named);
+  return [...(object === undefined ? [] : keysOf(object)), ...(named.name === undefined ? [keyBytes(named.what)] : [])];
+}
+
+/** The key that a person names, with its value; undefined where there is none. */
+export async function findMeant(reader: KeyReader, named: NamedKey): Promise<KeyWithValue | undefined> {
+  const found = await reader.find(keysMeant(named));
+  const object = objectMeant(named);
+  return found ?? (object && (await findObject(reader, object)));
+}
+
+/** The object that the arguments could name; undefined if they can only be a key. */
+export function objectMeant({
+  what,
+  name,
+  flags: { namespace, etcdPrefix: prefix },
+}: NamedKey): Parameters<typeof keysOf>[0] | undefined {
+  if (name !== undefined) return { typed: what, name, namespace, prefix };
+  const [typed = '', after = '', ...more] = what.split('/');
+  return typed !== '' && after !== '' && more.length === 0 ? { typed, name: after, namespace, prefix } : undefined;
+}

@@ -1,0 +1,53 @@
+/** The file in which `put` and `del` save a key's old value: its bytes and nothing else. */
+import { open, readFile } from 'node:fs/promises';
+import { basename } from 'node:path';
+import { asFailure, systemCode } from '../../../core/failure.ts';
+
+/** Leaves room for the rest of the name within the 255 bytes that file systems allow. */
+const longestStem = 220;
+
+function stemOf(key: string): string {
+  return key.replaceAll(/[^\w.-]+/g, '-').replace(/^-+/, '');
+}
+
+/** @param isPlain marks a value that was stored in plain text although its resource is encrypted. */
+export function oldValueFile(key: string, modRevision: number, isPlain: boolean): string {
+  return `${stemOf(key).slice(0, longestStem) || 'key'}.${modRevision}${isPlain ? '.plain' : ''}.value`;
+}
+
+/** Tells from a file's name whether it was saved from this key. The first release saved values decrypted, and never marked them `plain`. */
+export function savedAs(file: string | undefined, key: string): 'value' | 'plain' | undefined {
+  const [, stem, plain] = /^(.*)\.\d+(?:-\d+)?(\.plain)?\.value$/.exec(basename(file ?? '')) ?? [];
+  if (stem?.slice(0, longestStem) !== stemOf(key).slice(0, longestStem)) return undefined;
+  return plain === undefined ? 'value' : 'plain';
+}
+
+/**
+ * Saves the value with mode 0600, since it may be a Secret. Never overwrites: another key or cluster can lead to the same name.
+ * @returns the name that the file got. @throws {Failure} `old-value-not-kept`.
+ */
+export async function saveOldValue(wanted: string, value: Buffer): Promise<string> {
+  for (let attempt = 1; ; attempt += 1) {
+    const file = attempt === 1 ? wanted : wanted.replace(/(\.plain)?\.value$/, `-${attempt}$&`);
+    try {
+      await using handle = await open(file, 'wx', 0o600);
+      await handle.writeFile(value);
+      await handle.sync();
+      return file;
+    } catch (thrown) {
+      if (systemCode(thrown) === 'EEXIST') continue;
+      throw asFailure(thrown, {
+        reason: 'old-value-not-kept',
+        what: `cannot save the old value to ${file}`,
+        next: 'nothing was touched; run the command in a directory that you can write to',
+      });
+    }
+  }
+}
+
+/** @throws {Failure} `value-unreadable`. */
+export async function readValueFile(file: string): Promise<Buffer> {
+  return await readFile(file).catch((thrown: unknown) => {
+    throw asFailure(thrown, { reason: 'value-unreadable', what: `cannot read ${file}` });
+  });
+}

@@ -1,0 +1,42 @@
+import { defineCommand, type Given } from '../command.ts';
+import { consentFlags, dryRunFlag, type Texts } from '../flags.ts';
+import { etcdPrefixFlag } from '../snapshot/shared-flags.ts';
+import type { ChangeFlags } from './run-change.ts';
+
+export const changeFlags: Texts = {
+  '--hex': 'KEY is given as hexadecimal bytes, for keys that are not text',
+  '--allow-dangerous': 'Also change what the cluster needs to work',
+  ...dryRunFlag,
+  ...consentFlags,
+  ...etcdPrefixFlag,
+};
+
+export const changeExits = {
+  refused:
+    'refused, because it could break the cluster, was not confirmed, or the key has changed; nothing was changed',
+} as const;
+
+export const put = defineCommand({
+  name: 'put',
+  summary: 'Write a key of the running etcd',
+  details:
+    'For a bad night: while the API server answers, use kubectl, which checks what you write. Saves the old value to the current directory, and writes only if nobody else has changed the key meanwhile.',
+  arguments: {
+    '<key>': 'Key, or an object: deployment/cart',
+    '[value]': 'New value; default: standard input',
+  },
+  flags: {
+    '--file <file>': 'Read the value from this file',
+    '--encrypt': "Encrypt a plain value with the API server's key for this resource",
+    '--lease <id>': 'Attach the key to this lease, or with 0 to none; default: keep its lease',
+    '-n, --namespace <name>': 'Namespace of the object; default: default',
+    ...changeFlags,
+  },
+  examples: {
+    'Put back an old value':
+      'kubectl etcd put /registry/configmaps/shop/cart --file registry-configmaps-shop-cart.4812.value',
+  },
+  exits: { done: 'written', ...changeExits },
+  run: async (given: Given<ChangeFlags>, what: string, value?: string) =>
+    (await import('./run-change.ts')).runPut({ ...given, what, name: undefined, value }),
+});

@@ -1,0 +1,170 @@
+import { buffer } from 'node:stream/consumers';
+import { exitCode, Failure, refusal, wrongUsage, type ExitCode } from '../../../core/failure.ts';
+import { defaultPrefix } from '../../../core/kubernetes/key-name.ts';
+import { keyChanged, keyChangePath } from '../../../core/protocol/key-changes.ts';
+import { shell } from '../../../core/shell.ts';
+import type { CommandInput } from '../../connect/context.ts';
+import { checkConsentFlags, consent, type ConsentFlags } from '../../report/ask.ts';
+import { Progress } from '../../report/progress.ts';
+import { oneLine } from '../../report/text.ts';
+import { formatSize } from '../../report/units.ts';
+import { knownResource } from './custom-resources.ts';
+import { inspectChange } from './inspect-change.ts';
+import { LiveKeys } from './live-keys.ts';
+import { findMeant, objectMeant, type NamedKey } from './meant.ts';
+import { readValueFile, saveOldValue } from './old-value-file.ts';
+import { keyBytes, keyText, type KeyWithValue } from './reader.ts';
+
+export type ChangeFlags = ConsentFlags &
+  NamedKey['flags'] & {
+    readonly file?: string;
+    readonly hex?: boolean;
+    readonly lease?: string;
+    readonly encrypt?: boolean;
+    readonly dryRun?: boolean;
+    readonly allowDangerous?: boolean;
+  };
+
+type Options = CommandInput<ChangeFlags> & Pick<NamedKey, 'what' | 'name'>;
+
+/** `put`. @param options.value from the command line; without it the value comes from --file or standard input. */
+export async function runPut(options: Options & { readonly value: string | undefined }): Promise<ExitCode> {
+  checkArguments(options);
+  return await change(options, await valueOf(options));
+}
+
+/** `del`. */
+export async function runDelete(options: Options): Promise<ExitCode> {
+  checkArguments(options);
+  return await change(options, undefined);
+}
+
+function misuse(what: string, next: string): Failure {
+  return wrongUsage({ reason: 'wrong-usage', what, next });
+}
+
+/** Node turns bytes of an argument that are not UTF-8 into this character, so the original is lost. */
+const replacement = '\ufffd';
+
+function checkArguments({ what, name, flags }: Options): void {
+  checkConsentFlags(flags);
+  if (what === '') throw misuse('the key is empty', 'kubectl etcd ls / lists the keys');
+  if (what.includes(replacement))
+    throw misuse('the key is not UTF-8 text', 'give its bytes in hexadecimal, with --hex');
+  if (flags.hex === true && (name !== undefined || !/^([\da-f]{2})+$/i.test(what)))
+    throw misuse('with --hex, the key must be one word of hexadecimal bytes', 'for the key /a, write --hex 2f61');
+  if (flags.lease !== undefined && !/^[\da-f]{1,16}$/i.test(flags.lease))
+    throw misuse(`${JSON.stringify(flags.lease)} is not a lease`, 'give its ID in hexadecimal, as etcdctl prints it');
+}
+
+async function valueOf({ value, flags, context }: Parameters<typeof runPut>[0]): Promise<Buffer> {
+  const howToGive = 'give it once: as VALUE, with --file FILE, or on standard input';
+  if (value !== undefined && flags.file !== undefined) throw misuse('there are two values', howToGive);
+  if (value?.includes(replacement) === true)
+    throw misuse('the value is not UTF-8 text', 'give it with --file FILE, or on standard input');
+  if (value !== undefined) return Buffer.from(value);
+  if (flags.file !== undefined) return await readValueFile(flags.file);
+  if (context.terminal.input.isTTY === true) throw misuse('there is no value', howToGive);
+  return await buffer(context.terminal.input);
+}
+
+/** Inspects the key, saves its stored bytes, and changes it only if nobody else has done so meanwhile. */
+async function change(options: Options, given: Buffer | undefined): Promise<ExitCode> {
+  const { flags, context } = options;
+  const { terminal, signal } = context;
+  const reach = await options.open();
+  using reader = await LiveKeys.open({
+    ...options,
+    flags: {},
+    open: () => Promise.resolve(reach),
+    revision: undefined,
+  });
+  const { key, before } = await findKey(reader, options, given !== undefined);
+  const title = oneLine(keyText({ key }));
+  const inspected = await inspectChange({ key, before, value: given, flags }, reader, signal);
+  const { value, old, dangers, canSetLease } = inspected;
+  if (dangers.length > 0 && flags.allowDangerous !== true)
+    throw refusal({
+      reason: 'change-dangerous',
+      what: `this could break the cluster: ${title}`,
+      why: dangers.join('; also, '),
+      next: 'nothing was touched; use kubectl while the API server answers; if there is no other way: --allow-dangerous',
+    });
+  const { name: cluster } = reach.cluster;
+  const keepsLease = value !== undefined && flags.lease === undefined;
+  const oldLease = keepsLease ? undefined : (before?.lease ?? (value && '0'));
+  const how = inspected.isEncryptedHere ? ", encrypted with the API server's key" : '';
+  const lines = [
+    `${value === undefined ? 'Delete' : before === undefined ? 'Create' : 'Replace'} ${title} in ${cluster}`,
+    ...(before && old ? [`  now    ${formatSize(old.value.length)}, revision ${before.modRevision}`] : []),
+    ...(value === undefined ? [] : [`  then   ${formatSize(value.length)}${how}`]),
+    ...(old === undefined ? [] : [`  the old value is saved to ${old.file}`]),
+    ...(oldLease === undefined || canSetLease ? [] : ['  warning: the agent is too old to restore the lease on undo']),
+    ...dangers.map((danger) => `  warning: ${danger}`),
+  ].join('\n');
+  if (flags.dryRun === true) {
+    terminal.print(`${lines}\n`);
+    return exitCode.done;
+  }
+  terminal.note(lines);
+  await consent(flags, { terminal, cluster, signal });
+  const file = old && (await saveOldValue(old.file, old.value));
+  const keyWords = await wordsFor(key, reader, flags.etcdPrefix);
+  using _progress = new Progress(terminal, 'waiting for etcd');
+  const json = {
+    key,
+    seenRevision: before?.modRevision ?? 0,
+    value: value?.toString('base64'),
+    keepsLease: before?.lease !== undefined,
+    lease: flags.lease?.toLowerCase(),
+  };
+  const send = { method: 'POST', json } as const;
+  const { revision } = await reader.session.get(keyChangePath, keyChanged, { timeoutMs: 15_000, signal, send });
+  const undo = [
+    ...(file === undefined ? ['del', ...keyWords] : ['put', ...keyWords, '--file', file]),
+    ...(file === undefined || oldLease === undefined || !canSetLease ? [] : ['--lease', oldLease]),
+    ...(flags.etcdPrefix === defaultPrefix ? [] : ['--etcd-prefix', flags.etcdPrefix]),
+    ...(inspected.isUndoDangerous ? ['--allow-dangerous'] : []),
+  ];
+  terminal.print(
+    `${value === undefined ? 'Deleted' : 'Wrote'} ${title} at revision ${revision}. To undo it: ${shell`kubectl etcd ${undo}`}\n`,
+  );
+  return exitCode.done;
+}
+
+/** @throws {Failure} `nothing-found`: there is nothing to delete, or the user names an object that doesn't exist. */
+async function findKey(
+  reader: LiveKeys,
+  options: Options,
+  mayCreate: boolean,
+): Promise<{ readonly key: string; readonly before: KeyWithValue | undefined }> {
+  const { what, name, flags } = options;
+  const key = flags.hex === true ? Buffer.from(what, 'hex').toString('latin1') : keyBytes(what);
+  const before = flags.hex === true ? await reader.find([key]) : await findMeant(reader, options);
+  if (before !== undefined) return { key: before.key, before };
+  if (
+    mayCreate &&
+    (flags.hex === true || (flags.namespace === undefined && !(await namesObject(what, reader, flags.etcdPrefix))))
+  )
+    return { key, before };
+  throw new Failure({
+    reason: 'nothing-found',
+    what: `etcd has no ${what} ${name ?? ''}`.trim(),
+    next: mayCreate
+      ? `to create an object, give its whole key: ${flags.etcdPrefix}/RESOURCE/NAMESPACE/NAME`
+      : 'kubectl etcd ls',
+  });
+}
+
+/** `deploy/cart` names an object, while `foo` and `foo/bar` are keys. */
+async function namesObject(what: string, reader: LiveKeys, etcdPrefix: string): Promise<boolean> {
+  const object = objectMeant({ what, name: undefined, flags: { etcdPrefix } });
+  return object !== undefined && (await knownResource(reader, object.typed, etcdPrefix)) !== undefined;
+}
+
+/** Arguments that name exactly this key, even after they were copied from a terminal. */
+async function wordsFor(key: string, reader: LiveKeys, etcdPrefix: string): Promise<readonly string[]> {
+  const text = keyText({ key });
+  const isPlain = !/^-|[\p{C}\p{Zl}\p{Zp}\ufffd]/u.test(text) && !(await namesObject(text, reader, etcdPrefix));
+  return isPlain ? [text] : ['--hex', Buffer.from(key, 'latin1').toString('hex')];
+}

@@ -1,0 +1,116 @@
+import { asFailure, exitCode, Failure, wrongUsage, type ExitCode } from '../../../core/failure.ts';
+import type { CommandInput, ReachFlags } from '../../connect/context.ts';
+import { formatValue, parseOutputFormat } from '../../report/output.ts';
+import { knownResource } from './custom-resources.ts';
+import { assertOneNamespace, getObjects, listFormatOf } from './get-objects.ts';
+import { assertNoNamespace, keyDocument, listKeys, shownValue } from './list-keys.ts';
+import { LiveKeys } from './live-keys.ts';
+import { findMeant, keysMeant } from './meant.ts';
+import { objectText, type ObjectFlags } from './print-object.ts';
+import { keyBytes, keyText, type KeyWithValue } from './reader.ts';
+import { parseRevisionFlag } from './revision-flag.ts';
+
+export type LiveGetFlags = ReachFlags &
+  ObjectFlags & {
+    readonly namespace?: string;
+    readonly allNamespaces?: boolean;
+    readonly prefix?: boolean;
+    readonly keysOnly?: boolean;
+    readonly revision?: string;
+    readonly from?: string;
+    readonly output?: string;
+  };
+
+type Options = CommandInput<LiveGetFlags> & {
+  readonly what: string;
+  readonly name: string | undefined;
+  readonly hasFormat: boolean;
+};
+
+/** `get`: an object of the running etcd as kubectl prints it, or whatever is in a key. */
+export async function runGet(options: Options): Promise<ExitCode> {
+  const { flags, context, what, name } = options;
+  const { terminal } = context;
+  // A single word is a key if there is one of that name, and else a resource to list.
+  const mayBeList = name === undefined && !what.includes('/') && flags.prefix !== true;
+  const format = parseOutputFormat(flags.output, ['yaml', 'json', 'raw', ...(mayBeList ? ['wide', 'name'] : [])]);
+  if (flags.prefix === true) assertNoNamespace(what, flags.namespace);
+  else if (!mayBeList) assertOneNamespace(flags);
+  const revision = parseRevisionFlag(flags.revision);
+  if (flags.prefix === true && (name !== undefined || format === 'raw'))
+    throw wrongUsage({
+      reason: 'wrong-usage',
+      what: `--prefix cannot be used with ${name === undefined ? '-o raw' : 'the name of an object'}`,
+      next: 'kubectl etcd get --help',
+    });
+  const first = flags.prefix === true ? undefined : { keys: keysMeant(options), values: true };
+  using reader = await LiveKeys.open({ ...options, revision, first });
+  if (flags.prefix === true && flags.keysOnly === true)
+    return await listKeys({ reader, prefix: what, withValues: false, isJson: format === 'json', terminal });
+  if (flags.prefix === true) {
+    await terminal.printAll(documents(reader.keysWithValues([keyBytes(what)]), options));
+    return exitCode.done;
+  }
+  const isList =
+    flags.allNamespaces === true || flags.namespace !== undefined || format === 'wide' || format === 'name';
+  const found = mayBeList && isList ? undefined : await findMeant(reader, options);
+  if (
+    found === undefined &&
+    mayBeList &&
+    (isList || (await knownResource(reader, what, flags.etcdPrefix)) !== undefined)
+  )
+    return await getObjects({ reader, resource: what, flags, format: listFormatOf(options), context });
+  if (found === undefined) throw nothingFound(options);
+  if (flags.keysOnly === true) terminal.print(`${keyText(found)}\n`);
+  else terminal.print(format === 'raw' ? found.value : await textOf(found, options));
+  return exitCode.done;
+}
+
+async function* documents(
+  keys: AsyncIterable<KeyWithValue>,
+  options: Options,
+): AsyncGenerator<string, void, undefined> {
+  let isFound = false;
+  for await (const key of keys) {
+    const text = await textOf(key, options).catch((thrown: unknown) => {
+      const { reason, why } = asFailure(thrown, { reason: 'agent-defect', what: '' });
+      if (reason !== 'value-encrypted') throw thrown;
+      return formatValue(keyDocument(key, `encrypted ${why ?? ''}`), options.flags.output === 'json' ? 'json' : 'yaml');
+    });
+    yield isFound && options.flags.output !== 'json' ? `---\n${text}` : text;
+    isFound = true;
+  }
+  if (!isFound) throw nothingFound(options);
+}
+
+/** What is no object of Kubernetes is shown with what etcd says of the key. */
+async function textOf(key: KeyWithValue, { flags, context }: Options): Promise<string> {
+  const format = flags.output === 'json' ? 'json' : 'yaml';
+  try {
+    return await objectText(key, {
+      title: keyText(key),
+      asStored: `kubectl etcd get ${keyText(key)} -o raw`,
+      format,
+      flags,
+      context,
+    });
+  } catch (thrown) {
+    if (!(thrown instanceof Failure) || thrown.reason !== 'value-undecodable') throw thrown;
+    return formatValue(keyDocument(key, shownValue(key.value)), format);
+  }
+}
+
+function nothingFound({ what, name, flags }: Options): Failure {
+  const namespace = flags.namespace ?? 'default';
+  const isObject = name !== undefined || /^[^/]+\/[^/]+$/.test(what);
+  return new Failure({
+    reason: 'nothing-found',
+    what:
+      flags.prefix === true
+        ? `etcd has no keys that start with ${JSON.stringify(what)}`
+        : isObject
+          ? `etcd has no ${what}${name === undefined ? '' : ` ${JSON.stringify(name)}`} in namespace ${namespace}`
+          : `etcd has no key ${JSON.stringify(what)}`,
+    next: 'kubectl etcd ls shows what there is; kubectl etcd get RESOURCE NAME -n NAMESPACE prints an object',
+  });
+}

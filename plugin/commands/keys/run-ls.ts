@@ -1,0 +1,35 @@
+import type { ExitCode } from '../../../core/failure.ts';
+import type { CommandInput, ReachFlags } from '../../connect/context.ts';
+import { parseOutputFormat } from '../../report/output.ts';
+import { assertNoNamespace, listKeys } from './list-keys.ts';
+import { listObjects, namespaceOf, prefixesOf } from './list-objects.ts';
+import { LiveKeys } from './live-keys.ts';
+import { keyBytes } from './reader.ts';
+import { parseRevisionFlag } from './revision-flag.ts';
+
+export type LiveLsFlags = ReachFlags & {
+  readonly namespace?: string;
+  readonly allNamespaces?: boolean;
+  readonly revision?: string;
+  readonly from?: string;
+  readonly output?: string;
+  readonly etcdPrefix: string;
+};
+
+/** `ls`: the objects of a resource, the keys below a prefix that begins with a slash, or how much there is of each resource. */
+export async function runLs(
+  options: CommandInput<LiveLsFlags> & { readonly what: string | undefined },
+): Promise<ExitCode> {
+  const { what, flags, context } = options;
+  const { terminal } = context;
+  const isPrefix = what?.startsWith('/') === true;
+  const format = parseOutputFormat(flags.output, isPrefix ? ['json'] : ['wide', 'json', 'yaml', 'name']);
+  if (isPrefix) assertNoNamespace(what, namespaceOf(flags));
+  const first = {
+    prefixes: isPrefix ? [keyBytes(what)] : prefixesOf(what, flags),
+    ...(format === 'wide' && what !== undefined ? { values: true } : {}),
+  };
+  using reader = await LiveKeys.open({ ...options, revision: parseRevisionFlag(flags.revision), first });
+  if (isPrefix) return await listKeys({ reader, prefix: what, withValues: false, isJson: format === 'json', terminal });
+  return await listObjects({ reader, resource: what, flags, format, withTimes: format === 'wide', terminal });
+}

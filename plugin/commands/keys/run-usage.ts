@@ -1,0 +1,52 @@
+import { exitCode, type ExitCode } from '../../../core/failure.ts';
+import { etcdPrefixQuery, usageLine, usagePath } from '../../../core/protocol/live-usage.ts';
+import type { Usage, UsageEntry, UsageObject } from '../../../core/snapshot/keys/usage.ts';
+import type { AgentSession } from '../../connect/agent/agent-session.ts';
+import { brokenOff, jsonLines } from '../../connect/agent/json-lines.ts';
+import type { CommandInput } from '../../connect/context.ts';
+import { openMember } from '../../inspect/choose-member.ts';
+import { parseOutputFormat } from '../../report/output.ts';
+import { Progress } from '../../report/progress.ts';
+import { showUsage, type UsageFlags } from './show-usage.ts';
+
+export type LiveUsageFlags = UsageFlags & { readonly from?: string; readonly etcdPrefix: string };
+
+/** `usage`: what fills the database of the running etcd. */
+export async function runUsage({ flags, context, open }: CommandInput<LiveUsageFlags>): Promise<ExitCode> {
+  const { terminal, signal } = context;
+  parseOutputFormat(flags.output, ['json', 'yaml']);
+  using progress = new Progress(terminal, 'connecting to etcd');
+  const reach = await open();
+  using session = await openMember(reach, flags.from, signal);
+  progress.wait(`reading the database on ${session.node}`);
+  const usage = await readLiveUsage(session, {
+    ...{ etcdPrefix: flags.etcdPrefix, signal },
+    onProgress: (doneBytes, totalBytes) => progress.bytes(doneBytes, totalBytes),
+  });
+  progress.end();
+  await showUsage(usage, { of: { title: reach.cluster.name, at: new Date() }, flags, terminal });
+  return exitCode.done;
+}
+
+async function readLiveUsage(
+  session: AgentSession,
+  options: {
+    readonly etcdPrefix: string;
+    readonly signal: AbortSignal;
+    readonly onProgress: (doneBytes: number, totalBytes: number) => void;
+  },
+): Promise<Usage> {
+  const { node } = session;
+  const what = "the agent's account of the database";
+  const query = new URLSearchParams({ [etcdPrefixQuery]: options.etcdPrefix });
+  const { bytes } = await session.stream(`${usagePath}?${query.toString()}`, options.signal);
+  const entries: UsageEntry[] = [];
+  const objects: UsageObject[] = [];
+  for await (const line of jsonLines(bytes, usageLine, { what, node })) {
+    if ('doneBytes' in line) options.onProgress(line.doneBytes, line.totalBytes);
+    else if ('entry' in line) entries.push({ ...line.entry, namespace: line.entry.namespace });
+    else if ('object' in line) objects.push({ ...line.object, namespace: line.object.namespace });
+    else return { entries, objects, ...line.end };
+  }
+  throw brokenOff(what, node);
+}

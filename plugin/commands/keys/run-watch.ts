@@ -1,0 +1,130 @@
+import { exitCode, Failure, type ExitCode } from '../../../core/failure.ts';
+import { parseKeyName } from '../../../core/kubernetes/key-name.ts';
+import { keyWrite, writesPath, type KeyWrite } from '../../../core/protocol/key-changes.ts';
+import { jsonLines } from '../../connect/agent/json-lines.ts';
+import type { CommandInput } from '../../connect/context.ts';
+import { formatValue, jsonText, parseOutputFormat } from '../../report/output.ts';
+import { Progress } from '../../report/progress.ts';
+import { renderTable, type Column } from '../../report/table.ts';
+import { oneLine } from '../../report/text.ts';
+import { timeFlag } from '../../report/time-flag.ts';
+import { formatRate, formatSize } from '../../report/units.ts';
+import { BusyWriters, type BusyWriter } from './busy-writers.ts';
+import { knownResource } from './custom-resources.ts';
+import { namespaceOf, prefixesOf, type Scope } from './list-objects.ts';
+import { LiveKeys } from './live-keys.ts';
+import { keyBytes, keyText } from './reader.ts';
+
+export interface WatchFlags extends Scope {
+  readonly from?: string;
+  readonly for?: string;
+  readonly events?: boolean;
+  readonly output?: string;
+  readonly etcdPrefix: string;
+}
+
+/** More rows than this say nothing to a person. */
+const mostRows = 20;
+const redrawMs = 1_000;
+
+/** `watch`: who writes how much, until Ctrl-C or for some time; with --events each write. */
+export async function runWatch(
+  options: CommandInput<WatchFlags> & { readonly what: string | undefined },
+): Promise<ExitCode> {
+  const { what, flags, context } = options;
+  const { terminal, signal } = context;
+  const format = parseOutputFormat(flags.output, flags.events === true ? ['json'] : ['json', 'yaml']);
+  const usualSeconds = terminal.isLive || flags.events === true ? undefined : 10;
+  const seconds = flags.for === undefined ? usualSeconds : timeFlag('--for', flags.for);
+  using reader = await LiveKeys.open({ ...options, revision: undefined });
+  const { session } = reader;
+  const prefixes = await prefixesToWatch(what, flags, reader);
+  using progress = new Progress(terminal, 'connecting to etcd');
+  const query = new URLSearchParams(prefixes.map((prefix): [string, string] => ['prefix', prefix]));
+  const ends = [
+    signal,
+    terminal.resultsClosed,
+    ...(seconds === undefined ? [] : [AbortSignal.timeout(seconds * 1000)]),
+  ];
+  const end = AbortSignal.any(ends);
+  const { bytes } = await session.stream(`${writesPath}?${query.toString()}`, end);
+  const writes = wanted(jsonLines(bytes, keyWrite, { what: "etcd's changes", node: session.node }), flags, end);
+  progress.end();
+  if (flags.events === true) {
+    for await (const write of writes)
+      terminal.print(format === 'json' ? `${jsonText({ ...write, key: keyText(write) })}\n` : line(write));
+    return exitCode.done;
+  }
+  const busy = new BusyWriters(flags.etcdPrefix);
+  const startedMs = performance.now();
+  const passed = () => Math.max(0.1, (performance.now() - startedMs) / 1000);
+  const redrawing = setInterval(() => terminal.showLive([...lines(busy, passed()), '', 'Ctrl-C ends']), redrawMs);
+  try {
+    for await (const write of writes) busy.add(write);
+  } finally {
+    clearInterval(redrawing);
+    terminal.showLive([]);
+  }
+  const result = { seconds: Math.round(passed()), writes: busy.writes, writers: busy.over(passed()) };
+  terminal.print(format === 'table' ? `${lines(busy, passed()).join('\n')}\n` : formatValue(result, format));
+  return exitCode.done;
+}
+
+/** @throws {Failure} `nothing-found` for a misspelled resource, which would otherwise look like one that nobody writes. */
+async function prefixesToWatch(
+  what: string | undefined,
+  flags: WatchFlags,
+  reader: LiveKeys,
+): Promise<readonly string[]> {
+  if (what === undefined || what.startsWith('/')) return [keyBytes(what ?? '')];
+  const resource = await knownResource(reader, what, flags.etcdPrefix);
+  if (resource !== undefined) return prefixesOf(resource, flags);
+  for await (const _ of reader.keys([keyBytes(what)])) return [keyBytes(what)];
+  throw new Failure({
+    reason: 'nothing-found',
+    what: `etcd has no resource ${JSON.stringify(what)}, and no keys that start with it`,
+    next: 'kubectl etcd ls lists the resources',
+  });
+}
+
+/** Keeps the writes in the namespace of -n. Ctrl-C is the normal way to end a watch, so it is no failure. */
+async function* wanted(
+  writes: AsyncIterable<KeyWrite>,
+  flags: WatchFlags,
+  end: AbortSignal,
+): AsyncGenerator<KeyWrite, void, undefined> {
+  const namespace = namespaceOf(flags);
+  try {
+    for await (const write of writes)
+      if (namespace === undefined || parseKeyName(keyText(write), flags.etcdPrefix)?.namespace === namespace)
+        yield write;
+  } catch (thrown) {
+    if (!end.aborted) throw thrown;
+  }
+}
+
+function lines(busy: BusyWriters, seconds: number): string[] {
+  const rows = busy.over(seconds);
+  const columns: Column<BusyWriter>[] = [
+    { header: 'resource', cell: (row) => row.resource },
+    { header: 'writer', cell: (row) => row.writer ?? 'unknown' },
+    { header: 'writes/s', cell: (row) => row.writesPerSecond.toFixed(1) },
+    { header: 'size/s', cell: (row) => formatRate(row.bytesPerSecond) },
+    { header: 'busiest object', cell: (row) => row.busiest, givesWay: true },
+  ];
+  const head = `${busy.writes} writes in ${Math.round(seconds)} s: ${(busy.writes / seconds).toFixed(1)} a second`;
+  if (rows.length === 0) return [head];
+  const more = rows.length - mostRows;
+  return [
+    head,
+    '',
+    ...renderTable(columns, rows.slice(0, mostRows)),
+    ...(more > 0 ? [`and ${more} more: -o json`] : []),
+  ];
+}
+
+function line(write: KeyWrite): string {
+  const { revision, isDeletion, valueBytes, writer } = write;
+  const change = isDeletion ? 'DELETE' : `PUT ${formatSize(valueBytes)} by ${writer ?? 'unknown'}`;
+  return `${revision}   ${oneLine(keyText(write))}   ${change}\n`;
+}

@@ -1,0 +1,109 @@
+/** Decides whether the API server could read a value. A single one that it cannot read breaks every list of that resource. Pure. */
+import { groupResourceOf } from '../../../core/kubernetes/api-group.ts';
+import { parseForCheck, wrongField } from '../../../core/kubernetes/check-types.ts';
+import { encryptionOf } from '../../../core/kubernetes/encryption.ts';
+import { textAt, valueAt } from '../../../core/kubernetes/fields.ts';
+import { resourcesMeant, type KeyName } from '../../../core/kubernetes/key-name.ts';
+import { decodeObject, type StoredObject } from '../../../core/kubernetes/object.ts';
+import { messageOfKind } from '../../../core/kubernetes/schema.ts';
+import { encryptingProvider, unreadableBy, type EncryptionConfiguration } from '../../../core/snapshot/keys/decryptable.ts';
+
+export interface NewValue {
+  /** The bytes to store. */
+  readonly stored: Buffer;
+  /** Their plain form, if they are encrypted and the node has the key. */
+  readonly decrypted: Buffer | undefined;
+  /** Set if `put` or `del` saved it from this key. It is then trusted where it cannot be checked. */
+  readonly isOldValue: boolean;
+}
+
+/** What the cluster says about a key's resource. */
+export interface Surroundings {
+  readonly name: KeyName;
+  /** Null if the API server encrypts nothing; undefined if unknown. */
+  readonly encryption: EncryptionConfiguration | null | undefined;
+  /** A few stored objects of the resource. */
+  readonly samples: readonly StoredObject[];
+  /** The CustomResourceDefinition, for a custom resource. */
+  readonly definition: unknown;
+}
+
+type Decoded = Extract<StoredObject, { readonly kind: string }>;
+
+/** Returns the reason against writing the value; undefined if there is none. */
+export function whyUnreadable(value: NewValue, around: Surroundings): string | undefined {
+  const { resource } = around.name;
+  const breaks = (why: string | undefined) => why && `${why}; then no ${resource} can be listed any more`;
+  const unchecked = (why: string) =>
+    value.isOldValue ? undefined : `${why}; if it is wrong, no ${resource} can be listed any more`;
+  const sealed = encryptionOf(value.stored);
+  if (sealed === undefined && isEncrypted(around))
+    return `the new value is in plain text, but this cluster encrypts ${resource}; --encrypt encrypts it`;
+  if (sealed !== undefined) {
+    const by = `the new value is encrypted by ${sealed.provider} with key ${sealed.keyName ?? 'unknown'}`;
+    if (around.encryption === undefined) return unchecked(`${by}, and this node has no key to check it`);
+    if (unreadableBy([{ ...sealed, resource, keys: 1 }], around.encryption ?? undefined).length > 0)
+      return breaks(`${by}, which the API server does not use for ${resource}`);
+    if (sealed.provider === 'kms') return unchecked(`${by}, so it cannot be checked`);
+    if (value.decrypted === undefined) return breaks(`${by}, but is damaged, or from another key or cluster`);
+  }
+  const plain = value.decrypted ?? value.stored;
+  const object = decodeObject(plain);
+  if (object.form === 'encrypted') return breaks('the new value is encrypted twice');
+  if (object.form === 'other') return breaks(`the new value is no Kubernetes object (${object.why})`);
+  const wrong = whyWrongKind(object, around) ?? whyWrongFields(object, plain);
+  if (wrong !== undefined) return breaks(wrong);
+  const [namespace, name] = ['namespace', 'name'].map((field) => textAt(object.object, 'metadata', field));
+  if (name !== around.name.name || namespace !== around.name.namespace)
+    return `the new value is ${[namespace, name ?? 'unnamed'].filter(Boolean).join('/')}, not the object that the key names`;
+  return isCheckable(object, around)
+    ? undefined
+    : unchecked(`this program cannot check ${object.apiVersion} ${object.kind} for this API server`);
+}
+
+function isEncrypted({ name, encryption, samples }: Surroundings): boolean {
+  return encryption === undefined
+    ? samples.some(({ form }) => form === 'encrypted')
+    : encryptingProvider(name.resource, encryption ?? undefined) !== undefined;
+}
+
+function whyWrongKind({ form, apiVersion, kind }: Decoded, { name, definition }: Surroundings): string | undefined {
+  const { resource: plural, group } = groupResourceOf(name.resource);
+  const [version = '', ownGroup = '', ...more] = apiVersion.split('/').reverse();
+  const isOwnKind =
+    definition === undefined
+      ? resourcesMeant(kind).includes(plural) || (name.resource.includes('.') && !isBuiltIn(name.resource))
+      : textAt(definition, 'spec', 'names', 'kind') === kind;
+  if (kind === '' || !isOwnKind) return `the new value is a ${kind || 'value without a kind'}`;
+  const versions = [valueAt(definition, ['spec', 'versions'])].flat().map((each) => textAt(each, 'name'));
+  const isOwnVersion = definition === undefined ? /^v\d+((alpha|beta)\d+)?$/.test(version) : versions.includes(version);
+  if (!isOwnVersion || more.length > 0 || apiVersion.startsWith('/') || (group !== undefined && group !== ownGroup))
+    return `the new value has the apiVersion ${JSON.stringify(apiVersion)}`;
+  return definition !== undefined && form !== 'json'
+    ? 'the new value is protobuf, but custom resources are JSON'
+    : undefined;
+}
+
+function whyWrongFields({ form, apiVersion, kind, object }: Decoded, plain: Buffer): string | undefined {
+  const content = form === 'json' ? parseForCheck(plain.toString('utf8')) : object;
+  const type = messageOfKind(apiVersion, kind);
+  const wrong =
+    type === undefined
+      ? wrongField(valueAt(content, ['metadata']) ?? null, '~apis.meta.v1.ObjectMeta', form, 'metadata')
+      : wrongField(content, type, form);
+  return wrong && `in the new value, ${wrong}`;
+}
+
+/** The API server reads any JSON as a custom resource. For other kinds we need their fields, and a version that this server knows. */
+function isCheckable({ form, apiVersion, kind }: Decoded, { name, samples }: Surroundings): boolean {
+  if (name.resource.includes('.') && !isBuiltIn(name.resource)) return true;
+  const isInUse = samples.some((each) => 'kind' in each && each.apiVersion === apiVersion && each.kind === kind);
+  if (messageOfKind(apiVersion, kind) !== undefined) return isInUse || !/alpha|beta/.test(apiVersion);
+  // Nobody edits protobuf by hand.
+  return isInUse && form === 'protobuf';
+}
+
+/** These two are stored under their group, like custom resources. */
+function isBuiltIn(resource: string): boolean {
+  return /\.(apiextensions|apiregistration)\.k8s\.io$/.test(resource);
+}

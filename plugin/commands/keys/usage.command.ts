@@ -1,0 +1,21 @@
+import { defineCommand, type Given } from '../command.ts';
+import { etcdFlag, fromFlag, outputFlag } from '../flags.ts';
+import { etcdPrefixFlag } from '../snapshot/shared-flags.ts';
+import type { LiveUsageFlags } from './run-usage.ts';
+
+export const usage = defineCommand({
+  name: 'usage',
+  summary: "Show what fills etcd's database",
+  details:
+    'Shows live data, history that a compaction frees, and free space that "defrag" returns: by resource, by namespace, and the largest objects.',
+  flags: {
+    '--html <file>': 'Also write a page with a map of the space',
+    ...fromFlag,
+    ...etcdFlag,
+    ...etcdPrefixFlag,
+    ...outputFlag('json or yaml'),
+  },
+  examples: { 'Find out why the database grows': 'kubectl etcd usage' },
+  exits: { done: 'shown' },
+  run: async (given: Given<LiveUsageFlags>) => (await import('./run-usage.ts')).runUsage(given),
+});

@@ -1,0 +1,29 @@
+import { defineCommand, type Given } from '../command.ts';
+import { etcdFlag, fromFlag } from '../flags.ts';
+import { etcdPrefixFlag } from '../snapshot/shared-flags.ts';
+import type { WatchFlags } from './run-watch.ts';
+
+export const watch = defineCommand({
+  name: 'watch',
+  summary: 'Show who writes how much to etcd',
+  details:
+    'Counts writes by resource and writer, until Ctrl-C. The writer is the field manager that changed the object last.',
+  arguments: { '[prefix]': 'Resource, such as leases, or a prefix of keys: /registry/leases/; default: everything' },
+  flags: {
+    '-n, --namespace <name>': 'Count only this namespace; default: all',
+    '-A, --all-namespaces': 'Count all namespaces',
+    '--for <time>': 'Stop after this time: 30s; default: Ctrl-C, or 10s without a terminal',
+    '--events': 'Print each write, as "etcdctl watch" does',
+    ...fromFlag,
+    ...etcdFlag,
+    ...etcdPrefixFlag,
+    '-o, --output <format>': 'Output format: json or yaml; with --events json, one object per line',
+  },
+  examples: {
+    'Find out who writes so much': 'kubectl etcd watch',
+    'Follow the changes of a namespace': 'kubectl etcd watch pods -n shop --events',
+  },
+  exits: { done: 'shown' },
+  run: async (given: Given<WatchFlags>, what?: string) =>
+    (await import('./run-watch.ts')).runWatch({ ...given, what }),
+});

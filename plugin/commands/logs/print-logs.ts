@@ -1,0 +1,43 @@
+import { exitCode, wrongUsage, type ExitCode } from '../../../core/failure.ts';
+import { readBlocks } from '../../../core/protocol/block-reader.ts';
+import { logsPath } from '../../../core/protocol/paths.ts';
+import { nodeNamed, openSession } from '../../connect/agent/reach.ts';
+import type { CommandInput } from '../../connect/context.ts';
+import { Progress } from '../../report/progress.ts';
+
+/** Prints etcd's log of a node as it comes; `--follow` ends with Ctrl-C or when nobody reads any more. */
+export async function printLogs(
+  options: CommandInput<{ readonly previous?: boolean; readonly follow?: boolean; readonly tail?: string }> & {
+    readonly node: string;
+  },
+): Promise<ExitCode> {
+  const { flags, context } = options;
+  const { terminal, signal } = context;
+  const tailLines = flags.tail === undefined ? undefined : lineCount(flags.tail);
+  using progress = new Progress(terminal, 'connecting to the cluster');
+  const reach = await options.open();
+  const node = nodeNamed(reach, options.node);
+  const end = AbortSignal.any([signal, terminal.resultsClosed]);
+  using session = await openSession(reach, node, end);
+  const { bytes } = await session.stream(
+    logsPath({ previous: flags.previous === true, follow: flags.follow === true, tailLines }),
+    end,
+  );
+  progress.end();
+  try {
+    await terminal.printAll(readBlocks(bytes, { what: "etcd's log", node: node.name }));
+  } catch (thrown) {
+    // The way to end a log that is followed.
+    if (!(flags.follow === true && end.aborted)) throw thrown;
+  }
+  return exitCode.done;
+}
+
+function lineCount(text: string): number {
+  if (/^\d{1,9}$/.test(text)) return Number(text);
+  throw wrongUsage({
+    reason: 'bad-tail',
+    what: `--tail takes a number of lines, not "${text}"`,
+    next: '--tail 100',
+  });
+}

@@ -1,0 +1,23 @@
+import { defineCommand, type Given } from '../command.ts';
+import { operationExits } from '../exits.ts';
+import type { JoinFlags } from './run-join.ts';
+import { memberFlags, memberUrlFlags } from './shared-flags.ts';
+
+export const add = defineCommand({
+  name: 'add',
+  summary: 'Add a member on a control-plane node that has none',
+  details: `The node needs an agent. If it lacks etcd's manifest or certificates, they are created; if it lacks etcd's certificate authority, that is copied from a healthy node with its private key.
+
+The new member copies the data of the others before it votes. Then the manifests of the other members are updated, one node after the other.`,
+  arguments: { '<node>': 'Node that gets a member' },
+  connect: 'direct',
+  flags: { ...memberFlags, ...memberUrlFlags },
+  examples: {
+    'Show the plan without changing anything': 'kubectl etcd member add cp3 --dry-run',
+    'Grow from one member to three': 'kubectl etcd member add cp2; kubectl etcd member add cp3',
+    'Use a separate network between members': 'kubectl etcd member add cp3 --peer-url https://192.168.7.13:2380',
+  },
+  exits: { done: 'the new member votes', ...operationExits },
+  run: async (given: Given<JoinFlags>, node: string) =>
+    (await import('./run-join.ts')).runAdd({ ...given, node }),
+});

@@ -1,0 +1,105 @@
+/** `member replace --ssh`: a reinstalled machine gets the programs, the unit and the configuration of a healthy node's etcd, and an agent. */
+import { refusal, wrongUsage, type Failure } from '../../../core/failure.ts';
+import { memberPath } from '../../../core/operation/member-requests.ts';
+import type { TemplateRequest } from '../../../core/operation/member-site.ts';
+import { shell } from '../../../core/shell.ts';
+import { nodeNamed, openSession, type Reach } from '../../connect/agent/reach.ts';
+import type { CommandContext, ReachFlags } from '../../connect/context.ts';
+import { reach as reachCluster } from '../../connect/reach.ts';
+import { Logins, type LoggedIn } from '../../connect/ssh/logins.ts';
+import { resumable } from '../../connect/ssh/resumable.ts';
+import { sendScript } from '../../connect/ssh/send-script.ts';
+import type { PlanFlags } from '../../operation/agree-and-carry-out.ts';
+import { openOperation } from '../../operation/refusals.ts';
+import { lookAtMembers, membersOf, readMembership } from '../../plans/member/membership.ts';
+import { checkCanConsent } from '../../report/ask.ts';
+import { Progress } from '../../report/progress.ts';
+import { lifeFlag } from '../access/life-flag.ts';
+import { bringAgents, checkBrought } from '../install/bring-agents.ts';
+import script from './set-up-service.sh';
+
+export interface Bringing {
+  /** Whose member leaves, and where the new one is to run. */
+  readonly node: string;
+  readonly target: string;
+  readonly ssh: string;
+  readonly open: () => Promise<Reach>;
+  readonly flags: ReachFlags & PlanFlags;
+  readonly context: CommandContext;
+}
+
+/** Nothing is started yet, and no member has left: that is the plan's, which is shown next. @returns what a dry run would do, as a sentence; else undefined. */
+export async function bringService(bringing: Bringing): Promise<string | undefined> {
+  const { node, target, ssh, open, flags, context } = bringing;
+  const { terminal, signal } = context;
+  using progress = new Progress(terminal, 'connecting to the nodes');
+  const reach = await open();
+  if (flags.dryRun !== true) checkCanConsent(flags, terminal, reach.cluster.name);
+  const look = await lookAtMembers(reach, signal);
+  const [unfinished] = look.surveys.flatMap(openOperation);
+  if (unfinished !== undefined) throw unfinished;
+  const { members, through } = readMembership(look, node);
+  progress.wait(`logging in to ${ssh}`);
+  using logins = new Logins(context);
+  const machine = await logins.to(ssh);
+  const { name, hasEtcd, addresses } = await whoIs(machine);
+  if (name !== target) throw otherName({ ssh, name, target });
+  if (hasEtcd) throw alreadyRuns(ssh, target);
+
+  if (flags.dryRun === true)
+    return `${ssh} gets etcd's programs, unit, configuration and certificates from ${through.node}, and an agent. Then the plan for the member is shown, and nothing starts before you confirm it.`;
+  const own = membersOf(members, target);
+  const listed = own[0]?.peerUrls.map((url) => new URL(url).hostname) ?? [];
+  const wanted: TemplateRequest = {
+    member: own[0]?.name ?? target,
+    address: addresses.find((each) => listed.includes(each) || each === machine.host) ?? addresses[0] ?? machine.host,
+    others: members
+      .filter((member) => member.node !== node && !own.includes(member))
+      .map((member) => ({ name: member.name, peerUrls: [...member.peerUrls] })),
+  };
+  progress.state(`copying etcd's programs, unit and configuration from ${through.node} to ${target}`);
+  {
+    using session = await openSession(reach, nodeNamed(reach, through.node), signal);
+    const { bytes } = await session.stream(memberPath.service, signal, { method: 'POST', json: wanted });
+    const sent = sendScript(machine, { script, argv: [], input: bytes, what: 'etcd could not be set up there' });
+    await resumable(sent, signal);
+  }
+  const brought = await bringAgents({
+    destinations: [ssh],
+    logIn: logins.to,
+    flags: { name: reach.cluster.name, life: '365d', timeout: '120' },
+    lifeSeconds: lifeFlag('365d'),
+    // Only their sockets give away the installation's authority: the API server leads there.
+    others: () => reachCluster(flags, context),
+    ...{ progress, context },
+  });
+  checkBrought(brought, [target]);
+  return undefined;
+}
+
+async function whoIs({ root }: LoggedIn) {
+  const asked = 'hostname; pidof etcd > /dev/null && echo etcd || echo; ip -o address show scope global';
+  const { stdout } = await root.run(['/bin/sh', '-c', asked]);
+  const [name = '', etcd, ...lines] = stdout.split('\n');
+  const addresses = lines.flatMap((line) => /\binet6? ([^/ ]+)/.exec(line)?.[1] ?? []);
+  return { name, hasEtcd: etcd === 'etcd', addresses };
+}
+
+/** Also that of another cluster: somebody may have named the wrong machine. */
+function alreadyRuns(ssh: string, target: string): Failure {
+  return refusal({
+    reason: 'machine-not-ready',
+    what: `etcd already runs on ${ssh}`,
+    next: `nothing was touched; to give this member new data: kubectl etcd member rejoin ${target}`,
+  });
+}
+
+function otherName({ ssh, name, target }: { readonly ssh: string; readonly name: string; readonly target: string }) {
+  if (name === '')
+    return wrongUsage({ reason: 'wrong-usage', what: `cannot get the host name of ${ssh}`, next: shell`ssh ${ssh}` });
+  return refusal({
+    reason: 'machine-not-ready',
+    what: `${ssh} is called ${name}, not ${target}`,
+    next: `nothing was touched; on the machine: hostnamectl set-hostname ${target}; or use --with ${name}`,
+  });
+}

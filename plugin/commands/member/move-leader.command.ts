@@ -1,0 +1,13 @@
+import { defineCommand, type Given } from '../command.ts';
+
+export const moveLeader = defineCommand({
+  name: 'move-leader',
+  summary: 'Make the member on a node the leader',
+  details: 'Harmless: reads and writes wait for some milliseconds.',
+  arguments: { '<node>': 'Node of the new leader' },
+  connect: 'prefer-direct',
+  examples: { 'Move the leader away before maintenance on cp1': 'kubectl etcd member move-leader cp2' },
+  exits: { done: 'the member leads', refused: 'refused; nothing was changed' },
+  run: async (given: Given, node: string) =>
+    (await import('./run-direct.ts')).runMoveLeader({ ...given, node }),
+});

@@ -1,0 +1,13 @@
+import { defineCommand, type Given } from '../command.ts';
+
+export const promote = defineCommand({
+  name: 'promote',
+  summary: 'Promote a learner to a voting member',
+  details: 'Finishes an interrupted attempt to join. The learner must be in sync.',
+  arguments: { '<node>': 'Node of the learner' },
+  connect: 'prefer-direct',
+  examples: { 'Promote the learner on cp3': 'kubectl etcd member promote cp3' },
+  exits: { done: 'the member votes', refused: 'refused; nothing was changed' },
+  run: async (given: Given, node: string) =>
+    (await import('./run-direct.ts')).runPromote({ ...given, node }),
+});

@@ -1,0 +1,21 @@
+import { defineCommand, type Given } from '../command.ts';
+import { operationExits } from '../exits.ts';
+import type { MemberFlags } from './run-join.ts';
+import { memberFlags } from './shared-flags.ts';
+
+export const remove = defineCommand({
+  name: 'remove',
+  summary: 'Remove a member for good',
+  details:
+    'If its node answers, also stops etcd and the control plane there and moves the data aside. If not, make sure that it stays off. Refuses if the other members would have no quorum.',
+  arguments: { '<node|id>': 'Node, or ID of a member as shown by "member list"' },
+  connect: 'direct',
+  flags: memberFlags,
+  examples: {
+    'Remove a machine that is gone for good': 'kubectl etcd member remove cp3',
+    'Remove what a failed attempt to join left': 'kubectl etcd member remove 3f1c09e2a4b7d855',
+  },
+  exits: { done: 'removed', ...operationExits },
+  run: async (given: Given<MemberFlags>, target: string) =>
+    (await import('./run-remove.ts')).runRemove({ ...given, target }),
+});

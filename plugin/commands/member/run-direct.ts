@@ -1,0 +1,56 @@
+/** What is done at once, with one request: it destroys nothing, and is no operation. */
+import { exitCode, refusal, type ExitCode, type Failure } from '../../../core/failure.ts';
+import { memberChanged, memberPath } from '../../../core/operation/member-requests.ts';
+import { askAgent } from '../../connect/agent/ask-agents.ts';
+import { nodeNamed } from '../../connect/agent/reach.ts';
+import type { CommandInput } from '../../connect/context.ts';
+import { membersOf, readMembership, type PlacedMember } from '../../plans/member/membership.ts';
+import { lookAtAllMembers } from './run-join.ts';
+
+interface OfNode extends Pick<CommandInput, 'context' | 'open'> {
+  readonly node: string;
+}
+
+/** `member move-leader` */
+export async function runMoveLeader(options: OfNode): Promise<ExitCode> {
+  const { member, ask } = await found(options);
+  if (member.learner) throw refused('not-a-voter', options.node, `${member.name} is a learner and cannot lead`);
+  if (!member.isWell)
+    throw refused('member-not-well', options.node, `${member.name} is unhealthy and cannot lead`, member.error);
+  const changed = await ask(memberPath.leader);
+  options.context.terminal.print(
+    changed ? `${member.name} is now the leader.\n` : `${member.name} is already the leader.\n`,
+  );
+  return exitCode.done;
+}
+
+/** `member promote` */
+export async function runPromote(options: OfNode): Promise<ExitCode> {
+  const { member, ask } = await found(options);
+  const changed = await ask(memberPath.promote);
+  options.context.terminal.print(
+    changed ? `${member.name} is now a voting member.\n` : `${member.name} is already a voting member.\n`,
+  );
+  return exitCode.done;
+}
+
+async function found({ node, context, open }: OfNode) {
+  const { reach, look } = await lookAtAllMembers(open, context, { node });
+  const { members, through } = readMembership(look);
+  const [member] = membersOf(members, node);
+  if (member === undefined) throw refused('no-member-here', node, 'no member is listed for this node');
+  const ask = async (target: string) => {
+    const send = { method: 'POST', json: { id: member.id, name: member.name || node } } as const;
+    const request = { target, schema: memberChanged, send };
+    return (await askAgent(reach, nodeNamed(reach, through.node), request, context.signal)).changed;
+  };
+  return { member: withNodeName(member, node), ask };
+}
+
+function withNodeName(member: PlacedMember, node: string): PlacedMember {
+  return { ...member, name: member.name || node };
+}
+
+function refused(reason: string, node: string, what: string, why?: string): Failure {
+  return refusal({ reason, node, what, why, next: 'kubectl etcd member list' });
+}

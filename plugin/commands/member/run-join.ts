@@ -1,0 +1,181 @@
+/** The commands that put a member onto a node, new and with the data of the others: rejoin, add, replace. */
+import { defined } from '../../../core/defined.ts';
+import { exitCode, wrongUsage, type ExitCode } from '../../../core/failure.ts';
+import type { NodeSurvey } from '../../../core/operation/messages.ts';
+import { usualHolder } from '../../connect/agent/access-directory.ts';
+import { nodeNamed, type Reach } from '../../connect/agent/reach.ts';
+import type { CommandContext, CommandInput, ReachFlags } from '../../connect/context.ts';
+import { handOver, type Wanted } from '../../distributions/hand-over.ts';
+import { agreeAndCarryOut, type PlanFlags } from '../../operation/agree-and-carry-out.ts';
+import { newOperationId } from '../../operation/kinds.ts';
+import { operationOnNodes } from '../../operation/session.ts';
+import { checkRejoin, type RejoinCheck } from '../../plans/member/check-rejoin.ts';
+import { lookAtSite, type Site } from '../../plans/member/inspect-joining-node.ts';
+import { lookAtMembers, type MembersLook } from '../../plans/member/membership.ts';
+import { planJoin, type Join } from '../../plans/member/plan-join.ts';
+import { leavingMember } from '../../plans/member/plan-replace.ts';
+import { writesWithoutOthers, writesWithoutOthersLine } from '../../plans/member/writes-without-others.ts';
+import { formatValue, parseOutputFormat } from '../../report/output.ts';
+import { Progress } from '../../report/progress.ts';
+import { bringService } from './bring-service.ts';
+import { planLines } from './show-plan.ts';
+
+export interface MemberFlags extends PlanFlags {
+  readonly output?: string;
+  /** Nodes that have lost their data and begun a cluster of their own: they are not asked who the members are. */
+  readonly wiped?: readonly string[];
+  /** Clusters of etcd's that are given up: nodes with their data may join one that has fewer members. */
+  readonly dropCluster?: readonly string[];
+}
+
+export interface JoinFlags extends MemberFlags {
+  readonly peerUrl?: string;
+  readonly clientUrl?: string;
+  readonly with?: string;
+  /** A reinstalled machine, where etcd is a service of systemd. */
+  readonly ssh?: string;
+  readonly dead?: readonly string[];
+}
+
+interface Asked extends CommandInput<ReachFlags & JoinFlags> {
+  readonly node: string;
+}
+
+/** `member rejoin`: looks, shows the plan, asks, and brings the node's member back with the data of the others. */
+export async function runRejoin(asked: Asked): Promise<ExitCode> {
+  return await join(asked, { does: 'rejoin', node: asked.node }, () => ({ kind: 'rejoin', leaving: undefined }));
+}
+
+/** `member add`: a node that has no member gets one. */
+export async function runAdd(asked: Asked): Promise<ExitCode> {
+  return await join(asked, { does: 'add', node: asked.node }, () => ({ kind: 'member-add', leaving: undefined }));
+}
+
+/** `member replace`: a fresh machine of the same name, or that of another name, takes the place of the node. */
+export async function runReplace(asked: Asked): Promise<ExitCode> {
+  const { node, flags } = asked;
+  const { with: other, dead = [], ssh } = flags;
+  const { context, open } = asked;
+  if (ssh !== undefined) {
+    const format = parseOutputFormat(flags.output, ['json', 'yaml']);
+    const would = await bringService({ node, target: other ?? node, ssh, open, flags, context });
+    if (would !== undefined) {
+      const isData = format === 'json' || format === 'yaml';
+      context.terminal.print(isData ? formatValue({ node, machine: ssh, would }, format) : `${would}\n`);
+      return exitCode.done;
+    }
+  }
+  if (other === undefined || other === node)
+    return await join(asked, { does: 'replace', node }, () => ({ kind: 'replace', leaving: undefined }));
+  return await join({ ...asked, node: other }, { does: 'replace', node, by: other }, (look, reach) => {
+    nodeNamed(reach, node);
+    return { kind: 'replace', leaving: leavingMember(node, look, dead) };
+  });
+}
+
+async function join(
+  { node, flags, context, open }: Asked,
+  wanted: Wanted,
+  joinOf: (look: MembersLook, reach: Reach) => Join,
+): Promise<ExitCode> {
+  const format = parseOutputFormat(flags.output, ['json', 'yaml']);
+  const asked = { node, flags, context, open };
+  const { reach, plan, lines, mind } = await planned(asked, wanted, joinOf);
+  const planAgain = async () => (await planned(asked, wanted, joinOf)).lines;
+  return await agreeAndCarryOut({ reach, plan, context, format, flags, lines, mind, planAgain });
+}
+
+async function planned(
+  { node, flags, context, open }: Asked,
+  wanted: Wanted,
+  joinOf: (look: MembersLook, reach: Reach) => Join,
+) {
+  const { signal } = context;
+  const { reach, look, joins, site } = await lookAtNodes({ node, flags, context, open }, wanted, joinOf);
+  const may = checkJoin(node, joins, site);
+  const survey = look.surveys.find((each) => each.node === node);
+  const apart = joins.kind === 'member-add' ? [] : await writtenWithoutOthers(reach, survey, signal);
+  const { name, uid } = reach.cluster;
+  const plan = planJoin(joins, {
+    ...{ may, look: site.look, apart, now: new Date(), id: newOperationId(joins.kind), by: usualHolder() },
+    cluster: { name, ...defined({ uid }) },
+  });
+  const warnings = [...may.warnings, ...apart];
+  const lines = planLines(plan, { says: titleOf(joins, node, name), may: { ...may, warnings } });
+  const { fetch } = site.furnishing;
+  const mind =
+    fetch === undefined ? undefined : `This copies the private key of etcd's CA from ${fetch.from} to ${node}.`;
+  return { reach, plan, lines, mind };
+}
+
+async function lookAtNodes(
+  { node, flags, context, open }: Asked,
+  wanted: Wanted,
+  joinOf: (look: MembersLook, reach: Reach) => Join,
+) {
+  const { terminal, signal } = context;
+  const [peerUrls, clientUrls] = [urlFlag('--peer-url', flags.peerUrl), urlFlag('--client-url', flags.clientUrl)];
+  using progress = new Progress(terminal, 'connecting to the nodes');
+  const reach = await open();
+  progress.wait(`checking ${reach.nodes.length} nodes`);
+  const look = { ...(await lookAtMembers(reach, signal, flags.wiped)), dropped: flags.dropCluster ?? [] };
+  await handOver(wanted, { reach, surveys: look.surveys, flags, context });
+  nodeNamed(reach, node);
+  const joins = joinOf(look, reach);
+  const { leaving } = joins;
+  progress.wait(`checking the member on ${node}`);
+  const site = await lookAtSite(reach, look, {
+    ...{ node, replaces: leaving?.node, peerUrls, clientUrls, signal },
+    leaving: leaving === undefined || leaving.whenAdded ? [] : leaving.members.map(({ id }) => id),
+  });
+  return { reach, look, joins, site };
+}
+
+function checkJoin(node: string, { kind, leaving }: Join, site: Site): RejoinCheck {
+  const replaces = leaving ?? (kind === 'member-add' ? 'none' : 'own');
+  return checkRejoin(node, site.look, { replaces, site });
+}
+
+function titleOf({ kind, leaving }: Join, node: string, cluster: string): string {
+  if (kind === 'member-add') return `Add a member on ${node} to ${cluster}`;
+  if (leaving !== undefined) return `Replace the member on ${leaving.node} with one on ${node} in ${cluster}`;
+  return kind === 'replace'
+    ? `Replace the member on ${node} in ${cluster} with a new one`
+    : `Bring back ${node} in ${cluster}`;
+}
+
+/** What a node that a recovery has fenced had written for itself, before it met the fence: it goes aside with the old data. */
+async function writtenWithoutOthers(
+  reach: Reach,
+  survey: NodeSurvey | undefined,
+  signal: AbortSignal,
+): Promise<string[]> {
+  if (survey?.fencedBy === undefined) return [];
+  const { kept } = await operationOnNodes(reach, survey.fencedBy, signal);
+  const [fencing] = kept.values();
+  const apart = fencing === undefined ? undefined : writesWithoutOthers(survey, fencing.plan);
+  return apart === undefined ? [] : [writesWithoutOthersLine(survey.node, apart)];
+}
+
+/** One address; etcd wants a port in it. */
+function urlFlag(flag: string, url: string | undefined): readonly string[] | undefined {
+  if (url === undefined) return undefined;
+  if (URL.canParse(url) && /^https?:\/\/[^/]+:\d+\/?$/.test(url)) return [url.replace(/\/$/, '')];
+  throw wrongUsage({
+    reason: 'wrong-usage',
+    what: `${flag} ${url} is not an etcd address`,
+    next: `${flag} https://ADDRESS:PORT`,
+  });
+}
+
+export async function lookAtAllMembers(
+  open: () => Promise<Reach>,
+  { terminal, signal }: CommandContext,
+  { node, wiped }: { readonly node?: string } & Pick<MemberFlags, 'wiped'>,
+): Promise<{ readonly reach: Reach; readonly look: MembersLook }> {
+  using progress = new Progress(terminal, 'connecting to the nodes');
+  const reach = await open();
+  if (node !== undefined) nodeNamed(reach, node);
+  progress.wait(`checking ${reach.nodes.length} nodes`);
+  return { reach, look: await lookAtMembers(reach, signal, wiped) };
+}

@@ -1,0 +1,62 @@
+import { defined } from '../../../core/defined.ts';
+import type { ExitCode } from '../../../core/failure.ts';
+import type { Plan } from '../../../core/operation/plan.ts';
+import { usualHolder } from '../../connect/agent/access-directory.ts';
+import type { Reach } from '../../connect/agent/reach.ts';
+import type { CommandInput } from '../../connect/context.ts';
+import { handOver } from '../../distributions/hand-over.ts';
+import { nodeOfMember } from '../../distributions/servers.ts';
+import { agreeAndCarryOut } from '../../operation/agree-and-carry-out.ts';
+import { newOperationId } from '../../operation/kinds.ts';
+import { phaseTable } from '../../operation/phase-table.ts';
+import { checkRemove, type RemoveCheck } from '../../plans/member/check-remove.ts';
+import { planRemove } from '../../plans/member/plan-remove.ts';
+import { parseOutputFormat } from '../../report/output.ts';
+import { lookAtAllMembers, type MemberFlags } from './run-join.ts';
+
+/** `member remove`: takes a member out of the cluster for good, and sees to it that nothing is left running in its place. */
+export async function runRemove({
+  target,
+  flags,
+  context,
+  open,
+}: CommandInput<MemberFlags> & {
+  readonly target: string;
+}): Promise<ExitCode> {
+  const format = parseOutputFormat(flags.output, ['json', 'yaml']);
+  const { reach, plan, lines } = await planned(target, { flags, context, open });
+  const planAgain = async () => (await planned(target, { flags, context, open })).lines;
+  return await agreeAndCarryOut({ reach, plan, context, format, flags, lines, planAgain });
+}
+
+async function planned(
+  target: string,
+  { flags, context, open }: Omit<Parameters<typeof runRemove>[0], 'target'>,
+): Promise<{ readonly reach: Reach; readonly plan: Plan; readonly lines: string }> {
+  const { reach, look } = await lookAtAllMembers(open, context, { wiped: flags.wiped ?? [] });
+  const node = nodeOfMember(target, look.surveys) ?? target;
+  await handOver({ does: 'remove', node }, { reach, surveys: look.surveys, flags, context });
+  const may = checkRemove(target, look);
+  const { name, uid } = reach.cluster;
+  const plan = planRemove(target, {
+    ...{ may, look, now: new Date(), id: newOperationId('member-remove'), by: usualHolder() },
+    cluster: { name, ...defined({ uid }) },
+  });
+  return { reach, plan, lines: planLines(plan, may) };
+}
+
+function planLines(plan: Plan, { members, membership, warnings }: RemoveCheck): string {
+  const leaving = members.map(({ name, id }) => `${name || 'never started'} (${id})`).join(', ');
+  const left = membership.members.length - members.length;
+  return [
+    `Remove ${leaving} from ${plan.cluster.name}: ${left} ${left === 1 ? 'member remains' : 'members remain'}`,
+    '',
+    ...phaseTable(plan).map((line) => `  ${line}`),
+    '',
+    '  Once removed, the member cannot return; its data stays on its node until kubectl etcd kept delete.',
+    ...warnings.map((warning) => `  warning: ${warning}`),
+    '',
+  ]
+    .map((line) => `${line}\n`)
+    .join('');
+}

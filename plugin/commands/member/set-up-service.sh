@@ -1,0 +1,42 @@
+# Gives a reinstalled machine what runs etcd on the others, and starts nothing. Standard input: the tar of agent/inspect/service-template.ts. What is
+# there already stays; each file gets its name when it is whole. Can be run again at any point.
+set -eu
+export PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin LC_ALL=C
+umask 077
+new=/var/lib/kubectl-etcd/service.arriving
+rm -rf $new
+mkdir -p $new
+tar -xpf - -C $new --numeric-owner --same-owner
+unit=$(cat $new/unit)
+# Also that of another cluster: somebody may have named the wrong machine.
+if systemctl is-active --quiet "$unit" || pidof etcd > /dev/null; then
+  echo "etcd is already running there" >&2
+  exit 1
+fi
+# The SELinux context that a path has on the other node, or else the one that the policy has for it; $2: where it lies until it is whole.
+label() {
+  [ -e /sys/fs/selinux/enforce ] || return 0
+  for context in "$(awk -v path="$1" '$2 == path { print $1 }' $new/contexts)" "$(matchpathcon -n "$1")"; do
+    ! chcon "$context" "$2" 2> /dev/null || return 0
+  done
+}
+while read -r user uid group gid; do
+  getent group "$group" > /dev/null || groupadd --system --gid "$gid" "$group"
+  getent passwd "$user" > /dev/null || useradd --system --uid "$uid" --gid "$group" --no-create-home --shell /sbin/nologin "$user"
+done < $new/accounts
+while read -r mode uid gid folder; do
+  [ -d "$folder" ] || { (umask 022 && mkdir -p "$folder") && chown "$uid:$gid" "$folder" && chmod "$mode" "$folder" && label "$folder" "$folder"; }
+done < $new/folders
+(cd $new/root && find . -type f) | while read -r file; do
+  to=${file#.}
+  if [ ! -e "$to" ]; then
+    (umask 022 && mkdir -p "$(dirname "$to")")
+    cp -a "$new/root$to" "$to.kubectl-etcd.part"
+    label "$to" "$to.kubectl-etcd.part"
+    sync "$to.kubectl-etcd.part"
+    mv "$to.kubectl-etcd.part" "$to"
+  fi
+done
+rm -rf $new
+systemctl daemon-reload
+systemctl enable --quiet "$unit"

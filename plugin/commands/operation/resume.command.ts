@@ -1,0 +1,31 @@
+import type { ConsentFlags } from '../../report/ask.ts';
+import { defineCommand, type Given } from '../command.ts';
+import { consentFlags, deadFlag, outputFlag } from '../flags.ts';
+import { operationArgument } from './shared-flags.ts';
+
+export const resume = defineCommand({
+  name: 'resume',
+  summary: 'Resume an interrupted operation',
+  details:
+    "Continues with the steps that are not done. If a restore stopped more than ten minutes ago and etcd still runs, asks for the cluster's name first, because everything written since is lost.",
+  arguments: operationArgument,
+  connect: 'direct',
+  flags: {
+    ...consentFlags,
+    ...deadFlag('Continue without these nodes, which are powered off for good; they are fenced'),
+    ...outputFlag('json or yaml'),
+  },
+  examples: {
+    'Resume an operation': 'kubectl etcd operation resume r-7kq2m',
+    'Continue without cp3, which is gone for good': 'kubectl etcd operation resume r-7kq2m --dead cp3',
+  },
+  exits: {
+    done: 'done',
+    refused: 'refused, because the operation is closed or a node does not answer',
+    resumable: 'interrupted half-way again',
+  },
+  run: async (
+    given: Given<ConsentFlags & { readonly dead?: readonly string[]; readonly output?: string }>,
+    id: string,
+  ) => (await import('./run-resume.ts')).runResume({ ...given, id }),
+});

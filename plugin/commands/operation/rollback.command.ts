@@ -1,0 +1,28 @@
+import type { ConsentFlags } from '../../report/ask.ts';
+import { defineCommand, type Given } from '../command.ts';
+import { consentFlags, deadFlag } from '../flags.ts';
+import { operationArgument } from './shared-flags.ts';
+
+export const rollback = defineCommand({
+  name: 'rollback',
+  summary: 'Roll back an operation',
+  details:
+    'Puts data and manifests back as they were. Possible until an API server has started on the new data. After that, restore the snapshot that was taken before the operation.',
+  arguments: operationArgument,
+  connect: 'direct',
+  flags: {
+    ...consentFlags,
+    ...deadFlag('Roll back without these nodes, which are powered off for good'),
+    '--force': 'Roll back although an API server has served the new data; its writes are lost',
+  },
+  examples: { 'Put everything back as it was': 'kubectl etcd operation rollback r-7kq2m' },
+  exits: {
+    done: 'rolled back',
+    refused: 'refused, because it is closed, a node does not answer, or the new data was served',
+    resumable: 'interrupted half-way; run it again to continue',
+  },
+  run: async (
+    given: Given<ConsentFlags & { readonly dead?: readonly string[]; readonly force?: boolean }>,
+    id: string,
+  ) => (await import('./run-rollback.ts')).runRollback({ ...given, id }),
+});

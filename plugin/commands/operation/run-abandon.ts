@@ -1,0 +1,29 @@
+import { exitCode, type ExitCode } from '../../../core/failure.ts';
+import { usualHolder } from '../../connect/agent/access-directory.ts';
+import { assertOpen, findOperation, type OfOne } from '../../operation/find-operation.ts';
+import { stateText } from '../../operation/gather.ts';
+import { close, startRollback } from '../../operation/session.ts';
+import { consent, type ConsentFlags } from '../../report/ask.ts';
+
+/** `operation abandon`: closes it as it stands. */
+export async function runAbandon(options: OfOne<ConsentFlags>): Promise<ExitCode> {
+  const { id, context, flags } = options;
+  const { terminal, signal } = context;
+  const { found, reach } = await findOperation(options);
+  const { plan } = found;
+  assertOpen(found);
+  terminal.note(
+    `${id} is ${stateText(found)}. Nothing is undone: what was stopped stays stopped, and old data stays where it was moved.`,
+  );
+  await consent(flags, { terminal, cluster: plan.cluster.name, signal });
+  const known = plan.nodes.filter((node) => found.journals.has(node));
+  // A step that runs keeps its node from closing it, and closed on some nodes alone nobody could go on or back.
+  const open = known.filter((node) => !found.state.closed.has(node));
+  await startRollback(reach, plan, { nodes: open, by: usualHolder(), force: true, signal });
+  const failures = await close(reach, plan, known, 'abandoned', usualHolder());
+  for (const failure of failures.values()) throw failure;
+  for (const node of found.unreached.keys())
+    terminal.note(`warning: ${node} was not reached, and still has ${id} open`);
+  terminal.print(`Abandoned ${id}.\n`);
+  return exitCode.done;
+}

@@ -1,0 +1,55 @@
+import { exitCode, type ExitCode } from '../../../core/failure.ts';
+import type { Reach } from '../../connect/agent/reach.ts';
+import type { CommandContext, CommandInput } from '../../connect/context.ts';
+import { fenceLine, listFences } from '../../operation/fenced.ts';
+import { documentOf, connectAndRead, nextLines } from '../../operation/find-operation.ts';
+import { gatherOperations, stateText, type Gathered } from '../../operation/gather.ts';
+import { formatNames, formatValue, parseOutputFormat } from '../../report/output.ts';
+import { renderTable } from '../../report/table.ts';
+import { asText } from '../../report/text.ts';
+import { formatAge } from '../../report/units.ts';
+
+/** `operation list` */
+export async function runList({ context, open, flags }: CommandInput): Promise<ExitCode> {
+  const { terminal } = context;
+  const format = parseOutputFormat(flags.output, ['json', 'yaml', 'name']);
+  const { found, fences } = await readAll(context, open);
+  if (format === 'json' || format === 'yaml')
+    terminal.print(formatValue({ operations: found.map(documentOf), fences }, format));
+  else if (format === 'name')
+    terminal.print(
+      formatNames(
+        'operation',
+        found.map(({ plan }) => plan.id),
+      ),
+    );
+  else if (found.length === 0) terminal.note('No operations.');
+  else {
+    const lines = renderTable(
+      [
+        { header: 'operation', cell: ({ plan }: Gathered) => plan.id },
+        { header: 'what', cell: ({ plan }) => plan.title, givesWay: true },
+        { header: 'state', cell: stateText },
+        {
+          header: 'started',
+          cell: ({ plan }) => `${formatAge(Date.now() - Date.parse(plan.createdAt))} ago, by ${plan.by}`,
+        },
+      ],
+      found,
+      { widthColumns: terminal.widthColumns, paint: terminal.paint },
+    );
+    terminal.print(asText(lines));
+    for (const operation of found.filter((each) => each.open)) terminal.note(nextLines(operation));
+  }
+  if (format === 'table') for (const fence of fences) terminal.note(fenceLine(fence));
+  return exitCode.done;
+}
+
+async function readAll(context: CommandContext, open: () => Promise<Reach>) {
+  const { signal } = context;
+  const { found } = await connectAndRead(context, open, async (reach) => {
+    const [operations, fences] = await Promise.all([gatherOperations(reach, signal), listFences(reach, signal)]);
+    return { operations, fences };
+  });
+  return { found: found.operations, fences: found.fences };
+}

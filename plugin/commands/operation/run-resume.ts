@@ -1,0 +1,119 @@
+import { refusal, type ExitCode, type Failure } from '../../../core/failure.ts';
+import { allSteps, type Plan } from '../../../core/operation/plan.ts';
+import { carryOut } from '../../operation/carry-out.ts';
+import { assertOpen, assertReached, hasBegun, findOperation, type OfOne } from '../../operation/find-operation.ts';
+import type { Gathered } from '../../operation/gather.ts';
+import { unneededSilentNodes, neededToResume } from '../../operation/needed-nodes.ts';
+import { isEtcd } from '../../operation/plan-parts.ts';
+import { putPlan } from '../../operation/session.ts';
+import { assertSilent } from '../../operation/silent.ts';
+import { isUnchangedSinceSaved } from '../../operation/unchanged-since-saved.ts';
+import { withoutDead, nextWithoutNodes } from '../../operation/without-dead.ts';
+import { consent, type ConsentFlags } from '../../report/ask.ts';
+import { parseOutputFormat } from '../../report/output.ts';
+import { formatAge } from '../../report/units.ts';
+
+/** `operation resume`: goes on where it stopped; with `--dead`, without nodes that are gone for good. */
+export async function runResume(
+  options: OfOne<ConsentFlags & { readonly output?: string; readonly dead?: readonly string[] }>,
+): Promise<ExitCode> {
+  const { id, context, flags } = options;
+  const { terminal, signal } = context;
+  const format = parseOutputFormat(flags.output, ['json', 'yaml']);
+  const { dead = [] } = flags;
+  const { found, reach } = await findOperation(options);
+  assertOpen(found);
+  const needed = neededToResume(found);
+  assertReached(found, { dead, needed, nextWithout: (nodes) => resumeWithout(found.plan, nodes) });
+  if (found.state.undoing)
+    throw refusal({
+      reason: 'being-rolled-back',
+      what: `${id} is being rolled back`,
+      next: `kubectl etcd operation rollback ${id} continues the rollback`,
+    });
+  // What was merely prepared is for the cluster as it was then.
+  const isPrepared = !hasBegun(found);
+  if (isPrepared && !(await isUnchangedSinceSaved(reach, found, signal))) throw nothingStopped(found.plan, dead);
+  const given = [...found.state.closed].filter(([, outcome]) => outcome === 'abandoned').map(([node]) => node);
+  if (given.length > 0) throw abandonedOn(found.plan, given);
+  const plan = dead.length === 0 ? found.plan : withoutDead(found.plan, dead, found.state.steps);
+  if (dead.length > 0) {
+    await assertSilent(reach, found.plan, dead, signal);
+    terminal.note(
+      `${id} continues without ${dead.join(', ')}: fenced, and not in the new cluster. The others: ${plan.nodes.join(', ')}.`,
+    );
+  }
+  const mind = isPrepared ? undefined : writesWarning(found, plan);
+  if (mind !== undefined) {
+    terminal.note(mind);
+    await consent(flags, { terminal, cluster: plan.cluster.name, signal });
+  }
+  const silent = unneededSilentNodes(found, needed, dead);
+  for (const node of silent)
+    terminal.note(`warning: ${node} cannot be reached; it has nothing left to do, but may keep ${id} open afterwards`);
+  await putPlan(reach, plan, holdersOfOlder(found, plan), signal);
+  return await carryOut({
+    ...{ reach, plan, context, format },
+    states: found.state.steps,
+    beforeStopping: async () => {
+      if (isPrepared && !(await isUnchangedSinceSaved(reach, found, signal))) throw writtenMeanwhile();
+    },
+    closedOn: plan.nodes.filter((node) => !silent.includes(node)),
+    takenUpOn: found.unknown.filter((node) => plan.nodes.includes(node)),
+  });
+}
+
+/** Whoever typed the cluster's name agreed to lose what is written until etcd stops: that was to be seconds. */
+const consentValidMs = 10 * 60_000;
+
+/** @returns what to bear in mind where the cluster may have gone on for longer than that; a recovery is held to there being none that could. */
+function writesWarning({ journals, state }: Gathered, plan: Plan): string | undefined {
+  const stops = allSteps(plan).filter(({ does }) => does.kind === 'stop' && does.workloads.some(isEtcd));
+  if (plan.kind !== 'restore' || stops.every(({ id }) => state.steps.get(id) === 'done')) return undefined;
+  const lastMs = Math.max(...[...journals.values()].flat().map(({ at }) => Date.parse(at)));
+  const agoMs = Date.now() - lastMs;
+  if (agoMs < consentValidMs) return undefined;
+  return [
+    `${plan.id} stopped ${formatAge(agoMs)} ago, before all of etcd was stopped: anything written since then will be lost.`,
+    `To see a new plan first: kubectl etcd operation rollback ${plan.id}, then run the same restore again.`,
+  ].join('\n');
+}
+
+/** The cluster has gone on since it was planned, for a minute or for days, and nothing is lost by planning again. */
+function nothingStopped({ id, title }: Plan, dead: readonly string[]): Failure {
+  const without = dead.length === 0 ? '' : ` --dead ${dead.join(',')}`;
+  return refusal({
+    reason: 'nothing-to-resume',
+    what: `${id} had not stopped anything yet: there is nothing to resume`,
+    why: `${title} was planned for the cluster's state at that time`,
+    next: `discard it: kubectl etcd operation rollback ${id}${without}; then run the command again for a new plan`,
+  });
+}
+
+function writtenMeanwhile(): Failure {
+  return refusal({
+    reason: 'cluster-changed',
+    what: 'the cluster was written to after this restore was prepared',
+    next: 'run the command again: it makes a new plan',
+  });
+}
+
+/** Nothing more is done there: going on elsewhere would leave two halves. */
+function abandonedOn({ id }: Plan, nodes: readonly string[]): Failure {
+  return refusal({
+    reason: 'operation-closed',
+    what: `${id} was abandoned on ${nodes.join(', ')}, but is open on other nodes`,
+    next: `there: kubectl etcd operation rollback ${id}; or leave it as it is there too: kubectl etcd operation abandon ${id}`,
+  });
+}
+
+/** Only a restore knows how to. */
+function resumeWithout({ id, kind }: Plan, nodes: readonly string[]): string {
+  if (kind === 'restore') return `the same command with --dead ${nodes.join(',')}`;
+  return nextWithoutNodes(id, nodes).join('\n');
+}
+
+/** Also those that were not told when somebody changed it before. */
+function holdersOfOlder({ plans }: Gathered, plan: Plan): string[] {
+  return plan.nodes.filter((node) => plans.has(node) && (plans.get(node)?.version ?? 0) < (plan.version ?? 0));
+}

@@ -1,0 +1,75 @@
+import { exitCode, type ExitCode } from '../../../core/failure.ts';
+import type { StepState } from '../../../core/operation/state.ts';
+import { phaseTimes } from '../../../core/operation/times.ts';
+import { fenceLine, listFences } from '../../operation/fenced.ts';
+import { documentOf, findOperation, nextLines, type OfOne } from '../../operation/find-operation.ts';
+import { stateText, type Gathered } from '../../operation/gather.ts';
+import { formatValue, parseOutputFormat } from '../../report/output.ts';
+import { renderTable } from '../../report/table.ts';
+import { asText } from '../../report/text.ts';
+import { formatDuration } from '../../report/units.ts';
+
+/** `operation show` */
+export async function runShow(options: OfOne): Promise<ExitCode> {
+  const { context, flags } = options;
+  const { terminal, signal } = context;
+  const format = parseOutputFormat(flags.output, ['json', 'yaml']);
+  const { found, reach } = await findOperation(options);
+  const fences = (await listFences(reach, signal)).filter(({ operation }) => operation === found.plan.id);
+  if (format === 'json' || format === 'yaml') {
+    const journals = Object.fromEntries(found.journals);
+    terminal.print(formatValue({ ...documentOf(found), plan: found.plan, journals, fences }, format));
+    return exitCode.done;
+  }
+  terminal.print(showLines(found));
+  if (found.open) terminal.note(nextLines(found));
+  for (const fence of fences) terminal.note(fenceLine(fence));
+  return exitCode.done;
+}
+
+function showLines(operation: Gathered): string {
+  const { plan, journals, state, open } = operation;
+  const times = phaseTimes(plan, journals);
+  // What is over for good is not open.
+  const inWords = (step: StepState) => (step === 'open' && !open ? 'not started' : step);
+  const rows = plan.phases.map((phase) => {
+    const time = times.find((each) => each.phase === phase);
+    const steps = phase.steps.map(({ id, node }) => ({ node, state: inWords(state.steps.get(id) ?? 'open') }));
+    const [different] = steps.filter((step) => step.state !== steps[0]?.state);
+    const whole =
+      different === undefined ? (steps[0]?.state ?? '') : steps.map((step) => `${step.node} ${step.state}`).join(', ');
+    const took = time?.endedMs === undefined ? '' : formatDuration(time.endedMs - time.begunMs);
+    return { name: phase.name, on: [...new Set(phase.steps.map(({ node }) => node))].join(' '), whole, took };
+  });
+  const failures = [...journals].flatMap(([node, records]) =>
+    records.flatMap((record) =>
+      'failure' in record
+        ? [
+            `${record.at} ${node}: ${record.failure.what}${record.failure.why === undefined ? '' : `: ${record.failure.why}`}`,
+          ]
+        : [],
+    ),
+  );
+  return asText([
+    `${plan.id}   ${plan.title}   ${stateText(operation)}`,
+    `by ${plan.by} at ${plan.createdAt}, cluster ${plan.cluster.name}`,
+    '',
+    ...renderTable(
+      [
+        { header: 'phase', cell: ({ name }: (typeof rows)[number]) => name },
+        { header: 'on', cell: ({ on }) => on },
+        { header: 'state', cell: ({ whole }) => whole },
+        { header: 'took', cell: ({ took }) => took },
+      ],
+      rows,
+    ),
+    ...((plan.aftermath ?? []).length === 0
+      ? []
+      : [
+          '',
+          'Aftermath:',
+          ...(plan.aftermath ?? []).map(({ what, next }) => `  ${what}${next === undefined ? '' : `: ${next}`}`),
+        ]),
+    ...(failures.length === 0 ? [] : ['', 'What failed:', ...failures.map((line) => `  ${line}`)]),
+  ]);
+}

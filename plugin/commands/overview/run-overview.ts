@@ -1,0 +1,49 @@
+import { defined } from '../../../core/defined.ts';
+import { exitCode, Failure, type ExitCode } from '../../../core/failure.ts';
+import type { Reach } from '../../connect/agent/reach.ts';
+import type { CommandContext } from '../../connect/context.ts';
+import { reach } from '../../connect/reach.ts';
+import { backupStates, newestVerifiedOf } from '../../inspect/backup-states.ts';
+import { Progress } from '../../report/progress.ts';
+import { showStatus } from '../status/show.ts';
+
+/** `kubectl etcd` without a command: what to do next, or the status once there are backups. @param help shown if there is no cluster. */
+export async function runOverview(context: CommandContext, help: () => string): Promise<ExitCode> {
+  const { terminal, environment } = context;
+  const flags = defined({ access: environment['KUBECTL_ETCD_ACCESS'] });
+  let found: Reach;
+  try {
+    using _progress = new Progress(terminal, 'looking for the cluster');
+    found = await reach(flags, context);
+  } catch (thrown) {
+    if (!(thrown instanceof Failure) || thrown.reason !== 'no-kubeconfig') throw thrown;
+    terminal.print(`${help()}\n`);
+    terminal.note(`No cluster yet: ${thrown.what}. With a kubeconfig: kubectl etcd install`);
+    return exitCode.done;
+  }
+  if (found.nodes.every(({ agent }) => agent === undefined)) {
+    const count = `${found.nodes.length} control-plane ${found.nodes.length === 1 ? 'node' : 'nodes'}`;
+    terminal.print(`CLUSTER ${found.cluster.name}   ${count.toUpperCase()}, NO AGENTS YET\n\n`);
+    terminal.print('Next: kubectl etcd install\n');
+    return exitCode.done;
+  }
+  const [exit, backups] = await Promise.all([
+    showStatus({ flags: {}, context, open: () => Promise.resolve(found) }),
+    backupStates(found, context.signal),
+  ]);
+  if (backups.states.length > 0 && newestVerifiedOf(backups.states) === undefined)
+    terminal.print(firstBackup(backups.states.flatMap(({ schedules }) => schedules)[0]?.schedule.name));
+  return exit;
+}
+
+/** @param schedule one that is there already, and has not had its turn. */
+function firstBackup(schedule: string | undefined): string {
+  const next =
+    schedule === undefined
+      ? [
+          'now, to a file here    kubectl etcd snapshot save',
+          'every two hours        kubectl etcd install --backup-to s3://BUCKET/PREFIX --every 2h',
+        ]
+      : [`now, as scheduled      kubectl etcd schedule run ${schedule}`];
+  return ['', 'No backup yet.', ...next.map((line) => `  ${line}`), ''].join('\n');
+}

@@ -1,0 +1,126 @@
+/** The files that make a bare machine a node of the old control plane, but for what kubeadm issues. Pure. */
+import { createHash } from 'node:crypto';
+import { posix } from 'node:path';
+import * as v from 'valibot';
+import { defaultAgentPort } from '../../../core/access/names.ts';
+import { mergeRegisters, presentNodes, register, withNode, type Register } from '../../../core/access/register.ts';
+import type { BundleFile } from '../../../core/backup/bundle/bundle.ts';
+import { accessFolder, issuedByKubeadm, type BundleFiles } from '../../../core/backup/bundle/lacks.ts';
+import { parkedFolder } from '../../../core/operation/paths.ts';
+import type { Machine } from './machine.ts';
+import { flagIn, wholeAddress, type OldNode } from './old-node.ts';
+import type { RecordedCluster } from './recorded-cluster.ts';
+
+const manifestFolder = '/etc/kubernetes/manifests';
+export const controlPlane = ['kube-apiserver', 'kube-controller-manager', 'kube-scheduler'] as const;
+
+export interface Target {
+  readonly files: BundleFiles;
+  readonly cluster: RecordedCluster;
+  readonly old: OldNode;
+  readonly machines: readonly Pick<Machine, 'name' | 'address'>[];
+  /** Of the API servers from now on. */
+  readonly endpoint: string;
+}
+
+/** @returns what is to be written, and what stands for it: the same for the same input. */
+export function filesFor(machine: Pick<Machine, 'name' | 'address'>, target: Target) {
+  const { files, old } = target;
+  const file = (path: string, text: string): BundleFile => ({ path, mode: 0o600, bytes: Buffer.from(text) });
+  const manifests = [...files].flatMap(([path, bytes]) => {
+    const name = posix.basename(path, '.yaml');
+    // The agent comes by another way.
+    if (posix.dirname(path) !== manifestFolder || name.startsWith('kubectl-etcd')) return [];
+    // Its manifest is the last thing that an API server waits for: without it the kubelet starts none on an empty etcd.
+    const isParked = controlPlane.some((each) => each === name);
+    const folder = isParked ? parkedFolder : manifestFolder;
+    return [file(posix.join(folder, posix.basename(path)), manifestFor(name, bytes.toString('utf8'), machine, target))];
+  });
+  const registered = registerFile(target);
+  const own = new Set(issuedByKubeadm(old.pki));
+  const shared = [...files]
+    .filter(([path]) => !ownFiles.test(path) && !own.has(path))
+    // The agents' authority without its register would be damage.
+    .filter(([path]) => posix.dirname(path) !== accessFolder || (registered.length > 0 && path.includes('/ca.')))
+    .map(([path, bytes]) => ({ path, mode: /\.(crt|pub)$/.test(path) ? 0o644 : 0o600, bytes }));
+  // The API server's first: it says that the machine is being rebuilt, whatever else has arrived.
+  const isFirst = ({ path }: BundleFile) => Number(path === `${parkedFolder}/kube-apiserver.yaml`);
+  manifests.sort((one, other) => isFirst(other) - isFirst(one));
+  const made = [...manifests, ...shared, file(`${parkedFolder}/kubeadm.yaml`, kubeadmConfiguration(machine, target))];
+  const hash = createHash('sha256');
+  for (const { path, bytes } of made) hash.update(`${path} ${bytes.length}\n`).update(bytes);
+  return { files: [...made, ...registered], digest: hash.digest('hex') };
+}
+
+/** What belongs to one node alone, its packages bring or kubeadm writes. */
+const ownFiles =
+  /^\/(?:kubectl-etcd-bundle\.json$|etc\/kubernetes\/(?:manifests\/|[^/]+\.conf$)|var\/lib\/kubelet\/|(?:etc|usr\/lib)\/systemd\/|etc\/(?:default|sysconfig)\/|etc\/etcd\/)/;
+
+/** The old manifest, with what people have changed in it, under another name and address. */
+export function manifestFor(
+  component: string,
+  text: string,
+  { name, address }: Pick<Machine, 'name' | 'address'>,
+  { old, machines }: Pick<Target, 'old' | 'machines'>,
+): string {
+  const moved = text.replace(wholeAddress(old.address), address);
+  const set = (from: string, flag: string, value: string) =>
+    from.replace(new RegExp(`(--${flag}=)[^"'\\s]+`), (_, start: string) => `${start}${value}`);
+  if (component === 'kube-apiserver') {
+    const servers = flagIn(text, 'etcd-servers') ?? '';
+    if (servers.split(',').every((url) => /^https?:\/\/(?:127\.|localhost|\[::1\])/.test(url))) return moved;
+    return set(moved, 'etcd-servers', machines.map((each) => `https://${inUrl(each.address)}:2379`).join());
+  }
+  if (component !== 'etcd') return moved;
+  // Alone and new until the snapshot is restored: that names all members. It starts so that the node has its tools.
+  const alone = set(moved, 'initial-cluster', `${name}=https://${inUrl(address)}:2380`);
+  return set(set(alone, 'initial-cluster-state', 'new'), 'name', name);
+}
+
+function inUrl(address: string): string {
+  return address.includes(':') ? `[${address}]` : address;
+}
+
+/** As `kubeadm init` would have been given it, from what it has recorded in the cluster. */
+function kubeadmConfiguration({ name, address }: Pick<Machine, 'name' | 'address'>, target: Target): string {
+  const { cluster, old, endpoint } = target;
+  const text = cluster.kubeadm?.text ?? '';
+  const apiVersion = /^apiVersion: (\S+)$/m.exec(text)?.[1] ?? '';
+  const init = [
+    ...[`apiVersion: ${apiVersion}`, 'kind: InitConfiguration'],
+    `localAPIEndpoint: {advertiseAddress: ${JSON.stringify(address)}, bindPort: ${old.port}}`,
+    `nodeRegistration: {name: ${JSON.stringify(name)}}`,
+  ];
+  const changed = endpoint === old.endpoint ? text : withEndpoint(text, endpoint);
+  return [`${init.join('\n')}\n`, changed, cluster.kubelet ?? ''].filter(Boolean).join('---\n');
+}
+
+/** kubeadm's ClusterConfiguration with another address of the API servers. */
+export function withEndpoint(text: string, endpoint: string): string {
+  const line = `controlPlaneEndpoint: ${endpoint}`;
+  const changed = text.replace(/^controlPlaneEndpoint:.*$/m, line);
+  return changed.includes(line) ? changed : `${text.trimEnd()}\n${line}\n`;
+}
+
+/** Stores, schedules and access files go on; the old machines are nobody's concern any more. */
+function registerFile({ files, machines }: Target): BundleFile[] {
+  const text = files.get(`${accessFolder}/register.json`)?.toString('utf8');
+  if (text === undefined || !['ca.key', 'ca.crt'].every((name) => files.has(`${accessFolder}/${name}`))) return [];
+  const known = v.parse(register, JSON.parse(text));
+  const bytes = Buffer.from(`${JSON.stringify(registerFor(known, machines), null, 2)}\n`);
+  return [{ path: `${accessFolder}/register.json`, mode: 0o600, bytes }];
+}
+
+export function registerFor(known: Register, machines: Target['machines']): Register {
+  const names = new Set(machines.map(({ name }) => name));
+  const lifted = { at: new Date().toISOString(), by: 'kubectl etcd rebuild' };
+  const fences = (known.fences ?? []).map((fence) => ({ ...fence, lifted: fence.lifted ?? lifted }));
+  const whole = mergeRegisters(known, { nodes: [], certificates: [], revocations: [], fences });
+  const before = presentNodes(known);
+  const left = before
+    .filter(({ name }) => !names.has(name))
+    .reduce((all, { name, addresses, port }) => withNode(all, { name, addresses, port, removed: true }), whole);
+  // Without a default route an agent learns its own address only from where the others are.
+  const port = before[0]?.port ?? defaultAgentPort;
+  return machines.reduce((all, { name, address }) => withNode(all, { name, addresses: [address], port }), left);
+}

@@ -1,0 +1,30 @@
+import { statSync } from 'node:fs';
+import { wrongUsage } from '../../../core/failure.ts';
+import { parseStoredName } from '../../../core/snapshot/store-names.ts';
+import { isUrl, storeName } from '../../snapshot-source/store/place.ts';
+
+/** `--snapshot`: a snapshot by its URL or as a file; of a store, by its name, URL or directory, the newest. */
+export function parseFrom(from: string): { readonly given: string; readonly store?: string } {
+  const last = from.slice(from.lastIndexOf('/') + 1);
+  const found = isUrl(from) ? undefined : statSync(from, { throwIfNoEntry: false });
+  if (!isUrl(from) && found === undefined && !storeName.test(from))
+    throw wrongUsage({
+      reason: 'wrong-usage',
+      what: `there is no ${from}`,
+      next: '--snapshot takes the URL of a store or of a snapshot, or a directory or file of this machine',
+    });
+  const isSnapshot = isUrl(from) ? last === 'latest' || parseStoredName(last) !== undefined : found?.isFile() === true;
+  if (isSnapshot) return { given: from };
+  return { given: 'latest', store: from.replace(/(?<=[^/])\/+$/, '') };
+}
+
+/** `--endpoint`, with the usual port where it has none. */
+export function endpointFrom(given: string): string {
+  const [, host, port = '6443'] = /^(\[[\da-f:]+\]|[\w.-]+)(?::(\d{1,5}))?$/i.exec(given) ?? [];
+  if (host !== undefined && Number(port) > 0 && Number(port) < 65_536) return `${host}:${port}`;
+  throw wrongUsage({
+    reason: 'wrong-usage',
+    what: `--endpoint ${given} is not an address of API servers`,
+    next: '--endpoint HOST:PORT',
+  });
+}

@@ -1,0 +1,133 @@
+/** What kubeadm would write on a machine that does not have it: the same as on the old node, from the same CAs, for another name and address. */
+import { X509Certificate } from 'node:crypto';
+import { isIP } from 'node:net';
+import { posix } from 'node:path';
+import type { BundleFile } from '../../../core/backup/bundle/bundle.ts';
+import { issuedByKubeadm, type BundleFiles } from '../../../core/backup/bundle/lacks.ts';
+import { issuePair, type IssuedPair } from '../../../core/certificates/issue-pair.ts';
+import { minorOf } from '../../../core/etcd-versions.ts';
+import type { CertificateProfile } from '../../../core/operation/certificate-profile.ts';
+import type { Target } from './files-for.ts';
+import type { Machine } from './machine.ts';
+import { wholeAddress, type OldNode } from './old-node.ts';
+import type { RecordedCluster } from './recorded-cluster.ts';
+
+/** One of another minor version would write other files. */
+export function hasKubeadm({ kubeadm }: Pick<Machine, 'kubeadm'>, cluster: RecordedCluster): boolean {
+  const version = cluster.kubeadm?.kubernetesVersion ?? '';
+  return kubeadm !== undefined && minorOf(kubeadm) === minorOf(version);
+}
+
+/** Whose names and groups are in the certificate that they hold. */
+const administrators = ['/etc/kubernetes/admin.conf', '/etc/kubernetes/super-admin.conf'];
+const controllers = ['/etc/kubernetes/controller-manager.conf', '/etc/kubernetes/scheduler.conf'];
+/** As good on any machine, but for its name and address. */
+const ofKubelet = /^\/var\/lib\/kubelet\/|\/kubelet\.service\.d\/10-kubeadm\.conf$/;
+
+/** The first file without which only kubeadm can set a machine up. */
+export function missingForIssue(files: BundleFiles, { pki }: OldNode): string | undefined {
+  const certificates = issuedByKubeadm(pki).filter((path) => path.endsWith('.crt'));
+  const needed = [...certificates, ...administrators.slice(0, 1), ...controllers, '/var/lib/kubelet/config.yaml'];
+  return needed.find((path) => !files.has(path));
+}
+
+/** With new keys each time. */
+export function issueFiles(
+  { name, address }: Pick<Machine, 'name' | 'address'>,
+  { files, old, endpoint }: Pick<Target, 'files' | 'old' | 'endpoint'>,
+): BundleFile[] {
+  const textOf = (path: string) => files.get(path)?.toString('utf8') ?? '';
+  const file = (path: string, text: string, mode = 0o600): BundleFile => ({ path, mode, bytes: Buffer.from(text) });
+  const renamed = (text: string) => (text === old.name ? name : text === old.address ? address : text);
+  const issue = (ca: string, profile: CertificateProfile) => {
+    const path = posix.join(old.pki, ca);
+    return issuePair({ authority: { certificate: textOf(`${path}.crt`), key: textOf(`${path}.key`) }, profile });
+  };
+
+  const pairs = issuedByKubeadm(old.pki)
+    .filter((path) => path.endsWith('.crt'))
+    .flatMap((path) => {
+      const isServer = posix.basename(path) === 'apiserver.crt';
+      const names = isServer ? [endpoint.replace(/:\d+$/, '').replace(/^\[|\]$/g, '')] : [];
+      const { certificate, key } = issue(authorityOf(path), profileOf(textOf(path), { renamed, names }));
+      return [file(path, certificate, 0o644), file(path.replace(/crt$/, 'key'), key)];
+    });
+
+  const kubeconfig = (path: string, server: string, profile: CertificateProfile) =>
+    file(
+      path,
+      kubeconfigText(profile.commonName, { server, ca: textOf(`${old.pki}/ca.crt`), ...issue('ca', profile) }),
+    );
+  const like = (path: string, server: string) => {
+    const [, held] = /client-certificate-data: (\S+)/.exec(textOf(path)) ?? [];
+    if (held === undefined) return [];
+    const pem = Buffer.from(held, 'base64').toString('utf8');
+    return [kubeconfig(path, server, profileOf(pem, { renamed, names: [] }))];
+  };
+  const node = { commonName: `system:node:${name}`, organizations: ['system:nodes'], dnsNames: [], ipAddresses: [] };
+  const own = `${isIP(address) === 6 ? `[${address}]` : address}:${old.port}`;
+  return [
+    ...pairs,
+    ...administrators.flatMap((path) => like(path, endpoint)),
+    ...controllers.flatMap((path) => like(path, own)),
+    kubeconfig('/etc/kubernetes/kubelet.conf', endpoint, { ...node, usages: ['client'] }),
+    ...[...files]
+      .filter(([path]) => ofKubelet.test(path))
+      .map(([path, bytes]) => {
+        const text = bytes.toString('utf8').replace(/(--hostname-override=)[^\s"]+/, `$1${name}`);
+        return file(path, text.replace(wholeAddress(old.address), address), 0o644);
+      }),
+  ];
+}
+
+function authorityOf(path: string): string {
+  return path.includes('front-proxy') ? 'front-proxy-ca' : path.includes('etcd') ? 'etcd/ca' : 'ca';
+}
+
+/** What a certificate says of its owner, who is called otherwise now. */
+function profileOf(
+  pem: string,
+  { renamed, names }: { readonly renamed: (text: string) => string; readonly names: readonly string[] },
+): CertificateProfile {
+  // Node's types do not say that a certificate may have no extended key usage.
+  const certificate: Omit<X509Certificate, 'keyUsage'> & { readonly keyUsage?: string[] } = new X509Certificate(pem);
+  const { subject, subjectAltName = '', keyUsage = [] } = certificate;
+  const valuesOf = (text: string, kind: string) =>
+    [...text.matchAll(new RegExp(`(?:^|\\n|, )${kind}([^,\\n]+)`, 'g'))].map(([, value = '']) => renamed(value));
+  const both = (isAddress: boolean) => names.filter((each) => isIP(each) > 0 === isAddress);
+  return {
+    commonName: valuesOf(subject, 'CN=')[0] ?? '',
+    organizations: valuesOf(subject, 'O='),
+    dnsNames: [...new Set([...valuesOf(subjectAltName, 'DNS:'), ...both(false)])],
+    ipAddresses: [...new Set([...valuesOf(subjectAltName, 'IP Address:'), ...both(true)])],
+    usages: (['server', 'client'] as const).filter((usage) => keyUsage.includes(usageOf[usage])),
+  };
+}
+
+const usageOf = { server: '1.3.6.1.5.5.7.3.1', client: '1.3.6.1.5.5.7.3.2' } as const;
+
+function kubeconfigText(
+  user: string,
+  { server, ca, certificate, key }: IssuedPair & { readonly server: string; readonly ca: string },
+): string {
+  const data = (text: string) => Buffer.from(text).toString('base64');
+  return `apiVersion: v1
+kind: Config
+clusters:
+- name: kubernetes
+  cluster:
+    certificate-authority-data: ${data(ca)}
+    server: https://${server}
+contexts:
+- name: ${user}@kubernetes
+  context:
+    cluster: kubernetes
+    user: ${user}
+current-context: ${user}@kubernetes
+users:
+- name: ${user}
+  user:
+    client-certificate-data: ${data(certificate)}
+    client-key-data: ${data(key)}
+`;
+}

@@ -1,0 +1,149 @@
+/** What keeps machines from becoming the old control plane, all of it at once. Pure. */
+import type { BundleFiles } from '../../../core/backup/bundle/lacks.ts';
+import { isNewerMinor } from '../../../core/etcd-versions.ts';
+import { refusal, type Failure } from '../../../core/failure.ts';
+import { whyNoRoom } from '../../../core/files/room.ts';
+import { besideDatabaseBytes } from '../../../core/operation/needs-of.ts';
+import { shell } from '../../../core/shell.ts';
+import { hasKubeadm, missingForIssue } from './issue-files.ts';
+import type { Machine } from './machine.ts';
+import type { OldNode } from './old-node.ts';
+import type { RecordedCluster } from './recorded-cluster.ts';
+
+export interface Wanted {
+  readonly cluster: RecordedCluster;
+  readonly old: OldNode;
+  readonly files: BundleFiles;
+  /** Of the API servers from now on. */
+  readonly endpoint: string;
+  /** Of the snapshot. */
+  readonly sizeBytes: number;
+}
+
+interface Lack {
+  readonly what: string;
+  readonly why?: string;
+  readonly next: string;
+}
+
+/** Beside the snapshot, what is built from it and the agent's program. */
+const besideBytes = 1024 ** 3;
+const mostAheadMs = 60_000;
+
+/** Every reason why it cannot begin; empty where all are ready. */
+export function lacksOfMachines(machines: readonly Machine[], wanted: Wanted): Failure[] {
+  const shared = machines.filter(({ name, address }) =>
+    machines.some((other) => other.name === name && other.address !== address),
+  );
+  return [
+    ...shared.map(({ destination, name }) =>
+      lackOf(destination, {
+        what: `another machine is also called ${name}`,
+        next: 'give each machine its own name: hostnamectl set-hostname NAME',
+      }),
+    ),
+    ...machines.flatMap((machine) => lacksOf(machine, wanted).map((lack) => lackOf(machine.destination, lack))),
+    ...endpointLacks(machines, wanted),
+  ];
+}
+
+function lackOf(node: string, { what, why, next }: Lack): Failure {
+  return refusal({ reason: 'machine-not-ready', node, what, why, next });
+}
+
+function lacksOf(machine: Machine, { cluster, old, files, sizeBytes }: Wanted): Lack[] {
+  const { kubelet, kubeadm, runtimes, ports, swap, left, begun, aheadMs } = machine;
+  const version = cluster.kubeadm?.kubernetesVersion ?? '';
+  const lacks: Lack[] = [];
+  if (kubelet === undefined) lacks.push({ what: 'it has no kubelet', next: `install kubelet ${version}` });
+  else if (isNewerMinor(kubelet.slice(1), version.slice(1)))
+    lacks.push({
+      what: `its kubelet ${kubelet} is newer than the control plane ${version}`,
+      next: `install kubelet ${version}`,
+    });
+  const missing = hasKubeadm(machine, cluster) ? undefined : missingForIssue(files, old);
+  if (missing !== undefined)
+    lacks.push({
+      what: kubeadm === undefined ? 'it has no kubeadm' : `its kubeadm is ${kubeadm}, but the control plane ${version}`,
+      why: `the recovery bundle lacks ${missing}, so kubeadm has to write it`,
+      next: `install kubeadm ${version}`,
+    });
+  if (runtimes.length === 0)
+    lacks.push({ what: 'no container runtime listens there', next: 'install and start containerd or CRI-O' });
+  if (begun === undefined && left.length > 0)
+    lacks.push({
+      what: 'it has files of a control plane',
+      why: `${left[0] ?? ''}${left.length === 1 ? '' : ` and ${left.length - 1} more`}`,
+      next: 'if a rebuild was interrupted: kubectl etcd operation list; if nobody needs them: kubeadm reset',
+    });
+  const taken = [old.port, 2379, 2380, 2381, 10257, 10259].filter((port) => ports.has(port));
+  // What an earlier run has started may use them.
+  if (begun === undefined && left.length === 0 && taken.length > 0)
+    lacks.push({ what: `something listens on port ${taken.join(', ')}`, next: shell`ss -ltnp shows what: stop it` });
+  if (swap.length > 0 && !/^failSwapOn: false$/m.test(cluster.kubelet ?? ''))
+    lacks.push({ what: `swap is on (${swap.join(', ')})`, next: 'swapoff -a, and take it out of /etc/fstab' });
+  lacks.push(...diskLacks(machine, sizeBytes));
+  if (Math.abs(aheadMs) > mostAheadMs)
+    lacks.push({
+      what: `its clock is ${Math.round(Math.abs(aheadMs) / 1000)} s ${aheadMs > 0 ? 'ahead' : 'behind'}`,
+      next: 'set it: certificates and elections depend on it',
+    });
+  return lacks;
+}
+
+function diskLacks({ freeBytes, freeInodes, dataFreeBytes, readOnly = [] }: Machine, sizeBytes: number): Lack[] {
+  const lack = (folder: string, why: string | undefined): Lack[] =>
+    why === undefined
+      ? []
+      : [{ what: `not enough space in ${folder}`, why, next: shell`make room: df -h ${folder}; df -i ${folder}` }];
+  const ofAll = lack(
+    '/var/lib',
+    whyNoRoom({ freeBytes, freeInodes }, { bytes: 3 * sizeBytes + besideBytes, inodes: 1000 }),
+  );
+  const ofData = lack(
+    '/var/lib/etcd',
+    whyNoRoom({ freeBytes: dataFreeBytes }, { bytes: sizeBytes + besideDatabaseBytes }),
+  );
+  return [
+    ...(ofAll.length > 0 ? ofAll : ofData),
+    ...readOnly.map((folder) => ({
+      what: `${folder} is read-only`,
+      next: `${shell`findmnt -T ${folder}`} shows the mount`,
+    })),
+  ];
+}
+
+/** Where workers and kubelets look for the API servers. */
+function endpointLacks(machines: readonly Machine[], { cluster, old, endpoint }: Wanted): Failure[] {
+  const own = new Set(machines.flatMap(({ addresses }) => addresses));
+  const gone = new Set(
+    cluster.nodes.flatMap(({ isControlPlane, addresses }) => (isControlPlane ? addresses : [])).concat(old.address),
+  );
+  const where = new Map(machines.map((machine) => [machine.destination, machine.endpoint]));
+  const next = `point it to these machines (DNS, load balancer, /etc/hosts), or choose another: --endpoint HOST:PORT`;
+  return [...where].flatMap(([destination, addresses]) => {
+    if (addresses.length === 0)
+      return [lackOf(destination, { what: `it cannot resolve ${endpoint}, the API servers' address`, next })];
+    const lost = addresses.filter((address) => gone.has(address) && !own.has(address));
+    if (lost.length === 0) return [];
+    const why = `${lost.join(', ')} belonged to the old control plane`;
+    return [
+      lackOf(destination, { what: `${endpoint}, the API servers' address, points to a lost machine`, why, next }),
+    ];
+  });
+}
+
+/** What may be all right, and is for a person to know before it begins. */
+export function doubtsOf(machines: readonly Machine[], { old, endpoint }: Wanted): string[] {
+  const own = new Set(machines.flatMap(({ addresses }) => addresses));
+  const beyond = [...new Set(machines.flatMap((machine) => machine.endpoint))].filter((address) => !own.has(address));
+  return [
+    ...machines.flatMap(({ destination, images }) => {
+      const missing = images === undefined ? [] : old.images.filter((image) => !images.has(image));
+      return missing.length === 0 ? [] : [`${destination} has to pull ${missing.join(', ')}`];
+    }),
+    ...(beyond.length === 0
+      ? []
+      : [`${endpoint} leads to ${beyond.join(', ')}: make sure that this load balancer forwards to the new machines`]),
+  ];
+}

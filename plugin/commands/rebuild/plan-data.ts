@@ -1,0 +1,61 @@
+import { setTimeout as sleep } from 'node:timers/promises';
+import { Failure } from '../../../core/failure.ts';
+import type { Plan } from '../../../core/operation/plan.ts';
+import type { Reach } from '../../connect/agent/reach.ts';
+import { surveyNodes, type SurveyedNodes } from '../../operation/inspect-for-operation.ts';
+import { chooseBump } from '../../plans/restore/bump.ts';
+import { choosePart } from '../../plans/restore/left-out.ts';
+import { readyNodes } from '../../plans/restore/refusals.ts';
+import { planRebuild, type RebuildFacts } from './plan-rebuild.ts';
+
+/** The kubelet starts etcd within seconds; an image may have to be pulled. */
+const readyWithinMs = 300_000;
+const lookEveryMs = 1_000;
+
+/** The plan by which the machines get the snapshot's data, as soon as each has etcd's tools. @throws {Failure} why there is none. */
+export async function planData(
+  reach: Reach,
+  {
+    signal,
+    ...given
+  }: Pick<RebuildFacts, 'id' | 'by' | 'snapshot' | 'machines' | 'old' | 'recorded' | 'endpoint'> & {
+    readonly signal: AbortSignal;
+  },
+): Promise<Plan> {
+  const { snapshot } = given;
+  const { cluster } = reach;
+  const { surveys, unreached } = await whenReady(reach, signal);
+  const part = choosePart({ nodes: undefined, dead: [] }, { known: reach.nodes, surveys });
+  const nodes = readyNodes({ cluster, snapshot, surveys, unreached, part, differentCluster: undefined });
+  const { bump } = chooseBump('auto', snapshot, nodes);
+  return planRebuild({
+    ...{ ...given, cluster, nodes, bump, leftOut: [], aftermath: [], restartKubelets: false, now: new Date() },
+    first: reach.nodes.map(({ name }) => name).sort()[0] ?? '',
+    isBumpChosen: bump !== undefined,
+  });
+}
+
+/** An etcd without data runs on each machine until then: only a running one shows which version it is, and gives its tools away. */
+async function whenReady(reach: Reach, signal: AbortSignal): Promise<SurveyedNodes> {
+  const endMs = performance.now() + readyWithinMs;
+  for (;;) {
+    const looked = await surveyNodes(reach, signal);
+    const isReady = ({ status, tool }: SurveyedNodes['surveys'][number]) => status !== undefined && tool !== undefined;
+    const late = looked.surveys.find((survey) => !isReady(survey) && survey.openOperation === undefined);
+    // Its agent has just been started.
+    const [silent] = looked.unreached.values();
+    if (late === undefined && silent === undefined) return looked;
+    if (performance.now() > endMs)
+      throw (
+        silent ??
+        new Failure({
+          reason: 'etcd-not-started',
+          what: 'etcd does not run there yet',
+          node: late?.node,
+          why: late?.silent?.what ?? late?.noEtcd?.what ?? late?.noTool?.what,
+          next: `on the machine: crictl ps -a, journalctl -u kubelet; then run the same command again`,
+        })
+      );
+    await sleep(lookEveryMs, undefined, { signal });
+  }
+}

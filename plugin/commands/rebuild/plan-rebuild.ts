@@ -1,0 +1,118 @@
+/** The restore that gives new machines the old cluster's data, and what an API server needs after it. Pure. */
+import { posix } from 'node:path';
+import { parkedFolder } from '../../../core/operation/paths.ts';
+import type { ApiServerPlace } from '../../../core/operation/places.ts';
+import type { Phase, Plan } from '../../../core/operation/plan.ts';
+import type { Step } from '../../../core/operation/steps.ts';
+import type { Workload } from '../../../core/operation/workload.ts';
+import { phaseOf } from '../../operation/plan-parts.ts';
+import { planRestore, type RestoreFacts } from '../../plans/restore/plan-restore.ts';
+import { controlPlane } from './files-for.ts';
+import type { Machine } from './machine.ts';
+import type { OldNode } from './old-node.ts';
+import type { RecordedCluster } from './recorded-cluster.ts';
+
+export interface RebuildFacts extends RestoreFacts {
+  readonly machines: readonly Pick<Machine, 'name' | 'address'>[];
+  readonly old: OldNode;
+  readonly recorded: RecordedCluster;
+  readonly endpoint: string;
+}
+
+export function planRebuild(facts: RebuildFacts): Plan {
+  const { cluster, snapshot, machines } = facts;
+  const restored = planRestore(facts);
+  const sorted = machines.toSorted((one, other) => (one.name < other.name ? -1 : 1));
+  return {
+    ...restored,
+    title: `rebuild ${cluster.name} from ${posix.basename(snapshot.file)}`,
+    phases: [
+      ...restored.phases.flatMap((phase) => (phase.name === 'start-etcd' ? [restartKubelets(sorted), phase] : [phase])),
+      ...controlPlanePhases(sorted, facts),
+    ],
+  };
+}
+
+/** One that has never reached an API server does not start again what it has stopped: waiting for that takes half a minute. */
+function restartKubelets(machines: RebuildFacts['machines']): Phase {
+  const steps = machines.map(({ name: node }) => ({ node, does: { kind: 'restart-kubelet' } as const }));
+  return phaseOf('restart-kubelets', 'so that they start etcd again', steps, { touches: true });
+}
+
+const servesNewData = { touches: true, servesNewData: true };
+
+function controlPlanePhases(machines: RebuildFacts['machines'], facts: RebuildFacts): Phase[] {
+  const [first, ...others] = machines;
+  if (first === undefined) throw new Error('a rebuild on no machine');
+  const apiServer = apiServerOf(first, facts.old);
+  const start = (machine: Pick<Machine, 'name' | 'address'>, components: readonly string[]) => ({
+    node: machine.name,
+    does: {
+      kind: 'start',
+      workloads: components.map((component) => parkedPod(component, machine.name)),
+      ...(components.includes('kube-apiserver') ? { apiServer: apiServerOf(machine, facts.old) } : {}),
+    } satisfies Step,
+  });
+  return [
+    phaseOf(
+      'start-api-server',
+      'the first API server, until it is ready',
+      [start(first, ['kube-apiserver'])],
+      servesNewData,
+    ),
+    phaseOf(
+      'start-control-plane',
+      'the other API servers, controller-managers and schedulers; a write and a read',
+      [
+        start(first, controlPlane.slice(1)),
+        { node: first.name, does: { kind: 'canary', apiServer } },
+        ...others.map((machine) => start(machine, controlPlane)),
+      ],
+      servesNewData,
+    ),
+    phaseOf(
+      'update-records',
+      "nodes, endpoints and kubeadm's ConfigMaps name these machines",
+      [{ node: first.name, does: updateRecords(machines, apiServer, facts) }],
+      servesNewData,
+    ),
+  ];
+}
+
+/** Where set-up.sh has left its manifest. */
+function parkedPod(component: string, node: string): Workload {
+  return {
+    ...{ by: 'static-pod', component, container: component, namespace: 'kube-system', pod: `${component}-${node}` },
+    file: `/etc/kubernetes/manifests/${component}.yaml`,
+    aside: `${parkedFolder}/${component}.yaml`,
+  };
+}
+
+function apiServerOf({ address }: Pick<Machine, 'address'>, { port, pki }: OldNode): ApiServerPlace {
+  const host = address.includes(':') ? `[${address}]` : address;
+  return {
+    url: `https://${host}:${port}`,
+    certificateFile: `${pki}/apiserver-kubelet-client.crt`,
+    keyFile: `${pki}/apiserver-kubelet-client.key`,
+  };
+}
+
+function updateRecords(
+  machines: RebuildFacts['machines'],
+  apiServer: ApiServerPlace,
+  { recorded, old, endpoint }: RebuildFacts,
+): Step {
+  const before = recorded.nodes.filter(({ isControlPlane }) => isControlPlane);
+  const known = new Set(before.map(({ name }) => name));
+  const names = machines.map(({ name }) => name);
+  const like = before.find(({ name }) => name === old.name) ?? before[0];
+  return {
+    ...{ kind: 'update-records', apiServer },
+    nodes: machines.map(({ name, address }) => ({ name, address, port: old.port })),
+    joined: names.filter((name) => !known.has(name)),
+    labels: { ...like?.roles },
+    taints: [...(like?.taints ?? [])],
+    gone: [...known].filter((name) => !names.includes(name)),
+    ...(endpoint === old.endpoint ? {} : { endpoint: { from: old.endpoint, to: endpoint } }),
+  };
+}

@@ -1,0 +1,97 @@
+/** A snapshot with its recovery bundle, from the store alone: no cluster is asked. */
+import { basename, dirname, join } from 'node:path';
+import { readBundle } from '../../../core/backup/bundle/bundle.ts';
+import { lacksOf, filesNamedBy, type BundleFiles } from '../../../core/backup/bundle/lacks.ts';
+import { Failure, messageOf, systemCode } from '../../../core/failure.ts';
+import { unreadableBy } from '../../../core/snapshot/keys/decryptable.ts';
+import { parseEncryptionConfiguration } from '../../../core/snapshot/keys/encryption-configuration.ts';
+import { readManifest } from '../../../core/snapshot/manifest.ts';
+import { bundleNameOf } from '../../../core/snapshot/store-names.ts';
+import type { CommandContext, ReachFlags } from '../../connect/context.ts';
+import type { Progress } from '../../report/progress.ts';
+import { identitiesFrom } from '../../snapshot-source/identities.ts';
+import { localSnapshot, type LocalFlags, type LocalSnapshot } from '../../snapshot-source/local-snapshot.ts';
+import { readSnapshotFacts, type SnapshotFacts } from '../../snapshot-source/snapshot-facts.ts';
+import { parseSnapshotPlace } from '../../snapshot-source/store/place.ts';
+import type { StoreParts } from '../../snapshot-source/store/reach-store.ts';
+import { findBundle } from '../bundle/find-bundle.ts';
+import { readRecordedCluster, type RecordedCluster } from './recorded-cluster.ts';
+
+export interface Backup extends AsyncDisposable {
+  readonly local: LocalSnapshot;
+  readonly snapshot: SnapshotFacts;
+  /** Empty where there is no bundle. */
+  readonly files: BundleFiles;
+  readonly cluster: RecordedCluster;
+  /** What a rebuild would miss, as sentences. */
+  readonly lacks: readonly string[];
+}
+
+/** @throws {Failure} what finding, opening and verifying a snapshot throw; that there is no bundle is one of the things that it lacks. */
+export async function readBackup(
+  given: string,
+  {
+    flags,
+    context,
+    open,
+    progress,
+  }: { readonly flags: LocalFlags & ReachFlags; readonly progress: Progress } & Pick<StoreParts, 'open'> & {
+      readonly context: CommandContext;
+    },
+): Promise<Backup> {
+  const { signal } = context;
+  const parts = { flags, context, open };
+  await using undo = new AsyncDisposableStack();
+  // Asked for once, whatever it opens.
+  const identities = await identitiesFrom(flags.identity, context);
+  const local = undo.use(await localSnapshot(given, { flags, parts, progress, identities }));
+  const snapshot = await readSnapshotFacts(local.file, { title: local.title, progress, signal });
+  progress.wait('reading the recovery bundle');
+  const hasBundle = (await readManifest(local.file))?.bundle !== undefined;
+  const files = new Map<string, Buffer>();
+  const missing: string[] = [];
+  try {
+    const bundle = await findBundle(bundleOf(given, flags.store, hasBundle), { store: flags.store, parts });
+    for await (const { path, bytes } of readBundle(bundle, { identities })) files.set(path, bytes);
+  } catch (thrown) {
+    const isMissing = thrown instanceof Failure ? thrown.reason === 'bundle-missing' : systemCode(thrown) === 'ENOENT';
+    if (!isMissing) throw thrown;
+    missing.push('there is no recovery bundle (--with-pki): the PKI and the manifests are missing');
+  }
+  const cluster = await readRecordedCluster(local.file, signal);
+  const lacks = [...missing, ...(files.size === 0 ? [] : lacksOf(files)), ...recordLacks(snapshot, files, cluster)];
+  const kept = undo.move();
+  return { local, snapshot, files, cluster, lacks, [Symbol.asyncDispose]: () => kept.disposeAsync() };
+}
+
+/** That of the snapshot, or the newest that its store has; of a file what lies beside it. */
+function bundleOf(given: string, store: string | undefined, hasBundle: boolean): string {
+  const place = parseSnapshotPlace(given, store);
+  if (place.kind === 'file') return join(dirname(place.file), bundleNameOf(basename(place.file)));
+  return hasBundle ? given : given.replace(/[^/]+$/, 'latest');
+}
+
+/** What the snapshot has to say for it, and whether what is encrypted in it could be read. */
+function recordLacks(snapshot: SnapshotFacts, files: BundleFiles, cluster: RecordedCluster): readonly string[] {
+  const lacks: string[] = [];
+  if (cluster.kubeadm === undefined)
+    lacks.push(
+      'the snapshot has no readable ConfigMap kubeadm-config in kube-system: only clusters made by kubeadm can be rebuilt',
+    );
+  if (snapshot.clusterUid === undefined) lacks.push('the snapshot does not say which cluster it is of');
+  const path = filesNamedBy('kube-apiserver', files)?.get('encryption-provider-config');
+  const file = path === undefined ? undefined : files.get(path);
+  // Without a bundle, or without that file, it has been said.
+  if (files.size === 0 || (path !== undefined && file === undefined)) return lacks;
+  try {
+    const resources = file === undefined ? undefined : parseEncryptionConfiguration(file.toString('utf8'));
+    const unreadable = unreadableBy(snapshot.encryption, resources && { file: path ?? '', resources });
+    for (const { resource, provider, keyName, keys } of unreadable.slice(0, 10))
+      lacks.push(
+        `${path ?? 'the API server'} has no key for ${keys} ${resource}, encrypted by ${[provider, keyName].filter(Boolean).join(' ')}`,
+      );
+  } catch (thrown) {
+    lacks.push(`${path ?? ''} is unusable: ${messageOf(thrown)}`);
+  }
+  return lacks;
+}

@@ -1,0 +1,42 @@
+import { defineCommand, type Given } from '../command.ts';
+import { operationExits } from '../exits.ts';
+import { allowUnsignedFlag, consentFlags, dryRunFlag, identityFlag, outputFlag, sshFlag } from '../flags.ts';
+import type { RebuildFlags } from './run-rebuild.ts';
+
+export const rebuild = defineCommand({
+  name: 'rebuild',
+  summary: 'Set up a lost control plane on new machines from a backup',
+  details: `For when no control-plane machine is left. Needs a snapshot with its recovery bundle (--with-pki), and machines with a kubelet and a container runtime. Their names and addresses may be the old ones or new ones.
+
+Checks the machines first and lists what they lack. If it is interrupted, run it again.`,
+  flags: {
+    '--snapshot <store-or-file>': {
+      text: 'URL or file of the snapshot; or a store, to use its newest one',
+      aliases: ['--from'],
+      field: 'from',
+    },
+    ...sshFlag('Machines of the new control plane: root@cp1,root@cp2,root@cp3'),
+    '--endpoint <host:port>': 'New address of the API servers; default: the old one',
+    '--port <number>': 'Port on which the agents listen; default: 2378',
+    ...identityFlag,
+    ...allowUnsignedFlag,
+    ...consentFlags,
+    ...dryRunFlag,
+    ...outputFlag('json or yaml'),
+  },
+  examples: {
+    'Check the machines and show the plan':
+      'kubectl etcd rebuild --snapshot s3://etcd-backups/prod-eu1 --ssh root@cp1,root@cp2,root@cp3 --identity key.txt --dry-run',
+    'Rebuild the cluster':
+      'kubectl etcd rebuild --snapshot s3://etcd-backups/prod-eu1 --ssh root@cp1,root@cp2,root@cp3 --identity key.txt',
+    'The API servers get a new address':
+      'kubectl etcd rebuild --snapshot s3://etcd-backups/prod-eu1 --ssh root@new1,root@new2,root@new3 --endpoint new.example.com:6443',
+  },
+  exits: {
+    done: 'the cluster serves and has a new backup',
+    degraded: 'the cluster serves, but has no new backup yet',
+    ...operationExits,
+  },
+  run: async ({ flags, context }: Given<RebuildFlags>) =>
+    (await import('./run-rebuild.ts')).runRebuild({ flags, context }),
+});

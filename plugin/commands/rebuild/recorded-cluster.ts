@@ -1,0 +1,93 @@
+/** What a snapshot says of how its cluster was set up: kubeadm's own records, and the nodes. */
+import * as v from 'valibot';
+import type { Database } from '../../../core/bbolt/database.ts';
+import { parseBoundedYaml } from '../../../core/files/bounded-yaml.ts';
+import { openFile } from '../../../core/files/source.ts';
+import { decodeObject } from '../../../core/kubernetes/object.ts';
+import { openDatabase } from '../../../core/snapshot/file/open-database.ts';
+import { readKey, readKeys, readValue } from '../../../core/snapshot/keys/keyspace.ts';
+
+export interface RecordedNode {
+  readonly name: string;
+  readonly addresses: readonly string[];
+  readonly isControlPlane: boolean;
+  /** Those that say what the node is for. */
+  readonly roles: Readonly<Record<string, string>>;
+  readonly taints: readonly v.InferOutput<typeof taint>[];
+}
+
+export interface RecordedCluster {
+  /** kubeadm's ClusterConfiguration, as the ConfigMap has it; undefined where kubeadm has not made the cluster, or the ConfigMap is encrypted. */
+  readonly kubeadm?: {
+    readonly text: string;
+    readonly kubernetesVersion: string;
+    readonly controlPlaneEndpoint: string | undefined;
+  };
+  /** The KubeletConfiguration that joining nodes are given. */
+  readonly kubelet: string | undefined;
+  readonly nodes: readonly RecordedNode[];
+}
+
+const configMaps = '/registry/configmaps/kube-system/';
+const nodes = '/registry/minions/';
+const controlPlaneRoles = ['node-role.kubernetes.io/control-plane', 'node-role.kubernetes.io/master'];
+
+const clusterConfiguration = v.object({ kubernetesVersion: v.string(), controlPlaneEndpoint: v.nullish(v.string()) });
+const configMap = v.object({ data: v.record(v.string(), v.string()) });
+const taint = v.object({ key: v.string(), value: v.optional(v.string()), effect: v.string() });
+const node = v.object({
+  metadata: v.object({ name: v.string(), labels: v.nullish(v.record(v.string(), v.string())) }),
+  spec: v.nullish(v.object({ taints: v.nullish(v.array(taint)) })),
+  status: v.nullish(v.object({ addresses: v.nullish(v.array(v.object({ address: v.string() }))) })),
+});
+
+export async function readRecordedCluster(file: string, signal: AbortSignal): Promise<RecordedCluster> {
+  await using source = await openFile(file);
+  const database = await openDatabase(source);
+  const text = (await dataOf(database, `${configMaps}kubeadm-config`, signal))?.['ClusterConfiguration'];
+  const read = v.safeParse(clusterConfiguration, text === undefined ? undefined : parseBoundedYaml(text));
+  const found: RecordedNode[] = [];
+  let kubelet: string | undefined;
+  for await (const record of readKeys({ database, prefixes: [nodes, `${configMaps}kubelet-config`], signal })) {
+    // Up to Kubernetes 1.23 it is called after the version, and each upgrade leaves another: the last is the newest.
+    if (record.key.startsWith(configMaps))
+      kubelet = (await dataOf(database, record.key, signal))?.['kubelet'] ?? kubelet;
+    else found.push(...nodeIn(await readValue(database, record)));
+  }
+  if (!read.success || text === undefined) return { kubelet, nodes: found };
+  const { kubernetesVersion, controlPlaneEndpoint } = read.output;
+  return {
+    kubeadm: { text, kubernetesVersion, controlPlaneEndpoint: controlPlaneEndpoint ?? undefined },
+    ...{ kubelet, nodes: found },
+  };
+}
+
+async function dataOf(database: Database, key: string, signal: AbortSignal) {
+  const record = await readKey({ database, keys: [key], signal });
+  if (record === undefined) return undefined;
+  const read = v.safeParse(configMap, objectIn(await readValue(database, record)));
+  return read.success ? read.output.data : undefined;
+}
+
+function nodeIn(value: Buffer): RecordedNode[] {
+  const read = v.safeParse(node, objectIn(value));
+  if (!read.success) return [];
+  const { metadata, spec, status } = read.output;
+  return [
+    {
+      name: metadata.name,
+      addresses: (status?.addresses ?? []).map(({ address }) => address),
+      roles: Object.fromEntries(
+        Object.entries(metadata.labels ?? {}).filter(([label]) => label.startsWith('node-role.kubernetes.io/')),
+      ),
+      // Those of a node that was in trouble are the cluster's to set.
+      taints: (spec?.taints ?? []).filter(({ key }) => key.startsWith('node-role.kubernetes.io/')),
+      isControlPlane: controlPlaneRoles.some((role) => metadata.labels?.[role] !== undefined),
+    },
+  ];
+}
+
+function objectIn(value: Buffer): unknown {
+  const stored = decodeObject(value);
+  return 'object' in stored ? stored.object : undefined;
+}

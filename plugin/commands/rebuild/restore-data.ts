@@ -1,0 +1,33 @@
+import { usualHolder } from '../../connect/agent/access-directory.ts';
+import type { Reach } from '../../connect/agent/reach.ts';
+import type { CommandContext } from '../../connect/context.ts';
+import { carryOut } from '../../operation/carry-out.ts';
+import { newOperationId } from '../../operation/kinds.ts';
+import { checkAndWarn, needsOfPlan } from '../../operation/needs.ts';
+import type { OutputFormat } from '../../report/output.ts';
+import { Progress } from '../../report/progress.ts';
+import { sendSnapshot } from '../restore/send-snapshot.ts';
+import { planData } from './plan-data.ts';
+import type { Rebuild } from './rebuild.ts';
+
+/** Restores the snapshot to all machines as an operation, which starts the control plane in the end. */
+export async function restoreData(
+  reach: Reach,
+  { backup, machines, old, endpoint }: Rebuild,
+  { context, format }: { readonly context: CommandContext; readonly format: OutputFormat },
+): Promise<void> {
+  const { terminal, signal } = context;
+  const { snapshot, cluster: recorded, local } = backup;
+  using waiting = new Progress(terminal, 'waiting for etcd on the new machines');
+  const facts = { id: newOperationId('restore'), by: usualHolder(), snapshot, machines, old, recorded, endpoint };
+  const plan = await planData(reach, { ...facts, signal });
+  waiting.end();
+  await checkAndWarn(reach, needsOfPlan(plan), context);
+  await carryOut({
+    ...{ reach, plan, context, format },
+    before: async ({ node, does }, onBytes) => {
+      if (does.kind !== 'receive' || does.from !== undefined) return;
+      await sendSnapshot({ reach, plan, node, snapshot, path: local.file, file: does.file, onBytes, signal });
+    },
+  });
+}

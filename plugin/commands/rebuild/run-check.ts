@@ -1,0 +1,46 @@
+import { exitCode, type ExitCode } from '../../../core/failure.ts';
+import type { CommandInput, ReachFlags } from '../../connect/context.ts';
+import { formatValue, parseOutputFormat } from '../../report/output.ts';
+import { Progress } from '../../report/progress.ts';
+import type { LocalFlags } from '../../snapshot-source/local-snapshot.ts';
+import { once } from '../../snapshot-source/store/reach-store.ts';
+import { readBackup } from './read-backup.ts';
+
+/** `drill --rebuild`: whether new machines could be set up from a snapshot and its bundle. Nothing is asked but the store. */
+export async function runRebuildCheck(
+  options: CommandInput<ReachFlags & LocalFlags & { readonly output?: string }> & { readonly snapshot: string },
+): Promise<ExitCode> {
+  const { snapshot: given, flags, context } = options;
+  const { terminal } = context;
+  const format = parseOutputFormat(flags.output, ['json', 'yaml']);
+  using progress = new Progress(terminal, 'connecting to the store');
+  await using backup = await readBackup(given, { flags, context, open: once(options.open), progress });
+  const { snapshot, cluster, files, lacks } = backup;
+  progress.end();
+  const name = snapshot.manifest?.stored?.name ?? snapshot.file;
+  const controlPlane = cluster.nodes.filter(({ isControlPlane }) => isControlPlane).map((node) => node.name);
+  const { kubernetesVersion, controlPlaneEndpoint } = cluster.kubeadm ?? {};
+  if (format === 'json' || format === 'yaml')
+    terminal.print(
+      formatValue(
+        {
+          ...{ snapshot: name, complete: lacks.length === 0, missing: lacks, files: files.size },
+          ...{ kubernetesVersion, controlPlaneEndpoint, controlPlane },
+        },
+        format,
+      ),
+    );
+  else if (lacks.length === 0)
+    terminal.print(
+      [
+        `${name} and its recovery bundle have everything to rebuild the cluster`,
+        `  Kubernetes ${kubernetesVersion ?? ''}, control plane ${controlPlane.join(', ')}, API server ${controlPlaneEndpoint ?? 'of each node'}`,
+        '',
+      ].join('\n'),
+    );
+  else
+    terminal.print(
+      [`The cluster could not be rebuilt from ${name}:`, ...lacks.map((each) => `  ${each}`), ''].join('\n'),
+    );
+  return lacks.length === 0 ? exitCode.done : exitCode.failed;
+}

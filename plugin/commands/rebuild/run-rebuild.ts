@@ -1,0 +1,125 @@
+/** `rebuild`: new machines become the control plane of a cluster that has only its backup left. Run again, it continues where it stopped. */
+import { exitCode, refusal, wrongUsage, type ExitCode, type Failure } from '../../../core/failure.ts';
+import type { CommandContext, ReachFlags } from '../../connect/context.ts';
+import { Logins } from '../../connect/ssh/logins.ts';
+import { combineRefusals } from '../../operation/refusals.ts';
+import { checkConsentFlags, consent, type ConsentFlags } from '../../report/ask.ts';
+import { formatValue, parseOutputFormat } from '../../report/output.ts';
+import { Progress } from '../../report/progress.ts';
+import type { LocalFlags } from '../../snapshot-source/local-snapshot.ts';
+import { bringUp } from './bring-up.ts';
+import { finish } from './finish.ts';
+import { endpointFrom, parseFrom } from './from.ts';
+import { doubtsOf, lacksOfMachines } from './machine-lacks.ts';
+import { lookCommand, machineFrom, type Machine } from './machine.ts';
+import { oldNodeOf } from './old-node.ts';
+import { readBackup, type Backup } from './read-backup.ts';
+import type { Rebuild } from './rebuild.ts';
+import { restoreData } from './restore-data.ts';
+import { resumeOpen } from './resume-open.ts';
+import { planLines } from './show-plan.ts';
+
+export interface RebuildFlags extends LocalFlags, ConsentFlags {
+  readonly from?: string;
+  readonly ssh?: readonly string[];
+  readonly endpoint?: string;
+  readonly port?: string;
+  readonly dryRun?: boolean;
+  readonly output?: string;
+}
+
+export async function runRebuild({
+  flags,
+  context,
+}: {
+  readonly flags: ReachFlags & RebuildFlags;
+  readonly context: CommandContext;
+}): Promise<ExitCode> {
+  const { terminal, signal } = context;
+  const format = parseOutputFormat(flags.output, ['json', 'yaml']);
+  checkConsentFlags(flags);
+  const { from, ssh: destinations = [] } = flags;
+  if (from === undefined || destinations.length === 0) throw nothingNamed();
+  const { given, store } = parseFrom(from);
+  const newEndpoint = flags.endpoint === undefined ? undefined : endpointFrom(flags.endpoint);
+  using progress = new Progress(terminal, 'connecting to the store');
+  const read = { ...flags, ...(store === undefined ? {} : { store }) };
+  await using backup = await readBackup(given, { flags: read, context, open: noCluster, progress });
+  const { snapshot, files, cluster } = backup;
+  refuseIncomplete(backup);
+  const old = oldNodeOf(files, cluster);
+  const endpoint = newEndpoint ?? old.endpoint;
+
+  progress.wait(`logging in to ${destinations.join(', ')}`);
+  using logins = new Logins(context);
+  const look = async (destination: string): Promise<Machine> => {
+    const { host, root } = await logins.to(destination);
+    const nowMs = Date.now();
+    const { stdout } = await root.run(lookCommand(endpoint.replace(/:\d+$/, '')));
+    return machineFrom(stdout, { destination, host, nodes: cluster.nodes, nowMs });
+  };
+  const machines = await Promise.all(destinations.map(look));
+  const wanted = { cluster, old, files, endpoint, sizeBytes: snapshot.sizeBytes };
+  // Of one that is under way the machines are no bare ones any more.
+  const isUnderWay = machines.some(({ operation }) => operation !== undefined);
+  const lacks = isUnderWay ? [] : lacksOfMachines(machines, wanted);
+  if (lacks.length > 0) throw combineRefusals('the machines are not ready', lacks);
+  progress.end();
+
+  const rebuild: Rebuild = { name: snapshot.manifest?.cluster.name ?? 'kubernetes', backup, old, machines, endpoint };
+  const doubts = doubtsOf(machines, wanted);
+  const lines = planLines({ ...rebuild, doubts });
+  if (flags.dryRun === true) {
+    const document = documentOf(rebuild, doubts);
+    terminal.print(format === 'json' || format === 'yaml' ? formatValue(document, format) : lines);
+    return exitCode.done;
+  }
+  terminal.note(lines);
+  await consent(flags, { terminal, cluster: rebuild.name, signal });
+
+  const reach = await bringUp(rebuild, { logins, isUnderWay, port: flags.port, context });
+  const isResumed = await resumeOpen(reach, { machines, flags, context });
+  if (!isResumed) await restoreData(reach, rebuild, { context, format });
+  return await finish({
+    ...{ reach, context, recorded: cluster, endpoint, hasAgents: snapshot.hasAgents },
+    before: endpoint === old.endpoint ? undefined : old.endpoint,
+  });
+}
+
+function nothingNamed(): Failure {
+  return wrongUsage({
+    reason: 'wrong-usage',
+    what: 'rebuild needs a backup and machines',
+    next: 'kubectl etcd rebuild --snapshot s3://BUCKET/PREFIX --ssh root@cp1,root@cp2,root@cp3',
+  });
+}
+
+/** The cluster of the kubeconfig is gone, or is another one. */
+function noCluster(): Promise<never> {
+  return Promise.reject(
+    refusal({
+      reason: 'no-cluster',
+      what: 'there is no cluster to ask for a store',
+      next: 'give the URL of the store: --snapshot s3://BUCKET/PREFIX',
+    }),
+  );
+}
+
+function documentOf({ name, backup, endpoint, machines }: Rebuild, doubts: readonly string[]) {
+  const shown = machines.map(({ destination, name: node, address, kubelet, kubeadm }) => ({
+    ...{ destination, name: node, address, kubelet, kubeadm },
+  }));
+  return { cluster: name, snapshot: backup.snapshot.file, endpoint, machines: shown, doubts };
+}
+
+function refuseIncomplete({ snapshot, files, lacks }: Backup): void {
+  // Without the agents' own files it can be rebuilt all the same: they are made anew.
+  const missing = lacks.filter((each) => !each.startsWith("the agents' own"));
+  if (missing.length === 0 && files.size > 0) return;
+  throw refusal({
+    reason: 'backup-incomplete',
+    what: `the cluster cannot be rebuilt from ${snapshot.file}`,
+    why: missing.join('\n'),
+    next: 'nothing was touched; try an older snapshot: kubectl etcd snapshot list STORE, and drill --rebuild',
+  });
+}

@@ -1,0 +1,38 @@
+import type { Reach } from '../../connect/agent/reach.ts';
+import type { CommandContext } from '../../connect/context.ts';
+import { handOver } from '../../distributions/hand-over.ts';
+import { installerOf } from '../../distributions/servers.ts';
+import { combineRefusals } from '../../operation/refusals.ts';
+import { chooseSurvivor } from '../../plans/recover/choose-survivor.ts';
+import { newerSnapshot } from '../../plans/recover/newer-snapshot.ts';
+import { quorumRefusals, type AskedRecovery, type LookedAt } from '../../plans/recover/refusals.ts';
+import { unreadYet } from '../../plans/recover/unread.ts';
+import { choosePart } from '../../plans/restore/left-out.ts';
+
+/**
+ * Shows the installer's own recovery, but only if quorum is lost: it is as destructive as ours. @throws {Failure} exit code 5, unless nobody else
+ * manages etcd.
+ */
+export async function recoverByInstaller(
+  { from, dead, ignoreSnapshots = false }: AskedRecovery,
+  { known, surveys, unreached, live, snapshots, now }: LookedAt,
+  parts: {
+    readonly reach: Reach;
+    readonly flags: { readonly dryRun?: boolean; readonly output?: string };
+    readonly context: CommandContext;
+  },
+): Promise<void> {
+  if (installerOf(surveys.map(({ etcd }) => etcd)) === undefined) return;
+  const here = surveys.filter(({ node, noEtcd }) => noEtcd === undefined && !dead.includes(node));
+  const part = choosePart({ nodes: here.map(({ node }) => node), dead }, { known, surveys, live });
+  const { survivor, refusals } = chooseSurvivor(here, from, unreached);
+  const reasons = [
+    ...quorumRefusals(survivor, surveys, live),
+    ...part.refusals,
+    ...here.flatMap(unreadYet),
+    ...refusals,
+    ...(survivor === undefined || ignoreSnapshots ? [] : newerSnapshot(survivor, snapshots, now, dead)),
+  ];
+  if (reasons.length > 0) throw combineRefusals('the recovery cannot start', reasons);
+  if (survivor !== undefined) await handOver({ does: 'recover', from: survivor.node }, { ...parts, surveys });
+}

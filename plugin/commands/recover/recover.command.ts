@@ -1,0 +1,30 @@
+import { defineCommand, type Given } from '../command.ts';
+import { operationExits } from '../exits.ts';
+import { consentFlags, deadFlag, dryRunFlag, outputFlag, sourceNodeFlag } from '../flags.ts';
+import type { RecoverFlags } from './run-recover.ts';
+
+export const recover = defineCommand({
+  name: 'recover',
+  summary: 'Regain quorum from a surviving member, without a snapshot',
+  details: `Uses the most up-to-date member that can be reached, even if its etcd does not run, and brings the other nodes back one by one. Needs neither a snapshot nor an API server. The old data stays on the nodes, so you can roll back.
+
+Refuses while there is a quorum, or while the members that do not answer could have one. Declare those that are gone for good with --dead.`,
+  connect: 'direct',
+  flags: {
+    ...consentFlags,
+    ...sourceNodeFlag('Use the member on this node; default: the most up-to-date one'),
+    ...deadFlag('Nodes that are powered off for good'),
+    '--method <method>': 'force-new-cluster, or restore, which gives new member IDs; default: force-new-cluster',
+    '--ignore-snapshots': "Use the members' data even if a backup or a snapshot on a node is newer",
+    ...dryRunFlag,
+    ...outputFlag('json or yaml'),
+  },
+  examples: {
+    'Show the plan without changing anything': 'kubectl etcd recover --dry-run',
+    'Recover after two of three machines are gone for good': 'kubectl etcd recover --dead cp2 --dead cp3',
+    'Recover after two of three nodes lost their data': 'kubectl etcd recover',
+    'Run it in a script': 'kubectl etcd recover --dead cp2 --dead cp3 --yes --cluster-name prod-eu1',
+  },
+  exits: { done: 'recovered', ...operationExits },
+  run: async (given: Given<RecoverFlags>) => (await import('./run-recover.ts')).runRecover(given),
+});

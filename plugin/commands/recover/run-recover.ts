@@ -1,0 +1,125 @@
+import { defined } from '../../../core/defined.ts';
+import { exitCode, type ExitCode } from '../../../core/failure.ts';
+import { usualHolder } from '../../connect/agent/access-directory.ts';
+import { nodeNamed, type Reach } from '../../connect/agent/reach.ts';
+import type { CommandContext, CommandInput, ReachFlags } from '../../connect/context.ts';
+import { agreeAndCarryOut, type PlanFlags } from '../../operation/agree-and-carry-out.ts';
+import { newOperationId } from '../../operation/kinds.ts';
+import { needsOfPlan, requireNeeds } from '../../operation/needs.ts';
+import { lookAtMembers } from '../../plans/member/membership.ts';
+import { parseMethod } from '../../plans/recover/method.ts';
+import { expectedRestore, holdBackUnready } from '../../plans/recover/needs.ts';
+import { safetySnapshots, type KnownSnapshot } from '../../plans/recover/newer-snapshot.ts';
+import { planRecover } from '../../plans/recover/plan-recover.ts';
+import { forRestore, recoverable, type Recoverable } from '../../plans/recover/refusals.ts';
+import { storedBackups } from '../../plans/recover/stored-backups.ts';
+import { lookUntilRead, unreadLines } from '../../plans/recover/unread.ts';
+import { formatValue, parseOutputFormat, type OutputFormat } from '../../report/output.ts';
+import { Progress } from '../../report/progress.ts';
+import { formatStamp } from '../../report/units.ts';
+import { runRestore } from '../restore/run-restore.ts';
+import { saveSnapshot } from '../snapshot/save/save.ts';
+import { recoverByInstaller } from './by-installer.ts';
+import { uncommittedLines, planLines, restoreDocument, restoreLines } from './show-plan.ts';
+
+export interface RecoverFlags extends PlanFlags, ReachFlags {
+  readonly from?: string;
+  readonly dead: readonly string[];
+  readonly method?: string;
+  readonly ignoreSnapshots?: boolean;
+  readonly output?: string;
+}
+
+/** `recover`: looks at what every member holds, shows the plan, asks, and makes the best of them the first of a cluster that works again. */
+export async function runRecover({ flags, context, open }: CommandInput<RecoverFlags>): Promise<ExitCode> {
+  const format = parseOutputFormat(flags.output, ['json', 'yaml']);
+  const method = parseMethod(flags.method);
+  const { reach, may, backups } = await lookAtNodes({ flags, context, open });
+  if (method === 'restore') return await byRestore({ flags, context, reach, may: forRestore(may), format });
+  const { plan, lines } = await planned(reach, may, context.signal);
+  return await agreeAndCarryOut({
+    ...{ reach, plan, context, format, flags, lines },
+    planAgain: async () => {
+      const again = await lookAtNodes({ flags, context, open: () => Promise.resolve(reach) }, backups);
+      return (await planned(reach, again.may, context.signal)).lines;
+    },
+  });
+}
+
+async function planned(reach: Reach, possible: Recoverable, signal: AbortSignal) {
+  const facts = { id: newOperationId('recover'), now: new Date(), by: usualHolder(), cluster: reach.cluster };
+  const may = await holdBackUnready(possible, { reach, plan: planRecover({ ...possible, ...facts }), signal });
+  const plan = planRecover({ ...may, ...facts });
+  return { plan, lines: planLines(plan, may) };
+}
+
+/** An etcd that was just started is read when it has been quiet for three seconds. */
+const readWithinMs = 12_000;
+
+/** @param known the backups that an earlier look has found: without a quorum there are no newer ones. */
+async function lookAtNodes({ flags, context, open }: CommandInput<RecoverFlags>, known?: readonly KnownSnapshot[]) {
+  const { terminal, signal } = context;
+  using progress = new Progress(terminal, 'connecting to the nodes');
+  const reach = await open();
+  if (flags.from !== undefined) nodeNamed(reach, flags.from);
+  progress.wait(`checking ${reach.nodes.length} nodes`);
+  const { surveys, unreached, views } = await lookUntilRead(async () => lookAtMembers(reach, signal), {
+    ...{ withinMs: readWithinMs, signal },
+    waiting: (nodes) => progress.wait(`waiting until the data on ${nodes.join(', ')} can be read`),
+  });
+  // An etcd may run where its agent is silent. What a member says of itself is in the survey, with the cluster that it is of.
+  const live = [...views.values()].flatMap(({ members, memberId }) => members.filter(({ id }) => id !== memberId));
+  const { from, dead, ignoreSnapshots = false } = flags;
+  progress.wait('looking for newer backups');
+  const answering = { ...reach, nodes: reach.nodes.filter(({ name }) => !unreached.has(name)) };
+  const backups =
+    known ?? (ignoreSnapshots ? [] : await storedBackups({ flags, context, open: () => Promise.resolve(answering) }));
+  const snapshots = [...safetySnapshots(surveys), ...backups];
+  const looked = { known: reach.nodes, surveys, unreached, live, snapshots, now: new Date() };
+  await recoverByInstaller({ from, dead, ignoreSnapshots }, looked, { reach, flags, context });
+  const may = recoverable({ from, dead, ignoreSnapshots }, looked);
+  return { reach, may, backups };
+}
+
+/** Saves the member's data and restores it to all nodes with new ids and higher revisions. With --dry-run, saves nothing. */
+export async function byRestore(parts: {
+  readonly flags: RecoverFlags;
+  readonly context: CommandContext;
+  readonly reach: Reach;
+  readonly may: Recoverable;
+  readonly format: OutputFormat;
+}): Promise<ExitCode> {
+  const { flags, context, reach, may, format } = parts;
+  const { survivor, others, held } = may;
+  const { terminal, signal } = context;
+  const file = `${reach.cluster.name.replaceAll('/', '-')}-recover-${formatStamp(new Date())}.db`;
+  const onto = [survivor.name, ...others.map(({ name }) => name).filter((name) => !held.has(name))];
+  await requireNeeds(reach, needsOfPlan(expectedRestore(may, reach.cluster)), signal);
+  if (flags.dryRun === true) {
+    const would = { cluster: reach.cluster.name, file, onto };
+    const isForPrograms = format === 'json' || format === 'yaml';
+    terminal.print(isForPrograms ? formatValue(restoreDocument(may, would), format) : restoreLines(may, would));
+    return exitCode.done;
+  }
+  for (const line of uncommittedLines(survivor)) terminal.note(line);
+  for (const line of unreadLines(may.here)) terminal.note(`warning: ${line}`);
+  {
+    using progress = new Progress(terminal, `saving the data of ${survivor.name} to ${file}`);
+    const node = nodeNamed(reach, survivor.name);
+    // Through itself it gives what it knows to be committed: the write that was acknowledged last may be above that.
+    const ofCopy = survivor.survey.status === undefined || (survivor.raft.entriesAboveCommit ?? 0) > 0;
+    await saveSnapshot({ reach, node, file, replace: false, ofCopy, progress, signal });
+  }
+  const { yes, clusterName, output } = flags;
+  return await runRestore({
+    given: file,
+    flags: {
+      bumpRevision: 'auto',
+      nodes: onto,
+      dead: flags.dead,
+      ...defined({ yes, clusterName, output }),
+    },
+    context,
+    open: () => Promise.resolve(reach),
+  });
+}

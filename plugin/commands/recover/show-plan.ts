@@ -1,0 +1,118 @@
+import { besideDatabaseBytes } from '../../../core/operation/needs-of.ts';
+import type { Plan } from '../../../core/operation/plan.ts';
+import { imageRisk } from '../../operation/image-risk.ts';
+import { phaseTable } from '../../operation/phase-table.ts';
+import type { Candidate } from '../../plans/recover/choose-survivor.ts';
+import { knownCommitted } from '../../plans/recover/rank.ts';
+import type { Recoverable } from '../../plans/recover/refusals.ts';
+import { unreadLines } from '../../plans/recover/unread.ts';
+import { renderTable } from '../../report/table.ts';
+import { asText } from '../../report/text.ts';
+import { formatSize } from '../../report/units.ts';
+
+/** What a person reads before saying yes. */
+export function planLines(
+  plan: Plan,
+  { survivor, candidates, others, here, held, leftOut, raise }: Recoverable,
+): string {
+  const { name, raft, places } = survivor;
+  const back = others.filter((node) => !held.has(node.name)).map((node) => node.name);
+  return asText([
+    `Recover ${plan.cluster.name} from ${name}: start a one-member cluster with its data (revision ${raft.revision})` +
+      (back.length === 0 ? '' : `, then bring back ${back.join(', ')}`),
+    '  etcd and the API servers stop on all available nodes; no snapshot is needed',
+    ...(leftOut.length === 0 ? [] : [`  left out and fenced: ${leftOut.map(nameOf).join(', ')}`]),
+    '',
+    ...candidateTable(candidates, name).map((line) => `  ${line}`),
+    '',
+    ...phaseTable(plan).map((line) => `  ${line}`),
+    '',
+    `  This uses a copy (${formatSize(places.usedBytes)}); the old data stays on the nodes until kubectl etcd kept delete.`,
+    '  Writes that this member never received are lost.',
+    ...(raise.why === undefined ? [] : [`  ${raise.why}`]),
+    ...uncommittedLines(survivor).map((line) => `  ${line}`),
+    ...warningLines(here, held),
+    ...here
+      .flatMap((survey) => {
+        const dataBytes = survey.node === name ? places.usedBytes + besideDatabaseBytes : 0;
+        return imageRisk(survey, { dataBytes, stateBytes: 0 });
+      })
+      .map((warning) => `  warning: ${warning}`),
+    '',
+  ]);
+}
+
+/** Counted, as nobody can say whether they were committed. */
+export function uncommittedLines({ name, raft: { entriesAboveCommit: above = 0 } }: Recoverable['survivor']): string[] {
+  if (above === 0) return [];
+  return [
+    `${name} holds ${above} ${above === 1 ? 'entry' : 'entries'} in its log that may not be committed: they are kept, as their writes may have been acknowledged.`,
+  ];
+}
+
+export interface WouldRestore {
+  readonly cluster: string;
+  /** Into which the survivor's data would be saved. */
+  readonly file: string;
+  /** The nodes that would be restored. */
+  readonly onto: readonly string[];
+}
+
+/** A recovery by a restore, before anything was saved for it: the restore's own plan is made of the file. */
+export function restoreLines(may: Recoverable, { cluster, file, onto }: WouldRestore): string {
+  const { survivor, candidates, here, leftOut, held } = may;
+  const { name, raft, places } = survivor;
+  return asText([
+    `Recover ${cluster} from ${name} with a restore (--method restore): new IDs, and revisions above any seen`,
+    ...(leftOut.length === 0 ? [] : [`  left out and fenced: ${leftOut.map(nameOf).join(', ')}`]),
+    '',
+    ...candidateTable(candidates, name).map((line) => `  ${line}`),
+    '',
+    `  would save the data of ${name} (revision ${raft.revision}; at most ${formatSize(places.usedBytes)}) to ${file}, then restore it to ${onto.join(', ')}`,
+    ...uncommittedLines(survivor).map((line) => `  ${line}`),
+    '  Nothing was saved. The restore plan is made from that file, and shown before anything stops.',
+    ...warningLines(here, held),
+    '',
+  ]);
+}
+
+/** The same for programs. */
+export function restoreDocument({ survivor, candidates, leftOut }: Recoverable, { file, onto }: WouldRestore) {
+  return {
+    ...{ kind: 'recover', method: 'restore', why: null, survivor: survivor.name },
+    candidates: candidates.map(({ node, raft }) => ({
+      ...{ node, committed: knownCommitted(raft), revision: raft.revision, newestEntry: raft.lastEntry ?? null },
+      read: raft.source,
+    })),
+    wouldSave: file,
+    ...{ nodes: onto, leftOut },
+  };
+}
+
+function warningLines(here: Recoverable['here'], held: Recoverable['held']): string[] {
+  return [
+    ...unreadLines(here),
+    ...[...held].map(([node, failures]) => `${node} stays stopped: ${failures.map(({ what }) => what).join('; ')}`),
+  ].map((warning) => `  warning: ${warning}`);
+}
+
+function nameOf({ node, declaredDead }: Recoverable['leftOut'][number]): string {
+  return declaredDead ? `${node} (declared dead)` : node;
+}
+
+function candidateTable(candidates: readonly Candidate[], chosen: string): string[] {
+  return renderTable(
+    [
+      { header: 'node', cell: ({ node }: Candidate) => (node === chosen ? `${node} *` : node) },
+      { header: 'committed', cell: ({ raft }) => String(knownCommitted(raft)) },
+      {
+        header: 'newest entry',
+        cell: ({ raft: { lastEntry } }) =>
+          lastEntry === undefined ? '' : `${lastEntry.index} of term ${lastEntry.term}`,
+      },
+      { header: 'revision', cell: ({ raft }) => String(raft.revision) },
+      { header: 'read', cell: ({ raft }) => (raft.source === 'live' ? 'from etcd' : 'from its disk') },
+    ],
+    candidates,
+  );
+}

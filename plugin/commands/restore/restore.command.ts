@@ -1,0 +1,53 @@
+import { defineCommand, type Given } from '../command.ts';
+import { operationExits } from '../exits.ts';
+import {
+  allowUnsignedFlag,
+  consentFlags,
+  deadFlag,
+  dryRunFlag,
+  identityFlag,
+  list,
+  outputFlag,
+  sourceStoreFlag,
+} from '../flags.ts';
+import type { RestoreFlags } from './run-restore.ts';
+
+export const restore = defineCommand({
+  name: 'restore',
+  summary: 'Restore a snapshot to all control-plane nodes',
+  details: `The snapshot is copied to every node and verified before anything stops. You see the plan and confirm it. The old data stays on the nodes, so you can roll back.
+
+Works without an API server.`,
+  arguments: {
+    '<snapshot>':
+      'File, data directory, backup folder, - for standard input, URL (s3://BUCKET/PREFIX/NAME), name in --store, or latest',
+  },
+  connect: 'direct',
+  flags: {
+    ...consentFlags,
+    ...identityFlag,
+    ...sourceStoreFlag,
+    ...dryRunFlag,
+    '--bump-revision <n>': {
+      text: 'Raise the revision by this number, so that no client keeps a stale cache: auto, a number, or 0',
+      default: 'auto',
+    },
+    '--different-cluster <name>': 'Allow a snapshot from this other cluster',
+    ...allowUnsignedFlag,
+    '--nodes <nodes>': list('Restore only to these nodes and fence the others: cp1,cp2; default: all'),
+    ...deadFlag('Nodes that are powered off for good, to restore without them'),
+    '--restart-kubelets': 'Restart the kubelets of the control-plane nodes at the end',
+    ...outputFlag('json or yaml'),
+  },
+  examples: {
+    'Show the plan without changing anything': 'kubectl etcd restore prod-eu1-20261121T081500Z.db --dry-run',
+    'Restore the newest verified snapshot from a store':
+      'kubectl etcd restore latest --store offsite --identity key.txt',
+    'Restore to new machines': 'kubectl etcd restore s3://etcd-backups/prod-eu1/prod-eu1-20261121T081500Z.db.zst',
+    'Restore to two nodes; cp3 is gone for good': 'kubectl etcd restore prod-eu1.db --nodes cp1,cp2 --dead cp3',
+    'Run it in a script': 'kubectl etcd restore prod-eu1.db --yes --cluster-name prod-eu1',
+  },
+  exits: { done: 'restored', ...operationExits },
+  run: async (given: Given<RestoreFlags>, snapshot: string) =>
+    (await import('./run-restore.ts')).runRestore({ ...given, given: snapshot }),
+});

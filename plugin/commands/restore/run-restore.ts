@@ -1,0 +1,168 @@
+import type { ExitCode } from '../../../core/failure.ts';
+import type { PlacedStep } from '../../../core/operation/plan.ts';
+import { usualHolder } from '../../connect/agent/access-directory.ts';
+import { nodeNamed, openSession, type Reach } from '../../connect/agent/reach.ts';
+import type { CommandContext, CommandInput, ReachFlags } from '../../connect/context.ts';
+import { handOver } from '../../distributions/hand-over.ts';
+import { agreeAndCarryOut, type PlanFlags } from '../../operation/agree-and-carry-out.ts';
+import { surveyNodes } from '../../operation/inspect-for-operation.ts';
+import { newOperationId } from '../../operation/kinds.ts';
+import { listSeenMembers } from '../../operation/silent.ts';
+import { chooseBump } from '../../plans/restore/bump.ts';
+import { choosePart, parsePart } from '../../plans/restore/left-out.ts';
+import { withoutApiServer } from '../../plans/restore/no-api-server.ts';
+import { planRestore } from '../../plans/restore/plan-restore.ts';
+import type { ReadyNode } from '../../plans/restore/ready-node.ts';
+import { assertSameCluster, readyNodes } from '../../plans/restore/refusals.ts';
+import { risksOf } from '../../plans/restore/risks.ts';
+import { checkCanConsent } from '../../report/ask.ts';
+import { parseOutputFormat } from '../../report/output.ts';
+import { Progress } from '../../report/progress.ts';
+import { standardInput } from '../../snapshot-source/input/find-input.ts';
+import { localSnapshot, type LocalFlags, type LocalSnapshot } from '../../snapshot-source/local-snapshot.ts';
+import { readSnapshotFacts } from '../../snapshot-source/snapshot-facts.ts';
+import { once } from '../../snapshot-source/store/reach-store.ts';
+import type { Refused } from '../../snapshot-source/trust.ts';
+import { compareWithLive, type LostDocument } from '../snapshot/lost.ts';
+import { indexFor } from '../snapshot/read-flags.ts';
+import { aftermathOf } from './aftermath.ts';
+import { sendSnapshot } from './send-snapshot.ts';
+import { planLines } from './show-plan.ts';
+
+export interface RestoreFlags extends PlanFlags, LocalFlags {
+  readonly bumpRevision: string;
+  readonly differentCluster?: string;
+  readonly nodes?: readonly string[];
+  readonly dead?: readonly string[];
+  readonly restartKubelets?: boolean;
+  readonly output?: string;
+}
+
+const doubts: Refused = ['unsigned', 'foreign', 'revoked'];
+
+/** `restore`: looks at the snapshot and at every node, shows the plan, asks, carries it out, and says what it took. */
+export async function runRestore(
+  options: CommandInput<RestoreFlags & ReachFlags> & {
+    /** A file, one in a store by its URL, or with --store a name there or `latest`. */
+    readonly given: string;
+    /** Of what it is a part of: see agreeAndCarryOut. */
+    readonly lookAgain?: (() => Promise<unknown>) | undefined;
+  },
+): Promise<ExitCode> {
+  const { given, flags, context, lookAgain } = options;
+  const { terminal, signal } = context;
+  const format = parseOutputFormat(flags.output, ['json', 'yaml']);
+  const asked = parsePart(flags);
+  const open = once(options.open);
+  if (given === standardInput && flags.dryRun !== true) {
+    // A pipe can be read only once: don't use it up if the restore cannot be confirmed.
+    terminal.takeInput();
+    checkCanConsent(flags, terminal, (await open()).cluster.name);
+  }
+  using progress = new Progress(terminal, `reading ${given}`);
+  // Who could make one could sign it with a key of his own as well.
+  const refused = flags.differentCluster === undefined ? doubts : doubts.filter((doubt) => doubt !== 'foreign');
+  await using local = await localSnapshot(given, { flags, parts: { flags, context, open }, progress, refused });
+  const looked = await lookAndPlan({ asked, local, flags, context, open, progress });
+  const { plan, reach, snapshot, nodes, warnings, lost } = looked;
+  progress.end();
+  const lines = planLines({ plan, snapshot, nodes, warnings, lost });
+  const before = async ({ node, does }: PlacedStep, onBytes: (done: number) => void) => {
+    if (does.kind !== 'receive' || does.from !== undefined) return;
+    await sendSnapshot({ reach, plan, node, snapshot, path: local.file, file: does.file, onBytes, signal });
+  };
+  return await agreeAndCarryOut({
+    reach,
+    plan,
+    before,
+    context,
+    format,
+    flags,
+    lines,
+    lookAgain,
+    planAgain: async () => planLines(await lookAndPlan({ asked, local, flags, context, open, progress })),
+    document: { ...plan, compared: lost, warnings },
+  });
+}
+
+async function lookAndPlan({
+  asked,
+  local,
+  flags,
+  context,
+  open,
+  progress,
+}: Omit<Parameters<typeof runRestore>[0], 'given'> & {
+  readonly asked: ReturnType<typeof parsePart>;
+  readonly local: LocalSnapshot;
+  readonly progress: Progress;
+}) {
+  const { signal } = context;
+  const { title } = local;
+  const snapshot = await readSnapshotFacts(local.file, { title, progress, signal });
+  progress.wait('connecting to the nodes');
+  const reach = await open();
+  progress.wait(`checking ${reach.nodes.length} nodes`);
+  const { surveys, unreached } = await surveyNodes(reach, signal);
+  const { cluster } = reach;
+  const assertOurs = () => assertSameCluster({ cluster, snapshot, differentCluster: flags.differentCluster });
+  const handed = { ...snapshot, path: local.file, takenAt: snapshot.manifest?.time, assertOurs, progress };
+  await handOver({ does: 'restore', snapshot: handed }, { reach, surveys, flags, context });
+  const isPartial = asked.nodes !== undefined || asked.dead.length > 0;
+  const live = isPartial && unreached.size > 0 ? await listSeenMembers(reach, [...unreached.keys()], signal) : [];
+  const part = choosePart(asked, { known: reach.nodes, surveys, live });
+  const { leftOut } = part;
+  const nodes = readyNodes({ cluster, snapshot, surveys, unreached, part, differentCluster: flags.differentCluster });
+  const { bump, warnings: ofBump } = chooseBump(flags.bumpRevision, snapshot, nodes);
+  const missing = withoutApiServer(nodes, snapshot);
+  const warnings = [...ofBump, ...missing.map(({ what, next }) => `${what}; ${next}`), ...risksOf(nodes, snapshot)];
+  const installedAt = nodes.flatMap(({ survey }) => survey.installedAt ?? []);
+  const lost = await lostIn(local, { reach, nodes, context, progress });
+  const plan = planRestore({
+    id: newOperationId('restore'),
+    now: new Date(),
+    by: usualHolder(),
+    first: firstNode(reach, nodes),
+    ...{ cluster, snapshot, nodes, leftOut, bump, silent: part.silent },
+    isBumpChosen: flags.bumpRevision === 'auto' && bump !== undefined,
+    restartKubelets: flags.restartKubelets,
+    aftermath: [
+      ...missing,
+      ...aftermathOf(snapshot, lost, {
+        ...{ bumped: bump !== undefined, installedAt },
+        controlPlane: reach.nodes.map(({ name }) => name),
+      }),
+    ],
+  });
+  return { plan, reach, snapshot, nodes, warnings, lost };
+}
+
+/** What a restore would change, as a member that answers has it; that none does is no reason not to restore. */
+async function lostIn(
+  local: LocalSnapshot,
+  parts: {
+    readonly reach: Reach;
+    readonly nodes: readonly ReadyNode[];
+    readonly context: CommandContext;
+    readonly progress: Progress;
+  },
+): Promise<LostDocument> {
+  const { reach, nodes, context, progress } = parts;
+  const { signal } = context;
+  const running = nodes.filter(({ survey }) => survey.status !== undefined);
+  const answering = running.find(({ survey }) => survey.damage === undefined) ?? running[0] ?? nodes[0];
+  if (answering === undefined) throw new Error('a restore to no node');
+  progress.wait('comparing with the current data');
+  using session = await openSession(reach, nodeNamed(reach, answering.name), signal);
+  return await compareWithLive({
+    ...{ session, snapshotFile: local.file, title: local.title, signal, clusterUid: reach.cluster.uid },
+    // What was sealed leaves no names of keys behind on this machine.
+    ...indexFor({ index: local.file === local.title }, context),
+  });
+}
+
+/** The one that the file reaches quickest: that on which this runs. */
+function firstNode(reach: Reach, nodes: readonly ReadyNode[]): string {
+  const own = nodes.find(({ name }) => name === reach.fromNode);
+  return (own ?? nodes.toSorted((one, other) => (one.name < other.name ? -1 : 1))[0])?.name ?? '';
+}

@@ -1,0 +1,23 @@
+import type { Plan } from '../../../core/operation/plan.ts';
+import { fileBlocks } from '../../../core/protocol/file-blocks.ts';
+import type { Reach } from '../../connect/agent/reach.ts';
+import { sendFile } from '../../operation/session.ts';
+import type { SnapshotFacts } from '../../snapshot-source/snapshot-facts.ts';
+
+/** To the node that the others have it from. */
+export async function sendSnapshot(options: {
+  readonly reach: Reach;
+  readonly plan: Plan;
+  readonly node: string;
+  readonly snapshot: SnapshotFacts;
+  /** Where its plain bytes are. */
+  readonly path: string;
+  readonly file: string;
+  readonly onBytes: (done: number) => void;
+  readonly signal: AbortSignal;
+}): Promise<void> {
+  const { reach, plan, node, snapshot, path, file, onBytes, signal } = options;
+  const { sizeBytes, sha256 } = snapshot;
+  const bytes = fileBlocks({ path, sizeBytes, sha256, onBytes });
+  await sendFile({ reach, plan, node, file, bytes, signal });
+}

@@ -1,0 +1,54 @@
+import type { Plan } from '../../../core/operation/plan.ts';
+import { phaseTable } from '../../operation/phase-table.ts';
+import type { ReadyNode } from '../../plans/restore/ready-node.ts';
+import { asText } from '../../report/text.ts';
+import { formatAge, formatSize } from '../../report/units.ts';
+import type { SnapshotFacts } from '../../snapshot-source/snapshot-facts.ts';
+import { lostLines } from '../snapshot/lost-lines.ts';
+import type { LostDocument } from '../snapshot/lost.ts';
+
+/** What a person reads before saying yes. */
+export function planLines(shown: {
+  readonly plan: Plan;
+  readonly snapshot: SnapshotFacts;
+  readonly nodes: readonly ReadyNode[];
+  readonly warnings: readonly string[];
+  readonly lost: LostDocument;
+}): string {
+  const { plan, snapshot, nodes, warnings, lost } = shown;
+  const { manifest, revision, liveKeys, sizeBytes, file } = snapshot;
+  const age =
+    manifest === undefined ? '' : `, ${formatAge(Date.parse(plan.createdAt) - Date.parse(manifest.time))} ago`;
+  const target = plan.phases.flatMap(({ steps }) => steps).find(({ does }) => does.kind === 'check');
+  const atLeast = target?.does.kind === 'check' ? target.does.revisionAtLeast : revision;
+  const used = nodes.reduce((sum, { places }) => sum + places.usedBytes, 0);
+  return asText([
+    `Restore ${file} (revision ${revision}${age}, ${liveKeys} keys, ${formatSize(sizeBytes)}) to ${plan.nodes.join(', ')} of ${plan.cluster.name}`,
+    '  the API server and etcd will be down; nothing stops until every node is ready',
+    ...leftOutLines(plan),
+    '',
+    ...phaseTable(plan).map((line) => `  ${line}`),
+    '',
+    `  The restored revision is at least ${atLeast}. The old data (${formatSize(used)}) stays on the nodes until kubectl etcd kept delete.`,
+    '',
+    ...lostLines(lost).map((line) => `  ${line}`),
+    ...snapshot.alarms.map(({ alarm }) => `  The snapshot has alarm ${alarm}: ${alarmRemedy(alarm)}.`),
+    ...(snapshot.clusterUid === undefined && manifest === undefined
+      ? ['  warning: the snapshot does not say which cluster it is from']
+      : []),
+    ...warnings.map((warning) => `  warning: ${warning}`),
+    '',
+  ]);
+}
+
+function leftOutLines({ leftOut = [], nodes }: Plan): string[] {
+  if (leftOut.length === 0) return [];
+  const names = leftOut.map(({ node, declaredDead }) => (declaredDead ? `${node} (declared dead)` : node)).join(', ');
+  return [
+    `  left out and fenced: ${names}; the new cluster has ${nodes.length} ${nodes.length === 1 ? 'member' : 'members'}`,
+  ];
+}
+
+function alarmRemedy(alarm: string): string {
+  return alarm === 'NOSPACE' ? 'defragmenting the members clears it' : 'it will be raised again';
+}

@@ -1,0 +1,20 @@
+import { wrongUsage } from '../../../core/failure.ts';
+import { parseDuration } from '../../report/time-flag.ts';
+
+/** `--every 2h` as a cron expression. The interval must divide an hour or a day: with 50m, cron would wait 50 and 10 minutes in turn. @throws {Failure} `bad-time`. */
+export function cronEvery(text: string): string {
+  const minutes = (parseDuration(text.trim()) ?? 0) / 60;
+  const hours = minutes / 60;
+  if (hours === 24) return '0 0 * * *';
+  if (divides(hours, 24)) return `0 */${hours} * * *`;
+  if (divides(minutes, 60)) return `*/${minutes} * * * *`;
+  throw wrongUsage({
+    reason: 'bad-time',
+    what: `--every takes an interval that divides an hour or a day, not "${text}"`,
+    next: '--every 30m, --every 2h, --every 1d; anything else: kubectl etcd schedule set NAME --cron ...',
+  });
+}
+
+function divides(part: number, whole: number): boolean {
+  return Number.isInteger(part) && whole % part === 0;
+}

@@ -1,0 +1,13 @@
+import { defineCommand, type Given } from '../command.ts';
+import { outputFlag } from '../flags.ts';
+
+export const list = defineCommand({
+  name: 'list',
+  summary: 'List schedules, with their times, stores and rules',
+  flags: outputFlag('json, yaml or name'),
+  examples: { 'List all schedules': 'kubectl etcd schedule list' },
+  anyRole: true,
+  exits: { done: 'listed' },
+  run: async (given: Given<{ readonly output?: string }>) =>
+    (await import('./run-list.ts')).runScheduleList(given),
+});

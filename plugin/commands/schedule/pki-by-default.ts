@@ -1,0 +1,13 @@
+import { nodeSurvey } from '../../../core/operation/messages.ts';
+import { operationPath } from '../../../core/operation/paths.ts';
+import { askAny } from '../../connect/agent/ask-agents.ts';
+import type { Reach } from '../../connect/agent/reach.ts';
+
+/** Whether the nodes have a PKI that a bundle can save: that of static pods. Installers keep theirs in places of their own, and back it up themselves. */
+export async function hasPkiToSave(reach: Reach, signal: AbortSignal): Promise<boolean> {
+  const { workloads, etcd } = await askAny(reach, { target: operationPath.survey, schema: nodeSurvey }, signal);
+  return (
+    etcd?.managedBy === undefined &&
+    workloads.some(({ by, component }) => by === 'static-pod' && component === 'kube-apiserver')
+  );
+}

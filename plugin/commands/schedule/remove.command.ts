@@ -1,0 +1,14 @@
+import { defineCommand, type Given } from '../command.ts';
+import { outputFlag } from '../flags.ts';
+import { scheduleArgument } from './shared-flags.ts';
+
+export const remove = defineCommand({
+  name: 'remove',
+  summary: 'Remove a schedule, but keep its snapshots',
+  arguments: scheduleArgument,
+  flags: outputFlag('json or yaml'),
+  examples: { 'Stop the nightly backups': 'kubectl etcd schedule remove nightly' },
+  exits: { done: 'removed on all nodes', degraded: 'removed, but an agent does not know yet; the output names it' },
+  run: async (given: Given<{ readonly output?: string }>, name: string) =>
+    (await import('./run-remove.ts')).runScheduleRemove({ ...given, name }),
+});

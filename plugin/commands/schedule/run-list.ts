@@ -1,0 +1,53 @@
+import { schedulesReply } from '../../../core/backup/messages.ts';
+import { shownSchedule } from '../../../core/backup/notify-url.ts';
+import { backupPath } from '../../../core/backup/paths.ts';
+import type { ScheduleRecord } from '../../../core/backup/schedule.ts';
+import { exitCode, type ExitCode } from '../../../core/failure.ts';
+import { askAny } from '../../connect/agent/ask-agents.ts';
+import type { CommandInput } from '../../connect/context.ts';
+import { formatNames, formatValue, parseOutputFormat } from '../../report/output.ts';
+import { Progress } from '../../report/progress.ts';
+import { renderTable } from '../../report/table.ts';
+import { rulesText } from '../store/rule-flags.ts';
+
+/** `schedule list`: as the first agent that answers knows them; they all know the same. */
+export async function runScheduleList({ flags, context, open }: CommandInput): Promise<ExitCode> {
+  const { terminal, signal } = context;
+  const format = parseOutputFormat(flags.output, ['json', 'yaml', 'name']);
+  using progress = new Progress(terminal, 'connecting to the cluster');
+  const { schedules } = await askAny(await open(), { target: backupPath.schedules, schema: schedulesReply }, signal);
+  progress.end();
+  if (format === 'json' || format === 'yaml')
+    terminal.print(formatValue({ schedules: schedules.map(shownSchedule) }, format));
+  else if (format === 'name')
+    terminal.print(
+      formatNames(
+        'schedule',
+        schedules.map(({ name }) => name),
+      ),
+    );
+  else if (schedules.length === 0)
+    terminal.note('No schedules defined: kubectl etcd schedule set NAME --cron "0 */2 * * *" --store NAME');
+  else
+    terminal.print(
+      renderTable(columns, schedules, { widthColumns: terminal.widthColumns, paint: terminal.paint })
+        .map((line) => `${line}\n`)
+        .join(''),
+    );
+  return exitCode.done;
+}
+
+const columns = [
+  { header: 'name', cell: ({ name }: ScheduleRecord) => name },
+  { header: 'cron', cell: ({ cron }: ScheduleRecord) => cron },
+  {
+    header: 'increments',
+    cell: ({ incrementMinutes: minutes }: ScheduleRecord) => (minutes === undefined ? '' : `${minutes}m`),
+    leaves: true,
+  },
+  { header: 'time zone', cell: ({ timeZone }: ScheduleRecord) => timeZone ?? 'UTC' },
+  { header: 'store', cell: ({ store }: ScheduleRecord) => store },
+  { header: 'keeps', cell: ({ keep }: ScheduleRecord) => rulesText(keep), givesWay: true },
+  { header: 'drill', cell: ({ drill }: ScheduleRecord) => drill?.cron ?? '' },
+  { header: 'state', cell: ({ paused }: ScheduleRecord) => (paused === true ? 'suspended' : 'active') },
+];

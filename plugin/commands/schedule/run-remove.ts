@@ -1,0 +1,29 @@
+import { toldReply } from '../../../core/access/messages.ts';
+import { backupPath } from '../../../core/backup/paths.ts';
+import { exitCode } from '../../../core/failure.ts';
+import type { ExitCode } from '../../../core/failure.ts';
+import { usualHolder } from '../../connect/agent/access-directory.ts';
+import { askAny } from '../../connect/agent/ask-agents.ts';
+import { noteUnreached } from '../../connect/agent/unreached.ts';
+import type { CommandInput } from '../../connect/context.ts';
+import { formatValue, parseOutputFormat } from '../../report/output.ts';
+import { Progress } from '../../report/progress.ts';
+
+/** `schedule remove`: nothing that it has saved goes with it, and so nobody is asked. */
+export async function runScheduleRemove({
+  name,
+  flags,
+  context,
+  open,
+}: CommandInput & { readonly name: string }): Promise<ExitCode> {
+  const { terminal, signal } = context;
+  const format = parseOutputFormat(flags.output, ['json', 'yaml']);
+  using progress = new Progress(terminal, 'connecting to the cluster');
+  const send = { method: 'POST', json: { name, by: usualHolder() } } as const;
+  const reply = await askAny(await open(), { target: backupPath.removeSchedule, schema: toldReply, send }, signal);
+  progress.end();
+  if (format === 'json' || format === 'yaml') terminal.print(formatValue({ name, ...reply }, format));
+  else terminal.print(`Removed schedule ${name} on ${reply.told.join(', ')}; its snapshots stay\n`);
+  noteUnreached(terminal, reply.unreached, 'does not know yet; it will learn of it when it is back');
+  return reply.unreached.length === 0 ? exitCode.done : exitCode.degraded;
+}

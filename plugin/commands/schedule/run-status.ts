@@ -1,0 +1,49 @@
+import { exitCode } from '../../../core/failure.ts';
+import type { ExitCode } from '../../../core/failure.ts';
+import type { CommandInput } from '../../connect/context.ts';
+import { backupStates, newestVerifiedOf } from '../../inspect/backup-states.ts';
+import { formatValue, parseOutputFormat } from '../../report/output.ts';
+import { Progress } from '../../report/progress.ts';
+import { judgeSchedules } from '../status/judge-backups.ts';
+import { unknownSchedule } from './run-run.ts';
+import { statusLines } from './status-lines.ts';
+
+/**
+ * `schedule status`: 3 where a schedule is overdue, its chain is broken, its last backup holds far less than one before it, or a node could not be asked: it may be the one that has the
+ * backup.
+ */
+export async function runScheduleStatus({
+  name,
+  flags,
+  context,
+  open,
+}: CommandInput & { readonly name: string | undefined }): Promise<ExitCode> {
+  const { terminal, signal } = context;
+  const format = parseOutputFormat(flags.output, ['json', 'yaml']);
+  using progress = new Progress(terminal, 'connecting to the cluster');
+  const reach = await open();
+  progress.wait(`asking ${reach.nodes.length} nodes`);
+  const { states, unreached } = await backupStates(reach, signal);
+  if (states.length === 0) for (const failure of unreached.values()) throw failure;
+  progress.end();
+  const nowMs = Date.now();
+  const all = judgeSchedules(states, nowMs);
+  const schedules = all.filter((schedule) => name === undefined || schedule.name === name);
+  if (name !== undefined && schedules.length === 0)
+    throw unknownSchedule(
+      name,
+      all.map((schedule) => schedule.name),
+    );
+  const newest = newestVerifiedOf(states);
+  if (format === 'json' || format === 'yaml') {
+    const notReached = [...unreached].map(([node, { reason, message }]) => ({ node, reason, message }));
+    terminal.print(formatValue({ newestVerified: newest ?? null, schedules, notReached }, format));
+  } else if (schedules.length === 0) {
+    terminal.note('No schedules defined: kubectl etcd schedule set NAME --cron "0 */2 * * *" --store NAME');
+  } else terminal.print(statusLines({ schedules, newest, nowMs }, terminal));
+  for (const [node, { message }] of unreached) terminal.note(`warning: ${node} was not asked: ${message}`);
+  const isDoubtful = schedules.some(
+    ({ overdue, broken, lastSuccess }) => overdue || broken.length > 0 || lastSuccess?.holdsLess !== undefined,
+  );
+  return isDoubtful || unreached.size > 0 ? exitCode.degraded : exitCode.done;
+}

@@ -1,0 +1,14 @@
+import { defineCommand, type Given } from '../command.ts';
+import { outputFlag } from '../flags.ts';
+import { scheduleArgument } from './shared-flags.ts';
+
+export const run = defineCommand({
+  name: 'run',
+  summary: 'Make the backup of a schedule now',
+  arguments: scheduleArgument,
+  flags: outputFlag('json, yaml or name'),
+  examples: { 'Test a new schedule': 'kubectl etcd schedule run main' },
+  exits: { done: 'saved and verified' },
+  run: async (given: Given<{ readonly output?: string }>, name: string) =>
+    (await import('./run-run.ts')).runScheduleRun({ ...given, name }),
+});

@@ -1,0 +1,47 @@
+/** What a person is told of a schedule that is set. Pure. */
+import { Ticks } from '../../../core/backup/cron.ts';
+import { shownSchedule } from '../../../core/backup/notify-url.ts';
+import type { ScheduleWish } from '../../../core/backup/schedule.ts';
+import { timeText } from '../../report/time-flag.ts';
+import { rulesText } from '../store/rule-flags.ts';
+
+/** From so many on it is rather a slip than a wish. */
+const oftenInAnHour = 20;
+
+/** Each thing that has changed, as `drill: 0 5 * * 0 -> none`. */
+export function changesOf(before: ScheduleWish, after: ScheduleWish): string[] {
+  const now = factsOf(after);
+  return Object.entries(factsOf(before)).flatMap(([what, was]) =>
+    was === now[what] ? [] : [`${what}: ${was} -> ${now[what] ?? ''}`],
+  );
+}
+
+function factsOf(schedule: ScheduleWish): Record<string, string> {
+  const { cron, timeZone = 'UTC', store, encryptTo, compress, withPki, keep, drill, defrag, paused } = schedule;
+  const { jitterSeconds, limitSeconds, incrementMinutes } = schedule;
+  const seconds = (value: number | undefined) => (value === undefined ? 'default' : timeText(value));
+  return {
+    ...{ time: `${cron} (${timeZone})`, store, keeps: rulesText(keep) },
+    'encrypted to': encryptTo === undefined ? 'same as the store' : encryptTo.join(', ') || 'nobody',
+    compression: compress ?? 'same as the store',
+    'with the PKI': withPki === true ? 'yes' : 'no',
+    increments: incrementMinutes === undefined ? 'none' : `every ${incrementMinutes}m`,
+    drill: drill?.cron ?? 'none',
+    defragments: defrag === undefined ? 'never' : `when ${defrag.freePercent} % is free`,
+    jitter: seconds(jitterSeconds),
+    timeout: seconds(limitSeconds),
+    notifies: shownSchedule(schedule).notify?.join(', ') ?? 'nobody',
+    state: paused === true ? 'suspended' : 'active',
+  };
+}
+
+/** `* *\/5 * * *` is written by who wants one every five hours. */
+export function tooOften({ cron, timeZone, drill }: ScheduleWish): string[] {
+  const warning = (what: string, when: { readonly cron: string; readonly timeZone?: string | undefined }) => {
+    const most = new Ticks(when).mostInAnHour(Date.now());
+    if (most < oftenInAnHour) return [];
+    const once = when.cron.trim().replace(/^\S+/, '0');
+    return [`warning: "${when.cron}" means ${most} ${what} an hour; for one in each of these hours, use "${once}"`];
+  };
+  return [...warning('backups', { cron, timeZone }), ...(drill === undefined ? [] : warning('drills', drill))];
+}

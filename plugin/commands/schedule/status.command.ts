@@ -1,0 +1,21 @@
+import { defineCommand, type Given } from '../command.ts';
+import { outputFlag } from '../flags.ts';
+
+export const status = defineCommand({
+  name: 'status',
+  summary: 'Show whether backups are on time, and what failed',
+  details: 'Shows the last and the next backup of each schedule, the last error, and the last drill.',
+  arguments: { '[name]': 'Only this schedule; default: all' },
+  flags: outputFlag('json or yaml'),
+  examples: {
+    'Check the backups': 'kubectl etcd schedule status',
+    'Check them from a monitoring system': 'kubectl etcd schedule status -o json',
+  },
+  anyRole: true,
+  exits: {
+    done: 'all schedules are on time',
+    degraded: 'a backup is overdue or holds far less than the one before, or an agent does not answer',
+  },
+  run: async (given: Given<{ readonly output?: string }>, name?: string) =>
+    (await import('./run-status.ts')).runScheduleStatus({ ...given, name }),
+});

@@ -1,0 +1,58 @@
+import { isNotifyUrl } from '../../../core/backup/notify-url.ts';
+import { messageOf, systemCode, wrongUsage, type Failure } from '../../../core/failure.ts';
+import { readTextFile } from '../../../core/files/text-file.ts';
+import { parseVariables } from '../../../core/store/settings/parse-settings.ts';
+import { placeholderIn } from '../../../core/store/settings/setting.ts';
+
+const mostBytes = 64 * 1024;
+
+/**
+ * `--notify`: the URL of a webhook, a program on the nodes, or a file with one of these on each line, which keeps them out of the shell's history.
+ * @throws {Failure} `wrong-usage`, exit code 2. A webhook's URL is its password, so neither the file's content nor a mistyped URL is shown.
+ */
+export async function webhooksOf(given: readonly string[] | undefined): Promise<string[] | undefined> {
+  return given && [...new Set((await Promise.all(given.map(webhooksIn))).flat())];
+}
+
+async function webhooksIn(given: string): Promise<string[]> {
+  if (isNotifyUrl(given)) {
+    const trouble = troubleWith(given);
+    if (trouble !== undefined) throw noWebhook(given, `it ${trouble}`);
+    return [given];
+  }
+  const text = await readTextFile(given, mostBytes).catch((thrown: unknown) => {
+    const isMissing = systemCode(thrown) === 'ENOENT';
+    const why = isMissing ? 'it is neither a URL nor an existing file' : (systemCode(thrown) ?? messageOf(thrown));
+    throw noWebhook(given, why);
+  });
+  const urls = text.split('\n').flatMap((line, at) => {
+    const content = line.trim();
+    if (content === '' || /^(#|;|\/\/)/.test(content)) return [];
+    // A bare URL is read like the value of a variable: with or without quotes and a comment.
+    const [url = ''] = Object.values(parseVariables(/^["']?\w+:\/\//.test(content) ? `URL=${content}` : content));
+    const trouble = troubleWith(url);
+    if (trouble !== undefined) throw noWebhook(given, `line ${at + 1} ${trouble}`);
+    return [url];
+  });
+  if (urls.length === 0) throw noWebhook(given, 'the file has no URL');
+  return urls;
+}
+
+function troubleWith(url: string): string | undefined {
+  if (!isNotifyUrl(url) || /\s/.test(url)) return 'is not one URL that begins with https:// or exec://';
+  return url
+    .split(/[/=]/)
+    .map(placeholderIn)
+    .find((why) => why !== undefined)
+    ?.replace(/^is /, 'has ');
+}
+
+function noWebhook(given: string, why: string): Failure {
+  const host = /^\W*(?:\w+:\/+)?(?:[^/]*@)?(\w[\w-]*(?:\.[\w-]+)+(?::\d+)?|(?<=:\/\/)[\w:-]+)[/?]/.exec(given)?.[1];
+  return wrongUsage({
+    reason: 'wrong-usage',
+    what: `--notify ${host === undefined || /^\.*\//.test(given) ? given : `${host}/...`} names no webhook or program`,
+    why,
+    next: '--notify https://..., a file with that URL, or exec://PROGRAM',
+  });
+}

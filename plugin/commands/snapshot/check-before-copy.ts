@@ -1,0 +1,51 @@
+import { exitCode, Failure } from '../../../core/failure.ts';
+import { openFile } from '../../../core/files/source.ts';
+import { checkPages } from '../../../core/snapshot/file/check-pages.ts';
+import type { SnapshotManifest } from '../../../core/snapshot/manifest.ts';
+import type { Progress } from '../../report/progress.ts';
+import { unpack } from '../../snapshot-source/input/unpack.ts';
+import { plainFile } from '../../snapshot-source/local-snapshot.ts';
+import type { StoreParts } from '../../snapshot-source/store/reach-store.ts';
+
+interface ToCheck {
+  readonly name: string;
+  readonly manifest: SnapshotManifest;
+  readonly bytes: (signal: AbortSignal) => AsyncIterable<Buffer>;
+  /** Set if it is on this machine. */
+  readonly file?: string;
+}
+
+/**
+ * Checks the pages of a snapshot that is about to be copied, unless its signed manifest says that they were checked. Older versions saved damaged
+ * databases as verified, and a copy of one could push good backups out of its new store.
+ * @throws {Failure} `snapshot-not-sound`, exit code 5; `snapshot-altered`; `disk-full` without room to unpack it.
+ */
+export async function checkBeforeCopy(
+  { name, manifest, bytes, file }: ToCheck,
+  { context, progress }: Pick<StoreParts, 'context'> & { readonly progress: Progress },
+): Promise<void> {
+  const { pagesChecked, signature, stored, increment } = manifest;
+  if (increment !== undefined || (pagesChecked === true && signature !== undefined)) return;
+  if ((stored?.encryptTo ?? []).length > 0) {
+    if (pagesChecked !== true)
+      context.terminal.note(
+        `warning: the pages of ${name} were never checked, and it is encrypted; to check them: kubectl etcd snapshot verify --identity KEY`,
+      );
+    return;
+  }
+  const { terminal, signal } = context;
+  await using local = await (file === undefined
+    ? unpack({ bytes: bytes(signal), name, title: name, manifest, identities: [], progress, terminal })
+    : plainFile(file, { progress, terminal, signal }));
+  await using source = await openFile(local.file);
+  progress.wait(`checking every page of ${name}`);
+  const verdict = await checkPages(source, signal);
+  if ('damage' in verdict)
+    throw new Failure({
+      reason: 'snapshot-not-sound',
+      what: `${name} is damaged`,
+      why: verdict.damage,
+      next: 'it was not copied; use another snapshot',
+      exit: exitCode.refused,
+    });
+}

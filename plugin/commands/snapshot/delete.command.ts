@@ -1,0 +1,27 @@
+import type { DeleteFlags } from '../../snapshot-source/flags.ts';
+import { defineCommand, type Given } from '../command.ts';
+import { consentFlags, outputFlag } from '../flags.ts';
+
+export const deleteSnapshot = defineCommand({
+  name: 'delete',
+  summary: 'Delete snapshots from a store',
+  details: "This cannot be undone. Refuses to delete a cluster's newest verified snapshot.",
+  arguments: {
+    '<store>': 'Name of a store, or its URL; leave it out if there is only one',
+    '[name...]': 'Snapshots, or unfinished files, as shown by "snapshot list"',
+  },
+  flags: {
+    ...consentFlags,
+    '--even-newest-verified': 'Delete even the newest verified snapshot',
+    ...outputFlag('json or yaml'),
+  },
+  examples: {
+    'Delete a snapshot': 'kubectl etcd snapshot delete offsite prod-eu1-20261121T101502Z.db.zst',
+  },
+  exits: {
+    done: 'deleted',
+    refused: 'refused, because it was not confirmed or is the newest verified one',
+  },
+  run: async (given: Given<DeleteFlags & { readonly output?: string }>, store: string, names: string[]) =>
+    (await import('./run-delete.ts')).runSnapshotDelete({ ...given, operands: [store, ...names] }),
+});

@@ -1,0 +1,28 @@
+import type { IdentityFlags, SealFlags } from '../../snapshot-source/flags.ts';
+import { defineCommand, type Given } from '../command.ts';
+import { identityFlag, outputFlag, sealFlags } from '../flags.ts';
+import { targetArgument, targetNodeFlag } from './shared-flags.ts';
+
+export const importSnapshot = defineCommand({
+  name: 'import',
+  summary: "Import another tool's snapshot into a store",
+  details: 'Reads .db, .db.gz, .tar.gz and .zip files, verifies the snapshot, and saves it with a manifest.',
+  arguments: {
+    '<file>': 'File, data directory, backup folder, - for standard input, or URL: s3://BUCKET/PREFIX/NAME',
+    ...targetArgument,
+  },
+  flags: { ...sealFlags, ...identityFlag, ...targetNodeFlag, ...outputFlag('json, yaml or name') },
+  examples: {
+    'Import a snapshot made by a script':
+      'kubectl etcd snapshot import prod-backup-etcd-3.5.16-20261101.db.tar.gz offsite',
+  },
+  exits: {
+    done: 'verified and saved',
+    refused: 'refused, because it is damaged or exists there; nothing was changed',
+  },
+  run: async (
+    given: Given<SealFlags & IdentityFlags & { readonly node?: string; readonly output?: string }>,
+    file: string,
+    to?: string,
+  ) => (await import('./run-import.ts')).runSnapshotImport({ ...given, file, to }),
+});

@@ -1,0 +1,24 @@
+import type { KeysFlags } from '../../snapshot-source/flags.ts';
+import { defineCommand, type Given } from '../command.ts';
+import { outputFlag } from '../flags.ts';
+import { noIndexFlag, revisionFlag, snapshotArgument, snapshotFlags } from './shared-flags.ts';
+
+export const keys = defineCommand({
+  name: 'keys',
+  summary: 'List the keys in a snapshot',
+  details: 'Lists all keys, not only those of Kubernetes.',
+  arguments: { ...snapshotArgument, '[prefix]': { text: 'List only keys that start with this', default: '' } },
+  flags: {
+    ...snapshotFlags,
+    '--values': 'Include the values: text as it is, everything else in base64',
+    ...revisionFlag,
+    ...noIndexFlag,
+    ...outputFlag('json, one object per line, with revisions, lease and size'),
+  },
+  examples: {
+    'List the keys of all pods in a namespace': 'kubectl etcd snapshot keys backup.db /registry/pods/shop/',
+  },
+  exits: { done: 'listed' },
+  run: async (given: Given<KeysFlags>, file: string, prefix: string) =>
+    (await import('./run-read.ts')).runKeys({ ...given, file, prefix }),
+});

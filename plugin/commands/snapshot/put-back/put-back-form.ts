@@ -1,0 +1,154 @@
+/** Turns a stored object into the form that is sent to the API server. Pure. */
+import { isObject, type Json } from '../../../../core/kubernetes/decode-message.ts';
+import { stringifyExactly } from '../../../../core/kubernetes/exact-json.ts';
+import { textAt, valueAt, type Path } from '../../../../core/kubernetes/fields.ts';
+
+export type Fields = Record<string, Json>;
+
+/** A Kubernetes object. */
+export interface ObjectToApply {
+  readonly apiVersion: string;
+  readonly kind: string;
+  readonly metadata: {
+    readonly name: string;
+    readonly namespace?: string;
+    readonly uid?: string;
+    readonly resourceVersion?: string;
+    readonly deletionTimestamp?: string;
+    readonly ownerReferences?: readonly Owner[];
+  };
+  readonly [field: string]: unknown;
+}
+
+export interface Owner {
+  readonly apiVersion: string;
+  readonly kind: string;
+  readonly name: string;
+  readonly uid: string;
+  readonly controller?: boolean;
+}
+
+/** Returns a copy with one field set, or removed if `value` is undefined. */
+export function withValue(object: ObjectToApply, path: Path, value: unknown): ObjectToApply {
+  if (value === undefined && valueAt(object, path) === undefined) return object;
+  const set = (inner: Json | undefined, [name, ...rest]: Path): unknown => {
+    if (name === undefined) return value;
+    const fields = isObject(inner) ? inner : {};
+    const entries = Object.entries({ ...fields, [name]: set(fields[name], rest) });
+    return Object.fromEntries(entries.filter(([, each]) => each !== undefined));
+  };
+  return set(object as unknown as Json, path) as ObjectToApply;
+}
+
+/** Returns a copy that has these fields as they are in `source`. */
+export function withValuesOf(object: ObjectToApply, source: unknown, paths: readonly Path[]): ObjectToApply {
+  return paths.reduce((result, path) => withValue(result, path, valueAt(source, path)), object);
+}
+
+/** `Job` for the built-in kind, `Job.example.com` for a custom resource of the same name. */
+export function kindOf({ apiVersion, kind }: Pick<ObjectToApply, 'apiVersion' | 'kind'>): string {
+  const [group = ''] = apiVersion.split('/');
+  return group.includes('.') ? `${kind}.${group}` : kind;
+}
+
+const annotations = (...names: string[]): Path[] => names.map((name) => ['metadata', 'annotations', name]);
+const jobLabels = ['controller-uid', 'batch.kubernetes.io/controller-uid', 'job-name', 'batch.kubernetes.io/job-name'];
+
+/** Fields that Kubernetes sets for one life of an object. Their old values would be wrong for a new object, and for one that exists. */
+function assignedFields(object: ObjectToApply): readonly Path[] {
+  switch (kindOf(object)) {
+    case 'Job':
+      if (valueAt(object, ['spec', 'manualSelector']) === true) return [];
+      return [
+        ['spec', 'selector'],
+        ...jobLabels.map((label) => ['metadata', 'labels', label]),
+        ...jobLabels.map((label) => ['spec', 'template', 'metadata', 'labels', label]),
+      ];
+    case 'Pod':
+      return [['spec', 'nodeName']];
+    case 'Namespace':
+      return [['spec']];
+    case 'Deployment':
+      return annotations('deployment.kubernetes.io/revision');
+    case 'DaemonSet':
+      return annotations('deprecated.daemonset.template.generation');
+    case 'PersistentVolume':
+      // A volume whose claimRef has the UID of a claim that is gone is released, and its reclaim policy runs.
+      return [
+        ['spec', 'claimRef', 'uid'],
+        ['spec', 'claimRef', 'resourceVersion'],
+        ...annotations('pv.kubernetes.io/bound-by-controller'),
+      ];
+    case 'PersistentVolumeClaim':
+      // With bind-completed, a new claim is Lost instead of being bound.
+      return annotations(
+        'pv.kubernetes.io/bind-completed',
+        'pv.kubernetes.io/bound-by-controller',
+        'volume.kubernetes.io/selected-node',
+      );
+    case 'VolumeSnapshotContent.snapshot.storage.k8s.io':
+      return [
+        ['spec', 'volumeSnapshotRef', 'uid'],
+        ['spec', 'volumeSnapshotRef', 'resourceVersion'],
+        ...annotations(
+          'snapshot.storage.kubernetes.io/volumesnapshot-being-created',
+          'snapshot.storage.kubernetes.io/volumesnapshot-being-deleted',
+        ),
+      ];
+    default:
+      return [];
+  }
+}
+
+/** Keeps what a user can set: drops the status, and all metadata but the name, labels, annotations and owners. */
+export function contentOf(object: unknown): ObjectToApply {
+  const kept = ['name', 'namespace', 'labels', 'annotations', 'ownerReferences'];
+  const metadata = Object.fromEntries(
+    kept.map((name) => [name, valueAt(object, ['metadata', name]) ?? undefined]).filter(([, value]) => value),
+  ) as unknown;
+  return withValue(withValue(object as ObjectToApply, ['status'], undefined), ['metadata'], metadata);
+}
+
+/**
+ * The form in which an object is created. Finalizers are dropped: controllers add those they still need, and nobody would
+ * remove the others. Owners still have their old UIDs.
+ */
+export function formToApply(object: Readonly<Fields>): ObjectToApply {
+  const content = contentOf(object);
+  return withValuesOf(content, undefined, assignedFields(content));
+}
+
+/** The form in which an object replaces `now`: it keeps what Kubernetes has assigned to `now`, and fails if `now` has changed since. */
+export function formToReplace(form: ObjectToApply, now: ObjectToApply): ObjectToApply {
+  const kind = kindOf(form);
+  const allocated = ['clusterIP', 'clusterIPs', 'healthCheckNodePort'].map((name) => ['spec', name]);
+  const isHeadless = (service: ObjectToApply) => textAt(service, 'spec', 'clusterIP') === 'None';
+  const isSameType = textAt(form, 'spec', 'type') === textAt(now, 'spec', 'type');
+  const defaultClass = ['spec', 'storageClassName'];
+  return withValuesOf(form, now, [
+    ...['uid', 'resourceVersion', 'generateName', 'finalizers'].map((name) => ['metadata', name]),
+    // Not every custom resource has a subresource that protects its status.
+    ['status'],
+    ...assignedFields(form),
+    ...(kind === 'Service' && isSameType && isHeadless(form) === isHeadless(now) ? allocated : []),
+    ...(kind === 'PersistentVolumeClaim' && valueAt(form, defaultClass) === undefined ? [defaultClass] : []),
+  ]);
+}
+
+/** Lists the fields in which two objects differ, as `spec.replicas: 3 -> 5`. */
+export function differences(now: unknown, then: unknown, path = ''): string[] {
+  if (stringifyExactly(now ?? null) === stringifyExactly(then ?? null)) return [];
+  const [one, other] = [now as Json, then as Json];
+  if (isObject(one) && isObject(other))
+    return Object.keys({ ...one, ...other })
+      .sort()
+      .flatMap((name) => differences(one[name], other[name], path === '' ? name : `${path}.${name}`));
+  if (Array.isArray(one) && Array.isArray(other) && one.length === other.length)
+    return one.flatMap((value, at) => differences(value, other[at], `${path}[${at}]`));
+  return [`${path}: ${short(now)} -> ${short(then)}`];
+}
+
+function short(value: unknown): string {
+  const text = value === undefined || value === null ? 'nothing' : stringifyExactly(value);
+  return text.length > 60 ? `${text.slice(0, 59)}…` : text;
+}

@@ -1,0 +1,137 @@
+/** Kinds whose old form would make Kubernetes delete something, or do finished work again. */
+import { refusal, type Failure } from '../../../../core/failure.ts';
+import { textAt, valueAt } from '../../../../core/kubernetes/fields.ts';
+import { shell } from '../../../../core/shell.ts';
+import { kindOf, withValue, withValuesOf, type ObjectToApply } from './put-back-form.ts';
+import { ownerTitle, readLive } from './put-back-owners.ts';
+import type { Fitted, PutBackRun } from './put-back-result.ts';
+import { accountOfToken, hasFinished, isGeneratedToken } from './put-back-selection.ts';
+import { fitVolume } from './put-back-volumes.ts';
+
+interface States {
+  /** As it was stored, with its status. */
+  readonly old: ObjectToApply;
+  /** As it is in the cluster. */
+  readonly now: ObjectToApply | undefined;
+}
+
+type Fit = (form: ObjectToApply, states: States, run: PutBackRun) => Fitted | Promise<Fitted>;
+
+const fits = new Map<string, Fit>([
+  ['PersistentVolume', fitVolume],
+  ['VolumeSnapshot.snapshot.storage.k8s.io', fitVolumeSnapshot],
+  ['VolumeSnapshotContent.snapshot.storage.k8s.io', fitSnapshotContent],
+  ['StatefulSet', fitStatefulSet],
+  ['Job', fitJob],
+  ['Pod', fitPod],
+  ['Secret', fitToken],
+  ['ServiceAccount', fitAccount],
+]);
+
+/** @throws {Failure} `put-back-harmful`, and as `fitVolume`. */
+export async function fitKind(form: ObjectToApply, states: States, run: PutBackRun): Promise<Fitted> {
+  return (await fits.get(kindOf(form))?.(form, states, run)) ?? { form };
+}
+
+function harmful({ kind, metadata }: ObjectToApply, why: string, next: string): Failure {
+  return refusal({ reason: 'put-back-harmful', what: `${kind} ${metadata.name} was not put back`, why, next });
+}
+
+function fitStatefulSet(form: ObjectToApply, { now }: States, run: PutBackRun): Fitted {
+  const policy = textAt(form, 'spec', 'persistentVolumeClaimRetentionPolicy', 'whenScaled');
+  if (now === undefined || !run.overwrite || policy !== 'Delete') return { form };
+  const ordinalsOf = (set: ObjectToApply) => {
+    const start = Number(valueAt(set, ['spec', 'ordinals', 'start']) ?? 0);
+    return { start, end: start + Number(valueAt(set, ['spec', 'replicas']) ?? 1) };
+  };
+  const [before, after] = [ordinalsOf(now), ordinalsOf(form)];
+  if (before.start === before.end || (after.start <= before.start && after.end >= before.end)) return { form };
+  const { name, namespace = '' } = form.metadata;
+  throw harmful(
+    form,
+    'it would be scaled down, and with whenScaled: Delete, Kubernetes would delete the claims of the other replicas',
+    shell`if their data may go, scale it yourself first: kubectl edit statefulset ${name} -n ${namespace}`,
+  );
+}
+
+/** A Job without its status runs again, so a finished one comes back suspended. */
+async function fitJob(form: ObjectToApply, { old, now }: States, run: PutBackRun): Promise<Fitted> {
+  const suspend = ['spec', 'suspend'];
+  const owners = ['metadata', 'ownerReferences'];
+  if (!hasFinished(old)) return { form };
+  if (now !== undefined) return { form: withValuesOf(form, now, [suspend, owners]) };
+  // An active Job would keep its CronJob from starting others.
+  const suspended = withValue(withValue(form, suspend, true), owners, undefined);
+  if (valueAt(await run.api.apply(suspended, { dryRun: true }), suspend) !== true)
+    throw harmful(form, 'it had finished, and this Kubernetes cannot suspend it', 'create a new Job to run it again');
+  return { form: suspended, notes: ['it had finished, so it is suspended; set spec.suspend to false to run it again'] };
+}
+
+function fitPod(form: ObjectToApply, { old, now }: States): Fitted {
+  if (now !== undefined) return { form };
+  if (hasFinished(old)) throw harmful(form, 'it had finished, and would run again', 'create a new Pod to run it again');
+  const controller = form.metadata.ownerReferences?.find((owner) => owner.controller === true);
+  if (controller === undefined) return { form };
+  throw harmful(
+    form,
+    `${ownerTitle(controller)} makes its own pods, and would delete one if there were too many`,
+    'put back the Deployment, or whatever else runs this pod',
+  );
+}
+
+/** Kubernetes deletes a token Secret whose account is gone or has another UID. The old token would be invalid anyway. */
+async function fitToken(form: ObjectToApply, { now }: States, run: PutBackRun): Promise<Fitted> {
+  const name = accountOfToken(form);
+  if (name === undefined) return { form };
+  const { namespace } = form.metadata;
+  const account = await readLive(run.api, { apiVersion: 'v1', kind: 'ServiceAccount' }, { name, namespace });
+  if (account === undefined)
+    throw harmful(
+      form,
+      `Kubernetes would delete it at once, because there is no ServiceAccount ${name}`,
+      `put that back first: ${run.commandFor(`serviceaccount/${name}`, namespace)}`,
+    );
+  const uid = ['metadata', 'annotations', 'kubernetes.io/service-account.uid'];
+  if (valueAt(form, uid) === undefined || valueAt(form, uid) === account.metadata.uid) return { form };
+  const notes = now === undefined ? [`it gets a new token: the old one ended with the old ServiceAccount ${name}`] : [];
+  return { form: withValuesOf(form, now, [uid, ['data', 'token']]), notes };
+}
+
+/** Keeps the references to generated tokens as they are now, since the old tokens don't come back. */
+function fitAccount(form: ObjectToApply, { now }: States): Fitted {
+  const secretsOf = (account: ObjectToApply | undefined, isGenerated: boolean) =>
+    [valueAt(account, ['secrets']) ?? []]
+      .flat()
+      .filter((secret) => isGeneratedToken(textAt(secret, 'name'), form.metadata.name) === isGenerated);
+  const secrets = [...secretsOf(now, true), ...secretsOf(form, false)];
+  return { form: withValue(form, ['secrets'], secrets.length === 0 ? undefined : secrets) };
+}
+
+const source = ['spec', 'source'];
+
+/** With a volume as its source, the driver would take a new snapshot instead of using the old one. */
+function fitSnapshotContent(form: ObjectToApply, { old, now }: States): Fitted {
+  if (now !== undefined) return { form: withValuesOf(form, now, [source]) };
+  const snapshotHandle = textAt(old, 'status', 'snapshotHandle');
+  return { form: snapshotHandle === undefined ? form : withValue(form, source, { snapshotHandle }) };
+}
+
+/** With a claim as its source, it would hold today's data under the old name. */
+async function fitVolumeSnapshot(form: ObjectToApply, { old, now }: States, run: PutBackRun): Promise<Fitted> {
+  const name = textAt(old, 'status', 'boundVolumeSnapshotContentName');
+  if (name === undefined || (now !== undefined && now.metadata.uid === old.metadata.uid)) return { form };
+  const fitted = withValue(form, source, { volumeSnapshotContentName: name });
+  const content = await readLive(run.api, { apiVersion: form.apiVersion, kind: 'VolumeSnapshotContent' }, { name });
+  const command = run.commandFor(`volumesnapshotcontent/${name}`);
+  if (content === undefined)
+    return {
+      form: fitted,
+      incomplete: [`its content is gone; if the storage system still has the snapshot: ${command}`],
+    };
+  const uid = textAt(content, 'spec', 'volumeSnapshotRef', 'uid');
+  if (uid === undefined || uid === now?.metadata.uid) return { form: fitted };
+  const incomplete = [
+    `its content ${name} is still bound to the old VolumeSnapshot\nmake sure that its deletionPolicy is Retain, delete it, then: ${command}`,
+  ];
+  return { form: fitted, incomplete };
+}

@@ -1,0 +1,89 @@
+/** Owners and deletions in progress: the garbage collector deletes an object once none of its owners exists. */
+import { refusal } from '../../../../core/failure.ts';
+import { httpStatusOf, type KubernetesApi } from '../../../connect/kubeconfig/kubernetes-api.ts';
+import { kindOf, withValue, type ObjectToApply, type Owner } from './put-back-form.ts';
+
+/** Reads an object from the cluster; undefined if there is none. */
+export async function readLive(
+  api: KubernetesApi,
+  { apiVersion, kind }: Pick<ObjectToApply, 'apiVersion' | 'kind'>,
+  { name, namespace }: { readonly name: string; readonly namespace?: string | undefined },
+): Promise<ObjectToApply | undefined> {
+  const metadata = namespace === undefined ? { name } : { name, namespace };
+  return (await api.read({ apiVersion, kind, metadata })) as ObjectToApply | undefined;
+}
+
+export function ownerTitle({ kind, name }: Pick<Owner, 'kind' | 'name'>): string {
+  return `${kind} ${name}`;
+}
+
+/**
+ * Gives `form` those of its owners that exist and will stay, with their current UIDs. The owners of `now` are kept.
+ * @returns the new form, and the owners that it has lost.
+ */
+export async function withLiveOwners(
+  form: ObjectToApply,
+  now: ObjectToApply | undefined,
+  api: KubernetesApi,
+): Promise<{ readonly form: ObjectToApply; readonly lost: readonly Owner[] }> {
+  const { namespace, ownerReferences = [] } = form.metadata;
+  const owners = [...(now?.metadata.ownerReferences ?? [])];
+  const lost: Owner[] = [];
+  for (const owner of ownerReferences) {
+    if (owners.some((each) => kindOf(each) === kindOf(owner) && each.name === owner.name)) continue;
+    // A StatefulSet hands a claim to its pod in order to have both deleted.
+    const isCondemned = kindOf(form) === 'PersistentVolumeClaim' && kindOf(owner) === 'Pod';
+    const isReplaced = owner.controller === true && owners.some(({ controller }) => controller === true);
+    const live = isCondemned || isReplaced ? undefined : await readLive(api, owner, { name: owner.name, namespace });
+    // A namespaced object cannot own one that has no namespace.
+    const isInScope = live?.metadata.namespace === undefined || namespace !== undefined;
+    if (live?.metadata.uid !== undefined && isInScope && (await whyBeingDeleted(live, api)) === undefined)
+      owners.push({ ...owner, uid: live.metadata.uid });
+    else lost.push(owner);
+  }
+  return { form: withValue(form, ['metadata', 'ownerReferences'], owners.length === 0 ? undefined : owners), lost };
+}
+
+/** Says why an object that exists is about to disappear; undefined if it will stay. */
+export async function whyBeingDeleted(live: ObjectToApply, api: KubernetesApi): Promise<string | undefined> {
+  const { namespace, deletionTimestamp, ownerReferences = [] } = live.metadata;
+  if (deletionTimestamp !== undefined) return `its deletion began at ${deletionTimestamp}`;
+  if (namespace === undefined || ownerReferences.length === 0) return undefined;
+  for (const owner of ownerReferences) {
+    const found = await unlessForbidden(readLive(api, owner, { name: owner.name, namespace }));
+    if (found === 'unknown' || (found?.metadata.uid === owner.uid && found.metadata.deletionTimestamp === undefined))
+      return undefined;
+  }
+  return `its owner was deleted: ${ownerReferences.map(ownerTitle).join(', ')}`;
+}
+
+/** @throws {Failure} `being-deleted`: what is put back now would be gone in a moment. */
+export async function assertStays(live: ObjectToApply | undefined, api: KubernetesApi): Promise<void> {
+  const why = live && (await whyBeingDeleted(live, api));
+  if (live === undefined || why === undefined) return;
+  const holdsVolumes = ['Namespace', 'PersistentVolumeClaim'].includes(kindOf(live));
+  throw refusal({
+    reason: 'being-deleted',
+    what: `${live.kind} ${live.metadata.name} is being deleted`,
+    why,
+    next: [
+      'run this again when it is gone',
+      ...(holdsVolumes ? ['a volume keeps its data only if its reclaim policy is Retain by then: kubectl get pv'] : []),
+    ].join('\n'),
+  });
+}
+
+/** @throws {Failure} `being-deleted`. */
+export async function assertNamespaceStays(name: string | undefined, api: KubernetesApi): Promise<void> {
+  if (name === undefined) return;
+  const live = await unlessForbidden(readLive(api, { apiVersion: 'v1', kind: 'Namespace' }, { name }));
+  if (live !== 'unknown') await assertStays(live, api);
+}
+
+/** A user may be allowed to put an object back, but not to read what is around it. */
+async function unlessForbidden<Found>(reading: Promise<Found>): Promise<Found | 'unknown'> {
+  return await reading.catch((thrown: unknown) => {
+    if (httpStatusOf(thrown) === 403) return 'unknown' as const;
+    throw thrown;
+  });
+}

@@ -1,0 +1,101 @@
+/** Decides which objects of a namespace are put back, and in which order. Pure. */
+import { defined } from '../../../../core/defined.ts';
+import { isObject } from '../../../../core/kubernetes/decode-message.ts';
+import { textAt, valueAt } from '../../../../core/kubernetes/fields.ts';
+import { kindOf, type ObjectToApply } from './put-back-form.ts';
+
+interface Candidate {
+  readonly resource: string;
+  readonly object: ObjectToApply;
+  readonly leftOut?: string;
+}
+
+/** Other objects refer to these. Claims come before anything that would make empty ones in their place. */
+const first = [
+  'serviceaccounts',
+  'secrets',
+  'configmaps',
+  'resourcequotas',
+  'limitranges',
+  'roles',
+  'rolebindings',
+  'persistentvolumeclaims',
+  'services',
+];
+/** These send work to the others. */
+const last = ['horizontalpodautoscalers', 'ingresses', 'cronjobs'];
+
+export function orderOf(resource: string): number {
+  const [early, late] = [first.indexOf(resource), last.indexOf(resource)];
+  return early >= 0 ? early : late >= 0 ? first.length + 1 + late : first.length;
+}
+
+/** A controller can make these again from its own spec. It cannot do so for a generated password or a volume's data. */
+const disposable = new Set(['pods', 'replicasets', 'controllerrevisions', 'jobs', 'endpointslices']);
+const holdsData = new Set(['secrets', 'configmaps', 'persistentvolumeclaims']);
+
+/** Sets `leftOut` on the objects of a namespace that should not come back. */
+export function withReasonsToLeaveOut<Each extends Candidate>(objects: readonly Each[]): Each[] {
+  const withSelector = new Set(
+    objects
+      .filter(({ resource, object }) => resource === 'services' && isObject(valueAt(object, ['spec', 'selector'])))
+      .map(({ object }) => object.metadata.name),
+  );
+  const judged = objects.map((each) => ({ ...each, ...defined({ leftOut: reasonToLeaveOut(each, withSelector) }) }));
+  const absent = new Set(judged.filter(({ leftOut }) => leftOut).map(({ object }) => object.metadata.uid));
+  return judged.map((each) => {
+    const owners = each.object.metadata.ownerReferences ?? [];
+    const isOrphan = owners.length > 0 && owners.every(({ uid }) => absent.has(uid)) && !holdsData.has(each.resource);
+    return isOrphan ? { leftOut: 'its owner is left out', ...each } : each;
+  });
+}
+
+function reasonToLeaveOut({ resource, object }: Candidate, withSelector: ReadonlySet<string>): string | undefined {
+  const { name, deletionTimestamp, ownerReferences = [] } = object.metadata;
+  const controller = ownerReferences.find((owner) => owner.controller === true);
+  const byKubernetes = 'Kubernetes makes a new one';
+  if (resource === 'events' || resource === 'leases') return 'it is out of date';
+  if (resource === 'persistentvolumeclaims')
+    return controller !== undefined && kindOf(controller) === 'Pod' && !name.endsWith(`-${controller.name}`)
+      ? `it is an ephemeral volume of Pod ${controller.name}`
+      : undefined;
+  if (deletionTimestamp !== undefined) return 'it was already being deleted';
+  if (controller !== undefined && disposable.has(resource))
+    return `${controller.kind} ${controller.name} makes what it needs`;
+  if (resource === 'pods' && hasFinished(object)) return 'it had finished, and would run again';
+  if (resource === 'endpoints' && withSelector.has(name)) return byKubernetes;
+  if (resource === 'configmaps' && name === 'kube-root-ca.crt') return byKubernetes;
+  return isGeneratedToken(name, accountOfToken(object)) ? byKubernetes : undefined;
+}
+
+/** For a Pod or a Job. */
+export function hasFinished(object: ObjectToApply): boolean {
+  const conditions = valueAt(object, ['status', 'conditions']);
+  const isEnd = (condition: unknown) =>
+    ['Complete', 'Failed'].includes(textAt(condition, 'type') ?? '') && textAt(condition, 'status') === 'True';
+  return (
+    ['Succeeded', 'Failed'].includes(textAt(object, 'status', 'phase') ?? '') ||
+    (Array.isArray(conditions) && conditions.some(isEnd))
+  );
+}
+
+/** The ServiceAccount whose token a Secret holds; undefined for any other object. */
+export function accountOfToken(object: ObjectToApply): string | undefined {
+  if (kindOf(object) !== 'Secret' || object['type'] !== 'kubernetes.io/service-account-token') return undefined;
+  return textAt(object, 'metadata', 'annotations', 'kubernetes.io/service-account.name');
+}
+
+/** Up to 1.23, Kubernetes made such a Secret for every account. The suffix is from the alphabet of generated names. */
+export function isGeneratedToken(secret: string | undefined, account: string | undefined): boolean {
+  return account !== undefined && /^(.*)-token-[bcdfghj-np-tv-xz24-9]{5}$/.exec(secret ?? '')?.[1] === account;
+}
+
+/** A StatefulSet finds its claims by name: TEMPLATE-SET-ORDINAL. */
+export function isClaimOf(set: ObjectToApply, claim: string): boolean {
+  const templates = valueAt(set, ['spec', 'volumeClaimTemplates']);
+  const stem = /^(.*)-\d+$/.exec(claim)?.[1];
+  return (
+    Array.isArray(templates) &&
+    templates.some((template) => stem === `${textAt(template, 'metadata', 'name') ?? ''}-${set.metadata.name}`)
+  );
+}

@@ -1,0 +1,163 @@
+import { exitCode, Failure, refusal, type ExitCode } from '../../../../core/failure.ts';
+import { defaultPrefix } from '../../../../core/kubernetes/key-name.ts';
+import { shell } from '../../../../core/shell.ts';
+import { isSilence } from '../../../connect/kubeconfig/api-failure.ts';
+import { loadKubeConfig } from '../../../connect/kubeconfig/connection.ts';
+import { KubernetesApi } from '../../../connect/kubeconfig/kubernetes-api.ts';
+import { formatValue, parseOutputFormat } from '../../../report/output.ts';
+import { Progress } from '../../../report/progress.ts';
+import { asNamed } from '../read-flags.ts';
+import { findOldObjects, titleOf, type OldObject, type PutBackOptions } from './find-old-objects.ts';
+import type { Owner } from './put-back-form.ts';
+import { assertNamespaceStays, ownerTitle } from './put-back-owners.ts';
+import { linesOf, type PutBackRun, type Result } from './put-back-result.ts';
+import { isClaimOf } from './put-back-selection.ts';
+import { linkOwners, putBack } from './put-back.ts';
+
+/** `snapshot put-back`: restores an object, or a namespace with everything in it. */
+export async function runPutBack(options: PutBackOptions): Promise<ExitCode> {
+  const { flags, context, name } = options;
+  const { terminal, signal } = context;
+  const format = parseOutputFormat(flags.output, ['json', 'yaml']);
+  const { wanted, all } = await findOldObjects(options);
+  const results: Result[] = [];
+  const run: PutBackRun = {
+    api: new KubernetesApi(loadKubeConfig(flags, context), signal),
+    dryRun: flags.dryRun === true,
+    overwrite: flags.overwrite === true,
+    commandFor: (object, namespace) => commandFor(object, namespace, options),
+    report: (result) => {
+      results.push(result);
+      if (format === 'table') terminal.print(linesOf(result, run.dryRun));
+    },
+  };
+  const untried: OldObject[] = [];
+  const failedClaims: string[] = [];
+  const orphans = new Map<OldObject, readonly Owner[]>();
+  let isNewNamespace = false;
+  using progress = new Progress(terminal, 'asking the API server');
+  for (const [at, each] of all.entries()) {
+    signal.throwIfAborted();
+    progress.wait(`${at} of ${all.length} objects: ${titleOf(each)}`);
+    const result = await resultOf(each).catch((thrown: unknown) => failed(each, thrown));
+    if (each === wanted && each.resource === 'namespaces') isNewNamespace = result.outcome === 'created';
+    if (each.resource === 'persistentvolumeclaims' && result.outcome === 'failed')
+      failedClaims.push(each.object.metadata.name);
+    run.report(result);
+  }
+  for (const [orphan, lost] of orphans)
+    await adopt(orphan, lost).catch((thrown: unknown) => run.report(failed(orphan, thrown)));
+  progress.end();
+  if (format !== 'table') terminal.print(formatValue(results, format));
+  if (untried.length > 0) terminal.note(untriedText(untried, name));
+  const problem = problemOf(results, options);
+  if (problem !== undefined) throw problem;
+  return exitCode.done;
+
+  async function resultOf(each: OldObject): Promise<Result> {
+    const object = titleOf(each);
+    if (each.leftOut !== undefined) return { object, outcome: 'left out', changes: [], notes: [each.leftOut] };
+    if (each === all[0]) await assertNamespaceStays(each.object.metadata.namespace, run.api);
+    // A dry run has not created the namespace, so the API server cannot try anything in it.
+    if (isNewNamespace && run.dryRun && each.unreadable === undefined) {
+      untried.push(each);
+      return { object, outcome: 'created', changes: [] };
+    }
+    const missing =
+      each.resource === 'statefulsets' ? failedClaims.filter((claim) => isClaimOf(each.object, claim)) : [];
+    if (missing.length > 0)
+      return { object, outcome: 'failed', changes: [`it would start on empty volumes without ${missing.join(', ')}`] };
+    // Whatever exists in a namespace that was just created is a controller's default, such as the account `default`.
+    const { result, lostOwners } = await putBack(each, { ...run, overwrite: run.overwrite || isNewNamespace });
+    if (lostOwners.length > 0 && ['created', 'set back'].includes(result.outcome)) orphans.set(each, lostOwners);
+    return result;
+  }
+
+  /** Claims and Secrets have to exist before their owners do, so they get their owner references last. */
+  async function adopt(orphan: OldObject, lost: readonly Owner[]): Promise<void> {
+    const isComing = (owner: Owner) => all.some((each) => each.object.metadata.uid === owner.uid && !each.leftOut);
+    const still = run.dryRun
+      ? lost.filter((owner) => !isComing(owner))
+      : lost.some(isComing)
+        ? await linkOwners(orphan.object, run)
+        : lost;
+    if (still.length > 0)
+      terminal.note(`warning: ${titleOf(orphan)} no longer belongs to ${still.map(ownerTitle).join(', ')}`);
+  }
+
+  /** One object that is refused doesn't stop the others, unless it is the first one and was asked for by name. */
+  function failed(each: OldObject, thrown: unknown): Result {
+    if (isSilence(thrown)) throw withoutApiServer(thrown, options, each);
+    if (!(thrown instanceof Failure) || signal.aborted) throw thrown;
+    if (each === all[0] && (each === wanted || thrown.reason === 'being-deleted')) throw thrown;
+    const advice = thrown.exit === exitCode.refused && thrown.next !== undefined ? [thrown.next] : [];
+    return { object: titleOf(each), outcome: 'failed', changes: [thrown.message, ...advice] };
+  }
+}
+
+function problemOf(results: readonly Result[], { flags, resource, name }: PutBackOptions): Failure | undefined {
+  const missing = results.filter(({ outcome, incomplete }) => outcome === 'failed' || incomplete !== undefined);
+  const named = missing.slice(0, 10).map(({ object }) => object);
+  if (missing.length > 0)
+    return new Failure({
+      reason: 'not-all-put-back',
+      what: `${missing.length} of ${results.length} objects ${flags.dryRun === true ? 'cannot be' : 'were not'} put back completely`,
+      why: `see above for ${named.join(', ')}${missing.length > named.length ? ' and more' : ''}; all others were tried`,
+      next: 'fix the causes above and run this again: objects that are already back stay as they are',
+    });
+  const differing = results.filter(({ outcome }) => outcome === 'differs').length;
+  if (differing === 0 || flags.dryRun === true) return undefined;
+  const isAlone = results.length === 1;
+  return refusal({
+    reason: 'object-exists',
+    what: isAlone ? `${resource}/${name} exists, and differs` : `${differing} objects exist, and differ`,
+    next: `${isAlone ? 'it was left as it is; to set it back' : 'they were left as they are; to set them back too'}: --overwrite`,
+  });
+}
+
+function commandFor(object: string, namespace: string | undefined, { flags }: PutBackOptions): string {
+  const words = [
+    object,
+    ...(namespace === undefined ? [] : ['-n', namespace]),
+    ...(flags.from === undefined ? [] : ['--snapshot', ...asNamed({ file: flags.from, flags })]),
+    ...(flags.revision === undefined ? [] : ['--revision', flags.revision]),
+    ...(flags.etcdPrefix === defaultPrefix ? [] : ['--etcd-prefix', flags.etcdPrefix]),
+  ];
+  return shell`kubectl etcd snapshot put-back ${words}`;
+}
+
+/** What a dry run cannot know. */
+function untriedText(untried: readonly OldObject[], namespace: string): string {
+  const undecoded = untried.filter(({ unknown }) => unknown.length > 0).map(titleOf);
+  return [
+    `warning: not tried, as there is no namespace ${namespace} yet: ${untried.length} ${untried.length === 1 ? 'object' : 'objects'}`,
+    ...(undecoded.length === 0
+      ? []
+      : [`  the API server will also have to decode fields unknown to this program: ${undecoded.join(', ')}`]),
+  ].join('\n');
+}
+
+/** Adds the last resort to the error: writing the old value straight to etcd. */
+function withoutApiServer(
+  { reason, what, why, exit }: Failure,
+  { flags }: PutBackOptions,
+  { key, ...found }: OldObject,
+): Failure {
+  const { name, namespace } = found.object.metadata;
+  const object = [found.resource, name, ...(namespace === undefined ? [] : ['-n', namespace])];
+  const source =
+    flags.from === undefined
+      ? ['get', key, '--revision', flags.revision ?? '']
+      : ['snapshot', 'get', ...asNamed({ file: flags.from, flags }), ...object];
+  return new Failure({
+    reason,
+    what,
+    why,
+    exit,
+    next: [
+      'once it answers, run this again; only if it cannot start, write the old value to etcd:',
+      shell`kubectl etcd ${source} -o raw > old.value`,
+      shell`kubectl etcd put ${key} --file old.value`,
+    ].join('\n'),
+  });
+}

@@ -1,0 +1,204 @@
+import { stat } from 'node:fs/promises';
+import { basename, dirname, join } from 'node:path';
+import { putManifest, takeBack } from '../../../core/backup/publish.ts';
+import { readBack } from '../../../core/backup/read-back.ts';
+import { leaveReadme } from '../../../core/backup/readme.ts';
+import { exitCode, Failure, type ExitCode } from '../../../core/failure.ts';
+import { fileBytes } from '../../../core/files/file-bytes.ts';
+import { DigestHash, observeChunks } from '../../../core/seal/seal.ts';
+import { shell } from '../../../core/shell.ts';
+import { snapshotAltered } from '../../../core/snapshot/file/altered.ts';
+import { manifestPath, readManifest, type SnapshotManifest } from '../../../core/snapshot/manifest.ts';
+import { bundleNameOf } from '../../../core/snapshot/store-names.ts';
+import type { CommandInput, ReachFlags } from '../../connect/context.ts';
+import { formatNames, formatValue, parseOutputFormat } from '../../report/output.ts';
+import { Progress } from '../../report/progress.ts';
+import { formatDuration, formatSize } from '../../report/units.ts';
+import { parsePlace, parseSnapshotPlace } from '../../snapshot-source/store/place.ts';
+import { findStore, once, reachStore, storeToWrite, type StoreParts } from '../../snapshot-source/store/reach-store.ts';
+import type { StoreFiles } from '../../snapshot-source/store/reached-store.ts';
+import { clusterIfKnown, findStored, type StoredLink } from '../../snapshot-source/stored-snapshot.ts';
+import { admit, judgeFile, trustOf } from '../../snapshot-source/trust.ts';
+import { checkBeforeCopy } from './check-before-copy.ts';
+
+/** What is copied: as it is stored, sealed or not. */
+interface Source {
+  readonly name: string;
+  readonly manifest: SnapshotManifest;
+  readonly sizeBytes: number | undefined;
+  readonly bytes: (signal: AbortSignal) => AsyncIterable<Buffer>;
+  /** Set if it is on this machine. */
+  readonly file?: string;
+  /** The recovery bundle, where the manifest names one. */
+  readonly bundle: ((signal: AbortSignal) => AsyncIterable<Buffer>) | undefined;
+}
+
+/** `snapshot copy`: from one store to another through this machine, as it is; the manifest last. */
+export async function runSnapshotCopy(
+  options: CommandInput<ReachFlags & { readonly store?: string; readonly node?: string; readonly output?: string }> & {
+    readonly given: string;
+    readonly to: string | undefined;
+  },
+): Promise<ExitCode> {
+  const { flags, context } = options;
+  const { terminal, signal } = context;
+  const format = parseOutputFormat(flags.output, ['json', 'yaml', 'name']);
+  const parts = { flags, context, open: once(options.open) };
+  const begunMs = performance.now();
+  using progress = new Progress(terminal, 'connecting to the stores');
+  const target = await findStore(parsePlace(options.to), parts);
+  await using stores = await reachStore(target, parts);
+  const { files: to, node } = storeToWrite(stores, flags.node);
+  const title = node === undefined ? target.title : `${target.title} on ${node}`;
+  await using opened = new AsyncDisposableStack();
+  const { needs, ...source } = await sourceOf(options.given, { store: flags.store, parts, opened });
+  for (const each of [...needs, source]) {
+    if (each !== source && (await hasManifest(to, each.name, signal))) continue;
+    await checkBeforeCopy(each, { context, progress });
+    progress.state(`copying ${each.name} to ${title}`);
+    await copyInto(to, each, {
+      signal,
+      onBytes: (doneBytes) => progress.bytes(doneBytes, each.sizeBytes),
+      onVerify: () => progress.wait('checking that the store has it'),
+    });
+  }
+  progress.end();
+  const { name, manifest, sizeBytes = 0 } = source;
+  if (format === 'json' || format === 'yaml')
+    terminal.print(formatValue({ store: to.url, onNode: node, name, manifest }, format));
+  else if (format === 'name') terminal.print(formatNames('snapshot', [name]));
+  else
+    terminal.print(
+      `Copied ${name} to ${title}   ${formatSize(sizeBytes)}, checked   ${formatDuration(performance.now() - begunMs)}\n`,
+    );
+  return exitCode.done;
+}
+
+async function sourceOf(
+  given: string,
+  {
+    store,
+    parts,
+    opened,
+  }: { readonly store: string | undefined; readonly parts: StoreParts; readonly opened: AsyncDisposableStack },
+): Promise<Source & { /** What an increment is restored with. */ readonly needs: readonly Source[] }> {
+  const { signal, terminal } = parts.context;
+  const place = parseSnapshotPlace(given, store);
+  if (place.kind === 'file') {
+    const [manifest, { size }] = await Promise.all([
+      readManifest(place.file),
+      stat(place.file).catch((cause: unknown) => {
+        throw missing(place.file, cause);
+      }),
+    ]);
+    if (manifest === undefined) throw withoutManifest(place.file);
+    await judgeFile(place.file, manifest, { parts, refused: [] });
+    const bytesOf = (file: string) => (stop: AbortSignal) => fileBytes(file, stop);
+    const bundle = manifest.bundle && bytesOf(join(dirname(place.file), manifest.bundle.name));
+    const name = manifest.stored?.name ?? basename(place.file);
+    return { name, manifest, sizeBytes: size, file: place.file, bytes: bytesOf(place.file), bundle, needs: [] };
+  }
+  const from = opened.use(await reachStore(await findStore(place.place, parts), parts));
+  const trust = await trustOf(parts);
+  const found = await findStored(from, place.name, { cluster: () => clusterIfKnown(parts), trust, terminal, signal });
+  const { name, manifest } = found;
+  if (manifest === undefined) throw withoutManifest(name);
+  admit(name, manifest, { trust, refused: [], terminal });
+  const needs = found.links?.filter((link) => link.name !== name) ?? [];
+  for (const link of needs) admit(link.name, link.manifest, { trust, refused: [], terminal });
+  return { ...storedSource({ store: found.store, name, manifest }), needs: needs.map(storedSource) };
+}
+
+function storedSource({ store, name, manifest }: StoredLink): Source {
+  const { stored, bundle, sizeBytes } = manifest;
+  return {
+    ...{ name, manifest, sizeBytes: stored?.sizeBytes ?? sizeBytes, bytes: (stop) => store.read(name, stop) },
+    bundle: bundle && ((stop) => store.read(bundle.name, stop)),
+  };
+}
+
+/** It is written last: what has one is there. */
+async function hasManifest(store: StoreFiles, name: string, signal: AbortSignal): Promise<boolean> {
+  try {
+    const file = store.read(manifestPath(name), undefined, signal)[Symbol.asyncIterator]();
+    await file.next();
+    await file.return?.();
+    return true;
+  } catch (thrown) {
+    if (thrown instanceof Failure && thrown.reason === 'store-file-missing') return false;
+    throw thrown;
+  }
+}
+
+/**
+ * Under its name only when its sum agrees, and a snapshot only with its manifest, which comes last. That says of the snapshot that it was verified, and is signed as it is: so
+ * all that stands for it is read back before, or the copy would vouch for a store that nobody has ever read.
+ * @throws {Failure} `snapshot-altered`, `snapshot-altered-by-store`; what the store throws. Nothing is left then.
+ */
+export async function copyInto(
+  to: StoreFiles,
+  { name, manifest, sizeBytes, bytes, bundle }: Source,
+  how: {
+    readonly signal: AbortSignal;
+    readonly onBytes: (doneBytes: number) => void;
+    readonly onVerify: () => void;
+  },
+): Promise<void> {
+  const { signal, onBytes } = how;
+  const { sha256 } = manifest.stored ?? manifest;
+  refuseOtherNames(name, manifest);
+  let doneBytes = 0;
+  const told = observeChunks(bytes(signal), (piece) => onBytes((doneBytes += piece.length)));
+  const expected = sizeBytes === undefined ? {} : { expectedBytes: sizeBytes };
+  await to.write(name, checked(told, name, sha256), expected, signal);
+  const reading = { store: to, alteredReason: 'snapshot-altered-by-store', signal } as const;
+  const written = [name];
+  try {
+    if (bundle !== undefined && manifest.bundle !== undefined) {
+      const { name: beside, sha256: sumBeside } = manifest.bundle;
+      await to.write(beside, checked(bundle(signal), beside, sumBeside), {}, signal);
+      written.unshift(beside);
+      await readBack({ ...reading, name: beside, expected: manifest.bundle });
+    }
+    how.onVerify();
+    await readBack({ ...reading, name, expected: { sha256 }, onBytes });
+    await putManifest(to, name, manifest, signal);
+    await leaveReadme(to, signal);
+  } catch (thrown) {
+    await takeBack(to, name, written);
+    throw thrown;
+  }
+}
+
+/** A sound manifest beside another name, or one that reaches for a file that is none of its own. */
+function refuseOtherNames(name: string, { stored, bundle }: SnapshotManifest): void {
+  if (stored !== undefined && stored.name !== name)
+    throw snapshotAltered(name, `its manifest belongs to ${stored.name}`);
+  if (bundle !== undefined && bundle.name !== bundleNameOf(name))
+    throw snapshotAltered(name, `its manifest names the bundle ${bundle.name}`);
+}
+
+/** What is another thing than its manifest says throws within the writing: nothing appears under the name. */
+async function* checked(
+  bytes: AsyncIterable<Buffer>,
+  name: string,
+  sha256: string,
+): AsyncGenerator<Buffer, void, undefined> {
+  const hash = new DigestHash();
+  yield* observeChunks(bytes, (piece) => hash.update(piece));
+  if (hash.finish().sha256 !== sha256) throw snapshotAltered(name, 'its content does not match its manifest');
+}
+
+function withoutManifest(name: string): Failure {
+  return new Failure({
+    reason: 'manifest-missing',
+    what: `${name} has no manifest`,
+    why: 'nothing shows which cluster it is from',
+    next: `${shell`kubectl etcd snapshot import ${name} STORE`} verifies it and creates one`,
+    exit: exitCode.refused,
+  });
+}
+
+function missing(file: string, cause: unknown): Failure {
+  return new Failure({ reason: 'bad-file-name', what: `no such file: ${file}`, cause, exit: exitCode.usage });
+}

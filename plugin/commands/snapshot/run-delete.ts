@@ -1,0 +1,130 @@
+import { exitCode, Failure, type ExitCode } from '../../../core/failure.ts';
+import { shell } from '../../../core/shell.ts';
+import { isSupersededBy } from '../../../core/snapshot/confirmed.ts';
+import { takenAtMs } from '../../../core/snapshot/taken-at.ts';
+import type { CommandInput, ReachFlags } from '../../connect/context.ts';
+import { consent } from '../../report/ask.ts';
+import { formatValue, parseOutputFormat } from '../../report/output.ts';
+import { Progress } from '../../report/progress.ts';
+import { formatSize } from '../../report/units.ts';
+import type { DeleteFlags } from '../../snapshot-source/flags.ts';
+import { isOf } from '../../snapshot-source/latest.ts';
+import { lostWithout } from '../../snapshot-source/links.ts';
+import { renderListed } from '../../snapshot-source/listed.ts';
+import { parsePlace, type Place } from '../../snapshot-source/store/place.ts';
+import { findStore, once, reachStore } from '../../snapshot-source/store/reach-store.ts';
+import { readCatalog, type Catalog } from '../../snapshot-source/stored-snapshot.ts';
+import { trustOf } from '../../snapshot-source/trust.ts';
+import { listedIn } from './run-list.ts';
+
+type Entry = Catalog['entries'][number];
+
+/** `snapshot delete`: by name, asked for by the cluster's name, and never the newest that is known to be good. */
+export async function runSnapshotDelete(
+  options: CommandInput<ReachFlags & DeleteFlags & { readonly output?: string }> & {
+    /** STORE NAME..., or the names alone. */
+    readonly operands: readonly string[];
+  },
+): Promise<ExitCode> {
+  const { flags, context } = options;
+  const { place, names } = storeAndNames(options.operands);
+  const { terminal, signal } = context;
+  const format = parseOutputFormat(flags.output, ['json', 'yaml']);
+  const parts = { flags, context, open: once(options.open) };
+  using progress = new Progress(terminal, 'connecting to the store');
+  const found = await findStore(place, parts);
+  await using stores = await reachStore(found, parts);
+  progress.wait(`listing ${found.title}`);
+  const catalog = await readCatalog(stores, signal);
+  const doomed = namedIn(catalog, names, found.title);
+  if (flags.evenNewestVerified !== true) refuseNewestVerified(catalog, doomed);
+  const trust = await trustOf(parts);
+  const listed = listedIn({ entries: doomed, unreached: new Map() }, { cluster: undefined, trust });
+  progress.end();
+  const shown = { format: 'table', nowMs: Date.now(), paint: terminal.notePaint } as const;
+  terminal.note(`To be deleted from ${found.title}:\n${renderListed(listed, found.title, shown)}`);
+  const lost = lostWithout(catalog, doomed);
+  if (lost > 0)
+    terminal.note(
+      `warning: ${lost} ${lost === 1 ? 'increment needs' : 'increments need'} them, and cannot be restored afterwards`,
+    );
+  await consent(flags, { terminal, cluster: (await parts.open()).cluster.name, signal });
+  const deleted = await deleteAll(doomed, signal);
+  if (format === 'json' || format === 'yaml')
+    terminal.print(formatValue({ store: found.openable.url, deleted }, format));
+  else terminal.print(`Deleted ${counted(deleted.length)} from ${found.title}${sizeOf(doomed)}.\n`);
+  return exitCode.done;
+}
+
+/** Where there is one store it need not be named: snapshots have a dot in their names, and stores have none. @throws {Failure} `wrong-usage`, exit code 2. */
+export function storeAndNames(operands: readonly string[]): {
+  readonly place: Place;
+  readonly names: readonly string[];
+} {
+  const [first = '', ...more] = operands;
+  if (/^[^./][^/]*\.[^/]*$/.test(first)) return { place: parsePlace(undefined), names: operands };
+  if (more.length > 0) return { place: parsePlace(first), names: more };
+  throw new Failure({
+    reason: 'wrong-usage',
+    what: 'no snapshot was named',
+    next: `${shell`kubectl etcd snapshot list ${first}`} shows the names`,
+    exit: exitCode.usage,
+  });
+}
+
+/** @throws {Failure} `snapshot-missing`, exit code 2, before anything is deleted. */
+export function namedIn({ entries }: Catalog, names: readonly string[], store: string): Entry[] {
+  const missing = names.find((name) => !entries.some(({ entry }) => entry.name === name));
+  if (missing === undefined) return entries.filter(({ entry }) => names.includes(entry.name));
+  throw new Failure({
+    reason: 'snapshot-missing',
+    what: `${missing} is not in ${store}`,
+    next: `nothing was deleted; ${shell`kubectl etcd snapshot list ${store} --all-clusters`}`,
+    exit: exitCode.usage,
+  });
+}
+
+/** The newest verified one of each cluster: it is what everything else stands on. @throws {Failure} `newest-verified`, exit code 5. */
+export function refuseNewestVerified({ entries }: Catalog, doomed: readonly Entry[]): void {
+  for (const { entry } of doomed) {
+    if (entry.kind !== 'snapshot' || entry.manifest.verified === undefined) continue;
+    if (entry.manifest.increment !== undefined) continue;
+    const { cluster } = entry.manifest;
+    const newer = entries.some(
+      ({ entry: other }) =>
+        other.kind === 'snapshot' &&
+        other.name !== entry.name &&
+        other.manifest.verified !== undefined &&
+        other.manifest.increment === undefined &&
+        isOf(other.manifest, cluster) &&
+        takenAtMs(other.manifest, other.modifiedAt) >= takenAtMs(entry.manifest, entry.modifiedAt) &&
+        !isSupersededBy(other.manifest, entry.manifest),
+    );
+    if (newer) continue;
+    throw new Failure({
+      reason: 'newest-verified',
+      what: `${entry.name} is the newest verified snapshot of ${cluster.name}`,
+      why: 'no other snapshot here is known to restore',
+      next: 'nothing was deleted; save another first: kubectl etcd snapshot save --store NAME; to delete it anyway: --even-newest-verified',
+      exit: exitCode.refused,
+    });
+  }
+}
+
+export async function deleteAll(doomed: readonly Entry[], signal: AbortSignal): Promise<string[]> {
+  const deleted: (readonly string[])[] = [];
+  for (const [store, entries] of Map.groupBy(doomed, (each) => each.store)) {
+    const names = entries.map(({ entry }) => entry.name);
+    deleted.push(await store.delete(names, signal));
+  }
+  return deleted.flat();
+}
+
+export function sizeOf(entries: readonly Entry[]): string {
+  const sizeBytes = entries.reduce((sum, { entry }) => sum + (entry.sizeBytes ?? 0), 0);
+  return sizeBytes === 0 ? '' : `, ${formatSize(sizeBytes)}`;
+}
+
+export function counted(snapshots: number): string {
+  return `${snapshots} ${snapshots === 1 ? 'snapshot' : 'snapshots'}`;
+}

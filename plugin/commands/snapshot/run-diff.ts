@@ -1,0 +1,101 @@
+import { exitCode, type ExitCode } from '../../../core/failure.ts';
+import { openFile } from '../../../core/files/source.ts';
+import { failureFrom } from '../../../core/protocol/failure-record.ts';
+import type { Difference, DifferenceGroup } from '../../../core/snapshot/keys/difference.ts';
+import { openSession } from '../../connect/agent/reach.ts';
+import type { CommandContext, CommandInput } from '../../connect/context.ts';
+import { memberFrom } from '../../inspect/choose-member.ts';
+import { glyphs } from '../../report/glyphs.ts';
+import { formatValue, parseOutputFormat } from '../../report/output.ts';
+import { Progress } from '../../report/progress.ts';
+import { renderTable, type Column } from '../../report/table.ts';
+import type { DiffFlags } from '../../snapshot-source/flags.ts';
+import { localSnapshot } from '../../snapshot-source/local-snapshot.ts';
+import { once } from '../../snapshot-source/store/reach-store.ts';
+import { warnUnlessConfirmed } from '../keys/live-keys.ts';
+import { rankOf } from './importance.ts';
+import { lostLines } from './lost-lines.ts';
+import { compareWithLive, type Compared } from './lost.ts';
+import { indexFor } from './read-flags.ts';
+
+/** More rows than this say nothing to a person; JSON has them all. */
+const mostRows = 40;
+
+/** `snapshot diff`. */
+export async function runDiff(
+  options: CommandInput<DiffFlags> & {
+    /** A file, one in a store by its URL, or with --store a name there or `latest`. */
+    readonly given: string;
+  },
+): Promise<ExitCode> {
+  const { flags, context } = options;
+  const { terminal } = context;
+  const format = parseOutputFormat(flags.output, ['json', 'yaml']);
+  const compared = await compare(options);
+  if (compared.live === null) throw failureFrom(compared.unreadable, undefined);
+  if (format === 'json' || format === 'yaml') terminal.print(formatValue(compared, format));
+  else terminal.print(lines(compared, terminal).join('\n') + '\n');
+  warnUnlessConfirmed(compared.live, terminal);
+  return exitCode.done;
+}
+
+async function compare({ given, flags, context, ...options }: Parameters<typeof runDiff>[0]) {
+  const { terminal, signal } = context;
+  const open = once(options.open);
+  using progress = new Progress(terminal, `reading ${given}`);
+  await using local = await localSnapshot(given, { flags, parts: { flags, context, open }, progress });
+  const { file, title } = local;
+  // A name that is mistyped is said before anything is reached.
+  await (await openFile(file))[Symbol.asyncDispose]();
+  progress.wait('connecting to the cluster');
+  const reach = await open();
+  progress.wait('choosing a member');
+  const node = await memberFrom(reach, flags.from, signal);
+  using session = await openSession(reach, node, signal);
+  progress.wait(`reading ${title}`);
+  return await compareWithLive({
+    ...{ session, title, snapshotFile: file, signal, clusterUid: reach.cluster.uid, etcdPrefix: flags.etcdPrefix },
+    // What was sealed leaves no names of keys behind on this machine.
+    ...indexFor({ index: flags.index && file === title }, context),
+    onProgress: (doneBytes, totalBytes) => progress.bytes(doneBytes, totalBytes),
+    onLive: () => progress.wait(`comparing with etcd on ${node.name}`),
+  });
+}
+
+interface Row extends DifferenceGroup {
+  readonly change: string;
+}
+
+function lines(compared: Compared, terminal: CommandContext['terminal']): string[] {
+  const { lost, broughtBack, setBack } = compared;
+  const rows = [
+    ...rowsOf('lost', lost),
+    ...rowsOf('brought back', broughtBack),
+    ...(setBack === null ? [] : rowsOf('set back', setBack)),
+  ];
+  const columns: Column<Row>[] = [
+    { header: 'change', cell: (row) => row.change },
+    { header: 'resource', cell: (row) => row.resource },
+    { header: 'namespace', cell: (row) => row.namespace ?? '' },
+    { header: 'objects', cell: (row) => String(row.keys) },
+    { header: 'names', cell: names, givesWay: true },
+  ];
+  const shown = rows.slice(0, mostRows);
+  const more = rows.length - shown.length;
+  return [
+    ...lostLines(compared),
+    ...(rows.length === 0 ? [] : ['', ...renderTable(columns, shown, terminal)]),
+    ...(more > 0 ? [`and ${more} more: -o json`] : []),
+  ];
+}
+
+/** What matters first. */
+function rowsOf(change: string, { groups, others }: Difference): Row[] {
+  const rows = groups.map((group) => ({ change, ...group }));
+  rows.sort((one, other) => rankOf(one.resource) - rankOf(other.resource) || other.keys - one.keys);
+  return others.keys === 0 ? rows : [...rows, { change, resource: '(no object)', ...others }];
+}
+
+function names({ keys, examples }: Row): string {
+  return `${examples.join(', ')}${keys > examples.length ? `, ${glyphs.ellipsis}` : ''}`;
+}

@@ -1,0 +1,149 @@
+import { stat } from 'node:fs/promises';
+import { exitCode, type ExitCode } from '../../../core/failure.ts';
+import { openFile } from '../../../core/files/source.ts';
+import { unknownEtcd } from '../../../core/snapshot/confirmed.ts';
+import { readSummary, type SnapshotSummary } from '../../../core/snapshot/file/summary.ts';
+import { manifestFormat, type SnapshotManifest } from '../../../core/snapshot/manifest.ts';
+import { parseStoredName } from '../../../core/snapshot/store-names.ts';
+import { programVersion } from '../../../core/version.ts';
+import type { CommandInput, ReachFlags } from '../../connect/context.ts';
+import { formatNames, formatValue, parseOutputFormat } from '../../report/output.ts';
+import { Progress } from '../../report/progress.ts';
+import { formatDuration, formatSize } from '../../report/units.ts';
+import type { IdentityFlags, SealFlags } from '../../snapshot-source/flags.ts';
+import { localSnapshot } from '../../snapshot-source/local-snapshot.ts';
+import { readSnapshotFacts, type SnapshotFacts } from '../../snapshot-source/snapshot-facts.ts';
+import { parsePlace } from '../../snapshot-source/store/place.ts';
+import { findStore, once, reachStore, storeToWrite } from '../../snapshot-source/store/reach-store.ts';
+import { clusterIfKnown, type WantedCluster } from '../../snapshot-source/stored-snapshot.ts';
+import type { Verdict } from '../../snapshot-source/trust.ts';
+import { sealOptionsOf, sealWish } from '../store/seal-wish.ts';
+import { putIntoStore } from './put-into-store.ts';
+import { signerOf } from './signer.ts';
+
+/** `snapshot import`: what another tool has left, verified and from then on as good as one of our own. */
+export async function runSnapshotImport(
+  options: CommandInput<
+    ReachFlags & SealFlags & IdentityFlags & { readonly node?: string; readonly output?: string }
+  > & {
+    readonly file: string;
+    readonly to: string | undefined;
+  },
+): Promise<ExitCode> {
+  const { flags, context } = options;
+  const { terminal, signal } = context;
+  const format = parseOutputFormat(flags.output, ['json', 'yaml', 'name']);
+  const wish = await sealWish(flags);
+  const parts = { flags, context, open: once(options.open) };
+  const begunMs = performance.now();
+  using progress = new Progress(terminal, `reading ${options.file}`);
+  await using local = await localSnapshot(options.file, { flags, parts, progress, refused: [] });
+  const facts = await readSnapshotFacts(local.file, { title: local.title, progress, signal });
+  const target = await findStore(parsePlace(options.to), parts);
+  await using stores = await reachStore(target, parts);
+  const { files: store, node } = storeToWrite(stores, flags.node);
+  const title = node === undefined ? target.title : `${target.title} on ${node}`;
+  const kept = keptOf(facts.manifest, local.verdict);
+  const manifest =
+    kept ??
+    manifestOf({
+      ...{ facts, summary: await summaryOf(local.file), cluster: await clusterIfKnown(parts) },
+      takenAt: takenAt(
+        facts,
+        local.storedAt === undefined ? (await stat(local.writtenAs)).mtime : new Date(local.storedAt),
+      ),
+    });
+  progress.wait(`saving it to ${title}`);
+  const put = await putIntoStore({
+    ...{ store, manifest, signal, file: local.file, signer: await signerOf(parts) },
+    seal: sealOptionsOf(wish, target.definition),
+    onBytes: (doneBytes) => progress.bytes(doneBytes, facts.sizeBytes),
+    onVerify: () => progress.wait('checking that the store has it'),
+  });
+  progress.end();
+  if (format === 'json' || format === 'yaml')
+    terminal.print(formatValue({ store: store.url, onNode: node, name: put.name, ...put.manifest }, format));
+  else if (format === 'name') terminal.print(formatNames('snapshot', [put.name]));
+  else
+    terminal.print(
+      `Imported ${local.title} as ${put.name} to ${title}   ${formatSize(facts.sizeBytes)}, revision ${facts.revision}, ${facts.liveKeys} keys   ${formatDuration(performance.now() - begunMs)}\n`,
+    );
+  if (facts.manifest !== undefined && kept === undefined)
+    terminal.note(
+      `The manifest of ${local.title} was replaced, as this installation has not signed it: the new one describes the snapshot itself`,
+    );
+  if (local.isUndated === true)
+    terminal.note(
+      `warning: ${local.title} does not say when it was taken: it counts as taken now, so "latest" means this snapshot`,
+    );
+  if (facts.withoutChecksum)
+    terminal.note(`warning: ${local.title} has no etcd checksum: altered values would go unnoticed`);
+  return exitCode.done;
+}
+
+async function summaryOf(file: string): Promise<SnapshotSummary> {
+  await using source = await openFile(file);
+  return await readSummary(source);
+}
+
+/**
+ * What may be said again, and signed, of a manifest that was found beside it: nothing where its signature is not good, as whoever wrote it would have us vouch for him. And
+ * nothing of how it was kept where it comes from: neither its bundle nor its schedule's claim on it comes along.
+ */
+export function keptOf(
+  manifest: SnapshotManifest | undefined,
+  verdict: Verdict['verdict'] | undefined,
+): SnapshotManifest | undefined {
+  if (manifest === undefined || verdict !== 'good') return undefined;
+  const kept = { ...manifest };
+  delete kept.signature;
+  delete kept.stored;
+  delete kept.verified;
+  delete kept.bundle;
+  delete kept.schedule;
+  return kept;
+}
+
+/**
+ * As its name says; else when the file was written, or when a manifest says that it was taken, if that is earlier: a copy must not become the newest by being copied, and that
+ * something is older than it seems gains nobody anything.
+ */
+function takenAt({ file, manifest }: SnapshotFacts, writtenAt: Date): Date {
+  const claimed = manifest === undefined ? writtenAt : new Date(manifest.time);
+  return parseStoredName(file)?.time ?? (claimed < writtenAt ? claimed : writtenAt);
+}
+
+/** What the file itself says; what only its author knew is marked as not known. */
+export function manifestOf(parts: {
+  readonly facts: SnapshotFacts;
+  readonly summary: SnapshotSummary;
+  readonly takenAt: Date;
+  readonly cluster: WantedCluster;
+}): SnapshotManifest {
+  const { facts, summary, takenAt, cluster } = parts;
+  const { clusterUid: uid } = facts;
+  const isThisCluster =
+    cluster !== undefined && (uid === undefined || cluster.uid === undefined || uid === cluster.uid);
+  const name = isThisCluster ? cluster.name : `imported${uid === undefined ? '' : `-${uid.slice(0, 8)}`}`;
+  return {
+    format: manifestFormat,
+    sha256: facts.sha256,
+    sizeBytes: facts.sizeBytes,
+    revision: facts.revision,
+    raftIndex: summary.consistentIndex ?? 0,
+    raftTerm: summary.term ?? 0,
+    // Not that of the facts, which may be from a manifest that nobody has signed.
+    etcdVersion: summary.storageVersion ?? summary.clusterVersion ?? 'unknown',
+    cluster: { name, ...(uid === undefined ? {} : { uid }), etcdClusterId: unknownEtcd },
+    members: summary.members.map(({ id, name: member, learner, peerUrls, clientUrls }) => ({
+      ...{ id, learner, name: member },
+      ...{ peerUrls: [...peerUrls], clientUrls: [...clientUrls] },
+    })),
+    time: takenAt.toISOString(),
+    node: 'imported',
+    memberId: '0',
+    pluginVersion: programVersion,
+    confirmed: { unconfirmed: `it was imported: another tool wrote it as ${facts.file}` },
+    keys: facts.liveKeys,
+  };
+}

@@ -1,0 +1,114 @@
+import { exitCode, type ExitCode } from '../../../core/failure.ts';
+import { lacksBase } from '../../../core/snapshot/increment/chain.ts';
+import type { CommandInput, ReachFlags } from '../../connect/context.ts';
+import { parseOutputFormat } from '../../report/output.ts';
+import { Progress } from '../../report/progress.ts';
+import { isOf } from '../../snapshot-source/latest.ts';
+import { linksIn, type LinksOf } from '../../snapshot-source/links.ts';
+import { renderListed, type ListedSnapshot } from '../../snapshot-source/listed.ts';
+import { parsePlace } from '../../snapshot-source/store/place.ts';
+import { findStore, once, reachStore } from '../../snapshot-source/store/reach-store.ts';
+import { clusterIfKnown, readCatalog, type Catalog, type WantedCluster } from '../../snapshot-source/stored-snapshot.ts';
+import { trustOf, type Trust } from '../../snapshot-source/trust.ts';
+
+/** `snapshot list`: what is in a store, the newest first, with what is unfinished or broken. */
+export async function runSnapshotList(
+  options: CommandInput<ReachFlags & { readonly allClusters?: boolean; readonly output?: string }> & {
+    readonly store: string | undefined;
+  },
+): Promise<ExitCode> {
+  const { flags, context } = options;
+  const { terminal, signal } = context;
+  const format = parseOutputFormat(flags.output);
+  const parts = { flags, context, open: once(options.open) };
+  using progress = new Progress(terminal, 'connecting to the store');
+  const found = await findStore(parsePlace(options.store), parts);
+  await using stores = await reachStore(found, parts);
+  progress.wait(`listing ${found.title}`);
+  const catalog = await readCatalog(stores, signal);
+  const cluster = flags.allClusters === true ? undefined : await clusterIfKnown(parts);
+  const listed = listedIn(catalog, { cluster, trust: await trustOf(parts) });
+  progress.end();
+  const shown = { format, nowMs: Date.now(), widthColumns: terminal.widthColumns, paint: terminal.paint };
+  if (listed.length === 0 && (format === 'table' || format === 'wide'))
+    terminal.note(`${found.title} has no snapshots${cluster === undefined ? '' : ` of ${cluster.name}`}.`);
+  else terminal.print(renderListed(listed, found.openable.url, shown));
+  // The table has no room for the reason. One missing file can break hundreds of increments, so each reason is given once.
+  if (format === 'table')
+    for (const [problem, [first, ...more]] of Map.groupBy(listed.filter(isBroken), (each) => each.problem))
+      terminal.note(`warning: ${first?.name}${more.length === 0 ? '' : ` and ${more.length} more`}: ${problem}`);
+  const others = catalog.entries.length - listed.length;
+  if (others > 0) terminal.note(`and ${others} from other clusters: --all-clusters`);
+  for (const [node, { message }] of catalog.unreached) terminal.note(`warning: ${node} is not listed: ${message}`);
+  return catalog.unreached.size === 0 ? exitCode.done : exitCode.degraded;
+}
+
+/** The newest first. Of other clusters only what has no manifest, as nobody can say whose that is. */
+export function listedIn(
+  { entries }: Catalog,
+  { cluster, trust }: { readonly cluster: WantedCluster; readonly trust: Trust },
+): ListedSnapshot[] {
+  const wanted = entries.filter(
+    ({ entry }) => entry.kind !== 'snapshot' || cluster === undefined || isOf(entry.manifest, cluster),
+  );
+  const linksOf = linksIn(entries);
+  const listed = wanted.map((found) => listedOf(found, { trust, linksOf }));
+  return listed.sort((one, other) => inOrder(other.time ?? '', one.time ?? '') || inOrder(one.name, other.name));
+}
+
+function isBroken({ state }: ListedSnapshot): boolean {
+  return state === 'broken';
+}
+
+function inOrder(one: string, other: string): number {
+  return one === other ? 0 : one < other ? -1 : 1;
+}
+
+function listedOf(
+  { store, entry, nodes = [] }: Catalog['entries'][number],
+  { trust, linksOf }: { readonly trust: Trust; readonly linksOf: LinksOf },
+): ListedSnapshot {
+  const { name } = entry;
+  const node = nodes.length === 0 ? null : nodes.join(',');
+  if (entry.kind !== 'snapshot')
+    return {
+      ...{ name, node, problem: entry.why, time: entry.modifiedAt ?? null, sizeBytes: entry.sizeBytes ?? null },
+      // Bytes alone may still be on their way; a manifest that says something else never is: it is written last.
+      state: entry.kind === 'foreign' ? 'foreign' : /no manifest/.test(entry.why) ? 'unfinished' : 'broken',
+      ...{ plainBytes: null, revision: null, keys: null, etcdVersion: null, cluster: null, takenFrom: null },
+      ...{ compress: null, encryptTo: [], schedule: null, increment: null, verified: null, unconfirmed: null },
+      signature: { verdict: 'unsigned', by: null, why: null },
+    };
+  const { manifest, sizeBytes } = entry;
+  const { increment } = manifest;
+  const links = increment === undefined ? [] : linksOf({ store, name, manifest });
+  const problem = typeof links === 'string' ? links : null;
+  return {
+    name,
+    node,
+    time: manifest.time,
+    sizeBytes,
+    // The full snapshot that an increment lacks may still be under way.
+    state: problem === null ? 'complete' : problem.startsWith(lacksBase) ? 'unfinished' : 'broken',
+    problem,
+    increment:
+      increment === undefined
+        ? null
+        : {
+            after: increment.after?.name ?? null,
+            base: typeof links === 'string' ? null : (links[0]?.name ?? null),
+          },
+    plainBytes: manifest.sizeBytes,
+    revision: manifest.revision,
+    keys: manifest.keys ?? null,
+    etcdVersion: manifest.etcdVersion,
+    cluster: { name: manifest.cluster.name, uid: manifest.cluster.uid ?? null },
+    takenFrom: manifest.node,
+    compress: manifest.stored?.compress ?? null,
+    encryptTo: manifest.stored?.encryptTo ?? [],
+    schedule: manifest.schedule?.name ?? null,
+    verified: problem === null ? (manifest.verified ?? null) : null,
+    unconfirmed: 'unconfirmed' in manifest.confirmed ? manifest.confirmed.unconfirmed : null,
+    signature: trust.of(manifest),
+  };
+}

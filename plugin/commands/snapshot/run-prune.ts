@@ -1,0 +1,126 @@
+import { judgeSnapshots, type Judging } from '../../../core/backup/retention/judge.ts';
+import { exitCode, type ExitCode } from '../../../core/failure.ts';
+import type { CommandContext, CommandInput, ReachFlags } from '../../connect/context.ts';
+import { backupStates } from '../../inspect/backup-states.ts';
+import { consent } from '../../report/ask.ts';
+import { formatValue, parseOutputFormat } from '../../report/output.ts';
+import { Progress } from '../../report/progress.ts';
+import { renderTable } from '../../report/table.ts';
+import { asText } from '../../report/text.ts';
+import { formatAge, formatSize } from '../../report/units.ts';
+import type { DeleteFlags } from '../../snapshot-source/flags.ts';
+import { parsePlace } from '../../snapshot-source/store/place.ts';
+import { findStore, once, reachStore } from '../../snapshot-source/store/reach-store.ts';
+import { readCatalog, type Catalog } from '../../snapshot-source/stored-snapshot.ts';
+import { groundsOf } from '../../snapshot-source/trust.ts';
+import { rulesOf, type RuleFlags } from '../store/rule-flags.ts';
+import { counted, deleteAll, sizeOf } from './run-delete.ts';
+
+/** A snapshot and what becomes of it. */
+export interface Judged {
+  readonly entry: Catalog['entries'][number];
+  readonly stays: boolean;
+  readonly because: readonly string[];
+}
+
+/** `snapshot prune`: what was shown is what is deleted. */
+export async function runSnapshotPrune(
+  options: CommandInput<ReachFlags & DeleteFlags & RuleFlags & { readonly output?: string }> & {
+    readonly store: string | undefined;
+  },
+): Promise<ExitCode> {
+  const { flags, context } = options;
+  const { terminal, signal } = context;
+  const format = parseOutputFormat(flags.output, ['json', 'yaml']);
+  const rules = rulesOf(flags);
+  const parts = { flags, context, open: once(options.open) };
+  using progress = new Progress(terminal, 'connecting to the cluster');
+  const reach = await parts.open();
+  const { cluster } = reach;
+  const found = await findStore(parsePlace(options.store), parts);
+  await using stores = await reachStore(found, parts);
+  progress.wait(`listing ${found.title}`);
+  const catalog = await readCatalog(stores, signal);
+  const [grounds, { states }] = await Promise.all([groundsOf(parts), backupStates(reach, signal)]);
+  const reading = new Set(states.flatMap((state) => state.reading));
+  const own = { cluster, ...grounds };
+  const judged = await judgeAll(catalog, { rules, own, reading, nowMs: Date.now(), signal });
+  progress.end();
+  const doomed = judged.filter(({ stays }) => !stays).map(({ entry }) => entry);
+  const isData = format === 'json' || format === 'yaml';
+  if (flags.dryRun === true || doomed.length === 0) {
+    terminal.print(isData ? formatValue(documentOf(found.openable.url, judged, []), format) : table(judged, context));
+    if (!isData) terminal.note(summary(judged, found.title, 'would be deleted'));
+    return exitCode.done;
+  }
+  terminal.note(table(judged, context) + summary(judged, found.title, 'will be deleted'));
+  await consent(flags, { terminal, cluster: cluster.name, signal });
+  // The oldest first: where the bucket locks what is young, they are all that goes before it refuses.
+  const deleted = await deleteAll(doomed.toReversed(), signal);
+  if (isData) terminal.print(formatValue(documentOf(found.openable.url, judged, deleted), format));
+  else terminal.print(`Deleted ${counted(deleted.length)} from ${found.title}${sizeOf(doomed)}.\n`);
+  return exitCode.done;
+}
+
+/** Which stay and which go, the newest first; each node's directory by itself, as the one that is left must not be on a node that has burnt down. */
+export async function judgeAll(
+  { entries }: Pick<Catalog, 'entries'>,
+  {
+    reading,
+    ...judging
+  }: Omit<Judging, 'inUse' | 'schedule'> & {
+    /** By an agent, for a restore or a drill: as `URL NAME`. */
+    readonly reading: ReadonlySet<string>;
+  },
+): Promise<Judged[]> {
+  const judged: Judged[] = [];
+  for (const [store, of] of Map.groupBy(entries, (each) => each.store)) {
+    const snapshots = of.flatMap((each) => (each.entry.kind === 'snapshot' ? [{ ...each.entry, of: each }] : []));
+    const inUse = (name: string) => reading.has(`${store.url} ${name}`);
+    const { keep, remove } = await judgeSnapshots(snapshots, { ...judging, inUse });
+    const as = (stays: boolean) => (each: (typeof keep)[number]) => ({
+      ...{ entry: each.snapshot.entry.of, stays, because: each.because },
+    });
+    for (const each of keep) judged.push(as(true)(each));
+    for (const each of remove) judged.push(as(false)(each));
+  }
+  return judged.sort((one, other) => (timeOf(one) < timeOf(other) ? 1 : -1));
+}
+
+function timeOf({ entry: { entry } }: Judged): string {
+  return (entry.kind === 'snapshot' ? entry.manifest.time : entry.modifiedAt) ?? '';
+}
+
+function documentOf(store: string, judged: readonly Judged[], deleted: readonly string[]) {
+  const shown = (stays: boolean) =>
+    judged
+      .filter((each) => each.stays === stays)
+      .map(({ entry: { entry, store: from }, because }) => ({
+        name: entry.name,
+        node: from.node ?? null,
+        sizeBytes: entry.sizeBytes ?? null,
+        because,
+      }));
+  return { store, keep: shown(true), remove: shown(false), deleted };
+}
+
+function table(judged: readonly Judged[], { terminal }: CommandContext): string {
+  const nowMs = Date.now();
+  const onNodes = judged.some(({ entry }) => entry.store.node !== undefined);
+  const columns = [
+    { header: 'name', cell: ({ entry }: Judged) => entry.entry.name },
+    ...(onNodes ? [{ header: 'node', cell: ({ entry }: Judged) => entry.nodes?.join(',') ?? '' }] : []),
+    { header: 'age', cell: (each: Judged) => formatAge(nowMs - Date.parse(timeOf(each))) },
+    { header: 'size', cell: ({ entry: { entry } }: Judged) => formatSize(entry.sizeBytes ?? 0) },
+    { header: 'action', cell: ({ stays }: Judged) => (stays ? 'keep' : { text: 'delete', style: 'yellow' as const }) },
+    { header: 'reason', cell: ({ because }: Judged) => because.join('; '), givesWay: true },
+  ];
+  if (judged.length === 0) return '';
+  return asText(renderTable(columns, judged, { widthColumns: terminal.widthColumns, paint: terminal.paint }));
+}
+
+function summary(judged: readonly Judged[], store: string, go: string): string {
+  const doomed = judged.filter(({ stays }) => !stays).map(({ entry }) => entry);
+  if (doomed.length === 0) return `Nothing to delete from ${store}.`;
+  return `${doomed.length} of ${counted(judged.length)} ${go} from ${store}${sizeOf(doomed)}`;
+}

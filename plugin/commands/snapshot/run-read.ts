@@ -1,0 +1,73 @@
+/** `snapshot objects`, `snapshot get` and `snapshot keys`: what `ls` and `get` do with the running etcd. */
+import { exitCode, Failure, type ExitCode } from '../../../core/failure.ts';
+import { defaultPrefix } from '../../../core/kubernetes/key-name.ts';
+import { parseOutputFormat } from '../../report/output.ts';
+import type { GetFlags, KeysFlags, ReadFlags } from '../../snapshot-source/flags.ts';
+import type { SnapshotToRead } from '../../snapshot-source/open-snapshot.ts';
+import { findObject } from '../keys/custom-resources.ts';
+import { assertOneNamespace, getObjects, listFormatOf } from '../keys/get-objects.ts';
+import { listKeys } from '../keys/list-keys.ts';
+import { listObjects } from '../keys/list-objects.ts';
+import { objectText } from '../keys/print-object.ts';
+import { SnapshotKeys } from './snapshot-keys.ts';
+
+export async function runLs(
+  options: SnapshotToRead & { readonly resource: string | undefined; readonly flags: ReadFlags },
+): Promise<ExitCode> {
+  const { resource, flags, context } = options;
+  const format = parseOutputFormat(flags.output, ['json', 'yaml', 'name']);
+  await using reader = await SnapshotKeys.open(options);
+  return await listObjects({ reader, resource, flags, format, withTimes: true, terminal: context.terminal });
+}
+
+export async function runKeys(
+  options: SnapshotToRead & { readonly prefix: string; readonly flags: KeysFlags },
+): Promise<ExitCode> {
+  const { prefix, flags, context } = options;
+  const isJson = parseOutputFormat(flags.output, ['json']) === 'json';
+  await using reader = await SnapshotKeys.open(options);
+  return await listKeys({ reader, prefix, isJson, withValues: flags.values === true, terminal: context.terminal });
+}
+
+/** `snapshot get` of a resource without a name. */
+export async function runGetAll(
+  options: SnapshotToRead & { readonly resource: string; readonly flags: GetFlags; readonly hasFormat: boolean },
+): Promise<ExitCode> {
+  const { resource, flags, context } = options;
+  const format = listFormatOf(options);
+  await using reader = await SnapshotKeys.open(options);
+  return await getObjects({ reader, resource, flags, format, context });
+}
+
+export async function runGet(
+  options: SnapshotToRead & { readonly resource: string; readonly name: string; readonly flags: GetFlags },
+): Promise<ExitCode> {
+  const { resource, name, flags, context } = options;
+  const { namespace, revision, etcdPrefix } = flags;
+  const format = parseOutputFormat(flags.output, ['yaml', 'json', 'raw']);
+  assertOneNamespace(flags);
+  await using reader = await SnapshotKeys.open(options);
+  const found = await findObject(reader, { typed: resource, name, namespace, prefix: etcdPrefix });
+  if (found === undefined)
+    throw new Failure({
+      reason: 'nothing-found',
+      what: `${reader.title} has no ${resource} ${JSON.stringify(name)} in namespace ${namespace ?? 'default'}`,
+      next: reader.command('ls', [resource]),
+    });
+  const words = [
+    ...[resource, name],
+    ...(namespace === undefined ? [] : ['-n', namespace]),
+    ...(revision === undefined ? [] : ['--revision', revision]),
+    ...(etcdPrefix === defaultPrefix ? [] : ['--etcd-prefix', etcdPrefix]),
+  ];
+  const asStored = reader.command('get', [...words, '-o', 'raw']);
+  context.terminal.print(
+    format === 'raw'
+      ? found.value
+      : await objectText(found, {
+          ...{ title: `${resource}/${name}`, asStored, flags, context },
+          format: format === 'json' ? 'json' : 'yaml',
+        }),
+  );
+  return exitCode.done;
+}

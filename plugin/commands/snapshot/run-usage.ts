@@ -1,0 +1,29 @@
+import { exitCode, type ExitCode } from '../../../core/failure.ts';
+import { readUsage, type Usage } from '../../../core/snapshot/keys/usage.ts';
+import { readManifest } from '../../../core/snapshot/manifest.ts';
+import { parseOutputFormat } from '../../report/output.ts';
+import { Progress } from '../../report/progress.ts';
+import type { UsageFlags } from '../../snapshot-source/flags.ts';
+import { openSnapshot, type SnapshotToRead } from '../../snapshot-source/open-snapshot.ts';
+import { showUsage } from '../keys/show-usage.ts';
+
+/** `snapshot usage`. */
+export async function runUsage(options: SnapshotToRead & { readonly flags: UsageFlags }): Promise<ExitCode> {
+  const { file, flags, context } = options;
+  const { terminal, signal } = context;
+  parseOutputFormat(flags.output, ['json', 'yaml']);
+  await using source = await openSnapshot(options);
+  const manifest = await readManifest(source.plainFile);
+  const subject = {
+    ...{ title: manifest?.cluster.name ?? source.name, snapshot: source.name },
+    at: manifest && new Date(manifest.time),
+  };
+  await showUsage(await scan(), { of: subject, flags, terminal });
+  return exitCode.done;
+
+  async function scan(): Promise<Usage> {
+    using progress = new Progress(terminal, `reading ${file}`);
+    const onProgress = (done: number, total: number) => progress.bytes(done, total);
+    return await readUsage(source, { etcdPrefix: flags.etcdPrefix, signal, onProgress });
+  }
+}

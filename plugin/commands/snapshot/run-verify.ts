@@ -1,0 +1,75 @@
+import { exitCode, type ExitCode } from '../../../core/failure.ts';
+import { openFile } from '../../../core/files/source.ts';
+import { verifySnapshot, type SnapshotVerdict } from '../../../core/snapshot/file/verify.ts';
+import { readManifest } from '../../../core/snapshot/manifest.ts';
+import type { CommandInput, ReachFlags } from '../../connect/context.ts';
+import { formatValue, parseOutputFormat } from '../../report/output.ts';
+import { Progress } from '../../report/progress.ts';
+import { asText } from '../../report/text.ts';
+import { formatSize } from '../../report/units.ts';
+import { localSnapshot, type LocalFlags } from '../../snapshot-source/local-snapshot.ts';
+import { once } from '../../snapshot-source/store/reach-store.ts';
+
+/** `snapshot verify`: reads the whole of it and says whether it is what etcd wrote, and what its manifest says it is. */
+export async function runVerify(
+  options: CommandInput<ReachFlags & LocalFlags & { readonly output?: string }> & {
+    readonly given: string;
+  },
+): Promise<ExitCode> {
+  const { flags, context } = options;
+  const { terminal } = context;
+  const format = parseOutputFormat(flags.output, ['json', 'yaml']);
+  const verdict = await verdictOn(options);
+  if (format === 'json' || format === 'yaml') terminal.print(formatValue(verdict, format));
+  else terminal.print(asText(sentences(verdict)));
+  return verdict.sound ? exitCode.done : exitCode.failed;
+}
+
+async function verdictOn({ given, flags, context, open }: Parameters<typeof runVerify>[0]) {
+  const { terminal, signal } = context;
+  using fetching = new Progress(terminal, `reading ${given}`);
+  const parts = { flags, context, open: once(open) };
+  await using local = await localSnapshot(given, { flags, parts, progress: fetching });
+  fetching.end();
+  const { file, title } = local;
+  await using source = await openFile(file);
+  const manifest = await readManifest(file);
+  using progress = new Progress(terminal, `verifying ${title}`);
+  const verdict = await verifySnapshot({
+    ...{ source, manifest, signal },
+    onProgress: (done, total) => progress.bytes(done, total),
+    onPages: () => progress.wait(`checking every page of ${title}`),
+  });
+  signal.throwIfAborted();
+  return file === title ? verdict : { ...verdict, name: title };
+}
+
+function sentences(verdict: SnapshotVerdict): string[] {
+  const { name, sound, problems, problemsNotListed, summary, sizeBytes, sha256 } = verdict;
+  if (!sound)
+    return [
+      `${name} is damaged`,
+      ...problems.map((problem) => `  ${problemText(problem)}`),
+      ...(problemsNotListed === 0 ? [] : [`  and ${problemsNotListed} more`]),
+    ];
+  const revision = summary === undefined ? '' : `, revision ${summary.revision}`;
+  return [
+    `${name} is intact${verdict.trailer === 'matches' ? ' and unaltered' : ''}: ${formatSize(sizeBytes)}${revision}, sha256 ${sha256}`,
+    ...provenBy(verdict),
+  ];
+}
+
+/** Most say the page themselves. */
+function problemText({ text, page }: SnapshotVerdict['problems'][number]): string {
+  return page === undefined || text.startsWith(`page ${page}`) ? text : `page ${page}: ${text}`;
+}
+
+/** What the verdict stands on: a person must not take "no checksum" for "checked". */
+function provenBy({ trailer, manifest }: SnapshotVerdict): string[] {
+  return [
+    trailer === 'matches'
+      ? "  etcd's checksum matches"
+      : "  it has no etcd checksum (like a member's own database file): altered values would go unnoticed",
+    manifest === 'agrees' ? '  its manifest matches' : '  it has no manifest',
+  ];
+}

@@ -1,0 +1,43 @@
+import { Failure } from '../../../../core/failure.ts';
+import { isMemberDamaged } from '../../../../core/snapshot/file/member-damaged.ts';
+import type { NodeView, Reach } from '../../../connect/agent/reach.ts';
+import type { CommandContext } from '../../../connect/context.ts';
+import { memberFrom } from '../../../inspect/choose-member.ts';
+
+/**
+ * Saves from the best member whose database is sound, and warns about each damaged one on the way. A member that the user named is the only one tried.
+ * @throws {Failure} `member-damaged` if no sound member is left; what `memberFrom` and `save` throw.
+ */
+export async function fromSoundMember<Saved>(
+  {
+    reach,
+    from,
+    context,
+  }: {
+    readonly reach: Reach;
+    readonly from?: string | undefined;
+    readonly context: Pick<CommandContext, 'terminal' | 'signal'>;
+  },
+  save: (node: NodeView) => Promise<Saved>,
+): Promise<Saved> {
+  const { terminal, signal } = context;
+  const damaged = new Set<string>();
+  for (let node = await memberFrom(reach, from, signal); ;)
+    try {
+      return await save(node);
+    } catch (thrown) {
+      if (from !== undefined || !isMemberDamaged(thrown)) throw thrown;
+      damaged.add(node.name);
+      const other = await memberFrom(reach, undefined, signal, damaged).catch((cause: unknown) => {
+        throw cause instanceof Failure && cause.reason === 'no-member-answers' ? thrown : cause;
+      });
+      terminal.note(
+        [
+          `warning: the database of ${node.name} is damaged; saving from ${other.name} instead`,
+          `  why   ${thrown.why ?? thrown.what}`,
+          '  next  kubectl etcd doctor',
+        ].join('\n'),
+      );
+      node = other;
+    }
+}

@@ -1,0 +1,87 @@
+import { mkdir } from 'node:fs/promises';
+import { join } from 'node:path';
+import { exitCode, type ExitCode } from '../../../../core/failure.ts';
+import type { CommandInput } from '../../../connect/context.ts';
+import { findOutside } from '../../../inspect/choose-member.ts';
+import { glyphs } from '../../../report/glyphs.ts';
+import { formatNames, formatValue, parseOutputFormat } from '../../../report/output.ts';
+import { Progress } from '../../../report/progress.ts';
+import { formatDuration, formatSize, formatStamp } from '../../../report/units.ts';
+import type { SaveFlags } from '../../../snapshot-source/flags.ts';
+import { once, type StoreParts } from '../../../snapshot-source/store/reach-store.ts';
+import { sealWish } from '../../store/seal-wish.ts';
+import { fromSoundMember } from './from-sound-member.ts';
+import { noteOutside } from './outside.ts';
+import { saveIntoStore } from './save-into-store.ts';
+import { saveTarget, wrongUsage, type SaveTarget } from './save-target.ts';
+import { saveSnapshot, type Saved } from './save.ts';
+import { noteUnconfirmed } from './unconfirmed.ts';
+
+/** `snapshot save`: chooses the member and where it goes, shows how far it is, and says what was saved. */
+export async function runSave(
+  options: CommandInput<SaveFlags> & {
+    /** A store's name or URL, or a path of this machine. */
+    readonly to: string | undefined;
+  },
+): Promise<ExitCode> {
+  const { to, flags, context } = options;
+  const format = parseOutputFormat(flags.output, ['json', 'yaml', 'name']);
+  const seal = await sealWish(flags);
+  const parts = { flags, context, open: once(options.open) };
+  const target = await saveTarget(to, { flags, parts });
+  if (flags.allowDamaged === true && (target.kind === 'store' || flags.from === undefined))
+    throw wrongUsage(
+      '--allow-damaged saves one member to a plain file',
+      'kubectl etcd snapshot save --node NODE --allow-damaged FILE',
+    );
+  if (target.kind !== 'store') return await saveIntoFile({ target, parts, flags, format });
+  // The agent that sends it into a store knows the cluster's own alone.
+  if (flags.etcd !== undefined && target.fileName === undefined)
+    throw wrongUsage('--etcd saves to a file on this machine', 'kubectl etcd snapshot save --etcd WHICH FILE');
+  return await saveIntoStore({ ...target, seal, parts, flags, format });
+}
+
+async function saveIntoFile({
+  target,
+  parts,
+  flags,
+  format,
+}: {
+  readonly target: Exclude<SaveTarget, { kind: 'store' }>;
+  readonly parts: StoreParts;
+  readonly flags: SaveFlags;
+  readonly format: 'table' | 'json' | 'yaml' | 'name';
+}): Promise<ExitCode> {
+  const { terminal, signal } = parts.context;
+  const begunMs = performance.now();
+  using progress = new Progress(terminal, 'connecting to the cluster');
+  const reach = await parts.open();
+  const file =
+    target.kind === 'file'
+      ? target.file
+      : // A kubeconfig may call a cluster by an address.
+        join(target.folder ?? '', `${reach.cluster.name.replaceAll('/', '-')}-${formatStamp(new Date())}.db`);
+  // As a store makes it; what is wrong with the path is said when the file is made.
+  if (target.kind === 'folder' && target.folder !== undefined)
+    await mkdir(target.folder, { mode: 0o700 }).catch(() => undefined);
+  progress.wait('choosing a member');
+  const saved = await fromSoundMember({ reach, from: flags.from, context: parts.context }, (node) => {
+    const outside = flags.from === undefined ? undefined : findOutside(reach, node, signal);
+    const { force: replace = false, allowDamaged = false } = flags;
+    return saveSnapshot({ reach, node, file, replace, allowDamaged, outside, progress, signal });
+  });
+  progress.end();
+
+  if (format === 'json' || format === 'yaml')
+    terminal.print(formatValue({ file: saved.file, ...saved.manifest }, format));
+  else if (format === 'name') terminal.print(formatNames('snapshot', [saved.file]));
+  else terminal.print(sentence(saved, performance.now() - begunMs));
+  noteOutside(terminal, saved.manifest);
+  noteUnconfirmed(terminal, saved.manifest);
+  return exitCode.done;
+}
+
+function sentence({ file, manifest }: Saved, tookMs: number): string {
+  const { sizeBytes, revision, sha256 } = manifest;
+  return `Saved ${file}   ${formatSize(sizeBytes)}, revision ${revision}, sha256 ${sha256.slice(0, 6)}${glyphs.ellipsis}   ${formatDuration(tookMs)}\n`;
+}

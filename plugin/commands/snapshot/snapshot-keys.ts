@@ -1,0 +1,97 @@
+import type { Database } from '../../../core/bbolt/database.ts';
+import type { RandomAccess } from '../../../core/files/source.ts';
+import { shell } from '../../../core/shell.ts';
+import { openDatabase } from '../../../core/snapshot/file/open-database.ts';
+import { indexedKey, indexedKeys } from '../../../core/snapshot/keys/indexed-keys.ts';
+import { readValue, type KeyRecord } from '../../../core/snapshot/keys/keyspace.ts';
+import { Progress } from '../../report/progress.ts';
+import { openSnapshot, type SnapshotToRead } from '../../snapshot-source/open-snapshot.ts';
+import { createdAt, createdText, type KeyReader, type KeyWithValue, type ListedKey } from '../keys/reader.ts';
+import { parseRevisionFlag } from '../keys/revision-flag.ts';
+import { asNamed, indexFor } from './read-flags.ts';
+
+type Options = SnapshotToRead & { readonly flags: { readonly revision?: string; readonly index: boolean } };
+
+/** The keys of a snapshot, for the commands that look into one. @throws {Failure} as `openSnapshot`; when keys are read, as `readKeys`. */
+export class SnapshotKeys implements KeyReader, AsyncDisposable {
+  readonly title: string;
+  readonly #source: RandomAccess;
+  readonly #database: Database;
+  readonly #options: Options;
+  readonly #revision: number | undefined;
+
+  static async open(options: Options): Promise<SnapshotKeys> {
+    const revision = parseRevisionFlag(options.flags.revision);
+    await using undo = new AsyncDisposableStack();
+    const source = undo.use(await openSnapshot(options));
+    const keys = new SnapshotKeys(source, await openDatabase(source), options, revision);
+    undo.move();
+    return keys;
+  }
+
+  private constructor(source: RandomAccess, database: Database, options: Options, revision: number | undefined) {
+    this.title = options.file;
+    this.#source = source;
+    this.#database = database;
+    this.#options = options;
+    this.#revision = revision;
+  }
+
+  async *keys(prefixes: readonly string[]): AsyncGenerator<KeyRecord, void, undefined> {
+    const { terminal } = this.#options.context;
+    using progress = new Progress(terminal, `reading ${this.title}`);
+    let isListed = false;
+    for await (const record of indexedKeys({ ...this.#reading(progress), prefixes })) {
+      // On a terminal it would be drawn between the results.
+      if (!isListed && terminal.isTerminal) progress.end();
+      else if (!isListed) progress.wait(`listing ${this.title}`);
+      isListed = true;
+      yield record;
+    }
+    await this.#source.assertUnchanged();
+  }
+
+  async *keysWithValues(prefixes: readonly string[]): AsyncGenerator<KeyWithValue, void, undefined> {
+    for await (const record of this.keys(prefixes)) yield { ...record, value: await readValue(this.#database, record) };
+  }
+
+  async *keysWithTimes(prefixes: readonly string[]) {
+    for await (const record of this.keys(prefixes)) {
+      const { createdSeconds } = record;
+      const created =
+        createdSeconds === undefined ? createdText(await readValue(this.#database, record)) : createdAt(createdSeconds);
+      yield { ...record, created };
+    }
+  }
+
+  async *withValues(listed: readonly ListedKey[]): AsyncGenerator<KeyWithValue, void, undefined> {
+    // `keys` gives nothing else.
+    for (const record of listed as readonly KeyRecord[])
+      yield { ...record, value: await readValue(this.#database, record) };
+  }
+
+  async find(keys: readonly string[]): Promise<KeyWithValue | undefined> {
+    using progress = new Progress(this.#options.context.terminal, `reading ${this.title}`);
+    const record = await indexedKey({ ...this.#reading(progress), keys });
+    const found = record && { ...record, value: await readValue(this.#database, record) };
+    await this.#source.assertUnchanged();
+    return found;
+  }
+
+  command(verb: 'ls' | 'get' | 'keys', words: readonly string[]): string {
+    return shell`kubectl etcd snapshot ${[verb, ...asNamed(this.#options), ...words]}`;
+  }
+
+  async [Symbol.asyncDispose](): Promise<void> {
+    await this.#source[Symbol.asyncDispose]();
+  }
+
+  #reading(progress: Progress) {
+    const { flags, context } = this.#options;
+    return {
+      ...{ database: this.#database, revision: this.#revision, signal: context.signal },
+      onProgress: (done: number, total: number) => progress.bytes(done, total),
+      ...indexFor(flags, context),
+    };
+  }
+}

@@ -1,0 +1,19 @@
+import type { SnapshotFlags } from '../../snapshot-source/flags.ts';
+import { defineCommand, type Given } from '../command.ts';
+import { outputFlag } from '../flags.ts';
+import { snapshotArgument, snapshotFlags } from './shared-flags.ts';
+
+export const status = defineCommand({
+  name: 'status',
+  summary: 'Show hash, revision and size of a snapshot',
+  details: 'Shows the same figures as "etcdutl snapshot status". Reads the whole file once.',
+  arguments: snapshotArgument,
+  flags: { ...snapshotFlags, ...outputFlag('json or yaml') },
+  examples: {
+    'Show what a file is': 'kubectl etcd snapshot status backup.db',
+    'Read an encrypted file': 'kubectl etcd snapshot status backup.db.zst.age --identity key.txt',
+  },
+  exits: { done: 'shown' },
+  run: async (given: Given<SnapshotFlags & { readonly output?: string }>, file: string) =>
+    (await import('./run-file-status.ts')).runFileStatus({ ...given, file }),
+});

@@ -1,0 +1,22 @@
+import type { UsageFlags } from '../../snapshot-source/flags.ts';
+import { defineCommand, type Given } from '../command.ts';
+import { outputFlag } from '../flags.ts';
+import { etcdPrefixFlag, snapshotArgument, snapshotFlags } from './shared-flags.ts';
+
+export const usage = defineCommand({
+  name: 'usage',
+  summary: 'Show what takes up space in a database',
+  details:
+    'Shows live data, history that a compaction frees, and free space that "defrag" returns, by resource and namespace.',
+  arguments: snapshotArgument,
+  flags: {
+    ...snapshotFlags,
+    '--html <file>': 'Also write a page with a map of the space',
+    ...etcdPrefixFlag,
+    ...outputFlag('json or yaml'),
+  },
+  examples: { 'Find out why the database grows': 'kubectl etcd snapshot usage backup.db' },
+  exits: { done: 'shown' },
+  run: async (given: Given<UsageFlags>, file: string) =>
+    (await import('./run-usage.ts')).runUsage({ ...given, file }),
+});

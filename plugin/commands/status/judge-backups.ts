@@ -1,0 +1,110 @@
+/** Whether each schedule has had its backup: pure, from what the nodes have written down. */
+import type { BackupState, RestorePoint, RunRecord } from '../../../core/backup/node-state.ts';
+import { dueOf } from '../../../core/backup/overdue.ts';
+import { restorableOf, tickOf, type BrokenChain } from '../../../core/backup/restorable.ts';
+import type { ScheduleRecord } from '../../../core/backup/schedule.ts';
+import { newestRecords, runsOf } from '../../inspect/backup-states.ts';
+
+/** A contract with scripts: fields are only ever added. */
+export interface JudgedSchedule {
+  readonly name: string;
+  readonly store: string;
+  readonly cron: string;
+  readonly timeZone: string;
+  readonly paused: boolean;
+  /** The last time at which a backup should have been ready; null where none has been due yet. */
+  readonly dueAt: string | null;
+  readonly overdue: boolean;
+  /** What should have been saved by then and was not: a full backup, or only what has changed since. */
+  readonly missing: 'backup' | 'increment' | null;
+  /** The newest moment that can be restored from a complete, undamaged chain. */
+  readonly restorable: RestorePoint | null;
+  /** Why newer backups cannot be restored. */
+  readonly broken: readonly BrokenChain[];
+  readonly nextTick: string | null;
+  readonly nextDrill: string | null;
+  readonly underWay: readonly { readonly node: string; readonly kind: string; readonly startedAt: string }[];
+  /** Nodes that would not take the next one, and why. */
+  readonly held: readonly { readonly node: string; readonly why: string }[];
+  /** Nodes that could not reach the schedule's webhooks with what they had to tell, and why. */
+  readonly unheard: readonly { readonly node: string; readonly why: string }[];
+  /** `settled` where the node that has taken it says nothing now: another has found it done, and knows neither by whom nor how long it took. */
+  readonly lastSuccess: RunRecord | null;
+  readonly lastFailure: RunRecord | null;
+  readonly incrementMinutes: number | null;
+  readonly lastIncrement: RunRecord | null;
+  readonly lastDrill: RunRecord | null;
+  /** Of each node its last attempt, where that has failed and nothing has made up for it. */
+  readonly failures: readonly RunRecord[];
+}
+
+export function judgeSchedules(states: readonly BackupState[], nowMs: number): JudgedSchedule[] {
+  const runs = runsOf(states);
+  return newestRecords(states).map((schedule) => judged(schedule, { states, runs, nowMs }));
+}
+
+function judged(
+  schedule: ScheduleRecord,
+  seen: { readonly states: readonly BackupState[]; readonly runs: readonly RunRecord[]; readonly nowMs: number },
+): JudgedSchedule {
+  const { states, runs, nowMs } = seen;
+  const { name, store, cron, timeZone = 'UTC', paused = false } = schedule;
+  const own = runs.filter((run) => run.schedule === name);
+  const backups = own.filter(({ kind }) => kind === 'backup');
+  const lastSuccess = lastSuccessIn(backups);
+  const lastFailure = backups.find(({ result }) => result === 'failed') ?? null;
+  const lastDrill = own.find(({ kind, result }) => kind === 'drill' && result !== 'settled') ?? null;
+  const increments = states.flatMap((state) => state.increments ?? []).filter((run) => run.schedule === name);
+  const restorable = restorableOf(schedule, states);
+  const { backupMs, incrementMs, missing = null } = dueOf(schedule, restorable, nowMs);
+  const dueMs = missing === 'increment' ? incrementMs : backupMs;
+  const mine = states.flatMap(({ node, schedules }) =>
+    schedules.filter((each) => each.schedule.name === name).map((each) => ({ node, ...each })),
+  );
+  return {
+    ...{ name, store, cron, timeZone, paused, lastSuccess, lastFailure, lastDrill },
+    // Those from before somebody has turned increments off are nobody's concern.
+    failures: [
+      ...standingFailures(backups),
+      ...(schedule.incrementMinutes === undefined ? [] : standingFailures(increments)),
+    ],
+    dueAt: dueMs === undefined ? null : new Date(dueMs).toISOString(),
+    overdue: missing !== null,
+    missing,
+    restorable: restorable.newest ?? null,
+    broken: restorable.broken,
+    incrementMinutes: schedule.incrementMinutes ?? null,
+    lastIncrement: lastSuccessIn(increments),
+    nextTick: earliest(mine.map(({ nextTick }) => nextTick)),
+    nextDrill: earliest(mine.map(({ nextDrill }) => nextDrill)),
+    held: mine.flatMap(({ node, held }) => (held === undefined ? [] : [{ node, why: held }])),
+    unheard: mine.flatMap(({ node, told }) => (told?.why === undefined ? [] : [{ node, why: told.why }])),
+    underWay: states.flatMap(({ node, underWay }) =>
+      underWay.filter((run) => run.schedule === name).map(({ kind, startedAt }) => ({ node, kind, startedAt })),
+    ),
+  };
+}
+
+/** Of the newest tick, in the words of who has done it where he answers. */
+function lastSuccessIn(backups: readonly RunRecord[]): RunRecord | null {
+  const good = backups.filter(({ result }) => result !== 'failed');
+  const newestMs = Math.max(...good.map(dueAtMs));
+  const newest = good.filter((run) => dueAtMs(run) === newestMs);
+  return newest.find(({ result }) => result === 'done') ?? newest[0] ?? null;
+}
+
+/** What another node has saved since makes up for it; not for a member outside the cluster, which somebody has to mend. */
+function standingFailures(newestFirst: readonly RunRecord[]): RunRecord[] {
+  const isMadeGood = ({ endedAt, failure }: RunRecord) =>
+    failure?.reason !== 'member-outside' && newestFirst.some((run) => run.result !== 'failed' && run.endedAt > endedAt);
+  const lastOfEach = [...Map.groupBy(newestFirst, ({ node }) => node).values()].flatMap(([last]) => last ?? []);
+  return lastOfEach.filter((run) => run.result === 'failed' && !isMadeGood(run));
+}
+
+function dueAtMs(run: RunRecord): number {
+  return Date.parse(tickOf(run));
+}
+
+function earliest(times: readonly (string | undefined)[]): string | null {
+  return times.filter((time) => time !== undefined).sort()[0] ?? null;
+}

@@ -1,0 +1,113 @@
+import { setTimeout as sleep } from 'node:timers/promises';
+import { exitCode, Failure, type ExitCode } from '../../../core/failure.ts';
+import { programVersion } from '../../../core/version.ts';
+import type { CommandContext, CommandInput } from '../../connect/context.ts';
+import { observe } from '../../inspect/inspect-agents.ts';
+import { forEtcd } from '../../inspect/other-etcd.ts';
+import { parseOutputFormat, type OutputFormat } from '../../report/output.ts';
+import { Progress } from '../../report/progress.ts';
+import { assess, type Assessment } from './assess.ts';
+import { renderStatus } from './view.ts';
+
+export type ShowStatus = CommandInput;
+
+/** Between two looks of `--watch`: what a person notices as at once, and an agent hardly at all. */
+const watchEveryMs = 2_000;
+
+/** Looks once and prints; the exit code is the cluster's health. */
+export async function showStatus({ flags, context, open }: ShowStatus): Promise<ExitCode> {
+  const format = parseOutputFormat(flags.output);
+  const { document, exit } = await look({ context, open, quiet: false });
+  context.terminal.print(render(document, format, context));
+  return exit;
+}
+
+/**
+ * Checks repeatedly until Ctrl-C, and prints when more than counters has changed. A failed check is reported, and the next one follows: the API
+ * server may be what is being watched.
+ */
+export async function watchStatus({ flags, context, open }: ShowStatus): Promise<ExitCode> {
+  const format = parseOutputFormat(flags.output);
+  const { terminal, signal } = context;
+  const end = AbortSignal.any([signal, terminal.resultsClosed]);
+  let shown: string | undefined;
+  let exit: ExitCode = exitCode.done;
+  const ended = () => end.aborted;
+  while (!ended()) {
+    try {
+      const seen = await look({ context, open, quiet: shown !== undefined });
+      const state = withoutTimes(seen);
+      if (state !== shown)
+        terminal.print(
+          `${shown === undefined || format !== 'table' ? '' : '\n'}${render(seen.document, format, context)}`,
+        );
+      shown = state;
+      exit = seen.exit;
+    } catch (thrown) {
+      if (ended()) break;
+      if (!(thrown instanceof Failure)) throw thrown;
+      if (shown === undefined && thrown.exit === exitCode.usage) throw thrown;
+      if (thrown.message !== shown) terminal.note(`${new Date().toISOString()} ${thrown.message}`);
+      shown = thrown.message;
+      exit = thrown.exit;
+    }
+    await sleep(watchEveryMs, undefined, { signal: end }).catch(() => undefined);
+  }
+  return exit;
+}
+
+async function look(
+  options: Pick<CommandInput, 'context' | 'open'> & {
+    readonly quiet: boolean;
+  },
+): Promise<Assessment> {
+  const { terminal, signal } = options.context;
+  using progress = options.quiet ? undefined : new Progress(terminal, 'connecting to the cluster');
+  const reach = await options.open();
+  progress?.wait(`asking ${reach.nodes.length} ${reach.nodes.length === 1 ? 'node' : 'nodes'}`);
+  const { survey, view, differing, access, peers, backups, setBacks, reports } = await observe(reach, signal);
+  const { document, exit } = assess({
+    cluster: { name: reach.cluster.name, uid: reach.cluster.uid ?? null },
+    nodes: reach.nodes.map((node) => ({ ...node, controlPlane: true })),
+    reply: survey,
+    view,
+    differing,
+    agentReports: reports,
+    pluginVersion: programVersion,
+    access: {
+      ...{ state: access, peers, file: reach.access },
+      expected: reach.apiServer !== undefined || reach.fromNode !== undefined,
+    },
+    nowMs: Date.now(),
+    backups,
+    setBacks,
+  });
+  const problems = document.problems.map((each) => ({ ...each, next: each.next && forEtcd(each.next, reach.etcd) }));
+  return { document: { ...document, problems }, exit };
+}
+
+function render(document: Assessment['document'], format: OutputFormat, { terminal }: CommandContext): string {
+  return renderStatus(document, { format, widthColumns: terminal.widthColumns, paint: terminal.paint });
+}
+
+/** The document without what changes all the time: two of them are equal when nothing worth a line has happened. */
+function withoutTimes({ document }: Assessment): string {
+  const members = document.members.map(({ id, node, healthy, status, leader, learner, version, alarms }) => ({
+    id,
+    node,
+    healthy,
+    status,
+    leader,
+    learner,
+    version,
+    alarms,
+  }));
+  return JSON.stringify({
+    ...document,
+    // What of it is worth a line stands among the problems.
+    access: undefined,
+    backups: undefined,
+    members,
+    problems: document.problems.map(({ node, what }) => ({ node, what })),
+  });
+}

@@ -1,0 +1,28 @@
+import { defineCommand, type Given } from '../command.ts';
+import { etcdFlag, outputFlag } from '../flags.ts';
+
+export const status = defineCommand({
+  name: 'status',
+  summary: 'Show the health of etcd and its members',
+  details: 'Prints how many more members may fail, and a row for each member. Works without quorum.',
+  flags: {
+    ...etcdFlag,
+    ...outputFlag('wide, json, yaml or name'),
+    '-w, --watch': 'Show it again after every change, until Ctrl-C',
+  },
+  examples: {
+    'Check whether etcd is healthy': 'kubectl etcd status',
+    'Add endpoints, raft terms and indexes': 'kubectl etcd status -o wide',
+    'Print how many more members may fail': "kubectl etcd status -o json | jq '.quorum.canLose'",
+  },
+  anyRole: true,
+  exits: {
+    done: 'healthy',
+    degraded: 'degraded; a member or an alarm needs attention',
+    quorumLost: 'quorum lost',
+  },
+  run: async (given: Given<{ readonly output?: string; readonly watch?: boolean }>) => {
+    const { showStatus, watchStatus } = await import('./show.ts');
+    return given.flags.watch === true ? await watchStatus(given) : await showStatus(given);
+  },
+});

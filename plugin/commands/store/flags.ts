@@ -1,0 +1,26 @@
+import type { ReachFlags } from '../../connect/context.ts';
+
+export type StoreFlags<More = unknown> = ReachFlags & { readonly output?: string } & More;
+
+export interface AddFlags {
+  readonly credentialsFile?: string;
+  readonly credentialsSecret?: string;
+  readonly nodeCredentialsFile?: string;
+  readonly credentialsEnv?: boolean;
+  /** False where --no-credentials was given. */
+  readonly credentials?: boolean;
+  readonly endpoint?: string;
+  readonly region?: string;
+  /** False where --no-path-style was given. */
+  readonly pathStyle?: boolean;
+  readonly checksums?: string;
+  readonly storageClass?: string;
+  readonly serverSideEncryption?: string;
+  readonly caBundle?: string;
+  readonly hostKey?: readonly string[];
+  readonly encryptTo?: readonly string[];
+  /** False where --no-encryption was given. */
+  readonly encryption?: boolean;
+  readonly compress?: string;
+  readonly replace?: boolean;
+}

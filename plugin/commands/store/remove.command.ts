@@ -1,0 +1,20 @@
+import type { ConsentFlags } from '../../report/ask.ts';
+import { defineCommand, type Given } from '../command.ts';
+import { consentFlags, outputFlag } from '../flags.ts';
+import type { StoreFlags } from './flags.ts';
+
+export const remove = defineCommand({
+  name: 'remove',
+  summary: 'Remove a store from all nodes, but keep its snapshots',
+  details: 'Also removes its credentials. Refuses while a schedule uses the store.',
+  arguments: { '<name>': 'Name of the store' },
+  flags: { ...consentFlags, ...outputFlag('json or yaml') },
+  examples: { 'Remove a store that you no longer use': 'kubectl etcd store remove old-bucket' },
+  exits: {
+    done: 'removed from all nodes',
+    degraded: 'removed, but an agent does not know yet; the output names it',
+    refused: 'refused, because a schedule uses it or it was not confirmed',
+  },
+  run: async (given: Given<StoreFlags<ConsentFlags>>, name: string) =>
+    (await import('./run-remove.ts')).runStoreRemove({ ...given, name }),
+});

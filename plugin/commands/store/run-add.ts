@@ -1,0 +1,134 @@
+import { storePath } from '../../../core/backup/paths.ts';
+import { storeReply } from '../../../core/backup/store-messages.ts';
+import { exitCode, Failure } from '../../../core/failure.ts';
+import type { ExitCode } from '../../../core/failure.ts';
+import { shell } from '../../../core/shell.ts';
+import type { StoreDefinition } from '../../../core/store/definition.ts';
+import { parseStoreUrl } from '../../../core/store/parse-store-url.ts';
+import { usualHolder } from '../../connect/agent/access-directory.ts';
+import { askAny } from '../../connect/agent/ask-agents.ts';
+import type { Reach } from '../../connect/agent/reach.ts';
+import { noteUnreached } from '../../connect/agent/unreached.ts';
+import type { CommandInput } from '../../connect/context.ts';
+import { formatValue, parseOutputFormat } from '../../report/output.ts';
+import { Progress } from '../../report/progress.ts';
+import { knownStores } from '../../snapshot-source/store/known-stores.ts';
+import { checkedStoreName } from '../../snapshot-source/store/place.ts';
+import { once } from '../../snapshot-source/store/reach-store.ts';
+import { accessOf } from './access-of.ts';
+import type { StoreAccess } from './access-of.ts';
+import type { AddFlags, StoreFlags } from './flags.ts';
+import { sealWish } from './seal-wish.ts';
+import type { SealWish } from './seal-wish.ts';
+
+interface RunAdd extends CommandInput<StoreFlags<AddFlags>> {
+  readonly name: string;
+  readonly url: string;
+}
+
+/** `store add`: credentials are read here, and go over the link to the disks of the nodes; nothing prints them. */
+export async function runStoreAdd(options: RunAdd): Promise<ExitCode> {
+  const { flags, context } = options;
+  const { terminal, signal } = context;
+  const format = parseOutputFormat(flags.output, ['json', 'yaml']);
+  const name = checkedStoreName(options.name);
+  const { url, kind } = parseStoreUrl(options.url);
+  if (kind === 'file') throw notOnTheNodes(options.url, name);
+  const asked = await sealWish(flags);
+  if (flags.encryption === false && asked.encryptTo !== undefined)
+    throw wrongUsage('choose whether to encrypt it', '--encrypt-to age1..., or --no-encryption');
+  const { notes: accessNotes, ...access } = await accessOf({ ...options, url: options.url });
+  const open = once(options.open);
+  using progress = new Progress(terminal, 'connecting to the cluster');
+  const before = await definedAs(name, { ...options, open });
+  if (before !== undefined && flags.replace !== true) throw taken(before);
+  const { seal, notes } = sealBefore(asked, { before, withoutEncryption: flags.encryption === false });
+  const { credentials, options: storeOptions } = accessBefore(access, before?.url === url ? before : undefined);
+  const withCredentials = credentials === undefined || flags.credentials === false ? {} : { credentials };
+  const store = { ...{ name, url, options: storeOptions }, ...withCredentials, ...seal };
+  const withoutEncryption = flags.encryption === false ? { withoutEncryption: true } : {};
+  const send = { method: 'PUT', json: { store, by: usualHolder(), ...withoutEncryption } } as const;
+  const reach = await open();
+  const reply = await askAny(reach, { target: storePath.stores, schema: storeReply, send }, signal);
+  // Read back for the access file, which follows whenever they are read. It is defined, whatever becomes of that.
+  const after = await knownStores({ flags, context, open }).catch(() => undefined);
+  progress.end();
+  if (format === 'json' || format === 'yaml') terminal.print(formatValue(reply, format));
+  else terminal.print(`Store ${name} is defined: ${url}, on ${reply.told.join(', ')}\n`);
+  for (const note of [...accessNotes, ...notes]) terminal.note(note);
+  noteUnreached(terminal, reply.unreached, 'does not know it yet; it will learn of it when it is back');
+  if (after?.inFile !== true && isFromOutside(reach))
+    terminal.note(
+      'Only the nodes know this store: if you lose them, you cannot restore from it by name. To add it to an access file: kubectl etcd access save',
+    );
+  terminal.note(`Try it: kubectl etcd store test ${name}`);
+  return reply.unreached.length === 0 ? exitCode.done : exitCode.degraded;
+}
+
+/** Neither on a node, with which a file would be lost as well, nor on a machine that runs the agents itself. */
+function isFromOutside({ apiServer, access, fromNode }: Reach): boolean {
+  return fromNode === undefined && (apiServer !== undefined || access !== undefined);
+}
+
+function notOnTheNodes(given: string, name: string): Failure {
+  return new Failure({
+    reason: 'store-elsewhere',
+    what: `${JSON.stringify(given)} is a directory on this machine, but the nodes must reach the store`,
+    next: `for a directory on the nodes, use node:///DIR: ${shell`kubectl etcd store add ${name} node://${given.startsWith('/') ? given : '/DIR'}`}`,
+    exit: exitCode.usage,
+  });
+}
+
+async function definedAs(name: string, { flags, context, open }: RunAdd): Promise<StoreDefinition | undefined> {
+  const { stores } = await knownStores({ flags, context, open });
+  return stores.find((store) => store.name === name);
+}
+
+/** Whoever takes a name that is there would send tonight's backup somewhere else. */
+function taken({ name, url }: StoreDefinition): Failure {
+  return new Failure({
+    reason: 'store-exists',
+    what: `store ${name} already exists: ${url}`,
+    next: 'choose another name, or --overwrite',
+    exit: exitCode.refused,
+  });
+}
+
+/** The way into the same place is as before where the flags say nothing: whoever only renews the credentials still means the same server. */
+export function accessBefore(
+  { credentials, options }: Pick<StoreAccess, 'credentials' | 'options'>,
+  before: Pick<StoreDefinition, 'credentials' | 'options'> | undefined,
+): Pick<StoreAccess, 'credentials' | 'options'> {
+  return { credentials: credentials ?? before?.credentials, options: { ...before?.options, ...options } };
+}
+
+/**
+ * How what is saved there is sealed: where the flags say nothing, as before. Whoever only renews the credentials must not have the next backup lie there in the
+ * clear.
+ */
+export function sealBefore(
+  asked: SealWish,
+  { before, withoutEncryption }: { readonly before: StoreDefinition | undefined; readonly withoutEncryption: boolean },
+): { readonly seal: SealWish; readonly notes: readonly string[] } {
+  const wasTo = before?.encryptTo ?? [];
+  const kept = !withoutEncryption && asked.encryptTo === undefined && wasTo.length > 0;
+  const compress = asked.compress ?? before?.compress;
+  const encryptTo = withoutEncryption ? [] : (asked.encryptTo ?? before?.encryptTo);
+  return {
+    seal: {
+      ...(compress === undefined ? {} : { compress }),
+      ...(encryptTo === undefined ? {} : { encryptTo: [...encryptTo] }),
+    },
+    notes: [
+      ...(kept ? [`Encryption is unchanged: ${wasTo.join(', ')}`] : []),
+      ...(asked.compress === undefined && compress !== undefined ? [`Compression is unchanged: ${compress}`] : []),
+      ...(withoutEncryption && wasTo.length > 0
+        ? ['warning: new snapshots there are not encrypted: every Secret is stored in plain text']
+        : []),
+    ],
+  };
+}
+
+function wrongUsage(what: string, next: string): Failure {
+  return new Failure({ reason: 'wrong-usage', what, next, exit: exitCode.usage });
+}

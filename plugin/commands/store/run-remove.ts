@@ -1,0 +1,54 @@
+import { toldReply } from '../../../core/access/messages.ts';
+import { schedulesReply } from '../../../core/backup/messages.ts';
+import { backupPath, storePath } from '../../../core/backup/paths.ts';
+import { exitCode, Failure } from '../../../core/failure.ts';
+import type { ExitCode } from '../../../core/failure.ts';
+import { usualHolder } from '../../connect/agent/access-directory.ts';
+import { askAny } from '../../connect/agent/ask-agents.ts';
+import { noteUnreached } from '../../connect/agent/unreached.ts';
+import type { CommandInput } from '../../connect/context.ts';
+import { consent } from '../../report/ask.ts';
+import type { ConsentFlags } from '../../report/ask.ts';
+import { formatValue, parseOutputFormat } from '../../report/output.ts';
+import { Progress } from '../../report/progress.ts';
+import { knownStores } from '../../snapshot-source/store/known-stores.ts';
+import { checkedStoreName } from '../../snapshot-source/store/place.ts';
+import { findStore, once } from '../../snapshot-source/store/reach-store.ts';
+import type { StoreFlags } from './flags.ts';
+
+/** `store remove`: the definition and its credentials go; what lies in the store stays. */
+export async function runStoreRemove(
+  options: CommandInput<StoreFlags<ConsentFlags>> & { readonly name: string },
+): Promise<ExitCode> {
+  const { flags, context } = options;
+  const { terminal, signal } = context;
+  const format = parseOutputFormat(flags.output, ['json', 'yaml']);
+  const name = checkedStoreName(options.name);
+  const open = once(options.open);
+  using progress = new Progress(terminal, 'connecting to the cluster');
+  const reach = await open();
+  const { openable } = await findStore({ kind: 'name', name }, { flags, context, open });
+  const { schedules } = await askAny(reach, { target: backupPath.schedules, schema: schedulesReply }, signal);
+  const using = schedules.filter(({ store }) => store === name).map((schedule) => schedule.name);
+  if (using.length > 0) throw inUse(name, using);
+  progress.end();
+  terminal.note(`This removes store ${name} (${openable.url}) and its credentials from all nodes; its snapshots stay.`);
+  await consent(flags, { terminal, cluster: reach.cluster.name, signal });
+  const send = { method: 'POST', json: { name, by: usualHolder() } } as const;
+  const reply = await askAny(reach, { target: storePath.remove, schema: toldReply, send }, signal);
+  // Whenever they are read the access file follows: its credentials are to go from there as well.
+  await knownStores({ flags, context, open }).catch(() => undefined);
+  if (format === 'json' || format === 'yaml') terminal.print(formatValue({ name, ...reply }, format));
+  else terminal.print(`Removed store ${name} on ${reply.told.join(', ')}\n`);
+  noteUnreached(terminal, reply.unreached, 'does not know yet; it will learn of it when it is back');
+  return reply.unreached.length === 0 ? exitCode.done : exitCode.degraded;
+}
+
+function inUse(name: string, schedules: readonly string[]): Failure {
+  return new Failure({
+    reason: 'store-in-use',
+    what: `a schedule saves to ${name}: ${schedules.join(', ')}`,
+    next: `nothing was removed; first: kubectl etcd schedule remove ${schedules[0] ?? 'NAME'}`,
+    exit: exitCode.refused,
+  });
+}

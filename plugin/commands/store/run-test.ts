@@ -1,0 +1,137 @@
+import { storePath } from '../../../core/backup/paths.ts';
+import { storeTestReply } from '../../../core/backup/store-messages.ts';
+import { asFailure, exitCode, Failure } from '../../../core/failure.ts';
+import type { ExitCode } from '../../../core/failure.ts';
+import { openStore } from '../../../core/store/open-store.ts';
+import { parseStoreUrl } from '../../../core/store/parse-store-url.ts';
+import { tryStore, type TriedStore } from '../../../core/store/try-store.ts';
+import { askEach } from '../../connect/agent/ask-agents.ts';
+import type { Reach } from '../../connect/agent/reach.ts';
+import type { CommandContext, CommandInput } from '../../connect/context.ts';
+import { formatValue, parseOutputFormat } from '../../report/output.ts';
+import { Progress } from '../../report/progress.ts';
+import { renderTable } from '../../report/table.ts';
+import type { Cell } from '../../report/table.ts';
+import { formatDuration } from '../../report/units.ts';
+import { parsePlace } from '../../snapshot-source/store/place.ts';
+import { findStore, once } from '../../snapshot-source/store/reach-store.ts';
+import type { FoundStore } from '../../snapshot-source/store/reach-store.ts';
+import type { StoreFlags } from './flags.ts';
+
+/** A store that is far away takes its time for each of four things. */
+const triesWithinMs = 60_000;
+
+interface Row {
+  /** `this machine`, or the node. */
+  readonly from: string;
+  readonly tried: TriedStore | undefined;
+  readonly failure: Failure | undefined;
+  /** Where it is not expected to work: a directory of the nodes is not on this machine. */
+  readonly skipped: string | undefined;
+}
+
+/** `store test`: what a backup does, with something small, from here and from every node. */
+export async function runStoreTest(
+  options: CommandInput<StoreFlags> & { readonly store: string | undefined },
+): Promise<ExitCode> {
+  const { flags, context } = options;
+  const { terminal } = context;
+  const format = parseOutputFormat(flags.output, ['json', 'yaml']);
+  const parts = { flags, context, open: once(options.open) };
+  using progress = new Progress(terminal, 'connecting to the cluster');
+  const found = await findStore(parsePlace(options.store), parts);
+  progress.wait(`trying ${found.title} from here and from every node`);
+  const rows = (await Promise.all([fromThisMachine(found, context), fromNodes(found, parts)])).flat();
+  progress.end();
+  if (format === 'json' || format === 'yaml') terminal.print(formatValue(documentOf(found, rows), format));
+  else terminal.print(table(rows, context));
+  for (const [next, same] of Map.groupBy(rows, ({ failure }) => failure?.next))
+    if (next !== undefined) terminal.note(`${same.map(({ from }) => from).join(', ')}: ${next}`);
+  return exitOf(rows);
+}
+
+async function fromThisMachine({ openable }: FoundStore, { signal }: CommandContext): Promise<Row> {
+  const from = 'this machine';
+  const { kind } = parseStoreUrl(openable.url);
+  const skipped =
+    kind === 'node'
+      ? 'it is a directory on the nodes'
+      : openable.credentials?.kind === 'node-file'
+        ? 'its credentials are on the nodes'
+        : undefined;
+  if (skipped !== undefined) return { from, tried: undefined, failure: undefined, skipped };
+  try {
+    const within = AbortSignal.any([signal, AbortSignal.timeout(triesWithinMs)]);
+    const store = await openStore(openable, { signal: within, onNode: false });
+    const tried = await tryStore(store, within).finally(() => store.close());
+    return { from, tried, failure: undefined, skipped };
+  } catch (thrown) {
+    signal.throwIfAborted();
+    const failure = asFailure(thrown, { reason: 'store-failed', what: `${openable.url} does not work from here` });
+    return { from, tried: undefined, failure, skipped };
+  }
+}
+
+async function fromNodes(
+  { openable, choice }: FoundStore,
+  { context, open }: { readonly context: CommandContext; readonly open: () => Promise<Reach> },
+): Promise<Row[]> {
+  if (parseStoreUrl(openable.url).kind === 'file') return [];
+  const { signal } = context;
+  let reach: Reach;
+  try {
+    reach = await open();
+  } catch (thrown) {
+    signal.throwIfAborted();
+    const failure = asFailure(thrown, { reason: 'no-agents', what: 'no node could be reached' });
+    return [{ from: 'the nodes', tried: undefined, failure, skipped: undefined }];
+  }
+  const send = { method: 'POST', json: { store: choice } } as const;
+  const request = { target: storePath.test, schema: storeTestReply, send, withinMs: triesWithinMs };
+  return [...(await askEach(reach, request, signal))].map(([from, answer]): Row => {
+    if (answer instanceof Failure) return { from, tried: undefined, failure: answer, skipped: undefined };
+    return { from, tried: answer, failure: undefined, skipped: undefined };
+  });
+}
+
+function documentOf({ openable }: FoundStore, rows: readonly Row[]) {
+  return {
+    store: openable.url,
+    tried: rows.map(({ from, tried, failure, skipped }) => ({
+      from,
+      works: tried !== undefined,
+      writeMs: tried?.writeMs ?? null,
+      readMs: tried?.readMs ?? null,
+      refusesToReplace: tried?.refusesToReplace ?? null,
+      skipped: skipped ?? null,
+      problem: failure === undefined ? null : { reason: failure.reason, message: failure.message },
+    })),
+  };
+}
+
+function table(rows: readonly Row[], { terminal }: CommandContext): string {
+  const columns = [
+    { header: 'from', cell: ({ from }: Row) => from },
+    { header: 'write', cell: ({ tried }: Row) => (tried === undefined ? '' : formatDuration(tried.writeMs)) },
+    { header: 'read back', cell: ({ tried }: Row) => (tried === undefined ? '' : formatDuration(tried.readMs)) },
+    { header: 'result', cell: resultCell, givesWay: true },
+  ];
+  return renderTable(columns, rows, { widthColumns: terminal.widthColumns, paint: terminal.paint })
+    .map((line) => `${line}\n`)
+    .join('');
+}
+
+function resultCell({ tried, failure, skipped }: Row): Cell {
+  if (failure !== undefined) return { text: [failure.what, failure.why].filter(Boolean).join(': '), style: 'red' };
+  if (tried === undefined) return `not tried: ${skipped ?? ''}`;
+  return tried.refusesToReplace ? 'works' : 'works, but allows overwriting files';
+}
+
+/** The nodes decide, as they make the backups; a directory of this machine is tried from here alone. */
+function exitOf(rows: readonly Row[]): ExitCode {
+  const nodes = rows.filter(({ from }) => from !== 'this machine');
+  const counting = nodes.length === 0 ? rows : nodes;
+  const failed = counting.filter(({ failure }) => failure !== undefined).length;
+  if (failed === 0) return exitCode.done;
+  return failed === counting.length ? exitCode.failed : exitCode.degraded;
+}

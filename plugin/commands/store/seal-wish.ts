@@ -1,0 +1,45 @@
+import { exitCode, Failure } from '../../../core/failure.ts';
+import { checkRecipients } from '../../../core/seal/age-header.ts';
+import type { Compression } from '../../../core/seal/seal.ts';
+
+/** What a person asks for; what is absent is as the store says. */
+export interface SealWish {
+  readonly compress?: Compression | undefined;
+  readonly encryptTo?: string[] | undefined;
+}
+
+export interface SealGiven {
+  readonly encryptTo?: readonly string[];
+  readonly compress?: string;
+}
+
+const compressions: readonly Compression[] = ['zstd', 'gzip', 'none'];
+
+/** @throws {Failure} `bad-compression`, `bad-recipient`; exit code 2. */
+export async function sealWish({ encryptTo, compress }: SealGiven): Promise<SealWish> {
+  const how = compressions.find((known) => known === compress);
+  if (compress !== undefined && how === undefined)
+    throw new Failure({
+      reason: 'bad-compression',
+      what: `--compress takes zstd, gzip or none, not ${JSON.stringify(compress)}`,
+      next: '--compress zstd',
+      exit: exitCode.usage,
+    });
+  if (encryptTo !== undefined) await checkRecipients(encryptTo);
+  return {
+    ...(how === undefined ? {} : { compress: how }),
+    ...(encryptTo === undefined ? {} : { encryptTo: [...encryptTo] }),
+  };
+}
+
+/** With what the store's definition says, and zstd where nobody says anything. */
+export function sealOptionsOf(
+  wish: SealWish,
+  definition:
+    { readonly compress?: Compression | undefined; readonly encryptTo?: readonly string[] | undefined } | undefined,
+): { readonly compress: Compression; readonly encryptTo: readonly string[] } {
+  return {
+    compress: wish.compress ?? definition?.compress ?? 'zstd',
+    encryptTo: wish.encryptTo ?? definition?.encryptTo ?? [],
+  };
+}

@@ -1,0 +1,49 @@
+import { exitCode, Failure } from '../../../core/failure.ts';
+import type { StoreCredentials } from '../../../core/store/definition.ts';
+import type { CommandContext } from '../../connect/context.ts';
+import { askSecret } from '../../report/ask-secret.ts';
+
+type SftpCredentials = Extract<StoreCredentials, { kind: 'sftp' }>;
+
+/**
+ * A private key that the nodes can use: they have nobody to ask for its passphrase, which is asked for here, and kept beside it.
+ * @throws {Failure} `bad-credentials`, exit code 2: also for what is no key at all, or the next backup would be the first to say so.
+ */
+export async function unlocked(
+  credentials: SftpCredentials,
+  { terminal, signal }: Pick<CommandContext, 'terminal' | 'signal'>,
+): Promise<SftpCredentials> {
+  const { privateKey, passphrase } = credentials;
+  if (privateKey === undefined) return credentials;
+  const { whyUnusable } = await import('../../../core/store/sftp/private-key.ts');
+  const found = whyUnusable(privateKey, passphrase);
+  if (found === undefined) return credentials;
+  if (!found.isLocked) throw unusable(found.why);
+  const typed = await askSecret('Passphrase of the private key (the nodes keep it beside the key, 0600): ', {
+    terminal,
+    signal,
+  });
+  if (typed === undefined) throw locked();
+  const still = whyUnusable(privateKey, typed);
+  if (still !== undefined) throw unusable(still.why);
+  return { ...credentials, passphrase: typed };
+}
+
+function locked(): Failure {
+  return new Failure({
+    reason: 'bad-credentials',
+    what: 'the private key has a passphrase; cannot ask for it: no terminal',
+    next: "run it in a terminal; or use a Secret with ssh-privatekey and passphrase; or give the nodes their own key: ssh-keygen -t ed25519 -N '' -f FILE",
+    exit: exitCode.usage,
+  });
+}
+
+function unusable(why: string): Failure {
+  return new Failure({
+    reason: 'bad-credentials',
+    what: 'the private key cannot be used',
+    why,
+    next: 'test it and its passphrase with ssh-keygen -y -f FILE',
+    exit: exitCode.usage,
+  });
+}

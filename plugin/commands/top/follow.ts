@@ -1,0 +1,112 @@
+/** What `top` hears from the agents while it runs. */
+import { asFailure, type Failure } from '../../../core/failure.ts';
+import { readBlocks } from '../../../core/protocol/block-reader.ts';
+import { keyWrite, writesPath } from '../../../core/protocol/key-changes.ts';
+import { maintenancePath, memberLoad, type MemberLoad } from '../../../core/protocol/maintenance.ts';
+import { logsPath } from '../../../core/protocol/paths.ts';
+import type { AgentSession } from '../../connect/agent/agent-session.ts';
+import { isForbidden } from '../../connect/agent/ask-agents.ts';
+import { jsonLines } from '../../connect/agent/json-lines.ts';
+import { openSession, type NodeView, type Reach } from '../../connect/agent/reach.ts';
+import { openMember } from '../../inspect/choose-member.ts';
+import { hasNoSuchEtcd } from '../../inspect/inspect-cluster.ts';
+import { BusyWriters, type BusyWriter } from '../keys/busy-writers.ts';
+import type { Loads } from './measure.ts';
+import { slowRequestIn, type SlowRequest } from './slow-requests.ts';
+
+const answerWithinMs = 8_000;
+/** Writers are those of this time, or of the one before while it has just begun. */
+const writersOverMs = 10_000;
+const mostSlowRequests = 20;
+/** Of the log: what is older is no news. */
+const tailLines = 200;
+
+/** One session a node for as long as it runs: an exec a second would cost more than what is measured. */
+export class Following implements Disposable {
+  readonly #reach: Reach;
+  readonly #etcdPrefix: string;
+  readonly #ended = new AbortController();
+  readonly #signal: AbortSignal;
+  readonly #sessions = new Map<string, AgentSession>();
+  #writers: BusyWriters;
+  #sinceMs = performance.now();
+  #before: readonly BusyWriter[] | undefined;
+  /** The newest first. */
+  slowRequests: readonly SlowRequest[] = [];
+  /** Set if the access file's role may not see the writers. */
+  whyNoWriters: string | undefined;
+
+  constructor(reach: Reach, { etcdPrefix, signal }: { readonly etcdPrefix: string; readonly signal: AbortSignal }) {
+    this.#reach = reach;
+    this.#etcdPrefix = etcdPrefix;
+    this.#writers = new BusyWriters(etcdPrefix);
+    this.#signal = AbortSignal.any([signal, this.#ended.signal]);
+    // The rates are worth showing even without the writers or the log.
+    void this.#followWrites().catch((thrown: unknown) => {
+      if (isForbidden(thrown)) this.whyNoWriters = thrown.what;
+    });
+    for (const node of reach.nodes) void this.#followLog(node).catch(() => undefined);
+  }
+
+  async loads(): Promise<Loads> {
+    const ask = { timeoutMs: answerWithinMs, signal: this.#signal };
+    const answers = await Promise.all(
+      this.#reach.nodes.map(async (node) => {
+        try {
+          const session = await this.#sessionWith(node);
+          return [node.name, await session.get(maintenancePath.load, memberLoad, ask)] as const;
+        } catch (thrown) {
+          this.#signal.throwIfAborted();
+          this.#sessions.get(node.name)?.[Symbol.dispose]();
+          this.#sessions.delete(node.name);
+          return [node.name, asFailure(thrown, { reason: 'agent-silent', what: 'the agent does not answer' })] as const;
+        }
+      }),
+    );
+    return new Map<string, MemberLoad | Failure>(answers.filter(([, answer]) => !hasNoSuchEtcd(answer)));
+  }
+
+  writers(): readonly BusyWriter[] {
+    const passedMs = performance.now() - this.#sinceMs;
+    const now = this.#writers.over(Math.max(0.5, passedMs / 1000));
+    if (passedMs < writersOverMs) return this.#before ?? now;
+    this.#before = now;
+    this.#writers = new BusyWriters(this.#etcdPrefix);
+    this.#sinceMs = performance.now();
+    return now;
+  }
+
+  [Symbol.dispose](): void {
+    this.#ended.abort();
+    for (const session of this.#sessions.values()) session[Symbol.dispose]();
+  }
+
+  async #sessionWith(node: NodeView): Promise<AgentSession> {
+    const known = this.#sessions.get(node.name);
+    if (known !== undefined) return known;
+    const session = await openSession(this.#reach, node, this.#signal);
+    this.#sessions.set(node.name, session);
+    return session;
+  }
+
+  async #followWrites(): Promise<void> {
+    using session = await openMember(this.#reach, undefined, this.#signal);
+    const { bytes } = await session.stream(`${writesPath}?prefix=`, this.#signal);
+    const from = { what: "etcd's changes", node: session.node };
+    for await (const write of jsonLines(bytes, keyWrite, from)) this.#writers.add(write);
+  }
+
+  async #followLog(node: NodeView): Promise<void> {
+    using session = await openSession(this.#reach, node, this.#signal);
+    const { bytes } = await session.stream(logsPath({ previous: false, follow: true, tailLines }), this.#signal);
+    let rest = '';
+    for await (const block of readBlocks(bytes, { what: "etcd's log", node: node.name })) {
+      const lines = (rest + Buffer.from(block).toString()).split('\n');
+      rest = lines.pop()?.slice(-10_000) ?? '';
+      const slow = lines.flatMap((line) => slowRequestIn(line, node.name) ?? []);
+      this.slowRequests = [...slow, ...this.slowRequests]
+        .sort((one, other) => (one.at < other.at ? 1 : -1))
+        .slice(0, mostSlowRequests);
+    }
+  }
+}

@@ -1,0 +1,68 @@
+import { setTimeout as sleep } from 'node:timers/promises';
+import { defined } from '../../../core/defined.ts';
+import { exitCode, type ExitCode } from '../../../core/failure.ts';
+import type { CommandInput } from '../../connect/context.ts';
+import { formatValue, parseOutputFormat } from '../../report/output.ts';
+import { Progress } from '../../report/progress.ts';
+import { Following } from './follow.ts';
+import { measure } from './measure.ts';
+import { topLines, type TopDocument } from './view.ts';
+
+export interface TopFlags {
+  readonly etcdPrefix: string;
+  readonly output?: string;
+}
+
+const refreshMs = 2_000;
+/** Without a terminal there is one look, at this time. */
+const sampleMs = 5_000;
+
+/** `top`: on a terminal until `q`; without one, or with -o, one look. */
+export async function runTop({ flags, context, open }: CommandInput<TopFlags>): Promise<ExitCode> {
+  const { terminal, signal } = context;
+  const format = parseOutputFormat(flags.output, ['json', 'yaml']);
+  const left = new AbortController();
+  const end = AbortSignal.any([signal, left.signal]);
+  using progress = new Progress(terminal, 'connecting to the nodes');
+  const reach = await open();
+  using following = new Following(reach, { etcdPrefix: flags.etcdPrefix, signal: end });
+  progress.wait('measuring');
+  let before = await following.loads();
+  const look = async (waitMs: number): Promise<TopDocument> => {
+    await sleep(waitMs, undefined, { signal: end });
+    const after = await following.loads();
+    const members = measure(before, after);
+    before = after;
+    const { slowRequests, whyNoWriters } = following;
+    return {
+      cluster: reach.cluster.name,
+      members,
+      writers: following.writers(),
+      slowRequests,
+      ...defined({ whyNoWriters }),
+    };
+  };
+  if (format !== 'table' || !terminal.canTakeScreen) {
+    const document = await look(sampleMs);
+    progress.end();
+    terminal.print(
+      format === 'table'
+        ? topLines(document, terminal)
+            .map((line) => `${line}\n`)
+            .join('')
+        : formatValue(document, format),
+    );
+    return exitCode.done;
+  }
+  progress.end();
+  // Ctrl-C is a key here, and the usual way to leave.
+  using screen = terminal.takeScreen((key) => ['q', 'Q', '\u0003', '\u001b'].includes(key) && left.abort());
+  screen.draw([`${reach.cluster.name}   measuring`]);
+  try {
+    for (let waitMs = refreshMs / 2; ; waitMs = refreshMs)
+      screen.draw([...topLines(await look(waitMs), terminal), '', terminal.paint('dim', 'q quits')]);
+  } catch (thrown) {
+    if (!left.signal.aborted) throw thrown;
+    return exitCode.done;
+  }
+}

@@ -1,0 +1,19 @@
+import { defineCommand, type Given } from '../command.ts';
+import { etcdFlag, outputFlag } from '../flags.ts';
+import { etcdPrefixFlag } from '../snapshot/shared-flags.ts';
+import type { TopFlags } from './run-top.ts';
+
+export const top = defineCommand({
+  name: 'top',
+  summary: 'Watch how busy etcd is, and who keeps it busy',
+  details:
+    'Shows rates, sizes and latencies of all members, the busiest writers and the latest slow requests, every two seconds until you press q. Without a terminal, or with -o, it measures for five seconds and exits.',
+  flags: { ...etcdFlag, ...etcdPrefixFlag, ...outputFlag('json or yaml') },
+  examples: {
+    'Find out what keeps etcd busy': 'kubectl etcd top',
+    'Print the writes per second': "kubectl etcd top -o json | jq '.members[0].writesPerSecond'",
+  },
+  anyRole: true,
+  exits: { done: 'left, or measured' },
+  run: async (given: Given<TopFlags>) => (await import('./run-top.ts')).runTop(given),
+});

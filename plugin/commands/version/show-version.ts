@@ -1,0 +1,98 @@
+import { exitCode, Failure, type ExitCode } from '../../../core/failure.ts';
+import type { MemberAnswer } from '../../../core/protocol/messages.ts';
+import { programVersion } from '../../../core/version.ts';
+import { askable } from '../../connect/agent/reach.ts';
+import type { CommandInput } from '../../connect/context.ts';
+import { reportsFrom } from '../../inspect/inspect-agents.ts';
+import { lookAtCluster, ownMember, surveyOf } from '../../inspect/inspect-cluster.ts';
+import { joinMembersToNodes } from '../../inspect/join-nodes.ts';
+import { formatValue, parseOutputFormat } from '../../report/output.ts';
+import { Progress } from '../../report/progress.ts';
+import { renderTable } from '../../report/table.ts';
+import { asText } from '../../report/text.ts';
+
+interface NodeVersions {
+  readonly node: string;
+  readonly agent: string | null;
+  readonly etcd: string | null;
+  /** Why a version is not known. */
+  readonly problem: string | null;
+}
+
+/** The plugin's version, and of every node its agent's and its etcd's. */
+export async function showVersion(
+  options: CommandInput<{ readonly client?: boolean; readonly output?: string }>,
+): Promise<ExitCode> {
+  const { flags, context } = options;
+  const { terminal } = context;
+  const format = parseOutputFormat(flags.output, ['json', 'yaml']);
+  let nodes: readonly NodeVersions[] | undefined;
+  try {
+    if (flags.client !== true) nodes = await askNodes(options);
+  } finally {
+    // The plugin's own needs no cluster.
+    terminal.print(versions(nodes, format, terminal.widthColumns));
+  }
+  const astray = (nodes ?? []).some(({ agent }) => agent !== programVersion);
+  if (astray) terminal.note('\nto install missing agents and update the others to this version: kubectl etcd install');
+  return astray ? exitCode.degraded : exitCode.done;
+}
+
+function versions(
+  nodes: readonly NodeVersions[] | undefined,
+  format: 'table' | 'json' | 'yaml',
+  widthColumns: number | undefined,
+): string {
+  if (format !== 'table') return formatValue({ plugin: programVersion, nodes }, format);
+  const table = nodes === undefined ? [] : ['', ...versionTable(nodes, widthColumns)];
+  return asText([`plugin ${programVersion}`, ...table]);
+}
+
+async function askNodes({ context, open }: Pick<CommandInput, 'context' | 'open'>): Promise<NodeVersions[]> {
+  const { terminal, signal } = context;
+  using progress = new Progress(terminal, 'connecting to the cluster');
+  const reach = await open();
+  progress.wait(`asking ${reach.nodes.length} nodes`);
+  const [reports, look] = await Promise.all([
+    reportsFrom(reach, askable(reach), signal),
+    lookAtCluster(reach, signal).catch(() => undefined),
+  ]);
+  signal.throwIfAborted();
+  const survey = look === undefined ? undefined : surveyOf(look);
+  const nodeOf = survey === undefined ? new Map<string, string>() : joinMembersToNodes(survey, reach.nodes, new Map());
+  return reach.nodes.map(({ name, agent }) => {
+    const report = reports.get(name);
+    // One that has split off has a version, too.
+    const member = ownMember(look?.told.get(name)) ?? survey?.members.find((each) => nodeOf.get(each.id) === name);
+    const etcd = member?.status?.version ?? null;
+    if (report === undefined) return { node: name, agent: null, etcd, problem: 'no agent' };
+    if (report instanceof Failure)
+      return { node: name, agent: agent?.version ?? null, etcd, problem: report.why ?? report.what };
+    return {
+      node: name,
+      agent: report.version,
+      etcd,
+      problem: report.noEtcd?.what ?? (etcd === null ? silentEtcd(member) : null),
+    };
+  });
+}
+
+function silentEtcd(member: MemberAnswer | undefined): string {
+  return member?.error === undefined ? 'etcd does not answer' : `etcd does not answer: ${member.error}`;
+}
+
+function versionTable(nodes: readonly NodeVersions[], widthColumns: number | undefined): string[] {
+  return renderTable(
+    [
+      { header: 'NODE', cell: ({ node }) => node },
+      { header: 'AGENT', cell: ({ agent }) => agent ?? '' },
+      { header: 'ETCD', cell: ({ etcd }) => etcd ?? '' },
+      // A column only where it has something to say; it gives way on a narrow terminal, as -o json has the whole of it.
+      ...(nodes.some(({ problem }) => problem !== null)
+        ? [{ header: 'PROBLEM', cell: ({ problem }: NodeVersions) => problem ?? '', givesWay: true }]
+        : []),
+    ],
+    nodes,
+    { widthColumns },
+  );
+}

@@ -1,0 +1,19 @@
+import { defineCommand, type Given } from '../command.ts';
+import { outputFlag } from '../flags.ts';
+
+export const version = defineCommand({
+  name: 'version',
+  summary: 'Print the versions of the plugin, the agents and etcd',
+  flags: {
+    '--client': 'Print only the version of the plugin, without contacting the cluster',
+    ...outputFlag('json or yaml'),
+  },
+  examples: { 'Check that all agents have the version of the plugin': 'kubectl etcd version' },
+  anyRole: true,
+  exits: {
+    done: 'all have the same version',
+    degraded: 'an agent is missing, silent or of another version',
+  },
+  run: async (given: Given<{ readonly client?: boolean; readonly output?: string }>) =>
+    (await import('./show-version.ts')).showVersion(given),
+});

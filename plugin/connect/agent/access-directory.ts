@@ -1,0 +1,98 @@
+import { readdir } from 'node:fs/promises';
+import { homedir, hostname, userInfo } from 'node:os';
+import { join } from 'node:path';
+import type { NetworkAccess } from '../../../core/access/access-file.ts';
+import type { ApiServer } from '../../../core/access/register.ts';
+import { Failure, messageOf, systemCode, wrongUsage } from '../../../core/failure.ts';
+import { shell } from '../../../core/shell.ts';
+import { readAccessFile } from './access-file.ts';
+
+export interface FoundAccess {
+  readonly path: string;
+  readonly access: NetworkAccess;
+}
+
+export interface AccessFiles {
+  readonly found: readonly FoundAccess[];
+  /** Files that are there and cannot be used, and why. */
+  readonly refused: readonly Failure[];
+}
+
+/** Where access files lie: beside kubectl's own configuration, whichever kubeconfig is used. */
+export function accessDirectory(): string {
+  return join(homedir(), '.kube', 'kubectl-etcd');
+}
+
+export function usualAccessPath(clusterName: string): string {
+  return join(accessDirectory(), `${clusterName}.json`);
+}
+
+/** The ending of the age keys that `install --backup-to` saves beside the access files. */
+export const keyFileEnding = '.agekey';
+
+/** Those of all clusters: the cluster may be gone or renamed when its backup is needed. */
+export async function savedKeyFiles(directory = accessDirectory()): Promise<string[]> {
+  const names = await readdir(directory).catch(() => []);
+  return names.filter((name) => name.endsWith(keyFileEnding)).map((name) => join(directory, name));
+}
+
+/** Who somebody is who names himself nothing else: `anna@laptop`. */
+export function usualHolder(): string {
+  let user = 'somebody';
+  try {
+    user = userInfo().username;
+  } catch {
+    // A container's user may have no name.
+  }
+  return `${user}@${hostname()}`.replace(/[^\x21-\x7e]/g, '-').slice(0, 64);
+}
+
+/** All access files of the directory. One that is not ours to read, as after an install by sudo, keeps nobody from going through the API server. */
+export async function accessFiles(directory = accessDirectory()): Promise<AccessFiles> {
+  const found: FoundAccess[] = [];
+  const refused: Failure[] = [];
+  const names = await readdir(directory).catch((cause: unknown) => {
+    if (systemCode(cause) !== 'ENOENT') refused.push(unreadable(directory, cause));
+    return [];
+  });
+  for (const name of names.filter((each) => each.endsWith('.json')).sort()) {
+    const path = join(directory, name);
+    try {
+      const access = await readAccessFile(path);
+      if ('authority' in access) found.push({ path, access });
+    } catch (thrown) {
+      if (!(thrown instanceof Failure)) throw thrown;
+      refused.push(thrown);
+    }
+  }
+  return { found, refused };
+}
+
+function unreadable(directory: string, cause: unknown): Failure {
+  return wrongUsage({
+    reason: 'access-file-unreadable',
+    what: `cannot look for access files in ${directory}`,
+    why: messageOf(cause),
+    next: `${shell`ls -ld ${directory}`}: who owns it? --access FILE uses a file stored elsewhere`,
+    cause,
+  });
+}
+
+/** The access file for an API server: with its URL, and its CA if both name one. Of several, the one that is valid longest. */
+export function accessFor(apiServer: ApiServer, found: readonly FoundAccess[]): FoundAccess | undefined {
+  return found
+    .filter(({ access }) => access.cluster.apiServers.some((known) => isSameApiServer(known, apiServer)))
+    .sort((one, other) => Date.parse(other.access.expiresAt) - Date.parse(one.access.expiresAt))[0];
+}
+
+/** One URL, and, where both name one, one certificate authority. */
+export function isSameApiServer(one: ApiServer, other: ApiServer): boolean {
+  if (normalUrl(one.url) !== normalUrl(other.url)) return false;
+  return (
+    one.caFingerprint === undefined || other.caFingerprint === undefined || one.caFingerprint === other.caFingerprint
+  );
+}
+
+function normalUrl(url: string): string {
+  return URL.canParse(url) ? new URL(url).href.replace(/\/+$/, '') : url;
+}

@@ -1,0 +1,110 @@
+import { stat } from 'node:fs/promises';
+import { dirname, resolve } from 'node:path';
+import * as v from 'valibot';
+import { accessFileVersion, anyAccess, networkAccess, socketAccess } from '../../../core/access/access-file.ts';
+import type { NetworkAccess, SocketAccess } from '../../../core/access/access-file.ts';
+import { readCertificate } from '../../../core/access/read-certificate.ts';
+import { Failure, messageOf, systemCode, wrongUsage } from '../../../core/failure.ts';
+import { isRootsForOurGroup, othersMayRead } from '../../../core/files/owner.ts';
+import { readTextFile } from '../../../core/files/text-file.ts';
+import { shell } from '../../../core/shell.ts';
+import type { Reach } from './reach.ts';
+import { openSocketStream } from './socket-stream.ts';
+
+export type { NetworkAccess, SocketAccess };
+
+/** 200 stores with long keys and certificates of their own have less. */
+const largestBytes = 64 * 1024 ** 2;
+
+const howToRenew = 'kubectl etcd access save writes a new one, through the API server or on a control-plane node';
+const nameAnother = 'choose another with --access FILE; without it and KUBECTL_ETCD_ACCESS, the API server is used';
+
+/** The cluster of an access file, without any API server. On a node, its agent's socket works too. @throws {Failure} as readAccessFile. */
+export async function reachByAccessFile(path: string, signal: AbortSignal): Promise<Reach> {
+  if ((await stat(path).catch(() => undefined))?.isSocket() === true) {
+    const { findOwnNode, reachFromNode } = await import('./from-node.ts');
+    const own = await findOwnNode(path, signal);
+    if (own !== undefined) return reachFromNode(own, signal);
+  }
+  const access = await readAccessFile(path);
+  if (!('authority' in access)) return reachBySockets(access, path);
+  return await (await import('./reach-directly.ts')).reachDirectly({ access, path, signal });
+}
+
+/** Reads an access file. @throws {Failure} `access-file-unreadable`, `access-file-exposed`, `access-file-version`, `access-file-expired`; exit code 2. */
+export async function readAccessFile(path: string): Promise<NetworkAccess | v.InferOutput<typeof socketAccess>> {
+  const text = await textOf(path);
+  const value = jsonOf(text, path);
+  const any = v.safeParse(anyAccess, value);
+  if (any.success && any.output.formatVersion !== accessFileVersion)
+    throw refused('access-file-version', {
+      what: `access file ${path} has format version ${any.output.formatVersion}, but this program supports ${accessFileVersion}`,
+      next: `use the version of kubectl etcd that wrote it; or ${howToRenew}`,
+    });
+  const isNetwork = any.success && any.output.key !== undefined;
+  const access = v.safeParse(isNetwork ? networkAccess : socketAccess, value, { abortEarly: true });
+  if (!access.success) {
+    const [issue] = access.issues;
+    throw unreadable(path, `${v.getDotPath(issue) ?? 'the whole'}: ${issue.message}`);
+  }
+  if ('certificate' in access.output) refuseExpired(access.output, path);
+  return access.output;
+}
+
+async function textOf(path: string): Promise<string> {
+  try {
+    const [text, { uid, mode }] = await Promise.all([readTextFile(path, largestBytes), stat(path)]);
+    if (othersMayRead(mode) && !isRootsForOurGroup({ uid, mode }) && text.includes('PRIVATE KEY'))
+      throw refused('access-file-exposed', {
+        what: `other users can read the access file ${path} (mode 0${(mode & 0o777).toString(8)})`,
+        why: 'anyone who has it is root on the control plane',
+        next: `${shell`chmod 600 ${path}`}; if someone may have read it: kubectl etcd access revoke NAME, and ${howToRenew}`,
+      });
+    return text;
+  } catch (cause) {
+    if (cause instanceof Failure) throw cause;
+    throw unreadable(path, systemCode(cause) === 'ENOENT' ? 'no such file' : messageOf(cause), nameAnother);
+  }
+}
+
+function jsonOf(text: string, path: string): unknown {
+  try {
+    return JSON.parse(text);
+  } catch {
+    const cut = text.trimStart().startsWith('{') && !text.trimEnd().endsWith('}');
+    throw unreadable(path, cut ? 'it is truncated: its end is missing' : 'it is not JSON');
+  }
+}
+
+function refuseExpired(access: NetworkAccess, path: string): void {
+  let notAfter: Date;
+  try {
+    ({ notAfter } = readCertificate(access.certificate));
+  } catch {
+    throw unreadable(path, 'its certificate is invalid');
+  }
+  if (notAfter.getTime() > Date.now()) return;
+  throw refused('access-file-expired', {
+    what: `the access file ${path} has expired`,
+    why: `it was valid until ${notAfter.toISOString()}, and this machine's clock says ${new Date().toISOString()}`,
+    next: howToRenew,
+  });
+}
+
+function reachBySockets({ cluster, nodes }: v.InferOutput<typeof socketAccess>, path: string): Reach {
+  const sockets = new Map(nodes.map(({ name, socket }) => [name, resolve(dirname(path), socket)]));
+  return {
+    cluster: { name: cluster.name, uid: cluster.uid },
+    nodes: nodes.map(({ name, addresses }) => ({ name, addresses, agent: { pod: '', ready: true } })),
+    open: ({ name }, signal) => openSocketStream(sockets.get(name) ?? '', name, signal),
+  };
+}
+
+function unreadable(path: string, why: string, next = `${nameAnother}; ${howToRenew}`): Failure {
+  return refused('access-file-unreadable', { what: `cannot use the access file ${path}`, why, next });
+}
+
+/** A file that somebody named: what is wrong with it is wrong usage, and has nothing to do with the cluster. */
+function refused(reason: string, details: { what: string; why?: string; next: string }): Failure {
+  return wrongUsage({ reason, ...details });
+}

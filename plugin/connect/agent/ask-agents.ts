@@ -1,0 +1,109 @@
+import type * as v from 'valibot';
+import { defined } from '../../../core/defined.ts';
+import { Failure } from '../../../core/failure.ts';
+import type { Sent } from './agent-session.ts';
+import { askable, openSession, type NodeView, type Reach } from './reach.ts';
+
+export interface AgentRequest<Schema extends v.GenericSchema> {
+  readonly target: string;
+  readonly schema: Schema;
+  readonly send?: Sent;
+  /** Where an answer takes longer than one from the agent's own memory. */
+  readonly withinMs?: number;
+}
+
+/** An agent that passes a request on to others waits 2.5 s for them, twice at worst. */
+const answerWithinMs = 8_000;
+
+/** The answer of the agent on `node`. @throws {Failure} its own, or why it was not reached. */
+export async function askAgent<Schema extends v.GenericSchema>(
+  reach: Reach,
+  node: NodeView,
+  request: AgentRequest<Schema>,
+  signal: AbortSignal,
+): Promise<v.InferOutput<Schema>> {
+  using session = await openSession(reach, node, signal);
+  const { target, schema, send, withinMs = answerWithinMs } = request;
+  return await session.get(target, schema, {
+    timeoutMs: withinMs,
+    signal,
+    ...defined({ send }),
+  });
+}
+
+/**
+ * Asks all agents at once, and returns each one's answer or failure.
+ * @throws {Failure} `role-forbids`. It says nothing about the node, and callers would take it for an outage.
+ */
+export async function askEach<Schema extends v.GenericSchema>(
+  reach: Reach,
+  request: AgentRequest<Schema>,
+  signal: AbortSignal,
+): Promise<Map<string, v.InferOutput<Schema> | Failure>> {
+  return await askEachNode(reach, signal, (node) => askAgent(reach, node, request, signal));
+}
+
+/** Like `askEach`, for questions that take several requests. */
+export async function askEachNode<Answer>(
+  { nodes }: Reach,
+  signal: AbortSignal,
+  ask: (node: NodeView) => Promise<Answer>,
+): Promise<Map<string, Answer | Failure>> {
+  const answers = await Promise.all(
+    nodes.map(async (node): Promise<[string, Answer | Failure]> => {
+      try {
+        return [node.name, await ask(node)];
+      } catch (thrown) {
+        signal.throwIfAborted();
+        if (!(thrown instanceof Failure) || isForbidden(thrown)) throw thrown;
+        return [node.name, thrown];
+      }
+    }),
+  );
+  return new Map(answers);
+}
+
+/** Whether an agent refused the request because of the access file's role. Every other agent would refuse it too. */
+export function isForbidden(thrown: unknown): thrown is Failure & { readonly reason: 'role-forbids' } {
+  return thrown instanceof Failure && thrown.reason === 'role-forbids';
+}
+
+/** What another agent may be able to do: this one could not be reached, or is not enrolled. */
+const isWorthAskingAnother = new Set([
+  'no-agent',
+  'agent-unreachable',
+  'agent-silent',
+  'agent-gone',
+  'agent-not-answering',
+  'exec-refused',
+  'link-lost',
+  'not-enrolled',
+  'access-state-unreadable',
+]);
+
+/** The first answer of any agent; the next is asked if one cannot be reached. @throws {Failure} the last agent's; `no-agents`. */
+export async function askAny<Schema extends v.GenericSchema>(
+  reach: Reach,
+  request: AgentRequest<Schema>,
+  signal: AbortSignal,
+): Promise<v.InferOutput<Schema>> {
+  let last: Failure | undefined;
+  for (const node of askable(reach)) {
+    try {
+      return await askAgent(reach, node, request, signal);
+    } catch (thrown) {
+      signal.throwIfAborted();
+      if (!(thrown instanceof Failure) || !isWorthAskingAnother.has(thrown.reason)) throw thrown;
+      // That nobody is enrolled says more than that somebody else was not reached.
+      if (last?.reason !== 'not-enrolled') last = thrown;
+    }
+  }
+  throw (
+    last ??
+    new Failure({
+      reason: 'no-agents',
+      what: 'there is no agent on any control-plane node',
+      next: 'kubectl etcd install',
+    })
+  );
+}

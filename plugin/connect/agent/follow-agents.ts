@@ -1,0 +1,57 @@
+import { lstat, readFile } from 'node:fs/promises';
+import type { NetworkAccess } from '../../../core/access/access-file.ts';
+import type { DefinitionRecord } from '../../../core/access/register.ts';
+import { isOurs } from '../../../core/files/owner.ts';
+import type { Place } from './dial-place.ts';
+import { replaceAccessFile } from './replace-access-file.ts';
+
+/** Of a node, the newest first: those of years must not gather. */
+const mostAddresses = 16;
+
+/**
+ * Updates an access file with the nodes and stores that the agents report, for the day when all of them are down. Only writes a regular file that
+ * nobody else has changed. Never fails. @returns whether it is up to date.
+ */
+export async function followAgents(
+  path: string,
+  access: NetworkAccess,
+  told: { readonly places: readonly Place[]; readonly stores?: readonly DefinitionRecord[] | undefined },
+): Promise<boolean> {
+  const nodes = followed(access.nodes, told.places);
+  if (nodes === undefined && told.stores === undefined) return true;
+  try {
+    const { uid, mode, isFile } = await about(path);
+    if (!isFile || !isOurs(uid) || (mode & 0o200) === 0) return false;
+    if (!(await readFile(path, 'utf8')).includes(JSON.stringify(access.certificate))) return false;
+    await replaceAccessFile(path, {
+      ...access,
+      nodes: [...(nodes ?? access.nodes)],
+      ...(told.stores === undefined ? {} : { stores: [...told.stores] }),
+    });
+    return true;
+  } catch {
+    // A read-only home, a full disk: the next command has another chance.
+    return false;
+  }
+}
+
+/** The updated nodes of a file; undefined if nothing has changed. Known addresses stay behind the new ones: they may be external. */
+export function followed(known: readonly Place[], told: readonly Place[]): NetworkAccess['nodes'] | undefined {
+  if (told.length === 0) return undefined;
+  const byName = new Map(known.map((place) => [place.name, place]));
+  const isNew = ({ name, addresses, port }: Place) => {
+    const before = byName.get(name);
+    return before?.port !== port || addresses.some((address) => !before.addresses.includes(address));
+  };
+  const gone = known.some(({ name }) => !told.some((place) => place.name === name));
+  if (!gone && !told.some(isNew)) return undefined;
+  return told.map(({ name, addresses, port }) => {
+    const all = new Set([...addresses, ...(byName.get(name)?.addresses ?? [])]);
+    return { name, addresses: [...all].slice(0, mostAddresses), port };
+  });
+}
+
+async function about(path: string): Promise<{ uid: number; mode: number; isFile: boolean }> {
+  const found = await lstat(path);
+  return { uid: found.uid, mode: found.mode, isFile: found.isFile() };
+}

@@ -1,0 +1,82 @@
+import { newKeys } from '../../../core/access/certificates.ts';
+import type { DialCredentials } from '../../../core/access/dial.ts';
+import { accessState, passReply, type AccessState } from '../../../core/access/messages.ts';
+import { accessPath } from '../../../core/access/paths.ts';
+import { presentNodes } from '../../../core/access/register.ts';
+import { Failure, systemCode } from '../../../core/failure.ts';
+import { AgentSession } from './agent-session.ts';
+import { abortable, dialPlace } from './dial-place.ts';
+import { viewOf } from './dial-place.ts';
+import { FirstDials } from './first-dials.ts';
+import type { Reach } from './reach.ts';
+import { openSocketStream } from './socket-stream.ts';
+
+const answersWithinMs = 2_500;
+
+/** The agent of the machine that this runs on. */
+export interface OwnNode {
+  readonly socketPath: string;
+  readonly state: AccessState;
+}
+
+/** This machine's agent; undefined if it has none. @throws {Failure} `not-root`; `agent-unreachable` or `agent-silent` if nothing answers on its socket. */
+export async function findOwnNode(socketPath: string, signal: AbortSignal): Promise<OwnNode | undefined> {
+  try {
+    const stream = await openSocketStream(socketPath, 'this node', signal);
+    using session = new AgentSession(stream, 'this node');
+    const timeoutMs = answersWithinMs;
+    return { socketPath, state: await session.get(accessPath.state, accessState, { timeoutMs, signal }) };
+  } catch (thrown) {
+    if (!(thrown instanceof Failure)) throw thrown;
+    const code = systemCode(thrown.cause);
+    if (code === 'ENOENT' || code === 'ENOTDIR') return undefined;
+    if (code === 'EACCES' || code === 'EPERM') throw notRoot(socketPath, thrown);
+    throw new Failure({ ...details(thrown), next: 'on this node: systemctl status kubectl-etcd-agent' });
+  }
+}
+
+/** This node's cluster, through its own agent. That issues a certificate for the other agents, which is kept only in memory. */
+export async function reachFromNode({ socketPath, state }: OwnNode, signal: AbortSignal): Promise<Reach> {
+  const own = state.node;
+  const { cluster } = state.register;
+  const enrolled = state.authority === undefined ? [] : presentNodes(state.register);
+  const others = new Map(enrolled.filter(({ name }) => name !== own).map((place) => [place.name, place]));
+  const credentials = others.size === 0 ? undefined : await accessForNode(own, socketPath, signal);
+  const dial = async (node: string, stop: AbortSignal) => {
+    if (credentials === undefined) throw new Error('there is no other node');
+    return dialPlace(others.get(node), credentials, stop);
+  };
+  const first = new FirstDials([...others.keys()], (name) => dial(name, signal));
+  const ownPlace = enrolled.find(({ name }) => name === own) ?? { name: own, addresses: [], port: 0 };
+  return {
+    cluster: { name: cluster?.name ?? 'kubernetes', uid: cluster?.uid },
+    // The one that answers at once is asked first.
+    nodes: [ownPlace, ...others.values()].map(viewOf),
+    fromNode: own,
+    open: async ({ name }, stop) => {
+      if (name === own) return openSocketStream(socketPath, own, stop);
+      return (await abortable(first.take(name), stop)) ?? dial(name, stop);
+    },
+  };
+}
+
+async function accessForNode(node: string, socketPath: string, signal: AbortSignal): Promise<DialCredentials> {
+  const { key, publicKey } = newKeys();
+  using session = new AgentSession(await openSocketStream(socketPath, node, signal), node);
+  const send = { method: 'POST', json: { publicKey } } as const;
+  return { ...(await session.get(accessPath.pass, passReply, { timeoutMs: answersWithinMs, signal, send })), key };
+}
+
+function notRoot(socketPath: string, cause: Failure): Failure {
+  return new Failure({
+    reason: 'not-root',
+    what: `only root can use this node's agent, on ${socketPath}`,
+    why: cause.why,
+    next: 'run it again as root: sudo kubectl-etcd ...',
+    cause,
+  });
+}
+
+function details({ reason, what, node, why, exit, cause }: Failure) {
+  return { reason, what, node, why, exit, cause };
+}

@@ -1,0 +1,40 @@
+import type * as v from 'valibot';
+import { Failure } from '../../../core/failure.ts';
+import { decodeJson } from '../../../core/protocol/decode.ts';
+
+/** A line is one event, or one entry of a list. */
+const longestLine = 4 * 1024 * 1024;
+
+/** A reply of an agent that is a line of JSON each, as they come. @param from names it in failures. */
+export async function* jsonLines<Schema extends v.GenericSchema>(
+  bytes: AsyncIterable<Buffer>,
+  schema: Schema,
+  from: { readonly what: string; readonly node: string },
+): AsyncGenerator<v.InferOutput<Schema>, void, undefined> {
+  const decoder = new TextDecoder();
+  let text = '';
+  for await (const chunk of bytes) {
+    // A letter may be in two pieces.
+    text += decoder.decode(chunk, { stream: true });
+    if (text.length > longestLine)
+      throw new Failure({
+        reason: 'protocol-mismatch',
+        what: `cannot understand ${from.what}`,
+        why: 'a line is incomplete',
+        node: from.node,
+      });
+    const lines = text.split('\n');
+    text = lines.pop() ?? '';
+    for (const line of lines) yield decodeJson(schema, line, from);
+  }
+}
+
+/** What ends without its last line has broken off. */
+export function brokenOff(what: string, node: string): Failure {
+  return new Failure({
+    reason: 'link-lost',
+    what: `${what} broke off`,
+    node,
+    next: 'run the command again; kubectl etcd status shows what answers',
+  });
+}

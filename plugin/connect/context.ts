@@ -1,0 +1,41 @@
+import type { ExitCode } from '../../core/failure.ts';
+import type { Terminal } from '../report/terminal.ts';
+import type { Reach } from './agent/reach.ts';
+
+/** kubectl's connection flags, as far as they were given. */
+export interface ConnectionFlags {
+  readonly kubeconfig?: string;
+  readonly context?: string;
+  readonly cluster?: string;
+  readonly user?: string;
+  readonly server?: string;
+  readonly token?: string;
+  readonly certificateAuthority?: string;
+  readonly clientCertificate?: string;
+  readonly clientKey?: string;
+  readonly insecureSkipTlsVerify?: boolean;
+  readonly tlsServerName?: string;
+  readonly as?: string;
+  readonly asUid?: string;
+  readonly asGroup?: readonly string[];
+}
+
+/** What every command is given; wired in main.ts. */
+export interface CommandContext {
+  readonly terminal: Terminal;
+  readonly environment: NodeJS.ProcessEnv;
+  /** Aborted by the first Ctrl-C, with a Failure of exit code 130. */
+  readonly signal: AbortSignal;
+  /** Runs a command's action and keeps the exit code it gives. */
+  readonly run: (action: () => Promise<ExitCode>) => Promise<void>;
+}
+
+export type ReachFlags = ConnectionFlags & { readonly access?: string; readonly etcd?: string };
+
+/** What the code of a command receives, in addition to its arguments. */
+export interface CommandInput<Flags extends object = { readonly output?: string }> {
+  readonly flags: Flags;
+  readonly context: CommandContext;
+  /** Connects to the agents. */
+  readonly open: () => Promise<Reach>;
+}

@@ -1,0 +1,37 @@
+import { Failure, wrongUsage } from '../../core/failure.ts';
+import { accessDirectory, accessFiles, accessFor, type FoundAccess } from './agent/access-directory.ts';
+import { readAccessFile } from './agent/access-file.ts';
+import type { ConnectionFlags } from './context.ts';
+import { apiServerOf } from './kubeconfig/api-server.ts';
+
+/** The named access file, else the one for the kubeconfig's API server, else the only one. @throws {Failure} `no-access-file`. */
+export async function findAccess(
+  path: string | undefined,
+  flags: ConnectionFlags,
+  environment: NodeJS.ProcessEnv,
+): Promise<FoundAccess> {
+  if (path !== undefined && path !== '') {
+    const access = await readAccessFile(path);
+    if ('authority' in access) return { path, access };
+    throw wrongUsage({
+      reason: 'access-file-unreadable',
+      what: `${path} lists only sockets on this machine: nothing to show`,
+      next: 'kubectl etcd access save writes a file for the way over the network',
+    });
+  }
+  // Few get here, and it brings the Kubernetes client.
+  const { kubeConfigOrNone, onlyAccess } = await import('./kubeconfig/without-kubeconfig.ts');
+  const config = kubeConfigOrNone(flags, { environment });
+  if (config instanceof Failure) return await onlyAccess(config);
+  const { url, ...authority } = apiServerOf(config);
+  const { found, refused } = await accessFiles();
+  const access = accessFor({ url, ...authority }, found);
+  if (access !== undefined) return access;
+  const [first] = refused;
+  if (first !== undefined) throw first;
+  throw wrongUsage({
+    reason: 'no-access-file',
+    what: `no access file in ${accessDirectory()} is for API server ${url}`,
+    next: 'kubectl etcd access save writes one; to show one stored elsewhere: kubectl etcd access show FILE',
+  });
+}

@@ -1,0 +1,134 @@
+import * as v from 'valibot';
+import { Failure, messageOf, systemCode } from '../../../core/failure.ts';
+import { howToAllow } from '../agent/permission.ts';
+import { etcdDoesNotAnswer, isEtcdsError } from '../etcd-behind.ts';
+import { ApiRefusal, requestTimeoutMs } from './request-json.ts';
+
+const status = v.object({ message: v.string() });
+
+/** A refusal of the API server, or a failed connection, with what to do next. @param doing as a clause: `list the control-plane nodes`. */
+export function apiFailure(thrown: unknown, doing: string, server: string): Failure {
+  if (thrown instanceof Failure) return thrown;
+  if (!(thrown instanceof ApiRefusal)) {
+    const cause = innermost(thrown);
+    const code = systemCode(cause) ?? '';
+    if (timeCodes.has(code))
+      return new Failure({
+        reason: 'api-certificate',
+        what: `the certificate of API server ${server} is not valid at this time`,
+        why: `${messageOf(cause)}; the time here is ${new Date().toISOString()}`,
+        next: [
+          'compare the clocks: date -u, here and there',
+          'if they agree, on each control-plane node: kubeadm certs check-expiration, and kubeadm certs renew all',
+          'kubectl etcd status --access FILE goes straight to the agents meanwhile',
+        ].join('\n'),
+        cause: thrown,
+      });
+    return new Failure({
+      reason: certificateCodes.has(code) ? 'api-certificate' : 'api-unreachable',
+      what: `API server ${server} does not answer`,
+      why: isTimeout(cause) ? `no answer within ${requestTimeoutMs / 1000} s` : messageOf(cause),
+      next: 'kubectl get --raw /readyz; --context, --server and --kubeconfig choose another',
+      cause: thrown,
+    });
+  }
+  const why = messageIn(thrown.body) ?? `HTTP ${thrown.code}`;
+  if (thrown.code === 401)
+    return new Failure({
+      reason: 'unauthorized',
+      what: `API server ${server} does not accept your credentials`,
+      why,
+      next: 'renew the credentials in the kubeconfig, or choose another user with --user or --context',
+      cause: thrown,
+    });
+  if (thrown.code === 403)
+    return new Failure({
+      reason: 'forbidden',
+      what: `you may not ${doing}`,
+      why,
+      next: howToAllow(why),
+      cause: thrown,
+    });
+  if (isEtcdsError(why)) return etcdDoesNotAnswer(server, why);
+  return new Failure({
+    reason: 'api-error',
+    what: `the API server cannot ${doing}`,
+    why,
+    next: 'run it again with -v',
+    cause: thrown,
+  });
+}
+
+/** What the kubeconfig says of credentials cannot be done: nothing was asked of the API server, and it may be in the best of health. */
+export function noCredentials(thrown: unknown, server: string): Failure {
+  // Interrupted, say.
+  if (thrown instanceof Failure) return thrown;
+  return new Failure({
+    reason: 'no-credentials',
+    what: `cannot get your credentials for API server ${server}`,
+    why: messageOf(thrown).trim() || 'the command in the kubeconfig failed without a message',
+    next: "log in again, or fix the kubeconfig's user; --access FILE connects to the agents without it",
+    cause: thrown,
+  });
+}
+
+/** For what cannot be done past the API server: where that is silent, says so. @param what `install`. */
+export async function throughApiAlone<Result>(what: string, act: () => Promise<Result>): Promise<Result> {
+  try {
+    return await act();
+  } catch (thrown) {
+    if (!isSilence(thrown) && !(thrown instanceof Failure && thrown.reason === 'no-kubeconfig')) throw thrown;
+    const { reason, why, node, exit, next } = thrown;
+    throw new Failure({
+      ...{ reason, what: thrown.what, why, node, exit, cause: thrown },
+      next: [next, `${what} needs the API server; status, logs, snapshot save and access work without it`]
+        .filter(Boolean)
+        .join('\n'),
+    });
+  }
+}
+
+/** Nobody there, or nobody there who could answer. What the API server refuses, or a certificate that is not right, is an answer. */
+export function isSilence(thrown: unknown): thrown is Failure {
+  if (!(thrown instanceof Failure)) return false;
+  if (thrown.reason === 'api-unreachable' || thrown.reason === 'etcd-behind-api-silent') return true;
+  return thrown.reason === 'api-error' && thrown.cause instanceof ApiRefusal && thrown.cause.code >= 500;
+}
+
+const timeCodes = new Set(['CERT_HAS_EXPIRED', 'CERT_NOT_YET_VALID']);
+
+/** The errors of OpenSSL and Node for a wrong certificate. As kubeadm calls every CA "kubernetes", another cluster's may only fail by its signature. */
+const certificateCodes = new Set([
+  'CERT_SIGNATURE_FAILURE',
+  'DEPTH_ZERO_SELF_SIGNED_CERT',
+  'SELF_SIGNED_CERT_IN_CHAIN',
+  'UNABLE_TO_VERIFY_LEAF_SIGNATURE',
+  'UNABLE_TO_GET_ISSUER_CERT',
+  'UNABLE_TO_GET_ISSUER_CERT_LOCALLY',
+  'INVALID_CA',
+  'INVALID_PURPOSE',
+  'CERT_REVOKED',
+  'CERT_UNTRUSTED',
+  'CERT_REJECTED',
+  'ERR_TLS_CERT_ALTNAME_INVALID',
+]);
+
+/** fetch wraps the connection's error; the innermost says ECONNREFUSED and where. */
+function innermost(thrown: unknown): unknown {
+  let inner = thrown;
+  for (let depth = 0; depth < 8 && inner instanceof Error && inner.cause !== undefined; depth += 1) inner = inner.cause;
+  return inner;
+}
+
+function isTimeout(cause: unknown): boolean {
+  return typeof cause === 'object' && cause !== null && 'name' in cause && cause.name === 'TimeoutError';
+}
+
+function messageIn(body: string): string | undefined {
+  try {
+    const parsed: unknown = JSON.parse(body);
+    return v.is(status, parsed) ? parsed.message : undefined;
+  } catch {
+    return body.trim() === '' ? undefined : body.slice(0, 300);
+  }
+}

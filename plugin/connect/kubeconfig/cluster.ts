@@ -1,0 +1,227 @@
+import { setTimeout as sleep } from 'node:timers/promises';
+import * as v from 'valibot';
+import { clusterName } from '../../../core/protocol/names.ts';
+import type { ExecTarget } from '../agent/exec-stream.ts';
+import type { NodeView } from '../agent/reach.ts';
+import { etcdDoesNotAnswer, isEtcdFailing } from '../etcd-behind.ts';
+import { agentsDaemonSet, eventList, namespace, nodeList, podList, type Node, type Pod } from './api-objects.ts';
+import { KubernetesApi, orNone } from './kubernetes-api.ts';
+
+export const agentNamespace = 'kubectl-etcd';
+export const agentDaemonSet = 'kubectl-etcd-agent';
+export const agentSelector = 'app.kubernetes.io/name=kubectl-etcd-agent';
+const namespacePath = `/api/v1/namespaces/${agentNamespace}`;
+/** On the agents' pods: read from the list of pods, so that no agent has to be asked. */
+export const versionLabel = 'app.kubernetes.io/version';
+/** Which pod template a pod was made from: tells those of an earlier installation from those of this one while they are being replaced. */
+export const templateLabel = 'kubectl-etcd.io/template';
+/** The program that a pod waits for and then runs, where its image brings none. */
+export const programLabel = 'kubectl-etcd.io/program';
+export const clusterNameAnnotation = 'kubectl-etcd.io/cluster-name';
+const doubtAfterMs = 2_500;
+const agentContainer = 'agent';
+/** On what a kubelet tells the API server of a pod that it has from a file. */
+const staticPodAnnotation = 'kubernetes.io/config.mirror';
+/** In a pod whose image brings no program too: links lead there. */
+const bridgeCommand = ['/usr/local/bin/node', '/usr/local/lib/kubectl-etcd/kubectl-etcd-agent.cjs', 'bridge'];
+/** Both names of the role: the first since Kubernetes 1.20, the second until 1.24. */
+const controlPlaneLabels = ['node-role.kubernetes.io/control-plane', 'node-role.kubernetes.io/master'];
+
+export interface Discovered {
+  /** The name given at install; absent where nothing is installed. */
+  readonly name: string | undefined;
+  /** The UID of the kube-system namespace: what a cluster is, through restores and renamings. */
+  readonly uid: string;
+  readonly nodes: readonly NodeView[];
+}
+
+/** A control-plane node, as far as an installation has to fit it. */
+export interface NodeKind {
+  readonly name: string;
+  /** As Go names it: `amd64`. */
+  readonly machine: string;
+  /** What its kubelet tells of them, by all their names: the fifty largest. */
+  readonly images: readonly string[];
+  /** Those of its static pods, as these name them. */
+  readonly ofStaticPods: readonly string[];
+}
+
+/** What the agents' DaemonSet says of itself. */
+export interface Installed {
+  readonly name: string | undefined;
+  /** `templateLabel` of its pods. */
+  readonly template: string | undefined;
+  /** `programLabel` of its pods. */
+  readonly program: string | undefined;
+  readonly image: string | undefined;
+  /** ISO 8601; undefined or empty where `install` has not written it. */
+  readonly at: string | undefined;
+}
+
+/** What the plugin asks of a cluster's API server: its nodes, and the agents on them. Each call fails with a Failure that says what could not be done and why. */
+export class Cluster extends KubernetesApi {
+  /** Finds the cluster, its control-plane nodes and their agents. If the API server reports that etcd is down, does not wait for time-outs. */
+  async discover(): Promise<Discovered> {
+    const answered = new AbortController();
+    try {
+      return await Promise.race([this.#look(), this.#silenceOfEtcd(answered.signal)]);
+    } finally {
+      answered.abort();
+    }
+  }
+
+  /** Never resolves. */
+  async #silenceOfEtcd(answered: AbortSignal): Promise<never> {
+    await this.asking;
+    await sleep(doubtAfterMs, undefined, { signal: answered });
+    if (await isEtcdFailing(this.config, answered)) throw etcdDoesNotAnswer(this.server, 'its own check of etcd fails');
+    return new Promise(() => undefined);
+  }
+
+  async #look(): Promise<Discovered> {
+    const [uid, nodes, pods] = await Promise.all([this.uid(), this.#controlPlane(), this.agentPods()]);
+    return {
+      uid,
+      name: pods
+        .map((pod) => pod.metadata?.annotations?.[clusterNameAnnotation])
+        .find((name) => v.is(clusterName, name)),
+      nodes: [...nodes]
+        .map(([name, node]) => nodeView(name, node, pods))
+        .sort((one, other) => one.name.localeCompare(other.name, 'en', { numeric: true })),
+    };
+  }
+
+  async #controlPlane(): Promise<ReadonlyMap<string, Node>> {
+    const labelled = await Promise.all(
+      controlPlaneLabels.map((label) => this.get('list nodes', `/api/v1/nodes?labelSelector=${label}`, nodeList)),
+    );
+    return new Map(labelled.flatMap((list) => list.items).map((node) => [node.metadata?.name ?? '', node]));
+  }
+
+  async nodeKinds(): Promise<NodeKind[]> {
+    const nodes = await this.#controlPlane();
+    return await Promise.all(
+      [...nodes].map(async ([name, { status }]) => {
+        const pods = await this.get('list pods', `/api/v1/pods?fieldSelector=spec.nodeName=${name}`, podList);
+        const staticPods = pods.items.filter(
+          ({ metadata }) => metadata?.annotations?.[staticPodAnnotation] !== undefined,
+        );
+        return {
+          name,
+          machine: status?.nodeInfo?.architecture ?? '',
+          images: status?.images?.flatMap(({ names = [] }) => names) ?? [],
+          ofStaticPods: staticPods.flatMap(({ spec }) => spec?.containers.flatMap(({ image }) => image ?? []) ?? []),
+        };
+      }),
+    );
+  }
+
+  async uid(): Promise<string> {
+    const path = '/api/v1/namespaces/kube-system';
+    return (await this.get('get the namespace kube-system', path, namespace)).metadata?.uid ?? '';
+  }
+
+  async agentPods(): Promise<Pod[]> {
+    const path = `${namespacePath}/pods?labelSelector=${agentSelector}`;
+    return (await this.get(`list pods in the namespace ${agentNamespace}`, path, podList)).items;
+  }
+
+  /** What was chosen at install, from the DaemonSet itself: also where none of its pods has come up. */
+  async installed(): Promise<Installed | undefined> {
+    const template = (await orNone(this.#daemonSet()))?.spec.template;
+    if (template === undefined) return undefined;
+    const { containers } = template.spec;
+    return {
+      name: template.metadata?.annotations?.[clusterNameAnnotation],
+      template: template.metadata?.labels?.[templateLabel],
+      program: template.metadata?.labels?.[programLabel],
+      image: containers[0]?.image,
+      at: containers.flatMap(({ env }) => env).find(({ name }) => name === 'KUBECTL_ETCD_INSTALLED')?.value,
+    };
+  }
+
+  /** Whether every agent's pod is of the DaemonSet's newest template, and none is being replaced. */
+  async isRolledOut(): Promise<boolean> {
+    const { metadata, status } = await this.#daemonSet();
+    const wanted = status.desiredNumberScheduled;
+    return (
+      status.observedGeneration === metadata.generation &&
+      status.updatedNumberScheduled === wanted &&
+      status.numberReady === wanted
+    );
+  }
+
+  /** Why Kubernetes makes no pod of the agents' DaemonSet, in its own words; undefined where it has not said. */
+  async whyNoPod(): Promise<string | undefined> {
+    const selector = `involvedObject.kind=DaemonSet,involvedObject.name=${agentDaemonSet},reason=FailedCreate`;
+    const path = `${namespacePath}/events?fieldSelector=${selector}`;
+    const { items } = await this.get(`list events in the namespace ${agentNamespace}`, path, eventList);
+    const at = ({ lastTimestamp, eventTime }: (typeof items)[number]) =>
+      Date.parse(lastTimestamp ?? eventTime ?? '') || 0;
+    return items.sort((one, other) => at(other) - at(one))[0]?.message;
+  }
+
+  /** OpenShift has a role for each of its security context constraints. */
+  async isOpenShift(): Promise<boolean> {
+    const metadata = { name: 'system:openshift:scc:privileged' };
+    return await this.exists({ apiVersion: 'rbac.authorization.k8s.io/v1', kind: 'ClusterRole', metadata });
+  }
+
+  /** `bridge` in an agent's pod. */
+  async bridgeTarget(pod: string, node: string): Promise<ExecTarget> {
+    return await this.execTarget(pod, node, bridgeCommand);
+  }
+
+  /** The WebSocket address of a command in an agent's pod, with the credentials of the kubeconfig. */
+  async execTarget(pod: string, node: string, command: readonly string[]): Promise<ExecTarget> {
+    const url = new URL(
+      `${this.server.replace(/\/$/, '')}/api/v1/namespaces/${agentNamespace}/pods/${encodeURIComponent(pod)}/exec`.replace(
+        /^http/,
+        'ws',
+      ),
+    );
+    for (const argument of command) url.searchParams.append('command', argument);
+    const streams = { stdin: 'true', stdout: 'true', stderr: 'true', tty: 'false' };
+    for (const [name, value] of Object.entries({ container: agentContainer, ...streams }))
+      url.searchParams.set(name, value);
+    const options = {};
+    await this.config.applyToHTTPSOptions(options);
+    return { url: url.href, options, node };
+  }
+
+  async #daemonSet() {
+    const path = `/apis/apps/v1/namespaces/${agentNamespace}/daemonsets/${agentDaemonSet}`;
+    return await this.get("get the agents' DaemonSet", path, agentsDaemonSet);
+  }
+}
+
+function nodeView(name: string, node: Node, pods: readonly Pod[]): NodeView {
+  const addresses = (node.status?.addresses ?? [])
+    .filter(({ type }) => type !== 'Hostname')
+    .map(({ address }) => address);
+  const pod = pods
+    .filter((candidate) => candidate.spec?.nodeName === name && candidate.metadata?.deletionTimestamp === undefined)
+    .sort((one, other) => Number(isReady(other)) - Number(isReady(one)))[0];
+  if (pod?.metadata?.name === undefined) return { name, addresses };
+  const waiting = pod.status?.containerStatuses?.[0]?.state?.waiting;
+  const why =
+    waiting === undefined
+      ? pod.status?.phase
+      : `${waiting.reason ?? 'waiting'}${waiting.message === undefined ? '' : `: ${waiting.message}`}`;
+  return {
+    name,
+    addresses,
+    agent: {
+      pod: pod.metadata.name,
+      ready: isReady(pod),
+      version: pod.metadata.labels?.[versionLabel],
+      template: pod.metadata.labels?.[templateLabel],
+      program: pod.metadata.labels?.[programLabel],
+      ...(isReady(pod) ? {} : { reason: why ?? 'not ready' }),
+    },
+  };
+}
+
+function isReady(pod: Pod): boolean {
+  return pod.status?.conditions?.some(({ type, status }) => type === 'Ready' && status === 'True') ?? false;
+}

@@ -1,0 +1,121 @@
+import { existsSync } from 'node:fs';
+import { homedir } from 'node:os';
+import { delimiter, join } from 'node:path';
+import { wrongUsage, type Failure } from '../../../core/failure.ts';
+import type { ConnectionFlags } from '../context.ts';
+import { KubeConfig } from './client-node.ts';
+import type { LoginContext } from './exec-plugin.ts';
+import { nonEmpty, readKubeconfig, type ClusterEntry, type Kubeconfig, type UserEntry } from './kubeconfig-file.ts';
+import { KubectlConfig } from './kubectl-config.ts';
+
+/**
+ * The same kubeconfig as kubectl's: --kubeconfig, KUBECONFIG, ~/.kube/config, or a pod's service account; then the flags. Contacts nothing. @throws
+ * {Failure} `no-kubeconfig`, `kubeconfig-unreadable`, `unknown-context`.
+ */
+export function loadKubeConfig(flags: ConnectionFlags, context: LoginContext): KubeConfig {
+  const { clusters, users, contexts, currentContext } = readFiles(flags, context.environment);
+  const chosen = byName(contexts, flags.context ?? currentContext);
+  if (chosen === undefined && flags.context !== undefined)
+    throw usage('unknown-context', `the kubeconfig has no context "${flags.context}"`, 'kubectl config get-contexts');
+  if (chosen === undefined && flags.server === undefined && flags.cluster === undefined)
+    throw contexts.length === 0
+      ? usage('no-kubeconfig', 'the kubeconfig is empty', 'name another with --kubeconfig FILE or KUBECONFIG')
+      : usage(
+          'unknown-context',
+          'the kubeconfig has no current context',
+          'kubectl config use-context NAME, or --context NAME',
+        );
+  if (flags.server !== undefined && !/^https?:\/\/[^/]/.test(flags.server))
+    throw usage('bad-server', `--server takes a URL, not "${flags.server}"`, '--server https://HOST:6443');
+  return new KubectlConfig(
+    clusterFor(flags, flags.cluster ?? chosen?.cluster, clusters),
+    userFor(flags, flags.user ?? chosen?.user, users),
+    context,
+  );
+}
+
+function readFiles({ kubeconfig, server }: ConnectionFlags, environment: NodeJS.ProcessEnv): Kubeconfig {
+  const listed = environment['KUBECONFIG']?.split(delimiter).filter((file) => file !== '') ?? [];
+  const named = kubeconfig === undefined ? listed : [kubeconfig];
+  const fallback = join(homedir(), '.kube', 'config');
+  const present = (named.length > 0 ? named : [fallback]).filter((file) => existsSync(file));
+  if (present.length > 0) {
+    const files = present.map(readKubeconfig);
+    // The first to name a thing wins, here and where one is looked for.
+    return {
+      clusters: files.flatMap(({ clusters }) => clusters),
+      users: files.flatMap(({ users }) => users),
+      contexts: files.flatMap(({ contexts }) => contexts),
+      currentContext: files.map(({ currentContext }) => currentContext).find((name) => name !== '') ?? '',
+    };
+  }
+  if (named.length === 0 && environment['KUBERNETES_SERVICE_HOST'] !== undefined) {
+    const config = new KubeConfig();
+    config.loadFromCluster();
+    return config;
+  }
+  if (server !== undefined) return { clusters: [], users: [], contexts: [], currentContext: '' };
+  throw usage(
+    'no-kubeconfig',
+    named.length === 0
+      ? `there is no kubeconfig (${fallback} does not exist)`
+      : `there is no kubeconfig at ${named.join(delimiter)}`,
+    'name one with --kubeconfig FILE or KUBECONFIG; on a kubeadm node it is /etc/kubernetes/admin.conf',
+  );
+}
+
+function clusterFor(flags: ConnectionFlags, name: string | undefined, clusters: readonly ClusterEntry[]): ClusterEntry {
+  const found = byName(clusters, name);
+  if (found === undefined && (flags.server === undefined || flags.cluster !== undefined))
+    throw usage('unknown-cluster', `the kubeconfig has no cluster "${name ?? ''}"`, 'kubectl config get-clusters');
+  const cluster = found ?? { name: 'flags', server: '', skipTLSVerify: false };
+  if (cluster.server === '' && flags.server === undefined)
+    throw usage(
+      'unknown-cluster',
+      `cluster "${cluster.name}" in the kubeconfig has no server`,
+      '--server https://HOST:6443',
+    );
+  const { caData, caFile, tlsServerName, skipTLSVerify, ...rest } = cluster;
+  const { insecureSkipTlsVerify, certificateAuthority } = flags;
+  // What a flag replaces must be gone, not undefined beside it: data in the file would win over a file that a flag names.
+  return {
+    ...rest,
+    ...nonEmpty({ server: flags.server }),
+    // The name was that of the server in the file.
+    ...nonEmpty({ tlsServerName: flags.tlsServerName ?? (flags.server === undefined ? tlsServerName : undefined) }),
+    ...(insecureSkipTlsVerify === true || certificateAuthority !== undefined
+      ? { ...nonEmpty({ caFile: certificateAuthority }), skipTLSVerify: insecureSkipTlsVerify === true }
+      : { ...nonEmpty({ caData, caFile }), skipTLSVerify }),
+  };
+}
+
+function userFor(flags: ConnectionFlags, name: string | undefined, users: readonly UserEntry[]): UserEntry {
+  const found = byName(users, name);
+  if (found === undefined && flags.user !== undefined)
+    throw usage('unknown-user', `the kubeconfig has no user "${flags.user}"`, 'kubectl config get-users');
+  const { certData, certFile, keyData, keyFile, token, tokenFile, actAs, ...rest } = found ?? { name: 'none' };
+  const { clientCertificate, clientKey } = flags;
+  return {
+    ...rest,
+    ...(flags.token === undefined ? nonEmpty({ token, tokenFile }) : { token: flags.token }),
+    ...(clientCertificate === undefined ? nonEmpty({ certData, certFile }) : { certFile: clientCertificate }),
+    ...(clientKey === undefined ? nonEmpty({ keyData, keyFile }) : { keyFile: clientKey }),
+    actAs: {
+      user: flags.as ?? actAs?.user ?? '',
+      uid: flags.asUid ?? actAs?.uid ?? '',
+      groups: flags.asGroup ?? actAs?.groups ?? [],
+      extra: actAs?.extra ?? {},
+    },
+  };
+}
+
+function byName<Named extends { readonly name: string }>(
+  all: readonly Named[],
+  name: string | undefined,
+): Named | undefined {
+  return all.find((one) => one.name === name);
+}
+
+function usage(reason: string, what: string, next: string): Failure {
+  return wrongUsage({ reason, what, next });
+}

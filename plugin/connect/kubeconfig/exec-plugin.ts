@@ -1,0 +1,97 @@
+import { spawn } from 'node:child_process';
+import { once } from 'node:events';
+import { readFileSync } from 'node:fs';
+import { text } from 'node:stream/consumers';
+import { isatty } from 'node:tty';
+import * as v from 'valibot';
+import { systemCode } from '../../../core/failure.ts';
+import type { CommandContext } from '../context.ts';
+import type { ClusterEntry, ExecPlugin } from './kubeconfig-file.ts';
+import { kept, type Credentials, type Login } from './logins.ts';
+import { proxyFor } from './proxy.ts';
+
+export type LoginContext = Pick<CommandContext, 'environment'> & Partial<Pick<CommandContext, 'terminal' | 'signal'>>;
+
+/** The credentials of an exec plugin, cached while they are valid. Runs it once for simultaneous callers. */
+export async function logIn(plugin: ExecPlugin, cluster: ClusterEntry, context: LoginContext): Promise<Credentials> {
+  return await kept(JSON.stringify([plugin, cluster]), () => run(plugin, cluster, context));
+}
+
+async function run(plugin: ExecPlugin, cluster: ClusterEntry, context: LoginContext): Promise<Login> {
+  const { command, args, env, apiVersion, interactiveMode, installHint, provideClusterInfo } = plugin;
+  const { environment, terminal, signal } = context;
+  const interactive = interactiveMode !== 'Never' && isatty(0);
+  if (interactiveMode === 'Always' && !interactive)
+    throw new Error(`${command} needs your input, but standard input is not a terminal`);
+  const spec = { interactive, ...(provideClusterInfo ? { cluster: clusterInfo(cluster, environment) } : {}) };
+  // What it says is for the person, and must stay on the screen: prompts, codes for the browser.
+  using _away = terminal?.holdLive();
+  const child = spawn(command, args, {
+    env: {
+      ...environment,
+      ...Object.fromEntries(env.map(({ name, value }) => [name, value])),
+      KUBERNETES_EXEC_INFO: JSON.stringify({ kind: 'ExecCredential', apiVersion, spec }),
+    },
+    stdio: [interactive ? 'inherit' : 'ignore', 'pipe', 'inherit'],
+    signal,
+  });
+  const answer = text(child.stdout).catch(() => '');
+  try {
+    const [code, signalName] = (await once(child, 'close')) as [number, null] | [null, string];
+    if (code !== 0) throw new Error(`${command} failed with ${code === null ? signalName : `exit code ${code}`}`);
+  } catch (thrown) {
+    if (systemCode(thrown) !== 'ENOENT') throw thrown;
+    throw new Error(`${command} is not installed${installHint && `: ${installHint}`}`, { cause: thrown });
+  }
+  return loginIn(await answer, command);
+}
+
+function clusterInfo(cluster: ClusterEntry, environment: NodeJS.ProcessEnv): object {
+  const { server, tlsServerName, skipTLSVerify, caData, caFile, disableCompression, execConfig } = cluster;
+  return {
+    server,
+    'tls-server-name': tlsServerName,
+    'insecure-skip-tls-verify': skipTLSVerify || undefined,
+    'certificate-authority-data': caFile === undefined ? caData : readFileSync(caFile, 'base64'),
+    'proxy-url': cluster.proxyUrl ?? proxyFor(server, environment),
+    'disable-compression': disableCompression === true ? true : undefined,
+    config: execConfig,
+  };
+}
+
+const execCredential = v.object({
+  status: v.object({
+    token: v.nullish(v.string(), ''),
+    clientCertificateData: v.nullish(v.string(), ''),
+    clientKeyData: v.nullish(v.string(), ''),
+    expirationTimestamp: v.nullish(v.string(), ''),
+  }),
+});
+
+function loginIn(answer: string, command: string): Login {
+  const { status } = decoded(answer, command);
+  const { token, clientCertificateData: certificate, clientKeyData: key, expirationTimestamp: until } = status;
+  if (token === '' && certificate === '') throw new Error(`${command} returned neither a token nor a certificate`);
+  if ((certificate === '') !== (key === ''))
+    throw new Error(`${command} returned only half of a certificate and its key`);
+  return {
+    credentials: {
+      ...(token === '' ? {} : { token }),
+      ...(certificate === '' ? {} : { certData: base64(certificate), keyData: base64(key) }),
+    },
+    goodUntilMs: until === '' ? Infinity : Date.parse(until),
+  };
+}
+
+function decoded(answer: string, command: string): v.InferOutput<typeof execCredential> {
+  try {
+    return v.parse(execCredential, JSON.parse(answer));
+  } catch {
+    // What the parser says may quote the token.
+    throw new Error(`${command} printed no ExecCredential`);
+  }
+}
+
+function base64(pem: string): string {
+  return Buffer.from(pem).toString('base64');
+}

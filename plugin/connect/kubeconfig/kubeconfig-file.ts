@@ -1,0 +1,159 @@
+import { readFileSync } from 'node:fs';
+import { dirname, resolve, sep } from 'node:path';
+import * as v from 'valibot';
+import { parse, type ParseOptions, type DocumentOptions, type SchemaOptions } from 'yaml';
+import { messageOf, wrongUsage } from '../../../core/failure.ts';
+import { textFrom } from '../../../core/files/text-file.ts';
+import type { Cluster, Context, User } from './client-node.ts';
+import type { Impersonation } from './impersonation.ts';
+
+export interface ClusterEntry extends Cluster {
+  readonly disableCompression?: boolean;
+  /** For exec plugins that ask for it. */
+  readonly execConfig?: unknown;
+}
+
+export interface UserEntry extends User {
+  /** Which kubeconfig it is in. */
+  readonly file?: string;
+  readonly exec?: ExecPlugin;
+  readonly authProvider?: AuthProvider;
+  readonly tokenFile?: string;
+  readonly actAs?: Impersonation;
+}
+
+export interface Kubeconfig {
+  readonly clusters: readonly ClusterEntry[];
+  readonly users: readonly UserEntry[];
+  readonly contexts: readonly Context[];
+  readonly currentContext: string;
+}
+
+const text = v.nullish(v.string(), '');
+const flag = v.nullish(v.boolean(), false);
+const list = <Item extends v.GenericSchema>(item: Item) => v.nullish(v.array(item), []);
+const extension = v.object({ name: text, extension: v.unknown() });
+
+const exec = v.object({
+  ...{ command: text, args: list(v.string()), env: list(v.object({ name: v.string(), value: text })) },
+  ...{ apiVersion: text, interactiveMode: text, installHint: text, provideClusterInfo: flag },
+});
+
+const authProvider = v.object({ name: text, config: v.nullish(v.record(v.string(), v.string()), {}) });
+export type AuthProvider = v.InferOutput<typeof authProvider>;
+
+/** A program that gives credentials. */
+export type ExecPlugin = v.InferOutput<typeof exec>;
+
+const user = v.object({
+  ...{ 'client-certificate': text, 'client-certificate-data': text, 'client-key': text, 'client-key-data': text },
+  ...{ token: text, tokenFile: text, username: text, password: text },
+  ...{ as: text, 'as-uid': text, 'as-groups': list(v.string()) },
+  'as-user-extra': v.nullish(v.record(v.string(), list(v.string())), {}),
+  'auth-provider': v.nullish(authProvider),
+  exec: v.nullish(exec),
+});
+
+const cluster = v.object({
+  ...{ server: text, 'tls-server-name': text, 'insecure-skip-tls-verify': flag },
+  ...{ 'certificate-authority': text, 'certificate-authority-data': text },
+  ...{ 'proxy-url': text, 'disable-compression': flag, extensions: list(extension) },
+});
+
+const context = v.object({ cluster: text, user: text, namespace: text });
+
+const kubeconfig = v.object({
+  clusters: list(v.object({ name: text, cluster: v.nullish(cluster, {}) })),
+  users: list(v.object({ name: text, user: v.nullish(user, {}) })),
+  contexts: list(v.object({ name: text, context: v.nullish(context, {}) })),
+  'current-context': text,
+});
+
+/**
+ * Reads every field that kubectl knows; client-node ignores half of them. Incomplete entries do no harm until they are used. @throws {Failure}
+ * `kubeconfig-unreadable`, exit code 2.
+ */
+export function readKubeconfig(file: string): Kubeconfig {
+  const beside = (path: string) => (path === '' ? '' : resolve(dirname(file), path));
+  try {
+    const value: unknown = parse(textFrom(readFileSync(file)), goYamlOptions);
+    const read = v.parse(kubeconfig, value ?? {});
+    return {
+      clusters: read.clusters.map((each) => clusterEntry(each.name, each.cluster, beside)),
+      users: read.users.map((each) => ({ ...userEntry(each.name, each.user, beside), file })),
+      contexts: read.contexts.map(({ name, context }) => ({ name, ...context })),
+      currentContext: read['current-context'],
+    };
+  } catch (cause) {
+    throw wrongUsage({
+      reason: 'kubeconfig-unreadable',
+      what: `cannot read the kubeconfig ${file}`,
+      why: v.isValiError(cause)
+        ? `${v.getDotPath(cause.issues[0]) ?? 'all of it'}: ${cause.message}`
+        : messageOf(cause),
+      next: 'name another with --kubeconfig FILE',
+      cause,
+    });
+  }
+}
+
+/** `yes` is true, a time is text, and of a key that stands twice the last counts. */
+export const goYamlOptions: ParseOptions & DocumentOptions & SchemaOptions = {
+  version: '1.1',
+  uniqueKeys: false,
+  logLevel: 'error',
+  customTags: (tags) => tags.filter((tag) => typeof tag === 'string' || tag.tag !== 'tag:yaml.org,2002:timestamp'),
+};
+
+type Beside = (path: string) => string;
+
+function clusterEntry(name: string, read: v.InferOutput<typeof cluster>, beside: Beside): ClusterEntry {
+  const caData = read['certificate-authority-data'];
+  const told = read.extensions.find((each) => each.name === 'client.authentication.k8s.io/exec');
+  return {
+    name,
+    server: serverUrl(read.server),
+    skipTLSVerify: read['insecure-skip-tls-verify'],
+    disableCompression: read['disable-compression'],
+    ...nonEmpty({ caData, caFile: caData === '' ? beside(read['certificate-authority']) : '' }),
+    ...nonEmpty({ tlsServerName: read['tls-server-name'], proxyUrl: read['proxy-url'] }),
+    ...(told === undefined ? {} : { execConfig: told.extension }),
+  };
+}
+
+/** Without a scheme it is plain HTTP, as for kubectl. */
+function serverUrl(server: string): string {
+  if (server === '') return '';
+  const [, scheme = 'http', rest = server] = /^(https?):\/\/(.*)$/is.exec(server) ?? [];
+  return `${scheme.toLowerCase()}://${rest.replace(/[?#].*$/, '').replace(/\/+$/, '')}`;
+}
+
+function userEntry(name: string, read: v.InferOutput<typeof user>, beside: Beside): UserEntry {
+  const [certData, keyData] = [read['client-certificate-data'], read['client-key-data']];
+  const [authProvider, plugin] = [read['auth-provider'], read.exec];
+  return {
+    name,
+    ...nonEmpty({ certData, certFile: certData === '' ? beside(read['client-certificate']) : '' }),
+    ...nonEmpty({ keyData, keyFile: keyData === '' ? beside(read['client-key']) : '' }),
+    ...nonEmpty({ token: read.token, tokenFile: beside(read.tokenFile) }),
+    ...nonEmpty({ username: read.username, password: read.password }),
+    ...(authProvider ? { authProvider } : {}),
+    // A name alone is looked for in the PATH.
+    ...(plugin
+      ? { exec: { ...plugin, command: plugin.command.includes(sep) ? beside(plugin.command) : plugin.command } }
+      : {}),
+    actAs: { user: read.as, uid: read['as-uid'], groups: read['as-groups'], extra: read['as-user-extra'] },
+  };
+}
+
+/** Only what is there: exactOptionalPropertyTypes tells an absent field from an undefined one, and so does client-node. */
+export function nonEmpty<Fields extends Readonly<Record<string, string | undefined>>>(
+  fields: Fields,
+): { [Name in keyof Fields]?: string } {
+  const present: { [Name in keyof Fields]?: string } = {};
+  for (const name in fields) {
+    const value = fields[name];
+    if (value !== undefined && value !== '') present[name] = value;
+  }
+  return present;
+}

@@ -1,0 +1,97 @@
+import { readFileSync } from 'node:fs';
+import type { OutgoingHttpHeaders } from 'node:http';
+import { isDeepStrictEqual } from 'node:util';
+import { defined } from '../../../core/defined.ts';
+import { noCredentials } from './api-failure.ts';
+import { KubeConfig, type Cluster } from './client-node.ts';
+import { logIn, type LoginContext } from './exec-plugin.ts';
+import { impersonating } from './impersonation.ts';
+import { knownAuthorities } from './known-authorities.ts';
+import type { ClusterEntry, UserEntry } from './kubeconfig-file.ts';
+import type { Credentials } from './logins.ts';
+import { isOidc, oidcToken } from './oidc-token.ts';
+import { proxyFor } from './proxy.ts';
+
+type Options = Parameters<KubeConfig['applyToHTTPSOptions']>[0];
+
+/** One cluster and one user of the kubeconfig, with the same proxies and credentials as in kubectl. */
+export class KubectlConfig extends KubeConfig {
+  readonly #cluster: ClusterEntry;
+  readonly #user: UserEntry;
+  readonly #context: LoginContext;
+  #ready: { readonly credentials: Credentials; readonly config: KubeConfig } | undefined;
+
+  constructor(cluster: ClusterEntry, user: UserEntry, context: LoginContext) {
+    super();
+    this.loadFromClusterAndUser(cluster, user);
+    this.#cluster = cluster;
+    this.#user = user;
+    this.#context = context;
+  }
+
+  /** For requests and WebSockets. @throws {Failure} `no-credentials` */
+  override async applyToHTTPSOptions(options: Options): Promise<void> {
+    const { actAs } = this.#user;
+    const { disableCompression, server } = this.#cluster;
+    try {
+      await (await this.#readyConfig()).applyToHTTPSOptions(options);
+      options.headers = {
+        ...(options.headers as OutgoingHttpHeaders | undefined),
+        ...(actAs === undefined ? {} : impersonating(actAs)),
+        ...(disableCompression === true ? { 'accept-encoding': 'identity' } : {}),
+      };
+    } catch (thrown) {
+      throw noCredentials(thrown, server);
+    }
+  }
+
+  async #readyConfig(): Promise<KubeConfig> {
+    const isTls = this.#cluster.server.startsWith('https:');
+    const credentials = isTls ? await this.#credentials() : {};
+    // client-node would keep a connection with the certificate that it began with.
+    if (this.#ready === undefined || !isDeepStrictEqual(this.#ready.credentials, credentials)) {
+      const config = new KubeConfig();
+      // kubectl sends nobody's credentials in plain text either. Of exec plugins and OpenID Connect client-node knows the beginnings.
+      const own = { ...this.#user, exec: undefined, ...(isOidc(this.#user) ? { authProvider: undefined } : {}) };
+      const user = isTls ? { ...own, ...credentials } : { name: own.name };
+      config.loadFromClusterAndUser(this.#way(isTls), user);
+      this.#ready = { credentials, config };
+    }
+    return this.#ready.config;
+  }
+
+  async #credentials(): Promise<Credentials> {
+    const { exec, tokenFile, token, username, certData, certFile } = this.#user;
+    if (tokenFile !== undefined) return { token: tokenIn(tokenFile, token) };
+    if (token !== undefined || username !== undefined) return {};
+    if (isOidc(this.#user)) return await oidcToken(this.#user, this.#context);
+    if (exec === undefined || certData !== undefined || certFile !== undefined) return {};
+    return await logIn(exec, this.#cluster, this.#context);
+  }
+
+  #way(isTls: boolean): Cluster {
+    const { server, caData, caFile, skipTLSVerify } = this.#cluster;
+    const proxyUrl = this.#cluster.proxyUrl ?? proxyFor(server, this.#context.environment);
+    return {
+      ...this.#cluster,
+      ...defined({ proxyUrl }),
+      ...(isTls && !skipTLSVerify && caData === undefined && caFile === undefined
+        ? { caData: Buffer.from(knownAuthorities()).toString('base64') }
+        : {}),
+      // client-node takes plain HTTP only so.
+      skipTLSVerify: skipTLSVerify || !isTls,
+    };
+  }
+}
+
+/** Read for every request: whoever writes it renews it within the hour. */
+function tokenIn(file: string, otherwise: string | undefined): string {
+  try {
+    const token = readFileSync(file, 'utf8').trim();
+    if (token === '') throw new Error(`${file} is empty`);
+    return token;
+  } catch (thrown) {
+    if (otherwise === undefined) throw thrown;
+    return otherwise;
+  }
+}

@@ -1,0 +1,34 @@
+import * as v from 'valibot';
+import { wrongUsage } from '../../../core/failure.ts';
+import type { ConnectionFlags, CommandContext } from '../context.ts';
+import { apiFailure } from './api-failure.ts';
+import { secretData } from './api-objects.ts';
+import { loadKubeConfig } from './connection.ts';
+import { requestJson } from './request-json.ts';
+
+/** A Secret's content as text. @param name `NAMESPACE/NAME`. @throws {Failure} `bad-secret-name`, exit code 2; what the API server answers. */
+export async function readSecret(
+  name: string,
+  flags: ConnectionFlags,
+  context: Pick<CommandContext, 'environment' | 'signal'>,
+): Promise<Readonly<Record<string, string>>> {
+  const { signal } = context;
+  const [namespace = '', secret = '', ...more] = name.split('/');
+  if (namespace === '' || secret === '' || more.length > 0)
+    throw wrongUsage({
+      reason: 'bad-secret-name',
+      what: `${JSON.stringify(name)} is not the name of a Secret`,
+      next: '--credentials-secret NAMESPACE/NAME',
+    });
+  const config = loadKubeConfig(flags, context);
+  try {
+    const path = `/api/v1/namespaces/${encodeURIComponent(namespace)}/secrets/${encodeURIComponent(secret)}`;
+    const { data = {} } = v.parse(secretData, await requestJson(config, path, { signal }));
+    return Object.fromEntries(
+      Object.entries(data).map(([key, value]) => [key, Buffer.from(value, 'base64').toString('utf8')]),
+    );
+  } catch (thrown) {
+    signal.throwIfAborted();
+    throw apiFailure(thrown, `get the Secret ${name}`, config.getCurrentCluster()?.server ?? '');
+  }
+}

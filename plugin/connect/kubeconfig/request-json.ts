@@ -1,0 +1,57 @@
+import { request as requestPlain, type IncomingMessage, type OutgoingHttpHeaders } from 'node:http';
+import { request as requestOverTls, type RequestOptions } from 'node:https';
+import { text } from 'node:stream/consumers';
+import { parseExactly } from '../../../core/kubernetes/exact-json.ts';
+import type { KubeConfig } from './client-node.ts';
+
+/** A request takes milliseconds; one that the API server cannot pass on to etcd is ended by itself after 7 s. */
+export const requestTimeoutMs = 10_000;
+
+/** What an API server answers in place of what it was asked for. */
+export class ApiRefusal extends Error {
+  readonly code: number;
+  readonly body: string;
+
+  constructor(code: number, body: string) {
+    super(`HTTP ${code}: ${body}`);
+    this.code = code;
+    this.body = body;
+  }
+}
+
+export interface Sent {
+  readonly method: 'POST' | 'PUT' | 'PATCH' | 'DELETE';
+  readonly type?: string;
+  readonly body?: Buffer;
+}
+
+/**
+ * One request to the API server, with the credentials of the kubeconfig. Ours, as client-node's generated API takes a tenth of a second to load, and loses the fields that are
+ * newer than it. @returns the JSON of the answer. @throws {ApiRefusal}
+ */
+export async function requestJson(
+  config: KubeConfig,
+  path: string,
+  { signal, send }: { readonly signal: AbortSignal; readonly send?: Sent | undefined },
+): Promise<unknown> {
+  const server = config.getCurrentCluster()?.server ?? '';
+  const options: RequestOptions = {};
+  await config.applyToHTTPSOptions(options);
+  options.method = send?.method ?? 'GET';
+  options.signal = AbortSignal.any([signal, AbortSignal.timeout(requestTimeoutMs)]);
+  options.headers = {
+    ...(options.headers as OutgoingHttpHeaders | undefined),
+    ...(send?.body === undefined ? {} : { 'content-type': send.type, 'content-length': send.body.length }),
+    accept: 'application/json',
+  };
+  const request = server.startsWith('http:') ? requestPlain : requestOverTls;
+  const response = await new Promise<IncomingMessage>((resolve, reject) => {
+    request(`${server.replace(/\/$/, '')}${path}`, options, resolve)
+      .on('error', reject)
+      .end(send?.body);
+  });
+  const body = await text(response);
+  const { statusCode = 0 } = response;
+  if (statusCode < 200 || statusCode > 299) throw new ApiRefusal(statusCode, body);
+  return parseExactly(body);
+}

@@ -1,0 +1,209 @@
+import { setTimeout as sleep } from 'node:timers/promises';
+import { readCertificate } from '../../core/access/read-certificate.ts';
+import type { ApiServer } from '../../core/access/register.ts';
+import { holderRoleOf } from '../../core/access/roles.ts';
+import { Failure } from '../../core/failure.ts';
+import { shell } from '../../core/shell.ts';
+import type { Terminal } from '../report/terminal.ts';
+import { accessDirectory, accessFiles, accessFor } from './agent/access-directory.ts';
+import type { AccessFiles, FoundAccess } from './agent/access-directory.ts';
+import { abortable } from './agent/dial-place.ts';
+import { reachFromNode, type OwnNode } from './agent/from-node.ts';
+import { reachDirectly } from './agent/reach-directly.ts';
+import type { Reach } from './agent/reach.ts';
+import type { ConnectionFlags, CommandContext } from './context.ts';
+import { isSilence } from './kubeconfig/api-failure.ts';
+import { apiServerOf } from './kubeconfig/api-server.ts';
+import { Cluster, type Discovered } from './kubeconfig/cluster.ts';
+import { hintOf, kubeConfigOrNone, onlyAccess } from './kubeconfig/without-kubeconfig.ts';
+import { isOfThisCluster, lookForOwnNode, type OwnNodeLookup } from './own-node.ts';
+import { reachOf } from './reach-through-api.ts';
+
+/** With another way at hand nobody waits longer for the API server; without one there is nothing else to do. */
+const apiWithinMs = 2_000;
+/** After this long the other way is begun beside it: to find out that nodes are down takes time as well. */
+const doubtAfterMs = 800;
+
+/**
+ * The cluster of the kubeconfig: its agents reached through the API server, and where that does not answer, or has lost its etcd, straight over
+ * the network by the access file that stands in for it; on a node of that very cluster also through the node's own agent, which is the way
+ * where there is no kubeconfig at all. Never where the API server has answered that we may not, or is not the right one.
+ */
+export async function reachCluster(flags: ConnectionFlags, context: CommandContext): Promise<Reach> {
+  const { environment, signal, terminal } = context;
+  const config = kubeConfigOrNone(flags, context);
+  if (config instanceof Failure) return await withoutKubeconfig(config, context);
+  const apiServer = apiServerOf(config);
+  const files = await accessFiles();
+  const access = accessFor(apiServer, files.found);
+  const looked = access === undefined ? await lookForOwnNode(environment, signal) : notLookedFor;
+  const own = await ownOfThisCluster(looked, apiServer);
+  const gaveUp = new AbortController();
+  const answered = new AbortController();
+  const cluster = new Cluster(config, AbortSignal.any([signal, gaveUp.signal]));
+  const straight =
+    access && lazily(() => reachDirectly({ ...access, signal: AbortSignal.any([signal, answered.signal]) }));
+  try {
+    const discovered = await (access === undefined && own === undefined
+      ? cluster.discover()
+      : discoverSoon(cluster, straight));
+    answered.abort(new Error('the API server has answered'));
+    const through = reachOf(cluster, discovered);
+    if (access === undefined) return { ...through, apiServer };
+    const direct = lazily(() => reachDirectly({ ...access, signal }));
+    const openDirect: Reach['open'] = async (node, signal) => (await abortable(direct(), signal)).open(node, signal);
+    // The agents would refuse a holder with another role what the API server allows.
+    const mayEverything = holderRoleOf(readCertificate(access.access.certificate).role) === 'admin';
+    return {
+      ...through,
+      apiServer,
+      ...(mayEverything ? { openDirect } : {}),
+      open: openOrBypassKubelet(through, access, openDirect, terminal),
+    };
+  } catch (thrown) {
+    signal.throwIfAborted();
+    if (!isSilence(thrown)) throw thrown;
+    gaveUp.abort(thrown);
+    const silent = `API server ${apiServer.url} ${thrown.reason === 'etcd-behind-api-silent' ? 'answers, but its etcd does not' : 'does not answer'}`;
+    if (access !== undefined && straight !== undefined) {
+      noteOnce(terminal, `${silent}; reaching the agents directly (${inWords(access)})`);
+      const reach = await straight().catch((refused: unknown) =>
+        reachDespiteRefusal(refused, access, apiServer, context),
+      );
+      return { ...reach, apiServer };
+    }
+    if (own !== undefined) return { ...(await throughOwn(own, silent, context)), apiServer };
+    throw unreachable(thrown, files, looked);
+  }
+}
+
+/** The agents reject the access file. On a control-plane node, its own agent still works, and can issue a new file. */
+async function reachDespiteRefusal(
+  refused: unknown,
+  { path }: FoundAccess,
+  apiServer: ApiServer,
+  context: CommandContext,
+): Promise<Reach> {
+  const { environment, signal } = context;
+  signal.throwIfAborted();
+  const own = await ownOfThisCluster(await lookForOwnNode(environment, signal), apiServer);
+  if (own === undefined || !(refused instanceof Failure)) throw refused;
+  return await throughOwn(own, `cannot use ${path}: ${refused.what}`, context);
+}
+
+async function ownOfThisCluster({ own }: OwnNodeLookup, apiServer: ApiServer): Promise<OwnNode | undefined> {
+  return own !== undefined && (await isOfThisCluster(apiServer, own.state.register)) ? own : undefined;
+}
+
+const notLookedFor: OwnNodeLookup = { own: undefined, problem: undefined };
+
+/** On a node its own cluster is meant, elsewhere the only one to which an access file leads. */
+async function withoutKubeconfig(none: Failure, context: CommandContext): Promise<Reach> {
+  const { environment, signal, terminal } = context;
+  const { own, problem } = await lookForOwnNode(environment, signal);
+  if (own !== undefined) return throughOwn(own, noKubeconfig, context);
+  const access = await onlyAccess(none, problem);
+  noteOnce(terminal, `${noKubeconfig}; reaching the agents directly (${inWords(access)})`);
+  return await reachDirectly({ ...access, signal });
+}
+
+const noKubeconfig = 'No kubeconfig here';
+
+function inWords({ access }: FoundAccess): string {
+  return `access file ${access.cluster.name}, ${counted(access.nodes.length)}`;
+}
+
+async function throughOwn(own: OwnNode, because: string, { terminal, signal }: CommandContext): Promise<Reach> {
+  const reach = await reachFromNode(own, signal);
+  const others = own.state.authority === undefined ? 'only this node: it is not enrolled' : counted(reach.nodes.length);
+  noteOnce(terminal, `${because}; reaching the agents from this node, ${own.state.node} (${others})`);
+  return reach;
+}
+
+/** @param otherwise begins the other way; called when the API server has been silent for a while, and may be called again. */
+async function discoverSoon(cluster: Cluster, otherwise: (() => Promise<unknown>) | undefined): Promise<Discovered> {
+  const settled = new AbortController();
+  const { signal } = settled;
+  const late = (async () => {
+    await cluster.asking;
+    await sleep(doubtAfterMs, undefined, { signal });
+    otherwise?.().catch(() => undefined);
+    await sleep(apiWithinMs - doubtAfterMs, undefined, { signal });
+    throw new Failure({
+      reason: 'api-unreachable',
+      what: `API server ${cluster.server} does not answer`,
+      why: `no answer within ${apiWithinMs / 1000} s`,
+    });
+  })();
+  // Where it is not waited for any more.
+  late.catch(() => undefined);
+  try {
+    return await Promise.race([cluster.discover(), late]);
+  } finally {
+    settled.abort();
+  }
+}
+
+/** Begun by whoever asks first, and only once. */
+function lazily<Value>(begin: () => Promise<Value>): () => Promise<Value> {
+  let begun: Promise<Value> | undefined;
+  return () => (begun ??= begin());
+}
+
+/** A node whose kubelet does not run lets nobody in by exec, and its agent may be well. */
+function openOrBypassKubelet(
+  through: Reach,
+  { access }: FoundAccess,
+  openDirect: Reach['open'],
+  terminal: Terminal,
+): Reach['open'] {
+  return async (node, signal) => {
+    try {
+      return await through.open(node, signal);
+    } catch (thrown) {
+      if (signal.aborted || !(thrown instanceof Failure) || !causedByKubelet.has(thrown.reason)) throw thrown;
+      if (!access.nodes.some(({ name }) => name === node.name)) throw thrown;
+      try {
+        const stream = await openDirect(node, signal);
+        noteOnce(terminal, `${node.name}: no way through the API server; reaching the agent directly`);
+        return stream;
+      } catch {
+        // What was wrong with the usual way is the news.
+        throw thrown;
+      }
+    }
+  };
+}
+
+const causedByKubelet = new Set(['exec-refused', 'agent-gone', 'agent-not-answering', 'link-lost', 'api-unreachable']);
+
+function unreachable(silence: Failure, { refused }: AccessFiles, { own, problem }: OwnNodeLookup): Failure {
+  const { reason, what, why, node, next, exit } = silence;
+  const hint =
+    refused.length > 0
+      ? refused.map(hintOf).join('\n')
+      : `no access file in ${accessDirectory()} is for this API server: kubectl etcd access save writes one while it answers; --access FILE uses one stored elsewhere`;
+  const onNode =
+    own === undefined
+      ? problem && hintOf(problem)
+      : `this node, ${own.state.node}, belongs to the cluster ${own.state.register.cluster?.name ?? 'of its own'}, which may not have this API server; to use it anyway: ${shell`--access ${own.socketPath}`}`;
+  return new Failure({
+    ...{ reason, what, why, node, exit, cause: silence },
+    next: [next, hint, onNode].filter(Boolean).join('\n'),
+  });
+}
+
+function counted(nodes: number): string {
+  return `${nodes} ${nodes === 1 ? 'node' : 'nodes'}`;
+}
+
+const noted = new WeakMap<Terminal, Set<string>>();
+
+/** `--watch` reaches the cluster again and again; once is enough. */
+function noteOnce(terminal: Terminal, text: string): void {
+  const before = noted.get(terminal) ?? new Set();
+  noted.set(terminal, before);
+  if (before.has(text)) return;
+  before.add(text);
+  terminal.note(text);
+}

@@ -1,0 +1,120 @@
+import { setTimeout as sleep } from 'node:timers/promises';
+import type { TLSSocket } from 'node:tls';
+import * as v from 'valibot';
+import type { NetworkAccess } from '../../core/access/access-file.ts';
+import { readCertificate } from '../../core/access/read-certificate.ts';
+import { holderRoleOf } from '../../core/access/roles.ts';
+import { Failure } from '../../core/failure.ts';
+import { accessFiles, accessFor } from './agent/access-directory.ts';
+import { dialPlace, viewOf } from './agent/dial-place.ts';
+import type { Reach } from './agent/reach.ts';
+import type { CommandContext, ReachFlags } from './context.ts';
+import { apiServerOf } from './kubeconfig/api-server.ts';
+import type { KubeConfig } from './kubeconfig/client-node.ts';
+import { agentNamespace } from './kubeconfig/cluster.ts';
+import { requestJson } from './kubeconfig/request-json.ts';
+import { kubeConfigOrNone } from './kubeconfig/without-kubeconfig.ts';
+
+/** A node that is down keeps nobody from the next. */
+const nextNodeAfterMs = 100;
+/** An API server that is silent for longer is for `reachCluster` to judge. */
+const answerWithinMs = 1_000;
+
+const review = v.object({ status: v.object({ allowed: v.boolean() }) });
+
+/**
+ * For what is read in a moment: straight to the agents with an administrator's access file, while the API server is asked whether we may run commands in their pods. That is
+ * one request to each, where `reachCluster` has five and a process in a pod. `reachCluster` follows wherever this does not work, and says why.
+ */
+export async function reachQuickly(
+  flags: ReachFlags & { readonly from?: string },
+  context: CommandContext,
+): Promise<Reach> {
+  const usual = async () => (await import('./reach-cluster.ts')).reachCluster(flags, context);
+  // The file may not know of a node that has just been added; and `decide` does not know which etcd is meant.
+  const isPlain = flags.from === undefined && flags.etcd === undefined;
+  const past = isPlain ? await reachPast(flags, context, usual) : undefined;
+  return past ?? (await usual());
+}
+
+async function reachPast(
+  flags: ReachFlags,
+  context: CommandContext,
+  usual: () => Promise<Reach>,
+): Promise<Reach | undefined> {
+  const { signal } = context;
+  const config = kubeConfigOrNone(flags, context);
+  if (config instanceof Failure) return undefined;
+  const apiServer = apiServerOf(config);
+  const found = accessFor(apiServer, (await accessFiles()).found);
+  if (found === undefined || holderRoleOf(readCertificate(found.access.certificate).role) !== 'admin') return undefined;
+  const { access, path } = found;
+  const answerSoon = AbortSignal.any([signal, AbortSignal.timeout(answerWithinMs)]);
+  const decided = new AbortController();
+  const dialSoon = AbortSignal.any([answerSoon, decided.signal]);
+  const first = dialFirst(access, dialSoon);
+  const askedMs = performance.now();
+  const isLetIn = mayReachAgents(config, answerSoon).catch(() => false);
+  // What talks to them takes as long to load as they take to answer.
+  setImmediate(() => void import('./agent/agent-session.ts'));
+  // The agents are beside the API server: if they need much longer than it did, something is between us.
+  const late = isLetIn.then(() => sleep(performance.now() - askedMs, undefined, { signal: dialSoon }));
+  late.catch(() => undefined);
+  let isTaken = false;
+  try {
+    const dialled = await Promise.race([first, late]);
+    if (dialled === undefined) return undefined;
+    isTaken = true;
+    const { node, socket } = dialled;
+    const places = new Map(access.nodes.map((place) => [place.name, place]));
+    let unused: TLSSocket | undefined = socket;
+    const past: Reach = {
+      ...{ apiServer, cluster: { name: access.cluster.name, uid: access.cluster.uid } },
+      access: { path, holder: access.holder, expiresAt: access.expiresAt },
+      // The one that has answered is asked first.
+      nodes: access.nodes.map(viewOf).sort((one, other) => Number(other.name === node) - Number(one.name === node)),
+      open: async ({ name }, signal) => {
+        const opened = name === node ? unused : undefined;
+        if (opened !== undefined) unused = undefined;
+        return opened ?? (await dialPlace(places.get(name), access, signal));
+      },
+    };
+    const decide = async () => ((await isLetIn) ? past : await usual());
+    return {
+      ...past,
+      open: async (node, signal) => (await decide()).open(node, signal),
+      ahead: { open: past.open, isLetIn, decide },
+    };
+  } catch {
+    signal.throwIfAborted();
+    return undefined;
+  } finally {
+    decided.abort(new Error('it is decided'));
+    if (!isTaken)
+      void first.then(
+        ({ socket }) => socket.destroy(),
+        () => undefined,
+      );
+  }
+}
+
+async function dialFirst(access: NetworkAccess, signal: AbortSignal) {
+  const dials = access.nodes.map(async (place, at) => {
+    if (at > 0) await sleep(at * nextNodeAfterMs, undefined, { signal });
+    return { node: place.name, socket: await dialPlace(place, access, signal) };
+  });
+  return await Promise.any(dials);
+}
+
+async function mayReachAgents(config: KubeConfig, signal: AbortSignal): Promise<boolean> {
+  const resourceAttributes = { namespace: agentNamespace, verb: 'create', resource: 'pods', subresource: 'exec' };
+  const body = Buffer.from(
+    JSON.stringify({
+      ...{ apiVersion: 'authorization.k8s.io/v1', kind: 'SelfSubjectAccessReview' },
+      spec: { resourceAttributes },
+    }),
+  );
+  const send = { method: 'POST', type: 'application/json', body } as const;
+  const answer = await requestJson(config, '/apis/authorization.k8s.io/v1/selfsubjectaccessreviews', { signal, send });
+  return v.parse(review, answer).status.allowed;
+}

@@ -1,0 +1,47 @@
+import { Failure, refusal } from '../../core/failure.ts';
+import { reachByAccessFile } from './agent/access-file.ts';
+import { reachFromNode } from './agent/from-node.ts';
+import { reachDirectly } from './agent/reach-directly.ts';
+import type { Reach } from './agent/reach.ts';
+import type { ReachFlags, CommandContext } from './context.ts';
+import { findAccess } from './find-access.ts';
+import { apiServerOf } from './kubeconfig/api-server.ts';
+import { loadKubeConfig } from './kubeconfig/connection.ts';
+import { isOfThisCluster, lookForOwnNode } from './own-node.ts';
+
+/**
+ * Connects to the agents without the API server, for commands that stop it: by --access, else this node's own agent, else the access file for the
+ * kubeconfig. @throws {Failure} `no-way-past-api-server`.
+ */
+export async function reachWithoutApiServer(flags: ReachFlags, context: CommandContext): Promise<Reach> {
+  const { environment, signal } = context;
+  if (flags.access !== undefined && flags.access !== '') return reachByAccessFile(flags.access, signal);
+  const { own } = await lookForOwnNode(environment, signal);
+  if (own !== undefined && (await isOwn(flags, context, own.state.register))) return reachFromNode(own, signal);
+  try {
+    return await reachDirectly({ ...(await findAccess(undefined, flags, environment)), signal });
+  } catch (thrown) {
+    if (!(thrown instanceof Failure) || thrown.reason !== 'no-access-file') throw thrown;
+    throw refusal({
+      reason: 'no-way-past-api-server',
+      what: 'this interrupts the API server, and the nodes cannot be reached without it',
+      why: thrown.what,
+      next: 'kubectl etcd access save writes an access file while the API server answers; or run this as root on a control-plane node',
+      cause: thrown,
+    });
+  }
+}
+
+async function isOwn(
+  flags: ReachFlags,
+  { environment }: CommandContext,
+  register: Parameters<typeof isOfThisCluster>[1],
+): Promise<boolean> {
+  try {
+    return await isOfThisCluster(apiServerOf(loadKubeConfig(flags, { environment })), register);
+  } catch (thrown) {
+    // On a node without a kubeconfig it is this cluster that is meant.
+    if (thrown instanceof Failure && thrown.reason === 'no-kubeconfig') return true;
+    throw thrown;
+  }
+}

@@ -1,0 +1,233 @@
+import { spawn } from 'node:child_process';
+import { once } from 'node:events';
+import { Duplex, Readable } from 'node:stream';
+import { text } from 'node:stream/consumers';
+import ssh2 from 'ssh2';
+import type { Client, ClientChannel } from 'ssh2';
+import { Failure, messageOf, refusal } from '../../../core/failure.ts';
+import { shell } from '../../../core/shell.ts';
+import { hostKeyAlgorithms } from '../../../core/store/sftp/host-keys.ts';
+import { GatheringSocket, keepKeyObjects, ciphers } from '../../../core/store/sftp/ssh-transport.ts';
+import { checkHostKey, knownKeysOf } from './known-host.ts';
+import type { People } from './people.ts';
+import { sshSettings, type SshSettings } from './settings.ts';
+import { loginMethods } from './ways-in.ts';
+
+const answersWithinMs = 15_000;
+const keepaliveMs = 10_000;
+
+export interface Finished {
+  readonly code: number | undefined;
+  readonly stdout: string;
+  readonly stderr: string;
+}
+
+/** One machine, logged in to as ssh would do it. */
+export class SshConnection implements Disposable {
+  readonly settings: SshSettings;
+  readonly #client: Client;
+
+  constructor(settings: SshSettings, client: Client) {
+    this.settings = settings;
+    this.#client = client;
+  }
+
+  /** Its standard streams. When it ends with another exit code than 0, reading fails with what it wrote on standard error. */
+  async open(command: string): Promise<Duplex> {
+    const channel = await this.#start(command);
+    return Duplex.from({
+      readable: Readable.from(outputOf(channel, this.settings), { objectMode: false }),
+      writable: channel,
+    });
+  }
+
+  /** To its end, whatever that is. */
+  async run(command: string, input = ''): Promise<Finished> {
+    const channel = await this.#start(command);
+    const closed = once(channel, 'close') as Promise<[code?: number | null]>;
+    channel.end(input);
+    const [stdout, stderr, [code]] = await Promise.all([text(channel), text(channel.stderr), closed]);
+    return { code: code ?? undefined, stdout, stderr };
+  }
+
+  /** A way on from there to another machine. */
+  async forward(host: string, port: number): Promise<Duplex> {
+    return await new Promise((resolve, reject) => {
+      this.#client.forwardOut('127.0.0.1', 0, host, port, (error, channel) => {
+        if (error === undefined) resolve(channel);
+        else
+          reject(unreachable(`${host}:${port}`, `${this.settings.host} cannot connect to it: ${error.message}`, error));
+      });
+    });
+  }
+
+  [Symbol.dispose](): void {
+    this.#client.end();
+    // It waits for the other side, which may never answer.
+    setTimeout(() => this.#client.destroy(), 1_000).unref();
+  }
+
+  #start(command: string): Promise<ClientChannel> {
+    return new Promise((resolve, reject) => {
+      this.#client.exec(command, (error, channel) => {
+        if (error === undefined) resolve(channel);
+        else reject(unreachable(this.settings.destination, `it cannot run commands: ${error.message}`, error));
+      });
+    });
+  }
+}
+
+/** Logs in to machines; those on the way to several are logged in to once. */
+export class SshDialer implements Disposable {
+  readonly #people: People;
+  readonly #signal: AbortSignal;
+  readonly #between = new Map<string, Promise<SshConnection>>();
+  readonly #all: SshConnection[] = [];
+
+  constructor(people: People, signal: AbortSignal) {
+    this.#people = people;
+    this.#signal = signal;
+  }
+
+  /**
+   * Connects to a host. @param through jump hosts; default: those of the ssh configuration. @throws {Failure} `ssh-unreachable`, `ssh-host-key`,
+   * `ssh-refused`.
+   */
+  async connect(destination: string, through?: readonly string[]): Promise<SshConnection> {
+    const settings = await sshSettings(destination, this.#signal);
+    const known = await knownKeysOf(settings);
+    const socket = await this.#socketTo(settings, through ?? settings.jumps);
+    const client = new ssh2.Client();
+    const { promise, resolve, reject } = Promise.withResolvers<undefined>();
+    let untrusted: unknown;
+    let withoutAgent = '';
+    const abort = () => reject(this.#signal.reason as Error);
+    this.#signal.addEventListener('abort', abort, { once: true });
+    const late = setTimeout(
+      () => reject(unreachable(settings.destination, `no answer within ${answersWithinMs / 1000} s`)),
+      answersWithinMs,
+    );
+    client
+      .on('ready', () => resolve(undefined))
+      // It stays: an error that nobody listens to would end the process.
+      .on('error', (error: Error & { level?: string }) => {
+        // An agent that has gone, or holds nothing, is one way in of several.
+        if (error.level === 'agent') withoutAgent = `; the SSH agent: ${error.message}`;
+        else reject(untrusted ?? failureOf(settings, error, withoutAgent));
+      })
+      .on('close', () => reject(untrusted ?? unreachable(settings.destination, 'it closed the connection')));
+    keepKeyObjects(client);
+    const ways = loginMethods(settings, this.#people);
+    client.connect({
+      sock: socket,
+      username: settings.user,
+      authHandler: (offered, _partly, take) => {
+        void nextAcceptedMethod(ways, offered as readonly string[] | null).then(
+          (way) => take(way ?? (false as never)),
+          (thrown: unknown) => reject(thrown),
+        );
+      },
+      hostVerifier: (key: Buffer, tell: (isRight: boolean) => void) => {
+        // From here on a person may be asked, who takes the time that it takes.
+        clearTimeout(late);
+        checkHostKey(settings, known, key, this.#people).then(
+          () => tell(true),
+          (thrown: unknown) => {
+            untrusted = thrown;
+            tell(false);
+          },
+        );
+      },
+      readyTimeout: 0,
+      keepaliveInterval: keepaliveMs,
+      keepaliveCountMax: 3,
+      algorithms: { serverHostKey: hostKeyAlgorithms(known), cipher: [...ciphers] },
+    });
+    try {
+      await promise;
+    } catch (thrown) {
+      client.destroy();
+      throw thrown;
+    } finally {
+      clearTimeout(late);
+      this.#signal.removeEventListener('abort', abort);
+    }
+    const connection = new SshConnection(settings, client);
+    this.#all.push(connection);
+    return connection;
+  }
+
+  [Symbol.dispose](): void {
+    // The last first: it may lead through one of the others.
+    for (const connection of this.#all.reverse()) connection[Symbol.dispose]();
+  }
+
+  async #socketTo({ host, port, proxyCommand }: SshSettings, through: readonly string[]): Promise<Duplex> {
+    const last = through.at(-1);
+    if (last !== undefined) {
+      const key = through.join(',');
+      const known = this.#between.get(key) ?? this.connect(last, through.length > 1 ? through.slice(0, -1) : undefined);
+      this.#between.set(key, known);
+      return await (await known).forward(host, port);
+    }
+    if (proxyCommand === undefined) return GatheringSocket.to({ host, port });
+    const proxy = spawn(proxyCommand, { shell: true, env: process.env, stdio: ['pipe', 'pipe', 'inherit'] });
+    proxy.on('error', () => proxy.stdout.destroy());
+    const stream = Duplex.from({ readable: proxy.stdout, writable: proxy.stdin });
+    stream.once('close', () => proxy.kill());
+    return stream;
+  }
+}
+
+/** The next way in that the server has; undefined at their end. */
+async function nextAcceptedMethod(ways: ReturnType<typeof loginMethods>, offered: readonly string[] | null) {
+  for (;;) {
+    const way = await ways.next();
+    if (way.done === true) return undefined;
+    const type = way.value.type === 'agent' ? 'publickey' : way.value.type;
+    if (offered === null || type === 'none' || offered.includes(type)) return way.value;
+  }
+}
+
+async function* outputOf(channel: ClientChannel, { host }: SshSettings): AsyncGenerator<Buffer> {
+  const closed = once(channel, 'close') as Promise<[code?: number | null, signal?: string]>;
+  const complaints = text(channel.stderr);
+  // If the channel fails, its reader gets the error below and never awaits these.
+  for (const pending of [closed, complaints]) pending.catch(() => undefined);
+  yield* channel as AsyncIterable<Buffer>;
+  const [code, signal] = await closed;
+  if (code === 0) return;
+  throw new Failure({
+    reason: 'ssh-command-failed',
+    what: `the command on ${host} failed`,
+    node: host,
+    why: (await complaints).trim() || `it exited with ${signal ?? `code ${code ?? 'unknown'}`}`,
+  });
+}
+
+function failureOf(settings: SshSettings, error: Error & { level?: string }, withoutAgent: string): Failure {
+  const { host, user, destination } = settings;
+  if (error.level !== 'client-authentication') return unreachable(destination, messageOf(error), error);
+  return refusal({
+    reason: 'ssh-refused',
+    what: `${host} refuses the login of ${user}`,
+    why: `${messageOf(error)}${withoutAgent}`,
+    next: `try it yourself: ${sshTo(destination)}`,
+    cause: error,
+  });
+}
+
+function unreachable(host: string, why: string, cause?: unknown): Failure {
+  return new Failure({
+    reason: 'ssh-unreachable',
+    what: `cannot reach ${host} by SSH`,
+    why,
+    next: `try it yourself: ${sshTo(host)}`,
+    cause,
+  });
+}
+
+/** ssh takes a port behind the name only in an address of its own. */
+function sshTo(destination: string): string {
+  return /:\d+$/.test(destination) ? shell`ssh ssh://${destination}` : shell`ssh ${destination}`;
+}

@@ -1,0 +1,61 @@
+import { appendFile, mkdir, readFile } from 'node:fs/promises';
+import { dirname } from 'node:path';
+import { messageOf, refusal } from '../../../core/failure.ts';
+import { shell } from '../../../core/shell.ts';
+import { fingerprintOf, judgeHostKey, keyTypeOf, parseKnownHosts } from '../../../core/store/sftp/host-keys.ts';
+import type { KnownHostKey } from '../../../core/store/sftp/host-keys.ts';
+import type { People } from './people.ts';
+import type { SshSettings } from './settings.ts';
+
+export async function knownKeysOf({ knownHostsFiles, knownAs }: SshSettings): Promise<KnownHostKey[]> {
+  const texts = await Promise.all(knownHostsFiles.map((file) => readFile(file, 'utf8').catch(() => '')));
+  const [, host = knownAs, port = '22'] = /^\[(.+)\]:(\d+)$/.exec(knownAs) ?? [];
+  return texts.flatMap((text) => parseKnownHosts(text, host, Number(port)));
+}
+
+/** Checks the host's key in known_hosts. Asks about an unknown one, like ssh, and adds it. @throws {Failure} `ssh-host-key`, exit code 5: nothing was sent. */
+export async function checkHostKey(
+  settings: SshSettings,
+  known: readonly KnownHostKey[],
+  key: Buffer,
+  people: People,
+): Promise<void> {
+  const { destination, host, knownAs, knownHostsFiles, onUnknownHost } = settings;
+  const shown = `${keyTypeOf(key)} ${fingerprintOf(key)}`;
+  const refused = (what: string, next: string) =>
+    refusal({ reason: 'ssh-host-key', what, why: `it shows ${shown}`, next });
+  const [file = ''] = knownHostsFiles;
+  switch (judgeHostKey(known, key)) {
+    case 'known':
+      return;
+    case 'revoked':
+      throw refused(`the host key of ${host} was revoked`, 'find out why before you log in');
+    case 'changed':
+      throw refused(
+        `the host key of ${host} has changed: a different machine, or someone is in between`,
+        `if it was reinstalled: ${shell`ssh-keygen -R ${knownAs}`}, then ${shell`ssh ${destination}`}`,
+      );
+    case 'unknown': {
+      const isRight =
+        onUnknownHost === 'accept' ||
+        (onUnknownHost === 'ask' &&
+          (await people.agreeTo(
+            `The host key of ${host} is not known yet: ${shown}\nIs it correct? Type yes to continue: `,
+          )));
+      if (!isRight)
+        throw refused(
+          `the host key of ${host} is not known yet`,
+          `compare it, then answer yes: ${shell`ssh ${destination}`}`,
+        );
+      await recordHostKey(file, `${knownAs} ${keyTypeOf(key)} ${key.toString('base64')}\n`).catch((thrown: unknown) =>
+        people.note(`warning: cannot write the host key of ${host} to ${file}: ${messageOf(thrown)}`),
+      );
+    }
+  }
+}
+
+async function recordHostKey(file: string, line: string): Promise<void> {
+  await mkdir(dirname(file), { recursive: true, mode: 0o700 });
+  const text = await readFile(file, 'utf8').catch(() => '');
+  await appendFile(file, text === '' || text.endsWith('\n') ? line : `\n${line}`, { mode: 0o600 });
+}

@@ -1,0 +1,16 @@
+import { exitCode, Failure } from '../../../core/failure.ts';
+import { raced } from '../../../core/store/until-aborted.ts';
+
+/** For work on machines that can be done again at any point: Ctrl-C does not wait for it, and says how it continues. */
+export async function resumable<Result>(work: Promise<Result>, signal: AbortSignal): Promise<Result> {
+  try {
+    return await raced(work, signal);
+  } catch (thrown) {
+    if (!signal.aborted) throw thrown;
+    throw new Failure({
+      ...{ reason: 'interrupted', what: 'interrupted while machines were being set up', cause: thrown },
+      next: 'to continue, run the same command again: what is done stays',
+      exit: exitCode.interrupted,
+    });
+  }
+}

@@ -1,0 +1,68 @@
+import type { Duplex } from 'node:stream';
+import { refusal, type Failure } from '../../../core/failure.ts';
+import { shell } from '../../../core/shell.ts';
+import type { Finished, SshConnection } from './connection.ts';
+import type { People } from './people.ts';
+
+/** Root on a machine that was logged in to: by that user itself, or by sudo, with a password or without. */
+export class RootShell {
+  readonly #connection: SshConnection;
+  readonly #before: string;
+  /** What sudo reads before the command does. */
+  readonly #firstLine: string;
+
+  private constructor(connection: SshConnection, before: string, firstLine: string) {
+    this.#connection = connection;
+    this.#before = before;
+    this.#firstLine = firstLine;
+  }
+
+  /** @throws {Failure} `no-root`, exit code 5. */
+  static async on(connection: SshConnection, people: People): Promise<RootShell> {
+    const { user, host } = connection.settings;
+    const asked = await connection.run('id -u');
+    if (asked.stdout.trim() === '0') return new RootShell(connection, '', '');
+    if (asked.code !== 0) throw noCommands(user, host, asked);
+    const without = await connection.run('sudo -n true');
+    if (without.code === 0) return new RootShell(connection, 'sudo -n ', '');
+    // With -k it reads the password in any case: nothing of it may be left for the command.
+    const before = "sudo -S -k -p '' ";
+    let said = without.stderr;
+    for await (const password of people.secrets(`password of ${user}`, `[sudo] password of ${user} on ${host}: `)) {
+      const tried = await connection.run(`${before}true`, `${password}\n`);
+      if (tried.code === 0) return new RootShell(connection, before, `${password}\n`);
+      said = tried.stderr;
+    }
+    throw refusal({
+      reason: 'no-root',
+      what: `${user} is not root on ${host}, and sudo does not work`,
+      why: said.trim().split('\n').at(-1),
+      next: `--ssh root@${host}, or allow ${user} to use sudo`,
+    });
+  }
+
+  async open(argv: readonly string[]): Promise<Duplex> {
+    const stream = await this.#connection.open(this.#before + quoted(argv));
+    if (this.#firstLine !== '') stream.write(this.#firstLine);
+    return stream;
+  }
+
+  async run(argv: readonly string[]): Promise<Finished> {
+    return await this.#connection.run(this.#before + quoted(argv), this.#firstLine);
+  }
+}
+
+/** A restricted shell, or one that ends at once. */
+function noCommands(user: string, host: string, { stdout, stderr }: Finished): Failure {
+  return refusal({
+    reason: 'no-root',
+    what: `${host} runs no commands for ${user}`,
+    why: (stderr.trim() || stdout.trim()).split('\n').at(-1) || 'its shell ended at once',
+    next: shell`see what this prints: ssh ${`${user}@${host}`} id -u`,
+  });
+}
+
+/** For the shell of whoever logs in: nothing between single quotes means anything to any of them. */
+function quoted(argv: readonly string[]): string {
+  return argv.map((word) => `'${word.replaceAll("'", "'\\''")}'`).join(' ');
+}

@@ -1,0 +1,36 @@
+import { text } from 'node:stream/consumers';
+import { pipeline } from 'node:stream/promises';
+import { Failure, messageOf } from '../../../core/failure.ts';
+import type { LoggedIn } from './logins.ts';
+
+/**
+ * Runs a script as root on a machine, with `input` on its standard input.
+ * @throws {Failure} `machine-not-set-up`, with its last words.
+ */
+export async function sendScript(
+  { host, root }: LoggedIn,
+  {
+    script,
+    argv,
+    input,
+    what,
+  }: {
+    readonly script: string;
+    readonly argv: readonly string[];
+    readonly input: AsyncIterable<Buffer>;
+    readonly what: string;
+  },
+): Promise<void> {
+  const stream = await root.open(['/bin/sh', '-c', script.replace(/^ *#.*\n/gm, ''), 'kubectl-etcd', ...argv]);
+  const [said, sent] = await Promise.allSettled([text(stream), pipeline(input, stream)]);
+  // What the script says explains more than that it no longer listened.
+  const failed = [said, sent].find((each) => each.status === 'rejected');
+  if (failed === undefined) return;
+  const thrown: unknown = failed.reason;
+  const why = thrown instanceof Failure ? (thrown.why ?? thrown.what) : messageOf(thrown);
+  throw new Failure({
+    ...{ reason: 'machine-not-set-up', what, node: host, cause: thrown },
+    why: why.split('\n').slice(-5).join('\n'),
+    next: 'to continue, run the same command again: what is done stays',
+  });
+}

@@ -1,0 +1,71 @@
+/** A snapshot on its way to where an installer looks for one. */
+import { createWriteStream } from 'node:fs';
+import { mkdir, rename, rm, writeFile } from 'node:fs/promises';
+import { basename, join, resolve } from 'node:path';
+import { pipeline } from 'node:stream/promises';
+import { createGzip } from 'node:zlib';
+import { piecesOf } from '../../core/protocol/block-buffers.ts';
+import { deliveredReply, fileQuery, handoverPath, type HandedFile } from '../../core/protocol/distributions.ts';
+import { fileBlocks } from '../../core/protocol/file-blocks.ts';
+import { clusterInName } from '../../core/snapshot/store-names.ts';
+import { nodeNamed, openSession, type Reach } from '../connect/agent/reach.ts';
+
+/** A plain name for a plain snapshot: it becomes a word of the commands. */
+export function snapshotFileName(title: string): string {
+  const name = basename(title.replaceAll('\\', '/')).replace(
+    /(?:\.(?:db|zst|gz|xz|bz2|zip|tar|tgz|txz|tbz2|age))+$/i,
+    '',
+  );
+  return `${clusterInName(name)}.db`;
+}
+
+export interface Delivery extends HandedFile {
+  /** Its plain bytes, on this machine. */
+  readonly from: string;
+  readonly onBytes: (doneBytes: number) => void;
+  readonly signal: AbortSignal;
+}
+
+/** The agent verifies it on arrival, and the reply comes when it lies there for good. */
+const arrivedWithinMs = 3_600_000;
+
+/** @returns its path on the node. */
+export async function deliverToNode(reach: Reach, node: string, delivery: Delivery): Promise<string> {
+  const { from: path, onBytes, signal, ...file } = delivery;
+  using session = await openSession(reach, nodeNamed(reach, node), signal);
+  const send = { method: 'PUT', bytes: fileBlocks({ ...file, path, onBytes }) } as const;
+  const target = `${handoverPath}?${fileQuery(file)}`;
+  return (await session.get(target, deliveredReply, { timeoutMs: arrivedWithinMs, signal, send })).path;
+}
+
+/** Writes a backup in etcd-manager's format into the kOps store. @returns its folder, once both files are complete. */
+export async function writeForEtcdManager(
+  { name, from, onBytes, signal }: Delivery,
+  { etcdVersion, members }: { readonly etcdVersion: string; readonly members: number },
+): Promise<string> {
+  const folder = resolve(etcdManagerFolder(name));
+  const part = `${folder}.part`;
+  await rm(part, { recursive: true, force: true });
+  await mkdir(part, { mode: 0o700 });
+  try {
+    let doneBytes = 0;
+    const pieces = async function* () {
+      for await (const piece of piecesOf(from)) {
+        // The memory goes round, and gzip reads later.
+        yield Buffer.from(piece);
+        onBytes((doneBytes += piece.length));
+      }
+    };
+    const file = createWriteStream(join(part, 'etcd.backup.gz'), { mode: 0o600, flush: true });
+    await pipeline(pieces(), createGzip({ level: 1 }), file, { signal });
+    const info = { etcdVersion, clusterSpec: { memberCount: members, etcdVersion } };
+    await writeFile(join(part, '_etcd_backup.meta'), `${JSON.stringify(info, undefined, 2)}\n`, { mode: 0o600 });
+    await rename(part, folder);
+    return folder;
+  } catch (thrown) {
+    await rm(part, { recursive: true, force: true });
+    throw thrown;
+  }
+}
+
+export const etcdManagerFolder = (name: string) => `${name.replace(/\.db$/, '')}-etcd-manager`;

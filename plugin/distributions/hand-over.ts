@@ -1,0 +1,218 @@
+/**
+ * Called by commands that edit etcd's files, after they have looked at the nodes. If an installer manages etcd, shows its own procedure instead; else
+ * returns at once.
+ */
+import { defined } from '../../core/defined.ts';
+import { minorOf } from '../../core/etcd-versions.ts';
+import { Failure, refusal } from '../../core/failure.ts';
+import type { NodeSurvey } from '../../core/operation/messages.ts';
+import { placeOf } from '../../core/protocol/delivery-place.ts';
+import { handoverPath, handoverSite, type HandoverSite } from '../../core/protocol/distributions.ts';
+import type { Installer } from '../../core/protocol/messages.ts';
+import { nodeNamed, openSession, type Reach } from '../connect/agent/reach.ts';
+import { formatValue } from '../report/output.ts';
+import type { Progress } from '../report/progress.ts';
+import type { Terminal } from '../report/terminal.ts';
+import { formatSize, formatStamp } from '../report/units.ts';
+import { deliverToNode, etcdManagerFolder, snapshotFileName, writeForEtcdManager } from './deliver.ts';
+import type { Guide, HandedSnapshot, Instructions, Server, Situation } from './guide.ts';
+import { guides } from './guides.ts';
+import { renderHandover, type HandoverDocument } from './render.ts';
+import { firstOf, installerOf, serverOf } from './servers.ts';
+
+/** A plain snapshot of this machine, which was verified. */
+export interface SnapshotToHand {
+  /** As people know it. */
+  readonly file: string;
+  readonly path: string;
+  readonly sizeBytes: number;
+  readonly sha256: string;
+  readonly etcdVersion: string | undefined;
+  readonly tokenHashes: readonly string[];
+  readonly takenAt: string | undefined;
+  /** @throws {Failure} where it is another cluster's, and that is not said to be meant. */
+  readonly assertOurs: () => void;
+  readonly progress: Progress;
+}
+
+export type Wanted =
+  | { readonly does: 'restore'; readonly snapshot: SnapshotToHand }
+  /** @param from whose data counts. */
+  | { readonly does: 'recover'; readonly from: string }
+  | { readonly does: 'rejoin' | 'add' | 'remove' | 'replace'; readonly node: string; readonly by?: string }
+  | { readonly does: 'renew'; readonly node: string | undefined };
+
+const requests: Readonly<Record<Wanted['does'], string>> = {
+  restore: 'restore',
+  recover: 'recover',
+  rejoin: 'member rejoin',
+  add: 'member add',
+  remove: 'member remove',
+  replace: 'member replace',
+  renew: 'certs renew',
+};
+
+export interface HandoverLook {
+  readonly reach: Reach;
+  readonly surveys: readonly NodeSurvey[];
+  readonly flags: { readonly dryRun?: boolean; readonly output?: string };
+  readonly context: { readonly terminal: Terminal; readonly signal: AbortSignal };
+}
+
+/** @throws {Failure} `managed-by-installer`, exit code 5, when the installer's own commands have been printed and a snapshot lies where they want it. */
+export async function handOver(wanted: Wanted, looked: HandoverLook): Promise<void> {
+  const { reach, surveys, flags, context } = looked;
+  const { terminal, signal } = context;
+  const installer = installerOf(surveys.map(({ etcd }) => etcd));
+  if (installer === undefined) return;
+  const guide = guides[installer];
+  const sites = await sitesOf(reach, signal);
+  const servers = reach.nodes.map((node) => serverOf(node, surveys, sites));
+  const first = servers.find(({ name }) => wanted.does === 'recover' && name === wanted.from) ?? firstOf(servers);
+  if (first === undefined) throw noServer(guide, reach);
+  const others = servers.filter((server) => server !== first);
+  const situation = { cluster: reach.cluster.name, stamp: formatStamp(new Date()), first, others };
+  const handed =
+    wanted.does === 'restore' ? await deliverSnapshot(wanted.snapshot, { ...looked, installer, first }) : undefined;
+  const named = (name: string, mayBeNew = false): Server => {
+    const known = servers.find((each) => each.name === name);
+    // A node that is gone may still have a member.
+    const isMember = surveys.some(({ members = [] }) => members.some((each) => each.name === name || each.id === name));
+    if (known === undefined && !mayBeNew && !isMember) nodeNamed(reach, name);
+    return known ?? { name, addresses: [] };
+  };
+  const { missing, steps } = instructionsFor(wanted, guide, { situation, servers, handed, named });
+  const document: HandoverDocument = {
+    ...{ cluster: reach.cluster.name, installer: guide.name, request: requests[wanted.does], manual: guide.manual },
+    snapshot: handed?.document ?? null,
+    missing: [...versionsDiffer(wanted, surveys), ...silent(wanted, servers, guide), ...missing],
+    steps,
+  };
+  const { output } = flags;
+  terminal.print(output === 'json' || output === 'yaml' ? formatValue(document, output) : renderHandover(document));
+  throw refusal({
+    reason: 'managed-by-installer',
+    what: `${guide.name} manages this etcd itself: nothing was stopped or changed`,
+    next: `the ${steps.length === 1 ? 'step' : `${steps.length} steps`} above, in this order; its own manual: ${guide.manual}`,
+  });
+}
+
+/** By node; without those whose agents do not answer. */
+async function sitesOf(reach: Reach, signal: AbortSignal): Promise<ReadonlyMap<string, HandoverSite>> {
+  const sites = new Map<string, HandoverSite>();
+  await Promise.all(
+    reach.nodes.map(async (node) => {
+      try {
+        using session = await openSession(reach, node, signal);
+        sites.set(node.name, await session.get(handoverPath, handoverSite, { timeoutMs: answerWithinMs, signal }));
+      } catch (thrown) {
+        signal.throwIfAborted();
+        if (!(thrown instanceof Failure)) throw thrown;
+      }
+    }),
+  );
+  return sites;
+}
+
+const answerWithinMs = 8_000;
+
+function instructionsFor(
+  wanted: Wanted,
+  guide: Guide,
+  {
+    situation,
+    servers,
+    handed,
+    named,
+  }: {
+    readonly situation: Situation;
+    readonly servers: readonly Server[];
+    readonly handed: { readonly snapshot: HandedSnapshot } | undefined;
+    /** @throws {Failure} `unknown-node`. */
+    readonly named: (name: string, mayBeNew?: boolean) => Server;
+  },
+): Instructions {
+  switch (wanted.does) {
+    case 'restore':
+      if (handed === undefined) throw new Error('a restore without a snapshot');
+      return guide.restore({ ...situation, snapshot: handed.snapshot });
+    case 'recover':
+      return guide.recover(situation);
+    case 'renew':
+      return guide.renew({ ...situation, nodes: wanted.node === undefined ? servers : [named(wanted.node)] });
+    case 'rejoin':
+    case 'add':
+    case 'remove':
+    case 'replace':
+      return guide[wanted.does]({
+        ...situation,
+        node: named(wanted.node, wanted.does === 'add'),
+        by: named(wanted.by ?? wanted.node, true),
+      });
+  }
+}
+
+/** Brings the snapshot to where the installer takes it from; with --dry-run it only says where that is. */
+async function deliverSnapshot(
+  { file, path: from, sizeBytes, sha256, tokenHashes, takenAt, assertOurs, progress }: SnapshotToHand,
+  { reach, surveys, flags, context, installer, first }: HandoverLook & { installer: Installer; first: Server },
+) {
+  assertOurs();
+  const name = snapshotFileName(file);
+  const delivered = flags.dryRun !== true;
+  const folder = first.site?.folder;
+  const delivery = {
+    ...{ name, sizeBytes, sha256, from, signal: context.signal },
+    onBytes: (doneBytes: number) => progress.bytes(doneBytes, sizeBytes),
+  };
+  if (delivered) progress.state(folder === undefined ? `writing ${name}` : `sending ${name} to ${first.name}`);
+  let path: string;
+  if (folder === undefined) {
+    const etcdVersion = surveys.flatMap((survey) => survey.etcdVersion ?? [])[0] ?? '';
+    const cluster = { etcdVersion, members: reach.nodes.length };
+    path = delivered ? await writeForEtcdManager(delivery, cluster) : etcdManagerFolder(name);
+  } else {
+    const { freeBytes = sizeBytes } = first.site ?? {};
+    if (freeBytes < sizeBytes) throw noRoom(first.name, folder, { wanted: sizeBytes, freeBytes });
+    path = delivered ? await deliverToNode(reach, first.name, delivery) : placeOf(name, { installer, folder });
+  }
+  progress.end();
+  const node = folder === undefined ? null : first.name;
+  const snapshot: HandedSnapshot = { name, path, tokenHashes, ...defined({ takenAt }) };
+  return { snapshot, document: { name, sizeBytes, node, path, delivered } };
+}
+
+/** None of them restores across minor versions. */
+function versionsDiffer(wanted: Wanted, surveys: readonly NodeSurvey[]): string[] {
+  const written = wanted.does === 'restore' ? wanted.snapshot.etcdVersion : undefined;
+  const running = surveys.flatMap(({ etcdVersion }) => etcdVersion ?? [])[0];
+  if (written === undefined || running === undefined || minorOf(written) === minorOf(running)) return [];
+  return [`etcd ${minorOf(written)}, which wrote the snapshot: ${running} runs here. Install that version first`];
+}
+
+/** Whoever is not seen to be stopped may go on with the old data. */
+function silent({ does }: Wanted, servers: readonly Server[], { name: installer }: Guide): string[] {
+  const names = servers.filter(({ site }) => site === undefined).map(({ name }) => name);
+  if (names.length === 0 || (does !== 'restore' && does !== 'recover')) return [];
+  return [
+    `stop or power off ${names.join(', ')}: no agent answers there, and a running etcd would be a second cluster. ${installer} must not start there before its step below`,
+  ];
+}
+
+function noServer({ name }: Guide, { cluster }: Reach): Failure {
+  return refusal({
+    reason: 'managed-by-installer',
+    what: `${name} manages the etcd of ${cluster.name} itself, and no agent answers to prepare the steps`,
+    next: 'nothing was touched; kubectl etcd version lists the agents, kubectl etcd install updates them',
+  });
+}
+
+function noRoom(node: string, folder: string, { wanted, freeBytes }: { wanted: number; freeBytes: number }): Failure {
+  return refusal({
+    reason: 'no-room',
+    what: `not enough space for the snapshot on the file system of ${folder}`,
+    node,
+    why: `it needs ${formatSize(wanted)}, but only ${formatSize(freeBytes)} is free`,
+    next: 'nothing was touched; free up space there, then run the same command again',
+  });
+}

@@ -1,0 +1,49 @@
+import { asText } from '../report/text.ts';
+import { formatSize } from '../report/units.ts';
+import type { Instruction, Instructions } from './guide.ts';
+
+/** What `-o json` prints. Fields are only ever added. */
+export interface HandoverDocument extends Instructions {
+  readonly cluster: string;
+  readonly installer: string;
+  /** `restore`, `member rejoin`: what was asked for. */
+  readonly request: string;
+  readonly manual: string;
+  readonly snapshot: {
+    readonly name: string;
+    readonly sizeBytes: number;
+    /** Where it lies now: on this node; null is this machine. */
+    readonly node: string | null;
+    readonly path: string;
+    /** False with --dry-run. */
+    readonly delivered: boolean;
+  } | null;
+}
+
+/** For people: what is missing, then the steps, each with its place, its commands, and how it ought to come out. */
+export function renderHandover({ cluster, installer, request, snapshot, missing, steps }: HandoverDocument): string {
+  return asText([
+    `${installer} manages the etcd of ${cluster} itself: kubectl etcd ${request} changes nothing there. Its own way:`,
+    ...(snapshot === null ? [] : [snapshotLine(snapshot)]),
+    ...(missing.length === 0 ? [] : ['', 'Needed first', ...missing.map((each) => `  - ${each}`)]),
+    ...steps.flatMap(stepLines),
+  ]);
+}
+
+function snapshotLine({ name, sizeBytes, node, path, delivered }: NonNullable<HandoverDocument['snapshot']>): string {
+  const place = `${node === null ? 'in' : `on ${node}:`} ${path}`;
+  return delivered
+    ? `The snapshot is verified and ready ${place} (${formatSize(sizeBytes)})`
+    : `${name} (${formatSize(sizeBytes)}) would be put ${place}`;
+}
+
+function stepLines({ does, on, run, expect, otherwise }: Instruction, at: number): string[] {
+  return [
+    '',
+    `${at + 1}. ${does}`,
+    `   on      ${on.length === 0 ? 'this machine' : on.join(', ')}`,
+    ...run.map((command, first) => `   ${first === 0 ? 'run' : '   '}     ${command}`),
+    ...(expect === undefined ? [] : [`   expect  ${expect}`]),
+    ...(otherwise === undefined ? [] : [`   if not  ${otherwise}`]),
+  ];
+}

@@ -1,0 +1,115 @@
+import { whyOutside } from '../../core/cluster-view/outside.ts';
+import type { ClusterView } from '../../core/cluster-view/view.ts';
+import { exitCode, Failure } from '../../core/failure.ts';
+import type { MemberAnswer, MembersReply } from '../../core/protocol/messages.ts';
+import { shell } from '../../core/shell.ts';
+import type { AgentSession } from '../connect/agent/agent-session.ts';
+import { nodeNamed, openSession, preferDirect, type NodeView, type Reach } from '../connect/agent/reach.ts';
+import { firstSession } from './first-answer.ts';
+import { isSettled, lookAtCluster, membersFrom, surveyOf } from './inspect-cluster.ts';
+import { joinMembersToNodes } from './join-nodes.ts';
+
+/** A member that answers is saved, also where the others are slow to say whose it is. */
+const outsideWithinMs = 5_000;
+
+/**
+ * The node that `--node` names, or the best of the cluster: never one that has split off, unless it is named.
+ * @param without nodes that must not be chosen.
+ * @throws {Failure} `unknown-node`; `cluster-unclear`, exit code 5; what `chooseMember` and `lookAtCluster` throw.
+ */
+export async function memberFrom(
+  reach: Reach,
+  from: string | undefined,
+  signal: AbortSignal,
+  without: ReadonlySet<string> = new Set(),
+): Promise<NodeView> {
+  if (from !== undefined) return nodeNamed(reach, from);
+  const look = await lookAtCluster(preferDirect(reach), signal);
+  const survey = surveyOf(look);
+  if (survey === undefined) throw unclear(look.view);
+  return chooseMember(survey, reach.nodes, without);
+}
+
+/**
+ * A session with the agent beside the member that `memberFrom` would choose; while all is well, beside the first that answers, as it costs one exec less.
+ * Dispose of it when done. @throws as `memberFrom`.
+ */
+export async function openMember(reach: Reach, from: string | undefined, signal: AbortSignal): Promise<AgentSession> {
+  if (from === undefined) {
+    const { session, answer } = await firstSession(reach, signal, membersFrom);
+    const own = answer.members.find(({ id }) => id === answer.memberId);
+    if (isSettled(answer, reach) && own?.status?.readMs !== undefined) return session;
+    session[Symbol.dispose]();
+  }
+  return await openSession(reach, await memberFrom(reach, from, signal), signal);
+}
+
+/** Why a member that was named is not known to be of the cluster; undefined where it is. Never fails: it is saved whatever the others say. */
+export async function findOutside(reach: Reach, node: NodeView, signal: AbortSignal): Promise<string | undefined> {
+  const within = AbortSignal.any([signal, AbortSignal.timeout(outsideWithinMs)]);
+  try {
+    return whyOutside((await lookAtCluster(preferDirect(reach), within, node)).view, node.name);
+  } catch {
+    return undefined;
+  }
+}
+
+/** Nobody but a person knows which is meant: an empty cluster that is saved as a good one pushes out the good ones. */
+function unclear(view: ClusterView): Failure {
+  const nodes = view.others.flatMap((side) => side.nodes);
+  return new Failure({
+    reason: 'cluster-unclear',
+    what: 'cannot tell which members form the cluster',
+    why: nodes.length === 0 ? undefined : whyOutside(view, nodes.join(', ')),
+    next: `choose one: ${nodes.map((node) => shell`kubectl etcd snapshot save --node ${node}`).join('; ')}`,
+    exit: exitCode.refused,
+  });
+}
+
+/**
+ * The node to save from: a follower in step with the leader, so that the leader is left alone; else the leader; and where there is no
+ * quorum the member that has applied the most. Learners last: they may be far behind.
+ * @throws {Failure} `no-member-answers`, naming each member and why.
+ */
+export function chooseMember(
+  survey: MembersReply,
+  nodes: readonly NodeView[],
+  without: ReadonlySet<string> = new Set(),
+): NodeView {
+  const nodeOf = joinMembersToNodes(survey, nodes, new Map());
+  const candidates = survey.members
+    .flatMap((member) => {
+      const node = nodes.find((one) => one.agent !== undefined && one.name === nodeOf.get(member.id));
+      return member.status === undefined || node === undefined ? [] : [{ member, status: member.status, node }];
+    })
+    .filter(({ node }) => !without.has(node.name))
+    .sort(
+      (one, other) =>
+        preference(one) - preference(other) || other.status.raftAppliedIndex - one.status.raftAppliedIndex,
+    );
+  const [best] = candidates;
+  if (best !== undefined) return best.node;
+  throw new Failure({
+    reason: 'no-member-answers',
+    what: 'no member to save from',
+    why: survey.members
+      .map((member) => `${member.name === '' ? member.id : member.name}: ${member.error ?? 'no agent on its node'}`)
+      .join('; '),
+    next: 'kubectl etcd status; kubectl etcd logs NODE',
+    exit: exitCode.failed,
+  });
+}
+
+function preference({
+  member,
+  status,
+}: {
+  readonly member: MemberAnswer;
+  readonly status: NonNullable<MemberAnswer['status']>;
+}): number {
+  if (status.learner) return 4;
+  if (status.leader === '0') return 3;
+  const ill = status.errors.length > 0 || status.readMs === undefined;
+  if (ill) return 2;
+  return status.leader === member.id ? 1 : 0;
+}

@@ -1,0 +1,125 @@
+/** What the observations of single nodes come to when they are laid side by side. Pure. */
+import type { NodeAccount } from '../../core/cluster-view/account.ts';
+import { quorumUnlisted, type QuorumState, type Standing } from '../../core/cluster-view/quorum.ts';
+import { fromExamination } from '../../core/cluster-view/read-account.ts';
+import type { Side } from '../../core/cluster-view/sides.ts';
+import { clusterView, type ClusterView } from '../../core/cluster-view/view.ts';
+import { Failure } from '../../core/failure.ts';
+import type { NodeExamination } from '../../core/protocol/inspection.ts';
+import type { ListedMember, MemberStatus } from '../../core/protocol/messages.ts';
+import type { Observation, ObservedNode } from './inspection.ts';
+import { nodeByAddress } from './join-nodes.ts';
+
+/** A node whose agent answered. */
+export type ExaminedNode = ObservedNode & { readonly examination: NodeExamination };
+
+export interface SeenMember extends ListedMember {
+  /** Undefined where it is on no node of the cluster. */
+  readonly node: string | undefined;
+  readonly started: boolean;
+  /** Undefined where it does not answer anybody. */
+  readonly status: MemberStatus | undefined;
+  /** Of a voter; a learner has none. */
+  readonly standing: Standing | undefined;
+}
+
+export interface Facts {
+  readonly view: ClusterView;
+  /** Undefined where it is not known which members are the cluster. */
+  readonly main: Side | undefined;
+  readonly members: readonly SeenMember[];
+  /** Nodes whose etcd answers and is of the cluster. */
+  readonly answering: readonly ExaminedNode[];
+  readonly voters: number;
+  readonly needed: number;
+  /** Voters that answer. */
+  readonly alive: number;
+  /** Voters that answer and know a leader. */
+  readonly voting: number;
+  readonly quorum: QuorumState;
+}
+
+export function examined({ nodes }: Pick<Observation, 'nodes'>): ExaminedNode[] {
+  return nodes.filter((node): node is ExaminedNode => !(node.examination instanceof Failure));
+}
+
+export function factsOf(observation: Observation): Facts {
+  const { nodes } = observation;
+  const accounts = nodes.map(accountOf);
+  const view = clusterView(accounts);
+  const { cluster: main, quorum } = view;
+  if (main === undefined) {
+    const { state, ...counted } = quorumUnlisted(accounts);
+    const isLost = state === 'lost' && view.others.length === 0;
+    const common = { view, main, members: [], answering: [], alive: 0, voting: 0 };
+    return { ...common, ...counted, quorum: isLost ? 'lost' : 'unknown' };
+  }
+  const members = main.members
+    .map(({ learner = false, clientUrls = [], ...member }): SeenMember => {
+      const listed = { ...member, learner, clientUrls: [...clientUrls], peerUrls: [...member.peerUrls] };
+      const { status } = member;
+      const standing = quorum.voters.find(({ id }) => id === member.id)?.standing;
+      const own = examined(observation).find(
+        ({ name, examination }) => main.nodes.includes(name) && examination.member?.memberId === member.id,
+      );
+      const node = own?.name ?? nodeOf(listed, nodes);
+      return { ...listed, node, started: member.name !== '' || status !== undefined, status, standing };
+    })
+    .sort(byName);
+  const voters = members.filter(({ learner }) => !learner);
+  return {
+    ...{ view, main, members, voters: voters.length, needed: quorum.needed, quorum: quorum.state },
+    answering: examined(observation).filter(({ name }) => main.nodes.includes(name)),
+    alive: voters.filter(({ status }) => status !== undefined).length,
+    voting: voters.filter(({ standing }) => standing === 'voting').length,
+  };
+}
+
+/** What its agent was told by the other members is in it, too: an agent may be silent, and etcd there well. */
+function accountOf({ name, addresses, examination, seen }: ObservedNode): NodeAccount {
+  const account = { ...fromExamination(name, examination), addresses };
+  const { etcd } = account;
+  const isOwn = seen !== undefined && !(seen instanceof Failure) && etcd.state === 'answering';
+  return isOwn && seen.memberId === etcd.memberId ? { ...account, etcd: { ...etcd, members: seen.members } } : account;
+}
+
+/** Of its quota: with the next writes there is the alarm. */
+const fullShare = 0.9;
+
+export function isFull({ examination: { etcd, member } }: ExaminedNode): boolean {
+  return etcd !== undefined && member !== undefined && member.status.dbSizeBytes >= fullShare * etcd.quotaBytes;
+}
+
+const collator = new Intl.Collator('en', { numeric: true });
+
+/** etcd lists members in the order of their ids, which says nothing to anybody. */
+function byName(one: SeenMember, other: SeenMember): number {
+  return collator.compare(nameOf(one), nameOf(other));
+}
+
+/** What the node's own manifest says, else its name, else its addresses. */
+export function nodeOf(member: ListedMember, nodes: readonly ObservedNode[]): string | undefined {
+  const called = examined({ nodes }).filter(({ examination }) => examination.etcd?.name === member.name);
+  if (member.name !== '' && called.length === 1) return called[0]?.name;
+  return nodes.find(({ name }) => name === member.name)?.name ?? nodeByAddress(member, nodes);
+}
+
+/** A member in words: by its node, else by its name, else by its id. */
+export function nameOf({ node, name, id }: Pick<SeenMember, 'node' | 'name' | 'id'>): string {
+  return node ?? (name === '' ? id : name);
+}
+
+/** Nodes from which a snapshot can be taken now, the furthest first. */
+export function saveable({ answering }: Facts): string[] {
+  const applied = ({ examination }: ExaminedNode) => examination.member?.status.raftAppliedIndex ?? 0;
+  return answering
+    .filter(({ examination }) => examination.member?.status.learner !== true)
+    .toSorted((one, other) => applied(other) - applied(one))
+    .map(({ name }) => name);
+}
+
+/** How far the quorum that is there is from being lost. */
+export function quorumLeft({ voting, voters, needed }: Facts): string {
+  const margin = voting === needed ? 'losing another member loses quorum' : `${voting - needed} more may be lost`;
+  return `quorum is intact (${voting} of ${voters}): don't recover or restore; ${margin}`;
+}

@@ -1,0 +1,109 @@
+/** One agent answers for all: the first that can. */
+import { Failure } from '../../core/failure.ts';
+import type { AgentSession } from '../connect/agent/agent-session.ts';
+import { askable, openSession, type NodeView, type Reach } from '../connect/agent/reach.ts';
+
+/** When one agent has not answered by then, the next one is asked beside it. */
+const patienceMs = 700;
+
+/**
+ * The first answer of any agent. The next is asked after a failure, or after `patienceMs`. @throws {Failure} one agent's, if none answers;
+ * `no-agents`.
+ */
+export async function firstAnswer<Answer>(
+  reach: Reach,
+  signal: AbortSignal,
+  ask: (session: AgentSession, signal: AbortSignal) => Promise<Answer>,
+): Promise<Answer> {
+  const { session, answer } = await firstSession(reach, signal, ask);
+  session[Symbol.dispose]();
+  return answer;
+}
+
+/** The same, for whoever has more to ask of that agent. Dispose of the session when done. */
+export async function firstSession<Answer>(
+  reach: Reach,
+  signal: AbortSignal,
+  ask: (session: AgentSession, signal: AbortSignal) => Promise<Answer>,
+): Promise<{ readonly session: AgentSession; readonly answer: Answer }> {
+  const nodes = askable(reach);
+  if (nodes.length === 0) throw noAgents(reach);
+  const enough = new AbortController();
+  const either = AbortSignal.any([signal, enough.signal]);
+  let turn: Promise<unknown> = Promise.resolve();
+  const attempts = nodes.map((node) => {
+    const attempt = turn.then(async () => {
+      either.throwIfAborted();
+      const session = await openSession(reach, node, either);
+      try {
+        return { session, answer: await ask(session, either) };
+      } catch (thrown) {
+        session[Symbol.dispose]();
+        throw thrown;
+      }
+    });
+    turn = turn.then(() => Promise.race([failureOf(attempt), waitAtMost(patienceMs, either)]));
+    return attempt;
+  });
+  try {
+    const first = await Promise.any(attempts);
+    for (const attempt of attempts)
+      void attempt.then(({ session }) => session === first.session || session[Symbol.dispose]()).catch(() => undefined);
+    return first;
+  } catch (thrown) {
+    throw thrown instanceof AggregateError ? mostTelling(thrown.errors) : thrown;
+  } finally {
+    enough.abort(new Error('a different agent answered'));
+  }
+}
+
+/** etcd's authentication holds for the whole cluster, so it explains more than one node that is down. */
+function mostTelling(failures: readonly unknown[]): unknown {
+  return failures.find((each) => each instanceof Failure && each.reason === 'etcd-wants-user') ?? failures[0];
+}
+
+export async function inSession<Answer>(
+  reach: Reach,
+  node: NodeView,
+  signal: AbortSignal,
+  ask: (session: AgentSession, signal: AbortSignal) => Promise<Answer>,
+): Promise<Answer> {
+  signal.throwIfAborted();
+  using session = await openSession(reach, node, signal);
+  return await ask(session, signal);
+}
+
+/** Resolves after `timeoutMs`, or as soon as `sooner` has, or at the signal. */
+export function waitAtMost(timeoutMs: number, signal: AbortSignal, sooner?: Promise<unknown>): Promise<void> {
+  return new Promise((resolve) => {
+    const done = () => {
+      clearTimeout(timer);
+      signal.removeEventListener('abort', done);
+      resolve();
+    };
+    const timer = setTimeout(done, timeoutMs);
+    signal.addEventListener('abort', done);
+    void sooner?.then(done, done);
+    if (signal.aborted) done();
+  });
+}
+
+function noAgents(reach: Reach): Failure {
+  if (reach.nodes.length === 0)
+    return new Failure({
+      reason: 'no-control-plane-nodes',
+      what: 'Kubernetes lists no control-plane nodes in this cluster',
+      why: 'no node has the label node-role.kubernetes.io/control-plane or node-role.kubernetes.io/master; managed clusters hide theirs',
+      next: 'in a managed cluster the provider runs etcd; otherwise label the nodes that run etcd',
+    });
+  return new Failure({
+    reason: 'no-agents',
+    what: 'there is no agent on any control-plane node',
+    next: 'kubectl etcd install',
+  });
+}
+
+/** Settles when `promise` fails, never when it succeeds. */
+function failureOf(promise: Promise<unknown>): Promise<void> {
+  return new Promise((resolve) => void promise.catch(() => resolve()));
+}

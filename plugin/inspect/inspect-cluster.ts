@@ -1,0 +1,142 @@
+/** Asks as many agents as it takes to know which members are the cluster: one while all is well. */
+import { accessState, type AccessState } from '../../core/access/messages.ts';
+import { accessPath } from '../../core/access/paths.ts';
+import { standingFences } from '../../core/access/register.ts';
+import type { NodeAccount } from '../../core/cluster-view/account.ts';
+import { fromMembers, fromReport } from '../../core/cluster-view/read-account.ts';
+import { hasMajority } from '../../core/cluster-view/sides.ts';
+import { clusterView, type ClusterView } from '../../core/cluster-view/view.ts';
+import { asFailure, Failure } from '../../core/failure.ts';
+import { agentReport, membersReply } from '../../core/protocol/messages.ts';
+import type { AgentReport, MemberAnswer, MembersReply } from '../../core/protocol/messages.ts';
+import { path } from '../../core/protocol/paths.ts';
+import { asksForUser, wantsUserDetails } from '../../core/protocol/wants-user.ts';
+import type { AgentSession } from '../connect/agent/agent-session.ts';
+import type { NodeView, Reach } from '../connect/agent/reach.ts';
+import { firstAnswer, inSession } from './first-answer.ts';
+
+/** An agent takes at most 1.5 s to hear from a member that is silent, twice at worst. */
+export const surveyWithinMs = 4_500;
+export const reportWithinMs = 3_000;
+
+/** What one agent says: of all members, of its node, and of who has been left out. */
+export interface Told {
+  readonly reply: MembersReply | Failure;
+  readonly access?: AccessState | undefined;
+  readonly report?: AgentReport | Failure | undefined;
+}
+
+export interface ClusterLook {
+  readonly view: ClusterView;
+  /** By node, of those that were asked; the first that answered comes first. */
+  readonly told: ReadonlyMap<string, Told>;
+}
+
+/** Asks the agents about the cluster. @param about a node to ask in any case. @throws {Failure} if no agent can list the members; `no-agents`. */
+export async function lookAtCluster(reach: Reach, signal: AbortSignal, about?: NodeView): Promise<ClusterLook> {
+  const { node, ...first } = await firstAnswer(reach, signal, async (session, either) => {
+    const reply = await membersFrom(session, either);
+    const access = isSettled(reply, reach) ? undefined : await accessFrom(session, either);
+    return { node: session.node, reply, access };
+  });
+  return await askOthersIfUnclear(reach, [node, first], signal, about);
+}
+
+/** The others are asked where the first answer leaves it open: a node that was wiped is well, and knows of nobody else. */
+export async function askOthersIfUnclear(
+  reach: Reach,
+  [first, told]: readonly [node: string, Told & { readonly reply: MembersReply }],
+  signal: AbortSignal,
+  about?: NodeView,
+): Promise<ClusterLook> {
+  const wanted = isSettled(told.reply, reach) ? reach.nodes.filter((node) => node === about) : reach.nodes;
+  const others = wanted.filter(({ name }) => name !== first);
+  const answers = await Promise.all(
+    others.map(async (node) => [node.name, await askForEverything(reach, node, signal)] as const),
+  );
+  signal.throwIfAborted();
+  const all = new Map<string, Told>([[first, told], ...answers]);
+  return { view: clusterView(accountsOf(reach, all)), told: all };
+}
+
+/** All members as one of the cluster has them, by one that confirms reads where there is one; undefined where nobody can tell which is the cluster. */
+export function surveyOf({ view, told }: ClusterLook): MembersReply | undefined {
+  const ofCluster = [...told].flatMap(([node, each]) => (view.cluster?.nodes.includes(node) === true ? [each] : []));
+  const first = ofCluster.find((each) => ownMember(each)?.status?.readMs !== undefined) ?? ofCluster[0];
+  return first?.reply instanceof Failure ? undefined : first?.reply;
+}
+
+/** The member of the agent's own node. */
+export function ownMember(told: Told | undefined): MemberAnswer | undefined {
+  if (told === undefined || told.reply instanceof Failure) return undefined;
+  const { members, memberId } = told.reply;
+  return members.find(({ id }) => id === memberId);
+}
+
+/** Whether what is left could not outweigh it, whatever it said. */
+export function isSettled(reply: MembersReply, { nodes }: Reach): boolean {
+  const { cluster } = clusterView([fromMembers(reply.node, reply)]);
+  if (cluster === undefined || !hasMajority(cluster)) return false;
+  const answering = cluster.members.filter(({ status }) => status !== undefined).length;
+  return answering > nodes.length - answering;
+}
+
+/** With `--etcd`: that one runs on other nodes. */
+export function hasNoSuchEtcd(answer: unknown): boolean {
+  return answer instanceof Failure && answer.reason === 'unknown-etcd';
+}
+
+function accountsOf({ nodes }: Reach, told: ReadonlyMap<string, Told>): NodeAccount[] {
+  const registers = [...told.values()].flatMap(({ access }) => access?.register ?? []);
+  const fenced = new Set(registers.flatMap(standingFences).map(({ node }) => node));
+  return nodes.flatMap(({ name: node, addresses }): NodeAccount[] => {
+    const { reply, report } = told.get(node) ?? {};
+    // Those that were not asked could not change anything.
+    if (reply === undefined || hasNoSuchEtcd(reply)) return [];
+    const account =
+      reply instanceof Failure && report !== undefined && !(report instanceof Failure)
+        ? fromReport(node, report, reply)
+        : fromMembers(node, reply);
+    const isLeftOut = fenced.has(node) && account.etcd.state !== 'answering';
+    return [{ ...account, addresses, ...(isLeftOut ? { etcd: { state: 'left-out' } } : {}) }];
+  });
+}
+
+async function askForEverything(reach: Reach, node: NodeView, signal: AbortSignal): Promise<Told> {
+  const within = AbortSignal.any([signal, AbortSignal.timeout(reportWithinMs)]);
+  const silent = (thrown: unknown) => asFailure(thrown, noAnswerFrom(node.name));
+  try {
+    return await inSession(reach, node, within, async (session, either) => {
+      const [reply, access, report] = await Promise.all([
+        membersFrom(session, either).catch(silent),
+        accessFrom(session, either),
+        reportFrom(session, either).catch(silent),
+      ]);
+      return { reply, access, report };
+    });
+  } catch (thrown) {
+    return { reply: silent(thrown), report: silent(thrown) };
+  }
+}
+
+/** @throws {Failure} also `etcd-wants-user` where etcd lists its members and refuses their status: they would look silent. */
+export async function membersFrom(session: AgentSession, signal: AbortSignal): Promise<MembersReply> {
+  const reply = await session.get(path.members, membersReply, { timeoutMs: surveyWithinMs, signal });
+  const { error = '' } = reply.members.find(({ id }) => id === reply.memberId) ?? {};
+  if (asksForUser(error) && reply.members.every(({ status }) => status === undefined))
+    throw new Failure(wantsUserDetails(error, session.node));
+  return reply;
+}
+
+/** Undefined from an older agent, which does not know the question. */
+export async function accessFrom(session: AgentSession, signal: AbortSignal): Promise<AccessState | undefined> {
+  return session.get(accessPath.state, accessState, { timeoutMs: surveyWithinMs, signal }).catch(() => undefined);
+}
+
+export async function reportFrom(session: AgentSession, signal: AbortSignal): Promise<AgentReport> {
+  return session.get(path.agent, agentReport, { timeoutMs: reportWithinMs, signal });
+}
+
+export function noAnswerFrom(node: string) {
+  return { reason: 'agent-silent', what: `the agent does not answer within ${reportWithinMs / 1000} s`, node };
+}

@@ -1,0 +1,25 @@
+/** Members that came back with less than they had: nothing else in the cluster looks amiss. */
+import * as v from 'valibot';
+import { fanOutReply } from '../../core/access/messages.ts';
+import { allPrefix } from '../../core/access/paths.ts';
+import { setBackReply, type SetBack } from '../../core/protocol/messages.ts';
+import { path } from '../../core/protocol/paths.ts';
+import type { AgentSession } from '../connect/agent/agent-session.ts';
+
+export type SetBacks = ReadonlyMap<string, SetBack>;
+
+/** By node, as far as they were reached in time. Never fails; older agents do not know the question. */
+export async function setBacksOf(session: AgentSession, timeoutMs: number, signal: AbortSignal): Promise<SetBacks> {
+  try {
+    const target = `${allPrefix}${path.setBack.slice(1)}`;
+    const { answers } = await session.get(target, fanOutReply, { timeoutMs, signal });
+    return new Map(
+      answers.flatMap(({ node, reply }) => {
+        const told = v.safeParse(setBackReply, reply);
+        return told.success && told.output.setBack !== undefined ? [[node, told.output.setBack]] : [];
+      }),
+    );
+  } catch {
+    return new Map();
+  }
+}

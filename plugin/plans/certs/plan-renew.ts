@@ -1,0 +1,180 @@
+/** From what was observed to the plan of a renewal, or to the reason why there is none. Pure: the same facts give the same plan. */
+import { defined } from '../../../core/defined.ts';
+import type { Phase, Plan } from '../../../core/operation/plan.ts';
+import type { Step, StepOf } from '../../../core/operation/steps.ts';
+import type { Workload } from '../../../core/operation/workload.ts';
+import { shell } from '../../../core/shell.ts';
+import { factsOf, type Facts } from '../../inspect/facts.ts';
+import type { Observation } from '../../inspect/inspection.ts';
+import { addAssumptions, servingAssumptions } from '../../operation/assumptions.ts';
+import type { SurveyedNodes } from '../../operation/inspect-for-operation.ts';
+import { participatingNodes } from '../../operation/participating-nodes.ts';
+import { isApiServer, isEtcd, phaseOf, withOwnAside, touchesNode } from '../../operation/plan-parts.ts';
+import { settleFirst } from '../member/settle-first.ts';
+import { assertSpare, renewedNodes, type Renewed } from './renewed-nodes.ts';
+
+export interface RenewFacts extends SurveyedNodes {
+  readonly id: string;
+  readonly now: Date;
+  readonly by: string;
+  readonly observation: Observation;
+  /** The one node that was named; all where undefined. */
+  readonly only: string | undefined;
+}
+
+/** An API server that ends by itself lets go of its clients in good order; it has another to take its place. */
+const graceSeconds = 5;
+
+/**
+ * Renews one node after the other while there is a quorum, the leader last; else all at once, as members with expired certificates refuse each other.
+ * @throws {Failure} exit code 5: nothing was touched.
+ */
+export function planRenew(facts: RenewFacts): Plan {
+  const { id, now, by, observation, only } = facts;
+  const seen = factsOf(observation);
+  const takesPart = participatingNodes(observation);
+  const nodes = renewedNodes(facts, seen);
+  const names = nodes.map(({ node }) => node.name);
+  const rolling = seen.quorum === 'kept';
+  if (rolling) assertSpare(nodes, seen);
+  const left = observation.nodes.filter(({ name }) => only === undefined && !names.includes(name));
+  const { name, uid } = observation.cluster;
+  return {
+    format: 1,
+    id,
+    kind: 'certs-renew',
+    title: `renew the etcd certificates on ${names.toSorted().join(', ')}`,
+    cluster: { name, ...defined({ uid }) },
+    createdAt: now.toISOString(),
+    by,
+    nodes: takesPart,
+    phases: [
+      phaseOf(
+        'prepare',
+        'new keys and certificates, signed by the CA on the node, beside the old ones',
+        nodes.map(({ node, pairs }) => ({ node: node.name, does: { kind: 'issue-certificates', pairs } })),
+      ),
+      ...(rolling ? [...stillSpare(nodes, seen), ...oneByOne(facts, nodes, seen)] : allAtOnce(facts, nodes, seen)),
+    ],
+    aftermath: left.map(({ name: node }) => ({
+      what: `${node} was not reached, and still has its old certificates`,
+      next: `when it is back: ${shell`kubectl etcd certs renew ${node}`}`,
+    })),
+  };
+}
+
+/** Before the first voter is stopped; one that does not answer is missed by nobody. Asked from another node, as its own certificates may be what is wrong. */
+function stillSpare([first]: readonly Renewed[], { members, answering }: Facts): Phase[] {
+  const own = members.find(({ node }) => node === first?.node.name);
+  const through = answering.find(({ name }) => name !== own?.node) ?? answering[0];
+  if (own?.status === undefined || own.learner || through === undefined) return [];
+  const others = members.filter((member) => member !== own);
+  return settleFirst(
+    through.name,
+    others.map((member) => ({ ...member, isWell: member.status !== undefined })),
+  );
+}
+
+/** Whenever a voter is stopped the others serve; one that does not answer is missed by nobody. Asked from another node, as its own certificates may be what is wrong. */
+function othersKeepServing(own: string, { members, answering }: Facts) {
+  const stopped = members.find(({ node }) => node === own);
+  if (stopped?.status === undefined || stopped.learner) return [];
+  const through = answering.find(({ name }) => name !== own)?.name;
+  return servingAssumptions(
+    through,
+    members.filter((member) => member !== stopped && !member.learner && member.status !== undefined),
+  );
+}
+
+function oneByOne({ id }: RenewFacts, nodes: readonly Renewed[], seen: Facts): Phase[] {
+  const phases = nodes.map((renewed, at) => {
+    const { node } = renewed;
+    // Also after a pause of days, when somebody resumes; and on the way back, when the one before is stopped once more. One that is down cannot ask, and is missed by nobody.
+    const asks = at > 0 && seen.answering.some(({ name }) => name === node.name);
+    const before: Step[] = asks
+      ? [{ kind: 'settle', endpoints: endpointsOf(nodes.slice(0, at), seen), whenUndone: true }]
+      : [];
+    return phaseOf(
+      `renew-${at + 1}`,
+      'stop etcd and the API server, replace the certificates; start both and wait for them',
+      [
+        ...before,
+        ...stopAndExchange(id, renewed),
+        ...start(id, renewed, isEtcd),
+        { kind: 'settle' as const, endpoints: endpointsOf(nodes.slice(0, at + 1), seen) },
+        ...start(id, renewed, isApiServer, 'wait'),
+      ].map((does) => ({ node: node.name, does })),
+      touchesNode,
+    );
+  });
+  return addAssumptions(phases, (_, at) => othersKeepServing(nodes[at]?.node.name ?? '', seen));
+}
+
+function allAtOnce({ id, observation }: RenewFacts, nodes: readonly Renewed[], seen: Facts): Phase[] {
+  const each = (stepsOf: (renewed: Renewed) => readonly Step[]) =>
+    nodes.flatMap((renewed) => stepsOf(renewed).map((does) => ({ node: renewed.node.name, does })));
+  // Too few of them: etcd will not serve, and whoever waits for that waits in vain.
+  const serves = nodes.length >= (seen.main === undefined ? Math.floor(observation.nodes.length / 2) + 1 : seen.needed);
+  const endpoints = endpointsOf(nodes, seen);
+  return [
+    phaseOf(
+      'exchange',
+      'stop etcd and the API server, replace the certificates',
+      each((renewed) => stopAndExchange(id, renewed)),
+      touchesNode,
+    ),
+    phaseOf(
+      'start-etcd',
+      'etcd, on all of them',
+      each((renewed) => start(id, renewed, isEtcd)),
+      touchesNode,
+    ),
+    ...(serves
+      ? [
+          phaseOf(
+            'settle',
+            'wait until the members are ready',
+            nodes.slice(0, 1).map(({ node }) => ({ node: node.name, does: { kind: 'settle', endpoints } })),
+            touchesNode,
+          ),
+        ]
+      : []),
+    phaseOf(
+      'start-api-server',
+      'API servers',
+      each((renewed) => start(id, renewed, isApiServer, serves ? 'wait' : undefined)),
+      touchesNode,
+    ),
+  ].filter(({ steps }) => steps.length > 0);
+}
+
+function stopAndExchange(id: string, { survey, exchanged }: Renewed): Step[] {
+  const workloads = survey.workloads
+    .filter((each) => isEtcd(each) || isApiServer(each))
+    .map((each) => withOwnAside(id, each));
+  return [
+    { kind: 'stop', workloads, graceSeconds, startsAgain: true },
+    { kind: 'exchange-certificates', pairs: exchanged },
+  ];
+}
+
+function start(id: string, { survey }: Renewed, which: (workload: Workload) => boolean, wait?: 'wait'): Step[] {
+  const workloads = survey.workloads.filter(which).map((each) => withOwnAside(id, each));
+  if (workloads.length === 0) return [];
+  const { apiServer } = survey;
+  return [{ kind: 'start', workloads, ...(wait !== undefined && apiServer !== undefined ? { apiServer } : {}) }];
+}
+
+/** Members that serve now, and those that have been renewed by then. */
+function endpointsOf(done: readonly Renewed[], { members }: Facts): StepOf<'settle'>['endpoints'] {
+  const listed = members
+    .filter(
+      ({ learner, node, status }) => !learner && (status !== undefined || done.some((each) => each.node.name === node)),
+    )
+    .flatMap(({ name, clientUrls: [url] }) => (url === undefined ? [] : [{ name, url }]));
+  if (listed.length > 0) return listed;
+  // Nobody gave a list: what the manifests say.
+  return done.flatMap(({ survey: { etcd } }) =>
+    etcd === undefined ? [] : [{ name: etcd.name, url: etcd.advertisedClientUrls[0] ?? etcd.clientUrl }],
+  );
+}

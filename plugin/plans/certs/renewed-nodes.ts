@@ -1,0 +1,100 @@
+/** Which nodes a renewal goes to, in which order, and why it may not. */
+import { exitCode, Failure, refusal, wrongUsage } from '../../../core/failure.ts';
+import type { NodeSurvey } from '../../../core/operation/messages.ts';
+import { failureFrom } from '../../../core/protocol/failure-record.ts';
+import { shell } from '../../../core/shell.ts';
+import { examined, type ExaminedNode, type Facts } from '../../inspect/facts.ts';
+import type { RenewFacts } from './plan-renew.ts';
+import { renewedPairs, type RenewedPairs } from './renewed-pairs.ts';
+
+export interface Renewed extends RenewedPairs {
+  readonly node: ExaminedNode;
+  readonly survey: NodeSurvey;
+}
+
+/** In the order in which they are renewed. @throws {Failure} */
+export function renewedNodes(facts: RenewFacts, seen: Facts): Renewed[] {
+  const { observation, surveys, only } = facts;
+  const wanted = observation.nodes.filter(({ name }) => only === undefined || name === only);
+  if (wanted.length === 0)
+    throw wrongUsage({
+      reason: 'unknown-node',
+      what: `there is no control-plane node "${only ?? ''}"`,
+      next: `one of: ${observation.nodes.map(({ name }) => name).join(', ')}`,
+    });
+  const found = wanted.flatMap(({ name }): Renewed[] => {
+    const node = examined(observation).find((each) => each.name === name);
+    const survey = surveys.find((each) => each.node === name);
+    if (node === undefined || survey === undefined) {
+      // Without a quorum those that are there are mended, and the others when they come back.
+      if (only === undefined && seen.quorum !== 'kept') return [];
+      throw notReached(name, facts);
+    }
+    return [renewedNode(node, survey)];
+  });
+  if (found.length === 0) throw notReached(wanted[0]?.name ?? '', facts);
+  return found.sort((one, other) => rank(one, seen) - rank(other, seen));
+}
+
+/** Members that are down first, as they can only gain; the leader last, as each loss of it is an election. */
+function rank({ node }: Renewed, { members }: Facts): number {
+  const member = members.find((each) => each.node === node.name);
+  if (member?.status === undefined) return 0;
+  return member.status.leader === member.id ? 2 : 1;
+}
+
+function renewedNode(node: ExaminedNode, survey: NodeSurvey): Renewed {
+  const { examination, name } = node;
+  const { etcd, noEtcd, fencedBy } = examination;
+  if (fencedBy !== undefined)
+    throw refusal({
+      reason: 'node-fenced',
+      what: `fenced by ${fencedBy}: its etcd must not run`,
+      node: name,
+      next: `it gets new ones when it rejoins: ${shell`kubectl etcd member rejoin ${name}`}; the others one by one: kubectl etcd certs renew NODE`,
+    });
+  if (etcd === undefined)
+    throw refusal({
+      reason: noEtcd?.reason ?? 'etcd-not-found',
+      what: noEtcd?.what ?? 'no etcd here',
+      node: name,
+      why: noEtcd?.why,
+    });
+  // Those that certificates are in the way of are what this is for.
+  const obstacle = survey.obstacles.find(({ reason }) => !reason.startsWith('certificate-'));
+  if (obstacle !== undefined) throw failureFrom({ ...obstacle, exit: exitCode.refused }, name);
+  return { node, survey, ...renewedPairs(node, etcd) };
+}
+
+/** A node's etcd may be stopped where the others are a quorum without it. With one or two members they never are, and that is known. */
+export function assertSpare(nodes: readonly Renewed[], { voters, needed, members }: Facts): void {
+  if (voters < 3) return;
+  let alive = members.filter(({ learner, status }) => !learner && status !== undefined).length;
+  for (const { node } of nodes) {
+    const member = members.find((each) => each.node === node.name);
+    // One that is down is waited for before the next is stopped.
+    if (member === undefined || member.learner) continue;
+    if (member.status === undefined) alive += 1;
+    else if (alive - 1 < needed)
+      throw refusal({
+        reason: 'no-member-to-spare',
+        what: `without ${node.name} quorum would be lost: ${alive} of ${voters} members answer, ${needed} needed`,
+        node: node.name,
+        next: 'first bring back the member that is down: kubectl etcd doctor',
+      });
+  }
+}
+
+function notReached(node: string, { observation, unreached, only }: RenewFacts): Failure {
+  const examination = observation.nodes.find(({ name }) => name === node)?.examination;
+  return refusal({
+    reason: 'node-not-reached',
+    what: 'its agent does not answer',
+    node,
+    why: (examination instanceof Failure ? examination : unreached.get(node))?.message,
+    next:
+      only === undefined
+        ? 'bring it back, or renew node by node: kubectl etcd certs renew NODE'
+        : 'kubectl etcd doctor',
+  });
+}

@@ -1,0 +1,265 @@
+/** Whether a node may be brought back: everything that would go wrong, found out while nothing has been touched. Pure. */
+import { exitCode, refusal, type Failure } from '../../../core/failure.ts';
+import type { NodeSurvey } from '../../../core/operation/messages.ts';
+import { quorumOf, staysQuorate } from '../../../core/operation/quorum.ts';
+import { failureFrom } from '../../../core/protocol/failure-record.ts';
+import { isEtcd } from '../../operation/plan-parts.ts';
+import { openOperation, combineRefusals } from '../../operation/refusals.ts';
+import { canAddBeside, joinsAsLearner, restartWarnings } from './by-version.ts';
+import type { Site } from './inspect-joining-node.ts';
+import { membersOf, onlyNext, readMembership } from './membership.ts';
+import type { MembersLook, Membership, PlacedMember } from './membership.ts';
+import type { RejoinFacts } from './plan-rejoin.ts';
+import { configurationFile, rejoiningNode, type RejoiningNode } from './rejoining-node.ts';
+import { wouldLoseQuorum } from './would-lose-quorum.ts';
+
+export interface RejoinCheck {
+  readonly facts: Omit<RejoinFacts, 'id' | 'by'>;
+  readonly membership: Membership;
+  readonly warnings: readonly string[];
+}
+
+/** Whose member leaves for the one that is to run on the node. */
+export interface Joins {
+  /** `own` where it has one itself; `none` where it is to have none; else that of the node of that name. */
+  readonly replaces: 'own' | 'none' | { readonly node: string; readonly whenAdded: boolean };
+  /** What the node lacks, and what an earlier operation has put aside there. */
+  readonly site?: Pick<Site, 'furnishing' | 'parked'>;
+}
+
+/** @throws {Failure} exit code 5: the one reason, or all of them. */
+export function checkRejoin(
+  target: string,
+  look: MembersLook,
+  { replaces, site }: Joins = { replaces: 'own' },
+): RejoinCheck {
+  const unreached = look.unreached.get(target);
+  if (unreached !== undefined) throw notReached(target, unreached);
+  const survey = look.surveys.find(({ node }) => node === target);
+  if (survey === undefined) throw notReached(target, undefined);
+  const leavingNode = typeof replaces === 'string' ? target : replaces.node;
+  const membership = readMembership(look, leavingNode);
+  const { members, through } = membership;
+  // One that leaves when the new one is there stays for now.
+  const leavesLater = typeof replaces !== 'string' && replaces.whenAdded;
+  const stale = leavesLater ? [] : membersOf(members, leavingNode);
+  const others = members.filter((member) => !stale.includes(member));
+  const node = rejoiningNode(survey, site?.parked);
+  const reasons = [
+    ...largerCluster(look, membership),
+    ...(replaces === 'own' ? [] : memberExists(target, members)),
+    ...nameTaken(node, others),
+    ...urlTaken(node, others, site?.furnishing.draft !== undefined),
+    ...look.surveys.flatMap(openOperation),
+    ...survey.obstacles.map((record) => failureFrom({ ...record, exit: exitCode.refused }, target)),
+    ...(hasFixedFlags(node) ? [notEditable(target)] : []),
+    ...walDirMounted(survey),
+    ...(replaces === 'none' || leavesLater ? [] : quorumReasons(leavingNode, members, stale)),
+    ...others
+      .filter(({ learner }) => learner || !canAddBeside(others, through.name))
+      .flatMap((member) =>
+        othersReason(
+          member,
+          stale.some(({ isWell }) => !isWell),
+        ),
+      ),
+  ];
+  if (reasons.length > 0) throw combineRefusals('the node cannot be brought back', reasons);
+  const voters = members.filter(({ learner }) => !learner);
+  const well = others.filter(({ learner, isWell }) => !learner && isWell).length;
+  return {
+    facts: {
+      ...{ node, through, stale: stale.map(({ id, name, peerUrls }) => ({ id, name, peerUrls })), others },
+      ...(site === undefined ? {} : { furnishing: site.furnishing }),
+      asLearner: joinsAsLearner(members.flatMap(({ status }) => status?.version ?? [])),
+      removeFirst: stale.some(({ learner }) => !learner) && well < quorumOf(voters.length),
+    },
+    membership,
+    warnings: [
+      ...evenNumber(voters, stale, leavesLater),
+      ...ownCluster(target, look, membership),
+      ...(stale.length === 0 ? [] : restartWarnings(others)),
+      ...stale
+        .filter(({ isWell, learner, status }) => isWell && !learner && status?.errors.length === 0)
+        .map(({ name }) => `member ${name} seems healthy: its data is replaced anyway`),
+    ],
+  };
+}
+
+/** Refuses to join a node to a smaller cluster. A wiped node may run an empty one that looks healthy, and joining it would put real data aside. */
+function largerCluster({ surveys, dropped = [] }: MembersLook, membership: Membership): Failure[] {
+  const { members, through } = membership;
+  const mayGo = new Set([...ancestorsOf(membership.clusterId, surveys), ...dropped]);
+  return surveys.flatMap(({ node, fencedBy, raft, members: known = [] }) => {
+    if (raft === undefined || fencedBy !== undefined || mayGo.has(raft.clusterId)) return [];
+    if (known.length <= members.length) return [];
+    return [
+      refusal({
+        reason: 'larger-cluster',
+        node,
+        what: `its data is from another cluster, which has ${known.length} members: ${known.map(({ name, id }) => name || id).join(', ')}`,
+        why: `the cluster that answers, on ${through.node}, has ${members.length}: a node that lost its disk starts an empty one`,
+        next: [
+          'nothing was touched; kubectl etcd doctor shows how to bring back the larger one',
+          `if the other one was restored by hand and is the right one: try again with --drop-cluster ${raft.clusterId}`,
+        ].join('\n'),
+      }),
+    ];
+  });
+}
+
+/** The cluster itself, and those in whose place operations have put it. */
+export function ancestorsOf(clusterId: string, surveys: readonly NodeSurvey[]): ReadonlySet<string> {
+  const links = surveys.flatMap(({ succeeded = [] }) => succeeded);
+  const found = new Set([clusterId]);
+  // Grows while it is gone through.
+  for (const id of found) for (const { from, to } of links) if (to === id) found.add(from);
+  return found;
+}
+
+/** An empty directory and a manifest with itself alone: what its API server has served since is not of this cluster. */
+function ownCluster(target: string, { views }: MembersLook, { clusterId }: Membership): string[] {
+  const own = views.get(target)?.etcdClusterId;
+  if (own === undefined || own === clusterId) return [];
+  return [`${target} has its own cluster, ${own}: what was written there is moved aside too`];
+}
+
+function memberExists(target: string, members: readonly PlacedMember[]): Failure[] {
+  return membersOf(members, target).map((member) =>
+    refusal({
+      reason: 'member-exists',
+      node: target,
+      what: `it already has a member, ${nameOf(member)}`,
+      why: member.isWell ? 'it is healthy' : (member.error ?? 'it is unhealthy'),
+      next: `nothing was touched; to repair it: kubectl etcd member rejoin ${target}`,
+    }),
+  );
+}
+
+/** etcd tells members apart by their names in --initial-cluster. */
+function nameTaken(rejoining: RejoiningNode, others: readonly PlacedMember[]): Failure[] {
+  const { name: node, etcd } = rejoining;
+  return others
+    .filter(({ name }) => name !== '' && name === etcd.name)
+    .map((other) =>
+      refusal({
+        reason: 'member-name-taken',
+        node,
+        what: `its etcd would be named ${etcd.name}, and a member already has that name`,
+        why: other.node === undefined ? undefined : `it runs on ${other.node}`,
+        next: `nothing was touched; give it another name in ${configurationFile(rejoining)}`,
+      }),
+    );
+}
+
+/** Two members cannot be reached at one address. @param isDrafted what will run etcd is yet to be written, and says what the command's flags say. */
+function urlTaken(rejoining: RejoiningNode, others: readonly PlacedMember[], isDrafted: boolean): Failure[] {
+  const { name: node, etcd } = rejoining;
+  return others
+    .filter(({ peerUrls }) => peerUrls.some((url) => etcd.peerUrls.includes(url)))
+    .map((other) =>
+      refusal({
+        reason: 'peer-url-taken',
+        node,
+        what: `its member would use ${etcd.peerUrls.join(', ')}, which ${nameOf(other)} already uses`,
+        next: isDrafted
+          ? 'nothing was touched; set its addresses: --peer-url https://ADDRESS:2380 --client-url https://ADDRESS:2379'
+          : `nothing was touched; give it its own addresses in ${configurationFile(rejoining)}`,
+      }),
+    );
+}
+
+/** Four may lose no more than three may. */
+function evenNumber(voters: readonly PlacedMember[], stale: readonly PlacedMember[], leavesLater: boolean): string[] {
+  const after = voters.filter(({ id }) => !stale.some((gone) => gone.id === id)).length + (leavesLater ? 0 : 1);
+  if (after % 2 === 1 || after === voters.length) return [];
+  return [`there will be ${after} members: they tolerate no more losses than ${after - 1}`];
+}
+
+function quorumReasons(target: string, members: readonly PlacedMember[], stale: readonly PlacedMember[]): Failure[] {
+  const voters = members.filter(({ learner }) => !learner);
+  if (voters.every((voter) => stale.includes(voter)))
+    return [
+      refusal({
+        reason: 'only-member',
+        node: target,
+        what: 'its member is the only one: there is no other to copy data from',
+        next: onlyNext(target),
+      }),
+    ];
+  return stale
+    .filter(({ learner, id }) => !learner && !staysQuorate(voters, id))
+    .map(({ name, id }) => {
+      const staying = voters.filter((voter) => voter.id !== id);
+      return wouldLoseQuorum(name, staying, { node: target, way: 'bring back' });
+    });
+}
+
+/** etcd has one learner at a time, and older ones add nobody while a voter is not connected. */
+function othersReason(member: PlacedMember, isBothDown: boolean): Failure[] {
+  if (member.learner)
+    return [
+      refusal({
+        reason: 'learner-left',
+        node: member.node,
+        what: `there is already a learner, ${nameOf(member)}, and etcd allows one at a time`,
+        why: member.name === '' ? 'it was added but never started: an earlier join was abandoned' : undefined,
+        next: `nothing was touched; remove it: kubectl etcd member remove ${member.id}`,
+      }),
+    ];
+  if (member.isWell) return [];
+  return [
+    refusal({
+      reason: 'another-member-down',
+      node: member.node,
+      what: `member ${nameOf(member)} is unhealthy too, and etcd refuses to add another now`,
+      why: member.error ?? 'it does not confirm reads',
+      // Each would be refused because of the other.
+      next: isBothDown
+        ? `nothing was touched; remove that one first: kubectl etcd member remove ${member.id}; when this one is back: kubectl etcd member add ${member.node ?? 'NODE'}`
+        : `nothing was touched; bring that one back first; if it is gone for good: kubectl etcd member remove ${member.id}`,
+    }),
+  ];
+}
+
+/** Flags in the unit's command line are nobody's to rewrite. */
+export function hasFixedFlags({ workloads }: Pick<RejoiningNode, 'workloads'>): boolean {
+  return workloads.some((each) => isEtcd(each) && each.by === 'systemd' && each.configuration === undefined);
+}
+
+export function notEditable(node: string): Failure {
+  return refusal({
+    reason: 'host-not-supported',
+    node,
+    what: 'etcd is a systemd service here, with flags on its command line that would have to be rewritten',
+    next: 'nothing was touched; move ETCD_INITIAL_CLUSTER and ETCD_INITIAL_CLUSTER_STATE to an EnvironmentFile of the unit',
+  });
+}
+
+/** When etcd starts a new log, it replaces its WAL directory. That fails for a mount point, after emptying it (etcd#20218). @param instead what else to do. */
+export function walDirMounted({ node, etcd, places }: NodeSurvey, instead = ''): Failure[] {
+  if (places?.walIsMounted !== true) return [];
+  return [
+    refusal({
+      reason: 'wal-dir-mounted',
+      node,
+      what: `etcd cannot start a new log in ${places.walDir ?? ''}, as that is a mount point${instead}`,
+      why: 'it would empty it, but fail to replace it (etcd#20218)',
+      next: `nothing was touched; set --wal-dir in ${etcd?.source ?? "etcd's manifest"} to a directory inside it; then try again`,
+    }),
+  ];
+}
+
+function notReached(node: string, failure: Failure | undefined): Failure {
+  return refusal({
+    reason: 'node-not-reached',
+    node,
+    what: 'its agent does not answer, and this is the node to bring back',
+    why: failure?.message,
+    next: failure?.next,
+  });
+}
+
+function nameOf({ name, id }: PlacedMember): string {
+  return name || id;
+}

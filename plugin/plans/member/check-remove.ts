@@ -1,0 +1,89 @@
+/** Whether a member may leave the cluster for good: found out while nothing has been touched. Pure. */
+import { refusal, wrongUsage, type Failure } from '../../../core/failure.ts';
+import type { NodeSurvey } from '../../../core/operation/messages.ts';
+import { quorumOf, staysQuorate } from '../../../core/operation/quorum.ts';
+import { openOperation, combineRefusals } from '../../operation/refusals.ts';
+import { restartWarnings } from './by-version.ts';
+import { membersOf, onlyNext, readMembership } from './membership.ts';
+import type { MembersLook, Membership, PlacedMember } from './membership.ts';
+import { wouldLoseQuorum } from './would-lose-quorum.ts';
+
+export interface RemoveCheck {
+  readonly members: readonly PlacedMember[];
+  readonly membership: Membership;
+  /** The node that it runs on, where that one answers: it is stopped there. Never one where a member runs that stays. */
+  readonly survey: NodeSurvey | undefined;
+  readonly removeFirst: boolean;
+  readonly warnings: readonly string[];
+}
+
+/** @param target a node's name, or a member's id as `member list` has it. @throws {Failure} exit code 2 or 5. */
+export function checkRemove(target: string, look: MembersLook): RemoveCheck {
+  const isNode = look.nodes.some(({ name }) => name === target);
+  const chosen = ({ members }: Membership) =>
+    isNode ? membersOf(members, target) : members.filter(({ id }) => id === target);
+  const first = readMembership(look, isNode ? target : undefined);
+  const node = nodeOf(chosen(first), first, look);
+  // One that is to leave has no say in who is there.
+  const membership = node === undefined || isNode ? first : readMembership(look, node);
+  const { members } = membership;
+  const leaving = chosen(membership);
+  if (leaving.length === 0) throw unknownMember(target, members);
+  const voters = members.filter(({ learner }) => !learner);
+  const staying = voters.filter(({ id }) => !leaving.some((member) => member.id === id));
+  const reasons = [
+    ...look.surveys.flatMap(openOperation),
+    ...(staying.length === 0 ? [onlyMember(target)] : []),
+    ...leaving
+      .filter(({ learner, id }) => !learner && staying.length > 0 && !staysQuorate(voters, id))
+      .map(({ name, id, node }) => wouldLoseQuorum(name || id, staying, { node, way: 'bring back or remove' })),
+  ];
+  if (reasons.length > 0) throw combineRefusals('the member cannot be removed', reasons);
+  const survey = look.surveys.find(
+    (each) => each.node === node && each.etcd !== undefined && each.fencedBy === undefined,
+  );
+  const well = staying.filter(({ isWell }) => isWell).length;
+  return {
+    ...{ members: leaving, membership, survey },
+    removeFirst: leaving.some(({ learner }) => !learner) && well < quorumOf(voters.length),
+    warnings: [
+      ...restartWarnings(staying),
+      ...(staying.length % 2 === 0
+        ? [`${staying.length} members remain: they tolerate no more losses than ${staying.length - 1}`]
+        : []),
+      ...(node !== undefined && survey === undefined
+        ? [`${node} does not answer, and nothing is stopped there: make sure that it stays off`]
+        : []),
+    ],
+  };
+}
+
+/** The node of the leaving members; undefined if another member may run there, so that it is not stopped. */
+function nodeOf(
+  leaving: readonly PlacedMember[],
+  { members, clusterId }: Membership,
+  { surveys }: MembersLook,
+): string | undefined {
+  const node = leaving[0]?.node;
+  if (node === undefined) return undefined;
+  const raft = surveys.find((survey) => survey.node === node)?.raft;
+  const mayRun = raft === undefined ? membersOf(members, node) : members.filter(({ id }) => id === raft.memberId);
+  const isOurs = raft === undefined || raft.clusterId === clusterId;
+  return isOurs && mayRun.some(({ id }) => !leaving.some((gone) => gone.id === id)) ? undefined : node;
+}
+
+function unknownMember(target: string, members: readonly PlacedMember[]): Failure {
+  return wrongUsage({
+    reason: 'no-member-here',
+    what: `there is no member ${target}, and no member is listed for a node with that name`,
+    next: `one of: ${members.map(({ id, name, node }) => `${id} (${node ?? (name || 'never started')})`).join(', ')}`,
+  });
+}
+
+function onlyMember(target: string): Failure {
+  return refusal({
+    reason: 'only-member',
+    what: `${target} is the only member: without it there is no cluster`,
+    next: onlyNext(target),
+  });
+}

@@ -1,0 +1,181 @@
+/** The members, as those that are well see them, with the node of each. Pure, but for the look itself. */
+import { defined } from '../../../core/defined.ts';
+import { Failure, refusal } from '../../../core/failure.ts';
+import type { NodeSurvey } from '../../../core/operation/messages.ts';
+import { membersReply, type MemberAnswer, type MembersReply } from '../../../core/protocol/messages.ts';
+import { path } from '../../../core/protocol/paths.ts';
+import { askEach } from '../../connect/agent/ask-agents.ts';
+import { nodeNamed, type Reach } from '../../connect/agent/reach.ts';
+import { joinMembersToNodes, type NodeAddresses } from '../../inspect/join-nodes.ts';
+import { surveyNodes, type SurveyedNodes } from '../../operation/inspect-for-operation.ts';
+import { refusedByEtcd } from '../../operation/refusals.ts';
+import type { ThroughNode } from './plan-rejoin.ts';
+
+export interface PlacedMember extends MemberAnswer {
+  /** Absent where no node of the installation fits it. */
+  readonly node?: string;
+  /** A voter that confirms reads, a learner that answers. */
+  readonly isWell: boolean;
+}
+
+export interface Membership {
+  readonly clusterId: string;
+  readonly members: readonly PlacedMember[];
+  /** '0' where there is none just now. */
+  readonly leader: string;
+  /** The node whose member gave this view: changes go through it. */
+  readonly through: ThroughNode;
+}
+
+export interface MembersLook extends SurveyedNodes {
+  readonly nodes: readonly NodeAddresses[];
+  /** What the members that answer say, by the node whose agent was asked. */
+  readonly views: ReadonlyMap<string, MembersReply>;
+  /** Clusters of etcd's whose members may join another one, though they are more: somebody has said so. */
+  readonly dropped?: readonly string[];
+}
+
+/** Asks every member for its list: they may differ. @param wiped nodes to ignore, because they lost their data and started clusters of their own. */
+export async function lookAtMembers(
+  reach: Reach,
+  signal: AbortSignal,
+  wiped: readonly string[] = [],
+): Promise<MembersLook> {
+  for (const node of wiped) nodeNamed(reach, node);
+  const { surveys, unreached } = await surveyNodes(reach, signal);
+  const answering = new Set(surveys.flatMap(({ node, status }) => (status === undefined ? [] : [node])));
+  const asked = { ...reach, nodes: reach.nodes.filter(({ name }) => answering.has(name) && !wiped.includes(name)) };
+  return { nodes: reach.nodes, surveys, unreached, views: await viewsOf(asked, signal) };
+}
+
+/** Each member's list of members, by node. Leaves out nodes that do not answer. */
+export async function viewsOf(reach: Reach, signal: AbortSignal): Promise<Map<string, MembersReply>> {
+  const views = new Map<string, MembersReply>();
+  for (const [node, answer] of await askEach(reach, { target: path.members, schema: membersReply }, signal))
+    if (!(answer instanceof Failure)) views.set(node, answer);
+  return views;
+}
+
+/** The members, as a quorum outside the node `without` lists them. @throws {Failure} `no-quorum`, `only-member`, `two-clusters`; exit code 5. */
+export function readMembership(look: MembersLook, without?: string): Membership {
+  const candidates = [...look.views]
+    .filter(([node, view]) => node !== without && ownOf(view)?.status?.readMs !== undefined)
+    .sort(
+      ([one, view], [other, otherView]) => Number(leads(otherView)) - Number(leads(view)) || (one < other ? -1 : 1),
+    );
+  const [first] = candidates;
+  if (first === undefined) throw noQuorum(look, without);
+  const apart = candidates.find(([, { etcdClusterId }]) => etcdClusterId !== first[1].etcdClusterId);
+  if (apart !== undefined) throw twoClusters(first, apart, without);
+  const [node, view] = first;
+  const own = ownOf(view);
+  if (own?.status === undefined) throw noQuorum(look, without);
+  const nodeOf = nodeFinder(look, view);
+  return {
+    clusterId: view.etcdClusterId,
+    leader: own.status.leader,
+    members: view.members.map((member) => {
+      const on = nodeOf(member);
+      return { ...member, isWell: isWell(member), ...defined({ node: on }) };
+    }),
+    through: {
+      ...{ node, name: own.name, dbSizeBytes: own.status.dbSizeBytes },
+      url: own.clientUrls[0] ?? own.endpoint ?? '',
+    },
+  };
+}
+
+/** The members that are listed for a node: by its peer URLs, as nothing else may have them, or by whatever else leads there. */
+export function membersOf(members: readonly PlacedMember[], node: string): PlacedMember[] {
+  return members.filter((member) => member.node === node);
+}
+
+function nodeFinder({ surveys, nodes }: MembersLook, view: MembersReply) {
+  const byPeerUrl = new Map<string, Set<string>>();
+  for (const { node, etcd } of surveys)
+    for (const url of etcd?.peerUrls ?? []) byPeerUrl.set(url, (byPeerUrl.get(url) ?? new Set()).add(node));
+  const found = new Map(surveys.map((survey) => [survey.node, etcdOf(survey)]));
+  const joined = joinMembersToNodes(view, nodes, found);
+  return ({ id, peerUrls }: MemberAnswer): string | undefined => {
+    const owners = new Set(peerUrls.flatMap((url) => [...(byPeerUrl.get(url) ?? [])]));
+    return owners.size === 1 ? [...owners][0] : joined.get(id);
+  };
+}
+
+function etcdOf({ etcd }: NodeSurvey) {
+  return defined({ etcd });
+}
+
+function isWell({ learner, status }: MemberAnswer): boolean {
+  return status !== undefined && status.leader !== '0' && (learner || status.readMs !== undefined);
+}
+
+function ownOf({ members, memberId }: MembersReply): MemberAnswer | undefined {
+  return members.find(({ id }) => id === memberId);
+}
+
+function leads(view: MembersReply): boolean {
+  return ownOf(view)?.status?.leader === view.memberId;
+}
+
+/** Whether the node has the only member of a healthy cluster. Not if other nodes have data, or do not answer: then it may have been wiped. */
+function onlyMember({ views, surveys, unreached }: MembersLook, node: string | undefined): Failure | undefined {
+  const view = node === undefined ? undefined : views.get(node);
+  if (node === undefined || view?.members.length !== 1 || ownOf(view)?.status?.readMs === undefined) return undefined;
+  const hasData = surveys.some((each) => each.node !== node && each.fencedBy === undefined && each.places?.hasMember);
+  if (hasData || unreached.size > 0) return undefined;
+  return refusal({
+    reason: 'only-member',
+    what: 'its member is the only one: no other can continue without it, or has its data',
+    node,
+    next: onlyNext(node),
+  });
+}
+
+/** How a member that is alone is replaced, or moved. */
+export function onlyNext(target: string): string {
+  return `nothing was touched; add another first: kubectl etcd member add NEW, then: kubectl etcd member remove ${target}`;
+}
+
+function noQuorum(look: MembersLook, without: string | undefined): Failure {
+  const otherReason = onlyMember(look, without) ?? refusedByEtcd(look.surveys);
+  if (otherReason !== undefined) return otherReason;
+  const { views, surveys } = look;
+  const others = surveys.filter(({ node }) => node !== without);
+  return refusal({
+    reason: 'no-quorum',
+    what: `no member${without === undefined ? '' : ' on another node'} confirms reads: changing members requires a quorum`,
+    why:
+      others.length === 0
+        ? undefined
+        : others
+            .map(({ node, silent, noEtcd }) =>
+              views.has(node)
+                ? `${node}: no quorum`
+                : `${node}: ${silent?.why ?? silent?.what ?? noEtcd?.what ?? 'it does not answer'}`,
+            )
+            .join('\n'),
+    next: 'nothing was touched; kubectl etcd status',
+  });
+}
+
+type NodeAndView = readonly [string, MembersReply];
+
+function twoClusters(one: NodeAndView, other: NodeAndView, without: string | undefined): Failure {
+  return refusal({
+    reason: 'two-clusters',
+    what: `${one[0]} and ${other[0]} are in two separate clusters, both active`,
+    why: `${one[0]} is in ${one[1].etcdClusterId}, ${other[0]} in ${other[1].etcdClusterId}`,
+    next: `nothing was touched; ${startedOverHint(one, other, without) ?? 'find out which one the API servers have used: kubectl etcd status'}`,
+  });
+}
+
+/** A member alone, of which the others think that it is theirs: wiped, most likely, but only a person knows. */
+function startedOverHint(one: NodeAndView, other: NodeAndView, without: string | undefined): string | undefined {
+  const [alone, ...more] = [one, other].filter(([, { members }]) => members.length === 1);
+  if (alone === undefined || more.length > 0) return undefined;
+  const [node] = alone;
+  return `if ${node} lost its data and started over: ${
+    without === undefined ? `kubectl etcd member rejoin ${node}` : `try again with --wiped ${node}`
+  }`;
+}

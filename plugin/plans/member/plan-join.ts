@@ -1,0 +1,154 @@
+/** The plan by which a member comes onto a node: pure, from what may be done. */
+import type { NodeSurvey } from '../../../core/operation/messages.ts';
+import type { Phase, Plan } from '../../../core/operation/plan.ts';
+import {
+  membershipAssumptions,
+  ownAssumptions,
+  addAssumptions,
+  sameMemberAssumptions,
+} from '../../operation/assumptions.ts';
+import type { RejoinCheck } from './check-rejoin.ts';
+import { membersOf, type MembersLook, type PlacedMember } from './membership.ts';
+import { preparePhases, rejoinPhases } from './plan-rejoin.ts';
+import { replacePhases, type Leaving } from './plan-replace.ts';
+import { settleFirst } from './settle-first.ts';
+import { updateEtcdServers, type ServersUpdate } from './update-etcd-servers.ts';
+import { listedMember, updateInitialCluster, type InitialClusterUpdate } from './update-initial-cluster.ts';
+
+export interface Join {
+  readonly kind: 'rejoin' | 'member-add' | 'replace';
+  /** Another node's, whose place it takes. */
+  readonly leaving: Leaving | undefined;
+}
+
+export interface JoinFacts extends Pick<Plan, 'id' | 'by' | 'cluster'> {
+  readonly may: RejoinCheck;
+  readonly look: MembersLook;
+  readonly now: Date;
+  /** What was written on the node without the others, as sentences. */
+  readonly apart: readonly string[];
+}
+
+/** Every node that answers takes part, so that none takes up another operation meanwhile. */
+export function planJoin({ kind, leaving }: Join, { may, look, now, apart, id, by, cluster }: JoinFacts): Plan {
+  const target = may.facts.node.name;
+  const { told, truth } = updateOthers({ may, look, id, leaving });
+  const facts = { ...may.facts, id, by, etcdServers: told.etcdServers };
+  // Those who the members are have not changed by it.
+  const others = kind === 'rejoin' ? [] : [told, truth];
+  return {
+    format: 1,
+    ...{ id, by, kind, title: titleOf({ kind, leaving }, target), createdAt: now.toISOString(), cluster },
+    nodes: look.surveys
+      .filter(({ node, fencedBy }) => node === target || fencedBy === undefined)
+      .map(({ node }) => node)
+      .sort(),
+    phases: withAssumptions(
+      [
+        ...preparePhases(facts),
+        ...quorumPhases(may),
+        ...(leaving === undefined
+          ? [...rejoinPhases(facts), ...others.flatMap(({ phases }) => phases)]
+          : [...replacePhases(facts, leaving, told.phases), ...truth.phases]),
+      ],
+      may,
+      look.surveys,
+    ),
+    aftermath: [
+      ...apart.map((what) => ({ what })),
+      ...(leaving === undefined ? [] : aftermathOf(leaving)),
+      ...others.flatMap(({ aftermath }) => aftermath),
+    ],
+  };
+}
+
+/** Until the new member joins, the member list must be unchanged, and a quorum must remain. Afterwards only the cluster must be the same. */
+function withAssumptions(
+  phases: readonly Phase[],
+  { facts, membership }: RejoinCheck,
+  surveys: readonly NodeSurvey[],
+): Phase[] {
+  const add = phases.findIndex(({ name }) => name === 'add');
+  const leaving = facts.stale.map(({ id }) => id);
+  const before = [
+    ...membershipAssumptions(facts.through.node, membership, leaving),
+    ...surveys.filter(({ node }) => node === facts.node.name).flatMap((survey) => ownAssumptions(survey)),
+  ];
+  const after = surveys.filter(({ node }) => node === facts.through.node).flatMap(sameMemberAssumptions);
+  return addAssumptions(phases, ({ touches }, index) => (touches !== true ? [] : index < add ? before : after));
+}
+
+/** Where the node's own member is stopped, and votes. One that leaves before that is let go by those that stay, or not at all. */
+function quorumPhases({
+  facts: { stale, removeFirst = false, through },
+  membership: { members },
+}: RejoinCheck): Phase[] {
+  const isStale = ({ id }: PlacedMember) => stale.some((gone) => gone.id === id);
+  const stopsVoter = members.some((member) => isStale(member) && !member.learner);
+  return stopsVoter && !removeFirst
+    ? settleFirst(
+        through.node,
+        members.filter((member) => !isStale(member)),
+      )
+    : [];
+}
+
+function titleOf({ kind, leaving }: Join, target: string): string {
+  if (kind === 'rejoin') return `rejoin ${target}`;
+  if (kind === 'member-add') return `add a member on ${target}`;
+  return leaving === undefined
+    ? `replace the member on ${target}`
+    : `replace the member on ${leaving.node} with one on ${target}`;
+}
+
+/** By which the API servers, and what starts etcd on the other nodes, say who the members are. */
+function updateOthers({
+  may: { facts, membership },
+  look,
+  id,
+  leaving,
+}: Pick<JoinFacts, 'may' | 'look' | 'id'> & { readonly leaving: Leaving | undefined }): {
+  readonly told: ServersUpdate;
+  readonly truth: InitialClusterUpdate;
+} {
+  const { name: target, etcd } = facts.node;
+  const { members, leader } = membership;
+  const gone = new Set([...facts.stale, ...(leaving?.members ?? [])].map((member) => member.id));
+  const staying = members.filter((member) => !gone.has(member.id));
+  const there = look.surveys.filter(({ fencedBy }) => fencedBy === undefined);
+  const joined = { ...etcd, node: target, clientUrls: etcd.advertisedClientUrls };
+  return {
+    told: updateEtcdServers(
+      { before: members, after: [...staying, joined] },
+      // One that leaves is stopped with its API server.
+      {
+        ...{ id, started: target, touches: true, servesNewData: true },
+        surveys: look.surveys.filter(
+          ({ node, fencedBy }) => node === target || (fencedBy === undefined && node !== leaving?.node),
+        ),
+      },
+    ),
+    truth: updateInitialCluster({
+      ...{ id, leader: members.find((member) => member.id === leader)?.node },
+      members: [...staying, joined].map(listedMember),
+      allWell: staying.every(({ isWell }) => isWell),
+      surveys: there.filter(({ node }) => node !== target && membersOf(staying, node).length > 0),
+    }),
+  };
+}
+
+function aftermathOf({ node, survey }: Leaving): NonNullable<Plan['aftermath']> {
+  if (survey === undefined)
+    return [
+      {
+        what: `${node} was not stopped: its member has left the cluster and cannot return; make sure that it stays off`,
+        next: `kubectl delete node ${node}`,
+      },
+    ];
+  return [
+    {
+      what: `the control plane on ${node} is stopped, as only it used that etcd: nothing will start it again`,
+      next: `kubeadm reset there, or: kubectl delete node ${node}`,
+    },
+  ];
+}

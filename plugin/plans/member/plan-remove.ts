@@ -1,0 +1,126 @@
+/** Taking a member out of the cluster for good: by which phases. Pure. */
+import type { NodeSurvey } from '../../../core/operation/messages.ts';
+import type { Phase, Plan } from '../../../core/operation/plan.ts';
+import type { Step } from '../../../core/operation/steps.ts';
+import { membershipAssumptions, ownAssumptions, addAssumptions } from '../../operation/assumptions.ts';
+import {
+  graceSeconds,
+  isControlPlane,
+  isEtcd,
+  phaseOf,
+  withOwnAside,
+  placesFor,
+  touchesNode,
+} from '../../operation/plan-parts.ts';
+import type { RemoveCheck } from './check-remove.ts';
+import { membersOf, type MembersLook, type PlacedMember } from './membership.ts';
+import { settleFirst } from './settle-first.ts';
+import { updateEtcdServers } from './update-etcd-servers.ts';
+import { listedMember, updateInitialCluster } from './update-initial-cluster.ts';
+
+export interface RemoveFacts extends Pick<Plan, 'id' | 'by' | 'cluster'> {
+  readonly may: RemoveCheck;
+  readonly look: MembersLook;
+  readonly now: Date;
+}
+
+/** @param target as it was named. @throws {Failure} what updateEtcdServers throws. */
+export function planRemove(target: string, { may, look, now, id, by, cluster }: RemoveFacts): Plan {
+  const own = may.survey?.node;
+  const { members, leader } = may.membership;
+  const staying = members.filter((each) => !may.members.some((gone) => gone.id === each.id));
+  const there = look.surveys.filter(({ node, fencedBy }) => fencedBy === undefined && node !== own);
+  // Before it goes: none asks one that is not there, and until it has left all of it can be taken back.
+  const told = updateEtcdServers({ before: members, after: staying }, { id, surveys: there, touches: true });
+  const truth = updateInitialCluster({
+    id,
+    members: staying.map(listedMember),
+    surveys: there.filter(({ node }) => membersOf(staying, node).length > 0),
+    allWell: staying.every(({ isWell }) => isWell),
+    leader: members.find((each) => each.id === leader)?.node,
+  });
+  return {
+    format: 1,
+    ...{ id, by, kind: 'member-remove', title: `remove the member on ${own ?? target}` },
+    ...{ createdAt: now.toISOString(), cluster },
+    // A fenced one takes up nothing: it is stopped already.
+    nodes: look.surveys
+      .filter(({ fencedBy }) => fencedBy === undefined)
+      .map(({ node }) => node)
+      .sort(),
+    phases: withAssumptions([...told.phases, ...removePhases(id, may), ...truth.phases], may),
+    aftermath: [
+      ...(own === undefined
+        ? []
+        : [
+            {
+              what: `the control plane on ${own} is stopped, as only it used that etcd: nothing will start it again`,
+              next: `to add a member again: kubectl etcd member add ${own}; else kubeadm reset there, or: kubectl delete node ${own}`,
+            },
+          ]),
+      ...told.aftermath,
+      ...truth.aftermath,
+    ],
+  };
+}
+
+/** Until it has left: the members are those that were looked at, and those that stay go on without it. */
+function withAssumptions(phases: readonly Phase[], { members, membership, survey }: RemoveCheck): Phase[] {
+  const last = phases.findIndex(({ name }) => name === 'remove');
+  const leaving = members.map(({ id }) => id);
+  return addAssumptions(phases, ({ touches }, index) =>
+    index <= last && touches === true
+      ? [
+          ...membershipAssumptions(membership.through.node, membership, leaving),
+          ...(survey === undefined ? [] : ownAssumptions(survey)),
+        ]
+      : [],
+  );
+}
+
+/** Out of the cluster; on its own node stopped, its data aside, so that nothing there can be taken for a member. */
+export function removePhases(
+  id: string,
+  { members, membership, survey, removeFirst }: Omit<RemoveCheck, 'warnings'>,
+): Phase[] {
+  const remove = leavePhase(membership.through.node, members);
+  const apart = survey === undefined ? [] : stopAndSetAside(id, survey);
+  if (removeFirst) return [remove, ...apart];
+  const staying = membership.members.filter((each) => !members.some((gone) => gone.id === each.id));
+  const stopsVoter = apart.length > 0 && members.some(({ learner }) => !learner);
+  return [...(stopsVoter ? settleFirst(membership.through.node, staying) : []), ...apart, remove];
+}
+
+/** @param through the node whose member is asked. */
+export function leavePhase(through: string, members: readonly PlacedMember[]): Phase {
+  return phaseOf(
+    'remove',
+    `hand over leadership; ${members.map(({ name, id }) => name || id).join(', ')} leaves the cluster`,
+    members.map(({ id, name, peerUrls }) => ({
+      node: through,
+      does: { kind: 'member-remove', member: { id, name, peerUrls: [...peerUrls] } },
+    })),
+    { touches: true, servesNewData: true },
+  );
+}
+
+/** Stopped, its data aside. @param suffix of the names, in a plan that has others of the kind. */
+export function stopAndSetAside(id: string, { node, workloads, places }: NodeSurvey, suffix = ''): Phase[] {
+  if (places === undefined) return [];
+  const own = workloads.map((each) => withOwnAside(id, each));
+  const startsAgain = places.hasMember;
+  const stop = [isControlPlane, isEtcd].flatMap((which): Step[] => {
+    const chosen = own.filter(which);
+    return chosen.length === 0 ? [] : [{ kind: 'stop', workloads: chosen, graceSeconds, startsAgain }];
+  });
+  const setAside: Step = { kind: 'set-aside', places: placesFor(id, places), hadMember: places.hasMember };
+  return [
+    phaseOf(
+      `stop${suffix}`,
+      'API server, controller-manager, scheduler, etcd',
+      stop.map((does) => ({ node, does })),
+      touchesNode,
+    ),
+    phaseOf(`set-aside${suffix}`, `move ${places.dataDir}/member aside`, [{ node, does: setAside }], touchesNode),
+  ].filter(({ steps }) => steps.length > 0);
+}

@@ -1,0 +1,57 @@
+/** Another node's member in place of one: the phases beside those by which it joins. Pure. */
+import { refusal } from '../../../core/failure.ts';
+import type { NodeSurvey } from '../../../core/operation/messages.ts';
+import type { Phase } from '../../../core/operation/plan.ts';
+import { membersOf, readMembership, type MembersLook, type PlacedMember } from './membership.ts';
+import { rejoinPhases, type RejoinFacts } from './plan-rejoin.ts';
+import { stopAndSetAside, leavePhase } from './plan-remove.ts';
+
+/** The member that goes, and its node. */
+export interface Leaving {
+  readonly node: string;
+  readonly members: readonly PlacedMember[];
+  /** Where its agent answers, and nothing keeps it stopped already. */
+  readonly survey: NodeSurvey | undefined;
+  /** It is well, and stays until the new one votes: at no time are there fewer than before. */
+  readonly whenAdded: boolean;
+}
+
+/** @throws {Failure} `no-member-here`; `node-not-reached` where it does not answer and nobody has said that it is dead. */
+export function leavingMember(node: string, look: MembersLook, dead: readonly string[]): Leaving {
+  const members = membersOf(readMembership(look, node).members, node);
+  if (members.length === 0)
+    throw refusal({
+      reason: 'no-member-here',
+      what: 'no member is listed for this node: nothing to replace',
+      node,
+      next: 'nothing was touched; to add one: kubectl etcd member add NODE',
+    });
+  const found = look.surveys.find((each) => each.node === node);
+  if (found === undefined && !dead.includes(node))
+    throw refusal({
+      reason: 'node-not-reached',
+      what: 'its agent does not answer, so it cannot be stopped',
+      node,
+      why: look.unreached.get(node)?.message,
+      next: `nothing was touched; make sure that it is off and stays off; then add --dead ${node}`,
+    });
+  const survey = found?.etcd === undefined || found.fencedBy !== undefined ? undefined : found;
+  return { node, members, survey, whenAdded: members.every(({ isWell, learner }) => isWell && !learner) };
+}
+
+/**
+ * If the old member is healthy, it leaves after the new one votes; else before, as older etcds refuse to add a member while a voter is down. @param
+ * told updates the API servers.
+ */
+export function replacePhases(facts: RejoinFacts, leaving: Leaving, told: readonly Phase[]): Phase[] {
+  const { id, through } = facts;
+  const { node, members, survey, whenAdded } = leaving;
+  const apart = survey === undefined ? [] : stopAndSetAside(id, survey, `-${node}`);
+  if (!whenAdded) return [...apart, ...rejoinPhases(facts), ...told];
+  return [
+    ...rejoinPhases(facts),
+    ...told,
+    leavePhase(through.node, members),
+    ...apart.map((phase) => ({ ...phase, servesNewData: true })),
+  ];
+}

@@ -1,0 +1,138 @@
+/** What a node lacks for a member, and the steps that bring it: certificates, the authority that issues them, a manifest. Pure. */
+import { defined } from '../../../core/defined.ts';
+import { refusal, type Failure } from '../../../core/failure.ts';
+import type { MemberSite, MemberTemplate } from '../../../core/operation/member-site.ts';
+import type { StepOf } from '../../../core/operation/steps.ts';
+import type { CertificateReport } from '../../../core/protocol/inspection.ts';
+import type { FoundEtcd } from '../../../core/protocol/messages.ts';
+import { authorityFor, exchangedPair, profileFor, type ExchangedPair, type IssuedPair } from '../../operation/new-pair.ts';
+
+export interface NodeSetup {
+  /** The text of what will run etcd, where there is nothing of the kind. */
+  readonly draft?: string;
+  readonly fetch?: StepOf<'fetch-authority'>;
+  readonly pairs: IssuedPair[];
+  readonly exchanged: ExchangedPair[];
+}
+
+export interface SetupFacts {
+  readonly node: string;
+  readonly site: Pick<MemberSite, 'certificates'> & { readonly etcd: FoundEtcd };
+  readonly template: Pick<MemberTemplate, 'certificates'>;
+  /** The node that the template is of. */
+  readonly from: string;
+  readonly draft?: string | undefined;
+  readonly now: Date;
+}
+
+/** @throws {Failure} `authority-foreign`, `authority-unusable`, `certificate-shares-key`; exit code 5. */
+export function planSetup(facts: SetupFacts): NodeSetup {
+  const { site, draft } = facts;
+  const { certificates } = site;
+  for (const role of authorityRoles) assertSameAuthority(role, facts);
+  const bad = new Map<string, CertificateReport>();
+  for (const report of certificates)
+    if (isNeeded(report, facts) && !isFit(report, facts) && !bad.has(report.file)) bad.set(report.file, report);
+  for (const report of bad.values()) assertOwnKey(report, facts);
+  const pairs = [...bad.values()].map((report) => pairOf(report, facts));
+  const used = new Set(pairs.map(({ authority }) => authority.certFile));
+  const authorities = certificates
+    .filter(({ role, file }) => isAuthority(role) && used.has(file))
+    .flatMap((report) => authorityToCopy(report, facts));
+  return {
+    ...defined({ draft }),
+    ...(authorities.length === 0 ? {} : { fetch: { kind: 'fetch-authority', from: facts.from, authorities } }),
+    pairs,
+    exchanged: [...bad.values()].map(exchangedPair),
+  };
+}
+
+const authorityRoles = ['etcd-ca', 'etcd-peer-ca'] as const;
+
+function isAuthority(role: CertificateReport['role']): boolean {
+  return authorityRoles.some((each) => each === role);
+}
+
+/** The health check's own pair is kubeadm's: where the other nodes have none, nobody misses it here. */
+function isNeeded({ role, keyFile }: CertificateReport, { site, template }: SetupFacts): boolean {
+  if (keyFile === undefined || isAuthority(role) || role === 'apiserver-etcd-ca') return false;
+  // Without an authority etcd makes its own certificates (--auto-tls).
+  if (!site.certificates.some((each) => each.role === 'etcd-ca')) return false;
+  const elsewhere = template.certificates.find((each) => each.role === role);
+  return role !== 'etcd-healthcheck-client' || elsewhere?.facts !== undefined;
+}
+
+function isFit({ facts }: CertificateReport, { now }: SetupFacts): boolean {
+  return (
+    facts?.key === 'matches' &&
+    facts.signed === true &&
+    (facts.notCovered ?? []).length === 0 &&
+    Date.parse(facts.notBefore) <= now.getTime() &&
+    Date.parse(facts.notAfter) > now.getTime()
+  );
+}
+
+function pairOf({ role, file, keyFile = '', facts: old }: CertificateReport, { node, site }: SetupFacts): IssuedPair {
+  const authority = authorityFor(role, site.certificates);
+  // Another node's, or another authority's: nothing of it is to be kept.
+  const anew = old !== undefined && (old.signed !== true || (old.notCovered ?? []).length > 0);
+  return {
+    ...{ certFile: file, keyFile },
+    authority: { certFile: authority?.file ?? '', keyFile: authority?.keyFile ?? '' },
+    profile: profileFor(role, node, site.etcd),
+    ...(anew ? { anew } : {}),
+  };
+}
+
+/** Nothing where it is there with its key. @throws {Failure} `authority-unusable`. */
+function authorityToCopy(
+  { role, file, keyFile, facts, hasKey }: CertificateReport,
+  { node, from, template }: SetupFacts,
+): StepOf<'fetch-authority'>['authorities'] {
+  if (facts?.key === 'matches') return [];
+  if (keyFile === undefined) throw unusable(node, `no configuration says where the key for ${file} belongs`);
+  if (facts !== undefined && hasKey === true) throw unusable(node, `${keyFile} is not the key for ${file}`);
+  const source = template.certificates.find((each) => each.role === role);
+  if (source?.keyFile === undefined || source.facts?.key !== 'matches')
+    throw unusable(node, `${from} does not have its key either: ${source?.keyFile ?? file}`);
+  const { fingerprint } = source.facts;
+  return [{ source: { certFile: source.file, keyFile: source.keyFile }, certFile: file, keyFile, fingerprint }];
+}
+
+/** Certificates of another cluster would be refused by every member, and a member that trusts another authority refuses them. */
+function assertSameAuthority(role: CertificateReport['role'], { site, template, node, from }: SetupFacts): void {
+  const own = site.certificates.find((each) => each.role === role)?.facts;
+  const theirs = template.certificates.find((each) => each.role === role)?.facts;
+  if (own === undefined || theirs === undefined) return;
+  if (own.fingerprints.some((each) => theirs.fingerprints.includes(each))) return;
+  const file = site.certificates.find((each) => each.role === role)?.file ?? '';
+  throw refusal({
+    reason: 'authority-foreign',
+    what: `${file} is not signed by the CA that this cluster's members trust`,
+    node,
+    why: `it is ${own.subject}, and the one on ${from} differs: the node may have belonged to another cluster`,
+    next: `nothing was touched; on the node: move away ${file} and everything issued from it; then try again`,
+  });
+}
+
+/** A new key for one of two certificates would break the other. */
+function assertOwnKey({ file, keyFile }: CertificateReport, { site, node }: SetupFacts): void {
+  const other = site.certificates.find((each) => each.keyFile === keyFile && each.file !== file);
+  if (other === undefined) return;
+  throw refusal({
+    reason: 'certificate-shares-key',
+    what: `${[file, other.file].sort().join(' and ')} share one key, ${keyFile ?? ''}`,
+    node,
+    next: 'nothing was touched; give each its own key, or renew them the way they were made',
+  });
+}
+
+function unusable(node: string, why: string): Failure {
+  return refusal({
+    reason: 'authority-unusable',
+    what: "cannot issue a certificate from etcd's CA",
+    node,
+    why,
+    next: "nothing was touched; copy etcd's ca.crt and ca.key to the node, or certificates issued where the CA is",
+  });
+}

@@ -1,0 +1,21 @@
+/** The quorum looked at once more, right before a voter is stopped. Pure. */
+import type { Phase } from '../../../core/operation/plan.ts';
+import { phaseOf } from '../../operation/plan-parts.ts';
+import type { PlacedMember } from './membership.ts';
+
+/** Waits for an ongoing election before a voter is stopped: the later phases do not wait as long. @param staying the members that keep running. */
+export function settleFirst(
+  throughNode: string,
+  staying: readonly Pick<PlacedMember, 'name' | 'clientUrls' | 'learner' | 'isWell'>[],
+): Phase[] {
+  const endpoints = staying
+    .filter(({ learner, isWell }) => !learner && isWell)
+    .flatMap(({ name, clientUrls: [url] }) => (url === undefined ? [] : [{ name, url }]));
+  if (endpoints.length === 0) return [];
+  const names = endpoints.map(({ name }) => name).join(', ');
+  return [
+    phaseOf('settle', `stop only if ${names} are still healthy`, [
+      { node: throughNode, does: { kind: 'settle', endpoints } },
+    ]),
+  ];
+}

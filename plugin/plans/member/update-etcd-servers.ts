@@ -1,0 +1,102 @@
+/** Whom the API servers are told of (`--etcd-servers`), brought up to date where they name members one by one. Pure. */
+import { defined } from '../../../core/defined.ts';
+import { refusal, type Failure } from '../../../core/failure.ts';
+import type { NodeSurvey } from '../../../core/operation/messages.ts';
+import type { Phase, Plan } from '../../../core/operation/plan.ts';
+import type { EtcdServers } from '../../../core/operation/steps.ts';
+import { hostAndPort, isLoopback } from '../../../core/url.ts';
+import { graceSeconds, phaseOf, withOwnAside } from '../../operation/plan-parts.ts';
+import type { PlacedMember } from './membership.ts';
+
+type Served = Pick<PlacedMember, 'node' | 'clientUrls'>;
+
+export interface Change {
+  /** The members that there are, and those that there will be. */
+  readonly before: readonly Served[];
+  readonly after: readonly Served[];
+}
+
+/** The new --etcd-servers; undefined if unchanged, as for kubeadm's API servers, which only use their own member. Addresses that are no member's stay. */
+export function updatedServers({ node, etcdServers }: NodeSurvey, { before, after }: Change): EtcdServers | undefined {
+  const from = etcdServers?.list ?? '';
+  const urls = from.split(',').filter(Boolean);
+  const memberAt = (url: string, members: readonly Served[]) =>
+    members.find((member) =>
+      isLoopback(url) ? member.node === node : member.clientUrls.some((each) => hostAndPort(each) === hostAndPort(url)),
+    );
+  const named = urls.flatMap((url) => memberAt(url, before) ?? []);
+  if (named.every((member) => member.node === node)) return undefined;
+  const kept = urls.filter((url) => memberAt(url, after) !== undefined || memberAt(url, before) === undefined);
+  const missing = after.filter((member) => !kept.some((url) => memberAt(url, after) === member));
+  const to = [...kept, ...missing.flatMap(({ clientUrls }) => clientUrls.slice(0, 1))].join();
+  return to === from ? undefined : { from, to };
+}
+
+export interface ServersUpdate {
+  readonly phases: readonly Phase[];
+  /** For that of `started`. */
+  readonly etcdServers: EtcdServers | undefined;
+  readonly aftermath: NonNullable<Plan['aftermath']>;
+}
+
+/**
+ * Restarts one API server after the other with the new list. @param surveys of nodes whose API servers keep running. @param started the node whose
+ * API server is started anyway. @throws {Failure} `etcd-servers-not-editable`, exit code 5.
+ */
+export function updateEtcdServers(
+  change: Change,
+  {
+    id,
+    surveys,
+    started,
+    ...marks
+  }: {
+    readonly id: string;
+    readonly surveys: readonly NodeSurvey[];
+    readonly started?: string;
+  } & Pick<Phase, 'touches' | 'servesNewData'>,
+): ServersUpdate {
+  const wanted = surveys.flatMap((survey) => {
+    const [told, etcdServers] = [survey.etcdServers, updatedServers(survey, change)];
+    return told === undefined || etcdServers === undefined ? [] : [{ ...survey, ...told, etcdServers }];
+  });
+  const editable = wanted.filter(({ fixed }) => fixed === undefined);
+  return {
+    etcdServers: editable.find(({ node }) => node === started)?.etcdServers,
+    phases: editable
+      .filter(({ node }) => node !== started)
+      .map(({ node, workload, etcdServers, apiServer }) => {
+        const workloads = [withOwnAside(id, workload)];
+        const ready = defined({ apiServer });
+        return phaseOf(
+          `api-server-${node}`,
+          `restart its API server with all ${change.after.length} members`,
+          [
+            { node, does: { kind: 'stop', workloads, graceSeconds, startsAgain: true } },
+            { node, does: { kind: 'start', workloads, etcdServers, ...ready } },
+          ],
+          marks,
+        );
+      }),
+    aftermath: wanted.flatMap(({ node, fixed, etcdServers }) => {
+      if (fixed === undefined) return [];
+      const next = `on ${node}: --etcd-servers=${etcdServers.to}`;
+      if (!keepsAServer(etcdServers)) throw noEtcdLeft(node, { why: fixed, next });
+      return [{ what: `the API server on ${node} is configured with the wrong members: ${fixed}`, next }];
+    }),
+  };
+}
+
+function keepsAServer({ from, to }: EtcdServers): boolean {
+  const left = to.split(',');
+  return from.split(',').some((url) => left.includes(url));
+}
+
+function noEtcdLeft(node: string, { why, next }: { readonly why: string; readonly next: string }): Failure {
+  return refusal({
+    reason: 'etcd-servers-not-editable',
+    what: 'its API server would have no etcd left, and cannot be pointed at another',
+    ...{ node, why },
+    next: `nothing was touched; ${next}; then try again`,
+  });
+}

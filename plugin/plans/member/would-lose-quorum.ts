@@ -1,0 +1,23 @@
+import { refusal, type Failure } from '../../../core/failure.ts';
+import { quorumOf } from '../../../core/operation/quorum.ts';
+import type { PlacedMember } from './membership.ts';
+
+/** The voters that stay are too few that are well. Each that is not is named with the reason: a busy one is not to be given up. */
+export function wouldLoseQuorum(
+  leaving: string,
+  staying: readonly PlacedMember[],
+  { node, way }: { readonly node: string | undefined; readonly way: 'bring back' | 'bring back or remove' },
+): Failure {
+  const ill = staying.filter(({ isWell }) => !isWell);
+  const nameOf = ({ name, id }: PlacedMember) => name || id;
+  return refusal({
+    reason: 'would-lose-quorum',
+    node,
+    what: `without ${leaving} the others would lose quorum`,
+    why: [
+      `${staying.length - ill.length} of the ${staying.length} remaining members are healthy, and ${quorumOf(staying.length)} are needed`,
+      ...ill.map((member) => `${nameOf(member)}: ${member.error ?? 'it answers, but does not confirm reads'}`),
+    ].join('\n'),
+    next: `nothing was touched; if they are only busy, run this again; otherwise ${way} ${ill.map(nameOf).join(', ')} first`,
+  });
+}

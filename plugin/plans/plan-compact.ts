@@ -1,0 +1,35 @@
+/** Up to which revision history goes. Pure. */
+import { wrongUsage } from '../../core/failure.ts';
+import type { History } from '../../core/protocol/maintenance.ts';
+
+export interface CompactPlan {
+  /** What is older goes; the state at this revision can still be read. */
+  readonly revision: number;
+  /** More than the API servers would remove, so that some of their clients have to begin again. */
+  readonly isMore: boolean;
+}
+
+/** @param wanted `latest`, a revision, or nothing: what the API servers would do next. @returns undefined where that much is gone already. @throws {Failure} exit code 2. */
+export function planCompact(history: History, wanted: string | undefined): CompactPlan | undefined {
+  const { oldestRevision, nextRevision } = history;
+  const revision = wanted === undefined ? nextRevision : revisionOf(wanted, history);
+  if (revision === undefined)
+    throw wrongUsage({
+      reason: 'no-compaction-known',
+      what: 'no API server has compacted this etcd yet',
+      why: 'they begin within ten minutes; of an etcd that they do not use, only you know how much history its clients need',
+      next: `--revision latest removes all of it; --revision N keeps everything since N (${history.revision} is the newest)`,
+    });
+  return revision <= oldestRevision ? undefined : { revision, isMore: revision > (nextRevision ?? 0) };
+}
+
+function revisionOf(wanted: string, { revision: newest }: History): number {
+  if (wanted === 'latest') return newest;
+  const revision = /^\d{1,15}$/.test(wanted) ? Number(wanted) : 0;
+  if (revision >= 1 && revision <= newest) return revision;
+  throw wrongUsage({
+    reason: 'unknown-revision',
+    what: `--revision ${JSON.stringify(wanted)} is not a revision of this etcd`,
+    next: `a number from 1 to ${newest}, or latest`,
+  });
+}

@@ -1,0 +1,194 @@
+/** From what was observed to the plan of a defragmentation, or to the reason why there is none. Pure: the same facts give the same plan. */
+import { defined } from '../../core/defined.ts';
+import { refusal, wrongUsage, type Failure } from '../../core/failure.ts';
+import type { Plan } from '../../core/operation/plan.ts';
+import type { StepOf } from '../../core/operation/steps.ts';
+import { shell } from '../../core/shell.ts';
+import { appliedTwice } from '../inspect/applied-twice.ts';
+import { factsOf, isFull, nameOf, type ExaminedNode, type Facts } from '../inspect/facts.ts';
+import type { Observation } from '../inspect/inspection.ts';
+import { servingAssumptions } from '../operation/assumptions.ts';
+import { participatingNodes } from '../operation/participating-nodes.ts';
+import { phaseOf, touchesNode } from '../operation/plan-parts.ts';
+
+export interface DefragFacts {
+  readonly id: string;
+  readonly now: Date;
+  readonly by: string;
+  readonly observation: Observation;
+  /** These nodes, whatever they have to give back; where none is named, all whose file is worth it. */
+  readonly named: readonly string[];
+}
+
+/** Less than this is not worth an interruption, however short. */
+const worthwhileShare = 0.1;
+const worthwhileBytes = 16 * 1024 ** 2;
+
+export interface DefragMember {
+  readonly node: string;
+  readonly endpoint: StepOf<'defragment'>['endpoints'][number];
+  readonly sizeBytes: number;
+  readonly inUseBytes: number;
+  readonly leads: boolean;
+  /** Of etcd. */
+  readonly version: string;
+}
+
+export interface DefragPlan {
+  readonly plan: Plan;
+  /** In the order in which it is their turn. */
+  readonly members: readonly DefragMember[];
+  /** A database has reached its quota: what was overwritten is forgotten before, and the alarm taken back after. */
+  readonly alarmed: boolean;
+  /** For people, before they say yes. */
+  readonly warnings: readonly string[];
+}
+
+/** Defragments one member after the other, the leader last. Undefined if there is nothing to gain. @throws {Failure} exit code 2 or 5. */
+export function planDefrag(facts: DefragFacts): DefragPlan | undefined {
+  const { id, now, by, observation } = facts;
+  const seen = factsOf(observation);
+  const takesPart = participatingNodes(observation);
+  assertMayPause(seen);
+  const alarmed = seen.members.some(({ status }) => status?.errors.some((error) => error.includes('NOSPACE')) === true);
+  const members = membersOf(facts, seen, alarmed);
+  const [first] = members;
+  if (first === undefined) return undefined;
+  // One of five may be down, and the others can spare another: nobody waits for it.
+  const endpoints = seen.members
+    .filter(({ learner, status }) => !learner && status !== undefined)
+    .flatMap(({ name, clientUrls: [url] }) => (url === undefined ? [] : [{ name, url }]));
+  const { name, uid } = observation.cluster;
+  const names = members.map(({ node }) => node).sort();
+  const plan: Plan = {
+    format: 1,
+    ...{ id, by, kind: 'defrag', title: `defragment ${names.join(', ')}`, createdAt: now.toISOString() },
+    cluster: { name, ...defined({ uid }) },
+    ...defined({ etcd: observation.etcd }),
+    nodes: takesPart,
+    phases: [
+      ...(alarmed
+        ? [
+            phaseOf(
+              'compact',
+              'remove overwritten and deleted revisions',
+              [{ node: first.node, does: { kind: 'compact' } }],
+              touchesNode,
+            ),
+          ]
+        : []),
+      ...members.map(({ node, endpoint }, at) => ({
+        ...phaseOf(
+          `defragment-${at + 1}`,
+          'rewrite the file without free space, once all others are healthy',
+          // A cluster at its quota answers reads all the same.
+          [
+            { node, does: { kind: 'settle', endpoints } },
+            { node, does: { kind: 'defragment', endpoints: [endpoint] } },
+          ],
+          touchesNode,
+        ),
+        // Also when somebody resumes: another may have gone meanwhile.
+        assumes: servingAssumptions(
+          node,
+          seen.members.filter((each) => !each.learner && each.status !== undefined && each.node !== node),
+        ),
+      })),
+      ...(alarmed
+        ? [phaseOf('disarm', 'clear the NOSPACE alarm', [{ node: first.node, does: { kind: 'disarm' } }])]
+        : []),
+    ],
+  };
+  return { plan, members, alarmed, warnings: warningsOf(members, seen) };
+}
+
+/** While a member is at it, it does not vote: the others have to be a quorum without it. A cluster of one or two knows that it pauses. */
+function assertMayPause({ quorum, voters, alive, needed, members }: Facts): void {
+  if (quorum !== 'kept')
+    throw refused(
+      'quorum-lost',
+      `${quorum === 'unknown' ? 'cannot tell whether there is a quorum' : 'there is no quorum'}, and a member cannot answer while it is defragmented`,
+      'kubectl etcd doctor',
+    );
+  if (voters < 3 || alive - 1 >= needed) return;
+  const silent = members.filter(({ learner, status }) => !learner && status === undefined).map(nameOf);
+  throw refused(
+    'no-member-to-spare',
+    `${silent.join(', ')} ${silent.length === 1 ? 'does' : 'do'} not answer: pausing one more would lose quorum`,
+    'kubectl etcd doctor shows how to bring them back; defragment after that',
+  );
+}
+
+function membersOf({ observation, named }: DefragFacts, seen: Facts, alarmed: boolean): DefragMember[] {
+  const known = observation.nodes.map(({ name }) => name);
+  const unknown = named.find((name) => !known.includes(name));
+  if (unknown !== undefined)
+    throw wrongUsage({
+      reason: 'unknown-node',
+      what: `there is no control-plane node "${unknown}"`,
+      next: `one of: ${known.join(', ')}`,
+    });
+  const silent = named.find((name) => !seen.answering.some((node) => node.name === name));
+  if (silent !== undefined)
+    throw refused('node-not-reached', `the member on ${silent} does not answer`, shell`kubectl etcd logs ${silent}`);
+  const learners = learnersOf(seen);
+  // At the quota all of them: one that is left full raises the alarm again at the next write, and a learner does, too.
+  const inTheWay = learners.find((node) => named.includes(node.name) || (alarmed && isFull(node)));
+  if (inTheWay !== undefined) throw refusedForLearner(inTheWay.name, alarmed && isFull(inTheWay));
+  const members = seen.answering
+    .filter((node) => !learners.includes(node))
+    .filter(({ name }) => named.length === 0 || alarmed || named.includes(name))
+    .flatMap(memberOn)
+    .filter((member) => named.length > 0 || alarmed || isWorthwhile(member))
+    .sort((one, other) => Number(one.leads) - Number(other.leads));
+  const damaged = observation.nodes.find(
+    ({ name, backups }) => backups?.damage !== undefined && members.some(({ node }) => node === name),
+  );
+  if (damaged !== undefined)
+    throw refused(
+      'member-damaged',
+      `the database on ${damaged.name} is damaged: etcd would crash while it rewrites it`,
+      'kubectl etcd doctor',
+    );
+  return members;
+}
+
+/** etcd answers a learner's clients nothing but its status and reads of its own state, in all versions that have learners (etcd#21740). */
+function learnersOf({ answering }: Facts): ExaminedNode[] {
+  return answering.filter(({ examination: { member } }) => member?.status.learner === true);
+}
+
+function refusedForLearner(node: string, raisesAlarm: boolean): Failure {
+  return refused(
+    'learner-not-defragmented',
+    `the member on ${node} is a learner, which etcd cannot defragment${raisesAlarm ? ': it is full, and would raise the alarm again at the next write' : ''}`,
+    `${shell`kubectl etcd member promote ${node}`}, then try again; if it should not stay: ${shell`kubectl etcd member remove ${node}`}`,
+  );
+}
+
+function warningsOf(members: readonly DefragMember[], seen: Facts): string[] {
+  return [
+    ...learnersOf(seen).map(
+      ({ name }) =>
+        `${name} is left out: a learner cannot be defragmented until it votes: ${shell`kubectl etcd member promote ${name}`}`,
+    ),
+    ...appliedTwice(members.map(({ node: name, version }) => ({ name, version }))),
+  ];
+}
+
+function memberOn({ name: node, examination: { etcd, member } }: ExaminedNode): DefragMember[] {
+  if (etcd === undefined || member === undefined) return [];
+  const { dbSizeBytes: sizeBytes, dbInUseBytes: inUseBytes, leader, version } = member.status;
+  const url = etcd.advertisedClientUrls[0] ?? etcd.clientUrl;
+  const endpoint = { name: etcd.name, url, quotaBytes: etcd.quotaBytes };
+  return [{ node, endpoint, sizeBytes, inUseBytes, leads: leader === member.memberId, version }];
+}
+
+function isWorthwhile({ sizeBytes, inUseBytes }: DefragMember): boolean {
+  const freeBytes = sizeBytes - inUseBytes;
+  return freeBytes >= worthwhileBytes && freeBytes >= worthwhileShare * sizeBytes;
+}
+
+function refused(reason: string, what: string, next: string): Failure {
+  return refusal({ reason, what, next });
+}

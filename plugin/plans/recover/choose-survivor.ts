@@ -1,0 +1,106 @@
+/** From what all nodes hold to the one that the cluster goes on with, or to why there is none. Pure. */
+import { refusal, type Failure } from '../../../core/failure.ts';
+import type { NodeSurvey } from '../../../core/operation/messages.ts';
+import { failureFrom } from '../../../core/protocol/failure-record.ts';
+import { byWhatTheyHold, knownCommitted, newestEntry, ranked, type Survivor } from './rank.ts';
+
+/** A node whose member could go on alone. */
+export interface Candidate extends Survivor {
+  readonly survey: NodeSurvey;
+}
+
+export interface Choice {
+  /** The best first, the chosen one among them; all of one cluster. */
+  readonly candidates: readonly Candidate[];
+  readonly survivor: Candidate | undefined;
+  readonly refusals: readonly Failure[];
+}
+
+/** @param surveys of the nodes that may take part; @param from the node that was asked for; @param unreached why the others do not. */
+export function chooseSurvivor(
+  surveys: readonly NodeSurvey[],
+  from: string | undefined,
+  unreached: ReadonlyMap<string, Failure> = new Map(),
+): Choice {
+  const all = surveys.flatMap((survey) => candidateOf(survey) ?? []);
+  if (all.length === 0) return { candidates: [], survivor: undefined, refusals: [noSurvivor(surveys, unreached)] };
+  const asked = all.find(({ node }) => node === from);
+  if (from !== undefined && asked === undefined)
+    return { candidates: ranked(all), survivor: undefined, refusals: [cannotBe(from, surveys)] };
+  const clusterId = asked?.raft.clusterId ?? largestCluster(all);
+  if (clusterId === undefined) return { candidates: ranked(all), survivor: undefined, refusals: [twoClusters(all)] };
+  const candidates = ranked(all.filter(({ raft }) => raft.clusterId === clusterId));
+  const [best] = candidates;
+  const survivor = asked ?? best;
+  const isWorse = survivor !== undefined && best !== undefined && byWhatTheyHold(candidates)(survivor, best) > 0;
+  return { candidates, survivor, refusals: isWorse ? [notTheBest(survivor, best)] : [] };
+}
+
+/** One that holds data of a cluster in which it has a vote. A learner may be far behind, and nobody would know. */
+function candidateOf(survey: NodeSurvey): Candidate | undefined {
+  const { node, raft, members = [] } = survey;
+  if (raft === undefined) return undefined;
+  const own = members.find(({ id }) => id === raft.memberId);
+  return own === undefined || own.learner === true ? undefined : { node, raft, survey };
+}
+
+/** The cluster with the most known members: a wiped node may have started its own. Undefined if two are equal. */
+function largestCluster(candidates: readonly Candidate[]): string | undefined {
+  const sizes = new Map<string, number>();
+  for (const { raft, survey } of candidates)
+    sizes.set(raft.clusterId, Math.max(sizes.get(raft.clusterId) ?? 0, survey.members?.length ?? 0));
+  const [first, second] = [...sizes].sort(([, one], [, other]) => other - one);
+  return first !== undefined && first[1] !== second?.[1] ? first[0] : undefined;
+}
+
+function noSurvivor(surveys: readonly NodeSurvey[], unreached: ReadonlyMap<string, Failure>): Failure {
+  const silent = [...unreached].map(([node, { what, why }]) => `${node}: ${why ?? what}`);
+  return refusal({
+    reason: 'no-survivor',
+    what: 'no member has usable data',
+    why: [...surveys.map(whyNoCandidate), ...silent].join('\n') || 'no agent answers',
+    next: 'bring back the agent on a node that has data; or restore the newest snapshot: kubectl etcd restore SNAPSHOT',
+  });
+}
+
+function whyNoCandidate(survey: NodeSurvey): string {
+  const { node, raft, noRaft, noEtcd } = survey;
+  const why = noRaft ?? noEtcd;
+  if (why !== undefined) return failureFrom(why, node).message;
+  if (raft === undefined) return `${node}: its data is unknown`;
+  return `${node}: it has no vote in its cluster`;
+}
+
+function cannotBe(from: string, surveys: readonly NodeSurvey[]): Failure {
+  const survey = surveys.find(({ node }) => node === from);
+  return refusal({
+    reason: 'not-a-survivor',
+    node: from,
+    what: 'the cluster cannot be rebuilt from this node',
+    why: survey === undefined ? 'its agent does not answer, or it is fenced' : whyNoCandidate(survey),
+    next: 'omit --node: the most up-to-date node is chosen',
+  });
+}
+
+function notTheBest({ node, raft }: Candidate, best: Candidate): Failure {
+  const committed = knownCommitted(best.raft) - newestEntry(raft).index;
+  const lost = committed > 0 ? `${committed} committed entries` : 'entries that may have been acknowledged';
+  const endOf = ({ lastEntry }: Candidate['raft']) =>
+    lastEntry === undefined ? 'cannot be read' : `ends at entry ${lastEntry.index} of term ${lastEntry.term}`;
+  return refusal({
+    reason: 'not-the-best-survivor',
+    node,
+    what: `it lacks data that ${best.node} has: ${lost} would be lost`,
+    why: `the log of ${node} ${endOf(raft)}, the one of ${best.node} ${endOf(best.raft)}`,
+    next: `--node ${best.node}, or omit --node`,
+  });
+}
+
+function twoClusters(candidates: readonly Candidate[]): Failure {
+  return refusal({
+    reason: 'clusters-differ',
+    what: 'the nodes have data of different clusters, and it is unclear which to use',
+    why: candidates.map(({ node, raft }) => `${node}: cluster ${raft.clusterId}, revision ${raft.revision}`).join('\n'),
+    next: '--node NODE chooses the one to rebuild from',
+  });
+}

@@ -1,0 +1,56 @@
+/** What the nodes need for a recovery, by either method. */
+import type { Failure } from '../../../core/failure.ts';
+import type { Plan } from '../../../core/operation/plan.ts';
+import type { Reach } from '../../connect/agent/reach.ts';
+import { checkNeeds, needsOfPlan } from '../../operation/needs.ts';
+import { planRestore } from '../restore/plan-restore.ts';
+import type { Recoverable } from './refusals.ts';
+
+/** Holds back the nodes that could not rejoin, so that they don't keep the cluster from coming back. */
+export async function holdBackUnready(
+  may: Recoverable,
+  { reach, plan, signal }: { readonly reach: Reach; readonly plan: Plan; readonly signal: AbortSignal },
+): Promise<Recoverable> {
+  const ofOthers = [...needsOfPlan(plan)].filter(([node]) => node !== may.survivor.name);
+  const { unmet } = await checkNeeds(reach, new Map(ofOthers), signal);
+  const held = new Map<string, readonly Failure[]>(may.held);
+  for (const [node, failures] of Map.groupBy(unmet, (failure) => failure.node ?? ''))
+    held.set(node, [...(held.get(node) ?? []), ...failures]);
+  return { ...may, held };
+}
+
+/** The restore that will follow once the survivor's data is saved, as far as it is known before. Only for its needs: it must never run. */
+export function expectedRestore({ survivor, others, held }: Recoverable, cluster: Reach['cluster']): Plan {
+  // A stopped member's database has no known size yet; the restore itself checks again.
+  const { dbSizeBytes = 0, errors = [] } = survivor.survey.status ?? {};
+  const isOverQuota = errors.some((error) => error.includes('NOSPACE'));
+  return planRestore({
+    id: 'r-check',
+    now: new Date(),
+    by: '',
+    cluster,
+    nodes: [survivor, ...others.filter(({ name }) => !held.has(name))],
+    leftOut: [],
+    first: survivor.name,
+    bump: undefined,
+    restartKubelets: false,
+    aftermath: [],
+    snapshot: {
+      file: '',
+      sizeBytes: dbSizeBytes,
+      sha256: '',
+      withoutChecksum: false,
+      revision: survivor.raft.revision,
+      liveKeys: 0,
+      alarms: isOverQuota ? [{ memberId: survivor.raft.memberId, alarm: 'NOSPACE' }] : [],
+      clusterUid: undefined,
+      etcdVersion: undefined,
+      manifest: undefined,
+      authEnabled: false,
+      hasAgents: false,
+      encryption: [],
+      webhooks: [],
+      tokenHashes: [],
+    },
+  });
+}

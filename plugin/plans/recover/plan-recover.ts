@@ -1,0 +1,258 @@
+/** From what was looked at to the plan of a recovery. Pure: the same facts give the same plan. */
+import { posix } from 'node:path';
+import { defined } from '../../../core/defined.ts';
+import type { PlacedAssumption } from '../../../core/operation/assumptions.ts';
+import { identityOf, initialClusterOf, type ClusterIdentity } from '../../../core/operation/identity.ts';
+import type { NodeSurvey } from '../../../core/operation/messages.ts';
+import type { Phase, Plan } from '../../../core/operation/plan.ts';
+import type { Step } from '../../../core/operation/steps.ts';
+import type { Workload } from '../../../core/operation/workload.ts';
+import { ownAssumptions, addAssumptions, silentAssumptions } from '../../operation/assumptions.ts';
+import {
+  isConfigurable,
+  isApiServer,
+  isControlPlane,
+  isEtcd,
+  phaseOf,
+  placesFor,
+  touchesNode,
+  type Steps,
+} from '../../operation/plan-parts.ts';
+import { joinsAsLearner } from '../member/by-version.ts';
+import { rehearsal, rejoinPhases, type RejoinFacts } from '../member/plan-rejoin.ts';
+import { rejoiningNode } from '../member/rejoining-node.ts';
+import { workloadsOf, type ReadyNode } from '../restore/ready-node.ts';
+import { fencePhase, stopPhases } from '../restore/stop-and-fence.ts';
+import { holdsCommittedOf, knownCommitted, newestEntry } from './rank.ts';
+import type { Recoverable } from './refusals.ts';
+
+export interface RecoverFacts extends Recoverable {
+  readonly id: string;
+  readonly now: Date;
+  readonly by: string;
+  readonly cluster: { readonly name: string; readonly uid: string | undefined };
+}
+
+/** The plan of a recovery. Whether it may be carried out has been found out before: see refusals.ts. */
+export function planRecover(facts: RecoverFacts): Plan {
+  const { id, now, by, cluster, survivor, leftOut } = facts;
+  const nodes = [survivor, ...facts.others].sort((one, other) => (one.name < other.name ? -1 : 1));
+  const phases = [
+    phaseOf('rehearse', 'check that everything can be moved', rehearse(facts)),
+    ...stopPhases(id, nodes),
+    fencePhase(facts, nodes),
+    phaseOf(
+      'force-new-cluster',
+      'turn a copy of the data, beside it, into a one-member cluster',
+      on(survivor, [forceNewCluster(facts)]),
+      touchesNode,
+    ),
+    phaseOf(
+      'exchange',
+      'move the old data aside, and the copy in',
+      on(survivor, [{ kind: 'exchange', places: placesFor(id, survivor.places), hadMember: true }]),
+      touchesNode,
+    ),
+    phaseOf('start-etcd', 'etcd, alone', on(survivor, [startEtcd(facts)]), touchesNode),
+    phaseOf(
+      'check',
+      'one member, nothing lost; alarms of lost members cleared; a write',
+      on(survivor, [check(facts), { kind: 'disarm', all: true }, { kind: 'write' }]),
+      touchesNode,
+    ),
+    ...startControlPlane(id, survivor),
+    ...bringBack(facts),
+  ];
+  return {
+    format: 1,
+    id,
+    kind: 'recover',
+    title: `recover from ${survivor.name}`,
+    cluster: { name: cluster.name, ...defined({ uid: cluster.uid }) },
+    createdAt: now.toISOString(),
+    by,
+    nodes: nodes.map(({ name }) => name),
+    ...(leftOut.length === 0 ? {} : { leftOut: [...leftOut] }),
+    phases: addAssumptions(
+      phases.filter(({ steps }) => steps.length > 0),
+      ({ name }) => assumedBy(name, facts, nodes),
+    ),
+    aftermath: aftermathOf(facts),
+  };
+}
+
+/** Until the new cluster accepts writes, there must be no quorum, and the other members must not have newer data than the chosen one. */
+function assumedBy(phase: string, facts: RecoverFacts, nodes: readonly ReadyNode[]): PlacedAssumption[] {
+  const { survivor, others, silent } = facts;
+  const away = silentAssumptions(
+    nodes.map(({ name }) => name),
+    silent,
+  );
+  const { memberId } = survivor.raft;
+  const noQuorum = nodes.map(({ name: node }): PlacedAssumption => ({
+    node,
+    assumes: { that: 'no-quorum', memberId },
+  }));
+  const newestAtMost = newestEntry(survivor.raft);
+  const held = others.flatMap(({ survey }) =>
+    ownAssumptions(survey, isBehind(survey, survivor) ? { newestAtMost } : {}),
+  );
+  switch (phase) {
+    case 'stop-control-plane':
+    case 'stop-etcd':
+      return [...ownAssumptions(survivor.survey), ...held, ...noQuorum, ...away];
+    case 'force-new-cluster':
+      return [...held.filter(({ assumes }) => assumes.that === 'data'), ...away];
+    case 'start-etcd':
+    case 'start-api-server':
+      return away;
+    default:
+      return [];
+  }
+}
+
+/** One of the same cluster that is not known to have had more: a person has agreed to lose that. */
+function isBehind({ raft }: NodeSurvey, survivor: RecoverFacts['survivor']): boolean {
+  return raft !== undefined && raft.clusterId === survivor.raft.clusterId && holdsCommittedOf(survivor.raft, raft);
+}
+
+function on({ name }: ReadyNode, steps: readonly Step[]): Steps {
+  return steps.map((does) => ({ node: name, does }));
+}
+
+function rehearse(facts: RecoverFacts): Steps {
+  const { id, survivor } = facts;
+  const places = placesFor(id, survivor.places);
+  const workloads = workloadsOf(id, survivor.survey);
+  return [
+    ...on(survivor, [{ kind: 'rehearse', places, workloads, ...flagsOf(facts) }]),
+    ...rejoins(facts).map((each) => ({ node: each.node.name, does: rehearsal(each) })),
+  ];
+}
+
+/** Who it is from now on: where its revisions are raised, etcd's tool makes a new cluster of it. */
+function newIdentity(facts: RecoverFacts): ClusterIdentity {
+  const { members } = oldIdentity(facts);
+  return facts.raise.by === undefined ? oldIdentity(facts) : identityOf(members, facts.id);
+}
+
+function oldIdentity({ survivor: { raft, etcd, survey } }: RecoverFacts): ClusterIdentity {
+  const listed = survey.members?.find(({ id }) => id === raft.memberId);
+  const peerUrls = listed === undefined || listed.peerUrls.length === 0 ? etcd.peerUrls : listed.peerUrls;
+  return { clusterId: raft.clusterId, members: [{ id: raft.memberId, name: etcd.name, peerUrls: [...peerUrls] }] };
+}
+
+function forceNewCluster(facts: RecoverFacts): Step {
+  const { id, survivor, raise } = facts;
+  const { raft, etcd, etcdVersion } = survivor;
+  const { clusterId, members } = oldIdentity(facts);
+  const [member] = members;
+  if (member === undefined) throw new Error('a survivor that is no member');
+  return {
+    kind: 'force-new-cluster',
+    places: placesFor(id, survivor.places),
+    ...{ etcdVersion, clusterId, member },
+    ...(etcd.program === undefined ? {} : { etcdFolder: posix.dirname(etcd.program) }),
+    clientUrls: [...(etcd.advertisedClientUrls.length > 0 ? etcd.advertisedClientUrls : [etcd.clientUrl])],
+    commitAtLeast: knownCommitted(raft),
+    revisionAtLeast: raft.revision,
+    ...(raise.by === undefined ? {} : { raised: { by: raise.by, token: id, identity: newIdentity(facts) } }),
+  };
+}
+
+/** Fails closed on an empty directory from now on, where kubeadm's own manifest would make a new cluster. */
+function flagsOf(facts: RecoverFacts) {
+  const { survey } = facts.survivor;
+  if (!survey.workloads.some(isConfigurable)) return {};
+  const [member] = oldIdentity(facts).members;
+  // Those that will be brought back as well: a member that has data does not look at it, and one that has lost it finds all who know it.
+  const initialCluster = initialClusterOf([
+    ...(member === undefined ? [] : [member]),
+    ...broughtBack(facts).map(({ etcd }) => etcd),
+  ]);
+  // The last one takes out what somebody has left there by hand.
+  const flags = { 'initial-cluster': initialCluster, 'initial-cluster-state': 'existing', 'force-new-cluster': null };
+  return { etcdFlags: flags };
+}
+
+function startEtcd(facts: RecoverFacts): Step {
+  const { id, survivor } = facts;
+  const workloads = workloadsOf(id, survivor.survey).filter(isEtcd);
+  return { kind: 'start', workloads, ...flagsOf(facts) };
+}
+
+function check(facts: RecoverFacts): Step {
+  const { etcd, raft } = facts.survivor;
+  const endpoints = [{ name: etcd.name, url: etcd.advertisedClientUrls[0] ?? etcd.clientUrl }];
+  const revisionAtLeast = raft.revision + (facts.raise.by ?? 0);
+  return { kind: 'check', identity: newIdentity(facts), endpoints, revisionAtLeast };
+}
+
+/** The API server first, until it is ready: the cluster is back from there on, with one member. */
+function startControlPlane(id: string, node: ReadyNode): Phase[] {
+  const { survey } = node;
+  const started = (which: (workload: Workload) => boolean, apiServer?: NodeSurvey['apiServer']): Step[] => {
+    const workloads = workloadsOf(id, survey).filter(which);
+    return workloads.length === 0 ? [] : [{ kind: 'start', workloads, ...defined({ apiServer }) }];
+  };
+  const { apiServer } = survey;
+  const serves = survey.workloads.some(isApiServer) && apiServer !== undefined;
+  const serving = { touches: true, servesNewData: true };
+  return [
+    phaseOf(
+      'start-api-server',
+      'the API server, until it is ready',
+      on(node, started(isApiServer, apiServer)),
+      serving,
+    ),
+    phaseOf(
+      'start-control-plane',
+      'controller-manager and scheduler; a write and a read',
+      on(node, [
+        ...started((workload) => isControlPlane(workload) && !isApiServer(workload)),
+        ...(serves ? [{ kind: 'canary', apiServer } as const] : []),
+      ]),
+      serving,
+    ),
+  ];
+}
+
+function broughtBack({ others, held }: RecoverFacts): ReadyNode[] {
+  return others.filter((node) => !held.has(node.name));
+}
+
+/** One at a time, each a full member before the next: every one that joins adds to the quorum that has to agree. */
+function rejoins(facts: RecoverFacts): RejoinFacts[] {
+  const { id, by, survivor } = facts;
+  const { name, etcd, places } = survivor;
+  const url = etcd.advertisedClientUrls[0] ?? etcd.clientUrl;
+  const dbSizeBytes = survivor.survey.status?.dbSizeBytes ?? places.usedBytes;
+  const through = { node: name, name: etcd.name, url, dbSizeBytes };
+  const back = broughtBack(facts);
+  const members = [survivor, ...back];
+  const asLearner = joinsAsLearner(members.map(({ etcdVersion }) => etcdVersion));
+  return back.map((node, at) => ({
+    ...{ id, by, through, asLearner, node: rejoiningNode(node.survey), suffix: `-${node.name}` },
+    // Their old members have left with the old cluster.
+    stale: [],
+    others: members.slice(0, at + 1).map((member) => member.etcd),
+    atTheEnd: members.map((member) => member.etcd),
+  }));
+}
+
+function bringBack(facts: RecoverFacts): Phase[] {
+  return rejoins(facts).flatMap((each) => rejoinPhases(each).map((phase) => ({ ...phase, servesNewData: true })));
+}
+
+function aftermathOf({ leftOut, held }: RecoverFacts): NonNullable<Plan['aftermath']> {
+  return [
+    ...leftOut.map(({ node }) => ({
+      what: `${node} was left out, and is fenced: when it returns, its agent stops etcd and the API server, and leaves the old data untouched`,
+      next: `once it is back: kubectl etcd member rejoin ${node}`,
+    })),
+    ...[...held].map(([node, failures]) => ({
+      what: `${node} was not brought back, and its etcd and API server are stopped: ${failures.map(({ what }) => what).join('; ')}`,
+      next: `once that is fixed: kubectl etcd member rejoin ${node}`,
+    })),
+  ];
+}

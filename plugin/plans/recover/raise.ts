@@ -1,0 +1,49 @@
+/** By how much the revisions of a recovered cluster are raised. Pure. */
+import type { NodeSurvey } from '../../../core/operation/messages.ts';
+import { bumpAbove } from '../restore/bump.ts';
+import type { Candidate } from './choose-survivor.ts';
+import { holdsCommittedOf } from './rank.ts';
+
+export interface Raise {
+  /** Undefined where nothing higher can have been seen, or the tools on the node cannot raise them. */
+  readonly by: number | undefined;
+  /** For people; undefined where revisions stay as they are. */
+  readonly why: string | undefined;
+}
+
+/**
+ * Raises the revisions if a lost member may have served higher ones: reused with other content, they would leave every watch and cache wrong
+ * (etcd#16028). @param surveys of all remaining nodes.
+ */
+export function chooseRaise({ node, raft, survey }: Candidate, surveys: readonly NodeSurvey[]): Raise {
+  const voters = (survey.members ?? []).filter(({ id, learner }) => learner !== true && id !== raft.memberId);
+  const holdings = voters.map(({ id, name }) => {
+    const held = surveys.find((each) => each.raft?.memberId === id && each.raft.clusterId === raft.clusterId)?.raft;
+    return { name: name || id, held };
+  });
+  const unknown = holdings.filter(({ held }) => held === undefined).map(({ name }) => name);
+  const ahead = holdings
+    .filter(({ held }) => held !== undefined && (held.revision > raft.revision || !holdsCommittedOf(raft, held)))
+    .map(({ name }) => name);
+  if (unknown.length + ahead.length === 0) return { by: undefined, why: undefined };
+  const had = [
+    ...(ahead.length === 0 ? [] : [`${ahead.join(', ')} had newer data than ${node}`]),
+    ...(unknown.length === 0 ? [] : [`the data on ${unknown.join(', ')} is unknown`]),
+  ].join('; ');
+  const { tool } = survey;
+  if (tool?.canBump !== true)
+    return {
+      by: undefined,
+      why: `revisions cannot be raised by ${tool === undefined ? 'any tool on the node' : `${tool.program} ${tool.version}`}, and ${had}: restart kubelets, controllers and operators afterwards`,
+    };
+  const highest = Math.max(
+    ...[raft, ...holdings.flatMap(({ held }) => held ?? [])].map(({ revision }) => revision),
+    ...surveys.flatMap(({ snapshots = [], succeeded = [] }) =>
+      [...snapshots, ...succeeded].map(({ revision = 0 }) => revision),
+    ),
+  );
+  return {
+    by: bumpAbove({ revision: raft.revision, highest, isUnknown: unknown.length > 0 }),
+    why: `revisions are raised above any that clients may have seen: ${had}`,
+  };
+}

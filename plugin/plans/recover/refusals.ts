@@ -1,0 +1,184 @@
+/** Why a recovery may not begin: found out while nothing has been touched, and told all at once. Pure. */
+import { exitCode, refusal, type Failure } from '../../../core/failure.ts';
+import type { NodeSurvey } from '../../../core/operation/messages.ts';
+import { failureFrom } from '../../../core/protocol/failure-record.ts';
+import type { MemberAnswer } from '../../../core/protocol/messages.ts';
+import type { NodeAddresses } from '../../inspect/join-nodes.ts';
+import type { SilentNode } from '../../operation/assumptions.ts';
+import {
+  openOperation,
+  combineRefusals,
+  unableToFence,
+  foundInTheWay,
+  refusedByEtcd,
+  unknownVersion,
+} from '../../operation/refusals.ts';
+import { walDirMounted, hasFixedFlags, notEditable } from '../member/check-rejoin.ts';
+import { choosePart, type LeftOut } from '../restore/left-out.ts';
+import { readyNode, type ReadyNode } from '../restore/ready-node.ts';
+import { chooseSurvivor, type Candidate } from './choose-survivor.ts';
+import { newerSnapshot, type KnownSnapshot } from './newer-snapshot.ts';
+import { chooseRaise, type Raise } from './raise.ts';
+import { unreadYet } from './unread.ts';
+
+export interface LookedAt {
+  /** The nodes of the installation. */
+  readonly known: readonly NodeAddresses[];
+  /** Of those whose agents answer. */
+  readonly surveys: readonly NodeSurvey[];
+  readonly unreached: ReadonlyMap<string, Failure>;
+  /** All members as one that answers sees them; empty where none does. */
+  readonly live: readonly MemberAnswer[];
+  readonly snapshots: readonly KnownSnapshot[];
+  readonly now: Date;
+}
+
+export interface AskedRecovery {
+  readonly from: string | undefined;
+  readonly dead: readonly string[];
+  /** To go on with what the members have although a snapshot has more. */
+  readonly ignoreSnapshots?: boolean;
+}
+
+/** Everything that a plan needs. */
+export interface Recoverable {
+  readonly survivor: ReadyNode & { readonly raft: Candidate['raft'] };
+  /** The best first. */
+  readonly candidates: readonly Candidate[];
+  /** The other nodes that are there: stopped, and brought back one by one. */
+  readonly others: readonly ReadyNode[];
+  /** All nodes that are there, as they were looked at. */
+  readonly here: readonly NodeSurvey[];
+  /** Of these, why they cannot be brought back yet. */
+  readonly held: ReadonlyMap<string, readonly Failure[]>;
+  readonly leftOut: readonly LeftOut[];
+  /** Machines that are off, and have to stay so. */
+  readonly silent: readonly SilentNode[];
+  readonly raise: Raise;
+}
+
+/** @throws {Failure} exit code 5: the one reason, or all of them; `unknown-node`, exit code 2. */
+export function recoverable(asked: AskedRecovery, looked: LookedAt): Recoverable {
+  const { known, surveys, live, unreached } = looked;
+  const here = surveys.filter((survey) => isThere(survey) && !asked.dead.includes(survey.node));
+  if (here.length === 0)
+    throw combineRefusals('the recovery cannot start', chooseSurvivor(here, asked.from, unreached).refusals);
+  const part = choosePart({ nodes: here.map(({ node }) => node), dead: asked.dead }, { known, surveys, live });
+  const notMadeOut = notUnderstood(surveys, asked);
+  const unread = here.flatMap(unreadYet);
+  const { survivor, candidates, refusals: choice } = chooseSurvivor(here, asked.from, unreached);
+  const ready = here.flatMap((survey) => readyNode(survey) ?? []);
+  const own = ready.find(({ name }) => name === survivor?.node);
+  const reasons = [
+    ...quorumRefusals(survivor, surveys, live),
+    ...part.refusals.filter(({ node, reason }) => reason !== 'left-out-node-answers' || !notMadeOut.has(node ?? '')),
+    ...notMadeOut.values(),
+    ...unread,
+    // Chosen without them it is no choice: that there is none, say, would send a person to a snapshot.
+    ...(unread.length === 0 ? choice : []),
+    ...(survivor === undefined || unread.length > 0 || asked.ignoreSnapshots === true
+      ? []
+      : newerSnapshot(survivor, looked.snapshots, looked.now, asked.dead)),
+    ...here.flatMap(openOperation),
+    ...(part.leftOut.length === 0 ? [] : here.flatMap(unableToFence)),
+    ...(survivor === undefined ? [] : survivorRefusals(survivor, own)),
+  ];
+  if (reasons.length > 0) throw combineRefusals('the recovery cannot start', reasons);
+  if (survivor === undefined || own === undefined) throw new Error('no survivor, and no reason why');
+  const others = ready.filter(({ name }) => name !== own.name);
+  return {
+    ...{ candidates, others, here, leftOut: leftOutOf(part.leftOut, here, ready), held: heldBack(others) },
+    survivor: { ...own, raft: survivor.raft },
+    silent: part.silent,
+    raise: chooseRaise(survivor, here),
+  };
+}
+
+/** A node that takes part: its agent answers, it has an etcd, and no earlier operation has left it out. */
+function isThere({ noEtcd, fencedBy }: NodeSurvey): boolean {
+  return fencedBy === undefined && noEtcd === undefined;
+}
+
+function leftOutOf(leftOut: readonly LeftOut[], here: readonly NodeSurvey[], ready: readonly ReadyNode[]): LeftOut[] {
+  const lacking = here.filter(({ node }) => !ready.some(({ name }) => name === node));
+  return [...leftOut, ...lacking.map(({ node }) => ({ node, declaredDead: false }))];
+}
+
+/** Where the others go on by themselves there is nothing to recover, and much to lose. */
+export function quorumRefusals(
+  survivor: Candidate | undefined,
+  surveys: readonly NodeSurvey[],
+  live: readonly MemberAnswer[],
+): Failure[] {
+  const unasked = refusedByEtcd(surveys);
+  if (unasked !== undefined) return [unasked];
+  if (survivor === undefined) return [];
+  const voters = (survivor.survey.members ?? []).filter(({ learner }) => learner !== true);
+  const led = new Map<string, string>();
+  for (const { node, raft, status } of surveys)
+    if (
+      raft !== undefined &&
+      raft.clusterId === survivor.raft.clusterId &&
+      status !== undefined &&
+      status.leader !== '0'
+    )
+      led.set(raft.memberId, node);
+  for (const { id, name, status } of live)
+    if (status !== undefined && status.leader !== '0' && !led.has(id)) led.set(id, name);
+  const healthy = voters.filter(({ id }) => led.has(id)).map(({ id }) => led.get(id) ?? id);
+  if (healthy.length < Math.floor(voters.length / 2) + 1) return [];
+  const away = voters.filter(({ id }) => !led.has(id)).map(({ name, id }) => name || id);
+  return [
+    refusal({
+      reason: 'quorum-exists',
+      what: `quorum is not lost: ${healthy.sort().join(', ')} are healthy, ${healthy.length} of ${voters.length} members`,
+      why: 'a recovery would stop them all, and build a new cluster from one',
+      next:
+        away.length === 0
+          ? 'kubectl etcd status'
+          : `bring back what is missing (${away.join(', ')}): kubectl etcd doctor shows how`,
+    }),
+  ];
+}
+
+/** What would go wrong on the one node that has to go well. */
+function survivorRefusals({ survey }: Candidate, ready: ReadyNode | undefined): Failure[] {
+  const { node, noEtcdProgram, obstacles } = survey;
+  const found = foundInTheWay(node, [noEtcdProgram, ...obstacles]);
+  return ready === undefined ? [...found, unknownVersion(node)] : found;
+}
+
+/** Nodes whose etcd may run although it cannot be made out how; where nothing is set up that would run one, a node is left out as it is. */
+function notUnderstood(surveys: readonly NodeSurvey[], { dead }: AskedRecovery): ReadonlyMap<string, Failure> {
+  return new Map(
+    surveys.flatMap(({ node, noEtcd, fencedBy }) =>
+      noEtcd === undefined || noEtcd.reason === 'etcd-not-found' || fencedBy !== undefined || dead.includes(node)
+        ? []
+        : [[node, failureFrom({ ...noEtcd, exit: exitCode.refused }, node)] as const],
+    ),
+  );
+}
+
+/** The same where it goes on by a restore, which brings a log to where etcd could not begin one. */
+export function forRestore(may: Recoverable): Recoverable {
+  const held = [...may.held].map(([node, reasons]) => [node, reasons.filter(needsMending)] as const);
+  return { ...may, held: new Map(held.filter(([, reasons]) => reasons.length > 0)) };
+}
+
+function needsMending({ reason }: Failure): boolean {
+  return reason !== 'wal-dir-mounted';
+}
+
+/** A node that could not be started again is left stopped, and does not keep the others from coming back. */
+function heldBack(others: readonly ReadyNode[]): Recoverable['held'] {
+  return new Map(
+    others.flatMap(({ name, survey }) => {
+      const found = [
+        ...survey.obstacles.map((record) => failureFrom(record, name)),
+        ...(hasFixedFlags(survey) ? [notEditable(name)] : []),
+        ...walDirMounted(survey, '; --method restore provides one'),
+      ];
+      return found.length === 0 ? [] : [[name, found] as const];
+    }),
+  );
+}

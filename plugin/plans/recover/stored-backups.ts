@@ -1,0 +1,93 @@
+/** Finds the newest backup in each store, so that `recover` can rank it along with the members. */
+import { Failure } from '../../../core/failure.ts';
+import { shell } from '../../../core/shell.ts';
+import type { StoreDefinition } from '../../../core/store/definition.ts';
+import { backupStates } from '../../inspect/backup-states.ts';
+import { enoughForLatest, latestOf } from '../../snapshot-source/latest.ts';
+import { knownStores } from '../../snapshot-source/store/known-stores.ts';
+import { foundByName, reachStore, type StoreParts } from '../../snapshot-source/store/reach-store.ts';
+import { readCatalog, type Catalog } from '../../snapshot-source/stored-snapshot.ts';
+import { trustOf, type Trust } from '../../snapshot-source/trust.ts';
+import type { KnownSnapshot } from './newer-snapshot.ts';
+
+/** A store that is down must not hold up the recovery for long. */
+const listsWithinMs = 15_000;
+
+/**
+ * For a store that cannot be listed, warns and takes what the agents remember of it. Never fails: a recovery needs no store.
+ * @param parts `open` should give only the nodes that answer, or each request waits for the others.
+ */
+export async function storedBackups(parts: StoreParts): Promise<KnownSnapshot[]> {
+  const { terminal, signal } = parts.context;
+  const warn = (what: string, thrown: unknown) => {
+    signal.throwIfAborted();
+    if (!(thrown instanceof Failure)) throw thrown;
+    // Agents without an authority have no stores.
+    if (thrown.reason !== 'not-enrolled') terminal.note(`warning: ${what} may have a newer backup: ${thrown.message}`);
+  };
+  const reach = await parts.open();
+  const [known, trust, { states }] = await Promise.all([
+    knownStores(parts).catch((thrown: unknown) => warn('a store', thrown)),
+    trustOf(parts),
+    backupStates(reach, signal),
+  ]);
+  const listed = new Map<string, KnownSnapshot[]>();
+  await Promise.all(
+    (known?.stores ?? []).map(async (store) => {
+      await newestIn(store, trust, parts).then(
+        (newest) => listed.set(store.name, newest),
+        (thrown: unknown) => warn(`store ${store.name}`, thrown),
+      );
+    }),
+  );
+  const remembered = states
+    .flatMap(({ newestVerified, schedules }) => [newestVerified, ...schedules.map(({ check }) => check?.newest)])
+    .flatMap((point) => {
+      if (point?.etcdClusterId === undefined || listed.has(point.store)) return [];
+      const { name, store, etcdClusterId: clusterId, revision, time: takenAt } = point;
+      const restore = shell`kubectl etcd restore ${name} --store ${store}`;
+      return [{ called: `${name} in ${store}`, clusterId, revision, takenAt, restore }];
+    });
+  return [...[...listed.values()].flat(), ...remembered];
+}
+
+/** What `restore latest` would take; nothing if the store has no backup that restores. */
+async function newestIn(store: StoreDefinition, trust: Trust, parts: StoreParts): Promise<KnownSnapshot[]> {
+  const late = AbortSignal.timeout(listsWithinMs);
+  const signal = AbortSignal.any([parts.context.signal, late]);
+  const wanted = { cluster: (await parts.open()).cluster, trust };
+  try {
+    await using stores = await reachStore(foundByName(store), { ...parts, context: { ...parts.context, signal } });
+    const catalog = await readCatalog(stores, signal, () => {
+      const isEnough = enoughForLatest(wanted);
+      return (found) => found.slice(-1).every(isOfMember) && isEnough(found);
+    });
+    for (const [node, { message }] of catalog.unreached)
+      parts.context.terminal.note(`warning: store ${store.name} on ${node} may have a newer backup: ${message}`);
+    const entries = catalog.entries.filter(isOfMember);
+    const { name, manifest } = latestOf({ ...catalog, entries }, { ...wanted, terminal: { note: () => undefined } });
+    if (manifest === undefined) return [];
+    // The directories of several nodes have different backups under one name.
+    const isAmbiguous = entries.filter(({ entry }) => entry.name === name).length > 1;
+    const command = shell`kubectl etcd restore ${isAmbiguous ? `latest@${manifest.time}` : name} --store ${store.name}`;
+    return [
+      {
+        called: `${name} in ${store.name}`,
+        clusterId: manifest.cluster.etcdClusterId,
+        revision: manifest.revision,
+        entry: { term: manifest.raftTerm, index: manifest.raftIndex },
+        takenAt: manifest.time,
+        restore: (manifest.stored?.encryptTo ?? []).length === 0 ? command : `${command} --identity FILE`,
+      },
+    ];
+  } catch (thrown) {
+    if (thrown instanceof Failure && thrown.reason === 'no-verified-snapshot') return [];
+    if (!late.aborted) throw thrown;
+    throw new Failure({ reason: 'store-unreachable', what: `it was not listed within ${listsWithinMs / 1000} s` });
+  }
+}
+
+/** Not saved from a member that had split off. */
+function isOfMember({ entry }: Catalog['entries'][number]): boolean {
+  return entry.kind !== 'snapshot' || entry.manifest.outside === undefined;
+}

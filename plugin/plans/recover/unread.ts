@@ -1,0 +1,63 @@
+/** Members whose data is there and could not be read: who is compared without them may be the older one. Pure. */
+import { setTimeout as sleep } from 'node:timers/promises';
+import { refusal, type Failure } from '../../../core/failure.ts';
+import type { NodeSurvey } from '../../../core/operation/messages.ts';
+
+/** An etcd that has just been started writes into its data: that passes in seconds, and what it holds may be the newest there is. */
+export function unreadYet(survey: NodeSurvey): Failure[] {
+  const { node, raft, noRaft, members } = survey;
+  const isChanging = raft !== undefined && members === undefined;
+  if (noRaft?.reason !== 'data-in-use' && !isChanging) return [];
+  return [
+    refusal({
+      reason: 'data-in-use',
+      node,
+      what: "its member's data cannot be read right now: it might be the newest, and would be moved aside",
+      why: noRaft === undefined ? 'its data changes while it is being read' : (noRaft.why ?? noRaft.what),
+      next: `run the same command again in a moment; if that does not help: kubectl etcd logs ${node} shows what etcd is doing`,
+    }),
+  ];
+}
+
+/** For good, by all that can be said: damaged, or gone. Whoever agrees to the plan knows that it was not compared. */
+export function unreadLines(surveys: readonly NodeSurvey[]): string[] {
+  return surveys.flatMap((survey) => {
+    const { node, noRaft, places } = survey;
+    if (noRaft === undefined) return [];
+    if (places?.hasMember === false || neverWasMember(survey))
+      return [`no data on ${node}, in ${places?.dataDir ?? ''}`];
+    const read = [noRaft.what, noRaft.why].filter(Boolean).join(': ');
+    return [`could not read the data on ${node}: ${read}; it is left out of the comparison`];
+  });
+}
+
+/** A member's log alone is larger. */
+const emptyBytes = 1024 ** 2;
+
+/** An etcd that could not even become a member leaves no log, and a database that lists nobody: of some kilobytes, in a file of 16 MiB. */
+function neverWasMember({ noRaft, places, members }: NodeSurvey): boolean {
+  return noRaft?.reason === 'wal-missing' && ((places?.usedBytes ?? 0) < emptyBytes || members?.length === 0);
+}
+
+const againMs = 1_000;
+
+/** Looks again while a member cannot be read for a moment: an etcd that has just been started is quiet, or gone, after some seconds. */
+export async function lookUntilRead<Look extends { readonly surveys: readonly NodeSurvey[] }>(
+  look: () => Promise<Look>,
+  { withinMs, signal, waiting }: LookAgain,
+): Promise<Look> {
+  for (const endMs = performance.now() + withinMs; ;) {
+    const found = await look();
+    const unread = found.surveys.filter((survey) => unreadYet(survey).length > 0).map(({ node }) => node);
+    if (unread.length === 0 || performance.now() >= endMs) return found;
+    waiting(unread);
+    await sleep(Math.min(againMs, withinMs), undefined, { signal });
+  }
+}
+
+export interface LookAgain {
+  readonly withinMs: number;
+  readonly signal: AbortSignal;
+  /** Told of the nodes that it waits for. */
+  readonly waiting: (nodes: readonly string[]) => void;
+}

@@ -1,0 +1,217 @@
+/** Which nodes a restore is for. The others may only be left out if they cannot form a quorum of the old cluster, or are declared dead by name. Pure. */
+import { refusal, wrongUsage, type Failure } from '../../../core/failure.ts';
+import type { NodeSurvey } from '../../../core/operation/messages.ts';
+import type { Plan } from '../../../core/operation/plan.ts';
+import type { MemberAnswer } from '../../../core/protocol/messages.ts';
+import { nodeByAddress, type NodeAddresses } from '../../inspect/join-nodes.ts';
+import type { SilentNode } from '../../operation/assumptions.ts';
+
+/** What was asked for: `--nodes`, absent where all are meant that are not dead, and `--dead`. */
+export interface AskedPart {
+  readonly nodes: readonly string[] | undefined;
+  readonly dead: readonly string[];
+}
+
+export type LeftOut = NonNullable<Plan['leftOut']>[number];
+
+export interface Part {
+  /** Those that are restored. */
+  readonly nodes: ReadonlySet<string>;
+  /** To be fenced: the other nodes of the installation, and whoever is declared dead, as an agent may come to its node later. */
+  readonly leftOut: readonly LeftOut[];
+  /** Members of the old cluster that are accounted for although no node is restored for them: left out, or declared dead. By id. */
+  readonly accounted: ReadonlySet<string>;
+  /** Of those that are left out and silent, where their etcd would answer: they have to stay so. */
+  readonly silent: readonly SilentNode[];
+  /** Why these may not be left out. */
+  readonly refusals: readonly Failure[];
+}
+
+/** A member of the old cluster, with the node that it is on; one that is on none goes by its own name. */
+interface OldMember {
+  readonly id: string;
+  readonly on: string;
+  readonly isOnNode: boolean;
+  readonly votes: boolean;
+  readonly peerUrls: readonly string[];
+}
+
+/** What was looked at. */
+export interface KnownCluster {
+  /** The nodes of the installation. */
+  readonly known: readonly NodeAddresses[];
+  /** Of those whose agents answer. */
+  readonly surveys: readonly NodeSurvey[];
+  /** All members as one of them sees them, each asked for its status; empty where none could. */
+  readonly live?: readonly MemberAnswer[];
+}
+
+/** @throws {Failure} `wrong-usage`, exit code 2. */
+export function parsePart({ nodes, dead = [] }: Partial<AskedPart>): AskedPart {
+  const both = dead.filter((name) => nodes?.includes(name) === true);
+  if (both.length > 0)
+    throw usageFailure(`${both.join(', ')}: in both --nodes and --dead`, 'a node is either restored or dead');
+  return { nodes, dead };
+}
+
+/** @throws {Failure} `unknown-node`, `wrong-usage`, exit code 2. Other refusals are returned, to be reported together. */
+export function choosePart(asked: AskedPart, { known, surveys, live = [] }: KnownCluster): Part {
+  const names = known.map(({ name }) => name);
+  const placed = placing(known, surveys);
+  const views = viewsOf(known, surveys, placed);
+  const elsewhere = new Set(views.flat().flatMap(({ on, isOnNode }) => (isOnNode ? [] : [on])));
+  assertKnown(asked.nodes ?? [], names);
+  assertKnown(asked.dead, [...names, ...elsewhere]);
+  const dead = new Set(asked.dead);
+  const nodes = new Set(asked.nodes ?? names.filter((name) => !dead.has(name)));
+  if (nodes.size === 0) throw usageFailure('no node is left to restore to', 'remove one from --dead');
+
+  const left = names.filter((name) => !nodes.has(name));
+  const answering = new Map(surveys.map((survey) => [survey.node, survey]));
+  const fenced = new Set(surveys.flatMap(({ node, fencedBy }) => (fencedBy === undefined ? [] : [node])));
+  const silenced = new Set([...dead, ...fenced]);
+  const isAccounted = ({ on, isOnNode }: OldMember) => !nodes.has(on) && (isOnNode || dead.has(on));
+  return {
+    nodes,
+    // Also those that no agent is on yet: one that comes there later is to keep their etcd stopped.
+    leftOut: [...new Set([...left, ...dead])].map((node) => ({ node, declaredDead: dead.has(node) })),
+    accounted: new Set(
+      views
+        .flat()
+        .filter(isAccounted)
+        .map(({ id }) => id),
+    ),
+    silent: silentNodes(
+      [...left, ...dead].filter((name) => !answering.has(name)),
+      views.flat(),
+    ),
+    refusals: [
+      // Learners have no vote.
+      ...quorumRefusals(
+        views.map((members) => members.filter(({ votes }) => votes).map(({ on }) => on)),
+        { nodes, silenced },
+      ),
+      ...left.flatMap((node) => answeringRefusal(answering.get(node), dead.has(node)) ?? []),
+      ...live
+        .filter(({ status, otherCluster }) => status !== undefined || otherCluster !== undefined)
+        .map((member) => ({ member, ...placed(member) }))
+        .filter(({ on }) => !nodes.has(on) && !answering.has(on))
+        .map(({ member, on }) => etcdAnswersRefusal(member, on, dead.has(on))),
+    ],
+  };
+}
+
+function silentNodes(names: readonly string[], members: readonly OldMember[]): SilentNode[] {
+  return [...new Set(names)].sort().map((node) => ({
+    node,
+    urls: [...new Set(members.filter(({ on }) => on === node).flatMap(({ peerUrls }) => peerUrls))],
+  }));
+}
+
+/** Whether those of `members` that are on none of `nodes`, and neither dead nor fenced, could go on as a cluster. */
+export function mayFormQuorum(
+  members: readonly string[],
+  { nodes, silenced }: { readonly nodes: ReadonlySet<string>; readonly silenced: ReadonlySet<string> },
+): boolean {
+  const left = members.filter((member) => !nodes.has(member) && !silenced.has(member));
+  return left.length >= Math.floor(members.length / 2) + 1;
+}
+
+/** Finds the node of a member: by what its agent says, by its name, by its address. */
+function placing(known: readonly NodeAddresses[], surveys: readonly NodeSurvey[]) {
+  const nodeOfName = new Map(
+    surveys.flatMap(({ node, etcd }) => (etcd === undefined ? [] : [[etcd.name, node] as const])),
+  );
+  const names = new Set(known.map(({ name }) => name));
+  return ({ id, name, peerUrls, learner }: NonNullable<NodeSurvey['members']>[number]): OldMember => {
+    const node =
+      (name === '' ? undefined : nodeOfName.get(name)) ??
+      (names.has(name) ? name : undefined) ??
+      nodeByAddress({ clientUrls: [], peerUrls }, known);
+    return { id, on: node ?? (name || id), isOnNode: node !== undefined, votes: learner !== true, peerUrls };
+  };
+}
+
+/** The old cluster as each member knows it. These views may differ, and none of them may keep a quorum. If none is known, every node counts as a member. */
+function viewsOf(
+  known: readonly NodeAddresses[],
+  surveys: readonly NodeSurvey[],
+  placed: ReturnType<typeof placing>,
+): OldMember[][] {
+  const views = surveys
+    // What a fenced node remembers is the cluster before the last one.
+    .filter(({ fencedBy }) => fencedBy === undefined)
+    .flatMap(({ members }) => (members === undefined || members.length === 0 ? [] : [members.map(placed)]));
+  if (views.length > 0) return views;
+  return [known.map(({ name }) => ({ id: name, on: name, isOnNode: true, votes: true, peerUrls: [] }))];
+}
+
+function quorumRefusals(
+  views: readonly (readonly string[])[],
+  part: { readonly nodes: ReadonlySet<string>; readonly silenced: ReadonlySet<string> },
+): Failure[] {
+  const members = views.find((voters) => mayFormQuorum(voters, part));
+  if (members === undefined) return [];
+  const left = members.filter((member) => !part.nodes.has(member) && !part.silenced.has(member)).sort();
+  return [
+    refusal({
+      reason: 'left-out-quorum',
+      what: `${left.join(', ')} would be left out, and could continue as the old cluster`,
+      why: `${left.length} of its ${members.length} members form a quorum: there would be two clusters`,
+      next: `power them off, and declare each of them dead: --dead ${left.join(',')}; or bring them back to include them`,
+    }),
+  ];
+}
+
+/** One whose agent answers is there: it is to be restored with the others, or not to run. */
+function answeringRefusal(survey: NodeSurvey | undefined, isDeclaredDead: boolean): Failure | undefined {
+  if (survey === undefined) return undefined;
+  const { node, fencedBy, noEtcd } = survey;
+  if (isDeclaredDead)
+    return refusal({
+      reason: 'dead-node-answers',
+      node,
+      what: 'it is declared dead, but its agent answers',
+      next:
+        fencedBy === undefined
+          ? 'power it off, or remove it from --dead'
+          : `remove it from --dead: it is fenced by ${fencedBy}`,
+    });
+  // Nothing that would run etcd is set up there.
+  if (fencedBy !== undefined || noEtcd?.reason === 'etcd-not-found') return undefined;
+  return refusal({
+    reason: 'left-out-node-answers',
+    node,
+    what:
+      survey.status === undefined
+        ? 'it would be left out, but its agent answers: its etcd may start again at any time'
+        : 'it would be left out, but its etcd is running',
+    why: 'it would continue with the old data',
+    next: 'add a node whose agent answers to --nodes; or power it off, and name it in --dead',
+  });
+}
+
+/** Its agent is silent, and its etcd is not: nothing is to be left to a person's word that can be seen. */
+function etcdAnswersRefusal({ endpoint }: MemberAnswer, node: string, isDeclaredDead: boolean): Failure {
+  return refusal({
+    reason: isDeclaredDead ? 'dead-node-answers' : 'left-out-node-answers',
+    node,
+    what: `it ${isDeclaredDead ? 'is declared dead' : 'would be left out'}, but its etcd answers${endpoint === undefined ? '' : ` at ${endpoint}`}`,
+    why: 'it would continue with the old data',
+    next: 'power it off; or bring its agent back to include it',
+  });
+}
+
+function assertKnown(names: readonly string[], known: readonly string[]): void {
+  const unknown = names.filter((name) => !known.includes(name));
+  if (unknown.length === 0) return;
+  throw wrongUsage({
+    reason: 'unknown-node',
+    what: `there is no control-plane node "${unknown.join('", "')}"`,
+    next: `one of: ${known.join(', ')}`,
+  });
+}
+
+function usageFailure(what: string, next: string): Failure {
+  return wrongUsage({ reason: 'wrong-usage', what, next });
+}

@@ -1,0 +1,275 @@
+/** From what was looked at to the plan of a restore, or to the reasons why there is none. Pure: the same facts give the same plan. */
+import { posix } from 'node:path';
+import { defined } from '../../../core/defined.ts';
+import type { PlacedAssumption } from '../../../core/operation/assumptions.ts';
+import { identityOf, initialClusterOf, type ClusterIdentity } from '../../../core/operation/identity.ts';
+import type { NodeSurvey } from '../../../core/operation/messages.ts';
+import type { Phase, Plan } from '../../../core/operation/plan.ts';
+import type { Step } from '../../../core/operation/steps.ts';
+import type { Workload } from '../../../core/operation/workload.ts';
+import { ownAssumptions, addAssumptions, silentAssumptions, type SilentNode } from '../../operation/assumptions.ts';
+import {
+  isConfigurable,
+  isApiServer,
+  isControlPlane,
+  isEtcd,
+  phaseOf,
+  placesFor,
+  touchesNode,
+  type Steps,
+} from '../../operation/plan-parts.ts';
+import type { SnapshotFacts } from '../../snapshot-source/snapshot-facts.ts';
+import type { LeftOut } from './left-out.ts';
+import { onEach, servesAt, startInTurn, workloadsOf, type ReadyNode } from './ready-node.ts';
+import { fencePhase, stopPhases } from './stop-and-fence.ts';
+
+export interface RestoreFacts {
+  readonly id: string;
+  readonly now: Date;
+  readonly by: string;
+  readonly cluster: { readonly name: string; readonly uid: string | undefined };
+  readonly snapshot: SnapshotFacts;
+  readonly nodes: readonly ReadyNode[];
+  /** The other nodes of the cluster: they are fenced. */
+  readonly leftOut: readonly LeftOut[];
+  /** Of these, the machines that are off, and have to stay so. */
+  readonly silent?: readonly SilentNode[];
+  /** The node that the snapshot is sent to; the others have it from there. */
+  readonly first: string;
+  /** Added to the snapshot's revision; undefined where the tools cannot. */
+  readonly bump: number | undefined;
+  /** Whether it was chosen to lead above all that watchers have seen. */
+  readonly isBumpChosen?: boolean;
+  /** Those of the control-plane nodes; undefined: where they might miss changes, as the revision is not bumped. */
+  readonly restartKubelets: boolean | undefined;
+  readonly aftermath: NonNullable<Plan['aftermath']>;
+}
+
+const snapshotFile = 'snapshot.db';
+const safeguardFile = 'before.db';
+
+/** The plan of a restore. Whether it may be carried out has been found out before: see refusals.ts. */
+export function planRestore(facts: RestoreFacts): Plan {
+  const { id, now, by, cluster, snapshot } = facts;
+  const nodes = facts.nodes.toSorted((one, other) => (one.name < other.name ? -1 : 1));
+  const identity = identityOf(
+    nodes.map(({ etcd }) => etcd),
+    id,
+  );
+  const phases = [
+    phaseOf('stage', 'copy the snapshot to the first node', stage(facts)),
+    phaseOf(
+      'prepare',
+      'stage and verify the snapshot; save the current data; build the new data',
+      prepare(facts, nodes, identity),
+    ),
+    ...stopPhases(id, nodes),
+    phaseOf('exchange', 'move the old data aside, and the new data in', exchange(facts, nodes), touchesNode),
+    phaseOf(
+      'lift-fence',
+      'lift the fence of an earlier restore: these nodes run etcd again',
+      liftFences(facts, nodes),
+      touchesNode,
+    ),
+    fencePhase(facts, nodes),
+    phaseOf('start-etcd', 'etcd, with all members as its initial cluster', startEtcd(facts, nodes, identity), {
+      ...touchesNode,
+      ...(startInTurn(nodes) ? { inTurn: true } : {}),
+    }),
+    phaseOf(
+      'check',
+      'members, one cluster, equal hashes, every key of the snapshot; a write',
+      check(facts, nodes, identity),
+      touchesNode,
+    ),
+    ...startControlPlane(facts, nodes),
+    phaseOf('restart-kubelets', 'the kubelets on these nodes', restartKubelets(facts, nodes), {
+      ...touchesNode,
+      servesNewData: true,
+    }),
+  ];
+  return {
+    format: 1,
+    id,
+    kind: 'restore',
+    title: `restore ${posix.basename(snapshot.file)}`,
+    cluster: { name: cluster.name, ...defined({ uid: cluster.uid }) },
+    createdAt: now.toISOString(),
+    by,
+    nodes: nodes.map(({ name }) => name),
+    ...(facts.leftOut.length === 0 ? {} : { leftOut: [...facts.leftOut] }),
+    phases: addAssumptions(
+      phases.filter(({ steps }) => steps.length > 0),
+      ({ name }) => assumedBy(name, facts, nodes),
+    ),
+    aftermath: [...facts.leftOut.map(aftermathOfFence), ...facts.aftermath, ...aftermathOfUnits(nodes)],
+  };
+}
+
+/** What is written between the last look and the stop. */
+const stillWritten = 50_000;
+
+/** Before anything stops, the nodes must be unchanged. Until the new cluster accepts writes, the nodes left out must be off. */
+function assumedBy(phase: string, facts: RestoreFacts, nodes: readonly ReadyNode[]): PlacedAssumption[] {
+  const names = nodes.map(({ name }) => name);
+  const silent = silentAssumptions(names, facts.silent ?? []);
+  if (['start-etcd', 'start-api-server'].includes(phase)) return silent;
+  if (!['stop-control-plane', 'stop-etcd'].includes(phase)) return [];
+  // Without a bump, or with a number of a person's, nobody has promised that revisions do not come again.
+  const limits =
+    facts.isBumpChosen === true ? { revisionAtMost: Math.max(0, targetRevision(facts) - stillWritten) } : {};
+  return [...nodes.flatMap(({ survey }) => ownAssumptions(survey, limits)), ...silent];
+}
+
+/** The revision that the restored members have at least: that of the snapshot, and what is added to it. */
+export function targetRevision({ snapshot, bump }: Pick<RestoreFacts, 'snapshot' | 'bump'>): number {
+  return snapshot.revision + (bump ?? 0);
+}
+
+function stage({ snapshot: { sizeBytes, sha256 }, first }: RestoreFacts): Steps {
+  return [{ node: first, does: { kind: 'receive', file: snapshotFile, sizeBytes, sha256 } }];
+}
+
+function prepare(facts: RestoreFacts, nodes: readonly ReadyNode[], identity: ClusterIdentity): Steps {
+  const { snapshot, first, id, bump } = facts;
+  const { sizeBytes, sha256, revision, withoutChecksum } = snapshot;
+  const safe = nodesToSave(nodes);
+  return onEach(nodes, ({ name, etcd, etcdVersion, survey, places: found }) => {
+    const places = placesFor(id, found);
+    return [
+      ...(name === first ? [] : [{ kind: 'receive', file: snapshotFile, sizeBytes, sha256, from: first } as const]),
+      ...(safe.has(name) ? [{ kind: 'safeguard', file: safeguardFile, places } as const] : []),
+      {
+        kind: 'build',
+        snapshot: snapshotFile,
+        ...(etcd.program === undefined ? {} : { etcdFolder: posix.dirname(etcd.program) }),
+        ...{ places, etcdVersion, name: etcd.name, token: id, identity, revision, withoutChecksum },
+        ...defined({ bumpRevision: bump }),
+      },
+      {
+        kind: 'rehearse',
+        places,
+        workloads: workloadsOf(id, survey),
+        ...flagsOf(survey, identity),
+      },
+    ];
+  });
+}
+
+/** One member that answers, the furthest; where none does, every one that has data. */
+function nodesToSave(nodes: readonly ReadyNode[]): ReadonlySet<string> {
+  const running = nodes
+    .filter(({ survey }) => survey.status !== undefined)
+    .sort((one, other) => (other.survey.status?.raftAppliedIndex ?? 0) - (one.survey.status?.raftAppliedIndex ?? 0));
+  const furthest = running.find(({ survey }) => survey.damage === undefined) ?? running[0];
+  if (furthest !== undefined) return new Set([furthest.name]);
+  return new Set(nodes.filter(({ places }) => places.hasMember).map(({ name }) => name));
+}
+
+function exchange({ id }: RestoreFacts, nodes: readonly ReadyNode[]): Steps {
+  return onEach(nodes, ({ places }) => [
+    { kind: 'exchange', places: placesFor(id, places), hadMember: places.hasMember },
+  ]);
+}
+
+/** When the old data, for which it was put up, is aside. */
+function liftFences({ by }: RestoreFacts, nodes: readonly ReadyNode[]): Steps {
+  return onEach(nodes, ({ survey }) => (survey.fencedBy === undefined ? [] : [{ kind: 'lift-fence', by }]));
+}
+
+function aftermathOfFence({ node }: LeftOut) {
+  return {
+    what: `${node} was left out, and is fenced: when it returns, its agent stops etcd and the API server, and leaves the old data untouched`,
+    next: `kubectl etcd member rejoin ${node}`,
+  };
+}
+
+/** Where its own flags name the initial cluster, a unit is left as it is. */
+function aftermathOfUnits(nodes: readonly ReadyNode[]) {
+  const left = nodes.filter(({ survey }) =>
+    survey.workloads.some((each) => isEtcd(each) && each.by === 'systemd' && each.configuration === undefined),
+  );
+  if (left.length === 0) return [];
+  return [
+    {
+      what: `the etcd unit on ${left.map(({ name }) => name).join(', ')} sets its own start flags, and was not changed: on an empty directory it may start a new cluster`,
+      next: 'set --initial-cluster to all members, and --initial-cluster-state=existing',
+    },
+  ];
+}
+
+function startEtcd({ id }: RestoreFacts, nodes: readonly ReadyNode[], identity: ClusterIdentity): Steps {
+  return onEach(nodes, (node) => {
+    const workloads = workloadsOf(id, node.survey).filter(isEtcd);
+    return [{ kind: 'start', workloads, ...defined({ servesAt: servesAt(node) }), ...flagsOf(node.survey, identity) }];
+  });
+}
+
+/** What etcd's static manifest, or its unit's variables, say from now on: an empty directory then fails closed, where kubeadm's own would make a new cluster of one. */
+function flagsOf({ workloads }: NodeSurvey, identity: ClusterIdentity) {
+  if (!workloads.some(isConfigurable)) return {};
+  return { etcdFlags: { 'initial-cluster': initialClusterOf(identity.members), 'initial-cluster-state': 'existing' } };
+}
+
+/** Of all members, on the first node. */
+function check(facts: RestoreFacts, nodes: readonly ReadyNode[], identity: ClusterIdentity): Steps {
+  const endpoints = nodes.map(({ etcd }) => ({ name: etcd.name, url: etcd.advertisedClientUrls[0] ?? etcd.clientUrl }));
+  const { liveKeys } = facts.snapshot;
+  const does = { kind: 'check', identity, endpoints, revisionAtLeast: targetRevision(facts), liveKeys } as const;
+  const { alarms, liveBytes } = facts.snapshot;
+  const steps: Step[] = [
+    does,
+    ...(alarms.some(({ alarm }) => alarm === 'NOSPACE')
+      ? [{ kind: 'defragment', endpoints, ...defined({ liveBytes }) } as const]
+      : []),
+    // Of members that there are no more: nobody else would take them back.
+    ...(alarms.length > 0 ? [{ kind: 'disarm', all: true } as const] : []),
+    { kind: 'write' },
+  ];
+  return onEach(nodes.slice(0, 1), () => steps);
+}
+
+function restartKubelets(facts: RestoreFacts, nodes: readonly ReadyNode[]): Steps {
+  const hasKubelet = ({ survey }: ReadyNode) => survey.workloads.some(({ by }) => by === 'static-pod');
+  const { restartKubelets: restarts = facts.bump === undefined } = facts;
+  return restarts ? onEach(nodes.filter(hasKubelet), () => [{ kind: 'restart-kubelet' }]) : [];
+}
+
+function startControlPlane({ id, cluster, snapshot }: RestoreFacts, nodes: readonly ReadyNode[]): Phase[] {
+  const serving = nodes.filter(({ survey }) => survey.workloads.some(isApiServer) && survey.apiServer !== undefined);
+  const started = (node: ReadyNode, which: (workload: Workload) => boolean): Step[] => {
+    const workloads = workloadsOf(id, node.survey).filter(which);
+    const { apiServer } = node.survey;
+    const ready = workloads.some(isApiServer) && apiServer !== undefined ? { apiServer } : {};
+    return workloads.length === 0 ? [] : [{ kind: 'start', workloads, ...ready }];
+  };
+  const [first] = serving;
+  const canary = first?.survey.apiServer;
+  return [
+    phaseOf(
+      'start-api-server',
+      'the first API server, until it is ready',
+      onEach(serving.slice(0, 1), (node) => started(node, isApiServer)),
+      {
+        touches: true,
+        servesNewData: true,
+      },
+    ),
+    phaseOf(
+      'start-control-plane',
+      'the other API servers, controller-managers and schedulers; a write and a read',
+      onEach(nodes, (node) => [
+        ...started(node, (workload) => isControlPlane(workload) && !(node === first && isApiServer(workload))),
+        ...(node === first && canary !== undefined ? [{ kind: 'canary', apiServer: canary } as const] : []),
+        ...(node === nodes[0] ? recordClusterUid(cluster, snapshot) : []),
+      ]),
+      { touches: true, servesNewData: true },
+    ),
+  ];
+}
+
+/** The UID that the cluster has from now on, where it is another cluster's snapshot. */
+function recordClusterUid({ uid: before }: RestoreFacts['cluster'], { clusterUid: uid }: SnapshotFacts): Step[] {
+  if (uid === undefined || uid === before) return [];
+  return [{ kind: 'record-cluster', uid, ...defined({ before }) }];
+}

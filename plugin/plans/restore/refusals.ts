@@ -1,0 +1,231 @@
+/** Why a restore may not begin: everything that would go wrong later, found out while nothing has been touched. */
+import { isNewerMinor, minorOf } from '../../../core/etcd-versions.ts';
+import { refusal, type Failure } from '../../../core/failure.ts';
+import type { NodeSurvey } from '../../../core/operation/messages.ts';
+import { shell } from '../../../core/shell.ts';
+import { unreadableBy } from '../../../core/snapshot/keys/decryptable.ts';
+import { hostAndPort } from '../../../core/url.ts';
+import { openOperation, combineRefusals, unableToFence, foundInTheWay, unknownVersion } from '../../operation/refusals.ts';
+import type { SnapshotFacts } from '../../snapshot-source/snapshot-facts.ts';
+import type { Part } from './left-out.ts';
+import { readyNode, type ReadyNode } from './ready-node.ts';
+
+export interface RestoreLook {
+  readonly cluster: { readonly name: string; readonly uid: string | undefined };
+  readonly snapshot: SnapshotFacts;
+  readonly surveys: readonly NodeSurvey[];
+  readonly unreached: ReadonlyMap<string, Failure>;
+  /** Which of them are to be restored. */
+  readonly part: Part;
+  /** The cluster whose snapshot this is said to be, where it is meant to be another's. */
+  readonly differentCluster: string | undefined;
+}
+
+/** @throws {Failure} exit code 5: the one reason, or all of them. */
+export function readyNodes(looked: RestoreLook): ReadyNode[] {
+  const { snapshot, part } = looked;
+  const surveys = looked.surveys.filter(({ node }) => part.nodes.has(node));
+  const unreached = [...looked.unreached].filter(([node]) => part.nodes.has(node));
+  const nodes = surveys.flatMap((survey) => readyNode(survey) ?? []);
+  const reasons = [
+    ...part.refusals,
+    ...unreached.map(([node, failure]) => notReached(node, failure)),
+    ...surveys.flatMap((survey) => surveyRefusals(survey, onlyFencedLeft(looked))),
+    ...(part.leftOut.length === 0 ? [] : surveys.flatMap(unableToFence)),
+    ...identityRefusals(looked),
+    ...authenticationRefusals(snapshot),
+    ...versionRefusals(nodes, snapshot),
+    ...addressRefusals(nodes),
+    // Who is merely silent is named as that.
+    ...(unreached.length === 0 ? memberRefusals(surveys, part) : []),
+    ...surveys.flatMap((survey) => encryptionRefusals(survey, snapshot)),
+  ];
+  if (reasons.length > 0) throw combineRefusals('the restore cannot start', reasons);
+  return nodes;
+}
+
+function notReached(node: string, failure: Failure): Failure {
+  return refusal({
+    reason: 'node-not-reached',
+    node,
+    what: 'its agent does not answer, and every member must be restored',
+    why: failure.message,
+    next: [failure.next, `if it is gone for good and powered off: --dead ${node} restores to the others`]
+      .filter(Boolean)
+      .join('\n'),
+  });
+}
+
+/** Whether all nodes of the cluster that fenced these are declared dead: then the fenced ones are all that is left. */
+function onlyFencedLeft({ surveys, part }: RestoreLook): boolean {
+  const fenced = new Set(surveys.flatMap(({ node, fencedBy }) => (fencedBy === undefined ? [] : [node])));
+  return (
+    surveys.every(({ node }) => fenced.has(node)) &&
+    part.leftOut.every(({ node, declaredDead }) => declaredDead || fenced.has(node))
+  );
+}
+
+function surveyRefusals(survey: NodeSurvey, mayBeFenced: boolean): Failure[] {
+  const { node, noEtcd, noTool, etcd, etcdVersion, obstacles, fencedBy } = survey;
+  if (fencedBy !== undefined && !mayBeFenced)
+    return [
+      refusal({
+        reason: 'node-fenced',
+        node,
+        what: `it is fenced by ${fencedBy}, which left it out`,
+        why: 'its agent keeps etcd and the API server stopped',
+        next: [
+          `restore to the others: list them in --nodes; or first: kubectl etcd member rejoin ${node}`,
+          'if all others are gone for good and powered off: list them in --dead to restore to the fenced nodes',
+        ].join('\n'),
+      }),
+    ];
+  return [
+    ...foundInTheWay(node, [noEtcd, noTool, ...obstacles]),
+    ...(etcd !== undefined && etcdVersion === undefined ? [unknownVersion(node)] : []),
+    ...openOperation(survey),
+  ];
+}
+
+type Identities = Pick<RestoreLook, 'cluster' | 'snapshot' | 'differentCluster'>;
+
+/** @throws {Failure} `different-cluster`, exit code 5, where another's snapshot is not said to be meant. */
+export function assertSameCluster(identities: Identities): void {
+  const reasons = identityRefusals(identities);
+  if (reasons.length > 0) throw combineRefusals('the restore cannot start', reasons);
+}
+
+/** Law 7: whose snapshot it is says the kube-system namespace in it. */
+function identityRefusals({ cluster, snapshot, differentCluster }: Identities): Failure[] {
+  const { clusterUid, manifest, file } = snapshot;
+  const of = manifest?.cluster.name ?? clusterUid;
+  const uid = clusterUid ?? manifest?.cluster.uid;
+  const taken = manifest === undefined ? '' : `, taken ${manifest.time.slice(0, 10)}`;
+  // Where only one side knows its UID, the names decide; where nothing says whose it is, nothing contradicts.
+  const isAnonymous = uid === undefined && manifest === undefined;
+  const same =
+    uid === undefined || cluster.uid === undefined
+      ? isAnonymous || manifest?.cluster.name === cluster.name
+      : uid === cluster.uid;
+  if (same) {
+    if (differentCluster === undefined) return [];
+    return [
+      refusal({
+        reason: 'not-a-different-cluster',
+        what: `${file} is from this cluster, not from "${differentCluster}"`,
+        next: 'remove --different-cluster',
+      }),
+    ];
+  }
+  if (differentCluster !== undefined && (differentCluster === of || differentCluster === uid)) return [];
+  return [
+    refusal({
+      reason: 'different-cluster',
+      what: 'this snapshot is from another cluster',
+      why: [
+        `snapshot  ${of ?? 'unknown'} (kube-system ${uid?.slice(0, 8) ?? 'unknown'}${taken})`,
+        `cluster   ${cluster.name} (kube-system ${cluster.uid?.slice(0, 8) ?? 'unknown'})`,
+      ].join('\n'),
+      next: `nothing was touched; if you mean it: ${shell`--different-cluster ${of ?? uid ?? 'NAME'}`}`,
+    }),
+  ];
+}
+
+/** Nobody here has etcd's passwords: not the API servers, and not the agents that would check what was restored. */
+function authenticationRefusals({ file, authEnabled }: SnapshotFacts): Failure[] {
+  if (!authEnabled) return [];
+  return [
+    refusal({
+      reason: 'snapshot-wants-user',
+      what: `authentication is enabled in ${file}: the restored etcd would refuse API servers and agents`,
+      why: 'Kubernetes uses certificates, not etcd users',
+      next: 'restore it into a scratch directory with etcdutl, start etcd there, run "etcdctl --user root auth disable", and save a new snapshot',
+    }),
+  ];
+}
+
+function versionRefusals(nodes: readonly ReadyNode[], { etcdVersion: written }: SnapshotFacts): Failure[] {
+  const minors = new Map(nodes.map(({ etcdVersion, name }) => [minorOf(etcdVersion), name]));
+  const [first, ...others] = minors.keys();
+  const found: Failure[] = [];
+  if (others.length > 0)
+    found.push(
+      refusal({
+        reason: 'versions-differ',
+        what: 'the members run different etcd versions, which cannot all use the same data',
+        why: nodes.map(({ name, etcdVersion }) => `${name}: ${etcdVersion}`).join(', '),
+        next: 'finish the etcd upgrade first',
+      }),
+    );
+  if (written !== undefined && first !== undefined && isNewerMinor(written, first))
+    found.push(
+      refusal({
+        reason: 'snapshot-of-newer-etcd',
+        what: `the snapshot was written by etcd ${minorOf(written)}, but ${first} runs here`,
+        why: "an older etcd cannot read a newer one's data",
+        next: [
+          `upgrade etcd to ${minorOf(written)}, then restore`,
+          `or let etcd ${minorOf(written)} rewrite the snapshot for ${first}: docs/restore.md, "A snapshot of a newer etcd"`,
+        ].join('\n'),
+      }),
+    );
+  return found;
+}
+
+/** The members are asked at these before an API server is started: at etcd's own default, localhost, each would find itself, with everything down. */
+function addressRefusals(nodes: readonly ReadyNode[]): Failure[] {
+  const urls = nodes.map(({ etcd }) => hostAndPort(etcd.advertisedClientUrls[0] ?? etcd.clientUrl));
+  const shared = nodes.filter((_, at) => urls.filter((url) => url === urls[at]).length > 1);
+  if (shared.length === 0) return [];
+  return [
+    refusal({
+      reason: 'client-urls-shared',
+      what: `the members on ${shared.map(({ name }) => name).join(', ')} advertise the same client URL, and cannot be told apart`,
+      why: [...new Set(shared.map(({ etcd }) => etcd.advertisedClientUrls[0] ?? etcd.clientUrl))].join(', '),
+      next: 'give each etcd its own address that the others can reach: --advertise-client-urls, or ETCD_ADVERTISE_CLIENT_URLS',
+    }),
+  ];
+}
+
+/** Law 6: a member on a node that is not restored would go on with the old data, and may have others to go on with. */
+function memberRefusals(surveys: readonly NodeSurvey[], { accounted }: Part): Failure[] {
+  const here = new Set(surveys.flatMap(({ etcd }) => (etcd === undefined ? [] : [etcd.name])));
+  // What a fenced node remembers is the cluster before the last one.
+  const present = surveys.filter(({ fencedBy }) => fencedBy === undefined);
+  const listed = new Map(present.flatMap(({ members }) => (members ?? []).map(({ id, name }) => [id, name] as const)));
+  return [...listed]
+    .filter(([id, name]) => name !== '' && !here.has(name) && !accounted.has(id))
+    .map(([id, name]) =>
+      refusal({
+        reason: 'member-elsewhere',
+        what: `member ${name} (${id}) is on none of the nodes to be restored`,
+        why: 'it would continue with the old data',
+        next: `kubectl etcd install enrolls every control-plane node; if the member is gone for good and its machine off: --dead ${name}`,
+      }),
+    );
+}
+
+/** Secrets that no API server can read afterwards are as good as lost. */
+function encryptionRefusals({ node, encryption }: NodeSurvey, snapshot: SnapshotFacts): Failure[] {
+  if (encryption === undefined) return [];
+  const unreadable = unreadableBy(snapshot.encryption, encryption ?? undefined);
+  if (unreadable.length === 0) return [];
+  return [
+    refusal({
+      reason: 'snapshot-undecryptable',
+      node,
+      what: "the API server on this node could not read the snapshot's data",
+      why: unreadable
+        .slice(0, 5)
+        .map(
+          ({ resource, provider, keyName, keys }) =>
+            `${keys} ${resource}: ${[provider, keyName].filter(Boolean).join(' ')}`,
+        )
+        .join('\n'),
+      next:
+        encryption === null
+          ? 'it has no --encryption-provider-config: put back the one in use when the snapshot was taken'
+          : `add these keys to ${encryption.file} on the node`,
+    }),
+  ];
+}

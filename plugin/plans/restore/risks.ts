@@ -1,0 +1,16 @@
+import { besideDatabaseBytes } from '../../../core/operation/needs-of.ts';
+import { imageRisk } from '../../operation/image-risk.ts';
+import type { SnapshotFacts } from '../../snapshot-source/snapshot-facts.ts';
+import type { ReadyNode } from './ready-node.ts';
+
+/** What may go wrong on a node in the middle of a restore, and is no reason to refuse it on a bad night: said before anybody agrees. */
+export function risksOf(nodes: readonly ReadyNode[], { sizeBytes }: Pick<SnapshotFacts, 'sizeBytes'>): string[] {
+  return nodes.flatMap(({ name, places, survey }) => [
+    ...(survey.inPod === undefined
+      ? []
+      : [
+          `${name}: its agent ends with its pod, and after a reboot the restore could not be resumed there while the API server is down: ${survey.inPod}`,
+        ]),
+    ...imageRisk(survey, { dataBytes: sizeBytes + besideDatabaseBytes, stateBytes: sizeBytes + places.usedBytes }),
+  ]);
+}

@@ -1,0 +1,34 @@
+/** How all nodes of a cluster are stopped, and those that are left out kept from starting etcd, before another takes its place. */
+import { defined } from '../../../core/defined.ts';
+import type { Phase } from '../../../core/operation/plan.ts';
+import type { Workload } from '../../../core/operation/workload.ts';
+import { graceSeconds, isControlPlane, isEtcd, phaseOf, touchesNode, type Steps } from '../../operation/plan-parts.ts';
+import type { LeftOut } from './left-out.ts';
+import { onEach, servesAt, startInTurn, workloadsOf, type ReadyNode } from './ready-node.ts';
+
+export function stopPhases(id: string, nodes: readonly ReadyNode[]): Phase[] {
+  const undoneInTurn = startInTurn(nodes);
+  const stop = (which: (workload: Workload) => boolean): Steps =>
+    onEach(nodes, (node) => {
+      const { survey, places } = node;
+      const workloads = workloadsOf(id, survey).filter(which);
+      // What a fence has stopped stays so.
+      const startsAgain = places.hasMember && survey.fencedBy === undefined;
+      const serves = undoneInTurn && workloads.some(isEtcd) ? defined({ servesAt: servesAt(node) }) : {};
+      return workloads.length === 0 ? [] : [{ kind: 'stop', workloads, graceSeconds, startsAgain, ...serves }];
+    });
+  return [
+    phaseOf('stop-control-plane', 'API server, controller-manager, scheduler', stop(isControlPlane), touchesNode),
+    phaseOf('stop-etcd', 'etcd', stop(isEtcd), { ...touchesNode, ...(undoneInTurn ? { undoneInTurn } : {}) }),
+  ];
+}
+
+/** Before the new cluster starts. Every node records it, so that any of them can lift the fence. */
+export function fencePhase(
+  { leftOut, by }: { readonly leftOut: readonly LeftOut[]; readonly by: string },
+  nodes: readonly ReadyNode[],
+): Phase {
+  const fenced = leftOut.map(({ node }) => node);
+  const steps = fenced.length === 0 ? [] : onEach(nodes, () => [{ kind: 'fence', nodes: fenced, by }]);
+  return phaseOf('fence', 'keep left-out nodes from starting etcd', steps, touchesNode);
+}

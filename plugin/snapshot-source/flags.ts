@@ -1,0 +1,63 @@
+import type { ReachFlags } from '../connect/context.ts';
+import type { ConsentFlags } from '../report/ask.ts';
+
+export interface SealFlags {
+  readonly encryptTo?: readonly string[];
+  readonly compress?: string;
+}
+
+export interface IdentityFlags {
+  readonly identity?: readonly string[];
+}
+
+export interface DeleteFlags extends ConsentFlags {
+  readonly evenNewestVerified?: boolean;
+  readonly dryRun?: boolean;
+}
+
+/** Where it is, and what opens it. */
+export type SnapshotFlags = ReachFlags & IdentityFlags & { readonly store?: string; readonly allowUnsigned?: boolean };
+
+export type ReadFlags = SnapshotFlags & {
+  readonly namespace?: string;
+  readonly allNamespaces?: boolean;
+  readonly output?: string;
+  readonly revision?: string;
+  readonly etcdPrefix: string;
+  readonly index: boolean;
+};
+
+export type GetFlags = ReadFlags & { readonly showManagedFields?: boolean; readonly viaServer?: boolean };
+
+export type KeysFlags = SnapshotFlags & {
+  readonly values?: boolean;
+  readonly revision?: string;
+  readonly output?: string;
+  readonly index: boolean;
+};
+
+export type UsageFlags = SnapshotFlags & {
+  readonly html?: string;
+  readonly output?: string;
+  readonly etcdPrefix: string;
+};
+
+export type SaveFlags = ReachFlags &
+  SealFlags & {
+    readonly from?: string;
+    readonly allowDamaged?: boolean;
+    readonly force?: boolean;
+    readonly output?: string;
+    readonly store?: string;
+    readonly withPki?: boolean;
+  };
+
+export type DiffFlags = ReachFlags &
+  IdentityFlags & {
+    readonly store?: string;
+    readonly allowUnsigned?: boolean;
+    readonly from?: string;
+    readonly output?: string;
+    readonly etcdPrefix: string;
+    readonly index: boolean;
+  };

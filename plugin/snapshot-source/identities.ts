@@ -1,0 +1,72 @@
+import { Failure } from '../../core/failure.ts';
+import { openAgeHeader } from '../../core/seal/age-header.ts';
+import { parseIdentities, readIdentityFile } from '../../core/seal/identity.ts';
+import type { Identities } from '../../core/seal/unseal.ts';
+import { savedKeyFiles } from '../connect/agent/access-directory.ts';
+import type { CommandContext } from '../connect/context.ts';
+import { askSecret } from '../report/ask-secret.ts';
+
+type Asking = Pick<CommandContext, 'terminal' | 'signal'>;
+/** Typed blindly, at three in the morning. */
+const mostTries = 3;
+
+/**
+ * The keys that decrypt a snapshot or bundle. Reads the files of `--identity` now. Without any, waits until something turns out to be encrypted,
+ * then tries the keys that `install` saved, and asks at the terminal, once, if none fits.
+ * @throws {Failure} what readIdentityFile throws.
+ */
+export async function identitiesFrom(files: readonly string[] = [], asking: Asking): Promise<Identities> {
+  if (files.length > 0) return (await Promise.all(files.map((file) => readFile(file, asking)))).flat();
+  let saved: readonly string[] | undefined;
+  let asked: Promise<readonly string[]> | undefined;
+  return async (header) => {
+    saved ??= await savedKeys(asking);
+    if (saved.length > 0 && (header === undefined || (await fits(saved, header)))) return saved;
+    return await (asked ??= askForIdentity(asking));
+  };
+}
+
+/** Skips a file that cannot be used: it may belong to another cluster. */
+async function savedKeys(asking: Asking): Promise<readonly string[]> {
+  const keys: string[] = [];
+  for (const file of await savedKeyFiles())
+    try {
+      keys.push(...(await readFile(file, asking)));
+    } catch (thrown) {
+      asking.signal.throwIfAborted();
+      if (!(thrown instanceof Failure)) throw thrown;
+      asking.terminal.note(`warning: skipping a saved key: ${thrown.message}`);
+    }
+  return keys;
+}
+
+async function fits(keys: readonly string[], header: Buffer): Promise<boolean> {
+  try {
+    await openAgeHeader(header, keys);
+    return true;
+  } catch (thrown) {
+    if (thrown instanceof Failure && thrown.reason === 'seal-wrong-identity') return false;
+    throw thrown;
+  }
+}
+
+/** Returns no keys without a terminal or an answer. Decryption then fails and points to `--identity`. */
+async function askForIdentity(asking: Asking): Promise<readonly string[]> {
+  for (let tries = 1; ; tries += 1) {
+    const answer = await askSecret(
+      'It is encrypted. Enter the age identity file, or the identity itself (AGE-SECRET-KEY-1...; not shown): ',
+      asking,
+    );
+    if (answer === undefined) return [];
+    try {
+      return /^AGE-/i.test(answer) ? await parseIdentities(answer, 'what was typed') : await readFile(answer, asking);
+    } catch (thrown) {
+      if (!(thrown instanceof Failure) || tries === mostTries) throw thrown;
+      asking.terminal.note(thrown.message);
+    }
+  }
+}
+
+async function readFile(file: string, asking: Asking): Promise<readonly string[]> {
+  return await readIdentityFile(file, () => askSecret(`Passphrase of ${file}: `, asking));
+}

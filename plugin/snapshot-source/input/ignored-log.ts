@@ -1,0 +1,66 @@
+/** A member's database lags behind its write-ahead log. Only the database is read, so the user is told what is left out. */
+import { readdir, rm } from 'node:fs/promises';
+import { join, posix } from 'node:path';
+import { Failure, orFailure } from '../../../core/failure.ts';
+import type { TarEntry } from '../../../core/files/archive/read-tar.ts';
+import { openFile } from '../../../core/files/source.ts';
+import { readSummary } from '../../../core/snapshot/file/summary.ts';
+import { readWal } from '../../../core/wal/read-wal.ts';
+import { segmentsAmong } from '../../../core/wal/segments.ts';
+import { PartFile } from '../part-file.ts';
+
+/** A segment has 64 MB, and may run over by one large request. */
+const largestSegmentBytes = 256 * 1024 ** 2;
+
+/** @param options.logFolder needs to hold only the newest segment. */
+export async function ignoredLogWarning(options: {
+  readonly title: string;
+  readonly database: string;
+  readonly logFolder: string;
+}): Promise<string> {
+  const beyond = await orFailure(entriesBeyond(options.database, options.logFolder));
+  const warning = `warning: ${options.title} is a member's data, not a snapshot: its write-ahead log is ignored`;
+  if (beyond === 0) return `${warning}, but has no entries that the database lacks`;
+  const lost =
+    beyond === undefined || beyond instanceof Failure
+      ? 'the latest writes may be missing'
+      : `the log has ${beyond} ${beyond === 1 ? 'entry' : 'entries'} beyond the database, so the latest writes may be missing`;
+  return `${warning}\n  ${lost}\n  to keep them, use kubectl etcd snapshot save while etcd runs, or kubectl etcd recover if quorum is lost`;
+}
+
+/** @returns undefined if the log or the database does not tell. */
+async function entriesBeyond(database: string, folder: string): Promise<number | undefined> {
+  const files = await readdir(folder).catch(() => []);
+  const { last } = await readWal({ name: folder, files, open: (file) => openFile(join(folder, file)) }, { newest: 1 });
+  // A segment that was just begun has no entry yet, but its name says where the one before it ended.
+  const lastIndex = Math.max(last.index, (segmentsAmong(files).at(-1)?.firstIndex ?? 0) - 1);
+  await using source = await openFile(database);
+  const { consistentIndex } = await readSummary(source);
+  return consistentIndex === undefined || lastIndex < consistentIndex ? undefined : lastIndex - consistentIndex;
+}
+
+/** Keeps the newest segment of the log while an archive passes by. */
+export class ArchivedLog {
+  readonly folder: string;
+  #newest: string | undefined;
+
+  constructor(folder: string) {
+    this.folder = folder;
+  }
+
+  get isSeen(): boolean {
+    return this.#newest !== undefined;
+  }
+
+  async keep({ path, bytes, sizeBytes }: TarEntry): Promise<void> {
+    const [segment] = segmentsAmong([posix.basename(path)]);
+    // The names are hexadecimal numbers of equal length.
+    if (segment === undefined || segment.file <= (this.#newest ?? '')) return;
+    if (this.#newest !== undefined) await rm(join(this.folder, this.#newest), { force: true });
+    this.#newest = segment.file;
+    if (sizeBytes > largestSegmentBytes) return;
+    await using part = await PartFile.create(join(this.folder, segment.file), { expectedBytes: 0, replace: false });
+    for await (const piece of bytes) await part.write(piece);
+    await part.commit({ replace: false });
+  }
+}

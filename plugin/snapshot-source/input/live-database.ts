@@ -1,0 +1,51 @@
+/** The database of a member whose etcd may still be running. A read that overlaps its writes would see damage that is not there. */
+import { constants } from 'node:fs';
+import { copyFile, readFile, stat } from 'node:fs/promises';
+import { readMetas } from '../../../core/bbolt/meta.ts';
+import { Failure } from '../../../core/failure.ts';
+import { openFile } from '../../../core/files/source.ts';
+
+/** A cluster that serves Kubernetes writes every few seconds. */
+const quietMs = 60_000;
+const mostTries = 5;
+
+/** Whether a process holds bbolt's lock on the file. Only Linux tells, and only about processes that we can see. */
+export async function isLocked(file: string): Promise<boolean> {
+  const [{ dev, ino }, locks] = await Promise.all([
+    stat(file, { bigint: true }),
+    readFile('/proc/locks', 'utf8').catch(() => ''),
+  ]);
+  // On overlayfs and btrfs, stat shows another device than the lock has. They have major number 0.
+  const device = (dev >> 8n) & 0xfffn;
+  const major = device === 0n ? '[0-9a-f]+' : device.toString(16).padStart(2, '0');
+  return new RegExp(`FLOCK +ADVISORY +WRITE +\\S+ ${major}:[0-9a-f]+:${ino} `).test(locks);
+}
+
+export async function wasWrittenLately(file: string): Promise<boolean> {
+  return Date.now() - (await stat(file)).mtimeMs < quietMs;
+}
+
+/**
+ * Copies the database between two commits. bbolt never overwrites a page of the last commit, so the copy is consistent if no commit ends meanwhile.
+ * @throws {Failure} `snapshot-changed` if etcd writes too often for that.
+ */
+export async function copyBetweenCommits(file: string, copy: string, signal: AbortSignal): Promise<void> {
+  for (let tries = 0; tries < mostTries; tries++) {
+    signal.throwIfAborted();
+    const before = await lastCommit(file);
+    await copyFile(file, copy, constants.COPYFILE_FICLONE);
+    if (before === (await lastCommit(file))) return;
+  }
+  throw new Failure({
+    reason: 'snapshot-changed',
+    what: `etcd is running, and keeps writing to ${file}`,
+    why: `it changed during each of ${mostTries} attempts to copy it`,
+    next: 'take a snapshot instead: kubectl etcd snapshot save',
+  });
+}
+
+/** With the inode, because a defragmentation replaces the file. */
+async function lastCommit(file: string): Promise<string> {
+  await using source = await openFile(file);
+  return `${(await stat(file)).ino}-${(await readMetas(source)).current?.transaction}`;
+}

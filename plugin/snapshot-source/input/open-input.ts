@@ -1,0 +1,91 @@
+/** Turns any input on this machine into a plain database file. Every command that reads a snapshot comes through here. */
+import { open, realpath, stat } from 'node:fs/promises';
+import { basename, dirname, join } from 'node:path';
+import { isArchive, telltaleBytes } from '../../../core/backup/import/read-foreign.ts';
+import { isWrapped } from '../../../core/backup/import/unwrap.ts';
+import { Failure } from '../../../core/failure.ts';
+import { fileBytes } from '../../../core/files/file-bytes.ts';
+import type { Identities } from '../../../core/seal/unseal.ts';
+import { readManifest } from '../../../core/snapshot/manifest.ts';
+import type { Progress } from '../../report/progress.ts';
+import type { Terminal } from '../../report/terminal.ts';
+import { PrivateFolder } from '../store/private-folder.ts';
+import { unreadable, type Input } from './find-input.ts';
+import { ignoredLogWarning } from './ignored-log.ts';
+import { copyBetweenCommits, isLocked, wasWrittenLately } from './live-database.ts';
+import { unpack } from './unpack.ts';
+
+/** A snapshot as a plain file on this machine, with its manifest beside it if it has one. A temporary copy is deleted on disposal. */
+export interface PlainSnapshot extends AsyncDisposable {
+  readonly file: string;
+  /** The name to show. It equals `file` unless that is a temporary copy. */
+  readonly title: string;
+  /** The file whose modification time says when the snapshot was taken. */
+  readonly writtenAs: string;
+  /** Takes the place of that time if the snapshot came from a store, or from a redirected file. */
+  readonly storedAt?: string | undefined;
+  /** It came through a pipe, so neither time says anything. */
+  readonly isUndated?: boolean;
+}
+
+interface Parts {
+  readonly identities: Identities;
+  readonly progress: Progress;
+  readonly terminal: Terminal;
+  readonly signal: AbortSignal;
+}
+
+/** @throws {Failure} `snapshot-changed` for the data of a busy etcd; what `unpack` throws. */
+export async function openInput(input: Input, parts: Parts): Promise<PlainSnapshot> {
+  if (input.kind === 'stream') {
+    const { bytes, title, writtenAt } = input;
+    const plain = await unpack({ ...parts, bytes, title, name: title, manifest: undefined });
+    return { ...plain, storedAt: writtenAt, isUndated: writtenAt === undefined };
+  }
+  const { file } = input;
+  const beginning = await beginningOf(file);
+  if (beginning === undefined) return inPlace(file);
+  if (isWrapped(beginning) || isArchive(beginning)) {
+    const manifest = await readManifest(file);
+    parts.progress.wait(`unpacking ${file}`);
+    const bytes = fileBytes(file, parts.signal);
+    return { ...(await unpack({ ...parts, bytes, name: basename(file), title: file, manifest })), writtenAs: file };
+  }
+  const real = await realpath(file);
+  if (basename(real) !== 'db' || basename(dirname(real)) !== 'snap') return inPlace(file);
+  return await memberDatabase(file, join(real, '../../wal'), parts);
+}
+
+function inPlace(file: string): PlainSnapshot {
+  return { file, title: file, writtenAs: file, [Symbol.asyncDispose]: () => Promise.resolve() };
+}
+
+async function memberDatabase(file: string, logFolder: string, parts: Parts): Promise<PlainSnapshot> {
+  const { terminal, progress, signal } = parts;
+  await using undo = new AsyncDisposableStack();
+  const isRunning = await isLocked(file);
+  let database = file;
+  if (isRunning || (await wasWrittenLately(file))) {
+    database = undo.use(await PrivateFolder.create((await stat(file)).size)).file('snapshot.db');
+    progress.wait(`copying ${file}`);
+    await copyBetweenCommits(file, database, signal).catch((thrown: unknown) => {
+      throw thrown instanceof Failure ? thrown : unreadable(file, thrown);
+    });
+  }
+  if (isRunning) terminal.note(`warning: etcd is still running on ${file}: reading a copy of its last commit`);
+  terminal.note(await ignoredLogWarning({ title: file, database, logFolder }));
+  const kept = undo.move();
+  return { file: database, title: file, writtenAs: file, [Symbol.asyncDispose]: () => kept.disposeAsync() };
+}
+
+/** @returns undefined if it cannot be read: whoever opens it says why. */
+async function beginningOf(file: string): Promise<Buffer | undefined> {
+  try {
+    await using handle = await open(file, 'r');
+    if (!(await handle.stat()).isFile()) return undefined;
+    const { buffer, bytesRead } = await handle.read(Buffer.alloc(telltaleBytes), 0, telltaleBytes, 0);
+    return buffer.subarray(0, bytesRead);
+  } catch {
+    return undefined;
+  }
+}

@@ -1,0 +1,54 @@
+import { readForeign } from '../../../core/backup/import/read-foreign.ts';
+import type { Identities } from '../../../core/seal/unseal.ts';
+import { snapshotAltered } from '../../../core/snapshot/file/altered.ts';
+import { SnapshotHash } from '../../../core/snapshot/file/checksum.ts';
+import { writeManifest, type SnapshotManifest } from '../../../core/snapshot/manifest.ts';
+import type { Progress } from '../../report/progress.ts';
+import type { Terminal } from '../../report/terminal.ts';
+import { PartFile } from '../part-file.ts';
+import { PrivateFolder } from '../store/private-folder.ts';
+import { ArchivedLog, ignoredLogWarning } from './ignored-log.ts';
+import type { PlainSnapshot } from './open-input.ts';
+
+/**
+ * Decrypts, decompresses and unpacks a stream into a private folder, and checks it against its manifest.
+ * @throws {Failure} `disk-full`, `snapshot-altered`; what `readForeign` throws.
+ */
+export async function unpack(options: {
+  readonly bytes: AsyncIterable<Buffer>;
+  readonly name: string;
+  readonly title: string;
+  readonly manifest: SnapshotManifest | undefined;
+  readonly identities: Identities;
+  readonly progress: Progress;
+  readonly terminal: Terminal;
+}): Promise<PlainSnapshot> {
+  const { bytes, name, title, manifest, identities, progress, terminal } = options;
+  const stored = manifest?.stored;
+  if (stored !== undefined && stored.name !== name)
+    throw snapshotAltered(name, `its manifest belongs to ${stored.name}`);
+  const expectedBytes = manifest?.sizeBytes ?? 0;
+  await using undo = new AsyncDisposableStack();
+  const folder = undo.use(await PrivateFolder.create(expectedBytes));
+  const file = folder.file('snapshot.db');
+  await using part = await PartFile.create(file, { expectedBytes, replace: false });
+  const hash = new SnapshotHash();
+  const log = new ArchivedLog(folder.path);
+  const unsealed = readForeign(bytes, { identities, onLogFile: (entry) => log.keep(entry) });
+  for await (const piece of unsealed.bytes) {
+    await part.write(piece);
+    hash.update(piece);
+    progress.bytes(hash.sizeBytes, manifest?.sizeBytes);
+  }
+  const plain = hash.finish();
+  if (stored !== undefined && unsealed.stored().sha256 !== stored.sha256)
+    throw snapshotAltered(name, 'its content differs from what was stored');
+  if (manifest !== undefined && plain.sha256 !== manifest.sha256)
+    throw snapshotAltered(name, 'its unpacked content does not match its manifest');
+  await part.commit({ replace: false });
+  if (manifest !== undefined) await writeManifest(file, manifest);
+  if (log.isSeen || /(^|\/)snap\/db$/.test(unsealed.found().entry ?? ''))
+    terminal.note(await ignoredLogWarning({ title, database: file, logFolder: log.folder }));
+  const kept = undo.move();
+  return { file, title, writtenAs: file, [Symbol.asyncDispose]: () => kept.disposeAsync() };
+}

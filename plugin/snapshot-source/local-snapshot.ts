@@ -1,0 +1,156 @@
+import { joinLinks } from '../../core/backup/import/join-links.ts';
+import { blamed, UnreadableLink } from '../../core/backup/import/unreadable-link.ts';
+import type { Identities } from '../../core/seal/unseal.ts';
+import { SnapshotHash } from '../../core/snapshot/file/checksum.ts';
+import { joinedManifest } from '../../core/snapshot/increment/chain.ts';
+import { readManifest, writeManifest, type SnapshotManifest } from '../../core/snapshot/manifest.ts';
+import type { Progress } from '../report/progress.ts';
+import type { Terminal } from '../report/terminal.ts';
+import { withFallback } from './fall-back.ts';
+import { identitiesFrom } from './identities.ts';
+import { findInput } from './input/find-input.ts';
+import { openInput, type PlainSnapshot } from './input/open-input.ts';
+import { unpack } from './input/unpack.ts';
+import { PartFile } from './part-file.ts';
+import { parseSnapshotPlace } from './store/place.ts';
+import { PrivateFolder } from './store/private-folder.ts';
+import { findStore, reachStore, type StoreParts } from './store/reach-store.ts';
+import { clusterIfKnown, findStored, type StoredLink } from './stored-snapshot.ts';
+import { admit, judge, judgeFile, trustOf, type Refused, type Verdict } from './trust.ts';
+
+export interface LocalSnapshot extends PlainSnapshot {
+  /** Of the manifest beside it; undefined where there is none, and where nobody has looked. */
+  readonly verdict?: Verdict['verdict'] | undefined;
+}
+
+export interface LocalFlags {
+  readonly store?: string;
+  readonly identity?: readonly string[];
+  /** Also what this installation has not signed. */
+  readonly allowUnsigned?: boolean;
+}
+
+/**
+ * The snapshot that the user names, as a plain file. Anything but a plain file on this machine is unpacked into a private folder, which is deleted on
+ * disposal. The key is used here, and goes nowhere.
+ * @param options.refused what is not taken unless the person allows it; what is not signed, if nothing else is said.
+ * @throws {Failure} `disk-full` before a byte was fetched; `snapshot-altered`; what `judge`, unsealing and the store throw.
+ */
+export async function localSnapshot(
+  given: string,
+  options: {
+    readonly flags: LocalFlags;
+    readonly parts: StoreParts;
+    readonly progress: Progress;
+    readonly refused?: Refused;
+    /** Where they open something else as well; else those of the flags. */
+    readonly identities?: Identities;
+  },
+): Promise<LocalSnapshot> {
+  const { flags, parts, progress } = options;
+  const refused = flags.allowUnsigned === true ? [] : (options.refused ?? ['unsigned']);
+  const { signal, terminal } = parts.context;
+  const identities = options.identities ?? (await identitiesFrom(flags.identity, { terminal, signal }));
+  const place = parseSnapshotPlace(given, flags.store);
+  if (place.kind === 'file') {
+    const input = await findInput(place.file, parts.context);
+    const verdict = input.kind === 'file' ? await verdictOn(input.file, { parts, progress, refused }) : undefined;
+    return { ...(await openInput(input, { identities, progress, terminal, signal })), verdict };
+  }
+
+  progress.wait('connecting to the store');
+  await using stores = await reachStore(await findStore(place.place, parts), parts);
+  const trust = await trustOf(parts);
+  progress.wait('looking for the snapshot');
+  const stored = await findStored(stores, place.name, {
+    cluster: () => clusterIfKnown(parts),
+    trust,
+    terminal,
+    signal,
+  });
+  const { store, name, manifest } = stored;
+  const verdict = manifest === undefined ? undefined : admit(name, manifest, { trust, refused, terminal });
+  if (verdict === undefined)
+    terminal.note(`warning: ${name} has no manifest: nothing shows its origin or whether it was changed`);
+  // Asked for before anything is fetched: a store does not wait for a person who looks for his key.
+  if (typeof identities === 'function' && (manifest?.stored?.encryptTo ?? []).length > 0) await identities();
+  progress.state(
+    `fetching ${name} from ${store.url}${store.via === undefined ? '' : ` through the agent of ${store.via}`}`,
+  );
+  try {
+    if (stored.links !== undefined && manifest !== undefined) {
+      for (const link of stored.links)
+        if (link.name !== name) judge(link.name, trust.of(link.manifest), trust.isKnown ? refused : []);
+      return { ...(await joinedOf(stored.links, { manifest, title: name, identities, progress, signal })), verdict };
+    }
+    const bytes = store.read(name, signal);
+    const plain = await unpack({ bytes, name, manifest, identities, progress, terminal, title: name });
+    return { ...plain, storedAt: stored.storedAt, verdict };
+  } catch (thrown) {
+    const failure = blamed(name, thrown);
+    if (!(failure instanceof UnreadableLink) || manifest === undefined) throw failure;
+    throw await withFallback(failure, { stores, wanted: manifest, trust, signal });
+  }
+}
+
+/**
+ * A file, folder or stream on this machine, as a plain snapshot: for the commands that look into one and need no store.
+ * @throws {Failure} as `localSnapshot`.
+ */
+export async function plainFile(
+  file: string,
+  options: {
+    readonly identity?: readonly string[] | undefined;
+    readonly progress: Progress;
+    readonly terminal: Terminal;
+    readonly signal: AbortSignal;
+  },
+): Promise<LocalSnapshot> {
+  const identities = await identitiesFrom(options.identity, options);
+  return await openInput(await findInput(file, options), { ...options, identities });
+}
+
+async function verdictOn(
+  file: string,
+  { parts, progress, refused }: { readonly parts: StoreParts; readonly progress: Progress; readonly refused: Refused },
+): Promise<LocalSnapshot['verdict']> {
+  const beside = await readManifest(file);
+  if (beside?.signature !== undefined) progress.wait('checking the signature');
+  return beside === undefined ? undefined : await judgeFile(file, beside, { parts, refused });
+}
+
+/** An increment, as the snapshot that it is with what it continues. */
+async function joinedOf(
+  links: readonly StoredLink[],
+  options: {
+    readonly manifest: SnapshotManifest;
+    readonly title: string;
+    readonly identities: Identities;
+    readonly progress: Progress;
+    readonly signal: AbortSignal;
+  },
+): Promise<LocalSnapshot> {
+  const { manifest, title, progress } = options;
+  const totalBytes = links.reduce((sum, link) => sum + link.manifest.sizeBytes, 0);
+  await using undo = new AsyncDisposableStack();
+  // What is fetched, and what becomes of it.
+  const folder = undo.use(await PrivateFolder.create(2 * totalBytes));
+  const file = folder.file('snapshot.db');
+  await using part = await PartFile.create(file, { expectedBytes: totalBytes, replace: false });
+  const hash = new SnapshotHash();
+  const joined = joinLinks(links, {
+    ...{ ...options, folder: folder.path },
+    read: ({ store, name }) => store.read(name, options.signal),
+    onFetched: (doneBytes) => progress.bytes(doneBytes, totalBytes),
+  });
+  for await (const piece of joined) {
+    if (hash.sizeBytes === 0) progress.state(`joining ${links[0]?.name ?? ''} and what has changed since`);
+    await part.write(piece);
+    hash.update(piece);
+    progress.bytes(hash.sizeBytes, totalBytes);
+  }
+  await part.commit({ replace: false });
+  await writeManifest(file, joinedManifest(manifest, hash.finish()));
+  const kept = undo.move();
+  return { file, title, writtenAs: file, [Symbol.asyncDispose]: () => kept.disposeAsync() };
+}

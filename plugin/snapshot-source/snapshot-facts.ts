@@ -1,0 +1,136 @@
+import { stat } from 'node:fs/promises';
+import type { Database } from '../../core/bbolt/database.ts';
+import { exitCode, Failure } from '../../core/failure.ts';
+import { openFile } from '../../core/files/source.ts';
+import { decodeObject } from '../../core/kubernetes/object.ts';
+import { shell } from '../../core/shell.ts';
+import { readLiveBytes } from '../../core/snapshot/file/live-bytes.ts';
+import { openDatabase } from '../../core/snapshot/file/open-database.ts';
+import { readStatus, type SnapshotStatus } from '../../core/snapshot/file/status.ts';
+import { verifySnapshot } from '../../core/snapshot/file/verify.ts';
+import { readKey, readKeys, readValue } from '../../core/snapshot/keys/keyspace.ts';
+import { readStoredEncryption, type StoredEncryption } from '../../core/snapshot/keys/stored-encryption.ts';
+import { readManifest, type SnapshotManifest } from '../../core/snapshot/manifest.ts';
+import type { Progress } from '../report/progress.ts';
+
+/** What a plan has to know of a snapshot. All of it has been read, and every page was checked. */
+export interface SnapshotFacts {
+  /** As people know it; where it was fetched and unsealed, its name in the store. */
+  readonly file: string;
+  readonly sizeBytes: number;
+  readonly sha256: string;
+  /** It was copied out of a data directory, and carries no checksum of etcd. */
+  readonly withoutChecksum: boolean;
+  readonly revision: number;
+  readonly liveKeys: number;
+  /** Measured only under a NOSPACE alarm, where the restore defragments. */
+  readonly liveBytes?: number;
+  /** `3.5`, or with a patch where that is known; undefined where nothing says it. */
+  readonly etcdVersion: string | undefined;
+  readonly alarms: SnapshotStatus['summary']['alarms'];
+  /** Whether etcd itself wants a user and a password. */
+  readonly authEnabled: boolean;
+  /** By resource, with the provider and the name of the key. */
+  readonly encryption: readonly StoredEncryption[];
+  readonly manifest: SnapshotManifest | undefined;
+  /** Whether the agents' DaemonSet is in it. */
+  readonly hasAgents: boolean;
+  /** The names of its configurations of webhooks. */
+  readonly webhooks: readonly string[];
+  /** Under which k3s and RKE2 keep what their servers start with: each says of which server token it wants to be opened. */
+  readonly tokenHashes: readonly string[];
+  /** Of the namespace kube-system in it: whose it is. */
+  readonly clusterUid: string | undefined;
+}
+
+/**
+ * Verifies a snapshot and reads what a plan needs.
+ * @throws {Failure} `snapshot-not-sound`, exit code 5: nothing was touched; and what opening a file throws.
+ */
+export async function readSnapshotFacts(
+  file: string,
+  {
+    title = file,
+    progress,
+    signal,
+  }: { readonly title?: string; readonly progress: Progress; readonly signal: AbortSignal },
+): Promise<SnapshotFacts> {
+  await refuseFolder(file);
+  await using source = await openFile(file);
+  const manifest = await readManifest(file);
+  const onProgress = (done: number, total: number) => progress.bytes(done, total);
+  progress.wait(`verifying ${title}`);
+  const verdict = await verifySnapshot({ source, manifest, signal, onProgress });
+  if (!verdict.sound)
+    throw new Failure({
+      reason: 'snapshot-not-sound',
+      what: `${title} is damaged`,
+      why: verdict.problems
+        .slice(0, 5)
+        .map(({ text }) => text)
+        .join('\n'),
+      next: 'nothing was touched; use another snapshot, or fetch this one again from its source',
+      exit: exitCode.refused,
+    });
+  progress.wait(`reading ${title}`);
+  const { summary, liveKeys } = await readStatus(source, { signal, onProgress });
+  const database = await openDatabase(source);
+  const encryption = await readStoredEncryption(source, { signal });
+  const isOverQuota = summary.alarms.some(({ alarm }) => alarm === 'NOSPACE');
+  return {
+    file: title,
+    sizeBytes: verdict.sizeBytes,
+    sha256: verdict.sha256,
+    withoutChecksum: verdict.trailer !== 'matches',
+    revision: summary.revision,
+    etcdVersion: summary.storageVersion ?? summary.clusterVersion ?? manifest?.etcdVersion,
+    alarms: summary.alarms,
+    ...(isOverQuota ? { liveBytes: await readLiveBytes(source, signal) } : {}),
+    authEnabled: summary.authEnabled,
+    ...{ liveKeys, encryption, manifest },
+    clusterUid: await kubeSystemUid(database),
+    ...(await namedIn(database, signal)),
+  };
+}
+
+/** Under the prefix that the API server uses unless told otherwise. */
+async function kubeSystemUid(database: Database): Promise<string | undefined> {
+  const record = await readKey({ database, keys: ['/registry/namespaces/kube-system'] });
+  if (record === undefined) return undefined;
+  const stored = decodeObject(await readValue(database, record));
+  if (stored.form === 'encrypted' || stored.form === 'other') return undefined;
+  const { metadata } = stored.object as { metadata?: { uid?: unknown } };
+  return typeof metadata?.uid === 'string' ? metadata.uid : undefined;
+}
+
+const agentsKey = '/registry/daemonsets/kubectl-etcd/';
+const bootstrapKey = '/bootstrap/';
+const webhookKey = /^\/registry\/admissionregistration\.k8s\.io\/(?:validating|mutating)webhookconfigurations\/(.+)$/;
+
+async function namedIn(
+  database: Database,
+  signal: AbortSignal,
+): Promise<Pick<SnapshotFacts, 'hasAgents' | 'webhooks' | 'tokenHashes'>> {
+  const webhooks: string[] = [];
+  const tokenHashes: string[] = [];
+  let hasAgents = false;
+  const prefixes = [agentsKey, bootstrapKey, '/registry/admissionregistration.k8s.io/'];
+  for await (const { key } of readKeys({ database, prefixes, signal })) {
+    hasAgents ||= key.startsWith(agentsKey);
+    if (key.startsWith(bootstrapKey) && tokenHashes.length < 100) tokenHashes.push(key.slice(bootstrapKey.length));
+    const name = webhookKey.exec(key)?.[1];
+    if (name !== undefined && webhooks.length < 100) webhooks.push(name);
+  }
+  return { hasAgents, webhooks, tokenHashes };
+}
+
+async function refuseFolder(file: string): Promise<void> {
+  const found = await stat(file).catch(() => undefined);
+  if (found?.isDirectory() !== true) return;
+  throw new Failure({
+    reason: 'bad-file-name',
+    what: `${file} is a directory, not a snapshot`,
+    next: shell`give a file in it; if it is a store, its newest snapshot is: latest --store ${file}`,
+    exit: exitCode.usage,
+  });
+}

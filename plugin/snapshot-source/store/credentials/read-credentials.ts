@@ -1,0 +1,53 @@
+/** A store's credentials, from where people keep them: another tool's file, a Secret, or the environment. */
+import { Failure, messageOf, wrongUsage } from '../../../../core/failure.ts';
+import { readTextFile } from '../../../../core/files/text-file.ts';
+import { credentialsFileBytes } from '../../../../core/store/definition.ts';
+import type { StoreUrl } from '../../../../core/store/parse-store-url.ts';
+import { badCredentials } from '../../../../core/store/settings/setting.ts';
+import { azureFrom } from './azure.ts';
+import { googleFrom } from './google.ts';
+import { s3From } from './s3.ts';
+import { sftpFrom } from './sftp.ts';
+import { titleOf, type Reading, type Source, type Taken } from './source.ts';
+
+export type PlaceWithCredentials = Extract<StoreUrl, { kind: 's3' | 'azure' | 'google' | 'sftp' }>;
+
+/** Reads the file once: it may be a pipe. @throws {Failure} `bad-credentials`, exit code 2. */
+export async function fileSource(path: string): Promise<Source> {
+  try {
+    return { kind: 'file', path, text: await readTextFile(path, credentialsFileBytes) };
+  } catch (thrown) {
+    // `--credentials-file "$(cat FILE)"` passes the secret itself, and the system's message would repeat it.
+    const isContent = /\n|(key|secret|sig)\w*"?\s*[=:]/i.test(path);
+    throw wrongUsage({
+      reason: 'bad-credentials',
+      what: `cannot read the credentials${isContent ? '' : ` in ${path}`}`,
+      why: isContent ? 'the name of a file is needed, not its content' : messageOf(thrown),
+      next: 'kubectl etcd store add --help',
+    });
+  }
+}
+
+/**
+ * Every setting that says where the store is or how to get in is taken, refused or named in a note.
+ * @throws {Failure} `bad-credentials`, exit code 2. It names settings, and never shows a secret.
+ */
+export async function readCredentials(place: PlaceWithCredentials, reading: Reading): Promise<Taken> {
+  try {
+    if (reading.source.kind === 'file' && reading.source.text.trim() === '') throw badCredentials('the file is empty');
+    switch (place.kind) {
+      case 's3':
+        return await s3From(place, reading);
+      case 'azure':
+        return await azureFrom(place, reading);
+      case 'google':
+        return await googleFrom(reading);
+      case 'sftp':
+        return sftpFrom(place, reading);
+    }
+  } catch (thrown) {
+    if (!(thrown instanceof Failure) || thrown.reason !== 'bad-credentials') throw thrown;
+    const { reason, why, next } = thrown;
+    throw wrongUsage({ reason, what: `cannot use the credentials in ${titleOf(reading.source)}`, why, next });
+  }
+}

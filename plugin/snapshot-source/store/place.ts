@@ -1,0 +1,103 @@
+/** What a person may write where a store or a snapshot is wanted. Pure: nothing is opened here. */
+import { exitCode, Failure } from '../../../core/failure.ts';
+import { parseDuration } from '../../report/time-flag.ts';
+
+/** A store: the name under which it was defined, or where it lies; `only` where nobody has said which: there may be one alone. */
+export type Place =
+  | { readonly kind: 'name'; readonly name: string }
+  | { readonly kind: 'url'; readonly url: string }
+  | { readonly kind: 'only' };
+
+/** A snapshot: a file of this machine, or one in a store; `latest` is the newest verified one of this cluster. */
+export type SnapshotPlace =
+  | { readonly kind: 'file'; readonly file: string }
+  | { readonly kind: 'stored'; readonly place: Place; readonly name: string };
+
+/** As nodes and namespaces are called: it stands in file names, metrics and sentences. */
+export const storeName = /^[a-z0-9](?:[-a-z0-9]{0,61}[a-z0-9])?$/;
+const scheme = /^[a-z0-9]+:\/\//;
+
+/** Whether it is the URL of a store, and no path of this machine. */
+export function isUrl(given: string): boolean {
+  return scheme.test(given);
+}
+
+/**
+ * STORE. A word is a name; what has a slash or begins with a dot is a place, so that a typing mistake in a name never makes a directory.
+ * @throws {Failure} `bad-store-name`, exit code 2.
+ */
+export function parsePlace(given: string | undefined): Place {
+  if (given === undefined) return { kind: 'only' };
+  if (isUrl(given) || given.startsWith('/') || given.startsWith('.')) return { kind: 'url', url: given };
+  if (given.includes('/')) return { kind: 'url', url: `./${given}` };
+  return { kind: 'name', name: checkedStoreName(given) };
+}
+
+/** @throws {Failure} `bad-store-name`, exit code 2. */
+export function checkedStoreName(given: string): string {
+  if (storeName.test(given)) return given;
+  throw new Failure({
+    reason: 'bad-store-name',
+    what: `${JSON.stringify(given)} is not a store name`,
+    why: 'a name has lowercase letters, digits and dashes, at most 63; write a directory on this machine with a slash',
+    next: `kubectl etcd store list shows the stores; a directory: ./${given.replace(/^[./]+/, '')}`,
+    exit: exitCode.usage,
+  });
+}
+
+/**
+ * SNAPSHOT: with `--store` a name in that store, or `latest`; without it a URL whose last part is that, or a file of this machine.
+ * @throws {Failure} `bad-snapshot-name`, exit code 2.
+ */
+export function parseSnapshotPlace(given: string, store: string | undefined): SnapshotPlace {
+  if (store !== undefined) {
+    if (given.includes('/')) throw badSnapshot(given, '--store needs a snapshot name, or latest');
+    return { kind: 'stored', place: parsePlace(store), name: checkedName(given) };
+  }
+  if (isUrl(given)) {
+    const at = given.lastIndexOf('/');
+    const name = given.slice(at + 1);
+    const url = given.slice(0, at);
+    if (!url.includes('://') || url.endsWith('/'))
+      throw badSnapshot(given, 'its last part must be a snapshot name, or latest');
+    return { kind: 'stored', place: { kind: 'url', url }, name: checkedName(name) };
+  }
+  // A file of that name is written ./latest.
+  if (given === 'latest' || timeOfLatest(given) !== undefined)
+    return { kind: 'stored', place: { kind: 'only' }, name: given };
+  return { kind: 'file', file: given };
+}
+
+/**
+ * `latest`, or `latest@TIME`: the newest of that moment, which is a time of RFC 3339 or how long ago it was. @returns undefined for any other name.
+ * @throws {Failure} `bad-time`, exit code 2.
+ */
+export function timeOfLatest(name: string): { readonly beforeMs?: number } | undefined {
+  if (name === 'latest') return {};
+  const [, text] = /^latest@(.*)$/.exec(name) ?? [];
+  if (text === undefined) return undefined;
+  const isTime = /^\d{4}-\d\d-\d\dT\d\d:\d\d(:\d\d(\.\d+)?)?(Z|[+-]\d\d:\d\d)$/.test(text);
+  const beforeMs = isTime ? Date.parse(text) : Date.now() - (parseDuration(text) ?? NaN) * 1000;
+  if (!Number.isNaN(beforeMs)) return { beforeMs };
+  throw new Failure({
+    reason: 'bad-time',
+    what: `${JSON.stringify(text)} is not a time`,
+    next: 'latest@2026-11-21T10:15Z, or how long ago: latest@2h',
+    exit: exitCode.usage,
+  });
+}
+
+function checkedName(name: string): string {
+  if (name !== '' && !name.startsWith('.') && !name.endsWith('.json')) return name;
+  throw badSnapshot(name, 'use a snapshot name from snapshot list, or latest');
+}
+
+function badSnapshot(given: string, why: string, next = 'kubectl etcd snapshot list STORE shows the names'): Failure {
+  return new Failure({
+    reason: 'bad-snapshot-name',
+    what: `${JSON.stringify(given)} is not a snapshot name`,
+    why,
+    next,
+    exit: exitCode.usage,
+  });
+}

@@ -1,0 +1,74 @@
+import { mkdtemp, readdir, rm, stat } from 'node:fs/promises';
+import { tmpdir } from 'node:os';
+import { join } from 'node:path';
+import { exitCode, Failure } from '../../../core/failure.ts';
+import { isOurs } from '../../../core/files/owner.ts';
+import { requireRoom, roomAt } from '../../../core/files/room.ts';
+
+const prefix = 'kubectl-etcd-';
+/** A process that seems to be gone may be one of a container that shares this directory: its restore is not to lose its file. */
+const leftAfterMs = 24 * 3_600_000;
+
+/**
+ * A folder that is nobody else's (0700), for the plain form of a snapshot: every Secret of a cluster. It is gone when it is disposed of, also after a
+ * failure and a Ctrl-C; what a kill has left is found by the next command that makes one.
+ */
+export class PrivateFolder implements AsyncDisposable {
+  readonly path: string;
+
+  private constructor(path: string) {
+    this.path = path;
+  }
+
+  /**
+   * @param neededBytes what will be written; 0 where nobody knows.
+   * @throws {Failure} `disk-full`, exit code 5, before anything is written.
+   */
+  static async create(neededBytes: number, directory = tmpdir()): Promise<PrivateFolder> {
+    await removeLeftBehind(directory);
+    requireRoom(await roomAt(directory), { bytes: neededBytes }, (why) => diskFull(directory, why));
+    return new PrivateFolder(await mkdtemp(join(directory, `${prefix}${process.pid}-`)));
+  }
+
+  file(name: string): string {
+    return join(this.path, name);
+  }
+
+  async [Symbol.asyncDispose](): Promise<void> {
+    await rm(this.path, { recursive: true, force: true });
+  }
+}
+
+function diskFull(directory: string, why: string): Failure {
+  return new Failure({
+    reason: 'disk-full',
+    what: `not enough space for the snapshot in ${directory}`,
+    why,
+    next: 'free some space, or name a directory on another disk: TMPDIR=/DIRECTORY kubectl etcd ...',
+    exit: exitCode.refused,
+  });
+}
+
+/** Folders of ours whose process is gone, since long. */
+async function removeLeftBehind(directory: string): Promise<void> {
+  const names = await readdir(directory).catch(() => []);
+  for (const name of names) {
+    const pid = /^kubectl-etcd-(\d+)-[A-Za-z0-9]{6}$/.exec(name)?.[1];
+    if (pid === undefined || isRunning(Number(pid))) continue;
+    const path = join(directory, name);
+    const found = await stat(path).catch(() => undefined);
+    if (found?.isDirectory() !== true || !isOurs(found.uid)) continue;
+    if (Date.now() - found.mtimeMs > leftAfterMs)
+      await rm(path, { recursive: true, force: true }).catch(() => undefined);
+  }
+}
+
+function isRunning(pid: number): boolean {
+  try {
+    process.kill(pid, 0);
+    return true;
+  } catch (thrown) {
+    // EPERM: it runs, as somebody else.
+    return (thrown as NodeJS.ErrnoException).code !== 'ESRCH';
+  }
+}

@@ -1,0 +1,217 @@
+import type { StoreChoice } from '../../../core/backup/store-messages.ts';
+import { exitCode, Failure } from '../../../core/failure.ts';
+import { shell } from '../../../core/shell.ts';
+import type { OpenableStore, StoreDefinition } from '../../../core/store/definition.ts';
+import { openStore } from '../../../core/store/open-store.ts';
+import { parseStoreUrl } from '../../../core/store/parse-store-url.ts';
+import type { Store } from '../../../core/store/store.ts';
+import { isForbidden } from '../../connect/agent/ask-agents.ts';
+import { askable } from '../../connect/agent/reach.ts';
+import type { Reach } from '../../connect/agent/reach.ts';
+import type { ReachFlags, CommandContext } from '../../connect/context.ts';
+import { openableByAgent, openableFromHere } from './ad-hoc.ts';
+import { StoreFromHere } from './from-here.ts';
+import { knownStores } from './known-stores.ts';
+import type { Place } from './place.ts';
+import type { ReachedStore } from './reached-store.ts';
+import { StoreThroughAgent } from './through-agent.ts';
+
+/** After this long without an answer the way through an agent is tried. */
+const answersWithinMs = 6_000;
+
+export interface StoreParts {
+  readonly context: CommandContext;
+  readonly flags: ReachFlags;
+  /** Reaches the cluster, however often it is called, once. */
+  readonly open: () => Promise<Reach>;
+}
+
+/** A store that is known, and not yet reached. */
+export interface FoundStore {
+  /** As people call it. */
+  readonly title: string;
+  readonly definition: StoreDefinition | undefined;
+  readonly openable: OpenableStore;
+  /** As an agent is told of it. */
+  readonly choice: StoreChoice;
+}
+
+/** The store that a person names. @throws {Failure} `unknown-store`; what knownStores and parseStoreUrl throw. */
+export async function findStore(place: Place, parts: StoreParts): Promise<FoundStore> {
+  if (place.kind === 'url') {
+    const openable = await openableFromHere(place.url, parts.context.environment);
+    const parsed = parseStoreUrl(openable.url);
+    const title = parsed.kind === 'file' ? parsed.directory : parsed.url;
+    const choice = { definition: await openableByAgent(openable, parts.context.environment) };
+    return { title, definition: undefined, openable, choice };
+  }
+  const { stores, without } = await knownStores(parts);
+  if (place.kind === 'only') return foundByName(onlyStore(stores));
+  if (without !== undefined)
+    parts.context.terminal.note(
+      `No agent answers (${without.why.what}); using store ${place.name} from ${without.file}`,
+    );
+  const definition = stores.find(({ name }) => name === place.name);
+  if (definition !== undefined) return foundByName(definition);
+  throw new Failure({
+    reason: 'unknown-store',
+    what: `there is no store named ${place.name}`,
+    why: stores.length === 0 ? 'no store is defined' : `defined: ${stores.map(({ name }) => name).join(', ')}`,
+    next: `${shell`kubectl etcd store add ${place.name} URL`}; write a directory on this machine as ./${place.name}`,
+    exit: exitCode.usage,
+  });
+}
+
+export function foundByName(definition: StoreDefinition): FoundStore {
+  const { name } = definition;
+  return { title: name, definition, openable: definition, choice: { name } };
+}
+
+/** Where there is one store it is meant by every command that names none. */
+function onlyStore(stores: readonly StoreDefinition[]): StoreDefinition {
+  const [only, ...more] = stores;
+  if (only !== undefined && more.length === 0) return only;
+  throw new Failure({
+    reason: 'unknown-store',
+    what: stores.length === 0 ? 'there is no store' : 'no store was given',
+    why: stores.length === 0 ? 'no store is defined' : `defined: ${stores.map(({ name }) => name).join(', ')}`,
+    next: stores.length === 0 ? 'kubectl etcd store add NAME URL' : 'name one: --store NAME, or as STORE',
+    exit: exitCode.usage,
+  });
+}
+
+/**
+ * Reaches a store: from here where that goes, else through an agent, and says which on standard error. A directory on the nodes is one store for each node
+ * whose agent answers.
+ * @throws {Failure} why it is not reached from here, where no agent reaches it either.
+ */
+export async function reachStore(found: FoundStore, parts: StoreParts): Promise<ReachedStores> {
+  const { url, kind } = parseStoreUrl(found.openable.url);
+  if (kind === 'node') return throughAll(url, found, await parts.open());
+  const here = await fromHere(found.openable, parts.context.signal);
+  if (!(here instanceof Failure)) return new ReachedStores([new StoreFromHere(here)], found);
+  if (kind === 'file') throw here;
+  return await throughOne(url, found, { ...parts, here });
+}
+
+/** One store, or the same directory on several nodes. */
+export class ReachedStores implements AsyncDisposable {
+  readonly all: readonly ReachedStore[];
+  /** It has a name: its directory may wait for the first backup. */
+  readonly isDefined: boolean;
+
+  constructor(all: readonly ReachedStore[], { definition }: Pick<FoundStore, 'definition'>) {
+    this.all = all;
+    this.isDefined = definition !== undefined;
+  }
+
+  async [Symbol.asyncDispose](): Promise<void> {
+    await Promise.allSettled(this.all.map((store) => store[Symbol.asyncDispose]()));
+  }
+}
+
+/**
+ * Where a snapshot is put: of the directories of several nodes that of the one which is named, else the first.
+ * @throws {Failure} `unknown-node`, exit code 2.
+ */
+export function storeToWrite({ all }: ReachedStores, node: string | undefined): ReachedStore {
+  const store = node === undefined ? all[0] : all.find((each) => each.node === node);
+  if (store !== undefined) return store;
+  const nodes = all.flatMap((each) => each.node ?? []);
+  throw new Failure({
+    reason: 'unknown-node',
+    what: nodes.length === 0 ? 'the store is not a directory on the nodes' : `no agent on node ${node ?? ''} answers`,
+    next: nodes.length === 0 ? 'omit --node' : `one of: ${nodes.join(', ')}`,
+    exit: exitCode.usage,
+  });
+}
+
+/** Opened and asked for something small, or why not. */
+export async function fromHere(openable: OpenableStore, signal: AbortSignal): Promise<Store | Failure> {
+  if (openable.credentials?.kind === 'node-file')
+    return new Failure({
+      reason: 'store-credentials-elsewhere',
+      what: `${openable.url} cannot be reached from this machine`,
+      why: `its credentials are in ${openable.credentials.path} on the nodes`,
+    });
+  const late = AbortSignal.timeout(answersWithinMs);
+  let store: Store | undefined;
+  try {
+    store = await openStore(openable, { signal, onNode: false });
+    // The first of whatever there is: that it answers is all that is wanted.
+    for await (const file of store.list(AbortSignal.any([signal, late]))) if (file.name !== '') break;
+    return store;
+  } catch (thrown) {
+    await store?.close();
+    signal.throwIfAborted();
+    if (late.aborted)
+      return new Failure({
+        reason: 'store-unreachable',
+        what: `${openable.url} cannot be reached from this machine`,
+        why: `no answer within ${answersWithinMs / 1000} s`,
+      });
+    if (thrown instanceof Failure && thrown.exit !== exitCode.usage) return thrown;
+    throw thrown;
+  }
+}
+
+function throughAll(url: string, found: FoundStore, reach: Reach): ReachedStores {
+  const agents = askable(reach);
+  if (agents.length === 0) throw noAgent(url);
+  return new ReachedStores(
+    agents.map((agent) => new StoreThroughAgent({ reach, agent, choice: found.choice, url, locality: 'node' })),
+    found,
+  );
+}
+
+async function throughOne(
+  url: string,
+  found: FoundStore,
+  { open, context, here }: StoreParts & { readonly here: Failure },
+): Promise<ReachedStores> {
+  const { terminal, signal } = context;
+  let reach: Reach;
+  try {
+    reach = await open();
+  } catch (thrown) {
+    signal.throwIfAborted();
+    throw withHint(here, thrown);
+  }
+  for (const agent of askable(reach)) {
+    const store = new StoreThroughAgent({ reach, agent, choice: found.choice, url, locality: 'shared' });
+    try {
+      for await (const entry of store.list(AbortSignal.any([signal, AbortSignal.timeout(answersWithinMs)])))
+        if (entry.name !== '') break;
+      terminal.note(
+        `Cannot reach ${found.title} from this machine (${here.why ?? here.what}); using the agent on ${agent.name}`,
+      );
+      return new ReachedStores([store], found);
+    } catch (thrown) {
+      signal.throwIfAborted();
+      if (isForbidden(thrown)) throw withHint(here, thrown);
+      // Try the next agent. If none reaches the store, report why this machine does not.
+    }
+  }
+  throw withHint(here, undefined);
+}
+
+function withHint(here: Failure, cause: unknown): Failure {
+  const { reason, what, why, next, exit } = here;
+  const also =
+    cause instanceof Failure ? `nor is there an agent to use instead: ${cause.what}` : 'and no agent can reach it';
+  return new Failure({ reason, what, next, exit, cause: here, why: [why, also].filter(Boolean).join('\n') });
+}
+
+function noAgent(url: string): Failure {
+  return new Failure({
+    reason: 'no-agents',
+    what: `${url} is a directory on the nodes, and none has an agent`,
+    next: 'kubectl etcd install',
+  });
+}
+
+/** A cluster is reached once, by whoever needs it first. */
+export function once<Value>(begin: () => Promise<Value>): () => Promise<Value> {
+  let begun: Promise<Value> | undefined;
+  return () => (begun ??= begin());
+}

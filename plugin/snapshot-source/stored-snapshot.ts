@@ -1,0 +1,171 @@
+import { exitCode, Failure } from '../../core/failure.ts';
+import { manifestPath, parseManifest, type SnapshotManifest } from '../../core/snapshot/manifest.ts';
+import type { Terminal } from '../report/terminal.ts';
+import { enoughForLatest, latestOf } from './latest.ts';
+import { linked } from './links.ts';
+import { timeOfLatest } from './store/place.ts';
+import type { ReachedStores, StoreParts } from './store/reach-store.ts';
+import type { CatalogEntry, ReachedStore } from './store/reached-store.ts';
+import type { Trust } from './trust.ts';
+
+/** One file of a store that is, or should be, a snapshot. */
+export interface StoredSnapshot {
+  readonly store: ReachedStore;
+  readonly name: string;
+  /** Absent where another tool has left it. */
+  readonly manifest: SnapshotManifest | undefined;
+  /** Of an increment: what else of the store it is joined with, the full snapshot first. */
+  readonly links?: readonly StoredLink[] | undefined;
+  /** Since when the store has what has no manifest: nothing else says how old that is. */
+  readonly storedAt?: string | undefined;
+}
+
+export type StoredLink = Pick<StoredSnapshot, 'store' | 'name'> & { readonly manifest: SnapshotManifest };
+
+/** Whose snapshots are meant by `latest`; undefined where the cluster is not to be reached: then the store must hold one cluster's alone. */
+export type WantedCluster = { readonly name: string; readonly uid?: string | undefined } | undefined;
+
+/** A store that is looked at from a laptop must not wait for a cluster that is gone; one that answers says which it is. */
+export async function clusterIfKnown({ open, context }: StoreParts): Promise<WantedCluster> {
+  try {
+    return (await open()).cluster;
+  } catch {
+    context.signal.throwIfAborted();
+    return undefined;
+  }
+}
+
+export interface Catalog {
+  readonly entries: readonly {
+    readonly store: ReachedStore;
+    readonly entry: CatalogEntry;
+    /** The nodes that see it: several where the directory is a volume that all have mounted. */
+    readonly nodes?: readonly string[];
+  }[];
+  /** By node, why its directory could not be listed. */
+  readonly unreached: ReadonlyMap<string, Failure>;
+}
+
+/**
+ * Everything in a store, on all nodes where it is a directory of theirs.
+ * @param enough made for each store: whether no more is needed than was found.
+ * @throws {Failure} the first reason, where none could be listed; `store-directory-missing`, exit code 2: a slip, and no empty store.
+ */
+export async function readCatalog(
+  stores: ReachedStores,
+  signal: AbortSignal,
+  enough?: () => (found: Catalog['entries']) => boolean,
+): Promise<Catalog> {
+  const unreached = new Map<string, Failure>();
+  const there = new Set<ReachedStore>();
+  const lists = await Promise.all(
+    stores.all.map(async (store) => {
+      try {
+        const found: Catalog['entries'][number][] = [];
+        const isEnough = enough?.();
+        for await (const entry of store.list(signal)) {
+          found.push({ store, entry });
+          if (isEnough?.(found) === true) break;
+        }
+        if (found.length > 0 || (await store.isThere(signal))) there.add(store);
+        return found;
+      } catch (thrown) {
+        signal.throwIfAborted();
+        if (!(thrown instanceof Failure)) throw thrown;
+        unreached.set(store.node ?? '', thrown);
+        return [];
+      }
+    }),
+  );
+  if (unreached.size === stores.all.length) for (const failure of unreached.values()) throw failure;
+  if (there.size === 0 && unreached.size === 0 && !stores.isDefined)
+    throw new Failure({
+      reason: 'store-directory-missing',
+      what: `no such directory: ${(stores.all[0]?.url ?? '').replace(/^file:\/\//, '')}`,
+      next: 'check the path; the stores of this cluster: kubectl etcd store list',
+      exit: exitCode.usage,
+    });
+  return { entries: seenOnce(lists.flat()), unreached };
+}
+
+/** One volume that is mounted on all nodes holds each snapshot once, however many nodes see it. */
+function seenOnce(entries: Catalog['entries']): Catalog['entries'] {
+  const sameAs = ({ entry }: Catalog['entries'][number]) =>
+    JSON.stringify([entry.name, entry.sizeBytes, entry.modifiedAt, entry.kind]);
+  return [...Map.groupBy(entries, sameAs).values()].flatMap((same) => {
+    const [first] = same;
+    if (first === undefined) return [];
+    const nodes = same.flatMap(({ store }) => store.node ?? []).sort();
+    return [nodes.length === 0 ? first : { ...first, nodes }];
+  });
+}
+
+/**
+ * The snapshot of that name, or the newest verified one of the cluster.
+ * @throws {Failure} `snapshot-missing`, `no-verified-snapshot`, `whose-latest`; exit code 5.
+ */
+export async function findStored(
+  stores: ReachedStores,
+  name: string,
+  {
+    cluster,
+    trust,
+    terminal,
+    signal,
+  }: {
+    readonly cluster: () => Promise<WantedCluster>;
+    readonly trust: Trust;
+    readonly terminal: Pick<Terminal, 'note'>;
+    readonly signal: AbortSignal;
+  },
+): Promise<StoredSnapshot> {
+  const before = timeOfLatest(name);
+  if (before !== undefined) {
+    const wanted = { cluster: await cluster(), ...before, trust };
+    return latestOf(await readCatalog(stores, signal, () => enoughForLatest(wanted)), { ...wanted, terminal });
+  }
+  for (const store of stores.all) {
+    const manifest = await manifestIn(store, name, signal);
+    if (manifest?.increment !== undefined) return linked(await readCatalog(stores, signal), name);
+    if (manifest !== undefined) return { store, name, manifest };
+  }
+  // What other tools have left has no manifest.
+  for (const store of stores.all)
+    for await (const entry of store.list(signal))
+      if (entry.name === name) return { store, name, manifest: undefined, storedAt: entry.modifiedAt };
+  throw new Failure({
+    reason: 'snapshot-missing',
+    what: `${name} is not in ${stores.all[0]?.url ?? 'the store'}`,
+    next: 'kubectl etcd snapshot list STORE shows what there is',
+    exit: exitCode.refused,
+  });
+}
+
+async function manifestIn(
+  store: ReachedStore,
+  name: string,
+  signal: AbortSignal,
+): Promise<SnapshotManifest | undefined> {
+  const file = manifestPath(name);
+  try {
+    return parseManifest(await textOf(store.read(file, signal)), `${store.url}/${file}`);
+  } catch (thrown) {
+    if (thrown instanceof Failure && thrown.reason === 'store-file-missing') return undefined;
+    throw thrown;
+  }
+}
+
+const largestManifestBytes = 1024 * 1024;
+
+async function textOf(bytes: AsyncIterable<Buffer>): Promise<string> {
+  const pieces: Buffer[] = [];
+  let sizeBytes = 0;
+  for await (const piece of bytes) {
+    sizeBytes += piece.length;
+    if (sizeBytes > largestManifestBytes)
+      throw new Failure({ reason: 'manifest-unreadable', what: 'the manifest is incomplete' });
+    // Its memory may go round.
+    pieces.push(Buffer.from(piece));
+  }
+  return Buffer.concat(pieces).toString('utf8');
+}

@@ -1,0 +1,68 @@
+import { expect, test } from '@jest/globals';
+import { judgeNews } from '../../../../agent/backup/notify/judge-news.ts';
+import type { BackupState, RunRecord } from '../../../../core/backup/node-state.ts';
+import type { ScheduleRecord } from '../../../../core/backup/schedule.ts';
+
+const schedule: ScheduleRecord = {
+  ...{ version: 1, name: 'main', cron: '0 * * * *', store: 'eu', keep: {}, by: 'anna', at: '2026-11-01T00:00:00.000Z' },
+  limitSeconds: 600,
+};
+const run = (node: string, clock: string, result: RunRecord['result']): RunRecord => ({
+  ...{ kind: 'backup', node, schedule: 'main', store: 'eu', result },
+  name: `${clock}.db`,
+  verified: 'read-back',
+  tick: `2026-11-20T${clock.slice(0, 2)}:00:00.000Z`,
+  startedAt: `2026-11-20T${clock}:00.000Z`,
+  endedAt: `2026-11-20T${clock}:30.000Z`,
+  ...(result === 'failed' ? { failure: { reason: 'store-full', what: 'eu is full', exit: 1 } } : {}),
+});
+/** What each node says. */
+const states = (nodes: Readonly<Record<string, RunRecord[]>>): BackupState[] =>
+  Object.entries(nodes).map(([node, runs]) => ({
+    ...{ node, runs, now: '2026-11-20T12:00:00.000Z', schedules: [], underWay: [], reading: [], unreadable: [] },
+  }));
+
+test.each<[what: string, clock: string, nodes: Readonly<Record<string, RunRecord[]>>, event: string | undefined]>([
+  ['all is well', '12:05', { cp1: [run('cp1', '12:00', 'done')] }, 'working'],
+  [
+    'it has failed where there is one node',
+    '12:02',
+    { cp1: [run('cp1', '11:00', 'done'), run('cp1', '12:01', 'failed')] },
+    'failed',
+  ],
+  [
+    'another may make up for it',
+    '12:02',
+    { cp1: [run('cp1', '12:01', 'failed')], cp2: [run('cp2', '11:00', 'done')] },
+    undefined,
+  ],
+  ['and has not', '12:08', { cp1: [run('cp1', '12:01', 'failed')], cp2: [run('cp2', '11:00', 'done')] }, 'failed'],
+  ['and has', '12:08', { cp1: [run('cp1', '12:01', 'failed')], cp2: [run('cp2', '12:03', 'done')] }, 'working'],
+  ['that of twelve is missing', '12:30', { cp1: [run('cp1', '11:00', 'done')] }, 'overdue'],
+])('%s', (_what, clock, nodes, event) => {
+  expect(judgeNews(schedule, states(nodes), Date.parse(`2026-11-20T${clock}:00Z`))?.event).toBe(event);
+});
+
+test.each<[what: string, saved: string, event: string]>([
+  ['changes are saved', '12:25', 'working'],
+  ['for half an hour no changes were saved', '12:00', 'overdue'],
+])('with increments: %s', (_what, saved, event) => {
+  const [own] = states({ cp1: [run('cp1', '12:00', 'done')] });
+  const tick = `2026-11-20T${saved}:00.000Z`;
+  const increments: RunRecord[] = [{ ...run('cp1', saved, 'done'), kind: 'increment', tick }];
+  const seen = own === undefined ? [] : [{ ...own, increments }];
+  const nowMs = Date.parse('2026-11-20T12:30:00Z');
+  expect(judgeNews({ ...schedule, incrementMinutes: 5 }, seen, nowMs)?.event).toBe(event);
+});
+
+test('a new schedule is no news', () => {
+  const fresh = { ...schedule, at: '2026-11-20T12:01:00.000Z' };
+  expect(judgeNews(fresh, states({ cp1: [] }), Date.parse('2026-11-20T12:05:00Z'))).toBeUndefined();
+});
+
+test('what has failed is said in its own words', () => {
+  const seen = states({ cp1: [run('cp1', '11:00', 'done'), run('cp1', '12:01', 'failed')] });
+  expect(judgeNews(schedule, seen, Date.parse('2026-11-20T12:02:00Z'))?.text).toBe(
+    'backups of schedule main fail on cp1: eu is full. The newest moment that can be restored is 2026-11-20T11:00:00.000Z. Next: kubectl etcd schedule status main',
+  );
+});

@@ -1,0 +1,34 @@
+import { expect, test } from '@jest/globals';
+import { once } from 'node:events';
+import { createServer } from 'node:http';
+import type { AddressInfo } from 'node:net';
+import { bodyFor, postNews } from '../../../../agent/backup/notify/post-news.ts';
+
+const message = { text: 'prod: it fails', event: 'failed', cluster: 'prod', schedule: 'main', store: 'eu', at: 'now' };
+
+test.each([
+  ['https://hooks.slack.com/services/T0/B0/x', { text: message.text }],
+  ['https://discord.com/api/webhooks/1/x', { content: message.text }],
+  ['https://example.org/hook', message],
+  // Somebody else's server that only looks like it.
+  ['https://hooks.slack.com.example.org/x', message],
+])('what %s is sent', (url, body) => {
+  expect(bodyFor(url, message)).toEqual(body);
+});
+
+test('Teams gets a card', () => {
+  const url = 'https://prod-1.westeurope.logic.azure.com/workflows/x';
+  expect(JSON.stringify(bodyFor(url, message))).toContain('"type":"TextBlock","text":"prod: it fails"');
+});
+
+test('an answer without an end is one, and a refusal is told without the address', async () => {
+  const server = createServer((request, answer) => {
+    answer.writeHead(request.url === '/good' ? 200 : 403).write('and so on');
+  });
+  server.listen(0, '127.0.0.1');
+  await once(server, 'listening');
+  const url = `http://127.0.0.1:${(server.address() as AddressInfo).port}`;
+  await postNews(`${url}/good`, message);
+  await expect(postNews(`${url}/a-secret`, message)).rejects.toThrow(/^127\.0\.0\.1 answers 403$/);
+  server.close();
+});

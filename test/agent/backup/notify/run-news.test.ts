@@ -1,0 +1,35 @@
+/** @integration because the notification program really runs. */
+import { afterAll, beforeAll, expect, test } from '@jest/globals';
+import { chmodSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
+import { join } from 'node:path';
+import { runNews } from '../../../../agent/backup/notify/run-news.ts';
+
+const message = { text: 'prod: it fails', event: 'failed', cluster: 'prod', schedule: 'main', store: 'eu', at: 'now' };
+let folder: string;
+const put = (name: string, script: string, mode = 0o755) => {
+  writeFileSync(join(folder, name), `#!/bin/sh\n${script}\n`);
+  chmodSync(join(folder, name), mode);
+};
+const run = (name: string) => runNews(`exec://${name}`, message, { hostRoot: '/', folder });
+
+beforeAll(() => {
+  folder = mkdtempSync('/tmp/notify-');
+});
+afterAll(() => rmSync(folder, { recursive: true }));
+
+test('a program gets the message on its standard input', async () => {
+  put('mail', `cat > ${folder}/got`);
+  await run('mail');
+  expect(JSON.parse(readFileSync(join(folder, 'got'), 'utf8'))).toEqual(message);
+});
+
+test('one that fails is told of in its own words, also where it reads nothing', async () => {
+  put('broken', 'echo no route to the mail server >&2; exit 3');
+  await expect(run('broken')).rejects.toThrow('no route to the mail server (exit code 3)');
+});
+
+test('one that is missing, or that others may change, is not run', async () => {
+  put('open', 'true', 0o777);
+  await expect(run('open')).rejects.toMatchObject({ reason: 'store-program-unsafe' });
+  await expect(run('none')).rejects.toMatchObject({ reason: 'store-program-missing' });
+});

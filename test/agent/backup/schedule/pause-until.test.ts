@@ -1,0 +1,21 @@
+import { afterEach, expect, jest, test } from '@jest/globals';
+import { pauseUntil } from '../../../../agent/backup/schedule/pause-until.ts';
+
+const hourMs = 3_600_000;
+afterEach(() => {
+  jest.restoreAllMocks();
+});
+
+test('a clock that is set ends the pause, as does a signal', async () => {
+  const startMs = Date.now();
+  const clock = jest.spyOn(Date, 'now').mockReturnValue(startMs);
+  const ended: string[] = [];
+  const { signal } = new AbortController();
+  const pause = pauseUntil(startMs + hourMs, signal, 1).then(() => ended.push('pause'));
+  await pauseUntil(startMs, signal);
+  expect(ended).toEqual([]);
+  clock.mockReturnValue(startMs + hourMs);
+  await pause;
+  expect(ended).toEqual(['pause']);
+  await expect(pauseUntil(startMs + 2 * hourMs, AbortSignal.abort(), 1)).rejects.toThrow(/aborted/);
+});

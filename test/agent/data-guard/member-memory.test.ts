@@ -1,0 +1,289 @@
+/**
+ * Members that come back with less than they had, and all that only looks like it: three real etcds, whose flags say `existing`, as those of a kubeadm node that has
+ * joined. An agent is started anew by making another memory of the same state directory.
+ */
+import { afterAll, beforeAll, beforeEach, describe, expect, test } from '@jest/globals';
+import { execFileSync } from 'node:child_process';
+import {
+  existsSync,
+  mkdirSync,
+  mkdtempSync,
+  readFileSync,
+  renameSync,
+  rmSync,
+  statSync,
+  symlinkSync,
+  writeFileSync,
+} from 'node:fs';
+import { join } from 'node:path';
+import { forgetMember } from '../../../agent/data-guard/block-start.ts';
+import { MemberMemory } from '../../../agent/data-guard/member-memory.ts';
+import { HostRoot } from '../../../agent/host/fs/root.ts';
+import type { FoundEtcd } from '../../../core/protocol/messages.ts';
+import { names, ThreeEtcds } from '../operation/steps/three-etcds.ts';
+
+let cluster: ThreeEtcds;
+/** What the agent of n1 finds. */
+let found: Partial<FoundEtcd> = {};
+let state: 'running' | 'exited' = 'running';
+let count = 0;
+
+beforeAll(async () => void (cluster = await ThreeEtcds.start('3.5')), 60_000);
+afterAll(async () => cluster[Symbol.asyncDispose]());
+beforeEach(() => {
+  [found, state, count] = [{}, 'running', count + 1];
+  mkdirSync(stateDirectory());
+});
+
+const stateDirectory = () => join(cluster.work, `state-${count}`);
+const root = new HostRoot('/');
+const dataDir = () => found.dataDir ?? cluster.place('n1').dataDir;
+const member = () => join(dataDir(), 'member');
+
+function startAgent(): MemberMemory {
+  const { clientUrl, peerUrl } = cluster.place('n1');
+  return new MemberMemory({
+    ...{ node: 'n1', root, stateDirectory: stateDirectory(), say: () => undefined },
+    etcd: {
+      find: () =>
+        Promise.resolve({
+          tls: undefined,
+          etcd: {
+            ...{ host: 'process', source: 'etcd.json', name: 'n1', dataDir: dataDir(), clientUrl, quotaBytes: 1 },
+            ...{ advertisedClientUrls: [clientUrl], peerUrls: [peerUrl] },
+            initial: { state: 'existing', forcesNewCluster: false },
+            ...found,
+          },
+        }),
+      process: () => Promise.resolve({ state }),
+      endpoint: () => Promise.resolve({ url: clientUrl, credentials: {} }),
+    },
+  });
+}
+
+/** Two looks: what is remembered is what was there at the one before. */
+async function remember(memory = startAgent()): Promise<MemberMemory> {
+  for (const key of ['a', 'b', 'c']) {
+    expect(await cluster.put('n1', key)).toBe(true);
+    await memory.look();
+  }
+  return memory;
+}
+
+async function stop(): Promise<void> {
+  await cluster.kill('n1');
+  state = 'exited';
+}
+
+const initialCluster = () => names.map((name) => `${name}=${cluster.place(name).peerUrl}`).join(',');
+/** @returns whether it serves. While the leader remembers what it had, an empty one ends at once. */
+async function start(): Promise<boolean> {
+  cluster.launch('n1', [`--initial-cluster=${initialCluster()}`, '--initial-cluster-state=existing']);
+  const serves = await cluster.untilHealthy('n1').then(
+    () => true,
+    () => false,
+  );
+  state = serves ? 'running' : 'exited';
+  return serves;
+}
+
+async function startWiped(): Promise<void> {
+  while (!(await start())) {
+    const leader = cluster.leader();
+    await cluster.kill(leader);
+    cluster.launch(leader);
+    await cluster.untilHealthy(leader);
+  }
+}
+
+/** n1 is stopped, and has nothing, until the end of the block; then it goes on with what it had. */
+async function emptied(): Promise<AsyncDisposable> {
+  const { dataDir: path } = cluster.place('n1');
+  await stop();
+  renameSync(path, `${path}.aside`);
+  return {
+    async [Symbol.asyncDispose]() {
+      await stop();
+      rmSync(path, { recursive: true, force: true });
+      renameSync(`${path}.aside`, path);
+      expect(await start()).toBe(true);
+    },
+  };
+}
+
+async function looked(memory = startAgent()): Promise<MemberMemory> {
+  for (let looks = 0; looks < 2; looks += 1) await memory.look();
+  return memory;
+}
+
+describe('a member that lost its disk', () => {
+  test('and votes again: what it had is named, and that nothing of it is missing', async () => {
+    await remember();
+    await stop();
+    rmSync(member(), { recursive: true });
+    await startWiped();
+    const memory = await remember();
+    expect(memory.keptStopped()).toBeUndefined();
+    expect(memory.setBack).toMatchObject({ had: { revision: expect.any(Number) as unknown }, missing: 'nothing' });
+    expect(memory.setBack?.had.index).toBeGreaterThan(4);
+    // The next agent knows it, too, and after a rejoin nobody does.
+    const next = await remember();
+    expect(next.setBack).toEqual(memory.setBack);
+    await forgetMember(dataDir(), { root, stateDirectory: stateDirectory() });
+    expect((await remember(next)).setBack).toBeUndefined();
+  }, 60_000);
+
+  test('or has an older copy of it', async () => {
+    await remember();
+    await stop();
+    const copy = join(cluster.work, 'copy');
+    execFileSync('cp', ['-a', member(), copy]);
+    expect(await start()).toBe(true);
+    await remember();
+    await stop();
+    rmSync(member(), { recursive: true });
+    renameSync(copy, member());
+    await startWiped();
+    expect((await remember()).setBack).toMatchObject({ missing: 'nothing' });
+  }, 60_000);
+
+  test('is kept from starting where the agent sees it first, until an operation lets it go', async () => {
+    await remember();
+    await using _ = await emptied();
+    const memory = await looked();
+    expect(memory.keptStopped()).toMatchObject({
+      ...{ reason: 'data-gone', exit: 5, next: 'kubectl etcd member rejoin n1' },
+    });
+    expect(readFileSync(member(), 'utf8')).toContain('kubectl etcd member rejoin n1');
+    expect(await start()).toBe(false);
+    // Also by an agent that was installed anew.
+    rmSync(join(stateDirectory(), 'member.json'));
+    const next = await looked();
+    expect(next.keptStopped()).toBeDefined();
+    await forgetMember(dataDir(), { root, stateDirectory: stateDirectory() });
+    await looked(next);
+    expect(next.keptStopped()).toBeUndefined();
+    expect(existsSync(member())).toBe(false);
+  }, 60_000);
+
+  test('and was thrown out by the leader, to be started again: kept from it as well', async () => {
+    await remember();
+    await using _ = await emptied();
+    mkdirSync(join(member(), 'snap'), { recursive: true });
+    expect((await looked()).keptStopped()).toMatchObject({ reason: 'data-gone' });
+    expect(await start()).toBe(false);
+  }, 60_000);
+});
+
+describe('nothing is wrong, and nothing kept from starting', () => {
+  const isWell = (memory: MemberMemory) => {
+    expect([memory.setBack, memory.keptStopped()]).toEqual([undefined, undefined]);
+  };
+
+  test('where it was killed and goes on, or moved with its data', async () => {
+    await remember();
+    await stop();
+    expect(await start()).toBe(true);
+    isWell(await remember());
+    await stop();
+    const moved = join(cluster.work, 'moved');
+    execFileSync('cp', ['-a', dataDir(), moved]);
+    found = { dataDir: moved };
+    isWell(await looked());
+    found = {};
+    expect(await start()).toBe(true);
+  }, 60_000);
+
+  test.each<[what: string, finds: () => Partial<FoundEtcd>, runs: typeof state]>([
+    ['etcd was told of another directory', () => ({ dataDir: join(cluster.work, 'new') }), 'exited'],
+    ['its installer looks after it', () => ({ managedBy: 'rke2' }), 'exited'],
+    ['it runs, and has its data in no directory any more', () => ({}), 'running'],
+  ])(
+    'where %s',
+    async (_what, finds, runs) => {
+      await remember();
+      await using _ = await emptied();
+      [found, state] = [finds(), runs];
+      isWell(await looked());
+      expect(existsSync(member())).toBe(false);
+      found = {};
+    },
+    60_000,
+  );
+
+  test('where nothing is known, or what was written down makes no sense', async () => {
+    await remember();
+    const file = join(stateDirectory(), 'member.json');
+    expect(statSync(file).mode & 0o777).toBe(0o600);
+    writeFileSync(file, '{"memberId":');
+    await using _ = await emptied();
+    isWell(await looked());
+    expect(existsSync(member())).toBe(false);
+  }, 60_000);
+
+  test('where a person has said that it may start', async () => {
+    await remember();
+    await using _ = await emptied();
+    const memory = await looked();
+    expect(memory.keptStopped()).toBeDefined();
+    rmSync(member());
+    mkdirSync(member());
+    isWell(await looked(memory));
+    expect(statSync(member()).isDirectory()).toBe(true);
+  }, 60_000);
+
+  test('where a person has restored a snapshot, with the ids of before', async () => {
+    await remember();
+    const snapshot = join(cluster.work, 'snapshot.db');
+    cluster.ctl('n1', 'snapshot', 'save', snapshot);
+    await using _ = await emptied();
+    const words = ['snapshot', 'restore', snapshot, '--name=n1', `--initial-cluster=${initialCluster()}`];
+    const own = [`--initial-advertise-peer-urls=${cluster.place('n1').peerUrl}`, `--data-dir=${dataDir()}`];
+    execFileSync(join(cluster.folder, 'etcdutl'), [...words, ...own], { stdio: 'ignore' });
+    isWell(await looked());
+  }, 60_000);
+
+  test('for longer than its file system is away', async () => {
+    const { dataDir: path } = cluster.place('n1');
+    // As a mount would be: one path, another file system.
+    const mounted = mkdtempSync('/dev/shm/member-');
+    try {
+      await stop();
+      execFileSync('cp', ['-a', member(), mounted]);
+      await using _ = await emptied();
+      symlinkSync(mounted, path);
+      expect(await start()).toBe(true);
+      await remember();
+      await stop();
+      rmSync(path);
+      mkdirSync(path);
+      const memory = await looked();
+      expect(memory.keptStopped()).toMatchObject({ why: expect.stringContaining('/dev/shm') as unknown });
+      rmSync(path, { recursive: true });
+      symlinkSync(mounted, path);
+      isWell(await looked(memory));
+      expect(await start()).toBe(true);
+      isWell(await remember(memory));
+      await stop();
+      execFileSync('cp', ['-a', join(mounted, 'member'), `${path}.later`]);
+      rmSync(`${path}.aside/member`, { recursive: true });
+      renameSync(`${path}.later`, `${path}.aside/member`);
+      rmSync(path);
+    } finally {
+      rmSync(mounted, { recursive: true });
+    }
+  }, 60_000);
+
+  test('where the member was taken out of the cluster: it may start when the others say so', async () => {
+    await remember();
+    await stop();
+    rmSync(member(), { recursive: true });
+    const memory = await looked();
+    expect(memory.keptStopped()).toBeDefined();
+    await cluster.untilHealthy('n2');
+    const { members } = cluster.members('n2');
+    cluster.ctl('n2', 'member', 'remove', members.find(({ name }) => name === 'n1')?.id ?? '');
+    isWell(await looked(memory));
+    expect(existsSync(member())).toBe(false);
+  }, 60_000);
+});

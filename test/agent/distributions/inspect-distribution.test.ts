@@ -1,0 +1,89 @@
+import { afterEach, beforeEach, expect, test } from '@jest/globals';
+import { createHash } from 'node:crypto';
+import { mkdirSync, mkdtempSync, rmSync, writeFileSync } from 'node:fs';
+import { dirname, join } from 'node:path';
+import { hashOfToken, siteOf } from '../../../agent/distributions/inspect-distribution.ts';
+import { HostRoot } from '../../../agent/host/fs/root.ts';
+import type { FoundEtcd, Installer } from '../../../core/protocol/messages.ts';
+
+let host: string;
+beforeEach(() => {
+  host = mkdtempSync('/tmp/khs-');
+});
+afterEach(() => rmSync(host, { recursive: true, force: true }));
+
+function write(files: Readonly<Record<string, string>>): void {
+  for (const [path, text] of Object.entries(files)) {
+    mkdirSync(dirname(join(host, path)), { recursive: true });
+    writeFileSync(join(host, path), text);
+  }
+}
+
+async function look(installer: Installer, found: Partial<FoundEtcd> = {}) {
+  const etcd: FoundEtcd = {
+    ...{ host: 'static-pod', source: '/manifest', name: 'cp1', dataDir: '/var/lib/etcd', clientUrl: '' },
+    ...{ advertisedClientUrls: [], peerUrls: [], quotaBytes: 0 },
+    ...found,
+  };
+  return await siteOf({ installer, etcd }, { root: new HostRoot(host), node: 'cp1' });
+}
+
+test('RKE2: its folder, the token by its hash, and whom it joins, as it reads its files', async () => {
+  const dataDir = '/data/rke2/server/db/etcd';
+  write({ '/data/rke2/server/token': 'K10abc0123::server:pass:word\n' });
+  const site = await look('rke2', { dataDir });
+  expect(site).toMatchObject({
+    ...{ dataDir: '/data/rke2', folder: '/data/rke2/server/db/snapshots', backups: [] },
+    tokenHash: createHash('sha256').update('pass:word').digest('hex').slice(0, 12),
+  });
+  expect(site.freeBytes).toBeGreaterThan(0);
+  expect(site.joins).toBeUndefined();
+  expect(JSON.stringify(site)).not.toContain('pass');
+
+  write({ '/etc/systemd/system/rke2-server.service.env': 'RKE2_URL=https://unit:9345\n' });
+  expect((await look('rke2', { dataDir })).joins?.url).toBe('https://unit:9345');
+  // With a byte order mark, Windows' line ends and quotes, as people save them.
+  write({ '/etc/rancher/rke2/config.yaml': '\uFEFF# ours\r\n"server": "https://first:9345"\r\ntoken: x\r\n' });
+  expect((await look('rke2', { dataDir })).joins).toEqual({
+    url: 'https://first:9345',
+    file: '/etc/rancher/rke2/config.yaml',
+  });
+  write({
+    '/etc/rancher/rke2/config.yaml.d/10-a.yaml': 'server: https://a:9345\n',
+    '/etc/rancher/rke2/config.yaml.d/20-b.yaml': 'server: https://b:9345\n',
+    '/etc/rancher/rke2/config.yaml.d/30-c.yaml.bak': 'server: https://c:9345\n',
+  });
+  expect((await look('rke2', { dataDir })).joins?.url).toBe('https://b:9345');
+});
+
+test.each([
+  ['short', 'short'],
+  ['K10ab::server:long', 'long'],
+  ['K10ab::long', 'long'],
+])('the token %s is known by its password', (token, password) => {
+  expect(hashOfToken(token)).toBe(createHash('sha256').update(password).digest('hex').slice(0, 12));
+});
+
+test('OpenShift: only a folder with both files is a backup', async () => {
+  const folder = '/home/core/assets/backup';
+  write({ [`${folder}/snapshot_2026-11-20_000000.db`]: '', [`${folder}/static_kuberesources_2026.tar.gz`]: '' });
+  expect((await look('openshift')).backups).toEqual([]);
+  write({ [`${folder}/static_kuberesources_2026-11-20_000000.tar.gz`]: '' });
+  expect((await look('openshift')).backups).toMatchObject([{ path: folder }]);
+});
+
+test("kOps: etcd-manager's store, out of its manifest", async () => {
+  write({ '/manifest': 'command: exec /etcd-manager\n  --backup-store=s3://b/c/backups/etcd/main --client-urls=x' });
+  const site = await look('kops');
+  expect(site).toMatchObject({ backupStore: 's3://b/c/backups/etcd/main' });
+  expect(site.folder).toBeUndefined();
+});
+
+test('k0s: its own archives are found', async () => {
+  write({ '/root/k0s_backup_2026-11-20T00_00_00_000Z.tar.gz': '', '/root/other.tar.gz': '' });
+  const site = await look('k0s', { dataDir: '/var/lib/k0s/etcd' });
+  expect(site).toMatchObject({
+    dataDir: '/var/lib/k0s',
+    backups: [{ path: '/root/k0s_backup_2026-11-20T00_00_00_000Z.tar.gz' }],
+  });
+});

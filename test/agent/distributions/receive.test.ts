@@ -1,0 +1,89 @@
+import { afterEach, beforeEach, expect, test } from '@jest/globals';
+import { createHash, randomBytes } from 'node:crypto';
+import {
+  existsSync,
+  mkdirSync,
+  mkdtempSync,
+  readFileSync,
+  readdirSync,
+  rmSync,
+  statSync,
+  writeFileSync,
+} from 'node:fs';
+import { join } from 'node:path';
+import { receive, sweep } from '../../../agent/distributions/receive.ts';
+
+const snapshot = randomBytes(300_000);
+const file = {
+  name: 'prod.db',
+  sizeBytes: snapshot.length,
+  sha256: createHash('sha256').update(snapshot).digest('hex'),
+};
+let work: string;
+let stateDirectory: string;
+beforeEach(() => {
+  work = mkdtempSync('/tmp/khr-');
+  stateDirectory = join(work, 'state');
+});
+afterEach(() => rmSync(work, { recursive: true, force: true }));
+
+async function* sent(bytes: Buffer, broken = false): AsyncGenerator<Buffer, void, undefined> {
+  for (let at = 0; at < bytes.length; at += 64_000) yield await Promise.resolve(bytes.subarray(at, at + 64_000));
+  if (broken) throw new Error('the caller disconnected');
+}
+const arrive = (path: string, bytes: AsyncIterable<Buffer>) =>
+  receive({ path, hostPath: '/snapshots/prod.db', file, bytes, node: 'cp1', stateDirectory });
+
+test('whole, verified, and for root alone; once more it is there already', async () => {
+  const path = join(work, 'snapshots/prod.db');
+  await arrive(path, sent(snapshot));
+  await arrive(path, sent(snapshot));
+  expect(readFileSync(path).equals(snapshot)).toBe(true);
+  expect(statSync(path).mode & 0o777).toBe(0o600);
+  expect(readdirSync(join(work, 'snapshots'))).toEqual(['prod.db']);
+  expect(readdirSync(stateDirectory)).toEqual([]);
+});
+
+test.each([
+  ['cut off', () => sent(snapshot, true), 'the caller disconnected'],
+  ['altered on the way', () => sent(Buffer.alloc(snapshot.length)), 'the received snapshot differs'],
+  ['without an end', () => sent(Buffer.concat([snapshot, snapshot])), 'the received snapshot differs'],
+])('%s: nothing is left, and no folder that was made for it', async (_, bytes, message) => {
+  mkdirSync(join(work, 'own'));
+  await expect(arrive(join(work, 'own/prod/snapshot_prod.db'), bytes())).rejects.toThrow(message);
+  expect(readdirSync(join(work, 'own'))).toEqual([]);
+  expect(readdirSync(stateDirectory)).toEqual([]);
+});
+
+test("another file of that name is the installer's own: it stays", async () => {
+  const path = join(work, 'prod.db');
+  for (const other of ['short', 'x'.repeat(snapshot.length)]) {
+    writeFileSync(path, other);
+    await expect(arrive(path, sent(snapshot))).rejects.toMatchObject({
+      ...{ reason: 'file-exists', exit: 5 },
+      what: expect.stringMatching(/: \/snapshots\/prod\.db$/),
+    });
+    expect(readFileSync(path, 'utf8')).toBe(other);
+  }
+});
+
+test('an agent that was killed in the middle takes the rest away when it starts again, and nothing else', async () => {
+  const path = join(work, 'snapshots/prod.db');
+  const held = Promise.withResolvers<undefined>();
+  const arriving = Promise.withResolvers<undefined>();
+  async function* stuck(): AsyncGenerator<Buffer, void, undefined> {
+    yield snapshot.subarray(0, 1000);
+    arriving.resolve(undefined);
+    await held.promise;
+    throw new Error('killed');
+  }
+  const receiving = arrive(path, stuck());
+  await arriving.promise;
+  expect(existsSync(`${path}.part`)).toBe(true);
+  writeFileSync(join(work, 'snapshots/etcd-snapshot-cp1-1700000000'), 'its own');
+  await sweep(stateDirectory);
+  expect(readdirSync(join(work, 'snapshots'))).toEqual(['etcd-snapshot-cp1-1700000000']);
+  held.resolve(undefined);
+  await expect(receiving).rejects.toThrow('killed');
+  await sweep(stateDirectory);
+});

@@ -1,0 +1,91 @@
+/** Whoever answers at a member's address may be another: all know themselves as 127.0.0.1. */
+import { afterEach, beforeEach, expect, test } from '@jest/globals';
+import { mkdtempSync, rmSync } from 'node:fs';
+import { join } from 'node:path';
+import * as v from 'valibot';
+import { surveyMembers } from '../../../agent/etcd/inspect-member.ts';
+import { memberListReply } from '../../../agent/etcd/messages.ts';
+import { directoryOfDebianEtcd } from '../../lab/etcd-packages.ts';
+import { freePort, realEtcd, startEtcd } from './tools/real-etcd.ts';
+
+let work = '';
+beforeEach(() => {
+  work = mkdtempSync('/tmp/members-');
+});
+afterEach(() => rmSync(work, { recursive: true, force: true }));
+
+test('one that is asked at an address where another answers is not taken to be well', async () => {
+  const { folder } = await realEtcd('3.5');
+  const argv = [join(folder, 'etcd')];
+  const [one, other] = [`http://127.0.0.1:${await freePort()}`, `http://127.0.0.1:${await freePort()}`];
+  await using n1 = await startEtcd({ argv, folder, dataDirectory: join(work, 'n1'), name: 'n1', peerUrl: one });
+  n1.ctl('member', 'add', 'n2', `--peer-urls=${other}`);
+  await using n2 = await startEtcd({
+    ...{ argv, folder, dataDirectory: join(work, 'n2'), name: 'n2', peerUrl: other },
+    flags: [
+      `--advertise-client-urls=${n1.clientUrl}`,
+      ...[`--initial-cluster=n1=${one},n2=${other}`, '--initial-cluster-state=existing'],
+    ],
+  });
+  const seen = async (url: string) =>
+    Object.fromEntries(
+      (await surveyMembers({ url, credentials: {} }, 'n1')).members.map(({ name, status, error }) => [
+        name,
+        status === undefined ? error : 'well',
+      ]),
+    );
+  expect(await seen(n1.clientUrl)).toEqual({ n1: 'well', n2: `member n1 answers at ${n1.clientUrl} instead` });
+  // A member's own agent knows where it is.
+  expect(await seen(n2.clientUrl)).toEqual({ n1: 'well', n2: 'well' });
+}, 60_000);
+
+test('one that was wiped and has made a cluster of its own has the ids of before, and is not well', async () => {
+  const { folder } = await realEtcd('3.5');
+  const [one, other] = [`http://127.0.0.1:${await freePort()}`, `http://127.0.0.1:${await freePort()}`];
+  const first = {
+    ...{ argv: [join(folder, 'etcd')], folder, dataDirectory: join(work, 'n1'), name: 'n1', peerUrl: one },
+    clientUrl: `http://127.0.0.1:${await freePort()}`,
+  };
+  await using before = await startEtcd(first);
+  before.ctl('member', 'add', 'n2', `--peer-urls=${other}`);
+  await using n2 = await startEtcd({
+    ...{ ...first, dataDirectory: join(work, 'n2'), name: 'n2', peerUrl: other },
+    clientUrl: `http://127.0.0.1:${await freePort()}`,
+    flags: [`--initial-cluster=n1=${one},n2=${other}`, '--initial-cluster-state=existing'],
+  });
+  const ids = async (url: string) => {
+    const { etcdClusterId, memberId } = await surveyMembers({ url, credentials: {} }, 'n1');
+    return { etcdClusterId, memberId };
+  };
+  const old = await ids(first.clientUrl);
+  await before[Symbol.asyncDispose]();
+  rmSync(first.dataDirectory, { recursive: true });
+  await using after = await startEtcd(first);
+  expect(await ids(after.clientUrl)).toEqual(old);
+  const { members } = await surveyMembers({ url: n2.clientUrl, credentials: {} }, 'n2');
+  expect(members.find(({ name }) => name === 'n1')).toMatchObject({
+    error: 'it answers, but has its own cluster',
+  });
+}, 60_000);
+
+test('an older one that wants a user still tells its status, and says so', async () => {
+  const folder = await directoryOfDebianEtcd('3.5');
+  const peerUrl = `http://127.0.0.1:${await freePort()}`;
+  const own = { argv: [join(folder, 'etcd')], folder, dataDirectory: join(work, 'n1'), name: 'n1', peerUrl };
+  await using etcd = await startEtcd(own);
+  etcd.ctl('user', 'add', 'root:only-for-this-test');
+  etcd.ctl('user', 'grant-role', 'root', 'root');
+  etcd.ctl('auth', 'enable');
+  const { members } = await surveyMembers({ url: etcd.clientUrl, credentials: {} }, 'n1');
+  // A quorum has confirmed the read before it was refused.
+  expect(members[0]?.status?.readMs).toBeDefined();
+  expect(members[0]?.status?.wantsUser).toContain('user name is empty');
+}, 60_000);
+
+test('the address at which others find a member is the first of those that it is listed with', () => {
+  const clientUrls = ['https://127.0.0.1:2379', 'https://192.168.0.2:2379', 'https://[::1]:2379', 'https://cp2:2379'];
+  const header = { clusterId: '1', memberId: '1', revision: '1', raftTerm: '1' };
+  const member = { id: '2', name: 'cp2', peerUrls: [], clientUrls, learner: false };
+  const { members } = v.parse(memberListReply, { header, members: [member] });
+  expect(members[0]?.clientUrls.slice(0, 2)).toEqual(['https://192.168.0.2:2379', 'https://cp2:2379']);
+});

@@ -1,0 +1,30 @@
+import { expect, test } from '@jest/globals';
+import { mkdtemp, rm, writeFile } from 'node:fs/promises';
+import { tmpdir } from 'node:os';
+import { join } from 'node:path';
+import { readRaftSnapshot } from '../../../../agent/etcd/tools/raft-snapshot.ts';
+
+const field = (number: number, content: readonly number[]) => [(number << 3) | 2, content.length, ...content];
+const crc = [1 << 3, 7];
+
+test.each([
+  ['each voter in a field of its own', [1 << 3, 0x11, 1 << 3, 0xac, 2]],
+  ['the voters packed', field(1, [0x11, 0xac, 2])],
+])('%s, with and without a v2 store', async (_, voters) => {
+  const folder = await mkdtemp(join(tmpdir(), 'snap-'));
+  try {
+    // Beside the voters: whether raft leaves a joint configuration by itself; behind them the index.
+    const metadata = field(2, [...field(1, [...voters, 5 << 3, 0]), 2 << 3, 9]);
+    for (const [name, store] of [
+      ['0000000000000001-0000000000000009.snap', field(1, [0x7b, 0x7d])],
+      ['0000000000000002-000000000000000a.snap', []],
+    ] as const) {
+      await writeFile(join(folder, name), Buffer.from([...crc, ...field(2, [...store, ...metadata])]));
+      const read = await readRaftSnapshot(folder);
+      expect(read.voters).toEqual(['11', '12c']);
+      expect(Buffer.from(read.store).toString()).toBe(store.length === 0 ? '' : '{}');
+    }
+  } finally {
+    await rm(folder, { recursive: true });
+  }
+});

@@ -1,0 +1,27 @@
+import { afterEach, beforeEach, expect, test } from '@jest/globals';
+import { mkdtempSync, rmSync, writeFileSync } from 'node:fs';
+import { tmpdir } from 'node:os';
+import { join } from 'node:path';
+import { Remembered } from '../../../../agent/host/fs/remembered.ts';
+
+let directory: string;
+beforeEach(() => void (directory = mkdtempSync(join(tmpdir(), 'remembered-'))));
+afterEach(() => rmSync(directory, { recursive: true }));
+
+test('is there after the next start, also what was said at the same time', async () => {
+  const path = join(directory, 'state/known.json');
+  const first = new Remembered(path);
+  await Promise.all(['a', 'b', 'c'].map((name) => first.set(name, name.toUpperCase())));
+  await first.forget('b');
+  const next = new Remembered(path);
+  expect(await Promise.all(['a', 'b', 'c'].map((name) => next.get(name)))).toEqual(['A', undefined, 'C']);
+});
+
+test('a damaged file is an empty one, and one that cannot be written no error', async () => {
+  const path = join(directory, 'known.json');
+  writeFileSync(path, '{"a":');
+  expect(await new Remembered(path).get('a')).toBeUndefined();
+  const nowhere = new Remembered(join(path, 'below/a-file.json'));
+  await nowhere.set('a', 'A');
+  expect(await nowhere.get('a')).toBe('A');
+});

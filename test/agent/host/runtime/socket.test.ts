@@ -1,0 +1,102 @@
+import { once } from 'node:events';
+import { mkdir } from 'node:fs/promises';
+import { createServer } from 'node:net';
+import type { Socket } from 'node:net';
+import { dirname, join } from 'node:path';
+import { expect, test } from '@jest/globals';
+import { ContainerRuntime } from '../../../../agent/host/runtime/cri.ts';
+import { findRuntimeSocket } from '../../../../agent/host/runtime/socket.ts';
+import { scratchRoot } from '../fs/scratch-root.ts';
+import { fakeRuntime } from './fake-runtime.ts';
+
+const flags = '/var/lib/kubelet/kubeadm-flags.env';
+const config = '/var/lib/kubelet/config.yaml';
+const instance = '/var/lib/kubelet/instance-config.yaml';
+
+const told = 'KUBELET_KUBEADM_ARGS="--container-runtime-endpoint=/run/b.sock"';
+const running = (...words: string[]) => ({
+  '/sys/fs/cgroup/systemd/system.slice/kubelet.service/cgroup.procs': '41\n42\n',
+  '/proc/41/cmdline': 'mount\0-t\0nfs\0',
+  '/proc/42/cmdline': ['/usr/bin/kubelet', ...words, ''].join('\0'),
+});
+
+test.each([
+  ['/run/containerd/containerd.sock', {}],
+  [
+    '/run/a.sock',
+    { [flags]: 'KUBELET_KUBEADM_ARGS="--container-runtime=remote --container-runtime-endpoint=/run/a.sock"' },
+  ],
+  ['/run/a.sock', { [flags]: 'KUBELET_KUBEADM_ARGS="--container-runtime-endpoint=unix:///run/a.sock --x"' }],
+  ['/run/a.sock', { [config]: 'containerRuntimeEndpoint: unix:///run/a.sock' }],
+  [
+    '/run/a.sock',
+    { [instance]: 'containerRuntimeEndpoint: unix:///run/a.sock', [config]: 'containerRuntimeEndpoint: ""' },
+  ],
+  ['/run/crio/crio.sock', { '/run/containerd/containerd.sock': 'left by one that is gone' }],
+  [
+    '/run/a.sock',
+    { '/etc/default/kubelet': 'KUBELET_EXTRA_ARGS=--container-runtime-endpoint=/run/a.sock', [flags]: told },
+  ],
+  [
+    '/run/a.sock',
+    {
+      '/etc/default/kubelet': 'KUBELET_EXTRA_ARGS="--config-dir=/etc/k.d"',
+      '/etc/k.d/gone.conf': '-> /nowhere',
+      '/etc/k.d/10-a.conf': 'containerRuntimeEndpoint: unix:///run/a.sock',
+      [config]: 'containerRuntimeEndpoint: unix:///run/b.sock',
+    },
+  ],
+  ['/run/a.sock', running('--container-runtime-endpoint=/run/b.sock', '--container-runtime-endpoint', '/run/a.sock')],
+  [
+    '/run/a.sock',
+    { ...running('--config=/etc/k.yaml'), '/etc/k.yaml': 'containerRuntimeEndpoint: unix:///run/a.sock' },
+  ],
+  [
+    '/run/a.sock',
+    {
+      ...running('--config=/etc/k.yaml', '--config-dir=/etc/k.d'),
+      '/etc/k.yaml': 'containerRuntimeEndpoint: unix:///run/b.sock',
+      '/etc/k.d/10-a.conf': 'containerRuntimeEndpoint: unix:///run/c.sock',
+      '/etc/k.d/20-b/10-a.conf': 'containerRuntimeEndpoint: unix:///run/a.sock',
+      '/etc/k.d/20-b/README': 'containerRuntimeEndpoint: unix:///run/d.sock',
+    },
+  ],
+  // What its unit would say the next time is nothing that it goes by.
+  ['/var/run/dockershim.sock', { ...running('--network-plugin=cni'), [flags]: told }],
+])('%s is found by %j', async (expected, files: Readonly<Record<string, string>>) => {
+  await using scratch = await scratchRoot(files);
+  const here = join(scratch.folder, expected);
+  await mkdir(dirname(here), { recursive: true });
+  const server = createServer().listen(here);
+  await once(server, 'listening');
+  expect(await findRuntimeSocket(scratch.root)).toBe(here);
+  server.close();
+});
+
+test('the one that the kubelet was told of counts, also while it does not listen: another would say that nothing runs', async () => {
+  await using scratch = await scratchRoot({ [config]: 'containerRuntimeEndpoint: unix:///run/crio/crio.sock' });
+  await using _docker = await fakeRuntime(join(scratch.folder, 'run/containerd/containerd.sock'), 'v1');
+  expect(await findRuntimeSocket(scratch.root)).toBe(join(scratch.folder, 'run/crio/crio.sock'));
+});
+
+test('no socket at all', async () => {
+  await using scratch = await scratchRoot({ '/run/containerd/containerd.sock': 'a file' });
+  await expect(findRuntimeSocket(scratch.root)).rejects.toMatchObject({ reason: 'runtime-not-found' });
+});
+
+test('a runtime that accepts and says nothing is given up on; one that is gone at once', async () => {
+  await using scratch = await scratchRoot({});
+  const accepted: Socket[] = [];
+  const server = createServer((socket) => accepted.push(socket.on('error', () => undefined).resume()));
+  server.listen(join(scratch.folder, 's'));
+  await once(server, 'listening');
+  using silent = new ContainerRuntime(join(scratch.folder, 's'));
+  await expect(silent.version()).rejects.toMatchObject({
+    reason: 'runtime-unavailable',
+    why: expect.stringContaining('no answer within 3 s'),
+  });
+  server.close();
+  for (const socket of accepted) socket.destroy();
+  using gone = new ContainerRuntime(join(scratch.folder, 'gone'));
+  await expect(gone.version()).rejects.toMatchObject({ reason: 'runtime-unavailable' });
+}, 15_000);

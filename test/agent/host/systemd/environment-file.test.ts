@@ -1,0 +1,28 @@
+import { expect, test } from '@jest/globals';
+import { readContainerEnvironmentFile, readEnvironmentFile } from '../../../../agent/host/systemd/environment-file.ts';
+
+test.each<[what: string, text: string, variables: Readonly<Record<string, string>>]>([
+  ['plain lines, comments and blank ones', '# A=0\n;B=0\n\nA=1\n  B = 2 \n', { A: '1', B: '2' }],
+  ['quotes', `A="b c"\nB='"d"'\nC="e"f\nD=g"h"\n`, { A: 'b c', B: '"d"', C: 'ef', D: 'g"h"' }],
+  ['quotes over lines', 'A="b\nc"\nB=1\n', { A: 'b\nc', B: '1' }],
+  [
+    'a backslash',
+    String.raw`A=b\ c
+B="\d\"\$"
+C='\e'
+`,
+    { A: 'b c', B: String.raw`\d"$`, C: String.raw`\e` },
+  ],
+  ['a value that goes on', 'A=b,\\\nc\nB=1', { A: 'b,c', B: '1' }],
+  ['the last of two', 'A=1\nA=2\n', { A: '2' }],
+  ['Windows line ends', 'A=1\r\nB=2\r\n', { A: '1', B: '2' }],
+  ['what is no name to systemd', '\uFEFFA=1\nexport B=2\nC D=3\n4E=5\n', {}],
+])('systemd: %s', (_, text, variables) => {
+  expect(readEnvironmentFile(text)).toEqual(variables);
+});
+
+test('docker takes a value as it stands, and passes on what has none', () => {
+  expect(readContainerEnvironmentFile('\uFEFF# no\n A="b c"\nB=\nC\nD\n', { C: 'its own' })).toEqual({
+    ...{ A: '"b c"', B: '', C: 'its own' },
+  });
+});

@@ -1,0 +1,58 @@
+import { expect, test } from '@jest/globals';
+import { flagsFor, hostsExchanged } from '../../../../agent/host/options/configuration-for.ts';
+import { effectiveOptions } from '../../../../agent/host/options/flags.ts';
+import { serviceFileFor, type ServiceFile } from '../../../../agent/host/systemd/service-for.ts';
+
+const words = [
+  ...[
+    '--name=cp1',
+    '--data-dir=/var/lib/etcd',
+    '--initial-cluster=cp1=https://10.0.0.1:2380,cp3=https://10.0.0.3:2380',
+  ],
+  ...['--listen-peer-urls=https://10.0.0.1:2380', '--listen-client-urls=https://10.0.0.1:2379,http://127.0.0.1:2379'],
+  ...['--initial-advertise-peer-urls=https://10.0.0.1:2380', '--advertise-client-urls=https://10.0.0.1:2379'],
+];
+const options = effectiveOptions({ words, environment: {} });
+const flags = flagsFor(
+  options,
+  { member: 'cp3', address: '10.0.0.3', others: [{ name: 'cp1', peerUrls: ['https://10.0.0.1:2380'] }] },
+  'etcd.service',
+);
+const exchanged = { flags, hosts: hostsExchanged(options, flags) };
+const all = 'cp1=https://10.0.0.1:2380,cp3=https://10.0.0.3:2380';
+
+test.each<[what: string, kind: ServiceFile['kind'], text: string, changed: string]>([
+  [
+    'variables, with what else names the node',
+    'environment',
+    '# etcd\nETCD_NAME="cp1"\nETCD_INITIAL_CLUSTER="cp1=https://10.0.0.1:2380"\nETCD_LISTEN_PEER_URLS=https://10.0.0.1:2380\nETCDCTL_ENDPOINTS=https://10.0.0.1:2379\n',
+    `# etcd\nETCD_NAME="cp3"\nETCD_INITIAL_CLUSTER="${all}"\nETCD_LISTEN_PEER_URLS=https://10.0.0.3:2380\nETCDCTL_ENDPOINTS=https://10.0.0.3:2379\nETCD_INITIAL_CLUSTER_STATE=existing\n`,
+  ],
+  ['variables that say nothing of it', 'environment', 'GOMAXPROCS=2\n', 'GOMAXPROCS=2\n'],
+  [
+    'a configuration file',
+    'config-file',
+    `name: cp1\ninitial-cluster: cp1=https://10.0.0.1:2380\ninitial-cluster-state: new\n`,
+    `name: cp3\ninitial-cluster: ${all}\ninitial-cluster-state: existing\n`,
+  ],
+  [
+    'flags in the command',
+    'unit',
+    'ExecStart=/usr/bin/etcd --name=cp1 \\\n  --initial-cluster cp1=https://10.0.0.1:2380 \\\n  --initial-cluster-state "new" --listen-peer-urls=https://10.0.0.1:2380\n',
+    `ExecStart=/usr/bin/etcd --name=cp3 \\\n  --initial-cluster ${all} \\\n  --initial-cluster-state "existing" --listen-peer-urls=https://10.0.0.3:2380\n`,
+  ],
+  [
+    'flags in the command, without a state',
+    'unit',
+    'ExecStart=/usr/bin/etcd --initial-cluster=cp1=https://10.0.0.1:2380\n',
+    `ExecStart=/usr/bin/etcd --initial-cluster-state=existing --initial-cluster=${all}\n`,
+  ],
+  [
+    'flags that hand on a variable',
+    'unit',
+    'ExecStart=/usr/bin/etcd --name=${ETCD_NAME} --initial-cluster=${ETCD_INITIAL_CLUSTER}\n',
+    'ExecStart=/usr/bin/etcd --name=${ETCD_NAME} --initial-cluster=${ETCD_INITIAL_CLUSTER}\n',
+  ],
+])('%s', (_what, kind, text, changed) => {
+  expect(serviceFileFor({ path: '/etc/etcd', text, kind }, exchanged)).toBe(changed);
+});

@@ -1,0 +1,110 @@
+/** What a script comes to is what a real shell makes of it, or unknown. */
+import { describe, expect, test } from '@jest/globals';
+import fc from 'fast-check';
+import { execFileSync } from 'node:child_process';
+import { recogniseEtcd } from '../../../../agent/host/options/command-line.ts';
+import { commandsOf } from '../../../../agent/host/systemd/shell-script.ts';
+import { unknown } from '../../../../agent/host/systemd/shell-words.ts';
+import { cpuMsOf } from '../../../local/time-limits.ts';
+
+const environment = { A: 'x y', NAME: 'm7', EMPTY: '' };
+
+describe('as a real shell does', () => {
+  test.each([
+    'show --name=$NAME --a="$A" $A "${A}z" \'$A\'',
+    'show a\\ b "c\\"d\\$e" f"g h"i ""',
+    'show ${NAME:-no} ${NONE:-yes} ${EMPTY:-"ab"} ${NAME:+set}',
+    'B=$A; C="$B"z; show "$C" $NONE end',
+    'show "$@" $2 # and no more',
+    'show $EMPTY "$EMPTY" a$EMPTY',
+    'export NAME=other; show $NAME',
+    'NAME=new show $NAME',
+    'if true; then show yes; fi',
+    'set -- p "q r"; show "$@"',
+    'unset NAME; show "[$NAME]"',
+    'show a >/dev/null 2>&1 b',
+    '{ show in-braces; }',
+    'case $NAME in x) false ;; esac; show after',
+  ])('%s', (script) => {
+    const parameters = ['one', 'two words'];
+    const told = commandsOf(script, { environment, parameters }).filter(({ words }) => words[0] === 'show');
+    const shown = execFileSync(
+      'bash',
+      ['--norc', '-c', `exec 3>&1; show() { printf '%s\\0' "$@" >&3; }\n${script}`, 'sh', ...parameters],
+      { env: { ...environment, PATH: process.env['PATH'] }, encoding: 'utf8', stdio: ['ignore', 'pipe', 'inherit'] },
+    );
+    expect(told.map(({ words }) => words.slice(1))).toEqual([shown.split('\0').slice(0, -1)]);
+  });
+});
+
+test.each<[script: string, word: string]>([
+  ['run $(hostname)', unknown],
+  ['run a`date`', `a${unknown}`],
+  ['run ${A%x}', unknown],
+  ['if test -f /x; then A=1; fi; run $A', unknown],
+  ['test -f /x && A=1; run "$A"', unknown],
+  ['for A in 1 2; do :; done; run $A', unknown],
+  ['. /not/known; run $LATER', unknown],
+  ['list=(a b); run $list', unknown],
+])('what only a shell could tell is unknown: %s', (script, word) => {
+  expect(commandsOf(script, { environment }).at(-1)?.words.slice(0, 2)).toEqual(['run', word]);
+});
+
+test.each<[what: string, argv: readonly string[], expected: unknown]>([
+  ['the user before the program', ['sudo', '-u', 'etcd', 'etcd', '--name=a'], { kind: 'etcd', words: ['--name=a'] }],
+  ['one behind the other', ['nice', '-n', '-5', 'env', 'ETCD_NAME=a', '/x/etcd'], { environment: { ETCD_NAME: 'a' } }],
+  [
+    'what does not matter may be unknown',
+    ['sh', '-c', 'etcd --name=a --initial-cluster=$(x) --b'],
+    { words: ['--name=a', '--b'] },
+  ],
+  ['what matters may not', ['sh', '-c', 'etcd --data-dir=$(x)'], { kind: 'script' }],
+  ['words that may be any flag', ['sh', '-c', 'etcd $(cat /flags)'], { kind: 'script' }],
+  ['two that differ', ['sh', '-c', 'if a; then etcd --name=a; else etcd --name=b; fi'], { kind: 'script' }],
+  ['a container', ['docker', 'run', '--rm', '-it', '-v', '/d:/d', 'x/etcd:v3', '--name=a'], { kind: 'container' }],
+  ['a container of another', ['docker', 'run', 'redis', '--name=a'], { kind: 'other' }],
+])('recognises etcd: %s', (_, argv, expected) => {
+  expect(recogniseEtcd(argv)).toMatchObject(expected as object);
+});
+
+test('whatever stands there, it is read, and soon', () => {
+  const piece = fc.constantFrom(
+    ...[
+      '"',
+      "'",
+      '`',
+      '$(',
+      '${',
+      ')',
+      '}',
+      '(',
+      '\\',
+      '\n',
+      ';',
+      '&&',
+      '|',
+      '<',
+      '<<E',
+      '>',
+      '#',
+      ' ',
+      'a',
+      '=',
+      'case',
+      ' in ',
+      'for ',
+      'fi',
+    ],
+  );
+  fc.assert(
+    fc.property(fc.array(piece, { maxLength: 60 }), (pieces) => {
+      commandsOf(pieces.join(''), { environment });
+    }),
+    { numRuns: 2000 },
+  );
+  const cpuMs = cpuMsOf(() => {
+    for (const long of ['${a:-', '$(', '"$(', '`', '<(', '((', "'", 'a ', '<<E\n'])
+      commandsOf(long.repeat(4_000 / long.length), { environment });
+  });
+  expect(cpuMs).toBeLessThan(5_000);
+});

@@ -1,0 +1,54 @@
+/** Whether an API server serves, and its etcd with it: /readyz says so of most, /livez of all since 1.16. In the words of 1.36. */
+import { afterAll, beforeAll, expect, test } from '@jest/globals';
+import { once } from 'node:events';
+import { createServer } from 'node:http';
+import type { AddressInfo } from 'node:net';
+import { waitUntilReady } from '../../../agent/host/api-server/ask-api-server.ts';
+import { HostRoot } from '../../../agent/host/fs/root.ts';
+import { examineApiServer } from '../../../agent/inspect/api-server.ts';
+
+const failing = (path: string) =>
+  `[+]ping ok\n[+]log ok\n[-]etcd failed: reason withheld\n[+]poststarthook/storage-readiness ok\n${path} check failed\n`;
+const withheld = '[-]etcd failed: reason withheld';
+
+/** Paths that fail, and how: everything else is `ok`. */
+let answers: Readonly<Record<string, readonly [status: number, body: string]>> = {};
+const asked: string[] = [];
+const server = createServer(({ url = '' }, response) => {
+  asked.push(url);
+  const [status, body] = answers[url] ?? [200, 'ok'];
+  response.writeHead(status).end(body);
+});
+const root = new HostRoot('/nonexistent');
+const place = () => ({ url: `http://127.0.0.1:${(server.address() as AddressInfo).port}` });
+
+beforeAll(() => once(server.listen(0, '127.0.0.1'), 'listening'));
+afterAll(() => void server.close());
+
+test.each<[string, typeof answers, object]>([
+  ['all is well', {}, { state: 'ready' }],
+  ['etcd is silent', { '/readyz': [500, failing('readyz')] }, { state: 'not-ready', why: withheld }],
+  [
+    'etcd is silent, and /readyz leaves it out, as OpenShift has it',
+    { '/livez': [500, failing('livez')] },
+    { state: 'not-ready', why: withheld },
+  ],
+  ['it lets nobody in whom it does not know', { '/readyz': [401, 'Unauthorized'] }, { state: 'ready' }],
+  ['it answers without a word', { '/readyz': [503, ''] }, { state: 'not-ready', why: 'HTTP 503' }],
+])('%s', async (_, said, expected) => {
+  answers = said;
+  const found = { place: place(), etcdServers: 'https://127.0.0.1:2379' };
+  const examined = await examineApiServer(found, { root, signal: AbortSignal.timeout(20_000) });
+  expect(examined).toMatchObject({ ...expected, etcdServers: ['https://127.0.0.1:2379'] });
+});
+
+test('a start is over when etcd answers too', async () => {
+  answers = { '/livez': [500, failing('livez')] };
+  asked.length = 0;
+  const signal = AbortSignal.timeout(20_000);
+  const ready = waitUntilReady(place(), { root, node: 'cp1', progress: () => undefined, signal });
+  while (asked.filter((path) => path === '/livez').length < 2) await once(server, 'request', { signal });
+  answers = {};
+  await ready;
+  expect(asked.at(-1)).toBe('/livez');
+});

@@ -1,0 +1,110 @@
+/** How much of the log a member holds, asked of it while it answers, and of its files when it does not. */
+import { expect, test } from '@jest/globals';
+import { mkdtempSync, renameSync, rmSync, utimesSync } from 'node:fs';
+import { join } from 'node:path';
+import { setTimeout as sleep } from 'node:timers/promises';
+import { MemberClient } from '../../../agent/etcd/member-client.ts';
+import { HostRoot } from '../../../agent/host/fs/root.ts';
+import { surveyNode } from '../../../agent/inspect/inspect-for-operation.ts';
+import { raftOf } from '../../../agent/inspect/inspect-raft.ts';
+import { Failure } from '../../../core/failure.ts';
+import type { NodeSurvey } from '../../../core/operation/messages.ts';
+import type { FoundEtcd } from '../../../core/protocol/messages.ts';
+import { freePort, realEtcd, startEtcd } from '../etcd/tools/real-etcd.ts';
+
+const look = { root: new HostRoot('/'), node: 'n1' };
+
+test('of a member that runs, that hangs, and that was killed', async () => {
+  const work = mkdtempSync('/tmp/raft-survey-');
+  try {
+    const { folder } = await realEtcd('3.5');
+    const dataDirectory = join(work, 'data');
+    const peerUrl = `http://127.0.0.1:${await freePort()}`;
+    const argv = [join(folder, 'etcd')];
+    const etcd = await startEtcd({ argv, folder, dataDirectory, name: 'n1', peerUrl });
+    for (let key = 0; key < 5; key += 1) etcd.ctl('put', `/key/${key}`, 'x');
+    using client = new MemberClient({ url: etcd.clientUrl, credentials: {} });
+    const status = await client.status(2_000);
+    const { clusterId, memberId } = status.header;
+    const index = status.raftIndex;
+    expect(await raftOf({ dataDir: dataDirectory }, status, look)).toEqual({
+      raft: {
+        ...{ clusterId, memberId, revision: 6, source: 'live', commitIndex: index, appliedIndex: index },
+        ...{ lastEntry: { term: status.raftTerm, index }, entriesAboveCommit: 0 },
+        writtenAt: expect.any(String) as unknown,
+      },
+    });
+
+    // It writes: what is read meanwhile may make no sense.
+    const writes = setInterval(() => utimesSync(join(dataDirectory, 'member/snap/db'), new Date(), new Date()), 100);
+    process.kill(etcd.pid, 'SIGSTOP');
+    expect(await raftOf({ dataDir: dataDirectory }, undefined, look)).toMatchObject({
+      noRaft: { reason: 'data-in-use', node: 'n1' },
+    });
+    // One that never became a member has a database and no log: there is nothing to wait for.
+    renameSync(join(dataDirectory, 'member/wal'), join(work, 'wal'));
+    expect(await raftOf({ dataDir: dataDirectory }, undefined, look)).toMatchObject({
+      noRaft: { reason: 'wal-missing' },
+    });
+    renameSync(join(work, 'wal'), join(dataDirectory, 'member/wal'));
+    clearInterval(writes);
+    // It has it open, and does nothing: so does one that was started without a quorum.
+    await sleep(3_500);
+    const hanging = await raftOf({ dataDir: dataDirectory }, undefined, look);
+    expect(hanging.raft).toMatchObject({ source: 'disk', lastEntry: { term: status.raftTerm, index } });
+    process.kill(etcd.pid, 'SIGCONT');
+    await etcd[Symbol.asyncDispose]();
+    const { raft } = await raftOf({ dataDir: dataDirectory }, undefined, look);
+    expect(raft).toMatchObject({ clusterId, memberId, source: 'disk', lastEntry: { term: status.raftTerm, index } });
+    expect(raft?.commitIndex).toBeLessThanOrEqual(index);
+    expect((raft?.commitIndex ?? 0) + (raft?.entriesAboveCommit ?? 0)).toBe(index);
+
+    // Nobody has it open, and it changes while it is read: so it does under an etcd that crashes again and again.
+    expect((await surveyOfSilent(dataDirectory)).members).toBeDefined();
+    const writing = writingInto(join(dataDirectory, 'member/snap/db'));
+    try {
+      expect(await raftOf({ dataDir: dataDirectory }, undefined, look)).toMatchObject({
+        noRaft: { reason: 'data-in-use', what: "cannot read this member's data: it changed in the meantime" },
+      });
+      expect((await surveyOfSilent(dataDirectory)).members).toBeUndefined();
+    } finally {
+      writing.end();
+    }
+  } finally {
+    rmSync(work, { recursive: true, force: true });
+  }
+}, 60_000);
+
+/** Between any two things that the reader waits for. */
+function writingInto(file: string): { readonly end: () => void } {
+  let seconds = 1;
+  const write = (): void => {
+    utimesSync(file, seconds, seconds);
+    seconds += 1;
+    next = setImmediate(write);
+  };
+  let next = setImmediate(write);
+  return { end: () => clearImmediate(next) };
+}
+
+async function surveyOfSilent(dataDir: string): Promise<NodeSurvey> {
+  const etcd: FoundEtcd = {
+    ...{ host: 'process', source: '/etcd.json', name: 'n1', dataDir, clientUrl: 'http://127.0.0.1:1' },
+    ...{ advertisedClientUrls: [], peerUrls: ['http://127.0.0.1:2'], quotaBytes: 1 },
+  };
+  return await surveyNode({
+    ...{ ...look, stateDirectory: dataDir },
+    endpoint: () => Promise.reject(new Failure({ reason: 'etcd-silent', what: 'etcd does not answer' })),
+    find: () => Promise.resolve({ etcd, tls: undefined }),
+    run: () => Promise.reject(new Error('there is no systemd here')),
+    openOperation: () => Promise.resolve(undefined),
+    lastVersion: () => Promise.resolve(undefined),
+    stopped: () => Promise.resolve([]),
+  });
+}
+
+test('of none at all: that there is none', async () => {
+  expect(await raftOf({ dataDir: '/nonexistent' }, undefined, look)).toMatchObject({
+    noRaft: { reason: 'snapshot-not-found' },
+  });
+});

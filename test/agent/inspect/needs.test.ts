@@ -1,0 +1,113 @@
+/** The checks that depend on how etcd is set up, on a node made of files. test/integration/needs.test.ts has those on real members. */
+import { mkdir, symlink } from 'node:fs/promises';
+import { join } from 'node:path';
+import { describe, expect, test } from '@jest/globals';
+import { checkNeeds } from '../../../agent/inspect/needs/check-needs.ts';
+import { listenersOf } from '../../../agent/inspect/needs/listeners.ts';
+import { conflictingSockets } from '../../../agent/inspect/needs/port-holders.ts';
+import type { Need, NextEtcd } from '../../../core/operation/needs.ts';
+import { scratchRoot } from '../host/fs/scratch-root.ts';
+
+const file = '/etc/kubernetes/manifests/etcd.yaml';
+const aside = '/etc/kubernetes/kubectl-etcd/etcd.yaml';
+const pod: NextEtcd = {
+  workload: { by: 'static-pod', component: 'etcd', file, aside, namespace: 'a', pod: 'etcd-cp1', container: 'etcd' },
+};
+const unit: NextEtcd = { workload: { by: 'systemd', component: 'etcd', unit: 'etcd.service' } };
+/** No machine has this address (RFC 5737). */
+const lost = [
+  '--listen-peer-urls=http://192.0.2.77:2380',
+  '--listen-client-urls=http://192.0.2.77:2379',
+  '--data-dir=/data',
+];
+
+function manifest(spec: object): string {
+  const containers = [{ name: 'etcd', command: ['etcd', ...lost], volumeMounts: [{ name: 'a', mountPath: '/data' }] }];
+  const volumes = [{ name: 'a', hostPath: { path: '/data' } }];
+  return JSON.stringify({ kind: 'Pod', metadata: { name: 'etcd' }, spec: { containers, volumes, ...spec } });
+}
+
+const unitFile = { '/etc/systemd/system/etcd.service': `[Service]\nExecStart=/usr/bin/etcd ${lost.join(' ')}\n` };
+
+/** The reasons of the unmet needs. @param shown what `systemctl show` prints. */
+async function unmet(need: Need, files: Readonly<Record<string, string>>, shown = ''): Promise<string[]> {
+  await using host = await scratchRoot(files);
+  await mkdir(join(host.folder, 'data'), { mode: 0o700 });
+  await mkdir(join(host.folder, 'proc/1/ns'), { recursive: true });
+  await symlink('/proc/self/ns/net', join(host.folder, 'proc/1/ns/net'));
+  const none = () => Promise.reject(new Error('etcd does not run'));
+  const reply = await checkNeeds(
+    { purpose: 'the test', needs: [need] },
+    {
+      root: host.root,
+      node: 'cp1',
+      stateDirectory: host.folder,
+      processDirectory: undefined,
+      run: () => Promise.resolve(shown),
+      etcd: { find: none, endpoint: none },
+      signal: new AbortController().signal,
+    },
+  );
+  return [...reply.unmet.map(({ reason }) => reason), ...reply.warnings];
+}
+
+(process.platform === 'linux' ? describe : describe.skip)('an address that the node has lost', () => {
+  const onHost = manifest({ hostNetwork: true });
+  test.each<[string, NextEtcd, Record<string, string>, string, string[]]>([
+    ['in a static pod', pod, { [file]: onHost }, '', ['address-missing']],
+    ['in a manifest that is aside', pod, { [aside]: onHost }, '', ['address-missing']],
+    ['in a manifest that is yet to be written', { ...pod, draft: onHost }, {}, '', ['address-missing']],
+    ['in a unit', unit, unitFile, 'PrivateNetwork=no\n', ['address-missing']],
+    ['is unknown in a pod with its own network', pod, { [file]: manifest({}) }, '', []],
+    ['is unknown in a unit with its own network', unit, unitFile, 'NetworkNamespacePath=/run/netns/a\n', []],
+    ['gives a warning if the unit is gone', unit, {}, '', ['could not check listeners: there is no unit etcd.service']],
+  ])('%s', async (_, etcd, files, shown, expected) => {
+    expect(await unmet({ need: 'listeners', etcd }, files, shown)).toEqual(expected);
+  });
+});
+
+describe('a data directory of another user', () => {
+  const securityContext = { runAsUser: 64123 };
+  test.each<[string, NextEtcd, Record<string, string>, string, string[]]>([
+    ['is refused for a pod', pod, { [file]: manifest({ securityContext }) }, '', ['wrong-owner']],
+    ['is refused for a unit', unit, unitFile, 'User=64123\n', ['wrong-owner']],
+    ['is fine for root', unit, unitFile, 'User=\n', []],
+    ['is fine for its owner', unit, unitFile, `User=${process.getuid?.() ?? 0}\n`, []],
+    ['may be fixed by systemd', unit, unitFile, 'User=64123\nStateDirectory=etcd\n', []],
+    ['may be fixed by an init container', pod, { [file]: manifest({ securityContext, initContainers: [{}] }) }, '', []],
+  ])('%s', async (_, etcd, files, shown, expected) => {
+    expect(await unmet({ need: 'ownership', etcd, data: 'empty' }, files, shown)).toEqual(expected);
+  });
+});
+
+test.each<[string, string, string[]]>([
+  ['nearly none', 'MemAvailable:   20000 kB\nSwapFree:   0 kB\n', ['no-memory']],
+  ['swap counts', 'MemAvailable:   20000 kB\nSwapFree:   900000 kB\n', []],
+  ['unknown', 'MemFree:   1 kB\n', []],
+])('memory: %s', async (_, meminfo, expected) => {
+  expect(await unmet({ need: 'memory' }, { '/proc/meminfo': meminfo })).toEqual(expected);
+});
+
+test("lists etcd's listeners with its defaults, without host names and Unix sockets", () => {
+  const options = new Map([['listen-client-urls', 'https://[fd00::1]:443, https://cp1.example:2379,unix://a:0']]);
+  expect(listenersOf(options).map(({ address, port }) => `${address} ${port}`)).toEqual([
+    '127.0.0.1 2380',
+    'fd00::1 443',
+  ]);
+});
+
+test.each<[held: string, state: string, wanted: string, conflicts: boolean]>([
+  ['0100007F:094C', '0A', '127.0.0.1', true],
+  ['0100007F:094C', '0A', '10.0.0.1', false],
+  ['0100007F:094C', '0A', '0.0.0.0', true],
+  ['0100007F:094C', '01', '127.0.0.1', false],
+  ['0100007F:094B', '0A', '127.0.0.1', false],
+  ['00000000:094C', '0A', '10.0.0.1', true],
+  ['00000000:094C', '0A', '::1', false],
+  ['00000000000000000000000001000000:094C', '0A', '::1', true],
+  ['00000000000000000000000000000000:094C', '0A', '10.0.0.1', true],
+  ['0000000000000000FFFF00000100007F:094C', '0A', '127.0.0.1', true],
+])('socket %s in state %s against %s:2380: %s', (held, state, wanted, conflicts) => {
+  const line = `   0: ${held} 00000000:0000 ${state} 00000000:00000000 00:00000000 00000000     0        0 4711 1`;
+  expect(conflictingSockets(line, wanted, 2380)).toEqual(conflicts ? ['4711'] : []);
+});

@@ -1,0 +1,40 @@
+import { expect, test } from '@jest/globals';
+import type { Examined } from '../../../agent/inspect/inspect-node.ts';
+import { examinationRoutes } from '../../../agent/inspect/routes.ts';
+import type { Asked } from '../../../agent/serve/asked.ts';
+import { nodeEtcd } from '../../../agent/serve/node-etcd.ts';
+import { examinationPath } from '../../../core/protocol/inspection.ts';
+import { scratchRoot } from '../host/fs/scratch-root.ts';
+import { podWith } from '../host/static-pod/manifests.ts';
+
+const folder = '/etc/kubernetes/manifests';
+const etcdPod = (name: string, port: number) =>
+  podWith({ name, command: ['etcd', `--data-dir=/d/${name}`, `--listen-client-urls=http://127.0.0.1:${port}`] });
+
+test('the etcd that is asked for is examined, without what belongs to the API server’s', async () => {
+  await using host = await scratchRoot({
+    [`${folder}/etcd.yaml`]: etcdPod('etcd', 1),
+    [`${folder}/events.yaml`]: etcdPod('events', 2),
+    [`${folder}/api.yaml`]: podWith({
+      name: 'kube-apiserver',
+      command: ['kube-apiserver', '--etcd-servers=http://127.0.0.1:1'],
+    }),
+  });
+  const routes = examinationRoutes({
+    etcd: nodeEtcd({ node: 'cp1', hostRoot: host.folder, processDirectory: undefined }),
+    operations: {
+      ...{ root: host.root, node: 'cp1', fenceKeeper: { fence: { operation: 'r-1' } } },
+      store: { open: () => Promise.resolve(undefined), snapshots: () => Promise.resolve([]) },
+    },
+    memory: { keptStopped: () => undefined, setBack: undefined },
+  } as unknown as Examined);
+  const examine = async (query: string) =>
+    await routes[examinationPath]?.({ query: new URLSearchParams(query) } as Asked);
+  expect(await examine('')).toMatchObject({
+    json: { etcd: { clientUrl: 'http://127.0.0.1:1' }, apiServer: { state: 'silent' }, fencedBy: 'r-1' },
+  });
+  const other = await examine('etcd=events.yaml');
+  expect(other).toMatchObject({ json: { etcd: { clientUrl: 'http://127.0.0.1:2' }, otherEtcd: 'events.yaml' } });
+  expect(other).not.toHaveProperty('json.apiServer');
+  expect(other).not.toHaveProperty('json.fencedBy');
+});

@@ -1,0 +1,34 @@
+import { afterEach, beforeEach, expect, test } from '@jest/globals';
+import { existsSync, mkdirSync, mkdtempSync, rmSync, writeFileSync } from 'node:fs';
+import { dirname, join } from 'node:path';
+import { readConfiguration } from '../../../agent/configuration.ts';
+import { removeResident } from '../../../agent/install/remove.ts';
+
+let work: string;
+beforeEach(() => {
+  work = mkdtempSync('/tmp/remove-');
+});
+afterEach(() => rmSync(work, { recursive: true, force: true }));
+
+const leftBy = {
+  'the agent itself': ['program/current/node', 'access/register.json', 'agent.env', 'installed'],
+  'backups, of which it keeps a record': ['backup/runs.jsonl', 'backup/mounted.json'],
+  'operations that are deleted since': ['operations/'],
+};
+
+test.each([
+  ...Object.entries(leftBy).map(([what, files]) => [what, files, []] as const),
+  ['an operation that keeps data', ['agent.env', 'operations/r-2222/plan.json'], ['operations']] as const,
+])('uninstalled, nothing is left of %s but what is kept', async (_what, files, kept) => {
+  const stateDirectory = join(work, 'var/lib/kubectl-etcd');
+  for (const file of files) {
+    mkdirSync(dirname(join(stateDirectory, `${file}.`)), { recursive: true });
+    if (!file.endsWith('/')) writeFileSync(join(stateDirectory, file), 'x');
+  }
+  const configuration = readConfiguration({
+    ...{ NODE_NAME: 'cp1', KUBECTL_ETCD_HOST_ROOT: work, KUBECTL_ETCD_STATE: stateDirectory },
+    KUBECTL_ETCD_SOCKET: join(work, 'run/agent.sock'),
+  });
+  expect(await removeResident(configuration)).toEqual(kept);
+  expect(existsSync(stateDirectory)).toBe(kept.length > 0);
+});

@@ -1,0 +1,59 @@
+import { afterEach, beforeEach, describe, expect, test } from '@jest/globals';
+import { mkdirSync, mkdtempSync, readdirSync, rmSync, writeFileSync } from 'node:fs';
+import { tmpdir } from 'node:os';
+import { join } from 'node:path';
+import { chooseResidence } from '../../../agent/install/residence.ts';
+
+describe('the unit on a host with systemd', () => {
+  let root = '';
+  let ran: string[] = [];
+  let missing = '';
+  beforeEach(() => {
+    root = mkdtempSync(join(tmpdir(), 'kubectl-etcd-residence-'));
+    mkdirSync(join(root, 'run/systemd/system'), { recursive: true });
+    ran = [];
+    missing = '';
+  });
+  afterEach(() => rmSync(root, { recursive: true }));
+
+  const run = (argv: readonly string[]) => {
+    ran.push(argv.slice(0, 2).join(' '));
+    return argv[0] === missing ? Promise.reject(new Error('not here')) : Promise.resolve('');
+  };
+  const settle = async () => {
+    const parts = { hostRoot: root, stateDirectory: join(root, 'state'), image: undefined, variables: {}, run };
+    await (await chooseResidence(parts)).settle(false);
+  };
+  const withSelinux = () => {
+    mkdirSync(join(root, 'sys/fs/selinux'), { recursive: true });
+    writeFileSync(join(root, 'sys/fs/selinux/enforce'), '1');
+  };
+
+  test('is written, enabled and started; again: nothing is started anew', async () => {
+    await settle();
+    expect(ran).toEqual(['systemctl daemon-reload', 'systemctl enable', 'systemctl restart']);
+    ran = [];
+    await settle();
+    expect(ran).toEqual(['systemctl enable', 'systemctl start']);
+  });
+
+  test('an agent that is to stay as it is is only started anew', async () => {
+    const parts = { hostRoot: root, stateDirectory: join(root, 'state'), image: undefined, variables: {}, run };
+    await (await chooseResidence(parts)).restart();
+    expect(ran).toEqual(['systemctl restart']);
+    expect(readdirSync(root)).toEqual(['run']);
+  });
+
+  test('under SELinux its program may be executed before it is started, else it would end with 203/EXEC', async () => {
+    withSelinux();
+    await settle();
+    expect(ran).toEqual(['chcon -R', 'systemctl daemon-reload', 'systemctl enable', 'systemctl restart']);
+  });
+
+  test('a policy without that type keeps nobody from trying', async () => {
+    withSelinux();
+    missing = 'chcon';
+    await settle();
+    expect(ran.at(-1)).toBe('systemctl restart');
+  });
+});

@@ -1,0 +1,84 @@
+import { describe, expect, test } from '@jest/globals';
+import { registryOf } from '../../../agent/metrics/gauges.ts';
+import { clusterOf } from '../../../agent/metrics/read-signals.ts';
+import type { NodeSignals } from '../../../agent/metrics/read-signals.ts';
+import type { MemberAnswer } from '../../../core/protocol/messages.ts';
+import { everySignal } from './every-signal.ts';
+
+const status =
+  everySignal.member?.status ??
+  (() => {
+    throw new Error('it has one');
+  })();
+const nothing: NodeSignals = {
+  member: undefined,
+  cluster: undefined,
+  fenced: false,
+  setBack: undefined,
+  damaged: false,
+  operationOpen: false,
+  backups: [],
+  certificates: [],
+};
+
+async function lines(signals: NodeSignals): Promise<string[]> {
+  const text = await registryOf('cp1', signals).metrics();
+  return text.split('\n').filter((line) => line.startsWith('kubectl_etcd_'));
+}
+
+describe('what a scrape tells', () => {
+  test('of a member that answers', async () => {
+    const told = await lines(everySignal);
+    expect(told).toEqual(
+      expect.arrayContaining([
+        'kubectl_etcd_member_up{node="cp1"} 1',
+        'kubectl_etcd_member_is_leader{node="cp1"} 1',
+        'kubectl_etcd_member_quota_bytes{node="cp1"} 8192',
+        'kubectl_etcd_member_linearizable_read_seconds{node="cp1"} 0.005',
+        'kubectl_etcd_voting_members_healthy{node="cp1"} 2',
+        'kubectl_etcd_members_may_be_lost{node="cp1"} 0',
+        'kubectl_etcd_alarm{node="cp1",member="a1",alarm="NOSPACE"} 1',
+        'kubectl_etcd_member_set_back{node="cp1",missing="something"} 1',
+        'kubectl_etcd_member_damaged{node="cp1"} 1',
+        'kubectl_etcd_operation_open{node="cp1"} 1',
+        'kubectl_etcd_backup_last_stored_bytes{node="cp1",schedule="nightly"} 300000',
+        'kubectl_etcd_backup_failures{node="cp1",schedule="nightly",reason="store-unreachable"} 2',
+        'kubectl_etcd_fenced{node="cp1"} 0',
+        'kubectl_etcd_certificate_expiry_timestamp_seconds{node="cp1",certificate="etcd-server"} 1800000000',
+      ]),
+    );
+  });
+
+  test('of one that does not: that, and nothing old', async () => {
+    const told = await lines({ ...nothing, fenced: true });
+    expect(told).toContain('kubectl_etcd_member_up{node="cp1"} 0');
+    expect(told).toContain('kubectl_etcd_fenced{node="cp1"} 1');
+    expect(told.join()).not.toMatch(/db_size|voting_members|certificate/);
+  });
+
+  test('a read that was not answered is absent, not zero', async () => {
+    const unconfirmed = { ...status, readMs: undefined };
+    const told = await lines({ ...nothing, member: { memberId: 'a1', status: unconfirmed, quotaBytes: undefined } });
+    expect(told.join()).not.toMatch(/linearizable_read|quota/);
+  });
+});
+
+describe('how many may still be lost', () => {
+  const well: MemberAnswer = { id: 'a', name: 'a', learner: false, peerUrls: [], clientUrls: [], status };
+  const unconfirmed = { ...status, readMs: undefined };
+  const answersOnly: MemberAnswer = { ...well, status: unconfirmed };
+  const silent: MemberAnswer = { id: 'b', name: 'b', learner: false, peerUrls: [], clientUrls: [], error: 'refused' };
+  const learner: MemberAnswer = { ...well, learner: true };
+
+  test.each([
+    ['three that are well', [well, well, well], 1],
+    ['one of three is silent', [well, well, silent], 0],
+    ['two of three are silent', [answersOnly, silent, silent], -1],
+    ['one that answers and confirms no read does not count', [well, answersOnly, answersOnly], -1],
+    ['a learner counts for nothing', [well, well, well, learner], 1],
+    ['one alone', [well], 0],
+    ['five', [well, well, well, well, well], 2],
+  ])('%s', (_what, members, mayLose) => {
+    expect(clusterOf({ members, alarms: [] })?.mayLose).toBe(mayLose);
+  });
+});

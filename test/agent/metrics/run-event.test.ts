@@ -1,0 +1,59 @@
+import { expect, test } from '@jest/globals';
+import { runEvent } from '../../../agent/metrics/run-event.ts';
+import type { RunRecord } from '../../../core/backup/node-state.ts';
+
+const run: RunRecord = {
+  kind: 'backup',
+  node: 'cp1',
+  schedule: 'nightly',
+  store: 'eu',
+  startedAt: '2026-11-20T02:00:10.000Z',
+  endedAt: '2026-11-20T02:00:18.400Z',
+  result: 'done',
+  name: 'prod-20261120T020000Z.db.zst',
+  verified: 'read back',
+};
+const failure = { reason: 'store-forbidden', what: 'the store refuses', why: '403' };
+const drill = { snapshot: 'a.db', from: 'stored', time: run.startedAt, etcdVersion: '3.5.16' } as const;
+
+test.each<[string, RunRecord, string | undefined]>([
+  [
+    'a backup',
+    run,
+    'Normal EtcdBackupDone prod-20261120T020000Z.db.zst for schedule nightly in eu after 8 s, verified',
+  ],
+  [
+    'one that was asked for',
+    { ...run, schedule: undefined, verified: undefined },
+    'Normal EtcdBackupDone prod-20261120T020000Z.db.zst in eu after 8 s',
+  ],
+  [
+    'one that failed',
+    { ...run, result: 'failed', failure },
+    'Warning EtcdBackupFailed backup for schedule nightly to eu: the store refuses: 403; kubectl etcd schedule status',
+  ],
+  [
+    'a drill',
+    {
+      ...run,
+      kind: 'drill',
+      drill: { ...drill, revision: 7, keys: 9, hash: 1, sampledObjects: 3, parts: [], tookMs: 8 },
+    },
+    'Normal EtcdDrillDone a.db for schedule nightly passed a test restore in 8 s: revision 7, 9 keys',
+  ],
+  ['what another node has done and told', { ...run, result: 'settled' }, undefined],
+  ['what retention deleted', { ...run, kind: 'prune' }, undefined],
+  [
+    'a retention that failed',
+    { ...run, kind: 'prune', result: 'failed', failure },
+    'Warning EtcdPruneFailed prune for schedule nightly to eu: the store refuses: 403; kubectl etcd schedule status',
+  ],
+])('%s', (_what, record, told) => {
+  const event = runEvent(record);
+  expect(event && `${event.type} ${event.reason} ${event.message}`).toBe(told);
+});
+
+test('a message is cut where Kubernetes would refuse it', () => {
+  const event = runEvent({ ...run, result: 'failed', failure: { ...failure, why: 'x'.repeat(5000) } });
+  expect(event?.message).toHaveLength(1000);
+});

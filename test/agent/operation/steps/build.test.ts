@@ -1,0 +1,54 @@
+/** New data for an etcd whose directories are gone: built by etcd's own tool, and for whom it has to be. */
+import { afterEach, beforeEach, expect, test } from '@jest/globals';
+import { chownSync, lstatSync, mkdirSync, mkdtempSync, readdirSync, rmSync } from 'node:fs';
+import { copyFile } from 'node:fs/promises';
+import { join } from 'node:path';
+import { HostRoot } from '../../../../agent/host/fs/root.ts';
+import { buildStep } from '../../../../agent/operation/steps/build.ts';
+import { exchangeStep } from '../../../../agent/operation/steps/exchange.ts';
+import type { StepContext } from '../../../../agent/operation/steps/step.ts';
+import { identityOf } from '../../../../core/operation/identity.ts';
+import { fixtures } from '../../../core/snapshot/fixtures/fixtures.ts';
+import { realEtcd } from '../../etcd/tools/real-etcd.ts';
+
+/** Only root can give files away; anybody else can give them to himself. */
+const [uid, gid] = process.getuid?.() === 0 ? [4021, 4022] : [process.getuid?.() ?? 0, process.getgid?.() ?? 0];
+
+let work: string;
+beforeEach(() => {
+  work = mkdtempSync('/tmp/build-');
+  mkdirSync(join(work, 'operation'));
+  mkdirSync(join(work, 'home'), { mode: 0o755 });
+  chownSync(join(work, 'home'), uid, gid);
+});
+afterEach(() => rmSync(work, { recursive: true, force: true }));
+
+test('everything was wiped, its directories too: they belong to whom the folder above belongs to, and to nobody else', async () => {
+  const { folder: etcdFolder, version: etcdVersion } = await realEtcd('3.5');
+  await copyFile(fixtures.etcd35, join(work, 'operation/snapshot.db'));
+  const [dataDir, walDir] = [join(work, 'home/etcd/default'), join(work, 'home/wal')];
+  const places = { dataDir, walDir, besideData: `${dataDir}-beside/r-2345`, besideWal: `${walDir}-beside/r-2345` };
+  const parts: Partial<StepContext> = {
+    ...{ node: 'n1', root: new HostRoot('/'), folder: join(work, 'operation'), stateDirectory: join(work, 'state') },
+    ...{ progress: () => undefined, signal: new AbortController().signal, run: () => Promise.resolve('') },
+  };
+  const context = parts as StepContext;
+  const identity = identityOf([{ name: 'n1', peerUrls: ['http://127.0.0.1:2380'] }], 'r-2345');
+  await buildStep.apply(
+    {
+      ...{ kind: 'build', snapshot: 'snapshot.db', places, etcdVersion, etcdFolder, name: 'n1', token: 'r-2345' },
+      ...{ identity, revision: 1, withoutChecksum: false },
+    },
+    context,
+  );
+  await exchangeStep.apply({ kind: 'exchange', places, hadMember: false }, context);
+  const inside = (folder: string) => readdirSync(folder, { recursive: true, encoding: 'utf8' });
+  expect(inside(dataDir)).toContain('member/snap/db');
+  expect(inside(walDir).join()).toMatch(/\.wal/);
+  const files = [dataDir, walDir].flatMap((folder) => [folder, ...inside(folder).map((name) => join(folder, name))]);
+  for (const path of [join(work, 'home/etcd'), ...files]) {
+    const status = lstatSync(path);
+    expect({ path, uid: status.uid, gid: status.gid }).toEqual({ path, uid, gid });
+  }
+  for (const folder of [dataDir, walDir]) expect(lstatSync(folder).mode & 0o7777).toBe(0o700);
+});

@@ -1,0 +1,53 @@
+/** The last look before an API server sees the new data: three real etcds. */
+import { afterAll, beforeAll, expect, test } from '@jest/globals';
+import { checkStep } from '../../../../agent/operation/steps/check.ts';
+import type { StepContext } from '../../../../agent/operation/steps/step.ts';
+import type { StepOf } from '../../../../core/operation/steps.ts';
+import { names, ThreeEtcds } from './three-etcds.ts';
+
+const written = 10;
+let cluster: ThreeEtcds;
+beforeAll(async () => {
+  cluster = await ThreeEtcds.start('3.5');
+  for (let index = 0; index < written; index += 1) await cluster.put('n1', `key-${index}`);
+}, 60_000);
+afterAll(() => cluster[Symbol.asyncDispose]());
+
+const context = {
+  ...{ node: 'n1', signal: new AbortController().signal, progress: () => undefined },
+  etcd: () => Promise.resolve({ url: cluster.place('n1').clientUrl, credentials: {} }),
+} as unknown as StepContext;
+
+function identity(): StepOf<'check'>['identity'] {
+  const { clusterId, members } = cluster.members('n1');
+  return { clusterId, members: members.map((member) => ({ ...member, peerUrls: [] })) };
+}
+
+function step(more: Partial<StepOf<'check'>> = {}): StepOf<'check'> {
+  const endpoints = names.map((name) => ({ name, url: cluster.place(name).clientUrl }));
+  // The first write makes revision 2.
+  return { kind: 'check', identity: identity(), endpoints, revisionAtLeast: written + 1, liveKeys: written, ...more };
+}
+
+test('every key is there, and a key too few is none', async () => {
+  expect(await checkStep.apply(step(), context)).toMatchObject({ revision: written + 1, keys: written });
+  await expect(checkStep.apply(step({ liveKeys: written + 1 }), context)).rejects.toMatchObject({
+    reason: 'keys-differ',
+  });
+}, 30_000);
+
+test('a revision that the members have not, and a member that is not of the plan', async () => {
+  await expect(checkStep.apply(step({ revisionAtLeast: 1_000 }), context)).rejects.toMatchObject({
+    why: expect.stringContaining('below 1000') as unknown,
+  });
+  const { clusterId, members } = identity();
+  await expect(
+    checkStep.apply(step({ identity: { clusterId, members: members.slice(1) } }), context),
+  ).rejects.toMatchObject({ reason: 'members-not-healthy' });
+}, 30_000);
+
+test('resumed after etcd has compacted by itself: the restored revision can no longer be counted', async () => {
+  for (let index = 0; index < 3; index += 1) await cluster.put('n1', 'later');
+  cluster.ctl('n1', 'compact', String(written + 3));
+  expect(await checkStep.apply(step(), context)).toMatchObject({ revision: written + 4, keys: undefined });
+}, 30_000);

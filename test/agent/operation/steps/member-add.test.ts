@@ -1,0 +1,58 @@
+/** What was there before a member was added is written down whole: taking it out again goes by it. */
+import { afterEach, beforeEach, expect, test } from '@jest/globals';
+import { once } from 'node:events';
+import { mkdirSync, mkdtempSync, readdirSync, readFileSync, rmSync, watch, writeFileSync } from 'node:fs';
+import { join } from 'node:path';
+import { memberAddStep } from '../../../../agent/operation/steps/member-add.ts';
+import type { StepContext } from '../../../../agent/operation/steps/step.ts';
+import type { StepOf } from '../../../../core/operation/steps.ts';
+import { freePort, realEtcd, startEtcd } from '../../etcd/tools/real-etcd.ts';
+import type { RunningEtcd } from '../../etcd/tools/real-etcd.ts';
+
+let work = '';
+let etcd: RunningEtcd;
+beforeEach(async () => {
+  work = mkdtempSync('/tmp/member-add-');
+  const { folder } = await realEtcd('3.5');
+  const argv = [join(folder, 'etcd')];
+  const peerUrl = `http://127.0.0.1:${await freePort()}`;
+  etcd = await startEtcd({ argv, folder, dataDirectory: join(work, 'data'), name: 'n1', peerUrl });
+  mkdirSync(join(work, 'operation'));
+}, 60_000);
+afterEach(async () => {
+  await etcd[Symbol.asyncDispose]();
+  rmSync(work, { recursive: true, force: true });
+});
+
+const step: StepOf<'member-add'> = {
+  kind: 'member-add',
+  name: 'n2',
+  peerUrls: ['http://127.0.0.1:2'],
+  asLearner: true,
+};
+
+test('a member comes, and leaves again; its note takes its place by a rename, over what a power loss left of one', async () => {
+  const folder = join(work, 'operation');
+  const context = {
+    ...{ node: 'n1', operation: 'a-test1', folder, signal: new AbortController().signal },
+    ...{ progress: () => undefined, etcd: () => Promise.resolve({ url: etcd.clientUrl, credentials: {} }) },
+  } as unknown as StepContext;
+  const note = `before-${Buffer.from(step.peerUrls.join()).toString('hex')}.json`;
+  writeFileSync(join(folder, `.${note}.part`), '["half');
+  const members = () => etcd.ctl('member', 'list').trim().split('\n').length;
+  const written: string[] = [];
+  const watching = watch(folder, (event, name) => written.push(`${event} ${name ?? ''}`));
+  await memberAddStep.apply(step, context);
+  expect(members()).toBe(2);
+  expect(readdirSync(folder)).toEqual([note]);
+  expect(JSON.parse(readFileSync(join(folder, note), 'utf8'))).toHaveLength(1);
+  // All that came before it has been told when this is.
+  writeFileSync(join(folder, 'end'), '');
+  while (!written.includes('rename end')) await once(watching, 'change');
+  watching.close();
+  expect(written.filter((each) => each.endsWith(` ${note}`))).toEqual([`rename ${note}`]);
+
+  await memberAddStep.apply(step, context);
+  await memberAddStep.undo(step, context);
+  expect(members()).toBe(1);
+}, 60_000);

@@ -1,0 +1,24 @@
+/** The members as a quorum of three real etcds has them, while that comes and goes. */
+import { afterAll, beforeAll, expect, test } from '@jest/globals';
+import { MemberClient } from '../../../../agent/etcd/member-client.ts';
+import { awaitMembers } from '../../../../agent/operation/steps/membership.ts';
+import { ThreeEtcds } from './three-etcds.ts';
+
+let cluster: ThreeEtcds;
+beforeAll(async () => {
+  cluster = await ThreeEtcds.start('3.5');
+}, 60_000);
+afterAll(() => cluster[Symbol.asyncDispose]());
+
+test('a quorum that is lost for a moment, in the middle of an operation, is waited for', async () => {
+  await Promise.all([cluster.kill('n2'), cluster.kill('n3')]);
+  using client = new MemberClient({ url: cluster.place('n1').clientUrl, credentials: {} });
+  const told: string[] = [];
+  const progress = (text: string) => {
+    if (told.length === 0) for (const name of ['n2', 'n3'] as const) cluster.launch(name);
+    told.push(text);
+  };
+  const members = await awaitMembers(client, { node: 'n1', signal: new AbortController().signal, progress });
+  expect(members).toHaveLength(3);
+  expect(told[0]).toMatch(/^waiting for quorum: /);
+}, 60_000);

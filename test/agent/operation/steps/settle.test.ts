@@ -1,0 +1,65 @@
+/** Whoever stops a member waits for the others first, forwards and on the way back: three real etcds. */
+import { afterAll, beforeAll, expect, test } from '@jest/globals';
+import { setTimeout as sleep } from 'node:timers/promises';
+import { settleStep } from '../../../../agent/operation/steps/settle.ts';
+import type { StepContext } from '../../../../agent/operation/steps/step.ts';
+import type { StepOf } from '../../../../core/operation/steps.ts';
+import { names, ThreeEtcds } from './three-etcds.ts';
+
+let cluster: ThreeEtcds;
+beforeAll(async () => {
+  cluster = await ThreeEtcds.start('3.5');
+}, 60_000);
+afterAll(() => cluster[Symbol.asyncDispose]());
+
+const waiting: string[] = [];
+const context = () =>
+  ({
+    ...{ node: 'n1', signal: new AbortController().signal, progress: (text: string) => waiting.push(text) },
+    etcd: () => Promise.resolve({ url: cluster.place('n1').clientUrl, credentials: {} }),
+  }) as unknown as StepContext;
+const step = (more: Partial<StepOf<'settle'>> = {}): StepOf<'settle'> => ({
+  kind: 'settle',
+  endpoints: names.map((name) => ({ name, url: cluster.place(name).clientUrl })),
+  ...more,
+});
+
+test.each([
+  ['done', () => settleStep.apply(step(), context()), true],
+  [
+    'undone, where one after the other is stopped again',
+    () => settleStep.undo(step({ whenUndone: true }), context()),
+    true,
+  ],
+  ['undone elsewhere', () => settleStep.undo(step(), context()), false],
+])(
+  '%s',
+  async (_, run, waits) => {
+    await cluster.kill('n3');
+    waiting.length = 0;
+    const ended = run().then(() => 'ended');
+    const first = await Promise.race([ended, new Promise((resolve) => setTimeout(resolve, 1_500, 'waits'))]);
+    expect(first).toBe(waits ? 'waits' : 'ended');
+    // Those that are left may be electing first.
+    while (waits && !/^waiting for the members: n3 does not answer/.test(waiting.at(-1) ?? '')) await sleep(50);
+    cluster.launch('n3');
+    await ended;
+    await cluster.untilHealthy('n3');
+  },
+  60_000,
+);
+
+test('one that was wiped, and serves a cluster of its own at the same address, is not one that serves', async () => {
+  await cluster.kill('n3');
+  const { peerUrl } = cluster.place('n3');
+  // As kubeadm's manifest says it, on an empty disk.
+  cluster.launch('n3', [`--data-dir=${cluster.work}/empty`, `--initial-cluster=n3=${peerUrl}`]);
+  await cluster.untilHealthy('n3');
+  waiting.length = 0;
+  const ended = settleStep.apply(step(), context()).then(() => 'ended');
+  expect(await Promise.race([ended, new Promise((resolve) => setTimeout(resolve, 3_000, 'waits'))])).toBe('waits');
+  expect(waiting.at(-1)).toMatch(/n3 has another member list than /);
+  await cluster.kill('n3');
+  cluster.launch('n3');
+  expect(await ended).toBe('ended');
+}, 60_000);

@@ -1,0 +1,69 @@
+/** An API server under systemd is told of other members, and of those of before again: files on a disk of their own, systemd itself answers on the lab. */
+import { expect, test } from '@jest/globals';
+import { once } from 'node:events';
+import { readFile } from 'node:fs/promises';
+import { createServer } from 'node:http';
+import { createServer as createListener } from 'node:net';
+import type { AddressInfo } from 'node:net';
+import { join } from 'node:path';
+import { setTimeout as sleep } from 'node:timers/promises';
+import { SystemdControl } from '../../../../agent/host/systemd/systemd-control.ts';
+import { startStep } from '../../../../agent/operation/steps/start.ts';
+import type { StepContext } from '../../../../agent/operation/steps/step.ts';
+import { stopStep } from '../../../../agent/operation/steps/stop.ts';
+import type { StepOf } from '../../../../core/operation/steps.ts';
+import type { Workload } from '../../../../core/operation/workload.ts';
+import { scratchRoot } from '../../host/fs/scratch-root.ts';
+
+const file = '/etc/systemd/system/kube-apiserver.service';
+const aside = '/etc/systemd/system/kubectl-etcd/m-2345/kube-apiserver.service';
+const [from, to] = ['https://10.0.0.1:2379,https://10.0.0.3:2379', 'https://10.0.0.1:2379,https://10.0.0.2:2379'];
+const unit = (servers: string) =>
+  `[Service]\nExecStart=/usr/bin/kube-apiserver \\\n  --etcd-servers=${servers} --v=2\n`;
+const workload: Workload = {
+  ...{ by: 'systemd', component: 'kube-apiserver', unit: 'kube-apiserver.service', configuration: { file, aside } },
+};
+
+test('told anew, undone, told anew: whatever is done twice, the unit says the one list or the other', async () => {
+  await using host = await scratchRoot({ [file]: unit(from) });
+  const run = ([, , property]: readonly string[]) =>
+    Promise.resolve(
+      property === '--property=ActiveState' ? 'inactive\n' : 'LoadState=loaded\nCanStart=yes\nCanStop=yes\n',
+    );
+  const parts = { node: 'cp1', root: host.root, run, processDirectory: undefined };
+  const context = {
+    ...{ signal: new AbortController().signal, progress: () => undefined, ...parts },
+    control: (each: Workload) => new SystemdControl(each as Extract<Workload, { by: 'systemd' }>, parts),
+  } as unknown as StepContext;
+  const stop: StepOf<'stop'> = { kind: 'stop', workloads: [workload], graceSeconds: 2, startsAgain: true };
+  const start: StepOf<'start'> = { kind: 'start', workloads: [workload], etcdServers: { from, to } };
+  const said = () => readFile(join(host.folder, file), 'utf8');
+
+  for (let round = 0; round < 2; round += 1) {
+    for (let times = 0; times < 2; times += 1) await stopStep.apply(stop, context);
+    expect(await said()).toBe(unit(from));
+    for (let times = 0; times < 2; times += 1) await startStep.apply(start, context);
+    expect(await said()).toBe(unit(to));
+    expect(await readFile(join(host.folder, aside), 'utf8')).toBe(unit(from));
+    for (let times = 0; times < 2; times += 1) await startStep.undo(start, context);
+    for (let times = 0; times < 2; times += 1) await stopStep.undo(stop, context);
+    expect(await said()).toBe(unit(from));
+  }
+});
+
+test('etcd is waited for until it serves: a port that is merely open does not count', async () => {
+  const server = createServer((_, response) => response.writeHead(404).end());
+  // As etcd has it: connections are taken long before anybody answers them.
+  const listener = createListener((socket) => (isServing ? server.emit('connection', socket) : undefined));
+  let isServing = false;
+  await once(listener.listen(0, '127.0.0.1'), 'listening');
+  const context = { signal: new AbortController().signal, progress: () => undefined } as unknown as StepContext;
+  const servesAt = `http://127.0.0.1:${(listener.address() as AddressInfo).port}`;
+  let isDone = false;
+  const started = startStep.apply({ kind: 'start', workloads: [], servesAt }, context).then(() => (isDone = true));
+  await sleep(300);
+  expect(isDone).toBe(false);
+  isServing = true;
+  await started;
+  listener.close();
+});

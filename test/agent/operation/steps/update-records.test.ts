@@ -1,0 +1,99 @@
+/** What becomes of a cluster's records on a small API server that keeps them. */
+import { afterAll, beforeAll, expect, test } from '@jest/globals';
+import { once } from 'node:events';
+import { createServer, type Server } from 'node:https';
+import type { AddressInfo } from 'node:net';
+import { text } from 'node:stream/consumers';
+import type { StepContext } from '../../../../agent/operation/steps/step.ts';
+import { updateRecordsStep } from '../../../../agent/operation/steps/update-records.ts';
+import { makeAuthority } from '../../../../core/access/certificates.ts';
+import { issuePair } from '../../../../core/certificates/issue-pair.ts';
+import { memberProfile } from '../../../../core/operation/certificate-profile.ts';
+import { scratchRoot } from '../../host/fs/scratch-root.ts';
+
+const nodes = '/api/v1/nodes';
+const kubeadm = '/api/v1/namespaces/kube-system/configmaps/kubeadm-config';
+const proxy = '/api/v1/namespaces/kube-system/configmaps/kube-proxy';
+const endpoints = '/api/v1/namespaces/default/endpoints/kubernetes';
+const before = {
+  [`${nodes}/cp1`]: { metadata: { name: 'cp1' } },
+  [`${nodes}/new1`]: { metadata: { name: 'new1' } },
+  [kubeadm]: {
+    data: {
+      ClusterConfiguration:
+        'apiVersion: kubeadm.k8s.io/v1beta2\ncontrolPlaneEndpoint: old:6443\nkind: ClusterConfiguration\n',
+      ClusterStatus:
+        'apiEndpoints:\n  cp1:\n    advertiseAddress: 10.0.0.1\n    bindPort: 6443\napiVersion: v1\nkind: ClusterStatus\n',
+    },
+  },
+  [proxy]: { data: { 'kubeconfig.conf': 'server: https://old:6443\n', 'config.conf': 'mode: ipvs' } },
+  [endpoints]: { subsets: [{ addresses: [{ ip: '10.1.0.1' }] }] },
+};
+const objects = new Map<string, object>();
+let server: Server;
+
+beforeAll(async () => {
+  const pair = issuePair({
+    authority: makeAuthority({ clusterName: 'kubernetes' }),
+    profile: memberProfile('cp1', ['127.0.0.1']),
+  });
+  server = createServer({ key: pair.key, cert: pair.certificate }, (request, response) => {
+    void text(request).then((body) => {
+      const { url = '', method } = request;
+      const found = objects.get(url);
+      if (found === undefined) return response.writeHead(404).end('{}');
+      if (method === 'DELETE') objects.delete(url);
+      // Deep enough for what a merge patch does here.
+      if (method === 'PATCH') objects.set(url, { ...found, ...(JSON.parse(body) as object) });
+      return response.writeHead(200).end(JSON.stringify(objects.get(url) ?? {}));
+    });
+  }).listen(0, '127.0.0.1');
+  await once(server, 'listening');
+});
+afterAll(() => void server.close());
+
+async function apply(change: Partial<Parameters<typeof updateRecordsStep.apply>[0]> = {}): Promise<unknown> {
+  await using host = await scratchRoot({});
+  const apiServer = { url: `https://127.0.0.1:${(server.address() as AddressInfo).port}` };
+  const context = { root: host.root, node: 'new1', progress: () => undefined, signal: AbortSignal.timeout(20_000) };
+  return await updateRecordsStep.apply(
+    {
+      ...{ kind: 'update-records', apiServer, nodes: [{ name: 'new1', address: '10.1.0.1', port: 6443 }] },
+      ...{ joined: ['new1'], labels: { 'node-role.kubernetes.io/control-plane': '' }, gone: ['cp1', 'cp2'] },
+      ...{ taints: [{ key: 'node-role.kubernetes.io/control-plane', effect: 'NoSchedule' }] },
+      ...{ endpoint: { from: 'old:6443', to: 'new:6443' }, ...change },
+    },
+    context as Partial<StepContext> as StepContext,
+  );
+}
+
+test('old nodes go, new ones are control-plane nodes, and every address is the new one; twice is as once', async () => {
+  for (const [path, object] of Object.entries(before)) objects.set(path, object);
+  expect(await apply()).toBeUndefined();
+  const after = Object.fromEntries(objects);
+  expect(after).toEqual({
+    [`${nodes}/new1`]: {
+      metadata: { labels: { 'node-role.kubernetes.io/control-plane': '' } },
+      spec: { taints: [{ key: 'node-role.kubernetes.io/control-plane', effect: 'NoSchedule' }] },
+    },
+    [kubeadm]: {
+      data: {
+        ClusterConfiguration:
+          'apiVersion: kubeadm.k8s.io/v1beta2\ncontrolPlaneEndpoint: new:6443\nkind: ClusterConfiguration\n',
+        ClusterStatus:
+          'apiEndpoints:\n  new1:\n    advertiseAddress: 10.1.0.1\n    bindPort: 6443\napiVersion: v1\nkind: ClusterStatus\n',
+      },
+    },
+    [proxy]: { data: { 'kubeconfig.conf': 'server: https://new:6443\n', 'config.conf': 'mode: ipvs' } },
+    [endpoints]: before[endpoints],
+  });
+  expect(await apply()).toBeUndefined();
+  expect(Object.fromEntries(objects)).toEqual(after);
+});
+
+test('with the old address of the API servers only the machines change', async () => {
+  for (const [path, object] of Object.entries(before)) objects.set(path, object);
+  await apply({ endpoint: undefined });
+  expect(objects.get(proxy)).toEqual(before[proxy]);
+  expect(JSON.stringify(objects.get(kubeadm))).toContain('controlPlaneEndpoint: old:6443');
+});

@@ -1,0 +1,45 @@
+import { expect, test } from '@jest/globals';
+import { lacksOf } from '../../../../core/backup/bundle/lacks.ts';
+import { bundleFiles } from './bundle-files.ts';
+
+const now = new Date();
+const register = '/var/lib/kubectl-etcd/access/register.json';
+
+test.each<[what: string, change: Readonly<Record<string, string | undefined>>, lacks: readonly (string | RegExp)[]]>([
+  ['everything is there', {}, []],
+  ['an external CA', { '/etc/kubernetes/pki/ca.key': undefined }, [/pki\/ca\.key is missing: new machines could not/]],
+  [
+    "another CA's key",
+    { '/etc/kubernetes/pki/etcd/ca.key': bundleFiles().get('/etc/kubernetes/pki/etcd/ca.key')?.toString() },
+    [/etcd\/ca\.key is not the key of/],
+  ],
+  ['a damaged one', { '/etc/kubernetes/pki/front-proxy-ca.key': 'x' }, [/front-proxy-ca\.key is damaged/]],
+  ['the keys of tokens', { '/etc/kubernetes/pki/sa.key': undefined }, [/sa\.key is missing: tokens/]],
+  [
+    'the encryption configuration, which is mounted elsewhere',
+    { '/srv/enc/config.yaml': undefined },
+    [/^\/srv\/enc\/config\.yaml is missing, which the API server reads \(--encryption-provider-config\)$/],
+  ],
+  ['what kubeadm issues anew', { '/etc/kubernetes/pki/apiserver.key': undefined }, []],
+  ['a manifest', { '/etc/kubernetes/manifests/etcd.yaml': undefined }, ['there is no static manifest of etcd']],
+  [
+    'no control plane',
+    { '/etc/kubernetes/manifests/kube-apiserver.yaml': undefined },
+    [/only a control plane made by/],
+  ],
+  ['schedules and stores', { [register]: undefined }, [/agents' own keys, stores and schedules/]],
+])('%s', (_what, change, lacks) => {
+  const files = new Map(bundleFiles());
+  for (const [path, text] of Object.entries(change))
+    if (text === undefined) files.delete(path);
+    else files.set(path, Buffer.from(text));
+  const found = lacksOf(files, now);
+  expect(found).toHaveLength(lacks.length);
+  for (const [at, each] of lacks.entries())
+    expect(found[at]).toEqual(typeof each === 'string' ? each : expect.stringMatching(each));
+});
+
+test('a CA that has expired issues nothing', () => {
+  const inTenYears = new Date(now.getTime() + 11 * 365 * 24 * 3_600_000);
+  expect(lacksOf(bundleFiles(), inTenYears)).toContainEqual(expect.stringMatching(/pki\/ca\.crt expired on 20\d\d-/));
+});

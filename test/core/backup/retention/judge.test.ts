@@ -1,0 +1,48 @@
+import { expect, test } from '@jest/globals';
+import fc from 'fast-check';
+import { judgeSnapshots } from '../../../../core/backup/retention/judge.ts';
+import type { RetentionRules } from '../../../../core/backup/retention/rules.ts';
+import { backupAt, type Backup } from '../../../suites/backup-chains.ts';
+
+const own = { cluster: { name: 'prod', uid: 'uid-1' }, authority: undefined, revoked: new Set<string>() };
+const names = (backups: readonly { readonly name: string }[]) => backups.map(({ name }) => name).sort();
+
+async function kept(all: readonly Backup[], rules: RetentionRules, reading: readonly Backup[] = []) {
+  const nowMs = Math.max(...all.map(({ modifiedAt }) => modifiedAt.getTime()));
+  const inUse = (name: string) => names(reading).includes(name);
+  const { signal } = new AbortController();
+  const { keep } = await judgeSnapshots(all, { rules, own, schedule: 'main', inUse, nowMs, signal });
+  return names(keep.map(({ snapshot }) => snapshot));
+}
+
+function chainFrom(minute: number): Backup[] {
+  const full = backupAt(minute);
+  const first = backupAt(minute + 20, { after: full });
+  return [full, first, backupAt(minute + 40, { after: first })];
+}
+const [a, b, c] = [chainFrom(0), chainFrom(60), chainFrom(120)];
+
+test.each<[what: string, rules: RetentionRules, reading: Backup[], expected: Backup[]]>([
+  ['a count is one of chains', { last: 2 }, [], [...b, ...c]],
+  ['a size limit includes the increments', { totalBytes: 599 }, [], c],
+  ['two chains fit exactly', { totalBytes: 600 }, [], [...b, ...c]],
+  ['the newest chain stays whole, even if it is too large', { totalBytes: 1 }, [], c],
+  ['a chain is as young as its last increment', { withinSeconds: 65 * 60 }, [], [...b, ...c]],
+  ['an increment that is being read keeps its chain', { last: 1 }, a.slice(2), [...a, ...c]],
+])('%s', async (_what, rules, reading, expected) => {
+  expect(await kept([...a, ...b, ...c], rules, reading)).toEqual(names(expected));
+});
+
+test('extra backups never cost another backup its place', async () => {
+  const some = fc.option(fc.integer({ min: 1, max: 3 }), { nil: undefined });
+  const minutes = fc.uniqueArray(fc.nat(300), { maxLength: 6 });
+  await fc.assert(
+    fc.asyncProperty(minutes, some, some, some, async (extraAt, last, hourly, hundreds) => {
+      const rules = { last, hourly, totalBytes: hundreds && hundreds * 300 };
+      const before = [...a, ...b, ...c, backupAt(170, { extra: true })];
+      const extras = extraAt.map((minute) => backupAt(minute + 0.5, { extra: true, revision: 5_000 }));
+      expect(await kept([...before, ...extras], rules)).toEqual(expect.arrayContaining(await kept(before, rules)));
+    }),
+    { numRuns: 50 },
+  );
+});

@@ -1,0 +1,85 @@
+import { expect, test } from '@jest/globals';
+import fc from 'fast-check';
+import { keepIncrements } from '../../../../core/backup/retention/keep-increments.ts';
+import { Chains } from '../../../../core/snapshot/increment/chain.ts';
+import { incrementFormat, manifestFormat, type SnapshotManifest } from '../../../../core/snapshot/manifest.ts';
+
+const hourMs = 3_600_000;
+const beginMs = Date.UTC(2026, 10, 21);
+
+/** One increment an hour, each continuing the one before, and a full snapshot at some of the hours. */
+function history(hours: number, wholeAt: (hour: number) => boolean) {
+  const common = (hour: number) => ({
+    ...{ sha256: `${hour}`, revision: hour * 10, time: new Date(beginMs + hour * hourMs).toISOString() },
+    ...{ cluster: { name: 'prod', etcdClusterId: 'a' }, schedule: { name: 'main', tick: '' } },
+  });
+  const each = Array.from({ length: hours }, (_, hour) => hour);
+  const increments = each.map((hour) => {
+    const before = common(hour - 1);
+    const after = { name: `inc-${hour - 1}`, sha256: before.sha256, time: before.time };
+    const increment = hour === 0 ? { from: 0 } : { from: before.revision, after };
+    const manifest = { ...common(hour), format: incrementFormat, increment } as SnapshotManifest;
+    return { name: `inc-${hour}`, timeMs: beginMs + hour * hourMs, manifest };
+  });
+  const whole = each.filter(wholeAt).map((hour) => {
+    const manifest = { ...common(hour), format: manifestFormat } as SnapshotManifest;
+    return { name: `full-${hour}`, timeMs: beginMs + hour * hourMs, manifest };
+  });
+  return { increments: increments.reverse(), whole: whole.reverse() };
+}
+
+const keptOf = ({ increments, whole }: ReturnType<typeof history>, nowHour: number) =>
+  keepIncrements(increments, whole, beginMs + nowHour * hourMs);
+
+test('two days of them, where full snapshots lead there', () => {
+  const kept = keptOf(
+    history(100, (hour) => hour % 24 === 0),
+    99,
+  );
+  expect(kept.get('inc-99')).toBe('less than two days old');
+  expect(kept.has('inc-51')).toBe(true);
+  // What the full one of that morning leads on with.
+  expect(kept.get('inc-49')).toMatch(/needs it$/);
+  expect(kept.has('inc-47')).toBe(false);
+});
+
+test('older ones stay where the only full snapshot is older still', () => {
+  const kept = keptOf(
+    history(100, (hour) => hour === 0),
+    99,
+  );
+  expect(kept.size).toBe(99 + 1);
+});
+
+test('the rules decide about full snapshots: what begins with none of them goes', () => {
+  const kept = keptOf(
+    history(40, (hour) => hour === 30),
+    39,
+  );
+  expect([...kept.keys()].filter((name) => name.startsWith('inc'))).toHaveLength(10);
+});
+
+test('what waits for a full snapshot stays', () => {
+  expect(
+    keptOf(
+      history(3, () => false),
+      2,
+    ).get('inc-2'),
+  ).toBe('it waits for a full snapshot');
+});
+
+test('whatever stays can be restored from what stays', () => {
+  const hours = fc.uniqueArray(fc.nat(60), { minLength: 1, maxLength: 6 });
+  fc.assert(
+    fc.property(hours, fc.nat(120), (wholeAt, nowHour) => {
+      const all = history(61, (hour) => wholeAt.includes(hour));
+      const kept = keptOf(all, nowHour);
+      const stay = all.increments.filter(({ name }) => kept.has(name));
+      const chains = new Chains([...all.whole, ...stay]);
+      for (const increment of stay)
+        if (kept.get(increment.name) !== 'it waits for a full snapshot')
+          expect(typeof chains.of(increment)).not.toBe('string');
+    }),
+    { numRuns: 30 },
+  );
+});

@@ -1,0 +1,183 @@
+import { describe, expect, test } from '@jest/globals';
+import fc from 'fast-check';
+import type { Candidate } from '../../../../core/backup/retention/candidate.ts';
+import { keep, surplusOfTicks } from '../../../../core/backup/retention/keep.ts';
+import type { RetentionRules } from '../../../../core/backup/retention/rules.ts';
+
+const cluster = { name: 'prod', uid: 'u-1' };
+const nowMs = Date.parse('2026-11-21T12:00:00Z');
+
+/** `21T08`, `20T23:30 v` (verified), `20 v cut` (its member was cut off), `19 other`, `18 v keys=7`: of November 2026, 10 bytes each. */
+const snapshots = (text: string): Candidate[] =>
+  text.split('; ').map((line) => {
+    const [time = '', ...words] = line.split(' ');
+    const [day = '', hours = '00'] = time.split('T');
+    const clock = hours.includes(':') ? hours : `${hours}:00`;
+    return {
+      name: line,
+      timeMs: Date.parse(`2026-11-${day}T${clock}:00Z`),
+      storedBytes: 10,
+      cluster: words.includes('other') ? { name: 'prod', uid: 'u-2' } : cluster,
+      verified: words.includes('v'),
+      confirmed: !words.includes('cut'),
+      holding: holdingOf(Number(/keys=(\d+)/.exec(line)?.[1] ?? 100)),
+    };
+  });
+
+const holdingOf = (keys: number) => ({ revision: 100, sizeBytes: 10, keys });
+
+const kept = (text: string, rules: RetentionRules, inUse: readonly string[] = []) =>
+  keep(snapshots(text), rules, { nowMs, cluster, inUse: new Set(inUse) })
+    .keep.map(({ snapshot }) => snapshot.name)
+    .join('; ');
+
+const hours = '21T11 v; 21T10:30 v; 21T10 v; 21T09 v; 20T23 v; 20T22 v; 16T01 v; 15T01 v; 09T01 v; 02T01 v';
+
+test.each<[string, RetentionRules, string]>([
+  ['nothing', {}, hours],
+  ['last 2', { last: 2 }, '21T11 v; 21T10:30 v'],
+  ['hourly 2', { hourly: 2 }, '21T11 v; 21T10:30 v'],
+  // An hour without one does not count.
+  ['hourly 4', { hourly: 4 }, '21T11 v; 21T10:30 v; 21T09 v; 20T23 v'],
+  ['daily 2', { daily: 2 }, '21T11 v; 20T23 v'],
+  // The 16th is a Monday, the 15th a Sunday.
+  ['weekly 3', { weekly: 3 }, '21T11 v; 15T01 v; 02T01 v'],
+  ['monthly 5', { monthly: 5 }, '21T11 v'],
+  ['two days', { withinSeconds: 2 * 86_400 }, '21T11 v; 21T10:30 v; 21T10 v; 21T09 v; 20T23 v; 20T22 v'],
+  ['an hour to the second', { withinSeconds: 3_600 }, '21T11 v'],
+  ['35 bytes', { totalBytes: 35 }, '21T11 v; 21T10:30 v; 21T10 v'],
+  ['less than one fits', { totalBytes: 5 }, '21T11 v'],
+  ['any rule is enough', { last: 1, daily: 2, weekly: 2 }, '21T11 v; 20T23 v; 15T01 v'],
+])('%s', (_, rules, expected) => {
+  expect(kept(hours, rules)).toBe(expected);
+});
+
+test.each<[string, string, RetentionRules, string]>([
+  ['the newest verified one stays', '21T11; 21T10; 21T09 v; 21T08 v', { last: 1 }, '21T11; 21T09 v'],
+  ['none is verified: the newest', '21T11; 21T10', { withinSeconds: 1 }, '21T11'],
+  [
+    "another cluster's stay, and count for nothing",
+    '21T11 other; 21T10 v; 20 other; 19 v',
+    { last: 1 },
+    '21T11 other; 21T10 v; 20 other',
+  ],
+  [
+    'the newest confirmed one stays too',
+    '21T11 v cut; 21T10 v cut; 21T09 v; 21T08 v',
+    { last: 1 },
+    '21T11 v cut; 21T09 v',
+  ],
+  [
+    'by a clock that is ahead: none is older than that',
+    '10T11 v; 10T10 v; 09T10 v',
+    { withinSeconds: 7200 },
+    '10T11 v; 10T10 v',
+  ],
+  ['one of tomorrow is young', '22T11; 21T10 v', { withinSeconds: 60 }, '22T11; 21T10 v'],
+  [
+    'what holds far less pushes out nothing that holds more',
+    '21T11 v keys=3; 21T10 v keys=2; 21T09 v; 21T08 v',
+    { last: 1 },
+    '21T11 v keys=3; 21T09 v',
+  ],
+  ['until one comes up to it', '21T11 v; 21T10 v keys=2; 21T09 v', { last: 1 }, '21T11 v'],
+  ['and that one is verified', '21T11; 21T10 v keys=2; 21T09 v', { last: 1 }, '21T11; 21T10 v keys=2; 21T09 v'],
+  ['half of the keys is not far less', '21T11 v keys=50; 21T10 v', { last: 1 }, '21T11 v keys=50'],
+])('%s', (_, all, rules, expected) => {
+  expect(kept(all, rules)).toBe(expected);
+});
+
+test('what is being read stays, whatever the rules say', () => {
+  expect(kept(hours, { last: 1 }, ['09T01 v'])).toBe('21T11 v; 09T01 v');
+});
+
+test('each says why', () => {
+  const { keep: stay, remove } = keep(
+    snapshots('21T11 v; 20T11; 19T11'),
+    { last: 1, daily: 2 },
+    {
+      ...{ nowMs, cluster },
+      inUse: new Set(),
+    },
+  );
+  expect(stay.map(({ because }) => because)).toEqual([
+    ['last 1 of 1', 'daily 1 of 2 (2026-11-21)', 'the newest verified one'],
+    ['daily 2 of 2 (2026-11-20)'],
+  ]);
+  expect(remove.map(({ because }) => because)).toEqual([['no rule keeps it']]);
+});
+
+const candidates = fc.array(
+  fc.record({
+    timeMs: fc.integer({ min: nowMs - 400 * 86_400_000, max: nowMs + 86_400_000 }),
+    storedBytes: fc.integer({ min: 1, max: 1000 }),
+    cluster: fc.constantFrom(cluster, { name: 'prod', uid: 'u-2' }, { name: 'prod' }, { name: 'test' }),
+    verified: fc.boolean(),
+    confirmed: fc.boolean(),
+    holding: fc.integer({ min: 0, max: 1000 }).map(holdingOf),
+    schedule: fc.option(fc.record({ name: fc.constantFrom('a', 'b'), tick: fc.constantFrom('1', '2') }), {
+      nil: undefined,
+    }),
+  }),
+);
+const named = candidates.map((all) => all.map((each, index): Candidate => ({ ...each, name: `n${index}` })));
+const some = fc.integer({ min: 1, max: 1000 });
+const anyRules: fc.Arbitrary<RetentionRules> = fc.record(
+  { last: some, hourly: some, daily: some, weekly: some, monthly: some, withinSeconds: some, totalBytes: some },
+  { requiredKeys: [] },
+);
+
+describe('whatever there is and whatever the rules', () => {
+  const own = (each: Candidate) => each.cluster.uid !== 'u-2' && each.cluster.name === 'prod';
+
+  test('the newest verified one of the cluster stays, and all of others; each is decided once, with a reason', () => {
+    fc.assert(
+      fc.property(named, anyRules, (all, rules) => {
+        const { keep: stay, remove } = keep(all, rules, { nowMs, cluster, inUse: new Set(['n0']) });
+        expect([...stay, ...remove].map(({ snapshot }) => snapshot.name).sort()).toEqual(
+          all.map(({ name }) => name).sort(),
+        );
+        expect([...stay, ...remove].every(({ because }) => because.length > 0)).toBe(true);
+        expect(remove.every(({ snapshot }) => own(snapshot) && snapshot.name !== 'n0')).toBe(true);
+        const newest = Math.max(...all.filter((each) => own(each) && each.verified).map(({ timeMs }) => timeMs));
+        expect(
+          remove.some(
+            ({ snapshot }) =>
+              snapshot.verified && snapshot.timeMs === newest && stay.every((each) => each.snapshot.timeMs !== newest),
+          ),
+        ).toBe(false);
+        if (all.some(own)) expect(stay.some(({ snapshot }) => own(snapshot))).toBe(true);
+        if (Object.keys(rules).length === 0) expect(remove).toEqual([]);
+      }),
+    );
+  });
+
+  test('once more removes nothing more', () => {
+    fc.assert(
+      fc.property(named, anyRules, (all, rules) => {
+        const context = { nowMs, cluster, inUse: new Set<string>() };
+        const rest = keep(all, rules, context).keep.map(({ snapshot }) => snapshot);
+        expect(keep(rest, rules, context).remove).toEqual([]);
+      }),
+    );
+  });
+
+  test('one of each tick stays, and it is verified where one is, and then confirmed', () => {
+    fc.assert(
+      fc.property(named, (all) => {
+        const gone = new Set(surplusOfTicks(all, { cluster, inUse: new Set() }));
+        for (const ofTick of Map.groupBy(
+          all.filter((each) => own(each) && each.schedule !== undefined),
+          ({ schedule }) => JSON.stringify(schedule),
+        ).values()) {
+          const left = ofTick.filter((each) => !gone.has(each));
+          expect(left).toHaveLength(1);
+          const verified = ofTick.filter((each) => each.verified);
+          expect(left[0]?.verified).toBe(verified.length > 0);
+          expect(left[0]?.confirmed).toBe((verified.length > 0 ? verified : ofTick).some(({ confirmed }) => confirmed));
+        }
+        expect([...gone].every((each) => own(each) && each.schedule !== undefined)).toBe(true);
+      }),
+    );
+  });
+});

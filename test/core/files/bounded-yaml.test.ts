@@ -1,0 +1,25 @@
+import { expect, test } from '@jest/globals';
+import { parseBoundedYaml, parseRememberedYaml } from '../../../core/files/bounded-yaml.ts';
+
+const manifest = (index: number) => `kind: Pod\nmetadata: { name: pod-${index} }\n`;
+
+test('text that is read again is not parsed again, and text that has changed is', () => {
+  const first = parseRememberedYaml(manifest(1));
+  expect(first).toEqual(parseBoundedYaml(manifest(1)));
+  expect(parseRememberedYaml(manifest(1))).toBe(first);
+  expect(parseRememberedYaml(manifest(2))).toEqual(parseBoundedYaml(manifest(2)));
+});
+
+test('what was not asked for lately is forgotten', () => {
+  const [often, once] = [parseRememberedYaml(manifest(1)), parseRememberedYaml(manifest(2))];
+  for (let index = 3; index < 20; index += 1) {
+    parseRememberedYaml(manifest(index));
+    parseRememberedYaml(manifest(1));
+  }
+  expect(parseRememberedYaml(manifest(1))).toBe(often);
+  expect(parseRememberedYaml(manifest(2))).not.toBe(once);
+});
+
+test('what cannot be read fails each time', () => {
+  for (let time = 0; time < 2; time += 1) expect(() => parseRememberedYaml('a: [')).toThrow();
+});

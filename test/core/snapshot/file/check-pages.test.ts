@@ -1,0 +1,92 @@
+import { describe, expect, test } from '@jest/globals';
+import fc from 'fast-check';
+import { checkPages } from '../../../../core/snapshot/file/check-pages.ts';
+import { openDatabase } from '../../../../core/snapshot/file/open-database.ts';
+import { readSummary } from '../../../../core/snapshot/file/summary.ts';
+import { verifySnapshot } from '../../../../core/snapshot/file/verify.ts';
+import { readIncrement } from '../../../../core/snapshot/increment/increment.ts';
+import { KeyValueParser } from '../../../../core/snapshot/keys/key-value.ts';
+import { UnleasedKeys } from '../../../../core/snapshot/keys/unleased-keys.ts';
+import { revisionKey } from '../../../../core/snapshot/revision.ts';
+import { ProtobufWriter } from '../../../bench/protobuf-writer.ts';
+import { writeSnapshot } from '../fixtures/bbolt-writer.ts';
+import { flipped, inMemory, readFixture, resealed } from '../fixtures/fixtures.ts';
+
+const pageBytes = 4096;
+
+/** etcd's checksum covers whatever is on the member's disk, so it matches a damaged database too. */
+async function isDamaged(snapshot: Buffer): Promise<boolean> {
+  const source = inMemory(resealed(snapshot));
+  const damaged = 'damage' in (await checkPages(source));
+  expect(damaged).toBe(!(await verifySnapshot({ source })).sound);
+  return damaged;
+}
+
+describe('finds exactly what snapshot verify finds', () => {
+  test.each(['etcd34', 'etcd35', 'kubernetes'] as const)('passes the sound snapshot %s', async (name) => {
+    const source = inMemory(await readFixture(name));
+    expect(await checkPages(source)).toMatchObject({ summary: await readSummary(source) });
+  });
+
+  test.each([
+    ['zeroed', 0, pageBytes],
+    ['torn after its first sector', 512, pageBytes],
+    ['without its first sector', 0, 512],
+  ])('each page in turn is %s', async (_what, from, to) => {
+    const snapshot = await readFixture('etcd35');
+    let found = 0;
+    for (let at = 0; at + pageBytes < snapshot.length; at += pageBytes)
+      if (await isDamaged(Buffer.from(snapshot).fill(0, at + from, at + to))) found += 1;
+    expect(found).toBeGreaterThan(2);
+  });
+
+  test('a bit is flipped anywhere', async () => {
+    const snapshot = await readFixture('etcd34');
+    const flip = fc.asyncProperty(fc.nat(snapshot.length - 33), fc.nat(7), async (offset, bit) => {
+      await isDamaged(flipped(snapshot, offset, bit));
+    });
+    await fc.assert(flip, { numRuns: 150 });
+  });
+
+  test('both meta pages are gone', async () => {
+    expect(await isDamaged((await readFixture('etcd35')).fill(0, 0, 2 * pageBytes))).toBe(true);
+  });
+});
+
+test('an increment refuses a bad record among the new revisions', async () => {
+  const record = (revision: number) => new ProtobufWriter().text(1, 'a').number(3, revision).take();
+  const key = { [revisionKey(2).toString('latin1')]: record(7), [revisionKey(3).toString('latin1')]: record(3) };
+  const database = await openDatabase(inMemory(writeSnapshot({ key })));
+  await expect(readIncrement(database, 1)).rejects.toThrow('revision 2 holds a value of revision 7');
+});
+
+describe('unleased keys', () => {
+  type Write = readonly [key: string, value: string | undefined, lease?: number];
+  function totalOf(writes: Iterable<Write>) {
+    const [keys, parser, writer] = [new UnleasedKeys(), new KeyValueParser(), new ProtobufWriter()];
+    for (const [key, value, lease] of writes) {
+      writer.text(1, key).text(5, value ?? '');
+      const bytes = (lease === undefined ? writer : writer.number(6, lease)).take();
+      parser.parse(bytes, 0, bytes.length);
+      keys.see(bytes, parser, value === undefined);
+    }
+    return keys.total();
+  }
+
+  test.each<[what: string, then: Write, keys: number, bytes: number]>([
+    ['counts a new key', ['b', '1'], 2, 7],
+    ['counts only the newest value', ['a', '1'], 1, 2],
+    ['forgets a deleted key', ['a', undefined], 0, 0],
+    ['leaves out a leased key', ['b', '1', 9], 1, 5],
+    ['forgets a key that gets a lease', ['a', '1', 9], 0, 0],
+    ['leaves out the empty key of a revision bump', ['', ''], 1, 5],
+  ])('%s', (_what, then, keys, bytes) => {
+    expect(totalOf([['a', '1234'], then])).toEqual({ keys, bytes });
+  });
+
+  test('estimates very many keys within 2 %', () => {
+    const count = 300_000;
+    const { keys } = totalOf(Array.from({ length: count }, (_, at) => [`/registry/pods/shop/cart-${at}`, 'v']));
+    expect(Math.abs(keys / count - 1)).toBeLessThan(0.02);
+  });
+});

@@ -1,0 +1,106 @@
+import { expect, test } from '@jest/globals';
+import { Chains } from '../../../../core/snapshot/increment/chain.ts';
+import { incrementFormat, manifestFormat, type SnapshotManifest } from '../../../../core/snapshot/manifest.ts';
+import { backupAt } from '../../../suites/backup-chains.ts';
+
+const at = (minute: number) => new Date(Date.UTC(2026, 10, 21, 10, minute)).toISOString();
+
+interface Made {
+  readonly name: string;
+  readonly revision: number;
+  readonly minute: number;
+  readonly from?: number;
+  readonly after?: Link;
+  readonly etcdClusterId?: string;
+}
+type Link = ReturnType<typeof made>;
+
+function made({ name, revision, minute, from, after, etcdClusterId = 'a' }: Made) {
+  const manifest = {
+    ...{ format: from === undefined ? manifestFormat : incrementFormat, sha256: name, revision, time: at(minute) },
+    ...{ cluster: { name: 'prod', etcdClusterId }, schedule: { name: 'main', tick: at(minute) } },
+    ...(from === undefined
+      ? {}
+      : {
+          increment: {
+            from,
+            ...(after === undefined
+              ? { anew: 'it is the first' }
+              : { after: { name: after.name, sha256: after.manifest.sha256, time: after.manifest.time } }),
+          },
+        }),
+  } as SnapshotManifest;
+  return { name, manifest };
+}
+
+const night = made({ name: 'night', revision: 100, minute: 0 });
+const one = made({ name: 'one', revision: 150, minute: 5, from: 100, after: night });
+const two = made({ name: 'two', revision: 200, minute: 10, from: 150, after: one });
+const three = made({ name: 'three', revision: 250, minute: 15, from: 200, after: two });
+/** Taken while increments went on. */
+const noon = made({ name: 'noon', revision: 170, minute: 7 });
+const anew = made({ name: 'anew', revision: 300, minute: 30, from: 300 });
+const next = made({ name: 'next', revision: 350, minute: 35, from: 300, after: anew });
+
+const names = (links: readonly Link[] | string) => (typeof links === 'string' ? links : links.map(({ name }) => name));
+
+test.each<[what: string, all: Link[], wanted: Link, expected: string | string[]]>([
+  ['a full snapshot stands alone', [night, one], night, ['night']],
+  ['all increments since the full one', [three, two, one, night], three, ['night', 'one', 'two', 'three']],
+  ['from a full one taken on the way', [three, two, one, night, noon], three, ['noon', 'two', 'three']],
+  ['without the first full one', [three, two, noon], three, ['noon', 'two', 'three']],
+  ['a link is missing', [three, one, night], three, 'two, which it continues, is missing'],
+  [
+    'a link is another file',
+    [two, { ...one, manifest: { ...one.manifest, sha256: 'other' } }, night],
+    two,
+    'one, which it continues, is another file',
+  ],
+  [
+    'begun anew, and no full one since',
+    [night, one, anew, next],
+    next,
+    'there is no full snapshot to begin with: it is the first',
+  ],
+  [
+    'begun anew, with a full one since',
+    [night, anew, next, made({ name: 'full', revision: 320, minute: 31 })],
+    next,
+    ['full', 'next'],
+  ],
+  [
+    'a full one whose revision fits, but from before etcd was restored',
+    [made({ name: 'old', revision: 320, minute: 20 }), anew, next],
+    next,
+    'there is no full snapshot to begin with: it is the first',
+  ],
+  [
+    'a full one of another cluster',
+    [made({ name: 'other', revision: 320, minute: 31, etcdClusterId: 'b' }), anew, next],
+    next,
+    'there is no full snapshot to begin with: it is the first',
+  ],
+])('%s', (_, all, wanted, expected) => {
+  expect(names(new Chains(all).of(wanted))).toEqual(expected);
+});
+
+test('a full snapshot from just before a recovery is no base, although its revision fits', () => {
+  const before = backupAt(0, { revision: 7 });
+  const after = backupAt(0.3, { revision: 5 });
+  const increment = backupAt(0.6, { after, revision: 9 });
+  expect(new Chains([before, after, increment]).of(increment)).toEqual([after, increment]);
+});
+
+test('nor is one that has another write at the same revision', () => {
+  const before = backupAt(0, { revision: 7, lastRecord: 'aaaa' });
+  const first = backupAt(0.5, { anew: 'another history', revision: 7, lastRecord: 'bbbb' });
+  expect(new Chains([before, first]).of(first)).toMatch(/no full snapshot/);
+});
+
+test('the base that the same key opens is preferred, and a chain with two keys still opens', () => {
+  const old = backupAt(0.5, { revision: 7, encryptTo: ['old'] });
+  const fresh = backupAt(0, { revision: 7, encryptTo: ['new'] });
+  const increment = backupAt(1, { after: old, encryptTo: ['new'] });
+  expect(new Chains([old, fresh, increment]).of(increment)).toEqual([fresh, increment]);
+  expect(new Chains([old, increment]).of(increment)).toEqual([old, increment]);
+});

@@ -1,0 +1,103 @@
+/** Whose log it is, how far it is, and whether it is the one of before: on what real etcds have written. */
+import { afterAll, beforeAll, describe, expect, test } from '@jest/globals';
+import { execFileSync } from 'node:child_process';
+import { readdirSync, rmSync } from 'node:fs';
+import { join } from 'node:path';
+import { setTimeout as sleep } from 'node:timers/promises';
+import { openFile } from '../../../core/files/source.ts';
+import { findMark, readNewEntries, hasEntry, wasRestored } from '../../../core/wal/log-end.ts';
+import type { LogGlance } from '../../../core/wal/log-end.ts';
+import type { WalFolder } from '../../../core/wal/read-wal.ts';
+import { names, ThreeEtcds } from '../../agent/operation/steps/three-etcds.ts';
+import type { Name } from '../../agent/operation/steps/three-etcds.ts';
+
+let cluster: ThreeEtcds;
+beforeAll(async () => void (cluster = await ThreeEtcds.start('3.5')), 60_000);
+afterAll(async () => cluster[Symbol.asyncDispose]());
+
+function logOf(dataDir: string): WalFolder {
+  const name = join(dataDir, 'member/wal');
+  return { name, files: readdirSync(name), open: async (file) => openFile(join(name, file)) };
+}
+const log = (name: Name) => logOf(cluster.place(name).dataDir);
+const glanced = async (name: Name, since?: LogGlance): Promise<LogGlance> => {
+  const found = await readNewEntries(log(name), since);
+  if (found === undefined) throw new Error(`${name} has no log`);
+  return found;
+};
+async function write(name: Name, count: number): Promise<void> {
+  for (let at = 0; at < count; at += 1) expect(await cluster.put(name, `key-${at}`)).toBe(true);
+}
+
+describe('a log', () => {
+  let before: LogGlance;
+  test('goes on, and is known again', async () => {
+    await write('n1', 30);
+    before = await glanced('n1');
+    expect(before.last.index).toBeGreaterThan(30);
+    expect(before.last.index - before.commit).toBeLessThan(3);
+    expect(before.clusterId).toBe(cluster.members('n1').clusterId);
+    await write('n1', 10);
+    expect(await findMark(log('n1'), before.mark)).toBe('there');
+    const later = await glanced('n1', before);
+    // Read on from there, or from the beginning, it is the same.
+    expect(later).toEqual(await glanced('n1'));
+    expect(later.last.index - before.last.index).toBe(10);
+    expect(await hasEntry(log('n1'), before.last)).toBe('yes');
+    expect(await wasRestored(log('n1'))).toBe(false);
+  }, 30_000);
+
+  test('of another member, of one that was wiped, and one that was purged are told apart', async () => {
+    expect(await findMark(log('n2'), before.mark)).toBe('missing');
+    expect(await findMark({ ...log('n1'), files: [] }, before.mark)).toBe('missing');
+    const later = { ...log('n1'), files: ['0000000000000005-0000000000001234.wal'] };
+    expect(await findMark(later, before.mark)).toBe('purged');
+    expect(await findMark(later, { ...before.mark, file: '0000000000000007-0000000000002234.wal' })).toBe('missing');
+  });
+
+  test('that begins anew has what it had when the others have sent it, or another in its place', async () => {
+    await cluster.kill('n1');
+    rmSync(join(cluster.place('n1').dataDir, 'member'), { recursive: true });
+    const all = names.map((name) => `${name}=${cluster.place(name).peerUrl}`).join(',');
+    // While the leader remembers what it had, it ends again and again.
+    for (let healthy = false; !healthy;) {
+      cluster.launch('n1', [`--initial-cluster=${all}`, '--initial-cluster-state=existing']);
+      healthy = await cluster.untilHealthy('n1').then(
+        () => true,
+        () => false,
+      );
+      if (!healthy) {
+        const leader = cluster.leader();
+        await cluster.kill(leader);
+        cluster.launch(leader);
+        await cluster.untilHealthy(leader);
+      }
+    }
+    await write('n1', 1);
+    await sleep(200);
+    expect(await findMark(log('n1'), before.mark)).toBe('missing');
+    expect(await hasEntry(log('n1'), before.last)).toBe('yes');
+    expect(await hasEntry(log('n1'), { ...before.last, term: before.last.term + 50 })).toBe('no');
+    expect(await hasEntry(log('n1'), { term: 90, index: 9_999 })).toBe('not-yet');
+  }, 60_000);
+
+  test('that was made out of a snapshot says so, also where the ids are the ones of before', async () => {
+    const snapshot = join(cluster.work, 'snapshot.db');
+    cluster.ctl('n2', 'snapshot', 'save', snapshot);
+    const dataDir = join(cluster.work, 'restored');
+    const { peerUrl } = cluster.place('n2');
+    const all = names.map((name) => `${name}=${cluster.place(name).peerUrl}`).join(',');
+    execFileSync(
+      join(cluster.folder, 'etcdutl'),
+      [
+        ...['snapshot', 'restore', snapshot, '--name=n2', `--initial-cluster=${all}`],
+        ...[`--initial-advertise-peer-urls=${peerUrl}`, `--data-dir=${dataDir}`],
+      ],
+      { stdio: 'ignore' },
+    );
+    const { memberId, clusterId } = await glanced('n2');
+    expect(await readNewEntries(logOf(dataDir))).toMatchObject({ memberId, clusterId });
+    expect(await wasRestored(logOf(dataDir))).toBe(true);
+    expect(await wasRestored(log('n2'))).toBe(false);
+  }, 30_000);
+});

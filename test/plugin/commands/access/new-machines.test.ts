@@ -1,0 +1,45 @@
+/** cp1 was restored alone, and cp2 and cp3 are fenced; cp2 is new to the installation: a new machine, or the old one without its agent's state. */
+import { expect, test } from '@jest/globals';
+import { emptyRegister, standingFences } from '../../../../core/access/register.ts';
+import type { MembersReply } from '../../../../core/protocol/messages.ts';
+import { withoutFencesOfNewMachines } from '../../../../plugin/commands/access/new-machines.ts';
+
+const fenceOf = (node: string) => ({ node, operation: 'r-2345', at: '2026-11-21T00:00:00.000Z', by: 'anna' });
+const register = { ...emptyRegister, fences: [fenceOf('cp2'), fenceOf('cp3')] };
+
+/** What the member on a node says: `CLUSTER ID: the ids that it lists`. */
+function says(node: string, text: string): [string, MembersReply] {
+  const [own = '', listed = ''] = text.split(': ');
+  const [etcdClusterId = '', memberId = ''] = own.split(' ');
+  const members = listed.split(' ').map((id) => ({ id, name: id, learner: false, peerUrls: [], clientUrls: [] }));
+  return [node, { node, etcdClusterId, memberId, members, alarms: [] }];
+}
+
+test.each<[what: string, answers: [string, MembersReply][], fenced: string[]]>([
+  ['a member of the present cluster', [says('cp1', 'c2 a1: a1 a2'), says('cp2', 'c2 a2: a1 a2')], ['cp3']],
+  ['one of the cluster before a restore', [says('cp1', 'c2 a1: a1'), says('cp2', 'c1 b2: b1 b2 b3')], ['cp2', 'cp3']],
+  [
+    'one of before a recovery, which keeps the id of the cluster',
+    [says('cp1', 'c1 b1: b1'), says('cp2', 'c1 b2: b1 b2 b3')],
+    ['cp2', 'cp3'],
+  ],
+  ['nobody else answers', [says('cp2', 'c2 a2: a1 a2')], ['cp2', 'cp3']],
+  ['its own member does not answer', [says('cp1', 'c2 a1: a1 a2')], ['cp2', 'cp3']],
+  [
+    'only one that is fenced itself vouches for it',
+    [says('cp3', 'c1 b3: b1 b2 b3'), says('cp2', 'c1 b2: b1 b2 b3')],
+    ['cp2', 'cp3'],
+  ],
+])('%s', (_what, answers, fenced) => {
+  const after = withoutFencesOfNewMachines(register, {
+    ...{ added: ['cp2'], members: new Map(answers), at: new Date('2026-12-01T00:00:00.000Z') },
+  });
+  expect(standingFences(after).map(({ node }) => node)).toEqual(fenced);
+  expect(after.fences).toHaveLength(2);
+});
+
+test('two new machines do not vouch for each other', () => {
+  const members = new Map([says('cp2', 'c1 b2: b2 b3'), says('cp3', 'c1 b3: b2 b3')]);
+  const after = withoutFencesOfNewMachines(register, { added: ['cp2', 'cp3'], members, at: new Date() });
+  expect(standingFences(after)).toHaveLength(2);
+});

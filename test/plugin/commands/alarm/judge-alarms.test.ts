@@ -1,0 +1,35 @@
+import { expect, test } from '@jest/globals';
+import { judgeAlarms } from '../../../../plugin/commands/alarm/judge-alarms.ts';
+import { member, observed, type Change } from '../doctor/observations.ts';
+
+const names = ['cp1', 'cp2', 'cp3'];
+const gib = 1024 ** 3;
+const hash = (value: number, revision = 900) => ({ revision, hash: value, compactRevision: 800 });
+const raised = (error: string, dbSizeBytes = gib): Change => ({
+  member: member(0, names, { errors: [error], dbSizeBytes }),
+});
+/** Member ids of these observations, as etcd writes them: a001 is cp1's. */
+const noSpace = 'memberID:40961 alarm:NOSPACE ';
+const corrupt = 'memberID:40961 alarm:CORRUPT ';
+const quotaBytes = 2 * gib;
+
+test.each<[string, Change, Partial<ReturnType<typeof judgeAlarms>[number]>]>([
+  ['at its quota', raised(noSpace, quotaBytes), { node: 'cp1', isOver: false, next: 'kubectl etcd defrag' }],
+  ['below it again', raised(noSpace, gib), { node: 'cp1', isOver: true, next: null }],
+  ['of a member that has left', raised('memberID:9 alarm:NOSPACE', quotaBytes), { node: null, isOver: true }],
+  ['data that nobody has compared', raised(corrupt), { isOver: false, next: 'kubectl etcd doctor' }],
+  ['an alarm of tomorrow', raised('memberID:40961 alarm:TIRED'), { isOver: false }],
+])('%s', (_, change, expected) => {
+  expect(judgeAlarms(observed([change]))).toEqual([expect.objectContaining(expected)]);
+});
+
+test.each([
+  ['equal', [hash(7), hash(7), hash(7)], true],
+  ['one differs', [hash(8), hash(7), hash(7)], false],
+  ['one is unknown', [hash(7), hash(7), undefined], false],
+  ['equal, at different revisions', [hash(7), hash(7), hash(7, 901)], false],
+])('CORRUPT, and the hashes are %s', (_, hashes, isOver) => {
+  const observation = observed([raised(corrupt)]);
+  const nodes = observation.nodes.map((node, at) => ({ ...node, hash: hashes[at] }));
+  expect(judgeAlarms({ ...observation, nodes })).toEqual([expect.objectContaining({ isOver })]);
+});

@@ -1,0 +1,77 @@
+import { expect, test } from '@jest/globals';
+import { Failure } from '../../../../core/failure.ts';
+import type { MemberLoad } from '../../../../core/protocol/maintenance.ts';
+import { exitCodeOfChecks, judge, percentileMs, type Measured } from '../../../../plugin/commands/check/judge.ts';
+import { member, observed } from '../doctor/observations.ts';
+
+/** So many took up to 8 ms, and the rest up to 16. */
+const histogram = (quick: number, total: number) => ({
+  ...{ total, sumSeconds: 1 },
+  buckets: [
+    { upToSeconds: 0.008, count: quick },
+    { upToSeconds: 0.016, count: total },
+  ],
+});
+const load = (walFsync = histogram(100, 100), roundTripSeconds = 0.001): MemberLoad => ({
+  ...{ at: '2026-11-21T10:00:00Z', memberId: 'a001', status: member(0).status },
+  metrics: {
+    ...{ puts: 0, deletes: 0, reads: 0, sentBytes: 0, receivedBytes: 0, slowRequests: 0, watchers: 0 },
+    ...{ walFsync, backendCommit: histogram(walFsync.total, walFsync.total) },
+    peers: [
+      {
+        memberId: 'a002',
+        // One took very long, when the cluster began.
+        roundTrips: {
+          ...{ total: 10, sumSeconds: 60 },
+          buckets: [{ upToSeconds: roundTripSeconds, count: 9 }],
+        },
+      },
+    ],
+  },
+});
+const loads = (...each: (MemberLoad | Failure)[]) => new Map(each.map((one, at) => [`cp${at + 1}`, one]));
+const silent = new Failure({ reason: 'agent-silent', what: 'it does not answer' });
+const hash = (value: number) => ({ revision: 900, hash: value, compactRevision: 800 });
+const observation = (...hashes: number[]) => observed([], { ofNodes: hashes.map((value) => ({ hash: hash(value) })) });
+const well: Measured = {
+  observation: observation(7, 7, 7),
+  before: new Map(),
+  after: loads(load(), load(), load()),
+  writes: { writes: 1500, perSecond: 150, slowestMs: 80, deviationMs: 9 },
+};
+
+test.each<[what: string, change: Partial<Measured>, expected: string, exit: number]>([
+  ['all well', {}, '', 0],
+  ['no writes wanted', { writes: undefined }, '', 0],
+  ['other data', { observation: observation(7, 7, 8) }, 'same-data failed', 1],
+  ['a member that was not compared', { observation: observation(7, 7) }, 'same-data unknown', 3],
+  ['a slow disk', { after: loads(load(histogram(50, 100)), load(), load()) }, 'log-fsync failed', 3],
+  [
+    'slow before, not now',
+    { before: loads(load(histogram(0, 50))), after: loads(load(histogram(50, 100)), load(), load()) },
+    '',
+    0,
+  ],
+  ['a far network', { after: loads(load(undefined, 0.4), load(), load()) }, 'network failed', 3],
+  [
+    'a silent agent',
+    { after: loads(load(), load(), silent) },
+    'log-fsync unknown, database-commit unknown, network unknown',
+    3,
+  ],
+  ['few writes', { writes: { writes: 900, perSecond: 90, slowestMs: 80, deviationMs: 9 } }, 'writes failed', 3],
+  ['refused writes', { writes: silent }, 'writes unknown', 3],
+])('%s', (_, change, expected, exit) => {
+  const checks = judge({ ...well, ...change });
+  const wrong = checks.filter(({ result }) => result !== 'passed');
+  expect(wrong.map(({ check, result }) => `${check} ${result}`).join(', ')).toBe(expected);
+  expect(exitCodeOfChecks(checks)).toBe(exit);
+});
+
+test.each([
+  ['in the middle of the second bucket', histogram(50, 100), undefined, 0.75, 12],
+  ['since a moment before', histogram(50, 100), histogram(0, 50), 0.5, 4],
+  ['nothing since', histogram(50, 100), histogram(50, 100), 0.99, undefined],
+])('a percentile %s', (_, now, before, share, expected) => {
+  expect(percentileMs(now, before, share)).toBe(expected);
+});

@@ -1,0 +1,116 @@
+/** What the doctor says of backups, and that whoever does what it advises is rid of the finding. */
+import { expect, test } from '@jest/globals';
+import type { BackupState, RunRecord } from '../../../../core/backup/node-state.ts';
+import type { ScheduleRecord } from '../../../../core/backup/schedule.ts';
+import { diagnose } from '../../../../plugin/commands/doctor/diagnose.ts';
+import type { ObservedNode } from '../../../../plugin/inspect/inspection.ts';
+import { inDays, observed } from './observations.ts';
+
+const main: ScheduleRecord = {
+  ...{ version: 1, name: 'main', cron: '0 3 * * *', store: 'nas', keep: {}, by: 'anna', at: inDays(-9) },
+};
+const increments: ScheduleRecord = { ...main, incrementMinutes: 5 };
+const hour = 1 / 24;
+
+function run(days: number, more: Partial<RunRecord> = {}): RunRecord {
+  const times = { startedAt: inDays(days), endedAt: inDays(days) };
+  return { kind: 'backup', node: 'cp1', schedule: 'main', store: 'nas', ...times, result: 'done', ...more };
+}
+const failed = (reason: string, next: string) =>
+  ({ result: 'failed', failure: { reason, what: 'it did not work', next } }) as const;
+const changes = (days: number, more: Partial<RunRecord> = {}) => run(days, { kind: 'increment', ...more });
+
+/** What there is to see of backups, where the safety snapshots of operations do not count. */
+function findings(runs: readonly RunRecord[], schedules = [main], more: Partial<ObservedNode> = {}) {
+  const all = runs.toSorted((one, other) => (one.endedAt < other.endedAt ? 1 : -1));
+  const newest = all.find(({ kind, result }) => kind === 'backup' && result === 'done');
+  const backups: BackupState = {
+    ...{ node: 'cp1', now: inDays(0), underWay: [], reading: [], unreadable: [] },
+    schedules: schedules.map((schedule) => ({ schedule })),
+    runs: all.filter(({ kind }) => kind !== 'increment'),
+    increments: all.filter(({ kind }) => kind === 'increment'),
+    ...(newest && {
+      newestVerified: { name: 'b', store: 'nas', time: newest.startedAt, revision: 1, verified: 'read-back' },
+    }),
+  };
+  const unknown = { snapshots: [], apiServer: undefined };
+  const observation = observed([unknown, unknown, unknown], { ofNodes: [{ backups, ...more }] });
+  return diagnose(observation).diagnosis.findings.map(({ rule, commands }) => [rule, ...commands]);
+}
+
+const holdsLess = { than: 'big.db', why: '3 keys instead of 80' };
+const status = 'kubectl etcd schedule status main';
+const again = 'kubectl etcd schedule run main';
+const thisMorning = run(-7 * hour);
+
+test.each<
+  [
+    what: string,
+    before: readonly RunRecord[],
+    schedule: ScheduleRecord,
+    expected: readonly string[],
+    done: readonly RunRecord[],
+    as?: ScheduleRecord,
+  ]
+>([
+  ['none for a day', [run(-2)], { ...main, cron: '0 3 * * 0' }, ['no-recent-snapshot', again], [run(0)]],
+  [
+    'the last one is missing',
+    [run(-7 * hour, failed('store-full', 'make room')), run(-0.9)],
+    main,
+    ['backup-overdue', status, 'make room', again],
+    [run(0)],
+  ],
+  [
+    'one that somebody asked for has failed',
+    [run(-1 * hour, failed('store-full', 'make room')), thisMorning],
+    main,
+    ['backup-failed', 'make room', again],
+    [run(0)],
+  ],
+  [
+    'a member had a cluster of its own, and is back',
+    [run(-7 * hour, { ...failed('member-outside', 'bring it back'), node: 'cp3' }), thisMorning],
+    main,
+    [],
+    [],
+  ],
+  [
+    'changes are not saved',
+    [thisMorning, changes(-2 * hour), changes(-hour / 60, failed('database-out-of-reach', 'turn them off'))],
+    increments,
+    ['backup-overdue', status, 'turn them off'],
+    [],
+    main,
+  ],
+  [
+    'it holds far less',
+    [run(-7 * hour, { holdsLess })],
+    main,
+    [
+      'backup-holds-less',
+      'kubectl etcd snapshot diff big.db --store nas',
+      'if nothing is missing: kubectl etcd snapshot delete nas big.db',
+      again,
+    ],
+    [run(0)],
+  ],
+  [
+    'it did not restore',
+    [thisMorning, run(-6 * hour, { kind: 'drill', ...failed('drill-differs', 'look at the disk') })],
+    main,
+    ['drill-failed', 'look at the disk', 'kubectl etcd drill latest --store nas'],
+    [run(0, { kind: 'drill' })],
+  ],
+])('%s', (_what, before, schedule, expected, done, as = schedule) => {
+  expect(findings(before, [schedule])).toEqual(expected.length === 0 ? [] : [expected]);
+  expect(findings([...before, ...done], [as])).toEqual([]);
+});
+
+test('where there is no schedule a snapshot goes to where the agents know of it', () => {
+  const stores = [{ name: 'nas', version: 1, url: 'node:///nas', by: 'anna', at: inDays(-9) }];
+  expect(findings([], [], { stores })).toEqual([['no-recent-snapshot', 'kubectl etcd snapshot save --store nas']]);
+  expect(findings([], [])).toEqual([
+    ['no-recent-snapshot', 'kubectl etcd install --backup-to s3://BUCKET/PREFIX --every 2h'],
+  ]);
+});

@@ -1,0 +1,391 @@
+/** From what was observed to what is said: one case a line, and for each disaster the commands in their order. */
+import { describe, expect, test } from '@jest/globals';
+import fc from 'fast-check';
+import { Failure } from '../../../../core/failure.ts';
+import { diagnose } from '../../../../plugin/commands/doctor/diagnose.ts';
+import {
+  agentSilent,
+  certificate,
+  certificates,
+  exits,
+  found,
+  inDays,
+  listed,
+  member,
+  observed,
+  rulesIn,
+} from './observations.ts';
+import type { Change } from './observations.ts';
+
+const gone = undefined as never;
+const leaderless = (at: number) => ({ member: member(at, undefined, { leader: '0', readMs: gone }) });
+const names = ['cp1', 'cp2', 'cp3'];
+/** A member's id is made of its address, that of its cluster of those of all members. */
+const ownIds = (at: number) => ({ etcdClusterId: `bad${at}`, members: member(at).members.slice(at, at + 1) });
+
+test('nothing wrong, nothing said', () => {
+  const { diagnosis, exit } = diagnose(observed());
+  expect(diagnosis.findings).toEqual([]);
+  expect(exit).toBe(0);
+});
+
+describe('what is decided', () => {
+  const crc = 'walpb: crc mismatch';
+  const alarm = (kind: string, memberId = 0xa003) => ({ errors: [`memberID:${memberId} alarm:${kind} `] });
+  const expired = { certificates: certificates(certificate('etcd-server', { notAfter: inDays(-1) })) };
+  const cases: [string, (Change | undefined)[], string, string[], number][] = [
+    [
+      'quorum there, one node off: no recover and no restore, replace only if it is gone for good',
+      [undefined, undefined, agentSilent],
+      'critical member-down cp3',
+      [
+        'kubectl etcd snapshot save --node cp2',
+        'switch cp3 on or reconnect it: its etcd rejoins by itself',
+        'if it is gone for good: kubectl etcd member replace cp3 --with NEWNODE --dead cp3; or set up a new machine with that name, then: kubectl etcd member replace cp3',
+      ],
+      1,
+    ],
+    [
+      'quorum there, a damaged log: the member joins anew',
+      [undefined, undefined, exits(crc)],
+      'critical member-down cp3',
+      ['kubectl etcd snapshot save --node cp2', 'kubectl etcd member rejoin cp3'],
+      1,
+    ],
+    [
+      'quorum there, the directory is empty',
+      [
+        undefined,
+        undefined,
+        exits('x', { disk: { dataDir: '/d', totalBytes: 9e9, freeBytes: 5e9, hasMember: false } }),
+      ],
+      'critical member-down cp3',
+      ['kubectl etcd snapshot save --node cp2', 'kubectl etcd member rejoin cp3'],
+      1,
+    ],
+    [
+      'quorum lost, a survivor answers: a snapshot first, then recover, naming the dead',
+      [leaderless(0), agentSilent, exits(crc)],
+      'critical quorum-lost cp2,cp3',
+      [
+        'kubectl etcd snapshot save --node cp1',
+        'switch cp2 back on, or reconnect, if possible: quorum may then return by itself',
+        'make sure that cp2 is off, then: kubectl etcd recover --dead cp2',
+      ],
+      4,
+    ],
+    [
+      'quorum lost by expired certificates: the data is well everywhere, so neither',
+      [0, 1, 2].map(() => exits('tls: bad certificate', expired)),
+      'critical quorum-lost cp1,cp2,cp3',
+      ['kubectl etcd certs renew', 'if that does not help: kubectl etcd recover'],
+      4,
+    ],
+    [
+      'quorum lost by full disks',
+      [leaderless(0), exits('wal: no space left on device'), exits('write: no space left on device')],
+      'critical quorum-lost cp2,cp3',
+      [
+        'kubectl etcd snapshot save --node cp1',
+        'on cp2: free up space on the file system of /var/lib/etcd; df -h /var/lib/etcd',
+        'on cp3: free up space on the file system of /var/lib/etcd; df -h /var/lib/etcd',
+        'if that does not help: kubectl etcd recover',
+      ],
+      4,
+    ],
+    [
+      'nothing left but snapshots',
+      [0, 1, 2].map(() => exits(crc, { snapshots: [] })),
+      'critical quorum-lost cp1,cp2,cp3',
+      ['kubectl etcd restore SNAPSHOT, with your newest one: kubectl etcd snapshot status shows its age'],
+      4,
+    ],
+    [
+      'an operation has stopped etcd: go on with that, and begin nothing else',
+      [0, 1, 2].map(() =>
+        exits('stopped by a signal', {
+          process: { state: 'absent' },
+          openOperation: { id: 'r-7kq2m', title: 'restore x.db', by: 'anna', undoing: false },
+        }),
+      ),
+      'critical quorum-lost cp1,cp2,cp3',
+      [
+        'kubectl etcd operation show r-7kq2m',
+        'kubectl etcd operation resume r-7kq2m',
+        'or undo it: kubectl etcd operation rollback r-7kq2m',
+        'if that does not help: kubectl etcd operation abandon r-7kq2m',
+        'if that does not help: kubectl etcd recover',
+      ],
+      4,
+    ],
+    [
+      'enough are there and none leads: a network, and nothing to recover from',
+      [leaderless(0), leaderless(1), leaderless(2)],
+      'critical no-leader',
+      [
+        'kubectl etcd snapshot save --node cp3',
+        'kubectl etcd snapshot save --node cp2',
+        'kubectl etcd snapshot save --node cp1',
+      ],
+      1,
+    ],
+    [
+      'two machines are off, or behind a cut cable: they may go on without the third, and nothing is to be recovered',
+      [leaderless(0), agentSilent, agentSilent],
+      'critical quorum-unseen cp2,cp3',
+      [
+        'kubectl etcd snapshot save --node cp1',
+        'switch cp2, cp3 back on, or reconnect, if possible: quorum may then return by itself',
+      ],
+      4,
+    ],
+    [
+      'three clusters of one member each: which is meant, a person has to say',
+      names.map((name, at) => ({ member: { ...member(at, [name]), ...ownIds(at), memberId: member(at).memberId } })),
+      'critical cluster-unclear cp1,cp2,cp3',
+      names.map((name) => `kubectl etcd snapshot save --node ${name}`),
+      1,
+    ],
+    [
+      'another process has the database open: that one is named, and no disk',
+      [
+        undefined,
+        undefined,
+        {
+          member: gone,
+          lockedBy: { pid: 4242, command: 'etcdctl', file: '/var/lib/etcd/member/snap/db' },
+          silent: { reason: 'etcd-silent', what: 'etcd does not answer', why: 'no answer within 1.5 s' },
+        },
+      ],
+      'critical member-down cp3',
+      ['kubectl etcd snapshot save --node cp2', 'on cp3: ps -fp 4242 shows what it is; etcd continues when it exits'],
+      1,
+    ],
+    [
+      'nobody answers: nobody knows',
+      [agentSilent, agentSilent, agentSilent],
+      'critical quorum-unknown cp1,cp2,cp3',
+      ['kubectl etcd status'],
+      1,
+    ],
+    [
+      'a wiped node made a cluster of its own: both are saved, it joins anew',
+      [undefined, undefined, { member: { ...member(2, ['cp3']), etcdClusterId: 'bad' } }],
+      'critical cluster-of-its-own cp3',
+      [
+        'kubectl etcd snapshot save --node cp3',
+        'kubectl etcd snapshot save --node cp1',
+        'kubectl etcd snapshot save --node cp2',
+        'kubectl etcd member rejoin cp3',
+      ],
+      1,
+    ],
+    [
+      'the first node was wiped, and its own cluster has the ids of before: it is not one of those that are left',
+      [{ member: member(0, ['cp1']) }, exits(crc), leaderless(2)],
+      'critical quorum-lost cp1,cp2',
+      ['kubectl etcd snapshot save --node cp3', 'kubectl etcd recover'],
+      4,
+    ],
+    [
+      'two were wiped, and have clusters of their own with their old ids',
+      [leaderless(0), ...[1, 2].map((at) => ({ member: { ...member(at, names.slice(at, at + 1)), ...ownIds(at) } }))],
+      'critical quorum-lost cp2,cp3',
+      ['kubectl etcd snapshot save --node cp1', 'kubectl etcd recover'],
+      4,
+    ],
+    [
+      'NOSPACE, read from Status',
+      [0, 1, 2].map((at) => ({ member: member(at, names, alarm('NOSPACE')) })),
+      'critical alarm-nospace cp3',
+      ['kubectl etcd snapshot save --node cp3', 'kubectl etcd defrag'],
+      1,
+    ],
+    [
+      'CORRUPT: the sound ones are saved, the other joins anew',
+      [0, 1, 2].map((at) => ({ member: member(at, names, alarm('CORRUPT')) })),
+      'critical alarm-corrupt cp3',
+      [
+        'kubectl etcd snapshot save --node cp2',
+        'kubectl etcd snapshot save --node cp1',
+        'kubectl etcd snapshot save --node cp3',
+        'kubectl etcd member rejoin cp3',
+      ],
+      1,
+    ],
+  ];
+  test.each(cases)('%s', (_, changes, first, commands, exit) => {
+    const observation = observed(changes);
+    expect(rulesIn(observation)[0]).toBe(first);
+    expect(diagnose(observation).diagnosis.findings[0]?.commands.slice(0, commands.length)).toEqual(commands);
+    expect(diagnose(observation).exit).toBe(exit);
+  });
+
+  test('what is named is not refused: each by what it would be refused for', () => {
+    const five = [...names, 'cp4', 'cp5'];
+    const of = (at: number) => ({ member: member(at, five) });
+    // Older etcds take no new member while another voter is away.
+    const twoDamaged = observed([of(0), of(1), of(2), exits(crc), exits(crc)]);
+    expect(found(twoDamaged, 'member-down').commands.slice(-2)).toEqual([
+      'cp5 has to return first; if it cannot: kubectl etcd member remove cp5',
+      'kubectl etcd member rejoin cp4',
+    ]);
+    const newer = [0, 1, 2].map((at) => ({ member: member(at, five, { version: '3.6.11' }) }));
+    expect(found(observed([...newer, exits(crc), exits(crc)]), 'member-down').commands.slice(-2)).toEqual([
+      'kubectl etcd snapshot save --node cp3',
+      'kubectl etcd member rejoin cp4',
+    ]);
+    // Nor is a member defragmented where that would leave no quorum.
+    const full = [0, 1].map((at) => ({ member: member(at, names, alarm('NOSPACE', 0xa001)) }));
+    expect(found(observed([...full, exits(crc)]), 'alarm-nospace').commands.slice(1)).toEqual([
+      'cp3 has to return first; if it cannot: kubectl etcd member remove cp3',
+      'kubectl etcd defrag',
+    ]);
+    // A restore does not wait for a node that is off.
+    const noData = observed([exits(crc, { snapshots: [] }), exits(crc, { snapshots: [] }), agentSilent]);
+    expect(found(noData, 'quorum-lost').commands.at(-1)).toMatch(
+      /^make sure that cp3 is off, then: kubectl etcd restore SNAPSHOT --dead cp3, with/,
+    );
+    // Members change by a quorum.
+    const learning = [leaderless(0), agentSilent, exits(crc)].map((change, at) =>
+      at === 0 ? { member: { ...member(0, [...names, 'cp4'], { leader: '0' }) }, fencedBy: 'r-1' } : change,
+    );
+    expect(found(observed(learning), 'fenced').commands.at(-1)).toBe(
+      'once quorum is back: kubectl etcd member rejoin cp1',
+    );
+    // A fenced node is not renewed; it gets new certificates when it rejoins.
+    const stale = { certificates: certificates(certificate('etcd-peer', { notAfter: inDays(-1) })) };
+    const fenced = observed([undefined, stale, exits('x', { ...stale, fencedBy: 'r-1' })]);
+    expect(found(fenced, 'certificate-expired').commands).toEqual(['kubectl etcd certs renew cp2']);
+    // An alarm stays when its member has gone.
+    const left = observed([0, 1, 2].map((at) => ({ member: member(at, names, alarm('CORRUPT', 0xbad)) })));
+    expect(found(left, 'alarm-corrupt').commands.at(-1)).toContain('kubectl etcd alarm disarm');
+  });
+
+  test('NOSPACE, and a learner: it has to vote first, as etcd defragments none', () => {
+    const members = member(0).members.map((each) => ({ ...each, learner: each.name === 'cp2' }));
+    const observation = observed(
+      [0, 1, 2].map((at) => ({ member: { ...member(at, names, alarm('NOSPACE')), members } })),
+    );
+    expect(found(observation, 'alarm-nospace').commands.slice(1)).toEqual([
+      'kubectl etcd member promote cp2',
+      'kubectl etcd defrag',
+    ]);
+  });
+
+  test('of several kept snapshots the newest is named', () => {
+    const kept = (days: number) => [{ path: `/kept-${-days}.db`, takenAt: inDays(days), sizeBytes: 1 }];
+    const observation = observed([0, 1, 2].map((at) => exits(crc, { snapshots: kept(-3 + at) })));
+    expect(found(observation, 'quorum-lost').commands[0]).toBe(`on cp3: /kept-1.db, taken ${inDays(-1)}`);
+  });
+
+  test('the survivor that has most is saved first; from whom to recover is not said, as more may be on a disk', () => {
+    const behind = { member: member(0, [...names, 'cp4', 'cp5'], { leader: '0', raftAppliedIndex: 10, readMs: gone }) };
+    const ahead = { member: member(1, [...names, 'cp4', 'cp5'], { leader: '0', raftAppliedIndex: 99, readMs: gone }) };
+    const { commands } = found(observed([behind, ahead, exits(crc), agentSilent, agentSilent]), 'quorum-lost');
+    expect(commands.slice(0, 2)).toEqual([
+      'kubectl etcd snapshot save --node cp2',
+      'kubectl etcd snapshot save --node cp1',
+    ]);
+    expect(commands.at(-1)).toContain('recover --dead cp4 --dead cp5');
+  });
+});
+
+test('whatever is missing, there is an answer, and a lost quorum is never exit code 0', () => {
+  const anyChange = fc.constantFrom<Change | undefined>(
+    undefined,
+    agentSilent,
+    exits('walpb: crc mismatch'),
+    exits('x509: certificate has expired'),
+    leaderless(0),
+    { member: gone, etcd: gone, noEtcd: { reason: 'etcd-not-found', what: 'none' }, certificates: [] },
+    { disk: gone, manifests: gone, apiServer: gone },
+    { member: { ...member(0, ['cp1']), etcdClusterId: 'bad' } },
+  );
+  fc.assert(
+    fc.property(fc.array(anyChange, { minLength: 1, maxLength: 7 }), (changes) => {
+      const { diagnosis, exit } = diagnose(observed(changes));
+      if (diagnosis.quorum.state !== 'kept') expect([1, 4]).toContain(exit);
+      for (const { what, commands, severity } of diagnosis.findings) {
+        expect(what).not.toMatch(/undefined|\[object/);
+        expect(commands.join()).not.toMatch(/undefined|\[object/);
+        if (severity === 'critical') expect(commands.length).toBeGreaterThan(0);
+      }
+    }),
+  );
+});
+
+describe('what could not be read is unknown, and not broken', () => {
+  const destroys =
+    /kubectl etcd (?:recover|restore|member (?:remove|rejoin|replace)|operation abandon|kept delete)|kubectl delete|\bmv /;
+  const unread = (reason: string, next?: string): Change => ({
+    ...{ member: gone, etcd: gone, certificates: [], process: gone },
+    noEtcd: { reason, what: 'it cannot be read', ...(next === undefined ? {} : { next }) },
+  });
+  const runsAnd = (reason: string, why: string): Change => ({
+    ...{ member: gone, process: { state: 'running' } },
+    silent: { reason, what: 'etcd does not answer', why },
+  });
+  const unreadable = fc.constantFrom<Change>(
+    agentSilent,
+    unread('etcd-command-unreadable'),
+    unread('etcd-config-unreadable', 'on the node: systemctl cat etcd.service'),
+    unread('two-etcd-manifests', 'mv /etc/kubernetes/manifests/etcd.yaml /root/'),
+    unread('etcd-not-found', 'put the manifest back if it was moved away'),
+    unread('etcd-external'),
+    runsAnd('etcd-wants-user', 'etcdserver: user name is empty'),
+    runsAnd('etcd-silent', 'ssl/tls alert bad certificate'),
+    runsAnd('etcd-silent', 'no answer within 1.5 s'),
+  );
+  const well = fc.constant<Change | undefined>(undefined);
+
+  test('whatever mix of it comes in: no lost quorum, and nothing that destroys anything', () => {
+    fc.assert(
+      fc.property(fc.array(fc.oneof(unreadable, well), { minLength: 3, maxLength: 5 }), (changes) => {
+        const all = changes.map((_, at) => `cp${at + 1}`);
+        const own = changes.map((change, at) => change ?? { member: member(at, all) });
+        // Whoever is asked by another node's agent answers: it is well, and only its own agent does not know.
+        const members = listed(all).map((each, at) => ({ ...each, status: member(at, all).status }));
+        const ofNodes = changes.map((change, at) =>
+          change === undefined
+            ? {
+                seen: {
+                  node: `cp${at + 1}`,
+                  etcdClusterId: 'c0ffee',
+                  memberId: member(at).memberId,
+                  alarms: [],
+                  members,
+                },
+              }
+            : {},
+        );
+        const { diagnosis, exit } = diagnose(observed(own, { ofNodes }));
+        const said = diagnosis.findings.map(({ what }) => what).join('\n');
+        expect(said).not.toMatch(/quorum is lost/);
+        expect(diagnosis.findings.flatMap(({ commands }) => commands).filter((each) => destroys.test(each))).toEqual(
+          [],
+        );
+        expect(exit).not.toBe(4);
+        // Nor is it said that all is well where nothing is known.
+        if (changes.every((change) => change !== undefined)) expect(exit).toBe(1);
+      }),
+      { numRuns: 300 },
+    );
+  });
+
+  test('beside a member that has lost its leader, too', () => {
+    fc.assert(
+      fc.property(fc.array(unreadable, { minLength: 2, maxLength: 2 }), (others) => {
+        const { diagnosis } = diagnose(observed([leaderless(0), ...others]));
+        const isSilent = (change: Change) =>
+          !(change instanceof Failure) && change.silent?.why?.startsWith('no answer');
+        // Only where their own agents hear nothing of them either they are known to be gone.
+        if (others.some(isSilent)) return;
+        expect(diagnosis.findings[0]?.what).not.toMatch(/quorum is lost/);
+        expect(diagnosis.findings.flatMap(({ commands }) => commands).filter((each) => destroys.test(each))).toEqual(
+          [],
+        );
+      }),
+    );
+  });
+});

@@ -1,0 +1,92 @@
+/** Whether the schedules save what new machines need: which of them are told of, and with which command. */
+import { expect, test } from '@jest/globals';
+import type { BackupState } from '../../../../core/backup/node-state.ts';
+import type { ScheduleRecord } from '../../../../core/backup/schedule.ts';
+import { diagnose } from '../../../../plugin/commands/doctor/diagnose.ts';
+import type { ObservedNode } from '../../../../plugin/inspect/inspection.ts';
+import { examination, inDays, observed } from './observations.ts';
+import type { Change } from './observations.ts';
+
+const key = 'age1ql3z7hjy54pw3hyww5ayyfg7zqgvc7w3j2elw8zmrj2kg5sfn9aqmcac8p';
+const sealed = { name: 'offsite', version: 2, url: 's3://b', encryptTo: [key] };
+const open = { name: 'offsite', version: 1, url: 's3://b' };
+
+function schedule(name: string, more: Partial<ScheduleRecord> = {}): ScheduleRecord {
+  return { version: 1, name, cron: '0 2 * * *', store: 'offsite', keep: {}, by: 'anna', at: inDays(0), ...more };
+}
+
+function node(
+  schedules: readonly ScheduleRecord[],
+  stores: ObservedNode['stores'] = [sealed],
+  unreadable: BackupState['unreadable'] = [],
+): Partial<ObservedNode> {
+  const nothing = { underWay: [], runs: [], reading: [] };
+  const backups = {
+    node: 'cp1',
+    now: inDays(0),
+    ...nothing,
+    unreadable,
+    schedules: schedules.map((each) => ({ schedule: each })),
+  };
+  return { backups, stores };
+}
+
+const withKey = (name: string) => [
+  'on a machine outside the cluster, create a key and keep it safe: age-keygen -o backup-key.txt',
+  `with the public key that this prints: kubectl etcd schedule set ${name} --with-pki --encrypt-to age1...`,
+];
+const withPki = { withPki: true };
+
+test.each<[what: string, nodes: readonly Partial<ObservedNode>[], commands: readonly string[] | undefined]>([
+  ['without the PKI', [node([schedule('main')])], ['kubectl etcd schedule set main --with-pki']],
+  ['with it, encrypted as the store says', [node([schedule('main', withPki)])], undefined],
+  ['with it, encrypted by itself', [node([schedule('main', { ...withPki, encryptTo: [key] })], [open])], undefined],
+  ['with it, and the store no longer encrypts', [node([schedule('main', withPki)], [open])], withKey('main')],
+  ['nothing is encrypted', [node([schedule('main')], [open])], withKey('main')],
+  ['not encrypted, though the store would', [node([schedule('main', { encryptTo: [] })])], withKey('main')],
+  ['one of two has it', [node([schedule('a'), schedule('b', withPki)])], undefined],
+  [
+    'the one that encrypts is to save it',
+    [node([schedule('a', { encryptTo: [] }), schedule('b')])],
+    ['kubectl etcd schedule set b --with-pki'],
+  ],
+  [
+    'the one that has it is paused',
+    [node([schedule('a'), schedule('b', { ...withPki, paused: true })])],
+    ['kubectl etcd schedule set a --with-pki'],
+  ],
+  [
+    'a node that was away knows older versions',
+    [node([schedule('main')], [open]), node([schedule('main', { ...withPki, version: 2 })])],
+    undefined,
+  ],
+  ['no schedules', [node([])], undefined],
+  ['schedules could not be read', [{}], undefined],
+  ['one of them could not', [node([schedule('main')], [sealed], [{ name: 'new', why: 'keep: unknown' }])], undefined],
+  ['stores could not be read', [{ ...node([schedule('main')]), stores: undefined }], undefined],
+])('%s', (_what, ofNodes, commands) => {
+  const { findings } = diagnose(observed([], { ofNodes })).diagnosis;
+  expect(findings.map(({ severity, rule, commands: all }) => [severity, rule, all])).toEqual(
+    commands === undefined ? [] : [['info', 'pki-not-saved', commands]],
+  );
+});
+
+test('the newest bundle lacks something: what is missing is the evidence', () => {
+  const run = { kind: 'backup', node: 'cp1', schedule: 'main', store: 'offsite', result: 'done' } as const;
+  const at = (days: number, lacks: string[]) => ({ ...run, startedAt: inDays(days), endedAt: inDays(days), lacks });
+  const found = (...runs: ReturnType<typeof at>[]) => {
+    const one = node([schedule('main', withPki)]);
+    const ofNodes = [{ ...one, backups: one.backups && { ...one.backups, runs } }];
+    return diagnose(observed([], { ofNodes })).diagnosis.findings.map(({ rule, evidence }) => [rule, evidence]);
+  };
+  expect(found(at(-2, []), at(-1, ['ca.key is missing']))).toEqual([['pki-not-saved', ['ca.key is missing']]]);
+  expect(found(at(-1, []), at(-2, ['ca.key is missing']))).toEqual([]);
+});
+
+test.each<[what: string, change: Change]>([
+  ['an installer has it elsewhere', { etcd: { ...examination(0).etcd, managedBy: 'k3s' } as never }],
+  ['there is no API server', { apiServer: undefined }],
+])('no backup could save the PKI: %s', (_what, change) => {
+  const observation = observed([change, change, change], { ofNodes: [node([schedule('main')])] });
+  expect(diagnose(observation).diagnosis.findings).toEqual([]);
+});

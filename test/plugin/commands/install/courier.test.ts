@@ -1,0 +1,43 @@
+import { afterEach, expect, test } from '@jest/globals';
+import { once } from 'node:events';
+import { createServer } from 'node:http';
+import type { AddressInfo } from 'node:net';
+import { Courier } from '../../../../plugin/commands/install/courier.ts';
+import type { ProgramStock } from '../../../../plugin/commands/install/program-stock.ts';
+import type { NodeView } from '../../../../plugin/connect/agent/reach.ts';
+import type { Cluster } from '../../../../plugin/connect/kubeconfig/cluster.ts';
+
+/** An API server whose kubelet does not answer: every exec is refused. */
+const server = createServer();
+let refused = 0;
+afterEach(() => {
+  server.close();
+  server.closeAllConnections();
+});
+
+test('a kubelet that is being restarted is waited for, until somebody interrupts', async () => {
+  server.on('upgrade', (_, socket) => {
+    refused += 1;
+    // Whoever was refused may have gone before it has heard all.
+    socket.on('error', () => undefined);
+    // Kubernetes 1.36 says that the pod does not exist.
+    const status = refused % 2 === 0 ? '404 Not Found' : '500 Refused';
+    socket.end(`HTTP/1.1 ${status}\r\ncontent-length: 0\r\nconnection: close\r\n\r\n`);
+  });
+  server.listen(0, '127.0.0.1');
+  await once(server, 'listening');
+  const url = `ws://127.0.0.1:${(server.address() as AddressInfo).port}/exec`;
+  const cluster = { execTarget: () => Promise.resolve({ url, options: {}, node: 'cp1' }) } as unknown as Cluster;
+  const stock = { program: { name: '0.1.0-a' } } as unknown as ProgramStock;
+  const interrupted = new AbortController();
+  const agent = { pod: 'a', ready: true, program: '0.1.0-a' };
+  const node: NodeView = { name: 'cp1', addresses: [], agent };
+
+  const courier = new Courier(cluster, stock, interrupted.signal);
+  courier.setOut([node]);
+  while (refused < 5) await once(server, 'upgrade');
+  expect(courier.stateOf(node)).toBe('under way');
+  interrupted.abort(new Error('interrupted'));
+  await courier[Symbol.asyncDispose]();
+  expect(courier.stateOf(node)).toMatchObject({ name: 'Failure' });
+}, 20_000);

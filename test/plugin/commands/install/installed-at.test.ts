@@ -1,0 +1,22 @@
+import { expect, test } from '@jest/globals';
+import { laterThan, dateOf } from '../../../../plugin/commands/install/installed-at.ts';
+import { installationObjects, templateIn } from '../../../../plugin/commands/install/objects.ts';
+
+const at = '2026-11-20T08:00:00.000Z';
+const choices = { clusterName: 'prod-eu1', port: 12378 };
+const present = (installedAt: string) => ({
+  ...{ name: 'prod-eu1', at: installedAt },
+  template: templateIn(installationObjects({ ...choices, installedAt })),
+});
+
+test('installing the same again is the same installation: no pod is replaced', () => {
+  expect(dateOf(choices, present(at))).toBe(at);
+  expect(dateOf(choices, present(''))).toBe('');
+});
+
+test('another choice is a newer one, by whatever clock', () => {
+  expect(dateOf({ ...choices, port: 2378 }, present(at)) > at).toBe(true);
+  expect(dateOf(choices, undefined) > at).toBe(true);
+  const ahead = '2999-01-01T00:00:00.000Z';
+  expect(laterThan(ahead)).toBe('2999-01-01T00:00:00.001Z');
+});

@@ -1,0 +1,57 @@
+import { afterEach, beforeEach, expect, test } from '@jest/globals';
+import { execFileSync } from 'node:child_process';
+import { mkdirSync, mkdtempSync, readdirSync, rmSync, writeFileSync } from 'node:fs';
+import { dirname, join } from 'node:path';
+import { toolsFolder } from '../../../../agent/etcd/tools/keep-tools.ts';
+import {
+  accessFolder,
+  backupFolder,
+  commandLink,
+  environmentFile,
+  installedFile,
+  programFolder,
+  unitPath,
+} from '../../../../agent/install/places.ts';
+import { versionFile } from '../../../../agent/operation/keep-tools.ts';
+import { Failure } from '../../../../core/failure.ts';
+import { removeByHand, removeResidents } from '../../../../plugin/commands/install/remove-residents.ts';
+import type { NodeView } from '../../../../plugin/connect/agent/reach.ts';
+
+let work: string;
+beforeEach(() => {
+  work = mkdtempSync('/tmp/by-hand-');
+});
+afterEach(() => rmSync(work, { recursive: true, force: true }));
+
+const withPod = (name: string): NodeView => ({ name, addresses: [], agent: { pod: `agent-${name}`, ready: true } });
+const withoutPod = (name: string): NodeView => ({ name, addresses: [] });
+
+test.each<[string, NodeView[], string[]]>([
+  [
+    'a node without a pod, where another has one, may have an agent all the same',
+    [withPod('cp1'), withoutPod('cp2')],
+    ['cp1', 'cp2'],
+  ],
+  ['no pod anywhere: nothing is installed', [withoutPod('cp1'), withoutPod('cp2')], []],
+])('%s', async (_, nodes, named) => {
+  const open = () => Promise.reject(new Failure({ reason: 'agent-gone', what: 'it is gone' }));
+  const { failed } = await removeResidents(
+    { cluster: { name: 'c', uid: undefined }, nodes, open },
+    AbortSignal.timeout(5_000),
+  );
+  expect([...failed.keys()]).toEqual(named);
+});
+
+test('by hand nothing stays of the agent, and what operations keep does', () => {
+  const state = '/var/lib/kubectl-etcd';
+  const folders = [programFolder, accessFolder, backupFolder, toolsFolder].map((folder) => `${state}/${folder}/x`);
+  const files = [environmentFile, installedFile, versionFile].map((file) => `${state}/${file}`);
+  for (const path of [...folders, ...files, unitPath, commandLink, `${state}/operations/r-2222/plan.json`]) {
+    mkdirSync(dirname(join(work, path)), { recursive: true });
+    writeFileSync(join(work, path), '');
+  }
+  const here = removeByHand.replace(/^systemctl [^;]*;/, '').replaceAll(/ \/(?=etc|var|usr)/g, ` ${work}/`);
+  execFileSync('bash', ['-c', here]);
+  const left = readdirSync(work, { recursive: true, withFileTypes: true }).filter((entry) => entry.isFile());
+  expect(left.map(({ name }) => name)).toEqual(['plan.json']);
+});

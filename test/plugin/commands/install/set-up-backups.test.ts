@@ -1,0 +1,16 @@
+import { expect, test } from '@jest/globals';
+import { checkBackupFlags } from '../../../../plugin/commands/install/set-up-backups.ts';
+
+test.each([
+  ['a directory on this machine', { backupTo: '/var/backups' }, /--backup-to node:\/\/\/var\/backups$/],
+  ['a time, and nowhere to go', { every: '2h' }, /--backup-to/],
+])('%s is refused before anything is installed', (_, flags, next) => {
+  expect(() => {
+    checkBackupFlags(flags);
+  }).toThrow(expect.objectContaining({ exit: 2, next: expect.stringMatching(next) }));
+});
+
+test('a directory on the nodes, and nothing at all', () => {
+  checkBackupFlags({ backupTo: 'node:///var/backups', every: '2h' });
+  checkBackupFlags({});
+});

@@ -1,0 +1,69 @@
+import { expect, test } from '@jest/globals';
+import { sharedImage } from '../../../../plugin/commands/install/shared-image.ts';
+
+const api = (version: string) => `registry.k8s.io/kube-apiserver:${version}`;
+const kubeadm = (version: string, pause = '3.10') => ({
+  images: [`registry.k8s.io/kube-apiserver@sha256:${'a'.repeat(64)}`, api(version), `registry.k8s.io/pause:${pause}`],
+  ofStaticPods: [api(version), 'registry.k8s.io/etcd:3.5.16-0'],
+});
+/** More than fifty images: the small ones are not told. */
+const crowded = (version: string) => ({ images: [], ofStaticPods: kubeadm(version).ofStaticPods });
+const openshift = `quay.io/openshift-release-dev/ocp-v4.0-art-dev@sha256:${'b'.repeat(64)}`;
+
+test.each<[setup: string, nodes: Parameters<typeof sharedImage>[0], present: string | undefined, image: string]>([
+  ['kubeadm', [kubeadm('v1.36.2'), kubeadm('v1.36.2')], undefined, 'registry.k8s.io/pause:3.10'],
+  ['in the middle of an upgrade', [kubeadm('v1.36.2'), kubeadm('v1.35.1')], undefined, 'registry.k8s.io/pause:3.10'],
+  ['kubeadm, many images', [crowded('v1.36.2'), crowded('v1.36.2')], undefined, api('v1.36.2')],
+  ['many images, and an upgrade', [crowded('v1.36.2'), crowded('v1.35.1')], undefined, 'registry.k8s.io/etcd:3.5.16-0'],
+  [
+    'RKE2',
+    [
+      {
+        images: ['docker.io/rancher/hardened-etcd:v3.5', 'docker.io/rancher/mirrored-pause:3.6'],
+        ofStaticPods: ['index.docker.io/rancher/hardened-kubernetes:v1.30.4-rke2r1'],
+      },
+    ],
+    undefined,
+    'docker.io/rancher/mirrored-pause:3.6',
+  ],
+  [
+    'k3s, which has no static pods',
+    [{ images: ['docker.io/rancher/mirrored-pause:3.6', 'docker.io/rancher/klipper-helm:v0.9'], ofStaticPods: [] }],
+    undefined,
+    'docker.io/rancher/mirrored-pause:3.6',
+  ],
+  ['OpenShift', [{ images: [openshift, 'shop/private:1'], ofStaticPods: [openshift] }], undefined, openshift],
+  [
+    'a private image that a pod has pulled is the last resort',
+    [{ images: ['shop/private:1'], ofStaticPods: [api('v1')] }],
+    undefined,
+    api('v1'),
+  ],
+  ['the same again, as long as all have it', [kubeadm('v1.36.2'), kubeadm('v1.36.2')], api('v1.36.2'), api('v1.36.2')],
+  [
+    'another when a node lacks it',
+    [kubeadm('v1.36.2'), kubeadm('v1.35.1')],
+    api('v1.35.1'),
+    'registry.k8s.io/pause:3.10',
+  ],
+  [
+    'the newest of several',
+    [{ images: ['k8s.gcr.io/pause:3.9', 'k8s.gcr.io/pause:3.10'], ofStaticPods: [] }],
+    undefined,
+    'k8s.gcr.io/pause:3.10',
+  ],
+  [
+    'a registry with a port',
+    [{ images: ['r.example:5000/pause'], ofStaticPods: [api('v1')] }],
+    undefined,
+    'r.example:5000/pause',
+  ],
+])('%s', (_setup, nodes, present, image) => {
+  expect(sharedImage(nodes, present)).toBe(image);
+});
+
+test('nodes that tell of none', () => {
+  expect(() => sharedImage([{ images: [], ofStaticPods: [] }], undefined)).toThrow(
+    expect.objectContaining({ reason: 'no-shared-image' }),
+  );
+});

@@ -1,0 +1,73 @@
+/** What stays on one node does not keep the others' from being deleted, and is named. */
+import { afterEach, beforeEach, describe, expect, test } from '@jest/globals';
+import { existsSync, mkdirSync, writeFileSync } from 'node:fs';
+import { join } from 'node:path';
+import type { Outcome } from '../../../../core/operation/journal.ts';
+import type { Plan } from '../../../../core/operation/plan.ts';
+import { planOf } from '../../../core/operation/plans.ts';
+import { Agents } from '../../operation/agents.ts';
+import { confirmed, runAgainst } from '../operation/run-against.ts';
+
+describe('kept delete', () => {
+  let agents: Agents;
+  const nodes = ['n1', 'n2'] as const;
+  const placesOn = (node: string) => ({
+    ...{
+      dataDir: join(agents.folder, 'host', node),
+      besideData: join(agents.folder, 'host', `${node}-kubectl-etcd/r-7kq2m`),
+    },
+  });
+  const old = (node: string) => join(placesOn(node).besideData, 'old');
+
+  beforeEach(async () => {
+    agents = await Agents.start(...nodes);
+  });
+  afterEach(() => agents[Symbol.asyncDispose]());
+
+  /** Ended so on each node, with its old data aside and nothing in its place. */
+  async function left(outcomes: Record<(typeof nodes)[number], Outcome>): Promise<void> {
+    const plan: Plan = {
+      ...planOf('all: n1 n2'),
+      phases: [
+        {
+          ...{ name: 'all', what: 'all' },
+          steps: nodes.map((node) => ({
+            ...{ id: `aside.${node}`, node },
+            does: { kind: 'set-aside', places: placesOn(node), hadMember: true },
+          })),
+        },
+      ],
+    };
+    for (const node of nodes) {
+      await agents.store(node).takeUp(plan);
+      const outcome = outcomes[node];
+      await agents.store(node).append(plan.id, { event: 'closed', at: plan.createdAt, outcome, by: 'anna' });
+      mkdirSync(old(node), { recursive: true });
+      writeFileSync(join(old(node), 'db'), 'x');
+    }
+  }
+
+  const run = () => runAgainst(agents, 'kept', 'delete', '--all', ...confirmed);
+
+  test('of a member that was taken out', async () => {
+    await left({ n1: 'done', n2: 'done' });
+    expect(await run()).toMatchObject({ code: 0 });
+    expect(nodes.map((node) => existsSync(old(node)))).toEqual([false, false]);
+  });
+
+  test('but for what was abandoned: the rest goes, that is named, and the exit code tells', async () => {
+    await left({ n1: 'abandoned', n2: 'done' });
+    const { code, stdout, stderr } = await run();
+    expect(code).toBe(3);
+    expect(nodes.map((node) => existsSync(old(node)))).toEqual([true, false]);
+    expect(stdout).toContain('Deleted 1 B.');
+    expect(stderr).toContain(`warning: n1: ${old('n1')} is kept`);
+    expect(stderr).toContain(`rm -r ${old('n1')}`);
+  });
+
+  test('refused where nothing else was to go', async () => {
+    await left({ n1: 'abandoned', n2: 'abandoned' });
+    expect(await run()).toMatchObject({ code: 5, stderr: expect.stringContaining(`${old('n1')} is kept`) as unknown });
+    expect(nodes.map((node) => existsSync(old(node)))).toEqual([true, true]);
+  });
+});

@@ -1,0 +1,82 @@
+import { expect, test } from '@jest/globals';
+import { emptyRegister, presentNodes, standingFences, withNode } from '../../../../core/access/register.ts';
+import { parkedFolder } from '../../../../core/operation/paths.ts';
+import { filesFor, manifestFor, registerFor } from '../../../../plugin/commands/rebuild/files-for.ts';
+import { oldNodeOf } from '../../../../plugin/commands/rebuild/old-node.ts';
+import { bundleFiles } from '../../../core/backup/bundle/bundle-files.ts';
+
+const files = bundleFiles();
+const cluster = {
+  kubeadm: {
+    text: 'apiVersion: kubeadm.k8s.io/v1beta3\ncontrolPlaneEndpoint: api.example:6443\nkind: ClusterConfiguration\n',
+    ...{ kubernetesVersion: 'v1.30.1', controlPlaneEndpoint: 'api.example:6443' },
+  },
+  ...{ kubelet: 'kind: KubeletConfiguration\n', nodes: [] },
+};
+const old = oldNodeOf(files, cluster);
+const machines = [
+  { name: 'new1', address: '10.1.0.1' },
+  { name: 'new2', address: '10.1.0.2' },
+];
+const [first = { name: '', address: '' }] = machines;
+const target = { files, cluster, old, machines, endpoint: 'new.example:6443' };
+
+test('the old node is known from its manifests', () => {
+  expect(old).toMatchObject({ name: 'cp1', address: '10.99.0.11', port: 6443, endpoint: 'api.example:6443' });
+  expect(old.images).toContain('registry.example/etcd:v1.30.1');
+});
+
+test('a machine gets what all nodes share, its own manifests, and nothing that kubeadm issues', () => {
+  const made = filesFor(first, target);
+  expect(made.files[0]?.path).toBe(`${parkedFolder}/kube-apiserver.yaml`);
+  const texts = new Map(made.files.map(({ path, bytes }) => [path, bytes.toString()]));
+  expect([...texts.keys()].sort()).toEqual(
+    [
+      ...['', 'ca.crt', 'ca.key'].filter(Boolean).map((name) => `/etc/kubernetes/pki/${name}`),
+      ...['ca.crt', 'ca.key'].map((name) => `/etc/kubernetes/pki/etcd/${name}`),
+      ...['front-proxy-ca.crt', 'front-proxy-ca.key', 'sa.key', 'sa.pub'].map((name) => `/etc/kubernetes/pki/${name}`),
+      ...['ca.crt', 'ca.key', 'register.json'].map((name) => `/var/lib/kubectl-etcd/access/${name}`),
+      ...['kube-apiserver', 'kube-controller-manager', 'kube-scheduler', 'kubeadm'].map(
+        (name) => `${parkedFolder}/${name}.yaml`,
+      ),
+      ...['/etc/kubernetes/manifests/etcd.yaml', '/srv/enc/config.yaml'],
+    ].sort(),
+  );
+  const kubeadm = texts.get(`${parkedFolder}/kubeadm.yaml`) ?? '';
+  expect(kubeadm).toContain('localAPIEndpoint: {advertiseAddress: "10.1.0.1", bindPort: 6443}');
+  expect(kubeadm).toContain('\ncontrolPlaneEndpoint: new.example:6443\n');
+  expect(kubeadm.split('---\n')).toHaveLength(3);
+  expect(filesFor(first, target).digest).toBe(made.digest);
+});
+
+test('etcd begins alone and new, with what people have set', () => {
+  const text = files.get('/etc/kubernetes/manifests/etcd.yaml')?.toString() ?? '';
+  const made = manifestFor('etcd', text, first, target);
+  expect(made).not.toMatch(/10\.99\.0|cp1/);
+  for (const flag of [
+    ...['name=new1', 'initial-cluster=new1=https://10.1.0.1:2380', 'initial-cluster-state=new'],
+    ...['quota-backend-bytes=8589934592', 'listen-client-urls=https://127.0.0.1:2379,https://10.1.0.1:2379'],
+  ])
+    expect(made).toContain(`    - --${flag}\n`);
+});
+
+test.each([
+  ['https://127.0.0.1:2379', 'https://127.0.0.1:2379'],
+  ['https://10.99.0.11:2379,https://10.99.0.12:2379', 'https://10.1.0.1:2379,https://10.1.0.2:2379'],
+])('an API server that uses %s gets %s', (before, after) => {
+  const text = `    - --advertise-address=10.99.0.11\n    - --etcd-servers=${before}\n    host: 10.99.0.110\n`;
+  const made = manifestFor('kube-apiserver', text, first, target);
+  expect(made).toBe(`    - --advertise-address=10.1.0.1\n    - --etcd-servers=${after}\n    host: 10.99.0.110\n`);
+});
+
+test('old machines are no longer waited for, and none of the new ones is fenced', () => {
+  const place = { addresses: ['10.99.0.11'], port: 2378 };
+  const fences = [{ node: 'new1', operation: 'r-abcde', at: '2026-01-01T00:00:00Z', by: 'anna' }];
+  const known = withNode(withNode({ ...emptyRegister, fences }, { name: 'cp1', ...place }), { name: 'new1', ...place });
+  const made = registerFor(known, machines);
+  expect(presentNodes(made).map(({ name, addresses }) => [name, ...addresses])).toEqual([
+    ['new1', '10.1.0.1'],
+    ['new2', '10.1.0.2'],
+  ]);
+  expect(standingFences(made)).toEqual([]);
+});

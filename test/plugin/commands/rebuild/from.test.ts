@@ -1,0 +1,16 @@
+import { expect, test } from '@jest/globals';
+import { endpointFrom } from '../../../../plugin/commands/rebuild/from.ts';
+
+test.each([
+  ['new.example.com:8443', 'new.example.com:8443'],
+  // Without a port a kubelet would try 443.
+  ['new.example.com', 'new.example.com:6443'],
+  ['10.0.0.21', '10.0.0.21:6443'],
+  ['[fd00::21]:6443', '[fd00::21]:6443'],
+])('--endpoint %s is %s', (given, endpoint) => {
+  expect(endpointFrom(given)).toBe(endpoint);
+});
+
+test.each(['new:99999', 'https://new:6443', 'new:', '', 'a b'])('--endpoint "%s" is wrong usage', (given) => {
+  expect(() => endpointFrom(given)).toThrow(expect.objectContaining({ exit: 2 }));
+});

@@ -1,0 +1,77 @@
+import { expect, test } from '@jest/globals';
+import { doubtsOf, lacksOfMachines } from '../../../../plugin/commands/rebuild/machine-lacks.ts';
+import { machineFrom } from '../../../../plugin/commands/rebuild/machine.ts';
+
+const said = (name: string, address: string) => `name ${name}
+time 1000
+address ${address}
+kubelet v1.30.2
+kubeadm v1.30.1
+runtime /run/containerd/containerd.sock
+image registry.example/etcd:1
+port 0016
+free 99999999
+endpoint 10.0.0.11
+`;
+const node = { isControlPlane: true, roles: {}, taints: [] };
+const cluster = {
+  kubeadm: { text: '', kubernetesVersion: 'v1.30.1', controlPlaneEndpoint: 'api:6443' },
+  ...{ kubelet: undefined, nodes: [{ name: 'cp1', addresses: ['10.0.0.11'], ...node }] },
+};
+const old = {
+  name: 'cp1',
+  address: '10.0.0.11',
+  port: 6443,
+  pki: '/etc/kubernetes/pki',
+  images: ['registry.example/etcd:1'],
+  endpoint: 'api:6443',
+};
+const wanted = { cluster, old, files: new Map<string, Buffer>(), endpoint: 'api:6443', sizeBytes: 1_000_000 };
+const machine = (text: string, host = 'cp1') =>
+  machineFrom(text, { destination: `root@${host}`, host, nodes: cluster.nodes, nowMs: 1_000_000 });
+
+test.each<[what: string, change: (text: string) => string, lacks: readonly RegExp[]]>([
+  ['ready', (text) => text, []],
+  ['no kubelet and no kubeadm', (text) => text.replace(/^kube.*\n/gm, ''), [/no kubelet/, /no kubeadm/]],
+  ['a newer kubelet', (text) => text.replace('v1.30.2', 'v1.31.0'), [/kubelet v1\.31\.0 is newer/]],
+  ['another kubeadm', (text) => text.replace('kubeadm v1.30.1', 'kubeadm v1.29.9'), [/kubeadm is v1\.29\.9/]],
+  ['no runtime', (text) => text.replace(/^runtime.*\n/m, ''), [/no container runtime/]],
+  ['a port in use', (text) => `${text}port 192B\n`, [/listens on port 6443/]],
+  ['swap', (text) => `${text}swap /dev/sda2\n`, [/swap is on \(\/dev\/sda2\)/]],
+  ['a full disk', (text) => text.replace('99999999', '1000'), [/not enough space in \/var\/lib/]],
+  ['no inodes', (text) => `${text}inodes 12\n`, [/not enough space in \/var\/lib/]],
+  ['a small disk for etcd', (text) => `${text}datafree 1000\n`, [/not enough space in \/var\/lib\/etcd/]],
+  ['a read-only mount', (text) => `${text}readonly /etc\n`, [/\/etc is read-only/]],
+  ['another cluster', (text) => `${text}left /etc/kubernetes/manifests/etcd.yaml\n`, [/files of a control plane/]],
+  ['a run that was interrupted', (text) => `${text}left /var/lib/etcd/member\nport 094B\nbegun half\n`, []],
+  ['a clock', (text) => text.replace('time 1000', 'time 2000'), [/1000 s ahead/]],
+  ['an unknown endpoint', (text) => text.replace(/^endpoint.*\n/m, ''), [/cannot resolve api:6443/]],
+])('%s', (_what, change, lacks) => {
+  const found = lacksOfMachines([machine(change(said('cp1', '10.0.0.11')))], wanted);
+  expect(found.map(({ what }) => what)).toEqual(lacks.map((each) => expect.stringMatching(each)));
+});
+
+test('the address of the API servers was that of a lost machine', () => {
+  const [lack] = lacksOfMachines([machine(said('new1', '10.0.0.99'))], wanted);
+  expect(lack).toMatchObject({
+    what: expect.stringContaining('points to a lost machine'),
+    next: expect.stringContaining('--endpoint'),
+  });
+});
+
+test('a load balancer, and images that have to be pulled, are for a person to know', () => {
+  const text = said('new1', '10.0.0.99').replace('endpoint 10.0.0.11', 'endpoint 10.0.0.5').replace('etcd:1', 'etcd:0');
+  expect(lacksOfMachines([machine(text)], wanted)).toEqual([]);
+  expect(doubtsOf([machine(text)], wanted)).toEqual([
+    'root@cp1 has to pull registry.example/etcd:1',
+    expect.stringMatching(/^api:6443 leads to 10\.0\.0\.5: /),
+  ]);
+});
+
+test.each([
+  ['the one that was logged in to', '10.0.0.2', '10.0.0.2'],
+  ['the one that the old node had', 'cp1', '10.0.0.11'],
+])('of several addresses it takes %s', (_what, host, address) => {
+  const text = `name cp1\naddress 172.17.0.1\naddress 10.0.0.11\naddress 10.0.0.2\n`;
+  expect(machine(text, host).address).toBe(address);
+});

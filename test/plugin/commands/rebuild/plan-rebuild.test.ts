@@ -1,0 +1,60 @@
+import { expect, test } from '@jest/globals';
+import * as v from 'valibot';
+import { allSteps, plan as planSchema } from '../../../../core/operation/plan.ts';
+import { planRebuild } from '../../../../plugin/commands/rebuild/plan-rebuild.ts';
+import { factsOf, surveyOf, without } from '../../plans/restore/facts.ts';
+
+const role = 'node-role.kubernetes.io/control-plane';
+const oldNode = (name: string) => ({
+  ...{
+    name,
+    addresses: [],
+    isControlPlane: true,
+    roles: { [role]: '' },
+    taints: [{ key: role, effect: 'NoSchedule' }],
+  },
+});
+const old = {
+  name: 'cp1',
+  address: '10.0.0.1',
+  port: 6443,
+  pki: '/etc/kubernetes/pki',
+  images: [],
+  endpoint: 'api:6443',
+};
+/** Only etcd runs: the manifests of the control plane wait. */
+const surveys = ['cp1', 'new2'].map((node) => {
+  const survey = surveyOf(node);
+  return without(
+    { ...survey, workloads: survey.workloads.filter(({ component }) => component === 'etcd') },
+    'apiServer',
+  );
+});
+const facts = {
+  ...factsOf(surveys),
+  machines: [
+    { name: 'new2', address: '10.0.0.2' },
+    { name: 'cp1', address: '10.0.0.1' },
+  ],
+  recorded: { kubelet: undefined, nodes: [oldNode('cp1'), oldNode('cp9')] },
+  ...{ old, endpoint: 'api:6443' },
+};
+
+test('no API server starts before the data is checked, and the records come last', () => {
+  const plan = planRebuild(facts);
+  expect(v.is(planSchema, plan)).toBe(true);
+  expect(plan.phases.map(({ name }) => name)).toEqual([
+    ...['stage', 'prepare', 'stop-etcd', 'exchange', 'restart-kubelets', 'start-etcd', 'check'],
+    ...['start-api-server', 'start-control-plane', 'update-records'],
+  ]);
+  expect(new Set(allSteps(plan).map(({ id }) => id)).size).toBe(allSteps(plan).length);
+});
+
+test.each([
+  ['api:6443', undefined],
+  ['new:6443', { from: 'api:6443', to: 'new:6443' }],
+])('with the API servers at %s', (endpoint, moved) => {
+  const step = allSteps(planRebuild({ ...facts, endpoint })).find(({ does }) => does.kind === 'update-records')?.does;
+  expect(step).toMatchObject({ gone: ['cp9'], joined: ['new2'], labels: { [role]: '' } });
+  expect(step?.kind === 'update-records' ? step.endpoint : 'no step').toEqual(moved);
+});

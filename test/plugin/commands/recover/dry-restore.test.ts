@@ -1,0 +1,49 @@
+/** `recover --dry-run` where the way is a restore: says it, and saves nothing. */
+import { expect, test } from '@jest/globals';
+import { exitCode } from '../../../../core/failure.ts';
+import { byRestore } from '../../../../plugin/commands/recover/run-recover.ts';
+import type { Reach } from '../../../../plugin/connect/agent/reach.ts';
+import { recoverable } from '../../../../plugin/plans/recover/refusals.ts';
+import { known, leftOver, unread, wiped } from '../../plans/recover/facts.ts';
+import { prod } from '../../plans/restore/facts.ts';
+import { openScreen } from '../../report/screen.ts';
+
+/** Whoever asks an agent for a snapshot finds none. */
+const reach: Reach = { cluster: prod, nodes: [], open: () => Promise.reject(new Error('an agent was asked')) };
+
+async function dry(format: 'table' | 'json'): Promise<string> {
+  const { terminal, written } = openScreen();
+  const surveys = [leftOver('cp1', '5000/7.5003'), wiped('cp2'), unread('cp3', 'wal-damaged')];
+  const may = recoverable(
+    { from: undefined, dead: [] },
+    { known, surveys, unreached: new Map(), live: [], snapshots: [], now: new Date() },
+  );
+  const context = {
+    ...{ terminal, environment: {}, signal: new AbortController().signal },
+    run: () => Promise.reject(new Error('not asked for')),
+  };
+  const flags = { dead: [], dryRun: true };
+  expect(await byRestore({ flags, context, reach, may, format })).toBe(exitCode.done);
+  return written.stdout;
+}
+
+test('the way, who was compared, and what would be done', async () => {
+  expect(await dry('table')).toMatch(
+    new RegExp(
+      [
+        'with a restore \\(--method restore\\)',
+        '[\\s\\S]*cp1 \\* +5000 +5003 of term 7 +2000 +from its disk',
+        '[\\s\\S]*would save the data of cp1 \\(revision 2000;[^)]*\\) to prod-eu1-recover-\\S+\\.db, then restore it to cp1, cp2, cp3',
+        '[\\s\\S]*warning: could not read the data on cp3',
+      ].join(''),
+    ),
+  );
+});
+
+test('for programs', async () => {
+  expect(JSON.parse(await dry('json'))).toMatchObject({
+    ...{ kind: 'recover', method: 'restore', why: null, survivor: 'cp1' },
+    candidates: [{ node: 'cp1', committed: 5000, revision: 2000, read: 'disk' }],
+    nodes: ['cp1', 'cp2', 'cp3'],
+  });
+});

@@ -1,0 +1,65 @@
+import { expect, test } from '@jest/globals';
+import type { Difference } from '../../../../core/snapshot/keys/difference.ts';
+import { aftermathOf } from '../../../../plugin/commands/restore/aftermath.ts';
+import type { Compared, LostDocument } from '../../../../plugin/commands/snapshot/lost.ts';
+import { manifestOf, prod, snapshotWith } from '../../plans/restore/facts.ts';
+
+/** What remains to be done where these nodes are not in the snapshot; the first three are known by name. */
+function joinedSince(...nodes: string[]) {
+  const group = { resource: 'nodes', keys: nodes.length, examples: nodes.slice(0, 3) };
+  const difference: Difference = {
+    ...{ keys: nodes.length, groups: nodes.length === 0 ? [] : [group] },
+    ...{ others: { keys: 0, examples: [] }, namespaces: [], permissions: [] },
+  };
+  const lost = { live: { keys: 1 }, lost: difference, broughtBack: difference, setBack: null } as unknown as Compared;
+  return aftermathOf(snapshotWith(), lost, { bumped: true, controlPlane: ['cp1', 'cp4'] });
+}
+
+test('a worker that has joined since registers by itself when its kubelet is restarted', () => {
+  expect(joinedSince()).toEqual([]);
+  expect(joinedSince('worker-8')).toMatchObject([{ next: 'on each of them: systemctl restart kubelet' }]);
+});
+
+test('a control-plane node needs its label and its taint besides, which no kubelet may give itself', () => {
+  const [, marking, ...others] = joinedSince('cp4', 'worker-8');
+  expect(others).toEqual([]);
+  expect(marking?.what).toMatch(/^cp4 registers without/);
+  expect(marking?.next).toBe(
+    'then: kubectl label node cp4 node-role.kubernetes.io/control-plane= node.kubernetes.io/exclude-from-external-load-balancers=; ' +
+      'kubectl taint node cp4 node-role.kubernetes.io/control-plane=:NoSchedule',
+  );
+});
+
+test('one that may be among those that are only counted is told of all the same', () => {
+  expect(joinedSince('a', 'b', 'c', 'cp4')[1]?.next).toContain('kubectl label node NODE ');
+});
+
+test.each([
+  ['before the snapshot', '2026-11-19T08:00:00.000Z', false],
+  ['after it: their DaemonSet is not the one that comes back', '2026-11-20T09:00:00.000Z', true],
+])('agents that were installed %s', (_what, installedAt, said) => {
+  const lost = { live: null } as LostDocument;
+  const found = aftermathOf(snapshotWith({ manifest: manifestOf(prod) }), lost, {
+    bumped: true,
+    installedAt: ['2026-11-01T08:00:00.000Z', installedAt],
+  });
+  expect(found.some(({ next }) => next?.startsWith('kubectl etcd install') === true)).toBe(said);
+});
+
+test('permissions that were withdrawn since are in force again: all that are known, within what a plan may say', () => {
+  const of = (...permissions: string[]) => ({ permissions });
+  const told = (broughtBack: object, setBack: object | null) => {
+    const lost = { live: { keys: 1 }, lost: { groups: [] }, broughtBack, setBack } as unknown as Compared;
+    return aftermathOf(snapshotWith(), lost, { bumped: true }).map(({ what }) => what);
+  };
+  expect(told(of(), of())).toEqual([]);
+  expect(told(of('clusterrolebindings/system:x', 'rolebindings/shop/eve'), of('roles/shop/edit'))).toEqual([
+    'permissions in force again: rolebindings/shop/eve, roles/shop/edit, clusterrolebindings/system:x',
+  ]);
+  const many = Array.from({ length: 1_000 }, (_, at) => `rolebindings/shop/b${at}`);
+  const [text = ''] = told(of(...many), null);
+  expect(text).toMatch(/^permissions .* rolebindings\/shop\/b\d+ and \d+ more$/);
+  expect(text.length).toBeLessThan(2_000);
+  const unknown = aftermathOf(snapshotWith(), { live: null } as LostDocument, { bumped: true });
+  expect(unknown.map(({ what }) => what)).toEqual([expect.stringContaining('are in force again')]);
+});

@@ -1,0 +1,26 @@
+/** What an import says again of the manifest that it finds, and signs. */
+import { describe, expect, test } from '@jest/globals';
+import type { SnapshotManifest } from '../../../../core/snapshot/manifest.ts';
+import { keptOf } from '../../../../plugin/commands/snapshot/run-import.ts';
+import type { Verdict } from '../../../../plugin/snapshot-source/trust.ts';
+import { manifestOf, prod } from '../../plans/restore/facts.ts';
+
+const manifest: SnapshotManifest = {
+  ...manifestOf(prod),
+  stored: { name: 'prod.db.zst', sizeBytes: 7, sha256: '1'.repeat(64), compress: 'zstd', encryptTo: [] },
+  bundle: { name: 'prod.pki.tar.zst.age', sizeBytes: 7, sha256: '2'.repeat(64) },
+  schedule: { name: 'nightly', tick: '2026-11-20T08:00:00.000Z' },
+  verified: { at: '2026-11-20T08:00:00.000Z', how: 'drill' },
+  signature: { certificate: 'PEM', at: '2026-11-20T08:00:00.000Z', value: 'AA==' },
+};
+
+describe('of a manifest is kept', () => {
+  test('one that is ours: what it says of the snapshot, and not how it was kept', () => {
+    expect(keptOf(manifest, 'good')).toEqual(manifestOf(prod));
+  });
+
+  test.each<Verdict['verdict'] | undefined>(['unsigned', 'foreign', 'revoked', 'unchecked', 'forged', undefined])(
+    'nothing of one that is %s',
+    (verdict) => expect(keptOf(manifest, verdict)).toBeUndefined(),
+  );
+});

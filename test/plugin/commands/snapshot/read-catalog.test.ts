@@ -1,0 +1,54 @@
+/** How much of a store is read. */
+import { expect, test } from '@jest/globals';
+import { ReachedStores } from '../../../../plugin/snapshot-source/store/reach-store.ts';
+import type { CatalogEntry, ReachedStore } from '../../../../plugin/snapshot-source/store/reached-store.ts';
+import { findStored, readCatalog } from '../../../../plugin/snapshot-source/stored-snapshot.ts';
+import type { Trust } from '../../../../plugin/snapshot-source/trust.ts';
+import { MemoryStore } from '../../../suites/memory-store.ts';
+import { manifestOf, prod } from '../../plans/restore/facts.ts';
+
+const { signal } = new AbortController();
+const store: ReachedStore = {
+  ...{ url: 's3://b', node: undefined, via: undefined, files: new MemoryStore() },
+  list: () => (async function* () {})(),
+  isThere: () => Promise.resolve(true),
+  read: () => (async function* () {})(),
+  delete: (names) => Promise.resolve(names),
+  [Symbol.asyncDispose]: () => Promise.resolve(),
+};
+
+const unnamed = { definition: undefined };
+
+test('a directory that is on no node is a slip, unless a store is defined there; one that is on some is empty', async () => {
+  const on = (...there: boolean[]) =>
+    new ReachedStores(
+      there.map((isThere) => ({ ...store, isThere: () => Promise.resolve(isThere) })),
+      unnamed,
+    );
+  expect((await readCatalog(on(false, true), signal)).entries).toEqual([]);
+  const missing = { reason: 'store-directory-missing', exit: 2 };
+  await expect(readCatalog(on(false, false), signal)).rejects.toMatchObject(missing);
+  const defined = new ReachedStores(on(false).all, {
+    definition: { ...{ name: 'nas', url: 'node:///backups', version: 1 }, options: {}, by: 'admin', at: '' },
+  });
+  expect((await readCatalog(defined, signal)).entries).toEqual([]);
+});
+
+test('of thousands only those are read that may be the newest', async () => {
+  let read = 0;
+  async function* list(): AsyncGenerator<CatalogEntry, void, undefined> {
+    for (let day = 28; day > 0; day -= 1) {
+      await Promise.resolve();
+      read += 1;
+      const time = `2026-11-${String(day).padStart(2, '0')}T10:00:00.000Z`;
+      const verified = day === 28 ? {} : { verified: { at: time, how: 'read-back' as const } };
+      const manifest = { ...manifestOf(prod), time, ...verified };
+      yield { kind: 'snapshot', name: time, sizeBytes: 7, modifiedAt: time, manifest };
+    }
+  }
+  const trust: Trust = { isKnown: true, of: () => ({ verdict: 'good', by: 'cp1', why: null }) };
+  const wanted = { cluster: () => Promise.resolve(prod), trust, terminal: { note: () => undefined }, signal };
+  const stores = new ReachedStores([{ ...store, list }], unnamed);
+  expect(await findStored(stores, 'latest', wanted)).toMatchObject({ name: '2026-11-27T10:00:00.000Z' });
+  expect(read).toBe(3);
+});

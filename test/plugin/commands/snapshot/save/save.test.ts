@@ -1,0 +1,38 @@
+import { afterEach, beforeEach, expect, test } from '@jest/globals';
+import { mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
+import { join } from 'node:path';
+import { saveSnapshot } from '../../../../../plugin/commands/snapshot/save/save.ts';
+
+let work: string;
+beforeEach(() => {
+  work = mkdtempSync('/tmp/save-');
+});
+afterEach(() => rmSync(work, { recursive: true, force: true }));
+
+const node = { name: 'cp1', addresses: [], agent: { pod: '', ready: true } };
+const save = (replace: boolean) =>
+  saveSnapshot({
+    reach: {
+      cluster: { name: 'c', uid: undefined },
+      nodes: [node],
+      open: () => Promise.reject(new Error('was asked')),
+    },
+    ...{ node, file: join(work, 'package'), replace, signal: new AbortController().signal },
+    progress: { state: () => undefined, bytes: () => undefined },
+  });
+
+test("a file of somebody's own where the manifest would go: refused before anybody is asked, unless both may be replaced", async () => {
+  const beside = join(work, 'package.json');
+  writeFileSync(beside, '{"name":"mine"}');
+  await expect(save(false)).rejects.toMatchObject({
+    reason: 'file-exists',
+    exit: 5,
+    message: expect.stringContaining(beside),
+  });
+  expect(readFileSync(beside, 'utf8')).toBe('{"name":"mine"}');
+  await expect(save(true)).rejects.toThrow('was asked');
+});
+
+test('nothing there: it goes on', async () => {
+  await expect(save(false)).rejects.toThrow('was asked');
+});

@@ -1,0 +1,424 @@
+/** What is decided about snapshots in stores: whose is the latest, whom to believe, what may go. */
+import { describe, expect, test } from '@jest/globals';
+import { dayMs, issueCertificate, makeAuthority, newKeys } from '../../../../core/access/certificates.ts';
+import { Failure } from '../../../../core/failure.ts';
+import { signManifest } from '../../../../core/seal/sign.ts';
+import { incrementFormat, type SnapshotManifest } from '../../../../core/snapshot/manifest.ts';
+import { deleteAll, namedIn, refuseNewestVerified, storeAndNames } from '../../../../plugin/commands/snapshot/run-delete.ts';
+import { listedIn } from '../../../../plugin/commands/snapshot/run-list.ts';
+import { judgeAll } from '../../../../plugin/commands/snapshot/run-prune.ts';
+import { latestOf } from '../../../../plugin/snapshot-source/latest.ts';
+import { linked, lostWithout } from '../../../../plugin/snapshot-source/links.ts';
+import { renderListed } from '../../../../plugin/snapshot-source/listed.ts';
+import { ReachedStores } from '../../../../plugin/snapshot-source/store/reach-store.ts';
+import type { CatalogEntry, ReachedStore } from '../../../../plugin/snapshot-source/store/reached-store.ts';
+import { findStored } from '../../../../plugin/snapshot-source/stored-snapshot.ts';
+import type { Catalog } from '../../../../plugin/snapshot-source/stored-snapshot.ts';
+import { admit, judge, verdictOf } from '../../../../plugin/snapshot-source/trust.ts';
+import type { Refused, Trust, Verdict } from '../../../../plugin/snapshot-source/trust.ts';
+import { MemoryStore } from '../../../suites/memory-store.ts';
+import { manifestOf, prod, test7 } from '../../plans/restore/facts.ts';
+
+const store: ReachedStore = {
+  ...{ url: 's3://b', node: undefined, via: undefined, files: new MemoryStore() },
+  list: () => (async function* () {})(),
+  isThere: () => Promise.resolve(true),
+  read: () => (async function* () {})(),
+  delete: (names) => Promise.resolve(names),
+  [Symbol.asyncDispose]: () => Promise.resolve(),
+};
+
+interface Made {
+  readonly of?: typeof prod;
+  readonly verified?: boolean;
+  readonly signed?: Verdict['verdict'];
+  /** Its member was cut off; it holds what there was at this revision. */
+  readonly cutOffAt?: number;
+  /** Another tool has saved it, and it was imported. */
+  readonly imported?: boolean;
+  /** When the store got it, where that is not when the node says that it took it. */
+  readonly storedAt?: string;
+}
+
+/** `10:00` names it, and is when it was taken. */
+function snapshot(
+  time: string,
+  { of = prod, verified = true, signed = 'good', cutOffAt, imported = false, storedAt = time }: Made = {},
+): Catalog['entries'][number] {
+  const manifest: SnapshotManifest = {
+    ...manifestOf(of),
+    time: `2026-11-20T${time}:00.000Z`,
+    ...(verified ? { verified: { at: '2026-11-20T12:00:00.000Z', how: 'read-back' } } : {}),
+    ...(cutOffAt === undefined ? {} : { revision: cutOffAt, confirmed: { unconfirmed: 'deadline exceeded' } }),
+    ...(imported ? { cluster: { ...of, etcdClusterId: '0' } } : {}),
+    // What `trust` goes by.
+    schedule: { name: signed, tick: '2026-11-20T08:00:00.000Z' },
+  };
+  const entry: CatalogEntry = {
+    kind: 'snapshot',
+    name: time,
+    sizeBytes: 7,
+    modifiedAt: `2026-11-20T${storedAt}:00.000Z`,
+    manifest,
+  };
+  return { store, entry };
+}
+
+const trust: Trust = {
+  isKnown: true,
+  of: ({ schedule }) => ({ verdict: schedule?.name as Verdict['verdict'], by: 'cp1', why: null }),
+};
+const { signal } = new AbortController();
+const of = (cluster: typeof prod) => () => Promise.resolve(cluster);
+async function* each(entries: readonly CatalogEntry[]): AsyncGenerator<CatalogEntry> {
+  for (const entry of entries) yield await Promise.resolve(entry);
+}
+const catalogOf = (...entries: Catalog['entries'][number][]): Catalog => ({ entries, unreached: new Map() });
+
+type Named = { readonly name: string };
+async function told(work: () => Promise<Named> | Named): Promise<string> {
+  try {
+    return (await work()).name;
+  } catch (thrown) {
+    if (!(thrown instanceof Failure)) throw thrown;
+    return thrown.reason;
+  }
+}
+
+describe('latest', () => {
+  test.each<[what: string, catalog: Catalog, cluster: typeof prod | undefined, expected: string]>([
+    ['the newest', catalogOf(snapshot('08:00'), snapshot('10:00'), snapshot('09:00')), prod, '10:00'],
+    ['the newest verified one', catalogOf(snapshot('10:00', { verified: false }), snapshot('09:00')), prod, '09:00'],
+    [
+      'none that somebody else may have put there',
+      catalogOf(
+        snapshot('14:00', { signed: 'forged' }),
+        snapshot('13:00', { signed: 'unsigned' }),
+        snapshot('12:00', { signed: 'foreign' }),
+        snapshot('11:00', { signed: 'revoked' }),
+        snapshot('09:00'),
+      ),
+      prod,
+      '09:00',
+    ],
+    [
+      'none of a member that was cut off, where another holds more',
+      catalogOf(snapshot('10:00', { cutOffAt: 900 }), snapshot('09:00')),
+      prod,
+      '09:00',
+    ],
+    [
+      'none that was imported and only looks newer',
+      catalogOf(snapshot('10:00', { cutOffAt: 900, imported: true }), snapshot('09:00')),
+      prod,
+      '09:00',
+    ],
+    [
+      'one that was imported and holds more',
+      catalogOf(snapshot('10:00', { cutOffAt: 1001, imported: true }), snapshot('09:00')),
+      prod,
+      '10:00',
+    ],
+    [
+      'of a member that was alone and holds most',
+      catalogOf(snapshot('10:00', { cutOffAt: 1001 }), snapshot('09:00')),
+      prod,
+      '10:00',
+    ],
+    [
+      'what somebody else says to hold more counts for nothing',
+      catalogOf(snapshot('10:00', { cutOffAt: 900 }), snapshot('09:00', { signed: 'forged' })),
+      prod,
+      '10:00',
+    ],
+    [
+      'none of a clock that is ahead',
+      catalogOf(snapshot('23:00', { storedAt: '08:00' }), snapshot('09:00')),
+      prod,
+      '09:00',
+    ],
+    [
+      'a copy is later, and no newer',
+      catalogOf(snapshot('08:00', { storedAt: '23:00' }), snapshot('09:00')),
+      prod,
+      '09:00',
+    ],
+    ['where nobody can check it, it is taken', catalogOf(snapshot('09:00', { signed: 'unchecked' })), prod, '09:00'],
+    ['of this cluster', catalogOf(snapshot('10:00', { of: test7 }), snapshot('09:00')), prod, '09:00'],
+    ['of the only one', catalogOf(snapshot('10:00')), undefined, '10:00'],
+    [
+      'of several, and nobody says which',
+      catalogOf(snapshot('10:00', { of: test7 }), snapshot('09:00')),
+      undefined,
+      'whose-latest',
+    ],
+    ['none verified', catalogOf(snapshot('10:00', { verified: false })), prod, 'no-verified-snapshot'],
+    ['none', catalogOf(), prod, 'no-verified-snapshot'],
+  ])('%s', async (_what, catalog, cluster, expected) => {
+    const terminal = { note: () => undefined };
+    expect(await told(() => latestOf(catalog, { cluster, trust, terminal }))).toBe(expected);
+    if (cluster === undefined) return;
+    // The same where the store is read no further than needed.
+    const entries = catalog.entries.map(({ entry }) => entry);
+    entries.sort((one, other) => ((one.modifiedAt ?? '') < (other.modifiedAt ?? '') ? 1 : -1));
+    const stores = new ReachedStores([{ ...store, list: () => each(entries) }], { definition: undefined });
+    expect(await told(() => findStored(stores, 'latest', { cluster: of(cluster), trust, terminal, signal }))).toBe(
+      expected,
+    );
+  });
+
+  test('what is newer and was not taken is named, and why', () => {
+    const unfinished = (name: string) => {
+      const entry: CatalogEntry = { kind: 'incomplete', name, why: 'it has no manifest' };
+      return { store, entry };
+    };
+    const catalog = {
+      ...catalogOf(
+        snapshot('14:00', { signed: 'unsigned' }),
+        snapshot('13:00', { verified: false }),
+        snapshot('12:00', { cutOffAt: 900 }),
+        snapshot('11:30', { of: test7, signed: 'unsigned' }),
+        snapshot('11:00'),
+        snapshot('10:00', { signed: 'unsigned' }),
+        unfinished('prod-eu1-20261120T150000Z.db.zst'),
+        unfinished('prod-eu1-nightly-20261120T160000Z.db.zst'),
+        unfinished('prod-eu1-20261120T090000Z.db.zst'),
+        unfinished('test7-20261120T150000Z.db.zst'),
+      ),
+      unreached: new Map([['cp2', new Failure({ reason: 'x', what: 'the agent does not answer' })]]),
+    };
+    const notes: string[] = [];
+    const terminal = { note: (text: string) => void notes.push(text) };
+    expect(latestOf(catalog, { cluster: prod, trust, terminal })).toMatchObject({ name: '11:00' });
+    expect(notes).toEqual([
+      'warning: cp2 may have a newer snapshot: the agent does not answer',
+      'warning: skipping 14:00, which is newer: it is not signed',
+      'warning: skipping 13:00, which is newer: it is not verified',
+      'warning: skipping 12:00, which is newer: its member was cut off, and another snapshot has more data',
+      'warning: skipping prod-eu1-20261120T150000Z.db.zst, which is newer: it has no manifest',
+      'warning: skipping prod-eu1-nightly-20261120T160000Z.db.zst, which is newer: it has no manifest',
+    ]);
+  });
+});
+
+describe('increments', () => {
+  /** Continues another, from the revision of all of them on. */
+  function increment(time: string, after: Catalog['entries'][number]): Catalog['entries'][number] {
+    const made = snapshot(time);
+    if (made.entry.kind !== 'snapshot' || after.entry.kind !== 'snapshot') throw new Error('no snapshot');
+    const { manifest } = after.entry;
+    const link = { name: after.entry.name, sha256: manifest.sha256, time: manifest.time };
+    const facts = { format: incrementFormat, increment: { from: manifest.revision, after: link } } as const;
+    return { store, entry: { ...made.entry, manifest: { ...made.entry.manifest, ...facts } } };
+  }
+  const full = snapshot('10:00');
+  const first = increment('10:05', full);
+  const second = increment('10:10', first);
+  const third = increment('10:15', second);
+  const latest = (entries: Catalog['entries'], beforeMs = Infinity) => {
+    const notes: string[] = [];
+    const terminal = { note: (line: string) => void notes.push(line) };
+    const found = latestOf(catalogOf(...entries), { cluster: prod, beforeMs, trust, terminal });
+    return { name: found.name, links: found.links?.map(({ name }) => name), notes };
+  };
+
+  test('the latest is the newest of them, with what it needs', () => {
+    expect(latest([third, second, first, full])).toMatchObject({ name: '10:15', notes: [] });
+  });
+
+  test('what lacks a link is passed over, and named', () => {
+    const { name, notes } = latest([third, first, full]);
+    expect({ name, notes }).toEqual({
+      name: '10:05',
+      notes: ['warning: skipping 10:15, which is newer: 10:10, which it continues, is missing'],
+    });
+  });
+
+  test('the newest of a moment', () => {
+    const { name } = latest([third, second, first, full], Date.parse('2026-11-20T10:12:00Z'));
+    expect(name).toBe('10:10');
+  });
+
+  test('by name, one that cannot be restored names the newest that can', () => {
+    let thrown: unknown;
+    try {
+      linked(catalogOf(third, first, full), '10:15');
+    } catch (failure) {
+      thrown = failure;
+    }
+    expect(thrown).toMatchObject({
+      ...{ reason: 'increment-incomplete', why: '10:10, which it continues, is missing' },
+      next: 'the newest before it that can: 10:05, of 2026-11-20T10:05:00.000Z',
+    });
+  });
+
+  test('the full one that they need is not deleted as if they could stand in for it', () => {
+    expect(() => refuseNewestVerified(catalogOf(first, full), [full])).toThrow(Failure);
+    expect(lostWithout(catalogOf(third, second, first, full), [second])).toBe(1);
+  });
+});
+
+describe('a signature', () => {
+  const nowMs = Date.parse('2026-11-20T08:00:00Z');
+  const [authority, other] = [
+    makeAuthority({ clusterName: 'prod', nowMs }),
+    makeAuthority({ clusterName: 'prod', nowMs }),
+  ];
+  const { key, publicKey } = newKeys();
+  const { certificate, serial } = issueCertificate({
+    ...{ authority, publicKey, role: 'agent', name: 'cp1', nowMs, lifeMs: 30 * dayMs },
+  });
+  const signed = signManifest(manifestOf(prod), { certificate, key }, nowMs);
+  const known = { authority: authority.certificate, revoked: new Set<string>() };
+  test.each<[verdict: Verdict['verdict'], manifest: SnapshotManifest, grounds: Parameters<typeof verdictOf>[1]]>([
+    ['good', signed, known],
+    ['revoked', signed, { ...known, revoked: new Set([serial]) }],
+    ['foreign', signed, { ...known, authority: other.certificate }],
+    ['unsigned', manifestOf(prod), known],
+    ['forged', { ...signed, sha256: '1'.repeat(64) }, known],
+    ['unchecked', signed, { ...known, authority: undefined }],
+    ['unsigned', manifestOf(prod), { ...known, authority: undefined }],
+  ])('%s', (verdict, manifest, grounds) => {
+    expect(verdictOf(manifest, grounds).verdict).toBe(verdict);
+  });
+
+  test('what is forged is refused, what is doubtful too unless it is allowed, what is good is no news', () => {
+    const of = (verdict: Verdict['verdict'], refused: Refused = []) =>
+      judge('x', { verdict, by: null, why: null }, refused);
+    expect(() => of('forged')).toThrow(expect.objectContaining({ reason: 'manifest-forged', exit: 5 }));
+    for (const verdict of ['unsigned', 'foreign', 'revoked'] as const) {
+      expect(of(verdict)).toMatch(/\bx\b/);
+      expect(() => of(verdict, [verdict])).toThrow(
+        expect.objectContaining({ exit: 5, next: expect.stringContaining('--allow-unsigned') }),
+      );
+    }
+    expect(of('unchecked', ['unsigned'])).toMatch(/\bx\b/);
+    expect(of('good', ['unsigned'])).toBeUndefined();
+  });
+
+  test('what is not signed is refused only where it is known by whom it should be', () => {
+    const admitted = (isKnown: boolean, refused: Refused) => {
+      const notes: string[] = [];
+      const terminal = { note: (text: string) => void notes.push(text) };
+      const of = () => ({ verdict: 'unsigned', by: null, why: null }) as const;
+      admit('x', manifestOf(prod), { trust: { isKnown, of }, refused, terminal });
+      return notes;
+    };
+    expect(() => admitted(true, ['unsigned'])).toThrow(expect.objectContaining({ reason: 'manifest-unsigned' }));
+    expect(admitted(true, [])).toEqual([expect.stringMatching(/^warning: x is not signed/)]);
+    expect(admitted(false, ['unsigned'])).toEqual([expect.stringMatching(/^warning: x is not signed/)]);
+  });
+});
+
+describe('what may be deleted', () => {
+  const catalog = catalogOf(snapshot('08:00'), snapshot('09:00'), snapshot('10:00', { verified: false }));
+  test.each([
+    [['08:00'], 'goes'],
+    [['10:00'], 'goes'],
+    [['09:00'], 'newest-verified'],
+    [['08:00', '09:00'], 'newest-verified'],
+    [['11:00'], 'snapshot-missing'],
+  ])('%j %s', async (names, expected) => {
+    const said = await told(async () => {
+      refuseNewestVerified(catalog, namedIn(catalog, names, 'b'));
+      return Promise.resolve({ name: 'goes' });
+    });
+    expect(said).toBe(expected);
+  });
+
+  test('prune: by the rules, the directory of each node by itself', async () => {
+    const other: ReachedStore = { ...store, node: 'cp2' };
+    const entries = [
+      { ...snapshot('12:00'), store: other },
+      snapshot('10:00'),
+      snapshot('09:00'),
+      { ...snapshot('08:00'), store: other },
+      snapshot('07:00', { of: test7 }),
+      snapshot('06:00'),
+    ];
+    const judged = await judgeAll(
+      { entries },
+      {
+        ...{ rules: { last: 1 }, own: { cluster: prod, authority: undefined, revoked: new Set<string>() } },
+        // By a restore that goes through an agent.
+        ...{ reading: new Set(['s3://b 06:00']), nowMs: Date.parse('2026-11-21') },
+        signal: new AbortController().signal,
+      },
+    );
+    expect(judged.map(({ entry, stays }) => `${entry.entry.name} ${stays ? 'stays' : 'goes'}`)).toEqual([
+      '12:00 stays',
+      '10:00 stays',
+      '09:00 goes',
+      '08:00 goes',
+      '07:00 stays',
+      '06:00 stays',
+    ]);
+  });
+
+  test('prune: more than a call takes arguments', async () => {
+    const one = snapshot('10:00');
+    const entries = Array.from({ length: 150_000 }, (_, at) => ({ store, entry: { ...one.entry, name: `${at}` } }));
+    const judged = await judgeAll(
+      { entries },
+      {
+        ...{ rules: { last: 1 }, own: { cluster: prod, authority: undefined, revoked: new Set<string>() } },
+        ...{ reading: new Set<string>(), nowMs: Date.parse('2026-11-21'), signal: new AbortController().signal },
+      },
+    );
+    const doomed = judged.flatMap(({ entry, stays }) => (stays ? [] : [entry]));
+    expect(await deleteAll(doomed, new AbortController().signal)).toHaveLength(entries.length - 1);
+  });
+});
+
+test('the list: the newest first, with what is unfinished, broken, forged and somebody else’s', () => {
+  const incomplete = (name: string, kind: 'incomplete' | 'foreign', why: string, sizeBytes?: number) => {
+    const entry: CatalogEntry = { kind, name, why, sizeBytes, modifiedAt: '2026-11-20T07:00:00.000Z' };
+    return { store, entry };
+  };
+  const entries = [
+    snapshot('08:00'),
+    snapshot('07:00', { cutOffAt: 900 }),
+    snapshot('10:00', { signed: 'forged' }),
+    snapshot('09:00', { of: test7 }),
+    incomplete('half', 'incomplete', 'it has no manifest: it is being written, or was interrupted', 9),
+    incomplete('lost', 'incomplete', 'it has a manifest, but the file is missing'),
+    incomplete('notes.txt', 'foreign', 'it has no manifest: another program wrote it', 3),
+  ];
+  const listed = listedIn(catalogOf(...entries), { cluster: prod, trust });
+  const nowMs = Date.parse('2026-11-20T11:00:00Z');
+  expect(renderListed(listed, 's3://b', { format: 'table', nowMs }).split('\n')).toEqual([
+    'NAME        AGE   SIZE   REVISION   ENCRYPTED   VERIFIED    SIGNED BY   STATE',
+    '10:00       1h    7 B    1000       no          read-back   FORGED      complete',
+    '08:00       3h    7 B    1000       no          read-back   cp1         complete',
+    '07:00       4h    7 B    900        no          read-back   cp1         unconfirmed',
+    'half        4h    9 B    -          -           -           -           unfinished',
+    'lost        4h    -      -          -           -           -           broken',
+    'notes.txt   4h    3 B    -          -           -           -           foreign',
+    '',
+  ]);
+  const named = listed.map((each) => ({
+    ...each,
+    name: `prod-eu1-${each.name}-20261121T101502Z.db.zst`,
+    node: 'cp1,cp2',
+  }));
+  const unforged = named.filter(({ signature }) => signature.verdict !== 'forged');
+  const at80 = renderListed(unforged, 's3://b', { format: 'table', nowMs, widthColumns: 80 });
+  expect(at80).toMatch(/^NAME .*STATE\n.* complete\n.* unconfirmed\n.* unfinished\n.* broken\n.* foreign\n$/);
+  expect(renderListed(named, 's3://b', { format: 'table', nowMs, widthColumns: 80 })).toMatch(/FORGED +complete\n/);
+  expect(renderListed(listed, 's3://b', { format: 'name', nowMs })).toBe(
+    'snapshot/10:00\nsnapshot/08:00\nsnapshot/07:00\n',
+  );
+});
+
+test.each<[operands: string[], place: unknown, names: string[]]>([
+  [['prod-1.db', 'prod-2.db'], { kind: 'only' }, ['prod-1.db', 'prod-2.db']],
+  [['nas', 'prod-1.db'], { kind: 'name', name: 'nas' }, ['prod-1.db']],
+  [['.', 'prod-1.db'], { kind: 'url', url: '.' }, ['prod-1.db']],
+  [['s3://b.example/p', 'unfinished'], { kind: 'url', url: 's3://b.example/p' }, ['unfinished']],
+])('snapshot delete %j', (operands, place, names) => {
+  expect(storeAndNames(operands)).toEqual({ place, names });
+});
+
+test('snapshot delete nas: no snapshot is none', () => {
+  expect(() => storeAndNames(['nas'])).toThrow(expect.objectContaining({ reason: 'wrong-usage', exit: 2 }));
+});

@@ -1,0 +1,58 @@
+/** How what is saved in a store is sealed, when another definition takes its place. */
+import { expect, test } from '@jest/globals';
+import type { StoreDefinition } from '../../../../core/store/definition.ts';
+import { accessBefore, sealBefore } from '../../../../plugin/commands/store/run-add.ts';
+import type { SealWish } from '../../../../plugin/commands/store/seal-wish.ts';
+
+const before: StoreDefinition = {
+  ...{ name: 'offsite', version: 3, url: 's3://b/prod', options: {}, by: 'anna', at: '2026-11-20T08:00:00.000Z' },
+  ...{ encryptTo: ['age1old'], compress: 'gzip' },
+};
+const without = { ...before, encryptTo: [] };
+
+test.each<
+  [what: string, before: StoreDefinition | undefined, SealWish, none: boolean, expected: SealWish, notes: RegExp[]]
+>([
+  [
+    'no flag: as before',
+    before,
+    {},
+    false,
+    { encryptTo: ['age1old'], compress: 'gzip' },
+    [/Encryption is unchanged: age1old/, /Compression is unchanged: gzip/],
+  ],
+  [
+    'another key',
+    before,
+    { encryptTo: ['age1new'], compress: 'zstd' },
+    false,
+    { encryptTo: ['age1new'], compress: 'zstd' },
+    [],
+  ],
+  [
+    'none, and that is said',
+    before,
+    { compress: 'none' },
+    true,
+    { encryptTo: [], compress: 'none' },
+    [/warning: .*not encrypted/],
+  ],
+  ['it never was', without, { compress: 'zstd' }, false, { encryptTo: [], compress: 'zstd' }, []],
+  ['new', undefined, {}, false, {}, []],
+])('%s', (_what, known, asked, withoutEncryption, expected, notes) => {
+  const found = sealBefore(asked, { before: known, withoutEncryption });
+  expect(found.seal).toEqual(expected);
+  expect(found.notes).toHaveLength(notes.length);
+  found.notes.forEach((note, index) => expect(note).toMatch(notes[index] ?? ''));
+});
+
+test('new credentials for the same place: its server stays', () => {
+  const credentials = (accessKeyId: string) => ({ kind: 's3', accessKeyId, secretAccessKey: 'x' }) as const;
+  const known = { credentials: credentials('old'), options: { endpoint: 'https://minio:9000', region: 'eu' } };
+  expect(accessBefore({ credentials: credentials('new'), options: { region: 'us' } }, known)).toEqual({
+    credentials: credentials('new'),
+    options: { endpoint: 'https://minio:9000', region: 'us' },
+  });
+  expect(accessBefore({ credentials: undefined, options: {} }, known)).toEqual(known);
+  expect(accessBefore({ credentials: undefined, options: {} }, undefined).credentials).toBeUndefined();
+});

@@ -1,0 +1,27 @@
+import { afterAll, beforeAll, expect, test } from '@jest/globals';
+import { mkdtempSync, rmSync, writeFileSync } from 'node:fs';
+import { join } from 'node:path';
+import { readAccessFile } from '../../../../plugin/connect/agent/access-file.ts';
+
+let directory: string;
+beforeAll(() => {
+  directory = mkdtempSync('/tmp/kec-');
+});
+afterAll(() => rmSync(directory, { recursive: true }));
+
+const access = { formatVersion: 1, cluster: { name: 'prod' }, nodes: [{ name: 'cp1', socket: 'cp1.sock' }] };
+const text = JSON.stringify(access, null, 2);
+
+test.each([
+  ['as it is written', Buffer.from(text)],
+  ['with a mark and the line ends of Windows', Buffer.from(`\uFEFF${text.replaceAll('\n', '\r\n')}`)],
+  ["out of PowerShell's >", Buffer.from(`\uFEFF${text}`, 'utf16le')],
+])('an access file %s is the same', async (_how, bytes) => {
+  const file = join(directory, 'access.json');
+  writeFileSync(file, bytes, { mode: 0o600 });
+  expect(await readAccessFile(file)).toMatchObject(access);
+});
+
+test('what has no end is none', async () => {
+  await expect(readAccessFile('/dev/zero')).rejects.toMatchObject({ reason: 'access-file-unreadable', exit: 2 });
+});

@@ -1,0 +1,62 @@
+import { afterEach, beforeEach, expect, test } from '@jest/globals';
+import { chmodSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
+import { tmpdir } from 'node:os';
+import { join } from 'node:path';
+import type { NetworkAccess } from '../../../../core/access/access-file.ts';
+import { issueCertificate, makeAuthority, newKeys } from '../../../../core/access/certificates.ts';
+import { followStores } from '../../../../plugin/connect/agent/follow-stores.ts';
+
+/** The access file learns of stores also where nobody has needed it yet: the API server answers, and the agents are reached through it. */
+let directory: string;
+let path: string;
+beforeEach(() => {
+  directory = mkdtempSync(join(tmpdir(), 'follow-stores-'));
+  path = join(directory, 'prod.json');
+  writeFileSync(path, JSON.stringify(access), { mode: 0o600 });
+});
+afterEach(() => rmSync(directory, { recursive: true }));
+
+const apiServer = { url: 'https://10.0.0.11:6443', caFingerprint: 'a'.repeat(64) };
+const authority = makeAuthority({ clusterName: 'prod' });
+const { key, publicKey } = newKeys();
+const access: NetworkAccess = {
+  formatVersion: 1,
+  cluster: { name: 'prod', uid: 'uid-1', apiServers: [apiServer] },
+  nodes: [{ name: 'cp1', addresses: ['10.0.0.11'], port: 2378 }],
+  ...{ holder: 'anna', issuedAt: '', expiresAt: '2027-01-01T00:00:00Z' },
+  authority: authority.certificate,
+  certificate: issueCertificate({ authority, publicKey, role: 'plugin', name: 'anna' }).certificate,
+  key,
+};
+const through = { apiServer, cluster: { name: 'prod', uid: 'uid-1' } };
+const first = [{ name: 'offsite', version: 1, url: 's3://b/prod', credentials: { kind: 's3', accessKeyId: 'old' } }];
+const renewed = [{ name: 'offsite', version: 1, url: 's3://b/prod', credentials: { kind: 's3', accessKeyId: 'new' } }];
+const inFile = () => JSON.parse(readFileSync(path, 'utf8')) as NetworkAccess;
+
+test('a store that was added, one with other credentials though its version is the same, and none any more', async () => {
+  for (const stores of [first, renewed, []]) {
+    expect(await followStores(through, stores, directory)).toBe(true);
+    expect(inFile()).toEqual({ ...access, stores });
+  }
+});
+
+test('the file by which the agents were reached is the one, wherever it lies', async () => {
+  const reach = { cluster: { name: 'prod', uid: 'uid-2' }, access: { path, holder: 'anna', expiresAt: '' } };
+  expect(await followStores(reach, first, '/nowhere')).toBe(true);
+  expect(inFile().stores).toEqual(first);
+});
+
+test.each<[string, Parameters<typeof followStores>[0], () => void]>([
+  ['there is none', { ...through, apiServer: { url: 'https://10.0.0.99:6443' } }, () => undefined],
+  [
+    'it is of another cluster behind the same URL',
+    { ...through, cluster: { name: 'x', uid: 'uid-2' } },
+    () => undefined,
+  ],
+  ['it may not be written', through, () => chmodSync(path, 0o400)],
+  ['the agents are processes of this machine', { cluster: through.cluster }, () => undefined],
+])('nothing is written, and no error, where %s', async (_why, reach, make) => {
+  make();
+  expect(await followStores(reach, first, directory)).toBe(false);
+  expect(inFile()).toEqual(access);
+});

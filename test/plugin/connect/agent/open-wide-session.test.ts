@@ -1,0 +1,126 @@
+import { afterAll, beforeAll, describe, expect, test } from '@jest/globals';
+import { once } from 'node:events';
+import { connect, createServer } from 'node:net';
+import type { AddressInfo, Server, Socket } from 'node:net';
+import * as v from 'valibot';
+import { agentServer } from '../../../../agent/serve/server.ts';
+import { Failure } from '../../../../core/failure.ts';
+import { directOnceLetIn, openSession, openWideSession } from '../../../../plugin/connect/agent/reach.ts';
+import type { Reach } from '../../../../plugin/connect/agent/reach.ts';
+
+const node = { name: 'cp1', addresses: ['127.0.0.1'], agent: { pod: 'p', ready: true } };
+const never = new AbortController().signal;
+const forbidden = new Failure({ reason: 'forbidden', what: 'you may not exec into the agent' });
+
+/** Two real ways to agents that say which of them was asked. */
+describe('the way of large bodies', () => {
+  const listeners: Server[] = [];
+  const opened: Socket[] = [];
+  let through: () => Promise<Socket>;
+  let past: () => Promise<Socket>;
+
+  const way = async (name: string): Promise<() => Promise<Socket>> => {
+    const server = agentServer({ '/v1/way': () => Promise.resolve({ json: { way: name } }) }, 'cp1');
+    const listener = createServer((socket) => server.emit('connection', socket)).listen(0, '127.0.0.1');
+    listeners.push(listener);
+    await once(listener, 'listening');
+    return async () => {
+      const socket = connect((listener.address() as AddressInfo).port, '127.0.0.1');
+      opened.push(socket);
+      await once(socket, 'connect');
+      return socket;
+    };
+  };
+  beforeAll(async () => {
+    [through, past] = await Promise.all([way('through'), way('past')]);
+  });
+  afterAll(() => {
+    for (const socket of opened) socket.destroy();
+    for (const listener of listeners) listener.close();
+  });
+
+  const cases: readonly {
+    readonly what: string;
+    readonly reach: () => Partial<Reach>;
+    readonly expected: { readonly way: string; readonly isNarrow: boolean };
+  }[] = [
+    { what: 'no access file', reach: () => ({ open: through }), expected: { way: 'through', isNarrow: true } },
+    {
+      what: "the node's port is open",
+      reach: () => ({ open: through, openDirect: past }),
+      expected: { way: 'past', isNarrow: false },
+    },
+    {
+      what: "the node's port is closed",
+      reach: () => ({ open: through, openDirect: () => Promise.reject(new Error('ECONNREFUSED')) }),
+      expected: { way: 'through', isNarrow: true },
+    },
+    {
+      what: 'a firewall that says nothing',
+      reach: () => ({
+        open: through,
+        openDirect: (_, signal) => once(signal, 'abort').then(() => Promise.reject(new Error('aborted'))),
+      }),
+      expected: { way: 'through', isNarrow: true },
+    },
+    {
+      what: 'reached straight anyhow',
+      reach: () => ({ open: past, access: { path: '', holder: '', expiresAt: '' } }),
+      expected: { way: 'past', isNarrow: false },
+    },
+  ];
+  for (const { what, reach, expected } of cases)
+    test(what, async () => {
+      const cluster = { name: 'demo', uid: undefined };
+      const { session, isNarrow } = await openWideSession(
+        { cluster, nodes: [node], open: through, ...reach() },
+        node,
+        never,
+      );
+      using asked = session;
+      const { way } = await asked.get('/v1/way', v.object({ way: v.string() }), { timeoutMs: 2_000 });
+      expect({ way, isNarrow }).toEqual(expected);
+    });
+
+  const refusing = (open: Reach['open']): Reach => ({
+    cluster: { name: 'demo', uid: undefined },
+    nodes: [node],
+    open,
+    openDirect: past,
+  });
+
+  test('begins past the API server while that still considers, and says when it has refused', async () => {
+    const considered = Promise.withResolvers<never>();
+    const { session, letIn } = await openWideSession(
+      refusing(() => considered.promise),
+      node,
+      never,
+    );
+    using asked = session;
+    const { way } = await asked.get('/v1/way', v.object({ way: v.string() }), { timeoutMs: 2_000 });
+    expect(way).toBe('past');
+    considered.reject(forbidden);
+    await expect(letIn).rejects.toBe(forbidden);
+  });
+
+  test('where the API server has refused already, nothing goes past it', async () => {
+    const before = opened.length;
+    const opening = openWideSession(
+      refusing(() => Promise.reject(forbidden)),
+      node,
+      never,
+    );
+    await expect(opening).rejects.toBe(forbidden);
+    const [left] = opened.slice(before);
+    if (left?.closed === false) await once(left, 'close');
+    expect(left?.destroyed).toBe(true);
+  });
+
+  test('what only those may see whom the API server lets in comes past it, and only to them', async () => {
+    using asked = await openSession(directOnceLetIn(refusing(through)), node, never);
+    const { way } = await asked.get('/v1/way', v.object({ way: v.string() }), { timeoutMs: 2_000 });
+    expect(way).toBe('past');
+    const refused = directOnceLetIn(refusing(() => Promise.reject(forbidden)));
+    await expect(openSession(refused, node, never)).rejects.toBe(forbidden);
+  });
+});

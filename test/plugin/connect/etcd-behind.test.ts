@@ -1,0 +1,29 @@
+import { expect, test } from '@jest/globals';
+import { once } from 'node:events';
+import { createServer } from 'node:http';
+import type { AddressInfo } from 'node:net';
+import { isEtcdFailing } from '../../../plugin/connect/etcd-behind.ts';
+import { loadKubeConfig } from '../../../plugin/connect/kubeconfig/connection.ts';
+
+test.each([
+  [
+    'etcd fails, and readyz does not say so, as OpenShift has it',
+    500,
+    '[+]ping ok\n[-]etcd failed: reason withheld\n',
+    true,
+  ],
+  ['something else fails', 500, '[+]etcd ok\n[-]poststarthook/rbac/bootstrap-roles failed: reason withheld\n', false],
+  ['all is well', 200, 'ok', false],
+])('%s', async (_, status, said, isFailing) => {
+  const server = createServer(({ url }, response) => {
+    const isLivez = url === '/livez';
+    response.writeHead(isLivez ? status : 200).end(isLivez ? said : 'ok');
+  }).listen(0, '127.0.0.1');
+  await once(server, 'listening');
+  const signal = AbortSignal.timeout(20_000);
+  const url = `http://127.0.0.1:${(server.address() as AddressInfo).port}`;
+  const config = loadKubeConfig({ server: url }, { environment: { KUBECONFIG: '/nonexistent' }, signal });
+  expect(await isEtcdFailing(config, signal)).toBe(isFailing);
+  server.close();
+  server.closeAllConnections();
+});

@@ -1,0 +1,27 @@
+import { expect, test } from '@jest/globals';
+import { apiFailure, isSilence } from '../../../../plugin/connect/kubeconfig/api-failure.ts';
+import { ApiRefusal } from '../../../../plugin/connect/kubeconfig/request-json.ts';
+
+test.each(['CERT_HAS_EXPIRED', 'CERT_NOT_YET_VALID'])(
+  '%s: named as a matter of time, with the time here and how to renew it',
+  (code) => {
+    const cause = Object.assign(new Error('said by OpenSSL'), { code });
+    const { reason, what, why, next } = apiFailure(new Error('fetch failed', { cause }), 'list nodes', 'https://api');
+    expect({ reason, what }).toEqual({
+      reason: 'api-certificate',
+      what: 'the certificate of API server https://api is not valid at this time',
+    });
+    expect(why).toMatch(/^said by OpenSSL; the time here is \d{4}-\d\d-\d\dT/);
+    expect(next).toMatch(/date -u[^]*kubeadm certs renew all[^]*--access FILE/);
+  },
+);
+
+test.each([
+  [500, 'etcdserver: request timed out', true],
+  [429, 'storage is (re)initializing', true],
+  [429, 'Too many requests, please try again later.', false],
+])('HTTP %i, %s: its etcd does not answer: %s', (code, message, isEtcd) => {
+  const failure = apiFailure(new ApiRefusal(code, JSON.stringify({ message })), 'list nodes', 'https://api');
+  expect(failure.reason === 'etcd-behind-api-silent').toBe(isEtcd);
+  expect(isSilence(failure)).toBe(isEtcd);
+});

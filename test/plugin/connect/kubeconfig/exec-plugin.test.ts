@@ -1,0 +1,81 @@
+/** @integration because login programs really run. */
+import { afterAll, beforeAll, beforeEach, expect, test } from '@jest/globals';
+import { mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
+import { join } from 'node:path';
+import { logIn } from '../../../../plugin/connect/kubeconfig/exec-plugin.ts';
+import { forgetLogins } from '../../../../plugin/connect/kubeconfig/logins.ts';
+
+let work: string;
+beforeAll(() => {
+  work = mkdtempSync('/tmp/exec-plugin-');
+});
+afterAll(() => rmSync(work, { recursive: true, force: true }));
+beforeEach(() => {
+  forgetLogins();
+  writeFileSync(join(work, 'runs'), '');
+});
+
+const apiVersion = 'client.authentication.k8s.io/v1';
+const cluster = { name: 'c', server: 'https://api.example:6443', skipTLSVerify: false };
+const environment = { PATH: process.env['PATH'] };
+const runs = () => readFileSync(join(work, 'runs'), 'utf8').length;
+/** Prints what it is told to. */
+function plugin(prints: string, more: object = {}) {
+  const args = ['-c', `printf x >> ${work}/runs; ${prints}`];
+  const standard = { command: 'sh', args, env: [], apiVersion, interactiveMode: 'Never', installHint: '' };
+  return { ...standard, provideClusterInfo: false, ...more };
+}
+const printing = (status: object) => `echo '${JSON.stringify({ kind: 'ExecCredential', apiVersion, status })}'`;
+
+test('what it is told: KUBERNETES_EXEC_INFO, its own variables before those of the environment', async () => {
+  const prints = `echo "$KUBERNETES_EXEC_INFO $STAGE" > ${work}/told; ${printing({ token: 't' })}`;
+  const env = [{ name: 'STAGE', value: 'prod' }];
+  const context = { environment: { ...environment, STAGE: 'test', HTTPS_PROXY: 'proxy.example:3128' } };
+  expect(await logIn(plugin(prints, { env }), cluster, context)).toEqual({ token: 't' });
+  const told = () => readFileSync(join(work, 'told'), 'utf8');
+  expect(told()).toBe(`{"kind":"ExecCredential","apiVersion":"${apiVersion}","spec":{"interactive":false}} prod\n`);
+  writeFileSync(join(work, 'ca.crt'), 'CA');
+  const wholly = { ...cluster, caFile: join(work, 'ca.crt'), tlsServerName: 'api', execConfig: { audience: 'x' } };
+  await logIn(plugin(prints, { provideClusterInfo: true }), wholly, context);
+  expect(JSON.parse(told().replace(' test', ''))).toMatchObject({
+    spec: {
+      cluster: {
+        ...{ server: 'https://api.example:6443', 'tls-server-name': 'api', 'certificate-authority-data': 'Q0E=' },
+        ...{ 'proxy-url': 'http://proxy.example:3128', config: { audience: 'x' } },
+      },
+    },
+  });
+});
+
+test('it is run once for all, again when what it gave has expired, and when that was refused', async () => {
+  const good = plugin(printing({ token: 't', expirationTimestamp: new Date(Date.now() + 60_000).toISOString() }));
+  await Promise.all([1, 2, 3].map(async () => logIn(good, cluster, { environment })));
+  await logIn(good, cluster, { environment });
+  expect(runs()).toBe(1);
+  forgetLogins();
+  await logIn(good, cluster, { environment });
+  expect(runs()).toBe(2);
+  const expired = plugin(printing({ token: 't', expirationTimestamp: '2020-01-01T00:00:00Z' }));
+  await logIn(expired, cluster, { environment });
+  await Promise.all([1, 2].map(async () => logIn(expired, cluster, { environment })));
+  expect(runs()).toBeGreaterThan(3);
+});
+
+test.each([
+  ['exit 3', {}, 'sh failed with exit code 3'],
+  ['kill -9 $$', {}, 'sh failed with SIGKILL'],
+  ['', { command: 'no-such-login', installHint: 'brew install it' }, 'no-such-login is not installed: brew install it'],
+  ['', { interactiveMode: 'Always' }, 'sh needs your input, but standard input is not a terminal'],
+  ['echo secret', {}, 'sh printed no ExecCredential'],
+  [printing({}), {}, 'sh returned neither a token nor a certificate'],
+  [printing({ clientCertificateData: 'x' }), {}, 'sh returned only half of a certificate and its key'],
+])('%s %j: %s', async (prints, more, message) => {
+  await expect(logIn(plugin(prints, more), cluster, { environment })).rejects.toThrow(message);
+  // A failure is not kept.
+  await expect(logIn(plugin(prints, more), cluster, { environment })).rejects.toThrow(message);
+});
+
+test('whoever interrupts does not wait for it', async () => {
+  const signal = AbortSignal.timeout(100);
+  await expect(logIn(plugin('exec sleep 20'), cluster, { environment, signal })).rejects.toThrow('aborted');
+});

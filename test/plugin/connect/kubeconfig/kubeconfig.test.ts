@@ -1,0 +1,208 @@
+/**
+ * Every field of a kubeconfig, as the API server and a proxy see it. What is expected is what they saw of kubectl 1.33 with the same files
+ * (client-go tools/clientcmd/api/v1).
+ * @integration because a kubeconfig can name a login program.
+ */
+import { afterAll, beforeAll, beforeEach, expect, test } from '@jest/globals';
+import { mkdirSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
+import { join } from 'node:path';
+import { stringify } from 'yaml';
+import { openExecStream } from '../../../../plugin/connect/agent/exec-stream.ts';
+import { Cluster } from '../../../../plugin/connect/kubeconfig/cluster.ts';
+import { loadKubeConfig } from '../../../../plugin/connect/kubeconfig/connection.ts';
+import { SmallApiServer } from './small-api-server.ts';
+import type { Asked } from './small-api-server.ts';
+
+let work: string;
+let server: SmallApiServer;
+beforeAll(async () => {
+  server = await SmallApiServer.start();
+  work = mkdtempSync('/tmp/kubeconfig-');
+  mkdirSync(join(work, 'bin'));
+  const files = {
+    'ca.crt': server.authority.certificate,
+    'me.crt': server.anna.certificate,
+    'me.key': server.anna.key,
+  };
+  for (const [name, text] of Object.entries(files)) writeFileSync(join(work, name), text);
+  writeFileSync(join(work, 'token'), ' from-file \n\n');
+});
+afterAll(async () => {
+  await server[Symbol.asyncDispose]();
+  rmSync(work, { recursive: true, force: true });
+});
+beforeEach(() => {
+  server.asked.length = 0;
+  server.proxied.length = 0;
+});
+
+type Fields = Readonly<Record<string, unknown>>;
+interface Situation {
+  readonly user?: Fields;
+  readonly cluster?: Fields;
+  readonly environment?: NodeJS.ProcessEnv;
+}
+
+function kubeconfig({ user = {}, cluster = {} }: Situation): Fields {
+  const standard = {
+    server: `https://127.0.0.1:${server.tlsPort}`,
+    'certificate-authority': 'ca.crt',
+    'tls-server-name': 'api',
+  };
+  return {
+    'current-context': 'x',
+    clusters: [{ name: 'c', cluster: { ...standard, ...cluster } }],
+    users: [{ name: 'u', user }],
+    contexts: [{ name: 'x', context: { cluster: 'c', user: 'u' } }],
+  };
+}
+
+/** What a request and an exec looked like: the same, or this fails. */
+async function asked(config: string | Buffer, environment: NodeJS.ProcessEnv = {}): Promise<Asked> {
+  const file = join(work, 'config');
+  writeFileSync(file, config);
+  const signal = AbortSignal.timeout(10_000);
+  const cluster = new Cluster(loadKubeConfig({ kubeconfig: file }, { environment, signal }), signal);
+  expect(await cluster.uid()).toBe('u');
+  (await openExecStream(await cluster.bridgeTarget('agent', 'n1'), signal)).destroy();
+  const [request, exec, ...more] = server.asked;
+  if (request === undefined || exec === undefined) throw new Error('not asked');
+  const prefix = request.path.replace(/\/api\/.*/, '');
+  expect(more).toEqual([]);
+  expect(exec).toEqual({ ...request, path: `${prefix}/api/v1/namespaces/kubectl-etcd/pods/agent/exec` });
+  return { ...request, path: prefix };
+}
+const askedWith = async (situation: Situation) =>
+  asked(JSON.stringify(kubeconfig(situation)), { PATH: process.env['PATH'], ...situation.environment });
+/** Good until 2286. */
+const idToken = `x.${Buffer.from('{"exp":9999999999}').toString('base64url')}.x`;
+const data = (name: string) => readFileSync(join(work, name), 'base64');
+
+test.each<[string, Fields, readonly string[]]>([
+  ['token', { token: 't' }, ['authorization: Bearer t']],
+  ['tokenFile, beside the kubeconfig', { tokenFile: 'token' }, ['authorization: Bearer from-file']],
+  ['tokenFile before token', { token: 't', tokenFile: 'token' }, ['authorization: Bearer from-file']],
+  ['a tokenFile that is gone', { token: 't', tokenFile: 'gone' }, ['authorization: Bearer t']],
+  [
+    'an auth-provider',
+    { 'auth-provider': { name: 'oidc', config: { 'id-token': idToken } } },
+    [`authorization: Bearer ${idToken}`],
+  ],
+  ['username and password', { username: 'a', password: 'b:c' }, ['authorization: Basic YTpiOmM=']],
+  [
+    'empty fields',
+    { token: 't', tokenFile: '', username: null, exec: null, 'as-groups': null },
+    ['authorization: Bearer t'],
+  ],
+  [
+    'as, as-uid, as-groups, as-user-extra',
+    { as: 'bob', 'as-uid': '7', 'as-groups': ['a', 'b, c'], 'as-user-extra': { 'x/Y': ['1', '2'], 'Z%': ['3'] } },
+    [
+      ...['impersonate-extra-x%2fy: 1', 'impersonate-extra-x%2fy: 2', 'impersonate-extra-z%25: 3'],
+      ...['impersonate-group: a', 'impersonate-group: b, c', 'impersonate-uid: 7', 'impersonate-user: bob'],
+    ],
+  ],
+])('the user has %s', async (_, user, headers) => {
+  expect(await askedWith({ user })).toEqual({ path: '', headers });
+});
+
+test('a client certificate, in files and in the kubeconfig, which come first', async () => {
+  const files = { 'client-certificate': 'me.crt', 'client-key': 'me.key' };
+  expect(await askedWith({ user: files })).toEqual({ path: '', headers: [], certificate: 'anna' });
+  server.asked.length = 0;
+  const [certificate, key] = [data('me.crt'), data('me.key')];
+  const user = { 'client-certificate-data': certificate, 'client-key-data': key, 'client-certificate': 'gone' };
+  expect(await askedWith({ user })).toMatchObject({ certificate: 'anna' });
+});
+
+test('an exec plugin beside the kubeconfig: run once for a certificate, and not at all where there are credentials', async () => {
+  const [clientCertificateData, clientKeyData] = [server.anna.certificate, server.anna.key];
+  const credential = { kind: 'ExecCredential', status: { clientCertificateData, clientKeyData } };
+  writeFileSync(join(work, 'credential'), JSON.stringify(credential));
+  const script = `#!/bin/sh\necho x >> ${work}/runs\ncat ${work}/credential\n`;
+  writeFileSync(join(work, 'bin/login'), script, { mode: 0o755 });
+  const exec = {
+    apiVersion: 'client.authentication.k8s.io/v1',
+    command: './bin/login',
+    interactiveMode: 'IfAvailable',
+  };
+  expect(await askedWith({ user: { exec } })).toEqual({ path: '', headers: [], certificate: 'anna' });
+  for (const user of [{ token: 't' }, { tokenFile: 'token' }, { username: 'a', password: 'b' }]) {
+    server.asked.length = 0;
+    expect(await askedWith({ user: { exec, ...user } })).not.toHaveProperty('certificate');
+  }
+  expect(readFileSync(join(work, 'runs'), 'utf8')).toBe('x\n');
+});
+
+test.each<[string, (text: string) => string | Buffer]>([
+  ['JSON with a byte order mark', (text) => `\ufeff${text}`],
+  ['PowerShell', (text) => Buffer.from(`\ufeff${text}`, 'utf16le')],
+  ['YAML with CRLF', (text) => stringify(JSON.parse(text)).replaceAll('\n', '\r\n')],
+  ['a key that stands twice', (text) => text.replace('{', '{"current-context":"gone",')],
+  ['entries that are only begun', (text) => text.replaceAll('}}]', '}},{"name":"new"},{}]')],
+])('a file as people save it: %s', async (_, saved) => {
+  const text = saved(JSON.stringify(kubeconfig({ user: { token: 't' } })));
+  expect(await asked(text)).toEqual({ path: '', headers: ['authorization: Bearer t'] });
+});
+
+test.each<[Situation, string]>([
+  [{ user: { 'as-groups': ['system:masters'] } }, 'it sets a UID, groups or more to impersonate, but no user'],
+  [{ user: { tokenFile: 'gone' } }, '/gone'],
+  [{ cluster: { 'certificate-authority': 'gone' } }, '/gone'],
+])('%j: nothing is asked', async (situation, why) => {
+  await expect(askedWith(situation)).rejects.toMatchObject({
+    reason: 'no-credentials',
+    why: expect.stringContaining(why),
+  });
+  expect(server.asked).toEqual([]);
+});
+
+test.each<[string, (own: SmallApiServer) => Fields, readonly string[]]>([
+  [
+    'certificate-authority-data, which comes first',
+    () => ({ 'certificate-authority-data': data('ca.crt'), 'certificate-authority': 'gone' }),
+    ['authorization: Bearer t', 'impersonate-user: bob'],
+  ],
+  [
+    'insecure-skip-tls-verify',
+    () => ({ 'certificate-authority': undefined, 'tls-server-name': undefined, 'insecure-skip-tls-verify': true }),
+    ['authorization: Bearer t', 'impersonate-user: bob'],
+  ],
+  [
+    'disable-compression',
+    () => ({ 'disable-compression': true }),
+    ['accept-encoding: identity', 'authorization: Bearer t', 'impersonate-user: bob'],
+  ],
+  [
+    'plain HTTP, where nobody sends credentials',
+    ({ plainPort }) => ({ server: `http://127.0.0.1:${plainPort}` }),
+    ['impersonate-user: bob'],
+  ],
+  ['no scheme', ({ plainPort }) => ({ server: `127.0.0.1:${plainPort}` }), ['impersonate-user: bob']],
+])('the cluster has %s', async (_, cluster, headers) => {
+  expect(await askedWith({ user: { token: 't', as: 'bob' }, cluster: cluster(server) })).toEqual({ path: '', headers });
+});
+
+test('a path in the URL', async () => {
+  const cluster = { server: `HTTPS://127.0.0.1:${server.tlsPort}/k8s/clusters/c-1/?x=1` };
+  expect(await askedWith({ cluster })).toMatchObject({ path: '/k8s/clusters/c-1' });
+});
+
+test('proxies: proxy-url, HTTPS_PROXY, and HTTP_PROXY for a server without TLS', async () => {
+  const { proxyPort, tlsPort, plainPort } = server;
+  const proxy = `127.0.0.1:${proxyPort}`;
+  const proxied = async (situation: Situation) => {
+    server.asked.length = server.proxied.length = 0;
+    await askedWith({ user: { token: 't' }, ...situation });
+    return [...server.proxied];
+  };
+  const [byUrl, byName] = [`127.0.0.1:${tlsPort}`, `api.example:${tlsPort}`];
+  const withPassword = `${byUrl} Basic bWU6cEA=`;
+  expect(await proxied({ cluster: { 'proxy-url': `http://me:p%40@${proxy}` } })).toEqual([withPassword, withPassword]);
+  const cluster = { server: `https://${byName}` };
+  expect(await proxied({ cluster, environment: { HTTPS_PROXY: proxy } })).toEqual([byName, byName]);
+  expect(await proxied({ environment: { HTTPS_PROXY: proxy } })).toEqual([]);
+  const plain = `api.example:${plainPort}`;
+  const environment = { http_proxy: proxy };
+  expect(await proxied({ cluster: { server: `http://${plain}` }, environment })).toEqual([plain, plain]);
+});

@@ -1,0 +1,46 @@
+import { expect, test } from '@jest/globals';
+import { proxyFor } from '../../../../plugin/connect/kubeconfig/proxy.ts';
+
+test.each<[string, NodeJS.ProcessEnv, string | undefined]>([
+  ['https://api.example:6443', {}, undefined],
+  ['https://api.example:6443', { HTTPS_PROXY: 'http://proxy:3128' }, 'http://proxy:3128'],
+  ['https://api.example:6443', { HTTPS_PROXY: '', https_proxy: 'proxy:3128' }, 'http://proxy:3128'],
+  ['https://api.example:6443', { HTTPS_PROXY: 'socks5://proxy:1080' }, 'socks5://proxy:1080'],
+  ['https://api.example:6443', { HTTP_PROXY: 'proxy:3128' }, undefined],
+  ['http://api.example:8080', { HTTP_PROXY: 'proxy:3128' }, 'http://proxy:3128'],
+])('%s with %j: %s', (url, environment, proxy) => {
+  expect(proxyFor(url, environment)).toBe(proxy);
+});
+
+test.each(['https://localhost:6443', 'https://127.0.0.1:6443', 'https://127.1.2.3', 'https://[::1]:6443'])(
+  '%s is never behind one',
+  (url) => {
+    expect(proxyFor(url, { HTTPS_PROXY: 'proxy:3128' })).toBeUndefined();
+  },
+);
+
+test.each([
+  ['*', 'https://api.example', true],
+  ['other, example ', 'https://api.example', true],
+  ['API.Example', 'https://api.example', true],
+  ['.example', 'https://api.example', true],
+  ['*.example', 'https://api.example', true],
+  ['.api.example', 'https://api.example', false],
+  ['ample', 'https://api.example', false],
+  ['api.example:6443', 'https://api.example:6443', true],
+  ['api.example:443', 'https://api.example', true],
+  ['api.example:443', 'https://api.example:6443', false],
+  ['10.0.0.0/8', 'https://10.1.2.3:6443', true],
+  ['10.0.0.0/8', 'https://11.1.2.3:6443', false],
+  ['10.0.0.0/8', 'https://10.example', false],
+  ['10.1.2.3', 'https://10.1.2.3:6443', true],
+  ['10.1.2.3:443', 'https://10.1.2.3:6443', false],
+  ['10.1.2.3:6443', 'https://10.1.2.3:6443', true],
+  ['fd00::/8', 'https://[fd00::5]:6443', true],
+  ['fd00::5', 'https://[fd00::5]:6443', true],
+  ['[fd00::5]:6443', 'https://[fd00::5]:6443', true],
+  ['10.0.0.0/99,/,:,', 'https://10.1.2.3:6443', false],
+])('NO_PROXY=%s and %s: %s', (NO_PROXY, url, excepted) => {
+  for (const environment of [{ NO_PROXY }, { no_proxy: NO_PROXY }])
+    expect(proxyFor(url, { HTTPS_PROXY: 'proxy:3128', ...environment }) === undefined).toBe(excepted);
+});

@@ -1,0 +1,127 @@
+/** API servers that know one namespace and let everybody exec, and a proxy before them: for seeing what they are asked, and how. */
+import { once } from 'node:events';
+import { createServer, get } from 'node:http';
+import type { IncomingMessage, RequestListener, Server } from 'node:http';
+import { createServer as createTlsServer } from 'node:https';
+import { connect } from 'node:net';
+import { TLSSocket } from 'node:tls';
+import type { PeerCertificate } from 'node:tls';
+import { WebSocketServer } from 'ws';
+import { issueCertificate, makeAuthority, newKeys } from '../../../../core/access/certificates.ts';
+import type { Credentials } from '../../../../core/access/certificates.ts';
+
+export interface Asked {
+  readonly path: string;
+  /** Those that say who asks, and for whom; a line each. */
+  readonly headers: readonly string[];
+  /** Whose certificate was shown. */
+  readonly certificate?: string;
+}
+
+export class SmallApiServer implements AsyncDisposable {
+  readonly asked: Asked[] = [];
+  /** What the proxy was asked for, with its password. */
+  readonly proxied: string[] = [];
+  /** What it says to whoever asks whether they may. */
+  letsExec = true;
+  readonly authority = makeAuthority({ clusterName: 'kubernetes' });
+  /** Of a person whom the authority knows. */
+  readonly anna = this.#issue('anna');
+  readonly #own = this.#issue('api');
+  readonly #answer: RequestListener = (request, response) => {
+    this.#note(request);
+    response.setHeader('content-type', 'application/json');
+    const status = { allowed: this.letsExec };
+    const metadata = { name: 'kube-system', uid: 'u' };
+    response.end(JSON.stringify({ kind: 'Namespace', apiVersion: 'v1', metadata, items: [], status }));
+  };
+  readonly #tls = createTlsServer(
+    { key: this.#own.key, cert: this.#own.certificate, requestCert: true, rejectUnauthorized: false },
+    this.#answer,
+  );
+  readonly #plain = createServer(this.#answer);
+  readonly #proxy = createServer((asked, response) => {
+    const { host, port, pathname } = new URL(asked.url ?? '');
+    this.proxied.push(host);
+    const onward = get({ host: '127.0.0.1', port, path: pathname, headers: asked.headers }, (answer) => {
+      response.writeHead(answer.statusCode ?? 0, answer.headers);
+      answer.pipe(response);
+    });
+    onward.on('error', () => response.destroy());
+  });
+
+  static async start(): Promise<SmallApiServer> {
+    const server = new SmallApiServer();
+    const servers = [server.#tls, server.#plain, server.#proxy];
+    await Promise.all(servers.map((each) => once(each.listen(0, '127.0.0.1'), 'listening')));
+    return server;
+  }
+
+  private constructor() {
+    const sockets = new WebSocketServer({ noServer: true });
+    for (const server of [this.#tls, this.#plain])
+      server.on('upgrade', (request: IncomingMessage, socket, head) => {
+        this.#note(request);
+        sockets.handleUpgrade(request, socket, head, () => undefined);
+      });
+    this.#proxy.on('connect', (request: IncomingMessage, client) => {
+      const password = request.headers['proxy-authorization'];
+      this.proxied.push([request.url, password].filter(Boolean).join(' '));
+      // Names that nobody can resolve lead here as well.
+      const onward = connect(Number(request.url?.split(':').at(-1)), '127.0.0.1', () => {
+        client.write('HTTP/1.1 200 OK\r\n\r\n');
+        client.pipe(onward).pipe(client);
+      });
+      onward.on('error', () => client.destroy());
+      // A client keeps its connection for the next request.
+      onward.on('close', () => client.destroy());
+      client.on('error', () => onward.destroy());
+    });
+  }
+
+  get tlsPort(): number {
+    return portOf(this.#tls);
+  }
+
+  get plainPort(): number {
+    return portOf(this.#plain);
+  }
+
+  get proxyPort(): number {
+    return portOf(this.#proxy);
+  }
+
+  async [Symbol.asyncDispose](): Promise<void> {
+    for (const server of [this.#tls, this.#plain, this.#proxy]) {
+      server.close();
+      server.closeAllConnections();
+      await once(server, 'close');
+    }
+  }
+
+  #note({ url = '', rawHeaders, socket }: IncomingMessage): void {
+    const lines = rawHeaders.flatMap((name, at) =>
+      at % 2 === 0 ? `${name.toLowerCase()}: ${rawHeaders[at + 1] ?? ''}` : [],
+    );
+    // Empty where none was shown.
+    const shown: Partial<PeerCertificate> = socket instanceof TLSSocket ? socket.getPeerCertificate() : {};
+    const subject = shown.subject?.CN;
+    this.asked.push({
+      path: url.split('?')[0] ?? '',
+      headers: lines.filter((line) => /^(authorization|impersonate-.*|accept-encoding: identity)/.test(line)).sort(),
+      ...(typeof subject === 'string' ? { certificate: subject } : {}),
+    });
+  }
+
+  #issue(name: string): Credentials {
+    const { key, publicKey } = newKeys();
+    const role = name === 'api' ? ({ role: 'agent', dnsName: name } as const) : ({ role: 'plugin' } as const);
+    return { key, certificate: issueCertificate({ authority: this.authority, publicKey, name, ...role }).certificate };
+  }
+}
+
+function portOf(server: Server): number {
+  const address = server.address();
+  if (address === null || typeof address === 'string') throw new Error('it does not listen');
+  return address.port;
+}

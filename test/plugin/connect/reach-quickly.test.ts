@@ -1,0 +1,95 @@
+/** A key that is read past the API server: what is asked of whom. */
+import { mkdirSync, mkdtempSync, rmSync, writeFileSync } from 'node:fs';
+import { join } from 'node:path';
+import { setTimeout as sleep } from 'node:timers/promises';
+import { afterAll, beforeAll, expect, test } from '@jest/globals';
+import { keysReply } from '../../../agent/serve/routes.ts';
+import { agentServer } from '../../../agent/serve/server.ts';
+import { TlsListener } from '../../../agent/serve/tls-listener.ts';
+import type { NetworkAccess } from '../../../core/access/access-file.ts';
+import { issueCertificate, makeAuthority, newKeys } from '../../../core/access/certificates.ts';
+import { KeyRecordWriter } from '../../../core/protocol/key-records.ts';
+import { path } from '../../../core/protocol/paths.ts';
+import { ProtobufWriter } from '../../bench/protobuf-writer.ts';
+import { runPlugin } from '../../local/run-plugin.ts';
+import { SmallApiServer } from './kubeconfig/small-api-server.ts';
+
+const authority = makeAuthority({ clusterName: 'prod' });
+const shown = (role: 'agent' | 'plugin') => {
+  const { key, publicKey } = newKeys();
+  const dnsName = role === 'agent' ? 'cp1.agents.kubectl-etcd' : undefined;
+  const { certificate } = issueCertificate({ authority, publicKey, role, name: 'cp1', dnsName });
+  return { authority: authority.certificate, certificate, key };
+};
+const agent = shown('agent');
+
+async function* records() {
+  const writer = new KeyRecordWriter();
+  writer.addWhole(new ProtobufWriter().text(1, '/x').number(2, 7).number(3, 7).number(4, 1).text(5, 'hello').take());
+  yield await Promise.resolve(writer.take());
+}
+
+let members = 1;
+let isRevoked = false;
+const source = { node: 'cp1', etcdClusterId: '1', memberId: '2', revision: 7 };
+const listener = new TlsListener({
+  ...{ node: 'cp1', host: '127.0.0.1', port: 0, credentials: () => agent, isRevoked: () => isRevoked },
+  http2: agentServer(
+    { [path.range]: () => Promise.resolve(keysReply({ source: { ...source, members }, records: records() }, 'cp1')) },
+    'cp1',
+  ),
+});
+let server: SmallApiServer;
+let home: string;
+
+beforeAll(async () => {
+  server = await SmallApiServer.start();
+  listener.refresh();
+  while (listener.port === undefined) await sleep(10);
+  const access: NetworkAccess = {
+    ...{ formatVersion: 1, ...shown('plugin'), holder: 'anna', issuedAt: '', expiresAt: '2100-01-01T00:00:00Z' },
+    cluster: { name: 'prod', apiServers: [{ url: `http://127.0.0.1:${server.plainPort}` }] },
+    nodes: [{ name: 'cp1', addresses: ['127.0.0.1'], port: listener.port }],
+  };
+  home = mkdtempSync('/tmp/kbq-');
+  mkdirSync(join(home, '.kube/kubectl-etcd'), { recursive: true, mode: 0o700 });
+  writeFileSync(join(home, '.kube/kubectl-etcd/prod.json'), JSON.stringify(access), { mode: 0o600 });
+});
+afterAll(async () => {
+  await server[Symbol.asyncDispose]();
+  await listener.close();
+  rmSync(home, { recursive: true, force: true });
+});
+
+const get = async () => {
+  server.asked.length = 0;
+  const ran = await runPlugin(['get', '/x', '-o', 'raw', '--server', `http://127.0.0.1:${server.plainPort}`], {
+    environment: { PATH: process.env['PATH'], HOME: home },
+  });
+  return { ...ran, asked: server.asked.map((each) => each.path) };
+};
+const review = '/apis/authorization.k8s.io/v1/selfsubjectaccessreviews';
+
+test('the API server is asked whether we may, and nothing else', async () => {
+  expect(await get()).toMatchObject({ code: 0, stdout: 'hello', stderr: '', asked: [review] });
+});
+
+test('who may not is told so by the usual way', async () => {
+  server.letsExec = false;
+  const { code, stdout, asked } = await get();
+  server.letsExec = true;
+  expect([code, stdout, asked[0], asked.length > 1]).toEqual([1, '', review, true]);
+});
+
+test('whose access was revoked goes the usual way, too', async () => {
+  isRevoked = true;
+  const { code, stderr, asked } = await get();
+  isRevoked = false;
+  expect([code, asked.length > 1]).toEqual([1, true]);
+  expect(stderr).toMatch(/^error: /);
+});
+
+test('a member that knows of nobody is not taken for the cluster', async () => {
+  members = 0;
+  expect(await get()).toMatchObject({ code: 1, stdout: '' });
+});

@@ -1,0 +1,42 @@
+import { afterEach, beforeEach, expect, test } from '@jest/globals';
+import { randomBytes } from 'node:crypto';
+import { mkdtempSync, readFileSync, readdirSync, rmSync, statSync, writeFileSync } from 'node:fs';
+import { join } from 'node:path';
+import { gunzipSync } from 'node:zlib';
+import { snapshotFileName, writeForEtcdManager } from '../../../plugin/distributions/deliver.ts';
+
+let work: string;
+beforeEach(() => {
+  work = mkdtempSync('/tmp/khd-');
+});
+afterEach(() => rmSync(work, { recursive: true, force: true }));
+
+test.each([
+  ['/backups/prod-eu1-20261121T081500Z.db.zst.age', 'prod-eu1-20261121T081500Z.db'],
+  [String.raw`C:\backups\prod.db`, 'prod.db'],
+  ['on-demand-cp1-1700000000.zip', 'on-demand-cp1-1700000000.db'],
+  ['my snapshot; rm -r $HOME', 'my-snapshot--rm--r--HOME.db'],
+  ['.db', 'cluster.db'],
+])('%s is handed over as %s', (title, name) => {
+  expect(snapshotFileName(title)).toBe(name);
+});
+
+test('kOps: a backup as etcd-manager keeps them; nothing is left of one that was interrupted', async () => {
+  const from = join(work, 'snapshot');
+  const bytes = randomBytes(3_000_000);
+  writeFileSync(from, bytes);
+  const delivery = { name: join(work, 'prod.db'), from, sizeBytes: bytes.length, sha256: '', onBytes: () => undefined };
+  const info = { etcdVersion: '3.5.21', members: 3 };
+  const gone = AbortSignal.abort(new Error('interrupted'));
+  await expect(writeForEtcdManager({ ...delivery, signal: gone }, info)).rejects.toThrow();
+  expect(readdirSync(work)).toEqual(['snapshot']);
+
+  const folder = await writeForEtcdManager({ ...delivery, signal: new AbortController().signal }, info);
+  expect(folder).toBe(join(work, 'prod-etcd-manager'));
+  expect(gunzipSync(readFileSync(join(folder, 'etcd.backup.gz'))).equals(bytes)).toBe(true);
+  expect(JSON.parse(readFileSync(join(folder, '_etcd_backup.meta'), 'utf8'))).toEqual({
+    etcdVersion: '3.5.21',
+    clusterSpec: { memberCount: 3, etcdVersion: '3.5.21' },
+  });
+  expect(statSync(join(folder, 'etcd.backup.gz')).mode & 0o077).toBe(0);
+});

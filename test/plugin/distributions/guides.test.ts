@@ -1,0 +1,219 @@
+import { describe, expect, test } from '@jest/globals';
+import type { Installer } from '../../../core/protocol/messages.ts';
+import type { Instructions } from '../../../plugin/distributions/guide.ts';
+import { guides } from '../../../plugin/distributions/guides.ts';
+import { serverOfTest, situationOf, snapshotFor } from './servers.ts';
+
+/** As somebody would do it: where, and what is typed. */
+const typed = ({ steps }: Instructions) =>
+  steps.flatMap(({ on, run }) => run.map((command) => `${on.join(' ') || 'here'}: ${command}`));
+
+const restore = (installer: Installer, count?: number) =>
+  guides[installer].restore({ ...situationOf(installer, count), snapshot: snapshotFor(installer) });
+
+describe('restore', () => {
+  test('RKE2: all stop with their containers, one is reset, the others join it without data', () => {
+    const { missing } = restore('rke2');
+    expect(missing).toEqual([]);
+    expect(typed(restore('rke2'))).toEqual([
+      'cp1 cp2 cp3: rke2-killall.sh',
+      'cp1: rke2 server --cluster-reset --etcd-s3=false --cluster-reset-restore-path=/var/lib/rancher/rke2/server/db/snapshots/prod.db',
+      'cp1: systemctl start rke2-server',
+      'cp2 cp3: rke2-killall.sh',
+      'cp2 cp3: mv /var/lib/rancher/rke2/server/db /var/lib/rancher/rke2/server/db-old-20261121T101502Z',
+      'cp2 cp3: systemctl start rke2-server',
+      'every other node: systemctl restart rke2-agent',
+    ]);
+  });
+
+  test('K3s: the same with its own names; one server has nobody to join it', () => {
+    expect(typed(restore('k3s', 1))).toEqual([
+      'cp1: systemctl stop k3s',
+      'cp1: k3s server --cluster-reset --etcd-s3=false --cluster-reset-restore-path=/var/lib/rancher/k3s/server/db/snapshots/prod.db',
+      'cp1: systemctl start k3s',
+      'every other node: systemctl restart k3s-agent',
+    ]);
+  });
+
+  test('OpenShift: says first that the archive of the pods is missing', () => {
+    const { missing, steps } = restore('openshift');
+    expect(missing[0]).toMatch(/^static_kuberesources_\*\.tar\.gz/);
+    expect(typed({ missing, steps })).toEqual([
+      'cp1: sudo cp /PATH/TO/static_kuberesources_*.tar.gz /home/core/kubectl-etcd/prod/',
+      'cp1 cp2 cp3: sudo -E /usr/local/bin/disable-etcd.sh',
+      'cp1: sudo -E /usr/local/bin/cluster-restore.sh /home/core/kubectl-etcd/prod',
+      `here: oc patch etcd/cluster --type=merge -p '{"spec": {"unsupportedConfigOverrides": {"useUnsupportedUnsafeNonHANonProductionUnstableEtcd": true}}}'`,
+      'here: oc adm wait-for-stable-cluster',
+      `here: oc patch etcd/cluster --type=merge -p '{"spec": {"unsupportedConfigOverrides": null}}'`,
+    ]);
+    expect(typed(restore('openshift', 1))).toHaveLength(3);
+  });
+
+  test.each(['openshift', 'k0s'] as const)('%s: a backup of its own that is there is told of', (installer) => {
+    const backups = [{ path: '/backups/own', writtenAt: '2026-11-20T00:00:00.000Z' }];
+    const situation = { ...situationOf(installer), first: serverOfTest(installer, 1, { backups }) };
+    const { missing } = guides[installer].restore({ ...situation, snapshot: snapshotFor(installer) });
+    expect(missing.join('\n')).toMatch(
+      /the better choice if it is recent enough: \/backups\/own on cp1, from 2026-11-20T00:00Z/,
+    );
+  });
+
+  test('k0s: an archive of its own is made around the snapshot', () => {
+    expect(typed(restore('k0s', 1))).toEqual([
+      'cp1: (umask 077; tar -czf /var/lib/k0s-restore/prod/k0s_backup_20261121T101502Z.tar.gz -C /var/lib/k0s-restore/prod etcd-snapshot.db -C /etc/k0s k0s.yaml -C /var/lib/k0s pki manifests)',
+      'cp1: k0s stop',
+      'cp1: mv /var/lib/k0s/etcd /var/lib/k0s/etcd-old-20261121T101502Z',
+      'cp1: k0s restore /var/lib/k0s-restore/prod/k0s_backup_20261121T101502Z.tar.gz --config-out /var/lib/k0s-restore/prod/k0s.yaml',
+      'cp1: k0s start',
+    ]);
+    expect(typed(restore('k0s')).slice(5)).toEqual([
+      'cp1: (umask 077; k0s token create --role=controller --expiry=1h > /root/k0s-token)',
+      'cp1: scp -p /root/k0s-token 10.0.0.12:/root/k0s-token',
+      'cp1: scp -p /root/k0s-token 10.0.0.13:/root/k0s-token',
+      'cp2 cp3: k0s stop',
+      'cp2 cp3: mv /var/lib/k0s/etcd /var/lib/k0s/etcd-old-20261121T101502Z',
+      'cp2 cp3: systemctl cat k0scontroller',
+      'cp2 cp3: k0s install controller --force --token-file /root/k0s-token -c /etc/k0s/k0s.yaml',
+      'cp2 cp3: k0s start',
+    ]);
+  });
+
+  test("kOps: into etcd-manager's store, under a name as it gives them", () => {
+    const store = 's3://backups/k8s.example.com/backups/etcd/main';
+    expect(typed(restore('kops')).slice(0, 3)).toEqual([
+      `here: aws s3 cp --recursive /home/anna/prod-etcd-manager/ ${store}/2026-11-21T10:15:02Z-000000/`,
+      `here: etcd-manager-ctl --backup-store=${store} restore-backup 2026-11-21T10:15:02Z-000000`,
+      `cp1 cp2 cp3: crictl stop $(crictl ps -q --name '^etcd-manager$')`,
+    ]);
+  });
+
+  test('RKE 1: one command, where cluster.yml is', () => {
+    expect(typed(restore('rke1'))).toEqual(['here: rke etcd snapshot-restore --config cluster.yml --name prod.db']);
+  });
+});
+
+describe('k3s and RKE2: what makes their restore fail is said before it begins', () => {
+  const { first, others, ...situation } = situationOf('rke2');
+  const withHashes = (tokenHashes: readonly string[]) =>
+    guides.rke2.restore({ ...situation, first, others, snapshot: { ...snapshotFor('rke2'), tokenHashes } }).missing;
+
+  test('another server token', () => {
+    expect(withHashes(['bbbb'])[0]).toMatch(
+      /^the server token from when the snapshot was taken: that of cp1 is another/,
+    );
+    // What was rotated leaves both for a while.
+    expect(withHashes(['bbbb', 'aaaa'])).toEqual([]);
+  });
+
+  test('a snapshot of another kind of cluster', () => {
+    expect(withHashes([])[0]).toMatch(/^the snapshot has no RKE2 bootstrap data/);
+  });
+
+  test('a server that joins another when it starts: the reset refuses that, and cp1 would begin a cluster of its own', () => {
+    const [second = first, third = first] = others;
+    expect(typed(guides.rke2.recover({ ...situation, first: second, others: [first, third] }))).toEqual([
+      'cp2 cp1 cp3: rke2-killall.sh',
+      `cp2: sed -i.before-reset -E 's/^"?server"?:/# &/' /etc/rancher/rke2/config.yaml`,
+      'cp2: rke2 server --cluster-reset',
+      'cp2: mv /etc/rancher/rke2/config.yaml.before-reset /etc/rancher/rke2/config.yaml',
+      'cp2: systemctl start rke2-server',
+      String.raw`cp1: printf 'server: https://10.0.0.12:9345\ntoken-file: /var/lib/rancher/rke2/server/token\n' >> /etc/rancher/rke2/config.yaml`,
+      "cp3: sed -i 's#https://10.0.0.11:9345#https://10.0.0.12:9345#' /etc/rancher/rke2/config.yaml",
+      'cp1 cp3: rke2-killall.sh',
+      'cp1 cp3: mv /var/lib/rancher/rke2/server/db /var/lib/rancher/rke2/server/db-old-20261121T101502Z',
+      'cp1 cp3: systemctl start rke2-server',
+      'every other node: systemctl restart rke2-agent',
+    ]);
+  });
+
+  test('a load balancer leads to whoever is there; a data directory elsewhere is told to the command that is typed', () => {
+    const dataDir = '/data/rke2';
+    const joins = { url: 'https://rke2.example.com:9345', file: '/etc/rancher/rke2/config.yaml.d/50-join.yaml' };
+    const servers = [1, 2].map((number) => serverOfTest('rke2', number, { dataDir, joins }));
+    const [one = first, two = first] = servers;
+    expect(typed(guides.rke2.recover({ ...situation, first: one, others: [two] })).slice(1, 6)).toEqual([
+      `cp1: sed -i.before-reset -E 's/^"?server"?:/# &/' ${joins.file}`,
+      'cp1: rke2 server --cluster-reset --data-dir=/data/rke2',
+      `cp1: mv ${joins.file}.before-reset ${joins.file}`,
+      'cp1: systemctl start rke2-server',
+      'cp2: rke2-killall.sh',
+    ]);
+  });
+});
+
+describe('members and certificates', () => {
+  const lines: readonly (readonly [
+    Installer,
+    'rejoin' | 'add' | 'remove' | 'replace' | 'renew' | 'recover',
+    string,
+  ])[] = [
+    ['rke2', 'rejoin', 'here: kubectl delete node cp3'],
+    ['rke2', 'add', 'cp3: systemctl enable --now rke2-server'],
+    ['rke2', 'remove', 'cp3: systemctl disable rke2-server'],
+    ['rke2', 'replace', 'cp4: scp 10.0.0.11:/var/lib/rancher/rke2/server/token /etc/rancher/rke2/server-token'],
+    ['rke2', 'renew', 'cp1 cp2 cp3: rke2 certificate rotate --service etcd'],
+    ['k3s', 'rejoin', 'cp3: mv /var/lib/rancher/k3s/server/db /var/lib/rancher/k3s/server/db-old-20261121T101502Z'],
+    ['k3s', 'recover', 'cp1: k3s server --cluster-reset'],
+    ['k3s', 'renew', 'cp1 cp2 cp3: k3s certificate rotate --service etcd'],
+    ['openshift', 'recover', 'cp1: sudo -E /usr/local/bin/quorum-restore.sh'],
+    ['openshift', 'rejoin', 'here: oc rsh -n openshift-etcd -c etcdctl etcd-cp1 etcdctl member remove 33'],
+    ['openshift', 'add', 'here: oc adm wait-for-stable-cluster'],
+    ['openshift', 'remove', 'here: oc delete machine -n openshift-machine-api MACHINE'],
+    [
+      'openshift',
+      'replace',
+      'here: oc delete secret -n openshift-etcd etcd-peer-cp3 etcd-serving-cp3 etcd-serving-metrics-cp3',
+    ],
+    [
+      'openshift',
+      'renew',
+      'here: oc delete secret -n openshift-etcd etcd-peer-cp2 etcd-serving-cp2 etcd-serving-metrics-cp2',
+    ],
+    ['k0s', 'recover', 'here: kubectl etcd snapshot save prod-20261121T101502Z.db --node cp1'],
+    ['k0s', 'rejoin', 'cp1: k0s etcd leave --peer-address 10.0.0.13'],
+    ['k0s', 'add', 'cp3: k0s install controller --force --token-file /root/k0s-token -c /etc/k0s/k0s.yaml'],
+    ['k0s', 'remove', 'cp3: k0s reset'],
+    ['k0s', 'replace', 'cp4: k0s start'],
+    ['k0s', 'renew', 'cp1 cp2 cp3: systemctl restart k0scontroller'],
+    ['kops', 'recover', 'here: kubectl etcd restore prod-20261121T101502Z.db'],
+    ['kops', 'rejoin', 'here: kops update cluster --yes'],
+    ['kops', 'add', 'here: kops create instance-group NAME --role control-plane --subnet SUBNET'],
+    ['kops', 'remove', 'here: kops delete instance-group NAME'],
+    ['kops', 'renew', 'here: kops rolling-update cluster --instance-group-roles=control-plane --force --yes'],
+    ['rke1', 'recover', 'here: kubectl etcd restore prod-20261121T101502Z.db'],
+    ['rke1', 'rejoin', 'here: rke up --config cluster.yml'],
+    ['rke1', 'renew', 'here: rke cert rotate --config cluster.yml --service etcd'],
+  ];
+  test.each(lines)('%s %s: %s', (installer, does, line) => {
+    const situation = situationOf(installer);
+    const node = serverOfTest(installer, 3);
+    const by = does === 'replace' ? { name: 'cp4', addresses: ['10.0.0.14'] } : node;
+    const nodes = [situation.first, ...situation.others];
+    expect(typed(guides[installer][does]({ ...situation, node, by, nodes }))).toContain(line);
+  });
+});
+
+test('nothing is deleted that could be set aside, nothing is left out of a sentence, and each step that can fail says what then', () => {
+  for (const installer of Object.keys(guides) as Installer[])
+    for (const count of [1, 2, 3, 5]) {
+      const { first, ...situation } = situationOf(installer, count);
+      const node = serverOfTest(installer, count);
+      const nodes = [first, ...situation.others];
+      const guide = guides[installer];
+      const all = [
+        guide.restore({ ...situation, first, snapshot: snapshotFor(installer) }),
+        ...(['recover', 'rejoin', 'add', 'remove', 'replace', 'renew'] as const).map((does) =>
+          guide[does]({ ...situation, first, node, by: node, nodes }),
+        ),
+      ];
+      const text = JSON.stringify(all);
+      expect(text).not.toMatch(/undefined|\[object|NaN/);
+      expect(all.flatMap(typed).filter((line) => /rm -r/.test(line))).toEqual([]);
+      expect(all.every(({ steps }) => steps.length > 0 && steps.every(({ run }) => run.length > 0))).toBe(true);
+      // Whoever stops a cluster is told how to start it again.
+      for (const { steps } of all)
+        for (const { run, otherwise } of steps)
+          if (run.length === 1 && /killall|^k0s stop|systemctl stop|disable-etcd/.test(run[0] ?? ''))
+            expect(otherwise).toBeDefined();
+    }
+});

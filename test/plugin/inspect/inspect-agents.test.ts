@@ -1,0 +1,94 @@
+import { afterEach, describe, expect, jest, test } from '@jest/globals';
+import { duplexPair } from 'node:stream';
+import { agentServer } from '../../../agent/serve/server.ts';
+import { Failure, wrongUsage } from '../../../core/failure.ts';
+import { path } from '../../../core/protocol/paths.ts';
+import type { Reach } from '../../../plugin/connect/agent/reach.ts';
+import { observe } from '../../../plugin/inspect/inspect-agents.ts';
+import { lookAtCluster } from '../../../plugin/inspect/inspect-cluster.ts';
+import { nodeOfCluster } from '../../../plugin/inspect/node-of-cluster.ts';
+import { listed, member } from '../commands/doctor/observations.ts';
+
+const never = new AbortController().signal;
+
+/** A cluster whose agents are reached as told: refused after some time, or never answering. */
+function reachOf(nodes: Readonly<Record<string, number | 'silent' | 'none'>>, opened: string[] = []): Reach {
+  return {
+    cluster: { name: 'c', uid: 'u' },
+    nodes: Object.entries(nodes).map(([name, how]) => ({
+      name,
+      addresses: [],
+      ...(how === 'none' ? {} : { agent: { pod: name, ready: true } }),
+    })),
+    open: async ({ name }) => {
+      opened.push(name);
+      const how = nodes[name];
+      if (how === 'silent') return duplexPair()[0];
+      await new Promise((resolve) => setTimeout(resolve, Number(how)));
+      throw new Failure({ reason: 'link-lost', what: 'refused', node: name });
+    },
+  };
+}
+
+describe('asking any agent', () => {
+  afterEach(() => void jest.useRealTimers());
+
+  test('the next is asked as soon as one fails, and the first failure is told when all have', async () => {
+    const opened: string[] = [];
+    jest.useFakeTimers();
+    const failure = lookAtCluster(reachOf({ cp1: 0, cp2: 0, cp3: 0 }, opened), never).catch(
+      (thrown: unknown) => thrown,
+    );
+    await jest.advanceTimersByTimeAsync(10);
+    expect(opened).toEqual(['cp1', 'cp2', 'cp3']);
+    expect(await failure).toMatchObject({ node: 'cp1' });
+  });
+
+  test('one that is slow does not keep the next waiting for long', async () => {
+    const opened: string[] = [];
+    await expect(
+      lookAtCluster(reachOf({ cp1: 'silent', cp2: 0 }, opened), AbortSignal.timeout(1_500)),
+    ).rejects.toBeDefined();
+    expect(opened).toEqual(['cp1', 'cp2']);
+  });
+
+  test('no agents, and no control plane at all, are told apart', async () => {
+    await expect(lookAtCluster(reachOf({ cp1: 'none' }), never)).rejects.toMatchObject({ reason: 'no-agents' });
+    await expect(lookAtCluster(reachOf({}), never)).rejects.toMatchObject({ reason: 'no-control-plane-nodes' });
+  });
+
+  test('with --etcd, nodes that have no such etcd leave nothing unknown', async () => {
+    const [alone] = listed(['cp2']);
+    if (alone === undefined) throw new Error('nobody is listed');
+    const members = [{ ...alone, status: member(0, ['cp2'], { dbSizeBytes: 9, dbInUseBytes: 9 }).status }];
+    const nodes = ['cp1', 'cp2', 'cp3'];
+    const servers = new Map(
+      nodes.map((node) => {
+        const answer = () => ({ json: { node, etcdClusterId: 'e', memberId: alone.id, members, alarms: [] } });
+        const missing = wrongUsage({ reason: 'unknown-etcd', what: 'there is no such etcd', node });
+        const reply = () => (node === 'cp2' ? Promise.resolve(answer()) : Promise.reject(missing));
+        return [node, agentServer({ [path.members]: reply }, node)];
+      }),
+    );
+    const reach: Reach = {
+      ...reachOf({ cp1: 0, cp2: 0, cp3: 0 }),
+      etcd: 'events.yaml',
+      open: ({ name }) => {
+        const [ours, theirs] = duplexPair();
+        servers.get(name)?.emit('connection', theirs);
+        return Promise.resolve(ours);
+      },
+    };
+    expect((await nodeOfCluster(reach, never)).name).toBe('cp2');
+  });
+
+  test('an observation always comes about: failures are part of it', async () => {
+    const { survey, reports } = await observe(reachOf({ cp1: 0, cp2: 'none' }), never);
+    expect(survey).toMatchObject({ reason: 'link-lost' });
+    expect([...reports]).toMatchObject([['cp1', { reason: 'link-lost', node: 'cp1' }]]);
+  });
+
+  test('Ctrl-C ends it', async () => {
+    await expect(observe(reachOf({ cp1: 'silent' }), AbortSignal.timeout(100))).rejects.toBeDefined();
+  });
+});

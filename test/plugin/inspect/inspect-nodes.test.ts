@@ -1,0 +1,32 @@
+import { expect, test } from '@jest/globals';
+import { duplexPair } from 'node:stream';
+import { setTimeout as sleep } from 'node:timers/promises';
+import { agentServer } from '../../../agent/serve/server.ts';
+import { Failure } from '../../../core/failure.ts';
+import { examinationPath } from '../../../core/protocol/inspection.ts';
+import type { Reach } from '../../../plugin/connect/agent/reach.ts';
+import { observeAll } from '../../../plugin/inspect/inspect-nodes.ts';
+import { examination } from '../commands/doctor/observations.ts';
+
+const reachWithinMs = 100;
+const answer = examination(0, { member: undefined });
+
+test('an agent that is reached in time may take longer to answer; one that is not is silent', async () => {
+  const late = async () => {
+    await sleep(3 * reachWithinMs);
+    return { json: answer };
+  };
+  const reach: Reach = {
+    cluster: { name: 'prod-eu1', uid: undefined },
+    nodes: ['cp1', 'cp2'].map((name) => ({ name, addresses: [], agent: { pod: name, ready: true } })),
+    open: async ({ name }, signal) => {
+      if (name === 'cp2') await sleep(60_000, undefined, { signal });
+      const [near, far] = duplexPair();
+      agentServer({ [examinationPath]: late }, name).emit('connection', far);
+      return near;
+    },
+  };
+  const { nodes } = await observeAll(reach, new AbortController().signal, { reachWithinMs });
+  expect(nodes.map((node) => node.examination)).toEqual([answer, expect.any(Failure)]);
+  expect(nodes[1]?.examination).toMatchObject({ reason: 'agent-silent' });
+});

@@ -1,0 +1,61 @@
+/** A follower that the others leave behind, told from one that catches up. */
+import { describe, expect, test } from '@jest/globals';
+import { Failure } from '../../../core/failure.ts';
+import type { NodeExamination } from '../../../core/protocol/inspection.ts';
+import type { Observation } from '../../../plugin/inspect/inspection.ts';
+import { farBehindIn } from '../../../plugin/inspect/lag.ts';
+import { found, member, observed, rulesIn } from '../commands/doctor/observations.ts';
+
+const names = ['cp1', 'cp2', 'cp3'];
+
+/** cp1 leads and is at entry 50,000; cp3 has applied up to `applied`, and confirms no read within its time. */
+function cluster(applied: number, leader: number, more: Partial<NodeExamination> = {}, hears = 'a001') {
+  const at = (index: number) => ({ raftIndex: leader, raftAppliedIndex: index });
+  return observed([
+    { member: member(0, names, at(leader)) },
+    { member: member(1, names, at(leader - 12)) },
+    {
+      receivesSnapshot: false,
+      member: member(2, names, { ...at(applied), leader: hears, readMs: undefined }),
+      ...more,
+    },
+  ]);
+}
+
+function lookedAtTwice(
+  before: readonly [applied: number, leader: number],
+  after: readonly [applied: number, leader: number],
+  more?: Partial<NodeExamination>,
+) {
+  return { ...cluster(...before, more), later: seenBy(cluster(...after)) };
+}
+
+function seenBy({ nodes: [first] }: Observation) {
+  return first?.seen instanceof Failure ? undefined : first?.seen;
+}
+
+describe('a member that is far behind', () => {
+  test('and stays so is to join anew', () => {
+    const observation = lookedAtTwice([48_600, 50_000], [48_900, 50_310]);
+    expect(rulesIn(observation)).toEqual(['warning member-stays-behind cp3']);
+    const { evidence, commands } = found(observation, 'member-stays-behind');
+    expect(evidence[0]).toMatch(/^1400 log entries behind the leader, and 1410 some seconds later/);
+    expect(commands).toEqual(['kubectl etcd member rejoin cp3']);
+  });
+
+  test.each([
+    ['it catches up', lookedAtTwice([48_600, 50_000], [49_400, 50_310])],
+    ['it is being sent a snapshot', lookedAtTwice([100, 50_000], [100, 50_310], { receivesSnapshot: true })],
+    ['nobody knows whether it is', lookedAtTwice([100, 50_000], [100, 50_310], { receivesSnapshot: undefined })],
+    ['nobody has looked again', cluster(100, 50_000)],
+    ['it hears no leader', { ...cluster(100, 50_000, {}, '0'), later: seenBy(cluster(100, 50_310, {}, '0')) }],
+  ])('is left alone where %s', (_, observation) => {
+    expect(rulesIn(observation)).toEqual(['warning reads-unconfirmed cp3']);
+  });
+
+  test('is what makes it worth to look again', () => {
+    const seen = (applied: number) => farBehindIn(seenBy(cluster(applied, 50_000)) ?? { members: [] });
+    expect(seen(49_000)).toEqual([{ id: 'a003', entries: 1_000 }]);
+    expect(seen(49_001)).toEqual([]);
+  });
+});

@@ -1,0 +1,43 @@
+/** Flags that say where a new member is reached are not passed over where a manifest says it already. */
+import { expect, test } from '@jest/globals';
+import { Failure } from '../../../../core/failure.ts';
+import { assertAddressesApply } from '../../../../plugin/plans/member/inspect-joining-node.ts';
+import { podOf, surveyOf, without } from '../restore/facts.ts';
+
+const [peer, client] = ['https://10.0.0.3:2380', 'https://10.0.0.3:2379'];
+const other = 'https://192.168.7.13:2380';
+const aside = '/etc/kubernetes/kubectl-etcd/m-1/etcd.yaml';
+const pod = podOf('etcd', 'cp3');
+const parked = pod.by === 'static-pod' ? [{ ...pod, aside }] : [];
+
+test.each<
+  [what: string, site: Parameters<typeof assertAddressesApply>[1], urls: [peer?: string, client?: string], says: string]
+>([
+  ['no flag', { survey: surveyOf('cp3'), parked: [] }, [], ''],
+  ['the same', { survey: surveyOf('cp3'), parked: [] }, [peer, client], ''],
+  ['another', { survey: surveyOf('cp3'), parked: [] }, [other], '--peer-url: /etc/kubernetes/manifests/etcd.yaml'],
+  [
+    'another, and a manifest that was put aside',
+    { survey: surveyOf('cp3'), parked },
+    [peer, other],
+    `--client-url: ${aside}`,
+  ],
+  [
+    'another, and what runs etcd is yet to be written',
+    { survey: without(surveyOf('cp3'), 'etcd'), parked: [] },
+    [other],
+    '',
+  ],
+])('%s', (_, site, [peerUrl, clientUrl], says) => {
+  const listed = (url: string | undefined) => (url === undefined ? undefined : [url]);
+  const options = { node: 'cp3', peerUrls: listed(peerUrl), clientUrls: listed(clientUrl) };
+  let said = '';
+  try {
+    assertAddressesApply(options, site);
+  } catch (thrown) {
+    if (!(thrown instanceof Failure)) throw thrown;
+    expect(thrown).toMatchObject({ reason: 'address-in-manifest', exit: 5 });
+    said = `${/^--\S+/.exec(thrown.what)?.[0] ?? ''}: ${/^\S+/.exec(thrown.why ?? '')?.[0] ?? ''}`;
+  }
+  expect(said).toBe(says);
+});

@@ -1,0 +1,129 @@
+/** Whether a member may leave, and by which phases: tables of clusters. */
+import { describe, expect, test } from '@jest/globals';
+import { Failure } from '../../../../core/failure.ts';
+import { checkRemove } from '../../../../plugin/plans/member/check-remove.ts';
+import { planRemove, removePhases } from '../../../../plugin/plans/member/plan-remove.ts';
+import { surveyOf } from '../restore/facts.ts';
+import { lookOf, memberOf } from './looks.ts';
+import type { Cluster } from './looks.ts';
+
+function outcome(cluster: Cluster, target: string): string {
+  try {
+    const may = checkRemove(target, lookOf(cluster));
+    return removePhases('m-23456', may)
+      .map(({ name, steps }) => `${name}@${[...new Set(steps.map(({ node }) => node))].join('+')}`)
+      .join(' ');
+  } catch (thrown) {
+    if (!(thrown instanceof Failure)) throw thrown;
+    return `${thrown.reason} ${thrown.exit}`;
+  }
+}
+
+/** One member, and a node that has data, or none. */
+function alone(hasMember: boolean): Cluster {
+  const { places } = surveyOf('cp2');
+  if (places === undefined) throw new Error('no places');
+  return { nodes: 2, standings: { cp2: 'unlisted' }, surveys: { cp2: { places: { ...places, hasMember } } } };
+}
+
+test('what is to be done with the only one', () => {
+  expect(() => checkRemove('cp1', lookOf({ nodes: 1 }))).toThrow(
+    expect.objectContaining({
+      next: expect.stringMatching(/member add NEW, then: kubectl etcd member remove cp1$/) as unknown,
+    }),
+  );
+});
+
+describe('a member leaves', () => {
+  test.each<[what: string, target: string, cluster: Cluster, outcome: string]>([
+    ['of three that are well', 'cp3', {}, 'settle@cp1 stop@cp3 set-aside@cp3 remove@cp1'],
+    ['by its id', 'a003', {}, 'settle@cp1 stop@cp3 set-aside@cp3 remove@cp1'],
+    ['the one that leads: through another', 'cp1', {}, 'settle@cp2 stop@cp1 set-aside@cp1 remove@cp2'],
+    ['whose machine is gone', 'cp3', { standings: { cp3: 'off' } }, 'remove@cp1'],
+    ['that was never started', 'a004', { more: [memberOf('cp4', 'unstarted')] }, 'remove@cp1'],
+    ['of two: it is stopped when it has left', 'cp2', { nodes: 2 }, 'remove@cp1 stop@cp2 set-aside@cp2'],
+    ['of five, one of two that are gone', 'cp4', { nodes: 5, standings: { cp4: 'off', cp5: 'off' } }, 'remove@cp1'],
+    [
+      'of five, one that is well, and two are gone: the others would be too few',
+      'cp3',
+      { nodes: 5, standings: { cp4: 'off', cp5: 'off' } },
+      'would-lose-quorum 5',
+    ],
+    ['without a quorum', 'cp3', { standings: { cp2: 'down', cp3: 'down' } }, 'no-quorum 5'],
+    ['a learner is missed by nobody', 'cp3', { standings: { cp3: 'learner' } }, 'stop@cp3 set-aside@cp3 remove@cp1'],
+    ['the only one', 'cp1', { nodes: 1 }, 'only-member 5'],
+    ['the only one, beside a node without a member', 'cp1', alone(false), 'only-member 5'],
+    ['one that was wiped and is alone now, as another has the data', 'cp1', alone(true), 'no-quorum 5'],
+    ['that there is not', 'cp9', {}, 'no-member-here 2'],
+    ['while something goes on', 'cp3', { surveys: { cp1: { openOperation: 'r-23456' } } }, 'operation-open 5'],
+  ])('%s', (_, target, cluster, expected) => {
+    expect(outcome(cluster, target)).toBe(expected);
+  });
+
+  test('too few would stay: each that is not well is named with the reason, as it may only be busy', () => {
+    const look = lookOf({ nodes: 5, standings: { cp4: 'off', cp5: 'down' } });
+    expect(() => checkRemove('cp3', look)).toThrow(
+      expect.objectContaining({
+        why: '2 of the 4 remaining members are healthy, and 3 are needed\ncp4: connection refused\ncp5: connection refused',
+        next: 'nothing was touched; if they are only busy, run this again; otherwise bring back or remove cp4, cp5 first',
+      }),
+    );
+  });
+
+  describe('listed for a node where another member runs', () => {
+    const raft = { ...{ clusterId: 'c0ffee', memberId: 'a003', revision: 1 }, source: 'live' as const };
+    const runs: Cluster = { surveys: { cp3: { raft: { ...raft, commitIndex: 1, appliedIndex: 1 } } } };
+    const byHand = { ...memberOf('cp3', 'unstarted'), id: 'a009', peerUrls: ['http://10.0.0.3:2380'] };
+    const before = { ...memberOf('cp3', 'down'), id: 'a009', peerUrls: ['https://10.0.0.33:2380'], clientUrls: [] };
+    test.each<[what: string, target: string, cluster: Cluster, outcome: string]>([
+      ['a learner with a wrong address: that one goes on', 'a009', { ...runs, more: [byHand] }, 'remove@cp1'],
+      ['the node’s machine of before: that one goes on', 'a009', { ...runs, more: [before] }, 'remove@cp1'],
+      ['and nobody knows which of them runs there', 'a009', { more: [before] }, 'remove@cp1'],
+      ['it is the one that runs', 'a003', { ...runs, more: [byHand] }, 'settle@cp1 stop@cp3 set-aside@cp3 remove@cp1'],
+    ])('%s', (_, target, cluster, expected) => {
+      expect(outcome(cluster, target)).toBe(expected);
+    });
+
+    test('and nobody is told to keep that node off', () => {
+      expect(checkRemove('a009', lookOf({ ...runs, more: [before] })).warnings).toEqual([]);
+    });
+  });
+
+  test('an even number of members is warned of', () => {
+    expect(checkRemove('cp3', lookOf()).warnings).toEqual(['2 members remain: they tolerate no more losses than 1']);
+    expect(checkRemove('cp4', lookOf({ nodes: 4 })).warnings).toEqual([]);
+  });
+
+  test('from its leaving on there is no way back', () => {
+    const phases = removePhases('m-23456', checkRemove('cp3', lookOf()));
+    expect(phases.filter(({ servesNewData }) => servesNewData === true).map(({ name }) => name)).toEqual(['remove']);
+  });
+
+  test('nothing is stopped before the voters that stay were asked for once more, those alone that were well', () => {
+    const five: Cluster = { nodes: 5, standings: { cp5: 'off' } };
+    const phases = removePhases('m-23456', checkRemove('cp4', lookOf(five)));
+    expect(phases.map(({ name, touches }) => [name, touches])).toEqual([
+      ['settle', undefined],
+      ...['stop', 'set-aside', 'remove'].map((name) => [name, true]),
+    ]);
+    const [asked] = phases.flatMap(({ steps }) => steps).map(({ does }) => does);
+    expect(asked?.kind === 'settle' && asked.endpoints.map(({ name }) => name)).toEqual(['cp1', 'cp2', 'cp3']);
+  });
+
+  test('whatever stops or removes it rests on the members being the same, and on the voters that stay, those alone that were well', () => {
+    const five: Cluster = { nodes: 5, standings: { cp5: 'off' } };
+    const look = lookOf(five);
+    const facts = { id: 'm-23456', by: 'anna', cluster: { name: 'prod' }, now: new Date(), look };
+    const { phases } = planRemove('cp4', { ...facts, may: checkRemove('cp4', look) });
+    const before = phases.slice(1, phases.findIndex(({ name }) => name === 'remove') + 1);
+    expect(before.map(({ name }) => name)).toEqual(['stop', 'set-aside', 'remove']);
+    for (const { assumes = [] } of before) {
+      const found = assumes.map(({ assumes: each }) => each);
+      const members = found.find(({ that }) => that === 'members');
+      expect(members).toMatchObject({ leaving: ['a004'], members: { length: 5 } });
+      const serving = found.find(({ that }) => that === 'serving');
+      expect(serving).toMatchObject({ endpoints: ['cp1', 'cp2', 'cp3'].map((name) => ({ name })) });
+      expect(assumes.find(({ assumes: each }) => each === serving)?.node).not.toBe('cp4');
+    }
+  });
+});

@@ -1,0 +1,56 @@
+/** Whether revisions are raised: wherever a member that is gone may have shown its clients more than the survivor has. */
+import { expect, test } from '@jest/globals';
+import type { NodeSurvey } from '../../../../core/operation/messages.ts';
+import { chooseRaise } from '../../../../plugin/plans/recover/raise.ts';
+import { leftOver, raftOf, unread, wiped } from './facts.ts';
+
+const tool = (canBump: boolean) => ({ program: 'etcdutl', version: '3.5.16', path: '/x', canBump });
+const survivor = { ...leftOver('cp1', '5000/7.5005'), tool: tool(true) };
+const all = ['cp1', 'cp2', 'cp3'].map((name, at) => ({ id: `a00${at + 1}`, name, peerUrls: [] }));
+const million = 1_000_000;
+
+test.each<[what: string, others: NodeSurvey[], by: number | undefined, why: string | undefined]>([
+  [
+    'all were read, and had no more',
+    [leftOver('cp2', '4000/7.4000'), leftOver('cp3', '5000/7.5000')],
+    undefined,
+    undefined,
+  ],
+  ['two machines are gone', [], 1001 * million, 'the data on cp2, cp3 is unknown'],
+  ['two disks are empty', [wiped('cp2'), wiped('cp3')], 1001 * million, 'the data on cp2, cp3 is unknown'],
+  [
+    'one cannot be read',
+    [leftOver('cp2', '4000/7.4000'), unread('cp3', 'wal-damaged')],
+    1001 * million,
+    'the data on cp3',
+  ],
+  [
+    'one had more',
+    [leftOver('cp2', '9000/8.9000'), leftOver('cp3', '5000/7.5000')],
+    million,
+    'cp2 had newer data than cp1',
+  ],
+])('%s', (_, others, by, why) => {
+  const found = chooseRaise(
+    { node: 'cp1', raft: raftOf('cp1', '5000/7.5005'), survey: { ...survivor, members: all } },
+    [survivor, ...others],
+  );
+  expect(found.by).toBe(by);
+  if (why === undefined) expect(found.why).toBeUndefined();
+  else expect(found.why).toContain(why);
+});
+
+test('a tool that cannot raise them keeps nobody from recovering, and is said', () => {
+  const survey = { ...survivor, members: all, tool: tool(false) };
+  expect(chooseRaise({ node: 'cp1', raft: raftOf('cp1', '5000/7.5005'), survey }, [survey])).toEqual({
+    by: undefined,
+    why: expect.stringContaining('restart kubelets, controllers and operators') as unknown,
+  });
+});
+
+test('a recovery that was rolled back has shown its revisions: above these, too', () => {
+  const succeeded = [{ from: 'c2', to: 'c2', revision: 1001 * million }];
+  const survey = { ...survivor, members: all, succeeded };
+  const { by = 0 } = chooseRaise({ node: 'cp1', raft: raftOf('cp1', '5000/7.5005'), survey }, [survey]);
+  expect(by).toBeGreaterThan(2000 * million);
+});

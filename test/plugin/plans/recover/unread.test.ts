@@ -1,0 +1,36 @@
+/** A member that cannot be read for a moment is looked at again, and not for ever. */
+import { expect, test } from '@jest/globals';
+import type { NodeSurvey } from '../../../../core/operation/messages.ts';
+import { lookUntilRead } from '../../../../plugin/plans/recover/unread.ts';
+import { leftOver, unread } from './facts.ts';
+
+async function looks(
+  withinMs: number,
+  ...found: NodeSurvey[]
+): Promise<{ last: NodeSurvey | undefined; waits: string[] }> {
+  const waits: string[] = [];
+  let at = 0;
+  const look = () => {
+    const survey = found[Math.min(at, found.length - 1)];
+    at += 1;
+    return Promise.resolve({ surveys: survey === undefined ? [] : [survey] });
+  };
+  const waiting = (nodes: readonly string[]) => waits.push(nodes.join());
+  const { surveys } = await lookUntilRead(look, { withinMs, signal: new AbortController().signal, waiting });
+  return { last: surveys[0], waits };
+}
+
+const busy = unread('cp3', 'data-in-use');
+const quiet = leftOver('cp3', '9000/7.9000');
+
+test('until it is read', async () => {
+  expect(await looks(60_000, busy, quiet)).toEqual({ last: quiet, waits: ['cp3'] });
+  expect(await looks(60_000, unread('cp3', 'wal-damaged'))).toMatchObject({ waits: [] });
+});
+
+test('where it stays so: as it is', async () => {
+  const { last, waits } = await looks(10, busy);
+  expect(last).toEqual(busy);
+  // A timer may wake a little too early: then it looks once more.
+  expect([['cp3'], ['cp3', 'cp3']]).toContainEqual(waits);
+});
