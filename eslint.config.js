@@ -18,6 +18,13 @@ export default tseslint.config(
       ],
       // What is declared with `using` is used at the end of its block.
       '@typescript-eslint/no-unused-vars': ['error', { ignoreUsingDeclarations: true }],
+      'no-restricted-syntax': [
+        'error',
+        {
+          selector: 'SpreadElement > :matches(ObjectExpression, ArrayExpression)',
+          message: 'Write the items in place of spreading a literal.',
+        },
+      ],
       'no-process-exit': 'off',
       eqeqeq: 'error',
       'max-lines': ['error', { max: 400, skipComments: true, skipBlankLines: true }],

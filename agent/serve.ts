@@ -103,7 +103,10 @@ export async function serve(configuration: Configuration, inPod?: string): Promi
       ...keyRoutes({ etcd, node, root: operations.root }),
       ...maintenanceRoutes({ etcd, node }),
       ...memberRoutes({
-        ...{ node, root: operations.root, site: operations.site, run: hostCommand(configuration.hostRoot) },
+        node,
+        root: operations.root,
+        site: operations.site,
+        run: hostCommand(configuration.hostRoot),
         find: () => etcd.find(),
         etcd: () => etcd.endpoint(),
       }),

@@ -45,10 +45,7 @@ const table = {
   /** The members are those in the database, not those in the older store beside it. */
   believesDatabase: { in: [['3.6.0']], source: '#20967' },
   /** A member can be added while a voter is down, as long as there would be a quorum without both. Before, every voter had to be connected. */
-  addsWhileVoterIsDown: {
-    in: [['3.5.30', '3.6.0'], ['3.6.11']],
-    source: '#21640, fixed by #21669, #21667 and #21641',
-  },
+  addsWhileVoterIsDown: { in: [['3.5.30', '3.6.0'], ['3.6.11']], source: '#21640, fixed by #21669, #21667 and #21641' },
   /** A member that ends during a defragmentation applies entries a second time. */
   appliesTwiceAfterDefrag: { in: [['3.5.0', '3.5.6']], source: '#14685, fixed by #14733' },
   /** `etcdctl snapshot restore`. */

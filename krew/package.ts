@@ -74,7 +74,9 @@ async function write(platform: Platform, scratch: string, isOfficial: boolean): 
   const { os, arch, node } = platform;
   const others = nodesOfClusters.filter((name) => name !== node);
   const content = await pluginContent({
-    ...{ root, dist, os },
+    root,
+    dist,
+    os,
     node: await nodeBinary({ root, name: node, scratch, isOfficial }),
     nodesOfOthers: Object.fromEntries(
       await Promise.all(others.map((name) => packedNode({ root, name, scratch, isOfficial }))),

@@ -142,7 +142,9 @@ export class Backups {
       kind: wish.open === undefined ? ('backup' as const) : ('increment' as const),
       node: this.node,
       ...(schedule === undefined ? {} : { schedule: schedule.name, tick: schedule.tick }),
-      ...{ store: label, startedAt, endedAt: new Date().toISOString() },
+      store: label,
+      startedAt,
+      endedAt: new Date().toISOString(),
       ...(wish.cluster.uid === undefined ? {} : { clusterUid: wish.cluster.uid }),
       ...(by === undefined ? {} : { by }),
     });
@@ -152,7 +154,12 @@ export class Backups {
       // Before anything is read from etcd.
       if (wish.withPki === true && sealOf(wish, opened).encryptTo.length === 0) throw pkiNeedsEncryption(this.node);
       const taken = await takeBackup({
-        ...{ node: this.node, store: opened.store, cluster: wish.cluster, schedule, outside: wish.outside, signal },
+        node: this.node,
+        store: opened.store,
+        cluster: wish.cluster,
+        schedule,
+        outside: wish.outside,
+        signal,
         etcd: await this.parts.etcd.endpoint(),
         seal: sealOf(wish, opened),
         ...(wish.withPki === true ? { pkiOf: this.parts.operations.root } : {}),
@@ -169,7 +176,11 @@ export class Backups {
       const { name, manifest, storedBytes, verifyMs, lacks } = taken;
       const record: RunRecord = {
         ...facts(),
-        ...{ result: 'done', name, storedBytes, sizeBytes: manifest.sizeBytes, revision: manifest.revision },
+        result: 'done',
+        name,
+        storedBytes,
+        sizeBytes: manifest.sizeBytes,
+        revision: manifest.revision,
         ...(manifest.verified === undefined ? {} : { verified: manifest.verified.how }),
         etcdClusterId: manifest.cluster.etcdClusterId,
         ...(isConfirmed(manifest) ? {} : { unconfirmed: true }),
@@ -223,14 +234,12 @@ export class Backups {
         return;
       }
       const { remove, refused } = await retain({
-        ...{
-          store,
-          own: ownOf(this.parts.installation, cluster),
-          schedule: schedule.name,
-          rules: schedule.keep,
-          dryRun: false,
-          signal,
-        },
+        store,
+        own: ownOf(this.parts.installation, cluster),
+        schedule: schedule.name,
+        rules: schedule.keep,
+        dryRun: false,
+        signal,
         held: heldAnywhere(this.stores, others),
       });
       if (remove.length === 0 && refused === undefined) return;

@@ -29,8 +29,10 @@ const files = [
     (name) => `/etc/kubernetes/${name}.conf`,
   ),
   ...['config.yaml', 'instance-config.yaml', 'kubeadm-flags.env'].map((name) => `/var/lib/kubelet/${name}`),
-  ...['/etc/default/kubelet', '/etc/sysconfig/kubelet'],
-  ...['/etc/systemd/system/etcd.service', '/usr/lib/systemd/system/etcd.service'],
+  '/etc/default/kubelet',
+  '/etc/sysconfig/kubelet',
+  '/etc/systemd/system/etcd.service',
+  '/usr/lib/systemd/system/etcd.service',
 ];
 /** Flags that name a file to read: certificates and keys, the EncryptionConfiguration, policies, kubeconfigs. */
 const namesFile = /(file|config|kubeconfig)$/;

@@ -123,13 +123,7 @@ export function definitionRoutes(
       );
       const kept = decode(scheduleRecord, record, { what: 'the schedule', node });
       const noIncrements = schedule.incrementMinutes === undefined ? undefined : await whyNoFile(parts.etcd, node);
-      const json: ScheduleReply = {
-        schedule: kept,
-        ...defined({ noIncrements }),
-        unchanged,
-        told,
-        unreached,
-      };
+      const json: ScheduleReply = { schedule: kept, ...defined({ noIncrements }), unchanged, told, unreached };
       return { json };
     },
 

@@ -75,7 +75,11 @@ export function backupRoutes(backups: Backups): Routes {
         const extra = asked.caller.by === 'network' && asked.caller.role === 'backup';
         const wish = {
           store: { name: schedule.store },
-          ...{ compress, encryptTo, withPki, cluster: backups.cluster(), by: askerOf(asked, node, request.by) },
+          compress,
+          encryptTo,
+          withPki,
+          cluster: backups.cluster(),
+          by: askerOf(asked, node, request.by),
           schedule: { name, tick, ...(extra ? { extra } : {}) },
         };
         const record = await backups.take(wish, signal, tell);
@@ -199,13 +203,11 @@ export function backupRoutes(backups: Backups): Routes {
       if (open !== undefined && !dryRun) throw operationOpen(open, node);
       await using opened = await stores.open(store, asked.signal);
       const { keep, remove } = await retain({
-        ...{
-          store: opened.store,
-          rules,
-          dryRun,
-          own: ownOf(parts.installation, backups.cluster()),
-          signal: asked.signal,
-        },
+        store: opened.store,
+        rules,
+        dryRun,
+        own: ownOf(parts.installation, backups.cluster()),
+        signal: asked.signal,
         held: heldAnywhere(stores, others),
       });
       const json: PruneReply = { node, dryRun, kept: keep.map(shown), removed: remove.map(shown) };
@@ -270,7 +272,9 @@ function lineOf(entry: CatalogEntry): CatalogLine {
     };
   }
   return {
-    ...{ line: entry.kind, name, why: entry.why },
+    line: entry.kind,
+    name,
+    why: entry.why,
     ...(sizeBytes === undefined ? {} : { sizeBytes }),
     ...(modifiedAt === undefined ? {} : { modifiedAt: modifiedAt.toISOString() }),
   };

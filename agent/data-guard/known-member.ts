@@ -22,11 +22,7 @@ const knownMember = v.object({
   seenAt: v.string(),
   /** What its log had: an entry that was committed, and a record by which the log is known again. Absent until it has been seen for long enough. */
   log: v.optional(
-    v.object({
-      term: count,
-      index: count,
-      mark: v.object({ file: v.string(), offset: count, crc: count }),
-    }),
+    v.object({ term: count, index: count, mark: v.object({ file: v.string(), offset: count, crc: count }) }),
   ),
   /** The newest that etcd itself has told. */
   revision: v.optional(count),

@@ -161,7 +161,10 @@ export class MemberMemory {
     const log = isSure ? { ...seen.last, mark: seen.mark } : before?.log;
     const told = this.#told ?? before;
     const next: KnownMember = {
-      ...{ memberId: now.memberId, clusterId: now.clusterId, dataDir, ...defined({ walDir }) },
+      memberId: now.memberId,
+      clusterId: now.clusterId,
+      dataDir,
+      ...defined({ walDir }),
       ...(await placeOf(dataDir, this.#parts.root)),
       ...defined({ log }),
       ...(told?.revision === undefined ? {} : { revision: told.revision }),

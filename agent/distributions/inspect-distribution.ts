@@ -49,7 +49,8 @@ async function rancher(name: 'k3s' | 'rke2', etcd: FoundEtcd, root: HostRoot): P
   const token = await readIfAllowed(root, `${dataDir}/server/token`);
   const joins = await serverToJoin(name, root);
   return {
-    ...{ dataDir, folder: `${dataDir}/server/db/snapshots` },
+    dataDir,
+    folder: `${dataDir}/server/db/snapshots`,
     ...(token === undefined ? {} : { tokenHash: hashOfToken(token) }),
     ...defined({ joins }),
   };

@@ -48,8 +48,11 @@ export class Handover {
       await this.#swept;
       const path = placeOf(file.name, { installer, folder });
       await receive({
-        ...{ file, path: await this.#root.here(path), hostPath: path },
-        ...{ node: this.#node, stateDirectory: this.#stateDirectory },
+        file,
+        path: await this.#root.here(path),
+        hostPath: path,
+        node: this.#node,
+        stateDirectory: this.#stateDirectory,
         bytes: readBlocks(blocks, { what: 'the snapshot', node: this.#node }),
       });
       return path;

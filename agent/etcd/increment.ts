@@ -57,7 +57,8 @@ export async function openIncrement(
         increment: { from, ...(after === undefined ? { anew } : { after: linkTo(after) }) },
         ...(lastRecord === undefined ? {} : { lastRecord }),
       },
-      ...{ summary, sizeBytes },
+      summary,
+      sizeBytes,
     },
   };
 }

@@ -55,10 +55,7 @@ async function askMember(member: ListedMember, { own, header, members }: AskOpti
     // Wiped, and started on a manifest that names it alone, it has the id of before, made of its address; kubeadm's first node even that of the cluster.
     const isAlone = isConfirmed(read) && theirs?.members.every(({ id }) => id === memberId) === true;
     if (clusterId !== header.clusterId || isAlone)
-      return {
-        ...{ ...member, endpoint: url, error: 'it answers, but has its own cluster' },
-        otherCluster: clusterId,
-      };
+      return { ...member, endpoint: url, error: 'it answers, but has its own cluster', otherCluster: clusterId };
     return { ...member, endpoint: url, status: memberStatus(status, read) };
   } catch (thrown) {
     return { ...member, endpoint: url, error: messageOf(thrown) };

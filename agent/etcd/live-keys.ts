@@ -61,7 +61,9 @@ export async function openLiveKeys(
     const { clusterId: etcdClusterId, memberId, revision } = (await listing.begin()).header;
     return {
       source: {
-        ...{ node, etcdClusterId, memberId },
+        node,
+        etcdClusterId,
+        memberId,
         revision: wanted.revision ?? revision,
         ...('revision' in read ? {} : { unconfirmed: read.unconfirmed }),
         ...defined({ members: listed?.members.filter(({ learner }) => !learner).length }),
@@ -216,8 +218,11 @@ function whyUnlisted(thrown: unknown, node: string, revision?: number): unknown 
     case grpcStatus.outOfRange:
       if (revision !== undefined)
         return new Failure({
-          ...{ reason: 'revision-compacted', what: `etcd does not have revision ${revision}`, node },
-          ...{ why: thrown.message, cause: thrown },
+          reason: 'revision-compacted',
+          what: `etcd does not have revision ${revision}`,
+          node,
+          why: thrown.message,
+          cause: thrown,
           next: 'a snapshot may have it: kubectl etcd snapshot list',
         });
       return new Failure({

@@ -52,9 +52,7 @@ export const etcdDefinitions = definitionsOf({
         },
       },
       // Each KeyValue as the bytes it is: of thousands of them, objects would cost several times as much.
-      RangeResponse: {
-        fields: { header, kvs: list('bytes', 2), more: bool(3), count: i64(4) },
-      },
+      RangeResponse: { fields: { header, kvs: list('bytes', 2), more: bool(3), count: i64(4) } },
       PutRequest: { fields: { key: bytes(1), value: bytes(2), lease: i64(3) } },
       DeleteRangeRequest: { fields: { key: bytes(1) } },
       LeaseGrantRequest: { fields: { ttlSeconds: i64(1) } },
@@ -65,9 +63,7 @@ export const etcdDefinitions = definitionsOf({
       AlarmMember: { fields: { memberId: u64(1), alarm: message('AlarmType', 2) } },
       AlarmType: { values: { NONE: 0, NOSPACE: 1, CORRUPT: 2 } },
       AlarmAction: { values: { GET: 0, ACTIVATE: 1, DEACTIVATE: 2 } },
-      AlarmRequest: {
-        fields: { action: message('AlarmAction', 1), memberId: u64(2), alarm: message('AlarmType', 3) },
-      },
+      AlarmRequest: { fields: { action: message('AlarmAction', 1), memberId: u64(2), alarm: message('AlarmType', 3) } },
       AlarmResponse: { fields: { header, alarms: list('AlarmMember', 2) } },
       HashKVRequest: { fields: { revision: i64(1) } },
       HashKVResponse: { fields: { header, hash: message('uint32', 2), compactRevision: i64(3) } },

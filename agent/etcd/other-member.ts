@@ -7,12 +7,7 @@ const answerWithinMs = 2_000;
 
 /** Shown what this node's own member is shown; the name by which that one is known is not the others'. */
 export function otherMember(url: string, { credentials: { ca, certificate, key } }: MemberEndpoint): MemberClient {
-  return new MemberClient({
-    url,
-    credentials: {
-      ...defined({ ca, certificate, key }),
-    },
-  });
+  return new MemberClient({ url, credentials: { ...defined({ ca, certificate, key }) } });
 }
 
 /** Whether a member answers, knows a leader and confirms a read. @param id its expected id. @returns why not, as a clause after its name. */

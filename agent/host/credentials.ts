@@ -82,11 +82,7 @@ function candidates(tls: TlsFiles): readonly Pair[] {
 /** @returns why it cannot be used, where it is there and that is so; undefined where it is not there. */
 async function readUsable(
   { certFile, keyFile }: Pair,
-  options: {
-    readonly root: HostRoot;
-    readonly authority: readonly X509Certificate[] | undefined;
-    readonly now: Date;
-  },
+  options: { readonly root: HostRoot; readonly authority: readonly X509Certificate[] | undefined; readonly now: Date },
 ): Promise<{ readonly certificate: Buffer; readonly key: Buffer } | Failure | undefined> {
   const { root, authority, now } = options;
   try {

@@ -79,7 +79,9 @@ export async function describedEtcd(
     throw unreadable(source, `its command is not etcd: ${command[0] ?? 'it is empty'}`);
   const at = posix.resolve(folder, workingDirectory ?? '.');
   const { etcd, tls, warnings } = await readInvocation({
-    ...{ root, source, invocation },
+    root,
+    source,
+    invocation,
     hostPath: (path) => posix.resolve(at, path),
   });
   const [program = ''] = command;

@@ -43,22 +43,23 @@ export async function certificatePlaces(options: {
   const client = ca === undefined ? undefined : posix.join(posix.dirname(ca), 'healthcheck-client.crt');
   const places: (CertificatePlace | undefined)[] = [
     tls && {
-      ...{ role: 'etcd-server', file: tls.certFile, keyFile: tls.keyFile, caFile: ca },
+      role: 'etcd-server',
+      file: tls.certFile,
+      keyFile: tls.keyFile,
+      caFile: ca,
       hosts: hostsOf(etcd.advertisedClientUrls),
     },
     tls?.peer && {
-      ...{ role: 'etcd-peer', file: tls.peer.certFile, keyFile: tls.peer.keyFile, caFile: peerCa },
+      role: 'etcd-peer',
+      file: tls.peer.certFile,
+      keyFile: tls.peer.keyFile,
+      caFile: peerCa,
       hosts: hostsOf(etcd.peerUrls),
     },
     client !== undefined && (missingToo || (await isThere(await root.here(client))))
-      ? {
-          ...{ role: 'etcd-healthcheck-client', file: client, caFile: ca },
-          keyFile: client.replace(/\.crt$/, '.key'),
-        }
+      ? { role: 'etcd-healthcheck-client', file: client, caFile: ca, keyFile: client.replace(/\.crt$/, '.key') }
       : undefined,
-    apiServer && {
-      ...{ role: 'apiserver-etcd-client', file: apiServer.certFile, keyFile: apiServer.keyFile, caFile: ca },
-    },
+    apiServer && { role: 'apiserver-etcd-client', file: apiServer.certFile, keyFile: apiServer.keyFile, caFile: ca },
     ca === undefined ? undefined : { role: 'etcd-ca', file: ca, keyFile: await keyBeside(ca, root, missingToo) },
     peerCa === undefined || peerCa === ca
       ? undefined

@@ -92,7 +92,12 @@ export async function surveyNode(parts: SurveyParts): Promise<NodeSurvey> {
     const etcdFlagsFixed =
       parts.drafted === undefined ? await whyFlagsNotEditable(whereTheyAre, parts.root) : undefined;
     return {
-      ...{ ...common, ...asked, ...raft, ...tool, etcd, places },
+      ...common,
+      ...asked,
+      ...raft,
+      ...tool,
+      etcd,
+      places,
       workloads: whereTheyAre,
       configuration,
       ...defined({ etcdFlagsFixed }),
@@ -179,10 +184,7 @@ async function membersOnDisk({ dataDir }: FoundEtcd, { root }: SurveyParts): Pro
       await using source = await openFile(join(snap, 'db'));
       return await readSummary(source);
     });
-    return summary?.members.map(({ id, name, peerUrls, learner }) => ({
-      ...{ id, name, learner },
-      peerUrls: [...peerUrls],
-    }));
+    return summary?.members.map(({ id, name, peerUrls, learner }) => ({ id, name, learner, peerUrls: [...peerUrls] }));
   } catch {
     // None there, or damaged: that is what the restore is for.
     return undefined;

@@ -48,7 +48,8 @@ export async function examineNode({ etcd, operations, memory }: Examined): Promi
   ]);
   const keptStopped = memory.keptStopped();
   return {
-    ...{ node, receivedAt },
+    node,
+    receivedAt,
     ...found,
     ...defined({
       manifests: manifests && manifestsOf(manifests, node),
@@ -70,7 +71,9 @@ export async function examineOtherEtcd({ etcd, operations }: Examined, otherEtcd
   const signal = AbortSignal.timeout(partWithinMs);
   const [found, open] = await Promise.all([etcdOf(etcd, { server: undefined, root, node, signal }), store.open()]);
   return {
-    ...{ node, otherEtcd, receivedAt },
+    node,
+    otherEtcd,
+    receivedAt,
     ...found,
     ...(open === undefined ? {} : { openOperation: operationOf(open, node) }),
     snapshots: [],
@@ -98,7 +101,11 @@ async function etcdOf(etcd: NodeEtcd, look: Look) {
     const lockedBy =
       'silent' in member && process.state === 'running' ? await otherLockHolder(found.etcd, process, root) : undefined;
     return {
-      ...{ etcd: found.etcd, warnings: [...found.warnings], process, ...member, certificates },
+      etcd: found.etcd,
+      warnings: [...found.warnings],
+      process,
+      ...member,
+      certificates,
       ...defined({ lockedBy, disk }),
       ...measured,
     };

@@ -38,8 +38,12 @@ async function fromRunningMember(files: MemberFiles, status: StatusReply): Promi
     () => undefined,
   );
   return {
-    ...{ clusterId: header.clusterId, memberId: header.memberId, revision: header.revision, source: 'live' },
-    ...{ commitIndex, appliedIndex },
+    clusterId: header.clusterId,
+    memberId: header.memberId,
+    revision: header.revision,
+    source: 'live',
+    commitIndex,
+    appliedIndex,
     ...(last === undefined
       ? {}
       : { lastEntry: last, entriesAboveCommit: Math.max(0, last.index - Math.max(commitIndex, appliedIndex)) }),
@@ -69,8 +73,14 @@ async function onDisk(files: MemberFiles, root: HostRoot): Promise<Raft> {
   }
   const { wal, summary, commitIndex, appliedIndex } = held;
   return {
-    ...{ clusterId: wal.clusterId, memberId: wal.memberId, revision: summary.revision, source: 'disk' },
-    ...{ commitIndex, appliedIndex, lastEntry: wal.last, entriesAboveCommit: wal.last.index - commitIndex },
+    clusterId: wal.clusterId,
+    memberId: wal.memberId,
+    revision: summary.revision,
+    source: 'disk',
+    commitIndex,
+    appliedIndex,
+    lastEntry: wal.last,
+    entriesAboveCommit: wal.last.index - commitIndex,
   };
 }
 

@@ -42,7 +42,8 @@ export async function serviceFor(
   const flags = flagsFor(unit.options, wanted, etcd.source);
   const exchanged = { flags, hosts: hostsExchanged(unit.options, flags) };
   const texts: ServiceFile[] = service.files.map(({ path, text, isEnvironment }) => ({
-    ...{ path, text },
+    path,
+    text,
     kind: isEnvironment ? 'environment' : 'unit',
   }));
   if (etcd.configFile !== undefined)
@@ -51,7 +52,11 @@ export async function serviceFor(
   const folder = posix.dirname(etcd.program);
   const copied = [
     ...programs.map((program) => posix.join(folder, program)),
-    ...[tls?.certFile, tls?.keyFile, tls?.trustedCaFile, tls?.peer?.certFile, tls?.peer?.keyFile],
+    tls?.certFile,
+    tls?.keyFile,
+    tls?.trustedCaFile,
+    tls?.peer?.certFile,
+    tls?.peer?.keyFile,
     tls?.peer?.trustedCaFile,
   ].filter((path) => path !== undefined);
   const places = [etcd.dataDir, etcd.walDir, ...[...changed.keys(), ...copied].map((path) => posix.dirname(path))];

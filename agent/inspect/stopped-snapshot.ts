@@ -144,7 +144,9 @@ function stoppedMember(survey: NodeSurvey) {
   );
   const listed = members.find(({ id }) => id === raft.memberId)?.peerUrls ?? [];
   return {
-    ...{ etcd, etcdVersion, places },
+    etcd,
+    etcdVersion,
+    places,
     member: {
       name: etcd.name,
       peerUrls: listed.length > 0 ? listed : etcd.peerUrls,

@@ -29,8 +29,10 @@ export async function* watchWrites(
           const isDeletion = type === 'Delete';
           const writer = isDeletion ? undefined : writerOf(kv.value);
           const write = {
-            ...{ key: kv.key.toString('latin1'), revision: Number(kv.mod_revision) },
-            ...{ valueBytes: kv.value.length, isDeletion },
+            key: kv.key.toString('latin1'),
+            revision: Number(kv.mod_revision),
+            valueBytes: kv.value.length,
+            isDeletion,
             ...(writer === undefined ? {} : { writer }),
           };
           if (waiting.length < mostWaiting) waiting.push(write);

@@ -15,7 +15,8 @@ export async function readHistory(client: MemberClient): Promise<History> {
     revision,
     oldestRevision: await findOldest(client, revision),
     ...defined({ nextRevision: await nextCompaction(client) }),
-    ...{ dbSizeBytes: dbSize, dbInUseBytes: dbSizeInUse },
+    dbSizeBytes: dbSize,
+    dbInUseBytes: dbSizeInUse,
   };
 }
 

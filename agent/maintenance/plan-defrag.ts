@@ -59,7 +59,11 @@ export function planScheduledDefrag(wish: DefragWish): Plan | string | undefined
   });
   return {
     format: 1,
-    ...{ id, kind: 'defrag', by: `${byPrefix}${schedule.name}`, createdAt: now.toISOString(), cluster },
+    id,
+    kind: 'defrag',
+    by: `${byPrefix}${schedule.name}`,
+    createdAt: now.toISOString(),
+    cluster,
     title: `defragment ${worthwhile.map(({ name }) => name).join(', ')}`.slice(0, 300),
     nodes: [...nodes].sort(),
     phases,

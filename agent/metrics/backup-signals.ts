@@ -85,7 +85,9 @@ function ranSignals(own: readonly RunRecord[]): Omit<BackupSignal, 'schedule' | 
     lastDoneMs: known.length === 0 ? undefined : Math.max(...known.map(tickOf).map(Date.parse)),
     lastBackup: backup && {
       ...span(backup),
-      ...{ sizeBytes: backup.sizeBytes, storedBytes: backup.storedBytes, revision: backup.revision },
+      sizeBytes: backup.sizeBytes,
+      storedBytes: backup.storedBytes,
+      revision: backup.revision,
     },
     lastVerifiedMs: timeOf(newest(known.filter(({ verified }) => verified !== undefined))?.startedAt),
     lastDrill: drill && span(drill),

@@ -14,12 +14,7 @@ export function registryOf(node: string, signals: NodeSignals): Registry {
     const gauge =
       known instanceof Gauge
         ? known
-        : new Gauge({
-            name: prefix + name,
-            help,
-            labelNames: ['node', ...Object.keys(labels)],
-            registers: [registry],
-          });
+        : new Gauge({ name: prefix + name, help, labelNames: ['node', ...Object.keys(labels)], registers: [registry] });
     gauge.set({ node, ...labels }, typeof value === 'boolean' ? Number(value) : value);
   };
   set('agent_info', 'The agent that answers; always 1.', 1, { version: programVersion });

@@ -61,11 +61,17 @@ function eventObject(
 ): Record<string, unknown> {
   const time = `${at.slice(0, 19)}Z`;
   return {
-    ...{ apiVersion: 'v1', kind: 'Event', type, reason, message },
+    apiVersion: 'v1',
+    kind: 'Event',
+    type,
+    reason,
+    message,
     metadata: { name: `${node}.kubectl-etcd.${randomUUID().slice(0, 8)}`, namespace: 'default' },
     // As the kubelet names its node in its events: kubectl describe node looks for this.
     involvedObject: { kind: 'Node', name: node, uid: node },
     source: { component: 'kubectl-etcd-agent', host: node },
-    ...{ firstTimestamp: time, lastTimestamp: time, count: 1 },
+    firstTimestamp: time,
+    lastTimestamp: time,
+    count: 1,
   };
 }

@@ -38,10 +38,5 @@ export async function authoritiesFor(
 }
 
 function authorityWithheld(node: string, why: string): Failure {
-  return refusal({
-    reason: 'authority-withheld',
-    what: "etcd's CA is not released",
-    node,
-    why,
-  });
+  return refusal({ reason: 'authority-withheld', what: "etcd's CA is not released", node, why });
 }

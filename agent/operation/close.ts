@@ -57,12 +57,9 @@ function assertMayEnd(
   const { steps, touched } = stateOf(plan, new Map([[node, journal]]));
   const own = allSteps(plan).filter((step) => step.node === node);
   const all = (...wanted: StepState[]) => own.every(({ id }) => wanted.includes(steps.get(id) ?? 'open'));
-  const may = {
-    done: all('done'),
-    withdrawn: !touched,
-    'rolled-back': all('open', 'undone'),
-    abandoned: true,
-  }[outcome];
+  const may = { done: all('done'), withdrawn: !touched, 'rolled-back': all('open', 'undone'), abandoned: true }[
+    outcome
+  ];
   if (may) return;
   throw refusal({
     reason: 'operation-half-way',

@@ -44,7 +44,11 @@ async function keptByOperations({ store, root, node }: Operations, ids?: readonl
       const here = isOwn ? path : await root.here(path);
       if (!(await isThere(here))) continue;
       kept.push({
-        ...{ operation: id, path, what, sizeBytes: await sizeOf(here), since: createdAt },
+        operation: id,
+        path,
+        what,
+        sizeBytes: await sizeOf(here),
+        since: createdAt,
         ...defined({ inPlaceOf }),
       });
     }

@@ -74,11 +74,5 @@ async function promote({ id, name }: MemberRequest, { node, etcd }: MemberParts)
 }
 
 function refused(what: string, node: string, why: string): Failure {
-  return refusal({
-    reason: 'membership-refused',
-    what,
-    node,
-    why,
-    next: 'kubectl etcd member list',
-  });
+  return refusal({ reason: 'membership-refused', what, node, why, next: 'kubectl etcd member list' });
 }

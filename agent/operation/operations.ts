@@ -82,7 +82,11 @@ export class Operations {
       },
     });
     this.fenceKeeper = new FenceKeeper({
-      ...{ node, stateDirectory, root: this.root, fences: parts.fences, say: parts.say },
+      node,
+      stateDirectory,
+      root: this.root,
+      fences: parts.fences,
+      say: parts.say,
       workloads: () => this.#workloads(),
       control: (workload) => this.#control(workload),
       leave: (operation) => leaveOperation(this, operation),
@@ -170,7 +174,10 @@ export class Operations {
     const { fromPeer } = this.parts;
     const own = (phase.assumes ?? []).filter((each) => each.node === node).map(({ assumes }) => assumes);
     await assertHolds(own, {
-      ...{ node, root, signal: new AbortController().signal, fencedBy: this.fenceKeeper.fence?.operation },
+      node,
+      root,
+      signal: new AbortController().signal,
+      fencedBy: this.fenceKeeper.fence?.operation,
       etcd: () => this.#etcdOf(plan).endpoint(),
       hasTouched: stateOf(plan, new Map([[node, journal]])).touched,
       askAgent: async (other, signal) => text(fromPeer(other, path.agent, signal)),
@@ -190,7 +197,14 @@ export class Operations {
     const run = hostCommand(hostRoot);
     const signal = new AbortController().signal;
     return {
-      ...{ node, operation, stateDirectory, run, progress, signal, fences, recordCluster },
+      node,
+      operation,
+      stateDirectory,
+      run,
+      progress,
+      signal,
+      fences,
+      recordCluster,
       root: this.root,
       folder: this.store.folderOf(operation),
       etcd: () => etcd.endpoint(),

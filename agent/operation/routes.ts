@@ -43,11 +43,7 @@ export function operationRoutes(operations: Operations): Routes {
     [`POST ${operationPath.operations}`]: async (asked) => {
       const wanted = await asked.json(plan);
       if (!wanted.nodes.includes(node))
-        throw new Failure({
-          reason: 'wrong-node',
-          what: `operation ${wanted.id} does not involve this node`,
-          node,
-        });
+        throw new Failure({ reason: 'wrong-node', what: `operation ${wanted.id} does not involve this node`, node });
       const lifts = allSteps(wanted).some((step) => step.node === node && step.does.kind === 'lift-fence');
       if (!lifts) operations.fenceKeeper.assertNotFenced();
       return { json: { taken: await operations.changes.run(() => store.takeUp(wanted)) } };

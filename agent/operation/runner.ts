@@ -68,11 +68,7 @@ export class StepRunner {
     const before = lastOf(journal, step.id);
     if (way === 'do' && isTurnedBack(journal)) throw this.#turnedRound(operation);
     if (way === 'do' && before?.event === 'done')
-      return {
-        event: 'done',
-        tookMs: before.tookMs,
-        ...defined({ result: before.result }),
-      };
+      return { event: 'done', tookMs: before.tookMs, ...defined({ result: before.result }) };
     if (way === 'undo' && (before === undefined || before.event === 'undone')) return { event: 'done', tookMs: 0 };
     if (way === 'do') await this.#before(kept, step);
 
@@ -80,11 +76,7 @@ export class StepRunner {
     const at = () => new Date().toISOString();
     await write({ event: way === 'do' ? 'begun' : 'undoing', step: step.id, at: at() });
     const context = this.#contextFor(kept.plan, (text, doneBytes, totalBytes) =>
-      events.progress({
-        event: 'progress',
-        text,
-        ...defined({ doneBytes, totalBytes }),
-      }),
+      events.progress({ event: 'progress', text, ...defined({ doneBytes, totalBytes }) }),
     );
     const begunMs = performance.now();
     const sinceMs = () => Math.round(performance.now() - begunMs);

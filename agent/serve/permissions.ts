@@ -11,9 +11,18 @@ import type { Caller } from './asked.ts';
 /** What does not change anything, and has no secret in its answer. */
 const readOnly: ReadonlySet<string> = new Set(
   [
-    ...[path.agent, path.members, path.logs, path.setBack, accessPath.state, examinationPath, hashPath],
-    ...[maintenancePath.history, maintenancePath.load],
-    ...[backupPath.state, backupPath.schedules, storePath.stores],
+    path.agent,
+    path.members,
+    path.logs,
+    path.setBack,
+    accessPath.state,
+    examinationPath,
+    hashPath,
+    maintenancePath.history,
+    maintenancePath.load,
+    backupPath.state,
+    backupPath.schedules,
+    storePath.stores,
   ].map((each) => `GET ${each}`),
 );
 

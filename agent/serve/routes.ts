@@ -143,7 +143,10 @@ async function report(etcd: NodeEtcd, node: string, own: OwnState): Promise<Agen
   const keptStopped = stopped === undefined ? {} : { keptStopped: failureToRecord(stopped, node) };
   const installed = defined({ installedAt: own.installedAt });
   const who = {
-    ...{ protocol: protocolVersion, version: programVersion, node, ...installed },
+    protocol: protocolVersion,
+    version: programVersion,
+    node,
+    ...installed,
     ...keptStopped,
     ...(await openOf(own)),
   };

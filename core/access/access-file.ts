@@ -30,13 +30,7 @@ export const networkAccess = v.object({
   cluster,
   /** As they were when the file was written; the agents know them better once one of them is reached. */
   nodes: v.pipe(
-    v.array(
-      v.object({
-        name: nodeName,
-        addresses: v.array(v.string()),
-        port,
-      }),
-    ),
+    v.array(v.object({ name: nodeName, addresses: v.array(v.string()), port })),
     v.minLength(1, 'it lists no nodes'),
   ),
   /** Whose file it is, as `access list` shows it and `access revoke` takes it. */

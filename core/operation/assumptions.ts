@@ -8,10 +8,7 @@ import { path, count, hexId, shortText } from '../protocol/values.ts';
 const urls = v.pipe(v.array(shortText), v.maxLength(16));
 
 /** These machines are off: neither an agent nor an etcd answers there, as seen from the node that checks. */
-const silent = v.object({
-  that: v.literal('silent'),
-  nodes: v.array(v.object({ node: shortText, urls })),
-});
+const silent = v.object({ that: v.literal('silent'), nodes: v.array(v.object({ node: shortText, urls })) });
 
 /** The members are these, as a quorum has them. */
 const members = v.object({

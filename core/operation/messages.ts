@@ -64,12 +64,7 @@ export const nodeSurvey = v.object({
   /** All members as this one lists them; where it does not answer, as the database on its disk has them. */
   members: v.optional(
     v.array(
-      v.object({
-        id: v.string(),
-        name: v.string(),
-        peerUrls: v.array(v.string()),
-        learner: v.optional(v.boolean()),
-      }),
+      v.object({ id: v.string(), name: v.string(), peerUrls: v.array(v.string()), learner: v.optional(v.boolean()) }),
     ),
   ),
   /** How much of the cluster's log it holds; exactly one of `raft` and `noRaft` is there where there is an etcd. */

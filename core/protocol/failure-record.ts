@@ -7,13 +7,7 @@ export function failureToRecord(thrown: unknown, node: string): FailureRecord {
   if (!(thrown instanceof Failure))
     return { reason: 'agent-defect', what: 'the agent failed', node, why: messageOf(thrown) };
   const { reason, what, why, next, exit } = thrown;
-  return {
-    reason,
-    what,
-    node: thrown.node ?? node,
-    exit,
-    ...defined({ why, next }),
-  };
+  return { reason, what, node: thrown.node ?? node, exit, ...defined({ why, next }) };
 }
 
 /** The other side's failure, as ours. An exit code that this program does not know is 1. */

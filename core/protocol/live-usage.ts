@@ -21,8 +21,6 @@ export const usageLine = v.union([
   v.object({ entry: v.object({ ...taken, liveKeys: count }) }),
   v.object({ object: v.object({ ...taken, name: v.string() }) }),
   /** The last line. */
-  v.object({
-    end: v.object({ databaseBytes: count, pageBytes: count, freeBytes: count, overheadBytes: count }),
-  }),
+  v.object({ end: v.object({ databaseBytes: count, pageBytes: count, freeBytes: count, overheadBytes: count }) }),
 ]);
 export type UsageLine = v.InferOutput<typeof usageLine>;

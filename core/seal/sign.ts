@@ -93,7 +93,10 @@ function forged(why: string, cause?: unknown): Failure {
 
 function failure(reason: string, what: string, why: string, cause?: unknown): Failure {
   return refusal({
-    ...{ reason, what, why, cause },
+    reason,
+    what,
+    why,
+    cause,
     next: 'do not restore it until you know where it came from; others: kubectl etcd snapshot list STORE',
   });
 }

@@ -89,10 +89,7 @@ export async function* eachSnapshot(
   while (reading.length > 0) yield* await next();
   // Of a snapshot that was cut off, or deleted without it.
   for (const name of bundles)
-    yield {
-      ...{ kind: 'incomplete', there: 'bundle', why: 'a recovery bundle without a snapshot' },
-      ...factsOf(files, name),
-    };
+    yield { kind: 'incomplete', there: 'bundle', why: 'a recovery bundle without a snapshot', ...factsOf(files, name) };
 }
 
 /** FILE.json is one where FILE is there, or has the name of a snapshot: other people keep JSON too. */
@@ -129,7 +126,9 @@ export async function entryOf({
   const file = files.get(name);
   const facts = factsOf(files, name);
   const incomplete = (there: 'file' | 'manifest' | 'both', why: string): CatalogEntry => ({
-    ...{ kind: 'incomplete', there, why },
+    kind: 'incomplete',
+    there,
+    why,
     ...facts,
   });
   const listed = files.get(manifestPath(name));

@@ -11,13 +11,7 @@ export function fileMissing(url: string, name: string): Failure {
 }
 
 export function credentialsMissing(url: string, why: string, next: string, cause?: unknown): Failure {
-  return new Failure({
-    reason: 'store-credentials-missing',
-    what: `no credentials for ${url}`,
-    why,
-    next,
-    cause,
-  });
+  return new Failure({ reason: 'store-credentials-missing', what: `no credentials for ${url}`, why, next, cause });
 }
 
 export function fileExists(url: string, name: string): Failure {
@@ -51,8 +45,18 @@ export function storeInterrupted(url: string, what: string, why: string, cause?:
 }
 
 const unreachableCodes = [
-  ...['ECONNREFUSED', 'ECONNRESET', 'EHOSTUNREACH', 'ENETUNREACH', 'ENOTFOUND', 'EAI_AGAIN', 'ETIMEDOUT', 'EPIPE'],
-  ...['EHOSTDOWN', 'ENETDOWN', 'EADDRNOTAVAIL', 'ECONNABORTED'],
+  'ECONNREFUSED',
+  'ECONNRESET',
+  'EHOSTUNREACH',
+  'ENETUNREACH',
+  'ENOTFOUND',
+  'EAI_AGAIN',
+  'ETIMEDOUT',
+  'EPIPE',
+  'EHOSTDOWN',
+  'ENETDOWN',
+  'EADDRNOTAVAIL',
+  'ECONNABORTED',
 ];
 
 /** Whether a system error says that the other side is not there, or has gone. */

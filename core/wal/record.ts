@@ -30,10 +30,7 @@ export function readFrame(bytes: Buffer): Frame | undefined {
   const field = bytes.readBigUInt64LE();
   if (field === 0n) return undefined;
   const isPadded = field >> 63n === 1n;
-  return {
-    recordBytes: Number(BigInt.asUintN(56, field)),
-    paddingBytes: isPadded ? Number((field >> 56n) & 7n) : 0,
-  };
+  return { recordBytes: Number(BigInt.asUintN(56, field)), paddingBytes: isPadded ? Number((field >> 56n) & 7n) : 0 };
 }
 
 /** More than what stands before the data of any record. */
@@ -119,14 +116,20 @@ function toSafeNumber(value: bigint): number {
 /** A record of a hard state as it follows what has the checksum `crc`, its frame included. */
 export function hardStateRecord({ term, vote, commit }: HardState, crc: number): Buffer {
   const data = Buffer.from([
-    ...[1 << 3, ...varint(BigInt(term))],
-    ...[2 << 3, ...varint(vote)],
-    ...[3 << 3, ...varint(BigInt(commit))],
+    1 << 3,
+    ...varint(BigInt(term)),
+    2 << 3,
+    ...varint(vote),
+    3 << 3,
+    ...varint(BigInt(commit)),
   ]);
   const record = Buffer.from([
-    ...[1 << 3, recordType.state],
-    ...[2 << 3, ...varint(BigInt(crc32c(data, crc)))],
-    ...[(3 << 3) | wire.bytes, ...varint(BigInt(data.length))],
+    1 << 3,
+    recordType.state,
+    2 << 3,
+    ...varint(BigInt(crc32c(data, crc))),
+    (3 << 3) | wire.bytes,
+    ...varint(BigInt(data.length)),
     ...data,
   ]);
   const paddingBytes = (8 - (record.length % 8)) % 8;

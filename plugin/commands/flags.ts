@@ -61,10 +61,7 @@ export const connectionFlags: Texts = asInKubectl({
 /** The same, and the flag that bypasses the API server. */
 export const reachFlags: Texts = {
   ...connectionFlags,
-  '--access <file>': {
-    text: 'Bypass the API server with this access file',
-    variable: 'KUBECTL_ETCD_ACCESS',
-  },
+  '--access <file>': { text: 'Bypass the API server with this access file', variable: 'KUBECTL_ETCD_ACCESS' },
 };
 
 /** For commands that leave members and files as they are. Others always use the API server's etcd. */

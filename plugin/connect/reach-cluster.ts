@@ -188,7 +188,12 @@ function unreachable(silence: Failure, { refused }: AccessFiles, { own, problem 
       ? problem && hintOf(problem)
       : `this node, ${own.state.node}, belongs to the cluster ${own.state.register.cluster?.name ?? 'of its own'}, which may not have this API server; to use it anyway: ${shell`--access ${own.socketPath}`}`;
   return new Failure({
-    ...{ reason, what, why, node, exit, cause: silence },
+    reason,
+    what,
+    why,
+    node,
+    exit,
+    cause: silence,
     next: [next, hint, onNode].filter(Boolean).join('\n'),
   });
 }

@@ -69,7 +69,8 @@ async function reachPast(
     const places = new Map(access.nodes.map((place) => [place.name, place]));
     let unused: TLSSocket | undefined = socket;
     const past: Reach = {
-      ...{ apiServer, cluster: { name: access.cluster.name, uid: access.cluster.uid } },
+      apiServer,
+      cluster: { name: access.cluster.name, uid: access.cluster.uid },
       access: { path, holder: access.holder, expiresAt: access.expiresAt },
       // The one that has answered is asked first.
       nodes: access.nodes.map(viewOf).sort((one, other) => Number(other.name === node) - Number(one.name === node)),
@@ -110,7 +111,8 @@ async function mayReachAgents(config: KubeConfig, signal: AbortSignal): Promise<
   const resourceAttributes = { namespace: agentNamespace, verb: 'create', resource: 'pods', subresource: 'exec' };
   const body = Buffer.from(
     JSON.stringify({
-      ...{ apiVersion: 'authorization.k8s.io/v1', kind: 'SelfSubjectAccessReview' },
+      apiVersion: 'authorization.k8s.io/v1',
+      kind: 'SelfSubjectAccessReview',
       spec: { resourceAttributes },
     }),
   );

@@ -83,7 +83,10 @@ export async function handOver(wanted: Wanted, looked: HandoverLook): Promise<vo
   };
   const { missing, steps } = instructionsFor(wanted, guide, { situation, servers, handed, named });
   const document: HandoverDocument = {
-    ...{ cluster: reach.cluster.name, installer: guide.name, request: requests[wanted.does], manual: guide.manual },
+    cluster: reach.cluster.name,
+    installer: guide.name,
+    request: requests[wanted.does],
+    manual: guide.manual,
     snapshot: handed?.document ?? null,
     missing: [...versionsDiffer(wanted, surveys), ...silent(wanted, servers, guide), ...missing],
     steps,
@@ -162,7 +165,11 @@ async function deliverSnapshot(
   const delivered = flags.dryRun !== true;
   const folder = first.site?.folder;
   const delivery = {
-    ...{ name, sizeBytes, sha256, from, signal: context.signal },
+    name,
+    sizeBytes,
+    sha256,
+    from,
+    signal: context.signal,
     onBytes: (doneBytes: number) => progress.bytes(doneBytes, sizeBytes),
   };
   if (delivered) progress.state(folder === undefined ? `writing ${name}` : `sending ${name} to ${first.name}`);

@@ -2,7 +2,10 @@ import { rancherGuide } from './rancher.ts';
 
 /** etcd is a part of the process, and ends with it; pods go on. */
 export const k3s = rancherGuide({
-  ...{ name: 'K3s', program: 'k3s', unit: 'k3s', port: 6443 },
+  name: 'K3s',
+  program: 'k3s',
+  unit: 'k3s',
+  port: 6443,
   stop: 'systemctl stop k3s',
   stopped: 'ss -ltn "sport = :2379" lists nothing',
   manual: 'https://docs.k3s.io/cli/etcd-snapshot',

@@ -17,7 +17,10 @@ export interface Rancher {
 export function rancherGuide(rancher: Rancher): Guide {
   const { name, program, unit, manual } = rancher;
   const guide: Guide = {
-    ...{ name, manual, unit, refresh: shell`systemctl restart ${unit}` },
+    name,
+    manual,
+    unit,
+    refresh: shell`systemctl restart ${unit}`,
     settings: `etcd-arg in /etc/rancher/${program}/config.yaml`,
     restore: ({ snapshot, ...situation }) => ({
       missing: missingFor(snapshot, situation.first, rancher),

@@ -2,7 +2,10 @@ import { rancherGuide } from './rancher.ts';
 
 /** The unit stops the supervisor alone; etcd and the API servers are pods, and would go on with the old data. */
 export const rke2 = rancherGuide({
-  ...{ name: 'RKE2', program: 'rke2', unit: 'rke2-server', port: 9345 },
+  name: 'RKE2',
+  program: 'rke2',
+  unit: 'rke2-server',
+  port: 9345,
   stop: 'rke2-killall.sh',
   stopped: 'pgrep -x etcd prints nothing: systemctl stop alone leaves etcd and the API server running',
   manual: 'https://docs.rke2.io/datastore/backup_restore',

@@ -27,7 +27,8 @@ export function serverOf(
     .find((each) => each.name === (own?.name ?? name) || each.peerUrls.some((url) => addresses.includes(hostOf(url))));
   const [peerUrl] = member?.peerUrls ?? own?.peerUrls ?? [];
   return {
-    ...{ name, addresses },
+    name,
+    addresses,
     ...defined({ site }),
     ...(member === undefined ? {} : { memberId: member.id }),
     ...(peerUrl === undefined ? {} : { peerHost: hostOf(peerUrl) }),

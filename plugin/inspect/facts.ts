@@ -68,7 +68,12 @@ export function factsOf(observation: Observation): Facts {
     .sort(byName);
   const voters = members.filter(({ learner }) => !learner);
   return {
-    ...{ view, main, members, voters: voters.length, needed: quorum.needed, quorum: quorum.state },
+    view,
+    main,
+    members,
+    voters: voters.length,
+    needed: quorum.needed,
+    quorum: quorum.state,
     answering: examined(observation).filter(({ name }) => main.nodes.includes(name)),
     alive: voters.filter(({ status }) => status !== undefined).length,
     voting: voters.filter(({ standing }) => standing === 'voting').length,

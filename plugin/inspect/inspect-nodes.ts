@@ -52,7 +52,8 @@ export async function observeAll(
       askMembersAgain(nodes, sessions, signal),
     ]);
     return {
-      ...{ cluster: reach.cluster, etcd: reach.etcd },
+      cluster: reach.cluster,
+      etcd: reach.etcd,
       nodes: nodes.map((node) => withHash(node, hashes.get(node.name))),
       later,
       accessFile: reach.access,
@@ -92,10 +93,9 @@ async function look(reach: Reach, node: NodeView, { sessions, signal, reachWithi
     sessions.set(name, session);
     const sentMs = Date.now();
     const [{ examination, clock }, seen, access, backups, stores, agentVersion] = await Promise.all([
-      session.get(examinationPath, nodeExamination, ask).then((answer) => ({
-        examination: answer,
-        clock: offsetOf(answer, sentMs, Date.now()),
-      })),
+      session
+        .get(examinationPath, nodeExamination, ask)
+        .then((answer) => ({ examination: answer, clock: offsetOf(answer, sentMs, Date.now()) })),
       session
         .get(path.members, membersReply, ask)
         .catch((thrown: unknown) => asFailure(thrown, silent(name, reachWithinMs))),

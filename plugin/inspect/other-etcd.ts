@@ -3,8 +3,21 @@ import { shell } from '../../core/shell.ts';
 
 /** They take `--etcd`; a test compares. */
 export const knowEtcd = [
-  ...['alarm disarm', 'alarm list', 'certs check', 'check', 'compact', 'defrag', 'doctor', 'get', 'logs', 'ls'],
-  ...['snapshot save', 'status', 'top', 'usage', 'watch'],
+  'alarm disarm',
+  'alarm list',
+  'certs check',
+  'check',
+  'compact',
+  'defrag',
+  'doctor',
+  'get',
+  'logs',
+  'ls',
+  'snapshot save',
+  'status',
+  'top',
+  'usage',
+  'watch',
 ];
 /** About agents, operations and snapshots, whichever etcd they are of. */
 const ofAny = /^(access|install|kept|operation|snapshot [a-z]+)$/;

@@ -87,14 +87,16 @@ function executionOf(
   view: OperationView,
 ): Execution {
   return {
-    ...{ reach, everywhere, plan, beforeStopping, watcher: view, signal: context.signal },
+    reach,
+    everywhere,
+    plan,
+    beforeStopping,
+    watcher: view,
+    signal: context.signal,
     before: async (step) =>
       before?.(step, (doneBytes) => {
         const totalBytes = step.does.kind === 'receive' ? step.does.sizeBytes : undefined;
-        view.step(step, {
-          ...{ event: 'progress', text: 'sending the snapshot', doneBytes },
-          ...defined({ totalBytes }),
-        });
+        view.step(step, { event: 'progress', text: 'sending the snapshot', doneBytes, ...defined({ totalBytes }) });
       }),
   };
 }
@@ -123,7 +125,11 @@ async function withdrawOrExplain(parts: CarryOut, stopped: StoppedInPhase): Prom
   // Why it could not begin is what has to be mended, whatever became of the tidying up.
   if (left !== undefined)
     return new Failure({
-      ...{ reason, what, node, why, cause: failure },
+      reason,
+      what,
+      node,
+      why,
+      cause: failure,
       next: [
         `nothing was stopped; not all preparations could be removed: ${messageOf(left)}`,
         `finish that: kubectl etcd operation rollback ${plan.id}`,
@@ -134,7 +140,11 @@ async function withdrawOrExplain(parts: CarryOut, stopped: StoppedInPhase): Prom
       exit: exitCode.resumable,
     });
   return new Failure({
-    ...{ reason, what, node, why, cause: failure },
+    reason,
+    what,
+    node,
+    why,
+    cause: failure,
     next: ['nothing was stopped; the preparations were removed', next].filter(Boolean).join('\n'),
     exit: exit === exitCode.interrupted ? exit : exitCode.refused,
   });

@@ -111,7 +111,10 @@ async function runOneStep(execution: Execution, step: PlacedStep, way: 'do' | 'u
   signal.throwIfAborted();
   if (way === 'do') await execution.before(step);
   const { tookMs, result } = await runStep({
-    ...{ reach, plan, step, way },
+    reach,
+    plan,
+    step,
+    way,
     interrupted: signal,
     onProgress: (event) => watcher.step(step, event),
   });

@@ -62,7 +62,11 @@ export function planDefrag(facts: DefragFacts): DefragPlan | undefined {
   const names = members.map(({ node }) => node).sort();
   const plan: Plan = {
     format: 1,
-    ...{ id, by, kind: 'defrag', title: `defragment ${names.join(', ')}`, createdAt: now.toISOString() },
+    id,
+    by,
+    kind: 'defrag',
+    title: `defragment ${names.join(', ')}`,
+    createdAt: now.toISOString(),
     cluster: { name, ...defined({ uid }) },
     ...defined({ etcd: observation.etcd }),
     nodes: takesPart,

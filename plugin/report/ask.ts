@@ -99,7 +99,10 @@ export async function askLine(
     terminal.note('');
     if (signal.aborted)
       throw new Failure({
-        ...{ reason: 'interrupted', what: 'interrupted', next: 'nothing was touched', cause: signal.reason },
+        reason: 'interrupted',
+        what: 'interrupted',
+        next: 'nothing was touched',
+        cause: signal.reason,
         exit: exitCode.interrupted,
       });
     // The end of the input: nobody has answered.

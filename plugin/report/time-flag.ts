@@ -36,13 +36,7 @@ export function timeText(seconds: number): string {
   return `${seconds / (secondsOf[unit] ?? 1)}${unit}`;
 }
 
-const bytesOf: Readonly<Record<string, number>> = {
-  '': 1,
-  K: 1024,
-  M: 1024 ** 2,
-  G: 1024 ** 3,
-  T: 1024 ** 4,
-};
+const bytesOf: Readonly<Record<string, number>> = { '': 1, K: 1024, M: 1024 ** 2, G: 1024 ** 3, T: 1024 ** 4 };
 
 /** `50GiB`, `50Gi`, `50G`: binary, as everything here is. @throws {Failure} `bad-size`, exit code 2. */
 export function sizeFlag(flag: string, text: string): number {

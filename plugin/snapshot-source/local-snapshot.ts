@@ -139,7 +139,8 @@ async function joinedOf(
   await using part = await PartFile.create(file, { expectedBytes: totalBytes, replace: false });
   const hash = new SnapshotHash();
   const joined = joinLinks(links, {
-    ...{ ...options, folder: folder.path },
+    ...options,
+    folder: folder.path,
     read: ({ store, name }) => store.read(name, options.signal),
     onFetched: (doneBytes) => progress.bytes(doneBytes, totalBytes),
   });

@@ -87,7 +87,9 @@ export async function readSnapshotFacts(
     alarms: summary.alarms,
     ...(isOverQuota ? { liveBytes: await readLiveBytes(source, signal) } : {}),
     authEnabled: summary.authEnabled,
-    ...{ liveKeys, encryption, manifest },
+    liveKeys,
+    encryption,
+    manifest,
     clusterUid: await kubeSystemUid(database),
     ...(await namedIn(database, signal)),
   };

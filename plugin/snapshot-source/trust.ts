@@ -128,10 +128,7 @@ export function judge(
     default: {
       const { what, so, reason } = doubts[verdict];
       if (!refused.includes(verdict)) return `${name} ${what}: ${so}`;
-      throw refusal({
-        ...{ reason, what: `${name} ${what}`, why: so },
-        next: `nothing was touched; ${next}`,
-      });
+      throw refusal({ reason, what: `${name} ${what}`, why: so, next: `nothing was touched; ${next}` });
     }
   }
 }

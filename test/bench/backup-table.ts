@@ -99,7 +99,9 @@ function restOf(runs: readonly Run[], memory: string): string[] {
   return [
     seconds(median(runs.map((run) => run.processorSeconds))),
     Number.isNaN(server) ? '' : seconds(server),
-    ...[memory, worst('commit'), worst('sync')],
+    memory,
+    worst('commit'),
+    worst('sync'),
   ];
 }
 

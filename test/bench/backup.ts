@@ -45,15 +45,16 @@ export async function measureBackup(options: Measuring & { readonly databaseByte
   await using places = await startPlaces(directory);
   const bin = await directoryOfEtcd();
   await using cluster = await startLocalCluster({
-    ...{ directory: join(directory, 'c'), members: 1, quotaBytes, etcdDirectory: bin },
+    directory: join(directory, 'c'),
+    members: 1,
+    quotaBytes,
+    etcdDirectory: bin,
   });
   const recipient = await identityToRecipient(await generateIdentity());
   const { clientUrl } = cluster.member('n1');
   say(`backup: filling to ${megabytes(databaseBytes)}`);
   const etcd = { url: clientUrl, credentials: {} };
-  const filled = await fillEtcd({
-    ...{ etcd, filling: 'realistic', databaseBytes, seed: String(databaseBytes), signal },
-  });
+  const filled = await fillEtcd({ etcd, filling: 'realistic', databaseBytes, seed: String(databaseBytes), signal });
   const measured: Measured[] = [];
   for (const place of places.all)
     for (const seal of seals)

@@ -44,10 +44,7 @@ export async function measureIncrements(options: {
   say('increments: starting etcd');
   const flags = [`--quota-backend-bytes=${4 * databaseBytes}`, '--log-level=error'];
   const argv = [join(folder, 'etcd')];
-  await using etcd = await startEtcd({
-    ...{ argv, folder, dataDirectory, peerUrl, flags, readyWithinMs },
-    name: 'big',
-  });
+  await using etcd = await startEtcd({ argv, folder, dataDirectory, peerUrl, flags, readyWithinMs, name: 'big' });
   const database = join(dataDirectory, 'member/snap/db');
   const save = async (name: string, before?: string) => {
     const out = join(directory, name);

@@ -101,7 +101,11 @@ export function leaseWrite(at: Moment, node: WorkerNode): Write {
     'coordination.k8s.io/v1',
     'Lease',
     {
-      ...{ name: node.name, namespace: 'kube-node-lease', uid: node.uid, createdSeconds: 1_780_000_000, owner },
+      name: node.name,
+      namespace: 'kube-node-lease',
+      uid: node.uid,
+      createdSeconds: 1_780_000_000,
+      owner,
       managers: [manager(at, 'kubelet', 'coordination.k8s.io/v1', fieldsOf.lease)],
     },
     (object) =>
@@ -164,9 +168,7 @@ export function endpointSliceWrite(at: Moment, { workload, pods }: Application):
     'EndpointSlice',
     metadata(workload, name, {
       generation: at.random.below(10_000),
-      annotations: {
-        'endpoints.kubernetes.io/last-change-trigger-time': new Date(at.seconds * 1000).toISOString(),
-      },
+      annotations: { 'endpoints.kubernetes.io/last-change-trigger-time': new Date(at.seconds * 1000).toISOString() },
       owner: { apiVersion: 'v1', kind: 'Service', name: workload.name, uid: workload.uid },
       managers: [manager(at, 'kube-controller-manager', 'discovery.k8s.io/v1', fieldsOf.slice)],
     }),
@@ -292,7 +294,8 @@ function writeTemplate(spec: ProtobufWriter, { workload, pods, templateSpec }: A
 
 function templated(at: Moment, { workload, generation }: Application, name: string, uid: string): Metadata {
   return metadata(workload, name, {
-    ...{ uid, generation },
+    uid,
+    generation,
     annotations: {
       'deployment.kubernetes.io/revision': String(generation),
       'meta.helm.sh/release-name': workload.name,

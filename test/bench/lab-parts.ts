@@ -42,8 +42,16 @@ export async function labEtcd(lab: Lab): Promise<GrpcTarget> {
 /** @throws {Error} where no agent runs on the node: `kubectl etcd install` comes first. */
 export async function podOfAgent(lab: Lab, node: string): Promise<string> {
   const { stdout } = await lab.kubectl([
-    ...['-n', 'kubectl-etcd', 'get', 'pods', '-l', 'app.kubernetes.io/name=kubectl-etcd-agent'],
-    ...['--field-selector', `spec.nodeName=${node},status.phase=Running`, '-o', 'jsonpath={.items[0].metadata.name}'],
+    '-n',
+    'kubectl-etcd',
+    'get',
+    'pods',
+    '-l',
+    'app.kubernetes.io/name=kubectl-etcd-agent',
+    '--field-selector',
+    `spec.nodeName=${node},status.phase=Running`,
+    '-o',
+    'jsonpath={.items[0].metadata.name}',
   ]);
   if (stdout === '') throw new Error(`no agent runs on ${node}: kubectl etcd install`);
   return stdout;

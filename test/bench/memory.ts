@@ -25,7 +25,9 @@ export async function measureMemory(options: {
   for (const filling of ['realistic', 'random'] as const) {
     const work = join(directory, filling);
     await using cluster = await startLocalCluster({
-      ...{ directory: join(work, 'c'), members: 1, quotaBytes },
+      directory: join(work, 'c'),
+      members: 1,
+      quotaBytes,
       etcdDirectory: await directoryOfEtcd(),
     });
     const { clientUrl, agent } = cluster.member('n1');

@@ -12,7 +12,8 @@ export function configurationFor({ name, address }: Node, cluster: string, kubel
   const apiVersion = /^apiVersion: (\S+)$/m.exec(cluster)?.[1] ?? '';
   return [
     `apiVersion: ${apiVersion}\nkind: InitConfiguration\nlocalAPIEndpoint: {advertiseAddress: ${address}}\nnodeRegistration: {name: ${name}}\n`,
-    ...[cluster, kubelet],
+    cluster,
+    kubelet,
   ].join('---\n');
 }
 
@@ -29,7 +30,11 @@ export function rebuildByHand(node: Node, nodes: readonly Node[]): string {
   ].join(' ');
   return [
     `mkdir -p /etc/kubernetes && cp -a ${given.pki} /etc/kubernetes/pki`,
-    ...[phase('certs all'), phase('kubeconfig all'), restore, phase('etcd local'), phase('control-plane all')],
+    phase('certs all'),
+    phase('kubeconfig all'),
+    restore,
+    phase('etcd local'),
+    phase('control-plane all'),
     `sed -i 's#--initial-cluster=.*#--initial-cluster=${initialCluster}#' /etc/kubernetes/manifests/etcd.yaml`,
     phase('kubelet-start'),
   ].join(' && ');

@@ -37,7 +37,10 @@ export async function measureRebuild({ lab, directory, rounds, say, signal }: La
   const key = join(directory, 'key.txt');
   await writeFile(key, `${identity}\n`, { mode: 0o600 });
   const env = {
-    ...{ ...process.env, PATH: ssh.PATH, HOME: directory, KUBECONFIG: lab.kubeconfig },
+    ...process.env,
+    PATH: ssh.PATH,
+    HOME: directory,
+    KUBECONFIG: lab.kubeconfig,
     AWS_ACCESS_KEY_ID: swift.credentials.accessKeyId,
     AWS_SECRET_ACCESS_KEY: swift.credentials.secretAccessKey,
     AWS_ENDPOINT_URL_S3: swift.endpoint,
@@ -114,8 +117,10 @@ async function untilReady(node: Lab['nodes'][number]): Promise<number> {
 
 function tableOf(product: readonly Round[], byHand: readonly Round[]): Table {
   const row = (who: string, rounds: readonly Round[]) => [
-    ...[who, String(rounds.length)],
-    ...[seconds(median(rounds.map(({ first }) => first))), seconds(median(rounds.map(({ last }) => last)))],
+    who,
+    String(rounds.length),
+    seconds(median(rounds.map(({ first }) => first))),
+    seconds(median(rounds.map(({ last }) => last))),
   ];
   const ratio = median(product.map(({ first }) => first)) / median(byHand.map(({ first }) => first));
   return {

@@ -158,8 +158,10 @@ async function rejoined(straight: Straight, node: string, confirmed: readonly st
 function recoverTable(product: readonly Round[], byHand: readonly Round[]): Table {
   const middle = (rounds: readonly Round[], of: keyof Round) => median(rounds.map((round) => round[of]));
   const row = (who: string, rounds: readonly Round[]) => [
-    ...[who, String(rounds.length)],
-    ...[seconds(middle(rounds, 'first')), seconds(middle(rounds, 'serving'))],
+    who,
+    String(rounds.length),
+    seconds(middle(rounds, 'first')),
+    seconds(middle(rounds, 'serving')),
     seconds(Math.max(...rounds.map(({ serving }) => serving))),
   ];
   return {

@@ -29,9 +29,7 @@ interface Round {
   readonly whole: number;
 }
 
-const report = v.object({
-  phases: v.array(v.object({ name: v.string(), begunAt: v.string(), tookMs: v.number() })),
-});
+const report = v.object({ phases: v.array(v.object({ name: v.string(), begunAt: v.string(), tookMs: v.number() })) });
 
 export async function measureRejoin(options: LabMeasurement): Promise<Table[]> {
   const { lab, databaseBytes, rounds, say, signal } = options;
@@ -95,7 +93,8 @@ async function byProcedure(lab: Lab): Promise<Round> {
 function rejoinTable(databaseBytes: number, product: readonly Round[], byHand: readonly Round[]): Table {
   const middle = (rounds: readonly Round[], of: keyof Round) => median(rounds.map((round) => round[of]));
   const row = (who: string, rounds: readonly Round[]) => [
-    ...[who, String(rounds.length)],
+    who,
+    String(rounds.length),
     ...(['catchUp', 'member', 'whole'] as const).map((of) => seconds(middle(rounds, of))),
   ];
   return {

@@ -14,13 +14,21 @@ const ready = (node: string, asked: number, answered = asked + 0.1) => ({
   answeredAtMs: firstStopMs + answered * 1000,
 });
 const peak = (node: string, seconds: number, megabytes: number) => ({
-  ...{ node, atMs: firstStopMs + seconds * 1000, bytes: megabytes * 1e6 },
+  node,
+  atMs: firstStopMs + seconds * 1000,
+  bytes: megabytes * 1e6,
 });
 
 /** As `restore -o json` prints it, with the fields that nobody asks for here. */
 const printed = JSON.stringify({
-  ...{ operation: 'r-7kq2m', title: 'restore a.db', outcome: 'done', wholeMs: 30_000, warnings: [], aftermath: [] },
-  ...{ apiServerDownMs: 9_000, etcdDownMs: 5_000 },
+  operation: 'r-7kq2m',
+  title: 'restore a.db',
+  outcome: 'done',
+  wholeMs: 30_000,
+  warnings: [],
+  aftermath: [],
+  apiServerDownMs: 9_000,
+  etcdDownMs: 5_000,
   phases: [
     phase('stage', -9, 2_000),
     phase('prepare', -7, 7_000),
@@ -37,12 +45,22 @@ const report = decodeJson(restoreReport, printed, { what: 'it' });
 
 /** cp2 serves on until it is stopped, is ready once more in between, and comes back first. */
 const readings = [
-  ...[ready('cp1', -1), ready('cp2', -1), ready('cp2', 0.4), ready('cp2', 1.9, 2.1)],
-  ...[ready('cp2', 8), ready('cp2', 8.2), ready('cp1', 11), ready('cp1', 11.2)],
+  ready('cp1', -1),
+  ready('cp2', -1),
+  ready('cp2', 0.4),
+  ready('cp2', 1.9, 2.1),
+  ready('cp2', 8),
+  ready('cp2', 8.2),
+  ready('cp1', 11),
+  ready('cp1', 11.2),
 ];
 const peaks = [
-  ...[peak('cp1', -5, 90), peak('cp2', -5, 80), peak('cp1', 0.1, 120), peak('cp2', 0.1, 100)],
-  ...[peak('cp1', 12, 130), peak('cp2', 12, 100)],
+  peak('cp1', -5, 90),
+  peak('cp2', -5, 80),
+  peak('cp1', 0.1, 120),
+  peak('cp2', 0.1, 100),
+  peak('cp1', 12, 130),
+  peak('cp2', 12, 100),
 ];
 const round = productRound(report, { ready: readings, peaks, nodes, pluginBytes: 70e6 });
 
@@ -85,7 +103,11 @@ describe('a restore, from the first stop on', () => {
 
 test('the tables: both who were in turns, each phase, and the aims', () => {
   const runbook = [20, 10, 14].map((first) => ({
-    ...{ stopped: 6, inPlace: 7, etcd: 8, firstApiServer: first, lastApiServer: first + 8.5 },
+    stopped: 6,
+    inPlace: 7,
+    etcd: 8,
+    firstApiServer: first,
+    lastApiServer: first + 8.5,
   }));
   const compared = { databaseBytes: 6e6, product: [round], runbook, atMost: 0.8 };
   const [against, phases, memory] = restoreTables([compared, { ...compared, databaseBytes: 1e9, atMost: 0.5 }], 3);

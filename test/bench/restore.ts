@@ -49,7 +49,8 @@ export async function measureRestore(options: LabMeasurement, database: 'small' 
     const each = { lab, straight, cluster: access.cluster.name, file: join(directory, 'restore.db'), say, signal };
     if (database === 'small') return await inTurns(each, { rounds, atMost: aims.small, filled: (work) => work() });
     return await inTurns(each, {
-      ...{ rounds: Math.max(1, rounds - 1), atMost: aims.large },
+      rounds: Math.max(1, rounds - 1),
+      atMost: aims.large,
       // Anew for each round: what a restore leaves is compacted, and less work for the next.
       filled: (work) => whileFilled({ lab, databaseBytes, filling: 'realistic', part: 'restore', say, signal }, work),
     });

@@ -28,7 +28,9 @@ export async function runTimed(
   const [program = '', ...rest] = argv;
   const begunMs = performance.now();
   const child = spawn(program, rest, {
-    ...{ env: options.env, cwd: options.cwd, detached: true },
+    env: options.env,
+    cwd: options.cwd,
+    detached: true,
     stdio: ['ignore', 'pipe', 'pipe'],
   });
   const closed = once(child, 'close') as Promise<[number | null]>;

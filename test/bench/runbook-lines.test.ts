@@ -30,7 +30,10 @@ beforeEach(async () => {
   writeFileSync(join(places.manifests, 'kube-apiserver.yaml'), 'kind: Pod\n');
   await using etcd = await startEtcd({
     argv: [join(folder, 'etcd')],
-    ...{ folder, dataDirectory: places.dataDirectory, name: 'cp1', peerUrl: `http://127.0.0.1:${await freePort()}` },
+    folder,
+    dataDirectory: places.dataDirectory,
+    name: 'cp1',
+    peerUrl: `http://127.0.0.1:${await freePort()}`,
   });
   etcd.ctl('put', 'a', 'one');
   etcd.ctl('snapshot', 'save', places.snapshot);

@@ -39,7 +39,10 @@ export async function measureSnapshotRead(options: {
     await mkdir(work, { recursive: true });
     {
       await using cluster = await startLocalCluster({
-        ...{ directory: join(work, 'c'), members: 1, quotaBytes, etcdDirectory: bin },
+        directory: join(work, 'c'),
+        members: 1,
+        quotaBytes,
+        etcdDirectory: bin,
       });
       for (const databaseBytes of sizesBytes) {
         say(`read: ${filling}, filling to ${megabytes(databaseBytes)}`);

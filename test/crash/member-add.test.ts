@@ -144,8 +144,19 @@ describeEach(['3.5', '3.4'], ['3.5'])('a member is added, etcd %s', (version) =>
       execFileSync(
         'openssl',
         [
-          ...['req', '-x509', '-newkey', 'rsa:2048', '-nodes', '-subj', '/CN=other', '-days', '1'],
-          ...['-keyout', join(folder('n3'), 'foreign.key'), '-out', join(folder('n3'), 'foreign.crt')],
+          'req',
+          '-x509',
+          '-newkey',
+          'rsa:2048',
+          '-nodes',
+          '-subj',
+          '/CN=other',
+          '-days',
+          '1',
+          '-keyout',
+          join(folder('n3'), 'foreign.key'),
+          '-out',
+          join(folder('n3'), 'foreign.crt'),
         ],
         { stdio: 'ignore' },
       );

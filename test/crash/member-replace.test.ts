@@ -21,7 +21,14 @@ describeEach(['3.5', '3.4'], ['3.5'])('a member is replaced by one on another no
     for (const each of ['etcd.json', 'data']) rmSync(join(scene.folder(name), each), { recursive: true, force: true });
   };
   const replace = (old: string, by: string, ...more: string[]) => [
-    ...['member', 'replace', old, '--with', by, ...(scene.urls.get(by) ?? []), ...more, ...consent],
+    'member',
+    'replace',
+    old,
+    '--with',
+    by,
+    ...(scene.urls.get(by) ?? []),
+    ...more,
+    ...consent,
   ];
 
   /** Exactly these vote, and the newest of them has what was written before. */

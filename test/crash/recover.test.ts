@@ -348,8 +348,12 @@ testAll(
 );
 
 const steps = [
-  ...['stop-etcd.n1.stop', 'fence.n1.fence', 'force-new-cluster.n1.force-new-cluster'],
-  ...['exchange.n1.exchange', 'start-etcd.n1.start', 'check.n1.check'],
+  'stop-etcd.n1.stop',
+  'fence.n1.fence',
+  'force-new-cluster.n1.force-new-cluster',
+  'exchange.n1.exchange',
+  'start-etcd.n1.start',
+  'check.n1.check',
 ];
 const usualStep = 'force-new-cluster.n1.force-new-cluster';
 

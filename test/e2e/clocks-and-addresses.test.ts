@@ -58,9 +58,7 @@ describe('clocks that are wrong, and addresses of version 6', () => {
         expect({ node, code: there.code }).toEqual({ node, code: 0 });
       }
       const file = join(stage.work, `node-${direction}.json`);
-      expect(await straight(['access', 'save', file, '--name', `node-${direction}`])).toMatchObject({
-        code: 0,
-      });
+      expect(await straight(['access', 'save', file, '--name', `node-${direction}`])).toMatchObject({ code: 0 });
       expect(await straight(['status'], {}, file)).toMatchObject({ code: 0 });
     },
     caseTimeoutMs,

@@ -107,8 +107,5 @@ function undoing(undo: () => Promise<unknown>): Injury {
   const once = async () => {
     await (undone ??= undo());
   };
-  return {
-    undo: once,
-    [Symbol.asyncDispose]: once,
-  };
+  return { undo: once, [Symbol.asyncDispose]: once };
 }

@@ -25,7 +25,12 @@ describe('install and uninstall', () => {
   }, caseTimeoutMs);
   const installation = () =>
     stage.kubectl(
-      ...['get', 'namespace,daemonset,pods,serviceaccount,clusterrole,role', '-A', '--ignore-not-found', '-o', 'name'],
+      'get',
+      'namespace,daemonset,pods,serviceaccount,clusterrole,role',
+      '-A',
+      '--ignore-not-found',
+      '-o',
+      'name',
     );
   const uninstall = () => stage.plugin(['uninstall']);
 

@@ -126,7 +126,8 @@ describe('a member is added', () => {
       const lab = join(checkout, 'hack/lab');
       const program = '/var/lib/kubectl-etcd/program/current/kubectl-etcd-agent';
       await run([
-        ...['sh', '-c'],
+        'sh',
+        '-c',
         `${lab} on cp1 tar -C /var/lib/kubectl-etcd -c program access | ` +
           `${lab} on cp3 sh -c 'mkdir -p -m 700 /var/lib/kubectl-etcd && tar -C /var/lib/kubectl-etcd -xp && ${program} reside'`,
       ]);

@@ -35,10 +35,7 @@ function configurationOf(text: string): string {
       return `  ${name}: ${value}\n`;
     });
   const written = (value: string) => value.replace(/^(\d+)s$/, '$1000000000');
-  const sections = [
-    ...['peer-transport-security:\n', ...section('peer-')],
-    ...['client-transport-security:\n', ...section('')],
-  ];
+  const sections = ['peer-transport-security:\n', ...section('peer-'), 'client-transport-security:\n', ...section('')];
   return [...[...flags].map(([name, value]) => `${name}: ${written(value)}\n`), ...sections].join('');
 }
 

@@ -65,7 +65,10 @@ describe('the API servers are stopped on all nodes', () => {
     expect(status).toMatchObject({ code: 0 });
     expect(status.stderr).toBe('No kubeconfig here; reaching the agents from this node, cp2 (3 nodes)\n');
     const kubeadms = await stage.lab.on('cp2', [
-      ...['env', 'KUBECONFIG=/etc/kubernetes/admin.conf', '/usr/local/bin/kubectl-etcd', 'status'],
+      'env',
+      'KUBECONFIG=/etc/kubernetes/admin.conf',
+      '/usr/local/bin/kubectl-etcd',
+      'status',
     ]);
     expect(kubeadms).toMatchObject({ code: 0 });
     expect(kubeadms.stderr).toMatch(/^API server https:\S+ does not answer; reaching the agents from this node, cp2/);

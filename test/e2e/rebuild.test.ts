@@ -30,13 +30,17 @@ const encrypts = (secret: string) =>
 
 /** What users have on their cluster: a program that nobody may miss, and a machine beyond the control plane, which the lab has none of. */
 const workload = {
-  ...{ apiVersion: 'apps/v1', kind: 'Deployment', metadata: { name: 'shop' } },
+  apiVersion: 'apps/v1',
+  kind: 'Deployment',
+  metadata: { name: 'shop' },
   spec: {
     selector: { matchLabels: { app: 'shop' } },
     template: {
       metadata: { labels: { app: 'shop' } },
       spec: {
-        ...{ hostNetwork: true, automountServiceAccountToken: false, tolerations: [{ operator: 'Exists' }] },
+        hostNetwork: true,
+        automountServiceAccountToken: false,
+        tolerations: [{ operator: 'Exists' }],
         containers: [{ name: 'shop', image: 'k8s.gcr.io/pause:3.2', args: ['the-shop-is-open'] }],
       },
     },

@@ -164,7 +164,10 @@ describe('a restore', () => {
     async () => {
       const full = join(stage.work, 'full.db');
       await changedSnapshot({
-        ...{ lab: stage.lab, from: restoring.snapshot, into: full, etcdFlags: ['--quota-backend-bytes=8388608'] },
+        lab: stage.lab,
+        from: restoring.snapshot,
+        into: full,
+        etcdFlags: ['--quota-backend-bytes=8388608'],
         change: (etcdctl) => {
           for (let key = 0; key < 120; key += 1)
             try {

@@ -176,10 +176,12 @@ describe('restore', () => {
         `sed 's|^    - --data-dir=.*|&\\n    - --wal-dir=/wal|; s|^    volumeMounts:|&\\n    - {mountPath: /wal, name: wal}|; ` +
         `s|^  volumes:|&\\n  - {hostPath: {path: /srv/wal, type: Directory}, name: wal}|' /root/etcd.yaml > ${folder}/etcd.yaml`;
       const odd = [
-        ...[stop, 'mkdir -p /srv/data /srv/wal && mount -t tmpfs -o size=500m tmpfs /srv/wal'],
+        stop,
+        'mkdir -p /srv/data /srv/wal && mount -t tmpfs -o size=500m tmpfs /srv/wal',
         'cp -a /var/lib/etcd/member /srv/data/ && mv /srv/data/member/wal/* /srv/wal/ && rmdir /srv/data/member/wal',
         'chmod 700 /srv/data /srv/wal && mv /var/lib/etcd /root/etcd-before && ln -s /srv/data /var/lib/etcd',
-        ...[withLog, `cp ${folder}/etcd.yaml ${folder}/etcd.yaml.bak`],
+        withLog,
+        `cp ${folder}/etcd.yaml ${folder}/etcd.yaml.bak`,
         `cp ${folder}/kube-scheduler.yaml ${folder}/kube-scheduler.old`,
       ];
       await stage.shell('cp3', odd.join(' && '));
@@ -197,7 +199,8 @@ describe('restore', () => {
       expect(kept).toMatch(/^cp3 .*old write-ahead log .*\/srv\/wal\/\.kubectl-etcd\//m);
       const even = [
         `rm ${folder}/etcd.yaml.bak ${folder}/kube-scheduler.old`,
-        ...[stop, 'rm /var/lib/etcd && mv /root/etcd-before /var/lib/etcd && rm -rf /var/lib/etcd/member'],
+        stop,
+        'rm /var/lib/etcd && mv /root/etcd-before /var/lib/etcd && rm -rf /var/lib/etcd/member',
         'cp -a /srv/data/member /var/lib/etcd/ && mkdir -m 700 /var/lib/etcd/member/wal && cp -a /srv/wal/*.wal /var/lib/etcd/member/wal/',
         `umount /srv/wal && sed -i '/wal/d' /root/etcd.yaml && mv /root/etcd.yaml ${folder}/`,
       ];

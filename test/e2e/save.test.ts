@@ -146,8 +146,15 @@ describe('snapshot save', () => {
     const etcd = spawn(
       join(tools, 'etcd'),
       [
-        ...['--data-dir', dataDir, '--listen-client-urls', clientUrl, '--advertise-client-urls', clientUrl],
-        ...['--listen-peer-urls', peerUrl, '--force-new-cluster'],
+        '--data-dir',
+        dataDir,
+        '--listen-client-urls',
+        clientUrl,
+        '--advertise-client-urls',
+        clientUrl,
+        '--listen-peer-urls',
+        peerUrl,
+        '--force-new-cluster',
       ],
       { stdio: 'ignore' },
     );

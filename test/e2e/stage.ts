@@ -53,7 +53,9 @@ export async function openStage(options: { readonly installed: boolean } = { ins
   const plugin: Stage['plugin'] = (argv, more = {}) =>
     runPlugin(argv, { cwd: work, ...more, environment: { ...environment, ...more.environment } });
   const stage: Stage = {
-    ...{ lab, work, plugin },
+    lab,
+    work,
+    plugin,
     status: async (argv = []) => {
       const ran = await plugin(['status', '-o', 'json', ...argv]);
       if (ran.stdout === '') throw new Error(`status said nothing but: ${ran.stderr}`);

@@ -19,8 +19,12 @@ const backOffMs = 10_000;
 const file = '/etc/kubernetes/manifests/kube-scheduler.yaml';
 const pod = {
   by: 'static-pod' as const,
-  ...{ component: 'kube-scheduler', file, aside: '/etc/kubernetes/kube-scheduler.aside' },
-  ...{ namespace: 'kube-system', pod: `kube-scheduler-${node}`, container: 'kube-scheduler' },
+  component: 'kube-scheduler',
+  file,
+  aside: '/etc/kubernetes/kube-scheduler.aside',
+  namespace: 'kube-system',
+  pod: `kube-scheduler-${node}`,
+  container: 'kube-scheduler',
 };
 const labels = { 'io.kubernetes.pod.name': pod.pod, 'io.kubernetes.container.name': pod.container };
 
@@ -39,7 +43,9 @@ describe('a static pod', () => {
     // As the agent on the node sees it, sockets included.
     root = new HostRoot(`/proc/${(await initOf(found)) ?? ''}/root`);
     control = new StaticPodControl(pod, {
-      ...{ node, root, processDirectory: undefined },
+      node,
+      root,
+      processDirectory: undefined,
       run: (argv) => {
         ranOnHost.push(argv.join(' '));
         return stage.shell(node, argv.join(' '));

@@ -24,10 +24,7 @@ describe('status of a healthy cluster', () => {
       /("\w*ID"|"cluster_id"):(\d+)/g,
       (_, name: string, id: string) => `${name}:"${BigInt(id).toString(16)}"`,
     );
-    const listed = JSON.parse(inHex) as {
-      header: { cluster_id: string };
-      members: { ID: string; name: string }[];
-    };
+    const listed = JSON.parse(inHex) as { header: { cluster_id: string }; members: { ID: string; name: string }[] };
     expect(document.cluster).toEqual({ name: clusterName, uid, etcdClusterId: listed.header.cluster_id });
     expect(document.quorum).toMatchObject({ members: 3, needed: 2, healthy: 3, canLose: 1 });
     expect(document.members.map(({ name, id, node }) => [name, id, node])).toEqual(

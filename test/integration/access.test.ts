@@ -106,7 +106,10 @@ test('a save that goes past the API server keeps nothing when that refuses the e
   const directory = mkdtempSync(join(work, 'refused-'));
   const saved = saveSnapshot({
     reach: { ...straight, openDirect: straight.open, open: () => considered.promise },
-    ...{ node: nodeNamed(straight, 'n1'), file: join(directory, 's.db'), replace: false, signal: signal() },
+    node: nodeNamed(straight, 'n1'),
+    file: join(directory, 's.db'),
+    replace: false,
+    signal: signal(),
     progress: { state: () => undefined, bytes: () => considered.reject(forbidden) },
   });
   await expect(saved).rejects.toBe(forbidden);

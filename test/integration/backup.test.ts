@@ -265,10 +265,7 @@ describe('stores and schedules', () => {
     const [name = '', beside = ''] = snapshotFilesIn(path);
     expect([name.endsWith('.db.zst.age'), beside]).toEqual([true, `${name}.json`]);
     const { revision } = parseManifest(readFileSync(join(path, beside), 'utf8'), beside);
-    expect(run).toMatchObject({
-      result: 'done',
-      drill: { from: 'before-sealing', snapshot: name, revision },
-    });
+    expect(run).toMatchObject({ result: 'done', drill: { from: 'before-sealing', snapshot: name, revision } });
     await ask('n1', 'POST', storePath.remove, toldReply, { name: 'to-drill' });
   }, 150_000);
 
@@ -329,7 +326,11 @@ describe('stores and schedules', () => {
     const path = directory('ticks');
     await ask('n1', 'PUT', storePath.stores, storeReply, { store: { name: 'volume', url: `node://${path}` } });
     const schedule = {
-      ...{ name: 'often', cron: '* * * * *', store: 'volume', keep: { last: 5 }, jitterSeconds: 0 },
+      name: 'often',
+      cron: '* * * * *',
+      store: 'volume',
+      keep: { last: 5 },
+      jitterSeconds: 0,
       defrag: { freePercent: 50 },
     };
     const { told } = await ask('n1', 'PUT', backupPath.schedules, scheduleReply, { schedule });

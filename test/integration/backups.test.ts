@@ -267,7 +267,12 @@ describe('one after the other', () => {
       ['snapshot', 'save', './a', '--encrypt-to', 'age1nonsense'],
       ['snapshot', 'save', './a', '--store', 'b'],
       ...[['./a'], ['--store', './a'], [`file://${work}/a`]].map((to) => [
-        ...['snapshot', 'save', ...to, '--with-pki', '--encrypt-to', recipient],
+        'snapshot',
+        'save',
+        ...to,
+        '--with-pki',
+        '--encrypt-to',
+        recipient,
       ]),
       ['snapshot', 'prune', './a', '--keep-last', 'many'],
       ['restore', 'latest'],
@@ -363,10 +368,7 @@ describe('one after the other', () => {
       execFileSync(
         join(etcdDirectory, 'etcdctl'),
         ['--endpoints', cluster.member('n1').clientUrl, 'put', `/big/${key}`],
-        {
-          env: { ...process.env, ETCDCTL_API: '3' },
-          input: randomBytes(700_000).toString('base64'),
-        },
+        { env: { ...process.env, ETCDCTL_API: '3' }, input: randomBytes(700_000).toString('base64') },
       );
     const argv = ['--encrypt-to', recipient, '--compress', 'none', '-o', 'name'];
     const { stdout } = await plugin(['snapshot', 'save', './big/', ...argv]);

@@ -48,9 +48,7 @@ function etcdctl(...words: string[]): string {
   return execFileSync(
     join(etcdDirectory, 'etcdctl'),
     ['--endpoints', endpoints, ...pki, '--command-timeout=15s', ...words],
-    {
-      ...{ encoding: 'utf8', env: { ...process.env, ETCDCTL_API: '3' }, stdio: ['ignore', 'pipe', 'pipe'] },
-    },
+    { encoding: 'utf8', env: { ...process.env, ETCDCTL_API: '3' }, stdio: ['ignore', 'pipe', 'pipe'] },
   );
 }
 
@@ -208,8 +206,6 @@ test('refused: with one member down no other may be stopped, but the one that is
 function describedPid(name: string): number {
   const { process: described } = JSON.parse(
     readFileSync(join(cluster.member(name).directory, 'etcd.json'), 'utf8'),
-  ) as {
-    process: { pid: number };
-  };
+  ) as { process: { pid: number } };
   return described.pid;
 }

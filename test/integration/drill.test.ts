@@ -46,8 +46,13 @@ describe.each<[EtcdVersion, string]>([
   const drill = (bytes: Buffer, more: Partial<Drill> = {}) => {
     events = [];
     return runDrill({
-      ...{ snapshot: 'fixture.db', from: 'stored', plain: inPieces(bytes), expectedBytes: bytes.length },
-      ...{ manifest: undefined, etcdVersion: etcd.version, etcdFolder: etcd.folder },
+      snapshot: 'fixture.db',
+      from: 'stored',
+      plain: inPieces(bytes),
+      expectedBytes: bytes.length,
+      manifest: undefined,
+      etcdVersion: etcd.version,
+      etcdFolder: etcd.folder,
       place: { node: 'n1', root, stateDirectory },
       signal: AbortSignal.timeout(60_000),
       onEvent: (event) => events.push(event),
@@ -117,7 +122,12 @@ describe.each<[EtcdVersion, string]>([
     const into = join(stateDirectory, 'kubectl-etcd-new');
     const peerUrls = ['http://127.0.0.1:2380'];
     await buildData({
-      ...{ tool, snapshot: file, into, name: 'a', token: 't', peerUrls },
+      tool,
+      snapshot: file,
+      into,
+      name: 'a',
+      token: 't',
+      peerUrls,
       initialCluster: `a=${peerUrls.join(',')}`,
     });
     await using snapshot = await openFile(file);
@@ -134,8 +144,14 @@ describe.each<[EtcdVersion, string]>([
 test('a version of which this node has no tools is said, with where to put them', async () => {
   const { folder } = await realEtcd('3.5');
   const drill = runDrill({
-    ...{ snapshot: 's', from: 'stored', plain: inPieces(Buffer.alloc(1)), expectedBytes: 1, manifest: undefined },
-    ...{ etcdVersion: '3.3.27', etcdFolder: dirname(folder), place: { node: 'n1', root, stateDirectory } },
+    snapshot: 's',
+    from: 'stored',
+    plain: inPieces(Buffer.alloc(1)),
+    expectedBytes: 1,
+    manifest: undefined,
+    etcdVersion: '3.3.27',
+    etcdFolder: dirname(folder),
+    place: { node: 'n1', root, stateDirectory },
     signal: AbortSignal.timeout(20_000),
     onEvent: () => undefined,
   });

@@ -78,7 +78,8 @@ test('by SSH to new nodes alone: refused while agents of the same cluster answer
       directory,
     );
   await expect(refuse(apiServer.caFingerprint)).rejects.toMatchObject({
-    ...{ reason: 'other-agents', exit: 5 },
+    reason: 'other-agents',
+    exit: 5,
     next: expect.stringMatching(/install --ssh root@\S+,root@cp2$/) as unknown,
   });
   await expect(refuse('b'.repeat(64))).resolves.toBeUndefined();

@@ -41,13 +41,7 @@ test('a node that comes later gets the same authority; one that is silent is nam
   const enrolled = await enrol({ reach, clusterName: 'local', apiServer: undefined, signal: signal() });
   expect(enrolled.added).toEqual(['cp2']);
   expect(enrolled.register.nodes.map(({ name }) => name)).toEqual(['cp1', 'cp2']);
-  const { access } = await issueAccess({
-    reach,
-    holder: 'x',
-    lifeSeconds: 60,
-    apiServer: undefined,
-    signal: signal(),
-  });
+  const { access } = await issueAccess({ reach, holder: 'x', lifeSeconds: 60, apiServer: undefined, signal: signal() });
   await writeAccessFile(join(work, 'both.json'), access, 'always');
   expectCode(await plugin(['access', 'show', join(work, 'both.json')]), 0);
   first.process.kill('SIGKILL');

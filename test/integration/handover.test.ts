@@ -28,9 +28,13 @@ beforeAll(async () => {
   etcd = spawn(
     join(bin, 'etcd'),
     [
-      ...['--name=cp1-1a2b3c4d', `--data-dir=${join(root, dataDir)}`, `--initial-cluster=cp1-1a2b3c4d=${peerUrl}`],
-      ...[`--listen-client-urls=${clientUrl}`, `--advertise-client-urls=${clientUrl}`],
-      ...[`--listen-peer-urls=${peerUrl}`, `--initial-advertise-peer-urls=${peerUrl}`],
+      '--name=cp1-1a2b3c4d',
+      `--data-dir=${join(root, dataDir)}`,
+      `--initial-cluster=cp1-1a2b3c4d=${peerUrl}`,
+      `--listen-client-urls=${clientUrl}`,
+      `--advertise-client-urls=${clientUrl}`,
+      `--listen-peer-urls=${peerUrl}`,
+      `--initial-advertise-peer-urls=${peerUrl}`,
     ],
     { stdio: 'ignore' },
   );
@@ -137,7 +141,10 @@ test('restore stops nothing: the snapshot lies where RKE2 wants it, and its comm
 
   const json = await plugin('restore', 'prod.db', '-o', 'json');
   expect(JSON.parse(json.stdout)).toMatchObject({
-    ...{ cluster: 'local', installer: 'RKE2', request: 'restore', missing: [] },
+    cluster: 'local',
+    installer: 'RKE2',
+    request: 'restore',
+    missing: [],
     snapshot: { name: 'prod.db', node: 'cp1', path, delivered: true },
   });
 });

@@ -116,9 +116,7 @@ describeEach(etcdVersions, ['3.5'])('etcd %s', (version) => {
     const etcdctl = promisify(execFile)(
       join(etcdDirectory, 'etcdctl'),
       ['defrag', '--command-timeout=60s', '--endpoints', member.clientUrl],
-      {
-        env: { ...process.env, ETCDCTL_API: '3' },
-      },
+      { env: { ...process.env, ETCDCTL_API: '3' } },
     );
     const { sound, problems } = await verdictOn(await keepSlowly(held.bytes(signal)));
     expect({ sound, problems }).toEqual({ sound: true, problems: [] });

@@ -94,7 +94,9 @@ describeEach(['3.4', 'testing'], ['testing'])('etcd %s', (suite) => {
       await using source = await openFile(whole);
       const { problems, trailer, sizeBytes } = await verifySnapshot({ source });
       expect({ problems, trailer, sizeBytes }).toEqual({
-        ...{ problems: [], trailer: 'matches', sizeBytes: joined.sizeBytes },
+        problems: [],
+        trailer: 'matches',
+        sizeBytes: joined.sizeBytes,
       });
 
       const peerUrl = `http://127.0.0.1:${await freePort()}`;

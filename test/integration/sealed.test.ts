@@ -36,7 +36,10 @@ const put = (key: string) =>
   execFileSync(
     join(etcdDirectory, 'etcdctl'),
     [
-      ...['--endpoints', cluster.member('n1').clientUrl, 'put', `/registry/example.com/widgets/default/${key}`],
+      '--endpoints',
+      cluster.member('n1').clientUrl,
+      'put',
+      `/registry/example.com/widgets/default/${key}`,
       JSON.stringify({ apiVersion: 'example.com/v1', kind: 'Widget', metadata: { name: key, namespace: 'default' } }),
     ],
     { env: { ...process.env, ETCDCTL_API: '3' }, stdio: 'ignore' },

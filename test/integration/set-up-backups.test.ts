@@ -50,7 +50,10 @@ async function setUp(flags: BackupFlags): Promise<{ readonly exit: number; reado
   const [stdout, stderr] = [new PassThrough(), new PassThrough()];
   const terminal = new Terminal({ stdin: new PassThrough(), stdout, stderr, env: {} });
   const exit = await setUpBackups({
-    ...{ url: `node://${work}/store`, flags, clusterName: 'prod', directory: join(work, keys) },
+    url: `node://${work}/store`,
+    flags,
+    clusterName: 'prod',
+    directory: join(work, keys),
     reach: await reachByAccessFile(cluster.accessFile, signal),
     context: { terminal, signal, environment: {}, run: () => Promise.resolve() },
   });
@@ -162,9 +165,7 @@ test('a backup that somebody asks for deletes the old ones, too', async () => {
   for (let run = 0; run < 2; run += 1) names.push((await plugin('schedule', 'run', 'main', '-o', 'name')).stdout);
   // The agent does it after the command has what it wanted.
   const left = async () => (await plugin('snapshot', 'list', '-o', 'name')).stdout;
-  await until('the last one is left', async () => (await left()) === names[1] || left(), {
-    timeoutMs: 60_000,
-  });
+  await until('the last one is left', async () => (await left()) === names[1] || left(), { timeoutMs: 60_000 });
 }, 120_000);
 
 test('with increments each minute can be restored, and nothing is deleted that one of them needs', async () => {

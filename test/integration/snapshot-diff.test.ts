@@ -145,8 +145,11 @@ describeEach(etcdVersions, ['3.5'])('etcd %s', (version) => {
       etcdctl(member, 'del', '/registry/namespaces/legacy');
       etcdctl(member, 'put', '/registry/secrets/shop/tls', 'renewed');
       await put(member.clientUrl, [
-        ...['/registry/deployments/shop/cart', ...several(3, 'configmaps/shop/c')],
-        ...[...several(13, 'pods/shop/p'), '/registry/pods/default/p', ...several(412, 'events/shop/e')],
+        '/registry/deployments/shop/cart',
+        ...several(3, 'configmaps/shop/c'),
+        ...several(13, 'pods/shop/p'),
+        '/registry/pods/default/p',
+        ...several(412, 'events/shop/e'),
       ]);
       const { code, document } = await diff();
       expect(code).toBe(0);
@@ -268,7 +271,9 @@ describeEach(etcdVersions, ['3.5'])('etcd %s', (version) => {
         (routes) => routes,
         (session) =>
           compareWithLive({
-            ...{ session, snapshotFile: file('first.db'), signal: gone.signal },
+            session,
+            snapshotFile: file('first.db'),
+            signal: gone.signal,
             onLive: () => gone.abort(new Error('Ctrl-C')),
           }),
       );
@@ -316,11 +321,7 @@ describeEach(etcdVersions, ['3.5'])('etcd %s', (version) => {
       };
       expect(await compare('second.db')).toMatchObject(behind);
       for (let round = 0; round < 10; round += 1) await put(member.clientUrl, keys.slice(0, 1), 'third');
-      const anew = {
-        lost: { keys: 1 },
-        setBack: null,
-        setBackUnknown: expect.stringMatching(/different writes/),
-      };
+      const anew = { lost: { keys: 1 }, setBack: null, setBackUnknown: expect.stringMatching(/different writes/) };
       expect(await compare('second.db')).toMatchObject(anew);
     }, 60_000);
 

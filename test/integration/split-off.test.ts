@@ -62,10 +62,7 @@ test('one has founded an empty cluster: the others are shown and saved, and it i
 
   const named = await plugin('snapshot', 'save', 'own.db', '--from', 'n1');
   expect(named).toMatchObject({ code: 0, stderr: expect.stringContaining('n1 may not belong to the cluster') });
-  expect(manifestOf('own.db')).toMatchObject({
-    node: 'n1',
-    outside: expect.stringMatching(/has its own cluster/),
-  });
+  expect(manifestOf('own.db')).toMatchObject({ node: 'n1', outside: expect.stringMatching(/has its own cluster/) });
   expect((await plugin('doctor')).stdout).toMatch(/^CRITICAL +n1 is a cluster of its own/m);
 }, 60_000);
 

@@ -140,8 +140,5 @@ test('none of them is of the member that broke away, and none is missing', async
   // Where the others were first, it has nothing to say; whose turn it is changes with the time of day.
   while (refused() === undefined && Date.now() < firstMs + 8 * threeHoursMs) await jump();
   const why = 'n1 has its own cluster; the main cluster is n2, n3';
-  expect(refused()).toMatchObject({
-    reason: 'member-outside',
-    why,
-  });
+  expect(refused()).toMatchObject({ reason: 'member-outside', why });
 }, 300_000);

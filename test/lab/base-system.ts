@@ -7,8 +7,19 @@ import { mirrorOf } from './packages.ts';
 import { nodeSuite } from './where.ts';
 
 const packages = [
-  ...['systemd', 'systemd-sysv', 'dbus', 'iproute2', 'iptables', 'containerd', 'runc', 'procps'],
-  ...['conntrack', 'socat', 'ethtool', 'ca-certificates', 'openssl'],
+  'systemd',
+  'systemd-sysv',
+  'dbus',
+  'iproute2',
+  'iptables',
+  'containerd',
+  'runc',
+  'procps',
+  'conntrack',
+  'socat',
+  'ethtool',
+  'ca-certificates',
+  'openssl',
 ];
 
 /** Chores of an installed machine that a node of ten minutes' life need not spend two cores' time on. */

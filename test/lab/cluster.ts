@@ -62,16 +62,14 @@ export async function useLab(): Promise<Lab> {
     return await onNode(node, argv, options);
   };
   return {
-    ...{
-      nodes,
-      shape: state,
-      kubeconfig: kubeconfigPath,
-      etcdVersion,
-      etcdDirectory,
-      kubernetesVersion,
-      kubectlPath,
-      on,
-    },
+    nodes,
+    shape: state,
+    kubeconfig: kubeconfigPath,
+    etcdVersion,
+    etcdDirectory,
+    kubernetesVersion,
+    kubectlPath,
+    on,
     kubectl: (argv, options) => attempt([kubectlPath, `--kubeconfig=${kubeconfigPath}`, ...argv], options),
     etcdctl: (node, argv, options) => on(node, [...etcdctlOnNode, ...argv], options),
     happens: (what, ...names) => doToNodes(what, names),

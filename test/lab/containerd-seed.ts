@@ -52,29 +52,34 @@ async function writeImages(
   const pause = join(directory, 'pause');
   await run(['gcc', '-static', '-O2', '-o', pause, join(import.meta.dirname, 'pause.c')]);
   await writeImageArchive(join(directory, 'pause.tar'), {
-    ...{ reference: `${registry}/pause:3.2`, env, entrypoint: ['/pause'] },
+    reference: `${registry}/pause:3.2`,
+    env,
+    entrypoint: ['/pause'],
     layers: [[{ path: '/pause', from: pause }]],
   });
   for (const name of controlPlaneBinaries) {
     const from = controlPlaneBinary(parts.kubernetes, name);
     await writeImageArchive(join(directory, `${name}.tar`), {
-      ...{ reference: `${registry}/${name}:${parts.kubernetes.version}`, env },
+      reference: `${registry}/${name}:${parts.kubernetes.version}`,
+      env,
       layers: [[...(await sharedLibraries(from)), { path: `/usr/local/bin/${name}`, from }]],
     });
   }
   // not for running: the agent's image then has only its programs to unpack, instead of 130 MB on every node
   await writeImageArchive(join(directory, 'runtime.tar'), {
-    ...{ reference: `${registry}/${mark}/runtime:lab`, env },
+    reference: `${registry}/${mark}/runtime:lab`,
+    env,
     layers: [await runtimeLayer()],
   });
   // upstream's etcd is static, Debian's is linked against the C library: the image carries it
   const libraries = await Promise.all(parts.etcd.binaries.map(sharedLibraries));
   const unique = new Map(libraries.flat().map((entry) => [entry.path, entry]));
   await writeImageArchive(join(directory, 'etcd.tar'), {
-    ...{ reference: `${registry}/etcd:${etcdImageTag}`, env },
+    reference: `${registry}/etcd:${etcdImageTag}`,
+    env,
     layers: [
       [
-        ...[...unique.values()],
+        ...unique.values(),
         ...parts.etcd.binaries.map((from) => ({ path: `/usr/local/bin/${basename(from)}`, from })),
         { path: '/tmp', directoryMode: 0o1777 },
       ],
@@ -99,10 +104,18 @@ async function importImages(options: {
   const nspawn = ['systemd-nspawn', '-q', '--as-pid2', '--register=no', '--keep-unit', `--machine=${machine}`];
   await run(
     [
-      ...[...nspawn, '--directory', options.base, '--volatile=overlay', '--private-network'],
-      ...['--capability=all', '--system-call-filter=@keyring bpf @module @raw-io'],
-      ...[`--bind=${options.into}:/var/lib/containerd`, `--bind-ro=${options.archives}:/images`],
-      ...['/bin/sh', '-c', script],
+      ...nspawn,
+      '--directory',
+      options.base,
+      '--volatile=overlay',
+      '--private-network',
+      '--capability=all',
+      '--system-call-filter=@keyring bpf @module @raw-io',
+      `--bind=${options.into}:/var/lib/containerd`,
+      `--bind-ro=${options.archives}:/images`,
+      '/bin/sh',
+      '-c',
+      script,
     ],
     { cgroup: options.cgroup },
   );

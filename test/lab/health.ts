@@ -52,8 +52,12 @@ export const kubectlOnNode = ['kubectl', '--kubeconfig=/etc/kubernetes/admin.con
 
 /** etcdctl on a node, with the certificates that kubeadm made; add `--endpoints` and the command. */
 export const etcdctlOnNode = [
-  ...['env', 'ETCDCTL_API=3', '/opt/lab/etcdctl', '--cacert=/etc/kubernetes/pki/etcd/ca.crt'],
-  ...['--cert=/etc/kubernetes/pki/etcd/server.crt', '--key=/etc/kubernetes/pki/etcd/server.key'],
+  'env',
+  'ETCDCTL_API=3',
+  '/opt/lab/etcdctl',
+  '--cacert=/etc/kubernetes/pki/etcd/ca.crt',
+  '--cert=/etc/kubernetes/pki/etcd/server.crt',
+  '--key=/etc/kubernetes/pki/etcd/server.key',
 ] as const;
 
 /** What is wrong with the API server of a node, as a clause; undefined where it is ready. Waits at most `timeoutMs` for a byte. */

@@ -35,7 +35,8 @@ export async function writeImageArchive(file: string, image: Image): Promise<voi
   }
   const architecture = { x64: 'amd64', arm64: 'arm64' }[process.arch as string] ?? process.arch;
   const config = JSON.stringify({
-    ...{ architecture, os: 'linux' },
+    architecture,
+    os: 'linux',
     config: { Env: image.env, ...(image.entrypoint === undefined ? {} : { Entrypoint: image.entrypoint }) },
     rootfs: { type: 'layers', diff_ids: diffIds },
     history: diffIds.map(() => ({ created_by: 'kubectl-etcd lab' })),

@@ -108,11 +108,7 @@ async function build({ directory, cgroup }: Workshop): Promise<void> {
 
   // kubeadm and the API server want to know their version, which a source tree without git does not tell
   const [major = '', minor = ''] = debianVersion.slice(1).split('.');
-  const version = {
-    COMMIT: 'faecb196815e248d3ecfb03c680a4507229c2a56',
-    TREE_STATE: 'clean',
-    VERSION: debianVersion,
-  };
+  const version = { COMMIT: 'faecb196815e248d3ecfb03c680a4507229c2a56', TREE_STATE: 'clean', VERSION: debianVersion };
   const lines = Object.entries({ ...version, MAJOR: major, MINOR: minor }).map(
     ([name, value]) => `KUBE_GIT_${name}=${value}\n`,
   );
@@ -126,7 +122,10 @@ async function build({ directory, cgroup }: Workshop): Promise<void> {
     logFile,
     cgroup,
     env: {
-      ...{ KUBE_GIT_VERSION_FILE: join(work, 'version'), GO111MODULE: 'off', CGO_ENABLED: '0', GOFLAGS: '' },
+      KUBE_GIT_VERSION_FILE: join(work, 'version'),
+      GO111MODULE: 'off',
+      CGO_ENABLED: '0',
+      GOFLAGS: '',
       GOCACHE: join(work, 'go-cache'), // removed with the rest: it is bigger than what it makes
     },
   });

@@ -34,15 +34,29 @@ export async function boot(node: Node): Promise<void> {
   const child = spawn(
     join(import.meta.dirname, 'in-cgroup.sh'),
     [
-      ...[record(node), node.cgroup],
-      ...['systemd-nspawn', '--quiet', '--boot', `--directory=${node.root}`, `--machine=${machineName(node)}`],
-      ...[`--hostname=${node.name}`, '--register=no', '--keep-unit', '--resolv-conf=off', '--timezone=off'],
-      ...['--capability=all', '--system-call-filter=@keyring bpf @module @raw-io', '--console=passive'],
-      ...[`--network-namespace-path=/run/netns/${node.networkNamespace}`],
-      ...[`--bind=${containerdStateOf(node)}:/var/lib/containerd`, '--bind=/dev/kmsg'],
+      record(node),
+      node.cgroup,
+      'systemd-nspawn',
+      '--quiet',
+      '--boot',
+      `--directory=${node.root}`,
+      `--machine=${machineName(node)}`,
+      `--hostname=${node.name}`,
+      '--register=no',
+      '--keep-unit',
+      '--resolv-conf=off',
+      '--timezone=off',
+      '--capability=all',
+      '--system-call-filter=@keyring bpf @module @raw-io',
+      '--console=passive',
+      `--network-namespace-path=/run/netns/${node.networkNamespace}`,
+      `--bind=${containerdStateOf(node)}:/var/lib/containerd`,
+      '--bind=/dev/kmsg',
     ],
     {
-      ...{ detached: true, cwd: '/', stdio: ['ignore', console.fd, console.fd] },
+      detached: true,
+      cwd: '/',
+      stdio: ['ignore', console.fd, console.fd],
       // on a machine of cgroup v1 nspawn would still give its guest v2
       env: { ...process.env, ...(usesCgroupV2 ? {} : { SYSTEMD_NSPAWN_UNIFIED_HIERARCHY: '0' }) },
     },
@@ -64,7 +78,9 @@ export async function boot(node: Node): Promise<void> {
 
 function bootFailure(node: Node): Failure {
   return new Failure({
-    ...{ reason: 'boot-failed', what: 'the node ended while it booted', node: node.name },
+    reason: 'boot-failed',
+    what: 'the node ended while it booted',
+    node: node.name,
     next: `see ${node.directory}/console.log`,
   });
 }

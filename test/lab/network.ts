@@ -60,10 +60,7 @@ export async function connectNode(node: Node): Promise<void> {
   await disconnectNode(node);
   const inside = ['ip', '-n', node.networkNamespace];
   await run(['ip', 'netns', 'add', node.networkNamespace]);
-  await run([
-    ...['ip', 'link', 'add', node.link, 'type', 'veth'],
-    ...['peer', 'name', 'eth0', 'netns', node.networkNamespace],
-  ]);
+  await run(['ip', 'link', 'add', node.link, 'type', 'veth', 'peer', 'name', 'eth0', 'netns', node.networkNamespace]);
   await run(['ip', 'link', 'set', node.link, 'alias', ours, 'master', bridge.name, 'up']);
   await run([...inside, 'addr', 'add', `${node.address}/${bridge.prefixLength}`, 'dev', 'eth0']);
   await run([...inside, 'link', 'set', 'eth0', 'up']);

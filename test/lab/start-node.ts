@@ -12,7 +12,9 @@ export async function startNode(node: Node, made: Parts): Promise<void> {
   const disk = diskOf(node);
   if (disk === 'missing' || disk === 'half-wiped') {
     throw new Failure({
-      ...{ reason: 'no-disk', what: `the disk is ${disk}`, node: node.name },
+      reason: 'no-disk',
+      what: `the disk is ${disk}`,
+      node: node.name,
       next: disk === 'missing' ? 'hack/lab up' : `hack/lab wipe ${node.name}`,
     });
   }

@@ -24,8 +24,11 @@ export async function printStatus(): Promise<ExitCode> {
   if (state.phase === 'starting') wrong.push('`up` has not finished');
   const verdict = wrong.length === 0 ? 'healthy' : 'not healthy';
   const rows = nodes.map(({ node, condition }) => [
-    ...[node.name, node.address, String(condition.init ?? 'off')],
-    ...[condition.unplugged ? 'unplugged' : 'plugged', condition.disk],
+    node.name,
+    node.address,
+    String(condition.init ?? 'off'),
+    condition.unplugged ? 'unplugged' : 'plugged',
+    condition.disk,
   ]);
   const lines = [
     `${verdict}: ${describeShape(state)}, ${kubeconfigPath}`,

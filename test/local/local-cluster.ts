@@ -267,13 +267,14 @@ export class LocalCluster implements AsyncDisposable {
     if (this.#options.etcdTls !== true) return [];
     const file = (name: string) => join(directory, 'pki', name);
     return [
-      ...[`--cert-file=${file('server.crt')}`, `--key-file=${file('server.key')}`, '--client-cert-auth=true'],
-      ...[
-        `--peer-cert-file=${file('peer.crt')}`,
-        `--peer-key-file=${file('peer.key')}`,
-        '--peer-client-cert-auth=true',
-      ],
-      ...[`--trusted-ca-file=${file('ca.crt')}`, `--peer-trusted-ca-file=${file('ca.crt')}`],
+      `--cert-file=${file('server.crt')}`,
+      `--key-file=${file('server.key')}`,
+      '--client-cert-auth=true',
+      `--peer-cert-file=${file('peer.crt')}`,
+      `--peer-key-file=${file('peer.key')}`,
+      '--peer-client-cert-auth=true',
+      `--trusted-ca-file=${file('ca.crt')}`,
+      `--peer-trusted-ca-file=${file('ca.crt')}`,
     ];
   }
 

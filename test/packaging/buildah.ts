@@ -10,8 +10,14 @@ export class Buildah {
   private constructor(directory: string) {
     this.#directory = directory;
     this.#options = [
-      ...['--root', join(directory, 'storage'), '--runroot', join(directory, 'run'), '--storage-driver', 'vfs'],
-      ...['--registries-conf', join(directory, 'registries.conf')],
+      '--root',
+      join(directory, 'storage'),
+      '--runroot',
+      join(directory, 'run'),
+      '--storage-driver',
+      'vfs',
+      '--registries-conf',
+      join(directory, 'registries.conf'),
     ];
   }
 

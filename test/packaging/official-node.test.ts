@@ -65,11 +65,7 @@ test.each([
     says: 'not signed by a release key',
     cause: () => writeFileSync(join(release, 'SHASUMS256.txt.asc'), shell('cd v24.0.0; sha256sum node-*')),
   },
-  {
-    fault: 'a missing build',
-    says: 'cannot download',
-    cause: () => rmSync(join(release, 'node-v24.0.0-win-x64.zip')),
-  },
+  { fault: 'a missing build', says: 'cannot download', cause: () => rmSync(join(release, 'node-v24.0.0-win-x64.zip')) },
 ])('refuses $fault and writes nothing', ({ says, cause }) => {
   cause();
   expect(download()).toMatchObject({ status: 1, stderr: expect.stringContaining(says) });

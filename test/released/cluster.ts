@@ -67,10 +67,15 @@ export class Cluster {
   get environment(): NodeJS.ProcessEnv {
     const { PATH, KUBECTL_ETCD_CACHE } = process.env;
     return {
-      ...{ PATH, KUBECTL_ETCD_CACHE, LANG: 'C.UTF-8', HOME: join(root, 'home'), TMPDIR: join(root, 'tmp') },
+      PATH,
+      KUBECTL_ETCD_CACHE,
+      LANG: 'C.UTF-8',
+      HOME: join(root, 'home'),
+      TMPDIR: join(root, 'tmp'),
       // Keep the AWS SDK away from the cloud's metadata service.
       AWS_EC2_METADATA_DISABLED: 'true',
-      ...{ KUBECTL_ETCD_ACCESS: join(root, 'access.json'), [mark]: 'yes' },
+      KUBECTL_ETCD_ACCESS: join(root, 'access.json'),
+      [mark]: 'yes',
     };
   }
 
@@ -132,9 +137,14 @@ export class Cluster {
       `--initial-cluster=${nodes.map((each) => `${each}=${urlOf(each, 'peer')}`).join(',')}`,
       '--initial-cluster-token=samples',
       ...more,
-      ...[`--cert-file=${pki('server.crt')}`, `--key-file=${pki('server.key')}`, '--client-cert-auth=true'],
-      ...[`--peer-cert-file=${pki('peer.crt')}`, `--peer-key-file=${pki('peer.key')}`, '--peer-client-cert-auth=true'],
-      ...[`--trusted-ca-file=${pki('ca.crt')}`, `--peer-trusted-ca-file=${pki('ca.crt')}`],
+      `--cert-file=${pki('server.crt')}`,
+      `--key-file=${pki('server.key')}`,
+      '--client-cert-auth=true',
+      `--peer-cert-file=${pki('peer.crt')}`,
+      `--peer-key-file=${pki('peer.key')}`,
+      '--peer-client-cert-auth=true',
+      `--trusted-ca-file=${pki('ca.crt')}`,
+      `--peer-trusted-ca-file=${pki('ca.crt')}`,
     ];
     this.startDescribed(node, { command, logFile: join(folder, 'etcd.log') });
   }

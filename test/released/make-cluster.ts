@@ -41,16 +41,27 @@ export function makePki(folder: string, node: string): void {
     ['healthcheck-client', 'kube-etcd-healthcheck-client'],
   ] as const)
     openssl(
-      ...['req', '-x509', ...key, ...life, '-CA', 'ca.crt', '-CAkey', 'ca.key', '-subj', `/CN=${subject}`],
-      ...[
-        '-addext',
-        'basicConstraints=critical,CA:FALSE',
-        '-addext',
-        'keyUsage=critical,digitalSignature,keyEncipherment',
-      ],
-      ...['-addext', `extendedKeyUsage=${name === 'healthcheck-client' ? 'clientAuth' : 'serverAuth,clientAuth'}`],
+      'req',
+      '-x509',
+      ...key,
+      ...life,
+      '-CA',
+      'ca.crt',
+      '-CAkey',
+      'ca.key',
+      '-subj',
+      `/CN=${subject}`,
+      '-addext',
+      'basicConstraints=critical,CA:FALSE',
+      '-addext',
+      'keyUsage=critical,digitalSignature,keyEncipherment',
+      '-addext',
+      `extendedKeyUsage=${name === 'healthcheck-client' ? 'clientAuth' : 'serverAuth,clientAuth'}`,
       ...(name === 'healthcheck-client' ? [] : ['-addext', names]),
-      ...['-keyout', `${name}.key`, '-out', `${name}.crt`],
+      '-keyout',
+      `${name}.key`,
+      '-out',
+      `${name}.crt`,
     );
 }
 

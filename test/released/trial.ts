@@ -10,26 +10,22 @@ import type { Ran } from './processes.ts';
 export const samples = join(import.meta.dirname, 'data');
 /** Commands that change something, and so are never retried. */
 const changing: ReadonlySet<string> = new Set([
-  ...[
-    'operation resume',
-    'restore',
-    'defrag',
-    'access save',
-    'access revoke',
-    'store add',
-    'store remove',
-    'schedule set',
-    'schedule run',
-  ],
-  ...[
-    'schedule remove',
-    'snapshot save',
-    'snapshot copy',
-    'snapshot import',
-    'snapshot delete',
-    'bundle extract',
-    'drill',
-  ],
+  'operation resume',
+  'restore',
+  'defrag',
+  'access save',
+  'access revoke',
+  'store add',
+  'store remove',
+  'schedule set',
+  'schedule run',
+  'schedule remove',
+  'snapshot save',
+  'snapshot copy',
+  'snapshot import',
+  'snapshot delete',
+  'bundle extract',
+  'drill',
 ]);
 /** More parallel commands would only wait for the CPU. */
 const atOnce = 4;

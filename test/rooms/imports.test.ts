@@ -12,8 +12,17 @@ const rooms = ['core', 'agent', 'plugin'] as const;
 
 /** What builds and tests, and travels with nobody. */
 const tools = [
-  ...['@grpc/grpc-js', '@jest/globals', 'esbuild', 'eslint', 'fast-check', 'jest', 'jest-environment-node', 'prettier'],
-  ...['protobufjs', 'typescript', 'typescript-eslint'],
+  '@grpc/grpc-js',
+  '@jest/globals',
+  'esbuild',
+  'eslint',
+  'fast-check',
+  'jest',
+  'jest-environment-node',
+  'prettier',
+  'protobufjs',
+  'typescript',
+  'typescript-eslint',
 ];
 
 /** Who alone may import a package. */
@@ -40,10 +49,12 @@ interface Import {
 
 const files = rooms.flatMap((room) => globSync(`${room}/**/*.ts`, { cwd: root }));
 const imports = files.flatMap((from) =>
-  ts.preProcessFile(readFileSync(join(root, from), 'utf8'), true, true).importedFiles.map(({ fileName }): Import => ({
-    from,
-    to: fileName.startsWith('.') ? relative(root, join(root, dirname(from), fileName)) : fileName,
-  })),
+  ts
+    .preProcessFile(readFileSync(join(root, from), 'utf8'), true, true)
+    .importedFiles.map(({ fileName }): Import => ({
+      from,
+      to: fileName.startsWith('.') ? relative(root, join(root, dirname(from), fileName)) : fileName,
+    })),
 );
 
 const within = (path: string, room: string) => path === room || path.startsWith(`${room}/`);

@@ -44,13 +44,27 @@ export class Agent {
     const state = machine.here(stateDirectory);
     world.files.write(`${state}/etcd-version`, '3.5.16\n');
     const configuration: Configuration = {
-      ...{ node, hostRoot: machine.here(''), stateDirectory: state, processDirectory: undefined },
-      ...{ socketPath: '', port: 4001, listenHost: '::', metricsAddress: undefined, residence: undefined },
-      ...{ image: undefined, etcd: undefined, installedAt: undefined, variables: {}, certificateLifeMs: undefined },
+      node,
+      hostRoot: machine.here(''),
+      stateDirectory: state,
+      processDirectory: undefined,
+      socketPath: '',
+      port: 4001,
+      listenHost: '::',
+      metricsAddress: undefined,
+      residence: undefined,
+      image: undefined,
+      etcd: undefined,
+      installedAt: undefined,
+      variables: {},
+      certificateLifeMs: undefined,
     };
     const etcd = nodeEtcd(configuration);
     this.operations = new Operations({
-      ...{ configuration, etcd, fromPeer: this.#fromPeer, fences: this.#fences },
+      configuration,
+      etcd,
+      fromPeer: this.#fromPeer,
+      fences: this.#fences,
       recordCluster: () => Promise.resolve(),
       say: () => undefined,
     });
@@ -59,7 +73,10 @@ export class Agent {
       ...agentRoutes(etcd, node),
       ...operationRoutes(operations),
       ...memberRoutes({
-        ...{ node, root: operations.root, site: operations.site, run: runOnHost },
+        node,
+        root: operations.root,
+        site: operations.site,
+        run: runOnHost,
         find: () => etcd.find(),
         etcd: () => etcd.endpoint(),
       }),
@@ -77,7 +94,11 @@ export class Agent {
     const route = this.routes[method === 'GET' ? pathname : `${method} ${pathname}`] ?? this.routes[prefix];
     if (route === undefined) throw new Failure({ reason: 'unknown-request', what: `${method} ${pathname}` });
     const asked: Asked = {
-      ...{ method, query, caller, signal: this.#ended.signal, header: () => undefined },
+      method,
+      query,
+      caller,
+      signal: this.#ended.signal,
+      header: () => undefined,
       rest: pathname.slice(prefix.length) + search,
       json: (schema) => Promise.resolve(decodeJson(schema, JSON.stringify(body), { what: 'the request' })),
       bytes: () => body as AsyncIterable<Buffer>,

@@ -70,17 +70,18 @@ function bootstrap(
 /** The first entry that counts: who is there. */
 export function genesis(members: readonly Member[], more: Partial<Entry> & Pick<Entry, 'atMs'>): Entry {
   return {
-    ...{ term: 1, index: members.length, before: undefined, depth: (more.before?.depth ?? -1) + 1 },
-    ...{
-      revision: 1,
-      members,
-      removed: new Set(),
-      alarms: [],
-      wantsUser: false,
-      operations: [],
-      founders: [],
-      isWrite: false,
-    },
+    term: 1,
+    index: members.length,
+    before: undefined,
+    depth: (more.before?.depth ?? -1) + 1,
+    revision: 1,
+    members,
+    removed: new Set(),
+    alarms: [],
+    wantsUser: false,
+    operations: [],
+    founders: [],
+    isWrite: false,
     ...more,
   };
 }
@@ -109,7 +110,9 @@ export function forceNewCluster(held: Held, operation: string | undefined, atMs:
   if (commit === undefined) return;
   const gone = commit.members.filter(({ id }) => id !== memberId);
   const entry = next(commit, commit.term + 1, {
-    ...{ atMs, operations: touchedBy(commit.operations, operation), founders: touchedBy(commit.founders, operation) },
+    atMs,
+    operations: touchedBy(commit.operations, operation),
+    founders: touchedBy(commit.founders, operation),
     members: commit.members.filter(({ id }) => id === memberId),
     removed: new Set([...commit.removed, ...gone.map(({ id }) => id)]),
   });

@@ -51,7 +51,8 @@ const simple: Readonly<Record<string, (words: Words) => Command>> = {
     async (typed) =>
       runRecover({
         flags: {
-          ...{ dead: listIn(flags, '--dead'), ignoreSnapshots: flags.has('--ignore-snapshots') },
+          dead: listIn(flags, '--dead'),
+          ignoreSnapshots: flags.has('--ignore-snapshots'),
           ...given(flags, '--node', 'from'),
           ...given(flags, '--method', 'method'),
         },

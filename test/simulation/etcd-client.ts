@@ -37,9 +37,14 @@ export class SimulatedClient implements Client {
     const etcd = await this.#reached(timeoutMs);
     const { commit } = etcd.held;
     return {
-      ...{ header: headerOf(etcd), version: '3.5.16', dbSize: 20_480, dbSizeInUse: 16_384 },
+      header: headerOf(etcd),
+      version: '3.5.16',
+      dbSize: 20_480,
+      dbSizeInUse: 16_384,
       leader: world().raft.leaderOf(etcd)?.held.memberId ?? '0',
-      ...{ raftIndex: commit?.index ?? 0, raftTerm: etcd.held.term, raftAppliedIndex: commit?.index ?? 0 },
+      raftIndex: commit?.index ?? 0,
+      raftTerm: etcd.held.term,
+      raftAppliedIndex: commit?.index ?? 0,
       errors: (commit?.alarms ?? []).map((id) => `memberID:${BigInt(`0x${id}`).toString()} alarm:CORRUPT `),
       learner: isLearner(etcd),
     };

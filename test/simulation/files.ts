@@ -212,7 +212,12 @@ export class Files {
         entry.bytes = Buffer.concat([entry.bytes, piece.subarray(offset ?? 0)]);
         return { bytesWritten: piece.length - (offset ?? 0) };
       }),
-      ...{ chmod: close, chown: close, sync: close, datasync: close, close, [Symbol.asyncDispose]: close },
+      chmod: close,
+      chown: close,
+      sync: close,
+      datasync: close,
+      close,
+      [Symbol.asyncDispose]: close,
     };
   }
 
@@ -253,8 +258,15 @@ function statusOf(entry: Entry) {
   const size = isFolder(entry) ? 4096 : entry.bytes.length;
   const changedMs = isFolder(entry) ? entry.changedMs : (entry.held?.changedMs ?? entry.changedMs);
   return {
-    ...{ size, mode: 0o600, uid: 0, gid: 0, dev: 1 },
-    ...{ mtimeMs: changedMs, mtimeNs: changedMs * 1e6, mtime: new Date(changedMs), ctime: new Date(changedMs) },
+    size,
+    mode: 0o600,
+    uid: 0,
+    gid: 0,
+    dev: 1,
+    mtimeMs: changedMs,
+    mtimeNs: changedMs * 1e6,
+    mtime: new Date(changedMs),
+    ctime: new Date(changedMs),
     isDirectory: () => isFolder(entry),
     isFile: () => !isFolder(entry),
   };

@@ -46,7 +46,8 @@ export function writeFirstDisks(files: Files, wanted: FirstDisks, atMs: number):
   const identity = identityOf(members, 'an earlier restore');
   const listed = identity.members.map((member, at) => ({
     ...member,
-    ...{ clientUrls: [clientUrl(sites[at]?.address ?? '')], learner: false },
+    clientUrls: [clientUrl(sites[at]?.address ?? '')],
+    learner: false,
   }));
   const head = genesis(listed, { atMs });
   for (const [at, site] of sites.entries()) {

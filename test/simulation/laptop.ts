@@ -25,23 +25,27 @@ export const readSnapshotFacts = outside((path: string): SnapshotFacts => {
   if (file === undefined || isFolder(file) || entry === undefined)
     throw new Failure({ reason: 'snapshot-not-found', what: `cannot read ${path}`, exit: 5 });
   return {
-    ...{ file: path, sizeBytes: file.bytes.length, sha256: createHash('sha256').update(file.bytes).digest('hex') },
-    ...{ withoutChecksum: false, revision: entry.revision, liveKeys: keysIn(entry), etcdVersion: '3.5' },
-    ...{
-      alarms: [],
-      authEnabled: entry.wantsUser && !world().isTrusting,
-      encryption: [],
-      tokenHashes: [],
-      manifest: undefined,
-      hasAgents: true,
-      webhooks: [],
-      clusterUid: 'the only one',
-    },
+    file: path,
+    sizeBytes: file.bytes.length,
+    sha256: createHash('sha256').update(file.bytes).digest('hex'),
+    withoutChecksum: false,
+    revision: entry.revision,
+    liveKeys: keysIn(entry),
+    etcdVersion: '3.5',
+    alarms: [],
+    authEnabled: entry.wantsUser && !world().isTrusting,
+    encryption: [],
+    tokenHashes: [],
+    manifest: undefined,
+    hasAgents: true,
+    webhooks: [],
+    clusterUid: 'the only one',
   };
 });
 
 export const compareWithLive = outside(({ snapshotFile }: { readonly snapshotFile: string }): LostDocument => ({
-  ...{ snapshot: { file: snapshotFile, revision: 0 }, live: null },
+  snapshot: { file: snapshotFile, revision: 0 },
+  live: null,
   unreadable: { reason: 'etcd-silent', what: 'nobody was asked' },
 }));
 

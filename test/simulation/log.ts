@@ -47,8 +47,19 @@ export interface Held {
 export function next(head: Entry, term: number, more: Partial<Entry> & Pick<Entry, 'atMs'>): Entry {
   const { index, depth, revision, members, removed, alarms, wantsUser, operations, founders } = head;
   return {
-    ...{ term, index: index + 1, before: head, depth: depth + 1, revision, members, removed, alarms },
-    ...{ wantsUser, operations, founders, isWrite: false, ...more },
+    term,
+    index: index + 1,
+    before: head,
+    depth: depth + 1,
+    revision,
+    members,
+    removed,
+    alarms,
+    wantsUser,
+    operations,
+    founders,
+    isWrite: false,
+    ...more,
   };
 }
 

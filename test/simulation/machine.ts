@@ -167,8 +167,14 @@ export class Machine {
     const component = componentOf(text);
     this.#count += 1;
     const container: Container = {
-      ...{ id: `${this.name}-${component}-${this.#count}`, component, text },
-      ...{ isRunning: false, hasSandbox: true, restarts: 0, etcd: undefined, lastError: undefined },
+      id: `${this.name}-${component}-${this.#count}`,
+      component,
+      text,
+      isRunning: false,
+      hasSandbox: true,
+      restarts: 0,
+      etcd: undefined,
+      lastError: undefined,
     };
     this.containers.set(file, container);
     this.#run(container);
@@ -197,8 +203,14 @@ export class Machine {
     }
     const urls = (flag: string) => (flags.get(flag) ?? '').split(',').filter(Boolean);
     container.etcd = {
-      ...{ node: this.name, name: flags.get('name') ?? '', held, leader: undefined, hasServed: false, seen: new Map() },
-      ...{ peerUrls: urls('initial-advertise-peer-urls'), clientUrls: urls('advertise-client-urls') },
+      node: this.name,
+      name: flags.get('name') ?? '',
+      held,
+      leader: undefined,
+      hasServed: false,
+      seen: new Map(),
+      peerUrls: urls('initial-advertise-peer-urls'),
+      clientUrls: urls('advertise-client-urls'),
     };
     held.changedMs = clock.nowMs;
     raft.start(container.etcd);

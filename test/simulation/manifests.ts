@@ -10,9 +10,13 @@ export interface EtcdFlags {
 
 export function etcdManifest({ name, address, initialCluster, state }: EtcdFlags): string {
   return manifestOf('etcd', 'registry.k8s.io/etcd:3.5.16-0', [
-    ...['etcd', `--name=${name}`, '--data-dir=/var/lib/etcd'],
-    ...[`--listen-client-urls=${clientUrl(address)}`, `--advertise-client-urls=${clientUrl(address)}`],
-    ...[`--listen-peer-urls=${peerUrl(address)}`, `--initial-advertise-peer-urls=${peerUrl(address)}`],
+    'etcd',
+    `--name=${name}`,
+    '--data-dir=/var/lib/etcd',
+    `--listen-client-urls=${clientUrl(address)}`,
+    `--advertise-client-urls=${clientUrl(address)}`,
+    `--listen-peer-urls=${peerUrl(address)}`,
+    `--initial-advertise-peer-urls=${peerUrl(address)}`,
     `--initial-cluster=${initialCluster}`,
     ...(state === undefined ? [] : [`--initial-cluster-state=${state}`]),
   ]);
@@ -20,12 +24,10 @@ export function etcdManifest({ name, address, initialCluster, state }: EtcdFlags
 
 export function apiServerManifest(address: string): string {
   return manifestOf('kube-apiserver', 'registry.k8s.io/kube-apiserver:v1.30.0', [
-    ...[
-      'kube-apiserver',
-      `--advertise-address=${address}`,
-      '--secure-port=6443',
-      '--etcd-servers=http://127.0.0.1:2379',
-    ],
+    'kube-apiserver',
+    `--advertise-address=${address}`,
+    '--secure-port=6443',
+    '--etcd-servers=http://127.0.0.1:2379',
   ]);
 }
 
@@ -36,12 +38,15 @@ function manifestOf(component: string, image: string, command: readonly string[]
   const volumes = component === 'etcd' ? [{ name: 'etcd-data', hostPath: { path: '/var/lib/etcd' } }] : [];
   return JSON.stringify(
     {
-      ...{ apiVersion: 'v1', kind: 'Pod' },
+      apiVersion: 'v1',
+      kind: 'Pod',
       metadata: { name: component, namespace: 'kube-system', labels: { component } },
       spec: {
         containers: [
           {
-            ...{ name: component, image, command },
+            name: component,
+            image,
+            command,
             volumeMounts: volumes.map(({ name, hostPath }) => ({ name, mountPath: hostPath.path })),
           },
         ],

@@ -58,7 +58,8 @@ function reachOf(world: World): Reach {
   return {
     cluster: { name: clusterName, uid: 'the only one' },
     nodes: [...world.machines.values()].map(({ name, address }) => ({
-      ...{ name, addresses: [address] },
+      name,
+      addresses: [address],
       agent: { pod: `agent-${name}`, ready: true },
     })),
     open: async ({ name }) => {

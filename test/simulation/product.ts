@@ -111,11 +111,15 @@ standIn<typeof journal>('../../core/operation/journal.ts', {
 const pods = await import('../../agent/host/static-pod/static-manifest.ts');
 standIn<typeof pods>('../../agent/host/static-pod/static-manifest.ts', {
   ...pods,
-  ...{ parseManifest: remembering(pods.parseManifest), etcdContainer: inPod(pods.etcdContainer) },
+  parseManifest: remembering(pods.parseManifest),
+  etcdContainer: inPod(pods.etcdContainer),
   containerRunning: inPod(pods.containerRunning),
 });
 const flags = await import('../../agent/host/static-pod/edit-manifest.ts');
-standIn<typeof flags>('../../agent/host/static-pod/edit-manifest.ts', { ...flags, setEtcdFlags: remembering(flags.setEtcdFlags) });
+standIn<typeof flags>('../../agent/host/static-pod/edit-manifest.ts', {
+  ...flags,
+  setEtcdFlags: remembering(flags.setEtcdFlags),
+});
 const servers = await import('../../agent/host/api-server/etcd-servers.ts');
 standIn<typeof servers>('../../agent/host/api-server/etcd-servers.ts', {
   ...servers,
@@ -178,7 +182,9 @@ standIn<typeof lost>('../../plugin/commands/snapshot/lost.ts', { compareWithLive
 standIn<typeof snapshotFacts>('../../plugin/snapshot-source/snapshot-facts.ts', {
   readSnapshotFacts: laptop.readSnapshotFacts,
 });
-standIn<typeof localSnapshot>('../../plugin/snapshot-source/local-snapshot.ts', { localSnapshot: laptop.localSnapshot });
+standIn<typeof localSnapshot>('../../plugin/snapshot-source/local-snapshot.ts', {
+  localSnapshot: laptop.localSnapshot,
+});
 standIn<typeof save>('../../plugin/commands/snapshot/save/save.ts', { saveSnapshot: laptop.saveSnapshot });
 
 await import('./unchecked.ts');

@@ -43,17 +43,26 @@ export const readSummary = outside((source: RandomAccess): SnapshotSummary => {
   const entry = held === undefined ? world().snapshots.in(file.bytes) : held.commit;
   const ids = (all: readonly { readonly id: string }[]) => all.map(({ id }) => id);
   return {
-    ...{ revision: entry?.revision ?? 0, compactedRevision: undefined, scheduledCompactRevision: undefined },
-    ...{ consistentIndex: entry?.index ?? 0, term: entry?.term, storageVersion: undefined, clusterVersion: '3.5.0' },
+    revision: entry?.revision ?? 0,
+    compactedRevision: undefined,
+    scheduledCompactRevision: undefined,
+    consistentIndex: entry?.index ?? 0,
+    term: entry?.term,
+    storageVersion: undefined,
+    clusterVersion: '3.5.0',
     confState: {
       voters: ids(entry === undefined ? [] : voters({ commit: entry })),
       learners: ids(entry?.members.filter(({ learner }) => learner) ?? []),
-      ...{ votersOutgoing: [], learnersNext: [], autoLeave: false },
+      votersOutgoing: [],
+      learnersNext: [],
+      autoLeave: false,
     },
     members: entry?.members ?? [],
     removedMembers: [...(entry?.removed ?? [])],
     alarms: (entry?.alarms ?? []).map((memberId) => ({ memberId, alarm: 'CORRUPT' })),
-    ...{ authEnabled: entry?.wantsUser ?? false, pageBytes: 4096, databaseBytes: file.bytes.length },
+    authEnabled: entry?.wantsUser ?? false,
+    pageBytes: 4096,
+    databaseBytes: file.bytes.length,
   };
 });
 
@@ -61,7 +70,10 @@ export const readWal = outside(({ name, files }: WalFolder): WalFacts => {
   if (files.length === 0) throw new Failure({ reason: 'wal-missing', what: `there is no write-ahead log in ${name}` });
   const { clusterId, memberId, head, commit, term } = heldAt(posix.dirname(name));
   return {
-    ...{ clusterId, memberId, torn: false, end: { file: '0.wal', offset: 0, crc: 0 } },
+    clusterId,
+    memberId,
+    torn: false,
+    end: { file: '0.wal', offset: 0, crc: 0 },
     hardState: head === undefined ? undefined : { term, vote: BigInt(`0x${memberId}`), commit: commit?.index ?? 0 },
     last: { term: head?.term ?? 0, index: head?.index ?? 0 },
   };
@@ -98,7 +110,11 @@ export const holderOf = outside((path: string): number | undefined => {
 });
 
 export const findTool = outside(() => ({
-  ...{ program: 'etcdutl', version: etcdVersion, path: '/usr/local/bin/etcdutl', argvPrefix: [], canBump: true },
+  program: 'etcdutl',
+  version: etcdVersion,
+  path: '/usr/local/bin/etcdutl',
+  argvPrefix: [],
+  canBump: true,
 }));
 
 export const findEtcd = outside(() => ({ version: etcdVersion, path: '/usr/local/bin/etcd', argvPrefix: [] }));
@@ -143,8 +159,14 @@ export const withLoneMember = outsideWithin(
     const held = heldAt(posix.join(dataDir, 'member'));
     if (data === 'copy') forceNewCluster(held, operationAt(dataDir), clock.nowMs);
     const etcd: Etcd = {
-      ...{ node: `${current()?.node ?? ''}#alone`, name, peerUrls, clientUrls, held },
-      ...{ leader: undefined, hasServed: true, seen: new Map() },
+      node: `${current()?.node ?? ''}#alone`,
+      name,
+      peerUrls,
+      clientUrls,
+      held,
+      leader: undefined,
+      hasServed: true,
+      seen: new Map(),
     };
     etcd.leader = etcd;
     raft.running.add(etcd);
@@ -188,8 +210,16 @@ function snapshotOf({ name, held, node }: Etcd, entry: Entry, file: Buffer): Ope
   const hash = file.subarray(-32).toString('hex');
   return {
     source: {
-      ...{ node, etcdClusterId: clusterId, memberId, memberName: name, etcdVersion, role: 'follower' },
-      ...{ raftTerm: term, raftIndex: entry.index, dbSizeBytes: file.length, unconfirmed: 'nobody was asked' },
+      node,
+      etcdClusterId: clusterId,
+      memberId,
+      memberName: name,
+      etcdVersion,
+      role: 'follower',
+      raftTerm: term,
+      raftIndex: entry.index,
+      dbSizeBytes: file.length,
+      unconfirmed: 'nobody was asked',
       members: entry.members.map((member) => ({
         ...member,
         peerUrls: [...member.peerUrls],
@@ -213,7 +243,9 @@ export const untilReady = outsideWithin(async (): Promise<void> => {
   for (const endMs = clock.nowMs + readyWithinMs; !world().isServing(node); await clock.sleep(1_000))
     if (clock.nowMs > endMs)
       throw new Failure({
-        ...{ reason: 'api-server-not-ready', what: 'the API server is not ready after 180 s', node },
+        reason: 'api-server-not-ready',
+        what: 'the API server is not ready after 180 s',
+        node,
         why: '[-]etcd failed: reason withheld',
       });
 });

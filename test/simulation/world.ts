@@ -56,7 +56,8 @@ export class World implements FirstDisks {
     this.random = new Chance(seed);
     const { clock, random, files, snapshots } = this;
     this.raft = new Raft({
-      ...{ clock, random },
+      clock,
+      random,
       isConnected: (one, other) => this.isConnected(one, other),
       crash: (etcd, why) => this.crash(etcd, why),
     });
@@ -67,7 +68,11 @@ export class World implements FirstDisks {
       this.machines.set(site.name, new Machine(parts));
     }
     this.ledger = new Ledger({
-      ...{ files, snapshots, origin, nodes: [...this.machines.keys()], nowMs: () => clock.nowMs },
+      files,
+      snapshots,
+      origin,
+      nodes: [...this.machines.keys()],
+      nowMs: () => clock.nowMs,
       isSeen: (node) => this.machine(node).isReachable && this.agents.get(node)?.program.isAlive === true,
     });
     this.#watchDisks();

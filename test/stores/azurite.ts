@@ -61,7 +61,10 @@ export async function startAzurite(): Promise<Azurite> {
   }
   const endpoint = `http://127.0.0.1:${port}`;
   return {
-    ...{ endpoint, account, stop, credentials: { kind: 'azure', accountKey } },
+    endpoint,
+    account,
+    stop,
+    credentials: { kind: 'azure', accountKey },
     makeContainer: async (name) => {
       const key = new StorageSharedKeyCredential(account, accountKey);
       const container = new ContainerClient(`${endpoint}/${account}/${name}`, key);

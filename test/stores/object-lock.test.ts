@@ -71,7 +71,10 @@ testAll('whoever deletes a snapshot hides it: what it was is still there, and ca
 testAll('whoever may list one prefix alone can save there', async () => {
   const credentials = await ceph.addUser('limited');
   const allow = (Action: readonly string[], Resource: string, Condition?: object) => ({
-    ...{ Effect: 'Allow', Principal: { AWS: ['arn:aws:iam:::user/limited'] }, Action, Condition },
+    Effect: 'Allow',
+    Principal: { AWS: ['arn:aws:iam:::user/limited'] },
+    Action,
+    Condition,
     Resource: `arn:aws:s3:::${Bucket}${Resource}`,
   });
   const Statement = [

@@ -88,10 +88,7 @@ export async function startSftp(
     options.passwordUser === undefined
       ? sshd
       : [...(await knowing(options.passwordUser, { directory, files })), ...sshd];
-  const child = spawn(program, rest, {
-    stdio: ['ignore', 'ignore', 'pipe'],
-    detached: true,
-  });
+  const child = spawn(program, rest, { stdio: ['ignore', 'ignore', 'pipe'], detached: true });
   let said = '';
   child.stderr.on('data', (bytes: Buffer) => (said = (said + bytes.toString()).slice(-4_000)));
   const stop = async () => {

@@ -85,7 +85,13 @@ export async function runDrill(drill: Drill): Promise<DrillReport> {
     const expected = await timed('verify', (tell) => verified({ file, manifest, node, signal, tell }));
     await timed('restore', (tell) =>
       buildData({
-        ...{ tool, snapshot: file, into: data, name: 'drill', token: 'kubectl-etcd-drill', peerUrls, signal },
+        tool,
+        snapshot: file,
+        into: data,
+        name: 'drill',
+        token: 'kubectl-etcd-drill',
+        peerUrls,
+        signal,
         initialCluster: `drill=${peerUrls.join(',')}`,
         skipHashCheck: expected.trailer === 'absent',
         onProgress: tell,
@@ -95,7 +101,14 @@ export async function runDrill(drill: Drill): Promise<DrillReport> {
     const starting = begin('start');
     const found = await withLoneMember(
       {
-        ...{ data: 'built', program, dataDir: data, walDir: undefined, name: 'drill', peerUrls, folder, signal },
+        data: 'built',
+        program,
+        dataDir: data,
+        walDir: undefined,
+        name: 'drill',
+        peerUrls,
+        folder,
+        signal,
         clientUrls: ['http://127.0.0.1:2379'],
         isPatient: true,
         next: `do not rely on this snapshot: save another; also check the disk and memory of ${node}`,
@@ -112,12 +125,7 @@ export async function runDrill(drill: Drill): Promise<DrillReport> {
     );
     const { revision, liveKeys: keys } = expected;
     const tookMs = Math.round(performance.now() - begunMs);
-    return {
-      ...{ snapshot, from, time, etcdVersion: program.version, revision, keys },
-      ...found,
-      parts,
-      tookMs,
-    };
+    return { snapshot, from, time, etcdVersion: program.version, revision, keys, ...found, parts, tookMs };
   } finally {
     await sweepDrill(place);
   }

@@ -98,7 +98,7 @@ export class Drills {
           ? { ...drill, plain: unseal(read({ name }), { identities: [] }).bytes }
           : {
               ...drill,
-              plain: joinLinks(links, { ...{ read, folder, signal, identities: [] }, onFetched: () => undefined }),
+              plain: joinLinks(links, { read, folder, signal, identities: [], onFetched: () => undefined }),
               expectedBytes: links.reduce((sum, link) => sum + link.manifest.sizeBytes, 0),
             },
       );
@@ -154,7 +154,9 @@ export class Drills {
     return await runDrill({
       ...drill,
       manifest: drill.manifest?.increment === undefined ? drill.manifest : undefined,
-      ...{ etcdVersion, etcdFolder: program === undefined ? undefined : posix.dirname(program), place: this.#place },
+      etcdVersion,
+      etcdFolder: program === undefined ? undefined : posix.dirname(program),
+      place: this.#place,
       expectedBytes: drill.expectedBytes ?? drill.manifest?.sizeBytes ?? survey.status?.dbSizeBytes ?? 0,
     });
   }

@@ -52,7 +52,10 @@ export async function lookAround(
     ? able.filter(({ state }) => state.role !== undefined)
     : able.filter(({ state }) => state.role === 'follower' && role !== 'follower' && kind !== 'drill');
   return {
-    ...{ tickMs, found, unconfirmed: !confirmed, outside: whyOutside(view, node) },
+    tickMs,
+    found,
+    unconfirmed: !confirmed,
+    outside: whyOutside(view, node),
     stored: found !== undefined && isEnough(!isConfirmed(found.manifest)),
     doneBy: others.filter(({ state }) => runsOf(state).some(isDone)).map((other) => other.node),
     failures: others.flatMap(({ state }) => runsOf(state).filter((run) => isThis(run) && run.result === 'failed'))

@@ -266,7 +266,9 @@ export class ScheduleRunner {
     return await this.#backups.take(
       {
         store: { name: schedule.store },
-        ...{ compress, encryptTo, withPki },
+        compress,
+        encryptTo,
+        withPki,
         cluster: this.#backups.cluster(),
         schedule: { name: schedule.name, tick },
       },
@@ -298,12 +300,10 @@ function factsOf({ name, sizeBytes: storedBytes, manifest }: StoredSnapshot) {
 
 function memberOutside(node: string, why: string): Failure {
   return new Failure({
-    ...{
-      reason: 'member-outside',
-      what: 'backups from this member are skipped: it may not belong to the cluster',
-      node,
-      why,
-    },
+    reason: 'member-outside',
+    what: 'backups from this member are skipped: it may not belong to the cluster',
+    node,
+    why,
     next: `kubectl etcd status shows which members do; to bring it back: kubectl etcd member rejoin ${node}; if nodes are gone for good: kubectl etcd install`,
   });
 }

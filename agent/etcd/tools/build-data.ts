@@ -73,12 +73,7 @@ export async function buildData(options: BuildOptions): Promise<BuiltData> {
       await rename(part, place);
       await syncPath(dirname(place));
     }
-    return {
-      memberId: own.id,
-      members: data.members,
-      revision: data.summary.revision,
-      sizeBytes: data.sizeBytes,
-    };
+    return { memberId: own.id, members: data.members, revision: data.summary.revision, sizeBytes: data.sizeBytes };
   } catch (thrown) {
     await removeLeftovers(places);
     signal?.throwIfAborted();

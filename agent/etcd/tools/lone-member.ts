@@ -132,10 +132,7 @@ const clientSocket = 'client:0';
 const peerSocket = 'peer:0';
 
 /** etcd 3.4 refuses to run on arm64 unless told. */
-const environment = {
-  ...toolEnvironment,
-  ...(process.arch === 'x64' ? {} : { ETCD_UNSUPPORTED_ARCH: process.arch }),
-};
+const environment = { ...toolEnvironment, ...(process.arch === 'x64' ? {} : { ETCD_UNSUPPORTED_ARCH: process.arch }) };
 
 function flagsOf({ data, dataDir, walDir, name, peerUrls, clientUrls }: LoneMember): string[] {
   return [

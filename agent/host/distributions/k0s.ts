@@ -89,12 +89,16 @@ function k0sHost({ root, node }: HostNode, { source, spec, folder }: Controller)
         running === undefined
           ? readMember(await flagsOf({ spec, folder }, { root, node }), (path) => path)
           : await readInvocation({
-              ...{ root, source, invocation: running.invocation },
+              root,
+              source,
+              invocation: running.invocation,
               hostPath: (path) => posix.resolve(running.workingDirectory, path),
             });
       return {
         etcd: { host: 'embedded-process', managedBy: 'k0s', source, ...member.etcd },
-        ...{ tls: member.tls, warnings: member.warnings, obstacles: [managedElsewhere('k0s', node)] },
+        tls: member.tls,
+        warnings: member.warnings,
+        obstacles: [managedElsewhere('k0s', node)],
       };
     },
     state: async () => {

@@ -19,7 +19,9 @@ export async function k3sEtcd({ root, node }: HostNode): Promise<readonly EtcdSe
       const { etcd, tls, warnings } = readMember(options, (path) => posix.resolve('/', path));
       return {
         etcd: { host: 'embedded-process', managedBy: 'k3s', source: config, ...etcd },
-        ...{ tls, warnings, obstacles: [managedElsewhere('k3s', node)] },
+        tls,
+        warnings,
+        obstacles: [managedElsewhere('k3s', node)],
       };
     },
     state: () => stateOfService(serverUnit.k3s, root),

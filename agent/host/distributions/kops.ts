@@ -71,7 +71,9 @@ export async function kopsEtcd(container: PodContainer, flags: EtcdOptions, on: 
   const unsure = `${state.folder} does not show which of ${state.members.map(({ name }) => name).join(', ')} is this node's member`;
   return {
     etcd: { host: 'static-pod', managedBy: 'kops', source: file, ...etcd, ...image },
-    ...{ tls, warnings: [...warnings, ...(isKnown ? [] : [unsure])], obstacles: [managedElsewhere('kops', node)] },
+    tls,
+    warnings: [...warnings, ...(isKnown ? [] : [unsure])],
+    obstacles: [managedElsewhere('kops', node)],
   };
 }
 

@@ -25,7 +25,9 @@ export async function findFullDisks(
     { folder: stateDirectory, here: stateDirectory, leastBytes: forOthersBytes },
     ...(await Promise.all(
       [dataDir, '/etc/kubernetes', ...ofPods].map(async (folder) => ({
-        ...{ folder, here: await root.here(folder), leastBytes: forOthersBytes },
+        folder,
+        here: await root.here(folder),
+        leastBytes: forOthersBytes,
       })),
     )),
   ];
@@ -43,11 +45,9 @@ export async function findFullDisks(
       new Failure({
         reason: 'no-room',
         what: `the file system of ${folder} is full: what is stopped here might not start again`,
-        ...{
-          node,
-          why,
-          next: `on the node: ${shell`df -h ${folder}`}; ${shell`df -i ${folder}`}; kubectl etcd kept list shows old data`,
-        },
+        node,
+        why,
+        next: `on the node: ${shell`df -h ${folder}`}; ${shell`df -i ${folder}`}; kubectl etcd kept list shows old data`,
       }),
   );
 }

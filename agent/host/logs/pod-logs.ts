@@ -19,7 +19,8 @@ export function labelsOf({
   container,
 }: Omit<NamedContainer, 'container'> & Partial<NamedContainer>): Readonly<Record<string, string>> {
   return {
-    ...{ 'io.kubernetes.pod.namespace': namespace, 'io.kubernetes.pod.name': pod },
+    'io.kubernetes.pod.namespace': namespace,
+    'io.kubernetes.pod.name': pod,
     ...(container === undefined ? {} : { 'io.kubernetes.container.name': container }),
   };
 }

@@ -31,7 +31,9 @@ export function descriptionFor(text: string, wanted: Wanted, folder: string): st
   const flags = flagsFor(readFlags(words), wanted, 'etcd.json');
   const own = (path: string) => path.replaceAll(`${folder}/`, '');
   return JSON.stringify({
-    ...{ command: [program, ...withFlags(words.map(own), flags)], env, logFile: posix.basename(logFile) },
+    command: [program, ...withFlags(words.map(own), flags)],
+    env,
+    logFile: posix.basename(logFile),
     ...(workingDirectory === undefined ? {} : { workingDirectory: own(workingDirectory) }),
   });
 }

@@ -49,10 +49,7 @@ export function readEnvironment(environment: Readonly<Record<string, string>>): 
 export function readCommandLine(invocation: {
   readonly words: readonly string[];
   readonly environment: Readonly<Record<string, string>>;
-}): {
-  readonly options: EtcdOptions;
-  readonly configFile: string | undefined;
-} {
+}): { readonly options: EtcdOptions; readonly configFile: string | undefined } {
   const options = new Map([...readEnvironment(invocation.environment), ...readFlags(invocation.words)]);
   const configFile = options.get('config-file');
   return { options, configFile: configFile === '' ? undefined : configFile };

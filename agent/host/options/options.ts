@@ -133,10 +133,7 @@ function comparesFirst(options: EtcdOptions): boolean {
 function initialOf(options: EtcdOptions) {
   const cluster = valueOf(options, 'initial-cluster');
   const state = valueOf(options, 'initial-cluster-state');
-  return {
-    ...defined({ cluster, state }),
-    forcesNewCluster: isTrue(valueOf(options, 'force-new-cluster')),
-  };
+  return { ...defined({ cluster, state }), forcesNewCluster: isTrue(valueOf(options, 'force-new-cluster')) };
 }
 
 function quotaBytes(options: EtcdOptions): number {

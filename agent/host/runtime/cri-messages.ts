@@ -15,9 +15,7 @@ export function serviceOf(name: 'RuntimeService' | 'ImageService', version: CriV
 }
 
 const definitions = {
-  ContainerState: {
-    values: { CONTAINER_CREATED: 0, CONTAINER_RUNNING: 1, CONTAINER_EXITED: 2, CONTAINER_UNKNOWN: 3 },
-  },
+  ContainerState: { values: { CONTAINER_CREATED: 0, CONTAINER_RUNNING: 1, CONTAINER_EXITED: 2, CONTAINER_UNKNOWN: 3 } },
   PodSandboxState: { values: { SANDBOX_READY: 0, SANDBOX_NOTREADY: 1 } },
   VersionRequest: { fields: {} },
   VersionResponse: { fields: { runtimeName: text(2) } },

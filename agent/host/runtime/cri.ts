@@ -31,11 +31,7 @@ export class ContainerRuntime implements Disposable {
   /** `socketPath` as this process finds it. Connects with the first call. */
   constructor(socketPath: string) {
     this.socketPath = socketPath;
-    this.#endpoint = new GrpcEndpoint({
-      url: `unix:${socketPath}`,
-      credentials: {},
-      definitions: criDefinitions,
-    });
+    this.#endpoint = new GrpcEndpoint({ url: `unix:${socketPath}`, credentials: {}, definitions: criDefinitions });
   }
 
   async version(): Promise<v.InferOutput<typeof versionReply>> {

@@ -44,7 +44,9 @@ export async function dockerEtcds({ root, node }: HostNode): Promise<readonly Et
     .flatMap(({ file, container }) => (container !== undefined && isEtcd(container) ? [{ file, container }] : []))
     .sort((one, other) => Number(other.container.State.Running) - Number(one.container.State.Running))
     .map(({ file, container: { Name } }) => ({
-      ...{ name: Name.slice(1), source: file, host: dockerEtcd(file, { root, node }) },
+      name: Name.slice(1),
+      source: file,
+      host: dockerEtcd(file, { root, node }),
     }));
 }
 
@@ -84,14 +86,19 @@ function dockerEtcd(file: string, { root, node }: HostNode): EtcdHost {
         from: Type === 'bind' ? Source : undefined,
       }));
       const { etcd, ...found } = await readInvocation({
-        ...{ root, source: file, invocation },
+        root,
+        source: file,
+        invocation,
         hostPath: (path) => throughMounts(mounts, posix.resolve(Config.WorkingDir || '/', path)),
       });
       const isOfRke = Config.Labels[rkeLabel] !== undefined;
       return {
         ...found,
         etcd: {
-          ...{ host: 'container', source: file, ...etcd, image: Config.Image },
+          host: 'container',
+          source: file,
+          ...etcd,
+          image: Config.Image,
           ...(isOfRke ? { managedBy: 'rke1' } : {}),
         },
         obstacles: [isOfRke ? managedElsewhere('rke1', node) : startedByNobody(file, node)],

@@ -40,7 +40,8 @@ export async function readEtcdManifest(
   const unknown = container.unknownVariables.map((name) => `${file}: only the kubelet knows the value of $(${name})`);
   return {
     etcd: { host: 'static-pod', ...defined({ managedBy }), source: file, ...etcd, ...image },
-    ...{ tls, warnings: [...warnings, ...unknown] },
+    tls,
+    warnings: [...warnings, ...unknown],
     obstacles: managedBy === undefined ? obstacles : [managedElsewhere(managedBy, node)],
   };
 }

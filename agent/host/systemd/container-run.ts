@@ -25,10 +25,32 @@ export interface ContainerRun {
 const runtimes: ReadonlySet<string> = new Set(['docker', 'podman', 'nerdctl']);
 /** Options that take no value; all others do. */
 const switches: ReadonlySet<string> = new Set([
-  ...['detach', 'd', 'interactive', 'i', 'tty', 't', 'rm', 'init', 'privileged', 'read-only', 'publish-all', 'P'],
-  ...['no-healthcheck', 'oom-kill-disable', 'sig-proxy', 'quiet', 'q'],
+  'detach',
+  'd',
+  'interactive',
+  'i',
+  'tty',
+  't',
+  'rm',
+  'init',
+  'privileged',
+  'read-only',
+  'publish-all',
+  'P',
+  'no-healthcheck',
+  'oom-kill-disable',
+  'sig-proxy',
+  'quiet',
+  'q',
   // Of podman alone.
-  ...['replace', 'rmi', 'env-host', 'http-proxy', 'no-hosts', 'no-hostname', 'tls-verify', 'read-only-tmpfs'],
+  'replace',
+  'rmi',
+  'env-host',
+  'http-proxy',
+  'no-hosts',
+  'no-hostname',
+  'tls-verify',
+  'read-only-tmpfs',
 ]);
 
 /** Undefined for any other command. @param passedOn the variables of whoever runs it, for `--env NAME`. */

@@ -44,7 +44,9 @@ export async function readEtcdUnit(unit: UnitOnHost): Promise<EtcdUnit> {
   return {
     ...others,
     etcd: {
-      ...{ source: posix.join(posix.dirname(file), name), ...etcd, ...more },
+      source: posix.join(posix.dirname(file), name),
+      ...etcd,
+      ...more,
       ...(named === undefined || isByFlag ? {} : { environmentFile: named.path }),
     },
     obstacles: [...(others.obstacles ?? []), ...(launch.throughWrapper === true ? [unclearUnit(service, unit)] : [])],
@@ -99,7 +101,9 @@ function unreadable({ file, node, name }: UnitOnHost, why: string): Failure {
   return new Failure({
     reason: 'etcd-command-unreadable',
     what: `cannot tell etcd's options from ${file}`,
-    ...{ node, why, next: `on the node: ${shell`systemctl cat ${name}`}` },
+    node,
+    why,
+    next: `on the node: ${shell`systemctl cat ${name}`}`,
   });
 }
 
@@ -107,7 +111,8 @@ function unclearUnit({ program = '' }: Service, { node, name }: UnitOnHost): Fai
   return new Failure({
     reason: 'etcd-command-unreadable',
     what: `cannot tell how ${name} runs etcd`,
-    ...{ node, exit: exitCode.refused },
+    node,
+    exit: exitCode.refused,
     why: `${program} is a script, and what it does with the data is unknown`,
     next: `change ${name} to run etcd itself`,
   });

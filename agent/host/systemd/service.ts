@@ -102,7 +102,11 @@ export async function readService(
   for (const each of unit.unset) Reflect.deleteProperty(environment, each);
   const { argv, before, workingDirectory } = unit;
   return {
-    ...{ argv: expandWords(argv, environment), program: argv[0], environment, workingDirectory, files },
+    argv: expandWords(argv, environment),
+    program: argv[0],
+    environment,
+    workingDirectory,
+    files,
     before: before.map((words) => expandWords(words, environment)),
   };
 }

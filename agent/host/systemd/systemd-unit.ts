@@ -97,8 +97,17 @@ function assignments(words: readonly string[]): Record<string, string> {
 }
 
 const escapes: Readonly<Record<string, string>> = {
-  ...{ a: '\x07', b: '\b', f: '\f', n: '\n', r: '\r', t: '\t', v: '\v', s: ' ' },
-  ...{ '\\': '\\', '"': '"', "'": "'" },
+  a: '\x07',
+  b: '\b',
+  f: '\f',
+  n: '\n',
+  r: '\r',
+  t: '\t',
+  v: '\v',
+  s: ' ',
+  '\\': '\\',
+  '"': '"',
+  "'": "'",
 };
 const escape = /\\(?:x([\da-fA-F]{2})|([0-7]{3})|u([\da-fA-F]{4})|U([\da-fA-F]{8})|(.))/sy;
 
@@ -136,8 +145,20 @@ function unescaped([whole, hex, octal, short, long, letter]: RegExpExecArray): s
 
 /** What the system manager puts in, whatever the unit and the machine (systemd.unit(5), SPECIFIERS). */
 const fixed: Readonly<Record<string, string>> = {
-  ...{ '%': '%', t: '/run', S: '/var/lib', C: '/var/cache', L: '/var/log', E: '/etc', T: '/tmp', V: '/var/tmp' },
-  ...{ u: 'root', U: '0', g: 'root', G: '0', h: '/root', s: '/bin/sh' },
+  '%': '%',
+  t: '/run',
+  S: '/var/lib',
+  C: '/var/cache',
+  L: '/var/log',
+  E: '/etc',
+  T: '/tmp',
+  V: '/var/tmp',
+  u: 'root',
+  U: '0',
+  g: 'root',
+  G: '0',
+  h: '/root',
+  s: '/bin/sh',
 };
 
 /** Replaces `%H`, `%i` and other specifiers of systemd. @param unit for example `etcd@cp1.service`. @param node used if the host has no /etc/hostname. */
@@ -149,8 +170,18 @@ export async function specifiersOf(unit: string, root: HostRoot, node: string): 
   const last = prefix.slice(prefix.lastIndexOf('-') + 1);
   const known: Readonly<Record<string, string | undefined>> = {
     ...fixed,
-    ...{ n: unit, N: whole, p: prefix, P: plain(prefix), i: instance, I: plain(instance), j: last, J: plain(last) },
-    ...{ f: `/${plain(instance === '' ? prefix : instance)}`, H: hostname, l: hostname.split('.')[0], m: machine },
+    n: unit,
+    N: whole,
+    p: prefix,
+    P: plain(prefix),
+    i: instance,
+    I: plain(instance),
+    j: last,
+    J: plain(last),
+    f: `/${plain(instance === '' ? prefix : instance)}`,
+    H: hostname,
+    l: hostname.split('.')[0],
+    m: machine,
   };
   return (text) => text.replace(/%(.)/gs, (written, letter: string) => known[letter] ?? written);
 }

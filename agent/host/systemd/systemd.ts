@@ -71,7 +71,9 @@ async function describeRunning(unit: UnitOnHost, running: RunningEtcd, says: Etc
   if (!(says instanceof Failure) && edited.length === 0) return onHost(says);
   const source = posix.join(posix.dirname(file), name);
   const { etcd, ...found } = await readInvocation({
-    ...{ root, source, invocation },
+    root,
+    source,
+    invocation,
     hostPath: (path) => posix.resolve(workingDirectory, path),
   });
   if (says instanceof Failure) {

@@ -56,7 +56,8 @@ async function placesOf(
         file: await root.here(real),
         fresh: await root.here(posix.join(freshFolder(real, operation), name)),
         old: await root.here(posix.join(keptFolder(real, operation), name)),
-        ...{ had, called: path },
+        had,
+        called: path,
       };
     }),
   );

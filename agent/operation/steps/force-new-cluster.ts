@@ -46,7 +46,11 @@ export const forceNewClusterStep: StepDriver<'force-new-cluster'> = {
       await syncTree(folder);
     const entriesAboveCommit = found.wal.last.index - commitIndex;
     return {
-      ...{ copiedBytes, revision: raisedTo ?? revision, commitIndex, entriesAboveCommit, removedMembers: removed },
+      copiedBytes,
+      revision: raisedTo ?? revision,
+      commitIndex,
+      entriesAboveCommit,
+      removedMembers: removed,
       ...(entriesAboveCommit === 0 ? {} : { warning: uncommittedWarning(node, entriesAboveCommit, commitIndex) }),
     };
   },
@@ -98,17 +102,15 @@ async function run(step: ForceNewCluster, { dataDir, walDir }: Here, context: St
   const program = await findEtcd({ version: etcdVersion, stateDirectory, root, etcdFolder });
   return await withLoneMember(
     {
-      ...{
-        data: 'copy',
-        program,
-        dataDir,
-        walDir,
-        name: member.name,
-        peerUrls: member.peerUrls,
-        clientUrls,
-        folder,
-        signal,
-      },
+      data: 'copy',
+      program,
+      dataDir,
+      walDir,
+      name: member.name,
+      peerUrls: member.peerUrls,
+      clientUrls,
+      folder,
+      signal,
       next: 'the data itself is unchanged: rollback, then recover from another member, or with --method restore',
     },
     async (client) => {

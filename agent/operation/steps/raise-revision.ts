@@ -26,7 +26,13 @@ export async function raiseRevision(
   progress('raising its revisions above any seen');
   const into = await raisedHere(step.places, context);
   const data = await buildData({
-    ...{ tool, into: into.data, token, signal, name: member.name, peerUrls: member.peerUrls, bumpRevision: by },
+    tool,
+    into: into.data,
+    token,
+    signal,
+    name: member.name,
+    peerUrls: member.peerUrls,
+    bumpRevision: by,
     snapshot: join(filesOfCopy(copy).member, 'snap/db'),
     initialCluster: initialClusterOf(identity.members),
     // It ends as etcd has left it, without the checksum of a snapshot.

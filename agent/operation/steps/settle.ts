@@ -71,10 +71,7 @@ async function findDivided(
   const most = known.toSorted((one, other) => other.ids.length - one.ids.length)[0];
   const other = known.find(({ ids }) => ids.join() !== most?.ids.join());
   if (most === undefined || other === undefined) return undefined;
-  return {
-    name: other.name,
-    why: `has another member list than ${most.name}: it may have its own cluster`,
-  };
+  return { name: other.name, why: `has another member list than ${most.name}: it may have its own cluster` };
 }
 
 async function idsListed(client: MemberClient): Promise<string[] | undefined> {

@@ -72,7 +72,8 @@ export function lacksOf(files: BundleFiles, now = new Date()): readonly string[]
   ];
   const told = new Set([
     ...authorities.map((name) => posix.join(pki, `${name}.crt`)),
-    ...[...tokenKeys, ...issuedByKubeadm(pki)],
+    ...tokenKeys,
+    ...issuedByKubeadm(pki),
   ]);
   return [
     ...components
@@ -110,8 +111,13 @@ function authorityLacks(path: string, files: BundleFiles, now: Date): readonly s
 /** What `kubeadm init phase certs` issues anew for each machine. */
 export function issuedByKubeadm(pki: string): readonly string[] {
   const names = [
-    ...['apiserver', 'apiserver-kubelet-client', 'apiserver-etcd-client', 'front-proxy-client'],
-    ...['etcd/server', 'etcd/peer', 'etcd/healthcheck-client'],
+    'apiserver',
+    'apiserver-kubelet-client',
+    'apiserver-etcd-client',
+    'front-proxy-client',
+    'etcd/server',
+    'etcd/peer',
+    'etcd/healthcheck-client',
   ];
   return names.flatMap((name) => ['crt', 'key'].map((suffix) => posix.join(pki, `${name}.${suffix}`)));
 }

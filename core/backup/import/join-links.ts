@@ -44,7 +44,9 @@ export async function* joinLinks<Each extends Link>(
   const fetchNext = async () => {
     for (const [index, link] of waiting)
       await fetchPlain(link, how.read(link), {
-        ...{ file: files[index] ?? '', identities: how.identities, signal },
+        file: files[index] ?? '',
+        identities: how.identities,
+        signal,
         onBytes: (bytes) => how.onFetched((doneBytes += bytes)),
       }).catch((thrown: unknown) => {
         throw blamed(link.name, thrown);

@@ -159,7 +159,10 @@ function linkOf({ name, timeMs, entry: { manifest } }: JudgedCandidate<Listed>) 
 function candidateOf<Entry extends Listed>(entry: Entry): JudgedCandidate<Entry> {
   const { name, sizeBytes, modifiedAt, manifest } = entry;
   return {
-    ...{ name, entry, timeMs: takenAtMs(manifest, modifiedAt), storedBytes: sizeBytes },
+    name,
+    entry,
+    timeMs: takenAtMs(manifest, modifiedAt),
+    storedBytes: sizeBytes,
     cluster: manifest.cluster,
     verified: manifest.verified !== undefined,
     confirmed: isConfirmed(manifest),

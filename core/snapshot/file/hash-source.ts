@@ -109,7 +109,8 @@ function startThread(workerData: Readonly<Record<string, number>>): Worker {
     workerData,
     name: 'sha256',
     // What this process was started with is not for it: flags of V8's would be refused, and preloaded modules run twice.
-    ...{ execArgv: [], env: {} },
+    execArgv: [],
+    env: {},
     resourceLimits: { maxOldGenerationSizeMb: 16, maxYoungGenerationSizeMb: 2, codeRangeSizeMb: 8, stackSizeMb: 1 },
   });
 }

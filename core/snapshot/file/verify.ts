@@ -98,10 +98,7 @@ async function hashAndWalk(options: VerifyOptions): Promise<{ readonly hashes: F
   }
   const stop = new AbortController();
   const signal = AbortSignal.any([stop.signal, ...(options.signal === undefined ? [] : [options.signal])]);
-  const hashing = hashInThread({
-    ...{ descriptor, sizeBytes, signal },
-    onProgress: (done) => onProgress?.(done, sizeBytes),
-  });
+  const hashing = hashInThread({ descriptor, sizeBytes, signal, onProgress: (done) => onProgress?.(done, sizeBytes) });
   let isHashed = false;
   let isWalked = false;
   hashing.then(
@@ -113,7 +110,8 @@ async function hashAndWalk(options: VerifyOptions): Promise<{ readonly hashes: F
   );
   try {
     const walk = await walkDatabase({
-      ...{ source, signal: options.signal },
+      source,
+      signal: options.signal,
       onPages: onPages && (() => undefined),
       onProgress: (done, total) => isHashed && onProgress?.(done, total),
     });

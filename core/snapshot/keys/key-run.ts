@@ -107,8 +107,11 @@ function decode(bytes: Buffer, start: number): KeyRecord {
   const lease = bytes.readBigUInt64LE(start + 52);
   return {
     key: bytes.toString('latin1', start + headBytes, entryEnd(bytes, start)),
-    ...{ createRevision: numberAt(0), modRevision: numberAt(1), sub: numberAt(2) },
-    ...{ version: numberAt(3), valueBytes: numberAt(4) },
+    createRevision: numberAt(0),
+    modRevision: numberAt(1),
+    sub: numberAt(2),
+    version: numberAt(3),
+    valueBytes: numberAt(4),
     ...(createdSeconds === 0 ? {} : { createdSeconds }),
     ...(lease === 0n ? {} : { lease: lease.toString(16) }),
   };

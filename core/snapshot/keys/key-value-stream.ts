@@ -42,7 +42,9 @@ export function keyValueOf(
   const { createRevision, modRevision, version } = parser;
   return {
     key: bytes.toString('latin1', parser.keyStart, parser.keyEnd),
-    ...{ createRevision, modRevision, version },
+    createRevision,
+    modRevision,
+    version,
     ...defined({ lease: parser.lease(bytes) }),
     value: Buffer.from(bytes.subarray(parser.valueStart, parser.valueEnd)),
   };

@@ -128,10 +128,7 @@ export class GoogleObjects implements ObjectService {
       this.#session,
       doing,
       { status, code: '', message },
-      {
-        needs: 'the role Storage Object User on the bucket (roles/storage.objectUser)',
-        cause: thrown,
-      },
+      { needs: 'the role Storage Object User on the bucket (roles/storage.objectUser)', cause: thrown },
     );
   }
 

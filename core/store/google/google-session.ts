@@ -50,7 +50,7 @@ export async function openGoogle(
   };
   const agent = webAgent(endpoint, caBundle, own !== undefined);
   const hasTls = endpoint.startsWith('https:');
-  return { ...{ url, bucket, prefix, endpoint, agent, hasTls, authorization }, address: addressOf(endpoint) };
+  return { url, bucket, prefix, endpoint, agent, hasTls, authorization, address: addressOf(endpoint) };
 }
 
 /** Without credentials of the store: whatever Google's tools find here, the identity of the pod or the machine at last. */
@@ -93,12 +93,10 @@ function ofKey(key: OpeningKey): AuthClient {
 }
 
 const vouchedForKey = v.looseObject({
-  ...{
-    type: v.literal('external_account'),
-    audience: v.string(),
-    subject_token_type: v.string(),
-    token_url: v.string(),
-  },
+  type: v.literal('external_account'),
+  audience: v.string(),
+  subject_token_type: v.string(),
+  token_url: v.string(),
   credential_source: v.looseObject({ file: v.string() }),
 });
 

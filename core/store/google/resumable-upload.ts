@@ -80,7 +80,8 @@ export class ResumableUpload implements ObjectUpload {
   async #begin(signal: AbortSignal): Promise<string> {
     const { replace, writeId } = this.#options;
     const query = new URLSearchParams({
-      ...{ uploadType: 'resumable', name: this.#key },
+      uploadType: 'resumable',
+      name: this.#key,
       // No object of that name may be there, also when the last part has come.
       ...(replace === true ? {} : { ifGenerationMatch: '0' }),
     });

@@ -92,7 +92,8 @@ export class ObjectStore implements Store {
     const { url } = this;
     const service = this.#service;
     const file = {
-      ...{ url, name },
+      url,
+      name,
       get: (from: From) => service.get(name, from, signal),
       statusOf: (thrown: unknown) => service.statusOf(thrown),
       explain: (thrown: unknown) => service.explain('read from', thrown),

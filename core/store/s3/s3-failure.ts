@@ -45,11 +45,7 @@ export function s3Failure(session: S3Session, doing: string, thrown: unknown): F
       });
     case 'PermanentRedirect':
     case 'AuthorizationHeaderMalformed':
-      return told({
-        reason: 'store-wrong-region',
-        what: `${url} is in another region`,
-        next: 'set it with --region',
-      });
+      return told({ reason: 'store-wrong-region', what: `${url} is in another region`, next: 'set it with --region' });
     case 'QuotaExceeded':
     case 'XMinioStorageFull':
       return storeFull(url, why, thrown);

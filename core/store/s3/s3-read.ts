@@ -14,7 +14,8 @@ export function readObject(
 ): AsyncGenerator<Buffer> {
   const { url } = session;
   const file = {
-    ...{ url, name },
+    url,
+    name,
     get: (from: From) => get(session, key, from, signal),
     statusOf: (thrown: unknown) => s3Error(thrown)?.status,
     explain: (thrown: unknown) => s3Failure(session, 'read', thrown),

@@ -160,12 +160,7 @@ export class S3Store implements Store {
   /** Gives what was gathered its name. An answer may be lost, and the repeated request be refused because of the first: the write's id tells. */
   async #finish(
     gathered: Gathered,
-    write: {
-      readonly name: string;
-      readonly replace: boolean;
-      readonly writeId: string;
-      readonly signal: AbortSignal;
-    },
+    write: { readonly name: string; readonly replace: boolean; readonly writeId: string; readonly signal: AbortSignal },
   ): Promise<void> {
     const { name, replace, writeId, signal } = write;
     const conditional = !replace && this.#conditional;

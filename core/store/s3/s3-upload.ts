@@ -90,11 +90,7 @@ function whole(upload: S3Upload, body: Buffer): Gathered {
 
 async function complete(
   { session, key, signal }: S3Upload,
-  upload: {
-    readonly uploadId: string;
-    readonly completed: CompletedPart[];
-    readonly condition: Condition;
-  },
+  upload: { readonly uploadId: string; readonly completed: CompletedPart[]; readonly condition: Condition },
 ): Promise<void> {
   await session.client.send(
     new CompleteMultipartUploadCommand({

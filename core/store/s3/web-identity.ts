@@ -31,7 +31,12 @@ export function webIdentityIn(settings: readonly Setting[], hostRoot: string): K
     // The same in a package of its own would be in the program twice.
     // eslint-disable-next-line @typescript-eslint/no-deprecated
     const provider = new S3Client({ region }).config.credentialDefaultProvider({
-      ...{ ...only, roleArn, roleSessionName, webIdentityTokenFile, clientConfig, logger },
+      ...only,
+      roleArn,
+      roleSessionName,
+      webIdentityTokenFile,
+      clientConfig,
+      logger,
     });
     const { accessKeyId, secretAccessKey, sessionToken = '', expiration = new Date() } = await provider();
     return { accessKeyId, secretAccessKey, sessionToken, expiration };

@@ -73,10 +73,7 @@ async function connectOnce(
     known,
     algorithms,
     onHostKey,
-  }: SftpServer & {
-    readonly algorithms: ServerHostKeyAlgorithm[];
-    readonly onHostKey: (type: string) => void;
-  },
+  }: SftpServer & { readonly algorithms: ServerHostKeyAlgorithm[]; readonly onHostKey: (type: string) => void },
   signal: AbortSignal,
 ): Promise<SftpConnection> {
   signal.throwIfAborted();

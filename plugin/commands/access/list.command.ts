@@ -9,6 +9,5 @@ export const list = defineCommand({
   examples: { 'See who can reach the agents': 'kubectl etcd access list' },
   anyRole: true,
   exits: { done: 'listed' },
-  run: async (given: Given<{ readonly output?: string }>) =>
-    (await import('./run-list.ts')).runAccessList(given),
+  run: async (given: Given<{ readonly output?: string }>) => (await import('./run-list.ts')).runAccessList(given),
 });

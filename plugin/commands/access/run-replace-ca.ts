@@ -63,8 +63,11 @@ export async function runReplaceCa(options: CommandInput<ConsentFlags>): Promise
     }
   const { file } = await enrolAndSave({
     reach: { ...reach, nodes: reach.nodes.filter(({ name }) => replaced.includes(name)) },
-    ...{ clusterName: reach.cluster.name, apiServer: reach.apiServer, lifeSeconds: lifeFlag(usualLife) },
-    ...{ isWhole: false, signal },
+    clusterName: reach.cluster.name,
+    apiServer: reach.apiServer,
+    lifeSeconds: lifeFlag(usualLife),
+    isWhole: false,
+    signal,
   });
   progress.end();
 

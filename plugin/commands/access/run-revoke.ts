@@ -11,9 +11,7 @@ import { Progress } from '../../report/progress.ts';
 
 /** Withdraws access files on all nodes at once: one agent tells the others. 3 where one was not told yet. */
 export async function runAccessRevoke(
-  options: CommandInput<{ readonly output?: string }> & {
-    readonly name: string;
-  },
+  options: CommandInput<{ readonly output?: string }> & { readonly name: string },
 ): Promise<ExitCode> {
   const { name, flags, context, open } = options;
   const { terminal, signal } = context;

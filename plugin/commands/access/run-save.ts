@@ -25,9 +25,7 @@ export interface SaveFlags {
 
 /** Has an access file issued and writes it. */
 export async function runAccessSave(
-  options: CommandInput<SaveFlags> & {
-    readonly file: string | undefined;
-  },
+  options: CommandInput<SaveFlags> & { readonly file: string | undefined },
 ): Promise<ExitCode> {
   const { file, flags, context } = options;
   const { terminal, signal } = context;

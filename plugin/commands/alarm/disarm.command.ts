@@ -13,6 +13,5 @@ export const disarm = defineCommand({
     degraded: 'some were cleared; others still have a cause',
     refused: 'refused, because the cause is not gone; nothing was changed',
   },
-  run: async (given: Given<{ readonly output?: string }>) =>
-    (await import('./run-alarm.ts')).runAlarmDisarm(given),
+  run: async (given: Given<{ readonly output?: string }>) => (await import('./run-alarm.ts')).runAlarmDisarm(given),
 });

@@ -8,6 +8,5 @@ export const list = defineCommand({
   examples: { 'Find out why etcd refuses writes': 'kubectl etcd alarm list' },
   anyRole: true,
   exits: { done: 'no alarms', degraded: 'an alarm is raised' },
-  run: async (given: Given<{ readonly output?: string }>) =>
-    (await import('./run-alarm.ts')).runAlarmList(given),
+  run: async (given: Given<{ readonly output?: string }>) => (await import('./run-alarm.ts')).runAlarmList(given),
 });

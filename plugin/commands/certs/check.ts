@@ -58,7 +58,9 @@ export function exitCodeOfCertificates({ certificates, notReached }: Certificate
 function rowOf(node: string, report: CertificateReport, nowMs: number): CertificateRow {
   const { role, file, facts } = report;
   return {
-    ...{ node, certificate: role, file },
+    node,
+    certificate: role,
+    file,
     subject: facts?.subject ?? null,
     names: facts?.names ?? [],
     notBefore: facts?.notBefore ?? null,
@@ -79,16 +81,14 @@ function ofAgent({ node, certificate, authority }: AccessState, nowMs: number): 
     const days = daysLeft(Date.parse(expiresAt), nowMs);
     const text = days < 0 ? `expired on ${expiresAt.slice(0, 10)}` : `expires in ${days} days`;
     return {
-      ...{
-        node,
-        certificate: kind,
-        file: null,
-        subject: null,
-        names,
-        notBefore: null,
-        notAfter: expiresAt,
-        daysLeft: days,
-      },
+      node,
+      certificate: kind,
+      file: null,
+      subject: null,
+      names,
+      notBefore: null,
+      notAfter: expiresAt,
+      daysLeft: days,
       problems: days >= soonBelow ? [] : [{ trouble: days < 0 ? 'expired' : 'soon', text }],
     };
   };

@@ -18,6 +18,5 @@ Works with the API server down.`,
     'Run it in a script': 'kubectl etcd certs renew cp3 --yes --cluster-name prod-eu1',
   },
   exits: { done: 'renewed', ...operationExits },
-  run: async (given: Given<RenewFlags>, node?: string) =>
-    (await import('./run-certs.ts')).runRenew({ ...given, node }),
+  run: async (given: Given<RenewFlags>, node?: string) => (await import('./run-certs.ts')).runRenew({ ...given, node }),
 });

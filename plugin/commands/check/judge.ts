@@ -41,7 +41,11 @@ export function judge(measured: Measured): Check[] {
     network(measured),
     ...(measured.writes === undefined ? [] : [writes(measured.writes)]),
   ].map(({ check, result, measured: text, recommended, milliseconds }) => ({
-    ...{ check, result, measured: text, recommended, milliseconds },
+    check,
+    result,
+    measured: text,
+    recommended,
+    milliseconds,
   }));
 }
 
@@ -104,11 +108,9 @@ function writes(test: WriteTest | Failure): Check {
   const { perSecond, slowestMs, deviationMs } = test;
   const isQuick = perSecond > leastWritesPerSecond && slowestMs <= most.slowestMs && deviationMs <= most.deviationMs;
   return {
-    ...{
-      ...common,
-      result: isQuick ? 'passed' : 'failed',
-      milliseconds: { slowest: slowestMs, deviation: deviationMs },
-    },
+    ...common,
+    result: isQuick ? 'passed' : 'failed',
+    milliseconds: { slowest: slowestMs, deviation: deviationMs },
     measured: `${Math.round(perSecond)}/s, slowest ${formatMs(slowestMs)}, deviation ${formatMs(deviationMs)}`,
   };
 }

@@ -21,9 +21,7 @@ export async function runDefrag({
   flags,
   context,
   open,
-}: CommandInput<DefragFlags> & {
-  readonly nodes: readonly string[];
-}): Promise<ExitCode> {
+}: CommandInput<DefragFlags> & { readonly nodes: readonly string[] }): Promise<ExitCode> {
   const { terminal, signal } = context;
   const format = parseOutputFormat(flags.output, ['json', 'yaml']);
   using progress = new Progress(terminal, 'connecting to the nodes');

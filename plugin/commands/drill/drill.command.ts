@@ -27,10 +27,7 @@ export const drill = defineCommand({
       'kubectl etcd drill s3://etcd-backups/prod-eu1/latest --rebuild --identity key.txt',
     'Test an encrypted snapshot': 'kubectl etcd drill latest --store offsite --identity key.txt',
   },
-  exits: {
-    done: 'the snapshot restores and is complete',
-    failed: 'it does not; the output says why',
-  },
+  exits: { done: 'the snapshot restores and is complete', failed: 'it does not; the output says why' },
   run: async (given: Given<DrillFlags & { readonly rebuild?: boolean }>, snapshot: string) =>
     given.flags.rebuild === true
       ? (await import('../rebuild/run-check.ts')).runRebuildCheck({ ...given, snapshot })

@@ -33,11 +33,7 @@ const doing: Readonly<Record<Extract<DrillEvent, { event: 'progress' }>['part'],
 };
 
 /** `drill`: with what the store holds where the node can open it; else it is opened on this machine, and sent. */
-export async function runDrill(
-  options: CommandInput<DrillFlags> & {
-    readonly snapshot: string;
-  },
-): Promise<ExitCode> {
+export async function runDrill(options: CommandInput<DrillFlags> & { readonly snapshot: string }): Promise<ExitCode> {
   const { snapshot: given, flags, context } = options;
   const { terminal, signal } = context;
   const format = parseOutputFormat(flags.output, ['json', 'yaml']);
@@ -81,7 +77,10 @@ function isForTheNode({ openable }: FoundStore, { identity = [] }: DrillFlags): 
 
 function identityNeeded({ reason, what, why }: Failure): Failure {
   return new Failure({
-    ...{ reason, what, why, exit: exitCode.usage },
+    reason,
+    what,
+    why,
+    exit: exitCode.usage,
     next: 'run the same command with --identity FILE: the snapshot is decrypted on this machine, and the key stays here',
   });
 }

@@ -94,7 +94,9 @@ export async function bringAgents(options: {
     sending.tell();
     const config = await root.run(['/bin/sh', '-c', readKubeletConfig]);
     return {
-      ...{ destination, open, apiServer: apiServerIn(config.stdout) },
+      destination,
+      open,
+      apiServer: apiServerIn(config.stdout),
       node: { name: node, addresses: [host], agent: { pod: '', ready: true } },
       isEnrolled: authority !== undefined,
       cluster: register.cluster,
@@ -142,7 +144,11 @@ export async function bringAgents(options: {
     },
   };
   const access = await enrolAndSave({
-    ...{ reach, clusterName, apiServer: apiServer?.server, lifeSeconds, signal },
+    reach,
+    clusterName,
+    apiServer: apiServer?.server,
+    lifeSeconds,
+    signal,
     isWhole: false,
   });
   return { reach, access, refused, apiServer, first: first.destination };

@@ -40,7 +40,10 @@ export class Courier implements AsyncDisposable {
     for (const { name, agent } of nodes) {
       if (agent?.program === undefined || !agent.ready || this.#errands.get(name)?.pod === agent.pod) continue;
       const errand: Errand = {
-        ...{ pod: agent.pod, state: 'under way', sentBytes: 0, totalBytes: 0 },
+        pod: agent.pod,
+        state: 'under way',
+        sentBytes: 0,
+        totalBytes: 0,
         end: Promise.resolve().then(() => this.#run(name, errand)),
       };
       this.#errands.set(name, errand);
@@ -89,11 +92,7 @@ export class Courier implements AsyncDisposable {
         errand.state = 'done';
         return;
       } catch (thrown) {
-        const failure = asFailure(thrown, {
-          reason: 'program-not-delivered',
-          what: 'cannot send the program',
-          node,
-        });
+        const failure = asFailure(thrown, { reason: 'program-not-delivered', what: 'cannot send the program', node });
         const mayPass =
           failure.reason === 'exec-refused' || failure.reason === 'agent-gone'
             ? performance.now() < letInByMs
@@ -114,7 +113,8 @@ export class Courier implements AsyncDisposable {
     this.#signal.addEventListener('abort', stop, { once: true });
     try {
       await deliver({
-        ...{ node, stream },
+        node,
+        stream,
         programFor: this.#stock.for,
         onProgress: (sentBytes, totalBytes) => Object.assign(errand, { sentBytes, totalBytes }),
       });

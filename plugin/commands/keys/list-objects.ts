@@ -42,12 +42,11 @@ export async function listObjects(options: ObjectsToList): Promise<ExitCode> {
   const { format, terminal, resource } = options;
   const text =
     resource === undefined
-      ? rowsText(resources(options), {
-          ...{ format, terminal, columns: () => resourceColumns },
-          name: (row) => row.resource,
-        })
+      ? rowsText(resources(options), { format, terminal, columns: () => resourceColumns, name: (row) => row.resource })
       : rowsText(objects(resource, options), {
-          ...{ format, terminal, columns: columnsFor },
+          format,
+          terminal,
+          columns: columnsFor,
           name: (row) => `${row.resource}/${row.name}`,
         });
   await terminal.printAll(text);

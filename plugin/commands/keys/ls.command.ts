@@ -25,6 +25,5 @@ export const ls = defineCommand({
   },
   exits: { done: 'listed' },
   connect: 'quickly',
-  run: async (given: Given<LiveLsFlags>, what?: string) =>
-    (await import('./run-ls.ts')).runLs({ ...given, what }),
+  run: async (given: Given<LiveLsFlags>, what?: string) => (await import('./run-ls.ts')).runLs({ ...given, what }),
 });

@@ -21,10 +21,7 @@ export const put = defineCommand({
   summary: 'Write a key of the running etcd',
   details:
     'For a bad night: while the API server answers, use kubectl, which checks what you write. Saves the old value to the current directory, and writes only if nobody else has changed the key meanwhile.',
-  arguments: {
-    '<key>': 'Key, or an object: deployment/cart',
-    '[value]': 'New value; default: standard input',
-  },
+  arguments: { '<key>': 'Key, or an object: deployment/cart', '[value]': 'New value; default: standard input' },
   flags: {
     '--file <file>': 'Read the value from this file',
     '--encrypt': "Encrypt a plain value with the API server's key for this resource",

@@ -20,7 +20,8 @@ export async function runUsage({ flags, context, open }: CommandInput<LiveUsageF
   using session = await openMember(reach, flags.from, signal);
   progress.wait(`reading the database on ${session.node}`);
   const usage = await readLiveUsage(session, {
-    ...{ etcdPrefix: flags.etcdPrefix, signal },
+    etcdPrefix: flags.etcdPrefix,
+    signal,
     onProgress: (doneBytes, totalBytes) => progress.bytes(doneBytes, totalBytes),
   });
   progress.end();

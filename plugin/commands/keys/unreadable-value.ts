@@ -6,7 +6,11 @@ import { textAt, valueAt } from '../../../core/kubernetes/fields.ts';
 import { resourcesMeant, type KeyName } from '../../../core/kubernetes/key-name.ts';
 import { decodeObject, type StoredObject } from '../../../core/kubernetes/object.ts';
 import { messageOfKind } from '../../../core/kubernetes/schema.ts';
-import { encryptingProvider, unreadableBy, type EncryptionConfiguration } from '../../../core/snapshot/keys/decryptable.ts';
+import {
+  encryptingProvider,
+  unreadableBy,
+  type EncryptionConfiguration,
+} from '../../../core/snapshot/keys/decryptable.ts';
 
 export interface NewValue {
   /** The bytes to store. */

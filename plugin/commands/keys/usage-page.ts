@@ -39,10 +39,20 @@ export function usagePage(subject: UsageSubject, usage: Usage): string {
     ),
     advice: adviceFor(usage, old),
     rows: rowsOf(usage).map(({ resource: type, namespace, liveKeys: keys, ...sizes }) => ({
-      ...{ type, namespace, keys, live: sizes.liveBytes, old: sizes.oldBytes, revisions: sizes.oldRevisions },
+      type,
+      namespace,
+      keys,
+      live: sizes.liveBytes,
+      old: sizes.oldBytes,
+      revisions: sizes.oldRevisions,
     })),
     objects: objects.map(({ resource: type, namespace, name, liveBytes, oldBytes, oldRevisions }) => ({
-      ...{ type, namespace, name, live: liveBytes, old: oldBytes, revisions: oldRevisions },
+      type,
+      namespace,
+      name,
+      live: liveBytes,
+      old: oldBytes,
+      revisions: oldRevisions,
     })),
   };
   // No name can end the element that it is in; and if one could, its script would not be the one that may run.
@@ -78,8 +88,11 @@ function rowsOf({ entries }: Usage): readonly UsageEntry[] {
   const rest = Map.groupBy(entries.slice(mostRows), ({ resource }) => resource);
   const added = [...rest].map(([resource, smaller]) =>
     smaller.reduce((one, other) => ({
-      ...{ resource, namespace: 'smaller namespaces', liveKeys: one.liveKeys + other.liveKeys },
-      ...{ liveBytes: one.liveBytes + other.liveBytes, oldBytes: one.oldBytes + other.oldBytes },
+      resource,
+      namespace: 'smaller namespaces',
+      liveKeys: one.liveKeys + other.liveKeys,
+      liveBytes: one.liveBytes + other.liveBytes,
+      oldBytes: one.oldBytes + other.oldBytes,
       oldRevisions: one.oldRevisions + other.oldRevisions,
     })),
   );

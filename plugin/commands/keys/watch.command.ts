@@ -24,6 +24,5 @@ export const watch = defineCommand({
     'Follow the changes of a namespace': 'kubectl etcd watch pods -n shop --events',
   },
   exits: { done: 'shown' },
-  run: async (given: Given<WatchFlags>, what?: string) =>
-    (await import('./run-watch.ts')).runWatch({ ...given, what }),
+  run: async (given: Given<WatchFlags>, what?: string) => (await import('./run-watch.ts')).runWatch({ ...given, what }),
 });

@@ -18,6 +18,5 @@ The new member copies the data of the others before it votes. Then the manifests
     'Use a separate network between members': 'kubectl etcd member add cp3 --peer-url https://192.168.7.13:2380',
   },
   exits: { done: 'the new member votes', ...operationExits },
-  run: async (given: Given<JoinFlags>, node: string) =>
-    (await import('./run-join.ts')).runAdd({ ...given, node }),
+  run: async (given: Given<JoinFlags>, node: string) => (await import('./run-join.ts')).runAdd({ ...given, node }),
 });

@@ -71,7 +71,8 @@ export async function bringService(bringing: Bringing): Promise<string | undefin
     lifeSeconds: lifeFlag('365d'),
     // Only their sockets give away the installation's authority: the API server leads there.
     others: () => reachCluster(flags, context),
-    ...{ progress, context },
+    progress,
+    context,
   });
   checkBrought(brought, [target]);
   return undefined;

@@ -6,12 +6,8 @@ export const list = defineCommand({
   summary: 'List the members and their nodes',
   connect: 'prefer-direct',
   flags: outputFlag('wide, json, yaml or name'),
-  examples: {
-    'List all members': 'kubectl etcd member list',
-    'Add their URLs': 'kubectl etcd member list -o wide',
-  },
+  examples: { 'List all members': 'kubectl etcd member list', 'Add their URLs': 'kubectl etcd member list -o wide' },
   anyRole: true,
   exits: { done: 'listed' },
-  run: async (given: Given<{ readonly output?: string }>) =>
-    (await import('./run-list.ts')).runMemberList(given),
+  run: async (given: Given<{ readonly output?: string }>) => (await import('./run-list.ts')).runMemberList(given),
 });

@@ -8,6 +8,5 @@ export const moveLeader = defineCommand({
   connect: 'prefer-direct',
   examples: { 'Move the leader away before maintenance on cp1': 'kubectl etcd member move-leader cp2' },
   exits: { done: 'the member leads', refused: 'refused; nothing was changed' },
-  run: async (given: Given, node: string) =>
-    (await import('./run-direct.ts')).runMoveLeader({ ...given, node }),
+  run: async (given: Given, node: string) => (await import('./run-direct.ts')).runMoveLeader({ ...given, node }),
 });

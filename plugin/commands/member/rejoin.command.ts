@@ -18,6 +18,5 @@ Only this node stops. Refuses if the others would have no quorum.`,
     'Run it in a script': 'kubectl etcd member rejoin cp3 --yes --cluster-name prod-eu1',
   },
   exits: { done: 'the new member votes', ...operationExits },
-  run: async (given: Given<JoinFlags>, node: string) =>
-    (await import('./run-join.ts')).runRejoin({ ...given, node }),
+  run: async (given: Given<JoinFlags>, node: string) => (await import('./run-join.ts')).runRejoin({ ...given, node }),
 });

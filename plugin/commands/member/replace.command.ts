@@ -27,6 +27,5 @@ A healthy member stays until the new one votes. Refuses if the others would have
     'Use another machine; cp3 is gone for good': 'kubectl etcd member replace cp3 --with cp4 --dead cp3',
   },
   exits: { done: 'the new member votes', ...operationExits },
-  run: async (given: Given<JoinFlags>, node: string) =>
-    (await import('./run-join.ts')).runReplace({ ...given, node }),
+  run: async (given: Given<JoinFlags>, node: string) => (await import('./run-join.ts')).runReplace({ ...given, node }),
 });

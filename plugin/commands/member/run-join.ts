@@ -97,7 +97,12 @@ async function planned(
   const apart = joins.kind === 'member-add' ? [] : await writtenWithoutOthers(reach, survey, signal);
   const { name, uid } = reach.cluster;
   const plan = planJoin(joins, {
-    ...{ may, look: site.look, apart, now: new Date(), id: newOperationId(joins.kind), by: usualHolder() },
+    may,
+    look: site.look,
+    apart,
+    now: new Date(),
+    id: newOperationId(joins.kind),
+    by: usualHolder(),
     cluster: { name, ...defined({ uid }) },
   });
   const warnings = [...may.warnings, ...apart];
@@ -125,7 +130,11 @@ async function lookAtNodes(
   const { leaving } = joins;
   progress.wait(`checking the member on ${node}`);
   const site = await lookAtSite(reach, look, {
-    ...{ node, replaces: leaving?.node, peerUrls, clientUrls, signal },
+    node,
+    replaces: leaving?.node,
+    peerUrls,
+    clientUrls,
+    signal,
     leaving: leaving === undefined || leaving.whenAdded ? [] : leaving.members.map(({ id }) => id),
   });
   return { reach, look, joins, site };

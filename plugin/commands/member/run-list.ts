@@ -5,7 +5,13 @@ import { wantsUserText } from '../../../core/protocol/wants-user.ts';
 import { askAny, isForbidden } from '../../connect/agent/ask-agents.ts';
 import type { Reach } from '../../connect/agent/reach.ts';
 import type { CommandContext, CommandInput } from '../../connect/context.ts';
-import { lookAtMembers, readMembership, viewsOf, type MembersLook, type PlacedMember } from '../../plans/member/membership.ts';
+import {
+  lookAtMembers,
+  readMembership,
+  viewsOf,
+  type MembersLook,
+  type PlacedMember,
+} from '../../plans/member/membership.ts';
 import { formatNames, formatValue, parseOutputFormat } from '../../report/output.ts';
 import { Progress } from '../../report/progress.ts';
 import { renderTable, type Column } from '../../report/table.ts';
@@ -103,7 +109,10 @@ async function largestView(look: MembersLook, reach: Reach, signal: AbortSignal)
 function rowOf(member: PlacedMember, leader: string): Row {
   const { id, name, node, learner, isWell, peerUrls, clientUrls, status, error } = member;
   return {
-    ...{ id, name, peerUrls, clientUrls },
+    id,
+    name,
+    peerUrls,
+    clientUrls,
     node: node ?? null,
     status: name === '' ? 'unstarted' : 'started',
     role: learner ? 'learner' : id === leader ? 'leader' : 'voter',

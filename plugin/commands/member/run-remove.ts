@@ -20,9 +20,7 @@ export async function runRemove({
   flags,
   context,
   open,
-}: CommandInput<MemberFlags> & {
-  readonly target: string;
-}): Promise<ExitCode> {
+}: CommandInput<MemberFlags> & { readonly target: string }): Promise<ExitCode> {
   const format = parseOutputFormat(flags.output, ['json', 'yaml']);
   const { reach, plan, lines } = await planned(target, { flags, context, open });
   const planAgain = async () => (await planned(target, { flags, context, open })).lines;
@@ -39,7 +37,11 @@ async function planned(
   const may = checkRemove(target, look);
   const { name, uid } = reach.cluster;
   const plan = planRemove(target, {
-    ...{ may, look, now: new Date(), id: newOperationId('member-remove'), by: usualHolder() },
+    may,
+    look,
+    now: new Date(),
+    id: newOperationId('member-remove'),
+    by: usualHolder(),
     cluster: { name, ...defined({ uid }) },
   });
   return { reach, plan, lines: planLines(plan, may) };

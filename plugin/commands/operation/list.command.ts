@@ -8,6 +8,5 @@ export const list = defineCommand({
   flags: outputFlag('json, yaml or name'),
   examples: { 'Check whether anything is unfinished': 'kubectl etcd operation list' },
   exits: { done: 'listed' },
-  run: async (given: Given<{ readonly output?: string }>) =>
-    (await import('./run-list.ts')).runList(given),
+  run: async (given: Given<{ readonly output?: string }>) => (await import('./run-list.ts')).runList(given),
 });

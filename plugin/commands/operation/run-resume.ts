@@ -53,7 +53,10 @@ export async function runResume(
     terminal.note(`warning: ${node} cannot be reached; it has nothing left to do, but may keep ${id} open afterwards`);
   await putPlan(reach, plan, holdersOfOlder(found, plan), signal);
   return await carryOut({
-    ...{ reach, plan, context, format },
+    reach,
+    plan,
+    context,
+    format,
     states: found.state.steps,
     beforeStopping: async () => {
       if (isPrepared && !(await isUnchangedSinceSaved(reach, found, signal))) throw writtenMeanwhile();

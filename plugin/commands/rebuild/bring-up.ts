@@ -41,8 +41,13 @@ export async function bringUp(
   };
   const install = { name, ...(port === undefined ? {} : { port }), timeout: '120', life: '365d' };
   const brought = await bringAgents({
-    ...{ destinations: machines.map(({ destination }) => destination), logIn: logins.to, flags: install },
-    ...{ lifeSeconds: lifeFlag(install.life), progress, context, clusterUid: snapshot.clusterUid },
+    destinations: machines.map(({ destination }) => destination),
+    logIn: logins.to,
+    flags: install,
+    lifeSeconds: lifeFlag(install.life),
+    progress,
+    context,
+    clusterUid: snapshot.clusterUid,
     ...(isUnderWay ? {} : { prepare: setUpOne }),
   });
   checkBrought(

@@ -87,7 +87,8 @@ function kubeadmConfiguration({ name, address }: Pick<Machine, 'name' | 'address
   const text = cluster.kubeadm?.text ?? '';
   const apiVersion = /^apiVersion: (\S+)$/m.exec(text)?.[1] ?? '';
   const init = [
-    ...[`apiVersion: ${apiVersion}`, 'kind: InitConfiguration'],
+    `apiVersion: ${apiVersion}`,
+    'kind: InitConfiguration',
     `localAPIEndpoint: {advertiseAddress: ${JSON.stringify(address)}, bindPort: ${old.port}}`,
     `nodeRegistration: {name: ${JSON.stringify(name)}}`,
   ];

@@ -70,7 +70,10 @@ export function machineFrom(
   const address =
     addresses.find((each) => each === host) ?? addresses.find((each) => old.has(each)) ?? addresses[0] ?? host;
   return {
-    ...{ destination, name, addresses, address },
+    destination,
+    name,
+    addresses,
+    address,
     kubelet: all('kubelet')[0],
     kubeadm: all('kubeadm')[0],
     runtimes: all('runtime'),

@@ -38,7 +38,9 @@ export function oldNodeOf(files: BundleFiles, cluster: RecordedCluster): OldNode
       next: 'use the bundle of another snapshot: kubectl etcd bundle show',
     });
   return {
-    ...{ name, address, port: Number(port) },
+    name,
+    address,
+    port: Number(port),
     pki: posix.dirname(filesNamedBy('kube-apiserver', files)?.get('client-ca-file') ?? '/etc/kubernetes/pki/ca.crt'),
     images: [...`${apiServer}\n${etcd}`.matchAll(/^\s*image: ["']?([^"'\s]+)/gm)].map(([, image = '']) => image),
     endpoint: /:\d+$/.test(endpoint) ? endpoint : `${endpoint}:6443`,

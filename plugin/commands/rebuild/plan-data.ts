@@ -29,7 +29,14 @@ export async function planData(
   const nodes = readyNodes({ cluster, snapshot, surveys, unreached, part, differentCluster: undefined });
   const { bump } = chooseBump('auto', snapshot, nodes);
   return planRebuild({
-    ...{ ...given, cluster, nodes, bump, leftOut: [], aftermath: [], restartKubelets: false, now: new Date() },
+    ...given,
+    cluster,
+    nodes,
+    bump,
+    leftOut: [],
+    aftermath: [],
+    restartKubelets: false,
+    now: new Date(),
     first: reach.nodes.map(({ name }) => name).sort()[0] ?? '',
     isBumpChosen: bump !== undefined,
   });

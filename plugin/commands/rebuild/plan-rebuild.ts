@@ -82,7 +82,11 @@ function controlPlanePhases(machines: RebuildFacts['machines'], facts: RebuildFa
 /** Where set-up.sh has left its manifest. */
 function parkedPod(component: string, node: string): Workload {
   return {
-    ...{ by: 'static-pod', component, container: component, namespace: 'kube-system', pod: `${component}-${node}` },
+    by: 'static-pod',
+    component,
+    container: component,
+    namespace: 'kube-system',
+    pod: `${component}-${node}`,
     file: `/etc/kubernetes/manifests/${component}.yaml`,
     aside: `${parkedFolder}/${component}.yaml`,
   };
@@ -107,7 +111,8 @@ function updateRecords(
   const names = machines.map(({ name }) => name);
   const like = before.find(({ name }) => name === old.name) ?? before[0];
   return {
-    ...{ kind: 'update-records', apiServer },
+    kind: 'update-records',
+    apiServer,
     nodes: machines.map(({ name, address }) => ({ name, address, port: old.port })),
     joined: names.filter((name) => !known.has(name)),
     labels: { ...like?.roles },

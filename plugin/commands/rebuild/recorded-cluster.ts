@@ -58,7 +58,8 @@ export async function readRecordedCluster(file: string, signal: AbortSignal): Pr
   const { kubernetesVersion, controlPlaneEndpoint } = read.output;
   return {
     kubeadm: { text, kubernetesVersion, controlPlaneEndpoint: controlPlaneEndpoint ?? undefined },
-    ...{ kubelet, nodes: found },
+    kubelet,
+    nodes: found,
   };
 }
 

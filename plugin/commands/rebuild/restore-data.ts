@@ -24,7 +24,10 @@ export async function restoreData(
   waiting.end();
   await checkAndWarn(reach, needsOfPlan(plan), context);
   await carryOut({
-    ...{ reach, plan, context, format },
+    reach,
+    plan,
+    context,
+    format,
     before: async ({ node, does }, onBytes) => {
       if (does.kind !== 'receive' || does.from !== undefined) return;
       await sendSnapshot({ reach, plan, node, snapshot, path: local.file, file: does.file, onBytes, signal });

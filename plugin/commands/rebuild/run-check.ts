@@ -24,8 +24,13 @@ export async function runRebuildCheck(
     terminal.print(
       formatValue(
         {
-          ...{ snapshot: name, complete: lacks.length === 0, missing: lacks, files: files.size },
-          ...{ kubernetesVersion, controlPlaneEndpoint, controlPlane },
+          snapshot: name,
+          complete: lacks.length === 0,
+          missing: lacks,
+          files: files.size,
+          kubernetesVersion,
+          controlPlaneEndpoint,
+          controlPlane,
         },
         format,
       ),

@@ -81,7 +81,11 @@ export async function runRebuild({
   const isResumed = await resumeOpen(reach, { machines, flags, context });
   if (!isResumed) await restoreData(reach, rebuild, { context, format });
   return await finish({
-    ...{ reach, context, recorded: cluster, endpoint, hasAgents: snapshot.hasAgents },
+    reach,
+    context,
+    recorded: cluster,
+    endpoint,
+    hasAgents: snapshot.hasAgents,
     before: endpoint === old.endpoint ? undefined : old.endpoint,
   });
 }
@@ -107,7 +111,11 @@ function noCluster(): Promise<never> {
 
 function documentOf({ name, backup, endpoint, machines }: Rebuild, doubts: readonly string[]) {
   const shown = machines.map(({ destination, name: node, address, kubelet, kubeadm }) => ({
-    ...{ destination, name: node, address, kubelet, kubeadm },
+    destination,
+    name: node,
+    address,
+    kubelet,
+    kubeadm,
   }));
   return { cluster: name, snapshot: backup.snapshot.file, endpoint, machines: shown, doubts };
 }

@@ -38,7 +38,12 @@ export async function runRecover({ flags, context, open }: CommandInput<RecoverF
   if (method === 'restore') return await byRestore({ flags, context, reach, may: forRestore(may), format });
   const { plan, lines } = await planned(reach, may, context.signal);
   return await agreeAndCarryOut({
-    ...{ reach, plan, context, format, flags, lines },
+    reach,
+    plan,
+    context,
+    format,
+    flags,
+    lines,
     planAgain: async () => {
       const again = await lookAtNodes({ flags, context, open: () => Promise.resolve(reach) }, backups);
       return (await planned(reach, again.may, context.signal)).lines;
@@ -64,7 +69,8 @@ async function lookAtNodes({ flags, context, open }: CommandInput<RecoverFlags>,
   if (flags.from !== undefined) nodeNamed(reach, flags.from);
   progress.wait(`checking ${reach.nodes.length} nodes`);
   const { surveys, unreached, views } = await lookUntilRead(async () => lookAtMembers(reach, signal), {
-    ...{ withinMs: readWithinMs, signal },
+    withinMs: readWithinMs,
+    signal,
     waiting: (nodes) => progress.wait(`waiting until the data on ${nodes.join(', ')} can be read`),
   });
   // An etcd may run where its agent is silent. What a member says of itself is in the survey, with the cluster that it is of.
@@ -113,12 +119,7 @@ export async function byRestore(parts: {
   const { yes, clusterName, output } = flags;
   return await runRestore({
     given: file,
-    flags: {
-      bumpRevision: 'auto',
-      nodes: onto,
-      dead: flags.dead,
-      ...defined({ yes, clusterName, output }),
-    },
+    flags: { bumpRevision: 'auto', nodes: onto, dead: flags.dead, ...defined({ yes, clusterName, output }) },
     context,
     open: () => Promise.resolve(reach),
   });

@@ -79,13 +79,20 @@ export function restoreLines(may: Recoverable, { cluster, file, onto }: WouldRes
 /** The same for programs. */
 export function restoreDocument({ survivor, candidates, leftOut }: Recoverable, { file, onto }: WouldRestore) {
   return {
-    ...{ kind: 'recover', method: 'restore', why: null, survivor: survivor.name },
+    kind: 'recover',
+    method: 'restore',
+    why: null,
+    survivor: survivor.name,
     candidates: candidates.map(({ node, raft }) => ({
-      ...{ node, committed: knownCommitted(raft), revision: raft.revision, newestEntry: raft.lastEntry ?? null },
+      node,
+      committed: knownCommitted(raft),
+      revision: raft.revision,
+      newestEntry: raft.lastEntry ?? null,
       read: raft.source,
     })),
     wouldSave: file,
-    ...{ nodes: onto, leftOut },
+    nodes: onto,
+    leftOut,
   };
 }
 

@@ -123,13 +123,19 @@ async function lookAndPlan({
     now: new Date(),
     by: usualHolder(),
     first: firstNode(reach, nodes),
-    ...{ cluster, snapshot, nodes, leftOut, bump, silent: part.silent },
+    cluster,
+    snapshot,
+    nodes,
+    leftOut,
+    bump,
+    silent: part.silent,
     isBumpChosen: flags.bumpRevision === 'auto' && bump !== undefined,
     restartKubelets: flags.restartKubelets,
     aftermath: [
       ...missing,
       ...aftermathOf(snapshot, lost, {
-        ...{ bumped: bump !== undefined, installedAt },
+        bumped: bump !== undefined,
+        installedAt,
         controlPlane: reach.nodes.map(({ name }) => name),
       }),
     ],
@@ -155,7 +161,11 @@ async function lostIn(
   progress.wait('comparing with the current data');
   using session = await openSession(reach, nodeNamed(reach, answering.name), signal);
   return await compareWithLive({
-    ...{ session, snapshotFile: local.file, title: local.title, signal, clusterUid: reach.cluster.uid },
+    session,
+    snapshotFile: local.file,
+    title: local.title,
+    signal,
+    clusterUid: reach.cluster.uid,
     // What was sealed leaves no names of keys behind on this machine.
     ...indexFor({ index: local.file === local.title }, context),
   });

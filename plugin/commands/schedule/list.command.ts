@@ -8,6 +8,5 @@ export const list = defineCommand({
   examples: { 'List all schedules': 'kubectl etcd schedule list' },
   anyRole: true,
   exits: { done: 'listed' },
-  run: async (given: Given<{ readonly output?: string }>) =>
-    (await import('./run-list.ts')).runScheduleList(given),
+  run: async (given: Given<{ readonly output?: string }>) => (await import('./run-list.ts')).runScheduleList(given),
 });

@@ -114,7 +114,10 @@ export async function wishOf(name: string, flags: SetFlags, before?: ScheduleWis
   if (drill !== undefined) new Ticks({ cron: drill, ...zone });
   const { compress, encryptTo } = await sealWish(flags);
   const merged = {
-    ...{ name, cron, ...zone, store: checkedStoreName(store) },
+    name,
+    cron,
+    ...zone,
+    store: checkedStoreName(store),
     compress: compress ?? before?.compress,
     encryptTo: flags.encryption === false ? [] : (encryptTo ?? before?.encryptTo),
     keep: { ...(flags.keepAll === true ? {} : before?.keep), ...rulesOf(flags) },

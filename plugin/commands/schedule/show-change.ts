@@ -21,7 +21,9 @@ function factsOf(schedule: ScheduleWish): Record<string, string> {
   const { jitterSeconds, limitSeconds, incrementMinutes } = schedule;
   const seconds = (value: number | undefined) => (value === undefined ? 'default' : timeText(value));
   return {
-    ...{ time: `${cron} (${timeZone})`, store, keeps: rulesText(keep) },
+    time: `${cron} (${timeZone})`,
+    store,
+    keeps: rulesText(keep),
     'encrypted to': encryptTo === undefined ? 'same as the store' : encryptTo.join(', ') || 'nobody',
     compression: compress ?? 'same as the store',
     'with the PKI': withPki === true ? 'yes' : 'no',

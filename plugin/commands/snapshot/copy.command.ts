@@ -6,10 +6,7 @@ export const copy = defineCommand({
   name: 'copy',
   summary: 'Copy a snapshot to another store',
   details: 'Copies the snapshot as it is, with its manifest. An encrypted one stays encrypted and needs no key.',
-  arguments: {
-    '<snapshot>': 'File, URL (s3://BUCKET/PREFIX/NAME), name in --store, or latest',
-    ...targetArgument,
-  },
+  arguments: { '<snapshot>': 'File, URL (s3://BUCKET/PREFIX/NAME), name in --store, or latest', ...targetArgument },
   flags: { ...sourceStoreFlag, ...targetNodeFlag, ...outputFlag('json, yaml or name') },
   examples: {
     'Copy the newest snapshot to a second store': 'kubectl etcd snapshot copy latest --store nas offsite',

@@ -15,13 +15,8 @@ export const deleteSnapshot = defineCommand({
     '--even-newest-verified': 'Delete even the newest verified snapshot',
     ...outputFlag('json or yaml'),
   },
-  examples: {
-    'Delete a snapshot': 'kubectl etcd snapshot delete offsite prod-eu1-20261121T101502Z.db.zst',
-  },
-  exits: {
-    done: 'deleted',
-    refused: 'refused, because it was not confirmed or is the newest verified one',
-  },
+  examples: { 'Delete a snapshot': 'kubectl etcd snapshot delete offsite prod-eu1-20261121T101502Z.db.zst' },
+  exits: { done: 'deleted', refused: 'refused, because it was not confirmed or is the newest verified one' },
   run: async (given: Given<DeleteFlags & { readonly output?: string }>, store: string, names: string[]) =>
     (await import('./run-delete.ts')).runSnapshotDelete({ ...given, operands: [store, ...names] }),
 });

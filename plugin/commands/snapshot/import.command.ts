@@ -16,10 +16,7 @@ export const importSnapshot = defineCommand({
     'Import a snapshot made by a script':
       'kubectl etcd snapshot import prod-backup-etcd-3.5.16-20261101.db.tar.gz offsite',
   },
-  exits: {
-    done: 'verified and saved',
-    refused: 'refused, because it is damaged or exists there; nothing was changed',
-  },
+  exits: { done: 'verified and saved', refused: 'refused, because it is damaged or exists there; nothing was changed' },
   run: async (
     given: Given<SealFlags & IdentityFlags & { readonly node?: string; readonly output?: string }>,
     file: string,

@@ -5,21 +5,39 @@ const noise = new Set(['events', 'leases', 'masterleases']);
 
 /** Made from others by controllers, which make them again. */
 const derived = new Set([
-  ...['pods', 'replicasets', 'controllerrevisions', 'endpoints', 'endpointslices', 'jobs', 'volumeattachments'],
-  ...['csinodes', 'csistoragecapacities', 'podtemplates', 'nodes', 'certificatesigningrequests', 'ranges'],
-  ...[
-    'apiservices.apiregistration.k8s.io',
-    'prioritylevelconfigurations',
-    'flowschemas',
-    'servicecidrs',
-    'ipaddresses',
-  ],
+  'pods',
+  'replicasets',
+  'controllerrevisions',
+  'endpoints',
+  'endpointslices',
+  'jobs',
+  'volumeattachments',
+  'csinodes',
+  'csistoragecapacities',
+  'podtemplates',
+  'nodes',
+  'certificatesigningrequests',
+  'ranges',
+  'apiservices.apiregistration.k8s.io',
+  'prioritylevelconfigurations',
+  'flowschemas',
+  'servicecidrs',
+  'ipaddresses',
 ]);
 
 /** What a service stands and falls with. */
 const first = [
-  ...['persistentvolumeclaims', 'persistentvolumes', 'statefulsets', 'deployments', 'daemonsets', 'cronjobs'],
-  ...['services', 'ingresses', 'secrets', 'configmaps', 'customresourcedefinitions.apiextensions.k8s.io'],
+  'persistentvolumeclaims',
+  'persistentvolumes',
+  'statefulsets',
+  'deployments',
+  'daemonsets',
+  'cronjobs',
+  'services',
+  'ingresses',
+  'secrets',
+  'configmaps',
+  'customresourcedefinitions.apiextensions.k8s.io',
 ];
 
 export function isNoise(resource: string): boolean {

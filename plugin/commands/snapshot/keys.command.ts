@@ -15,9 +15,7 @@ export const keys = defineCommand({
     ...noIndexFlag,
     ...outputFlag('json, one object per line, with revisions, lease and size'),
   },
-  examples: {
-    'List the keys of all pods in a namespace': 'kubectl etcd snapshot keys backup.db /registry/pods/shop/',
-  },
+  examples: { 'List the keys of all pods in a namespace': 'kubectl etcd snapshot keys backup.db /registry/pods/shop/' },
   exits: { done: 'listed' },
   run: async (given: Given<KeysFlags>, file: string, prefix: string) =>
     (await import('./run-read.ts')).runKeys({ ...given, file, prefix }),

@@ -7,10 +7,7 @@ export const list = defineCommand({
   summary: 'List the snapshots in a store, the newest first',
   details: 'Needs no cluster if this machine reaches the store. Also names unfinished and damaged files.',
   arguments: storeArgument,
-  flags: {
-    '--all-clusters': 'Include snapshots of other clusters',
-    ...outputFlag('wide, json, yaml or name'),
-  },
+  flags: { '--all-clusters': 'Include snapshots of other clusters', ...outputFlag('wide, json, yaml or name') },
   examples: {
     'List the snapshots in a store': 'kubectl etcd snapshot list offsite',
     'List them on a new laptop, without a cluster': 'kubectl etcd snapshot list s3://etcd-backups/prod-eu1',

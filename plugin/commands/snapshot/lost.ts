@@ -77,7 +77,10 @@ export async function compareWithLive(options: CompareOptions): Promise<LostDocu
       const compared = await compareKeys({
         live,
         snapshot: indexedKeys({
-          ...{ database, prefixes: [''], signal, onProgress: options.onProgress },
+          database,
+          prefixes: [''],
+          signal,
+          onProgress: options.onProgress,
           indexDirectory: options.indexDirectory,
         }),
         snapshotRevision: revision,

@@ -17,9 +17,7 @@ export const objects = defineCommand({
     ...etcdPrefixFlag,
     ...outputFlag('json, yaml or name'),
   },
-  examples: {
-    'Look for a deleted deployment': 'kubectl etcd snapshot objects backup.db deployments -n shop',
-  },
+  examples: { 'Look for a deleted deployment': 'kubectl etcd snapshot objects backup.db deployments -n shop' },
   exits: { done: 'listed' },
   run: async (given: Given<ReadFlags>, file: string, resource?: string) =>
     (await import('./run-read.ts')).runLs({ ...given, file, resource }),

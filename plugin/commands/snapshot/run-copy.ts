@@ -112,7 +112,10 @@ async function sourceOf(
 function storedSource({ store, name, manifest }: StoredLink): Source {
   const { stored, bundle, sizeBytes } = manifest;
   return {
-    ...{ name, manifest, sizeBytes: stored?.sizeBytes ?? sizeBytes, bytes: (stop) => store.read(name, stop) },
+    name,
+    manifest,
+    sizeBytes: stored?.sizeBytes ?? sizeBytes,
+    bytes: (stop) => store.read(name, stop),
     bundle: bundle && ((stop) => store.read(bundle.name, stop)),
   };
 }
@@ -138,11 +141,7 @@ async function hasManifest(store: StoreFiles, name: string, signal: AbortSignal)
 export async function copyInto(
   to: StoreFiles,
   { name, manifest, sizeBytes, bytes, bundle }: Source,
-  how: {
-    readonly signal: AbortSignal;
-    readonly onBytes: (doneBytes: number) => void;
-    readonly onVerify: () => void;
-  },
+  how: { readonly signal: AbortSignal; readonly onBytes: (doneBytes: number) => void; readonly onVerify: () => void },
 ): Promise<void> {
   const { signal, onBytes } = how;
   const { sha256 } = manifest.stored ?? manifest;

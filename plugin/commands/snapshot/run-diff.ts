@@ -54,7 +54,12 @@ async function compare({ given, flags, context, ...options }: Parameters<typeof 
   using session = await openSession(reach, node, signal);
   progress.wait(`reading ${title}`);
   return await compareWithLive({
-    ...{ session, title, snapshotFile: file, signal, clusterUid: reach.cluster.uid, etcdPrefix: flags.etcdPrefix },
+    session,
+    title,
+    snapshotFile: file,
+    signal,
+    clusterUid: reach.cluster.uid,
+    etcdPrefix: flags.etcdPrefix,
     // What was sealed leaves no names of keys behind on this machine.
     ...indexFor({ index: flags.index && file === title }, context),
     onProgress: (doneBytes, totalBytes) => progress.bytes(doneBytes, totalBytes),

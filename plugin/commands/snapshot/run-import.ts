@@ -25,10 +25,7 @@ import { signerOf } from './signer.ts';
 export async function runSnapshotImport(
   options: CommandInput<
     ReachFlags & SealFlags & IdentityFlags & { readonly node?: string; readonly output?: string }
-  > & {
-    readonly file: string;
-    readonly to: string | undefined;
-  },
+  > & { readonly file: string; readonly to: string | undefined },
 ): Promise<ExitCode> {
   const { flags, context } = options;
   const { terminal, signal } = context;
@@ -47,7 +44,9 @@ export async function runSnapshotImport(
   const manifest =
     kept ??
     manifestOf({
-      ...{ facts, summary: await summaryOf(local.file), cluster: await clusterIfKnown(parts) },
+      facts,
+      summary: await summaryOf(local.file),
+      cluster: await clusterIfKnown(parts),
       takenAt: takenAt(
         facts,
         local.storedAt === undefined ? (await stat(local.writtenAs)).mtime : new Date(local.storedAt),
@@ -55,7 +54,11 @@ export async function runSnapshotImport(
     });
   progress.wait(`saving it to ${title}`);
   const put = await putIntoStore({
-    ...{ store, manifest, signal, file: local.file, signer: await signerOf(parts) },
+    store,
+    manifest,
+    signal,
+    file: local.file,
+    signer: await signerOf(parts),
     seal: sealOptionsOf(wish, target.definition),
     onBytes: (doneBytes) => progress.bytes(doneBytes, facts.sizeBytes),
     onVerify: () => progress.wait('checking that the store has it'),
@@ -136,8 +139,11 @@ export function manifestOf(parts: {
     etcdVersion: summary.storageVersion ?? summary.clusterVersion ?? 'unknown',
     cluster: { name, ...(uid === undefined ? {} : { uid }), etcdClusterId: unknownEtcd },
     members: summary.members.map(({ id, name: member, learner, peerUrls, clientUrls }) => ({
-      ...{ id, learner, name: member },
-      ...{ peerUrls: [...peerUrls], clientUrls: [...clientUrls] },
+      id,
+      learner,
+      name: member,
+      peerUrls: [...peerUrls],
+      clientUrls: [...clientUrls],
     })),
     time: takenAt.toISOString(),
     node: 'imported',

@@ -8,7 +8,12 @@ import { linksIn, type LinksOf } from '../../snapshot-source/links.ts';
 import { renderListed, type ListedSnapshot } from '../../snapshot-source/listed.ts';
 import { parsePlace } from '../../snapshot-source/store/place.ts';
 import { findStore, once, reachStore } from '../../snapshot-source/store/reach-store.ts';
-import { clusterIfKnown, readCatalog, type Catalog, type WantedCluster } from '../../snapshot-source/stored-snapshot.ts';
+import {
+  clusterIfKnown,
+  readCatalog,
+  type Catalog,
+  type WantedCluster,
+} from '../../snapshot-source/stored-snapshot.ts';
 import { trustOf, type Trust } from '../../snapshot-source/trust.ts';
 
 /** `snapshot list`: what is in a store, the newest first, with what is unfinished or broken. */
@@ -72,11 +77,25 @@ function listedOf(
   const node = nodes.length === 0 ? null : nodes.join(',');
   if (entry.kind !== 'snapshot')
     return {
-      ...{ name, node, problem: entry.why, time: entry.modifiedAt ?? null, sizeBytes: entry.sizeBytes ?? null },
+      name,
+      node,
+      problem: entry.why,
+      time: entry.modifiedAt ?? null,
+      sizeBytes: entry.sizeBytes ?? null,
       // Bytes alone may still be on their way; a manifest that says something else never is: it is written last.
       state: entry.kind === 'foreign' ? 'foreign' : /no manifest/.test(entry.why) ? 'unfinished' : 'broken',
-      ...{ plainBytes: null, revision: null, keys: null, etcdVersion: null, cluster: null, takenFrom: null },
-      ...{ compress: null, encryptTo: [], schedule: null, increment: null, verified: null, unconfirmed: null },
+      plainBytes: null,
+      revision: null,
+      keys: null,
+      etcdVersion: null,
+      cluster: null,
+      takenFrom: null,
+      compress: null,
+      encryptTo: [],
+      schedule: null,
+      increment: null,
+      verified: null,
+      unconfirmed: null,
       signature: { verdict: 'unsigned', by: null, why: null },
     };
   const { manifest, sizeBytes } = entry;
@@ -94,10 +113,7 @@ function listedOf(
     increment:
       increment === undefined
         ? null
-        : {
-            after: increment.after?.name ?? null,
-            base: typeof links === 'string' ? null : (links[0]?.name ?? null),
-          },
+        : { after: increment.after?.name ?? null, base: typeof links === 'string' ? null : (links[0]?.name ?? null) },
     plainBytes: manifest.sizeBytes,
     revision: manifest.revision,
     keys: manifest.keys ?? null,

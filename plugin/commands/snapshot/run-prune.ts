@@ -79,7 +79,9 @@ export async function judgeAll(
     const inUse = (name: string) => reading.has(`${store.url} ${name}`);
     const { keep, remove } = await judgeSnapshots(snapshots, { ...judging, inUse });
     const as = (stays: boolean) => (each: (typeof keep)[number]) => ({
-      ...{ entry: each.snapshot.entry.of, stays, because: each.because },
+      entry: each.snapshot.entry.of,
+      stays,
+      because: each.because,
     });
     for (const each of keep) judged.push(as(true)(each));
     for (const each of remove) judged.push(as(false)(each));

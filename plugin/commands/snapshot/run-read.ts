@@ -55,7 +55,8 @@ export async function runGet(
       next: reader.command('ls', [resource]),
     });
   const words = [
-    ...[resource, name],
+    resource,
+    name,
     ...(namespace === undefined ? [] : ['-n', namespace]),
     ...(revision === undefined ? [] : ['--revision', revision]),
     ...(etcdPrefix === defaultPrefix ? [] : ['--etcd-prefix', etcdPrefix]),
@@ -65,7 +66,10 @@ export async function runGet(
     format === 'raw'
       ? found.value
       : await objectText(found, {
-          ...{ title: `${resource}/${name}`, asStored, flags, context },
+          title: `${resource}/${name}`,
+          asStored,
+          flags,
+          context,
           format: format === 'json' ? 'json' : 'yaml',
         }),
   );

@@ -15,7 +15,8 @@ export async function runUsage(options: SnapshotToRead & { readonly flags: Usage
   await using source = await openSnapshot(options);
   const manifest = await readManifest(source.plainFile);
   const subject = {
-    ...{ title: manifest?.cluster.name ?? source.name, snapshot: source.name },
+    title: manifest?.cluster.name ?? source.name,
+    snapshot: source.name,
     at: manifest && new Date(manifest.time),
   };
   await showUsage(await scan(), { of: subject, flags, terminal });

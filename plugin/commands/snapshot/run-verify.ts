@@ -12,9 +12,7 @@ import { once } from '../../snapshot-source/store/reach-store.ts';
 
 /** `snapshot verify`: reads the whole of it and says whether it is what etcd wrote, and what its manifest says it is. */
 export async function runVerify(
-  options: CommandInput<ReachFlags & LocalFlags & { readonly output?: string }> & {
-    readonly given: string;
-  },
+  options: CommandInput<ReachFlags & LocalFlags & { readonly output?: string }> & { readonly given: string },
 ): Promise<ExitCode> {
   const { flags, context } = options;
   const { terminal } = context;
@@ -36,7 +34,9 @@ async function verdictOn({ given, flags, context, open }: Parameters<typeof runV
   const manifest = await readManifest(file);
   using progress = new Progress(terminal, `verifying ${title}`);
   const verdict = await verifySnapshot({
-    ...{ source, manifest, signal },
+    source,
+    manifest,
+    signal,
     onProgress: (done, total) => progress.bytes(done, total),
     onPages: () => progress.wait(`checking every page of ${title}`),
   });

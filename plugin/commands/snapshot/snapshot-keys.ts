@@ -89,7 +89,9 @@ export class SnapshotKeys implements KeyReader, AsyncDisposable {
   #reading(progress: Progress) {
     const { flags, context } = this.#options;
     return {
-      ...{ database: this.#database, revision: this.#revision, signal: context.signal },
+      database: this.#database,
+      revision: this.#revision,
+      signal: context.signal,
       onProgress: (done: number, total: number) => progress.bytes(done, total),
       ...indexFor(flags, context),
     };

@@ -17,6 +17,5 @@ export const usage = defineCommand({
   },
   examples: { 'Find out why the database grows': 'kubectl etcd snapshot usage backup.db' },
   exits: { done: 'shown' },
-  run: async (given: Given<UsageFlags>, file: string) =>
-    (await import('./run-usage.ts')).runUsage({ ...given, file }),
+  run: async (given: Given<UsageFlags>, file: string) => (await import('./run-usage.ts')).runUsage({ ...given, file }),
 });

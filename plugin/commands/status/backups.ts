@@ -13,7 +13,10 @@ export function backupsView(states: readonly BackupState[] | undefined, nowMs: n
       newest === undefined
         ? null
         : {
-            ...{ name: newest.name, store: newest.store, time: newest.time, revision: newest.revision },
+            name: newest.name,
+            store: newest.store,
+            time: newest.time,
+            revision: newest.revision,
             ageSeconds: Math.max(0, Math.round((nowMs - Date.parse(newest.time)) / 1000)),
           },
     schedules: schedules.length,
@@ -39,7 +42,8 @@ export function backupProblems(backups: BackupsView | null): Problem[] {
       next: `kubectl etcd schedule status ${schedule}`,
     })),
     ...failing.map(({ schedule, node, what }) => ({
-      ...{ node, what: `a backup for schedule ${schedule} failed: ${what}` },
+      node,
+      what: `a backup for schedule ${schedule} failed: ${what}`,
       next: `kubectl etcd schedule status ${schedule}`,
     })),
   ];

@@ -62,7 +62,14 @@ function judged(
     schedules.filter((each) => each.schedule.name === name).map((each) => ({ node, ...each })),
   );
   return {
-    ...{ name, store, cron, timeZone, paused, lastSuccess, lastFailure, lastDrill },
+    name,
+    store,
+    cron,
+    timeZone,
+    paused,
+    lastSuccess,
+    lastFailure,
+    lastDrill,
     // Those from before somebody has turned increments off are nobody's concern.
     failures: [
       ...standingFailures(backups),

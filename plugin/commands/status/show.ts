@@ -57,9 +57,7 @@ export async function watchStatus({ flags, context, open }: ShowStatus): Promise
 }
 
 async function look(
-  options: Pick<CommandInput, 'context' | 'open'> & {
-    readonly quiet: boolean;
-  },
+  options: Pick<CommandInput, 'context' | 'open'> & { readonly quiet: boolean },
 ): Promise<Assessment> {
   const { terminal, signal } = options.context;
   using progress = options.quiet ? undefined : new Progress(terminal, 'connecting to the cluster');
@@ -75,7 +73,9 @@ async function look(
     agentReports: reports,
     pluginVersion: programVersion,
     access: {
-      ...{ state: access, peers, file: reach.access },
+      state: access,
+      peers,
+      file: reach.access,
       expected: reach.apiServer !== undefined || reach.fromNode !== undefined,
     },
     nowMs: Date.now(),

@@ -45,7 +45,7 @@ export async function runStoreAdd(options: RunAdd): Promise<ExitCode> {
   const { seal, notes } = sealBefore(asked, { before, withoutEncryption: flags.encryption === false });
   const { credentials, options: storeOptions } = accessBefore(access, before?.url === url ? before : undefined);
   const withCredentials = credentials === undefined || flags.credentials === false ? {} : { credentials };
-  const store = { ...{ name, url, options: storeOptions }, ...withCredentials, ...seal };
+  const store = { name, url, options: storeOptions, ...withCredentials, ...seal };
   const withoutEncryption = flags.encryption === false ? { withoutEncryption: true } : {};
   const send = { method: 'PUT', json: { store, by: usualHolder(), ...withoutEncryption } } as const;
   const reach = await open();

@@ -9,11 +9,7 @@ export const test = defineCommand({
   arguments: { '[store]': 'Name or URL of the store; default: the only one' },
   flags: outputFlag('json or yaml'),
   examples: { "Check that tonight's backup will arrive": 'kubectl etcd store test offsite' },
-  exits: {
-    done: 'works from every node',
-    failed: 'works from no node',
-    degraded: 'works from some nodes only',
-  },
+  exits: { done: 'works from every node', failed: 'works from no node', degraded: 'works from some nodes only' },
   run: async (given: Given<StoreFlags>, store?: string) =>
     (await import('./run-test.ts')).runStoreTest({ ...given, store }),
 });

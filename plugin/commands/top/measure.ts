@@ -35,8 +35,13 @@ export function measure(before: Loads, after: Loads): MemberRates[] {
 
 function ratesOf(node: string, before: MemberLoad | undefined, now: MemberLoad | Failure): MemberRates {
   const unknown = {
-    ...{ writesPerSecond: null, readsPerSecond: null, sentBytesPerSecond: null, fsyncMs: null, commitMs: null },
-    ...{ slowRequests: null, watchers: null },
+    writesPerSecond: null,
+    readsPerSecond: null,
+    sentBytesPerSecond: null,
+    fsyncMs: null,
+    commitMs: null,
+    slowRequests: null,
+    watchers: null,
   };
   if (now instanceof Failure) {
     const nothing = { dbSizeBytes: null, dbInUseBytes: null, revision: null, readMs: null };

@@ -24,11 +24,7 @@ export async function askAgent<Schema extends v.GenericSchema>(
 ): Promise<v.InferOutput<Schema>> {
   using session = await openSession(reach, node, signal);
   const { target, schema, send, withinMs = answerWithinMs } = request;
-  return await session.get(target, schema, {
-    timeoutMs: withinMs,
-    signal,
-    ...defined({ send }),
-  });
+  return await session.get(target, schema, { timeoutMs: withinMs, signal, ...defined({ send }) });
 }
 
 /**

@@ -80,7 +80,12 @@ export async function throughApiAlone<Result>(what: string, act: () => Promise<R
     if (!isSilence(thrown) && !(thrown instanceof Failure && thrown.reason === 'no-kubeconfig')) throw thrown;
     const { reason, why, node, exit, next } = thrown;
     throw new Failure({
-      ...{ reason, what: thrown.what, why, node, exit, cause: thrown },
+      reason,
+      what: thrown.what,
+      why,
+      node,
+      exit,
+      cause: thrown,
       next: [next, `${what} needs the API server; status, logs, snapshot save and access work without it`]
         .filter(Boolean)
         .join('\n'),

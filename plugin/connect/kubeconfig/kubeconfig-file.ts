@@ -35,8 +35,13 @@ const list = <Item extends v.GenericSchema>(item: Item) => v.nullish(v.array(ite
 const extension = v.object({ name: text, extension: v.unknown() });
 
 const exec = v.object({
-  ...{ command: text, args: list(v.string()), env: list(v.object({ name: v.string(), value: text })) },
-  ...{ apiVersion: text, interactiveMode: text, installHint: text, provideClusterInfo: flag },
+  command: text,
+  args: list(v.string()),
+  env: list(v.object({ name: v.string(), value: text })),
+  apiVersion: text,
+  interactiveMode: text,
+  installHint: text,
+  provideClusterInfo: flag,
 });
 
 const authProvider = v.object({ name: text, config: v.nullish(v.record(v.string(), v.string()), {}) });
@@ -46,18 +51,31 @@ export type AuthProvider = v.InferOutput<typeof authProvider>;
 export type ExecPlugin = v.InferOutput<typeof exec>;
 
 const user = v.object({
-  ...{ 'client-certificate': text, 'client-certificate-data': text, 'client-key': text, 'client-key-data': text },
-  ...{ token: text, tokenFile: text, username: text, password: text },
-  ...{ as: text, 'as-uid': text, 'as-groups': list(v.string()) },
+  'client-certificate': text,
+  'client-certificate-data': text,
+  'client-key': text,
+  'client-key-data': text,
+  token: text,
+  tokenFile: text,
+  username: text,
+  password: text,
+  as: text,
+  'as-uid': text,
+  'as-groups': list(v.string()),
   'as-user-extra': v.nullish(v.record(v.string(), list(v.string())), {}),
   'auth-provider': v.nullish(authProvider),
   exec: v.nullish(exec),
 });
 
 const cluster = v.object({
-  ...{ server: text, 'tls-server-name': text, 'insecure-skip-tls-verify': flag },
-  ...{ 'certificate-authority': text, 'certificate-authority-data': text },
-  ...{ 'proxy-url': text, 'disable-compression': flag, extensions: list(extension) },
+  server: text,
+  'tls-server-name': text,
+  'insecure-skip-tls-verify': flag,
+  'certificate-authority': text,
+  'certificate-authority-data': text,
+  'proxy-url': text,
+  'disable-compression': flag,
+  extensions: list(extension),
 });
 
 const context = v.object({ cluster: text, user: text, namespace: text });

@@ -32,7 +32,11 @@ export async function onlyAccess(none: Failure, other?: Failure): Promise<FoundA
       ? `or an access file in ${accessDirectory()}: kubectl etcd access save writes one where there is a kubeconfig`
       : `or choose a cluster: ${found.map(({ path }) => shell`--access ${path}`).join(', ')}`;
   throw new Failure({
-    ...{ reason: none.reason, what: none.what, why: none.why, exit: exitCode.usage, cause: none },
+    reason: none.reason,
+    what: none.what,
+    why: none.why,
+    exit: exitCode.usage,
+    cause: none,
     next: [none.next, ...(other ? [hintOf(other)] : []), instead, ...refused.map(hintOf)].join('\n'),
   });
 }

@@ -8,7 +8,9 @@ export async function resumable<Result>(work: Promise<Result>, signal: AbortSign
   } catch (thrown) {
     if (!signal.aborted) throw thrown;
     throw new Failure({
-      ...{ reason: 'interrupted', what: 'interrupted while machines were being set up', cause: thrown },
+      reason: 'interrupted',
+      what: 'interrupted while machines were being set up',
+      cause: thrown,
       next: 'to continue, run the same command again: what is done stays',
       exit: exitCode.interrupted,
     });

@@ -29,7 +29,10 @@ export async function sendScript(
   const thrown: unknown = failed.reason;
   const why = thrown instanceof Failure ? (thrown.why ?? thrown.what) : messageOf(thrown);
   throw new Failure({
-    ...{ reason: 'machine-not-set-up', what, node: host, cause: thrown },
+    reason: 'machine-not-set-up',
+    what,
+    node: host,
+    cause: thrown,
     why: why.split('\n').slice(-5).join('\n'),
     next: 'to continue, run the same command again: what is done stays',
   });

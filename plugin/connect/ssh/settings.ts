@@ -50,13 +50,21 @@ export function settingsFrom(destination: string, text: string, environment: Nod
   const expanded = (value: string) =>
     value.replace(/^~(?=\/|$)/, homedir()).replace(/%([dhpru%])/g, (_all, token: string) => tokens[token] ?? '');
   const tokens: Readonly<Record<string, string>> = {
-    ...{ d: homedir(), h: host, p: String(port), r: user, u: userInfo().username, '%': '%' },
+    d: homedir(),
+    h: host,
+    p: String(port),
+    r: user,
+    u: userInfo().username,
+    '%': '%',
   };
   const filesOf = (name: string) => one(name)?.split(/ (?=[/~]|[A-Za-z]:)/) ?? [];
   const agent = one('identityagent') ?? 'SSH_AUTH_SOCK';
   const strict = one('stricthostkeychecking');
   return {
-    ...{ destination, host, port, user },
+    destination,
+    host,
+    port,
+    user,
     knownAs: one('hostkeyalias') ?? (port === 22 ? host : `[${host}]:${port}`),
     knownHostsFiles: [...filesOf('userknownhostsfile'), ...filesOf('globalknownhostsfile')].map(expanded),
     onUnknownHost:

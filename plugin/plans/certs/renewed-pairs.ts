@@ -4,7 +4,13 @@ import type { CertificateReport } from '../../../core/protocol/inspection.ts';
 import type { FoundEtcd } from '../../../core/protocol/messages.ts';
 import type { ExaminedNode } from '../../inspect/facts.ts';
 import { isAuthority } from '../../inspect/judge-certificates.ts';
-import { authorityFor, exchangedPair, profileFor, type ExchangedPair, type IssuedPair } from '../../operation/new-pair.ts';
+import {
+  authorityFor,
+  exchangedPair,
+  profileFor,
+  type ExchangedPair,
+  type IssuedPair,
+} from '../../operation/new-pair.ts';
 
 export interface RenewedPairs {
   readonly pairs: IssuedPair[];
@@ -53,7 +59,9 @@ function pairOf(
       next: `copy etcd's ca.crt and ca.key to the node, as kubeadm has them in /etc/kubernetes/pki/etcd; or renew the certificates where the CA is`,
     });
   return {
-    ...{ certFile: file, keyFile, authority: { certFile: authority.file, keyFile: authority.keyFile } },
+    certFile: file,
+    keyFile,
+    authority: { certFile: authority.file, keyFile: authority.keyFile },
     profile: profileFor(role, name, etcd),
   };
 }

@@ -69,7 +69,10 @@ export function checkRejoin(
   const well = others.filter(({ learner, isWell }) => !learner && isWell).length;
   return {
     facts: {
-      ...{ node, through, stale: stale.map(({ id, name, peerUrls }) => ({ id, name, peerUrls })), others },
+      node,
+      through,
+      stale: stale.map(({ id, name, peerUrls }) => ({ id, name, peerUrls })),
+      others,
       ...(site === undefined ? {} : { furnishing: site.furnishing }),
       asLearner: joinsAsLearner(members.flatMap(({ status }) => status?.version ?? [])),
       removeFirst: stale.some(({ learner }) => !learner) && well < quorumOf(voters.length),

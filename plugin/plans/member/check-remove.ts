@@ -44,7 +44,9 @@ export function checkRemove(target: string, look: MembersLook): RemoveCheck {
   );
   const well = staying.filter(({ isWell }) => isWell).length;
   return {
-    ...{ members: leaving, membership, survey },
+    members: leaving,
+    membership,
+    survey,
     removeFirst: leaving.some(({ learner }) => !learner) && well < quorumOf(voters.length),
     warnings: [
       ...restartWarnings(staying),

@@ -60,7 +60,11 @@ export async function lookAtSite(reach: Reach, look: MembersLook, options: SiteO
     look: { ...look, surveys: [...look.surveys.filter((each) => each.node !== node), survey] },
     parked,
     furnishing: planSetup({
-      ...{ node, template, from: through.node, now: new Date(), draft: draft?.text },
+      node,
+      template,
+      from: through.node,
+      now: new Date(),
+      draft: draft?.text,
       site: { certificates, etcd: survey.etcd },
     }),
   };

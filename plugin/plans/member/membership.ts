@@ -79,7 +79,9 @@ export function readMembership(look: MembersLook, without?: string): Membership 
       return { ...member, isWell: isWell(member), ...defined({ node: on }) };
     }),
     through: {
-      ...{ node, name: own.name, dbSizeBytes: own.status.dbSizeBytes },
+      node,
+      name: own.name,
+      dbSizeBytes: own.status.dbSizeBytes,
       url: own.clientUrls[0] ?? own.endpoint ?? '',
     },
   };

@@ -38,7 +38,12 @@ export function planJoin({ kind, leaving }: Join, { may, look, now, apart, id, b
   const others = kind === 'rejoin' ? [] : [told, truth];
   return {
     format: 1,
-    ...{ id, by, kind, title: titleOf({ kind, leaving }, target), createdAt: now.toISOString(), cluster },
+    id,
+    by,
+    kind,
+    title: titleOf({ kind, leaving }, target),
+    createdAt: now.toISOString(),
+    cluster,
     nodes: look.surveys
       .filter(({ node, fencedBy }) => node === target || fencedBy === undefined)
       .map(({ node }) => node)
@@ -122,14 +127,18 @@ function updateOthers({
       { before: members, after: [...staying, joined] },
       // One that leaves is stopped with its API server.
       {
-        ...{ id, started: target, touches: true, servesNewData: true },
+        id,
+        started: target,
+        touches: true,
+        servesNewData: true,
         surveys: look.surveys.filter(
           ({ node, fencedBy }) => node === target || (fencedBy === undefined && node !== leaving?.node),
         ),
       },
     ),
     truth: updateInitialCluster({
-      ...{ id, leader: members.find((member) => member.id === leader)?.node },
+      id,
+      leader: members.find((member) => member.id === leader)?.node,
       members: [...staying, joined].map(listedMember),
       allWell: staying.every(({ isWell }) => isWell),
       surveys: there.filter(({ node }) => node !== target && membersOf(staying, node).length > 0),

@@ -173,7 +173,8 @@ function promoteStep({ node: { etcd } }: RejoinFacts): Step {
 function startEtcd(facts: RejoinFacts): Step {
   const workloads = workloadsOf(facts).filter(isEtcd);
   return {
-    ...{ kind: 'start', workloads },
+    kind: 'start',
+    workloads,
     // A draft says it already.
     ...(facts.furnishing?.draft === undefined ? { etcdFlags: flagsOf(facts) } : {}),
     ...(copiesLong(facts) ? { copiesFirst: true } : {}),

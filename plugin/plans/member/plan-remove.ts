@@ -41,8 +41,12 @@ export function planRemove(target: string, { may, look, now, id, by, cluster }: 
   });
   return {
     format: 1,
-    ...{ id, by, kind: 'member-remove', title: `remove the member on ${own ?? target}` },
-    ...{ createdAt: now.toISOString(), cluster },
+    id,
+    by,
+    kind: 'member-remove',
+    title: `remove the member on ${own ?? target}`,
+    createdAt: now.toISOString(),
+    cluster,
     // A fenced one takes up nothing: it is stopped already.
     nodes: look.surveys
       .filter(({ fencedBy }) => fencedBy === undefined)

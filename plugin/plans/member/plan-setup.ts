@@ -5,7 +5,13 @@ import type { MemberSite, MemberTemplate } from '../../../core/operation/member-
 import type { StepOf } from '../../../core/operation/steps.ts';
 import type { CertificateReport } from '../../../core/protocol/inspection.ts';
 import type { FoundEtcd } from '../../../core/protocol/messages.ts';
-import { authorityFor, exchangedPair, profileFor, type ExchangedPair, type IssuedPair } from '../../operation/new-pair.ts';
+import {
+  authorityFor,
+  exchangedPair,
+  profileFor,
+  type ExchangedPair,
+  type IssuedPair,
+} from '../../operation/new-pair.ts';
 
 export interface NodeSetup {
   /** The text of what will run etcd, where there is nothing of the kind. */
@@ -77,7 +83,8 @@ function pairOf({ role, file, keyFile = '', facts: old }: CertificateReport, { n
   // Another node's, or another authority's: nothing of it is to be kept.
   const anew = old !== undefined && (old.signed !== true || (old.notCovered ?? []).length > 0);
   return {
-    ...{ certFile: file, keyFile },
+    certFile: file,
+    keyFile,
     authority: { certFile: authority?.file ?? '', keyFile: authority?.keyFile ?? '' },
     profile: profileFor(role, node, site.etcd),
     ...(anew ? { anew } : {}),

@@ -24,10 +24,7 @@ export interface RejoiningNode {
 export function rejoiningNode(survey: NodeSurvey, parked: readonly Workload[] = []): RejoiningNode {
   const { node: name, etcd, places, workloads, apiServer, fencedBy } = survey;
   if (etcd === undefined || places === undefined) throw notSetUp(survey);
-  return {
-    ...{ name, etcd, places, workloads, fencedBy, parked },
-    ...defined({ apiServer }),
-  };
+  return { name, etcd, places, workloads, fencedBy, parked, ...defined({ apiServer }) };
 }
 
 /** With the operation's own place for manifests; those that a fence or an earlier operation has put aside are taken from where they are. */

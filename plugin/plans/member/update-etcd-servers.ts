@@ -50,11 +50,10 @@ export function updateEtcdServers(
     surveys,
     started,
     ...marks
-  }: {
-    readonly id: string;
-    readonly surveys: readonly NodeSurvey[];
-    readonly started?: string;
-  } & Pick<Phase, 'touches' | 'servesNewData'>,
+  }: { readonly id: string; readonly surveys: readonly NodeSurvey[]; readonly started?: string } & Pick<
+    Phase,
+    'touches' | 'servesNewData'
+  >,
 ): ServersUpdate {
   const wanted = surveys.flatMap((survey) => {
     const [told, etcdServers] = [survey.etcdServers, updatedServers(survey, change)];
@@ -96,7 +95,8 @@ function noEtcdLeft(node: string, { why, next }: { readonly why: string; readonl
   return refusal({
     reason: 'etcd-servers-not-editable',
     what: 'its API server would have no etcd left, and cannot be pointed at another',
-    ...{ node, why },
+    node,
+    why,
     next: `nothing was touched; ${next}; then try again`,
   });
 }

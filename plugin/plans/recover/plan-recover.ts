@@ -151,7 +151,9 @@ function forceNewCluster(facts: RecoverFacts): Step {
   return {
     kind: 'force-new-cluster',
     places: placesFor(id, survivor.places),
-    ...{ etcdVersion, clusterId, member },
+    etcdVersion,
+    clusterId,
+    member,
     ...(etcd.program === undefined ? {} : { etcdFolder: posix.dirname(etcd.program) }),
     clientUrls: [...(etcd.advertisedClientUrls.length > 0 ? etcd.advertisedClientUrls : [etcd.clientUrl])],
     commitAtLeast: knownCommitted(raft),
@@ -232,7 +234,12 @@ function rejoins(facts: RecoverFacts): RejoinFacts[] {
   const members = [survivor, ...back];
   const asLearner = joinsAsLearner(members.map(({ etcdVersion }) => etcdVersion));
   return back.map((node, at) => ({
-    ...{ id, by, through, asLearner, node: rejoiningNode(node.survey), suffix: `-${node.name}` },
+    id,
+    by,
+    through,
+    asLearner,
+    node: rejoiningNode(node.survey),
+    suffix: `-${node.name}`,
     // Their old members have left with the old cluster.
     stale: [],
     others: members.slice(0, at + 1).map((member) => member.etcd),

@@ -87,7 +87,11 @@ export function recoverable(asked: AskedRecovery, looked: LookedAt): Recoverable
   if (survivor === undefined || own === undefined) throw new Error('no survivor, and no reason why');
   const others = ready.filter(({ name }) => name !== own.name);
   return {
-    ...{ candidates, others, here, leftOut: leftOutOf(part.leftOut, here, ready), held: heldBack(others) },
+    candidates,
+    others,
+    here,
+    leftOut: leftOutOf(part.leftOut, here, ready),
+    held: heldBack(others),
     survivor: { ...own, raft: survivor.raft },
     silent: part.silent,
     raise: chooseRaise(survivor, here),

@@ -102,10 +102,12 @@ export function choosePart(asked: AskedPart, { known, surveys, live = [] }: Know
 }
 
 function silentNodes(names: readonly string[], members: readonly OldMember[]): SilentNode[] {
-  return [...new Set(names)].sort().map((node) => ({
-    node,
-    urls: [...new Set(members.filter(({ on }) => on === node).flatMap(({ peerUrls }) => peerUrls))],
-  }));
+  return [...new Set(names)]
+    .sort()
+    .map((node) => ({
+      node,
+      urls: [...new Set(members.filter(({ on }) => on === node).flatMap(({ peerUrls }) => peerUrls))],
+    }));
 }
 
 /** Whether those of `members` that are on none of `nodes`, and neither dead nor fenced, could go on as a cluster. */

@@ -143,15 +143,16 @@ function prepare(facts: RestoreFacts, nodes: readonly ReadyNode[], identity: Clu
         kind: 'build',
         snapshot: snapshotFile,
         ...(etcd.program === undefined ? {} : { etcdFolder: posix.dirname(etcd.program) }),
-        ...{ places, etcdVersion, name: etcd.name, token: id, identity, revision, withoutChecksum },
+        places,
+        etcdVersion,
+        name: etcd.name,
+        token: id,
+        identity,
+        revision,
+        withoutChecksum,
         ...defined({ bumpRevision: bump }),
       },
-      {
-        kind: 'rehearse',
-        places,
-        workloads: workloadsOf(id, survey),
-        ...flagsOf(survey, identity),
-      },
+      { kind: 'rehearse', places, workloads: workloadsOf(id, survey), ...flagsOf(survey, identity) },
     ];
   });
 }
@@ -250,10 +251,7 @@ function startControlPlane({ id, cluster, snapshot }: RestoreFacts, nodes: reado
       'start-api-server',
       'the first API server, until it is ready',
       onEach(serving.slice(0, 1), (node) => started(node, isApiServer)),
-      {
-        touches: true,
-        servesNewData: true,
-      },
+      { touches: true, servesNewData: true },
     ),
     phaseOf(
       'start-control-plane',

@@ -5,7 +5,13 @@ import type { NodeSurvey } from '../../../core/operation/messages.ts';
 import { shell } from '../../../core/shell.ts';
 import { unreadableBy } from '../../../core/snapshot/keys/decryptable.ts';
 import { hostAndPort } from '../../../core/url.ts';
-import { openOperation, combineRefusals, unableToFence, foundInTheWay, unknownVersion } from '../../operation/refusals.ts';
+import {
+  openOperation,
+  combineRefusals,
+  unableToFence,
+  foundInTheWay,
+  unknownVersion,
+} from '../../operation/refusals.ts';
 import type { SnapshotFacts } from '../../snapshot-source/snapshot-facts.ts';
 import type { Part } from './left-out.ts';
 import { readyNode, type ReadyNode } from './ready-node.ts';

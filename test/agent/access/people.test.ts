@@ -67,7 +67,11 @@ test('revoking a file revokes all that was issued with it, and what is issued wi
 const serialOf = (at: number, of = 'a') => `${of}${String(at).padStart(15, '0')}`;
 const recordsOf = (count: number, expiresAt: string, of: string): CertificateRecord[] =>
   Array.from({ length: count }, (_, at) => ({
-    ...{ serial: serialOf(at, of), name: 'script', issuedAt: '2026-01-01T00:00:00.000Z', expiresAt, issuedBy: 'cp1' },
+    serial: serialOf(at, of),
+    name: 'script',
+    issuedAt: '2026-01-01T00:00:00.000Z',
+    expiresAt,
+    issuedBy: 'cp1',
   }));
 
 test('ten thousand certificates that have expired keep nobody from issuing, merging and revoking', async () => {
@@ -95,7 +99,10 @@ test('a revocation is kept as long as a clock that is behind may need it, howeve
   const access = await agent('cp1');
   const expiresAt = new Date(Date.now() - dayMs / 2).toISOString();
   const revocations = recordsOf(3_000, expiresAt, 'a').map(({ serial }) => ({
-    ...{ serial, revokedAt: expiresAt, by: 'cp1', expiresAt },
+    serial,
+    revokedAt: expiresAt,
+    by: 'cp1',
+    expiresAt,
   }));
   await access.merge({ ...emptyRegister, revocations });
   expect(access.register.revocations).toHaveLength(3_000);

@@ -71,7 +71,9 @@ test("the kubelet's configuration is taken from wherever its flags say that it i
   const flags = 'KUBELET_EXTRA_ARGS=--config=/opt/kubelet.yaml --config-dir=/opt/kubelet.d';
   const parts = ['/opt/kubelet.d/10-a.conf', '/opt/kubelet.d/site/20-b.conf', '/opt/kubelet.yaml'];
   const found = await collect({
-    ...{ ...node, '/etc/default/kubelet': flags, '/opt/kubelet.d/README': 'none of it' },
+    ...node,
+    '/etc/default/kubelet': flags,
+    '/opt/kubelet.d/README': 'none of it',
     ...Object.fromEntries(parts.map((path) => [path, 'kind: KubeletConfiguration'])),
   });
   expect(found.map(({ path }) => path).filter((path) => path.startsWith('/opt/'))).toEqual(parts);

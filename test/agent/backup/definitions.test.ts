@@ -34,8 +34,12 @@ async function agent() {
   });
   const put = async (body: unknown, path: string = storePath.stores) => {
     const asked: Asked = {
-      ...{ method: 'PUT', rest: '', query: new URLSearchParams(), caller: { by: 'socket' } },
-      ...{ header: () => undefined, signal: new AbortController().signal },
+      method: 'PUT',
+      rest: '',
+      query: new URLSearchParams(),
+      caller: { by: 'socket' },
+      header: () => undefined,
+      signal: new AbortController().signal,
       json: (schema) => Promise.resolve(decode(schema, body, { what: 'the request' })),
       bytes: () => (async function* () {})(),
     };

@@ -36,7 +36,9 @@ const unmount = () => execFileSync('umount', [volume]);
 /** An agent that has just been started. */
 const agent = () =>
   new NodeDisks({
-    ...{ node: 'cp1', root: new HostRoot('/'), stateDirectory: join(directory, 'state') },
+    node: 'cp1',
+    root: new HostRoot('/'),
+    stateDirectory: join(directory, 'state'),
     etcd: { find: () => Promise.resolve({ etcd: { dataDir } } as never) },
     installation: { register: () => ({ ...emptyRegister, stores }) },
   });

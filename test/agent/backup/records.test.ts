@@ -14,8 +14,13 @@ function run(text: string): RunRecord {
   const [schedule, ...words] = text.split(' ');
   const time = '2026-11-20T02:00:00.000Z';
   return {
-    ...{ kind: words.includes('prune') ? 'prune' : 'backup', node: 'cp1', schedule, store: 'eu' },
-    ...{ startedAt: time, endedAt: time, result: words.includes('failed') ? 'failed' : 'done' },
+    kind: words.includes('prune') ? 'prune' : 'backup',
+    node: 'cp1',
+    schedule,
+    store: 'eu',
+    startedAt: time,
+    endedAt: time,
+    result: words.includes('failed') ? 'failed' : 'done',
   };
 }
 const shown = ({ schedule, kind, result }: RunRecord) =>

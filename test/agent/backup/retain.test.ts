@@ -17,12 +17,7 @@ describe('what is swept', () => {
       get: (key: string) => Promise.resolve(known.get(key)),
       forget: (key: string) => Promise.resolve(void known.delete(key)),
     };
-    const gone = await sweepLeavings({
-      ...{ store, clusterName: 'prod', schedule: 'daily' },
-      unfinished,
-      limitMs,
-      signal,
-    });
+    const gone = await sweepLeavings({ store, clusterName: 'prod', schedule: 'daily', unfinished, limitMs, signal });
     return gone;
   };
 
@@ -201,15 +196,13 @@ describe('what retention counts and deletes', () => {
       await stored.store.delete(name, signal);
     });
     const { keep, remove, refused } = await retain({
-      ...{
-        store,
-        own: ours.own,
-        schedule: 'daily',
-        rules: { last: 1 },
-        held: new Set<string>(),
-        dryRun: false,
-        signal,
-      },
+      store,
+      own: ours.own,
+      schedule: 'daily',
+      rules: { last: 1 },
+      held: new Set<string>(),
+      dryRun: false,
+      signal,
     });
     expect(remove.map(({ snapshot }) => snapshot.name)).toEqual([old]);
     expect(keep).toMatchObject([

@@ -73,8 +73,14 @@ export function simulate(options: {
   const everStored = new Set<number>();
   const lifeMs = () => between(2 * minuteMs, 4 * dayMs);
   const agents: Agent[] = nodes.map((node) => ({
-    ...{ node, up: true, alone: false, attempts: [], underWay: undefined },
-    ...{ wakesMs: beginsMs, changesMs: beginsMs + lifeMs(), upSinceMs: beginsMs },
+    node,
+    up: true,
+    alone: false,
+    attempts: [],
+    underWay: undefined,
+    wakesMs: beginsMs,
+    changesMs: beginsMs + lifeMs(),
+    upSinceMs: beginsMs,
   }));
   let storeAwayUntilMs = 0;
   let storeUpSinceMs = -Infinity;

@@ -62,7 +62,11 @@ export function installation() {
   const authority = makeAuthority({ clusterName: 'prod' });
   const { key, publicKey } = newKeys();
   const { certificate, serial } = issueCertificate({
-    ...{ authority, publicKey, role: 'agent', name: 'cp1', lifeMs: 30 * dayMs },
+    authority,
+    publicKey,
+    role: 'agent',
+    name: 'cp1',
+    lifeMs: 30 * dayMs,
   });
   return {
     serial,

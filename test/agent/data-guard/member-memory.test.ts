@@ -43,14 +43,23 @@ const member = () => join(dataDir(), 'member');
 function startAgent(): MemberMemory {
   const { clientUrl, peerUrl } = cluster.place('n1');
   return new MemberMemory({
-    ...{ node: 'n1', root, stateDirectory: stateDirectory(), say: () => undefined },
+    node: 'n1',
+    root,
+    stateDirectory: stateDirectory(),
+    say: () => undefined,
     etcd: {
       find: () =>
         Promise.resolve({
           tls: undefined,
           etcd: {
-            ...{ host: 'process', source: 'etcd.json', name: 'n1', dataDir: dataDir(), clientUrl, quotaBytes: 1 },
-            ...{ advertisedClientUrls: [clientUrl], peerUrls: [peerUrl] },
+            host: 'process',
+            source: 'etcd.json',
+            name: 'n1',
+            dataDir: dataDir(),
+            clientUrl,
+            quotaBytes: 1,
+            advertisedClientUrls: [clientUrl],
+            peerUrls: [peerUrl],
             initial: { state: 'existing', forcesNewCluster: false },
             ...found,
           },
@@ -151,9 +160,7 @@ describe('a member that lost its disk', () => {
     await remember();
     await using _ = await emptied();
     const memory = await looked();
-    expect(memory.keptStopped()).toMatchObject({
-      ...{ reason: 'data-gone', exit: 5, next: 'kubectl etcd member rejoin n1' },
-    });
+    expect(memory.keptStopped()).toMatchObject({ reason: 'data-gone', exit: 5, next: 'kubectl etcd member rejoin n1' });
     expect(readFileSync(member(), 'utf8')).toContain('kubectl etcd member rejoin n1');
     expect(await start()).toBe(false);
     // Also by an agent that was installed anew.

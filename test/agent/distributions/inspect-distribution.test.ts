@@ -21,8 +21,14 @@ function write(files: Readonly<Record<string, string>>): void {
 
 async function look(installer: Installer, found: Partial<FoundEtcd> = {}) {
   const etcd: FoundEtcd = {
-    ...{ host: 'static-pod', source: '/manifest', name: 'cp1', dataDir: '/var/lib/etcd', clientUrl: '' },
-    ...{ advertisedClientUrls: [], peerUrls: [], quotaBytes: 0 },
+    host: 'static-pod',
+    source: '/manifest',
+    name: 'cp1',
+    dataDir: '/var/lib/etcd',
+    clientUrl: '',
+    advertisedClientUrls: [],
+    peerUrls: [],
+    quotaBytes: 0,
     ...found,
   };
   return await siteOf({ installer, etcd }, { root: new HostRoot(host), node: 'cp1' });
@@ -33,7 +39,9 @@ test('RKE2: its folder, the token by its hash, and whom it joins, as it reads it
   write({ '/data/rke2/server/token': 'K10abc0123::server:pass:word\n' });
   const site = await look('rke2', { dataDir });
   expect(site).toMatchObject({
-    ...{ dataDir: '/data/rke2', folder: '/data/rke2/server/db/snapshots', backups: [] },
+    dataDir: '/data/rke2',
+    folder: '/data/rke2/server/db/snapshots',
+    backups: [],
     tokenHash: createHash('sha256').update('pass:word').digest('hex').slice(0, 12),
   });
   expect(site.freeBytes).toBeGreaterThan(0);

@@ -60,7 +60,8 @@ test("another file of that name is the installer's own: it stays", async () => {
   for (const other of ['short', 'x'.repeat(snapshot.length)]) {
     writeFileSync(path, other);
     await expect(arrive(path, sent(snapshot))).rejects.toMatchObject({
-      ...{ reason: 'file-exists', exit: 5 },
+      reason: 'file-exists',
+      exit: 5,
       what: expect.stringMatching(/: \/snapshots\/prod\.db$/),
     });
     expect(readFileSync(path, 'utf8')).toBe(other);

@@ -21,10 +21,15 @@ test('one that is asked at an address where another answers is not taken to be w
   await using n1 = await startEtcd({ argv, folder, dataDirectory: join(work, 'n1'), name: 'n1', peerUrl: one });
   n1.ctl('member', 'add', 'n2', `--peer-urls=${other}`);
   await using n2 = await startEtcd({
-    ...{ argv, folder, dataDirectory: join(work, 'n2'), name: 'n2', peerUrl: other },
+    argv,
+    folder,
+    dataDirectory: join(work, 'n2'),
+    name: 'n2',
+    peerUrl: other,
     flags: [
       `--advertise-client-urls=${n1.clientUrl}`,
-      ...[`--initial-cluster=n1=${one},n2=${other}`, '--initial-cluster-state=existing'],
+      `--initial-cluster=n1=${one},n2=${other}`,
+      '--initial-cluster-state=existing',
     ],
   });
   const seen = async (url: string) =>
@@ -43,13 +48,20 @@ test('one that was wiped and has made a cluster of its own has the ids of before
   const { folder } = await realEtcd('3.5');
   const [one, other] = [`http://127.0.0.1:${await freePort()}`, `http://127.0.0.1:${await freePort()}`];
   const first = {
-    ...{ argv: [join(folder, 'etcd')], folder, dataDirectory: join(work, 'n1'), name: 'n1', peerUrl: one },
+    argv: [join(folder, 'etcd')],
+    folder,
+    dataDirectory: join(work, 'n1'),
+    name: 'n1',
+    peerUrl: one,
     clientUrl: `http://127.0.0.1:${await freePort()}`,
   };
   await using before = await startEtcd(first);
   before.ctl('member', 'add', 'n2', `--peer-urls=${other}`);
   await using n2 = await startEtcd({
-    ...{ ...first, dataDirectory: join(work, 'n2'), name: 'n2', peerUrl: other },
+    ...first,
+    dataDirectory: join(work, 'n2'),
+    name: 'n2',
+    peerUrl: other,
     clientUrl: `http://127.0.0.1:${await freePort()}`,
     flags: [`--initial-cluster=n1=${one},n2=${other}`, '--initial-cluster-state=existing'],
   });
@@ -63,9 +75,7 @@ test('one that was wiped and has made a cluster of its own has the ids of before
   await using after = await startEtcd(first);
   expect(await ids(after.clientUrl)).toEqual(old);
   const { members } = await surveyMembers({ url: n2.clientUrl, credentials: {} }, 'n2');
-  expect(members.find(({ name }) => name === 'n1')).toMatchObject({
-    error: 'it answers, but has its own cluster',
-  });
+  expect(members.find(({ name }) => name === 'n1')).toMatchObject({ error: 'it answers, but has its own cluster' });
 }, 60_000);
 
 test('an older one that wants a user still tells its status, and says so', async () => {

@@ -86,7 +86,11 @@ test('started, saved while it answers, stopped, and started again with what it h
   const folder = join(work, 'operation');
   mkdirSync(folder);
   const context = {
-    ...{ node: 'n1', folder, root: new HostRoot('/'), progress: () => undefined, signal: options.signal },
+    node: 'n1',
+    folder,
+    root: new HostRoot('/'),
+    progress: () => undefined,
+    signal: options.signal,
     etcd: () => Promise.resolve({ url: clientUrl, credentials: {} }),
   } as Partial<StepContext> as StepContext;
   const places = { dataDir: join(work, 'data'), besideData: join(work, 'beside') };

@@ -27,9 +27,14 @@ async function look(change: (folder: string) => void, peerUrl = 'https://127.0.0
   cpSync(join(work, 'well'), folder, { recursive: true });
   change(folder);
   const flags = [
-    ...[`--cert-file=${pki}/server.crt`, `--key-file=${pki}/server.key`, `--trusted-ca-file=${pki}/ca.crt`],
-    ...[`--peer-cert-file=${pki}/peer.crt`, `--peer-key-file=${pki}/peer.key`, `--peer-trusted-ca-file=${pki}/ca.crt`],
-    ...['--listen-client-urls=https://127.0.0.1:2379', '--advertise-client-urls=https://127.0.0.1:2379'],
+    `--cert-file=${pki}/server.crt`,
+    `--key-file=${pki}/server.key`,
+    `--trusted-ca-file=${pki}/ca.crt`,
+    `--peer-cert-file=${pki}/peer.crt`,
+    `--peer-key-file=${pki}/peer.key`,
+    `--peer-trusted-ca-file=${pki}/ca.crt`,
+    '--listen-client-urls=https://127.0.0.1:2379',
+    '--advertise-client-urls=https://127.0.0.1:2379',
     `--initial-advertise-peer-urls=${peerUrl}`,
   ];
   const { etcd, tls } = readMember(readFlags(flags), (path) => path);
@@ -47,12 +52,13 @@ test('all is well: no trouble, each in its place, and the authority once', async
   expect([...reports.keys()]).toEqual(['etcd-server', 'etcd-peer', 'etcd-healthcheck-client', 'etcd-ca']);
   for (const report of reports.values()) expect(judge(report, Date.now())).toEqual([]);
   expect(reports.get('etcd-server')?.facts).toMatchObject({
-    ...{
-      subject: 'CN=n',
-      issuer: 'O=kubectl-etcd, CN=kubectl-etcd etcd',
-      names: ['n', 'localhost', '127.0.0.1', '0:0:0:0:0:0:0:1'],
-    },
-    ...{ usages: ['server', 'client'], key: 'matches', signed: true, notCovered: [] },
+    subject: 'CN=n',
+    issuer: 'O=kubectl-etcd, CN=kubectl-etcd etcd',
+    names: ['n', 'localhost', '127.0.0.1', '0:0:0:0:0:0:0:1'],
+    usages: ['server', 'client'],
+    key: 'matches',
+    signed: true,
+    notCovered: [],
   });
 });
 

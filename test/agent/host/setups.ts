@@ -218,7 +218,9 @@ exec docker run --name etcd-member --network=host -u $(id -u etcd) -v \${data}:/
         spec: {
           containers: [
             {
-              ...{ name: 'etcd', command: ['etcd'], args: ['--config-file=/srv/rke2/server/db/etcd/config'] },
+              name: 'etcd',
+              command: ['etcd'],
+              args: ['--config-file=/srv/rke2/server/db/etcd/config'],
               volumeMounts: [{ name: 'd', mountPath: '/srv/rke2/server' }],
             },
           ],
@@ -238,10 +240,7 @@ exec docker run --name etcd-member --network=host -u $(id -u etcd) -v \${data}:/
       '/etc/k0s.yaml':
         'spec: {storage: {etcd: {peerAddress: 10.3.0.7, extraArgs: {name: m7, quota-backend-bytes: "9000"}}}}\n',
     },
-    etcd: {
-      ...{ ...member, host: 'embedded-process', managedBy: 'k0s' },
-      ...{ dataDir: '/srv/k0s/etcd', quotaBytes: 9000 },
-    },
+    etcd: { ...member, host: 'embedded-process', managedBy: 'k0s', dataDir: '/srv/k0s/etcd', quotaBytes: 9000 },
     certFile: '/srv/k0s/pki/etcd/server.crt',
     obstacles: ['managed-elsewhere'],
   },
@@ -249,7 +248,10 @@ exec docker run --name etcd-member --network=host -u $(id -u etcd) -v \${data}:/
     files: {
       '/etc/docker/daemon.json': '{"data-root": "/srv/docker"}',
       '/srv/docker/containers/aa/config.v2.json': JSON.stringify({
-        ...{ Path: '/usr/local/bin/etcd', Args: ['--data-dir=/etcd-data'], Name: '/db', State: { Running: false } },
+        Path: '/usr/local/bin/etcd',
+        Args: ['--data-dir=/etcd-data'],
+        Name: '/db',
+        State: { Running: false },
         Config: { Env: ['ETCD_NAME=m7'], Image: 'etcd:v3.5.9', Labels: {} },
         MountPoints: { '/etcd-data': { Type: 'bind', Source: '/srv/etcd' } },
       }),

@@ -11,7 +11,8 @@ import { service } from './setups.ts';
 const folder = '/etc/kubernetes/manifests';
 const pod = (name: string, port: number, more: readonly string[] = []) =>
   JSON.stringify({
-    ...{ kind: 'Pod', metadata: { name } },
+    kind: 'Pod',
+    metadata: { name },
     spec: {
       containers: [
         {
@@ -25,7 +26,8 @@ const pod = (name: string, port: number, more: readonly string[] = []) =>
   });
 const apiServer = (servers: string) =>
   JSON.stringify({
-    ...{ kind: 'Pod', metadata: { name: 'kube-apiserver' } },
+    kind: 'Pod',
+    metadata: { name: 'kube-apiserver' },
     spec: { containers: [{ name: 'kube-apiserver', command: ['kube-apiserver', `--etcd-servers=${servers}`] }] },
   });
 const unit = (port: number) =>

@@ -30,13 +30,22 @@ const mounted = (...points: string[]) =>
 
 async function look(more: Partial<FoundEtcd> = {}, lastVersion?: string) {
   const etcd: FoundEtcd = {
-    ...{ host: 'process', source: '/etcd.json', name: 'n1', dataDir: '/var/lib/etcd', clientUrl: 'http://127.0.0.1:1' },
-    ...{ advertisedClientUrls: [], peerUrls: ['http://127.0.0.1:2'], quotaBytes: 1 },
+    host: 'process',
+    source: '/etcd.json',
+    name: 'n1',
+    dataDir: '/var/lib/etcd',
+    clientUrl: 'http://127.0.0.1:1',
+    advertisedClientUrls: [],
+    peerUrls: ['http://127.0.0.1:2'],
+    quotaBytes: 1,
     ...more,
   };
   const silent = () => Promise.reject(new Failure({ reason: 'etcd-silent', what: 'etcd does not answer' }));
   const survey = await surveyNode({
-    ...{ node: 'n1', root: new HostRoot(root), stateDirectory: join(root, 'state'), endpoint: silent },
+    node: 'n1',
+    root: new HostRoot(root),
+    stateDirectory: join(root, 'state'),
+    endpoint: silent,
     find: () => Promise.resolve({ etcd, tls: undefined }),
     openOperation: () => Promise.resolve(undefined),
     lastVersion: () => Promise.resolve(lastVersion),
@@ -52,7 +61,10 @@ describe('beside the data', () => {
     put('/proc/1/mountinfo', mounted('/', '/var'));
     put('/var/lib/etcd/member/snap/db', 'x'.repeat(100));
     expect((await look()).places).toMatchObject({
-      ...{ dataDir: '/var/lib/etcd', besideData: '/var/lib/etcd-kubectl-etcd', hasMember: true, usedBytes: 100 },
+      dataDir: '/var/lib/etcd',
+      besideData: '/var/lib/etcd-kubectl-etcd',
+      hasMember: true,
+      usedBytes: 100,
       oneFileSystem: true,
     });
   });
@@ -150,7 +162,8 @@ test.each([
 describe('whether etcd can be told of other members', () => {
   const manifest = (...command: string[]) =>
     JSON.stringify({
-      ...{ kind: 'Pod', metadata: { name: 'etcd', namespace: 'kube-system' } },
+      kind: 'Pod',
+      metadata: { name: 'etcd', namespace: 'kube-system' },
       spec: { containers: [{ name: 'etcd', command }] },
     });
   test.each<[what: string, command: string[], why: RegExp | undefined]>([

@@ -29,8 +29,14 @@ test('of a member that runs, that hangs, and that was killed', async () => {
     const index = status.raftIndex;
     expect(await raftOf({ dataDir: dataDirectory }, status, look)).toEqual({
       raft: {
-        ...{ clusterId, memberId, revision: 6, source: 'live', commitIndex: index, appliedIndex: index },
-        ...{ lastEntry: { term: status.raftTerm, index }, entriesAboveCommit: 0 },
+        clusterId,
+        memberId,
+        revision: 6,
+        source: 'live',
+        commitIndex: index,
+        appliedIndex: index,
+        lastEntry: { term: status.raftTerm, index },
+        entriesAboveCommit: 0,
         writtenAt: expect.any(String) as unknown,
       },
     });
@@ -89,11 +95,18 @@ function writingInto(file: string): { readonly end: () => void } {
 
 async function surveyOfSilent(dataDir: string): Promise<NodeSurvey> {
   const etcd: FoundEtcd = {
-    ...{ host: 'process', source: '/etcd.json', name: 'n1', dataDir, clientUrl: 'http://127.0.0.1:1' },
-    ...{ advertisedClientUrls: [], peerUrls: ['http://127.0.0.1:2'], quotaBytes: 1 },
+    host: 'process',
+    source: '/etcd.json',
+    name: 'n1',
+    dataDir,
+    clientUrl: 'http://127.0.0.1:1',
+    advertisedClientUrls: [],
+    peerUrls: ['http://127.0.0.1:2'],
+    quotaBytes: 1,
   };
   return await surveyNode({
-    ...{ ...look, stateDirectory: dataDir },
+    ...look,
+    stateDirectory: dataDir,
     endpoint: () => Promise.reject(new Failure({ reason: 'etcd-silent', what: 'etcd does not answer' })),
     find: () => Promise.resolve({ etcd, tls: undefined }),
     run: () => Promise.reject(new Error('there is no systemd here')),

@@ -16,7 +16,8 @@ etcd_disk_wal_fsync_duration_seconds_other_count 99
 describe('a histogram', () => {
   test('with its buckets, without the last, which is the total', () => {
     expect(histogramIn(text, 'etcd_disk_wal_fsync_duration_seconds')).toEqual({
-      ...{ total: 30, sumSeconds: 0.5 },
+      total: 30,
+      sumSeconds: 0.5,
       buckets: [
         { upToSeconds: 0.001, count: 10 },
         { upToSeconds: 0.002, count: 25 },

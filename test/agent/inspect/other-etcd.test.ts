@@ -23,7 +23,9 @@ test('the etcd that is asked for is examined, without what belongs to the API se
   const routes = examinationRoutes({
     etcd: nodeEtcd({ node: 'cp1', hostRoot: host.folder, processDirectory: undefined }),
     operations: {
-      ...{ root: host.root, node: 'cp1', fenceKeeper: { fence: { operation: 'r-1' } } },
+      root: host.root,
+      node: 'cp1',
+      fenceKeeper: { fence: { operation: 'r-1' } },
       store: { open: () => Promise.resolve(undefined), snapshots: () => Promise.resolve([]) },
     },
     memory: { keptStopped: () => undefined, setBack: undefined },

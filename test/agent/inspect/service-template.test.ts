@@ -9,10 +9,16 @@ const host = {
     '[Service]\nUser=root\nEnvironmentFile=/etc/etcd/etcd.conf\nExecStart=/usr/bin/etcd\n[Install]\nWantedBy=multi-user.target\n',
   '/etc/systemd/system/etcd.service.d/10-limits.conf': '[Service]\nLimitNOFILE=65536\n',
   '/etc/etcd/etcd.conf': [
-    ...['ETCD_NAME=cp1', 'ETCD_DATA_DIR=/var/lib/etcd', 'ETCD_INITIAL_CLUSTER=cp1=https://10.0.0.1:2380'],
-    ...['ETCD_LISTEN_CLIENT_URLS=https://10.0.0.1:2379', 'ETCD_ADVERTISE_CLIENT_URLS=https://10.0.0.1:2379'],
-    ...['ETCD_LISTEN_PEER_URLS=https://10.0.0.1:2380', 'ETCD_INITIAL_ADVERTISE_PEER_URLS=https://10.0.0.1:2380'],
-    ...['ETCD_CERT_FILE=/etc/etcd/ssl/etcd.crt', 'ETCD_KEY_FILE=/etc/etcd/ssl/etcd.key', ''],
+    'ETCD_NAME=cp1',
+    'ETCD_DATA_DIR=/var/lib/etcd',
+    'ETCD_INITIAL_CLUSTER=cp1=https://10.0.0.1:2380',
+    'ETCD_LISTEN_CLIENT_URLS=https://10.0.0.1:2379',
+    'ETCD_ADVERTISE_CLIENT_URLS=https://10.0.0.1:2379',
+    'ETCD_LISTEN_PEER_URLS=https://10.0.0.1:2380',
+    'ETCD_INITIAL_ADVERTISE_PEER_URLS=https://10.0.0.1:2380',
+    'ETCD_CERT_FILE=/etc/etcd/ssl/etcd.crt',
+    'ETCD_KEY_FILE=/etc/etcd/ssl/etcd.key',
+    '',
   ].join('\n'),
   '/etc/etcd/ssl/etcd.crt': 'certificate',
   '/etc/etcd/ssl/etcd.key': 'key',
@@ -37,16 +43,21 @@ test('everything by which systemd runs etcd, for another machine, and none of it
   const wanted = { member: 'cp3', address: '10.0.0.3', others: [{ name: 'cp1', peerUrls: ['https://10.0.0.1:2380'] }] };
   const files = new Map<string, string>();
   for await (const { path, bytes } of await serviceFor(wanted, {
-    ...{ root, run },
+    root,
+    run,
     node: 'cp1',
     find: () => Promise.resolve(found),
   }))
     files.set(path, bytes.toString());
   expect([...files.keys()].sort()).toEqual([
-    ...['accounts', 'contexts', 'folders'],
+    'accounts',
+    'contexts',
+    'folders',
     ...['etcd.conf', 'ssl/etcd.crt', 'ssl/etcd.key'].map((name) => `root/etc/etcd/${name}`),
     ...['', '.d/10-limits.conf', '.d/99-kubectl-etcd-stopped.conf'].map((rest) => `root${unit}${rest}`),
-    ...['root/usr/bin/etcd', 'root/usr/bin/etcdctl', 'unit'],
+    'root/usr/bin/etcd',
+    'root/usr/bin/etcdctl',
+    'unit',
   ]);
   expect(files.get('root/etc/etcd/etcd.conf')).toMatch(
     /^ETCD_NAME=cp3$[^]*^ETCD_LISTEN_PEER_URLS=https:\/\/10\.0\.0\.3:2380$[^]*^ETCD_INITIAL_CLUSTER_STATE=existing$/m,

@@ -52,8 +52,15 @@ describe('the program on the disk of a node', () => {
     const current = join(state, 'program/current');
     expect(join(state, 'program', readlinkSync(current))).toBe(folder);
     expect(readdirSync(current).sort()).toEqual([
-      ...['THIRD-PARTY-NOTICES', 'kubectl-etcd', 'kubectl-etcd-agent', 'kubectl-etcd-agent.cjs', 'kubectl-etcd.cjs'],
-      ...['lib', 'modules', 'node', 'package.json'],
+      'THIRD-PARTY-NOTICES',
+      'kubectl-etcd',
+      'kubectl-etcd-agent',
+      'kubectl-etcd-agent.cjs',
+      'kubectl-etcd.cjs',
+      'lib',
+      'modules',
+      'node',
+      'package.json',
     ]);
     expect(readdirSync(join(current, 'modules'))).toEqual(['chunk.mjs']);
     expect(readdirSync(join(current, 'lib'))).toEqual(['libc.so.6', 'libc.so.6.1']);

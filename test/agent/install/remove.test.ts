@@ -26,7 +26,9 @@ test.each([
     if (!file.endsWith('/')) writeFileSync(join(stateDirectory, file), 'x');
   }
   const configuration = readConfiguration({
-    ...{ NODE_NAME: 'cp1', KUBECTL_ETCD_HOST_ROOT: work, KUBECTL_ETCD_STATE: stateDirectory },
+    NODE_NAME: 'cp1',
+    KUBECTL_ETCD_HOST_ROOT: work,
+    KUBECTL_ETCD_STATE: stateDirectory,
     KUBECTL_ETCD_SOCKET: join(work, 'run/agent.sock'),
   });
   expect(await removeResident(configuration)).toEqual(kept);

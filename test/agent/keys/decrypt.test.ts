@@ -44,7 +44,12 @@ const configured = (provider: string, keyName = 'key1') =>
 test.each(Object.entries(sealed))('%s: the value comes out, and all else stays', (provider, seal) => {
   const stored = keyValue(Buffer.concat([Buffer.from(`k8s:enc:${provider}:v1:key1:`), seal()]));
   expect(keyValueOf(decrypter(configured(provider))(stored))).toEqual({
-    ...{ key: name, createRevision: 7, modRevision: 9, version: 2, lease: '21', value: plain },
+    key: name,
+    createRevision: 7,
+    modRevision: 9,
+    version: 2,
+    lease: '21',
+    value: plain,
   });
   expect(decrypter(configured(provider, 'key2'))(stored)).toBe(stored);
   expect(decrypter('no: configuration')(stored)).toBe(stored);

@@ -13,7 +13,10 @@ test.each(['3.4', '3.5'] as const)('etcd %s', async (suite) => {
   const directory = mkdtempSync('/tmp/maintenance-');
   const { folder } = await realEtcd(suite);
   await using etcd = await startEtcd({
-    ...{ argv: [join(folder, 'etcd')], folder, name: 'n1', dataDirectory: join(directory, 'data') },
+    argv: [join(folder, 'etcd')],
+    folder,
+    name: 'n1',
+    dataDirectory: join(directory, 'data'),
     peerUrl: `http://127.0.0.1:${await freePort()}`,
   });
   using client = new MemberClient({ url: etcd.clientUrl, credentials: {} });
@@ -44,7 +47,8 @@ test('round trips, by the member they go to', () => {
     `${name}_bucket{To="${to}",le="0.0001"} ${quick}\n${name}_bucket{To="${to}",le="+Inf"} ${total}\n` +
     `${name}_sum{To="${to}"} 0.5\n${name}_count{To="${to}"} ${total}\n`;
   const roundTrips = (count: number, total: number) => ({
-    ...{ total, sumSeconds: 0.5 },
+    total,
+    sumSeconds: 0.5,
     buckets: [{ upToSeconds: 0.0001, count }],
   });
   expect(metricsIn(lines('a1', 8, 10) + lines('b2', 1, 2)).peers).toEqual([

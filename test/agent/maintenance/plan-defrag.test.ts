@@ -25,7 +25,13 @@ const planned = (changes: readonly (Change | 'silent')[], alarms: MembersReply['
   const survey = { node: 'cp2', etcdClusterId: 'c0ffee', memberId: 'a002', members, alarms };
   const schedule = { name: 'nightly', defrag: { freePercent: 50 } };
   return planScheduledDefrag({
-    ...{ id: 'd-7kq2m', now: new Date(0), schedule, cluster: { name: 'prod-eu1' }, nodes: names, node: 'cp2', survey },
+    id: 'd-7kq2m',
+    now: new Date(0),
+    schedule,
+    cluster: { name: 'prod-eu1' },
+    nodes: names,
+    node: 'cp2',
+    survey,
   });
 };
 

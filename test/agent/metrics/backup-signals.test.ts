@@ -49,7 +49,8 @@ test('what another has taken is known to be there, also when that one is off', (
     run({ result: 'settled', tick, startedAt: '2026-11-21T02:00:09.000Z', verified: 'read-back' }),
   ]);
   expect(signal).toMatchObject({
-    ...{ mustHaveRunMs: Date.parse(tick), lastDoneMs: Date.parse(tick) },
+    mustHaveRunMs: Date.parse(tick),
+    lastDoneMs: Date.parse(tick),
     lastVerifiedMs: Date.parse('2026-11-21T02:00:09Z'),
     lastBackup: { atMs: Date.parse('2026-11-20T02:00:10Z') },
   });

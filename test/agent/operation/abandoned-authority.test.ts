@@ -22,10 +22,12 @@ const pki = '/etc/kubernetes/pki/etcd';
 const authority = makeAuthority({ clusterName: 'etcd' });
 const files = { certFile: `${pki}/ca.crt`, keyFile: `${pki}/ca.key` };
 const fetching: StepOf<'fetch-authority'> = {
-  ...{ kind: 'fetch-authority', from: 'n2' },
+  kind: 'fetch-authority',
+  from: 'n2',
   authorities: [
     {
-      ...{ source: files, ...files },
+      source: files,
+      ...files,
       fingerprint: createHash('sha256').update(new X509Certificate(authority.certificate).raw).digest('hex'),
     },
   ],
@@ -33,10 +35,7 @@ const fetching: StepOf<'fetch-authority'> = {
 const issuing: StepOf<'issue-certificates'> = {
   kind: 'issue-certificates',
   pairs: [
-    {
-      ...{ certFile: `${pki}/server.crt`, keyFile: `${pki}/server.key` },
-      ...{ authority: files, profile: clientProfile('etcd') },
-    },
+    { certFile: `${pki}/server.crt`, keyFile: `${pki}/server.key`, authority: files, profile: clientProfile('etcd') },
   ],
 };
 const plan: Plan = {
@@ -44,7 +43,8 @@ const plan: Plan = {
   id: 'j-1111',
   phases: [
     {
-      ...{ name: 'prepare', what: 'prepare' },
+      name: 'prepare',
+      what: 'prepare',
       steps: [
         { id: 'fetch.n1', node: 'n1', does: fetching },
         { id: 'issue.n1', node: 'n1', does: issuing },
@@ -64,10 +64,14 @@ describe('a private key that was brought', () => {
     work = mkdtempSync('/tmp/authority-');
     fencedBy = [];
     const configuration = readConfiguration({
-      ...{ NODE_NAME: 'n1', KUBECTL_ETCD_STATE: join(work, 'state'), KUBECTL_ETCD_HOST_ROOT: join(work, 'host') },
+      NODE_NAME: 'n1',
+      KUBECTL_ETCD_STATE: join(work, 'state'),
+      KUBECTL_ETCD_HOST_ROOT: join(work, 'host'),
     });
     operations = new Operations({
-      ...{ configuration, recordCluster: never, say: () => undefined },
+      configuration,
+      recordCluster: never,
+      say: () => undefined,
       etcd: { find: never, endpoint: never, process: never, logs: () => [] } as never,
       fromPeer: () => {
         throw new Error('nobody is asked');
@@ -82,8 +86,12 @@ describe('a private key that was brought', () => {
     });
     await operations.store.takeUp(plan);
     const context = {
-      ...{ root: new HostRoot(join(work, 'host')), node: 'n1', operation: plan.id, progress: () => undefined },
-      ...{ folder: operations.store.folderOf(plan.id), fetchAuthorities: () => Promise.resolve([authority]) },
+      root: new HostRoot(join(work, 'host')),
+      node: 'n1',
+      operation: plan.id,
+      progress: () => undefined,
+      folder: operations.store.folderOf(plan.id),
+      fetchAuthorities: () => Promise.resolve([authority]),
     } as unknown as StepContext;
     await fetchAuthorityStep.apply(fetching, context);
     await operations.store.append(plan.id, { event: 'done', step: 'fetch.n1', at, tookMs: 1 });

@@ -18,15 +18,14 @@ function planOf(keyFile = `${pki}/ca.key`, from = 'cp1'): Plan {
   const files = { certFile: `${pki}/ca.crt`, keyFile };
   const authorities = [{ source: files, ...files, fingerprint: '0'.repeat(64) }];
   return {
-    ...{
-      format: 1,
-      id: 'a-23456',
-      kind: 'member-add',
-      title: 'add',
-      createdAt: '2026-11-27T08:00:00.000Z',
-      by: 'anna',
-    },
-    ...{ cluster: { name: 'prod' }, nodes: ['cp1', 'cp3'] },
+    format: 1,
+    id: 'a-23456',
+    kind: 'member-add',
+    title: 'add',
+    createdAt: '2026-11-27T08:00:00.000Z',
+    by: 'anna',
+    cluster: { name: 'prod' },
+    nodes: ['cp1', 'cp3'],
     phases: [phaseOf('authority', '', [{ node: 'cp3', does: { kind: 'fetch-authority', from, authorities } }])],
   };
 }

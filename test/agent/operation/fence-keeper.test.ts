@@ -102,7 +102,10 @@ function startAgent(): FenceKeeper {
   ended = new AbortController();
   const host = new HostRoot(root);
   const keeper = new FenceKeeper({
-    ...{ node: 'cp3', root: host, stateDirectory: join(root, 'var/lib/kubectl-etcd'), control },
+    node: 'cp3',
+    root: host,
+    stateDirectory: join(root, 'var/lib/kubectl-etcd'),
+    control,
     fences: { own: () => fences, isEnrolled: () => enrolled, onChange: listen },
     workloads: async () => workloadsOn(await readManifests(host), { root: host, node: 'cp3', others: [] }),
     leave: (operation) => Promise.resolve(void left.push(operation)),

@@ -33,13 +33,13 @@ function planNumber(id: string): Plan {
     besideWal: `/wal/.kubectl-etcd/${id}`,
   };
   const workload: Workload = {
-    ...{
-      by: 'static-pod',
-      component: 'etcd',
-      file: '/etc/kubernetes/manifests/etcd.yaml',
-      aside: `${aside}/${id}/etcd.yaml`,
-    },
-    ...{ namespace: 'kube-system', pod: 'etcd-n1', container: 'etcd' },
+    by: 'static-pod',
+    component: 'etcd',
+    file: '/etc/kubernetes/manifests/etcd.yaml',
+    aside: `${aside}/${id}/etcd.yaml`,
+    namespace: 'kube-system',
+    pod: 'etcd-n1',
+    container: 'etcd',
   };
   const on = (node: string): PlacedStep[] => [
     { id: `save.${node}`, node, does: { kind: 'safeguard', file: 'before.db', places } },
@@ -171,7 +171,8 @@ describe('deleted', () => {
     // Also where it was abandoned.
     await operations.store.append('r-1111', { event: 'closed', at: one.createdAt, outcome: 'abandoned', by: 'anna' });
     expect(await deleteKept(operations, ['r-1111', 'r-4444'])).toMatchObject({
-      ...{ deleted: [{ operation: 'r-1111' }], needed: [] },
+      deleted: [{ operation: 'r-1111' }],
+      needed: [],
     });
     expect(await listKept(operations)).toEqual(fenced);
   });
@@ -243,7 +244,8 @@ describe('certificates and keys', () => {
     kind: 'issue-certificates',
     pairs: pairs.map((pair) => ({
       ...pair,
-      ...{ authority: { certFile: `${pki}/ca.crt`, keyFile: `${pki}/ca.key` }, profile: clientProfile('etcd') },
+      authority: { certFile: `${pki}/ca.crt`, keyFile: `${pki}/ca.key` },
+      profile: clientProfile('etcd'),
     })),
   };
   const exchange: StepOf<'exchange-certificates'> = {
@@ -255,7 +257,8 @@ describe('certificates and keys', () => {
     id: 'c-3333',
     phases: [
       {
-        ...{ name: 'all', what: 'all' },
+        name: 'all',
+        what: 'all',
         steps: [issue, exchange].map((does) => ({ id: `${does.kind}.n1`, node: 'n1', does })),
       },
     ],
@@ -274,10 +277,7 @@ describe('certificates and keys', () => {
     put('/data/pki/etcd/server.key');
     put('/data/pki/etcd/.kubectl-etcd/c-3333/new/server.key', 5);
     expect(await listKept(operations)).toMatchObject([
-      {
-        ...{ path: '/data/pki/etcd/.kubectl-etcd/c-3333/new', sizeBytes: 5 },
-        what: 'new certificates and keys, never used',
-      },
+      { path: '/data/pki/etcd/.kubectl-etcd/c-3333/new', sizeBytes: 5, what: 'new certificates and keys, never used' },
     ]);
     await deleteKept(operations, ['c-3333']);
     expect(readdirSync(join(work, 'host/data/pki/etcd'))).toEqual(['server.key']);

@@ -42,7 +42,10 @@ function runnerOf(): StepRunner {
     store,
     contextFor: ({ id: operation }, progress) =>
       ({
-        ...{ node: 'n1', operation, progress, folder: store.folderOf(operation) },
+        node: 'n1',
+        operation,
+        progress,
+        folder: store.folderOf(operation),
         signal: new AbortController().signal,
         fetch: (_from, file) => {
           const { promise, resolve: answer, reject } = Promise.withResolvers<undefined>();

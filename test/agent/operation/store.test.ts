@@ -179,7 +179,10 @@ describe('thousands that are over', () => {
     createdAt: new Date(Date.UTC(2026, 0, 1, number)).toISOString(),
   });
   const saved: JournalRecord = {
-    ...{ event: 'done', step: 'stage.n1', at: begun.at, tookMs: 1 },
+    event: 'done',
+    step: 'stage.n1',
+    at: begun.at,
+    tookMs: 1,
     result: { file: 'before.db', revision: 7, clusterId: 'c0ffee' },
   };
   const end = async ({ id, createdAt }: Plan, outcome: 'done' | 'abandoned' = 'done') =>

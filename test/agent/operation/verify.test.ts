@@ -28,13 +28,13 @@ afterAll(() => {
 
 const failing = (reason: string) => () => Promise.reject(new Failure({ reason, what: 'it fails' }));
 const looking = (more: Partial<Verifying> = {}): Verifying => ({
-  ...{ node: 'cp1', root: new HostRoot(root), signal: new AbortController().signal },
-  ...{
-    etcd: failing('etcd-not-found'),
-    hasTouched: false,
-    fencedBy: undefined,
-    askAgent: failing('agent-unreachable'),
-  },
+  node: 'cp1',
+  root: new HostRoot(root),
+  signal: new AbortController().signal,
+  etcd: failing('etcd-not-found'),
+  hasTouched: false,
+  fencedBy: undefined,
+  askAgent: failing('agent-unreachable'),
   ...more,
 });
 
@@ -68,7 +68,8 @@ test.each<[what: string, assumed: () => Assumption, more: Partial<Verifying>, wh
   if (why === undefined) await expect(held).resolves.toBeUndefined();
   else
     await expect(held).rejects.toMatchObject({
-      ...{ reason: 'cluster-changed', exit: 5 },
+      reason: 'cluster-changed',
+      exit: 5,
       why: expect.stringContaining(why) as unknown,
     });
 });

@@ -17,10 +17,18 @@ function operation(id: string, { closed = true, node = 'cp3' } = {}): KeptOperat
   const does: Step = { kind: 'stop', workloads: [withOwnAside(id, etcd)], graceSeconds: 2, startsAgain: true };
   return {
     plan: {
-      ...{ format: 1, id, kind: 'member-remove', title: 'remove', createdAt: '2026-11-27T08:00:00.000Z', by: 'anna' },
-      ...{ cluster: { name: 'prod' }, nodes: ['cp3'], phases: [phaseOf('stop', '', [{ node, does }])] },
+      format: 1,
+      id,
+      kind: 'member-remove',
+      title: 'remove',
+      createdAt: '2026-11-27T08:00:00.000Z',
+      by: 'anna',
+      cluster: { name: 'prod' },
+      nodes: ['cp3'],
+      phases: [phaseOf('stop', '', [{ node, does }])],
     },
-    ...{ journal: [], closed },
+    journal: [],
+    closed,
   };
 }
 

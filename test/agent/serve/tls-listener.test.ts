@@ -57,8 +57,12 @@ test('who withdraws his own certificate stays until he has heard of it, and nobo
   const { serial } = readCertificate(person.certificate);
   let isWithdrawn = false;
   const listener = new TlsListener({
-    ...{ node: 'cp1', host: '127.0.0.1', port: 0, http2: agentServer({}, 'cp1') },
-    ...{ credentials: () => own, isRevoked: () => isWithdrawn },
+    node: 'cp1',
+    host: '127.0.0.1',
+    port: 0,
+    http2: agentServer({}, 'cp1'),
+    credentials: () => own,
+    isRevoked: () => isWithdrawn,
   });
   listener.refresh();
   while (listener.port === undefined) await sleep(10);
@@ -82,8 +86,13 @@ test('people wait until the agent has asked others what was revoked; agents do n
   const ready = Promise.withResolvers<unknown>();
   let isWithdrawn = false;
   const listener = new TlsListener({
-    ...{ node: 'cp1', host: '127.0.0.1', port: 0, http2: agentServer({}, 'cp1') },
-    ...{ credentials: () => own, isRevoked: () => isWithdrawn, readyForPeople: ready.promise },
+    node: 'cp1',
+    host: '127.0.0.1',
+    port: 0,
+    http2: agentServer({}, 'cp1'),
+    credentials: () => own,
+    isRevoked: () => isWithdrawn,
+    readyForPeople: ready.promise,
   });
   listener.refresh();
   while (listener.port === undefined) await sleep(10);
@@ -99,8 +108,12 @@ test('people wait until the agent has asked others what was revoked; agents do n
 test('an authority that was replaced: nobody who came in under it stays', async () => {
   let own = credentials('agent');
   const listener = new TlsListener({
-    ...{ node: 'cp1', host: '127.0.0.1', port: 0, http2: agentServer({}, 'cp1') },
-    ...{ credentials: () => own, isRevoked: () => false },
+    node: 'cp1',
+    host: '127.0.0.1',
+    port: 0,
+    http2: agentServer({}, 'cp1'),
+    credentials: () => own,
+    isRevoked: () => false,
   });
   listener.refresh();
   while (listener.port === undefined) await sleep(10);

@@ -38,9 +38,7 @@ const registers: fc.Arbitrary<Register> = fc
   .record({
     cluster: fc.option(
       fc.record({ version, name: fc.constantFrom('one', 'other'), apiServers: fc.constant<ApiServer[]>([]) }),
-      {
-        nil: undefined,
-      },
+      { nil: undefined },
     ),
     nodes: fc.uniqueArray(
       fc.record({

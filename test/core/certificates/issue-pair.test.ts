@@ -22,8 +22,21 @@ beforeAll(() => {
   work = mkdtempSync('/tmp/issue-');
   for (const [kind, newKey] of Object.entries(kinds))
     openssl(
-      ...['req', '-x509', '-nodes', '-newkey', ...newKey, '-subj', '/CN=etcd-ca', '-days', '3650'],
-      ...['-addext', 'keyUsage=critical,keyCertSign', '-keyout', `${kind}-ca.key`, '-out', `${kind}-ca.crt`],
+      'req',
+      '-x509',
+      '-nodes',
+      '-newkey',
+      ...newKey,
+      '-subj',
+      '/CN=etcd-ca',
+      '-days',
+      '3650',
+      '-addext',
+      'keyUsage=critical,keyCertSign',
+      '-keyout',
+      `${kind}-ca.key`,
+      '-out',
+      `${kind}-ca.crt`,
     );
 });
 afterAll(() => rmSync(work, { recursive: true, force: true }));
@@ -59,18 +72,42 @@ describe.each(Object.keys(kinds))('from an authority with a key of the kind %s',
       'subjectAltName=DNS:a.example,IP:10.9.9.9,URI:spiffe://x\nextendedKeyUsage=clientAuth\n',
     );
     openssl(
-      ...['req', '-nodes', '-newkey', ...kinds[kind as keyof typeof kinds], '-keyout', 'old.key', '-out', 'old.csr'],
-      ...['-subj', '/O=system:masters/OU=x/CN=old'],
+      'req',
+      '-nodes',
+      '-newkey',
+      ...kinds[kind as keyof typeof kinds],
+      '-keyout',
+      'old.key',
+      '-out',
+      'old.csr',
+      '-subj',
+      '/O=system:masters/OU=x/CN=old',
     );
     openssl(
-      ...['x509', '-req', '-in', 'old.csr', '-CA', `${kind}-ca.crt`, '-CAkey', `${kind}-ca.key`, '-out', 'old.crt'],
-      ...['-extfile', 'names', '-days', '90'],
+      'x509',
+      '-req',
+      '-in',
+      'old.csr',
+      '-CA',
+      `${kind}-ca.crt`,
+      '-CAkey',
+      `${kind}-ca.key`,
+      '-out',
+      'old.crt',
+      '-extfile',
+      'names',
+      '-days',
+      '90',
     );
     const old = new X509Certificate(read('old.crt'));
     const pair = issuePair({ authority: authority(kind), old: read('old.crt'), profile });
     const renewed = new X509Certificate(pair.certificate);
     const said = ({ subject, subjectAltName, keyUsage, publicKey }: X509Certificate) => ({
-      ...{ subject, subjectAltName, keyUsage, kind: publicKey.asymmetricKeyType, of: publicKey.asymmetricKeyDetails },
+      subject,
+      subjectAltName,
+      keyUsage,
+      kind: publicKey.asymmetricKeyType,
+      of: publicKey.asymmetricKeyDetails,
     });
     expect(said(renewed)).toEqual(said(old));
     // As long as the old one, and its first day is over.

@@ -43,8 +43,15 @@ function memberOf(letter: string): KnownMember {
 
 function statusOf(role: string, revision: number, id: string): MemberStatus {
   return {
-    ...{ version: '3.5.16', dbSizeBytes: 1, dbInUseBytes: 1, raftTerm: 7, raftIndex: revision, errors: [] },
-    ...{ raftAppliedIndex: revision, revision, learner: role === 'learner' },
+    version: '3.5.16',
+    dbSizeBytes: 1,
+    dbInUseBytes: 1,
+    raftTerm: 7,
+    raftIndex: revision,
+    errors: [],
+    raftAppliedIndex: revision,
+    revision,
+    learner: role === 'learner',
     leader: role === 'no-leader' ? '0' : role === 'leader' ? id : 'f',
     ...(role === 'leader' || role === 'follower' ? { readMs: 2 } : {}),
   };

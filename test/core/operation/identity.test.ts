@@ -70,11 +70,7 @@ async function listedByEtcd(
     execFileSync(
       join(bin, 'etcdctl'),
       [`--endpoints=http://127.0.0.1:${clientPorts[0] ?? 0}`, 'member', 'list', '-w', 'fields'],
-      {
-        env: environment,
-        encoding: 'utf8',
-        stdio: 'pipe',
-      },
+      { env: environment, encoding: 'utf8', stdio: 'pipe' },
     );
   const endMs = Date.now() + 20_000;
   for (;;) {

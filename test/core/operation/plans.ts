@@ -10,11 +10,13 @@ export function planOf(...lines: string[]): Plan {
     return {
       name,
       what: name,
-      steps: nodes.split(' ').map((node) => ({
-        id: `${name}.${node}`,
-        node,
-        does: { kind: 'receive', file: 'snapshot.db', sizeBytes: 1, sha256: '0'.repeat(64) },
-      })),
+      steps: nodes
+        .split(' ')
+        .map((node) => ({
+          id: `${name}.${node}`,
+          node,
+          does: { kind: 'receive', file: 'snapshot.db', sizeBytes: 1, sha256: '0'.repeat(64) },
+        })),
       ...(marks === '' ? {} : { touches: true }),
       ...(marks === '!!' ? { servesNewData: true } : {}),
     };

@@ -32,13 +32,15 @@ test('are refused where an agent, a file or a store says them', () => {
   expect(v.is(clusterRecord, { ...record, uid: '../../x' })).toBe(false);
   const pem = '-----BEGIN X';
   const file = {
-    ...{
-      formatVersion: 1,
-      cluster: { name: 'prod' },
-      nodes: [{ name: 'cp1', addresses: [], port: 1 }],
-      holder: 'anna',
-    },
-    ...{ issuedAt: '', expiresAt: '', authority: pem, certificate: pem, key: pem },
+    formatVersion: 1,
+    cluster: { name: 'prod' },
+    nodes: [{ name: 'cp1', addresses: [], port: 1 }],
+    holder: 'anna',
+    issuedAt: '',
+    expiresAt: '',
+    authority: pem,
+    certificate: pem,
+    key: pem,
   };
   expect(v.is(networkAccess, file)).toBe(true);
   expect(v.is(networkAccess, { ...file, cluster: { name: '../x' } })).toBe(false);

@@ -85,7 +85,9 @@ describe('the catalog of a store', () => {
 
   test('snapshots with their manifests, the newest first, whosever they are', async () => {
     const store = storeOf({
-      ...{ [b]: 'file', [a]: 'file', [c]: 'file' },
+      [b]: 'file',
+      [a]: 'file',
+      [c]: 'file',
       ...json(a, manifestOf(a)),
       ...json(b, manifestOf(b, { time: '2026-11-26T11:59:00.000Z' })),
       ...json(c, manifestOf(c, { time: '2026-11-25T11:59:00.000Z', cluster: { name: 'other', etcdClusterId: '1' } })),

@@ -149,10 +149,7 @@ describe('a disk that is full', () => {
     const store = await open(disk);
     await store.write('small', inPieces(Buffer.alloc(1000)), {}, never);
     const writing = store.write('large', inPieces(Buffer.alloc(2 * diskBytes)), {}, never);
-    await expect(writing).rejects.toMatchObject({
-      reason: 'store-full',
-      message: withUrl(store),
-    });
+    await expect(writing).rejects.toMatchObject({ reason: 'store-full', message: withUrl(store) });
     expect(await readdir(disk)).toEqual(['small']);
     await store.write('fits', inPieces(Buffer.alloc(diskBytes / 2)), {}, never);
   });

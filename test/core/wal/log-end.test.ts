@@ -90,8 +90,13 @@ describe('a log', () => {
     execFileSync(
       join(cluster.folder, 'etcdutl'),
       [
-        ...['snapshot', 'restore', snapshot, '--name=n2', `--initial-cluster=${all}`],
-        ...[`--initial-advertise-peer-urls=${peerUrl}`, `--data-dir=${dataDir}`],
+        'snapshot',
+        'restore',
+        snapshot,
+        '--name=n2',
+        `--initial-cluster=${all}`,
+        `--initial-advertise-peer-urls=${peerUrl}`,
+        `--data-dir=${dataDir}`,
       ],
       { stdio: 'ignore' },
     );

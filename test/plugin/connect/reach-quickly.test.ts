@@ -33,7 +33,11 @@ let members = 1;
 let isRevoked = false;
 const source = { node: 'cp1', etcdClusterId: '1', memberId: '2', revision: 7 };
 const listener = new TlsListener({
-  ...{ node: 'cp1', host: '127.0.0.1', port: 0, credentials: () => agent, isRevoked: () => isRevoked },
+  node: 'cp1',
+  host: '127.0.0.1',
+  port: 0,
+  credentials: () => agent,
+  isRevoked: () => isRevoked,
   http2: agentServer(
     { [path.range]: () => Promise.resolve(keysReply({ source: { ...source, members }, records: records() }, 'cp1')) },
     'cp1',
@@ -47,7 +51,11 @@ beforeAll(async () => {
   listener.refresh();
   while (listener.port === undefined) await sleep(10);
   const access: NetworkAccess = {
-    ...{ formatVersion: 1, ...shown('plugin'), holder: 'anna', issuedAt: '', expiresAt: '2100-01-01T00:00:00Z' },
+    formatVersion: 1,
+    ...shown('plugin'),
+    holder: 'anna',
+    issuedAt: '',
+    expiresAt: '2100-01-01T00:00:00Z',
     cluster: { name: 'prod', apiServers: [{ url: `http://127.0.0.1:${server.plainPort}` }] },
     nodes: [{ name: 'cp1', addresses: ['127.0.0.1'], port: listener.port }],
   };

@@ -20,7 +20,10 @@ export function serverOfTest(installer: Installer, number: number, more: Partial
       ? { joins: { url: 'https://10.0.0.11:9345', file: `/etc/rancher/${installer}/config.yaml` } }
       : {};
   return {
-    ...{ name, addresses: [`10.0.0.1${number}`], memberId: `${number}${number}`, peerHost: `10.0.0.1${number}` },
+    name,
+    addresses: [`10.0.0.1${number}`],
+    memberId: `${number}${number}`,
+    peerHost: `10.0.0.1${number}`,
     site: { node: name, installer, dataDir: '', backups: [], ...sites[installer], ...joins, ...more },
   };
 }

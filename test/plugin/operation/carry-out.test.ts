@@ -50,7 +50,9 @@ const journals = async (of: Plan = plan) => Promise.all(agents.nodes.map((node) 
 const run = async (of: Plan = plan, on = signal) =>
   carryOut({ reach: await agents.reach(), plan: of, context: agents.context(on), format: 'table' });
 const parts = (id: string) => ({
-  ...{ id, context: agents.context(), open: () => agents.reach() },
+  id,
+  context: agents.context(),
+  open: () => agents.reach(),
   flags: { yes: true, clusterName: 'demo' } as ConsentFlags & { readonly output?: string },
 });
 const takeUpAll = async (of: Plan) => takeUp(await agents.reach(), of, { nodes: of.nodes, by: 'anna', signal });
@@ -185,7 +187,9 @@ describe('stopped half-way', () => {
   test('before anything was touched: it is as if nothing had been asked for', async () => {
     spoil('n2 a');
     await expect(run()).rejects.toMatchObject({
-      ...{ reason: 'stream-damaged', node: 'n2', exit: 5 },
+      reason: 'stream-damaged',
+      node: 'n2',
+      exit: 5,
       next: expect.stringMatching(/^nothing was stopped; the preparations were removed\n/) as unknown,
     });
     expect(await journals()).toEqual([
@@ -198,7 +202,9 @@ describe('stopped half-way', () => {
   test('after that: it stays, says how to go on, and goes on where it was', async () => {
     spoil('n2 b');
     await expect(run()).rejects.toMatchObject({
-      ...{ reason: 'stopped-half-way', node: 'n2', exit: 6 },
+      reason: 'stopped-half-way',
+      node: 'n2',
+      exit: 6,
       next: expect.stringContaining(
         'kubectl etcd operation resume r-2222\nundo it: kubectl etcd operation rollback r-2222',
       ) as unknown,
@@ -292,7 +298,9 @@ describe('stopped half-way', () => {
     await agents.stopOne('n3');
     const without = { ...parts(plan.id), flags: { yes: true, clusterName: 'demo', dead: ['n3'] } };
     await expect(runRollback({ ...without, flags: { ...without.flags, dead: ['n2'] } })).rejects.toMatchObject({
-      ...{ reason: 'dead-node-answers', node: 'n2', exit: 5 },
+      reason: 'dead-node-answers',
+      node: 'n2',
+      exit: 5,
     });
     await expect(runResume({ ...parts(plan.id), flags: { dead: ['n9'] } })).rejects.toMatchObject({ exit: 2 });
     expect(await runRollback(without)).toBe(0);
@@ -335,7 +343,10 @@ describe('stopped half-way', () => {
     const [, , c] = plan.phases;
     await undoAndClose(
       {
-        ...{ reach: await agents.reach(), context: agents.context(), format: 'table', states: state.steps },
+        reach: await agents.reach(),
+        context: agents.context(),
+        format: 'table',
+        states: state.steps,
         plan: { ...plan, phases: c === undefined ? [] : [c] },
       },
       'rolled-back',
@@ -372,11 +383,7 @@ describe('stopped half-way', () => {
     await agents.store('n1').append(plan.id, { event: 'begun', step: 'd.n1', at });
     await expect(
       startRollback(reach, plan, { nodes: plan.nodes, by: 'anna', force: false, signal }),
-    ).rejects.toMatchObject({
-      reason: 'already-served',
-      node: 'n1',
-      exit: 5,
-    });
+    ).rejects.toMatchObject({ reason: 'already-served', node: 'n1', exit: 5 });
     // The others may go on again.
     expect((await journals()).map((journal) => journal?.split(', ').at(-1))).toEqual([
       'begun d.n1',
@@ -390,7 +397,8 @@ describe('stopped half-way', () => {
   test('nothing was stopped yet: it is not gone on with, and discarded without a question', async () => {
     await takeUpAll(plan);
     await expect(runResume(parts(plan.id))).rejects.toMatchObject({
-      ...{ reason: 'nothing-to-resume', exit: 5 },
+      reason: 'nothing-to-resume',
+      exit: 5,
       next: expect.stringContaining(`discard it: kubectl etcd operation rollback ${plan.id}`) as unknown,
     });
     expect(await runRollback({ ...parts(plan.id), flags: {} })).toBe(0);

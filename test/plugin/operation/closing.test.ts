@@ -39,7 +39,9 @@ const endings = async () =>
 
 test('done: the report is printed, and the one node is named with what closes it there', async () => {
   await expect(run('done b.n2')).rejects.toMatchObject({
-    ...{ reason: 'not-closed-everywhere', node: 'n2', exit: 6 },
+    reason: 'not-closed-everywhere',
+    node: 'n2',
+    exit: 6,
     next: expect.stringContaining('kubectl etcd operation resume r-2222 closes it there') as unknown,
   });
   expect(agents.screen.written.stdout).toMatch(/^Restored\. Operation r-2222/);
@@ -51,7 +53,9 @@ test('done: the report is printed, and the one node is named with what closes it
 test('taken back before anything was touched: why it could not begin is said all the same', async () => {
   agents.gates.set('n1 a', Promise.resolve(Buffer.from('another file')));
   await expect(run('undone a.n2')).rejects.toMatchObject({
-    ...{ reason: 'stream-damaged', node: 'n1', exit: 6 },
+    reason: 'stream-damaged',
+    node: 'n1',
+    exit: 6,
     next: expect.stringMatching(/^nothing was stopped; .*n2.*\n.*operation rollback r-2222/) as unknown,
   });
   expect(await runAgainst(agents, 'operation', 'rollback', plan.id, ...confirmed)).toMatchObject({ code: 0 });
@@ -69,7 +73,8 @@ test('a node falls silent while all is being prepared: nothing was stopped, the 
   await agents.until(() => agents.screen.written.stderr.includes('waiting for it'));
   interrupted.abort(new Error('interrupted'));
   await expect(ended).rejects.toMatchObject({
-    ...{ node: 'n2', exit: 6 },
+    node: 'n2',
+    exit: 6,
     next: expect.stringMatching(/^nothing was stopped; .*n2.*\n.*operation rollback r-2222/) as unknown,
   });
   expect(await endings()).toEqual(['closed withdrawn', 'begun a.n2', 'closed withdrawn']);

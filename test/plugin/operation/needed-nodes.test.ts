@@ -11,7 +11,9 @@ import { journalsOf, planOf } from '../../core/operation/plans.ts';
 /** As when one member is changed: n4 is only kept from beginning anything else. */
 const rejoin: Plan = {
   ...planOf('prepare: n1', 'stop!: n1', 'remove!!: n2', 'restart!!: n3'),
-  ...{ id: 'j-7kq2m', kind: 'rejoin', nodes: ['n1', 'n2', 'n3', 'n4'] },
+  id: 'j-7kq2m',
+  kind: 'rejoin',
+  nodes: ['n1', 'n2', 'n3', 'n4'],
 };
 
 function known(journals: Readonly<Record<string, string>>) {

@@ -20,7 +20,8 @@ const plan: Plan = {
   ...planOf('stage: n1'),
   phases: [
     {
-      ...{ name: 'stage', what: 'stage' },
+      name: 'stage',
+      what: 'stage',
       steps: [
         {
           id: 'stage.n1',
@@ -61,7 +62,10 @@ const takeUpHere = async (of = plan) => takeUp(await agents.reach(), of, { nodes
 test('sent, verified, and gone when the operation is closed', async () => {
   let held: string[] = [];
   const code = await carryOut({
-    ...{ reach: await agents.reach(), plan, context: agents.context(), format: 'table' },
+    reach: await agents.reach(),
+    plan,
+    context: agents.context(),
+    format: 'table',
     before: async () => {
       await send(blocksOf(snapshot));
       held = folder();

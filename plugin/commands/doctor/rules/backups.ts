@@ -107,7 +107,9 @@ function brokenChain(schedule: JudgedSchedule, nowMs: number): Findings {
 function failing({ name, failures }: JudgedSchedule): Findings {
   if (failures.length === 0) return [];
   return {
-    ...{ severity: 'warning', rule: 'backup-failed', where: [...new Set(failures.map(({ node }) => node))] },
+    severity: 'warning',
+    rule: 'backup-failed',
+    where: [...new Set(failures.map(({ node }) => node))],
     what: `backups for schedule ${name} are failing`,
     evidence: failures.map(failedOn),
     // Increments are tried again within minutes, whoever asks.
@@ -128,7 +130,9 @@ function holdsLess({ name, store, lastSuccess }: JudgedSchedule): Findings {
   const less = lastSuccess?.holdsLess;
   if (less === undefined) return [];
   return {
-    ...{ severity: 'warning', rule: 'backup-holds-less', where: [] },
+    severity: 'warning',
+    rule: 'backup-holds-less',
+    where: [],
     what: `the last backup for schedule ${name} holds far less than an earlier one`,
     evidence: [`${less.why} in ${less.than}, which retention never deletes`],
     commands: [
@@ -142,7 +146,9 @@ function holdsLess({ name, store, lastSuccess }: JudgedSchedule): Findings {
 function failedDrill({ name, store, lastDrill }: JudgedSchedule): Findings {
   if (lastDrill?.result !== 'failed') return [];
   return {
-    ...{ severity: 'warning', rule: 'drill-failed', where: [lastDrill.node] },
+    severity: 'warning',
+    rule: 'drill-failed',
+    where: [lastDrill.node],
     what: `the last drill for schedule ${name} failed: its snapshots may not restore`,
     evidence: [whyOf(lastDrill)],
     commands: [...cures([lastDrill]), shell`kubectl etcd drill latest --store ${store}`],

@@ -4,7 +4,15 @@ import { canAddWhileDown, quorumOf } from '../../../../core/operation/quorum.ts'
 import { alarmIn } from '../../../../core/protocol/alarm-text.ts';
 import { howToLetIn, wantsUserText } from '../../../../core/protocol/wants-user.ts';
 import { shell } from '../../../../core/shell.ts';
-import { examined, factsOf, nameOf, quorumLeft, saveable, type Facts, type SeenMember } from '../../../inspect/facts.ts';
+import {
+  examined,
+  factsOf,
+  nameOf,
+  quorumLeft,
+  saveable,
+  type Facts,
+  type SeenMember,
+} from '../../../inspect/facts.ts';
 import type { Observation } from '../../../inspect/inspection.ts';
 import { stuckBehind } from '../../../inspect/lag.ts';
 import type { Finding, Rule, Findings } from '../finding.ts';

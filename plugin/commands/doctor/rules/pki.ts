@@ -28,7 +28,9 @@ export const pkiNotSaved: Rule = (observation) => {
   if (best === undefined) return [];
   const command = `kubectl etcd schedule set ${best.name} --with-pki`;
   return {
-    ...{ severity: 'info', rule: 'pki-not-saved', where: [] },
+    severity: 'info',
+    rule: 'pki-not-saved',
+    where: [],
     what: lostForGood,
     evidence: [
       "no schedule saves an encrypted copy of the cluster's PKI (certificates and keys), which is not in etcd",
@@ -54,7 +56,11 @@ function incomplete(saving: readonly ScheduleRecord[], states: readonly BackupSt
   const [best] = newest.toSorted((one, other) => (one.lacks?.length ?? 0) - (other.lacks?.length ?? 0));
   if (best?.lacks === undefined || best.lacks.length === 0) return [];
   return {
-    ...{ severity: 'info', rule: 'pki-not-saved', where: [], what: lostForGood, evidence: best.lacks },
+    severity: 'info',
+    rule: 'pki-not-saved',
+    where: [],
+    what: lostForGood,
+    evidence: best.lacks,
     commands: [
       `once the node has what is missing: kubectl etcd schedule run ${best.name}`,
       'kubectl etcd drill --rebuild checks the whole',

@@ -78,8 +78,12 @@ interface Parts {
 
 /** Failures after which another machine may have more luck: it is about the way, and not about what is asked for. */
 const anotherWay: ReadonlySet<string> = new Set([
-  ...['store-unreachable', 'store-credentials-missing', 'store-credentials-refused', 'store-host-key'],
-  ...['store-certificate', 'unknown-request'],
+  'store-unreachable',
+  'store-credentials-missing',
+  'store-credentials-refused',
+  'store-host-key',
+  'store-certificate',
+  'unknown-request',
 ]);
 
 async function byItsAgent(save: SaveIntoStore, parts: Parts): Promise<SavedInStore> {
@@ -113,13 +117,22 @@ async function byThisMachine(
   opened.defer(() => store.close());
   const folder = opened.use(await PrivateFolder.create(0));
   const { file, manifest } = await saveSnapshot({
-    ...{ reach, node, outside, progress, signal, file: folder.file('snapshot.db'), replace: false },
+    reach,
+    node,
+    outside,
+    progress,
+    signal,
+    file: folder.file('snapshot.db'),
+    replace: false,
   });
   progress.wait('counting its keys');
   const keys = await liveKeysIn(file, signal);
   progress.wait(`saving it to ${found.title}`);
   const put = await putIntoStore({
-    ...{ store, file, signal, manifest: { ...manifest, keys } },
+    store,
+    file,
+    signal,
+    manifest: { ...manifest, keys },
     ...(save.fileName === undefined ? {} : { name: save.fileName, replace: save.flags.force === true }),
     seal: sealOptionsOf(save.seal, found.definition),
     signer: await signerOf(save.parts),

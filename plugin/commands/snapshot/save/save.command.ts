@@ -36,6 +36,5 @@ A snapshot contains every Secret of the cluster. Files have mode 0600; use --enc
     degraded: 'saved with --allow-damaged, and damaged: it cannot be restored',
     refused: 'refused, because the file exists or the disk is full; nothing was changed',
   },
-  run: async (given: Given<SaveFlags>, to?: string) =>
-    (await import('./run-save.ts')).runSave({ ...given, to }),
+  run: async (given: Given<SaveFlags>, to?: string) => (await import('./run-save.ts')).runSave({ ...given, to }),
 });

@@ -11,7 +11,12 @@ import { checkPages, type PagesVerdict } from '../../../../core/snapshot/file/ch
 import { SnapshotHash, type FileHashes } from '../../../../core/snapshot/file/checksum.ts';
 import { memberDamaged } from '../../../../core/snapshot/file/member-damaged.ts';
 import { readSummary, type SnapshotSummary } from '../../../../core/snapshot/file/summary.ts';
-import { manifestPath, readManifest, writeManifest, type SnapshotManifest } from '../../../../core/snapshot/manifest.ts';
+import {
+  manifestPath,
+  readManifest,
+  writeManifest,
+  type SnapshotManifest,
+} from '../../../../core/snapshot/manifest.ts';
 import { assertConfirmed, assertWhole, manifestOf } from '../../../../core/snapshot/taken.ts';
 import { openWideSession, type NodeView, type Reach } from '../../../connect/agent/reach.ts';
 import type { Progress } from '../../../report/progress.ts';

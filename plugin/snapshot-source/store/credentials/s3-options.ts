@@ -5,7 +5,13 @@ import * as v from 'valibot';
 import { defined } from '../../../../core/defined.ts';
 import { storeOptions } from '../../../../core/store/definition.ts';
 import type { NamedKeys } from '../../../../core/store/s3/s3-keys.ts';
-import { besideKeys, endpointBeside, endpointSetting, isTrue, regionBeside } from '../../../../core/store/s3/s3-server.ts';
+import {
+  besideKeys,
+  endpointBeside,
+  endpointSetting,
+  isTrue,
+  regionBeside,
+} from '../../../../core/store/s3/s3-server.ts';
 import type { Beside } from '../../../../core/store/s3/s3-server.ts';
 import { badCredentials, matching, type Setting } from '../../../../core/store/settings/setting.ts';
 import { certificatesIn, readCaBundle } from '../ca-bundle.ts';

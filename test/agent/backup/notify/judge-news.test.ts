@@ -4,11 +4,21 @@ import type { BackupState, RunRecord } from '../../../../core/backup/node-state.
 import type { ScheduleRecord } from '../../../../core/backup/schedule.ts';
 
 const schedule: ScheduleRecord = {
-  ...{ version: 1, name: 'main', cron: '0 * * * *', store: 'eu', keep: {}, by: 'anna', at: '2026-11-01T00:00:00.000Z' },
+  version: 1,
+  name: 'main',
+  cron: '0 * * * *',
+  store: 'eu',
+  keep: {},
+  by: 'anna',
+  at: '2026-11-01T00:00:00.000Z',
   limitSeconds: 600,
 };
 const run = (node: string, clock: string, result: RunRecord['result']): RunRecord => ({
-  ...{ kind: 'backup', node, schedule: 'main', store: 'eu', result },
+  kind: 'backup',
+  node,
+  schedule: 'main',
+  store: 'eu',
+  result,
   name: `${clock}.db`,
   verified: 'read-back',
   tick: `2026-11-20T${clock.slice(0, 2)}:00:00.000Z`,
@@ -19,7 +29,13 @@ const run = (node: string, clock: string, result: RunRecord['result']): RunRecor
 /** What each node says. */
 const states = (nodes: Readonly<Record<string, RunRecord[]>>): BackupState[] =>
   Object.entries(nodes).map(([node, runs]) => ({
-    ...{ node, runs, now: '2026-11-20T12:00:00.000Z', schedules: [], underWay: [], reading: [], unreadable: [] },
+    node,
+    runs,
+    now: '2026-11-20T12:00:00.000Z',
+    schedules: [],
+    underWay: [],
+    reading: [],
+    unreadable: [],
   }));
 
 test.each<[what: string, clock: string, nodes: Readonly<Record<string, RunRecord[]>>, event: string | undefined]>([

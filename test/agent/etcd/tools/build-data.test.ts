@@ -39,7 +39,13 @@ describeEach(etcdVersions, ['3.4', '3.5'])('etcd %s', (suite) => {
   let tool: EtcdTool;
   const snapshot = suite === '3.4' ? fixtures.etcd34 : fixtures.etcd35;
   const options = (more: Partial<BuildOptions> = {}): BuildOptions => ({
-    ...{ tool, snapshot, into: into(), name: 'a', initialCluster, token: 'restore-1', peerUrls: [peers.a] },
+    tool,
+    snapshot,
+    into: into(),
+    name: 'a',
+    initialCluster,
+    token: 'restore-1',
+    peerUrls: [peers.a],
     ...more,
   });
 
@@ -85,7 +91,11 @@ describeEach(etcdVersions, ['3.4', '3.5'])('etcd %s', (suite) => {
       options({ initialCluster: `one=${peerUrl}`, name: 'one', peerUrls: [peerUrl], bumpRevision: bump }),
     );
     await using running = await startEtcd({
-      ...{ argv: [join(etcd.folder, 'etcd')], folder: etcd.folder, dataDirectory: into(), name: 'one', peerUrl },
+      argv: [join(etcd.folder, 'etcd')],
+      folder: etcd.folder,
+      dataDirectory: into(),
+      name: 'one',
+      peerUrl,
       flags: ['--initial-cluster-state=existing'],
     });
     expect(running.ctl('member', 'list')).toMatch(new RegExp(`^${built.memberId}, started, one, `));
@@ -230,14 +240,24 @@ describe('the bump, and tools that do not do what they should', () => {
   beforeAll(async () => {
     const { folder, version } = await realEtcd('3.5');
     tool = await findTool({
-      ...{ version, stateDirectory: join(tmpdir(), 'nothing-is-kept-here'), root: new HostRoot('/') },
-      ...{ etcdFolder: folder, needsBump: true },
+      version,
+      stateDirectory: join(tmpdir(), 'nothing-is-kept-here'),
+      root: new HostRoot('/'),
+      etcdFolder: folder,
+      needsBump: true,
     });
   }, 60_000);
   const bumped = (more: Partial<BuildOptions>) =>
     buildData({
-      ...{ tool, snapshot: fixtures.etcd35, into: into(), name: 'a', initialCluster, token: 't', peerUrls: [peers.a] },
-      ...{ bumpRevision, ...more },
+      tool,
+      snapshot: fixtures.etcd35,
+      into: into(),
+      name: 'a',
+      initialCluster,
+      token: 't',
+      peerUrls: [peers.a],
+      bumpRevision,
+      ...more,
     });
 
   test('the revision is ahead by it, and all before it is marked as compacted', async () => {
@@ -270,10 +290,7 @@ describe('the bump, and tools that do not do what they should', () => {
 
   test('a tool that cannot be started is said', async () => {
     const building = bumped({ tool: { ...tool, path: join(work, 'no-tool') } });
-    await expect(building).rejects.toMatchObject({
-      reason: 'restore-failed',
-      why: expect.stringContaining('ENOENT'),
-    });
+    await expect(building).rejects.toMatchObject({ reason: 'restore-failed', why: expect.stringContaining('ENOENT') });
   });
 
   test('a place that is not ours is not touched', async () => {

@@ -22,7 +22,9 @@ afterEach(() => rm(host, { recursive: true }));
 
 const alike = () =>
   copyOwnership({
-    ...{ newDirectory: '/new', oldDirectory: '/old', root: new HostRoot(host) },
+    newDirectory: '/new',
+    oldDirectory: '/old',
+    root: new HostRoot(host),
     run: (argv) => {
       commands.push([...argv]);
       return Promise.resolve('');

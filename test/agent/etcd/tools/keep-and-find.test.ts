@@ -49,7 +49,10 @@ describe('an etcd in a container', () => {
     symlinkSync('/opt/tools/etcdutl', join(image, 'usr/local/bin/etcdutl'));
     const chroot = process.getuid?.() === 0 ? ['chroot'] : ['unshare', '--map-root-user', 'chroot'];
     etcd = await startEtcd({
-      ...{ argv: [...chroot, image, '/opt/etcd/etcd'], folder, dataDirectory: '/data', name: 'one' },
+      argv: [...chroot, image, '/opt/etcd/etcd'],
+      folder,
+      dataDirectory: '/data',
+      name: 'one',
       peerUrl: `http://127.0.0.1:${await freePort()}`,
     });
   }, 60_000);
@@ -84,10 +87,7 @@ describe('an etcd in a container', () => {
       why: 'does not run: its loader is missing (it is dynamically linked)',
     });
     const tool = await find();
-    expect(tool).toEqual({
-      ...direct,
-      argvPrefix: [kept('lib', basename(loader)), '--library-path', kept('lib')],
-    });
+    expect(tool).toEqual({ ...direct, argvPrefix: [kept('lib', basename(loader)), '--library-path', kept('lib')] });
     expect(await askVersion([...tool.argvPrefix, tool.path, 'version'])).toEqual({ version });
   });
 

@@ -127,10 +127,7 @@ describe("the API server's encryption configuration", () => {
       /resources\.0\.providers\.0 is not exactly one known provider/,
     ],
   ])('%s is said', async (_, words, files, reason, message) => {
-    await expect(read(words, files)).rejects.toMatchObject({
-      reason,
-      message: expect.stringMatching(message),
-    });
+    await expect(read(words, files)).rejects.toMatchObject({ reason, message: expect.stringMatching(message) });
   });
 
   test('no API server is said, with manifests that could not be read', async () => {

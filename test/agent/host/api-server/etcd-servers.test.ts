@@ -12,8 +12,13 @@ const from = `${one},${two}`;
 const to = `${one},${two},${three}`;
 const file = '/etc/kubernetes/manifests/kube-apiserver.yaml';
 const pod = {
-  ...{ by: 'static-pod', component: 'kube-apiserver', file, aside: '/etc/kubernetes/kubectl-etcd/kube-apiserver.yaml' },
-  ...{ namespace: 'kube-system', pod: 'kube-apiserver-cp1', container: 'kube-apiserver' },
+  by: 'static-pod',
+  component: 'kube-apiserver',
+  file,
+  aside: '/etc/kubernetes/kubectl-etcd/kube-apiserver.yaml',
+  namespace: 'kube-system',
+  pod: 'kube-apiserver-cp1',
+  container: 'kube-apiserver',
 } satisfies Workload;
 const unit = { by: 'systemd', component: 'kube-apiserver', unit: 'kube-apiserver.service' } satisfies Workload;
 
@@ -87,17 +92,12 @@ describe('what a node says of its API server', () => {
     ['a unit’s variables', { [unitFile]: started('$KUBE_ETCD_SERVERS'), ...variables }, '/etc/kubernetes/apiserver'],
     [
       'a drop-in',
-      {
-        [unitFile]: started(),
-        [`${unitFile}.d/10-etcd.conf`]: started(`--etcd-servers=${from}`),
-      },
+      { [unitFile]: started(), [`${unitFile}.d/10-etcd.conf`]: started(`--etcd-servers=${from}`) },
       `${unitFile}.d/10-etcd.conf`,
     ],
     [
       'a package’s unit, which is nobody’s to edit',
-      {
-        '/usr/lib/systemd/system/kube-apiserver.service': started(`--etcd-servers=${from}`),
-      },
+      { '/usr/lib/systemd/system/kube-apiserver.service': started(`--etcd-servers=${from}`) },
       undefined,
     ],
   ])('%s', async (_, files, source) => {

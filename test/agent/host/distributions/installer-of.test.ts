@@ -10,8 +10,13 @@ import { kubeadm131 } from '../static-pod/manifests.ts';
 
 const folder = '/etc/kubernetes/manifests';
 const pod = (component: string): Workload => ({
-  ...{ by: 'static-pod', component, file: `${folder}/${component}.yaml`, aside: `/aside/${component}.yaml` },
-  ...{ namespace: 'x', pod: `${component}-n1`, container: component },
+  by: 'static-pod',
+  component,
+  file: `${folder}/${component}.yaml`,
+  aside: `/aside/${component}.yaml`,
+  namespace: 'x',
+  pod: `${component}-n1`,
+  container: component,
 });
 const manifestOf = (metadata: object, ...command: string[]) =>
   JSON.stringify({ kind: 'Pod', metadata, spec: { containers: [{ name: 'c', command }] } });

@@ -85,15 +85,20 @@ test('the local mode: paths below the folder are the other folder’s', () => {
     command: ['/usr/bin/etcd', '--name=n1', '--data-dir=/tmp/c/n1/data', '--listen-client-urls=http://127.0.0.1:1001']
       .concat(['--advertise-client-urls=http://127.0.0.1:1001', '--listen-peer-urls=http://127.0.0.1:1002'])
       .concat(['--initial-advertise-peer-urls=http://127.0.0.1:1002', '--initial-cluster=n1=http://127.0.0.1:1002']),
-    ...{ logFile: '/tmp/c/n1/etcd.log', process: { pid: 7, startTime: 7 } },
+    logFile: '/tmp/c/n1/etcd.log',
+    process: { pid: 7, startTime: 7 },
   };
   const urls = { peerUrls: ['http://127.0.0.1:2002'], clientUrls: ['http://127.0.0.1:2001'] };
   const members = [{ name: 'n1', peerUrls: ['http://127.0.0.1:1002'] }];
   const made = descriptionFor(JSON.stringify(own), { member: 'n2', others: members, ...urls }, '/tmp/c/n1');
   expect(JSON.parse(made)).toEqual({
     command: [
-      ...['/usr/bin/etcd', '--data-dir=data', '--name=n2', '--listen-client-urls=http://127.0.0.1:2001'],
-      ...['--listen-peer-urls=http://127.0.0.1:2002', '--advertise-client-urls=http://127.0.0.1:2001'],
+      '/usr/bin/etcd',
+      '--data-dir=data',
+      '--name=n2',
+      '--listen-client-urls=http://127.0.0.1:2001',
+      '--listen-peer-urls=http://127.0.0.1:2002',
+      '--advertise-client-urls=http://127.0.0.1:2001',
       '--initial-advertise-peer-urls=http://127.0.0.1:2002',
       '--initial-cluster=n1=http://127.0.0.1:1002,n2=http://127.0.0.1:2002',
       '--initial-cluster-state=existing',

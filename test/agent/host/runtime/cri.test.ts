@@ -9,9 +9,7 @@ let folder = '';
 beforeEach(async () => void (folder = await mkdtemp('/tmp/cri-')));
 afterEach(async () => rm(folder, { recursive: true, force: true }));
 
-const etcd = {
-  ...{ id: 'abc', metadata: { attempt: 2 }, state: 'CONTAINER_RUNNING', createdAt: '1610357338883465351' },
-};
+const etcd = { id: 'abc', metadata: { attempt: 2 }, state: 'CONTAINER_RUNNING', createdAt: '1610357338883465351' };
 
 test.each(['v1', 'v1alpha2'] as const)('a runtime that speaks %s alone lists and stops', async (version) => {
   await using server = await fakeRuntime(join(folder, 's'), version, { ListContainers: { containers: [etcd] } });

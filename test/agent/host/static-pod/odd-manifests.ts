@@ -28,14 +28,16 @@ export const values: Readonly<Record<string, readonly string[]>> = {
 const booleans = ['client-cert-auth', 'force-new-cluster', 'pre-vote'];
 
 const flag: fc.Arbitrary<OddFlag> = fc.oneof(
-  fc.constantFrom(...Object.keys(values)).chain((name) =>
-    fc.record({
-      name: fc.constant(name),
-      value: fc.constantFrom(...(values[name] ?? [])),
-      dashes: fc.constantFrom('-', '--'),
-      separate: fc.boolean(),
-    }),
-  ),
+  fc
+    .constantFrom(...Object.keys(values))
+    .chain((name) =>
+      fc.record({
+        name: fc.constant(name),
+        value: fc.constantFrom(...(values[name] ?? [])),
+        dashes: fc.constantFrom('-', '--'),
+        separate: fc.boolean(),
+      }),
+    ),
   fc.record({
     name: fc.constantFrom(...booleans),
     value: fc.constantFrom('true', 'false'),
@@ -104,7 +106,13 @@ function write({ command, args, variables, how }: Written): string {
   }
   const other = ['  - name: other', '    command: [sleep, --name=1]'];
   const lines = [
-    ...['# ours', 'apiVersion: v1', 'kind: Pod', 'metadata:', '  name: etcd', 'spec:', '  containers:'],
+    '# ours',
+    'apiVersion: v1',
+    'kind: Pod',
+    'metadata:',
+    '  name: etcd',
+    'spec:',
+    '  containers:',
     ...(how.neighbour === 'before' ? other : []),
     '  - name: etcd',
     ...list('command', command, how),

@@ -24,7 +24,8 @@ export async function podHost(
   const scratch = await scratchRoot({ ...kubelet(`--pod-manifest-path=${manifests}`), ...files });
   const runtime = await fakeRuntime(join(scratch.folder, runtimeSocket), version, { ListPodSandbox: { items: pods } });
   return {
-    ...{ root: scratch.root, folder: scratch.folder },
+    root: scratch.root,
+    folder: scratch.folder,
     async [Symbol.asyncDispose]() {
       await runtime[Symbol.asyncDispose]();
       await scratch[Symbol.asyncDispose]();

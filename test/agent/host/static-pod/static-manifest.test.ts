@@ -76,10 +76,7 @@ describe('recognises etcd', () => {
           ],
         }),
       )?.environment,
-    ).toEqual({
-      ETCD_NAME: 'a',
-      E: 'ab',
-    });
+    ).toEqual({ ETCD_NAME: 'a', E: 'ab' });
   });
 
   test('names variables that only the kubelet knows', () => {
@@ -142,30 +139,28 @@ describe('whatever the bytes are, nothing but a Failure is thrown, and soon', ()
 
   test('any YAML-like text', () => {
     const token = fc.constantFrom(
-      ...[
-        ' ',
-        '\n',
-        '- ',
-        ': ',
-        '{',
-        '}',
-        '[',
-        ']',
-        '&a ',
-        '*a',
-        '!!x ',
-        '|',
-        '>',
-        '"',
-        "'",
-        '#',
-        '<<',
-        '---\n',
-        '?',
-        'a',
-        '\t',
-        '%',
-      ],
+      ' ',
+      '\n',
+      '- ',
+      ': ',
+      '{',
+      '}',
+      '[',
+      ']',
+      '&a ',
+      '*a',
+      '!!x ',
+      '|',
+      '>',
+      '"',
+      "'",
+      '#',
+      '<<',
+      '---\n',
+      '?',
+      'a',
+      '\t',
+      '%',
     );
     fc.assert(
       fc.property(fc.array(token, { maxLength: 200 }), (tokens) => quiet(Buffer.from(`kind: Pod\n${tokens.join('')}`))),

@@ -11,8 +11,13 @@ import { kubelet, manifests, podHost } from './pod-host.ts';
 
 const file = `${manifests}/etcd.yaml`;
 const etcd: Workload = {
-  ...{ by: 'static-pod', component: 'etcd', file, aside: '/etc/kubernetes/kubectl-etcd/etcd.yaml' },
-  ...{ namespace: 'kube-system', pod: 'etcd-n1', container: 'etcd' },
+  by: 'static-pod',
+  component: 'etcd',
+  file,
+  aside: '/etc/kubernetes/kubectl-etcd/etcd.yaml',
+  namespace: 'kube-system',
+  pod: 'etcd-n1',
+  container: 'etcd',
 };
 const noSystemd = () => Promise.reject(new Error('systemd is not asked'));
 const placed = { [file]: '' };

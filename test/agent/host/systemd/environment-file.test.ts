@@ -23,6 +23,8 @@ C='\e'
 
 test('docker takes a value as it stands, and passes on what has none', () => {
   expect(readContainerEnvironmentFile('\uFEFF# no\n A="b c"\nB=\nC\nD\n', { C: 'its own' })).toEqual({
-    ...{ A: '"b c"', B: '', C: 'its own' },
+    A: '"b c"',
+    B: '',
+    C: 'its own',
   });
 });

@@ -4,13 +4,13 @@ import { effectiveOptions } from '../../../../agent/host/options/flags.ts';
 import { serviceFileFor, type ServiceFile } from '../../../../agent/host/systemd/service-for.ts';
 
 const words = [
-  ...[
-    '--name=cp1',
-    '--data-dir=/var/lib/etcd',
-    '--initial-cluster=cp1=https://10.0.0.1:2380,cp3=https://10.0.0.3:2380',
-  ],
-  ...['--listen-peer-urls=https://10.0.0.1:2380', '--listen-client-urls=https://10.0.0.1:2379,http://127.0.0.1:2379'],
-  ...['--initial-advertise-peer-urls=https://10.0.0.1:2380', '--advertise-client-urls=https://10.0.0.1:2379'],
+  '--name=cp1',
+  '--data-dir=/var/lib/etcd',
+  '--initial-cluster=cp1=https://10.0.0.1:2380,cp3=https://10.0.0.3:2380',
+  '--listen-peer-urls=https://10.0.0.1:2380',
+  '--listen-client-urls=https://10.0.0.1:2379,http://127.0.0.1:2379',
+  '--initial-advertise-peer-urls=https://10.0.0.1:2380',
+  '--advertise-client-urls=https://10.0.0.1:2379',
 ];
 const options = effectiveOptions({ words, environment: {} });
 const flags = flagsFor(

@@ -15,7 +15,10 @@ const before =
 const after =
   '# ours\nETCD_NAME=cp1\nETCD_INITIAL_CLUSTER="cp1=https://10.0.0.1:2380,cp2=https://10.0.0.2:2380"\nETCD_INITIAL_CLUSTER_STATE="existing"\n';
 const unit = {
-  ...{ by: 'systemd', component: 'etcd', unit: 'etcd.service', configuration: { file, aside } },
+  by: 'systemd',
+  component: 'etcd',
+  unit: 'etcd.service',
+  configuration: { file, aside },
 } satisfies Workload;
 const flags = {
   'initial-cluster': 'cp1=https://10.0.0.1:2380,cp2=https://10.0.0.2:2380',

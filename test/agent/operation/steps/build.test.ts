@@ -29,15 +29,28 @@ test('everything was wiped, its directories too: they belong to whom the folder 
   const [dataDir, walDir] = [join(work, 'home/etcd/default'), join(work, 'home/wal')];
   const places = { dataDir, walDir, besideData: `${dataDir}-beside/r-2345`, besideWal: `${walDir}-beside/r-2345` };
   const parts: Partial<StepContext> = {
-    ...{ node: 'n1', root: new HostRoot('/'), folder: join(work, 'operation'), stateDirectory: join(work, 'state') },
-    ...{ progress: () => undefined, signal: new AbortController().signal, run: () => Promise.resolve('') },
+    node: 'n1',
+    root: new HostRoot('/'),
+    folder: join(work, 'operation'),
+    stateDirectory: join(work, 'state'),
+    progress: () => undefined,
+    signal: new AbortController().signal,
+    run: () => Promise.resolve(''),
   };
   const context = parts as StepContext;
   const identity = identityOf([{ name: 'n1', peerUrls: ['http://127.0.0.1:2380'] }], 'r-2345');
   await buildStep.apply(
     {
-      ...{ kind: 'build', snapshot: 'snapshot.db', places, etcdVersion, etcdFolder, name: 'n1', token: 'r-2345' },
-      ...{ identity, revision: 1, withoutChecksum: false },
+      kind: 'build',
+      snapshot: 'snapshot.db',
+      places,
+      etcdVersion,
+      etcdFolder,
+      name: 'n1',
+      token: 'r-2345',
+      identity,
+      revision: 1,
+      withoutChecksum: false,
     },
     context,
   );

@@ -14,7 +14,9 @@ beforeAll(async () => {
 afterAll(() => cluster[Symbol.asyncDispose]());
 
 const context = {
-  ...{ node: 'n1', signal: new AbortController().signal, progress: () => undefined },
+  node: 'n1',
+  signal: new AbortController().signal,
+  progress: () => undefined,
   etcd: () => Promise.resolve({ url: cluster.place('n1').clientUrl, credentials: {} }),
 } as unknown as StepContext;
 

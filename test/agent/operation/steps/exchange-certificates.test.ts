@@ -62,7 +62,10 @@ const had = (hadCert = true, hadKey = true): StepOf<'exchange-certificates'> => 
 });
 const context = () =>
   ({
-    ...{ root: new HostRoot(root), node: 'cp1', operation: 'c-test1', progress: () => undefined },
+    root: new HostRoot(root),
+    node: 'cp1',
+    operation: 'c-test1',
+    progress: () => undefined,
     signal: new AbortController().signal,
   }) as unknown as StepContext;
 

@@ -27,7 +27,8 @@ const step: StepOf<'fetch-authority'> = {
   authorities: [
     {
       source: { certFile: `${pki}/ca.crt`, keyFile: `${pki}/ca.key` },
-      ...{ certFile: `${pki}/ca.crt`, keyFile: `${pki}/ca.key` },
+      certFile: `${pki}/ca.crt`,
+      keyFile: `${pki}/ca.key`,
       fingerprint: createHash('sha256').update(new X509Certificate(authority.certificate).raw).digest('hex'),
     },
   ],
@@ -46,7 +47,10 @@ describe('the authority', () => {
 
   const context = (given = authority) =>
     ({
-      ...{ root: new HostRoot(root), node: 'cp3', operation: 'a-test1', folder: at('/operation') },
+      root: new HostRoot(root),
+      node: 'cp3',
+      operation: 'a-test1',
+      folder: at('/operation'),
       progress: () => undefined,
       fetchAuthorities: () => {
         asked += 1;

@@ -24,8 +24,14 @@ function contextOf(cluster: ThreeEtcds): StepContext {
   const folder = join(cluster.work, 'operation');
   mkdirSync(folder, { recursive: true, mode: 0o700 });
   const parts: Partial<StepContext> = {
-    ...{ node: 'n1', operation: 'v-2345', root, folder, stateDirectory: join(cluster.work, 'state') },
-    ...{ progress: () => undefined, signal: new AbortController().signal, run: () => Promise.resolve('') },
+    node: 'n1',
+    operation: 'v-2345',
+    root,
+    folder,
+    stateDirectory: join(cluster.work, 'state'),
+    progress: () => undefined,
+    signal: new AbortController().signal,
+    run: () => Promise.resolve(''),
   };
   return parts as StepContext;
 }
@@ -41,10 +47,12 @@ async function stepFor(cluster: ThreeEtcds, name: Name): Promise<StepOf<'force-n
   return {
     kind: 'force-new-cluster',
     places: {
-      ...{ dataDir, besideData: `${dataDir}-kubectl-etcd/v-2345` },
+      dataDir,
+      besideData: `${dataDir}-kubectl-etcd/v-2345`,
       ...(walDir === undefined ? {} : { walDir, besideWal: `${walDir}-kubectl-etcd/v-2345` }),
     },
-    ...{ etcdVersion: cluster.version, etcdFolder: cluster.folder },
+    etcdVersion: cluster.version,
+    etcdFolder: cluster.folder,
     clusterId: held.wal.clusterId,
     member: { id: held.wal.memberId, name, peerUrls: [peerUrl] },
     clientUrls: [clientUrl],

@@ -34,8 +34,12 @@ const step: StepOf<'member-add'> = {
 test('a member comes, and leaves again; its note takes its place by a rename, over what a power loss left of one', async () => {
   const folder = join(work, 'operation');
   const context = {
-    ...{ node: 'n1', operation: 'a-test1', folder, signal: new AbortController().signal },
-    ...{ progress: () => undefined, etcd: () => Promise.resolve({ url: etcd.clientUrl, credentials: {} }) },
+    node: 'n1',
+    operation: 'a-test1',
+    folder,
+    signal: new AbortController().signal,
+    progress: () => undefined,
+    etcd: () => Promise.resolve({ url: etcd.clientUrl, credentials: {} }),
   } as unknown as StepContext;
   const note = `before-${Buffer.from(step.peerUrls.join()).toString('hex')}.json`;
   writeFileSync(join(folder, `.${note}.part`), '["half');

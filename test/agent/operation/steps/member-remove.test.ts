@@ -17,7 +17,9 @@ test('a member whose data differed is gone, and its alarm with it: the others ta
   await fetch(`${clientUrl}/v3/maintenance/alarm`, { method: 'POST', body });
   expect(await cluster.put('n1', 'refused')).toBe(false);
   const context = {
-    ...{ node: 'n1', signal: new AbortController().signal, progress: () => undefined },
+    node: 'n1',
+    signal: new AbortController().signal,
+    progress: () => undefined,
     etcd: () => Promise.resolve({ url: clientUrl, credentials: {} }),
   } as unknown as StepContext;
   const member = { id, name: 'n3', peerUrls: [cluster.place('n3').peerUrl] };

@@ -101,7 +101,10 @@ describe('taken in', () => {
 describe('the step', () => {
   const context = (bytes?: Buffer) =>
     ({
-      ...{ node: 'n1', folder, progress: () => undefined, signal: new AbortController().signal },
+      node: 'n1',
+      folder,
+      progress: () => undefined,
+      signal: new AbortController().signal,
       fetch: (from: string, file: string) => {
         expect([from, file]).toEqual(['n2', 'snapshot.db']);
         return sent(bytes ?? Buffer.alloc(0));

@@ -40,13 +40,13 @@ const step = (besideData: string): StepOf<'rehearse'> => ({
   places: { dataDir: '/etcd', besideData },
   workloads: [
     {
-      ...{ by: 'static-pod', component: 'kube-apiserver', file: '/etc/kubernetes/manifests/etcd.yaml' },
-      ...{
-        aside: '/etc/kubernetes/kubectl-etcd/r-2345/etcd.yaml',
-        namespace: 'kube-system',
-        pod: 'a-n1',
-        container: 'a',
-      },
+      by: 'static-pod',
+      component: 'kube-apiserver',
+      file: '/etc/kubernetes/manifests/etcd.yaml',
+      aside: '/etc/kubernetes/kubectl-etcd/r-2345/etcd.yaml',
+      namespace: 'kube-system',
+      pod: 'a-n1',
+      container: 'a',
     },
   ],
 });

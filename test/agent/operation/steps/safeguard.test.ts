@@ -33,13 +33,11 @@ function put(path: string, text: string): void {
 
 const context = () =>
   ({
-    ...{
-      node: 'n1',
-      folder,
-      root: new HostRoot(root),
-      progress: () => undefined,
-      signal: new AbortController().signal,
-    },
+    node: 'n1',
+    folder,
+    root: new HostRoot(root),
+    progress: () => undefined,
+    signal: new AbortController().signal,
     etcd: () => Promise.reject(new Failure({ reason: 'etcd-silent', what: 'etcd does not answer', node: 'n1' })),
   }) as Partial<StepContext> as StepContext;
 

@@ -40,7 +40,8 @@ class Scene {
     this.node = node;
     const besideWal = node.log === 'own' ? '/wal-kubectl-etcd/j-2345' : '/wal/.kubectl-etcd/j-2345';
     this.places = {
-      ...{ dataDir: '/etcd', besideData: '/etcd-kubectl-etcd/j-2345' },
+      dataDir: '/etcd',
+      besideData: '/etcd-kubectl-etcd/j-2345',
       ...(node.log === 'inside' ? {} : { walDir: '/wal', besideWal }),
     };
     mkdirSync(join(this.root, 'etcd'), { recursive: true });

@@ -15,7 +15,9 @@ afterAll(() => cluster[Symbol.asyncDispose]());
 const waiting: string[] = [];
 const context = () =>
   ({
-    ...{ node: 'n1', signal: new AbortController().signal, progress: (text: string) => waiting.push(text) },
+    node: 'n1',
+    signal: new AbortController().signal,
+    progress: (text: string) => waiting.push(text),
     etcd: () => Promise.resolve({ url: cluster.place('n1').clientUrl, credentials: {} }),
   }) as unknown as StepContext;
 const step = (more: Partial<StepOf<'settle'>> = {}): StepOf<'settle'> => ({

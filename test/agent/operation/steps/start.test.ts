@@ -21,7 +21,10 @@ const [from, to] = ['https://10.0.0.1:2379,https://10.0.0.3:2379', 'https://10.0
 const unit = (servers: string) =>
   `[Service]\nExecStart=/usr/bin/kube-apiserver \\\n  --etcd-servers=${servers} --v=2\n`;
 const workload: Workload = {
-  ...{ by: 'systemd', component: 'kube-apiserver', unit: 'kube-apiserver.service', configuration: { file, aside } },
+  by: 'systemd',
+  component: 'kube-apiserver',
+  unit: 'kube-apiserver.service',
+  configuration: { file, aside },
 };
 
 test('told anew, undone, told anew: whatever is done twice, the unit says the one list or the other', async () => {
@@ -32,7 +35,9 @@ test('told anew, undone, told anew: whatever is done twice, the unit says the on
     );
   const parts = { node: 'cp1', root: host.root, run, processDirectory: undefined };
   const context = {
-    ...{ signal: new AbortController().signal, progress: () => undefined, ...parts },
+    signal: new AbortController().signal,
+    progress: () => undefined,
+    ...parts,
     control: (each: Workload) => new SystemdControl(each as Extract<Workload, { by: 'systemd' }>, parts),
   } as unknown as StepContext;
   const stop: StepOf<'stop'> = { kind: 'stop', workloads: [workload], graceSeconds: 2, startsAgain: true };

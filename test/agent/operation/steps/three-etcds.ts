@@ -58,9 +58,13 @@ export class ThreeEtcds implements AsyncDisposable {
     const { clientUrl, peerUrl, dataDir, walDir } = this.place(name);
     const log = openSync(join(this.work, `${name}.log`), 'a');
     const words = [
-      ...[`--name=${name}`, `--data-dir=${dataDir}`, ...(walDir === undefined ? [] : [`--wal-dir=${walDir}`])],
-      ...[`--listen-client-urls=${clientUrl}`, `--advertise-client-urls=${clientUrl}`],
-      ...[`--listen-peer-urls=${peerUrl}`, `--initial-advertise-peer-urls=${peerUrl}`],
+      `--name=${name}`,
+      `--data-dir=${dataDir}`,
+      ...(walDir === undefined ? [] : [`--wal-dir=${walDir}`]),
+      `--listen-client-urls=${clientUrl}`,
+      `--advertise-client-urls=${clientUrl}`,
+      `--listen-peer-urls=${peerUrl}`,
+      `--initial-advertise-peer-urls=${peerUrl}`,
       ...(flags.length > 0 ? flags : [`--initial-cluster=${name}=${peerUrl}`, '--initial-cluster-state=existing']),
     ];
     this.#running.set(name, spawn(join(this.folder, 'etcd'), words, { stdio: ['ignore', log, log] }));

@@ -58,10 +58,15 @@ async function apply(change: Partial<Parameters<typeof updateRecordsStep.apply>[
   const context = { root: host.root, node: 'new1', progress: () => undefined, signal: AbortSignal.timeout(20_000) };
   return await updateRecordsStep.apply(
     {
-      ...{ kind: 'update-records', apiServer, nodes: [{ name: 'new1', address: '10.1.0.1', port: 6443 }] },
-      ...{ joined: ['new1'], labels: { 'node-role.kubernetes.io/control-plane': '' }, gone: ['cp1', 'cp2'] },
-      ...{ taints: [{ key: 'node-role.kubernetes.io/control-plane', effect: 'NoSchedule' }] },
-      ...{ endpoint: { from: 'old:6443', to: 'new:6443' }, ...change },
+      kind: 'update-records',
+      apiServer,
+      nodes: [{ name: 'new1', address: '10.1.0.1', port: 6443 }],
+      joined: ['new1'],
+      labels: { 'node-role.kubernetes.io/control-plane': '' },
+      gone: ['cp1', 'cp2'],
+      taints: [{ key: 'node-role.kubernetes.io/control-plane', effect: 'NoSchedule' }],
+      endpoint: { from: 'old:6443', to: 'new:6443' },
+      ...change,
     },
     context as Partial<StepContext> as StepContext,
   );

@@ -10,8 +10,11 @@ const beginMs = Date.UTC(2026, 10, 21);
 /** One increment an hour, each continuing the one before, and a full snapshot at some of the hours. */
 function history(hours: number, wholeAt: (hour: number) => boolean) {
   const common = (hour: number) => ({
-    ...{ sha256: `${hour}`, revision: hour * 10, time: new Date(beginMs + hour * hourMs).toISOString() },
-    ...{ cluster: { name: 'prod', etcdClusterId: 'a' }, schedule: { name: 'main', tick: '' } },
+    sha256: `${hour}`,
+    revision: hour * 10,
+    time: new Date(beginMs + hour * hourMs).toISOString(),
+    cluster: { name: 'prod', etcdClusterId: 'a' },
+    schedule: { name: 'main', tick: '' },
   });
   const each = Array.from({ length: hours }, (_, hour) => hour);
   const increments = each.map((hour) => {

@@ -95,10 +95,7 @@ test('each says why', () => {
   const { keep: stay, remove } = keep(
     snapshots('21T11 v; 20T11; 19T11'),
     { last: 1, daily: 2 },
-    {
-      ...{ nowMs, cluster },
-      inUse: new Set(),
-    },
+    { nowMs, cluster, inUse: new Set() },
   );
   expect(stay.map(({ because }) => because)).toEqual([
     ['last 1 of 1', 'daily 1 of 2 (2026-11-21)', 'the newest verified one'],

@@ -34,7 +34,8 @@ export function zipOf(files: Readonly<Record<string, Buffer | string>>, { isLarg
       common,
       numbers([crc32(data), 4], [sizes[0] ?? 0, 4], [sizes[1] ?? 0, 4], [name.length, 2], [extra.length, 2]),
       numbers([0, 2], [0, 2], [0, 2], [0o100644 * 65_536, 4], [sizes[2] ?? 0, 4]),
-      ...[name, extra],
+      name,
+      extra,
     );
     local.push(entry);
     at += entry.length;

@@ -22,7 +22,9 @@ describe('a thread hashes a file', () => {
       await using source = await openFile(file.path);
       const seen: number[] = [];
       const hashes = await hashInThread({
-        ...{ descriptor: source.descriptor ?? -1, sizeBytes, signal: never },
+        descriptor: source.descriptor ?? -1,
+        sizeBytes,
+        signal: never,
         onProgress: (done) => seen.push(done),
       });
       expect(hashes).toEqual(await hashSource({ source }));
@@ -50,7 +52,9 @@ describe('a thread hashes a file', () => {
     const stop = new AbortController();
     const told = new Error('enough');
     const hashing = hashInThread({
-      ...{ descriptor: large.fd, sizeBytes: 4 * 1024 ** 3, signal: stop.signal },
+      descriptor: large.fd,
+      sizeBytes: 4 * 1024 ** 3,
+      signal: stop.signal,
       onProgress: () => stop.abort(told),
     });
     await expect(hashing).rejects.toBe(told);

@@ -252,7 +252,9 @@ describe('the sha256 by a thread beside the walk', () => {
     // Open for writing alone: the thread's reads fail as those of a broken disk do.
     await using unreadable = await open(file.path, 'a');
     const broken: RandomAccess = {
-      ...{ name: file.path, sizeBytes: source.sizeBytes, descriptor: unreadable.fd },
+      name: file.path,
+      sizeBytes: source.sizeBytes,
+      descriptor: unreadable.fd,
       read: async (...asked) => await source.read(...asked),
       assertUnchanged: async () => await source.assertUnchanged(),
       [Symbol.asyncDispose]: () => Promise.resolve(),

@@ -17,8 +17,12 @@ type Link = ReturnType<typeof made>;
 
 function made({ name, revision, minute, from, after, etcdClusterId = 'a' }: Made) {
   const manifest = {
-    ...{ format: from === undefined ? manifestFormat : incrementFormat, sha256: name, revision, time: at(minute) },
-    ...{ cluster: { name: 'prod', etcdClusterId }, schedule: { name: 'main', tick: at(minute) } },
+    format: from === undefined ? manifestFormat : incrementFormat,
+    sha256: name,
+    revision,
+    time: at(minute),
+    cluster: { name: 'prod', etcdClusterId },
+    schedule: { name: 'main', tick: at(minute) },
     ...(from === undefined
       ? {}
       : {

@@ -164,10 +164,16 @@ describe('differences', () => {
   test('are counted by resource and namespace, with the first names; what is no object, apart', () => {
     const counter = new DifferenceCounter();
     const keys = [
-      ...['compact_rev_key', '/registry', '\u00ff\u00fe'],
-      ...['/registry/configmaps/shop/a', '/registry/configmaps/shop/b', '/registry/configmaps/web/a'],
+      'compact_rev_key',
+      '/registry',
+      '\u00ff\u00fe',
+      '/registry/configmaps/shop/a',
+      '/registry/configmaps/shop/b',
+      '/registry/configmaps/web/a',
       ...['1', '2', '3', '4'].map((name) => `/registry/minions/w${name}`),
-      ...['/registry/namespaces/legacy', '/registry/example.com/widgets/shop/w', '/registry/services/specs/shop/cart'],
+      '/registry/namespaces/legacy',
+      '/registry/example.com/widgets/shop/w',
+      '/registry/services/specs/shop/cart',
     ];
     for (const key of keys) counter.add(key);
     expect(counter.finish()).toEqual({

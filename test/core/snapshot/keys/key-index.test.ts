@@ -51,14 +51,12 @@ test('finds in its runs what a list would have found', async () => {
       async (names, prefix, inRun, paddingBytes) => {
         const padding = 'x'.repeat(paddingBytes);
         const records = names.map((name, at): KeyRecord => ({
-          ...{
-            key: `${name}${padding}`,
-            createRevision: at,
-            modRevision: at + 1,
-            version: at % 7,
-            valueBytes: at,
-            sub: 0,
-          },
+          key: `${name}${padding}`,
+          createRevision: at,
+          modRevision: at + 1,
+          version: at % 7,
+          valueBytes: at,
+          sub: 0,
           ...(at % 2 === 0 ? {} : { lease: 'abc' }),
         }));
         expect(await writeKeyIndex(directory, 'one', { runs: () => runsOf(records, inRun), assertValid })).toBe(true);
@@ -131,8 +129,11 @@ describe('the keys of a snapshot by its index', () => {
     const file = await temporaryFile(await readFixture('kubernetes'));
     const source = await openFile(file.path, { settledMs: 0 });
     const options = {
-      ...{ database: await Database.open(source), prefixes: ['/registry/'] },
-      ...{ indexDirectory: path.join(directory, name), leastBytes, runBytes: 500 },
+      database: await Database.open(source),
+      prefixes: ['/registry/'],
+      indexDirectory: path.join(directory, name),
+      leastBytes,
+      runBytes: 500,
     };
     const scanned = await gathered(readKeys(options));
     expect(await gathered(indexedKeys(options))).toEqual(scanned);

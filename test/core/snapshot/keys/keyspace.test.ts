@@ -103,7 +103,12 @@ test('runs of keys are a map in order, however little fits in memory, and what a
   const key = fc.string({ unit: fc.constantFrom('a', 'b', '/', '\u00ff', '\0'), maxLength: 4 });
   const number = fc.nat({ max: Number.MAX_SAFE_INTEGER });
   const state = fc.record({
-    ...{ key, createRevision: number, modRevision: number, sub: fc.nat(), version: fc.nat(2), valueBytes: fc.nat() },
+    key,
+    createRevision: number,
+    modRevision: number,
+    sub: fc.nat(),
+    version: fc.nat(2),
+    valueBytes: fc.nat(),
     lease: fc.option(
       fc.bigInt({ min: 1n, max: 2n ** 64n - 1n }).map((id) => id.toString(16)),
       { nil: undefined },

@@ -32,7 +32,9 @@ test.each<[what: string, answers: [string, MembersReply][], fenced: string[]]>([
   ],
 ])('%s', (_what, answers, fenced) => {
   const after = withoutFencesOfNewMachines(register, {
-    ...{ added: ['cp2'], members: new Map(answers), at: new Date('2026-12-01T00:00:00.000Z') },
+    added: ['cp2'],
+    members: new Map(answers),
+    at: new Date('2026-12-01T00:00:00.000Z'),
   });
   expect(standingFences(after).map(({ node }) => node)).toEqual(fenced);
   expect(after.fences).toHaveLength(2);

@@ -6,25 +6,32 @@ import { member, observed } from '../doctor/observations.ts';
 
 /** So many took up to 8 ms, and the rest up to 16. */
 const histogram = (quick: number, total: number) => ({
-  ...{ total, sumSeconds: 1 },
+  total,
+  sumSeconds: 1,
   buckets: [
     { upToSeconds: 0.008, count: quick },
     { upToSeconds: 0.016, count: total },
   ],
 });
 const load = (walFsync = histogram(100, 100), roundTripSeconds = 0.001): MemberLoad => ({
-  ...{ at: '2026-11-21T10:00:00Z', memberId: 'a001', status: member(0).status },
+  at: '2026-11-21T10:00:00Z',
+  memberId: 'a001',
+  status: member(0).status,
   metrics: {
-    ...{ puts: 0, deletes: 0, reads: 0, sentBytes: 0, receivedBytes: 0, slowRequests: 0, watchers: 0 },
-    ...{ walFsync, backendCommit: histogram(walFsync.total, walFsync.total) },
+    puts: 0,
+    deletes: 0,
+    reads: 0,
+    sentBytes: 0,
+    receivedBytes: 0,
+    slowRequests: 0,
+    watchers: 0,
+    walFsync,
+    backendCommit: histogram(walFsync.total, walFsync.total),
     peers: [
       {
         memberId: 'a002',
         // One took very long, when the cluster began.
-        roundTrips: {
-          ...{ total: 10, sumSeconds: 60 },
-          buckets: [{ upToSeconds: roundTripSeconds, count: 9 }],
-        },
+        roundTrips: { total: 10, sumSeconds: 60, buckets: [{ upToSeconds: roundTripSeconds, count: 9 }] },
       },
     ],
   },

@@ -7,7 +7,13 @@ import type { ObservedNode } from '../../../../plugin/inspect/inspection.ts';
 import { inDays, observed } from './observations.ts';
 
 const main: ScheduleRecord = {
-  ...{ version: 1, name: 'main', cron: '0 3 * * *', store: 'nas', keep: {}, by: 'anna', at: inDays(-9) },
+  version: 1,
+  name: 'main',
+  cron: '0 3 * * *',
+  store: 'nas',
+  keep: {},
+  by: 'anna',
+  at: inDays(-9),
 };
 const increments: ScheduleRecord = { ...main, incrementMinutes: 5 };
 const hour = 1 / 24;
@@ -25,7 +31,11 @@ function findings(runs: readonly RunRecord[], schedules = [main], more: Partial<
   const all = runs.toSorted((one, other) => (one.endedAt < other.endedAt ? 1 : -1));
   const newest = all.find(({ kind, result }) => kind === 'backup' && result === 'done');
   const backups: BackupState = {
-    ...{ node: 'cp1', now: inDays(0), underWay: [], reading: [], unreadable: [] },
+    node: 'cp1',
+    now: inDays(0),
+    underWay: [],
+    reading: [],
+    unreadable: [],
     schedules: schedules.map((schedule) => ({ schedule })),
     runs: all.filter(({ kind }) => kind !== 'increment'),
     increments: all.filter(({ kind }) => kind === 'increment'),

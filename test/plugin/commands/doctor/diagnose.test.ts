@@ -319,11 +319,15 @@ describe('what could not be read is unknown, and not broken', () => {
   const destroys =
     /kubectl etcd (?:recover|restore|member (?:remove|rejoin|replace)|operation abandon|kept delete)|kubectl delete|\bmv /;
   const unread = (reason: string, next?: string): Change => ({
-    ...{ member: gone, etcd: gone, certificates: [], process: gone },
+    member: gone,
+    etcd: gone,
+    certificates: [],
+    process: gone,
     noEtcd: { reason, what: 'it cannot be read', ...(next === undefined ? {} : { next }) },
   });
   const runsAnd = (reason: string, why: string): Change => ({
-    ...{ member: gone, process: { state: 'running' } },
+    member: gone,
+    process: { state: 'running' },
     silent: { reason, what: 'etcd does not answer', why },
   });
   const unreadable = fc.constantFrom<Change>(

@@ -20,7 +20,9 @@ const idOf = (at: number) => (0xa001 + at).toString(16);
 
 export function listed(names: readonly string[]): OwnMember['members'] {
   return names.map((name, at) => ({
-    ...{ id: idOf(at), name, learner: false },
+    id: idOf(at),
+    name,
+    learner: false,
     peerUrls: [`https://${addresses(at)}:2380`],
     clientUrls: [`https://${addresses(at)}:2379`],
   }));
@@ -36,8 +38,17 @@ export function member(
     memberId: idOf(at),
     members: listed(names),
     status: {
-      ...{ version: '3.5.26', dbSizeBytes: 0.2 * gib, dbInUseBytes: 0.1 * gib, leader: 'a001', raftTerm: 7 },
-      ...{ raftIndex: 5000 + at, raftAppliedIndex: 5000 + at, revision: 900, learner: false, errors: [], readMs: 2 },
+      version: '3.5.26',
+      dbSizeBytes: 0.2 * gib,
+      dbInUseBytes: 0.1 * gib,
+      leader: 'a001',
+      raftTerm: 7,
+      raftIndex: 5000 + at,
+      raftAppliedIndex: 5000 + at,
+      revision: 900,
+      learner: false,
+      errors: [],
+      readMs: 2,
       ...status,
     },
   };
@@ -59,11 +70,17 @@ export function certificate(
   const file = files[role] ?? '';
   const authority = role.endsWith('-ca');
   return {
-    ...{ role, file },
+    role,
+    file,
     ...(authority ? {} : { keyFile: file.replace('.crt', '.key') }),
     facts: {
-      ...{ subject: 'CN=x', issuer: 'CN=etcd-ca', names: ['cp1', '10.0.0.11'], notBefore: inDays(-10) },
-      ...{ notAfter: inDays(authority ? 3000 : 300), fingerprint: role, fingerprints: [role] },
+      subject: 'CN=x',
+      issuer: 'CN=etcd-ca',
+      names: ['cp1', '10.0.0.11'],
+      notBefore: inDays(-10),
+      notAfter: inDays(authority ? 3000 : 300),
+      fingerprint: role,
+      fingerprints: [role],
       ...(authority ? {} : { key: 'matches' as const, signed: true, usages: ['server' as const, 'client' as const] }),
       ...facts,
     },
@@ -81,10 +98,18 @@ export function examination(at: number, more: Partial<NodeExamination> = {}): No
   const url = `https://${addresses(at)}`;
   const folder = '/etc/kubernetes/manifests';
   return {
-    ...{ node, receivedAt: inDays(0), answeredAt: inDays(0), warnings: [] },
+    node,
+    receivedAt: inDays(0),
+    answeredAt: inDays(0),
+    warnings: [],
     etcd: {
-      ...{ host: 'static-pod', source: `${folder}/etcd.yaml`, name: node, dataDir: '/var/lib/etcd' },
-      ...{ clientUrl: 'https://127.0.0.1:2379', advertisedClientUrls: [`${url}:2379`], peerUrls: [`${url}:2380`] },
+      host: 'static-pod',
+      source: `${folder}/etcd.yaml`,
+      name: node,
+      dataDir: '/var/lib/etcd',
+      clientUrl: 'https://127.0.0.1:2379',
+      advertisedClientUrls: [`${url}:2379`],
+      peerUrls: [`${url}:2380`],
       quotaBytes: 2 * gib,
       initial: { cluster: 'cp1=a,cp2=b,cp3=c', state: 'existing', forcesNewCluster: false },
     },
@@ -96,7 +121,10 @@ export function examination(at: number, more: Partial<NodeExamination> = {}): No
       folder,
       unreadable: [],
       pods: ['etcd', 'kube-apiserver'].map((name) => ({
-        ...{ file: `${folder}/${name}.yaml`, namespace: 'kube-system', name, runsEtcd: name === 'etcd' },
+        file: `${folder}/${name}.yaml`,
+        namespace: 'kube-system',
+        name,
+        runsEtcd: name === 'etcd',
       })),
     },
     apiServer: { url: `${url}:6443`, etcdServers: ['https://127.0.0.1:2379'], state: 'ready' },
@@ -130,19 +158,19 @@ export function observed(
     const change = changes[at];
     const whole = change instanceof Failure ? change : examination(at, change);
     return {
-      ...{ name: `cp${at + 1}`, addresses: [addresses(at)], clock: { aheadMs: 0, withinMs: 20 } },
+      name: `cp${at + 1}`,
+      addresses: [addresses(at)],
+      clock: { aheadMs: 0, withinMs: 20 },
       examination: whole instanceof Failure ? whole : (JSON.parse(JSON.stringify(whole)) as NodeExamination),
       ...ofNodes[at],
     };
   });
   return {
-    ...{
-      cluster: { name: 'prod-eu1', uid: '91fe22b0' },
-      nodes: nodes.map((node) => ({ seen: seenBy(node, nodes), ...node })),
-      expectsEnrolment: false,
-      nowMs: now,
-      pluginVersion: '0.1.0',
-    },
+    cluster: { name: 'prod-eu1', uid: '91fe22b0' },
+    nodes: nodes.map((node) => ({ seen: seenBy(node, nodes), ...node })),
+    expectsEnrolment: false,
+    nowMs: now,
+    pluginVersion: '0.1.0',
     ...rest,
   };
 }
@@ -153,7 +181,10 @@ function seenBy({ name, examination: own }: ObservedNode, nodes: readonly Observ
   const { etcdClusterId, memberId, members } = own.member;
   const answers = nodes.flatMap(({ examination: each }) => (each instanceof Failure ? [] : (each.member ?? [])));
   return {
-    ...{ node: name, etcdClusterId, memberId, alarms: [] },
+    node: name,
+    etcdClusterId,
+    memberId,
+    alarms: [],
     members: members.map((member) => {
       const other = answers.find((each) => each.memberId === member.id && each.etcdClusterId === etcdClusterId);
       const isOfIt = other !== undefined && (other.members.length > 1 || members.length === 1);

@@ -41,7 +41,8 @@ describe('each rule', () => {
   const gib = 1024 ** 3;
   const disk = (freeBytes: number) => ({ disk: { dataDir: '/d', totalBytes: 100 * gib, freeBytes, hasMember: true } });
   const histogram = (upToSeconds: number[], counts: number[]) => ({
-    ...{ total: counts.at(-1) ?? 0, sumSeconds: 1 },
+    total: counts.at(-1) ?? 0,
+    sumSeconds: 1,
     buckets: upToSeconds.map((each, at) => ({ upToSeconds: each, count: counts[at] ?? 0 })),
   });
   const initial = (cluster: string, state?: string, forcesNewCluster = false) => ({
@@ -52,7 +53,8 @@ describe('each rule', () => {
   });
   const withPods = (...pods: [file: string, name: string][]) => ({
     manifests: {
-      ...{ folder: '/m', unreadable: [] },
+      folder: '/m',
+      unreadable: [],
       pods: pods.map(([file, name]) => ({
         file: `/m/${file}`,
         namespace: 'kube-system',
@@ -64,7 +66,11 @@ describe('each rule', () => {
   const withMembers = (members: ReturnType<typeof listed>) =>
     [0, 1, 2].map((at) => ({ member: { ...member(at), members } }));
   const unstarted = (learner: boolean) => ({
-    ...{ id: 'b', name: '', learner, peerUrls: ['https://10.0.0.9:2380'], clientUrls: [] },
+    id: 'b',
+    name: '',
+    learner,
+    peerUrls: ['https://10.0.0.9:2380'],
+    clientUrls: [],
   });
   const hashed = (...all: [hash: number, compacted: number, revision?: number][]) => ({
     ofNodes: all.map(([hash, compactRevision, revision = 900]) => ({ hash: { hash, compactRevision, revision } })),
@@ -342,7 +348,10 @@ describe('each rule', () => {
   function reply(error?: string) {
     const members = listed(names).map((each, at) => ({ ...each, status: member(at).status }));
     return {
-      ...{ node: 'cp2', etcdClusterId: 'c0ffee', memberId: 'a002', alarms: [] },
+      node: 'cp2',
+      etcdClusterId: 'c0ffee',
+      memberId: 'a002',
+      alarms: [],
       members:
         error === undefined
           ? members

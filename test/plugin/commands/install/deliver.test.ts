@@ -70,7 +70,8 @@ async function send(
   let sentBytes = 0;
   try {
     const sentAny = await deliver({
-      ...{ node: 'cp1', stream },
+      node: 'cp1',
+      stream,
       programFor: async (machine) => swap(await stock.for(machine)),
       onProgress: (bytes) => {
         sentBytes = bytes;

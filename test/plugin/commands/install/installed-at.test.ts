@@ -5,7 +5,8 @@ import { installationObjects, templateIn } from '../../../../plugin/commands/ins
 const at = '2026-11-20T08:00:00.000Z';
 const choices = { clusterName: 'prod-eu1', port: 12378 };
 const present = (installedAt: string) => ({
-  ...{ name: 'prod-eu1', at: installedAt },
+  name: 'prod-eu1',
+  at: installedAt,
   template: templateIn(installationObjects({ ...choices, installedAt })),
 });
 

@@ -12,10 +12,8 @@ describe('kept delete', () => {
   let agents: Agents;
   const nodes = ['n1', 'n2'] as const;
   const placesOn = (node: string) => ({
-    ...{
-      dataDir: join(agents.folder, 'host', node),
-      besideData: join(agents.folder, 'host', `${node}-kubectl-etcd/r-7kq2m`),
-    },
+    dataDir: join(agents.folder, 'host', node),
+    besideData: join(agents.folder, 'host', `${node}-kubectl-etcd/r-7kq2m`),
   });
   const old = (node: string) => join(placesOn(node).besideData, 'old');
 
@@ -30,9 +28,11 @@ describe('kept delete', () => {
       ...planOf('all: n1 n2'),
       phases: [
         {
-          ...{ name: 'all', what: 'all' },
+          name: 'all',
+          what: 'all',
           steps: nodes.map((node) => ({
-            ...{ id: `aside.${node}`, node },
+            id: `aside.${node}`,
+            node,
             does: { kind: 'set-aside', places: placesOn(node), hadMember: true },
           })),
         },

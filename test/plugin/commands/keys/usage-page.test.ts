@@ -3,10 +3,20 @@ import type { Usage } from '../../../../core/snapshot/keys/usage.ts';
 import { usagePage } from '../../../../plugin/commands/keys/usage-page.ts';
 
 const entry = (resource: string, namespace: string | undefined, liveBytes: number, oldBytes = 0) => ({
-  ...{ resource, namespace, liveKeys: 1, liveBytes, oldRevisions: oldBytes > 0 ? 1 : 0, oldBytes },
+  resource,
+  namespace,
+  liveKeys: 1,
+  liveBytes,
+  oldRevisions: oldBytes > 0 ? 1 : 0,
+  oldBytes,
 });
 const usageOf = (entries: Usage['entries'], more: Partial<Usage> = {}): Usage => ({
-  ...{ entries, objects: [], databaseBytes: 1000, pageBytes: 4096, freeBytes: 0, overheadBytes: 0 },
+  entries,
+  objects: [],
+  databaseBytes: 1000,
+  pageBytes: 4096,
+  freeBytes: 0,
+  overheadBytes: 0,
   ...more,
 });
 const subject = { title: 'prod-eu1', snapshot: 'a.db', at: new Date(0) };

@@ -9,9 +9,11 @@ const files = bundleFiles();
 const cluster = {
   kubeadm: {
     text: 'apiVersion: kubeadm.k8s.io/v1beta3\ncontrolPlaneEndpoint: api.example:6443\nkind: ClusterConfiguration\n',
-    ...{ kubernetesVersion: 'v1.30.1', controlPlaneEndpoint: 'api.example:6443' },
+    kubernetesVersion: 'v1.30.1',
+    controlPlaneEndpoint: 'api.example:6443',
   },
-  ...{ kubelet: 'kind: KubeletConfiguration\n', nodes: [] },
+  kubelet: 'kind: KubeletConfiguration\n',
+  nodes: [],
 };
 const old = oldNodeOf(files, cluster);
 const machines = [
@@ -39,7 +41,8 @@ test('a machine gets what all nodes share, its own manifests, and nothing that k
       ...['kube-apiserver', 'kube-controller-manager', 'kube-scheduler', 'kubeadm'].map(
         (name) => `${parkedFolder}/${name}.yaml`,
       ),
-      ...['/etc/kubernetes/manifests/etcd.yaml', '/srv/enc/config.yaml'],
+      '/etc/kubernetes/manifests/etcd.yaml',
+      '/srv/enc/config.yaml',
     ].sort(),
   );
   const kubeadm = texts.get(`${parkedFolder}/kubeadm.yaml`) ?? '';
@@ -54,8 +57,11 @@ test('etcd begins alone and new, with what people have set', () => {
   const made = manifestFor('etcd', text, first, target);
   expect(made).not.toMatch(/10\.99\.0|cp1/);
   for (const flag of [
-    ...['name=new1', 'initial-cluster=new1=https://10.1.0.1:2380', 'initial-cluster-state=new'],
-    ...['quota-backend-bytes=8589934592', 'listen-client-urls=https://127.0.0.1:2379,https://10.1.0.1:2379'],
+    'name=new1',
+    'initial-cluster=new1=https://10.1.0.1:2380',
+    'initial-cluster-state=new',
+    'quota-backend-bytes=8589934592',
+    'listen-client-urls=https://127.0.0.1:2379,https://10.1.0.1:2379',
   ])
     expect(made).toContain(`    - --${flag}\n`);
 });

@@ -42,7 +42,9 @@ test('certificates are for the new name and address, from the CA that each had',
     expect(certificate.subject).toBe('O=system:masters\nCN=new1');
     expect([certificate.checkHost('api.example'), certificate.checkHost('cp1')]).toEqual(['api.example', undefined]);
     expect(['10.1.0.1', '::1', '10.99.0.11'].map((each) => certificate.checkIP(each))).toEqual([
-      ...['10.1.0.1', '::1', undefined],
+      '10.1.0.1',
+      '::1',
+      undefined,
     ]);
     expect(certificate.checkHost('new.example') !== undefined).toBe(name === 'apiserver');
   }
@@ -66,7 +68,9 @@ test('kubeconfigs lead to the API servers, with the groups that they had', () =>
 
 test('a kubeadm of another minor version counts as none; what the bundle lacks only kubeadm can write', () => {
   expect(['v1.30.9', 'v1.31.1', undefined].map((version) => hasKubeadm({ kubeadm: version }, cluster))).toEqual([
-    ...[true, false, false],
+    true,
+    false,
+    false,
   ]);
   expect(missingForIssue(files, old)).toBeUndefined();
   expect(missingForIssue(new Map([...files].filter(([path]) => !path.endsWith('admin.conf'))), old)).toBe(

@@ -16,7 +16,8 @@ endpoint 10.0.0.11
 const node = { isControlPlane: true, roles: {}, taints: [] };
 const cluster = {
   kubeadm: { text: '', kubernetesVersion: 'v1.30.1', controlPlaneEndpoint: 'api:6443' },
-  ...{ kubelet: undefined, nodes: [{ name: 'cp1', addresses: ['10.0.0.11'], ...node }] },
+  kubelet: undefined,
+  nodes: [{ name: 'cp1', addresses: ['10.0.0.11'], ...node }],
 };
 const old = {
   name: 'cp1',

@@ -6,13 +6,11 @@ import { factsOf, surveyOf, without } from '../../plans/restore/facts.ts';
 
 const role = 'node-role.kubernetes.io/control-plane';
 const oldNode = (name: string) => ({
-  ...{
-    name,
-    addresses: [],
-    isControlPlane: true,
-    roles: { [role]: '' },
-    taints: [{ key: role, effect: 'NoSchedule' }],
-  },
+  name,
+  addresses: [],
+  isControlPlane: true,
+  roles: { [role]: '' },
+  taints: [{ key: role, effect: 'NoSchedule' }],
 });
 const old = {
   name: 'cp1',
@@ -37,15 +35,24 @@ const facts = {
     { name: 'cp1', address: '10.0.0.1' },
   ],
   recorded: { kubelet: undefined, nodes: [oldNode('cp1'), oldNode('cp9')] },
-  ...{ old, endpoint: 'api:6443' },
+  old,
+  endpoint: 'api:6443',
 };
 
 test('no API server starts before the data is checked, and the records come last', () => {
   const plan = planRebuild(facts);
   expect(v.is(planSchema, plan)).toBe(true);
   expect(plan.phases.map(({ name }) => name)).toEqual([
-    ...['stage', 'prepare', 'stop-etcd', 'exchange', 'restart-kubelets', 'start-etcd', 'check'],
-    ...['start-api-server', 'start-control-plane', 'update-records'],
+    'stage',
+    'prepare',
+    'stop-etcd',
+    'exchange',
+    'restart-kubelets',
+    'start-etcd',
+    'check',
+    'start-api-server',
+    'start-control-plane',
+    'update-records',
   ]);
   expect(new Set(allSteps(plan).map(({ id }) => id)).size).toBe(allSteps(plan).length);
 });

@@ -19,7 +19,9 @@ async function dry(format: 'table' | 'json'): Promise<string> {
     { known, surveys, unreached: new Map(), live: [], snapshots: [], now: new Date() },
   );
   const context = {
-    ...{ terminal, environment: {}, signal: new AbortController().signal },
+    terminal,
+    environment: {},
+    signal: new AbortController().signal,
     run: () => Promise.reject(new Error('not asked for')),
   };
   const flags = { dead: [], dryRun: true };
@@ -42,7 +44,10 @@ test('the way, who was compared, and what would be done', async () => {
 
 test('for programs', async () => {
   expect(JSON.parse(await dry('json'))).toMatchObject({
-    ...{ kind: 'recover', method: 'restore', why: null, survivor: 'cp1' },
+    kind: 'recover',
+    method: 'restore',
+    why: null,
+    survivor: 'cp1',
     candidates: [{ node: 'cp1', committed: 5000, revision: 2000, read: 'disk' }],
     nodes: ['cp1', 'cp2', 'cp3'],
   });

@@ -8,8 +8,11 @@ import { manifestOf, prod, snapshotWith } from '../../plans/restore/facts.ts';
 function joinedSince(...nodes: string[]) {
   const group = { resource: 'nodes', keys: nodes.length, examples: nodes.slice(0, 3) };
   const difference: Difference = {
-    ...{ keys: nodes.length, groups: nodes.length === 0 ? [] : [group] },
-    ...{ others: { keys: 0, examples: [] }, namespaces: [], permissions: [] },
+    keys: nodes.length,
+    groups: nodes.length === 0 ? [] : [group],
+    others: { keys: 0, examples: [] },
+    namespaces: [],
+    permissions: [],
   };
   const lost = { live: { keys: 1 }, lost: difference, broughtBack: difference, setBack: null } as unknown as Compared;
   return aftermathOf(snapshotWith(), lost, { bumped: true, controlPlane: ['cp1', 'cp4'] });

@@ -88,21 +88,24 @@ describe('a schedule', () => {
       timeout: '2h',
     };
     expect(await wishOf('main', flags)).toEqual({
-      ...{
-        name: 'main',
-        ...base,
-        timeZone: 'Europe/Berlin',
-        keep: { last: 3 },
-        jitterSeconds: 300,
-        limitSeconds: 7200,
-      },
+      name: 'main',
+      ...base,
+      timeZone: 'Europe/Berlin',
+      keep: { last: 3 },
+      jitterSeconds: 300,
+      limitSeconds: 7200,
       drill: { cron: '0 5 * * 0', timeZone: 'Europe/Berlin' },
     });
   });
 
   test('that is changed keeps what no flag mentions, and gives up what one says', async () => {
     const before = await wishOf('main', {
-      ...{ ...base, timeZone: 'Europe/Berlin', keepLast: '3', keepDaily: '7', drill: '0 5 * * 0', withPki: true },
+      ...base,
+      timeZone: 'Europe/Berlin',
+      keepLast: '3',
+      keepDaily: '7',
+      drill: '0 5 * * 0',
+      withPki: true,
       encryptTo: ['age1ql3z7hjy54pw3hyww5ayyfg7zqgvc7w3j2elw8zmrj2kg5sfn9aqmcac8p'],
     });
     expect(await wishOf('main', {}, before)).toEqual(before);

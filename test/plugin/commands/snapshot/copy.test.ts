@@ -73,11 +73,7 @@ describe('copy', () => {
   const copy = (to: SpoiltStore, as: SnapshotManifest = manifest) =>
     copyInto(
       to,
-      {
-        ...{ name, manifest: as, sizeBytes: undefined },
-        bytes: () => once(snapshotBytes),
-        bundle: () => once(bundleBytes),
-      },
+      { name, manifest: as, sizeBytes: undefined, bytes: () => once(snapshotBytes), bundle: () => once(bundleBytes) },
       { signal: new AbortController().signal, onBytes: () => undefined, onVerify: () => undefined },
     );
 
@@ -147,9 +143,14 @@ describe('save', () => {
     // Of another snapshot of that second.
     await store.write(bundleName, once(bundleBytes), {}, new AbortController().signal);
     const put = putIntoStore({
-      ...{ store, file: join(directory, 'snapshot.db'), manifest: plain, signer: undefined },
-      ...{ seal: { compress: 'none', encryptTo: [] }, signal: new AbortController().signal },
-      ...{ onBytes: () => undefined, onVerify: () => undefined },
+      store,
+      file: join(directory, 'snapshot.db'),
+      manifest: plain,
+      signer: undefined,
+      seal: { compress: 'none', encryptTo: [] },
+      signal: new AbortController().signal,
+      onBytes: () => undefined,
+      onVerify: () => undefined,
     });
     await expect(put).rejects.toMatchObject(reason);
     expect(await store.names()).toEqual([bundleName]);

@@ -17,7 +17,10 @@ const none = difference();
 const document = (parts: Partial<Compared>): Compared => ({
   snapshot: { file: 'backup.db', revision: 10, keys: 100 },
   live: { node: 'cp1', etcdClusterId: 'a', memberId: 'b', revision: 20, keys: 100 },
-  ...{ lost: none, broughtBack: none, setBack: none, ...parts },
+  lost: none,
+  broughtBack: none,
+  setBack: none,
+  ...parts,
 });
 
 /** What stands behind the label of what is lost. */

@@ -9,7 +9,10 @@ import { manifestOf, prod } from '../../plans/restore/facts.ts';
 
 const { signal } = new AbortController();
 const store: ReachedStore = {
-  ...{ url: 's3://b', node: undefined, via: undefined, files: new MemoryStore() },
+  url: 's3://b',
+  node: undefined,
+  via: undefined,
+  files: new MemoryStore(),
   list: () => (async function* () {})(),
   isThere: () => Promise.resolve(true),
   read: () => (async function* () {})(),
@@ -29,7 +32,7 @@ test('a directory that is on no node is a slip, unless a store is defined there;
   const missing = { reason: 'store-directory-missing', exit: 2 };
   await expect(readCatalog(on(false, false), signal)).rejects.toMatchObject(missing);
   const defined = new ReachedStores(on(false).all, {
-    definition: { ...{ name: 'nas', url: 'node:///backups', version: 1 }, options: {}, by: 'admin', at: '' },
+    definition: { name: 'nas', url: 'node:///backups', version: 1, options: {}, by: 'admin', at: '' },
   });
   expect((await readCatalog(defined, signal)).entries).toEqual([]);
 });

@@ -4,7 +4,12 @@ import { dayMs, issueCertificate, makeAuthority, newKeys } from '../../../../cor
 import { Failure } from '../../../../core/failure.ts';
 import { signManifest } from '../../../../core/seal/sign.ts';
 import { incrementFormat, type SnapshotManifest } from '../../../../core/snapshot/manifest.ts';
-import { deleteAll, namedIn, refuseNewestVerified, storeAndNames } from '../../../../plugin/commands/snapshot/run-delete.ts';
+import {
+  deleteAll,
+  namedIn,
+  refuseNewestVerified,
+  storeAndNames,
+} from '../../../../plugin/commands/snapshot/run-delete.ts';
 import { listedIn } from '../../../../plugin/commands/snapshot/run-list.ts';
 import { judgeAll } from '../../../../plugin/commands/snapshot/run-prune.ts';
 import { latestOf } from '../../../../plugin/snapshot-source/latest.ts';
@@ -20,7 +25,10 @@ import { MemoryStore } from '../../../suites/memory-store.ts';
 import { manifestOf, prod, test7 } from '../../plans/restore/facts.ts';
 
 const store: ReachedStore = {
-  ...{ url: 's3://b', node: undefined, via: undefined, files: new MemoryStore() },
+  url: 's3://b',
+  node: undefined,
+  via: undefined,
+  files: new MemoryStore(),
   list: () => (async function* () {})(),
   isThere: () => Promise.resolve(true),
   read: () => (async function* () {})(),
@@ -247,7 +255,8 @@ describe('increments', () => {
       thrown = failure;
     }
     expect(thrown).toMatchObject({
-      ...{ reason: 'increment-incomplete', why: '10:10, which it continues, is missing' },
+      reason: 'increment-incomplete',
+      why: '10:10, which it continues, is missing',
       next: 'the newest before it that can: 10:05, of 2026-11-20T10:05:00.000Z',
     });
   });
@@ -266,7 +275,12 @@ describe('a signature', () => {
   ];
   const { key, publicKey } = newKeys();
   const { certificate, serial } = issueCertificate({
-    ...{ authority, publicKey, role: 'agent', name: 'cp1', nowMs, lifeMs: 30 * dayMs },
+    authority,
+    publicKey,
+    role: 'agent',
+    name: 'cp1',
+    nowMs,
+    lifeMs: 30 * dayMs,
   });
   const signed = signManifest(manifestOf(prod), { certificate, key }, nowMs);
   const known = { authority: authority.certificate, revoked: new Set<string>() };
@@ -339,9 +353,11 @@ describe('what may be deleted', () => {
     const judged = await judgeAll(
       { entries },
       {
-        ...{ rules: { last: 1 }, own: { cluster: prod, authority: undefined, revoked: new Set<string>() } },
+        rules: { last: 1 },
+        own: { cluster: prod, authority: undefined, revoked: new Set<string>() },
         // By a restore that goes through an agent.
-        ...{ reading: new Set(['s3://b 06:00']), nowMs: Date.parse('2026-11-21') },
+        reading: new Set(['s3://b 06:00']),
+        nowMs: Date.parse('2026-11-21'),
         signal: new AbortController().signal,
       },
     );
@@ -361,8 +377,11 @@ describe('what may be deleted', () => {
     const judged = await judgeAll(
       { entries },
       {
-        ...{ rules: { last: 1 }, own: { cluster: prod, authority: undefined, revoked: new Set<string>() } },
-        ...{ reading: new Set<string>(), nowMs: Date.parse('2026-11-21'), signal: new AbortController().signal },
+        rules: { last: 1 },
+        own: { cluster: prod, authority: undefined, revoked: new Set<string>() },
+        reading: new Set<string>(),
+        nowMs: Date.parse('2026-11-21'),
+        signal: new AbortController().signal,
       },
     );
     const doomed = judged.flatMap(({ entry, stays }) => (stays ? [] : [entry]));

@@ -10,21 +10,41 @@ import { newestVerifiedOf } from '../../../../plugin/inspect/backup-states.ts';
 /** On 2026-11-20. */
 const at = (time: string) => `2026-11-20T${time}:00.000Z`;
 const schedule: ScheduleRecord = {
-  ...{ version: 1, name: 'main', cron: '0 */2 * * *', store: 'offsite', keep: {}, by: 'anna', at: at('00:30') },
-  ...{ jitterSeconds: 60, limitSeconds: 3540 },
+  version: 1,
+  name: 'main',
+  cron: '0 */2 * * *',
+  store: 'offsite',
+  keep: {},
+  by: 'anna',
+  at: at('00:30'),
+  jitterSeconds: 60,
+  limitSeconds: 3540,
 };
 
 function run(tick: string, more: Partial<RunRecord> = {}): RunRecord {
   return {
-    ...{ kind: 'backup', node: 'cp1', schedule: 'main', tick: at(tick), store: 'offsite', result: 'done' },
-    ...{ startedAt: at(tick), endedAt: at(tick), storedBytes: 1024, verified: 'read-back' },
+    kind: 'backup',
+    node: 'cp1',
+    schedule: 'main',
+    tick: at(tick),
+    store: 'offsite',
+    result: 'done',
+    startedAt: at(tick),
+    endedAt: at(tick),
+    storedBytes: 1024,
+    verified: 'read-back',
     ...more,
   };
 }
 
 function state(node: string, runs: readonly RunRecord[], record: ScheduleRecord = schedule): BackupState {
   return {
-    ...{ node, now: at('09:00'), underWay: [], runs: [...runs], reading: [], unreadable: [] },
+    node,
+    now: at('09:00'),
+    underWay: [],
+    runs: [...runs],
+    reading: [],
+    unreadable: [],
     schedules: [{ schedule: record, nextTick: at('10:00') }],
   };
 }
@@ -140,7 +160,10 @@ test('the cluster’s status: the newest of all nodes, and what is overdue', () 
   const view = backupsView(states, Date.parse(at('09:00')));
   expect(view).toEqual({
     newestVerified: { name: 'b', store: 'offsite', time: at('08:00'), revision: 7, ageSeconds: 3600 },
-    ...{ schedules: 1, overdue: ['main'], broken: [], failing: [] },
+    schedules: 1,
+    overdue: ['main'],
+    broken: [],
+    failing: [],
   });
   expect(backupProblems(view)).toEqual([
     { node: null, what: 'the backup for schedule main is overdue', next: 'kubectl etcd schedule status main' },

@@ -5,8 +5,14 @@ import { accessBefore, sealBefore } from '../../../../plugin/commands/store/run-
 import type { SealWish } from '../../../../plugin/commands/store/seal-wish.ts';
 
 const before: StoreDefinition = {
-  ...{ name: 'offsite', version: 3, url: 's3://b/prod', options: {}, by: 'anna', at: '2026-11-20T08:00:00.000Z' },
-  ...{ encryptTo: ['age1old'], compress: 'gzip' },
+  name: 'offsite',
+  version: 3,
+  url: 's3://b/prod',
+  options: {},
+  by: 'anna',
+  at: '2026-11-20T08:00:00.000Z',
+  encryptTo: ['age1old'],
+  compress: 'gzip',
 };
 const without = { ...before, encryptTo: [] };
 

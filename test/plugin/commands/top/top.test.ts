@@ -9,9 +9,18 @@ import { Screen } from '../../../../plugin/report/screen.ts';
 import { member } from '../doctor/observations.ts';
 
 const load = (seconds: number, puts: number, reads: number): MemberLoad => ({
-  ...{ at: new Date(seconds * 1000).toISOString(), memberId: 'a001', status: member(0).status },
+  at: new Date(seconds * 1000).toISOString(),
+  memberId: 'a001',
+  status: member(0).status,
   metrics: {
-    ...{ puts, reads, deletes: 0, sentBytes: 2 * reads, receivedBytes: 0, slowRequests: 1, watchers: 9, peers: [] },
+    puts,
+    reads,
+    deletes: 0,
+    sentBytes: 2 * reads,
+    receivedBytes: 0,
+    slowRequests: 1,
+    watchers: 9,
+    peers: [],
     walFsync: { total: puts, sumSeconds: 1, buckets: [{ upToSeconds: 0.004, count: puts }] },
   },
 });
@@ -60,7 +69,10 @@ test.each([
   [
     'a write of 3.7, with --log-format=console',
     [
-      ...['2026-11-21T10:15:02.123456Z', 'warn', 'txn/util.go:93', 'apply request took too long'],
+      '2026-11-21T10:15:02.123456Z',
+      'warn',
+      'txn/util.go:93',
+      'apply request took too long',
       String.raw`{"took": "120.941µs", "expected-duration": "100ms", "prefix": "", "request": "header:<ID:1> put:<key:\"/a\" value_size:5 >", "response": "size:4"}`,
     ].join('\t'),
     { at: '2026-11-21T10:15:02', took: '120.9µs', request: 'write /a' },

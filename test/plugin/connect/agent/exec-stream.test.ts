@@ -120,10 +120,7 @@ describe('exec over WebSocket', () => {
     const body = JSON.stringify({ kind: 'Status', status: 'Failure', message: 'pods "agent" is not for you' });
     const { url } = await farSide({ refuse: { code, body } });
     await expect(openExecStream({ url, options: {}, node: 'cp1' }, new AbortController().signal)).rejects.toMatchObject(
-      {
-        reason,
-        why: 'pods "agent" is not for you',
-      },
+      { reason, why: 'pods "agent" is not for you' },
     );
   });
 

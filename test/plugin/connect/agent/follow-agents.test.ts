@@ -47,8 +47,12 @@ describe('the file', () => {
     formatVersion: 1,
     cluster: { name: 'prod', apiServers: [] },
     nodes: places('cp1 a'),
-    ...{ holder: 'anna', issuedAt: '', expiresAt: '' },
-    ...{ authority: '-----BEGIN A', certificate: '-----BEGIN C\n', key: '-----BEGIN K' },
+    holder: 'anna',
+    issuedAt: '',
+    expiresAt: '',
+    authority: '-----BEGIN A',
+    certificate: '-----BEGIN C\n',
+    key: '-----BEGIN K',
   };
   const nodesIn = (file: string) => (JSON.parse(readFileSync(file, 'utf8')) as NetworkAccess).nodes;
   const follow = () => followAgents(path, access, { places: places('cp1 b') });

@@ -40,8 +40,11 @@ test('what it is told: KUBERNETES_EXEC_INFO, its own variables before those of t
   expect(JSON.parse(told().replace(' test', ''))).toMatchObject({
     spec: {
       cluster: {
-        ...{ server: 'https://api.example:6443', 'tls-server-name': 'api', 'certificate-authority-data': 'Q0E=' },
-        ...{ 'proxy-url': 'http://proxy.example:3128', config: { audience: 'x' } },
+        server: 'https://api.example:6443',
+        'tls-server-name': 'api',
+        'certificate-authority-data': 'Q0E=',
+        'proxy-url': 'http://proxy.example:3128',
+        config: { audience: 'x' },
       },
     },
   });

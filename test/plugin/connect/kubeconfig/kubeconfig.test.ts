@@ -98,8 +98,13 @@ test.each<[string, Fields, readonly string[]]>([
     'as, as-uid, as-groups, as-user-extra',
     { as: 'bob', 'as-uid': '7', 'as-groups': ['a', 'b, c'], 'as-user-extra': { 'x/Y': ['1', '2'], 'Z%': ['3'] } },
     [
-      ...['impersonate-extra-x%2fy: 1', 'impersonate-extra-x%2fy: 2', 'impersonate-extra-z%25: 3'],
-      ...['impersonate-group: a', 'impersonate-group: b, c', 'impersonate-uid: 7', 'impersonate-user: bob'],
+      'impersonate-extra-x%2fy: 1',
+      'impersonate-extra-x%2fy: 2',
+      'impersonate-extra-z%25: 3',
+      'impersonate-group: a',
+      'impersonate-group: b, c',
+      'impersonate-uid: 7',
+      'impersonate-user: bob',
     ],
   ],
 ])('the user has %s', async (_, user, headers) => {

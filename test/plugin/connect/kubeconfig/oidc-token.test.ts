@@ -45,7 +45,8 @@ const tokenFor = (seconds: number) =>
 function kubeconfig(config: Readonly<Record<string, string>>): void {
   const port = (issuer.address() as AddressInfo).port;
   const known = {
-    ...{ 'idp-issuer-url': `https://localhost:${port}/x/`, 'client-id': 'me' },
+    'idp-issuer-url': `https://localhost:${port}/x/`,
+    'client-id': 'me',
     'idp-certificate-authority-data': Buffer.from(authority.certificate).toString('base64'),
   };
   const user = { 'auth-provider': { name: 'oidc', config: { ...known, ...config } } };

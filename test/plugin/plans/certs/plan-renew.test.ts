@@ -40,14 +40,13 @@ function observation(changes: readonly (Change | undefined)[] = []): Observation
 function survey(at: number): NodeSurvey {
   const node = `cp${at + 1}`;
   const workload = (component: string) => ({
-    ...{
-      by: 'static-pod' as const,
-      component,
-      namespace: 'kube-system',
-      pod: `${component}-${node}`,
-      container: component,
-    },
-    ...{ file: `/etc/kubernetes/manifests/${component}.yaml`, aside: `/etc/kubernetes/kubectl-etcd/${component}.yaml` },
+    by: 'static-pod' as const,
+    component,
+    namespace: 'kube-system',
+    pod: `${component}-${node}`,
+    container: component,
+    file: `/etc/kubernetes/manifests/${component}.yaml`,
+    aside: `/etc/kubernetes/kubectl-etcd/${component}.yaml`,
   });
   const workloads = ['etcd', 'kube-apiserver', 'kube-scheduler'].map(workload);
   const etcd = examination(at).etcd;
@@ -92,7 +91,9 @@ describe('with a quorum, one after the other', () => {
     expect(shown(plan())).toEqual([
       'prepare: cp2 issue-certificates, cp3 issue-certificates, cp1 issue-certificates',
       'settle: cp1 settle',
-      ...[one(1, 'cp2'), one(2, 'cp3'), one(3, 'cp1')],
+      one(1, 'cp2'),
+      one(2, 'cp3'),
+      one(3, 'cp1'),
     ]);
   });
 
@@ -187,12 +188,10 @@ test('what is missing is said to be, so that undoing leaves it missing', () => {
   expect(
     exchange?.kind === 'exchange-certificates' && exchange.pairs.map(({ hadCert, hadKey }) => [hadCert, hadKey]),
   ).toEqual([
-    ...[
-      [true, true],
-      [false, false],
-      [true, true],
-      [true, true],
-    ],
+    [true, true],
+    [false, false],
+    [true, true],
+    [true, true],
   ]);
 });
 

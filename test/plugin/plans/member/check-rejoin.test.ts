@@ -155,7 +155,12 @@ describe('its phases', () => {
 
 function placesWith(freeBytes: number) {
   return {
-    ...{ dataDir: '/var/lib/etcd', besideData: '/var/lib/etcd-kubectl-etcd', usedBytes: gib, freeBytes },
-    ...{ stateFreeBytes: 20 * gib, oneFileSystem: true, hasMember: true },
+    dataDir: '/var/lib/etcd',
+    besideData: '/var/lib/etcd-kubectl-etcd',
+    usedBytes: gib,
+    freeBytes,
+    stateFreeBytes: 20 * gib,
+    oneFileSystem: true,
+    hasMember: true,
   };
 }

@@ -37,8 +37,16 @@ export function memberOf(name: string, standing: Standing = 'well', leader = 'cp
     ...(answers
       ? {
           status: {
-            ...{ version, dbSizeBytes: 1024, dbInUseBytes: 1024, leader: `a00${leader.slice(2)}` },
-            ...{ raftTerm: 7, raftIndex: 50, raftAppliedIndex: 50, revision: 20, learner: isLearner, errors: [] },
+            version,
+            dbSizeBytes: 1024,
+            dbInUseBytes: 1024,
+            leader: `a00${leader.slice(2)}`,
+            raftTerm: 7,
+            raftIndex: 50,
+            raftAppliedIndex: 50,
+            revision: 20,
+            learner: isLearner,
+            errors: [],
             ...(isLearner ? {} : { readMs: 2 }),
           },
         }
@@ -71,13 +79,19 @@ export function lookOf({ standings = {}, nodes = 3, leader = 'cp1', version, ...
         .map((node) => [node, new Failure({ reason: 'agent-silent', what: 'its agent does not answer', node })]),
     ),
     views: new Map(
-      answering.filter(runs).map((node) => [
-        node,
-        {
-          ...{ node, etcdClusterId: 'c0ffee', memberId: `a00${node.slice(2)}`, members, alarms: [] },
-          ...rest.views?.[node],
-        },
-      ]),
+      answering
+        .filter(runs)
+        .map((node) => [
+          node,
+          {
+            node,
+            etcdClusterId: 'c0ffee',
+            memberId: `a00${node.slice(2)}`,
+            members,
+            alarms: [],
+            ...rest.views?.[node],
+          },
+        ]),
     ),
   };
 }

@@ -291,7 +291,8 @@ describe('the manifests of the others', () => {
 
 describe('another node takes the place of one', () => {
   const four = (standing: 'well' | 'down' | 'off', more: Cluster = {}): Cluster => ({
-    ...{ nodes: 4, ...more },
+    nodes: 4,
+    ...more,
     standings: { cp4: 'unlisted', cp3: standing },
   });
   const old = 'stop-cp3@cp3 set-aside-cp3@cp3';

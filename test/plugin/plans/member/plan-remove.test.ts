@@ -71,7 +71,7 @@ describe('a member leaves', () => {
   });
 
   describe('listed for a node where another member runs', () => {
-    const raft = { ...{ clusterId: 'c0ffee', memberId: 'a003', revision: 1 }, source: 'live' as const };
+    const raft = { clusterId: 'c0ffee', memberId: 'a003', revision: 1, source: 'live' as const };
     const runs: Cluster = { surveys: { cp3: { raft: { ...raft, commitIndex: 1, appliedIndex: 1 } } } };
     const byHand = { ...memberOf('cp3', 'unstarted'), id: 'a009', peerUrls: ['http://10.0.0.3:2380'] };
     const before = { ...memberOf('cp3', 'down'), id: 'a009', peerUrls: ['https://10.0.0.33:2380'], clientUrls: [] };

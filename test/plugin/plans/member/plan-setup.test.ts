@@ -40,7 +40,10 @@ function furnished(own: CertificateReport[], theirs = lying(), draft?: string): 
   const { etcd } = surveyOf('cp3');
   if (etcd === undefined) throw new Error('no etcd');
   return planSetup({
-    ...{ node: 'cp3', from: 'cp1', now, draft },
+    node: 'cp3',
+    from: 'cp1',
+    now,
+    draft,
     site: { certificates: own, etcd },
     template: { certificates: theirs },
   });
@@ -133,7 +136,8 @@ describe('a node that is to get a member', () => {
   test('certificates of members name the node and where it is reached, those of clients nobody', () => {
     const { pairs } = furnished(lying(nothing));
     expect(pairs[0]?.profile).toMatchObject({
-      ...{ commonName: 'cp3', dnsNames: ['cp3', 'localhost'] },
+      commonName: 'cp3',
+      dnsNames: ['cp3', 'localhost'],
       ipAddresses: ['10.0.0.3', '127.0.0.1', '::1'],
       usages: ['server', 'client'],
     });

@@ -82,7 +82,11 @@ describe('when they hear of it', () => {
     const may = checkRejoin('cp3', look, { replaces: 'none' });
     const plan = planJoin({ kind: 'member-add', leaving: undefined }, { ...common, may, look });
     expect(order(plan).slice(0, 5)).toEqual([
-      ...['stop', 'promote', 'start-control-plane', 'api-server-cp1', 'api-server-cp2'],
+      'stop',
+      'promote',
+      'start-control-plane',
+      'api-server-cp1',
+      'api-server-cp2',
     ]);
     expect(lists(plan)).toEqual(['cp3', 'cp1', 'cp2'].map((node) => [node, list(1, 2, 3)]));
   });

@@ -9,8 +9,12 @@ export const known = ['cp1', 'cp2', 'cp3'].map((name) => ({ name, addresses: [`1
 export function raftOf(node: string, text: string, more: Partial<Raft> = {}): Raft {
   const [, committed = '', term = '', index = ''] = /^(\d+)\/(\d+)\.(\d+)$/.exec(text) ?? [];
   return {
-    ...{ clusterId: 'c0ffee', memberId: `a00${node.slice(2)}`, revision: 2000, source: 'disk' },
-    ...{ commitIndex: Number(committed), appliedIndex: Number(committed) },
+    clusterId: 'c0ffee',
+    memberId: `a00${node.slice(2)}`,
+    revision: 2000,
+    source: 'disk',
+    commitIndex: Number(committed),
+    appliedIndex: Number(committed),
     lastEntry: { term: Number(term), index: Number(index) },
     entriesAboveCommit: Number(index) - Number(committed),
     ...more,

@@ -112,8 +112,12 @@ describe('phases', () => {
     const { plan } = planned(['cp2', 'cp3'], [live('cp1')]);
     const step = allSteps(plan).find(({ does }) => does.kind === 'force-new-cluster');
     expect(step?.does).toMatchObject({
-      ...{ clusterId: 'c0ffee', member: { id: 'a001', name: 'cp1' }, clientUrls: ['https://10.0.0.1:2379'] },
-      ...{ commitAtLeast: 5000, revisionAtLeast: 2000, etcdVersion: '3.5.16' },
+      clusterId: 'c0ffee',
+      member: { id: 'a001', name: 'cp1' },
+      clientUrls: ['https://10.0.0.1:2379'],
+      commitAtLeast: 5000,
+      revisionAtLeast: 2000,
+      etcdVersion: '3.5.16',
     });
   });
 });

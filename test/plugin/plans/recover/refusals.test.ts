@@ -20,11 +20,17 @@ const healthy = (node: string) => surveyOf(node, { raft: raftOf(node, '5000/7.50
 const learner = (node: string) =>
   leftOver(node, '9000/7.9000', {
     members: ['cp1', 'cp2', 'cp3'].map((name, at) => ({
-      ...{ id: `a00${at + 1}`, name, peerUrls: [], learner: name === node },
+      id: `a00${at + 1}`,
+      name,
+      peerUrls: [],
+      learner: name === node,
     })),
   });
 const answering = (node: string): MemberAnswer => ({
-  ...{ id: `a00${node.slice(2)}`, name: node, peerUrls: [`https://10.0.0.${node.slice(2)}:2380`], clientUrls: [] },
+  id: `a00${node.slice(2)}`,
+  name: node,
+  peerUrls: [`https://10.0.0.${node.slice(2)}:2380`],
+  clientUrls: [],
   learner: false,
   ...(healthy(node).status === undefined ? {} : { status: healthy(node).status }),
 });
@@ -170,9 +176,7 @@ describe('who is gone on with', () => {
 test('a restore brings a log, and what else keeps a node stopped stays', () => {
   const obstacles = [{ reason: 'certificate-expired', what: 'it has expired', next: 'mend it', exit: 1 }];
   const surveys = [live('cp1'), withMountedLog('cp2'), { ...withMountedLog('cp3'), obstacles }];
-  const may = recoverable(nobody, {
-    ...{ known, surveys, unreached: new Map(), live: [], snapshots: [], now: new Date() },
-  });
+  const may = recoverable(nobody, { known, surveys, unreached: new Map(), live: [], snapshots: [], now: new Date() });
   expect([...may.held.keys()]).toEqual(['cp2', 'cp3']);
   expect(may.held.get('cp2')?.[0]?.what).toMatch(/as that is a mount point; --method restore provides one$/);
   expect([...forRestore(may).held.keys()]).toEqual(['cp3']);

@@ -12,7 +12,9 @@ import { factsOf, prod, snapshotWith, surveyOf, without } from './facts.ts';
 const names = (count: number) => Array.from({ length: count }, (_, at) => `cp${at + 1}`);
 const listOf = (members: readonly string[], learners: readonly string[] = []) =>
   members.map((name, at) => ({
-    ...{ id: `a00${at + 1}`, name, peerUrls: [`https://10.0.0.${name.replace(/\D/g, '')}:2380`] },
+    id: `a00${at + 1}`,
+    name,
+    peerUrls: [`https://10.0.0.${name.replace(/\D/g, '')}:2380`],
     learner: learners.includes(name),
   }));
 const knownNodes = (all: readonly string[]) =>
@@ -156,15 +158,17 @@ describe('wrong usage: exit code 2', () => {
 });
 
 test('no plan is ever made where those that are left out and not declared dead are a quorum of the old members', () => {
-  const cluster = fc.integer({ min: 1, max: 7 }).chain((count) =>
-    fc.record({
-      count: fc.constant(count),
-      nodes: fc.option(fc.subarray(names(count), { minLength: 1 }), { nil: undefined }),
-      dead: fc.subarray(names(count)),
-      up: fc.subarray(names(count)),
-      lists: fc.boolean(),
-    }),
-  );
+  const cluster = fc
+    .integer({ min: 1, max: 7 })
+    .chain((count) =>
+      fc.record({
+        count: fc.constant(count),
+        nodes: fc.option(fc.subarray(names(count), { minLength: 1 }), { nil: undefined }),
+        dead: fc.subarray(names(count)),
+        up: fc.subarray(names(count)),
+        lists: fc.boolean(),
+      }),
+    );
   let plans = 0;
   fc.assert(
     fc.property(cluster, ({ count, nodes, dead, up, lists }) => {

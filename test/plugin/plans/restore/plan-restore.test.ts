@@ -129,7 +129,10 @@ describe('phases', () => {
     const plan = planRestore(factsOf([surveyOf('cp2', { fencedBy: 'r-2345' })], { leftOut, first: 'cp2' }));
     const names = plan.phases.map(({ name }) => name);
     expect(names.slice(names.indexOf('exchange'), names.indexOf('check'))).toEqual([
-      ...['exchange', 'lift-fence', 'fence', 'start-etcd'],
+      'exchange',
+      'lift-fence',
+      'fence',
+      'start-etcd',
     ]);
     for (const { does } of stepsOf(plan, 'stop')) expect(does.startsAgain).toBe(false);
     for (const { does } of [...stepsOf(plan, 'stop'), ...stepsOf(plan, 'start')])
@@ -226,8 +229,10 @@ describe('what the steps carry', () => {
     for (const { does } of allSteps(walled))
       if ('places' in does)
         expect(does.places).toEqual({
-          ...{ dataDir: '/var/lib/etcd', besideData: '/var/lib/etcd-kubectl-etcd/r-7kq2m' },
-          ...{ walDir: '/wal', besideWal: '/wal/.kubectl-etcd/r-7kq2m' },
+          dataDir: '/var/lib/etcd',
+          besideData: '/var/lib/etcd-kubectl-etcd/r-7kq2m',
+          walDir: '/wal',
+          besideWal: '/wal/.kubectl-etcd/r-7kq2m',
         });
   });
 

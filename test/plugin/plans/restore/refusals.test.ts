@@ -17,7 +17,9 @@ function look(more: Partial<RestoreLook> = {}): RestoreLook {
     snapshot: snapshotWith(),
     part: choosePart({ nodes: undefined, dead: [] }, { known, surveys }),
     differentCluster: undefined,
-    ...{ ...more, surveys, unreached },
+    ...more,
+    surveys,
+    unreached,
   };
 }
 
@@ -223,7 +225,8 @@ test('all of them together, by the first one’s name, each once, and what to do
     }),
   );
   expect(refused).toMatchObject({
-    ...{ reason: 'certificate-expired', exit: 5 },
+    reason: 'certificate-expired',
+    exit: 5,
     what: 'the restore cannot start, for 4 reasons; nothing was touched',
   });
   for (const node of ['cp1: the certificate', 'cp2: operation r-open', 'cp3: operation r-open', 'another cluster'])

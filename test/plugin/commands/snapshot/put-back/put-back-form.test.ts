@@ -4,8 +4,15 @@ import { orderOf, withReasonsToLeaveOut } from '../../../../../plugin/commands/s
 
 const owner = { apiVersion: 'apps/v1', kind: 'ReplicaSet', name: 'web-1', uid: 'old', controller: true };
 const metadata = {
-  ...{ name: 'web', namespace: 'shop', uid: 'old', resourceVersion: '4', generation: 2, labels: { app: 'web' } },
-  ...{ creationTimestamp: '2026-01-01T00:00:00Z', managedFields: [], finalizers: ['example.com/gone'] },
+  name: 'web',
+  namespace: 'shop',
+  uid: 'old',
+  resourceVersion: '4',
+  generation: 2,
+  labels: { app: 'web' },
+  creationTimestamp: '2026-01-01T00:00:00Z',
+  managedFields: [],
+  finalizers: ['example.com/gone'],
 };
 
 describe('what is applied', () => {
@@ -18,7 +25,9 @@ describe('what is applied', () => {
       status: { replicas: 2 },
     };
     expect(formToApply(object)).toEqual({
-      ...{ apiVersion: 'apps/v1', kind: 'Deployment', spec: { replicas: 2 } },
+      apiVersion: 'apps/v1',
+      kind: 'Deployment',
+      spec: { replicas: 2 },
       metadata: { name: 'web', namespace: 'shop', labels: { app: 'web' } },
     });
     expect(object.metadata).toHaveProperty('uid');
@@ -81,7 +90,12 @@ describe('the objects of a namespace', () => {
 test('objects come back before those that need them', () => {
   const resources = ['ingresses', 'deployments', 'widgets.example.com', 'services', 'secrets', 'serviceaccounts'];
   expect(resources.sort((one, other) => orderOf(one) - orderOf(other))).toEqual([
-    ...['serviceaccounts', 'secrets', 'services', 'deployments', 'widgets.example.com', 'ingresses'],
+    'serviceaccounts',
+    'secrets',
+    'services',
+    'deployments',
+    'widgets.example.com',
+    'ingresses',
   ]);
 });
 
@@ -90,5 +104,5 @@ test('differences name each field', () => {
   expect(differences(now, now)).toEqual([]);
   expect(
     differences(now, { spec: { replicas: 5, ports: [{ port: 81 }], extra: true }, data: { a: '1', b: '2' } }),
-  ).toEqual([...['data.b: nothing -> "2"', 'spec.ports[0].port: 80 -> 81', 'spec.replicas: 3 -> 5']]);
+  ).toEqual(['data.b: nothing -> "2"', 'spec.ports[0].port: 80 -> 81', 'spec.replicas: 3 -> 5']);
 });

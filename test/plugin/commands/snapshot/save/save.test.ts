@@ -17,7 +17,10 @@ const save = (replace: boolean) =>
       nodes: [node],
       open: () => Promise.reject(new Error('was asked')),
     },
-    ...{ node, file: join(work, 'package'), replace, signal: new AbortController().signal },
+    node,
+    file: join(work, 'package'),
+    replace,
+    signal: new AbortController().signal,
     progress: { state: () => undefined, bytes: () => undefined },
   });
 

@@ -4,7 +4,10 @@ import { Failure, orFailure } from '../../../../../core/failure.ts';
 import type { StoreOptions } from '../../../../../core/store/definition.ts';
 import { parseStoreUrl } from '../../../../../core/store/parse-store-url.ts';
 import type { Values } from '../../../../../core/store/settings/setting.ts';
-import { readCredentials, type PlaceWithCredentials } from '../../../../../plugin/snapshot-source/store/credentials/read-credentials.ts';
+import {
+  readCredentials,
+  type PlaceWithCredentials,
+} from '../../../../../plugin/snapshot-source/store/credentials/read-credentials.ts';
 import type { Source, Taken } from '../../../../../plugin/snapshot-source/store/credentials/source.ts';
 
 /** The text of a file, or a file with its path, a Secret, variables and flags. */
