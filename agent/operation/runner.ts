@@ -17,16 +17,16 @@ export class StepRunner {
   readonly #contextFor: (plan: Plan, progress: StepContext['progress']) => StepContext;
   readonly #node: string;
   readonly #before: (operation: KeptOperation, step: PlacedStep) => Promise<void>;
-  /** The one that runs and those that wait for it, by what is asked of them. */
+  /** The running step and the queued ones, keyed by direction, operation and step. */
   readonly #asked = new Map<string, Broadcast>();
-  /** What is added here runs between steps. */
+  /** Tasks added to this queue run between steps. */
   readonly queue = new SerialQueue();
 
   constructor(parts: {
     readonly node: string;
     readonly store: OperationStore;
     readonly contextFor: (plan: Plan, progress: StepContext['progress']) => StepContext;
-    /** Right before a step is done. @throws {Failure} where it may not be. */
+    /** Called right before a step runs. @throws {Failure} if the step must not run. */
     readonly before?: (operation: KeptOperation, step: PlacedStep) => Promise<void>;
   }) {
     this.#before = parts.before ?? (() => Promise.resolve());
@@ -35,12 +35,12 @@ export class StepRunner {
     this.#contextFor = parts.contextFor;
   }
 
-  /** Whether a step runs, or waits for its turn. */
+  /** Whether a step is running or queued. */
   get isBusy(): boolean {
     return this.#asked.size > 0;
   }
 
-  /** Does a step, or undoes it; what happens meanwhile, to its end. */
+  /** Runs or undoes a step. @returns its events, up to the final one. */
   run(operation: string, step: PlacedStep, way: Way): AsyncIterable<StepEvent> {
     const key = `${way} ${operation} ${step.id}`;
     const known = this.#asked.get(key);
@@ -48,7 +48,7 @@ export class StepRunner {
     const events = new Broadcast();
     this.#asked.set(key, events);
     const ended = (event: StepEvent) => {
-      // Whoever asks once he has heard of the end asks anew.
+      // A request that arrives after the final event starts a new run.
       this.#asked.delete(key);
       events.end(event);
     };
@@ -61,7 +61,7 @@ export class StepRunner {
   }
 
   async #perform(operation: string, step: PlacedStep, way: Way, events: Broadcast): Promise<StepEvent> {
-    // Read when its turn has come: it may have been closed, or turned round, while the step waited.
+    // Read the operation only now: it may have been closed or turned back while the step was queued.
     const kept = await this.#store.read(operation);
     const { journal } = kept;
     if (kept.closed) throw alreadyClosed(operation, this.#node);
@@ -112,7 +112,7 @@ export class StepRunner {
 
 const backwards: ReadonlySet<JournalRecord['event']> = new Set(['undoing', 'undone', 'undo-failed']);
 
-/** Whether it only goes back here: as it was told, or because something has been undone already. */
+/** Whether this node is rolling back: it was told to, or it has already begun to undo a step. */
 function isTurnedBack(journal: readonly JournalRecord[]): boolean {
   const turned = journal.findLast((record) => record.event === 'turned');
   return turned?.way === 'back' || journal.some(({ event }) => backwards.has(event));
@@ -122,7 +122,10 @@ function lastOf(journal: readonly JournalRecord[], step: string) {
   return journal.filter((record) => 'step' in record).findLast((record) => record.step === step);
 }
 
-/** Events for any number of listeners, each of whom hears the newest progress and the end: whoever is slow misses what is no news any more. */
+/**
+ * Sends events to any number of listeners. Each gets the latest progress and the final event; a slow listener skips
+ * stale progress.
+ */
 class Broadcast implements AsyncIterable<StepEvent> {
   #newest: StepEvent | undefined;
   #end: StepEvent | undefined;

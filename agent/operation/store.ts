@@ -14,18 +14,20 @@ import type { ClosedOperation, SavedSnapshot, Successions } from './closed-opera
 
 const planFile = 'plan.json';
 const journalFile = 'journal.jsonl';
-/** Beside the folders; may be deleted at any time. */
+/** A cache next to the operations' directories. Safe to delete at any time. */
 export const closedFile = 'closed-operations.jsonl';
-/** Of a piece of the history: half a second's work, and 3 MB. */
+/** Operations per page of history: about half a second of work and 3 MB. */
 const pageLength = 100;
-/** A process has so many files open, and other things to do. */
+/** Limits the number of open files, and leaves time for the agent's other work. */
 const readAtOnce = 16;
-/** Leaves nothing that would have to be undone. */
+/** Steps that leave nothing to undo. */
 const repeatable: ReadonlySet<string> = new Set(['check', 'defragment', 'disarm', 'write']);
 
 export type KeptSnapshot = SavedSnapshot & { readonly path: string; readonly sizeBytes: number };
 
-/** The operations on this node's disk: a folder each, with plan, journal and files. While one is open, no other can begin. */
+/**
+ * The operations on this node's disk: one directory each, with plan, journal and files. Only one can be open at a time.
+ */
 export class OperationStore {
   readonly #folder: string;
   readonly #node: string;
@@ -37,28 +39,31 @@ export class OperationStore {
     this.#closed = new ClosedOperations({ folder: this.#folder, file: join(stateDirectory, closedFile) });
   }
 
-  /** The operation's own folder. */
   folderOf(id: string): string {
     return join(this.#folder, v.parse(operationId, id));
   }
 
   /**
-   * All operations, newest first, without closed ones that this version cannot read. @param isWanted selects closed ones: there may be thousands.
-   * @throws {Failure} `operation-unreadable` for one that may be open.
+   * All operations, newest first, except closed ones that this version can't read.
+   * @param isWanted filters the closed ones, of which there may be thousands.
+   * @throws {Failure} `operation-unreadable` if an unreadable operation may be open.
    */
   async all(isWanted: (closed: ClosedOperation) => boolean = () => true): Promise<KeptOperation[]> {
     const kept = await Array.fromAsync(this.each(isWanted));
     return kept.sort((one, other) => (one.plan.createdAt < other.plan.createdAt ? 1 : -1));
   }
 
-  /** The same one by one, what is open first, and then the last that were closed: no more than a few are in memory. */
+  /** Like `all`, but keeps only a few in memory. Yields open operations first, then the most recently closed. */
   async *each(isWanted: (closed: ClosedOperation) => boolean = () => true): AsyncGenerator<KeptOperation> {
     const { closed, others } = await this.#ids();
     for (const id of others) yield await this.read(id);
     yield* this.#history(closed.filter(isWanted));
   }
 
-  /** The same in pages, open operations first. @param after `next` of the page before; empty for the first. */
+  /**
+   * Like `all`, but paginated, with open operations first.
+   * @param after the previous page's `next`; empty for the first page.
+   */
   async page(after: string): Promise<{ readonly operations: KeptOperation[]; readonly next?: string }> {
     const { closed, others } = await this.#ids();
     const placeOf = ({ at, id }: ClosedOperation) => `${at} ${id}`;
@@ -71,14 +76,14 @@ export class OperationStore {
     };
   }
 
-  /** The one that is not closed. Those that are cost nothing. @throws {Failure} `operation-unreadable`. */
+  /** The open operation, if any. Doesn't read closed ones. @throws {Failure} `operation-unreadable`. */
   async open(): Promise<KeptOperation | undefined> {
     const { others } = await this.#ids();
-    // One may have been closed since.
+    // An operation may have been closed since the listing.
     return (await Promise.all(others.map((id) => this.read(id)))).find(({ closed }) => !closed);
   }
 
-  /** Snapshots that were taken before operations began, as far as they are still there. */
+  /** The safety snapshots of all operations that still exist on disk. */
   async snapshots(): Promise<KeptSnapshot[]> {
     const { closed, others } = await this.#ids();
     const open = await Promise.all(others.map((id) => this.read(id).catch(() => undefined)));
@@ -98,12 +103,12 @@ export class OperationStore {
     return there.flat();
   }
 
-  /** Which cluster has come in the place of which, by all operations. @param of reads it from one. */
+  /** Which cluster replaced which, across all operations. @param of extracts this from one operation. */
   async successions(of: (operation: KeptOperation) => Successions): Promise<Successions> {
     const { closed, others } = await this.#ids();
     const open = await Promise.all(others.map((id) => this.read(id)));
     const unread = closed.filter(({ succeeded }) => succeeded === undefined);
-    // What cannot be read says nothing, now and later.
+    // Cache an empty result for unreadable operations, so that they aren't read again.
     const found = new Map<string, Successions>(unread.map(({ id }) => [id, []]));
     for await (const each of this.#history(unread)) found.set(each.plan.id, of(each));
     await this.#closed.amend(found);
@@ -127,7 +132,7 @@ export class OperationStore {
     return { closed, others: ids.filter((id) => !isClosed.has(id)) };
   }
 
-  /** Without those that this version does not understand. */
+  /** Skips operations that this version can't read. */
   async *#history(closed: readonly ClosedOperation[]): AsyncGenerator<KeptOperation> {
     for (let at = 0; at < closed.length; at += readAtOnce) {
       const some = closed.slice(at, at + readAtOnce).map(({ id }) => this.read(id));
@@ -220,7 +225,7 @@ export class OperationStore {
     await syncPath(folder);
   }
 
-  /** One line, on the disk when this returns. */
+  /** Appends one record, and syncs it to disk before returning. */
   async append(id: string, record: JournalRecord): Promise<void> {
     const path = join(this.folderOf(id), journalFile);
     await dropTornLine(path);
@@ -229,7 +234,7 @@ export class OperationStore {
     await file.datasync();
   }
 
-  /** Files that came with an operation and are no longer needed when it is closed. */
+  /** Deletes files that an operation no longer needs once it is closed. */
   async dropFiles(id: string, names: readonly string[]): Promise<void> {
     for (const name of names) await rm(join(this.folderOf(id), name), { force: true, recursive: true });
   }
@@ -265,13 +270,13 @@ export class OperationStore {
   }
 }
 
-/** For whoever asks something of an operation that has ended. */
+/** The failure for a request about a closed operation. */
 export function alreadyClosed(id: string, node: string): Failure {
   const what = `operation ${id} is closed`;
   return refusal({ reason: 'operation-closed', what, node, next: `kubectl etcd operation show ${id}` });
 }
 
-/** What was being written when the power went: the next line must not be joined to it. */
+/** Drops a partial last line left by a power failure, so that the next record starts on its own line. */
 async function dropTornLine(path: string): Promise<void> {
   const bytes = await readFile(path);
   const wholeBytes = bytes.lastIndexOf(0x0a) + 1;

@@ -4,7 +4,10 @@ import { stateOf } from '../../core/operation/state.ts';
 import type { Operations } from './operations.ts';
 import { alreadyClosed } from './store.ts';
 
-/** Turns an operation back, or on again, once the running step has ended. @throws {Failure} `operation-closed`; `already-served`; `being-rolled-back`. */
+/**
+ * Switches an operation to rolling back, or forward again, once the running step has ended.
+ * @throws {Failure} `operation-closed`; `already-served`; `being-rolled-back`.
+ */
 export async function turnOperation(
   { node, store, runner }: Operations,
   id: string,

@@ -2,10 +2,13 @@ import { Failure } from '../../core/failure.ts';
 import type { KeptOperation } from '../../core/operation/messages.ts';
 import type { Phase, PlacedStep } from '../../core/operation/plan.ts';
 
-/** All nodes verify before the first of them begins; a phase of several long steps looks again in between. */
+/**
+ * How long a verification stays valid. All nodes verify before any of them starts; a phase with several long steps
+ * verifies again between them.
+ */
 const heldForMs = 60_000;
 
-/** Which phases this agent has found to rest on what still holds, a moment ago. What it has forgotten it looks at again. */
+/** Caches which phases recently had their assumptions verified by this agent. A cache miss verifies again. */
 export class Verifications {
   readonly #node: string;
   readonly #assertHolds: (operation: KeptOperation, phase: Phase) => Promise<void>;
@@ -28,7 +31,10 @@ export class Verifications {
     this.#verifiedAtMs.set(key, performance.now());
   }
 
-  /** Whoever asks for a step: it is not begun on what was seen long ago. @throws {Failure} `cluster-changed`. */
+  /**
+   * Verifies again if the last verification is stale, regardless of who requested the step.
+   * @throws {Failure} `cluster-changed`.
+   */
   async beforeStep(operation: KeptOperation, step: PlacedStep): Promise<void> {
     const phase = operation.plan.phases.find(({ steps }) => steps.some(({ id }) => id === step.id));
     if (phase?.assumes?.some(({ node }) => node === this.#node) !== true) return;

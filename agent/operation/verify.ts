@@ -1,4 +1,4 @@
-/** Whether what a plan assumes of the cluster still holds, as this node sees it: asked right before something is stopped, or cannot be undone any more. */
+/** Checks from this node that a plan's assumptions still hold. Runs right before a stop or an irreversible step. */
 import { setTimeout as sleep } from 'node:timers/promises';
 import { refusal, type Failure } from '../../core/failure.ts';
 import type { Assumption, AssumptionOf } from '../../core/operation/assumptions.ts';
@@ -12,21 +12,24 @@ import { waitUntilServing } from './steps/settle.ts';
 import type { StepContext } from './steps/step.ts';
 
 const answerWithinMs = 1_500;
-/** Elections come and go; a voter that stays away for longer than this is away. */
+/** Long enough for an election. A voter that is unavailable for longer counts as down. */
 const servingWithinMs = 20_000;
-/** An etcd that was just stopped, or started, leaves its files alone after three seconds. */
+/** The files of an etcd that has just stopped or started settle after three seconds. */
 const readableWithinMs = 8_000;
 const lookEveryMs = 500;
 
 export interface Verifying extends Pick<StepContext, 'node' | 'root' | 'etcd' | 'signal'> {
-  /** Whether this operation has begun to stop or move anything here: its own traces are no change of the cluster. */
+  /**
+   * Whether this operation has begun to stop or move anything here. Its own effects don't count as changes to the
+   * cluster.
+   */
   readonly hasTouched: boolean;
   readonly fencedBy: string | undefined;
-  /** Of another node. */
+  /** Queries another node's agent. */
   readonly askAgent: AskAgent;
 }
 
-/** @throws {Failure} `cluster-changed`, exit code 5, which says what is different. */
+/** @throws {Failure} `cluster-changed` (exit code 5), listing the differences. */
 export async function assertHolds(assumptions: readonly Assumption[], looking: Verifying): Promise<void> {
   const reasons = await Promise.all(assumptions.map(async (each) => findChange(each, looking)));
   const why = reasons.filter((reason) => reason !== undefined);
@@ -74,7 +77,7 @@ async function hasQuorum(
   { memberId }: AssumptionOf<'no-quorum'>,
   { node, etcd }: Verifying,
 ): Promise<string | undefined> {
-  // What this operation has stopped is found no more.
+  // An etcd that this operation has stopped can't be found.
   const endpoint = await etcd().catch(() => undefined);
   if (endpoint === undefined) return undefined;
   using client = new MemberClient(endpoint);
@@ -84,7 +87,10 @@ async function hasQuorum(
   return `the member on ${node} has quorum again: there is nothing to recover`;
 }
 
-/** Of data that cannot be read any more nothing is said: it stays on the node, and going on must be possible with a disk that is gone. */
+/**
+ * Unreadable data doesn't count as a change: it stays on the node, and the operation must be able to continue after a
+ * disk is lost.
+ */
 async function otherData(wanted: AssumptionOf<'data'>, looking: Verifying): Promise<string | undefined> {
   const { node } = looking;
   const { status, members } = await ownMember(looking);

@@ -12,7 +12,7 @@ interface Parts extends HostNode {
   readonly store: Pick<OperationStore, 'all'>;
 }
 
-/** Where there is no etcd because an operation was abandoned half-way: what is looked for is known, and so is the command that puts it back. */
+/** If etcd is missing because an abandoned operation moved its manifest aside, adds the command that puts it back. */
 export async function explainMissingEtcd(survey: NodeSurvey, { store, ...parts }: Parts): Promise<NodeSurvey> {
   const { noEtcd } = survey;
   if (noEtcd?.reason !== 'etcd-not-found') return survey;

@@ -9,7 +9,10 @@ import { copyOwnership, makeFolderLikeParent } from '../../etcd/tools/copy-owner
 import { findTool } from '../../etcd/tools/find-tool.ts';
 import { besidePaths, type StepContext, type StepDriver } from './step.ts';
 
-/** etcd's own tool builds the new data beside the old: the trial restore, and what will be used. */
+/**
+ * Builds the new data next to the old with etcd's own tool. The result is both the trial restore and the data that will
+ * be used.
+ */
 export const buildStep: StepDriver<'build'> = {
   apply: async (step, context) => {
     const { node, root, stateDirectory, folder, run, signal, progress } = context;
@@ -25,7 +28,7 @@ export const buildStep: StepDriver<'build'> = {
     const own = step.identity.members.find(({ name }) => name === step.name);
     if (own === undefined) throw new Error(`${step.name} is not among the members`);
     const { dataDir, walDir } = step.places;
-    // Before anything is built beside them: that makes folders of its own.
+    // Create these first: the build would create any missing parent directories itself.
     for (const directory of [dataDir, walDir]) if (directory !== undefined) await makeFolderLikeParent(directory, root);
     const into = await root.here(built);
     const data = await buildData({
@@ -51,7 +54,7 @@ export const buildStep: StepDriver<'build'> = {
   undo: async ({ places }, context) => dropBuilt(places, context),
 };
 
-/** Deletes what was built beside the data. As it was before: the operation's own folders go too, unless something is kept in them. */
+/** Deletes the newly built data, and the operation's directories if they are empty. */
 export async function dropBuilt(places: DataPlaces, { root }: Pick<StepContext, 'root'>): Promise<void> {
   const { built, builtWal } = besidePaths(places);
   const here = [built, builtWal].flatMap((path) => (path === undefined ? [] : [root.here(path)]));
@@ -61,7 +64,7 @@ export async function dropBuilt(places: DataPlaces, { root }: Pick<StepContext, 
       for (const each of [folder, posix.dirname(folder)]) await rmdir(await root.here(each)).catch(() => undefined);
 }
 
-/** Every node is held to the ids of the plan: so all of them are the same. */
+/** Every node checks its member IDs against the plan, which guarantees that all nodes agree. */
 export function assertMembersAsPlanned(
   identity: ClusterIdentity,
   members: readonly { readonly id: string; readonly name: string }[],

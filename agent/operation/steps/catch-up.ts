@@ -11,9 +11,9 @@ import type { OneWayStep, StepContext } from './step.ts';
 
 const answerWithinMs = 2_000;
 const lookEveryMs = 200;
-/** The kubelet's back-off after some crashes is a minute and more; one that has not come up by then does not. */
+/** The kubelet's crash back-off can exceed a minute. An etcd that is still down after this long won't start. */
 const downForMs = 90_000;
-/** One that was killed by a probe may go on; one that ends again and again does so for a reason. */
+/** etcd may recover from being killed by a probe, but repeated exits indicate a real problem. */
 const mostRestarts = 3;
 const stalledAfterMs = 600_000;
 
@@ -60,7 +60,7 @@ export const catchUpStep: OneWayStep<'catch-up'> = {
   },
 };
 
-/** Of this member, or of another by its URL; undefined where it does not answer at the moment. */
+/** The status of the local member, or of the member at `url`. Undefined if the member doesn't respond. */
 async function statusOf(context: StepContext, url?: string) {
   try {
     const own = await context.etcd();

@@ -1,16 +1,18 @@
 import { posix } from 'node:path';
 
-/** In the folder of the file itself, so that a rename leads there; 0700, as keys lie in it. Paths of the host. */
+/**
+ * A host path inside the file's own directory, so that a rename can reach it. Its mode is 0700 because it holds keys.
+ */
 function folderBeside(file: string, operation: string): string {
   return posix.join(posix.dirname(file), '.kubectl-etcd', operation);
 }
 
-/** Where new files wait to be used. */
+/** Where new certificates and keys are staged. */
 export function freshFolder(file: string, operation: string): string {
   return posix.join(folderBeside(file, operation), 'new');
 }
 
-/** Where the old ones are kept. */
+/** Where replaced certificates and keys are kept. */
 export function keptFolder(file: string, operation: string): string {
   return posix.join(folderBeside(file, operation), 'old');
 }

@@ -39,7 +39,7 @@ async function waitUntilHealthy(step: StepOf<'check'>, own: MemberEndpoint, cont
   }
 }
 
-/** @returns what is wrong with a member; `final` where waiting does not help. */
+/** @returns the member's problem, if any; `final` means that waiting won't fix it. */
 async function findProblem(
   { identity, revisionAtLeast }: StepOf<'check'>,
   { name, url }: { readonly name: string; readonly url: string },
@@ -81,7 +81,7 @@ async function compareHashes(
     using client = otherMember(url, own);
     revisions.push((await client.status(answerWithinMs)).header.revision);
   }
-  // At one revision that all of them have.
+  // Compare at a revision that all members have.
   const revision = Math.min(...revisions);
   const hashes = await Promise.all(
     endpoints.map(async ({ name, url }) => {
@@ -98,8 +98,9 @@ async function compareHashes(
       why: hashes.map(({ name, hash }) => `${name}: ${hash}`).join(', '),
       next: 'kubectl etcd operation rollback: no API server has seen the new data',
     });
-  // As the snapshot had them: leases end as time goes by. An etcd that compacts by itself may have done so before an operation is resumed, hours later;
-  // an earlier try has counted then, or the equal hashes have to do.
+  // Count the keys at the snapshot's revision, because leases expire over time. If the operation resumes hours later,
+  // auto-compaction may have removed that revision. Then either an earlier attempt counted the keys, or the matching
+  // hashes must suffice.
   if (hashes.some(({ compactRevision }) => compactRevision > revisionAtLeast))
     return { revision, keys: undefined, hash: hashes[0]?.hash };
   const keys = await countKeys(own, revisionAtLeast);

@@ -2,10 +2,10 @@ import { MemberClient } from '../../etcd/member-client.ts';
 import type { OneWayStep } from './step.ts';
 
 const answerWithinMs = 10_000;
-/** Of gigabytes of history: etcd takes it out in small pieces, so that whoever reads meanwhile is served. */
+/** Allows for gigabytes of history: etcd compacts in small batches so that it can keep serving reads. */
 const compactedWithinMs = 30 * 60_000;
 
-/** As of now: under an alarm NOSPACE nothing is written, and so nothing is lost that anybody watches. */
+/** Compacts to the current revision. A NOSPACE alarm blocks writes, so watchers miss no events. */
 export const compactStep: OneWayStep<'compact'> = {
   apply: async (_, context) => {
     using client = new MemberClient(await context.etcd());

@@ -9,9 +9,9 @@ import { findDefragCopies } from '../../host/defrag-leftovers.ts';
 import type { OneWayStep, StepContext } from './step.ts';
 
 const answerWithinMs = 10_000;
-/** Of a database at its quota, on a slow disk. */
+/** Allows for a database at its quota on a slow disk. */
 const defragmentedWithinMs = 30 * 60_000;
-/** A compaction goes on in the background of each member: what it has not taken out yet would stay in the new file. */
+/** Each member compacts in the background. Data that isn't compacted yet would end up in the new file. */
 const compactedWithinMs = 60_000;
 const lookEveryMs = 250;
 const sameLooks = 4;

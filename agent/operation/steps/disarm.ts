@@ -3,13 +3,13 @@ import type { OneWayStep } from './step.ts';
 
 const answerWithinMs = 10_000;
 
-/** Takes alarms back. A member whose database is still at its quota raises its own again at the next write. */
+/** Clears alarms. A member whose database is still at its quota raises its alarm again on the next write. */
 export const disarmStep: OneWayStep<'disarm'> = {
   apply: async ({ all = false }, context) => {
     using client = new MemberClient(await context.etcd());
     const alarms = await client.alarms(answerWithinMs);
     const { members } = await client.members(answerWithinMs);
-    // A cluster of one has nobody to differ from.
+    // An alarm is obsolete if its member is gone, or is the only member and so cannot differ from any other.
     const isVoid = (memberId: string) => members.length === 1 || !members.some(({ id }) => id === memberId);
     for (const { memberId, alarm } of alarms)
       if (alarm === 'NOSPACE' || (all && isVoid(memberId))) await client.disarm(memberId, alarm, answerWithinMs);

@@ -1,6 +1,9 @@
 import type { StepDriver } from './step.ts';
 
-/** What will run etcd waits where `start` finds it. What is there already stays: in its place it runs, and aside it was written before. */
+/**
+ * Writes etcd's configuration where the `start` step will find it. Never overwrites a file: a live one is in use, and a
+ * staged one comes from an earlier attempt.
+ */
 export const draftConfigurationStep: StepDriver<'draft-configuration'> = {
   apply: async ({ workload, text }, context) => {
     context.progress(`writing the configuration of ${workload.component}`);

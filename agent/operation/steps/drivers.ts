@@ -71,7 +71,7 @@ export interface BoundStep {
 }
 
 export function driverOf<Kind extends StepKind>(step: StepOf<Kind> & Step): BoundStep {
-  // The table has for each kind the driver of that kind: what the compiler cannot follow through a union.
+  // The table maps each kind to its own driver, but the compiler can't track that through a union.
   const driver = drivers[step.kind] as OneWayStep<Kind> & Partial<StepDriver<Kind>>;
   return { apply: (context) => driver.apply(step, context), undo: async (context) => driver.undo?.(step, context) };
 }

@@ -7,19 +7,19 @@ import { freshFolder, keptFolder } from './certificates-beside.ts';
 import type { StepContext, StepDriver } from './step.ts';
 
 /**
- * Exchanges certificates by renames, so that no file is ever missing; the old ones are kept. While the new file waits in its folder, the present one
- * is old. So it can be repeated at any point, in both directions.
+ * Swaps certificates with renames, so that no file is ever missing, and keeps the old ones. As long as the new file is
+ * still staged, the live file is the old one. Both apply and undo can therefore be retried at any point.
  */
 export const exchangeCertificatesStep: StepDriver<'exchange-certificates'> = {
   apply: async (step, context) => {
     const places = await placesOf(step, context);
     for (const each of places) await keepOld(each, context);
-    // Nothing else between them.
+    // Do all the renames back to back.
     for (const { file, fresh } of places) if (await isThere(fresh)) await rename(fresh, file);
     for (const { file, fresh, old, had } of places) {
       await syncPath(posix.dirname(file));
       await syncPath(posix.dirname(fresh));
-      // The key was nobody else's before either; a certificate in the same folder shall not tempt anybody.
+      // The old key was already private; make the old certificate private too, so that nobody uses it by mistake.
       if (had) await chmod(old, 0o600);
       if (had) await syncPath(old);
     }
@@ -31,12 +31,12 @@ export const exchangeCertificatesStep: StepDriver<'exchange-certificates'> = {
 };
 
 interface Place {
-  /** As this process finds them. */
+  /** Paths as the agent sees them. */
   readonly file: string;
   readonly fresh: string;
   readonly old: string;
   readonly had: boolean;
-  /** As the host calls it. */
+  /** The path on the host. */
   readonly called: string;
 }
 
@@ -78,7 +78,9 @@ async function keepOld({ file, fresh, old, had, called }: Place, { node }: StepC
   if (hasFile && !hasOld) await linkDurably(file, old);
 }
 
-/** The new one back to where it waits, by a second name as well: taking the issuing back deletes it. */
+/**
+ * Restores the old file. The new file is hard-linked back into staging, where undoing `issue-certificates` deletes it.
+ */
 async function bringBack({ file, fresh, old, had }: Place): Promise<void> {
   const [hasFresh, hasOld, hasFile] = await Promise.all([isThere(fresh), isThere(old), isThere(file)]);
   if (!had) {
@@ -87,10 +89,10 @@ async function bringBack({ file, fresh, old, had }: Place): Promise<void> {
   }
   if (!hasOld) return;
   if (!hasFresh && hasFile) await linkDurably(file, fresh);
-  // The new one has the mode that the old one had.
+  // The new file carries the old file's original mode.
   const like = await stat(fresh).catch(() => undefined);
   if (like !== undefined) await chmod(old, like.mode & 0o7777);
-  // A rename onto another name of the same file does nothing.
+  // rename() does nothing if both names are links to the same file.
   if (await isSameFile(file, old)) await rm(old);
   else await renameDurably(old, file);
 }

@@ -18,9 +18,10 @@ import {
 import { besidePaths, type StepContext, type StepDriver } from './step.ts';
 
 /**
- * The commit: the old member goes aside, and the new one takes its place. `member` is one rename; a WAL directory of its own may be a mount point,
- * and goes file by file, before it. What is found on the disk says how far it is: once the folder of what is kept is there, it has begun, also where
- * there is nothing to keep; and what has been taken back does not begin again.
+ * The commit point: moves the old member data aside and the new data into place. `member` takes one rename. A separate
+ * WAL directory may be a mount point, so it is moved first, file by file. Progress is read from the disk: the exchange
+ * has begun once the `kept` directory exists, even if there was nothing to keep. An exchange that was rolled back never
+ * starts again.
  */
 export const exchangeStep: StepDriver<'exchange'> = {
   apply: async ({ places }, context) => {
@@ -30,7 +31,7 @@ export const exchangeStep: StepDriver<'exchange'> = {
     if (await anyExists([at.undone, ...(at.wal === undefined ? [] : [at.wal.leaving, at.wal.undone])]))
       throw alreadyMovedBack(places, context.node);
     const built = join(at.built, 'member');
-    // Both or neither, before anything moves: a new database beside an old log is worse than either.
+    // Check for both before moving anything: a new database with an old WAL is worse than either state.
     if (at.wal !== undefined && !(await anyExists([at.wal.built, at.wal.kept]))) throw lost(places, context.node);
     if (!(await anyExists([built, at.kept]))) throw lost(places, context.node);
     if (at.wal !== undefined) await exchangeFiles(at.wal);
@@ -44,7 +45,7 @@ export const exchangeStep: StepDriver<'exchange'> = {
 
   undo: async ({ places }, context) => {
     const at = await resolved(places, context);
-    // As long as nothing was moved the old data may be in use again: somebody has put etcd's manifest back.
+    // If nothing was moved yet, the old data may legitimately be in use: someone may have put etcd's manifest back.
     if (await anyExists([at.kept, ...(at.wal === undefined ? [] : [at.wal.kept])]))
       await assertNotInUse(places, at.member, context);
     await forgetMember(places.dataDir, context);
@@ -67,7 +68,7 @@ interface WalPlaces {
   readonly undone: string;
 }
 
-/** As this process finds them. */
+/** The paths as the agent sees them. */
 async function resolved(places: DataPlaces, { root }: StepContext) {
   const beside = besidePaths(places);
   const here = (path: string) => root.here(path);
@@ -104,7 +105,10 @@ async function exchangeFiles({ wal, built, entering, kept }: WalPlaces): Promise
   await dropFolder(entering);
 }
 
-/** The same backwards: until `leaving` is called `undone`, what lies in the directory is new; from then on it is old. */
+/**
+ * The reverse of `exchangeFiles`: until `leaving` is renamed to `undone`, the files in the directory are new;
+ * afterwards they are old.
+ */
 async function bringBackFiles({ wal, built, entering, kept, leaving, undone }: WalPlaces): Promise<void> {
   const begun = (await isThere(kept)) && !(await isThere(built));
   if (begun && !(await isThere(undone))) {

@@ -10,7 +10,10 @@ import type { StepContext, StepDriver } from './step.ts';
 
 type Authority = StepOf<'fetch-authority'>['authorities'][number];
 
-/** The files that this operation brings, and what each holds: what was there before, or came from others, is not taken away again. */
+/**
+ * The files that this operation copied, with their hashes. Undo never deletes a file that existed before or that
+ * someone else wrote.
+ */
 const broughtFiles = v.array(v.object({ file: v.string(), sha256: v.string() }));
 type Brought = v.InferOutput<typeof broughtFiles>;
 const listFile = 'brought-authorities.json';
@@ -29,14 +32,14 @@ export const fetchAuthorityStep: StepDriver<'fetch-authority'> = {
       return { authority: each, pair };
     });
     for (const { authority, pair } of pairs) await assertKeyIsOf(pair.certificate, authority, context);
-    // The key first, so that a certificate that is there has one.
+    // Write the key first, so that a certificate never exists without its key.
     const files = pairs.flatMap(({ authority: { keyFile, certFile }, pair }) => [
       { file: keyFile, text: pair.key, mode: 0o600 },
       { file: certFile, text: pair.certificate, mode: 0o644 },
     ]);
     await keepList(files, context);
     for (const { file, text, mode } of files) await write(file, text, mode, context);
-    // Somebody may have put a file there meanwhile, which was not touched.
+    // Someone may have created one of the files in the meantime, in which case it wasn't overwritten.
     for (const { authority } of pairs)
       if (!(await hasAuthority(authority, context))) throw foreignAuthority(authority.keyFile, context.node);
   },
@@ -44,19 +47,19 @@ export const fetchAuthorityStep: StepDriver<'fetch-authority'> = {
   undo: (_, context) => deleteBroughtAuthorities(context),
 };
 
-/** All that the operation has brought, unless others have exchanged it since. */
+/** Deletes the files that the operation copied, except any that were replaced since. */
 export async function deleteBroughtAuthorities({ root, folder }: Pick<StepContext, 'root' | 'folder'>): Promise<void> {
   for (const { file, sha256 } of await readList({ folder })) {
     const here = await root.here(file);
     if ((await sha256Of(file, root)) === sha256) await rm(here, { force: true });
     await rm(partOf(here), { force: true });
     if (await isThere(dirname(here))) await syncPath(dirname(here));
-    // One that was made for it, and holds nothing else.
+    // Remove the directory if it is now empty.
     await rmdir(dirname(here)).catch(() => undefined);
   }
 }
 
-/** @throws {Failure} `authority-foreign` where another one is there. */
+/** @throws {Failure} `authority-foreign` if the node has a different CA. */
 async function hasAuthority(authority: Authority, { root, node }: StepContext): Promise<boolean> {
   const { certFile, keyFile } = authority;
   const [certificate, key] = await Promise.all([root.readTextIfThere(certFile), root.readTextIfThere(keyFile)]);
@@ -67,7 +70,10 @@ async function hasAuthority(authority: Authority, { root, node }: StepContext): 
   return true;
 }
 
-/** A key without its certificate: what it is the key of is seen when the certificate has come. @throws {Failure} `authority-foreign`. */
+/**
+ * Checks a key that was on the node without its certificate against the fetched certificate.
+ * @throws {Failure} `authority-foreign`.
+ */
 async function assertKeyIsOf(certificate: string, authority: Authority, { root, node }: StepContext): Promise<void> {
   const key = await root.readTextIfThere(authority.keyFile);
   if (key !== undefined && !isAuthority({ certificate, key }, authority))
@@ -84,12 +90,12 @@ function isAuthority(
       new X509Certificate(certificate).checkPrivateKey(createPrivateKey(key))
     );
   } catch {
-    // The parser's words could hold what it parsed.
+    // Drop the parser's error: its message could quote the key.
     return false;
   }
 }
 
-/** Of the first certificate in it. */
+/** The fingerprint of the first certificate in `pem`. */
 function fingerprintOf(pem: string): string | undefined {
   try {
     return createHash('sha256').update(new X509Certificate(pem).raw).digest('hex');
@@ -98,7 +104,7 @@ function fingerprintOf(pem: string): string | undefined {
   }
 }
 
-/** Written before the files are: only what it lists was copied by us. */
+/** Records the files before they are written. Only listed files count as copied by us. */
 async function keepList(
   files: readonly { readonly file: string; readonly text: string }[],
   context: StepContext,
@@ -133,7 +139,7 @@ function hashOf(bytes: string | Buffer): string {
   return createHash('sha256').update(bytes).digest('hex');
 }
 
-/** Undefined where there is no such file, or one that is none of ours: too large, a folder. */
+/** Undefined if the file is missing or can't be ours (too large, or a directory). */
 async function sha256Of(file: string, root: StepContext['root']): Promise<string | undefined> {
   const bytes = await orFailure(root.readFile(file));
   return bytes instanceof Failure ? undefined : hashOf(bytes);

@@ -31,10 +31,11 @@ export const forceNewClusterStep: StepDriver<'force-new-cluster'> = {
     const copiedBytes = await copyMember(places.old, places, (done, total) =>
       context.progress('copying its data', done, total),
     );
-    // Its end, and who it is of: etcd itself checks all of it when it starts.
+    // Read only the end of the WAL and its member and cluster IDs: etcd validates the whole log at startup.
     const found = assertAsPlanned(step, await readHeld(places.copy), node);
     const commitIndex = Math.max(found.commitIndex, step.commitAtLeast);
-    // etcd would drop what is above the commit index that it finds on the disk, which lags: writes that were acknowledged are there.
+    // etcd would drop entries above the commit index on disk. That index lags, so those entries can include
+    // acknowledged writes.
     await raiseCommit(places.copy.wal, found.wal, found.wal.last.index);
     context.progress('starting it as a cluster of its own');
     const { revision, removed } = await run(step, places, context);
@@ -68,7 +69,7 @@ function uncommittedWarning(node: string, count: number, commitIndex: number): s
   return `${node} had ${entries} in its log after ${commitIndex}, the last one known to be committed; they were kept, as their writes may have been acknowledged`;
 }
 
-/** As this process finds them: the member, and the copy that is made of it. */
+/** The paths of the member and of its copy, as the agent sees them. */
 async function placesHere({ places }: ForceNewCluster, { root }: StepContext) {
   const { built, builtWal } = besidePaths(places);
   const dataDir = await root.here(built);
@@ -78,7 +79,10 @@ async function placesHere({ places }: ForceNewCluster, { root }: StepContext) {
 
 type Here = Awaited<ReturnType<typeof placesHere>>;
 
-/** It is the very member that was looked at, and knows no less than it did then. @throws {Failure} `member-changed`. */
+/**
+ * Checks that the data belongs to the inspected member and has lost no committed entries since.
+ * @throws {Failure} `member-changed`.
+ */
 function assertAsPlanned({ member, clusterId, commitAtLeast }: ForceNewCluster, found: HeldByFiles, node: string) {
   const { wal } = found;
   const changed = (why: string) =>
@@ -135,11 +139,11 @@ async function removeOthers(client: MemberClient, own: string): Promise<string[]
   return others;
 }
 
-/** As the disk has it, which is what will be started. */
+/** Checks the membership on disk, since etcd will start from those files. */
 async function assertAlone({ member }: ForceNewCluster, copy: MemberFiles, node: string): Promise<void> {
   const { summary, wal } = await readHeld(copy);
   if (wal.torn) throw notAlone('its write-ahead log is incomplete', node);
-  // 3.4 goes by its v2 store, and may keep members of long ago in its database.
+  // etcd 3.4 takes the membership from its v2 store, and its database may still list long-removed members.
   if (summary.confState === undefined) return;
   const ids = summary.members.map(({ id }) => id).join(', ');
   const { voters, learners } = summary.confState;

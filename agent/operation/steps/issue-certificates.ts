@@ -10,7 +10,10 @@ import type { StepContext, StepDriver } from './step.ts';
 
 type Pair = StepOf<'issue-certificates'>['pairs'][number];
 
-/** New pairs beside the old ones, while all still runs. What is there already is taken, where it is whole; undone, it is deleted. */
+/**
+ * Issues new key pairs next to the old ones while everything keeps running. Reuses a complete pair from an earlier
+ * attempt. Undo deletes the new pairs.
+ */
 export const issueCertificatesStep: StepDriver<'issue-certificates'> = {
   apply: async ({ pairs }, context) => {
     const issued: { file: string; notAfter: string }[] = [];
@@ -25,13 +28,13 @@ export const issueCertificatesStep: StepDriver<'issue-certificates'> = {
     for (const file of pairs.flatMap(({ certFile, keyFile }) => [certFile, keyFile])) {
       const fresh = await root.here(freshFolder(await root.canonical(file), operation));
       await rm(fresh, { recursive: true, force: true });
-      // Ours, unless something is kept in them.
+      // Remove our directories if they are empty.
       for (const folder of [dirname(fresh), dirname(dirname(fresh))]) await rmdir(folder).catch(() => undefined);
     }
   },
 };
 
-/** @returns until when it is valid. */
+/** @returns the certificate's expiry time. */
 async function issueOne(pair: Pair, context: StepContext): Promise<string> {
   const { root, node, operation } = context;
   const certFile = await root.canonical(pair.certFile);
@@ -46,9 +49,9 @@ async function issueOne(pair: Pair, context: StepContext): Promise<string> {
   const old = parseChain(await root.readTextIfThere(certFile).catch(() => undefined));
   const like = pair.anew === true ? undefined : old?.leaf;
   const issued = issuePair({ authority, old: like, profile: pair.profile });
-  // Where the file held certificates of the authorities above as well, it does so again.
+  // Keep any CA certificates that followed the leaf in the old file.
   const above = (old?.above ?? []).join('');
-  // The key first: a certificate alone is taken for nothing.
+  // Write the key first: a certificate without its key is ignored.
   await write(fresh.key, issued.key, { like: keyFile, mode: 0o600 }, context);
   await write(fresh.cert, `${issued.certificate}${above}`, { like: certFile, mode: 0o644 }, context);
   const written = await pairValidUntil(fresh, context);
@@ -75,7 +78,7 @@ async function readAuthority({ authority }: Pair, { root, node }: StepContext) {
   }
 }
 
-/** The leaf and what stands behind it; undefined where there is no certificate in it. */
+/** Splits a PEM file into the leaf and the rest of the chain. Undefined if it holds no valid certificate. */
 function parseChain(
   text: string | undefined,
 ): { readonly leaf: string; readonly above: readonly string[] } | undefined {
@@ -86,12 +89,12 @@ function parseChain(
     new X509Certificate(leaf);
     return { leaf, above };
   } catch {
-    // As if it were missing: it is made anew by its profile.
+    // Treat the certificate as missing: the new one is issued from the profile.
     return undefined;
   }
 }
 
-/** Until when the pair is valid; undefined where it is not there, or not a pair. */
+/** The pair's expiry time. Undefined if a file is missing or the key doesn't match. */
 async function pairValidUntil(
   { cert, key }: { readonly cert: string; readonly key: string },
   { root }: StepContext,
@@ -102,12 +105,12 @@ async function pairValidUntil(
     const x509 = new X509Certificate(certText);
     return x509.checkPrivateKey(createPrivateKey(keyText)) ? x509.validToDate.toISOString() : undefined;
   } catch {
-    // What was being written when the power went.
+    // A partial write, for example after a power failure.
     return undefined;
   }
 }
 
-/** With the owner and the mode of the one whose place it will take. */
+/** Writes a file with the owner and mode of the file that it will replace. */
 async function write(
   file: string,
   text: string,

@@ -1,7 +1,10 @@
 import { standingFences } from '../../../core/access/register.ts';
 import type { StepDriver } from './step.ts';
 
-/** The fence of this node is lifted, whichever operation has put it up; that starts nothing. Undone, it is fenced again, by this operation. */
+/**
+ * Lifts this node's fence, whichever operation set it, and starts nothing. Undo fences the node again under this
+ * operation.
+ */
 export const liftFenceStep: StepDriver<'lift-fence'> = {
   apply: async ({ by }, { node, fences, signal, progress }) => {
     progress('lifting the fence');
@@ -16,7 +19,7 @@ export const liftFenceStep: StepDriver<'lift-fence'> = {
 
   undo: async ({ by }, { node, operation, fences, signal, progress }) => {
     progress('fencing it again');
-    // It was, and may not have been lifted yet.
+    // The original fence may not have been lifted yet.
     if (standingFences({ fences: [...fences.all()] }).some((record) => record.node === node)) return;
     await fences.put([{ node, operation, at: new Date().toISOString(), by }], signal);
   },

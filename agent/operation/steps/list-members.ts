@@ -5,7 +5,7 @@ import type { StepDriver } from './step.ts';
 export const listMembersStep: StepDriver<'list-members'> = {
   apply: async ({ workloads, etcdFlags }, context) => {
     const start = { kind: 'start', workloads, etcdFlags } as const;
-    // From what was there before the operation, which stays aside.
+    // Start again from the original configuration, which stays set aside.
     await startStep.undo(start, context);
     await startStep.apply(start, context);
   },

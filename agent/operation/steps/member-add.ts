@@ -9,7 +9,7 @@ import { removeMember } from './member-remove.ts';
 import { changedWithinMs, changeMembership, awaitMembers, withPeerUrls } from './membership.ts';
 import type { StepContext, StepDriver } from './step.ts';
 
-/** The ids that there were: whichever has these peer URLs and is not among them is ours. */
+/** The member IDs before the add. A member that has our peer URLs and isn't listed here was added by us. */
 const knownBefore = v.array(v.string());
 
 /** Adds a member by its peer URLs. Undo removes it again, but not one that was there before. */
@@ -18,7 +18,7 @@ export const memberAddStep: StepDriver<'member-add'> = {
     using client = new MemberClient(await context.etcd());
     const members = await awaitMembers(client, context);
     const found = withPeerUrls(members, peerUrls);
-    // Of an earlier attempt, and never started, so that it has no data of its own.
+    // An earlier attempt added this member. It never started, so it has no data.
     if (found?.name === '' && found.learner === asLearner) return { id: found.id };
     if (found !== undefined) throw taken(found.name || found.id, peerUrls, context.node);
     await keepKnown(
@@ -41,7 +41,10 @@ export const memberAddStep: StepDriver<'member-add'> = {
   undo: async (step, context) => removeAddedMember(step, context),
 };
 
-/** Takes out what this operation has added, and nobody else: a member that was there before stays. @throws {Failure} `would-lose-quorum`. */
+/**
+ * Removes the member that this operation added, but never one that existed before.
+ * @throws {Failure} `would-lose-quorum`.
+ */
 export async function removeAddedMember(
   { name, peerUrls }: { readonly name: string; readonly peerUrls: readonly string[] },
   context: StepContext,
@@ -54,10 +57,13 @@ export async function removeAddedMember(
   await removeMember({ id: added.id, name }, context);
 }
 
-/** Durable before anything is added; what was written down first stays, as a second look would find what was added among them. */
+/**
+ * Saves the IDs durably before the add. A retry keeps the first list, because a later one would include the added
+ * member.
+ */
 async function keepKnown(ids: readonly string[], peerUrls: readonly string[], context: StepContext): Promise<void> {
   const path = fileOf(peerUrls, context);
-  // Half of it could be read by nobody, and what was added would stay.
+  // Write atomically: with a partial file, undo couldn't identify the added member and would leave it in place.
   if (!(await isThere(path))) await writeDurably(path, JSON.stringify(ids));
 }
 
@@ -66,7 +72,7 @@ async function readKnown(peerUrls: readonly string[], context: StepContext): Pro
   return (await isThere(path)) ? decodeJson(knownBefore, await readFile(path, 'utf8'), { what: path }) : undefined;
 }
 
-/** An operation may add several. */
+/** One file per member, since an operation may add several. */
 function fileOf(peerUrls: readonly string[], { folder }: StepContext): string {
   return join(folder, `before-${Buffer.from(peerUrls.join()).toString('hex').slice(-40)}.json`);
 }

@@ -28,7 +28,8 @@ export const memberPromoteStep: StepDriver<'member-promote'> = {
     return { id };
   },
 
-  // It has a vote: it leaves while it runs. Stopped first, two members of two would be needed to let it go, and one is left.
+  // Remove a voter while it is still running. If it were stopped first, a two-member cluster would lack the quorum to
+  // remove it.
   undo: async (step, context) => removeAddedMember(step, context),
 };
 

@@ -9,7 +9,7 @@ import { answerWithinMs, changedWithinMs, changeMembership, listMembers } from '
 import type { OneWayStep, StepContext } from './step.ts';
 
 const ledAnewWithinMs = 15_000;
-/** As the check waits for the members of a cluster that has just been started. */
+/** The same timeout that the `check` step allows a newly started cluster. */
 const quorumWithinMs = 90_000;
 const lookEveryMs = 100;
 const quorumAgainMs = 300;
@@ -34,10 +34,10 @@ export const memberRemoveStep: OneWayStep<'member-remove'> = {
   },
 };
 
-/** An alarm outlives its member, and CORRUPT keeps all others from taking writes: nobody else would take it back. */
+/** An alarm outlives its member, and CORRUPT blocks writes on all other members. Nothing else would clear it. */
 async function disarmAlarmsOf(id: string, context: Context): Promise<void> {
   using client = new MemberClient(await context.etcd());
-  // Asking for them goes through raft; whether there are any, each member knows.
+  // Listing alarms goes through raft, so first check the local status for any.
   if (!(await client.status(answerWithinMs)).errors.some((error) => error.includes('alarm:'))) return;
   for (const { memberId, alarm } of await client.alarms(changedWithinMs))
     if (memberId === id) await client.disarm(id, alarm, changedWithinMs);
@@ -45,7 +45,10 @@ async function disarmAlarmsOf(id: string, context: Context): Promise<void> {
 
 type Context = Pick<StepContext, 'node' | 'etcd' | 'signal' | 'progress'>;
 
-/** @returns whether it was there. @throws {Failure} `would-lose-quorum`, `leader-not-moved` and what changeMembership throws. */
+/**
+ * @returns whether the member existed.
+ * @throws {Failure} `would-lose-quorum`, `leader-not-moved`, or any failure of `changeMembership`.
+ */
 export async function removeMember(
   { id, name }: { readonly id: string; readonly name: string },
   context: Context,
@@ -69,7 +72,7 @@ export async function removeMember(
   return true;
 }
 
-/** etcd looks at this as well, but for a member that it finds down, or where --strict-reconfig-check is off. */
+/** etcd checks this too, but not when it sees the leaving member as down or when --strict-reconfig-check is off. */
 async function assertQuorumWithout(leaving: ListedMember, members: readonly ListedMember[], context: Context) {
   const voters = await Promise.all(
     members
@@ -113,7 +116,7 @@ async function moveLeaderAway(leaving: ListedMember, client: MemberClient, conte
         using asked = await clientOf(leaving, context);
         if (heir !== undefined) await asked.moveLeader(heir.id, changedWithinMs);
       } catch (thrown) {
-        // Asked again as long as it leads: who leads is no fact that could be made twice.
+        // Retry while the member is still the leader: moving leadership twice is harmless.
         if (!(thrown instanceof GrpcError)) throw thrown;
         why = thrown.message;
       }
@@ -128,7 +131,7 @@ async function mostAdvanced(members: readonly ListedMember[], context: Context):
   return asked.filter(({ applied }) => applied >= 0).sort((one, other) => other.applied - one.applied)[0]?.member;
 }
 
-/** Undefined where it does not answer, or has nobody to follow. */
+/** Undefined if the member doesn't respond or has no leader. */
 async function statusOf(member: ListedMember, context: Context) {
   try {
     using client = await clientOf(member, context);

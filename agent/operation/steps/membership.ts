@@ -1,4 +1,7 @@
-/** What the steps that change the membership have in common. They run on a node whose own member is well, and ask that one. */
+/**
+ * Shared code of the steps that change the membership. They run on a node with a healthy member and send their requests
+ * to that member.
+ */
 import { setTimeout as sleep } from 'node:timers/promises';
 import { Failure } from '../../../core/failure.ts';
 import { isConfirmed, MemberClient } from '../../etcd/member-client.ts';
@@ -7,17 +10,18 @@ import { GrpcError } from '../../grpc/session.ts';
 import type { StepContext } from './step.ts';
 
 export const answerWithinMs = 2_000;
-/** etcd itself gives a proposal up after 7 s. */
+/** etcd itself times out a proposal after 7 s. */
 export const changedWithinMs = 10_000;
 const refusedForMs = 60_000;
 const askAgainMs = 300;
-/** An election takes a second or two, and now and then it takes several. */
+/** An election usually takes a second or two, but sometimes needs several rounds. */
 const electedWithinMs = 20_000;
 
-/** The members as a quorum has them. @throws {Failure} `no-quorum`. */
+/** The member list, confirmed by a quorum. @throws {Failure} `no-quorum`. */
 export async function listMembers(client: MemberClient, { node }: Pick<StepContext, 'node'>): Promise<ListedMember[]> {
   try {
-    // A member that lags behind lists what was: the read confirms that it does not (3.4 answers for itself alone).
+    // A lagging member returns a stale list (3.4 answers from local state), so first confirm with a quorum read that it
+    // is current.
     const read = await client.confirmRead(changedWithinMs);
     if (!isConfirmed(read)) throw new GrpcError(0, read.unconfirmed);
     return (await client.membersNow(changedWithinMs)).members;
@@ -34,7 +38,10 @@ export async function listMembers(client: MemberClient, { node }: Pick<StepConte
   }
 }
 
-/** The same, but waits for an election to end: members that have just started elect again on busy machines. @throws {Failure} `no-quorum` after 20 s. */
+/**
+ * Like `listMembers`, but waits out an election: on busy machines, newly started members hold repeated elections.
+ * @throws {Failure} `no-quorum` after 20 s.
+ */
 export async function awaitMembers(
   client: MemberClient,
   context: Pick<StepContext, 'node' | 'signal' | 'progress'>,
@@ -49,7 +56,7 @@ export async function awaitMembers(
     }
 }
 
-/** Those whose peer URLs are these, in whatever order. */
+/** The member with exactly these peer URLs, in any order. */
 export function withPeerUrls(members: readonly ListedMember[], peerUrls: readonly string[]): ListedMember | undefined {
   const wanted = [...peerUrls].sort().join();
   return members.find((member) => [...member.peerUrls].sort().join() === wanted);
@@ -61,7 +68,7 @@ export function withPeerUrls(members: readonly ListedMember[], peerUrls: readonl
  */
 export async function changeMembership(
   options: {
-    /** `removing n3`, for people. */
+    /** Shown to the user, such as `removing n3`. */
     readonly what: string;
     readonly send: (client: MemberClient) => Promise<unknown>;
     readonly isDone: (members: readonly ListedMember[]) => boolean;
@@ -99,7 +106,7 @@ export async function changeMembership(
   }
 }
 
-/** Nobody knows whether it was heard: that is looked at, and not asked for again. */
+/** The request may or may not have been applied, so poll the member list instead of sending it again. */
 async function awaitChange(
   client: MemberClient,
   isDone: (members: readonly ListedMember[]) => boolean,
@@ -124,7 +131,10 @@ async function awaitChange(
 
 const definiteCodes: ReadonlySet<number> = new Set([3, 5, 7, 9, 12, 16]);
 
-/** Whether etcd has said no, so that it will not be done (api/v3rpc/rpctypes/error.go); all else may be carried out yet. */
+/**
+ * Whether etcd definitely rejected the request (api/v3rpc/rpctypes/error.go). After any other error it may still be
+ * applied.
+ */
 function isRefusal({ code, message }: GrpcError): boolean {
   return definiteCodes.has(code) || /unhealthy cluster/.test(message);
 }

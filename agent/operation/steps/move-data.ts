@@ -1,4 +1,4 @@
-/** The renames by which a member's data goes aside and comes back; each either has happened or not, and can be gone through again. */
+/** The renames that move a member's data aside and back. Each is atomic and safe to retry. */
 import { mkdir, readdir, rename, rmdir } from 'node:fs/promises';
 import { join, posix } from 'node:path';
 import { Failure, refusal, systemCode } from '../../../core/failure.ts';
@@ -7,12 +7,15 @@ import { isThere, renameDurably, syncPath } from '../../host/fs/durable.ts';
 import { lockHolder } from '../../host/fs/lock-holder.ts';
 import type { StepContext } from './step.ts';
 
-/** What etcd writes into its WAL directory, and nothing else that may lie in it: `lost+found`, or a folder of ours. */
+/** Lists only etcd's own files in a WAL directory, not `lost+found` or our directories. */
 export async function walFiles(directory: string): Promise<string[]> {
   return (await namesIn(directory)).filter((name) => /\.(?:wal|tmp|broken)$/.test(name));
 }
 
-/** None where there is no such folder. One that cannot be read is no empty one: what is in it would be mixed with what comes. */
+/**
+ * Empty if the directory doesn't exist. Other errors are thrown: treating an unreadable directory as empty would mix
+ * old and new files.
+ */
 export async function namesIn(folder: string): Promise<string[]> {
   try {
     return await readdir(folder);
@@ -38,7 +41,7 @@ export async function moveDurably(from: string, to: string): Promise<void> {
   await renameDurably(from, to);
 }
 
-/** A rename would put one in the place of the other. */
+/** A rename would silently overwrite the destination. */
 async function assertFree(path: string): Promise<void> {
   if (!(await isThere(path))) return;
   throw new Failure({
@@ -54,7 +57,7 @@ export async function makeFolder(path: string): Promise<void> {
   await syncPath(posix.dirname(path));
 }
 
-/** Takes away a folder that has become empty; what somebody else has put into it stays. */
+/** Removes a directory if it is empty, and leaves it if someone else put files there. */
 export async function dropFolder(path: string): Promise<void> {
   await rmdir(path).catch((thrown: unknown) => {
     if (!['ENOENT', 'ENOTEMPTY', 'EEXIST'].includes(systemCode(thrown) ?? '')) throw thrown;
@@ -66,7 +69,7 @@ export async function anyExists(paths: readonly string[]): Promise<boolean> {
   return false;
 }
 
-/** bbolt locks its file: who holds it is asked of the kernel, not of a runtime that may not know. */
+/** bbolt locks its file, so ask the kernel who holds the lock. The container runtime may not know the process. */
 export async function assertNotInUse(
   { dataDir }: Pick<DataPlaces, 'dataDir'>,
   member: string,

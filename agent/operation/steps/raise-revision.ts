@@ -35,7 +35,7 @@ export async function raiseRevision(
     bumpRevision: by,
     snapshot: join(filesOfCopy(copy).member, 'snap/db'),
     initialCluster: initialClusterOf(identity.members),
-    // It ends as etcd has left it, without the checksum of a snapshot.
+    // This is etcd's own database file, which has no snapshot checksum at the end.
     skipHashCheck: true,
     ...defined({ walInto: into.wal }),
   });
@@ -52,7 +52,7 @@ export async function raiseRevision(
   return data.revision;
 }
 
-/** What an interrupted try has left. */
+/** Deletes the leftovers of an interrupted attempt. */
 export async function dropRaised(places: DataPlaces, context: Pick<StepContext, 'root'>): Promise<void> {
   const { data, wal } = await raisedHere(places, context);
   await removeLeftovers(wal === undefined ? [data] : [data, wal]);

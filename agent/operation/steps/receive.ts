@@ -12,7 +12,7 @@ import type { StepContext, StepDriver } from './step.ts';
 const awayForMs = 30_000;
 const againAfterMs = 500;
 
-/** A snapshot comes onto the node and every page of it is verified there: what was sent well may have been written badly. */
+/** Brings a snapshot onto the node and verifies every page there: a correct transfer can still be written badly. */
 export const receiveStep: StepDriver<'receive'> = {
   apply: async (step, context) => {
     const { file, from } = step;
@@ -34,7 +34,7 @@ export const receiveStep: StepDriver<'receive'> = {
       onProgress: (done, total) => context.progress('verifying', done, total),
     });
     if (verdict.sound && verdict.sha256 === step.sha256) return;
-    // Not this file again, when it is asked for once more.
+    // Delete the file so that a retry doesn't reuse it.
     await rm(path, { force: true });
     throw new Failure({
       reason: 'snapshot-damaged',
@@ -51,7 +51,7 @@ export const receiveStep: StepDriver<'receive'> = {
   },
 };
 
-/** From the agent of another node, which may just be starting anew. */
+/** Fetches the file from another node's agent, with retries in case that agent is restarting. */
 async function fetchFile(step: StepOf<'receive'>, from: string, context: StepContext): Promise<void> {
   const endMs = performance.now() + awayForMs;
   for (;;)

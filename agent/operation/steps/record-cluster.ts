@@ -1,6 +1,6 @@
 import type { StepDriver } from './step.ts';
 
-/** The next snapshot is of the cluster that this one has become, and is to be taken for its own. */
+/** Records the cluster's new UID, so that later snapshots are recognized as this cluster's own. */
 export const recordClusterStep: StepDriver<'record-cluster'> = {
   apply: async ({ uid }, { recordCluster, signal }) => recordCluster(uid, signal),
 

@@ -31,13 +31,13 @@ export const rehearseStep: StepDriver<'rehearse'> = {
     for (const [from, to] of plannedMoves(step)) {
       const { here, there } = await tryMove(from, to, context);
       for (const path of [here, there]) await rm(path, { force: true });
-      // As it was before, unless something is kept in them.
+      // Remove the directories if they are empty.
       for (const folder of [to, posix.dirname(to)]) await rmdir(await context.root.here(folder)).catch(() => undefined);
     }
   },
 };
 
-/** From which folder to which. */
+/** The source and destination directory of each move. */
 function plannedMoves({ places, workloads }: StepOf<'rehearse'>): [from: string, to: string][] {
   const { dataDir, walDir, besideData, besideWal } = places;
   return [
@@ -50,7 +50,7 @@ function plannedMoves({ places, workloads }: StepOf<'rehearse'>): [from: string,
   ];
 }
 
-/** The kubelet passes over what begins with a dot, and etcd over what it does not know. */
+/** The probe file is harmless: the kubelet ignores dotfiles, and etcd ignores unknown files. */
 async function tryMove(from: string, to: string, { root, operation }: StepContext) {
   const name = `.kubectl-etcd-${operation}.probe`;
   return { here: join(await root.here(from), name), there: join(await root.here(to), name) };

@@ -1,6 +1,6 @@
 import type { OneWayStep } from './step.ts';
 
-/** What a kubelet has seen of the state that was replaced is forgotten; its containers go on meanwhile. */
+/** Restarts the kubelet so that it drops its cache of the replaced state. Its containers keep running. */
 export const restartKubeletStep: OneWayStep<'restart-kubelet'> = {
   apply: async (_step, { run, progress }) => {
     progress('restarting the kubelet');

@@ -14,8 +14,10 @@ import { isThere, syncPath, syncTree } from '../../host/fs/durable.ts';
 import type { StepContext, StepDriver } from './step.ts';
 
 /**
- * Saves the current data before anything is touched: a snapshot of this member, or a copy of its files if it does not answer. It is kept.
- * A damaged snapshot does not stop the operation, which may be the cure, but it gets another name and is never offered for a restore.
+ * Saves the current data before anything changes: a snapshot of this member, or a copy of its files if it doesn't
+ * respond.
+ * A damaged snapshot doesn't stop the operation, which may be the repair. It gets a different name and is never offered
+ * for a restore.
  */
 export const safeguardStep: StepDriver<'safeguard'> = {
   apply: async (step, context) => {
@@ -30,7 +32,7 @@ export const safeguardStep: StepDriver<'safeguard'> = {
     }
   },
 
-  // It is no harm, and may be all there is.
+  // Keep the saved data: it does no harm and may be the only copy.
   undo: () => Promise.resolve(),
 };
 
@@ -85,7 +87,10 @@ function damageWarning(node: string, file: string): string {
   return `the database of ${node} was damaged before this operation, so its safety snapshot ${file} cannot be restored`;
 }
 
-/** Of a member that does not answer. The database alone lacks what is only in the write-ahead log. */
+/**
+ * The fallback for a member that doesn't respond. Copies the WAL too, because the database alone lacks the latest
+ * entries.
+ */
 async function copyFiles({ file, places }: StepOf<'safeguard'>, context: StepContext, because: Failure) {
   const { root, folder, progress } = context;
   const member = await root.here(`${places.dataDir}/member`);
@@ -94,12 +99,12 @@ async function copyFiles({ file, places }: StepOf<'safeguard'>, context: StepCon
   const copy = join(folder, copyOf(file));
   const part = `${copy}.part`;
   await rm(part, { recursive: true, force: true });
-  // Shares the blocks where the file system can.
+  // Uses reflinks if the file system supports them.
   const options = { recursive: true, preserveTimestamps: true, mode: constants.COPYFILE_FICLONE } as const;
   await cp(member, join(part, 'member'), options);
   if (places.walDir !== undefined) {
     const wal = await root.here(places.walDir);
-    // Where it is a mount point, what earlier operations keep lies in it as well.
+    // If the WAL directory is a mount point, it also holds data that earlier operations kept.
     const filter = (path: string) => path === wal || basename(path) !== '.kubectl-etcd';
     await cp(wal, join(part, 'wal'), { ...options, filter });
   }

@@ -16,9 +16,9 @@ import {
 import { besidePaths, type StepContext, type StepDriver } from './step.ts';
 
 /**
- * The old member goes aside, its write-ahead log first, and nothing comes in its place. What is moved is gathered in a folder `….moving`, which gets
- * its name when all of it is in it: as long as it is called so, what lies in the old place is old; from then on it is new, also where there was
- * nothing to move.
+ * Moves the old member data aside, WAL first, without replacing it. Files are collected in `….moving`, which is renamed
+ * once complete, even if there was nothing to move. Before that rename, any files in the original location are old;
+ * after it, they are new.
  */
 export const setAsideStep: StepDriver<'set-aside'> = {
   apply: async ({ places, hadMember }, context) => {
@@ -33,7 +33,7 @@ export const setAsideStep: StepDriver<'set-aside'> = {
 
   undo: async ({ places }, context) => {
     const pieces = await piecesOf(places, context);
-    // As long as nothing was moved the old data may be in use again: somebody has put etcd's manifest back.
+    // If nothing was moved yet, the old data may legitimately be in use: someone may have put etcd's manifest back.
     if (await anyExists(pieces.flatMap(({ moving, kept }) => [moving, kept])))
       await assertNotInUse(places, pieces[0].here('member'), context);
     await forgetMember(places.dataDir, context);
@@ -41,7 +41,10 @@ export const setAsideStep: StepDriver<'set-aside'> = {
   },
 };
 
-/** A folder with what of it is the member's, and where that goes: on the same file system. Paths as this process finds them. */
+/**
+ * A directory, the member's files in it, and their destinations on the same file system. Paths are as the agent sees
+ * them.
+ */
 interface Piece {
   readonly folder: string;
   readonly here: (name: string) => string;
@@ -81,7 +84,7 @@ async function moveAside({ folder, names, moving, kept }: Piece): Promise<void> 
   await renameDurably(moving, kept);
 }
 
-/** What has come meanwhile goes to `undone`, gathered as above; then what was there before comes back. */
+/** Moves any new files to `undone`, again by way of a `.moving` directory, then restores the old files. */
 async function moveBack({ folder, names, moving, kept, undone }: Piece): Promise<void> {
   if (await isThere(kept)) {
     const leaving = `${undone}.moving`;
@@ -94,7 +97,7 @@ async function moveBack({ folder, names, moving, kept, undone }: Piece): Promise
   }
   await moveAll(await namesIn(moving), moving, folder);
   await dropFolder(moving);
-  // Nothing had come.
+  // Remove `undone` if there were no new files.
   await dropFolder(undone);
 }
 

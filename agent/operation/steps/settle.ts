@@ -6,12 +6,15 @@ import { otherMember, whyNotServing } from '../../etcd/other-member.ts';
 import type { StepContext, StepDriver } from './step.ts';
 
 const settledWithinMs = 90_000;
-/** Going back does not depend on it: who is gone keeps nobody from it, and costs no more than this. */
+/** A rollback continues regardless, so a dead member delays it by at most this long. */
 const undoneWithinMs = 30_000;
 const lookEveryMs = 150;
 const answerWithinMs = 2_000;
 
-/** Waits until the members that are named serve: each answers over its client URL, knows a leader, and confirms a read. Whatever stops next finds a whole cluster. */
+/**
+ * Waits until each named member responds on its client URL, knows a leader and confirms a read. The cluster is then
+ * healthy before the next stop.
+ */
 export const settleStep: StepDriver<'settle'> = {
   apply: async ({ endpoints }, context) => {
     const why = await waitUntilServing(endpoints, context, settledWithinMs);
@@ -30,13 +33,13 @@ export const settleStep: StepDriver<'settle'> = {
     try {
       await waitUntilServing(endpoints, context, undoneWithinMs);
     } catch (thrown) {
-      // The certificates of before may have expired, and nobody can be asked.
+      // The restored certificates may have expired, so that no member can be queried.
       if (!(thrown instanceof Failure)) throw thrown;
     }
   },
 };
 
-/** @returns who does not serve when the time is over, and why; undefined as soon as all do. */
+/** @returns undefined as soon as all members serve; on timeout, which member doesn't and why. */
 export async function waitUntilServing(
   endpoints: StepOf<'settle'>['endpoints'],
   context: Pick<StepContext, 'etcd' | 'progress' | 'signal'>,
@@ -64,7 +67,7 @@ async function findDivided(
 ): Promise<{ readonly name: string; readonly why: string } | undefined> {
   const lists = await Promise.all([
     ...endpoints.map(async ({ name, url }) => ({ name, ids: await idsListed(otherMember(url, own)) })),
-    // The one that asks may be the one that was stopped.
+    // Include the local member, which may be the one that was stopped.
     idsListed(new MemberClient(own)).then((ids) => ({ name: 'the member on this node', ids })),
   ]);
   const known = lists.flatMap(({ name, ids }) => (ids === undefined ? [] : [{ name, ids }]));

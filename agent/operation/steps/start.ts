@@ -7,10 +7,13 @@ import { withPatientProbe } from '../../host/static-pod/edit-probe.ts';
 import type { StepDriver } from './step.ts';
 import { untilServes } from './until-serves.ts';
 
-/** An API server whose etcd has just gone would wait half a minute; the new state is taken back anyway. */
+/** An API server that has lost its etcd takes 30 s to shut down. The new state is being discarded anyway. */
 const graceSeconds = 2;
 
-/** What was stopped runs again, etcd with the flags of the new cluster, the API server with its members. Undone, it is stopped, and its manifest of before is what will be placed. */
+/**
+ * Starts the stopped workloads: etcd with the new cluster's flags, the API server with the new members. Undo stops them
+ * and makes the original manifest the one that will be put back.
+ */
 export const startStep: StepDriver<'start'> = {
   apply: async (step, context) => {
     const { workloads, apiServer, servesAt } = step;
@@ -24,7 +27,7 @@ export const startStep: StepDriver<'start'> = {
   },
 };
 
-/** What changes in the file that starts it: etcd's flags, or whom an API server is told of. */
+/** The edit to the workload's configuration: etcd's flags, or the API server's list of etcd servers. */
 function editOf(
   workload: Workload,
   { etcdFlags, etcdServers, copiesFirst }: Pick<StepOf<'start'>, 'etcdFlags' | 'etcdServers' | 'copiesFirst'>,

@@ -2,10 +2,10 @@ import { findStopObstacles } from '../../host/static-pod/stop-obstacles.ts';
 import type { StepDriver } from './step.ts';
 import { untilServes } from './until-serves.ts';
 
-/** What runs is stopped, and stays so whatever the kubelet thinks of it. Undone, it runs again as it did. */
+/** Stops the workloads and keeps the kubelet from restarting them. Undo starts them again unchanged. */
 export const stopStep: StepDriver<'stop'> = {
   apply: async ({ workloads, graceSeconds, startsAgain }, context) => {
-    // A manifest that is moved away while nobody can stop its containers leaves half a control plane.
+    // Moving a manifest away when its containers can't be stopped would leave half a control plane.
     const [reason] = await findStopObstacles(workloads, context, { forGood: !startsAgain });
     if (reason !== undefined) throw reason;
     await Promise.all(workloads.map((each) => context.control(each).stop(graceSeconds, context)));

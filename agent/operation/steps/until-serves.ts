@@ -2,12 +2,15 @@ import { setTimeout as sleep } from 'node:timers/promises';
 import { requestText } from '../../../core/http.ts';
 import type { StepContext } from './step.ts';
 
-/** It reads a large database first. */
+/** etcd may have to load a large database first. */
 const servesWithinMs = 30_000;
 const answersWithinMs = 1_000;
 const lookEveryMs = 50;
 
-/** An open port is none that answers. What is wrong with an etcd that never does, whoever checks the members says. */
+/**
+ * Waits for an HTTP response, since an open port isn't enough. Returns silently on timeout: the member check reports
+ * the problem.
+ */
 export async function untilServes(url: string, { signal, progress }: StepContext): Promise<void> {
   progress('waiting for etcd to serve');
   for (const endMs = performance.now() + servesWithinMs; performance.now() < endMs;) {

@@ -7,9 +7,9 @@ import type { OneWayStep, StepContext } from './step.ts';
 
 type UpdateRecords = StepOf<'update-records'>;
 
-/** A kubelet that could not reach an API server for long asks again within seconds. */
+/** Even after a long API server outage, a kubelet retries within seconds. */
 const registeredWithinMs = 120_000;
-/** API servers enter themselves every 10 s, and forget who has not for 15 s. */
+/** API servers renew their endpoint entry every 10 s, and an entry expires after 15 s. */
 const settledWithinMs = 60_000;
 const lookEveryMs = 500;
 
@@ -18,7 +18,9 @@ const endpoints = v.object({
   subsets: v.nullish(v.array(v.object({ addresses: v.nullish(v.array(v.object({ ip: v.string() }))) }))),
 });
 
-/** Nodes, kubeadm's ConfigMaps and the endpoints of the Service `kubernetes` name the machines of now. */
+/**
+ * Updates the Nodes, kubeadm's ConfigMaps and the endpoints of the `kubernetes` Service to name the current machines.
+ */
 export const updateRecordsStep: OneWayStep<'update-records'> = {
   apply: async (step, context) => {
     const { gone, joined, labels, taints } = step;
@@ -62,7 +64,7 @@ export const updateRecordsStep: OneWayStep<'update-records'> = {
   },
 };
 
-/** By `NAMESPACE/configmaps/NAME`: what becomes of each text in it. */
+/** For each `NAMESPACE/configmaps/NAME`, the edit to apply to its values. */
 function edits({ nodes, endpoint }: UpdateRecords): [place: string, edit: (name: string, text: string) => string][] {
   const moved = (text: string) =>
     endpoint === undefined ? text : text.replaceAll(`https://${endpoint.from}`, `https://${endpoint.to}`);
@@ -79,7 +81,7 @@ function edits({ nodes, endpoint }: UpdateRecords): [place: string, edit: (name:
   ];
 }
 
-/** kubeadm up to 1.21 lists the API servers there. */
+/** Up to 1.21, kubeadm lists the API servers in ClusterStatus. */
 function statusOf(text: string, nodes: UpdateRecords['nodes']): string {
   const lines = nodes.map(
     ({ name, address, port }) => `  ${name}:\n    advertiseAddress: ${address}\n    bindPort: ${port}\n`,
@@ -117,7 +119,7 @@ function apiFor({ apiServer }: UpdateRecords, context: StepContext) {
 
 async function until(withinMs: number, { signal }: StepContext, isTrue: () => Promise<boolean>): Promise<void> {
   const endMs = performance.now() + withinMs;
-  // An API server that has just begun may not let anybody in yet.
+  // A newly started API server may still reject all requests.
   while (!(await isTrue().catch(() => false))) {
     if (performance.now() > endMs) throw new Error('it takes too long');
     await sleep(lookEveryMs, undefined, { signal });

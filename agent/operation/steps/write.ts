@@ -3,12 +3,12 @@ import { MemberClient } from '../../etcd/member-client.ts';
 import { GrpcError } from '../../grpc/session.ts';
 import type { OneWayStep } from './step.ts';
 
-/** A member that has just been started elects itself, and writes its first entries. */
+/** A newly started member must first elect itself and write its initial entries. */
 const writtenWithinMs = 10_000;
-/** Beside everything that the API server reads. */
+/** Outside the prefix that the API server reads. */
 const key = 'kubectl-etcd/canary';
 
-/** A cluster that is healthy by all that it says of itself may still refuse every write: an alarm, a quota. */
+/** Tests a write: a cluster that reports itself healthy can still reject writes because of an alarm or the quota. */
 export const writeStep: OneWayStep<'write'> = {
   apply: async (_, context) => {
     using client = new MemberClient(await context.etcd());

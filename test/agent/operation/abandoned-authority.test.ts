@@ -1,4 +1,4 @@
-/** The private key of etcd's authority that an operation has brought, when that is abandoned: gone, or listed. */
+/** When an operation is abandoned, the etcd CA key that it copied is either deleted or listed. */
 import { afterEach, beforeEach, describe, expect, test } from '@jest/globals';
 import { createHash, X509Certificate } from 'node:crypto';
 import { existsSync, mkdtempSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
@@ -53,7 +53,7 @@ const plan: Plan = {
   ],
 };
 
-describe('a private key that was brought', () => {
+describe('a copied CA key', () => {
   let work = '';
   let operations: Operations;
   let fencedBy: ReturnType<Fences['own']> = [];
@@ -103,14 +103,14 @@ describe('a private key that was brought', () => {
   const close = (outcome: Outcome) => closeOperation(operations, plan, { outcome, by: 'anna' });
   const listed = async () => (await listKept(operations)).map(({ path }) => path);
 
-  test('goes where nothing was issued with it, and what was being written with it', async () => {
+  test('is deleted, with its partial file, if nothing was issued with it', async () => {
     writeFileSync(here(`${pki}/ca.key.kubectl-etcd.part`), 'half');
     await close('abandoned');
     expect(existsSync(here(pki))).toBe(false);
     expect(await listed()).toEqual([]);
   });
 
-  test('also where a fence ends the operation', async () => {
+  test('is also deleted when a fence ends the operation', async () => {
     fencedBy = [{ operation: plan.id, node: 'n1', at, by: 'anna' }];
     const ending = new AbortController();
     const keeping = operations.fenceKeeper.keep(ending.signal);
@@ -120,19 +120,19 @@ describe('a private key that was brought', () => {
     expect((await operations.store.read(plan.id)).closed).toBe(true);
   });
 
-  test('is listed where it was used, and deleted alone', async () => {
+  test('is listed if it was used, and is deleted without the certificate', async () => {
     await issued();
     expect(await listed()).toEqual([`${pki}/ca.key`]);
     writeFileSync(here(`${pki}/ca.key.kubectl-etcd.part`), 'half');
     await close('abandoned');
     expect(await listed()).toEqual([`${pki}/ca.key`, `${pki}/ca.key.kubectl-etcd.part`]);
     await deleteKept(operations, [plan.id]);
-    // Etcd may go by the certificate, which is no secret.
+    // etcd may rely on the certificate, which isn't secret.
     expect(readdirSync(here(pki))).toEqual(['ca.crt']);
     expect(await listed()).toEqual([]);
   });
 
-  test('that others have exchanged since is theirs', async () => {
+  test('is left alone if someone has replaced it', async () => {
     await issued();
     writeFileSync(here(`${pki}/ca.key`), 'another');
     await close('abandoned');
@@ -140,7 +140,7 @@ describe('a private key that was brought', () => {
     expect(readFileSync(here(`${pki}/ca.key`), 'utf8')).toBe('another');
   });
 
-  test('is the node’s own where the operation was carried through', async () => {
+  test('stays on the node, unlisted, if the operation completed', async () => {
     await issued();
     await close('done');
     expect(await listed()).toEqual([]);
