@@ -29,7 +29,7 @@ function commandNamed(word: string, group: Command): Command | undefined {
   return group.commands.find((each) => each.name() === word || each.aliases().includes(word));
 }
 
-/** Number of words that a flag of `command`, or of a command below it, takes with its value; 0 if there is no such flag. */
+/** How many words the flag takes, including its value. 0 if neither `command` nor any subcommand has the flag. */
 function widthOf(word: string, command: Command): number {
   if (word === '-h' || word === '--help') return 1;
   const [name] = word.startsWith('--') ? word.split('=') : [word.slice(0, 2)];

@@ -4,21 +4,21 @@ import { Failure } from '../../../core/failure.ts';
 import type { Reach } from '../../connect/agent/reach.ts';
 import type { AccessView, Problem } from './document.ts';
 
-/** From this long before its end on, what expires is named. Agents renew theirs when a third of a year is left. */
+/** Warn this long before something expires. Agents renew their certificates with a third of a year left. */
 const soonMs = 30 * 24 * 3_600_000;
 
 export interface ObservedAccess {
-  /** As the agent that answered has it; absent where none did, or an older one. */
+  /** State of the agent that answered. Absent if none answered, or the agent is too old to report it. */
   readonly state: AccessState | undefined;
-  /** Those of the other nodes, as that agent reaches them. */
+  /** States of the other nodes, as fetched by that agent. */
   readonly peers?: ReadonlyMap<string, AccessState | Failure> | undefined;
-  /** The access file that led here. */
+  /** The access file in use, if any. */
   readonly file: Reach['access'];
-  /** Whether this is a cluster that should be reachable without its API server; one of the local mode has none. */
+  /** Whether the cluster should be reachable without its API server. False in local mode, which has no API server. */
   readonly expected?: boolean | undefined;
 }
 
-/** How the cluster can be reached when its API server cannot. */
+/** Summarizes how the cluster can be reached while its API server is down. */
 export function accessView({ state, peers, file }: ObservedAccess, controlPlane: readonly string[]): AccessView {
   const enrolled = new Set(state === undefined ? [] : presentNodes(state.register).map(({ name }) => name));
   const standingOf = (node: string) => (node === state?.node ? state : peers?.get(node));
@@ -40,7 +40,7 @@ export function accessView({ state, peers, file }: ObservedAccess, controlPlane:
   };
 }
 
-/** What is wrong with the access to the agents. @param silent nodes that are reported already because their agents do not answer. */
+/** Finds problems with access to the agents. @param silent nodes already reported because their agents don't answer. */
 export function accessProblems(
   view: AccessView,
   { state, peers, expected }: ObservedAccess,

@@ -31,29 +31,29 @@ export interface ObservedAgent {
   readonly pod: string;
   readonly ready: boolean;
   readonly version?: string | undefined;
-  /** Why it is not ready. */
+  /** Why the agent is not ready. */
   readonly reason?: string | undefined;
 }
 
-/** All that was read before anything is said about it. */
+/** The raw observations that `assess` interprets. */
 export interface ObservedCluster {
   readonly cluster: { readonly name: string; readonly uid: string | null };
   readonly nodes: readonly ObservedNode[];
-  /** A Failure where no agent could get the list of members from its etcd. */
+  /** A Failure if no agent could get the member list from its etcd. */
   readonly reply: MembersReply | Failure;
-  /** Which of those that answer are the cluster; absent where one list was enough to know. */
+  /** Which of the answering members form the cluster. Absent if one member list was enough to tell. */
   readonly view?: ClusterView | undefined;
-  /** Members that began with different data, where that was seen. */
+  /** Set if members have applied the same log but hold different data. */
   readonly differing?: AppliedAlike | undefined;
-  /** By node, of those that were asked: what the agent found, or why it did not answer. */
+  /** For each node that was asked: the agent's report, or why it didn't answer. */
   readonly agentReports?: ReadonlyMap<string, AgentReport | Failure> | undefined;
   readonly pluginVersion: string;
-  /** Absent where nobody looked. */
+  /** Absent if access was not inspected. */
   readonly access?: ObservedAccess | undefined;
-  /** What the nodes say of backups; absent where none said anything. */
+  /** Each node's backup state. Absent if no node reported one. */
   readonly backups?: readonly BackupState[] | undefined;
   readonly setBacks?: SetBacks | undefined;
-  /** For what expires; without it nothing does. */
+  /** The current time, for expiry checks. If absent, nothing counts as expiring. */
   readonly nowMs?: number | undefined;
 }
 
@@ -62,7 +62,7 @@ export interface Assessment {
   readonly exit: ExitCode;
 }
 
-/** What the observations mean: the whole document, and the exit code that goes with it. Pure, and total: it has no way to fail. */
+/** Turns the observations into the status document and its exit code. Pure; never throws. */
 export function assess(observed: ObservedCluster): Assessment {
   const { cluster, nodes, reply, agentReports: asked, pluginVersion } = observed;
   const observedAccess = observed.access ?? { state: undefined, file: undefined };
@@ -130,12 +130,12 @@ export function assess(observed: ObservedCluster): Assessment {
     ...backupProblems(named.backups),
   ];
   const document = { ...named, problems };
-  // Where nobody could tell, the failure to ask has an exit code of its own.
+  // If health is unknown because the request failed, use that failure's exit code.
   const unknown = document.health === 'unknown' && reply instanceof Failure;
   return { document, exit: unknown ? reply.exit : exitCodeOfHealth(document.health) };
 }
 
-/** A pod that Kubernetes calls ready and that does not answer us is not ready: after a node's power cut the two differ for a minute. */
+/** A pod that doesn't answer counts as not ready, whatever Kubernetes says: its status lags a power cut by a minute. */
 function nodeAgent({ agent }: ObservedNode, report: AgentReport | Failure | undefined): NodeAgent | null {
   if (agent === undefined) return null;
   const { pod, ready, version, reason } = agent;
@@ -152,7 +152,8 @@ function quorumOf(members: readonly MemberRow[]): Quorum {
   const voters = members.filter(({ learner }) => !learner);
   const needed = neededOf(voters.length);
   const voting = voters.filter(({ knowsLeader }) => knowsLeader);
-  // A confirmed read has a quorum behind it, also where the others cannot be asked from here: a firewall, or nothing but loopback addresses that they advertise.
+  // A confirmed read proves a quorum, even if the other members can't be reached from here (a firewall, or they
+  // advertise only loopback addresses).
   const isKept = voters.some(({ readMs }) => readMs !== null);
   const reliable = voting.filter(({ alarms }) => !alarms.includes('CORRUPT'));
   return {
@@ -164,7 +165,7 @@ function quorumOf(members: readonly MemberRow[]): Quorum {
   };
 }
 
-/** Without a list of members: null where nobody knows. */
+/** The quorum when no member list is available; null if it can't be determined. */
 function quorumOfSilent(
   nodes: readonly ObservedNode[],
   reports: ReadonlyMap<string, AgentReport>,
@@ -192,7 +193,7 @@ function healthOf(
 ): Health {
   if (quorum === null) return 'unknown';
   if (quorum.voting < quorum.needed) return 'quorum-lost';
-  // An alarm may name a member that has been removed, or none at all: it holds all the same.
+  // An alarm applies even if it names a removed member, or no member at all.
   const alarmed = !(reply instanceof Failure) && reply.alarms.length > 0;
   return isDataWrong || alarmed || members.some(({ healthy }) => !healthy) ? 'degraded' : 'healthy';
 }

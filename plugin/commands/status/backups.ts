@@ -3,7 +3,7 @@ import { newestVerifiedOf } from '../../inspect/backup-states.ts';
 import type { BackupsView, Problem } from './document.ts';
 import { judgeSchedules } from './judge-backups.ts';
 
-/** Null where nobody said anything: agents of before there were backups. */
+/** Returns null if no agent reported a backup state, as with agents that predate backups. */
 export function backupsView(states: readonly BackupState[] | undefined, nowMs: number): BackupsView | null {
   if (states === undefined || states.length === 0) return null;
   const newest = newestVerifiedOf(states);

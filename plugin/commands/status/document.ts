@@ -2,30 +2,33 @@
 import { exitCode, type ExitCode } from '../../../core/failure.ts';
 
 /**
- * About etcd alone: agents that are missing or of another version are named among the problems and change nothing here, as the cluster
- * serves as well without them. `quorum-lost`: no member that answers can write. `divided`: the members form several clusters, and nothing tells which is the right one.
- * `unknown` where no member gave the list, and what the agents saw does not prove that the quorum is lost; or where a member lists itself alone beside nodes of which nothing is known.
+ * Describes etcd only. Missing or outdated agents are listed as problems but don't affect health, because the cluster
+ * works without them.
+ * - `quorum-lost`: no answering member can write.
+ * - `divided`: the members form several clusters, and it is unclear which is the right one.
+ * - `unknown`: no member returned the member list and the agents' reports don't prove quorum loss; or a member lists
+ *   only itself and nothing is known about the other nodes.
  */
 export type Health = 'healthy' | 'degraded' | 'quorum-lost' | 'divided' | 'unknown';
 
 export interface StatusDocument {
   readonly health: Health;
   readonly cluster: { readonly name: string; readonly uid: string | null; readonly etcdClusterId: string | null };
-  /** Null where it is not known which members are the cluster. */
+  /** Null if it is unclear which members form the cluster. */
   readonly quorum: Quorum | null;
-  /** In the order of their nodes' names. */
+  /** Sorted by node name. */
   readonly members: readonly MemberRow[];
   readonly nodes: readonly NodeRow[];
   readonly nodesWithoutMember: readonly string[];
   readonly agents: {
     readonly missing: readonly string[];
     readonly notReady: readonly string[];
-    /** Other than the plugin's. */
+    /** Nodes whose agent version differs from the plugin's. */
     readonly otherVersion: readonly string[];
   };
-  /** How the agents are reached when the API server cannot be. */
+  /** How the agents can be reached while the API server is down. */
   readonly access: AccessView;
-  /** Null where no agent said anything of backups. */
+  /** Null if no agent reported a backup state. */
   readonly backups: BackupsView | null;
   /** The most urgent first. */
   readonly problems: readonly Problem[];
@@ -41,7 +44,7 @@ export interface BackupsView {
     readonly revision: number;
   } | null;
   readonly schedules: number;
-  /** Names of schedules that have missed their time. */
+  /** Names of schedules that have missed a backup. */
   readonly overdue: readonly string[];
   /** Schedules whose newest backups cannot be restored. */
   readonly broken: readonly {
@@ -50,24 +53,24 @@ export interface BackupsView {
     readonly file: string;
     readonly why: string;
   }[];
-  /** Backups that fail, and nothing has made up for it. */
+  /** Failed backups that no later backup has made up for. */
   readonly failing: readonly { readonly schedule: string; readonly node: string; readonly what: string }[];
 }
 
 export interface AccessView {
-  /** The access file by which the agents were reached; null where the way was another. */
+  /** The access file used to reach the agents; null if they were reached another way. */
   readonly file: { readonly path: string; readonly holder: string; readonly expiresAt: string } | null;
-  /** Null where there is none, or nobody said. */
+  /** Null if there is no CA, or no agent answered. */
   readonly authorityExpiresAt: string | null;
-  /** Control-plane nodes that cannot be reached without the API server; null where nobody said. */
+  /** Control-plane nodes that cannot be reached without the API server; null if no agent answered. */
   readonly notEnrolled: readonly string[] | null;
-  /** The agents of enrolled nodes, as the one that answered sees them over the network; null where nobody said. */
+  /** The agents of enrolled nodes, as seen over the network by the agent that answered; null if none answered. */
   readonly agents: readonly AgentStanding[] | null;
 }
 
 export interface AgentStanding {
   readonly node: string;
-  /** Whether the others get through to it without the API server. */
+  /** Whether other agents can reach this one without the API server. */
   readonly reached: boolean;
   readonly certificateExpiresAt: string | null;
 }
@@ -75,26 +78,29 @@ export interface AgentStanding {
 /** Counts voting members only: learners have no vote. */
 export interface Quorum {
   readonly members: number;
-  /** Half of the members and one more. */
+  /** A majority of the members. */
   readonly needed: number;
-  /** Answers, knows a leader, confirms reads, has no alarm and no error. */
+  /** Members that answer, know a leader, confirm reads, and have no alarm or error. */
   readonly healthy: number;
-  /** Answers and knows a leader: a member with an alarm still votes. At least as many as are needed where one of them confirms a read. */
+  /**
+   * Members that answer and know a leader; one with an alarm still votes. At least `needed` if any member confirms a
+   * read.
+   */
   readonly voting: number;
-  /** How many of those that vote may be lost before nothing can be written. A member with a CORRUPT alarm is not counted on. */
+  /** How many more voting members can fail before writes stop. Members with a CORRUPT alarm don't count. */
   readonly canLose: number;
 }
 
 export interface MemberRow {
-  /** Empty where the member was added and never started. */
+  /** Empty if the member was added but never started. */
   readonly name: string;
   readonly id: string | null;
-  /** Null where its name and its addresses fit no node of the cluster. */
+  /** Null if neither the member's name nor its addresses match a node. */
   readonly node: string | null;
   readonly endpoint: string | null;
   readonly peerUrls: readonly string[];
   readonly healthy: boolean;
-  /** Its state in a few words; `healthy` when it is. */
+  /** The member's state in a few words, such as `healthy`. */
   readonly status: string;
   readonly leader: boolean;
   readonly learner: boolean;
@@ -107,13 +113,13 @@ export interface MemberRow {
   readonly raftTerm: number | null;
   readonly raftIndex: number | null;
   readonly raftAppliedIndex: number | null;
-  /** Raft entries by which what it has applied is behind the leader's log (without a leader, behind the longest log). */
+  /** Raft entries between the member's applied index and the leader's log (or the longest log, without a leader). */
   readonly lag: number | null;
   readonly revision: number | null;
   readonly readMs: number | null;
-  /** Its own: etcd reports every alarm through every member. */
+  /** Only this member's alarms, although etcd reports every alarm through every member. */
   readonly alarms: readonly string[];
-  /** What it says of itself, or why it did not answer. */
+  /** Errors that the member reports, or why it didn't answer. */
   readonly errors: readonly string[];
   readonly agent: NodeAgent | null;
 }
@@ -122,7 +128,7 @@ export interface NodeAgent {
   readonly pod: string;
   readonly ready: boolean;
   readonly version: string | null;
-  /** Why it is not ready. */
+  /** Why the agent is not ready. */
   readonly reason: string | null;
 }
 
@@ -136,11 +142,11 @@ export interface NodeRow {
 export interface Problem {
   readonly node: string | null;
   readonly what: string;
-  /** What to do, best as a command that can be pasted. */
+  /** What to do, preferably a command that can be pasted. */
   readonly next: string | null;
 }
 
-/** 0 healthy, 3 degraded, 4 quorum lost, 1 divided, and where nobody could tell. */
+/** 0 healthy, 3 degraded, 4 quorum lost, 1 divided or unknown. */
 export function exitCodeOfHealth(health: Health): ExitCode {
   switch (health) {
     case 'healthy':

@@ -3,7 +3,7 @@ import { standingFences } from '../../../core/access/register.ts';
 import type { AgentReport } from '../../../core/protocol/messages.ts';
 import type { Problem } from './document.ts';
 
-/** Nodes that a restore has left out: as the agent that answered knows them, and as their own say. */
+/** Reports nodes fenced by a restore, from the answering agent's register and from each node's own report. */
 export function fenceProblems(state: AccessState | undefined, reports: ReadonlyMap<string, AgentReport>): Problem[] {
   const known = state === undefined ? [] : standing(state);
   const own = [...reports].flatMap(([node, { keptStopped }]) =>
@@ -15,7 +15,7 @@ export function fenceProblems(state: AccessState | undefined, reports: ReadonlyM
 }
 
 function standing(state: AccessState): Problem[] {
-  // The first of a node's is enough to say it.
+  // Report one fence per node.
   const byNode = new Map(standingFences(state.register).map((fence) => [fence.node, fence]));
   return [...byNode.values()].map(({ node, operation }) => ({
     node,

@@ -1,4 +1,4 @@
-/** Whether each schedule has had its backup: pure, from what the nodes have written down. */
+/** Decides from the nodes' records whether each schedule is up to date. Pure. */
 import type { BackupState, RestorePoint, RunRecord } from '../../../core/backup/node-state.ts';
 import { dueOf } from '../../../core/backup/overdue.ts';
 import { restorableOf, tickOf, type BrokenChain } from '../../../core/backup/restorable.ts';
@@ -12,10 +12,10 @@ export interface JudgedSchedule {
   readonly cron: string;
   readonly timeZone: string;
   readonly paused: boolean;
-  /** The last time at which a backup should have been ready; null where none has been due yet. */
+  /** The last time a backup was due; null if none has been due yet. */
   readonly dueAt: string | null;
   readonly overdue: boolean;
-  /** What should have been saved by then and was not: a full backup, or only what has changed since. */
+  /** What was due and is missing: a full backup or an increment. */
   readonly missing: 'backup' | 'increment' | null;
   /** The newest moment that can be restored from a complete, undamaged chain. */
   readonly restorable: RestorePoint | null;
@@ -24,17 +24,20 @@ export interface JudgedSchedule {
   readonly nextTick: string | null;
   readonly nextDrill: string | null;
   readonly underWay: readonly { readonly node: string; readonly kind: string; readonly startedAt: string }[];
-  /** Nodes that would not take the next one, and why. */
+  /** Nodes that would skip the next backup, and why. */
   readonly held: readonly { readonly node: string; readonly why: string }[];
-  /** Nodes that could not reach the schedule's webhooks with what they had to tell, and why. */
+  /** Nodes that could not deliver a notification to the schedule's webhooks, and why. */
   readonly unheard: readonly { readonly node: string; readonly why: string }[];
-  /** `settled` where the node that has taken it says nothing now: another has found it done, and knows neither by whom nor how long it took. */
+  /**
+   * The result is `settled` if the node that took the backup isn't answering: another node found the backup, but
+   * doesn't know who took it or how long it took.
+   */
   readonly lastSuccess: RunRecord | null;
   readonly lastFailure: RunRecord | null;
   readonly incrementMinutes: number | null;
   readonly lastIncrement: RunRecord | null;
   readonly lastDrill: RunRecord | null;
-  /** Of each node its last attempt, where that has failed and nothing has made up for it. */
+  /** Each node's last attempt, if it failed and no later backup has made up for it. */
   readonly failures: readonly RunRecord[];
 }
 
@@ -70,7 +73,7 @@ function judged(
     lastSuccess,
     lastFailure,
     lastDrill,
-    // Those from before somebody has turned increments off are nobody's concern.
+    // Ignore failed increments once increments have been turned off.
     failures: [
       ...standingFailures(backups),
       ...(schedule.incrementMinutes === undefined ? [] : standingFailures(increments)),
@@ -92,7 +95,7 @@ function judged(
   };
 }
 
-/** Of the newest tick, in the words of who has done it where he answers. */
+/** The success for the newest tick, preferring the record of the node that took the backup. */
 function lastSuccessIn(backups: readonly RunRecord[]): RunRecord | null {
   const good = backups.filter(({ result }) => result !== 'failed');
   const newestMs = Math.max(...good.map(dueAtMs));
@@ -100,7 +103,7 @@ function lastSuccessIn(backups: readonly RunRecord[]): RunRecord | null {
   return newest.find(({ result }) => result === 'done') ?? newest[0] ?? null;
 }
 
-/** What another node has saved since makes up for it; not for a member outside the cluster, which somebody has to mend. */
+/** A later backup by any node clears a failure, except `member-outside`, which needs manual repair. */
 function standingFailures(newestFirst: readonly RunRecord[]): RunRecord[] {
   const isMadeGood = ({ endedAt, failure }: RunRecord) =>
     failure?.reason !== 'member-outside' && newestFirst.some((run) => run.result !== 'failed' && run.endedAt > endedAt);

@@ -11,13 +11,13 @@ export interface MemberContext {
   readonly agentReports: ReadonlyMap<string, AgentReport>;
 }
 
-/** One row a member, in the order of the nodes' names, members of unknown nodes last. */
+/** One row per member, sorted by node name, with members on unknown nodes last. */
 export function memberRows(reply: MembersReply, context: MemberContext): MemberRow[] {
   const head = headIndex(reply.members);
   return reply.members.map((member) => memberRow(member, reply, head, context)).sort(byNode);
 }
 
-/** The rows if no member lists the others: only what each agent found on its own node. */
+/** Rows for when no member list is available, built from what each agent found on its own node. */
 export function foundRows(unanswered: Failure, { agentOf, agentReports }: Omit<MemberContext, 'nodeOf'>): MemberRow[] {
   return [...agentReports]
     .flatMap(([node, report]) => (report.etcd === undefined ? [] : [{ node, report, etcd: report.etcd }]))
@@ -53,13 +53,13 @@ function memberRow(
   const report = node === null ? undefined : context.agentReports.get(node);
   const { status } = member;
   const alarms = reply.alarms.filter(({ memberId }) => memberId === member.id).map(({ alarm }) => alarm);
-  // etcd writes the alarms of all members among the errors of each: they are that member's, not this one's.
+  // etcd repeats every member's alarms in each member's errors, so filter them out.
   const errors = status === undefined ? [] : status.errors.filter((error) => alarmIn(error) === undefined);
   const inWords =
     status === undefined
       ? whySilent(member, report)
       : (whyUnhealthy(status, member.learner, alarms, errors) ?? 'healthy');
-  // In the order in which they are printed: who it is, how it is, then the figures.
+  // Fields are in output order: identity, state, then figures.
   return {
     name: member.name,
     id: member.id,
@@ -103,14 +103,14 @@ function statusFields(status: MemberStatus, id: string, head: number | undefined
     raftTerm,
     raftIndex,
     raftAppliedIndex,
-    // The members answered one after the other: who answered last may be ahead of the leader's answer.
+    // Members answer at different times, so a late answer may be ahead of the leader's.
     lag: head === undefined ? null : Math.max(0, head - raftAppliedIndex),
     revision,
     readMs: readMs ?? null,
   };
 }
 
-/** The leader's raft index; where none or several (for a moment, around an election) call themselves leader, the highest. */
+/** The leader's raft index. Uses the highest index if there is no leader, or several (briefly, around an election). */
 function headIndex(members: readonly MemberAnswer[]): number | undefined {
   const answered = members.flatMap(({ id, status }) => (status === undefined ? [] : [{ id, status }]));
   const leaders = answered.filter(({ id, status }) => status.leader === id);
@@ -118,7 +118,7 @@ function headIndex(members: readonly MemberAnswer[]): number | undefined {
   return counted.length === 0 ? undefined : Math.max(...counted.map(({ status }) => status.raftIndex));
 }
 
-/** Undefined when nothing is wrong. A learner serves no linearizable reads: that is no fault of its own. */
+/** Undefined if the member is healthy. Learners never serve linearizable reads, so they aren't expected to. */
 function whyUnhealthy(
   status: MemberStatus,
   learner: boolean,
@@ -137,17 +137,17 @@ function whySilent(member: MemberAnswer, report: AgentReport | undefined): strin
   if (member.name === '') return 'never started';
   const stopped = report === undefined ? undefined : whyStopped(report);
   if (stopped !== undefined) return stopped;
-  // The agent's words for it are a sentence with all the places where it looked: among the errors.
+  // The agent's full message lists every place it searched, so it goes in `errors` instead.
   if (report?.noEtcd !== undefined)
     return report.noEtcd.reason === 'etcd-not-found' ? 'no manifest or unit runs etcd' : report.noEtcd.what;
   if (member.error === undefined) return 'does not answer';
   if (member.error.startsWith('it answers')) return member.error.replace(/^it /, '');
-  // "does not answer (no answer within 2 s)" would say it twice.
+  // Avoid the redundant "does not answer (no answer within 2 s)".
   const within = /^no answer (within .*)$/.exec(member.error)?.[1];
   return within === undefined ? `does not answer (${member.error})` : `does not answer ${within}`;
 }
 
-/** What the node itself knows about an etcd that does not run; undefined where it runs, or nobody knows. */
+/** Why etcd is stopped, according to its node. Undefined if etcd is running or its state is unknown. */
 function whyStopped({ process }: AgentReport): string | undefined {
   if (process === undefined || process.state === 'running' || process.state === 'unknown') return undefined;
   const { restarts = 0, lastError, exitCode: code } = process;

@@ -2,7 +2,7 @@ import { Failure } from '../../../core/failure.ts';
 import type { AgentReport, MembersReply, OpenOperation } from '../../../core/protocol/messages.ts';
 import type { Problem } from './document.ts';
 
-/** Unfinished operations, reported first: one may be the reason why etcd does not run. */
+/** Unfinished operations. They are reported first because they may explain why etcd is stopped. */
 export function openOperationProblems(
   reply: MembersReply | Failure,
   reports: ReadonlyMap<string, AgentReport>,

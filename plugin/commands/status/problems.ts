@@ -7,12 +7,12 @@ import { formatShare, formatSize } from '../../report/units.ts';
 import type { MemberRow, Problem, StatusDocument } from './document.ts';
 import { wantsUserStatus } from './member-rows.ts';
 
-/** From this share of its quota on, a database is named: at the quota etcd refuses every write. */
+/** Warn when a database reaches this share of its quota. At the quota, etcd refuses every write. */
 const fullShare = 0.8;
 
 type Assessed = Omit<StatusDocument, 'problems'>;
 
-/** Everything that somebody should act on, the most urgent first; each with what to do. */
+/** Lists the problems that need action, most urgent first, each with its next step. */
 export function findProblems(assessed: Assessed, reply: MembersReply | Failure, pluginVersion: string): Problem[] {
   const refusing =
     reply instanceof Failure ? [] : reply.members.filter(({ status }) => status?.wantsUser !== undefined);
@@ -35,7 +35,7 @@ export function findProblems(assessed: Assessed, reply: MembersReply | Failure, 
   ];
 }
 
-/** They serve as if nothing were wrong, each its own keys. */
+/** Reports members whose data has diverged. They keep serving their own keys as if nothing were wrong. */
 export function differProblems(differing: AppliedAlike | undefined, members: readonly MemberRow[]): Problem[] {
   if (differing === undefined) return [];
   const held = differing.members.map(({ id, revision }) => {
@@ -64,7 +64,7 @@ function lostQuorum({ health, quorum, members }: Assessed): Problem[] {
   ];
 }
 
-/** What the agents found stands in the rows, each with what to do; only where there are none is the failure all that is known. */
+/** Reports the missing member list. The failure's details are shown only if there are no member rows to explain it. */
 function noList({ reason, what, why, next, node }: Failure, found: number): Problem {
   if (reason === 'etcd-wants-user') return { node: null, what: wantsUserText(why ?? what), next: howToLetIn };
   if (found > 0)
@@ -76,16 +76,19 @@ function noList({ reason, what, why, next, node }: Failure, found: number): Prob
   return { node: node ?? null, what: `${what}${why === undefined ? '' : `: ${why}`}`, next: next ?? null };
 }
 
-/** A leader that has fallen silent is still the leader to those who follow it, until they elect another a second or two later. */
+/**
+ * Detects a leader that has just gone silent: its followers still name it until they elect another, a second or two
+ * later.
+ */
 function noReads({ health, quorum, members }: Assessed, reply: MembersReply | Failure): Problem[] {
   if (quorum === null || health === 'quorum-lost' || members.some(({ readMs }) => readMs !== null)) return [];
-  // While one is raised for a member whose data differs, or for none, no member lets itself be read.
+  // Alarms are reported separately, and a CORRUPT alarm blocks reads on every member.
   if (reply instanceof Failure || reply.alarms.length > 0) return [];
   const what = 'no member confirms reads: an election may be in progress, which takes seconds';
   return [{ node: null, what, next: 'kubectl etcd status --watch' }];
 }
 
-/** It holds for the whole cluster. */
+/** Authentication applies to the whole cluster, so report it once. */
 function wantsUser([first]: readonly MemberAnswer[]): Problem[] {
   if (first?.status?.wantsUser === undefined) return [];
   return [{ node: null, what: wantsUserText(first.status.wantsUser), next: howToLetIn }];
@@ -120,9 +123,9 @@ function alarms(reply: MembersReply, members: readonly MemberRow[]): Problem[] {
 
 function memberProblem(member: MemberRow, { quorum }: Assessed): Problem[] {
   const { healthy, started, learner, id, node, status, alarms: own, knowsLeader, version } = member;
-  // Alarms have their own lines; members that only miss a leader are what the line about the quorum is about.
+  // Alarms have their own lines, and the quorum line covers members that only lack a leader.
   if (healthy || own.length > 0 || (version !== null && !knowsLeader)) return [];
-  // Of those that answer, and may not be the cluster, one line tells.
+  // If the cluster is undecided, a single line covers all members that answer.
   if (quorum === null && version !== null) return [];
   const name = nameOf(member);
   if (!started) {
@@ -130,7 +133,7 @@ function memberProblem(member: MemberRow, { quorum }: Assessed): Problem[] {
     const what = `the ${kind} ${name} was added but never started${learner ? '; it blocks the next one' : ': it still counts towards quorum'}`;
     return [{ node, what, next: `start it or remove it: ${shell`kubectl etcd member remove ${id ?? ''}`}` }];
   }
-  // A member is called like its node nearly everywhere.
+  // A member usually has its node's name, so don't repeat it.
   const what = name === node ? status : `member ${name}: ${status}`;
   return [{ node, what, next: node === null ? null : shell`kubectl etcd logs ${node}` }];
 }

@@ -11,10 +11,10 @@ import { renderStatus } from './view.ts';
 
 export type ShowStatus = CommandInput;
 
-/** Between two looks of `--watch`: what a person notices as at once, and an agent hardly at all. */
+/** Poll interval of `--watch`: fast enough to feel live, with negligible load on the agents. */
 const watchEveryMs = 2_000;
 
-/** Looks once and prints; the exit code is the cluster's health. */
+/** Prints the status once. The exit code reflects the cluster's health. */
 export async function showStatus({ flags, context, open }: ShowStatus): Promise<ExitCode> {
   const format = parseOutputFormat(flags.output);
   const { document, exit } = await look({ context, open, quiet: false });
@@ -23,8 +23,8 @@ export async function showStatus({ flags, context, open }: ShowStatus): Promise<
 }
 
 /**
- * Checks repeatedly until Ctrl-C, and prints when more than counters has changed. A failed check is reported, and the next one follows: the API
- * server may be what is being watched.
+ * Polls until Ctrl-C, and prints whenever something other than counters changes. A failed poll is reported and polling
+ * continues, since the user may be watching an API server outage.
  */
 export async function watchStatus({ flags, context, open }: ShowStatus): Promise<ExitCode> {
   const format = parseOutputFormat(flags.output);
@@ -90,7 +90,7 @@ function render(document: Assessment['document'], format: OutputFormat, { termin
   return renderStatus(document, { format, widthColumns: terminal.widthColumns, paint: terminal.paint });
 }
 
-/** The document without what changes all the time: two of them are equal when nothing worth a line has happened. */
+/** Serializes the document without its constantly changing fields, to detect changes worth printing. */
 function withoutTimes({ document }: Assessment): string {
   const members = document.members.map(({ id, node, healthy, status, leader, learner, version, alarms }) => ({
     id,
@@ -104,7 +104,7 @@ function withoutTimes({ document }: Assessment): string {
   }));
   return JSON.stringify({
     ...document,
-    // What of it is worth a line stands among the problems.
+    // Any important change in these also shows up in `problems`.
     access: undefined,
     backups: undefined,
     members,

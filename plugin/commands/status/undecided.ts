@@ -1,4 +1,4 @@
-/** What is shown where nobody can tell which members are the cluster: each that answers, and why that is not enough. */
+/** Output for when it is unclear which members form the cluster: a row for each answering member, and the reason. */
 import type { KnownMember } from '../../../core/cluster-view/account.ts';
 import { whyOutside } from '../../../core/cluster-view/outside.ts';
 import type { Side } from '../../../core/cluster-view/sides.ts';
@@ -20,7 +20,7 @@ export function undecidedProblems(view: Undecided): Problem[] {
 function rowsOf({ clusterId, nodes, members: all }: Side, context: Omit<MemberContext, 'nodeOf'>): MemberRow[] {
   const [node = ''] = nodes;
   const members = all.filter(({ status }) => status !== undefined).map(answerOf);
-  // The member of a cluster of one is on the node that has told of it.
+  // A one-member cluster's member runs on the node that reported it.
   const memberId = members.length === 1 ? (members[0]?.id ?? '') : '';
   const reply = { node, etcdClusterId: clusterId, memberId, members, alarms: [] };
   const nodeOf = joinMembersToNodes(

@@ -8,12 +8,12 @@ import type { MemberRow, Problem, StatusDocument } from './document.ts';
 
 export interface StatusView {
   readonly format: OutputFormat;
-  /** The terminal's width; undefined where it is none. */
+  /** The terminal's width; undefined if the output is not a terminal. */
   readonly widthColumns?: number | undefined;
   readonly paint?: Paint;
 }
 
-/** The document as text for standard output, in the format that was asked for. */
+/** Renders the document for standard output in the requested format. */
 export function renderStatus(document: StatusDocument, view: StatusView): string {
   switch (view.format) {
     case 'json':
@@ -27,7 +27,7 @@ export function renderStatus(document: StatusDocument, view: StatusView): string
   }
 }
 
-/** The answer first, then the table, then what to do. */
+/** Headline first, then the table, then the problems. */
 function forPerson(document: StatusDocument, view: StatusView): string {
   const { paint = paintNothing } = view;
   const table = document.members.length === 0 ? [] : ['', ...memberTable(document.members, view)];
@@ -35,7 +35,7 @@ function forPerson(document: StatusDocument, view: StatusView): string {
   return asText([headline(document, paint), ...table, ...problems]);
 }
 
-/** Who asks for the wide table wants all of it: only the usual one is cut. */
+/** Only the default table is cut to the terminal's width; `-o wide` shows everything. */
 function memberTable(members: readonly MemberRow[], { format, paint, widthColumns }: StatusView): string[] {
   const painted = defined({ paint });
   return format === 'wide'
@@ -56,7 +56,7 @@ function headline({ cluster, health, quorum, members, backups }: StatusDocument,
   return `${name}   MEMBERS ${quorum.healthy} of ${quorum.members} healthy${also}   ${quorumText}${backup}`;
 }
 
-/** Where nobody has defined anything there is nothing to say: doctor has a word on that. */
+/** Empty if there are no schedules and no backups; `doctor` reports that case. */
 function backupText(backups: StatusDocument['backups'], paint: Paint): string {
   if (backups === null) return '';
   const { newestVerified, schedules, overdue } = backups;
@@ -117,7 +117,7 @@ function numberCell(value: number | null): string {
   return value === null ? '' : String(value);
 }
 
-/** A member that never started has no name; its id stands in. */
+/** A member that never started has no name, so use its ID. */
 function nameOf({ name, id }: MemberRow): string {
   return name === '' ? (id ?? '') : name;
 }

@@ -1,4 +1,7 @@
-/** How the nodes get into a store that is being defined: what the flags say, completed by what this machine knows, and refused here where it cannot work. */
+/**
+ * Works out the credentials and options that the nodes need for a new store, from the flags and this machine's
+ * settings. Rejects combinations that cannot work.
+ */
 import * as v from 'valibot';
 import { exitCode, Failure } from '../../../core/failure.ts';
 import { storeOptions } from '../../../core/store/definition.ts';
@@ -22,7 +25,7 @@ interface Asked {
 export interface StoreAccess {
   readonly credentials: StoreCredentials | undefined;
   readonly options: StoreOptions;
-  /** What was taken from this machine without being asked for. */
+  /** Notes on settings taken implicitly from this machine. */
   readonly notes: readonly string[];
 }
 
@@ -69,7 +72,7 @@ async function sourceOf({ flags, context }: Asked): Promise<Source | undefined> 
   return { kind: 'secret', name, data: await readSecret(name, flags, context) };
 }
 
-/** From the flags and the Secret; failing that, from this machine's known_hosts, because the nodes' own is empty. */
+/** Takes host keys from the flags and the Secret, or else from this machine's known_hosts (the nodes' is empty). */
 export async function hostKeysOf(
   place: Extract<StoreUrl, { kind: 'sftp' }>,
   {
@@ -99,7 +102,7 @@ const flagOf: Readonly<Record<string, readonly [flag: string, example: string]>>
   hostKeys: ['--host-key', "--host-key SHA256:..., or 'ssh-ed25519 AAAA...'"],
 };
 
-/** Refused here, where the flag can be named, and not by the agent, which would speak of versions. */
+/** Validates here so that the error can name the flag. The agent would report a version mismatch instead. */
 async function optionsOf(flags: AddFlags): Promise<StoreOptions> {
   const { endpoint, region, pathStyle, checksums, storageClass, serverSideEncryption, caBundle, hostKey } = flags;
   const options = {

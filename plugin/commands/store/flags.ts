@@ -7,11 +7,11 @@ export interface AddFlags {
   readonly credentialsSecret?: string;
   readonly nodeCredentialsFile?: string;
   readonly credentialsEnv?: boolean;
-  /** False where --no-credentials was given. */
+  /** False with --no-credentials. */
   readonly credentials?: boolean;
   readonly endpoint?: string;
   readonly region?: string;
-  /** False where --no-path-style was given. */
+  /** False with --no-path-style. */
   readonly pathStyle?: boolean;
   readonly checksums?: string;
   readonly storageClass?: string;
@@ -19,7 +19,7 @@ export interface AddFlags {
   readonly caBundle?: string;
   readonly hostKey?: readonly string[];
   readonly encryptTo?: readonly string[];
-  /** False where --no-encryption was given. */
+  /** False with --no-encryption. */
   readonly encryption?: boolean;
   readonly compress?: string;
   readonly replace?: boolean;

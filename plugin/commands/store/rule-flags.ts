@@ -14,7 +14,7 @@ export interface RuleFlags {
   readonly maxSize?: string;
 }
 
-/** What stays. @throws {Failure} `bad-count`, `bad-time`, `bad-size`; exit code 2. */
+/** Parses the retention flags. @throws {Failure} `bad-count`, `bad-time`, `bad-size`; exit code 2. */
 export function rulesOf(flags: RuleFlags): RetentionRules {
   const { keepLast, keepHourly, keepDaily, keepWeekly, keepMonthly, maxAge, maxSize } = flags;
   const rules = {
@@ -29,7 +29,7 @@ export function rulesOf(flags: RuleFlags): RetentionRules {
   return v.parse(retentionRules, Object.fromEntries(Object.entries(rules).filter(([, rule]) => rule !== undefined)));
 }
 
-/** `last 3, daily 7`; `everything` where there are none. */
+/** Formats rules as `last 3, daily 7`, or `everything` if there are none. */
 export function rulesText(rules: RetentionRules): string {
   const { last, hourly, daily, weekly, monthly, withinSeconds, totalBytes } = rules;
   const parts = [

@@ -26,7 +26,7 @@ interface RunAdd extends CommandInput<StoreFlags<AddFlags>> {
   readonly url: string;
 }
 
-/** `store add`: credentials are read here, and go over the link to the disks of the nodes; nothing prints them. */
+/** `store add`: reads the credentials locally and sends them to the nodes, which save them. They are never printed. */
 export async function runStoreAdd(options: RunAdd): Promise<ExitCode> {
   const { flags, context } = options;
   const { terminal, signal } = context;
@@ -50,7 +50,7 @@ export async function runStoreAdd(options: RunAdd): Promise<ExitCode> {
   const send = { method: 'PUT', json: { store, by: usualHolder(), ...withoutEncryption } } as const;
   const reach = await open();
   const reply = await askAny(reach, { target: storePath.stores, schema: storeReply, send }, signal);
-  // Read back for the access file, which follows whenever they are read. It is defined, whatever becomes of that.
+  // Reading the stores back updates the access file. The store is defined even if this fails.
   const after = await knownStores({ flags, context, open }).catch(() => undefined);
   progress.end();
   if (format === 'json' || format === 'yaml') terminal.print(formatValue(reply, format));
@@ -65,7 +65,7 @@ export async function runStoreAdd(options: RunAdd): Promise<ExitCode> {
   return reply.unreached.length === 0 ? exitCode.done : exitCode.degraded;
 }
 
-/** Neither on a node, with which a file would be lost as well, nor on a machine that runs the agents itself. */
+/** False on a node (an access file there would be lost with the node) and on a machine that runs the agents itself. */
 function isFromOutside({ apiServer, access, fromNode }: Reach): boolean {
   return fromNode === undefined && (apiServer !== undefined || access !== undefined);
 }
@@ -84,7 +84,7 @@ async function definedAs(name: string, { flags, context, open }: RunAdd): Promis
   return stores.find((store) => store.name === name);
 }
 
-/** Whoever takes a name that is there would send tonight's backup somewhere else. */
+/** Reusing a name by accident would send the next backup somewhere else. */
 function taken({ name, url }: StoreDefinition): Failure {
   return new Failure({
     reason: 'store-exists',
@@ -94,7 +94,7 @@ function taken({ name, url }: StoreDefinition): Failure {
   });
 }
 
-/** The way into the same place is as before where the flags say nothing: whoever only renews the credentials still means the same server. */
+/** Keeps previous settings that the flags don't override, so that renewing credentials doesn't change the server. */
 export function accessBefore(
   { credentials, options }: Pick<StoreAccess, 'credentials' | 'options'>,
   before: Pick<StoreDefinition, 'credentials' | 'options'> | undefined,
@@ -103,8 +103,8 @@ export function accessBefore(
 }
 
 /**
- * How what is saved there is sealed: where the flags say nothing, as before. Whoever only renews the credentials must not have the next backup lie there in the
- * clear.
+ * Keeps the previous encryption and compression unless the flags override them, so that renewing credentials doesn't
+ * silently turn encryption off.
  */
 export function sealBefore(
   asked: SealWish,

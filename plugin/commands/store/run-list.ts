@@ -10,7 +10,7 @@ import { formatAge } from '../../report/units.ts';
 import { knownStores } from '../../snapshot-source/store/known-stores.ts';
 import type { StoreFlags } from './flags.ts';
 
-/** `store list`: all of each but what is secret. */
+/** `store list`: prints every store definition, with secrets redacted. */
 export async function runStoreList(options: CommandInput<StoreFlags>): Promise<ExitCode> {
   const { flags, context } = options;
   const { terminal } = context;

@@ -16,7 +16,7 @@ import { checkedStoreName } from '../../snapshot-source/store/place.ts';
 import { findStore, once } from '../../snapshot-source/store/reach-store.ts';
 import type { StoreFlags } from './flags.ts';
 
-/** `store remove`: the definition and its credentials go; what lies in the store stays. */
+/** `store remove`: removes the definition and its credentials, but not the snapshots. */
 export async function runStoreRemove(
   options: CommandInput<StoreFlags<ConsentFlags>> & { readonly name: string },
 ): Promise<ExitCode> {
@@ -36,7 +36,7 @@ export async function runStoreRemove(
   await consent(flags, { terminal, cluster: reach.cluster.name, signal });
   const send = { method: 'POST', json: { name, by: usualHolder() } } as const;
   const reply = await askAny(reach, { target: storePath.remove, schema: toldReply, send }, signal);
-  // Whenever they are read the access file follows: its credentials are to go from there as well.
+  // Reading the stores back also removes the credentials from the access file.
   await knownStores({ flags, context, open }).catch(() => undefined);
   if (format === 'json' || format === 'yaml') terminal.print(formatValue({ name, ...reply }, format));
   else terminal.print(`Removed store ${name} on ${reply.told.join(', ')}\n`);

@@ -18,7 +18,7 @@ import { findStore, once } from '../../snapshot-source/store/reach-store.ts';
 import type { FoundStore } from '../../snapshot-source/store/reach-store.ts';
 import type { StoreFlags } from './flags.ts';
 
-/** A store that is far away takes its time for each of four things. */
+/** Allows for four round trips to a distant store. */
 const triesWithinMs = 60_000;
 
 interface Row {
@@ -26,11 +26,11 @@ interface Row {
   readonly from: string;
   readonly tried: TriedStore | undefined;
   readonly failure: Failure | undefined;
-  /** Where it is not expected to work: a directory of the nodes is not on this machine. */
+  /** Why the test was skipped, for example because the directory exists only on the nodes. */
   readonly skipped: string | undefined;
 }
 
-/** `store test`: what a backup does, with something small, from here and from every node. */
+/** `store test`: goes through the steps of a backup with a small file, from this machine and from every node. */
 export async function runStoreTest(
   options: CommandInput<StoreFlags> & { readonly store: string | undefined },
 ): Promise<ExitCode> {
@@ -127,7 +127,7 @@ function resultCell({ tried, failure, skipped }: Row): Cell {
   return tried.refusesToReplace ? 'works' : 'works, but allows overwriting files';
 }
 
-/** The nodes decide, as they make the backups; a directory of this machine is tried from here alone. */
+/** Only the nodes' results count, since they make the backups. A local directory is tested from this machine alone. */
 function exitOf(rows: readonly Row[]): ExitCode {
   const nodes = rows.filter(({ from }) => from !== 'this machine');
   const counting = nodes.length === 0 ? rows : nodes;

@@ -2,7 +2,7 @@ import { exitCode, Failure } from '../../../core/failure.ts';
 import { checkRecipients } from '../../../core/seal/age-header.ts';
 import type { Compression } from '../../../core/seal/seal.ts';
 
-/** What a person asks for; what is absent is as the store says. */
+/** The compression and encryption that the user asked for. Absent fields default to the store's settings. */
 export interface SealWish {
   readonly compress?: Compression | undefined;
   readonly encryptTo?: string[] | undefined;
@@ -32,7 +32,7 @@ export async function sealWish({ encryptTo, compress }: SealGiven): Promise<Seal
   };
 }
 
-/** With what the store's definition says, and zstd where nobody says anything. */
+/** Fills in defaults from the store's definition, then falls back to zstd without encryption. */
 export function sealOptionsOf(
   wish: SealWish,
   definition:

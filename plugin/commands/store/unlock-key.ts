@@ -6,8 +6,9 @@ import { askSecret } from '../../report/ask-secret.ts';
 type SftpCredentials = Extract<StoreCredentials, { kind: 'sftp' }>;
 
 /**
- * A private key that the nodes can use: they have nobody to ask for its passphrase, which is asked for here, and kept beside it.
- * @throws {Failure} `bad-credentials`, exit code 2: also for what is no key at all, or the next backup would be the first to say so.
+ * Prompts for the private key's passphrase if needed and stores it with the key, because the nodes cannot prompt.
+ * @throws {Failure} `bad-credentials`, exit code 2; also for an invalid key, which would otherwise only fail at the
+ * next backup.
  */
 export async function unlocked(
   credentials: SftpCredentials,

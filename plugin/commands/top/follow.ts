@@ -1,4 +1,4 @@
-/** What `top` hears from the agents while it runs. */
+/** Collects data from the agents while `top` runs. */
 import { asFailure, type Failure } from '../../../core/failure.ts';
 import { readBlocks } from '../../../core/protocol/block-reader.ts';
 import { keyWrite, writesPath } from '../../../core/protocol/key-changes.ts';
@@ -15,13 +15,13 @@ import type { Loads } from './measure.ts';
 import { slowRequestIn, type SlowRequest } from './slow-requests.ts';
 
 const answerWithinMs = 8_000;
-/** Writers are those of this time, or of the one before while it has just begun. */
+/** Writers are counted in windows of this length. The previous window is shown until the current one is complete. */
 const writersOverMs = 10_000;
 const mostSlowRequests = 20;
-/** Of the log: what is older is no news. */
+/** How far back to read the log; older lines are no longer of interest. */
 const tailLines = 200;
 
-/** One session a node for as long as it runs: an exec a second would cost more than what is measured. */
+/** Keeps one session per node open, because an exec for every poll would cost more than the load being measured. */
 export class Following implements Disposable {
   readonly #reach: Reach;
   readonly #etcdPrefix: string;

@@ -1,25 +1,25 @@
-/** What has happened between two looks at all members. Pure. */
+/** Computes each member's rates from two samples. Pure. */
 import { Failure } from '../../../core/failure.ts';
 import type { MemberLoad } from '../../../core/protocol/maintenance.ts';
 import { percentileMs } from '../check/judge.ts';
 
 export type Loads = ReadonlyMap<string, MemberLoad | Failure>;
 
-/** A contract with scripts: fields are only added. What is not known is null. */
+/** A contract with scripts: fields are only added. Unknown values are null. */
 export interface MemberRates {
   readonly node: string;
   readonly role: 'leader' | 'follower' | 'learner' | 'no leader' | null;
-  /** Why it does not answer. */
+  /** Why the member doesn't answer. */
   readonly error: string | null;
   readonly dbSizeBytes: number | null;
   readonly dbInUseBytes: number | null;
   readonly revision: number | null;
-  /** How long a confirmed read of nothing took. */
+  /** Latency of an empty linearizable read. */
   readonly readMs: number | null;
   readonly writesPerSecond: number | null;
   readonly readsPerSecond: number | null;
   readonly sentBytesPerSecond: number | null;
-  /** The 99th percentile in this time. */
+  /** The 99th percentile over the sample interval. */
   readonly fsyncMs: number | null;
   readonly commitMs: number | null;
   readonly slowRequests: number | null;
@@ -51,7 +51,7 @@ function ratesOf(node: string, before: MemberLoad | undefined, now: MemberLoad |
   const { dbSizeBytes, dbInUseBytes, revision, readMs = null } = status;
   const known = { node, role: roleOf(status, memberId), error: null, dbSizeBytes, dbInUseBytes, revision, readMs };
   const then = before?.metrics;
-  // One that was started anew counts from nothing.
+  // A restart resets the member's counters.
   if (metrics === undefined || then === undefined || metrics.puts < then.puts) return { ...known, ...unknown };
   const seconds = Math.max(0.001, (Date.parse(now.at) - Date.parse(before?.at ?? now.at)) / 1000);
   const rate = (of: 'puts' | 'deletes' | 'reads' | 'sentBytes') => Math.max(0, metrics[of] - then[of]) / seconds;

@@ -14,10 +14,10 @@ export interface TopFlags {
 }
 
 const refreshMs = 2_000;
-/** Without a terminal there is one look, at this time. */
+/** Length of the single sample taken when there is no terminal. */
 const sampleMs = 5_000;
 
-/** `top`: on a terminal until `q`; without one, or with -o, one look. */
+/** `top`: refreshes on a terminal until `q`. Without a terminal, or with -o, prints one sample. */
 export async function runTop({ flags, context, open }: CommandInput<TopFlags>): Promise<ExitCode> {
   const { terminal, signal } = context;
   const format = parseOutputFormat(flags.output, ['json', 'yaml']);
@@ -55,7 +55,7 @@ export async function runTop({ flags, context, open }: CommandInput<TopFlags>): 
     return exitCode.done;
   }
   progress.end();
-  // Ctrl-C is a key here, and the usual way to leave.
+  // In raw mode Ctrl-C arrives as a key, and it is a normal way to quit.
   using screen = terminal.takeScreen((key) => ['q', 'Q', '\u0003', '\u001b'].includes(key) && left.abort());
   screen.draw([`${reach.cluster.name}   measuring`]);
   try {

@@ -1,17 +1,20 @@
-/** Requests that etcd complains of in its log. Pure. */
+/** Parses slow-request warnings from etcd's log. Pure. */
 
 export interface SlowRequest {
   readonly node: string;
-  /** As the log has it. */
+  /** The timestamp from the log line. */
   readonly at: string;
   readonly took: string;
-  /** `read-only range /registry/pods/`; a write names the key that it changes. */
+  /** For example `read-only range /registry/pods/`. For a write, the key that it changes. */
   readonly request: string;
 }
 
 const complaint = /request.{0,4000}took too long/;
 
-/** Undefined for all other lines. etcd writes JSON from 3.5 on, with spaces in it as --log-format=console; before, a sentence. */
+/**
+ * Returns undefined for other lines. etcd 3.5 and later log JSON (with spaces under --log-format=console); older
+ * versions log plain text.
+ */
 export function slowRequestIn(line: string, node: string): SlowRequest | undefined {
   if (!complaint.test(line)) return undefined;
   const took = /"took": ?"([^"]+)"|took too long \(([^)]+)\)/.exec(line);

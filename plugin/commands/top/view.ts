@@ -1,4 +1,4 @@
-/** What `top` shows, as lines. Pure. */
+/** Renders the output of `top` as lines. Pure. */
 import { renderTable, type Column } from '../../report/table.ts';
 import { paintNothing, type Paint } from '../../report/text.ts';
 import { formatRate, formatShare, formatSize } from '../../report/units.ts';
@@ -22,7 +22,7 @@ const mostSlowRequests = 6;
 const known = (value: number | null, show: (value: number) => string) => (value === null ? '' : show(value));
 const perSecond = (value: number) => (value < 10 ? value.toFixed(1) : String(Math.round(value)));
 const milliseconds = (value: number) => `${value < 10 ? value.toFixed(1) : Math.round(value)} ms`;
-/** What etcd recommends is exceeded. */
+/** Highlights a latency above etcd's recommended limit. */
 const slowFrom = (value: number | null, mostMs: number) => (value !== null && value > mostMs ? 'yellow' : undefined);
 
 const members: readonly Column<MemberRates>[] = [

@@ -19,7 +19,7 @@ interface NodeVersions {
   readonly problem: string | null;
 }
 
-/** The plugin's version, and of every node its agent's and its etcd's. */
+/** Prints the plugin's version, and each node's agent and etcd versions. */
 export async function showVersion(
   options: CommandInput<{ readonly client?: boolean; readonly output?: string }>,
 ): Promise<ExitCode> {
@@ -30,7 +30,7 @@ export async function showVersion(
   try {
     if (flags.client !== true) nodes = await askNodes(options);
   } finally {
-    // The plugin's own needs no cluster.
+    // The plugin's version is printed even if the cluster is unreachable.
     terminal.print(versions(nodes, format, terminal.widthColumns));
   }
   const astray = (nodes ?? []).some(({ agent }) => agent !== programVersion);
@@ -62,7 +62,7 @@ async function askNodes({ context, open }: Pick<CommandInput, 'context' | 'open'
   const nodeOf = survey === undefined ? new Map<string, string>() : joinMembersToNodes(survey, reach.nodes, new Map());
   return reach.nodes.map(({ name, agent }) => {
     const report = reports.get(name);
-    // One that has split off has a version, too.
+    // Prefer the node's own member, so that one that has split off still shows its version.
     const member = ownMember(look?.told.get(name)) ?? survey?.members.find((each) => nodeOf.get(each.id) === name);
     const etcd = member?.status?.version ?? null;
     if (report === undefined) return { node: name, agent: null, etcd, problem: 'no agent' };
@@ -87,7 +87,8 @@ function versionTable(nodes: readonly NodeVersions[], widthColumns: number | und
       { header: 'NODE', cell: ({ node }) => node },
       { header: 'AGENT', cell: ({ agent }) => agent ?? '' },
       { header: 'ETCD', cell: ({ etcd }) => etcd ?? '' },
-      // A column only where it has something to say; it gives way on a narrow terminal, as -o json has the whole of it.
+      // Show this column only if there is a problem. It may be truncated on a narrow terminal; -o json has the full
+      // text.
       ...(nodes.some(({ problem }) => problem !== null)
         ? [{ header: 'PROBLEM', cell: ({ problem }: NodeVersions) => problem ?? '', givesWay: true }]
         : []),

@@ -14,11 +14,11 @@ export interface FoundAccess {
 
 export interface AccessFiles {
   readonly found: readonly FoundAccess[];
-  /** Files that are there and cannot be used, and why. */
+  /** Why each unusable file was rejected. */
   readonly refused: readonly Failure[];
 }
 
-/** Where access files lie: beside kubectl's own configuration, whichever kubeconfig is used. */
+/** The directory for access files: always under ~/.kube, whichever kubeconfig is used. */
 export function accessDirectory(): string {
   return join(homedir(), '.kube', 'kubectl-etcd');
 }
@@ -27,16 +27,16 @@ export function usualAccessPath(clusterName: string): string {
   return join(accessDirectory(), `${clusterName}.json`);
 }
 
-/** The ending of the age keys that `install --backup-to` saves beside the access files. */
+/** Extension of the age keys that `install --backup-to` saves beside the access files. */
 export const keyFileEnding = '.agekey';
 
-/** Those of all clusters: the cluster may be gone or renamed when its backup is needed. */
+/** Lists the key files of all clusters, because a cluster may be gone or renamed by the time its backup is needed. */
 export async function savedKeyFiles(directory = accessDirectory()): Promise<string[]> {
   const names = await readdir(directory).catch(() => []);
   return names.filter((name) => name.endsWith(keyFileEnding)).map((name) => join(directory, name));
 }
 
-/** Who somebody is who names himself nothing else: `anna@laptop`. */
+/** The default holder name, such as `anna@laptop`. */
 export function usualHolder(): string {
   let user = 'somebody';
   try {
@@ -47,7 +47,10 @@ export function usualHolder(): string {
   return `${user}@${hostname()}`.replace(/[^\x21-\x7e]/g, '-').slice(0, 64);
 }
 
-/** All access files of the directory. One that is not ours to read, as after an install by sudo, keeps nobody from going through the API server. */
+/**
+ * Reads all access files in the directory. An unreadable file (say, after `sudo ... install`) is listed as refused
+ * instead of thrown, so the API server can still be used.
+ */
 export async function accessFiles(directory = accessDirectory()): Promise<AccessFiles> {
   const found: FoundAccess[] = [];
   const refused: Failure[] = [];
@@ -78,14 +81,14 @@ function unreadable(directory: string, cause: unknown): Failure {
   });
 }
 
-/** The access file for an API server: with its URL, and its CA if both name one. Of several, the one that is valid longest. */
+/** Finds the access file for an API server. If several match, returns the one that expires last. */
 export function accessFor(apiServer: ApiServer, found: readonly FoundAccess[]): FoundAccess | undefined {
   return found
     .filter(({ access }) => access.cluster.apiServers.some((known) => isSameApiServer(known, apiServer)))
     .sort((one, other) => Date.parse(other.access.expiresAt) - Date.parse(one.access.expiresAt))[0];
 }
 
-/** One URL, and, where both name one, one certificate authority. */
+/** True if the URLs match, and the CAs match too when both are known. */
 export function isSameApiServer(one: ApiServer, other: ApiServer): boolean {
   if (normalUrl(one.url) !== normalUrl(other.url)) return false;
   return (

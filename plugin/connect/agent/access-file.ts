@@ -13,13 +13,16 @@ import { openSocketStream } from './socket-stream.ts';
 
 export type { NetworkAccess, SocketAccess };
 
-/** 200 stores with long keys and certificates of their own have less. */
+/** More than enough for 200 stores, each with long keys and its own certificates. */
 const largestBytes = 64 * 1024 ** 2;
 
 const howToRenew = 'kubectl etcd access save writes a new one, through the API server or on a control-plane node';
 const nameAnother = 'choose another with --access FILE; without it and KUBECTL_ETCD_ACCESS, the API server is used';
 
-/** The cluster of an access file, without any API server. On a node, its agent's socket works too. @throws {Failure} as readAccessFile. */
+/**
+ * Reaches the cluster through an access file, without the API server. `path` may also be the local agent's socket.
+ * @throws {Failure} as readAccessFile.
+ */
 export async function reachByAccessFile(path: string, signal: AbortSignal): Promise<Reach> {
   if ((await stat(path).catch(() => undefined))?.isSocket() === true) {
     const { findOwnNode, reachFromNode } = await import('./from-node.ts');
@@ -104,7 +107,7 @@ function unreadable(path: string, why: string, next = `${nameAnother}; ${howToRe
   return refused('access-file-unreadable', { what: `cannot use the access file ${path}`, why, next });
 }
 
-/** A file that somebody named: what is wrong with it is wrong usage, and has nothing to do with the cluster. */
+/** A bad access file is a usage error, not a problem with the cluster. */
 function refused(reason: string, details: { what: string; why?: string; next: string }): Failure {
   return wrongUsage({ reason, ...details });
 }

@@ -1,4 +1,4 @@
-/** The commands that look into a file, as processes, on snapshots of a real etcd and a real API server. */
+/** Runs the commands that read a snapshot file as processes, on snapshots of a real etcd and a real API server. */
 import { spawnSync } from 'node:child_process';
 import { describe, expect, test } from '@jest/globals';
 import { fixtures } from '../../../core/snapshot/fixtures/fixtures.ts';

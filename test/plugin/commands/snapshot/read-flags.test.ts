@@ -8,7 +8,7 @@ let home: string;
 beforeEach(async () => void (home = await mkdtemp(join(tmpdir(), 'index-'))));
 afterEach(() => rm(home, { recursive: true }));
 
-test('indexes are kept in a home of our own, and nowhere in that of somebody else', async () => {
+test("caches indexes in the user's own home directory, never in another user's", async () => {
   await mkdir(join(home, 'cache'));
   const kept = (environment: NodeJS.ProcessEnv) => indexFor({ index: true }, { environment }).indexDirectory;
   expect(kept({ HOME: home })).toBe(join(home, '.cache/kubectl-etcd/keys'));

@@ -40,18 +40,18 @@ describe.each<[string, ObservedAccess, string[], (string | null)[]]>([
     ['cp1', 'cp2'],
     ['cp2'],
   ],
-  ['nobody is enrolled', { state: bare, file: undefined, expected: true }, ['cp1', 'cp2'], [null]],
-  ['nobody is, on one machine', { state: bare, file: undefined }, ['cp1', 'cp2'], []],
+  ['no node is enrolled', { state: bare, file: undefined, expected: true }, ['cp1', 'cp2'], [null]],
+  ['no node is enrolled, in local mode', { state: bare, file: undefined }, ['cp1', 'cp2'], []],
   ['an agent that another does not reach', { state, file, peers: new Map([['cp2', silent]]) }, ['cp1', 'cp2'], ['cp2']],
-  ['one that is not enrolled is named once', { state, file, peers: new Map([['cp3', silent]]) }, ['cp3'], ['cp3']],
+  ['an unreachable node that is not enrolled', { state, file, peers: new Map([['cp3', silent]]) }, ['cp3'], ['cp3']],
   [
-    'one that is known to be down',
+    'a node that is already known to be down',
     { state: { ...state, register: { ...state.register, nodes: [node('down')] } }, file, peers: downs },
     ['down'],
     [],
   ],
   [
-    "another agent's certificate that was not renewed, and its port",
+    'a peer with an expiring certificate and a blocked port',
     { state, file, peers: new Map([['cp2', unwell]]) },
     ['cp1', 'cp2'],
     ['cp2', 'cp2'],
@@ -71,13 +71,13 @@ describe.each<[string, ObservedAccess, string[], (string | null)[]]>([
     ['cp1'],
   ],
 ])('%s', (_name, observed, controlPlane, named) => {
-  test(`names ${named.length === 0 ? 'nothing' : named.map((each) => each ?? 'the file').join(', ')}`, () => {
+  test(`reports ${named.length === 0 ? 'nothing' : named.map((each) => each ?? 'the file').join(', ')}`, () => {
     const view = accessView(observed, controlPlane);
     expect(accessProblems(view, observed, { nowMs, silent: ['down'] }).map((problem) => problem.node)).toEqual(named);
   });
 });
 
-test('what is not known is null, and not an empty list', () => {
+test('uses null, not an empty list, for unknown values', () => {
   expect(accessView({ state: undefined, file: undefined }, ['cp1'])).toEqual({
     file: null,
     authorityExpiresAt: null,

@@ -34,7 +34,7 @@ const cases: readonly Case[] = [
     then: 'quorum-lost 4: 0/3 needs 2, may lose 0',
   },
   {
-    is: 'two cannot be asked from here, and a read is confirmed: they vote',
+    is: 'two unreachable members still count as voting if a read is confirmed',
     members: ['cp1 leader', 'cp2 down', 'cp3 down'],
     then: 'degraded 3: 1/3 needs 2, may lose 0',
   },
@@ -84,18 +84,18 @@ const cases: readonly Case[] = [
     then: 'degraded 3: 0/3 needs 2, may lose 1',
   },
   {
-    is: 'CORRUPT is not counted on',
+    is: 'a CORRUPT member adds no fault tolerance',
     members: ['cp1 leader', 'cp2 follower CORRUPT', 'cp3 follower'],
     then: 'degraded 3: 2/3 needs 2, may lose 0',
   },
   { is: 'a single member', members: ['cp1 leader'], then: 'healthy 0: 1/1 needs 1, may lose 0' },
   {
-    is: 'two: no better than one',
+    is: 'two members tolerate no failure',
     members: ['cp1 leader', 'cp2 follower'],
     then: 'healthy 0: 2/2 needs 2, may lose 0',
   },
   {
-    is: 'four: no better than three',
+    is: 'four members tolerate only one failure',
     members: ['cp1 leader', 'cp2 follower', 'cp3 follower', 'cp4 follower'],
     then: 'healthy 0: 4/4 needs 3, may lose 1',
   },
@@ -154,7 +154,7 @@ test.each([
   { is: 'no agent is reached', reports: [], off: ['cp1', 'cp2', 'cp3'], then: 'unknown 1' },
   { is: 'one is down, two unseen', reports: [reportOf('cp1', 'x')], then: 'unknown 1' },
   { is: 'nothing is seen', reports: [], then: 'unknown 1' },
-])('no list of members, and $is', ({ reports, off = [], then }) => {
+])('without a member list, when $is', ({ reports, off = [], then }) => {
   const silent = new Failure({ reason: 'agent-silent', what: 'the agent does not answer within 3 s' });
   const asked: [string, AgentReport | Failure][] = [
     ...reports.map((report): [string, AgentReport] => [report.node, report]),
@@ -163,7 +163,7 @@ test.each([
   expect(inShort(observed(silence, three, asked))).toBe(then);
 });
 
-test('a member that does not answer is told by what the agent of its node knows', () => {
+test("explains a silent member with its agent's report", () => {
   const reply = membersOf(['cp1 leader', 'cp2 follower', 'cp3 down']);
   const { document } = assess(observed(reply, three, [['cp3', reportOf('cp3', 'walpb: crc mismatch')]]));
   expect(document.members[2]).toMatchObject({
@@ -176,7 +176,7 @@ test('a member that does not answer is told by what the agent of its node knows'
   });
 });
 
-test("another member's alarm among a member's errors is not its own", () => {
+test("doesn't attribute one member's alarm to the others", () => {
   const { document } = assess(observed(membersOf(['cp1 leader', 'cp2 follower NOSPACE', 'cp3 follower']), three));
   expect(document.members.map(({ name, alarms, errors, status }) => ({ name, alarms, errors, status }))).toEqual([
     { name: 'cp1', alarms: [], errors: [], status: 'healthy' },
@@ -185,7 +185,7 @@ test("another member's alarm among a member's errors is not its own", () => {
   ]);
 });
 
-test('an alarm of no member in the list still makes the cluster degraded', () => {
+test('reports degraded for an alarm that names no listed member', () => {
   const reply = {
     ...membersOf(['cp1 leader', 'cp2 follower', 'cp3 follower']),
     alarms: [{ memberId: '0', alarm: 'CORRUPT' }],
@@ -196,13 +196,13 @@ test('an alarm of no member in the list still makes the cluster degraded', () =>
   });
 });
 
-test('lag is counted from the leader, and never negative', () => {
+test('measures lag from the leader, and never reports negative lag', () => {
   const { document } = assess(observed(membersOf(['cp1 follower', 'cp2 leader', 'cp3 follower']), three));
   // The leader's index is 4999; cp1, asked later, has applied 5000 already.
   expect(document.members.map(({ lag }) => lag)).toEqual([0, 1, 3]);
 });
 
-test('agents that are missing, not ready, silent or of another version are named, and change no exit code', () => {
+test('reports missing, unready, silent and outdated agents without changing the exit code', () => {
   const nodes = nodesNamed(['cp1', 'cp2', 'cp3', 'cp4'], {
     cp1: undefined,
     cp2: { pod: 'agent-cp2', ready: false, reason: 'ImagePullBackOff' },
@@ -221,7 +221,7 @@ test('agents that are missing, not ready, silent or of another version are named
   ]);
 });
 
-test('a node that a restore has left out is named as that, by whoever answers or by its own agent', () => {
+test('reports a node fenced by a restore, whether known from the register or from its own agent', () => {
   const nodes = nodesNamed(['cp1', 'cp2', 'cp3', 'cp4']);
   const at = '2026-11-21T00:00:00.000Z';
   const fence = { node: 'cp3', operation: 'r-2345', at, by: 'anna' };
@@ -245,7 +245,7 @@ test('a node that a restore has left out is named as that, by whoever answers or
   ]);
 });
 
-test('what is not finished is named first and once, by the agent that answers or by those whose member does not', () => {
+test('reports an unfinished operation first and only once, whether or not etcd answers', () => {
   const nodes = nodesNamed(['cp1', 'cp2', 'cp3']);
   const openOperation = { id: 'r-2345', title: 'restore a.db', by: 'anna@laptop' };
   const report = (node: string) => ({ protocol: 1, version: pluginVersion, node, openOperation });
@@ -267,7 +267,7 @@ test('what is not finished is named first and once, by the agent that answers or
   expect(assess(observed(running, nodes)).document.problems[0]).toEqual(named);
 });
 
-test('nodes and members that do not belong together are named', () => {
+test('reports members without a node and nodes without a member', () => {
   const nodes = [
     ...nodesNamed(['cp1']),
     { name: 'cp9', addresses: ['10.9.9.9'], controlPlane: true, agent: undefined },
@@ -282,7 +282,7 @@ test('nodes and members that do not belong together are named', () => {
   ]);
 });
 
-test('without quorum, the survivor that has applied most is the one to save first', () => {
+test('without quorum, suggests saving from the survivor with the highest applied index', () => {
   const reply = membersOf(['cp1 no-leader', 'cp2 no-leader', 'cp3 down', 'cp4 down', 'cp5 down']);
   const members = reply.members.map((member) =>
     member.name === 'cp2' && member.status
@@ -293,7 +293,7 @@ test('without quorum, the survivor that has applied most is the one to save firs
   expect(document.problems[0]?.next).toBe('kubectl etcd snapshot save --node cp2');
 });
 
-test('a member that came back with less than it had is named, though the cluster is well', () => {
+test('reports a member that restarted with data missing, even if the cluster is healthy', () => {
   const had = { at: '2026-11-21T10:00:00Z', term: 7, index: 5000 };
   const setBacks = new Map([['cp2', { foundAt: had.at, had, missing: 'something' } as const]]);
   const seen = observed(membersOf(['cp1 leader', 'cp2 follower', 'cp3 follower']), nodesNamed(['cp1', 'cp2', 'cp3']));
@@ -308,7 +308,7 @@ test('a member that came back with less than it had is named, though the cluster
   ]);
 });
 
-test('a database near its quota is named', () => {
+test('reports a database near its quota', () => {
   const reply = membersOf(['cp1 leader']);
   const small = reportOf('cp1');
   const report = { ...small, ...(small.etcd ? { etcd: { ...small.etcd, quotaBytes: 1.2 * 1024 ** 3 } } : {}) };
@@ -319,13 +319,13 @@ test('a database near its quota is named', () => {
   ]);
 });
 
-test('members stand in the order of their nodes, numbers as numbers', () => {
+test('sorts members by node name, comparing numbers numerically', () => {
   const reply = membersOf(['cp10 leader', 'cp9 follower', 'cp1 follower']);
   const { document } = assess(observed({ ...reply, node: 'cp10' }, nodesNamed(['cp1', 'cp9', 'cp10'])));
   expect(document.members.map(({ node }) => node)).toEqual(['cp1', 'cp9', 'cp10']);
 });
 
-test('whatever the members say, the figures agree with each other', () => {
+test('keeps the quorum figures consistent for any combination of member states', () => {
   const kind = fc.constantFrom(
     'leader',
     'follower',
@@ -356,7 +356,7 @@ test('whatever the members say, the figures agree with each other', () => {
   );
 });
 
-test('a leader that has just fallen silent: nobody confirms reads, and that is said first', () => {
+test('reports first that no member confirms reads when the leader has just gone silent', () => {
   const reply = membersOf(['cp1 leader', 'cp2 slow', 'cp3 slow']);
   const members = reply.members.map(({ status, ...member }) =>
     member.name === 'cp1' || status === undefined
@@ -373,7 +373,7 @@ test('a leader that has just fallen silent: nobody confirms reads, and that is s
   expect(document.members[0]?.status).toBe('does not answer within 2 s');
 });
 
-describe('which members are the cluster is not known', () => {
+describe('when it is unclear which members form the cluster', () => {
   const shown = (nodes: string, silent: readonly string[] = []) => {
     const view = clusterView(accounts(nodes));
     const failure = new Failure({ reason: 'agent-silent', what: 'the agent does not answer within 3 s' });
@@ -381,7 +381,7 @@ describe('which members are the cluster is not known', () => {
     return assess({ ...observed(membersOf(['cp1 leader']), three, reports), view });
   };
 
-  test('three clusters of one member each: none of them is healthy', () => {
+  test('reports three one-member clusters as divided, with no member healthy', () => {
     const { document, exit } = shown('a:leader@5 b:leader@7 c:leader@6');
     expect({ exit, health: document.health, quorum: document.quorum }).toEqual({
       exit: 1,
@@ -401,14 +401,14 @@ describe('which members are the cluster is not known', () => {
     expect(renderStatus(document, { format: 'table' })).toMatch(/^CLUSTER prod-eu1 {3}DIVIDED INTO SEVERAL CLUSTERS\n/);
   });
 
-  test('one lists itself alone, and the others are silent', () => {
+  test('reports unknown health when one member lists only itself and the others are silent', () => {
     const { document, exit } = shown('a:leader silent-agent silent-agent', ['cp2', 'cp3']);
     expect({ exit, health: document.health }).toEqual({ exit: 1, health: 'unknown' });
     expect(document.problems[0]?.what).toMatch(/^cp1 lists only itself, and may have been wiped/);
   });
 });
 
-test('an etcd that wants a user: it is that, and no election', () => {
+test('reports that etcd requires a user instead of suspecting an election', () => {
   const reply = membersOf(['cp1 leader']);
   const members = reply.members.map((member) =>
     member.status === undefined ? member : { ...member, status: { ...member.status, wantsUser: 'user name is empty' } },

@@ -1,4 +1,4 @@
-/** Clusters for the tables of cases, each member described by a short line. */
+/** Builds clusters for table-driven tests from one short line per member. */
 import type { Failure } from '../../../../core/failure.ts';
 import type { AgentReport, MemberAnswer, MembersReply } from '../../../../core/protocol/messages.ts';
 import type { ObservedAgent, ObservedCluster, ObservedNode } from '../../../../plugin/commands/status/assess.ts';
@@ -76,7 +76,7 @@ export function observed(
   return { cluster, nodes, reply, agentReports: new Map(reports), pluginVersion };
 }
 
-/** What the agent of a node found there; etcd stopped with this last line, or running. */
+/** An agent's report: etcd has exited with `lastError`, or is running if that is omitted. */
 export function reportOf(node: string, lastError?: string): AgentReport {
   return {
     protocol: 1,

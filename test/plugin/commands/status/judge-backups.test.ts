@@ -1,4 +1,3 @@
-/** Whether backups are made, from what the nodes have written down. */
 import { describe, expect, test } from '@jest/globals';
 import type { BackupState, RunRecord } from '../../../../core/backup/node-state.ts';
 import type { ScheduleRecord } from '../../../../core/backup/schedule.ts';
@@ -52,36 +51,46 @@ function state(node: string, runs: readonly RunRecord[], record: ScheduleRecord 
 const failed = { result: 'failed', failure: { reason: 'store-full', what: 'the store is full' } } as const;
 
 describe('overdue', () => {
-  // The backup of a tick has an hour: a minute of jitter, and 59 minutes of work.
+  // Each backup is due an hour after its tick: one minute of jitter plus a 59-minute limit.
   test.each<[what: string, now: string, states: readonly BackupState[], overdue: boolean]>([
     ['every tick has had its backup', '09:00', [state('cp1', [run('08:00'), run('06:00')])], false],
-    ['by another node', '09:00', [state('cp1', [run('06:00')]), state('cp2', [run('08:00', { node: 'cp2' })])], false],
     [
-      'by one that is off now, as another has found',
+      'another node took the backup',
+      '09:00',
+      [state('cp1', [run('06:00')]), state('cp2', [run('08:00', { node: 'cp2' })])],
+      false,
+    ],
+    [
+      'another node found the backup of a node that is now off',
       '09:00',
       [state('cp2', [run('08:00', { result: 'settled' })])],
       false,
     ],
-    ['it may still be made', '08:59', [state('cp1', [run('06:00')])], false],
-    ['it was not', '09:00', [state('cp1', [run('06:00')])], true],
+    ['the backup is not due yet', '08:59', [state('cp1', [run('06:00')])], false],
+    ['the backup is due and missing', '09:00', [state('cp1', [run('06:00')])], true],
     ['it has failed', '09:00', [state('cp1', [run('08:00', failed), run('06:00')])], true],
-    ['somebody has made one since', '09:30', [state('cp1', [run('09:10'), run('08:00', failed)])], false],
-    ['none was due since it was defined', '02:30', [state('cp1', [], { ...schedule, at: at('02:10') })], false],
+    ['a later backup made up for the failure', '09:30', [state('cp1', [run('09:10'), run('08:00', failed)])], false],
     [
-      'its rules have changed since',
+      'no backup has been due since the schedule was defined',
+      '02:30',
+      [state('cp1', [], { ...schedule, at: at('02:10') })],
+      false,
+    ],
+    [
+      'the schedule was edited after the missed tick',
       '09:00',
       [state('cp1', [], { ...schedule, at: at('08:01'), since: at('00:30') })],
       true,
     ],
-    ['it is suspended', '09:00', [state('cp1', [], { ...schedule, paused: true })], false],
-    ['of another schedule', '09:00', [state('cp1', [run('08:00', { schedule: 'other' })])], true],
-    ['a drill is no backup', '09:00', [state('cp1', [run('08:00', { kind: 'drill' })])], true],
+    ['the schedule is paused', '09:00', [state('cp1', [], { ...schedule, paused: true })], false],
+    ['only another schedule has a backup', '09:00', [state('cp1', [run('08:00', { schedule: 'other' })])], true],
+    ['a drill does not count as a backup', '09:00', [state('cp1', [run('08:00', { kind: 'drill' })])], true],
   ])('%s', (_what, now, states, overdue) => {
     expect(judgeSchedules(states, Date.parse(at(now))).map((each) => each.overdue)).toEqual([overdue]);
   });
 });
 
-test('a node that was away knows an older version: the newest counts', () => {
+test('uses the newest version of a schedule when a node has a stale one', () => {
   const newer = { ...schedule, version: 2, store: 'nas' };
   const judged = judgeSchedules([state('cp1', [], newer), state('cp2', [])], Date.parse(at('01:00')));
   expect(judged.map(({ store }) => store)).toEqual(['nas']);
@@ -89,18 +98,18 @@ test('a node that was away knows an older version: the newest counts', () => {
 
 test.each<[what: string, states: readonly BackupState[], expected: string | undefined]>([
   [
-    'as who has made it says',
+    'prefers the record of the node that took the backup',
     [state('cp2', [run('08:00', { result: 'settled', node: 'cp2' })]), state('cp1', [run('08:00')])],
     'done 08:00',
   ],
-  // Else it would be an older one, and somebody would look for what is not wrong.
+  // Otherwise an older success would be shown, suggesting a problem that doesn't exist.
   [
-    'as another has found, where that node is off',
+    "falls back to another node's record if that node is off",
     [state('cp2', [run('08:00', { result: 'settled' }), run('06:00', { node: 'cp2' })])],
     'settled 08:00',
   ],
   ['none', [state('cp1', [run('08:00', failed)])], undefined],
-])('the last success: %s', (_what, states, expected) => {
+])('last success: %s', (_what, states, expected) => {
   const [last] = judgeSchedules(states, Date.parse(at('09:00'))).map(({ lastSuccess }) => lastSuccess);
   expect(last?.tick && `${last.result} ${last.tick.slice(11, 16)}`).toBe(expected);
 });
@@ -108,21 +117,21 @@ test.each<[what: string, states: readonly BackupState[], expected: string | unde
 test.each<[what: string, runs: readonly RunRecord[], expected: readonly string[]]>([
   ['it has failed', [run('08:00', failed)], ['cp1']],
   ['another node has made one since', [run('08:00', failed), run('08:02', { node: 'cp2' })], []],
-  ['it went well the next time', [run('06:00', failed), run('08:00')], []],
+  ['the next backup succeeded', [run('06:00', failed), run('08:00')], []],
   [
-    'nothing that others save mends a member that has a cluster of its own',
+    "backups by other nodes don't clear member-outside",
     [
       run('08:00', { result: 'failed', failure: { reason: 'member-outside', what: 'x' } }),
       run('08:02', { node: 'cp2' }),
     ],
     ['cp1'],
   ],
-])('what stands as a failure: %s', (_what, runs, expected) => {
+])('outstanding failures: %s', (_what, runs, expected) => {
   const [judged] = judgeSchedules([state('cp1', runs)], Date.parse(at('08:30')));
   expect(judged?.failures.map(({ node }) => node)).toEqual(expected);
 });
 
-test('a backup that holds far less than one before is named until one comes up to it, or somebody deletes that one', () => {
+test('warns about a backup that holds far less than an earlier one', () => {
   const holdsLess = { than: 'prod-1.db', why: '3 keys instead of 1023' };
   const nowMs = Date.parse(at('08:30'));
   const seen = { schedules: judgeSchedules([state('cp1', [run('08:00', { holdsLess })])], nowMs), newest: undefined };
@@ -131,7 +140,7 @@ test('a backup that holds far less than one before is named until one comes up t
   );
 });
 
-test('status: the answer first, then a row for each, then what has gone wrong', () => {
+test('prints a headline, then a row per schedule, then the problems', () => {
   const states = [state('cp1', [run('08:00', failed), run('06:00')])];
   const nowMs = Date.parse(at('09:00'));
   const seen = { schedules: judgeSchedules(states, nowMs), newest: undefined, nowMs };
@@ -150,7 +159,7 @@ test('status: the answer first, then a row for each, then what has gone wrong', 
   ]);
 });
 
-test('the cluster’s status: the newest of all nodes, and what is overdue', () => {
+test('summarizes the newest backup of any node and the overdue schedules for the cluster status', () => {
   const newest = { name: 'b', store: 'offsite', time: at('08:00'), revision: 7, verified: 'read-back' };
   const states: BackupState[] = [
     { ...state('cp1', []), newestVerified: { ...newest, name: 'a', time: at('06:00') } },

@@ -8,7 +8,7 @@ import { membersOf, nodesNamed, observed, reportOf } from './cluster.ts';
 const three = nodesNamed(['cp1', 'cp2', 'cp3']);
 const healthy = assess(observed(membersOf(['cp1 leader', 'cp2 follower', 'cp3 follower']), three)).document;
 
-test('healthy: the answer is the first line', () => {
+test('puts the verdict on the first line for a healthy cluster', () => {
   expect(renderStatus(healthy, { format: 'table' })).toBe(
     lines(
       'CLUSTER prod-eu1   MEMBERS 3 of 3 healthy   QUORUM 2, may lose 1',
@@ -21,7 +21,7 @@ test('healthy: the answer is the first line', () => {
   );
 });
 
-test('quorum lost: what to do first is a command', () => {
+test('suggests a first command when quorum is lost', () => {
   const reply = membersOf(['cp1 no-leader', 'cp2 down', 'cp3 down']);
   const reports = [['cp3', reportOf('cp3', 'walpb: crc mismatch')]] as const;
   expect(renderStatus(assess(observed(reply, three, reports)).document, { format: 'table' })).toBe(
@@ -41,7 +41,7 @@ test('quorum lost: what to do first is a command', () => {
   );
 });
 
-test('a learner that was never started, and an alarm', () => {
+test('shows an alarm and a learner that never started', () => {
   const reply = membersOf(['cp1 leader', 'cp2 follower NOSPACE', '? learner unstarted']);
   expect(renderStatus(assess(observed(reply, three)).document, { format: 'table' })).toBe(
     lines(
@@ -58,7 +58,7 @@ test('a learner that was never started, and an alarm', () => {
   );
 });
 
-test('nobody knows: no figures are made up', () => {
+test('shows no figures when the members are unknown', () => {
   const silence = new Failure({
     reason: 'no-agents',
     what: 'there is no agent on any control-plane node',
@@ -73,13 +73,13 @@ test('nobody knows: no figures are made up', () => {
   );
 });
 
-test('wide: everything else that fits a row, never cut', () => {
+test('shows the extra columns with -o wide, without truncating', () => {
   expect(renderStatus(healthy, { format: 'wide', widthColumns: 80 }).split('\n')[3]).toBe(
     'cp1    a001     leader     healthy   3.5.16    1.1 GiB (63 %)     -     48120994   cp1    https://10.0.0.11:2379   https://10.0.0.11:2380   7           5000         717 MiB   0.1.0',
   );
 });
 
-test('a narrow terminal takes the room from the status, then from the end', () => {
+test('fits a narrow terminal by shortening the status, then cutting the line', () => {
   const reply = membersOf(['cp1 leader', 'cp2 follower', 'cp3 down']);
   const document = assess(observed(reply, three)).document;
   const rows = (widthColumns: number) =>
@@ -93,7 +93,7 @@ test('a narrow terminal takes the room from the status, then from the end', () =
   expect(rows(60)[1]).toBe('cp1    a001     leader     healthy            3.5.16    1.1…');
 });
 
-test('names, JSON and YAML hold nothing but the document', () => {
+test('prints only the document with -o name, json and yaml', () => {
   const unstarted = assess(observed(membersOf(['cp1 leader', '? learner unstarted']), three)).document;
   expect(renderStatus(unstarted, { format: 'name' })).toBe('member/cp1\nmember/a002\n');
   expect(JSON.parse(renderStatus(healthy, { format: 'json' }))).toEqual(healthy);
@@ -113,7 +113,7 @@ test('JSON has the fields that the documentation promises', () => {
   );
 });
 
-test('what a member says cannot write to the terminal on its own', () => {
+test("strips terminal escape sequences from a member's error", () => {
   const reply = membersOf(['cp1 leader', 'cp2 down']);
   const members = reply.members.map((member) => ({
     ...member,

@@ -1,4 +1,4 @@
-/** What the flags of `store add` say about a bucket, as the nodes get it. */
+/** How the bucket flags of `store add` become the options sent to the nodes. */
 import { expect, test } from '@jest/globals';
 import { accessOf } from '../../../../plugin/commands/store/access-of.ts';
 import type { AddFlags } from '../../../../plugin/commands/store/flags.ts';
@@ -7,7 +7,7 @@ import type { CommandContext } from '../../../../plugin/connect/context.ts';
 const options = async (flags: AddFlags) =>
   (await accessOf({ url: 's3://bucket/prod', flags, context: { environment: {} } as CommandContext })).options;
 
-test('checksums and storage class', async () => {
+test('passes on the checksum and storage class options', async () => {
   const flags = { checksums: 'supported', storageClass: 'STANDARD_IA' };
   expect(await options(flags)).toEqual(flags);
   expect(await options({})).toEqual({});
@@ -18,7 +18,7 @@ test.each<[AddFlags, string]>([
   [{ storageClass: 'standard ia' }, '--storage-class "standard ia"'],
   [{ serverSideEncryption: 'rot13' }, '--server-side-encryption "rot13"'],
   [{ endpoint: 'https://s3.example/bucket' }, '--endpoint "https://s3.example/bucket": use only http(s)://HOST[:PORT]'],
-])('%j is wrong usage, and the flag is named', async (flags, what) => {
+])('rejects %j and names the flag', async (flags, what) => {
   await expect(options(flags)).rejects.toMatchObject({ exit: 2, what: expect.stringContaining(what) as unknown });
 });
 
@@ -26,6 +26,6 @@ test.each([
   ['minio.example:9000', '--endpoint https://minio.example:9000'],
   ['10.0.0.7', '--endpoint https://10.0.0.7'],
   ['http://s3.example/bucket/', '--endpoint http://s3.example'],
-])('an endpoint %s is refused, and what was meant can be pasted', async (endpoint, next) => {
+])('rejects the endpoint %s and suggests the corrected flag', async (endpoint, next) => {
   await expect(options({ endpoint })).rejects.toMatchObject({ exit: 2, next });
 });

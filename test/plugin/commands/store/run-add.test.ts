@@ -1,4 +1,4 @@
-/** How what is saved in a store is sealed, when another definition takes its place. */
+/** Which settings carry over when a store's definition is replaced. */
 import { expect, test } from '@jest/globals';
 import type { StoreDefinition } from '../../../../core/store/definition.ts';
 import { accessBefore, sealBefore } from '../../../../plugin/commands/store/run-add.ts';
@@ -20,7 +20,7 @@ test.each<
   [what: string, before: StoreDefinition | undefined, SealWish, none: boolean, expected: SealWish, notes: RegExp[]]
 >([
   [
-    'no flag: as before',
+    'keeps encryption and compression without flags',
     before,
     {},
     false,
@@ -28,7 +28,7 @@ test.each<
     [/Encryption is unchanged: age1old/, /Compression is unchanged: gzip/],
   ],
   [
-    'another key',
+    'replaces the recipient',
     before,
     { encryptTo: ['age1new'], compress: 'zstd' },
     false,
@@ -36,14 +36,21 @@ test.each<
     [],
   ],
   [
-    'none, and that is said',
+    'warns when encryption is turned off',
     before,
     { compress: 'none' },
     true,
     { encryptTo: [], compress: 'none' },
     [/warning: .*not encrypted/],
   ],
-  ['it never was', without, { compress: 'zstd' }, false, { encryptTo: [], compress: 'zstd' }, []],
+  [
+    'adds no note if the store was never encrypted',
+    without,
+    { compress: 'zstd' },
+    false,
+    { encryptTo: [], compress: 'zstd' },
+    [],
+  ],
   ['new', undefined, {}, false, {}, []],
 ])('%s', (_what, known, asked, withoutEncryption, expected, notes) => {
   const found = sealBefore(asked, { before: known, withoutEncryption });
@@ -52,7 +59,7 @@ test.each<
   found.notes.forEach((note, index) => expect(note).toMatch(notes[index] ?? ''));
 });
 
-test('new credentials for the same place: its server stays', () => {
+test('keeps the endpoint when the credentials are replaced', () => {
   const credentials = (accessKeyId: string) => ({ kind: 's3', accessKeyId, secretAccessKey: 'x' }) as const;
   const known = { credentials: credentials('old'), options: { endpoint: 'https://minio:9000', region: 'eu' } };
   expect(accessBefore({ credentials: credentials('new'), options: { region: 'us' } }, known)).toEqual({

@@ -26,7 +26,7 @@ const load = (seconds: number, puts: number, reads: number): MemberLoad => ({
 });
 const silent = new Failure({ reason: 'agent-silent', what: 'the agent does not answer' });
 
-test('rates between two looks; nothing is made up for who was silent, or has been started anew', () => {
+test('computes rates from two samples, and none for a member that was silent or restarted', () => {
   const before = new Map<string, MemberLoad | Failure>([
     ['cp1', load(10, 100, 50)],
     ['cp2', silent],
@@ -79,11 +79,11 @@ test.each([
   ],
   ['a slow heartbeat', '{"msg":"leader failed to send out heartbeat on time; took too long","to":"a1"}', undefined],
   ['anything else', '{"msg":"compacted","took":"2ms"}', undefined],
-])('a slow request in the log: %s', (_, line, expected) => {
+])('parses slow requests from the log: %s', (_, line, expected) => {
   expect(slowRequestIn(line, 'cp1')).toEqual(expected && { node: 'cp1', ...expected });
 });
 
-test('the screen takes what fits, hears keys, and gives back what was there', () => {
+test('the screen clips to the terminal, reads keys, and restores the terminal on exit', () => {
   const output = Object.assign(new PassThrough(), { rows: 2, columns: 10 });
   const input = Object.assign(new PassThrough(), {
     isRaw: false,

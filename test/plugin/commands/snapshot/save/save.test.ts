@@ -24,7 +24,7 @@ const save = (replace: boolean) =>
     progress: { state: () => undefined, bytes: () => undefined },
   });
 
-test("a file of somebody's own where the manifest would go: refused before anybody is asked, unless both may be replaced", async () => {
+test("refuses to replace an unrelated file at the manifest's path without --overwrite, before contacting an agent", async () => {
   const beside = join(work, 'package.json');
   writeFileSync(beside, '{"name":"mine"}');
   await expect(save(false)).rejects.toMatchObject({
@@ -36,6 +36,6 @@ test("a file of somebody's own where the manifest would go: refused before anybo
   await expect(save(true)).rejects.toThrow('was asked');
 });
 
-test('nothing there: it goes on', async () => {
+test('contacts the agent when no file is in the way', async () => {
   await expect(save(false)).rejects.toThrow('was asked');
 });
