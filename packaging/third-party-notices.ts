@@ -11,9 +11,9 @@ const packageFile = v.object({
 const rule = '-'.repeat(100);
 
 /**
- * The notices of everything that travels inside the programs, and of the Node.js that travels beside them: name, version, licence and the
- * licence's text, as MIT, BSD and Apache-2.0 all ask of who passes their code on.
- * @throws when a package names no licence: then a person has to look before it is shipped.
+ * Lists the name, version, licence and licence text of every bundled package and of the Node.js that we ship. MIT, BSD
+ * and Apache-2.0 all require this for redistribution.
+ * @throws if a package names no licence, so that someone checks it before it ships.
  */
 export async function thirdPartyNotices(options: {
   readonly root: string;
@@ -36,7 +36,7 @@ export async function thirdPartyNotices(options: {
 async function noticeOf(folder: string): Promise<string> {
   const about = v.parse(packageFile, JSON.parse(await readFile(join(folder, 'package.json'), 'utf8')));
   const named = typeof about.license === 'string' ? about.license : about.license?.type;
-  // The form of before 2014, which ssh2 has.
+  // ssh2 still uses the pre-2014 `licenses` field.
   const licence = named ?? about.licenses?.map(({ type }) => type).join(' or ');
   if (licence === undefined)
     throw new Error(`${about.name} ${about.version} names no licence; find out before it is shipped`);

@@ -1,6 +1,7 @@
 /**
- * Where backups go in the bench, for the agent and for the ordinary tool: a directory, a real S3 server, a real SFTP server, all on this machine. The servers keep their files
- * in memory: those of a store are not on etcd's disk.
+ * Backup destinations for the benchmark, used by both the agent and the standard tools: a directory, a real S3 server
+ * and a real SFTP server, all on this machine. The servers keep their files in memory, because a real store doesn't
+ * share etcd's disk.
  */
 import { CreateBucketCommand, S3Client } from '@aws-sdk/client-s3';
 import { mkdir, rm, writeFile } from 'node:fs/promises';
@@ -14,22 +15,21 @@ import { runTimed } from './run-timed.ts';
 
 export interface BackupPlace {
   readonly name: string;
-  /** As the agent opens it. */
   readonly definition: OpenableStore;
-  /** What a runbook has after the file is there: a command that takes it to the same server. None where the file was written there at once. */
+  /** The command that a runbook would use to upload the file to the same server. Undefined if no upload is needed. */
   readonly upload:
     | { readonly tool: string; readonly argv: (file: string) => readonly string[]; readonly env: NodeJS.ProcessEnv }
     | undefined;
-  /** Processor time of its server for all that has ended; undefined without one. */
+  /** CPU time that the server has used for finished work. Undefined if there is no server. */
   readonly serverSeconds: (() => Promise<number | undefined>) | undefined;
-  /** Everything that was kept: the disk is for the next. */
+  /** Deletes all backups, to free space for the next run. */
   readonly empty: () => Promise<void>;
 }
 
 const bucket = 'bench';
 const inMemory = '/dev/shm';
 
-/** Installs what it needs. The servers and all that they keep are gone when it is disposed of. */
+/** Installs the packages it needs. Disposing of the result stops the servers and deletes their files. */
 export async function startPlaces(directory: string): Promise<AsyncDisposable & { readonly all: BackupPlace[] }> {
   await installPackages(['zstd', 'age', 'rclone', 'openssh-client']);
   await using starting = new AsyncDisposableStack();
@@ -53,9 +53,9 @@ export async function startPlaces(directory: string): Promise<AsyncDisposable & 
     RCLONE_S3_ACCESS_KEY_ID: credentials.accessKeyId,
     RCLONE_S3_SECRET_ACCESS_KEY: credentials.secretAccessKey,
     RCLONE_S3_FORCE_PATH_STYLE: 'true',
-    // What is meant for Amazon's own tools; rclone fails over it, and the server here speaks plain HTTP.
+    // This variable is meant for AWS tools and makes rclone fail. The server uses plain HTTP anyway.
     AWS_CA_BUNDLE: undefined,
-    // Not that of whoever runs this.
+    // Ignore the user's own rclone configuration.
     RCLONE_CONFIG: join(directory, 'rclone.conf'),
   };
   const remote = (...words: readonly string[]) => ['rclone', '--s3-no-check-bucket', ...words];

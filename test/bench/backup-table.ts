@@ -1,4 +1,4 @@
-/** What was measured of backups, as a table, and what it says. */
+/** Renders the backup measurements as a table with findings. */
 import { between, quantile } from './member-load.ts';
 import type { Histogram } from './member-load.ts';
 import { judged, megabytes, seconds } from './results.ts';
@@ -14,17 +14,17 @@ interface DiskTimes {
 
 interface Run {
   readonly seconds: number;
-  /** Of the agent, or of all the tools together; not of etcd and the servers. */
+  /** CPU time of the agent, or of all the runbook's tools. Excludes etcd and the servers. */
   readonly processorSeconds: number;
-  /** Of the store's server for it; NaN without one. */
+  /** CPU time of the store's server, or NaN if there is no server. */
   readonly serverSeconds: number;
   readonly disk: { readonly before: DiskTimes; readonly after: DiskTimes };
 }
 
-/** One kind of backup to one place: the agent's and the runbook's, a run each round. */
+/** One kind of backup to one destination, with one agent run and one runbook run per round. */
 export interface Measured {
   readonly place: string;
-  /** What takes the file there; undefined where etcdctl has written it there. */
+  /** The upload tool. Undefined if etcdctl writes directly to the destination. */
   readonly tool: string | undefined;
   readonly seal: Seal;
   readonly agent: (Run & { readonly readingBackSeconds: number; readonly memoryBytes: number })[];

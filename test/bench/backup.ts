@@ -1,6 +1,6 @@
 /**
- * Backups by an agent, as schedules and `snapshot save STORE` take them, against what a runbook does: etcdctl, then the ordinary tools. In turns, in one
- * run, with a member that is written to meanwhile.
+ * Compares the agent's backups (schedules and `snapshot save STORE`) with a runbook of etcdctl and standard tools. The
+ * two alternate within one run while the member takes writes.
  */
 import { generateIdentity, identityToRecipient } from 'age-encryption';
 import { mkdir, rm } from 'node:fs/promises';
@@ -64,7 +64,7 @@ export async function measureBackup(options: Measuring & { readonly databaseByte
 
 type Comparing = Measuring & {
   readonly cluster: LocalCluster;
-  /** Where etcdctl is. */
+  /** Directory that contains etcdctl. */
   readonly bin: string;
   readonly recipient: string;
   readonly place: BackupPlace;
@@ -92,14 +92,14 @@ async function besideTheMember<Run>(options: Comparing, work: (options: Comparin
   const servedBefore = await place.serverSeconds?.();
   const run = await work(options);
   const after = await diskTimes(clientUrl);
-  // A connection's process ends a moment after its last answer.
+  // The server's per-connection process exits shortly after its last response.
   await sleep(500);
   const served = await place.serverSeconds?.();
   await place.empty();
   return { ...run, disk: { before, after }, serverSeconds: (served ?? NaN) - (servedBefore ?? NaN) };
 }
 
-/** How long the member's disk took for a commit of the database, and for a sync of the write-ahead log. */
+/** Reads the member's disk latency for database commits and WAL syncs. */
 async function diskTimes(clientUrl: string): Promise<{ readonly commit: Histogram; readonly sync: Histogram }> {
   const page = await (await fetch(`${clientUrl}/metrics`)).text();
   return {
@@ -123,7 +123,7 @@ async function byAgent({ cluster, place, seal, recipient, signal }: Comparing) {
   };
 }
 
-/** As the plugin asks it; what it shows meanwhile is left out. */
+/** Sends the same request as the plugin, but shows no progress. */
 async function askForBackup(
   cluster: LocalCluster,
   asked: { readonly definition: OpenableStore; readonly wish: object; readonly signal: AbortSignal },
@@ -140,7 +140,7 @@ async function askForBackup(
   throw new Error('the backup broke off');
 }
 
-/** One after the other, as they are written down everywhere; but zstd and age at the same time, as whoever has two processors would. */
+/** Runs the steps in sequence, like a typical runbook, except that zstd is piped into age to use two CPUs. */
 async function byRunbook({ cluster, bin, directory, place, seal, recipient }: Comparing) {
   const { upload } = place;
   const plain = join(directory, 'snapshot.db');

@@ -4,7 +4,7 @@ import { cleaningUp } from './cleaning-up.ts';
 const fine = () => Promise.resolve();
 const failing = (what: string) => () => Promise.reject(new Error(what));
 
-test('it is cleaned up after work that went well, and after work that failed', async () => {
+test('cleans up whether the work succeeds or fails', async () => {
   const done: string[] = [];
   const clean = () => Promise.resolve(void done.push('cleaned'));
   expect(await cleaningUp(() => Promise.resolve('value'), clean)).toBe('value');
@@ -12,7 +12,7 @@ test('it is cleaned up after work that went well, and after work that failed', a
   expect(done).toEqual(['cleaned', 'cleaned']);
 });
 
-test('what went wrong first is told first', async () => {
+test('reports the error of the work before the error of the cleanup', async () => {
   await expect(cleaningUp(fine, failing('no room'))).rejects.toThrow(/^no room$/);
   await expect(cleaningUp(failing('disk full'), failing('no room'))).rejects.toThrow(
     /^disk full\nand something was left behind: no room$/,

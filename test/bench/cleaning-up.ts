@@ -1,8 +1,8 @@
 import { messageOf } from '../../core/failure.ts';
 
 /**
- * Does the work and cleans up after it, whatever came of it.
- * @throws what went wrong first: work that failed leaves what often cannot be cleaned up either, and that alone would tell nothing.
+ * Runs `work`, then `clean`, even if the work failed.
+ * @throws the first error. Cleanup often fails because the work failed, and its error alone would hide the cause.
  */
 export async function cleaningUp<Value>(work: () => Promise<Value>, clean: () => Promise<void>): Promise<Value> {
   let value: Value;

@@ -1,4 +1,4 @@
-/** Why `status` is one exec: one agent that asks all members, against an exec to every node at once. */
+/** Shows why `status` uses one exec: compares one agent querying all members with a parallel exec to every node. */
 import { agentReport, membersReply } from '../../core/protocol/messages.ts';
 import { path } from '../../core/protocol/paths.ts';
 import { openSession } from '../../plugin/connect/agent/reach.ts';

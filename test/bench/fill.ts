@@ -1,6 +1,6 @@
 /**
- * Fills an etcd with data up to a wanted database size, through its own API: random bytes, which nothing compresses, or the history of a busy
- * Kubernetes cluster. The same data for the same seed. And empties it again.
+ * Fills etcd to a given database size through its API, and empties it again. The data is either incompressible random
+ * bytes or the history of a busy Kubernetes cluster. The same seed gives the same data.
  */
 import type { ClientHttp2Session } from 'node:http2';
 import { buffer } from 'node:stream/consumers';
@@ -18,25 +18,25 @@ export interface FillOptions {
   /** The member to write to. */
   readonly etcd: GrpcTarget;
   readonly filling: Filling;
-  /** The database file is at least this large afterwards, and hardly larger. */
+  /** Target size of the database file. The result is at most slightly larger. */
   readonly databaseBytes: number;
   readonly seed?: string;
   readonly signal?: AbortSignal;
 }
 
-/** Everything lies under it: never under /registry, where controllers would take the objects for theirs. */
+/** Prefix of all keys. Must not be /registry, where controllers would act on the objects. */
 export const keyPrefix = '/bench';
-/** etcd takes 128 operations and 1.5 MiB a request unless told otherwise. */
+/** By default, etcd accepts 128 operations and 1.5 MiB per request. */
 const mostOperations = 120;
 const mostRequestBytes = 1024 * 1024;
 const requestsInFlight = 8;
-/** The database's size is asked after each so much. */
+/** Check the database size after writing this many bytes. */
 const lookEveryBytes = 8 * 1024 * 1024;
-/** gRPC's own, before each message. */
+/** Length of the gRPC prefix before each message. */
 const envelopeBytes = 5;
 const randomValueBytes = 64 * 1024;
 
-/** @returns the size of the database file, as the member says. */
+/** @returns the database size that the member reports. */
 export async function fillEtcd(options: FillOptions): Promise<number> {
   using etcd = new RawEtcd(options.etcd);
   const transactions = new Transactions(writesOf(options));
@@ -60,7 +60,7 @@ export async function fillEtcd(options: FillOptions): Promise<number> {
   }
 }
 
-/** Deletes what was filled in and compacts: a defragmentation then makes the file small. */
+/** Deletes the filler keys and compacts, so that a defragmentation can shrink the file. */
 export async function emptyEtcd(target: GrpcTarget): Promise<void> {
   using etcd = new RawEtcd(target);
   // DeleteRangeRequest: key 1, range_end 2.
@@ -80,7 +80,7 @@ function* writesOf({ filling, seed = 'kubectl-etcd' }: FillOptions): Generator<W
     yield { key: `${keyPrefix}/random/ns${number % 100}/${number}`, value: random.bytes(randomValueBytes) };
 }
 
-/** Gathers writes into transactions. One transaction may name a key only once: what comes again waits for the next. */
+/** Batches writes into transactions. A transaction may contain a key only once, so duplicates wait for the next one. */
 class Transactions {
   readonly #writes: Generator<Write, never>;
   readonly #body = new ProtobufWriter();
@@ -111,7 +111,7 @@ class Transactions {
   }
 }
 
-/** etcd's calls with requests and replies as the bytes they are. */
+/** Calls etcd's gRPC methods with raw request and response bytes. */
 export class RawEtcd implements Disposable {
   readonly #session: ClientHttp2Session;
 

@@ -1,4 +1,4 @@
-/** The lab's etcd with data in it, for as long as something is measured on it. */
+/** Fills the lab's etcd with data for the duration of a measurement. */
 import type { Lab } from '../lab/cluster.ts';
 import { cleaningUp } from './cleaning-up.ts';
 import { emptyEtcd, fillEtcd } from './fill.ts';
@@ -10,13 +10,13 @@ import type { Table } from './results.ts';
 export interface LabFilling {
   readonly lab: Lab;
   readonly databaseBytes: number;
-  /** Who fills it, for the lines of progress. */
+  /** Name of the benchmark part, for progress messages. */
   readonly part: string;
   readonly say: (line: string) => void;
   readonly signal: AbortSignal;
 }
 
-/** Fills it, measures, and makes it small again. */
+/** Fills etcd, runs `measure`, and shrinks etcd again. */
 export async function whileFilled<Measured>(
   { lab, databaseBytes, filling, part, say, signal }: LabFilling & { readonly filling: Filling },
   measure: () => Promise<Measured>,
@@ -35,7 +35,7 @@ export async function whileFilled<Measured>(
   );
 }
 
-/** The same with each kind of data, one after the other. */
+/** Calls `whileFilled` once for each kind of data. */
 export async function withEachFilling(
   options: LabFilling,
   measure: (filling: Filling) => Promise<Pick<Table, 'rows' | 'findings'>>,

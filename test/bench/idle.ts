@@ -1,4 +1,4 @@
-/** What the installation costs while nobody asks for anything: memory and processor of each node's agent and of its keeper. */
+/** Measures the memory and CPU that each node's agent and keeper use while idle. */
 import { readFile } from 'node:fs/promises';
 import { setTimeout as sleep } from 'node:timers/promises';
 import type { Lab } from '../lab/cluster.ts';
@@ -16,7 +16,7 @@ interface Watched {
   readonly beganSeconds: number;
 }
 
-/** @param lasting how long nothing is asked, in milliseconds. @throws {Error} where an agent was started anew meanwhile. */
+/** @throws {Error} if an agent restarts during the measurement. */
 export async function measureIdle(options: {
   readonly lab: Lab;
   readonly lastingMs: number;
@@ -55,7 +55,7 @@ export async function measureIdle(options: {
   };
 }
 
-/** Resident memory; its own is what is not of a file: the pages of Node's program are shared by all that run it. */
+/** Resident memory. `own` excludes file-backed pages, such as the Node binary, which processes share. */
 async function residentBytes(pid: number): Promise<{ readonly all: number; readonly own: number }> {
   const status = await readFile(`/proc/${pid}/status`, 'utf8');
   const of = (field: string) => Number(new RegExp(`^${field}:\\s+(\\d+) kB$`, 'm').exec(status)?.[1]) * 1024;

@@ -1,4 +1,7 @@
-/** What an increment costs beside a full backup, and what it costs to join them again: 1 % of a large database is written an hour, saved every five minutes. */
+/**
+ * Compares the cost of an increment with that of a full backup. Each hour 1% of a large database is written, and a
+ * backup is taken every five minutes.
+ */
 import { existsSync } from 'node:fs';
 import { rm, stat } from 'node:fs/promises';
 import { join } from 'node:path';
@@ -13,7 +16,7 @@ import { median, runTimed } from './run-timed.ts';
 
 const anHour = 12;
 const writesAtOnce = 100;
-/** It reads all keys before it answers. */
+/** etcd reads all keys before it starts serving. */
 const readyWithinMs = 1_200_000;
 
 export async function measureIncrements(options: {

@@ -1,4 +1,4 @@
-/** The writes that a busy cluster makes, one after the other and without end: what its database is full of. */
+/** Generates an endless sequence of the writes that a busy cluster makes. */
 import { environmentOf, podSpec } from './kubernetes-objects.ts';
 import type { Workload } from './kubernetes-objects.ts';
 import {
@@ -19,7 +19,7 @@ const applications = 150;
 const namespaces = ['shop', 'payments', 'identity', 'search', 'logistics', 'observability', 'ingress', 'batch'];
 const names = ['api', 'worker', 'gateway', 'cart', 'catalog', 'ledger', 'mailer', 'indexer', 'router', 'scheduler'];
 
-/** How often each kind is written, in a hundred. */
+/** Percentage of writes for each kind. */
 const shares = [
   [34, 'lease'],
   [26, 'pod'],
@@ -31,7 +31,10 @@ const shares = [
   [2, 'secret'],
 ] as const;
 
-/** The same writes for the same seed. Keys begin with `prefix`, in place of the API server's /registry, which would take them for its own. */
+/**
+ * The same seed gives the same writes. Keys start with `prefix` instead of /registry, so that the API server ignores
+ * them.
+ */
 export function* kubernetesHistory(options: {
   readonly seed: string;
   readonly prefix: string;
@@ -127,7 +130,7 @@ class BusyCluster {
     };
   }
 
-  /** Mostly a new status of a pod that is there; now and then a pod is replaced, under a new name. */
+  /** Usually updates the status of an existing pod. Occasionally replaces a pod, under a new name. */
   #pod(application: Application): Write {
     const random = this.#random;
     const { pods } = application;

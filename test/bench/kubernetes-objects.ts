@@ -1,6 +1,7 @@
 /**
- * Kubernetes objects as an API server stores them: `k8s\0` and a runtime.Unknown around the object's protobuf, with the field numbers of
- * Kubernetes' generated.proto files. Not for an API server to read: for a database that compresses, pages and ages as a real one does.
+ * Builds Kubernetes objects in the API server's storage format: `k8s\0` and a runtime.Unknown around the object's
+ * protobuf, with field numbers from Kubernetes' generated.proto files. No API server reads them. They only make the
+ * database compress, page and age like a real one.
  */
 import { ProtobufWriter } from './protobuf-writer.ts';
 import type { SeededRandom } from './seeded-random.ts';
@@ -25,7 +26,7 @@ export interface Metadata {
   readonly managers: readonly Manager[];
 }
 
-/** Who set which fields, and when: often the larger half of an object. */
+/** A managedFields entry. These often make up more than half of an object. */
 export interface Manager {
   readonly name: string;
   readonly apiVersion: string;
@@ -46,10 +47,10 @@ export interface Workload {
 }
 
 const magic = Buffer.from('k8s\0');
-/** Used over and over: nothing is written while something else is. */
+/** Shared, because only one object is written at a time. */
 const writer = new ProtobufWriter();
 
-/** The stored bytes of an object whose fields after the metadata `write` adds. */
+/** Encodes an object for storage. `write` adds the fields that follow the metadata. */
 export function stored(
   apiVersion: string,
   kind: string,
@@ -93,7 +94,7 @@ function writeMetadata(fields: ProtobufWriter, metadata: Metadata): void {
     );
 }
 
-/** v1.PodSpec; without a node it is a template's. */
+/** Encodes a v1.PodSpec. Omit `node` for a pod template. */
 export function podSpec(workload: Workload, node?: string): Buffer {
   const spec = new ProtobufWriter();
   spec.message(1, (volume) =>
@@ -219,7 +220,7 @@ export const fieldsOf = {
   data: '{"f:data":{".":{}},"f:metadata":{"f:labels":{".":{},"f:app.kubernetes.io/managed-by":{}}},"f:type":{}}',
 } as const;
 
-/** Some of what such values hold: connection strings, switches, addresses. */
+/** Typical environment variables: connection strings, feature flags and addresses. */
 export function environmentOf(random: SeededRandom, name: string, namespace: string): [string, string][] {
   const variables: [string, string][] = [
     ['LOG_LEVEL', random.one(['info', 'warn', 'debug'])],

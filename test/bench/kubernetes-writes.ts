@@ -1,4 +1,4 @@
-/** One write of each kind, as an API server makes it when a controller or a kubelet has something to say. */
+/** Builds the write that an API server makes for each kind of update from a controller or kubelet. */
 import { fieldsOf, stored } from './kubernetes-objects.ts';
 import type { Manager, Metadata, Owner, Workload } from './kubernetes-objects.ts';
 import type { ProtobufWriter } from './protobuf-writer.ts';
@@ -15,7 +15,7 @@ export interface Pod {
   readonly node: string;
   readonly address: string;
   readonly createdSeconds: number;
-  /** Its spec, written once: only the status of a pod changes. */
+  /** Encoded once, because only a pod's status changes. */
   readonly spec: Buffer;
   restarts: number;
 }
@@ -33,7 +33,7 @@ export interface WorkerNode {
   readonly uid: string;
 }
 
-/** When it is written, and what chance makes of it. */
+/** The time of a write and its source of randomness. */
 export interface Moment {
   readonly random: SeededRandom;
   readonly seconds: number;

@@ -1,4 +1,4 @@
-/** Where the lab's etcd, agents and their processes are, for whoever measures them. */
+/** Locates the lab's etcd, agents and their processes for the benchmarks. */
 import { readFile } from 'node:fs/promises';
 import type { Lab } from '../lab/cluster.ts';
 import { processesIn } from '../lab/cgroups.ts';
@@ -7,24 +7,24 @@ import type { GrpcTarget } from '../../agent/grpc/session.ts';
 
 export interface LabMeasurement {
   readonly lab: Lab;
-  /** For files, on this machine. */
+  /** Working directory on this machine. */
   readonly directory: string;
-  /** What etcd is filled to. */
+  /** Size to fill etcd to. */
   readonly databaseBytes: number;
   readonly rounds: number;
   readonly say: (line: string) => void;
-  /** Between two rounds, and while data is filled in: what is half done on the lab is ended first. */
+  /** Checked between rounds and while filling, so that an operation on the lab is never cut short. */
   readonly signal: AbortSignal;
 }
 
-/** Where etcdctl saves to, on the node. */
+/** Path on the node where etcdctl saves the snapshot. */
 export const onNode = '/var/lib/kubectl-etcd-bench.db';
-/** A node's own member, as one asks it on that node. */
+/** etcdctl flag that selects the node's own member. */
 export const ownMember = '--endpoints=https://127.0.0.1:2379';
-/** What one types on a node, to be run there. */
+/** Command line to run on a node. */
 export const etcdctlSave = [...etcdctlOnNode, ownMember, 'snapshot', 'save', onNode];
 
-/** The first node's member and the certificates that the API server there shows to it. */
+/** Returns the first node's member, with the client certificate that the API server uses. */
 export async function labEtcd(lab: Lab): Promise<GrpcTarget> {
   const [node] = lab.nodes;
   const pem = async (path: string) => {
@@ -39,7 +39,7 @@ export async function labEtcd(lab: Lab): Promise<GrpcTarget> {
   return { url: `https://${node?.address ?? ''}:2379`, credentials: { ca, certificate, key } };
 }
 
-/** @throws {Error} where no agent runs on the node: `kubectl etcd install` comes first. */
+/** @throws {Error} if no agent runs on the node. Run `kubectl etcd install` first. */
 export async function podOfAgent(lab: Lab, node: string): Promise<string> {
   const { stdout } = await lab.kubectl([
     '-n',
@@ -57,7 +57,7 @@ export async function podOfAgent(lab: Lab, node: string): Promise<string> {
   return stdout;
 }
 
-/** The agent's processes on a node that run `command`, by their ids on this machine. */
+/** Returns the host PIDs of the node's agent processes that run `command`. */
 export async function agentProcesses(
   node: Lab['nodes'][number],
   command: 'serve' | 'keep' | 'bridge',
@@ -72,7 +72,7 @@ export async function agentProcesses(
   return found;
 }
 
-/** The agent that serves on a node. @throws {Error} where there is none. */
+/** Returns the PID of the node's serving agent. @throws {Error} if there is none. */
 export async function agentOf(node: Lab['nodes'][number]): Promise<number> {
   const [pid] = await agentProcesses(node, 'serve');
   if (pid === undefined) throw new Error(`no agent runs on ${node.name}: kubectl etcd install`);

@@ -1,4 +1,7 @@
-/** A save through the API server of the lab, against etcdctl on the node and a copy of its file through `kubectl exec`: in turns, in one run. */
+/**
+ * Compares a save through the lab's API server with etcdctl on the node plus a copy through `kubectl exec`. The two
+ * alternate within one run.
+ */
 import { createHash } from 'node:crypto';
 import { createReadStream } from 'node:fs';
 import { rm } from 'node:fs/promises';
@@ -59,7 +62,7 @@ async function compare({
     took.past.push((await runTimed(save, { env: atHome(lab, holder) })).seconds);
     const etcdctl = await runTimed(await entering(node, etcdctlSave));
     took.etcdctl.push(etcdctl.seconds);
-    // The agent's pod has the node's disk at /host, and in its image the libraries that the node's own cat needs.
+    // The agent's pod mounts the node's disk at /host, and its image has the libraries that the node's cat needs.
     const exec = [lab.kubectlPath, `--kubeconfig=${lab.kubeconfig}`, '-n', 'kubectl-etcd', 'exec', pod, '--'];
     took.copy.push((await runTimed([...exec, '/host/bin/cat', `/host${onNode}`], { into: copy })).seconds);
     const whole = (await sha256(copy)) === (await lab.on(node.name, ['sha256sum', onNode])).stdout.split(' ')[0];
@@ -98,12 +101,12 @@ async function compare({
   };
 }
 
-/** The administrator with a home of his own: with an access file in it the bytes come past the API server, else through it. */
+/** Sets HOME. If that directory has an access file, the transfer bypasses the API server. */
 function atHome({ kubeconfig }: LabMeasurement['lab'], home: string): NodeJS.ProcessEnv {
   return { ...process.env, KUBECONFIG: kubeconfig, HOME: home };
 }
 
-/** The process at the far end of the exec comes and goes with the command. */
+/** Polls for the peak memory of the bridge process, which exists only during the exec. */
 function watchBridge(node: Node): { readonly stop: () => Promise<number> } {
   let seenBytes = 0;
   let looking = Promise.resolve();

@@ -1,4 +1,4 @@
-/** Looks at the lab from outside while it is restored: when each API server is ready, and how much memory each agent has had. */
+/** Watches the lab from outside during a restore: when each API server is ready, and each agent's peak memory. */
 import { setTimeout as sleep } from 'node:timers/promises';
 import type { Lab } from '../lab/cluster.ts';
 import { until } from '../lab/command.ts';
@@ -7,14 +7,14 @@ import type { Node } from '../lab/where.ts';
 import { agentOf } from './lab-parts.ts';
 import { peakBytes, resetPeak } from './peak-memory.ts';
 
-/** An API server was asked, and said that it is ready. By the machine's clock, which is that of the nodes too. */
+/** A successful readiness probe of an API server. Times are from the host's clock, which the nodes share. */
 export interface Ready {
   readonly node: string;
   readonly askedAtMs: number;
   readonly answeredAtMs: number;
 }
 
-/** The most memory that an agent has had since the watch began. */
+/** An agent's peak memory since the watch began. */
 export interface Peak {
   readonly node: string;
   readonly atMs: number;
@@ -24,7 +24,7 @@ export interface Peak {
 const everyMs = 200;
 const answerWithinMs = 1_000;
 
-/** @throws {Error} where a node has no agent. */
+/** @throws {Error} if a node has no agent. */
 export async function watchLab({ nodes }: Lab): Promise<LabWatch> {
   const agents = await Promise.all(nodes.map(async (node) => ({ node, pid: await agentOf(node) })));
   for (const { pid } of agents) await resetPeak(pid);
@@ -48,14 +48,18 @@ export class LabWatch implements AsyncDisposable {
         }),
         this.#again(async () => {
           const bytes = await peakBytes(pid);
-          // Of one that has ended nothing is known any more, and `peakUntil` says so.
+          // An agent that has exited gives no reading, and `peakUntil` reports that.
           if (bytes !== undefined) this.peaks.push({ node: node.name, atMs: Date.now(), bytes });
         }),
       ]),
     );
   }
 
-  /** Waits until every API server is ready after all of them were gone. @returns when, by node. @throws {Failure} `timed-out` */
+  /**
+   * Waits until every API server is ready again after all had stopped.
+   * @returns the time at which each node became ready.
+   * @throws {Failure} `timed-out`
+   */
   async untilReadyAgain(goneAtMs: number, options: { readonly timeoutMs: number }): Promise<Map<string, number>> {
     await until(
       'every API server to be ready again',
@@ -79,15 +83,15 @@ export class LabWatch implements AsyncDisposable {
     while (!signal.aborted) {
       const begunMs = Date.now();
       await look(begunMs);
-      // Ended by the signal, it is over all the same.
+      // An abort just ends the loop.
       await sleep(Math.max(0, begunMs + everyMs - Date.now()), undefined, { signal }).catch(() => undefined);
     }
   }
 }
 
 /**
- * When each API server was ready first, of those times that it was asked after all were gone. Before that an answer proves nothing: an API
- * server that is about to be stopped says not ready and ready again while etcd loses its leader.
+ * Returns when each API server first passed a probe that was sent after all had stopped. Earlier probes prove nothing:
+ * an API server that is about to be stopped flaps between ready and not ready while etcd loses its leader.
  */
 export function readyAgain(ready: readonly Ready[], goneAtMs: number): Map<string, number> {
   const first = new Map<string, number>();
@@ -96,7 +100,10 @@ export function readyAgain(ready: readonly Ready[], goneAtMs: number): Map<strin
   return first;
 }
 
-/** The most that any of the agents had until then: what was read first afterwards. @throws {Error} where an agent was not there then. */
+/**
+ * Returns the highest agent memory up to `untilMs`, using each node's first reading after that time.
+ * @throws {Error} if an agent had exited by then.
+ */
 export function peakUntil(peaks: readonly Peak[], nodes: readonly string[], untilMs: number): number {
   return Math.max(
     ...nodes.map((node) => {

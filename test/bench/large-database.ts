@@ -12,12 +12,13 @@ import { kubernetesHistory } from './kubernetes-history.ts';
 import { ProtobufWriter } from './protobuf-writer.ts';
 
 const pageBytes = 4096;
-/** Written over and over under other names: to make up eight gigabytes takes longer than to write them. */
+/** These writes are reused under different keys, because generating 8 GB takes longer than writing it. */
 const differentWrites = 20_000;
 
 /**
- * Writes a snapshot of that size, of objects that all exist, in a fraction of the time in which an etcd could be filled. @param like a snapshot whose small buckets it gets.
- * @returns its last revision.
+ * Writes a snapshot of the given size, with no deleted objects, much faster than etcd could be filled.
+ * @param like the snapshot to copy the small buckets from.
+ * @returns the last revision.
  */
 export async function writeLargeSnapshot(file: string, sizeBytes: number, like: string): Promise<number> {
   await using source = await openFile(like);

@@ -1,4 +1,4 @@
-/** hack/bench: the figures, against the real peers, in one run; kept in RESULTS.md. */
+/** hack/bench: measures the product against the standard tools in one run and writes the results to RESULTS.md. */
 import { execFileSync } from 'node:child_process';
 import { mkdtemp, readFile, rm, writeFile } from 'node:fs/promises';
 import { loadavg, tmpdir } from 'node:os';
@@ -59,7 +59,7 @@ const parts = [
   'backup-large',
   'increments',
 ] as const;
-/** What runs on this machine alone. */
+/** Parts that don't need the lab. */
 const withoutLab: ReadonlySet<Part> = new Set(['memory', 'read', 'backup', 'backup-large', 'increments']);
 const labParts: readonly Part[] = [
   'read-key',
@@ -87,7 +87,10 @@ const { values: flags, positionals } = parseArgs({
 });
 const say = (line: string) => void process.stderr.write(`${new Date().toISOString().slice(11, 19)} ${line}\n`);
 
-/** Gigabytes, an etcd or a half restored lab would stay behind: what has begun on the lab is ended, and everything on the way out is done. */
+/**
+ * On interrupt, finish the current lab operation and clean up. Otherwise gigabytes of files, a running etcd or a
+ * half-restored lab would be left behind.
+ */
 const stop = new AbortController();
 const interrupts = ['SIGINT', 'SIGTERM'] as const;
 const interrupt = () => {
@@ -116,10 +119,10 @@ else {
 async function bench(wanted: readonly Part[]): Promise<void> {
   const loadBefore = loadavg()[0] ?? NaN;
   const small = flags.small;
-  // Unix sockets lie in it: a long name would not fit.
+  // Keep the name short: the directory holds Unix sockets, whose paths are limited in length.
   const directory = await mkdtemp(join(flags.directory, 'keb-'));
   let lab: Lab | undefined;
-  // Each part is kept as soon as it is measured: an hour's figures do not go with an interrupted one.
+  // Save each part as soon as it is measured, so that an interrupt doesn't lose an hour of results.
   const measure = async (part: Part, tables: () => Promise<readonly Table[]>) => {
     stop.signal.throwIfAborted();
     if (!wanted.includes(part)) return;
@@ -133,7 +136,7 @@ async function bench(wanted: readonly Part[]): Promise<void> {
         say(`without the lab: ${messageOf(thrown)}`);
         return undefined;
       });
-    // Short and sensitive to what goes on beside them first.
+    // Run the short measurements first, because background activity affects them most.
     await measure('start-up', async () => [
       await measureStartUp({ directory, kubectl: flags.kubectl, lab, rounds: small ? 3 : 10 }),
     ]);
@@ -154,7 +157,7 @@ async function bench(wanted: readonly Part[]): Promise<void> {
         say,
         signal: stop.signal,
       };
-      // On a small database first: what fills etcd leaves hundreds of megabytes in its write-ahead logs.
+      // Measure with a small database first: filling etcd leaves hundreds of megabytes in its WAL.
       await measure('restore', async () => await measureRestore(onLab, 'small'));
       await measure('recover', async () => await measureRecover(onLab));
       await measure('straight', async () => await measureStraight(onLab));
@@ -163,7 +166,7 @@ async function bench(wanted: readonly Part[]): Promise<void> {
       await measure('rejoin', async () => await measureRejoin(onLab));
       await measure('rebuild', async () => [await measureRebuild({ ...onLab, rounds: 1 })]);
     }
-    // Small, and yet large enough for an index.
+    // Even the small size must be large enough to get an index.
     const readBytes = small ? [300e6] : [1.05e9, 4.05e9];
     await measure(
       'read',
@@ -183,7 +186,7 @@ async function bench(wanted: readonly Part[]): Promise<void> {
   }
 }
 
-/** Prints a part, and puts it in its place on the page. */
+/** Prints a part's results and updates its section of the results page. */
 async function keep(measured: Part, section: string): Promise<void> {
   process.stdout.write(section);
   const out = flags.out ?? (flags.small ? undefined : join(import.meta.dirname, 'RESULTS.md'));

@@ -10,7 +10,7 @@ const page = (...counts: readonly number[]) =>
   ].join('\n');
 const read = (...counts: readonly number[]) => readHistogram(page(...counts), 'commit_seconds');
 
-test('a quantile is of what came between, over all stretches', () => {
+test('computes a quantile from the increases over all intervals', () => {
   const came = between([
     [read(1000, 1000, 1000, 1000), read(1050, 1080, 1090, 1090)],
     [read(2000, 2000, 2000, 2000), read(2000, 2000, 2010, 2010)],
@@ -25,7 +25,7 @@ test('a quantile is of what came between, over all stretches', () => {
   expect(quantile(came, 0.9)).toBeCloseTo(0.003);
 });
 
-test('what took longer than the largest bucket is said to have taken that, and of nothing there is no quantile', () => {
+test('caps a quantile at the largest finite bucket, and returns NaN without samples', () => {
   expect(quantile(read(0, 0, 0, 5), 0.99)).toBe(0.004);
   expect(quantile(between([[read(5, 5, 5, 5), read(5, 5, 5, 5)]]), 0.99)).toBeNaN();
 });

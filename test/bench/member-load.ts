@@ -1,12 +1,12 @@
-/** A member at work while something else goes on beside it: writes at a steady pace, and how long its disk took for them. */
+/** Puts a steady write load on a member and reads its disk latency. */
 import { ProtobufWriter } from './protobuf-writer.ts';
 import { keyPrefix, RawEtcd } from './fill.ts';
 
-/** 50 writes of 1 KiB a second: a quiet cluster of some dozens of nodes. */
+/** 50 writes of 1 KiB per second, like a quiet cluster of a few dozen nodes. */
 const writeEveryMs = 20;
 const valueBytes = 1024;
 
-/** Writes until it is disposed of, each whether the one before has been answered or not. */
+/** Writes until disposed of, without waiting for responses. */
 export function writeSteadily(url: string): Disposable {
   const etcd = new RawEtcd({ url, credentials: {} });
   const value = Buffer.alloc(valueBytes, 'x');
@@ -28,16 +28,16 @@ export function writeSteadily(url: string): Disposable {
   };
 }
 
-/** How often something took at most so many seconds, by that number, as Prometheus counts: the last one is infinite and has all. */
+/** A Prometheus histogram: cumulative counts by upper bound in seconds. The last bound is Infinity. */
 export type Histogram = ReadonlyMap<number, number>;
 
-/** What a page of metrics says of a histogram without labels; empty where it has none. */
+/** Parses a histogram without labels from a metrics page. The result is empty if the metric is missing. */
 export function readHistogram(page: string, name: string): Histogram {
   const lines = page.matchAll(new RegExp(`^${name}_bucket\\{le="([^"]+)"\\} (\\S+)$`, 'gm'));
   return new Map([...lines].map(([, most = '', count]) => [most === '+Inf' ? Infinity : Number(most), Number(count)]));
 }
 
-/** What came between, in one or in several stretches of time. */
+/** Sums the increase in each bucket over one or more intervals. */
 export function between(stretches: readonly (readonly [before: Histogram, after: Histogram])[]): Histogram {
   const sum = new Map<number, number>();
   for (const [before, after] of stretches)
@@ -45,7 +45,7 @@ export function between(stretches: readonly (readonly [before: Histogram, after:
   return sum;
 }
 
-/** As Prometheus' histogram_quantile: evenly spread within a bucket. NaN where nothing was counted. */
+/** Interpolates linearly within a bucket, like Prometheus' histogram_quantile. Returns NaN if there are no samples. */
 export function quantile(histogram: Histogram, share: number): number {
   const buckets = [...histogram].sort(([one], [other]) => one - other);
   const rank = (buckets.at(-1)?.[1] ?? 0) * share;

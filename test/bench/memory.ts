@@ -1,4 +1,7 @@
-/** Peak memory of plugin and agent while a database passes through them, in the local mode: the lab's etcd has the usual quota of 2 GiB. */
+/**
+ * Measures the peak memory of plugin and agent during a save. Uses local mode, because the lab's etcd has the default 2
+ * GiB quota.
+ */
 import { rm } from 'node:fs/promises';
 import { join } from 'node:path';
 import { directoryOfEtcd } from '../lab/etcd-packages.ts';
@@ -12,7 +15,7 @@ import { runTimed } from './run-timed.ts';
 const quotaBytes = 8 * 1024 ** 3;
 const mostBytes = 150e6;
 
-/** One etcd and one agent, filled further and further, saved at each size. */
+/** Fills one etcd to each size in turn and saves a snapshot at each. */
 export async function measureMemory(options: {
   readonly directory: string;
   readonly sizesBytes: readonly number[];

@@ -1,4 +1,7 @@
-/** MinIO, an S3 server that takes less processor time than the backups it is sent: Swift, with which the tests are done, would take four times as much as an agent. */
+/**
+ * Runs MinIO, which uses less CPU than the backups it receives. Swift, which the tests use, would need four times as
+ * much CPU as the agent.
+ */
 import { spawn } from 'node:child_process';
 import { mkdtemp, rm } from 'node:fs/promises';
 import { join } from 'node:path';
@@ -17,7 +20,7 @@ export interface MinioServer {
   stop(): Promise<void>;
 }
 
-/** conda-forge's build, for which the machine needs micromamba. */
+/** Uses conda-forge's build, so micromamba must be installed. */
 export async function startMinio(parent: string): Promise<MinioServer> {
   const installed = await cached({
     name: `minio-${version}`,
@@ -39,7 +42,7 @@ export async function startMinio(parent: string): Promise<MinioServer> {
       MINIO_UPDATE: 'off',
     },
     stdio: 'ignore',
-    // Its own group: a Ctrl-C is for the bench, which still needs it while it tidies up.
+    // Use a separate process group, so that MinIO survives Ctrl-C while the benchmark cleans up.
     detached: true,
   });
   const stop = async () => {

@@ -1,6 +1,10 @@
 /**
- * One backup of a member as an agent takes it, sealed with zstd, as a process of its own: its memory and processor time are then those of the backup.
- * `node test/bench/one-backup.ts URL DATABASE OUT [BEFORE]`: a full one, or what is new since BEFORE, whose manifest is beside it. Prints what it has read, and its processor time, without what Node needs to begin.
+ * Takes one zstd-compressed backup the way an agent does, in a separate process so that its memory and CPU time can be
+ * measured. Prints the bytes read and the CPU time, excluding Node's start-up.
+ *
+ *     node test/bench/one-backup.ts URL DATABASE OUT [BEFORE]
+ *
+ * With BEFORE, takes an increment on top of that backup, whose manifest must be next to it.
  */
 import { readFile, writeFile } from 'node:fs/promises';
 import { basename } from 'node:path';

@@ -1,23 +1,26 @@
 import { readFile, writeFile } from 'node:fs/promises';
 
-/** The most memory that a process has had since it began or since it was reset: VmHWM of /proc/PID/status. Undefined when it is gone. */
+/** Returns a process's peak memory since start or reset (VmHWM in /proc/PID/status), or undefined if it has exited. */
 export async function peakBytes(pid: number): Promise<number | undefined> {
   const status = await readFile(`/proc/${pid}/status`, 'utf8').catch(() => '');
   const kibibytes = /^VmHWM:\s+(\d+) kB$/m.exec(status)?.[1];
   return kibibytes === undefined ? undefined : Number(kibibytes) * 1024;
 }
 
-/** Begins the count anew from what the process has now: 5 into clear_refs (proc(5)). */
+/** Resets the peak to the current usage. See clear_refs in proc(5). */
 export async function resetPeak(pid: number): Promise<void> {
   await writeFile(`/proc/${pid}/clear_refs`, '5');
 }
 
-/** Processor time since the process began, its own and the system's for it: fields 14 and 15 of /proc/PID/stat, in ticks of 10 ms. Undefined when it is gone. */
+/**
+ * Returns a process's user and system CPU time (fields 14 and 15 of /proc/PID/stat, in 10 ms ticks), or undefined if it
+ * has exited.
+ */
 export async function processorSeconds(pid: number): Promise<number | undefined> {
   return (await statOf(pid))?.ownSeconds;
 }
 
-/** That of all that a process has started and that has ended, with what those have started: fields 16 and 17. */
+/** Returns the CPU time of a process's exited descendants (fields 16 and 17 of /proc/PID/stat). */
 export async function childrenSeconds(pid = process.pid): Promise<number> {
   return (await statOf(pid))?.childrenSeconds ?? NaN;
 }
@@ -39,7 +42,7 @@ export interface Used {
   readonly processorSeconds: number;
 }
 
-/** Watches a process that ends before anybody could ask it at leisure. `stop` gives what was last seen. */
+/** Polls a short-lived process. `stop` returns the last readings. */
 export function watchProcess(pid: number): { readonly stop: () => Used } {
   let used: Used = { peakBytes: 0, processorSeconds: 0 };
   const look = async () => {

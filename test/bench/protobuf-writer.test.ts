@@ -9,8 +9,8 @@ function first(count: number, seed: string) {
   return Array.from({ length: count }, () => history.next().value);
 }
 
-describe('the filler', () => {
-  test.each([0, 1, 127, 128, 16_383, 16_384, 3_000_000])('a message of %d bytes is read again whole', (length) => {
+describe('filler data', () => {
+  test.each([0, 1, 127, 128, 16_383, 16_384, 3_000_000])('round-trips a message of %d bytes', (length) => {
     const bytes = new ProtobufWriter()
       .message(7, (inner) => inner.raw(Buffer.alloc(length, 'x')))
       .text(2, 'after')
@@ -22,7 +22,7 @@ describe('the filler', () => {
     ]);
   });
 
-  test('the same seed gives the same history, another seed another; every object has the envelope', () => {
+  test('the history depends only on the seed, and every object has the Kubernetes envelope', () => {
     const text = (seed: string) => first(500, seed).map(({ key, value }) => `${key} ${value.toString('hex')}`);
     expect(text('a')).toEqual(text('a'));
     expect(text('a')).not.toEqual(text('b'));

@@ -1,9 +1,9 @@
-/** Writes protobuf messages into one buffer that grows: what etcd's requests and Kubernetes' stored objects are made of. */
+/** Encodes protobuf messages into a growing buffer, for etcd requests and stored Kubernetes objects. */
 export class ProtobufWriter {
   #buffer = Buffer.allocUnsafe(16 * 1024);
   #at = 0;
 
-  /** A copy of what was written; the writer is empty again. */
+  /** Returns a copy of the written bytes and resets the writer. */
   take(): Buffer {
     const taken = Buffer.from(this.#buffer.subarray(0, this.#at));
     this.#at = 0;
@@ -17,7 +17,7 @@ export class ProtobufWriter {
     return this;
   }
 
-  /** Non-negative and safe; protobuf's int32, int64, uint64 and bool. */
+  /** Writes an int32, int64, uint64 or bool. `value` must be a non-negative safe integer. */
   number(field: number, value: number): this {
     this.#room(20);
     this.#varint(field * 8);
@@ -32,7 +32,7 @@ export class ProtobufWriter {
     return this.raw(value);
   }
 
-  /** ASCII alone: its length in bytes is its length. */
+  /** `value` must be ASCII, so that its length equals its byte length. */
   text(field: number, value: string): this {
     this.#room(20 + value.length);
     this.#varint(field * 8 + 2);
@@ -46,14 +46,17 @@ export class ProtobufWriter {
     return this;
   }
 
-  /** map<string, string>: entries in the order of their keys, as Kubernetes writes them. */
+  /** Writes a map<string, string>, sorted by key as Kubernetes does. */
   map(field: number, entries: Readonly<Record<string, string>>): this {
     for (const key of Object.keys(entries).sort())
       this.message(field, (entry) => entry.text(1, key).text(2, entries[key] ?? ''));
     return this;
   }
 
-  /** The length stands before the content and is known after it: written behind a gap, which is closed where it is too wide. */
+  /**
+   * The length precedes the content but isn't known yet, so this reserves one byte and shifts the content if the length
+   * needs more.
+   */
   message(field: number, write: (content: this) => unknown): this {
     this.#room(20);
     this.#varint(field * 8 + 2);

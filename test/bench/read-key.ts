@@ -1,4 +1,7 @@
-/** Keys of the running etcd, as a person reads them: with the plugin, started by itself and by kubectl, and with etcdctl in etcd's own pod. */
+/**
+ * Times reading keys from the running etcd in three ways: the plugin directly, the plugin through kubectl, and etcdctl
+ * in etcd's pod.
+ */
 import { delimiter, dirname } from 'node:path';
 import type { Lab } from '../lab/cluster.ts';
 import { pluginProgram } from '../local/local-cluster.ts';

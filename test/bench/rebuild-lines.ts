@@ -1,7 +1,10 @@
-/** Making a lost control plane anew by hand, as kubeadm's and etcd's documentation have it, line by line as root types it on a bare machine. */
+/**
+ * Shell commands that rebuild a lost control plane by hand on a bare machine, following the kubeadm and etcd
+ * documentation.
+ */
 import type { Node } from '../lab/where.ts';
 
-/** What has been copied to the machine before: the old PKI, the snapshot, and kubeadm's configuration for it. */
+/** Files copied to the machine beforehand: the old PKI, the snapshot and kubeadm's configuration. */
 export const given = {
   pki: '/root/old-pki',
   snapshot: '/root/snapshot.db',
@@ -19,7 +22,7 @@ export function configurationFor({ name, address }: Node, cluster: string, kubel
 
 const phase = (what: string) => `kubeadm init phase ${what} --config ${given.configuration}`;
 
-/** On all machines at once: each has its member of the new cluster before anything is started. */
+/** Run on all machines in parallel. Each restores its member of the new cluster before it starts anything. */
 export function rebuildByHand(node: Node, nodes: readonly Node[]): string {
   const peer = ({ address }: Node) => `https://${address}:2380`;
   const initialCluster = nodes.map((each) => `${each.name}=${peer(each)}`).join(',');

@@ -1,6 +1,6 @@
 /**
- * `kubectl etcd rebuild` against the same done by hand, in turns: all three machines are wiped, and what counts is when an API server serves the old
- * cluster again.
+ * Compares `kubectl etcd rebuild` with a manual rebuild, in alternating rounds. Each round wipes all three machines and
+ * measures the time until an API server serves the old cluster again.
  */
 import { generateIdentity, identityToRecipient } from 'age-encryption';
 import { cp, writeFile } from 'node:fs/promises';
@@ -21,13 +21,13 @@ const aim = 2;
 const withinMs = 600_000;
 const bucket = 's3://etcd-backups/bench';
 
-/** In seconds since the command, or since the first line was typed. */
+/** Seconds since the first command started. */
 interface Round {
   readonly first: number;
   readonly last: number;
 }
 
-/** The lab's nodes are new machines afterwards, and the same cluster. */
+/** Afterwards the lab has the same cluster on freshly set up machines. */
 export async function measureRebuild({ lab, directory, rounds, say, signal }: LabMeasurement): Promise<Table> {
   await using undo = new AsyncDisposableStack();
   const ssh = undo.use(await sshToNodes({ lab, work: directory }));
@@ -76,7 +76,7 @@ export async function measureRebuild({ lab, directory, rounds, say, signal }: La
   return tableOf(product, byHand);
 }
 
-/** What a person would have at hand, too: the snapshot and the PKI in the clear, and kubeadm's configuration. */
+/** Prepares what an administrator would have at hand: the decrypted snapshot and PKI, and kubeadm's configuration. */
 async function prepareByHand(
   lab: Lab,
   directory: string,
@@ -100,7 +100,7 @@ async function typeByHand(lab: Lab, directory: string): Promise<void> {
       await cp(join(directory, 'bundle/etc/kubernetes/pki'), join(node.root, given.pki), { recursive: true });
       await cp(join(directory, 'snapshot.db'), join(node.root, given.snapshot));
       await cp(join(directory, `${node.name}.yaml`), join(node.root, given.configuration));
-      // What kubeadm issues would be the old machine's.
+      // Delete the old machine's certificates so that kubeadm issues new ones.
       const own = `find ${given.pki} -type f ! -name 'ca.*' ! -name 'sa.*' ! -name 'front-proxy-ca.*' -delete`;
       const line = `${own}; ${rebuildByHand(node, lab.nodes)}`;
       const { code, stderr } = await lab.on(node.name, ['sh', '-c', line], { timeoutMs: withinMs });

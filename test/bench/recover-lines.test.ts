@@ -1,4 +1,4 @@
-/** The lines that edit a manifest, on a manifest as kubeadm writes it. */
+/** Tests the commands that edit a manifest against a manifest written by kubeadm. */
 import { afterEach, beforeEach, expect, test } from '@jest/globals';
 import { execFileSync } from 'node:child_process';
 import { mkdtempSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
@@ -21,7 +21,7 @@ beforeEach(() => {
 });
 afterEach(() => rmSync(folder, { recursive: true, force: true }));
 
-/** Here, and without what waits for etcd. */
+/** Runs a command in the test directory, without its wait for etcd. */
 function typed(what: string): void {
   const here = what
     .replaceAll('/etc/kubernetes/manifests', folder)
@@ -30,7 +30,7 @@ function typed(what: string): void {
 }
 const manifest = () => readFileSync(join(folder, 'etcd.yaml'), 'utf8');
 
-test('the flag goes in, right behind the program, and comes out again; nothing else lies there', () => {
+test('adds the flag right after the program name, removes it again, and leaves no extra files', () => {
   typed(line.forceNewCluster);
   expect(manifest()).toBe(kubeadms.replace('- etcd\n', '- etcd\n    - --force-new-cluster\n'));
   expect(readdirSync(folder)).toEqual(['etcd.yaml']);
@@ -38,7 +38,7 @@ test('the flag goes in, right behind the program, and comes out again; nothing e
   expect(manifest()).toBe(kubeadms);
 });
 
-test('one that joins has all members, and is told once that they exist', () => {
+test('gives a joining member the full member list and adds the cluster state flag only once', () => {
   const all = 'cp1=https://10.99.0.11:2380,cp2=https://10.99.0.12:2380';
   typed(line.tellJoining(all));
   typed(line.tellJoining(all));

@@ -1,9 +1,12 @@
-/** The written procedures for a lost quorum and for one broken member under kubeadm, line by line as a person types them as root on a node. */
+/**
+ * Shell commands of the manual kubeadm procedures for a lost quorum and for one broken member. They run as root on a
+ * node.
+ */
 import { etcdctlOnNode } from '../lab/health.ts';
 import { ownMember } from './lab-parts.ts';
 
 const manifest = '/etc/kubernetes/manifests/etcd.yaml';
-/** The kubelet passes over what begins with a dot. */
+/** The kubelet ignores files whose names start with a dot. */
 const part = '/etc/kubernetes/manifests/.etcd.yaml.part';
 const parked = '/root/etcd.yaml.bench';
 const oldData = '/var/lib/etcd-member.bench';
@@ -12,7 +15,7 @@ const etcdctl = [...etcdctlOnNode, ownMember, '--command-timeout=2s'].join(' ');
 const runsWith = `tr '\\0' ' ' < /proc/$(pgrep -x etcd)/cmdline 2>/dev/null | grep -qF -- ${flag}`;
 const healthy = `${etcdctl} endpoint health >/dev/null 2>&1`;
 
-/** The flag into the survivor's manifest, and then the one-member cluster is waited for. */
+/** Adds the flag to the survivor's manifest and waits for the single-member cluster. */
 export const forceNewCluster = [
   `sed 's#^\\( *\\)- etcd$#&\\n\\1- ${flag}#' ${manifest} > ${part}`,
   `grep -qF -- ${flag} ${part}`,
@@ -20,7 +23,7 @@ export const forceNewCluster = [
   `until ${runsWith} && ${healthy}; do sleep 0.2; done`,
 ].join(' && ');
 
-/** Out again at once: an etcd that is started with it throws out whoever has joined. */
+/** Removes the flag. Do this immediately: restarting etcd with the flag drops any members that have joined. */
 export const flagOut = [
   `grep -vF -- ${flag} ${manifest} > ${part}`,
   `mv ${part} ${manifest}`,
@@ -31,7 +34,7 @@ export const parkEtcd = `mv ${manifest} ${parked} && while pgrep -x etcd >/dev/n
 export const dataAside = `rm -rf ${oldData} && mv /var/lib/etcd/member ${oldData}`;
 export const dataGone = 'rm -rf /var/lib/etcd/member';
 export const unparkEtcd = `mv ${parked} ${manifest}`;
-/** As a member is set up that joins: with all members, and told that they exist. */
+/** Configures a joining member with the full member list and `--initial-cluster-state=existing`. */
 export function tellJoining(initialCluster: string): string {
   const once = `grep -qF -- --initial-cluster-state=existing ${parked} || sed -i 's#^\\( *\\)- etcd$#&\\n\\1- --initial-cluster-state=existing#' ${parked}`;
   return `sed -i 's#--initial-cluster=[^" ]*#--initial-cluster=${initialCluster}#' ${parked} && { ${once}; }`;
@@ -41,9 +44,9 @@ export const memberId = (name: string): string => `${etcdctl} member list | grep
 export const removeMember = (name: string): string => `${etcdctl} member remove $(${memberId(name)})`;
 export const addLearner = (name: string, peerUrl: string): string =>
   `until ${etcdctl} member add ${name} --learner --peer-urls=${peerUrl} 2>/dev/null; do sleep 0.2; done`;
-/** etcd refuses it until the learner has caught up. */
+/** Retries, because etcd refuses the promotion until the learner has caught up. */
 export const promoted = (name: string): string =>
   `until ${etcdctl} member promote $(${memberId(name)}) >/dev/null 2>&1; do sleep 0.1; done`;
 
-/** What a round has left; nothing that is needed lies there any more. */
+/** Deletes the leftovers of a round. */
 export const clean = `rm -rf ${parked} ${oldData} ${part}`;

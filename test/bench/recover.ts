@@ -1,6 +1,6 @@
 /**
- * `kubectl etcd recover` against the written procedure on the survivor, in turns: two of three machines are off, and what counts is when the third's
- * API server serves again. And `doctor` on the same lab while it is well.
+ * Compares `kubectl etcd recover` with the manual procedure, in alternating rounds. Each round powers off two of three
+ * machines and measures the time until the survivor's API server serves again. Also times `doctor` on the healthy lab.
  */
 import { readFile } from 'node:fs/promises';
 import { setTimeout as sleep } from 'node:timers/promises';
@@ -18,7 +18,7 @@ import { median } from './run-timed.ts';
 import { withAccess } from './straight-access.ts';
 import type { Straight } from './straight-access.ts';
 
-/** Of the procedure's time until the API server serves, the flag out of the manifest again. */
+/** Target, as a fraction of the time that the manual procedure needs to remove the flag and serve again. */
 const recoverAim = 0.8;
 const doctorAimSeconds = 2;
 const withinMs = 180_000;
@@ -26,11 +26,14 @@ const settleMs = 10_000;
 const survivor = 'cp1';
 const lost = ['cp2', 'cp3'];
 
-/** In seconds since the command, or since the first line was typed. */
+/** Seconds since the first command started. */
 interface Round {
-  /** The API server says for the first time that it is ready. */
+  /** The API server first reports ready. */
   readonly first: number;
-  /** It does so, and nothing is left to be done on the survivor: by hand that is after the flag was taken out. */
+  /**
+   * The API server is ready and the work on the survivor is done. For the manual procedure, that includes removing the
+   * flag.
+   */
   readonly serving: number;
 }
 
@@ -60,7 +63,7 @@ export async function measureRecover(options: LabMeasurement): Promise<Table[]> 
 
 async function measureDoctor(straight: Straight, runs: number): Promise<Table> {
   const took: number[] = [];
-  // Its exit code says what it found.
+  // Exit code 3 only means that doctor found a problem.
   for (let run = 0; run < runs; run += 1) took.push((await straight(['doctor'], [0, 3])).seconds);
   return {
     title: `Doctor (three nodes, a small database, ${runs} runs)`,
@@ -70,7 +73,7 @@ async function measureDoctor(straight: Straight, runs: number): Promise<Table> {
   };
 }
 
-/** Two machines are off while something is done; afterwards they are members again. */
+/** Powers off two machines while `work` runs, then makes them members again. */
 async function whileLost(
   lab: Lab,
   straight: Straight,
@@ -90,7 +93,7 @@ async function whileLost(
   );
 }
 
-/** An API server that has just lost its etcd says that it is ready for a while. */
+/** An API server keeps reporting ready for a while after it loses etcd. */
 async function untilNotReady(lab: Lab): Promise<void> {
   let quiet = 0;
   const look = async () => {
@@ -120,7 +123,7 @@ async function byProcedure(lab: Lab): Promise<Round> {
   return { first: since(await ready), serving: since(serving) };
 }
 
-/** @returns when. */
+/** @returns the time at which the API server became ready. */
 async function untilReady(lab: Lab): Promise<number> {
   const look = async () => (await apiServerAilment(survivorOf(lab), 1_000)) ?? true;
   await until('the API server of the survivor to be ready', look, { timeoutMs: withinMs, everyMs: 100 });
@@ -128,13 +131,14 @@ async function untilReady(lab: Lab): Promise<number> {
 }
 
 /**
- * The two boot without a cable, as a quorum of their own with the old data must not meet the new cluster; emptied they are plugged in, and brought back.
+ * Boots the two lost nodes unplugged, because they would form a quorum with the old data and must not reach the new
+ * cluster. Then empties them, plugs them in and rejoins them.
  */
 async function rejoinEmpty(lab: Lab, straight: Straight, confirmed: readonly string[]): Promise<void> {
   await lab.happens('unplug', ...lost);
   await lab.happens('boot', ...lost);
   for (const node of lost) {
-    // A fence that is met later has nothing to stop then.
+    // Stop etcd now, so that the fence has nothing to stop later.
     await typed(lab, node, line.parkEtcd);
     await typed(lab, node, line.dataGone);
     await typed(lab, node, line.unparkEtcd);
@@ -145,7 +149,7 @@ async function rejoinEmpty(lab: Lab, straight: Straight, confirmed: readonly str
   await straight(['kept', 'delete', '--all', ...confirmed]);
 }
 
-/** The agent of a node that has just booted may not answer yet. */
+/** Retries, because the agent of a freshly booted node may not respond yet. */
 async function rejoined(straight: Straight, node: string, confirmed: readonly string[]): Promise<void> {
   const attempt = () =>
     straight(['member', 'rejoin', node, ...confirmed]).then(
@@ -179,7 +183,7 @@ function survivorOf({ nodes }: Lab) {
   return found;
 }
 
-/** @throws {Error} with what the node said. */
+/** Runs a shell command on a node. @throws {Error} with the command's stderr. */
 export async function typed(lab: Lab, node: string, what: string): Promise<string> {
   const seconds = String(withinMs / 1000);
   const { code, stdout, stderr } = await lab.on(node, ['timeout', seconds, 'sh', '-c', what]);

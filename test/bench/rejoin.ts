@@ -1,4 +1,7 @@
-/** `kubectl etcd member rejoin` of a member with a large database against etcd's own catch-up, set going by hand, in turns. */
+/**
+ * Compares `kubectl etcd member rejoin` on a large database with a manually started etcd catch-up, in alternating
+ * rounds.
+ */
 import { readFile } from 'node:fs/promises';
 import * as v from 'valibot';
 import { networkAccess } from '../../core/access/access-file.ts';
@@ -19,13 +22,13 @@ const withinMs = 180_000;
 const through = 'cp1';
 const target = 'cp3';
 
-/** Seconds. */
+/** All values are in seconds. */
 interface Round {
-  /** From its start on an empty directory until it votes. */
+  /** From starting the member on an empty directory until it votes. */
   readonly catchUp: number;
-  /** From the first stop until it votes. */
+  /** From the first stop until the member votes. */
   readonly member: number;
-  /** To the end of the command; by hand that is when it votes, as its API server was never stopped. */
+  /** Until the command ends. The manual procedure ends when the member votes, because it never stops the API server. */
   readonly whole: number;
 }
 

@@ -19,7 +19,7 @@ const peak = (node: string, seconds: number, megabytes: number) => ({
   bytes: megabytes * 1e6,
 });
 
-/** As `restore -o json` prints it, with the fields that nobody asks for here. */
+/** Output of `restore -o json`, including fields that the benchmark ignores. */
 const printed = JSON.stringify({
   operation: 'r-7kq2m',
   title: 'restore a.db',
@@ -43,7 +43,7 @@ const printed = JSON.stringify({
 });
 const report = decodeJson(restoreReport, printed, { what: 'it' });
 
-/** cp2 serves on until it is stopped, is ready once more in between, and comes back first. */
+/** cp2 keeps serving until it is stopped, passes one more probe during the stop, and comes back first. */
 const readings = [
   ready('cp1', -1),
   ready('cp2', -1),
@@ -64,8 +64,8 @@ const peaks = [
 ];
 const round = productRound(report, { ready: readings, peaks, nodes, pluginBytes: 70e6 });
 
-describe('a restore, from the first stop on', () => {
-  test('its milestones are what the phases say and what was seen from outside', () => {
+describe('restore milestones', () => {
+  test('derives the milestones from the reported phases and the outside probes', () => {
     expect(round.milestones).toEqual({ stopped: 3, inPlace: 3.5, etcd: 6, firstApiServer: 8.1, lastApiServer: 11.1 });
     expect(round).toMatchObject({ apiServerDown: 9, etcdDown: 5, preparingBytes: 120e6, agentBytes: 130e6 });
     expect(round.phases.get('prepare')).toBe(7);
@@ -80,20 +80,20 @@ describe('a restore, from the first stop on', () => {
     expect(again.map(([node, ms]) => [node, (ms - firstStopMs) / 1000])).toEqual(expected);
   });
 
-  test('an API server that was not seen again is named', () => {
+  test('names an API server that never became ready again', () => {
     const seen = readings.filter(({ node }) => node === 'cp2');
     expect(() => productRound(report, { ready: seen, peaks, nodes, pluginBytes: 0 })).toThrow(
       'the API server of cp1 was not seen ready again',
     );
   });
 
-  test('so is an agent that did not live until the first stop', () => {
+  test('names an agent that exited before the first stop', () => {
     expect(() => peakUntil([peak('cp1', -1, 90), peak('cp2', 0.1, 90)], nodes, firstStopMs)).toThrow(
       'the agent of cp1 did not last',
     );
   });
 
-  test('a phase that is not there is missed by its name', () => {
+  test('names a missing phase', () => {
     const phases = report.phases.filter(({ name }) => name !== 'exchange');
     expect(() => productRound({ ...report, phases }, { ready: readings, peaks, nodes, pluginBytes: 0 })).toThrow(
       /no phase exchange, but stage, prepare/,
@@ -101,7 +101,7 @@ describe('a restore, from the first stop on', () => {
   });
 });
 
-test('the tables: both who were in turns, each phase, and the aims', () => {
+test('renders tables with both methods, each phase and the targets', () => {
   const runbook = [20, 10, 14].map((first) => ({
     stopped: 6,
     inPlace: 7,

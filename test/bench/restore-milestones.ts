@@ -1,15 +1,18 @@
-/** What a restore by hand and one by the product have in common: the points that both pass between the first stop and the last API server. */
+/**
+ * The milestones that a manual restore and the product's restore both pass, from the first stop until the last API
+ * server is ready.
+ */
 import * as v from 'valibot';
 import { peakUntil, readyAgain } from './lab-watch.ts';
 import type { Peak, Ready } from './lab-watch.ts';
 
-/** Each in seconds since the moment before the first stop. */
+/** Seconds since just before the first stop. */
 export interface Milestones {
-  /** etcd and the API server run on no node. */
+  /** etcd and the API server have stopped on every node. */
   readonly stopped: number;
   /** The new data is in place on every node. */
   readonly inPlace: number;
-  /** etcd is healthy everywhere; the product has checked more than that by then. */
+  /** etcd is healthy on every node. The product has also run further checks by then. */
   readonly etcd: number;
   readonly firstApiServer: number;
   readonly lastApiServer: number;
@@ -17,17 +20,17 @@ export interface Milestones {
 
 export interface ProductRound {
   readonly milestones: Milestones;
-  /** As the product says it took: seconds, by phase. */
+  /** Seconds per phase, as the product reports them. */
   readonly phases: ReadonlyMap<string, number>;
   readonly apiServerDown: number;
   readonly etcdDown: number;
-  /** The most of any agent before the first stop, and in all. */
+  /** Peak memory of any agent before the first stop. `agentBytes` covers the whole restore. */
   readonly preparingBytes: number;
   readonly agentBytes: number;
   readonly pluginBytes: number;
 }
 
-/** What `restore -o json` says when it is done, as far as it is wanted here. */
+/** The fields of `restore -o json` that the benchmark needs. */
 export const restoreReport = v.object({
   operation: v.string(),
   apiServerDownMs: v.number(),
@@ -46,7 +49,7 @@ export const restoreReport = v.object({
 });
 export type RestoreReport = v.InferOutput<typeof restoreReport>;
 
-/** When the product began a phase. @throws {Error} where it has none of this name. */
+/** Returns the start time of a phase. @throws {Error} if there is no such phase. */
 export function begunAtMs({ phases }: RestoreReport, name: string): number {
   const found = phases.find((phase) => phase.name === name);
   if (found === undefined)
@@ -54,7 +57,7 @@ export function begunAtMs({ phases }: RestoreReport, name: string): number {
   return found.begunAt;
 }
 
-/** The product's figures: where its own phases begin, and for all else what was seen from outside. */
+/** Combines the phase times that the product reports with the measurements taken from outside. */
 export function productRound(
   report: RestoreReport,
   seen: {
@@ -85,7 +88,7 @@ export function productRound(
   };
 }
 
-/** @throws {Error} where one of the nodes is not among them. */
+/** @throws {Error} if `times` lacks one of the nodes. */
 export function firstAndLast(times: ReadonlyMap<string, number>, nodes: readonly string[]): [number, number] {
   const missing = nodes.filter((node) => !times.has(node));
   if (missing.length > 0) throw new Error(`the API server of ${missing.join(', ')} was not seen ready again`);

@@ -1,4 +1,4 @@
-/** The figures of restores as tables: medians, and what the issue asks of them. */
+/** Renders the restore measurements as tables of medians and compares them with the targets. */
 import { judged, megabytes, seconds } from './results.ts';
 import type { Table } from './results.ts';
 import type { Milestones, ProductRound } from './restore-milestones.ts';
@@ -8,7 +8,7 @@ export interface Compared {
   readonly databaseBytes: number;
   readonly product: readonly ProductRound[];
   readonly runbook: readonly Milestones[];
-  /** Of the runbook's time until the first API server. */
+  /** Target, as a fraction of the runbook's time until the first API server is ready. */
   readonly atMost: number;
 }
 
@@ -53,7 +53,7 @@ function row(databaseBytes: number, who: string, rounds: readonly Milestones[]):
   ];
 }
 
-/** What the product says of itself: with what happens before the first stop. */
+/** The product's own timings, including the phases before the first stop. */
 function phaseTable(compared: readonly Compared[]): Table {
   const names = [...new Set(compared.flatMap(({ product }) => product.flatMap(({ phases }) => [...phases.keys()])))];
   const line = (name: string, of: (round: ProductRound) => number) => [

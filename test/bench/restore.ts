@@ -1,6 +1,6 @@
 /**
- * `kubectl etcd restore` against the written procedure run on all nodes at once: in turns, in one run, with a small database or with a large one. Both
- * are looked at from outside in the same way, from the moment before their first stop.
+ * Compares `kubectl etcd restore` with the manual procedure run on all nodes in parallel, on a small or large database.
+ * The two alternate within one run and are timed from outside in the same way, from just before their first stop.
  */
 import { readFile, rm, stat } from 'node:fs/promises';
 import { join } from 'node:path';
@@ -23,23 +23,23 @@ import { cleanNodes, runbookRound } from './runbook.ts';
 import { withAccess } from './straight-access.ts';
 import type { Straight } from './straight-access.ts';
 
-/** At most so much of the runbook's time until the first API server. */
+/** Targets, as a fraction of the runbook's time until the first API server is ready. */
 const aims = { small: 0.8, large: 0.6 };
 const readyWithinMs = 180_000;
-/** Controllers and schedulers are still busy when the API servers are ready: a round is not to pay for the one before. */
+/** Controllers and schedulers are still busy when the API servers become ready, and would slow the next round. */
 const settleMs = 15_000;
 
 interface Rounds {
   readonly lab: Lab;
   readonly straight: Straight;
-  /** As one confirms it. */
+  /** The name to pass to --cluster-name. */
   readonly cluster: string;
   readonly file: string;
   readonly say: (line: string) => void;
   readonly signal: AbortSignal;
 }
 
-/** @param options.rounds of each with the small database; with the large one it is one less, where there are several. */
+/** @param options.rounds rounds per method. The large database gets one fewer, but at least one. */
 export async function measureRestore(options: LabMeasurement, database: 'small' | 'large'): Promise<Table[]> {
   const { lab, directory, databaseBytes, rounds, say, signal } = options;
   if (lab.etcdVersion.startsWith('3.4.'))
@@ -51,7 +51,7 @@ export async function measureRestore(options: LabMeasurement, database: 'small' 
     return await inTurns(each, {
       rounds: Math.max(1, rounds - 1),
       atMost: aims.large,
-      // Anew for each round: what a restore leaves is compacted, and less work for the next.
+      // Refill for each round: a restore leaves a compacted database, which would make the next round easier.
       filled: (work) => whileFilled({ lab, databaseBytes, filling: 'realistic', part: 'restore', say, signal }, work),
     });
   });
@@ -63,7 +63,7 @@ async function inTurns(
   options: {
     readonly rounds: number;
     readonly atMost: number;
-    /** Does it with data in etcd, in which it leaves nothing. */
+    /** Fills etcd, runs `work`, and removes the data again. */
     readonly filled: (work: () => Promise<void>) => Promise<void>;
   },
 ): Promise<Compared> {
@@ -94,12 +94,12 @@ async function inTurns(
   return { databaseBytes, product, runbook, atMost };
 }
 
-/** One restore by the product, of a snapshot taken just now; what it keeps on the nodes is deleted when the cluster is well again. */
+/** Saves a snapshot and restores it with the product. Deletes the kept data once the cluster is healthy. */
 async function byProduct({ lab, straight, cluster, file }: Rounds): Promise<ProductRound> {
   const [first] = lab.nodes;
   const confirmed = ['--yes', '--cluster-name', cluster];
   await straight(['snapshot', 'save', file, '--force', '--from', first?.name ?? '']);
-  // As before a round of the runbook.
+  // Flush pending writes, as the runbook round does.
   await run(['sync']);
   await using watch = await watchLab(lab);
   const ran = await straight(['restore', file, ...confirmed, '-o', 'json']).catch((thrown: unknown) => {

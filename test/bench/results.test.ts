@@ -4,7 +4,7 @@ import { readSections, renderResults, renderSection } from './results.ts';
 const circumstances = { time: new Date(0), versions: ['kubectl etcd 0.1.0'], loadBefore: 0.1, small: false };
 const table = (title: string) => ({ title, columns: ['work', 'time'], rows: [['status', '1 s']], findings: ['fast'] });
 
-test('a page gives its parts back, as often as it is written', () => {
+test('round-trips the sections of a results page', () => {
   const sections = new Map([
     ['memory', renderSection(circumstances, [table('Memory'), table('More')])],
     ['read', renderSection(circumstances, [table('Reading')])],
@@ -16,7 +16,7 @@ test('a page gives its parts back, as often as it is written', () => {
   expect(readSections('')).toEqual(new Map());
 });
 
-test('one part is replaced, and the others stay to the letter', () => {
+test('replaces one section and leaves the others unchanged', () => {
   const page = renderResults(
     new Map([
       ['memory', renderSection(circumstances, [table('Memory')])],

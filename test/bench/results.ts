@@ -1,23 +1,23 @@
-/** What was measured, as the Markdown that is kept: one table a question, each with what was aimed at. */
+/** Renders the results as Markdown: one table per question, with its targets. */
 import { cpus, totalmem } from 'node:os';
 
 export interface Table {
   readonly title: string;
   readonly columns: readonly string[];
   readonly rows: readonly (readonly string[])[];
-  /** What the figures say, one sentence a line: ratios and whether the aim is met. */
+  /** One sentence per line: ratios, and whether the target is met. */
   readonly findings: readonly string[];
 }
 
 export interface Circumstances {
   readonly time: Date;
   readonly versions: readonly string[];
-  /** Load of the machine before the run: figures of a busy machine are worth little. */
+  /** Load average before the run. Results from a busy machine are unreliable. */
   readonly loadBefore: number;
   readonly small: boolean;
 }
 
-/** One part's: when and on what it was measured, and its tables. */
+/** Renders one part: when and on what machine it was measured, and its tables. */
 export function renderSection(circumstances: Circumstances, tables: readonly Table[]): string {
   const { time, versions, loadBefore, small } = circumstances;
   const machine = `${cpus().length} × ${cpus()[0]?.model.trim() ?? 'unknown processor'}, ${Math.round(totalmem() / 1024 ** 3)} GiB of memory`;
@@ -34,12 +34,12 @@ export function renderSection(circumstances: Circumstances, tables: readonly Tab
 const title =
   '# Figures\n\nWritten by `hack/bench`: it replaces the parts that it measures, and leaves the others as they are.\n';
 
-/** The whole page, each part behind a mark with its name. */
+/** Renders the whole page. Each part starts with a marker that holds its name. */
 export function renderResults(sections: ReadonlyMap<string, string>): string {
   return [title, ...[...sections].map(([part, section]) => `<!-- ${part} -->\n\n${section}`)].join('\n');
 }
 
-/** The parts of a page as `renderResults` wrote it. */
+/** Parses the output of `renderResults`. */
 export function readSections(page: string): Map<string, string> {
   const [, ...marked] = page.split(/^<!-- ([a-z-]+) -->\n\n/m);
   const sections = new Map<string, string>();
@@ -69,7 +69,7 @@ function renderTable({ title, columns, rows, findings }: Table): string[] {
 export const seconds = (value: number): string => (value < 2 ? `${value.toFixed(2)} s` : `${value.toFixed(1)} s`);
 export const megabytes = (bytes: number): string => `${Math.round(bytes / 1e6)} MB`;
 
-/** `0.87 x etcdctl alone (aim: at most 1.25): met` */
+/** Formats a finding: `WHAT: 0.87 x, aim at most 1.25 x: met`. */
 export function judged(what: string, ratio: number, atMost: number, unit = 'x'): string {
   return `${what}: ${ratio.toFixed(2)} ${unit}, aim at most ${atMost} ${unit}: ${ratio <= atMost ? 'met' : '**missed**'}`;
 }

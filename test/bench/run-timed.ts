@@ -11,10 +11,10 @@ export interface TimedRun extends Used {
 }
 
 /**
- * Runs a program to its end, as a person would: no terminal, nothing on standard input. In a process group of its own: Ctrl-C is meant for whoever
- * measures, and would stop a restore half-way.
- * @param options.into a file that takes standard output, written by this process as fast as it comes
- * @throws {Error} for any exit code that is not among `options.exits` (0), with what the program said.
+ * Runs a program to completion, without a terminal or stdin. It gets its own process group, because Ctrl-C is meant for
+ * the benchmark and would stop a restore halfway.
+ * @param options.into a file to stream stdout into.
+ * @throws {Error} with the program's output if the exit code is not in `options.exits` (default 0).
  */
 export async function runTimed(
   argv: readonly string[],
@@ -48,7 +48,6 @@ export async function runTimed(
   return result;
 }
 
-/** The one in the middle: a single slow run says nothing. */
 export function median(numbers: readonly number[]): number {
   const sorted = [...numbers].sort((one, other) => one - other);
   const [low = NaN, high = low] = sorted.slice(Math.floor((sorted.length - 1) / 2), Math.floor(sorted.length / 2) + 1);

@@ -11,7 +11,7 @@ import type { RunbookPlaces } from './runbook-lines.ts';
 const initialCluster = 'cp1=https://10.0.0.11:2380,cp2=https://10.0.0.12:2380';
 const member = { name: 'cp1', peerUrl: 'https://10.0.0.11:2380', initialCluster, token: 'bench-1' };
 
-/** A node's folders with two manifests, a data directory and a snapshot of a real etcd. */
+/** A fake node root with two manifests, a data directory and a snapshot from a real etcd. */
 let root: string;
 let places: RunbookPlaces;
 beforeEach(async () => {
@@ -47,7 +47,7 @@ const done = (line: string) => {
 };
 const manifest = () => readFileSync(join(places.manifests, 'etcd.yaml'), 'utf8');
 
-test('the procedure: away, restored, and back, with all members in the manifest', () => {
+test('parks the manifests, restores the data, and puts the manifests back with all members listed', () => {
   done(park(places));
   expect(readdirSync(places.manifests)).toEqual([]);
   done(exchange(places, member));
@@ -64,14 +64,14 @@ test('the procedure: away, restored, and back, with all members in the manifest'
   expect(readdirSync(places.manifests)).toEqual(['etcd.yaml', 'kube-apiserver.yaml']);
 });
 
-test('again, on the manifest that is there now', () => {
+test('gives the same manifest when run a second time', () => {
   done(`${park(places)} && ${exchange(places, member)} && ${unpark(places)} && rm -rf ${places.old}`);
   const first = manifest();
   done(`${park(places)} && ${exchange(places, member)}`);
   expect(manifest()).toBe(first);
 });
 
-test('a snapshot that cannot be restored stops it, and going back leaves what was there', () => {
+test('stops on an invalid snapshot, and rolls back to the original state', () => {
   const data = readFileSync(join(places.dataDirectory, 'member/snap/db'));
   writeFileSync(places.snapshot, 'no snapshot');
   done(park(places));
@@ -85,7 +85,7 @@ test('a snapshot that cannot be restored stops it, and going back leaves what wa
   expect(readdirSync(places.manifests)).toEqual(['etcd.yaml', 'kube-apiserver.yaml']);
 });
 
-test('going back on a node on which nothing has begun changes nothing', () => {
+test('rollback changes nothing on a node where the restore never began', () => {
   done(`${parkRest(places)} && ${takeBack(places)}`);
   expect(readdirSync(places.manifests)).toEqual([]);
   done(unpark(places));
@@ -93,7 +93,7 @@ test('going back on a node on which nothing has begun changes nothing', () => {
   expect(existsSync(places.dataDirectory)).toBe(true);
 });
 
-test('a manifest without the flag is not taken for done', () => {
+test('fails if the manifest has no --initial-cluster', () => {
   writeFileSync(join(places.manifests, 'etcd.yaml'), kubeadm120.replace('--initial-cluster=', '--other='));
   done(park(places));
   const { status, stderr } = shell(exchange(places, member));
@@ -101,6 +101,6 @@ test('a manifest without the flag is not taken for done', () => {
   expect(stderr).toMatch(/its manifest has no --initial-cluster\n$/);
 });
 
-test('what is parked and moved aside lies outside of the manifest directory, on the file system of what it was', () => {
+test('keeps parked manifests and old data outside the manifest directory, on their original file systems', () => {
   expect(placesFor('x')).toMatchObject({ parked: '/root/parked.bench-x', old: '/var/lib/etcd.bench-x' });
 });

@@ -1,14 +1,14 @@
-/** The written procedure for restoring etcd under kubeadm, line by line as a person types it as root on a node. */
+/** Shell commands of the manual procedure for restoring etcd under kubeadm. They run as root on a node. */
 import { etcdctlOnNode } from '../lab/health.ts';
 import { onNode, ownMember } from './lab-parts.ts';
 
-/** Where things are on a node. */
+/** Paths on a node. */
 export interface RunbookPlaces {
   readonly manifests: string;
-  /** Where the manifests wait: outside of the kubelet's directory, on its file system. */
+  /** Holds the parked manifests: outside the kubelet's directory, but on the same file system. */
   readonly parked: string;
   readonly dataDirectory: string;
-  /** The old data, when it has been moved aside. */
+  /** Where the old data is moved to. */
   readonly old: string;
   readonly snapshot: string;
   readonly etcdutl: string;
@@ -38,15 +38,16 @@ export interface NewMember {
 
 const addedRevisions = 1_000_000_000;
 
-/** All manifests away. */
+/** Moves all manifests away. */
 export const park = ({ parked, manifests }: RunbookPlaces): string =>
   `mkdir -p ${parked} && mv ${manifests}/*.yaml ${parked}/`;
 
 export const untilGone = 'while pgrep -x etcd >/dev/null || pgrep -x kube-apiserver >/dev/null; do sleep 0.1; done';
 
 /**
- * The old data aside, new data from the snapshot, and etcd's manifest back with all members in it. Its initial-cluster-state is left alone: with
- * data in the directory etcd does not look at it, and a node that is wiped later must not take `new` for its own.
+ * Moves the old data aside, restores the snapshot, and puts etcd's manifest back with all members listed. Leaves
+ * initial-cluster-state alone: etcd ignores it when data exists, and `new` would be wrong for a node that is wiped
+ * later.
  */
 export function exchange({ old, dataDirectory, parked, manifests, ...at }: RunbookPlaces, member: NewMember): string {
   const { name, peerUrl, initialCluster, token } = member;
@@ -63,16 +64,16 @@ export function exchange({ old, dataDirectory, parked, manifests, ...at }: Runbo
 
 export const untilEtcd = `until ${[...etcdctlOnNode, ownMember].join(' ')} --command-timeout=2s endpoint health >/dev/null 2>&1; do sleep 0.2; done`;
 
-/** The other manifests back, or all that are still parked. */
+/** Moves all parked manifests back. */
 export const unpark = ({ parked, manifests }: RunbookPlaces): string => `mv ${parked}/*.yaml ${manifests}/`;
 
-/** What was parked before and what runs again, so that nothing runs. */
+/** Parks any manifests that are still or again in place, so that nothing runs. */
 export const parkRest = ({ parked, manifests }: RunbookPlaces): string =>
   `mkdir -p ${parked} && for each in ${manifests}/*.yaml; do [ ! -e "$each" ] || mv "$each" ${parked}/ || exit 1; done`;
 
-/** The old data in its place again, where it was moved. Nothing must run. */
+/** Puts the old data back if it was moved. etcd must be stopped. */
 export const takeBack = ({ old, dataDirectory }: RunbookPlaces): string =>
   `[ ! -e ${old} ] || { rm -rf ${dataDirectory} && mv ${old} ${dataDirectory}; }`;
 
-/** What any round has left. Only of a cluster that is healthy: nothing that is needed lies there any more. */
+/** Deletes the leftovers of all rounds. Run this only on a healthy cluster, which no longer needs them. */
 export const clean = `rm -rf ${parkedPrefix}* ${oldPrefix}* ${onNode}`;

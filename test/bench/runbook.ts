@@ -1,4 +1,7 @@
-/** What the product is measured against: the written procedure, done by a script on all nodes at once, without a look at anything. */
+/**
+ * The baseline for the restore benchmark: the manual procedure, scripted on all nodes in parallel, with no safety
+ * checks.
+ */
 import { copyFile } from 'node:fs/promises';
 import { join } from 'node:path';
 import type { Lab } from '../lab/cluster.ts';
@@ -16,14 +19,14 @@ import type { RunbookPlaces } from './runbook-lines.ts';
 const withinSeconds = 300;
 
 /**
- * Saves the lab's etcd and restores it on all nodes, timed from the moment before the first manifest is moved.
- * @throws {Error} saying at which step and on which nodes it stopped; the old data is in its place again then.
+ * Saves the lab's etcd and restores it on all nodes, timed from just before the first manifest is moved.
+ * @throws {Error} that names the failed step and nodes, after putting the old data back.
  */
 export async function runbookRound(lab: Lab): Promise<Milestones> {
   const token = `bench-${Date.now().toString(36)}`;
   const places = line.placesFor(token);
   await saveAndCopy(lab);
-  // What is still on its way to the disk would be counted against the restore.
+  // Flush pending writes so that they don't count against the restore.
   await run(['sync']);
   await using watch = await watchLab(lab);
   return await orTakenBack(lab, places, () => restoreAll({ lab, places, token, watch }));
@@ -75,7 +78,7 @@ async function saveAndCopy(lab: Lab): Promise<void> {
   for (const node of others) await copyFile(join(first.root, onNode), join(node.root, onNode));
 }
 
-/** With half of it done the lab would be of no use to anybody. */
+/** Rolls back on failure, because a half-restored lab is unusable. */
 async function orTakenBack<Value>(lab: Lab, places: RunbookPlaces, work: () => Promise<Value>): Promise<Value> {
   let done = false;
   return await cleaningUp(
@@ -95,12 +98,12 @@ async function orTakenBack<Value>(lab: Lab, places: RunbookPlaces, work: () => P
   );
 }
 
-/** Takes away what rounds have left, of this run and of one that was killed. */
+/** Deletes the leftovers of this run and of any run that was killed. */
 export async function cleanNodes(lab: Lab): Promise<void> {
   await onAll(lab, 'deleting what the runbook has left', () => line.clean);
 }
 
-/** A line of the procedure on all nodes at once. @throws {Error} for every node that fails, when none is at it any more. */
+/** Runs a command on all nodes in parallel. @throws {Error} that lists the failed nodes, after all have finished. */
 async function onAll(lab: Lab, what: string, lineFor: (node: Node) => string): Promise<void> {
   const failed = await Promise.all(
     lab.nodes.map(async (node) => {

@@ -1,7 +1,7 @@
 import { createCipheriv, createHash } from 'node:crypto';
 import type { Cipheriv } from 'node:crypto';
 
-/** Numbers and bytes that look random and are the same for the same seed: AES in counter mode, as fast as memory. */
+/** A fast, seeded source of random numbers and bytes, based on AES in counter mode. */
 export class SeededRandom {
   readonly #cipher: Cipheriv;
   #pool: Buffer = Buffer.alloc(0);
@@ -16,7 +16,7 @@ export class SeededRandom {
     return this.#cipher.update(Buffer.alloc(lengthBytes));
   }
 
-  /** A whole number from 0 to below `limit`, which is at most 2^32. */
+  /** Returns an integer in [0, limit). `limit` must not exceed 2^32. */
   below(limit: number): number {
     return Math.floor((this.#few(4).readUInt32LE() / 2 ** 32) * limit);
   }
@@ -27,7 +27,7 @@ export class SeededRandom {
     return item;
   }
 
-  /** Lower-case letters and digits as Kubernetes uses them in generated names: no vowels, nothing that looks like another. */
+  /** Uses the alphabet of Kubernetes' generated names, which has no vowels or look-alike characters. */
   suffix(length: number): string {
     let text = '';
     while (text.length < length) text += 'bcdfghjklmnpqrstvwxz2456789'.charAt(this.below(27));
@@ -45,7 +45,7 @@ export class SeededRandom {
     return `${hex.slice(0, 8)}-${hex.slice(8, 12)}-4${hex.slice(13, 16)}-a${hex.slice(17, 20)}-${hex.slice(20)}`;
   }
 
-  /** A few bytes of a pool: a call of the cipher for each would cost more than the bytes. */
+  /** Takes bytes from a pool, because calling the cipher for a few bytes is slow. */
   #few(lengthBytes: number): Buffer {
     if (this.#at + lengthBytes > this.#pool.length) {
       this.#pool = this.bytes(64 * 1024);

@@ -1,6 +1,6 @@
 /**
- * Reading snapshots against etcdutl, in one run, warm cache, the median of three: status, verify, ls of one namespace, get of one object. By processor time
- * too, since a busy machine tells nothing by the clock.
+ * Compares snapshot reading with etcdutl: status, verify, ls of one namespace and get of one object. Takes the median
+ * of three runs with a warm cache. Also reports CPU time, because wall time is unreliable on a busy machine.
  */
 import { createHash } from 'node:crypto';
 import { createReadStream } from 'node:fs';
@@ -17,14 +17,14 @@ import { median, runTimed } from './run-timed.ts';
 const quotaBytes = 8 * 1024 ** 3;
 const rounds = 3;
 
-/** What `ls` and `get` ask for. */
+/** Arguments for `ls` and `get`. */
 const asked: Readonly<Record<Filling, { readonly ls: readonly string[]; readonly get: readonly string[] }>> = {
   realistic: { ls: ['configmaps', '-n', 'shop'], get: ['configmap'] },
   random: { ls: ['random', '-n', 'ns7'], get: ['random', '-o', 'raw'] },
 };
 const described: Readonly<Record<Filling, string>> = { realistic: 'many small keys', random: 'few large keys' };
 
-/** One table a filling and size. One etcd is filled further and further, and saved at each size. */
+/** Returns one table per kind of data and size. Fills one etcd to each size in turn and saves a snapshot at each. */
 export async function measureSnapshotRead(options: {
   readonly directory: string;
   readonly sizesBytes: readonly number[];
@@ -69,7 +69,7 @@ interface Measured {
   readonly peakBytes: number;
 }
 
-/** Also by itself: `node test/bench/snapshot-read.ts ETCDUTL realistic|random FILE CACHE-DIRECTORY`. */
+/** Can also be run directly: `node test/bench/snapshot-read.ts ETCDUTL realistic|random FILE CACHE-DIRECTORY`. */
 export async function measureFile(options: {
   readonly file: string;
   readonly filling: Filling;
@@ -86,7 +86,7 @@ export async function measureFile(options: {
   };
   const { ls, get } = asked[filling];
   const { size } = await stat(file);
-  // The first warms the cache.
+  // The first round warms the cache.
   const hashes: Awaited<ReturnType<typeof hashAlone>>[] = [];
   for (let round = 0; round <= rounds; round++) hashes.push(await hashAlone(file));
   const sha = median(hashes.slice(1).map((hash) => hash.seconds));
@@ -98,7 +98,7 @@ export async function measureFile(options: {
   await rm(cache, { recursive: true, force: true });
   const first = await ours(1, 'ls', file, ...ls, ...prefix);
   const listed = await ours(rounds, 'ls', file, ...ls, ...prefix);
-  // The least lucky object: what was not changed for longest is found last by a scan.
+  // Worst case: a scan finds the least recently changed object last.
   const name = [...ls.slice(1), await oldestName(file, ls, env)];
   const unindexed = await ours(rounds, 'get', file, ...get, ...name, ...prefix, '--no-index');
   const got = await ours(rounds, 'get', file, ...get, ...name, ...prefix);

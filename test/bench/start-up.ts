@@ -1,4 +1,4 @@
-/** What a person waits for before anything happens: the help, beside kubectl's own version; and `status` of three members. */
+/** Measures start-up time: `--help` compared with `kubectl version --client`, and `status` of three members. */
 import { mkdir, symlink } from 'node:fs/promises';
 import { delimiter, join } from 'node:path';
 import type { Lab } from '../lab/cluster.ts';
@@ -7,7 +7,10 @@ import { judged, seconds } from './results.ts';
 import type { Table } from './results.ts';
 import { median, runTimed } from './run-timed.ts';
 
-/** Commands in turns, so that what else the machine does strikes all of them; the first round warms disk and compile cache and does not count. */
+/**
+ * Alternates the commands so that background load affects all equally. The first round warms the disk and compile
+ * caches and doesn't count.
+ */
 export async function inTurns(
   commands: Readonly<Record<string, () => Promise<{ readonly seconds: number }>>>,
   rounds: number,

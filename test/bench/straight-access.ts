@@ -1,4 +1,4 @@
-/** The built plugin on its way past the API server, as somebody who has an access file of his own for as long as it is measured. */
+/** Runs the built plugin with a temporary access file, bypassing the API server. */
 import { rm } from 'node:fs/promises';
 import { join } from 'node:path';
 import type { Lab } from '../lab/cluster.ts';
@@ -9,10 +9,13 @@ import type { TimedRun } from './run-timed.ts';
 
 const holder = 'bench';
 
-/** Runs `kubectl etcd` with the access file. @throws {Error} for any exit code that is not among `exits` (0), with what it said. */
+/**
+ * Runs `kubectl etcd` with the access file.
+ * @throws {Error} with the command's output if the exit code is not in `exits` (default 0).
+ */
 export type Straight = (argv: readonly string[], exits?: readonly number[]) => Promise<TimedRun>;
 
-/** @param work is given the path of the access file too; it is revoked afterwards. */
+/** @param work also receives the path of the access file, which is revoked afterwards. */
 export async function withAccess<Value>(
   { lab, directory }: { readonly lab: Lab; readonly directory: string },
   work: (straight: Straight, accessFile: string) => Promise<Value>,
@@ -20,7 +23,7 @@ export async function withAccess<Value>(
   const file = join(directory, 'access.json');
   const throughApi = { env: { ...process.env, KUBECONFIG: lab.kubeconfig } };
   await runTimed([pluginProgram, 'access', 'save', file, '--force', '--name', holder, '--life', '1d'], throughApi);
-  // What it remembers of snapshots goes with the folder.
+  // Keep the snapshot cache in the temporary directory.
   const env = { ...process.env, XDG_CACHE_HOME: join(directory, 'cache') };
   return await cleaningUp(
     () => work((argv, exits = [0]) => runTimed([pluginProgram, ...argv, '--access', file], { env, exits }), file),

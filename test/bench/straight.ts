@@ -1,4 +1,7 @@
-/** The way past the API server: `status` straight to the nodes, with one of them unplugged, and a save against etcdctl on the node. */
+/**
+ * Measures direct access to the nodes: `status`, also with one node unplugged, and a save compared with etcdctl on the
+ * node.
+ */
 import { rm } from 'node:fs/promises';
 import { join } from 'node:path';
 import { entering } from '../lab/machine.ts';
@@ -24,7 +27,7 @@ export async function measureStraight(options: LabMeasurement): Promise<Table[]>
 
 async function measureStatus({ lab, rounds, say, straight, signal }: Measuring): Promise<Table> {
   const all: number[] = [];
-  // The first one warms disk and compile cache, and does not count.
+  // The first run warms the disk and compile caches and doesn't count.
   await straight(['status']);
   for (let round = 0; round < 3 * rounds; round += 1) all.push((await straight(['status'])).seconds);
   const without: number[] = [];

@@ -1,4 +1,7 @@
-/** A cluster that has run into its quota, cured; and a snapshot of it, restored under the same quota: real etcd, a real alarm. Both take writes afterwards. */
+/**
+ * Runs a real etcd into its quota and repairs it, then restores a snapshot of the full database under the same quota.
+ * The cluster must accept writes after both.
+ */
 import { afterAll, beforeAll, expect, test } from '@jest/globals';
 import { Scene } from './scene.ts';
 import { expectCode } from '../local/expect-code.ts';
@@ -13,14 +16,14 @@ afterAll(() => scene.close());
 const etcdctl = (...argv: string[]) => scene.etcdctl('n1', ...argv);
 const alarms = () => etcdctl('alarm', 'list').match(/NOSPACE/g) ?? [];
 
-test('NOSPACE: named in the plan, the history that filled it given back, and taken back on all members', async () => {
-  // One key, again and again: what fills most databases is history.
+test('clears a NOSPACE alarm on all members, both with defrag and when restoring a snapshot that has the alarm', async () => {
+  // Overwrite one key repeatedly, because history is what usually fills a database.
   for (let write = 0; alarms().length === 0; write += 1) {
     if (write === 300) throw new Error('the quota is not reached');
     try {
       etcdctl('put', '/kept', `${write} ${'x'.repeat(100_000)}`);
     } catch {
-      // This one is no longer taken.
+      // etcd rejects the write once the quota is reached.
     }
   }
   expect(() => etcdctl('put', '/refused', 'x')).toThrow();
@@ -48,7 +51,7 @@ test('NOSPACE: named in the plan, the history that filled it given back, and tak
   });
 
   expect(await scene.plugin('alarm', 'disarm')).toMatchObject({ code: 0, stdout: 'local: no alarms\n' });
-  // No API server compacts here.
+  // There is no API server here to compact the history.
   expect(await scene.plugin('compact')).toMatchObject({ code: 2 });
   const compact = ['compact', '--revision', 'latest', '--yes', '--cluster-name', 'local'];
   expect((await scene.plugin(...compact)).stdout).toMatch(/^Removed the history of local up to revision \d+/);
