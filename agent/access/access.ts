@@ -21,9 +21,9 @@ import { failureToRecord } from '../../core/protocol/failure-record.ts';
 import { SerialQueue } from '../../core/serial-queue.ts';
 import type { AccessStore, Kept } from './store.ts';
 
-/** The agent's own certificate is replaced when this much of its life is over. */
+/** The agent renews its own certificate after this fraction of its lifetime. */
 const renewAfterShare = 2 / 3;
-/** Clocks may differ by a day, and a log may be followed for another. */
+/** One day for clock skew, and one for following a log. */
 const passLifeMs = 2 * dayMs;
 
 interface Own {
@@ -35,8 +35,8 @@ interface Own {
 }
 
 /**
- * What this agent is in the installation: its authority, the certificate that it has issued itself, and its register. Its own certificate and
- * key are nowhere but in memory: whoever has the authority's key on the disk can make new ones at any time, and so they are never stale.
+ * This agent's identity in the installation: the CA, a certificate that it issues to itself, and the register. Its own
+ * certificate and key stay in memory only: the CA key on disk can issue new ones at any time, so they never go stale.
  */
 export class AgentAccess {
   readonly node: string;
@@ -47,7 +47,7 @@ export class AgentAccess {
   #own: Own | undefined;
   #problem: Failure | undefined;
   #revoked: ReadonlySet<string> = new Set();
-  /** Changes are made one after the other: each reads what the one before has written. */
+  /** Serializes changes, because each one reads the result of the previous one. */
   readonly #changing = new SerialQueue();
 
   constructor(options: { readonly node: string; readonly store: AccessStore; readonly lifeMs?: number | undefined }) {
@@ -56,7 +56,10 @@ export class AgentAccess {
     this.#lifeMs = options.lifeMs ?? certificateLifeMs;
   }
 
-  /** Reads what is on the disk. What cannot be used there is a problem of `state`, not of the agent: etcd can be looked at without. */
+  /**
+   * Loads the state from disk. Unusable state is reported by `state` and doesn't stop the agent, which can still
+   * inspect etcd.
+   */
   async open(): Promise<void> {
     try {
       this.#take(await this.#store.read());
@@ -84,7 +87,10 @@ export class AgentAccess {
     return this.#revoked.has(serial);
   }
 
-  /** What this agent shows to others. @throws {Failure} `not-enrolled`, or why its state is unusable. */
+  /**
+   * The credentials that this agent presents to others.
+   * @throws {Failure} `not-enrolled`, or the reason its state is unusable.
+   */
   credentials(): DialCredentials {
     if (this.#own !== undefined) return this.#own.credentials;
     throw this.#problem ?? notEnrolled(this.node);
@@ -117,15 +123,15 @@ export class AgentAccess {
     };
   }
 
-  /** The authority with its key. @throws {Failure} `not-enrolled`. */
+  /** The CA certificate and key. @throws {Failure} `not-enrolled`. */
   authority(): Credentials {
     if (this.#kept.authority === undefined) throw this.#problem ?? notEnrolled(this.node);
     return this.#kept.authority;
   }
 
   /**
-   * Takes the installation's authority, and what its register says. Doing it again changes nothing.
-   * @throws {Failure} `other-authority` where the agent has another one already, which this one is not to replace.
+   * Stores the installation's CA and merges its register. Idempotent.
+   * @throws {Failure} `other-authority` if the agent already has a different CA and `replaces` doesn't name it.
    */
   async adopt({ certificate, key, register, replaces }: AuthorityMessage): Promise<void> {
     await this.#changing.run(async () => {
@@ -146,7 +152,7 @@ export class AgentAccess {
     });
   }
 
-  /** Merges what another knows. @returns whether anything was new. */
+  /** Merges another copy of the register into ours. @returns whether anything changed. */
   async merge(other: Register): Promise<boolean> {
     return this.#changing.run(async () => {
       const merged = this.#merged(other);
@@ -158,7 +164,7 @@ export class AgentAccess {
     });
   }
 
-  /** This node's entry among the nodes, where it is not so already. @returns whether it was new. */
+  /** Adds or updates this node's entry in the register. @returns whether anything changed. */
   async announce(own: { readonly addresses: readonly string[]; readonly port: number }): Promise<boolean> {
     const { node: name } = this;
     const known = this.register.nodes.find((record) => record.name === name);
@@ -169,8 +175,8 @@ export class AgentAccess {
   }
 
   /**
-   * A certificate for whoever is root on this node, for the time of a command. It stands in no register: there is nothing to revoke where it is on no
-   * disk, and root can make himself another with the authority's key at any time.
+   * Issues a short-lived certificate to root on this node, for one command. It isn't registered: it is never written to
+   * disk, and revoking it would be pointless because root can read the CA key.
    */
   pass(publicKey: string): string {
     const name = `root@${this.node}`;
@@ -179,8 +185,9 @@ export class AgentAccess {
   }
 
   /**
-   * A new certificate of its own, when the present one is two thirds through its life, or the clock has jumped: also back, as it does on a node that has
-   * started days ahead. Until then nobody could take a certificate that is not good yet.
+   * Renews the agent's certificate after two thirds of its lifetime, or when the clock has jumped. A backward jump
+   * counts too: on a node that booted with its clock days ahead, everyone would reject the certificate as not yet
+   * valid.
    */
   renewIfDue(nowMs: number): void {
     if (this.#own === undefined || (this.#own.validFromMs <= nowMs && nowMs < this.#own.renewAtMs)) return;
@@ -188,12 +195,12 @@ export class AgentAccess {
     this.#changes.emit('change');
   }
 
-  /** Until its own certificate is due to be replaced; never less than a second. */
+  /** Time until the agent's certificate is due for renewal; at least a second. */
   renewsInMs(nowMs: number): number {
     return this.#own === undefined ? Infinity : Math.max(1_000, this.#own.renewAtMs - nowMs);
   }
 
-  /** What could not be read again is not written: with a register that it cannot read an agent serves nobody. */
+  /** Validates the merged register before it is written: an agent that can't read its register serves nobody. */
   #merged(other: Register): Register {
     const merged = mergePruned(this.#kept.register, other, Date.now());
     return decode(registerSchema, merged, { what: 'the register', node: this.node });

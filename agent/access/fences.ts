@@ -5,15 +5,16 @@ import type { AgentAccess } from './access.ts';
 import type { Peers } from './peers.ts';
 import { spread } from './spread.ts';
 
-/** The nodes that must not run etcd any more, as all agents know them. */
+/** The list of nodes that must no longer run etcd, shared by all agents. */
 export interface Fences {
   readonly isEnrolled: () => boolean;
-  /** All records, those that were lifted among them. */
+  /** All records, including lifted fences. */
   readonly all: () => readonly FenceRecord[];
-  /** Those that hold for this node. */
+  /** The fences in force for this node. */
   readonly own: () => readonly FenceRecord[];
   /**
-   * Records are on this node's disk when it returns, and on those of the nodes that were reached; the others are told as soon as they are.
+   * Saves the records on this node and on every reachable node before returning. The other nodes get them when they
+   * become reachable.
    * @throws {Failure} `not-enrolled`.
    */
   readonly put: (records: readonly FenceRecord[], signal: AbortSignal) => Promise<ToldReply>;
@@ -33,7 +34,10 @@ export function fencesOf({ access, peers }: { readonly access: AgentAccess; read
   };
 }
 
-/** Has the register of all agents name another cluster than before: one that was restored from another's snapshot. Nothing where none is known. */
+/**
+ * Updates the cluster UID in every agent's register after a restore from another cluster's snapshot. Does nothing if
+ * the register has no cluster.
+ */
 export async function recordCluster(
   { access, peers }: { readonly access: AgentAccess; readonly peers: Peers },
   uid: string,

@@ -18,16 +18,17 @@ import { spread } from './spread.ts';
 
 type Definition = Readonly<Record<string, unknown>> & { readonly name: string };
 
-/** The installation as backups see it: what all agents keep together, and the other agents. */
+/** The parts of the installation that backups need: the shared register and the other agents. */
 export interface Installation {
   readonly register: () => Register;
-  /** Nodes that may do something for the cluster: they have not left it, and are not fenced. This one alone where it knows of none. */
+  /** Nodes that may work for the cluster: neither removed nor fenced. Just this node if the register lists none. */
   readonly nodes: () => readonly string[];
   /**
-   * The next version of a store or a schedule. It is on this node's disk when it returns, and on those of the nodes that were reached; the others are
-   * told as soon as they are.
-   * @param change what becomes of what there is, as all that were reached know it; where that is the very same, nothing is changed. Throws where it must not.
-   * @throws {Failure} `not-enrolled`; `too-many-definitions`; what `change` throws.
+   * Saves the next version of a store or schedule on this node and on every reachable node before returning. The other
+   * nodes get it when they become reachable.
+   * @param change maps the latest known definition to the new one. Returns its argument to change nothing, and throws
+   * to refuse.
+   * @throws {Failure} `not-enrolled`, `too-many-definitions`, or any error from `change`.
    */
   readonly put: (
     kind: 'stores' | 'schedules',
@@ -35,19 +36,19 @@ export interface Installation {
     change: (before: DefinitionRecord | undefined) => Definition,
     signal: AbortSignal,
   ) => Promise<ToldReply & { readonly record: DefinitionRecord }>;
-  /** What the others answer, in their time; who does not is left out. */
+  /** Asks the other agents, and omits those that don't reply in time. */
   readonly askOthers: <Schema extends v.GenericSchema>(
     request: PeerRequest & { readonly body?: Buffer | undefined },
     schema: Schema,
     signal: AbortSignal,
   ) => Promise<readonly { readonly node: string; readonly reply: v.InferOutput<Schema> }[]>;
-  /** What each of the others that may do something for the cluster answers, or why it does not. */
+  /** Asks the other agents in `nodes`, and returns a reply or a failure for each. */
   readonly askEach: <Schema extends v.GenericSchema>(
     request: PeerRequest & { readonly body?: Buffer | undefined },
     schema: Schema,
     signal: AbortSignal,
   ) => Promise<ReadonlyMap<string, v.InferOutput<Schema> | Failure>>;
-  /** With which this agent signs, and the authority above them, by which it tells who has signed; undefined where it has none yet. */
+  /** This agent's signing credentials, and the CA that verifies signatures. Undefined until the agent is enrolled. */
   readonly credentials: () => DialCredentials | undefined;
   readonly onChange: (listener: () => void) => void;
 }
@@ -63,7 +64,7 @@ export function installationOf(parts: { readonly access: AgentAccess; readonly p
     register: () => access.register,
     nodes,
     put: async (kind, name, change, signal) => {
-      // What another agent has made meanwhile comes before it.
+      // Sync first, so that the change builds on any made through other agents.
       const reached = await spread(parts, signal);
       const known = pruneRegister(access.register, Date.now())[kind] ?? [];
       const before = known.find((each) => each.name === name);
@@ -91,7 +92,7 @@ export function installationOf(parts: { readonly access: AgentAccess; readonly p
   };
 }
 
-/** Those that were removed count as long as they stand in the register: one more would go to every agent as well. */
+/** Removed definitions count while they remain in the register, because they are sent to every agent too. */
 function tooMany(kind: 'stores' | 'schedules', known: readonly DefinitionRecord[]): Failure {
   const present = presentDefinitions(known).length;
   return new Failure({

@@ -6,35 +6,36 @@ import { spread } from './spread.ts';
 import { scaled } from '../../core/time-scale.ts';
 
 const lookEveryMs = 60_000;
-/** While a node was not told, and after a start: others may be starting too. */
+/** Retry interval while a node lacks our register, such as after a start, when other agents may be starting too. */
 const againAfterMs = scaled(10_000);
 /**
- * While a node is fenced and may not know: it is to be stopped within 10 s of being reached, and stopping takes some of them. And while nobody has answered: where all agents
- * start at once, none may be listening yet.
+ * Shorter retry interval for two cases. A fenced node may not know of its fence, and must be stopped within 10 s of
+ * becoming reachable, including the time to stop it. Or no agent has replied yet: if all start at once, none may be
+ * listening.
  */
 const soonAgainAfterMs = scaled(3_000);
-/** Changes come in bursts: a revocation, and what the others answer to it. */
+/** Debounces bursts of changes, such as a revocation and the other agents' replies to it. */
 const settledAfterMs = scaled(3_000);
-/** All is told when it changes; this is for what got lost. */
+/** Changes are sent immediately; this periodic full sync catches any that were lost. */
 const tellAllEveryMs = 10 * 60_000;
 
 /**
- * What goes on by itself until `signal`: the certificate is renewed, the others hear of this node's addresses, and this one of what they know.
- * Nothing here fails: who cannot be reached is told later.
+ * Background loop that runs until `signal`: renews the certificate, announces this node's addresses and syncs the
+ * register. Never fails: unreachable nodes are retried later.
  */
 export async function keepAccess(options: {
   readonly access: AgentAccess;
   readonly peers: Peers;
-  /** Puts this node into its register; whether that was new. */
+  /** Adds this node to the register, and returns whether that changed anything. */
   readonly announce: () => Promise<boolean>;
   readonly onLook: (nowMs: number) => void;
-  /** The others have been asked what they know, and whether one has answered. */
+  /** Called after each sync attempt, with whether any agent replied. */
   readonly onAsked: (hasAnswer: boolean) => void;
   readonly signal: AbortSignal;
 }): Promise<void> {
   const { access, peers, onLook, signal } = options;
   let toldAllAtMs = -Infinity;
-  /** The register that each of the others was told last. */
+  /** The register last sent to each node. */
   let told = new Map<string, string>();
   while (!signal.aborted) {
     access.renewIfDue(Date.now());
@@ -45,7 +46,7 @@ export async function keepAccess(options: {
         told = new Map();
         toldAllAtMs = performance.now();
       }
-      // Whoever changed it has told those that were there; who was away hears of it from here on.
+      // The agent that made a change sent it to the reachable nodes. This catches up those that were down.
       const untold = untoldOf(peers, told, access);
       if (untold.length > 0) {
         const text = JSON.stringify(access.register);
@@ -70,7 +71,10 @@ function untoldOf(peers: Peers, told: ReadonlyMap<string, string>, { register }:
     .filter((name) => told.get(name) !== text);
 }
 
-/** The time has passed, or something has changed: at once where that may be the first authority, else when the changes have settled. */
+/**
+ * Waits for `afterMs` or for a change. An unenrolled agent wakes immediately, since the change may be its first CA; an
+ * enrolled agent waits for changes to settle.
+ */
 async function timeToLook(access: AgentAccess, afterMs: number, signal: AbortSignal): Promise<void> {
   const wasEnrolled = access.isEnrolled;
   const passed = new AbortController();

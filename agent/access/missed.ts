@@ -1,8 +1,8 @@
 import { exitCode, Failure } from '../../core/failure.ts';
 
 /**
- * What others may have revoked while this agent was not running. It asks them before it serves people; where nobody answers it serves all the same, as it may be the last
- * one, and says what it may not know.
+ * Tracks whether this agent may have missed revocations while it was down. The agent syncs with the others before it
+ * serves users. If none replies, it serves anyway, because it may be the last agent left, and reports the risk.
  */
 export class Missed {
   readonly #node: string;
@@ -13,24 +13,24 @@ export class Missed {
     this.#node = node;
   }
 
-  /** The agent has read its register, and knows whether there are others to ask. */
+  /** Call once the register is loaded, with whether it lists other agents. */
   onRead(hasOthers: boolean): void {
     this.#mayMiss = hasOthers;
     if (!hasOthers) this.#asked.resolve(undefined);
   }
 
-  /** Resolves when the others have been asked, whether or not one has answered. */
+  /** Resolves after the first sync attempt, whether or not any agent replied. */
   get asked(): Promise<unknown> {
     return this.#asked.promise;
   }
 
-  /** The others have been asked. */
+  /** Call after each sync attempt. */
   onAsked(hasAnswer: boolean): void {
     if (hasAnswer) this.#mayMiss = false;
     this.#asked.resolve(undefined);
   }
 
-  /** Undefined as soon as another agent has been heard. */
+  /** Undefined once another agent has replied. */
   get problem(): Failure | undefined {
     if (!this.#mayMiss) return undefined;
     return new Failure({

@@ -16,12 +16,12 @@ import { accessRoutes } from './routes.ts';
 import { AccessStore } from './store.ts';
 
 export interface OpenAccess {
-  /** What the agent answers, on its socket and on its port. */
+  /** The routes served on both the local socket and the TLS port. */
   readonly routes: Routes;
   readonly close: () => Promise<void>;
 }
 
-/** The bytes that the agent of another node answers. @throws {Failure} its own, too. */
+/** Streams a response from another node's agent. @throws {Failure} including those that the other agent reports. */
 export type FromPeer = (
   node: string,
   path: string,
@@ -30,12 +30,12 @@ export type FromPeer = (
   json?: unknown,
 ) => AsyncIterable<Buffer>;
 
-/** Tells all agents the UID of the cluster's kube-system. */
+/** Tells all agents the UID of the cluster's kube-system namespace. */
 export type RecordCluster = (uid: string, signal: AbortSignal) => Promise<void>;
 
 /**
- * Wires what this agent is to others: its state on the disk, its port, and the agents of the other nodes.
- * @param ownRoutes what it answers for itself.
+ * Wires up the agent's access state on disk, its TLS port, and its connections to the other agents.
+ * @param ownRoutes builds the routes that concern this node only.
  */
 export async function openAccess(
   configuration: Configuration,
@@ -49,7 +49,7 @@ export async function openAccess(
     lifeMs: certificateLifeMs,
   });
   const peers = new Peers({ node, register: () => access.register, credentials: () => access.credentials() });
-  // A host that was chosen is the one to announce: the local mode's agents share one machine.
+  // Announce the listen address if one was configured: in local mode the agents share one machine.
   const chosen = host === '::' || host === '0.0.0.0' ? undefined : [host];
   const announce = async () => {
     const towards = peers.others().flatMap(({ addresses }) => addresses);

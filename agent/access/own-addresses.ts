@@ -3,15 +3,17 @@ import { once } from 'node:events';
 import { isIPv6 } from 'node:net';
 import { networkInterfaces } from 'node:os';
 
-/** Documentation addresses (RFC 5737, RFC 3849): nobody has them, so the way there is the default route. Nothing is sent. */
+/**
+ * Documentation addresses (RFC 5737, RFC 3849). No host has them, so they select the default route. Nothing is sent.
+ */
 const anywhere = ['192.0.2.1', '2001:db8::1'];
 const mostAddresses = 16;
 
 /**
- * The addresses at which the others can reach this node: those from which it would itself speak to them, and to the world. The list of
- * interfaces would not do: a node has addresses of bridges, of Services and of tunnels there, by the hundred.
+ * The addresses at which other nodes can reach this one: the source addresses of its routes to them and of its default
+ * route. Listing the interfaces wouldn't work, because a node has hundreds of bridge, Service and tunnel addresses.
  * @param towards addresses of the other nodes.
- * @param known what is announced so far: stays, and stays first, as long as the node has it.
+ * @param known addresses already announced; they stay first in the list as long as the node has them.
  */
 export async function ownAddresses(towards: readonly string[], known: readonly string[]): Promise<string[]> {
   const found = await Promise.all([...towards, ...anywhere].map(sourceTowards));
@@ -22,7 +24,9 @@ export async function ownAddresses(towards: readonly string[], known: readonly s
   return [...new Set([...known.filter((address) => present.has(address)), ...usable])].slice(0, mostAddresses);
 }
 
-/** The address that the kernel would speak from. Connecting a datagram socket asks the routing table and sends nothing. */
+/**
+ * The source address that the kernel would use. Connecting a UDP socket consults the routing table and sends nothing.
+ */
 async function sourceTowards(address: string): Promise<string | undefined> {
   const socket = createSocket(isIPv6(address) ? 'udp6' : 'udp4');
   try {
@@ -30,7 +34,7 @@ async function sourceTowards(address: string): Promise<string | undefined> {
     await once(socket, 'connect');
     return socket.address().address;
   } catch {
-    // No way there: an address family that this node does not have.
+    // No route: this node doesn't have that address family.
     return undefined;
   } finally {
     socket.close();

@@ -6,7 +6,7 @@ import { dialAgent } from '../../core/access/dial.ts';
 import type { DialCredentials, DialTarget } from '../../core/access/dial.ts';
 import { Failure, messageOf } from '../../core/failure.ts';
 
-/** What may be on its way to us before we read it: a forwarded snapshot must not gather here. */
+/** Flow-control window, kept small so that a forwarded snapshot doesn't pile up in memory. */
 const windowBytes = 1024 * 1024;
 
 const pingEveryMs = 5_000;
@@ -15,13 +15,16 @@ const silentAfterPings = 3;
 export interface PeerReply {
   readonly status: number;
   readonly headers: IncomingHttpHeaders;
-  /** Ends only where the other agent ended it; throws where the connection broke. Leaving the loop closes the connection. */
+  /**
+   * Ends only if the other agent finished the response, and throws if the connection broke. Leaving the loop closes the
+   * connection.
+   */
   readonly bytes: AsyncIterable<Buffer>;
 }
 
 /**
- * One request to the agent of another node, over a connection of its own.
- * @throws {Failure} what dialAgent throws, or `agent-unreachable` when the connection breaks; the signal's reason.
+ * Sends one request to another node's agent, over a new connection.
+ * @throws {Failure} errors from dialAgent; `agent-unreachable` if the connection breaks; the signal's reason.
  */
 export async function requestPeer(options: {
   readonly target: DialTarget;
@@ -57,7 +60,7 @@ function sessionOver(socket: TLSSocket): ClientHttp2Session {
     settings: { initialWindowSize: windowBytes, enablePush: false },
   });
   session.on('error', () => undefined);
-  // A log that is followed may be silent for hours, and the other agent closes what gives no sign of life; so do we.
+  // A followed log can be silent for hours. Both sides close connections that show no sign of life, so ping.
   let unanswered = 0;
   const pings = setInterval(() => {
     if (unanswered >= silentAfterPings || session.destroyed) return session.destroy();
@@ -90,7 +93,7 @@ async function* bodyOf(
 ): AsyncGenerator<Buffer, void, undefined> {
   try {
     for await (const chunk of stream as AsyncIterable<Buffer>) yield chunk;
-    // A stream ends just as quietly when its connection is cut.
+    // A stream also ends without an error when its connection is cut.
     if (!stream.closed) await once(stream, 'close');
     if (stream.rstCode !== constants.NGHTTP2_NO_ERROR) throw new Error('it was closed before the reply was complete');
   } catch (thrown) {

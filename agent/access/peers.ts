@@ -10,7 +10,7 @@ import { failureRecord } from '../../core/protocol/messages.ts';
 import { requestPeer } from './peer-request.ts';
 import type { PeerReply } from './peer-request.ts';
 
-/** In all, whatever is down: what is not there by then is named as silent. */
+/** Overall timeout for asking other agents. Those that haven't replied by then are reported as silent. */
 export const peersWithinMs = 2_500;
 const largestReplyBytes = 8 * 1024 * 1024;
 
@@ -20,13 +20,13 @@ export interface PeerRequest {
   readonly body?: Buffer | AsyncIterable<Buffer> | undefined;
 }
 
-/** The agents of the other nodes, as this one reaches them: over the network, with its own certificate. */
+/** Client for the other nodes' agents. Connects over the network with this agent's certificate. */
 export class Peers {
   readonly #self: string;
   readonly #register: () => Register;
   readonly #credentials: () => DialCredentials;
 
-  /** `credentials` throws a Failure where the agent has none yet. */
+  /** `credentials` throws a Failure if the agent isn't enrolled yet. */
   constructor(options: {
     readonly node: string;
     readonly register: () => Register;
@@ -37,12 +37,11 @@ export class Peers {
     this.#credentials = options.credentials;
   }
 
-  /** The other nodes of the cluster. */
   others(): NodeRecord[] {
     return presentNodes(this.#register()).filter(({ name }) => name !== this.#self);
   }
 
-  /** @throws {Failure} `unknown-node`; what requestPeer throws. */
+  /** @throws {Failure} `unknown-node`, or errors from requestPeer. */
   async request(node: string, request: PeerRequest, signal: AbortSignal): Promise<PeerReply> {
     const record = this.others().find(({ name }) => name === node);
     if (record === undefined)
@@ -60,7 +59,10 @@ export class Peers {
     return requestPeer({ target: { node, addresses, port }, credentials: this.#credentials(), ...request, signal });
   }
 
-  /** The same for an answer in JSON, within `peersWithinMs`. @throws {Failure} the other agent's own, too. */
+  /**
+   * Like `request`, but decodes a JSON reply and times out after `peersWithinMs`.
+   * @throws {Failure} including those that the other agent reports.
+   */
   async ask<Schema extends v.GenericSchema>(
     node: string,
     request: PeerRequest,
@@ -79,7 +81,7 @@ export class Peers {
     }
   }
 
-  /** The bytes of the answer. @throws {Failure} the other agent's own, too. */
+  /** Streams the response body. @throws {Failure} including those that the other agent reports. */
   async *bytes(
     node: string,
     path: string,
@@ -94,7 +96,9 @@ export class Peers {
     yield* bytes;
   }
 
-  /** Asks all others at once, or those that are named; whoever does not answer in time is named. */
+  /**
+   * Asks all other agents in parallel, or just those in `only`. Agents that fail or time out are listed in `unreached`.
+   */
   async askAll<Schema extends v.GenericSchema>(
     request: { readonly method: string; readonly path: string; readonly body?: Buffer | undefined },
     schema: Schema,

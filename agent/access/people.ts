@@ -6,15 +6,15 @@ import { roleInCertificate } from '../../core/access/roles.ts';
 import { exitCode, Failure } from '../../core/failure.ts';
 import type { AgentAccess } from './access.ts';
 
-/** Certificates for people that are good at the same time: more is a loop in somebody's script. */
+/** Limit on user certificates that are valid at once. More than this suggests a runaway script. */
 const mostCertificates = 1_000;
-/** Far below what an agent reads, as others may revoke some at the same time. */
+/** Far below the limit that agents can read, because other agents may be adding revocations concurrently. */
 const mostRevocations = 5_000;
 
-/** Who wants something of an agent, as a record names him. */
+/** The caller of a request, as named in records. */
 export interface Asker {
   readonly name: string;
-  /** Absent where root or an exec asks, on the node's socket. */
+  /** Absent for requests over the local socket (root or exec). */
   readonly certificate?: { readonly serial: string; readonly expiresAtMs: number } | undefined;
 }
 
@@ -24,7 +24,8 @@ export interface Revoked {
 }
 
 /**
- * Issues a certificate for a person. It stands in the register before it is given out, with the certificate that asked for it, and does not outlive that one.
+ * Issues a user certificate. It is registered before it is returned, along with the certificate that requested it, and
+ * expires no later than that certificate.
  * @throws {Failure} `too-many-certificates`.
  */
 export async function issueFor(
@@ -65,17 +66,19 @@ function refuseTooMany(access: AgentAccess, nowMs: number): void {
   });
 }
 
-/** The certificates that `name` names: by name, or one by its serial number. */
+/** Finds certificates by name or serial number. */
 export function named({ register }: AgentAccess, name: string): CertificateRecord[] {
   return register.certificates.filter((record) => record.name === name || record.serial === name.toLowerCase());
 }
 
-/** Withdraws all that `name` names, and all that was issued with it; those that were withdrawn before stay as they are. */
+/**
+ * Revokes the certificates that match `name` and all that were issued with them. Existing revocations are unchanged.
+ */
 export async function revoke(access: AgentAccess, name: string, by: string): Promise<Revoked[]> {
   const revokedAt = new Date().toISOString();
   const meant = named(access, name);
   const revocations = meant.map(({ serial, expiresAt }) => ({ serial, revokedAt, by, expiresAt }));
-  // What was issued with them is revoked by the register itself.
+  // Merging also revokes the certificates that were issued with these.
   await access.merge({ ...emptyRegister, revocations });
   const known = new Map(access.register.revocations.map((record) => [record.serial, record]));
   const all = new Set(meant.map(({ serial }) => serial));

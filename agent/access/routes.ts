@@ -22,22 +22,23 @@ const answerArrivesWithinMs = 1_000;
 export interface AccessParts {
   readonly access: AgentAccess;
   readonly peers: Peers;
-  /** Puts this node into its register. */
+  /** Adds this node to the register. */
   readonly announce: () => Promise<boolean>;
   readonly missed: Missed;
   readonly listener: () => { readonly listening: boolean; readonly problem: Failure | undefined };
-  /** Keeps open what was opened with a certificate that is about to be withdrawn, until the returned function is called. */
+  /** Keeps the connections of a certificate that is about to be revoked open, until the returned function is called. */
   readonly spare: (serial: string) => () => void;
 }
 
-/** What an agent answers about access, and on behalf of the others. `own` is what it answers for itself. */
+/** Adds the access routes, and forwarding to other agents, to the agent's `own` routes. */
 export function accessRoutes(parts: AccessParts, own: Routes): Routes {
   const { access } = parts;
   const state = () => {
     const { listening, problem = parts.missed.problem } = parts.listener();
     return access.state({ listening, problem });
   };
-  // Whoever sees that there are newer definitions than his asks for them, with what is secret of them.
+  // Hide definitions from callers that may not read secrets: a client that sees newer ones requests them, secrets
+  // included.
   const stateFor = ({ caller }: Asked) => {
     const all = state();
     if (mayReadSecrets(caller)) return all;
@@ -63,7 +64,7 @@ export function accessRoutes(parts: AccessParts, own: Routes): Routes {
       notByPeople(asked);
       await access.merge(await asked.json(register));
       parts.missed.onAsked(true);
-      // Only agents take over what is secret of a store.
+      // Only agents get the stores' secrets.
       return { json: asked.caller.by === 'network' ? access.register : withoutSecrets(access.register) };
     },
 
@@ -74,7 +75,7 @@ export function accessRoutes(parts: AccessParts, own: Routes): Routes {
       const { cluster } = access.register;
       if (cluster === undefined) throw new Error('an authority without a cluster');
       const { unreached } = await spread(parts, asked.signal);
-      // Another agent knew that the asker's own was revoked.
+      // The sync revealed that the caller's certificate had been revoked.
       if (access.isRevoked(record.serial)) throw revokedMeanwhile(record);
       const json: CertificateReply = {
         certificate,
@@ -117,7 +118,7 @@ async function revokeEverywhere(
   signal: AbortSignal,
 ): Promise<RevocationReply> {
   const { access } = parts;
-  // One that another agent has issued while this one was away.
+  // Another agent may have issued it while this agent was down.
   if (named(access, name).length === 0) await spread(parts, signal);
   const known = await revoke(access, name, by);
   if (known.length === 0)
@@ -128,7 +129,7 @@ async function revokeEverywhere(
       exit: exitCode.usage,
     });
   let reached = await spread(parts, signal);
-  // Another agent may have known of more under this name, or issued with it.
+  // The sync may have revealed more certificates with this name, or issued with them.
   const revoked = await revoke(access, name, by);
   if (revoked.length > known.length) reached = await spread(parts, signal);
   const names = new Set(revoked.map(({ certificate }) => certificate.name));
@@ -145,7 +146,7 @@ async function revokeEverywhere(
   };
 }
 
-/** Stores whose credentials are in their definition, and so in every access file of an administrator. */
+/** Stores whose definition contains credentials, which are therefore in every administrator's access file. */
 function storesWithSecrets({ stores }: Register): string[] {
   const withSecrets = v.looseObject({
     credentials: v.looseObject({ kind: v.picklist(['s3', 'sftp', 'azure', 'google']) }),
@@ -155,7 +156,7 @@ function storesWithSecrets({ stores }: Register): string[] {
     .map(({ name }) => name);
 }
 
-/** Whom a record names: the owner of the certificate; on a node's socket whoever he says he is, and where. */
+/** The name to record for a caller: the certificate's owner or, on the local socket, the name that the caller gives. */
 function askerOf({ caller }: Asked, node: string, by: string | undefined): Asker {
   return caller.by === 'network' ? { name: caller.name, certificate: caller } : { name: by ?? `root on ${node}` };
 }
@@ -169,7 +170,10 @@ function revokedMeanwhile({ issuedBy }: CertificateRecord): Failure {
   });
 }
 
-/** `/v1/nodes/NAME/...`: to that node's agent and back, as it comes. One that is for the socket alone does not become one for the network. */
+/**
+ * `/v1/nodes/NAME/...`: proxies the request to that node's agent and streams the response. Socket-only routes stay
+ * unavailable over the network.
+ */
 async function forward({ access, peers }: AccessParts, mine: Routes, asked: Asked): Promise<Reply> {
   const [, name = '', path = ''] = /^([^/]+)(\/.*)$/.exec(asked.rest) ?? [];
   const node = decodeURIComponent(name);
@@ -184,7 +188,7 @@ async function forward({ access, peers }: AccessParts, mine: Routes, asked: Aske
   return { status, headers: Object.fromEntries(passed.map(([key, value]) => [key, String(value)])), bytes };
 }
 
-/** `/v1/all/...`: every node's answer in JSON, this one's among them. */
+/** `/v1/all/...`: collects the JSON reply of every node, including this one. */
 async function fanOut({ access, peers }: AccessParts, mine: Routes, asked: Asked): Promise<FanOutReply> {
   const path = `/${asked.rest}`;
   const route = asked.method === 'GET' ? mine[path.replace(/\?.*$/, '')] : undefined;

@@ -4,7 +4,7 @@ import { register } from '../../core/access/register.ts';
 import type { AgentAccess } from './access.ts';
 import type { Peers } from './peers.ts';
 
-/** Gives this agent's register to all others, or to those that are named, and takes theirs: afterwards all that were reached know the same. */
+/** Exchanges registers with all other agents, or just those in `only`, and merges their replies. */
 export async function spread(
   { access, peers }: { readonly access: AgentAccess; readonly peers: Peers },
   signal: AbortSignal,

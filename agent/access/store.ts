@@ -8,7 +8,10 @@ import { Failure, messageOf, systemCode } from '../../core/failure.ts';
 import { decodeJson } from '../../core/protocol/decode.ts';
 import { writeDurably } from '../host/fs/durable.ts';
 
-/** What the agent keeps on its node's disk: the authority with its key, as kubeadm keeps its own, and the register. Never in etcd. */
+/**
+ * The state on the node's disk: the CA with its key (kubeadm keeps its CA the same way) and the register. Never stored
+ * in etcd.
+ */
 export interface Kept {
   readonly authority: Credentials | undefined;
   readonly register: Register;
@@ -16,7 +19,7 @@ export interface Kept {
 
 const file = { certificate: 'ca.crt', key: 'ca.key', nextKey: 'ca.key.next', register: 'register.json' } as const;
 
-/** The directory `access` of the agent's state: 0700, and its files 0600. Each file is replaced in one rename, or not at all. */
+/** The `access` directory of the agent's state: mode 0700, files 0600. Each file is replaced atomically. */
 export class AccessStore {
   readonly #directory: string;
 
@@ -25,7 +28,7 @@ export class AccessStore {
   }
 
   /**
-   * An authority without its register is damage, and no agent serves with it: the list of what was revoked would be missing.
+   * A CA without its register counts as damage, because the agent would serve without the revocation list.
    * @throws {Failure} `access-state-unreadable`.
    */
   async read(): Promise<Kept> {
@@ -45,12 +48,12 @@ export class AccessStore {
     }
   }
 
-  /** The authority's certificate, also where the rest is damaged. */
+  /** The CA certificate, even if the rest of the state is damaged. */
   async certificate(): Promise<string | undefined> {
     return this.#text(file.certificate);
   }
 
-  /** The certificate last: it is what says that all is there. Until then one that it replaces is there with its own key. */
+  /** Writes the certificate last, as the commit point. Until then, any previous CA stays usable with its own key. */
   async writeAll(authority: Credentials, kept: Register): Promise<void> {
     await this.#write(file.nextKey, authority.key);
     await this.writeRegister(kept);
@@ -58,7 +61,7 @@ export class AccessStore {
     await this.#keyOf(authority.certificate);
   }
 
-  /** The key that belongs to the certificate, and has its own name from then on: the agent may have died before it got that. */
+  /** Returns the certificate's key. Finishes renaming `ca.key.next` first, in case the agent died before doing so. */
   async #keyOf(certificate: string): Promise<string | undefined> {
     const x509 = new X509Certificate(certificate);
     const next = await this.#text(file.nextKey);

@@ -33,11 +33,11 @@ export interface BackupParts {
   readonly etcd: NodeEtcd;
   readonly operations: Operations;
   readonly installation: Installation;
-  /** Into the agent's own log. */
+  /** Writes to the agent's log. */
   readonly say: (line: string) => void;
 }
 
-/** A backup that is to be taken now. */
+/** A request to take a backup now. */
 export interface Wish extends SealChoice {
   readonly store: StoreChoice;
   readonly cluster: { readonly name: string; readonly uid?: string | undefined };
@@ -45,16 +45,16 @@ export interface Wish extends SealChoice {
   readonly withPki?: boolean | undefined;
   readonly outside?: string | undefined;
   readonly by?: string | undefined;
-  /** What is taken of the member for an increment. */
+  /** For an increment: opens the data to read from the member. */
   readonly open?: TakeOptions['open'];
   readonly onPlain?: TakeOptions['onPlain'];
 }
 
 const answerWithinMs = 1_000;
-/** As long as a snapshot waits for it: a member that is slower would call its own unconfirmed. */
+/** Same timeout as a snapshot uses: a slower member would mark its snapshot as unconfirmed. */
 const confirmWithinMs = 2_000;
 
-/** Everything that this agent has to do with backups: what it takes, what it knows of it, and what it deletes. */
+/** Takes, records and prunes this agent's backups. */
 export class Backups {
   readonly node: string;
   readonly stores: NodeStores;
@@ -63,7 +63,7 @@ export class Backups {
   readonly told: Told;
   readonly checks: ChainChecks;
   readonly parts: BackupParts;
-  /** What schedules have given a name in a store, and no manifest yet. */
+  /** Files that schedules have started in a store and that have no manifest yet. */
   readonly #unfinished: Remembered;
 
   constructor(parts: BackupParts) {
@@ -77,7 +77,7 @@ export class Backups {
     this.#unfinished = new Remembered(join(parts.stateDirectory, backupFolder, 'unfinished.json'));
   }
 
-  /** As names and manifests call it. */
+  /** The cluster's identity, as used in file names and manifests. */
   cluster(fallback?: { readonly name?: string | undefined; readonly uid?: string | undefined }): Wish['cluster'] {
     const known = this.parts.installation.register().cluster;
     const name = known?.name ?? fallback?.name ?? 'cluster';
@@ -85,7 +85,7 @@ export class Backups {
     return uid === undefined ? { name } : { name, uid };
   }
 
-  /** Why this node takes and deletes nothing now. */
+  /** The reason this node must not take or delete backups right now, if any. */
   async held(): Promise<string | undefined> {
     const { operations } = this.parts;
     if (operations.fenceKeeper.fence !== undefined) return 'this node is fenced';
@@ -110,7 +110,7 @@ export class Backups {
     }
   }
 
-  /** Whether what this node's member would save now is known to hold every write. */
+  /** Whether this node's member is known to have every committed write. */
   async isConfirmed(): Promise<boolean> {
     try {
       using client = new MemberClient(await this.parts.etcd.endpoint());
@@ -121,15 +121,15 @@ export class Backups {
   }
 
   /**
-   * Takes a backup, and puts into the records how it went. The last event tells the same.
-   * @returns the record; nothing is thrown but what the signal throws.
+   * Takes a backup and records the outcome, which is also sent as the last event.
+   * @returns the record. Throws only the signal's reason.
    */
   async take(wish: Wish, signal: AbortSignal, onEvent: (event: BackupEvent) => void): Promise<RunRecord> {
     const startedAt = new Date().toISOString();
     const startedMs = performance.now();
     const tookMs = () => Math.round(performance.now() - startedMs);
     const { schedule, by } = wish;
-    // Of an increment nobody is told while it is taken: it takes a moment, and earlier versions do not know the word.
+    // Don't list increments as running: they are quick, and older versions don't know that kind.
     using run =
       wish.open === undefined
         ? this.underWay.begin({
@@ -151,7 +151,7 @@ export class Backups {
     try {
       await using opened = await this.stores.open(wish.store, signal);
       label = opened.label;
-      // Before anything is read from etcd.
+      // Check before reading anything from etcd.
       if (wish.withPki === true && sealOf(wish, opened).encryptTo.length === 0) throw pkiNeedsEncryption(this.node);
       const taken = await takeBackup({
         node: this.node,
@@ -200,9 +200,10 @@ export class Backups {
   }
 
   /**
-   * What comes after a backup that a schedule wanted: leavings go, and what no rule wants any more. Nothing is thrown: how it went is in the records.
-   * @param how.isThin whether what no rule wants goes, too: not after a backup that has failed.
-   * @param how.stopped the schedule has been changed, or the agent ends: no failure.
+   * Cleans up after a scheduled backup: deletes leftovers, then applies retention. Never throws: the outcome is
+   * recorded.
+   * @param how.isThin whether to apply retention; false after a failed backup.
+   * @param how.stopped aborted when the schedule changes or the agent stops, which isn't a failure.
    */
   async cleanUp(
     schedule: ScheduleRecord,
@@ -226,7 +227,7 @@ export class Backups {
       await sweepLeavings({ store, clusterName: cluster.name, schedule: schedule.name, unfinished, limitMs, signal });
       if (!how.isThin) return;
       const others = await askOthers(this.parts.installation, signal);
-      // A restore reads from the store, and nobody can say what it has yet to read.
+      // A running restore reads from the store, and we can't tell which files it still needs.
       const held =
         (await this.held()) ?? others.find(({ state }) => state.openOperation !== undefined)?.state.openOperation;
       if (held !== undefined) {
@@ -258,19 +259,19 @@ export class Backups {
   }
 }
 
-/** Whether what a schedule saves is encrypted, as far as this node knows its store. */
+/** Whether a schedule's backups are encrypted, according to this node's definition of the store. */
 export function isEncrypted(schedule: ScheduleRecord, stores: NodeStores): boolean {
   const store = stores.definitions().find(({ name }) => name === schedule.store);
   return (schedule.encryptTo ?? store?.encryptTo ?? []).length > 0;
 }
 
-/** What the wish says, else what the definition of the store does, else zstd and no encryption. */
+/** Takes each setting from the request, then from the store's definition. The default is zstd without encryption. */
 function sealOf(wish: SealChoice, { definition }: OpenedStore) {
   const encryptTo = wish.encryptTo ?? definition.encryptTo ?? [];
   return { compress: wish.compress ?? definition.compress ?? ('zstd' as const), encryptTo };
 }
 
-/** PKI and service-account keys are the cluster: never in the clear. */
+/** The PKI and service-account keys grant full control of the cluster, so they are never stored unencrypted. */
 export function pkiNeedsEncryption(node: string): Failure {
   return new Failure({
     reason: 'pki-needs-encryption',

@@ -1,6 +1,6 @@
 /**
- * The files of this node that a control plane needs and etcd does not hold: what the recovery bundle keeps. Found where the static pods say that they are, and
- * where kubeadm and the kubelet always have them.
+ * Collects the files for the recovery bundle: those that a control plane needs and etcd doesn't hold. Looks at the
+ * paths in the static pods' flags, and at the standard paths of kubeadm and the kubelet.
  */
 import { createHash } from 'node:crypto';
 import { stat } from 'node:fs/promises';
@@ -14,14 +14,14 @@ import { kubeletConfigurationFiles } from '../host/static-pod/kubelet.ts';
 import { readManifests } from '../host/static-pod/manifest-directory.ts';
 import { containersOf } from '../host/static-pod/static-manifest.ts';
 
-/** Whole folders, as far as they are there. What is in kubeadm's own ConfigMaps is in the snapshot. */
+/** Directories that are included whole, if they exist. kubeadm's ConfigMaps are already in the snapshot. */
 const folders = [
   '/etc/kubernetes/pki',
   '/etc/kubernetes/patches',
   '/etc/systemd/system/kubelet.service.d',
   '/usr/lib/systemd/system/kubelet.service.d',
   '/etc/etcd',
-  // The installation's own authority, stores and schedules: with them new machines go on where the old ones ended.
+  // The installation's CA, stores and schedules, so that new machines can continue where the old ones stopped.
   accessFolder,
 ];
 const files = [
@@ -41,12 +41,12 @@ const mostFileBytes = 1024 * 1024;
 const mostFiles = 5_000;
 const mostBytes = 64 * 1024 * 1024;
 const deepest = 16;
-/** The last file of a bundle: what is in it, and what is not and why. */
+/** The last file of a bundle. Lists the included files, and the omitted ones with reasons. */
 export const contentsPath = '/kubectl-etcd-bundle.json';
 
 /**
- * Each file once, read when it is asked for. What is there and cannot be read, or is too large, is told in the last file; a bundle without the PKI is
- * no bundle.
+ * Yields each file once, reading it lazily. Unreadable or oversized files are listed in the contents file. A missing
+ * PKI is an error.
  * @throws {Failure} `bundle-incomplete`.
  */
 export async function* collectBundle({
@@ -73,7 +73,7 @@ export async function* collectBundle({
       yield { path, mode: mode & 0o777, bytes };
     } catch (thrown) {
       if (thrown instanceof Failure && thrown.reason === 'bundle-incomplete') throw thrown;
-      // Gone since the folder was read: as if it had never been there.
+      // Deleted since the directory was listed.
       if (isMissing(thrown)) continue;
       omitted.push({ path, why: messageOf(thrown) });
     }
@@ -110,7 +110,7 @@ async function pathsOf(
   return [...found].sort();
 }
 
-/** The configuration that kubeadm was given, where somebody kept it. */
+/** The kubeadm configuration, if someone kept it in /etc/kubernetes. */
 async function configurations(root: HostRoot): Promise<readonly string[]> {
   const names = (await root.namesIn('/etc/kubernetes')) ?? [];
   return names.filter((name) => /\.ya?ml$/.test(name)).map((name) => posix.join('/etc/kubernetes', name));
@@ -139,14 +139,14 @@ async function walk(
   }
 }
 
-/** Links are followed, within the host's root. */
+/** Follows symlinks, within the host's root. */
 async function kindOf(root: HostRoot, path: string): Promise<'file' | 'folder' | 'other' | 'missing'> {
   try {
     const stats = await stat(await root.here(path));
     return stats.isFile() ? 'file' : stats.isDirectory() ? 'folder' : 'other';
   } catch (thrown) {
     if (isMissing(thrown)) return 'missing';
-    // Read all the same, so that why it cannot be is told.
+    // Try to read it anyway, so that the error is reported.
     return 'file';
   }
 }

@@ -10,12 +10,16 @@ import type { Store, StoredFile } from '../../core/store/store.ts';
 import { snapshotOf } from './retain.ts';
 import type { StoredSnapshot } from './retain.ts';
 
-/** Of other clusters with a similar name, or signed by others: one of ours comes soon, or the store is somebody else's. */
+/**
+ * Limit on manifests to read. Beyond this many from similarly named clusters or other signers, the store is someone
+ * else's.
+ */
 const mostRead = 20;
 
 /**
- * What a new snapshot is compared with: the newest of this cluster that was complete when it began, and before it the one that held more where that one held far less already.
- * So it is told until the store has one that comes up to it again, or somebody deletes it.
+ * Finds the snapshots to compare a new one with: this cluster's newest that was complete when the new one began. If
+ * that snapshot had already shrunk, the larger one before it is returned first. The warning thus persists until a
+ * snapshot is as large again, or someone deletes the larger one.
  */
 export async function findBefore(options: {
   readonly store: Store;
@@ -28,7 +32,7 @@ export async function findBefore(options: {
   const files = new Map<string, StoredFile>();
   for await (const file of store.list(signal)) {
     const named = parseStoredName(snapshotOf(file.name));
-    // Of increments nobody has counted the keys.
+    // Increments have no key counts.
     if (named?.kind === 'db' && named.cluster.startsWith(prefix)) files.set(file.name, file);
   }
   const read = async (name: string): Promise<StoredSnapshot[]> => {
@@ -46,7 +50,7 @@ export async function findBefore(options: {
   return [];
 }
 
-/** The first of them that holds far more, and how much. */
+/** Finds the first snapshot in `before` that holds far more data, and describes the difference. */
 export function holdsLess(one: Holding, before: readonly StoredSnapshot[]): SnapshotManifest['holdsLess'] {
   for (const { name, manifest } of before) {
     const why = farLess(one, manifest);

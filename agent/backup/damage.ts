@@ -4,7 +4,7 @@ import type { SnapshotManifest } from '../../core/snapshot/manifest.ts';
 import { damageSuffix } from '../../core/snapshot/store-names.ts';
 import type { Store } from '../../core/store/store.ts';
 
-/** Reads a stored file to its end and sums it up. @throws {Failure} what the store throws. */
+/** Reads a whole stored file and returns its digest. @throws {Failure} store errors. */
 export async function digestOf(store: Store, name: string, signal: AbortSignal) {
   const hash = new DigestHash();
   for await (const piece of store.read(name, undefined, signal)) hash.update(piece);
@@ -12,8 +12,9 @@ export async function digestOf(store: Store, name: string, signal: AbortSignal) 
 }
 
 /**
- * Reads a backup again, which needs no key. If it no longer matches its manifest, leaves a note beside it, from which every node and every plugin
- * learns that it is damaged. @throws {Failure} what the store throws on reading.
+ * Re-reads a backup, which needs no key. If it no longer matches its manifest, writes a note next to it that tells
+ * every node and plugin that it is damaged.
+ * @throws {Failure} store errors while reading.
  */
 export async function noteIfDamaged(
   store: Store,

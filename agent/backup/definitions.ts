@@ -30,7 +30,7 @@ import { pkiNeedsEncryption, scheduleNamed } from './backups.ts';
 import type { Backups } from './backups.ts';
 import { unknownStore } from './node-stores.ts';
 
-/** What an agent answers about stores and schedules themselves: they are the same on all nodes. */
+/** Routes for the definitions of stores and schedules, which are the same on all nodes. */
 export function definitionRoutes(
   backups: Pick<Backups, 'node' | 'stores'> & {
     readonly parts: Pick<Backups['parts'], 'installation'> & { readonly etcd: Pick<NodeEtcd, 'endpoint'> };
@@ -53,7 +53,7 @@ export function definitionRoutes(
     [`PUT ${storePath.stores}`]: async (asked) => {
       const { store, by, withoutEncryption } = await asked.json(storeWish);
       const made = { by: askerOf(asked, node, by), at: new Date().toISOString() };
-      // The version is the register's to give; what is not right in the rest is said before anybody hears of it.
+      // The register assigns the version. Validate the rest before sending it to other agents.
       const wanted = decode(
         storeDefinition,
         { ...store, ...made, version: 1, removed: undefined },
@@ -97,7 +97,7 @@ export function definitionRoutes(
 
     [`PUT ${backupPath.schedules}`]: async (asked) => {
       const { schedule, by } = await asked.json(scheduleRequest);
-      // Each says what is wrong with it.
+      // These constructors throw if the schedule is invalid.
       new Ticks(schedule);
       if (schedule.drill !== undefined) new Ticks(schedule.drill);
       const known = stores.definitions();
@@ -129,7 +129,7 @@ export function definitionRoutes(
 
     [`POST ${backupPath.removeSchedule}`]: async (asked) => {
       const { name, by } = await asked.json(removeRequest);
-      // One that this version does not understand can be removed as well.
+      // Also allow removing a schedule that this version can't decode.
       if (!presentDefinitions(installation.register().schedules).some((each) => each.name === name))
         scheduleNamed(schedules(), name);
       return { json: await remove('schedules', name, by, asked) };
@@ -159,15 +159,16 @@ async function whyNoFile(etcd: Pick<NodeEtcd, 'endpoint'>, node: string): Promis
   }
 }
 
-/** Whom a record names: the owner of the certificate; on a node's socket whoever he says he is. */
+/** The name to record for a caller: the certificate's owner or, on the local socket, the name that the caller gives. */
 export function askerOf({ caller }: Asked, node: string, by: string | undefined): string {
   return caller.by === 'network' && caller.role === 'plugin' ? caller.name : (by ?? `root on ${node}`);
 }
 
 /**
- * What becomes of a schedule. Whoever keeps his clusters by a playbook sets the same one every half an hour: that must not end the backup that is under way. And where
- * something else than its times changes, what was due is still due, and missed where nobody makes it.
- * @returns `before` itself where the wish is what there is.
+ * Computes a schedule's next definition. A playbook may set the same schedule every half hour, and that must not abort
+ * a running backup. If the times don't change, a backup that was due stays due, and counts as missed if no node takes
+ * it.
+ * @returns `before` itself if nothing changes.
  */
 function changed(
   before: DefinitionRecord | undefined,
@@ -177,10 +178,11 @@ function changed(
   const known = v.safeParse(scheduleRecord, before);
   if (before === undefined || before.removed === true || !known.success) return { ...wished, ...made };
   const { version, by, at, since, cron, timeZone, paused, encryptTo } = known.output;
-  // Whoever wants none says so with an empty list; older plugins leave out what was not typed, and the next backup would be in the clear.
+  // Keep the recipients unless the request has an explicit empty list. Older plugins omit options that weren't typed,
+  // and the next backup would be unencrypted.
   const wish = { ...defined({ encryptTo }), ...wished };
   const again = { ...wish, version, by, at, ...(since === undefined ? {} : { since }) };
-  // With what stands in the register: a newer version may have written what this one does not know.
+  // Compare with the raw record: a newer version may have written fields that this one doesn't know.
   if (isDeepStrictEqual(before, again)) return before;
   // While it was paused nothing was due.
   const goesOn = paused !== true && cron === wish.cron && timeZone === wish.timeZone;
@@ -188,14 +190,14 @@ function changed(
 }
 
 /**
- * Schedules without recipients of their own take those of the store, so that one without any would have them go on in the clear.
+ * Schedules without their own recipients use the store's, so dropping those would make their backups unencrypted.
  * @throws {Failure} `store-would-lose-encryption`, exit code 5.
  */
 function refuseLostEncryption(
   before: DefinitionRecord | undefined,
   { name, encryptTo = [] }: Pick<StoreDefinition, 'name' | 'encryptTo'>,
 ): void {
-  // As the register has it: also one that a newer version has made.
+  // Read the raw record, which a newer version may have written.
   const recipients = before?.['encryptTo'];
   if (before?.removed === true || !Array.isArray(recipients) || recipients.length === 0 || encryptTo.length > 0) return;
   throw new Failure({

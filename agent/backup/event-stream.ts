@@ -5,9 +5,9 @@ interface Event {
 }
 
 /**
- * What goes on while somebody works, as lines of JSON; progress that nobody has read yet is replaced by the next. Whoever hangs up aborts the work. Between two lines of progress there may be long silences; the
- * connection is kept by HTTP/2's own pings.
- * @param work tells of what happens; the last line is its own to tell.
+ * Streams the events of `work` as JSON lines. A new progress event replaces an unread one. A client that disconnects
+ * aborts the work. HTTP/2 pings keep the connection alive during long silences.
+ * @param work emits the events, including the final one.
  */
 export function eventReply(asked: AbortSignal, work: Work): Reply {
   return { headers: { 'content-type': 'application/x-ndjson' }, bytes: linesOf(asked, work) };

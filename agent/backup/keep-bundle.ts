@@ -8,14 +8,14 @@ import type { HostRoot } from '../host/fs/root.ts';
 import { collectBundle } from './collect-bundle.ts';
 
 /**
- * Puts the recovery bundle of this node beside a snapshot, encrypted, and reads it back. It is part of the snapshot: named and summed up in its manifest, copied
- * and deleted with it.
- * @returns as the manifest has it, and what it lacks for a rebuild from nothing.
- * @throws {Failure} `bundle-not-encrypted`, `bundle-incomplete`; what the store says. Nothing of it is left then.
+ * Writes this node's encrypted recovery bundle next to a snapshot, and reads it back. The bundle is part of the
+ * snapshot: the manifest has its name and digest, and they are copied and deleted together.
+ * @returns the manifest entry, and what the bundle lacks for a rebuild from scratch.
+ * @throws {Failure} `bundle-not-encrypted`, `bundle-incomplete`, or store errors. No file is left behind.
  */
 export async function keepBundle(options: {
   readonly store: Store;
-  /** Of the snapshot. */
+  /** The snapshot's name. */
   readonly name: string;
   readonly encryptTo: readonly string[];
   readonly at: Date;
@@ -38,7 +38,7 @@ export async function keepBundle(options: {
   }
 }
 
-/** They are a few hundred KiB. */
+/** Keeps the files in memory; they total a few hundred KiB. */
 async function* remembering(
   into: Map<string, Buffer>,
   files: AsyncIterable<BundleFile>,

@@ -4,9 +4,12 @@ import { checkMember } from '../etcd/check-member.ts';
 import type { Backups } from './backups.ts';
 
 const lookEveryMs = 5_000;
-/** While the file is still the one that was found damaged. */
+/** Interval for rechecking the same file that was found damaged. */
 const recheckEveryMs = 10 * 60_000;
-/** After a check it rests this many times as long, so that a large database with frequent backups is not checked all the time. */
+/**
+ * After a check, pause for this multiple of its duration, so that a large database with frequent backups isn't checked
+ * constantly.
+ */
 const restFactor = 100;
 
 /**

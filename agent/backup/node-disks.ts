@@ -19,12 +19,13 @@ export interface NodeDisksParts {
 }
 
 /**
- * What backups in a directory of this node must not do to the node. A volume that is not mounted leaves an empty directory on the node's own disk: backups
- * would go there, be found whole, and fill the disk that etcd writes to, while everybody believes them elsewhere.
+ * Protects the node from backups to its own directories. An unmounted volume leaves an empty directory on the root
+ * disk. Backups would land there, pass verification and fill etcd's disk, while everyone believes they are stored
+ * elsewhere.
  */
 export class NodeDisks {
   readonly #parts: NodeDisksParts;
-  /** By their URLs those that were seen on a disk of their own, each with its definitions of then. */
+  /** Stores that were seen on a separate disk: maps each URL to its definitions at that time. */
   readonly #mounted: Remembered;
 
   constructor(parts: NodeDisksParts) {
@@ -33,9 +34,11 @@ export class NodeDisks {
   }
 
   /**
-   * As core/store asks before it writes. Once a directory was seen on another disk than the node's root it has to be on one, until its store is defined anew.
-   * @returns how much has to stay free there: where etcd, or the node itself, lives on the same disk, as much as beside a drill.
-   * @throws {Failure} `store-not-mounted`; what the system says of the directory.
+   * Called by core/store before it writes. Once a directory has been seen off the root disk, it must stay off it until
+   * its store is redefined.
+   * @returns the bytes to leave free: the same reserve as for a drill if the disk holds etcd or the root file system,
+   * otherwise 0.
+   * @throws {Failure} `store-not-mounted`, or file system errors.
    */
   async admit(url: string, directory: string): Promise<number> {
     const { root } = this.#parts;
@@ -49,7 +52,7 @@ export class NodeDisks {
     return device === ofRoot || (await this.#isEtcds(device)) ? reservedBytes(await statfs(place)) : 0;
   }
 
-  /** `--overwrite` gives a definition its next version: whoever has said anew where the store is means the directory as it is. */
+  /** `--overwrite` bumps a definition's version, which we take as accepting the directory as it is now. */
   #definitionsOf(url: string): string {
     return presentDefinitions(this.#parts.installation.register().stores)
       .filter((each) => each['url'] === url)
@@ -57,7 +60,7 @@ export class NodeDisks {
       .join(', ');
   }
 
-  /** Where nobody can say where its data is, it may be here. */
+  /** Assumes true if etcd's data directory can't be found. */
   async #isEtcds(device: number): Promise<boolean> {
     const { etcd, root } = this.#parts;
     try {
@@ -69,7 +72,7 @@ export class NodeDisks {
   }
 }
 
-/** The last folder of a store's path is made with its first file. */
+/** The directory or its parent: the last component of a store's path is created with the first file. */
 async function nearest(directory: string): Promise<string> {
   try {
     await stat(directory);

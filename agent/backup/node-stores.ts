@@ -11,15 +11,15 @@ import type { Installation } from '../access/installation.ts';
 import { throughHost } from '../host/host-commands.ts';
 import type { NodeDisks } from './node-disks.ts';
 
-/** A store that is open, and what its definition says about how things are kept in it. */
+/** An open store and its definition. */
 export interface OpenedStore extends AsyncDisposable {
-  /** Its name, or its URL where it has none: what records and people call it. */
+  /** The name shown in records and messages: the store's name, or its URL if it has none. */
   readonly label: string;
   readonly definition: Wanted;
   readonly store: Store;
 }
 
-/** As a command line names one: everything but the URL may be missing. */
+/** A store given on the command line. Only the URL is required. */
 const adHoc = v.object({
   url: storeDefinition.entries.url,
   credentials: storeDefinition.entries.credentials,
@@ -36,17 +36,17 @@ interface NodeStoresParts {
   readonly disks: Pick<NodeDisks, 'admit'>;
 }
 
-/** The stores as this node reaches them. */
+/** Opens stores from this node. */
 export class NodeStores {
   readonly #parts: NodeStoresParts;
-  /** What is being read at this moment: no retention may delete it. By the store's URL and the name. */
+  /** Counts the readers of each file, by store URL and name. Retention must not delete these files. */
   readonly #reading = new Map<string, number>();
 
   constructor(parts: NodeStoresParts) {
     this.#parts = parts;
   }
 
-  /** Those of the register, as far as this version understands them. */
+  /** The register's stores that this version can decode. */
   definitions(): readonly StoreDefinition[] {
     return presentDefinitions(this.#parts.installation.register().stores).flatMap((record) => {
       const read = v.safeParse(storeDefinition, record);
@@ -54,7 +54,7 @@ export class NodeStores {
     });
   }
 
-  /** @throws {Failure} `unknown-store`; what core/store says of one that cannot be opened. */
+  /** @throws {Failure} `unknown-store`, or core/store's errors on opening. */
   async open(choice: StoreChoice, signal: AbortSignal): Promise<OpenedStore> {
     const { hostRoot, disks } = this.#parts;
     const definition =
@@ -70,7 +70,7 @@ export class NodeStores {
     };
   }
 
-  /** For as long as it is not disposed of, nobody deletes it, on this node and on those that can be asked. */
+  /** Protects a file from retention until disposed, on this node and on the nodes that can reach it. */
   hold(url: string, name: string): Disposable {
     const key = heldKey(url, name);
     this.#reading.set(key, (this.#reading.get(key) ?? 0) + 1);
@@ -83,7 +83,7 @@ export class NodeStores {
     };
   }
 
-  /** What `hold` holds, as `URL NAME`. */
+  /** The files protected by `hold`, as `URL NAME`. */
   held(): readonly string[] {
     return [...this.#reading.keys()];
   }

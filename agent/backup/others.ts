@@ -8,14 +8,14 @@ export interface Other {
   readonly state: BackupState;
 }
 
-/** What the agents of the other nodes say of their backups, as far as they answer. */
+/** Fetches the backup state of every other agent that replies. */
 export async function askOthers(installation: Installation, signal: AbortSignal): Promise<readonly Other[]> {
   const request = { method: 'GET', path: backupPath.state };
   const answers = await installation.askOthers(request, backupState, signal);
   return answers.map(({ node, reply }) => ({ node, state: reply }));
 }
 
-/** What is being read, by this agent or by one of the others. */
+/** The files that any agent is currently reading. */
 export function heldAnywhere(stores: NodeStores, others: readonly Other[]): ReadonlySet<string> {
   return new Set([...stores.held(), ...others.flatMap(({ state }) => state.reading)]);
 }

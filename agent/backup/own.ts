@@ -2,7 +2,7 @@ import type { Register } from '../../core/access/register.ts';
 import type { Own } from '../../core/backup/retention/own.ts';
 import type { Installation } from '../access/installation.ts';
 
-/** By what this agent tells its installation's snapshots from others. */
+/** The data needed to tell this installation's snapshots from foreign ones. */
 export function ownOf(
   installation: { readonly register: () => Pick<Register, 'revocations'> } & Pick<Installation, 'credentials'>,
   cluster: Own['cluster'],

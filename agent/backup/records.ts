@@ -6,19 +6,18 @@ import { systemCode } from '../../core/failure.ts';
 import { SerialQueue } from '../../core/serial-queue.ts';
 import { backupFolder } from '../install/places.ts';
 
-/** Of a schedule an hour that is half a year; at some 600 bytes each a few megabytes at most. */
+/** Half a year of an hourly schedule. At about 600 bytes each, that is a few megabytes. */
 const keptRecords = 4_000;
 const surplusRecords = 1_000;
 
 /**
- * What this node has done: a file of JSON lines that grows at its end, each line on the disk before anybody acts on it. A line that was cut off by a loss of power
- * is left out; when there are many more than are kept, the file is written anew.
+ * This node's run history: an append-only file of JSON lines, each synced to disk before anything acts on it. A line
+ * truncated by a power loss is skipped. The file is rewritten when it grows well past the limit.
  */
 export class RunRecords {
   readonly #path: string;
   readonly #listeners: ((record: RunRecord) => void)[] = [];
   #runs: RunRecord[] = [];
-  /** One after the other: each appends to what the one before has left. */
   readonly #writes = new SerialQueue();
 
   constructor(stateDirectory: string) {
@@ -34,17 +33,17 @@ export class RunRecords {
     this.#runs = newestOf(this.#runs, keptRecords);
   }
 
-  /** The oldest first. */
+  /** Oldest first. */
   get all(): readonly RunRecord[] {
     return this.#runs;
   }
 
-  /** Called with each that is appended. */
+  /** Calls `listener` with each appended record. */
   onRun(listener: (record: RunRecord) => void): void {
     this.#listeners.push(listener);
   }
 
-  /** Is in `all` at once, and on the disk when it returns. */
+  /** The record appears in `all` immediately, and is on disk when the promise resolves. */
   async append(record: RunRecord): Promise<void> {
     this.#runs.push(record);
     for (const listener of this.#listeners) listener(record);
@@ -65,15 +64,15 @@ export class RunRecords {
       return;
     }
     await using file = await open(this.#path, 'a', 0o600);
-    // After a line that was cut off: it must not take this one with it.
+    // Start with a newline, so that a truncated previous line can't corrupt this one.
     await file.writeFile(`\n${lineOf(record)}`);
     await file.sync();
   }
 }
 
 /**
- * The last `most`, and from before them the newest of each schedule, kind and result: an hourly schedule would else push out that a weekly one has had its backup.
- * In the order in which they come, the oldest first.
+ * Keeps the last `most` runs, plus the newest run of each schedule, kind and result. Otherwise an hourly schedule would
+ * push out the record of a weekly one. Preserves the order, oldest first.
  */
 export function newestOf(runs: readonly RunRecord[], most: number): RunRecord[] {
   const from = runs.length - most;

@@ -9,24 +9,27 @@ import { askOthers } from '../others.ts';
 import { viewCluster } from '../view-cluster.ts';
 
 const checksEveryMs = 5 * 60_000;
-/** How long each node waits for the one before it to begin. */
+/** How long each node waits for the previous node to start. */
 const turnMs = 3_000;
-/** While another node is at it, or this one may not. */
+/** Retry interval while another node is taking the backup, or this node isn't allowed to. */
 const asksAgainMs = 15_000;
-/** After a full backup that has failed or has not helped; doubled each time. */
+/** Backoff after a full backup that failed or didn't fix the chain. Doubles each time. */
 const firstBackOffMs = 60_000;
 const longestBackOffMs = 30 * 60_000;
 
-/** Takes a full backup when this node has no other under way, if it is still wanted then. */
+/** Waits until this node has no other backup running, then takes a full backup if it is still wanted. */
 export type TakeFull = (isWanted: () => Promise<boolean>) => Promise<void>;
 
-/** Watches the store of one schedule, and takes a full backup as soon as its newest chain cannot be trusted or opened. Increments go on meanwhile. */
+/**
+ * Watches one schedule's store, and takes a full backup as soon as the newest chain can't be trusted or decrypted.
+ * Increments continue meanwhile.
+ */
 export class ChainKeeper {
   readonly #backups: Backups;
   readonly #schedule: ScheduleRecord;
   readonly #takeFull: TakeFull;
   #woken = new AbortController();
-  /** Full backups taken since the chain was last in order, and when the next may be. */
+  /** Full backups attempted since the chain was last healthy, and the earliest time for the next. */
   #tried = { times: 0, againAtMs: 0 };
 
   constructor(backups: Backups, schedule: ScheduleRecord, takeFull: TakeFull) {
@@ -35,12 +38,12 @@ export class ChainKeeper {
     this.#takeFull = takeFull;
   }
 
-  /** Something has happened that may concern the chain. */
+  /** Triggers a check, after an event that may affect the chain. */
   wake(): void {
     this.#woken.abort();
   }
 
-  /** Until `signal`. Never fails. */
+  /** Runs until `signal`. Never fails. */
   async keep(signal: AbortSignal): Promise<void> {
     while (!signal.aborted) {
       this.#woken = new AbortController();
@@ -87,7 +90,7 @@ export class ChainKeeper {
     return needsFull ?? (links.length === 0 && hadBackups ? 'the store has none' : undefined);
   }
 
-  /** Not during an operation, not while another node is at it, and only from a member that is known to have every write. */
+  /** False during an operation, while another node is taking the backup, or if the member may lack writes. */
   async #mayTake(signal: AbortSignal): Promise<boolean> {
     const { node, parts, underWay } = this.#backups;
     if ((await this.#backups.held()) !== undefined || !(await this.#backups.isConfirmed())) return false;

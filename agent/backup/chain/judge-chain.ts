@@ -1,4 +1,4 @@
-/** What a schedule's backups in one store can restore, and whether their chain may go on. Pure. */
+/** Decides what a schedule's backups in one store can restore, and whether their chain can be extended. Pure. */
 import type { RunRecord } from '../../../core/backup/node-state.ts';
 import { isConfirmed, isSupersededBy } from '../../../core/snapshot/confirmed.ts';
 import { Chains, isEncryptedTo, type Break } from '../../../core/snapshot/increment/chain.ts';
@@ -13,11 +13,11 @@ export interface Unusable {
 export interface Found {
   /** The schedule's own verified backups, newest first. */
   readonly stored: readonly StoredSnapshot[];
-  /** Its files that are damaged, or of which only the manifest is left. */
+  /** The schedule's files that are damaged, or missing apart from their manifest. */
   readonly unusable: readonly Unusable[];
-  /** Its drills, on any node. */
+  /** The schedule's drills, from all nodes. */
   readonly drills: readonly RunRecord[];
-  /** To whom it encrypts now. */
+  /** The schedule's current encryption recipients. */
   readonly recipients: readonly string[];
 }
 
@@ -27,7 +27,7 @@ export interface JudgedChain {
   readonly newestFull: StoredSnapshot | undefined;
   /** Why newer backups cannot be restored. */
   readonly broken: { readonly file: string; readonly why: string } | undefined;
-  /** The links of chains on which a drill has failed, and when it did. */
+  /** Maps each link of a chain that failed a drill to that drill. */
   readonly suspects: ReadonlyMap<StoredSnapshot, RunRecord>;
   /** The backup that the next increment continues, or why it must start a new chain. */
   readonly before: StoredSnapshot | string;
@@ -35,7 +35,7 @@ export interface JudgedChain {
   readonly needsFull: string | undefined;
 }
 
-/** A restore fetches every link: more would take minutes from a store far away. */
+/** A restore fetches every link, and more would take minutes from a remote store. */
 const mostLinks = 500;
 const otherRecipients = 'the recipients have changed';
 

@@ -3,7 +3,10 @@ import type { ScheduleRecord } from '../../../core/backup/schedule.ts';
 import { openIncrement } from '../../etcd/increment.ts';
 import type { Backups } from '../backups.ts';
 
-/** Saves what is new since the schedule's last backup, whichever node took that, or starts a new chain. Never throws: the record says how it went. */
+/**
+ * Saves the changes since the schedule's last backup, whichever node took it, or starts a new chain. Never throws: the
+ * record holds the outcome.
+ */
 export async function takeIncrement(
   backups: Backups,
   { schedule, tick }: { readonly schedule: ScheduleRecord; readonly tick: string },

@@ -6,18 +6,18 @@ import { KeyValueParser } from '../../../core/snapshot/keys/key-value.ts';
 import { readRuns, readValue, type KeyRecord } from '../../../core/snapshot/keys/keyspace.ts';
 import type { MemberClient } from '../../etcd/member-client.ts';
 
-/** Counting and hashing walk through all keys; on a busy node with a database of gigabytes that takes a while. */
+/** Counting and hashing visit every key, which is slow on a busy node with gigabytes of data. */
 const walkWithinMs = 300_000;
 const answerWithinMs = 10_000;
 
-/** What a snapshot says of itself, read by our own reader. */
+/** The snapshot's contents, according to our own reader. */
 export interface Expected extends KeyContent {
   readonly revision: number;
-  /** etcd's own floor: where all keys of the last revisions are compacted away it goes on from there. */
+  /** If the keys of the last revisions were all compacted away, etcd continues from this revision. */
   readonly compactedRevision: number | undefined;
 }
 
-/** @throws {Failure} `drill-differs`, naming the first thing that is not as the snapshot has it. */
+/** @throws {Failure} `drill-differs`, naming the first difference from the snapshot. */
 export function requireSameContent(expected: KeyContent, restored: KeyContent): void {
   for (const [what, key] of [
     ['revisions', 'revisions'],
@@ -27,7 +27,11 @@ export function requireSameContent(expected: KeyContent, restored: KeyContent): 
     if (expected[key] !== restored[key]) throw differs(what, expected[key], restored[key]);
 }
 
-/** Asks the etcd that runs on the restored data for its revision, keys and hash. @returns its HashKV. @throws {Failure} `drill-differs`. */
+/**
+ * Checks the revision and key count of the etcd that runs on the restored data.
+ * @returns its HashKV.
+ * @throws {Failure} `drill-differs`.
+ */
 export async function compareWithEtcd(client: MemberClient, expected: Expected): Promise<number> {
   const { header } = await client.status(answerWithinMs);
   const least = Math.max(expected.revision, expected.compactedRevision ?? 0, 1);
@@ -60,7 +64,7 @@ export async function compareSample(
   return sample.length;
 }
 
-/** As many as fit into one run of the reader: some ten thousand. */
+/** The newest records that fit into one run of the reader: roughly ten thousand. */
 async function newestRecords({
   source,
   signal,

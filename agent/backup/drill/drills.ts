@@ -22,13 +22,13 @@ import { whileSaved } from './while-saved.ts';
 
 export interface DrillAsked {
   readonly store: StoreChoice;
-  /** Its name, or `latest`: the newest of this cluster that is verified and signed. */
+  /** A snapshot name, or `latest` for this cluster's newest verified and signed snapshot. */
   readonly snapshot: string;
   readonly schedule?: { readonly name: string; readonly tick: string } | undefined;
   readonly by?: string | undefined;
 }
 
-/** What comes from the plugin, unsealed: the key is there, and stays there. */
+/** A snapshot that the plugin has unsealed and uploaded, so that the key never leaves the user's machine. */
 export interface Uploaded {
   readonly manifest: SnapshotManifest | undefined;
   readonly plain: AsyncIterable<Buffer>;
@@ -41,7 +41,7 @@ type Tell = (event: DrillEvent) => void;
 type OnChosen = (chosen: Chosen | undefined) => void;
 type Chosen = Pick<SnapshotManifest, 'schedule'> & Partial<Pick<SnapshotManifest, 'time'>>;
 
-/** Failures that cast doubt on the backup. Others say only that this node could not try it. */
+/** Failures that cast doubt on the backup. Any other failure only means that this node couldn't test it. */
 const ofTheBackup: ReadonlySet<string> = new Set([
   'drill-differs',
   'increment-of-another-history',
@@ -53,7 +53,7 @@ const ofTheBackup: ReadonlySet<string> = new Set([
   'store-file-missing',
 ]);
 
-/** The drills of this node, one at a time, each with a record of how it went. */
+/** Runs this node's drills one at a time, and records each outcome. */
 export class Drills {
   readonly #backups: Backups;
   readonly #place: DrillPlace;
@@ -64,12 +64,15 @@ export class Drills {
     this.#place = { node: backups.node, root, stateDirectory: backups.parts.stateDirectory };
   }
 
-  /** What an agent that was killed has left. Never fails: the next drill tries again. */
+  /** Removes leftovers from an agent that was killed. Never fails: the next drill tries again. */
   async sweep(): Promise<void> {
     await sweepDrill(this.#place).catch(() => undefined);
   }
 
-  /** As a schedule wants it: of the newest snapshot in its store; where only a key that is on no node opens that, of one that is saved now, on its way to the seal. */
+  /**
+   * Runs a scheduled drill on the newest snapshot in the schedule's store. Nodes can't decrypt, so an encrypted
+   * schedule takes a new backup instead and drills its bytes before they are sealed.
+   */
   async scheduled(schedule: ScheduleRecord, tick: string, signal: AbortSignal): Promise<void> {
     if (isEncrypted(schedule, this.#backups.stores)) {
       await this.#beforeSealing(schedule, tick, signal);
@@ -79,7 +82,7 @@ export class Drills {
     await this.ofStore(asked, signal, () => undefined);
   }
 
-  /** The last event tells the same as the record; nothing is thrown. */
+  /** Never throws. The outcome is both returned and sent as the last event. */
   async ofStore(asked: DrillAsked, signal: AbortSignal, tell: Tell): Promise<RunRecord> {
     const { stores } = this.#backups;
     const label = 'name' in asked.store ? asked.store.name : asked.store.definition.url;
@@ -133,7 +136,7 @@ export class Drills {
     readonly snapshot: string;
     readonly from: DrillReport['from'];
     readonly plain: AsyncIterable<Buffer>;
-    /** Of an increment: it says nothing of the file that is joined. */
+    /** An increment's manifest doesn't describe the joined file. */
     readonly manifest: SnapshotManifest | undefined;
     readonly expectedBytes?: number;
     readonly signal: AbortSignal;
@@ -229,7 +232,7 @@ export class Drills {
     return record;
   }
 
-  /** The schedule whose newest backup that is: a drill by hand then counts as one of its own. */
+  /** The schedule whose newest backup is `chosen`, if any. A manual drill then counts for that schedule. */
   #newestOf(chosen: Chosen | undefined): string | undefined {
     const name = chosen?.schedule?.name;
     const time = chosen?.time;

@@ -12,9 +12,9 @@ type Snapshot = Extract<CatalogEntry, { kind: 'snapshot' }>;
 
 interface Newest {
   readonly entry: Snapshot;
-  /** What it is joined with where it is an increment, the full one first; else it alone. */
+  /** For an increment, its whole chain, full snapshot first. Otherwise just the snapshot. */
   readonly links: readonly Snapshot[];
-  /** Newer ones of this cluster, and why it is none of them: the first few. */
+  /** The first few newer snapshots of this cluster that were skipped, with reasons. */
   readonly skipped: NonNullable<DrillReport['skipped']>;
 }
 
@@ -59,7 +59,7 @@ export async function newestToDrill(
 
 function whyNotDrilled(snapshot: Snapshot, own: Own): string | undefined {
   if (snapshot.manifest.verified === undefined) return 'it was never verified';
-  // Without an authority nobody can say who has signed it; nothing is deleted here because of it.
+  // Without a CA we can't check the signature. That is acceptable here, because a drill deletes nothing.
   if (own.authority === undefined && isSameCluster(snapshot.manifest.cluster, own.cluster)) return undefined;
   return whyNotOwn(snapshot, own);
 }

@@ -7,7 +7,7 @@ import { askerOf } from '../definitions.ts';
 import { eventReply } from '../event-stream.ts';
 import type { Drills } from './drills.ts';
 
-/** Trial restores, told line by line while they go on. Whoever hangs up ends one, and nothing of it stays. */
+/** Routes that run drills and stream their progress. If the client disconnects, the drill is aborted and cleaned up. */
 export function drillRoutes(drills: Drills, node: string): Routes {
   return {
     [`POST ${backupPath.drill}`]: async (asked) => {

@@ -5,13 +5,13 @@ import { failureFrom } from '../../../core/protocol/failure-record.ts';
 const heldBytes = 1024 * 1024;
 
 export interface WhileSaved {
-  /** Ends when the backup is in its store, whole and read back. @throws {Failure} why the backup has failed. */
+  /** Ends once the backup has been stored and read back. @throws {Failure} the backup's failure. */
   readonly plain: AsyncIterable<Buffer>;
-  /** Of the backup: valid once `plain` has ended. */
+  /** The backup's name; valid once `plain` has ended. */
   name(): string;
 }
 
-/** The plain bytes of a backup while it is taken. Whoever stops reading does not stop the backup. */
+/** Streams a backup's unsealed bytes while it is being taken. The backup continues if the reader stops. */
 export function whileSaved(
   take: (onPlain: (piece: Buffer) => Promise<void>) => Promise<Pick<RunRecord, 'result' | 'name' | 'failure' | 'node'>>,
 ): WhileSaved {
@@ -19,7 +19,7 @@ export function whileSaved(
   async function* plain(): AsyncGenerator<Buffer, void, undefined> {
     const passing = new PassThrough({ highWaterMark: heldBytes });
     const taking = take(async (piece) => {
-      // etcd's buffers go round, and this one is read later.
+      // Copy the piece: the buffers from etcd are reused, and this one is read later.
       if (!passing.destroyed && !passing.write(Buffer.from(piece))) await drained(passing);
     }).finally(() => passing.end());
     taking.catch(() => undefined);

@@ -5,8 +5,9 @@ import { postNews, type Message } from './post-news.ts';
 import { runNews } from './run-news.ts';
 
 /**
- * Sends a message to all of a schedule's `--notify` targets, and logs those that refuse it.
- * @returns `isTold` if at least one took it (a retry would repeat it there), and `why` the others did not; empty if all did.
+ * Sends a message to all of a schedule's `--notify` targets, and logs those that fail.
+ * @returns `isTold` if at least one target accepted it (a retry would send it a duplicate), and `why` the others
+ * failed, or an empty string.
  */
 export async function deliverNews(
   urls: readonly string[],

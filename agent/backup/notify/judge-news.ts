@@ -5,14 +5,16 @@ import type { ScheduleRecord } from '../../../core/backup/schedule.ts';
 
 export interface News {
   readonly event: 'failed' | 'overdue' | 'working';
-  /** After `CLUSTER: `. */
+  /** The text that follows `CLUSTER: `. */
   readonly text: string;
 }
 
-/** Another node takes over after two minutes at most: what it makes up for is no news. */
+/** Another node takes over within two minutes. A failure that it makes up for isn't worth a notification. */
 const madeUpWithinMs = 5 * 60_000;
 
-/** How the backups of a schedule are, from what all nodes have written down; undefined while nobody can say. Pure. */
+/**
+ * Derives the status of a schedule's backups from all nodes' records. Undefined while it is too early to tell. Pure.
+ */
 export function judgeNews(schedule: ScheduleRecord, states: readonly BackupState[], nowMs: number): News | undefined {
   const { name, store } = schedule;
   const runs = states

@@ -11,12 +11,12 @@ import { tellDamage } from './tell-damage.ts';
 
 const everyMs = 30_000;
 const othersAnswerWithinMs = 10_000;
-/** A node that has not got through leaves it to the others for so long. */
+/** After a failed delivery, a node leaves notifying to the others for this long. */
 const triesAgainAfterMs = 120_000;
 
 /**
- * Tells people when the backups of a schedule fail, are overdue, and work again: once each, by one node, the first of those that answer. Nodes that do not see each other may
- * both tell it.
+ * Notifies when a schedule's backups fail, are overdue, or work again. Each change is sent once, by the first reachable
+ * node in name order. During a network partition, both sides may send it.
  */
 export class Notifier {
   readonly #backups: Backups;
@@ -25,7 +25,7 @@ export class Notifier {
     this.#backups = backups;
   }
 
-  /** Until `signal`. Nothing here fails. */
+  /** Runs until `signal`. Never fails. */
   async keep(signal: AbortSignal): Promise<void> {
     const { records, parts } = this.#backups;
     let changed = Promise.withResolvers<undefined>();
@@ -64,7 +64,7 @@ export class Notifier {
     );
     const [last] = known.toSorted((one, other) => ((one.at ?? '') < (other.at ?? '') ? 1 : -1));
     const own = await told.get(name);
-    // Whoever has told it may be off the next time.
+    // Keep a copy, because the node that sent the notification may be down next time.
     if (last?.at !== undefined && last.at !== own?.at) await told.set(name, { event: last.event, at: last.at });
     const before = last?.event ?? 'working';
     if (news === undefined || news.event === before || (news.event === 'failed' && before === 'overdue')) return;

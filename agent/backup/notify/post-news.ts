@@ -4,7 +4,7 @@ import { sendRequest } from '../../../core/http.ts';
 
 const answersWithinMs = 15_000;
 
-/** What is told: `text` for people, the rest for programs. */
+/** A notification: `text` is for people, the other fields are for programs. */
 export interface Message {
   readonly text: string;
   readonly event: string;
@@ -14,7 +14,7 @@ export interface Message {
   readonly at: string;
 }
 
-/** In the form that the service behind it wants, which its host tells; others get everything. */
+/** Formats the message for the service that the URL's host indicates. Unknown hosts get all fields. */
 export function bodyFor(url: string, message: Message): object {
   const { hostname } = new URL(url);
   const { text } = message;
@@ -29,7 +29,7 @@ function teamsCard(text: string): object {
   return { type: 'message', attachments: [{ contentType: 'application/vnd.microsoft.card.adaptive', content }] };
 }
 
-/** @throws why it was not taken, without the address: that is a password. */
+/** @throws {Error} if the message isn't accepted. The error omits the URL, which is a secret. */
 export async function postNews(url: string, message: Message): Promise<void> {
   const target = new URL(url);
   const Agent = target.protocol === 'https:' ? HttpsAgent : HttpAgent;
@@ -41,7 +41,7 @@ export async function postNews(url: string, message: Message): Promise<void> {
     signal: AbortSignal.timeout(answersWithinMs),
   });
   const { statusCode = 0 } = answer;
-  // What else it has to say may have no end.
+  // Don't read the body: it could be endless.
   answer.destroy();
   if (statusCode < 200 || statusCode > 299) throw new Error(`${target.hostname} answers ${statusCode}`);
 }

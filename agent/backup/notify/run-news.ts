@@ -3,13 +3,14 @@ import { runProgram, sendTo } from '../../../core/store/exec/run-program.ts';
 import { throughHost } from '../../host/host-commands.ts';
 import type { Message } from './post-news.ts';
 
-/** Where the programs of `--notify exec://NAME` are; as those of stores, only root can put one there. */
+/** The directory of programs for `--notify exec://NAME`. As with store programs, only root can install them. */
 const notifyFolder = '/etc/kubectl-etcd/notify';
 const endsWithinMs = 60_000;
 
 /**
- * Gives the message, as JSON, to a program of this node: for e-mail, a pager, or whatever takes no webhook.
- * @throws {Failure} `store-program-missing`, `store-program-unsafe`. @throws {Error} its own last words.
+ * Pipes the message as JSON to a program on this node, for e-mail, pagers and anything else without a webhook.
+ * @throws {Failure} `store-program-missing`, `store-program-unsafe`.
+ * @throws {Error} with the program's last output.
  */
 export async function runNews(
   url: string,

@@ -3,8 +3,8 @@ import type { Backups } from '../backups.ts';
 import { deliverNews } from './deliver-news.ts';
 
 /**
- * Tells a schedule's `--notify` targets once that this node's member is damaged, and once that it is sound again. The schedule's own news would not
- * mention it: other members take over, so its backups keep working.
+ * Notifies a schedule's `--notify` targets once when this node's member is damaged, and once when it is repaired. The
+ * schedule's own notifications wouldn't mention it: other members take over, so backups keep working.
  */
 export async function tellDamage(backups: Backups, { name, store, notify = [] }: ScheduleRecord): Promise<void> {
   const { node, told, parts } = backups;

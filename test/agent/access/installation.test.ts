@@ -1,4 +1,4 @@
-/** What an agent makes of the wish to change the register: the agent itself on a real disk, and no others. */
+/** Tests changes to the register, with a single agent on a real disk. */
 import { afterEach, beforeEach, expect, test } from '@jest/globals';
 import { mkdtempSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
@@ -28,14 +28,14 @@ async function agent() {
   return { access, installation: installationOf({ access, peers }) };
 }
 
-/** As many as may be. */
+/** The maximum allowed. */
 const names = Array.from({ length: mostDefinitions }, (_, index) => `s${index}`);
 
 beforeEach(() => void (directory = mkdtempSync(join(tmpdir(), 'installation-'))));
 afterEach(() => rmSync(directory, { recursive: true, force: true }));
 
 test.each(['stores', 'schedules'] as const)(
-  '%s: one too many is refused, and the agent comes back from its disk; what was removed long ago makes room',
+  '%s: refuses to exceed the limit, reloads from disk, and frees the slots of long-removed definitions',
   async (kind) => {
     const { access, installation } = await agent();
     const removed = { version: 2, name: 'gone', removed: true };
@@ -43,11 +43,11 @@ test.each(['stores', 'schedules'] as const)(
     await access.merge({ ...emptyRegister, [kind]: [...most, { ...removed, at: at(80) }] });
     const refused = installation.put(kind, 'one-more', () => ({ name: 'one-more' }), signal);
     await expect(refused).rejects.toMatchObject({ reason: 'too-many-definitions', exit: 5 });
-    // What is there can be changed, also back again.
+    // Existing definitions can still be changed, and removed ones re-added.
     await installation.put(kind, 's1', () => ({ name: 's1', url: 's3://other' }), signal);
     await installation.put(kind, 'gone', () => ({ name: 'gone' }), signal);
     expect((await opened()).register[kind]).toHaveLength(mostDefinitions);
-    // As it stands on the disk some months later.
+    // Simulate the state on disk some months later.
     const later = { ...access.register, [kind]: [...most, { ...removed, at: at(91) }] };
     await new AccessStore(directory).writeRegister(later);
     const again = await agent();
@@ -58,14 +58,14 @@ test.each(['stores', 'schedules'] as const)(
   },
 );
 
-test('two agents that each make the last one leave a register that both can read', async () => {
+test('keeps the register readable when two agents fill the last slot concurrently', async () => {
   const { access } = await agent();
   await access.merge({ ...emptyRegister, stores: [...names, 'one-more'].map((name) => ({ version: 1, name })) });
   expect((await opened()).isEnrolled).toBe(true);
   expect((await opened()).register.stores).toHaveLength(mostDefinitions + 1);
 });
 
-test('what could not be read again is not written', async () => {
+test('refuses to write a register that it could not read back', async () => {
   const { access } = await agent();
   const { register } = access;
   const nodes = [{ version: 1, name: 'not a name', addresses: [], port: 1 }];

@@ -1,4 +1,4 @@
-/** What becomes of access files and of what was issued with them: agents on real disks that exchange their registers. */
+/** Tests issuing and revoking access files, with agents on real disks that exchange their registers. */
 import { afterEach, beforeEach, expect, test } from '@jest/globals';
 import { mkdtempSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
@@ -32,14 +32,14 @@ function holderOf({ name, serial, expiresAt }: CertificateRecord): Asker {
   return { name, certificate: { serial, expiresAtMs: Date.parse(expiresAt) } };
 }
 
-test('nothing is valid for longer than the access file that requested it', async () => {
+test('a certificate expires no later than the access file that requested it', async () => {
   const access = await agent('cp1');
   const short = await issue(access, 'anna', root, 2);
   const issued = await issue(access, 'ben', holderOf(short), 365);
   expect(issued).toMatchObject({ expiresAt: short.expiresAt, issuedBy: 'anna', issuedWith: short.serial });
 });
 
-test('revoking a file revokes all that was issued with it, and what is issued with it later where nobody knows of that', async () => {
+test('revoking a file revokes everything issued with it, even later by an agent that missed the revocation', async () => {
   const [access, away] = [await agent('cp1'), await agent('cp2')];
   const stolen = await issue(access, 'anna');
   const second = await issue(access, 'ben', holderOf(stolen));
@@ -74,7 +74,7 @@ const recordsOf = (count: number, expiresAt: string, of: string): CertificateRec
     issuedBy: 'cp1',
   }));
 
-test('ten thousand certificates that have expired keep nobody from issuing, merging and revoking', async () => {
+test('still issues, merges and revokes with ten thousand expired certificates', async () => {
   const [access, other] = [await agent('cp1'), await agent('cp2')];
   const expiresAt = new Date(Date.now() - 5 * dayMs).toISOString();
   const revocationsOf = (records: readonly CertificateRecord[]): RevocationRecord[] =>
@@ -95,7 +95,7 @@ test('ten thousand certificates that have expired keep nobody from issuing, merg
   expect(access.register).toEqual(other.register);
 });
 
-test('a revocation is kept as long as a clock that is behind may need it, however many there are', async () => {
+test('keeps any number of revocations past expiry, to allow for slow clocks', async () => {
   const access = await agent('cp1');
   const expiresAt = new Date(Date.now() - dayMs / 2).toISOString();
   const revocations = recordsOf(3_000, expiresAt, 'a').map(({ serial }) => ({
@@ -108,7 +108,7 @@ test('a revocation is kept as long as a clock that is behind may need it, howeve
   expect(access.register.revocations).toHaveLength(3_000);
 });
 
-test('one too many is refused with what to do', async () => {
+test('refuses to issue more certificates than the limit', async () => {
   const access = await agent('cp1');
   const expiresAt = new Date(Date.now() + dayMs).toISOString();
   await access.merge({ ...emptyRegister, certificates: recordsOf(1_000, expiresAt, 'a') });

@@ -12,11 +12,11 @@ beforeEach(() => void (directory = mkdtempSync(join(tmpdir(), 'renew-'))));
 afterEach(() => rmSync(directory, { recursive: true, force: true }));
 
 test.each<[what: string, clockDays: number, renewed: boolean]>([
-  ['goes on', 1, false],
+  ['runs normally', 1, false],
   ['is set back by an hour', -1 / 24, false],
-  ['was ahead when the agent started, and is right again', -3, true],
-  ['is near the end of its certificate', 300, true],
-])('an agent whose clock %s', async (_what, clockDays, renewed) => {
+  ['was ahead when the agent started, and was corrected', -3, true],
+  ['nears its certificate expiry', 300, true],
+])('renews the certificate only if needed when the clock %s', async (_what, clockDays, renewed) => {
   const access = new AgentAccess({ node: 'cp1', store: new AccessStore(directory) });
   await access.adopt({ ...makeAuthority({ clusterName: 'prod' }), register: emptyRegister });
   const { certificate } = access.credentials();

@@ -1,4 +1,4 @@
-/** An authority that takes another's place on a real disk, also where the agent dies in the middle of it. */
+/** Tests replacing the CA on a real disk, including a crash halfway through. */
 import { afterEach, beforeEach, expect, test } from '@jest/globals';
 import { mkdtempSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
@@ -25,7 +25,7 @@ async function opened(): Promise<AgentAccess> {
   return access;
 }
 
-test('an agent takes another authority only in place of the one that it has, and keeps its stores', async () => {
+test('accepts a new CA only if it names the CA it replaces, and keeps the stores', async () => {
   const access = await opened();
   const other = { ...after, register: emptyRegister };
   await expect(access.adopt(other)).rejects.toMatchObject({ reason: 'other-authority' });
@@ -41,13 +41,13 @@ test('an agent takes another authority only in place of the one that it has, and
 });
 
 test.each<[died: string, prepare: () => void, isNew: boolean]>([
-  ['before the new certificate was there', () => undefined, false],
-  ['before the key had its name', () => writeFileSync(join(directory, 'ca.crt'), after.certificate), true],
-])('an agent that dies %s has one whole authority', async (_, prepare, isNew) => {
+  ['before writing the new certificate', () => undefined, false],
+  ['before renaming the key', () => writeFileSync(join(directory, 'ca.crt'), after.certificate), true],
+])('an agent that dies %s keeps a matching CA certificate and key', async (_, prepare, isNew) => {
   writeFileSync(join(directory, 'ca.key.next'), after.key);
   prepare();
   expect((await opened()).authority()).toEqual(isNew ? after : before);
-  // Also when it is replaced once more.
+  // The CA can still be replaced again.
   const third = makeAuthority({ clusterName: 'prod' });
   const now = readCertificate(readFileSync(join(directory, 'ca.crt'), 'utf8')).fingerprint;
   await (await opened()).adopt({ ...third, register: emptyRegister, replaces: now });
