@@ -8,11 +8,10 @@ import { entryOf, listSnapshots } from '../../core/snapshot/catalog.ts';
 import type { CatalogEntry } from '../../core/snapshot/catalog.ts';
 import { isConfirmed } from '../../core/snapshot/confirmed.ts';
 import { manifestPath } from '../../core/snapshot/manifest.ts';
-import { bundleSuffix, clusterInName, filesOf, parseStoredName } from '../../core/snapshot/store-names.ts';
+import { bundleSuffix, clusterInName, filesOf, parseStoredName, prefixOf } from '../../core/snapshot/store-names.ts';
 import type { Store, StoredFile } from '../../core/store/store.ts';
 import type { Remembered } from '../host/fs/remembered.ts';
 import { heldKey } from './node-stores.ts';
-import { prefixOf } from './take.ts';
 
 /** Younger leavings stay, also where a backup may take less: what others write may be under way under the same names, and S3 counts from an upload's beginning. */
 const leftForMs = 24 * 3_600_000;

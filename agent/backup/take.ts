@@ -11,7 +11,7 @@ import { damageIn } from '../../core/snapshot/file/check-pages.ts';
 import { SnapshotHash, type FileHashes } from '../../core/snapshot/file/checksum.ts';
 import { memberDamaged } from '../../core/snapshot/file/member-damaged.ts';
 import { incrementFormat, manifestPath, type SnapshotManifest } from '../../core/snapshot/manifest.ts';
-import { storedName } from '../../core/snapshot/store-names.ts';
+import { prefixOf, storedName } from '../../core/snapshot/store-names.ts';
 import { assertConfirmed, assertWhole, manifestOf } from '../../core/snapshot/taken.ts';
 import type { Store } from '../../core/store/store.ts';
 import { MemberClient } from '../etcd/member-client.ts';
@@ -195,11 +195,6 @@ async function freeName(
     why: `${mostNames} were tried`,
     next: shell`kubectl etcd snapshot list ${store.url}`,
   });
-}
-
-/** What stands before the time in a snapshot's name: two schedules of one cluster may be due at the same time. */
-export function prefixOf(clusterName: string, schedule: string | undefined): string {
-  return schedule === undefined ? clusterName : `${clusterName}-${schedule}`;
 }
 
 async function isThere(store: Store, name: string, signal: AbortSignal): Promise<boolean> {

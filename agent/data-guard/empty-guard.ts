@@ -16,7 +16,7 @@ import {
 } from './block-start.ts';
 import { mountPointOf } from './data-place.ts';
 import { dropKnown, type KnownMember } from './known-member.ts';
-import type { MemoryParts } from './member-memory.ts';
+import type { MemoryParts } from './memory-parts.ts';
 import { stillListed } from './still-listed.ts';
 
 /** An etcd that is to found a cluster is waited with for so long that the network of a node that boots is there, and no longer. */

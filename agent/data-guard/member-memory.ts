@@ -2,15 +2,14 @@ import { setTimeout as sleep } from 'node:timers/promises';
 import { isDeepStrictEqual } from 'node:util';
 import { defined } from '../../core/defined.ts';
 import { Failure, messageOf } from '../../core/failure.ts';
-import type { EtcdProcess, FoundEtcd, SetBack } from '../../core/protocol/messages.ts';
+import type { FoundEtcd, SetBack } from '../../core/protocol/messages.ts';
 import { findMark, readNewEntries, hasEntry, wasRestored, type LogGlance } from '../../core/wal/log-end.ts';
 import type { WalFolder } from '../../core/wal/read-wal.ts';
-import { MemberClient, type MemberEndpoint } from '../etcd/member-client.ts';
-import type { HostNode } from '../host/fs/root.ts';
-import type { TlsFiles } from '../host/options/options.ts';
+import { MemberClient } from '../etcd/member-client.ts';
 import { logOf, placeOf } from './data-place.ts';
 import { EmptyGuard } from './empty-guard.ts';
 import { serially, readKnown, writeKnown, type KnownMember } from './known-member.ts';
+import type { MemoryParts } from './memory-parts.ts';
 
 const lookEveryMs = 5_000;
 /** While there is no data: whoever starts etcd may be about to. */
@@ -18,17 +17,6 @@ const lookAgainMs = 1_000;
 const askEveryMs = 60_000;
 const answerWithinMs = 2_000;
 const tellForMs = 7 * 24 * 3_600_000;
-
-export interface MemoryParts extends HostNode {
-  readonly stateDirectory: string;
-  readonly etcd: {
-    readonly find: () => Promise<{ readonly etcd: FoundEtcd; readonly tls: TlsFiles | undefined }>;
-    readonly process: () => Promise<EtcdProcess>;
-    readonly endpoint: () => Promise<MemberEndpoint>;
-  };
-  /** Into the agent's own log. */
-  readonly say: (line: string) => void;
-}
 
 /**
  * Remembers how far the log of this node's member was, and reports if it comes back with less. If the data is gone, keeps etcd from starting. See

@@ -5,11 +5,11 @@ import { join, posix } from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { isDeepStrictEqual } from 'node:util';
 import { Failure, systemCode } from '../../core/failure.ts';
-import type { ControlOptions, WorkloadControl } from './control.ts';
 import { isThere, writeDurably } from './fs/durable.ts';
 import { HostRoot } from './fs/root.ts';
 import { processStart } from './proc.ts';
 import type { ProcessDescription } from './process.ts';
+import type { ControlOptions, WorkloadControl } from './workload-control.ts';
 
 const lookEveryMs = 50;
 const root = new HostRoot('/');

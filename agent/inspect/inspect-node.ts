@@ -1,6 +1,7 @@
 import { defined } from '../../core/defined.ts';
 import { Failure } from '../../core/failure.ts';
 import { roomAt } from '../../core/files/room.ts';
+import type { KeptOperation } from '../../core/operation/messages.ts';
 import { allSteps } from '../../core/operation/plan.ts';
 import { stateOf } from '../../core/operation/state.ts';
 import { failureToRecord } from '../../core/protocol/failure-record.ts';
@@ -18,7 +19,6 @@ import type { EtcdOnHost } from '../host/host.ts';
 import { certificatePlaces, readCertificateAt } from '../host/read-certificates.ts';
 import { readManifests, type Manifests } from '../host/static-pod/manifest-directory.ts';
 import { etcdContainer } from '../host/static-pod/static-manifest.ts';
-import type { Operations } from '../operation/operations.ts';
 import type { NodeEtcd } from '../serve/routes.ts';
 import { examineApiServer } from './api-server.ts';
 import { histogramIn, readMetrics, sumIn } from './metrics.ts';
@@ -27,9 +27,18 @@ import { otherLockHolder } from './other-lock-holder.ts';
 /** Each part gets this long, all at once: the whole answer is there within two seconds whatever is silent. */
 const partWithinMs = 1_500;
 
+/** What an inspection reads about the operations on this node. */
+interface OperationsOnNode extends HostNode {
+  readonly store: {
+    readonly open: () => Promise<KeptOperation | undefined>;
+    readonly snapshots: () => Promise<NodeExamination['snapshots']>;
+  };
+  readonly fenceKeeper: { readonly fence: { readonly operation: string } | undefined };
+}
+
 export interface Examined {
   readonly etcd: NodeEtcd;
-  readonly operations: Operations;
+  readonly operations: OperationsOnNode;
   readonly memory: Pick<MemberMemory, 'keptStopped' | 'setBack'>;
 }
 
@@ -199,10 +208,7 @@ function manifestsOf({ folder, pods, unreadable }: Manifests, node: string): Nod
   };
 }
 
-function operationOf(
-  { plan, journal }: NonNullable<Awaited<ReturnType<Operations['store']['open']>>>,
-  node: string,
-): NodeExamination['openOperation'] {
+function operationOf({ plan, journal }: KeptOperation, node: string): NodeExamination['openOperation'] {
   const { undoing } = stateOf(plan, new Map([[node, journal]]));
   const stopsEtcd = allSteps(plan).some((step) => step.node === node && ['stop', 'start'].includes(step.does.kind));
   return { id: plan.id, title: plan.title, by: plan.by, undoing, stopsEtcd };

@@ -3,13 +3,13 @@ import type { JournalRecord, Outcome } from '../../core/operation/journal.ts';
 import type { KeptOperation } from '../../core/operation/messages.ts';
 import { allSteps, type Plan } from '../../core/operation/plan.ts';
 import { stateOf, type StepState } from '../../core/operation/state.ts';
-import type { Operations } from './operations.ts';
+import type { NodeOperations } from './node-operations.ts';
 import { deleteBroughtAuthorities } from './steps/fetch-authority.ts';
 import { alreadyClosed } from './store.ts';
 
 /** What it leaves on the disk stays, but for what can be had again: the snapshot that was sent here. */
 export async function closeOperation(
-  operations: Operations,
+  operations: NodeOperations,
   plan: Plan,
   { outcome, by }: { readonly outcome: Outcome; readonly by: string },
 ): Promise<void> {
@@ -32,7 +32,7 @@ export async function closeOperation(
 }
 
 /** Closes an operation that the others have continued without this node, so that it does not block the next one. @param fencedBy the one that did. */
-export async function leaveOperation(operations: Operations, fencedBy: string): Promise<void> {
+export async function leaveOperation(operations: NodeOperations, fencedBy: string): Promise<void> {
   const { node, store, runner, parts } = operations;
   const kept = await store.open();
   if (kept === undefined) return;
@@ -72,7 +72,7 @@ function assertMayEnd(
 
 /** Deletes what nobody needs of an operation that has ended. */
 async function clear(
-  { node, root, store, parts }: Operations,
+  { node, root, store, parts }: NodeOperations,
   { plan, journal }: KeptOperation,
   outcome: Outcome,
 ): Promise<void> {

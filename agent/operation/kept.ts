@@ -11,7 +11,7 @@ import { readSummary, type SnapshotSummary } from '../../core/snapshot/file/summ
 import { isThere, sizeOf } from '../host/fs/durable.ts';
 import type { HostRoot } from '../host/fs/root.ts';
 import { outcomeOf, placesOf } from './kept-places.ts';
-import type { Operations } from './operations.ts';
+import type { NodeOperations } from './node-operations.ts';
 
 type Kept = KeptReply['kept'][number];
 
@@ -25,14 +25,14 @@ export interface Served {
 }
 
 /** What operations and fences have moved aside on this node, or saved before they began. What is not there any more is not listed. */
-export async function listKept(operations: Operations): Promise<Kept[]> {
+export async function listKept(operations: NodeOperations): Promise<Kept[]> {
   const byOperations = await keptByOperations(operations);
   const held = await operations.fenceKeeper.movedAside();
   // A manifest that an operation had moved aside before it was fenced is that operation's.
   return [...byOperations, ...held.filter(({ path }) => !byOperations.some((each) => each.path === path))];
 }
 
-async function keptByOperations({ store, root, node }: Operations, ids?: readonly string[]): Promise<Kept[]> {
+async function keptByOperations({ store, root, node }: NodeOperations, ids?: readonly string[]): Promise<Kept[]> {
   const kept: Kept[] = [];
   const isFolderThere = foldersOn(root);
   for await (const operation of store.each(({ id }) => ids?.includes(id) !== false)) {
@@ -72,7 +72,7 @@ function foldersOn(root: HostRoot): (path: string) => Promise<boolean> {
 /** Snapshots that operations have taken before they began, as far as they are still there and it is known of which cluster they are. */
 export async function safetySnapshots({
   store,
-}: Pick<Operations, 'store'>): Promise<NonNullable<NodeSurvey['snapshots']>> {
+}: Pick<NodeOperations, 'store'>): Promise<NonNullable<NodeSurvey['snapshots']>> {
   return (await store.snapshots()).flatMap(({ path, takenAt, revision, clusterId }) =>
     clusterId === undefined ? [] : [{ path, takenAt, revision, clusterId }],
   );
@@ -83,7 +83,7 @@ export async function safetySnapshots({
  * `operation-open`.
  */
 export async function deleteKept(
-  operations: Operations,
+  operations: NodeOperations,
   ids: readonly string[],
   served?: Served,
 ): Promise<{ readonly deleted: Kept[]; readonly needed: Failure[] }> {

@@ -7,13 +7,13 @@ import { needsPath, needsReply, type NeedsReply } from '../../core/operation/nee
 import type { PlacedStep, Plan } from '../../core/operation/plan.ts';
 import { decodeJson } from '../../core/protocol/decode.ts';
 import { failureFrom } from '../../core/protocol/failure-record.ts';
-import type { Operations } from './operations.ts';
+import type { NodeOperations } from './node-operations.ts';
 
 const peerWithinMs = 10_000;
 
 /** Checks what these steps need on these nodes. An agent that is silent, or too old, refuses nothing. @throws {Failure} the first unmet need. */
 export async function requireNeeds(
-  operations: Operations,
+  operations: NodeOperations,
   plan: Plan,
   { steps, nodes }: { readonly steps: readonly PlacedStep[]; readonly nodes: readonly string[] },
 ): Promise<void> {
@@ -34,7 +34,7 @@ export async function requireNeeds(
 
 /** These write a whole database beside a running etcd, which exits if they fill its disk. */
 export async function checkBeforeCopying(
-  operations: Operations,
+  operations: NodeOperations,
   { plan, journal }: KeptOperation,
   step: PlacedStep,
 ): Promise<void> {

@@ -12,9 +12,6 @@ import { givingBack } from '../../core/protocol/block-buffers.ts';
 import { decodeJson } from '../../core/protocol/decode.ts';
 import { path } from '../../core/protocol/paths.ts';
 import { SerialQueue } from '../../core/serial-queue.ts';
-import type { Fences } from '../access/fences.ts';
-import type { FromPeer, RecordCluster } from '../access/open-access.ts';
-import type { Configuration } from '../configuration.ts';
 import { controlOf } from '../host/control.ts';
 import { HostRoot } from '../host/fs/root.ts';
 import { hostCommand } from '../host/host-commands.ts';
@@ -32,6 +29,7 @@ import { FenceKeeper } from './fence-keeper.ts';
 import { keepToolsAlways, lastVersion } from './keep-tools.ts';
 import { safetySnapshots } from './kept.ts';
 import { checkBeforeCopying, requireNeeds } from './needs.ts';
+import type { NodeOperations, OperationParts } from './node-operations.ts';
 import { StepRunner } from './runner.ts';
 import type { StepContext } from './steps/step.ts';
 import { OperationStore } from './store.ts';
@@ -40,20 +38,8 @@ import { Verifications } from './verifications.ts';
 import { assertHolds } from './verify.ts';
 import { workloadsSetAside, explainMissingEtcd } from './workloads-set-aside.ts';
 
-export interface OperationParts {
-  readonly configuration: Configuration;
-  readonly etcd: NodeEtcd;
-  readonly fromPeer: FromPeer;
-  readonly fences: Fences;
-  readonly recordCluster: RecordCluster;
-  /** Why this agent dies with its pod, where it does. */
-  readonly inPod?: string | undefined;
-  /** Into the agent's own log. */
-  readonly say: (line: string) => void;
-}
-
 /** Everything that this agent has to do with operations: what it keeps of them, and what runs. */
-export class Operations {
+export class Operations implements NodeOperations {
   readonly node: string;
   readonly root: HostRoot;
   readonly store: OperationStore;

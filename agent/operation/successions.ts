@@ -1,11 +1,11 @@
 import type { KeptOperation, NodeSurvey } from '../../core/operation/messages.ts';
 import { allSteps } from '../../core/operation/plan.ts';
-import type { Operations } from './operations.ts';
+import type { NodeOperations } from './node-operations.ts';
 
 /** Which cluster replaced which, by operations on this node. Data of a cluster that was replaced on purpose may be moved aside. */
 export async function listSuccessions({
   store,
-}: Pick<Operations, 'store'>): Promise<NonNullable<NodeSurvey['succeeded']>> {
+}: Pick<NodeOperations, 'store'>): Promise<NonNullable<NodeSurvey['succeeded']>> {
   const found = await store.successions(successionsOf);
   return [...new Map(found.map((each) => [`${each.from} ${each.to}`, each])).values()];
 }

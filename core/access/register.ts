@@ -6,7 +6,6 @@
  */
 import * as v from 'valibot';
 import { clusterName, clusterUid, nodeName } from '../protocol/names.ts';
-import { withIssuedRevoked } from './revoked.ts';
 import { port, sha256, shortText, time } from '../protocol/values.ts';
 
 const serial = v.pipe(v.string(), v.regex(/^[0-9a-f]{8,40}$/, 'it is not a serial number'));
@@ -258,4 +257,25 @@ function fuller(one: CertificateRecord, other: CertificateRecord): CertificateRe
 /** Two that should be equal and are not: which one wins does not matter, as long as it is the same one everywhere. */
 function sameForAll<Item>(one: Item, other: Item): Item {
   return JSON.stringify(one) >= JSON.stringify(other) ? one : other;
+}
+
+/**
+ * The revocations, and one for all that was issued with what they revoke, and with that in turn: an agent that had not heard of them may have issued it since. Every
+ * agent comes to the same, in whichever order it hears of them.
+ */
+function withIssuedRevoked({
+  certificates,
+  revocations,
+}: Pick<Register, 'certificates' | 'revocations'>): RevocationRecord[] {
+  const byIssuer = Map.groupBy(certificates, (record) => record.issuedWith);
+  const all = new Map(revocations.map((record) => [record.serial, record]));
+  const waiting = [...revocations].sort((one, other) => (one.revokedAt < other.revokedAt ? -1 : 1));
+  for (const { serial: issuer, revokedAt, by } of waiting)
+    for (const { serial, expiresAt } of byIssuer.get(issuer) ?? []) {
+      if (all.has(serial)) continue;
+      const revocation = { serial, revokedAt, by, expiresAt };
+      all.set(serial, revocation);
+      waiting.push(revocation);
+    }
+  return [...all.values()].sort((one, other) => (one.serial < other.serial ? -1 : 1));
 }

@@ -1,6 +1,6 @@
 /** Finds a field that the API server's decoder would reject. That decoder ignores unknown fields, and takes null for any field. */
-import { isObject, type Json } from './decode-message.ts';
-import { parseNumbersBy } from './exact-json.ts';
+import { isObject } from './decode-message.ts';
+import { parseNumbersBy, type Json } from './exact-json.ts';
 import { messageShape, type FieldShape } from './schema.ts';
 
 type Form = 'json' | 'protobuf';

@@ -1,9 +1,7 @@
 import { NotProtobuf, readFields, wire, type Field } from '../protobuf.ts';
-import { exactInteger } from './exact-json.ts';
+import { exactInteger, type Json } from './exact-json.ts';
 import { messageShape, type FieldShape, type MessageShape } from './schema.ts';
 import { wellKnown } from './well-known.ts';
-
-export type Json = null | boolean | number | bigint | string | Json[] | { [key: string]: Json };
 
 /** Kubernetes' deepest objects (schemas of custom resources) are not protobuf; what is nested deeper than this is noise. */
 const deepest = 64;

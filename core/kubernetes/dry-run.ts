@@ -3,7 +3,7 @@
  * defaults and admission may change the others.
  */
 import { readFields } from '../protobuf.ts';
-import type { Json } from './decode-message.ts';
+import type { Json } from './exact-json.ts';
 import { protobufMagic, type StoredObject } from './object.ts';
 
 /** An object under another name, as what is there already cannot be created even for a try: what is written last of a field counts. */

@@ -36,3 +36,5 @@ export function escapeForYaml(text: string): string {
   const escape = (found: string) => `\\u${found.charCodeAt(0).toString(16).padStart(4, '0')}`;
   return text.replaceAll(/[\x7f-\x9f\u2028\u2029\ufeff\ufffe\uffff]/g, escape);
 }
+
+export type Json = null | boolean | number | bigint | string | Json[] | { [key: string]: Json };

@@ -1,5 +1,6 @@
 /** Reads single fields of a Kubernetes object whose shape nobody has checked. */
-import { isObject, type Json } from './decode-message.ts';
+import { isObject } from './decode-message.ts';
+import type { Json } from './exact-json.ts';
 
 /** Field names, from the top of an object down. */
 export type Path = readonly string[];

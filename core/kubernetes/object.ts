@@ -1,8 +1,8 @@
 /** What the API server put into a key: an object in protobuf or JSON, something encrypted, or something else. */
 import { ifProtobuf, NotProtobuf, readFields, wire } from '../protobuf.ts';
-import { decodeMessage, isObject, type Json } from './decode-message.ts';
+import { decodeMessage, isObject } from './decode-message.ts';
 import { encryptionOf, type Encryption } from './encryption.ts';
-import { parseExactly } from './exact-json.ts';
+import { parseExactly, type Json } from './exact-json.ts';
 import { messageOfKind } from './schema.ts';
 
 export type StoredObject =

@@ -1,7 +1,6 @@
 /** The types that Kubernetes spells in JSON by rules of their own (apimachinery's MarshalJSON methods). */
 import { readFields } from '../protobuf.ts';
-import type { Json } from './decode-message.ts';
-import { parseExactly } from './exact-json.ts';
+import { parseExactly, type Json } from './exact-json.ts';
 
 interface Plain {
   readonly numbers: ReadonlyMap<number, bigint>;

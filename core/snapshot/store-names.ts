@@ -66,3 +66,8 @@ export function clusterInName(cluster: string): string {
     .slice(0, mostClusterCharacters);
   return safe === '' ? 'cluster' : safe;
 }
+
+/** What stands before the time in a snapshot's name: two schedules of one cluster may be due at the same time. */
+export function prefixOf(clusterName: string, schedule: string | undefined): string {
+  return schedule === undefined ? clusterName : `${clusterName}-${schedule}`;
+}

@@ -6,8 +6,8 @@ import type { SnapshotManifest } from '../../core/snapshot/manifest.ts';
 import { clusterInName, parseStoredName } from '../../core/snapshot/store-names.ts';
 import { latestTakenMs, takenAtMs } from '../../core/snapshot/taken-at.ts';
 import type { Terminal } from '../report/terminal.ts';
+import type { Catalog, StoredLink, StoredSnapshot, WantedCluster } from './catalog.ts';
 import { linksIn } from './links.ts';
-import type { Catalog, StoredLink, StoredSnapshot, WantedCluster } from './stored-snapshot.ts';
 import type { Trust, Verdict } from './trust.ts';
 
 /**

@@ -3,7 +3,7 @@ import { refusal } from '../../core/failure.ts';
 import { shell } from '../../core/shell.ts';
 import { Chains } from '../../core/snapshot/increment/chain.ts';
 import { parseStoredName } from '../../core/snapshot/store-names.ts';
-import type { Catalog, StoredLink, StoredSnapshot } from './stored-snapshot.ts';
+import type { Catalog, StoredLink, StoredSnapshot } from './catalog.ts';
 
 export type LinksOf = (one: StoredLink) => readonly StoredLink[] | string;
 

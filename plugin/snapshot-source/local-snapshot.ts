@@ -6,16 +6,18 @@ import { joinedManifest } from '../../core/snapshot/increment/chain.ts';
 import { readManifest, writeManifest, type SnapshotManifest } from '../../core/snapshot/manifest.ts';
 import type { Progress } from '../report/progress.ts';
 import type { Terminal } from '../report/terminal.ts';
+import type { StoredLink } from './catalog.ts';
 import { withFallback } from './fall-back.ts';
 import { identitiesFrom } from './identities.ts';
 import { findInput } from './input/find-input.ts';
-import { openInput, type PlainSnapshot } from './input/open-input.ts';
+import { openInput } from './input/open-input.ts';
+import type { PlainSnapshot } from './input/plain-snapshot.ts';
 import { unpack } from './input/unpack.ts';
 import { PartFile } from './part-file.ts';
 import { parseSnapshotPlace } from './store/place.ts';
 import { PrivateFolder } from './store/private-folder.ts';
 import { findStore, reachStore, type StoreParts } from './store/reach-store.ts';
-import { clusterIfKnown, findStored, type StoredLink } from './stored-snapshot.ts';
+import { clusterIfKnown, findStored } from './stored-snapshot.ts';
 import { admit, judge, judgeFile, trustOf, type Refused, type Verdict } from './trust.ts';
 
 export interface LocalSnapshot extends PlainSnapshot {

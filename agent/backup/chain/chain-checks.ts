@@ -8,21 +8,31 @@ import { defined } from '../../../core/defined.ts';
 import { SerialQueue } from '../../../core/serial-queue.ts';
 import { listSnapshots, whyDamaged } from '../../../core/snapshot/catalog.ts';
 import type { SnapshotManifest } from '../../../core/snapshot/manifest.ts';
-import { clusterInName, parseStoredName } from '../../../core/snapshot/store-names.ts';
+import { clusterInName, parseStoredName, prefixOf } from '../../../core/snapshot/store-names.ts';
 import { takenAtMs } from '../../../core/snapshot/taken-at.ts';
 import type { Store } from '../../../core/store/store.ts';
+import type { Installation } from '../../access/installation.ts';
 import { Remembered } from '../../host/fs/remembered.ts';
 import { backupFolder } from '../../install/places.ts';
-import type { Backups } from '../backups.ts';
 import { noteIfDamaged } from '../damage.ts';
+import type { NodeStores } from '../node-stores.ts';
 import { ownOf } from '../own.ts';
+import type { RunRecords } from '../records.ts';
 import type { StoredSnapshot } from '../retain.ts';
-import { prefixOf } from '../take.ts';
 import { judgeChain, type Found, type JudgedChain } from './judge-chain.ts';
+
+/** What the checks need of this node's backups. */
+interface CheckedBackups {
+  readonly node: string;
+  readonly stores: NodeStores;
+  readonly records: RunRecords;
+  readonly parts: { readonly stateDirectory: string; readonly installation: Installation };
+  readonly cluster: () => Own['cluster'];
+}
 
 /** What this node has found in the stores of the schedules. It survives a restart: a store that cannot be reached is unknown, not empty. */
 export class ChainChecks {
-  readonly #backups: Backups;
+  readonly #backups: CheckedBackups;
   readonly #saved: Remembered;
   readonly #last = new Map<string, ChainCheck>();
   readonly #queues = new Map<string, SerialQueue>();
@@ -36,7 +46,7 @@ export class ChainChecks {
   /** Called when somebody else has found a damaged file. */
   onDamage: () => void = () => undefined;
 
-  constructor(backups: Backups) {
+  constructor(backups: CheckedBackups) {
     this.#backups = backups;
     this.#saved = new Remembered(join(backups.parts.stateDirectory, backupFolder, 'chains.json'));
   }

@@ -17,7 +17,7 @@ import { makeFolders } from '../../host/fs/durable.ts';
 import type { HostNode } from '../../host/fs/root.ts';
 import { checkMemory } from '../../inspect/needs/memory.ts';
 import { compareSample, compareWithEtcd, requireSameContent } from './compare.ts';
-import { writeDatabase } from './write-database.ts';
+import { writeDatabase, type Tell } from './write-database.ts';
 
 export interface Drill {
   /** Its name in the store, or the file's that was sent. */
@@ -130,8 +130,6 @@ export async function runDrill(drill: Drill): Promise<DrillReport> {
     await sweepDrill(place);
   }
 }
-
-export type Tell = (doneBytes: number, totalBytes: number) => void;
 
 /** Ends and deletes whatever a drill has left here, also one whose agent was killed. */
 export async function sweepDrill({ root, stateDirectory }: DrillPlace): Promise<void> {

@@ -1,7 +1,6 @@
 import { open } from 'node:fs/promises';
 import { Failure } from '../../../core/failure.ts';
 import { GrowingFile } from '../../../core/files/growing-file.ts';
-import type { DrillPlace, Tell } from './drill.ts';
 
 /** A sealed file may unfold to anything: more than so much above what was announced is not taken. */
 const surplusShare = 1.5;
@@ -11,7 +10,7 @@ const surplusBytes = 64 * 1024 ** 2;
 export async function writeDatabase(options: {
   readonly plain: AsyncIterable<Buffer>;
   readonly expectedBytes: number;
-  readonly place: DrillPlace;
+  readonly place: { readonly node: string };
   readonly file: string;
   readonly signal: AbortSignal;
   readonly tell: Tell;
@@ -36,3 +35,5 @@ export async function writeDatabase(options: {
   }
   await written.sync();
 }
+
+export type Tell = (doneBytes: number, totalBytes: number) => void;

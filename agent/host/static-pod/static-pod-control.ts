@@ -5,7 +5,6 @@ import { Failure } from '../../../core/failure.ts';
 import { yamlLimitBytes } from '../../../core/files/bounded-yaml.ts';
 import type { Workload } from '../../../core/operation/workload.ts';
 import { shell } from '../../../core/shell.ts';
-import type { ControlOptions, ControlParts, WorkloadControl } from '../control.ts';
 import { isThere, renameDurably, writeDurably } from '../fs/durable.ts';
 import type { HostRoot } from '../fs/root.ts';
 import { labelsOf } from '../logs/pod-logs.ts';
@@ -15,6 +14,7 @@ import type { RuntimeContainer } from '../runtime/cri-messages.ts';
 import { ContainerRuntime } from '../runtime/cri.ts';
 import { containerState } from '../runtime/etcd-container.ts';
 import { findRuntimeSocket } from '../runtime/socket.ts';
+import type { ControlOptions, ControlParts, WorkloadControl } from '../workload-control.ts';
 import { parseManifest } from './static-manifest.ts';
 
 type StaticPod = Extract<Workload, { by: 'static-pod' }>;

@@ -3,9 +3,9 @@ import { dirname } from 'node:path';
 import { asFailure, Failure } from '../../../core/failure.ts';
 import type { Workload } from '../../../core/operation/workload.ts';
 import { shell } from '../../../core/shell.ts';
-import type { ControlOptions, ControlParts, WorkloadControl } from '../control.ts';
 import { syncPath } from '../fs/durable.ts';
 import { restoreOriginal, editKeepingOriginal } from '../options/edit-file.ts';
+import type { ControlOptions, ControlParts, WorkloadControl } from '../workload-control.ts';
 
 const held = `# Written by kubectl etcd while an operation keeps this stopped, and taken away when it is started again: kubectl etcd operation list
 [Unit]

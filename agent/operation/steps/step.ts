@@ -4,9 +4,9 @@ import type { Workload } from '../../../core/operation/workload.ts';
 import type { EtcdProcess, FoundEtcd } from '../../../core/protocol/messages.ts';
 import type { Fences } from '../../access/fences.ts';
 import type { MemberEndpoint } from '../../etcd/member-client.ts';
-import type { WorkloadControl } from '../../host/control.ts';
 import type { HostNode } from '../../host/fs/root.ts';
 import type { HostCommand } from '../../host/host-commands.ts';
+import type { WorkloadControl } from '../../host/workload-control.ts';
 
 /** What a step can count on while it runs on its node. */
 export interface StepContext extends HostNode {

@@ -1,6 +1,6 @@
 import { homedir } from 'node:os';
 import { hostSearchPath } from '../../files/host-path.ts';
-import type { OpenOptions } from '../open-store.ts';
+import type { OpenOptions } from '../open-options.ts';
 import type { StoreUrl } from '../parse-store-url.ts';
 import { findProgram } from './find-program.ts';
 import { ProgramStore } from './program-store.ts';

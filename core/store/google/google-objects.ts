@@ -9,12 +9,10 @@ import { Patience } from '../patience.ts';
 import type { Answer, From } from '../read-on.ts';
 import { isConnectionError } from '../store-failure.ts';
 import type { StoredFile } from '../store.ts';
+import { Refused, writeIdName, type GoogleApi } from './google-api.ts';
 import { send } from './google-session.ts';
 import type { Asked, GoogleSession } from './google-session.ts';
 import { ResumableUpload } from './resumable-upload.ts';
-
-/** In an object's metadata. */
-export const writeIdName = 'kubectl-etcd-write';
 
 const size = v.pipe(v.string(), v.digits(), v.transform(Number));
 const time = v.pipe(
@@ -30,18 +28,8 @@ const objectReply = v.object({
 const listReply = v.object({ items: v.optional(v.array(objectReply), []), nextPageToken: v.optional(v.string()) });
 const errorReply = v.object({ error: v.object({ message: v.string() }) });
 
-/** What Google has answered instead of what was asked for. */
-export class Refused extends Error {
-  readonly status: number;
-
-  constructor(status: number, message: string) {
-    super(message);
-    this.status = status;
-  }
-}
-
 /** Objects below a prefix of a bucket, by the JSON API: https://cloud.google.com/storage/docs/json_api/v1. */
-export class GoogleObjects implements ObjectService {
+export class GoogleObjects implements ObjectService, GoogleApi {
   readonly url: string;
   readonly #session: GoogleSession;
   readonly #patience = new Patience();

@@ -5,8 +5,7 @@ import { beginMd5 } from '../md5.ts';
 import type { BeginOptions, ObjectUpload } from '../objects/object-store.ts';
 import type { Part, SentInParts } from '../send-in-parts.ts';
 import { storeFailed, storeInterrupted } from '../store-failure.ts';
-import { Refused, writeIdName } from './google-objects.ts';
-import type { GoogleObjects } from './google-objects.ts';
+import { Refused, writeIdName, type GoogleApi } from './google-api.ts';
 
 const tidyMs = 10_000;
 const madeReply = v.object({ size: v.string(), md5Hash: v.optional(v.string()) });
@@ -19,7 +18,7 @@ export class ResumableUpload implements ObjectUpload {
   /** A multiple of 256 KiB. */
   readonly partBytes = 16 * 1024 ** 2;
   readonly buffers = 2;
-  readonly #objects: GoogleObjects;
+  readonly #objects: GoogleApi;
   readonly #key: string;
   readonly #options: BeginOptions;
   readonly #md5 = beginMd5();
@@ -28,7 +27,7 @@ export class ResumableUpload implements ObjectUpload {
   #address: string | undefined;
   #isChecked = false;
 
-  constructor(objects: GoogleObjects, key: string, options: BeginOptions) {
+  constructor(objects: GoogleApi, key: string, options: BeginOptions) {
     this.#objects = objects;
     this.#key = key;
     this.#options = options;

@@ -5,12 +5,9 @@ import { parsedOnNode, readCredentialsFile } from '../credentials-file.ts';
 import type { OpenableStore, StoreOptions } from '../definition.ts';
 import { parseSettings } from '../settings/parse-settings.ts';
 import { credentialsMissing } from '../store-failure.ts';
-import { keysAmong, keysOf, s3Section, type S3Keys } from './s3-keys.ts';
+import { keysAmong, keysOf, s3Section, type KeysNow, type S3Keys } from './s3-keys.ts';
 import { besideKeys, endpointBeside, regionBeside } from './s3-server.ts';
 import { webIdentityIn } from './web-identity.ts';
-
-/** Asked for before a request, once the last answer has expired: what a file says may be renewed while an upload is on its way. */
-export type KeysNow = () => Promise<S3Keys & { readonly expiration: Date }>;
 
 /** Amazon's client asks again 5 minutes before keys expire. */
 const rereadAfterMs = 6 * 60_000;

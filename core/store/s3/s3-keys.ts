@@ -95,3 +95,6 @@ export function needsAmazonsTools({ name }: Setting): Error {
     'give the nodes keys of their own, or a role: see --node-credentials-file in docs/stores.md',
   );
 }
+
+/** Asked for before a request, once the last answer has expired: what a file says may be renewed while an upload is on its way. */
+export type KeysNow = () => Promise<S3Keys & { readonly expiration: Date }>;

@@ -2,7 +2,7 @@ import { S3Client } from '@aws-sdk/client-s3';
 import { join } from 'node:path';
 import { pathOnHost } from '../../files/host-path.ts';
 import type { Setting } from '../settings/setting.ts';
-import type { KeysNow } from './s3-credentials.ts';
+import type { KeysNow } from './s3-keys.ts';
 
 const nowhere = '/dev/null';
 /** Amazon's client would speak to standard error. */

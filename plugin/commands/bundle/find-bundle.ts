@@ -8,12 +8,13 @@ import { snapshotAltered } from '../../../core/snapshot/file/altered.ts';
 import { readManifest } from '../../../core/snapshot/manifest.ts';
 import type { SnapshotManifest } from '../../../core/snapshot/manifest.ts';
 import { bundleSuffix } from '../../../core/snapshot/store-names.ts';
+import type { StoredSnapshot } from '../../snapshot-source/catalog.ts';
 import { latestOf } from '../../snapshot-source/latest.ts';
 import { parseSnapshotPlace } from '../../snapshot-source/store/place.ts';
 import type { SnapshotPlace } from '../../snapshot-source/store/place.ts';
 import { findStore, reachStore } from '../../snapshot-source/store/reach-store.ts';
 import type { ReachedStores, StoreParts } from '../../snapshot-source/store/reach-store.ts';
-import { clusterIfKnown, readCatalog, type StoredSnapshot } from '../../snapshot-source/stored-snapshot.ts';
+import { clusterIfKnown, readCatalog } from '../../snapshot-source/stored-snapshot.ts';
 import { judge, trustOf } from '../../snapshot-source/trust.ts';
 
 /** More than any that an agent makes. */

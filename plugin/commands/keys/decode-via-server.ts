@@ -1,6 +1,7 @@
 import { Failure, messageOf } from '../../../core/failure.ts';
-import { isObject, type Json } from '../../../core/kubernetes/decode-message.ts';
+import { isObject } from '../../../core/kubernetes/decode-message.ts';
 import { completedBy, renamed } from '../../../core/kubernetes/dry-run.ts';
+import type { Json } from '../../../core/kubernetes/exact-json.ts';
 import type { KeyName } from '../../../core/kubernetes/key-name.ts';
 import type { StoredObject } from '../../../core/kubernetes/object.ts';
 import type { ConnectionFlags } from '../../connect/context.ts';

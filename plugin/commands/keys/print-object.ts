@@ -1,5 +1,6 @@
 import { Failure } from '../../../core/failure.ts';
-import { isObject, type Json } from '../../../core/kubernetes/decode-message.ts';
+import { isObject } from '../../../core/kubernetes/decode-message.ts';
+import type { Json } from '../../../core/kubernetes/exact-json.ts';
 import { parseKeyName } from '../../../core/kubernetes/key-name.ts';
 import { decodeObject } from '../../../core/kubernetes/object.ts';
 import type { CommandContext, ConnectionFlags } from '../../connect/context.ts';

@@ -14,10 +14,11 @@ import type { CommandInput, ReachFlags } from '../../connect/context.ts';
 import { formatNames, formatValue, parseOutputFormat } from '../../report/output.ts';
 import { Progress } from '../../report/progress.ts';
 import { formatDuration, formatSize } from '../../report/units.ts';
+import type { StoredLink } from '../../snapshot-source/catalog.ts';
 import { parsePlace, parseSnapshotPlace } from '../../snapshot-source/store/place.ts';
 import { findStore, once, reachStore, storeToWrite, type StoreParts } from '../../snapshot-source/store/reach-store.ts';
 import type { StoreFiles } from '../../snapshot-source/store/reached-store.ts';
-import { clusterIfKnown, findStored, type StoredLink } from '../../snapshot-source/stored-snapshot.ts';
+import { clusterIfKnown, findStored } from '../../snapshot-source/stored-snapshot.ts';
 import { admit, judgeFile, trustOf } from '../../snapshot-source/trust.ts';
 import { checkBeforeCopy } from './check-before-copy.ts';
 

@@ -7,13 +7,14 @@ import { consent } from '../../report/ask.ts';
 import { formatValue, parseOutputFormat } from '../../report/output.ts';
 import { Progress } from '../../report/progress.ts';
 import { formatSize } from '../../report/units.ts';
+import type { Catalog } from '../../snapshot-source/catalog.ts';
 import type { DeleteFlags } from '../../snapshot-source/flags.ts';
 import { isOf } from '../../snapshot-source/latest.ts';
 import { lostWithout } from '../../snapshot-source/links.ts';
 import { renderListed } from '../../snapshot-source/listed.ts';
 import { parsePlace, type Place } from '../../snapshot-source/store/place.ts';
 import { findStore, once, reachStore } from '../../snapshot-source/store/reach-store.ts';
-import { readCatalog, type Catalog } from '../../snapshot-source/stored-snapshot.ts';
+import { readCatalog } from '../../snapshot-source/stored-snapshot.ts';
 import { trustOf } from '../../snapshot-source/trust.ts';
 import { listedIn } from './run-list.ts';
 

@@ -3,17 +3,13 @@ import { lacksBase } from '../../../core/snapshot/increment/chain.ts';
 import type { CommandInput, ReachFlags } from '../../connect/context.ts';
 import { parseOutputFormat } from '../../report/output.ts';
 import { Progress } from '../../report/progress.ts';
+import type { Catalog, WantedCluster } from '../../snapshot-source/catalog.ts';
 import { isOf } from '../../snapshot-source/latest.ts';
 import { linksIn, type LinksOf } from '../../snapshot-source/links.ts';
 import { renderListed, type ListedSnapshot } from '../../snapshot-source/listed.ts';
 import { parsePlace } from '../../snapshot-source/store/place.ts';
 import { findStore, once, reachStore } from '../../snapshot-source/store/reach-store.ts';
-import {
-  clusterIfKnown,
-  readCatalog,
-  type Catalog,
-  type WantedCluster,
-} from '../../snapshot-source/stored-snapshot.ts';
+import { clusterIfKnown, readCatalog } from '../../snapshot-source/stored-snapshot.ts';
 import { trustOf, type Trust } from '../../snapshot-source/trust.ts';
 
 /** `snapshot list`: what is in a store, the newest first, with what is unfinished or broken. */

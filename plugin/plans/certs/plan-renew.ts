@@ -5,22 +5,11 @@ import type { Step, StepOf } from '../../../core/operation/steps.ts';
 import type { Workload } from '../../../core/operation/workload.ts';
 import { shell } from '../../../core/shell.ts';
 import { factsOf, type Facts } from '../../inspect/facts.ts';
-import type { Observation } from '../../inspect/inspection.ts';
 import { addAssumptions, servingAssumptions } from '../../operation/assumptions.ts';
-import type { SurveyedNodes } from '../../operation/inspect-for-operation.ts';
 import { participatingNodes } from '../../operation/participating-nodes.ts';
 import { isApiServer, isEtcd, phaseOf, withOwnAside, touchesNode } from '../../operation/plan-parts.ts';
 import { settleFirst } from '../member/settle-first.ts';
-import { assertSpare, renewedNodes, type Renewed } from './renewed-nodes.ts';
-
-export interface RenewFacts extends SurveyedNodes {
-  readonly id: string;
-  readonly now: Date;
-  readonly by: string;
-  readonly observation: Observation;
-  /** The one node that was named; all where undefined. */
-  readonly only: string | undefined;
-}
+import { assertSpare, renewedNodes, type Renewed, type RenewFacts } from './renewed-nodes.ts';
 
 /** An API server that ends by itself lets go of its clients in good order; it has another to take its place. */
 const graceSeconds = 5;

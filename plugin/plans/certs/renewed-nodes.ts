@@ -4,8 +4,18 @@ import type { NodeSurvey } from '../../../core/operation/messages.ts';
 import { failureFrom } from '../../../core/protocol/failure-record.ts';
 import { shell } from '../../../core/shell.ts';
 import { examined, type ExaminedNode, type Facts } from '../../inspect/facts.ts';
-import type { RenewFacts } from './plan-renew.ts';
+import type { Observation } from '../../inspect/inspection.ts';
+import type { SurveyedNodes } from '../../operation/inspect-for-operation.ts';
 import { renewedPairs, type RenewedPairs } from './renewed-pairs.ts';
+
+export interface RenewFacts extends SurveyedNodes {
+  readonly id: string;
+  readonly now: Date;
+  readonly by: string;
+  readonly observation: Observation;
+  /** The one node that was named; all where undefined. */
+  readonly only: string | undefined;
+}
 
 export interface Renewed extends RenewedPairs {
   readonly node: ExaminedNode;

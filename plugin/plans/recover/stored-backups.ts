@@ -3,10 +3,11 @@ import { Failure } from '../../../core/failure.ts';
 import { shell } from '../../../core/shell.ts';
 import type { StoreDefinition } from '../../../core/store/definition.ts';
 import { backupStates } from '../../inspect/backup-states.ts';
+import type { Catalog } from '../../snapshot-source/catalog.ts';
 import { enoughForLatest, latestOf } from '../../snapshot-source/latest.ts';
 import { knownStores } from '../../snapshot-source/store/known-stores.ts';
 import { foundByName, reachStore, type StoreParts } from '../../snapshot-source/store/reach-store.ts';
-import { readCatalog, type Catalog } from '../../snapshot-source/stored-snapshot.ts';
+import { readCatalog } from '../../snapshot-source/stored-snapshot.ts';
 import { trustOf, type Trust } from '../../snapshot-source/trust.ts';
 import type { KnownSnapshot } from './newer-snapshot.ts';
 

@@ -13,20 +13,8 @@ import { PrivateFolder } from '../store/private-folder.ts';
 import { unreadable, type Input } from './find-input.ts';
 import { ignoredLogWarning } from './ignored-log.ts';
 import { copyBetweenCommits, isLocked, wasWrittenLately } from './live-database.ts';
+import type { PlainSnapshot } from './plain-snapshot.ts';
 import { unpack } from './unpack.ts';
-
-/** A snapshot as a plain file on this machine, with its manifest beside it if it has one. A temporary copy is deleted on disposal. */
-export interface PlainSnapshot extends AsyncDisposable {
-  readonly file: string;
-  /** The name to show. It equals `file` unless that is a temporary copy. */
-  readonly title: string;
-  /** The file whose modification time says when the snapshot was taken. */
-  readonly writtenAs: string;
-  /** Takes the place of that time if the snapshot came from a store, or from a redirected file. */
-  readonly storedAt?: string | undefined;
-  /** It came through a pipe, so neither time says anything. */
-  readonly isUndated?: boolean;
-}
 
 interface Parts {
   readonly identities: Identities;

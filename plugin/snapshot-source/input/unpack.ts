@@ -8,7 +8,7 @@ import type { Terminal } from '../../report/terminal.ts';
 import { PartFile } from '../part-file.ts';
 import { PrivateFolder } from '../store/private-folder.ts';
 import { ArchivedLog, ignoredLogWarning } from './ignored-log.ts';
-import type { PlainSnapshot } from './open-input.ts';
+import type { PlainSnapshot } from './plain-snapshot.ts';
 
 /**
  * Decrypts, decompresses and unpacks a stream into a private folder, and checks it against its manifest.

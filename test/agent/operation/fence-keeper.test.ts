@@ -15,9 +15,9 @@ import {
 } from 'node:fs';
 import { dirname, join } from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
-import type { WorkloadControl } from '../../../agent/host/control.ts';
 import { HostRoot } from '../../../agent/host/fs/root.ts';
 import { readManifests } from '../../../agent/host/static-pod/manifest-directory.ts';
+import type { WorkloadControl } from '../../../agent/host/workload-control.ts';
 import { workloadsOn } from '../../../agent/inspect/workloads.ts';
 import { FenceKeeper } from '../../../agent/operation/fence-keeper.ts';
 import type { FenceRecord } from '../../../core/access/register.ts';

@@ -1,6 +1,6 @@
 /** Turns a stored object into the form that is sent to the API server. Pure. */
-import { isObject, type Json } from '../../../../core/kubernetes/decode-message.ts';
-import { stringifyExactly } from '../../../../core/kubernetes/exact-json.ts';
+import { isObject } from '../../../../core/kubernetes/decode-message.ts';
+import { stringifyExactly, type Json } from '../../../../core/kubernetes/exact-json.ts';
 import { textAt, valueAt, type Path } from '../../../../core/kubernetes/fields.ts';
 
 export type Fields = Record<string, Json>;

@@ -12,13 +12,13 @@ import {
 } from '../../../../plugin/commands/snapshot/run-delete.ts';
 import { listedIn } from '../../../../plugin/commands/snapshot/run-list.ts';
 import { judgeAll } from '../../../../plugin/commands/snapshot/run-prune.ts';
+import type { Catalog } from '../../../../plugin/snapshot-source/catalog.ts';
 import { latestOf } from '../../../../plugin/snapshot-source/latest.ts';
 import { linked, lostWithout } from '../../../../plugin/snapshot-source/links.ts';
 import { renderListed } from '../../../../plugin/snapshot-source/listed.ts';
 import { ReachedStores } from '../../../../plugin/snapshot-source/store/reach-store.ts';
 import type { CatalogEntry, ReachedStore } from '../../../../plugin/snapshot-source/store/reached-store.ts';
 import { findStored } from '../../../../plugin/snapshot-source/stored-snapshot.ts';
-import type { Catalog } from '../../../../plugin/snapshot-source/stored-snapshot.ts';
 import { admit, judge, verdictOf } from '../../../../plugin/snapshot-source/trust.ts';
 import type { Refused, Trust, Verdict } from '../../../../plugin/snapshot-source/trust.ts';
 import { MemoryStore } from '../../../suites/memory-store.ts';

@@ -1,0 +1,15 @@
+import type { EtcdProcess, FoundEtcd } from '../../core/protocol/messages.ts';
+import type { MemberEndpoint } from '../etcd/member-client.ts';
+import type { HostNode } from '../host/fs/root.ts';
+import type { TlsFiles } from '../host/options/options.ts';
+
+export interface MemoryParts extends HostNode {
+  readonly stateDirectory: string;
+  readonly etcd: {
+    readonly find: () => Promise<{ readonly etcd: FoundEtcd; readonly tls: TlsFiles | undefined }>;
+    readonly process: () => Promise<EtcdProcess>;
+    readonly endpoint: () => Promise<MemberEndpoint>;
+  };
+  /** Into the agent's own log. */
+  readonly say: (line: string) => void;
+}

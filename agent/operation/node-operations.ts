@@ -1,0 +1,30 @@
+import type { NeedsReply, NeedsRequest } from '../../core/operation/needs.ts';
+import type { Fences } from '../access/fences.ts';
+import type { FromPeer, RecordCluster } from '../access/open-access.ts';
+import type { Configuration } from '../configuration.ts';
+import type { HostNode } from '../host/fs/root.ts';
+import type { NodeEtcd } from '../serve/routes.ts';
+import type { FenceKeeper } from './fence-keeper.ts';
+import type { StepRunner } from './runner.ts';
+import type { OperationStore } from './store.ts';
+
+export interface OperationParts {
+  readonly configuration: Configuration;
+  readonly etcd: NodeEtcd;
+  readonly fromPeer: FromPeer;
+  readonly fences: Fences;
+  readonly recordCluster: RecordCluster;
+  /** Why this agent dies with its pod, where it does. */
+  readonly inPod?: string | undefined;
+  /** Into the agent's own log. */
+  readonly say: (line: string) => void;
+}
+
+/** The part of `Operations` that the functions of this room work with. */
+export interface NodeOperations extends HostNode {
+  readonly store: OperationStore;
+  readonly runner: StepRunner;
+  readonly fenceKeeper: FenceKeeper;
+  readonly parts: OperationParts;
+  readonly checkNeeds: (request: NeedsRequest, signal: AbortSignal) => Promise<NeedsReply>;
+}

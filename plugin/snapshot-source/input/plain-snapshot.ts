@@ -1,0 +1,12 @@
+/** A snapshot as a plain file on this machine, with its manifest beside it if it has one. A temporary copy is deleted on disposal. */
+export interface PlainSnapshot extends AsyncDisposable {
+  readonly file: string;
+  /** The name to show. It equals `file` unless that is a temporary copy. */
+  readonly title: string;
+  /** The file whose modification time says when the snapshot was taken. */
+  readonly writtenAs: string;
+  /** Takes the place of that time if the snapshot came from a store, or from a redirected file. */
+  readonly storedAt?: string | undefined;
+  /** It came through a pipe, so neither time says anything. */
+  readonly isUndated?: boolean;
+}
