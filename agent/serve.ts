@@ -33,17 +33,17 @@ import { nodeEtcd } from './serve/node-etcd.ts';
 import { agentRoutes } from './serve/routes.ts';
 import { agentServer, listenOnSocket } from './serve/server.ts';
 
-/** What is under way gets this long to end when the agent is told to stop; the kubelet waits 30 s. */
+/** How long running work may take to finish at shutdown. The kubelet waits 30 s. */
 const lingerMs = 25_000;
 
 /** Serves until SIGTERM, SIGINT, or the removal of the agent. @param inPod why this agent ends with its pod. @returns the exit code. */
 export async function serve(configuration: Configuration, inPod?: string): Promise<number> {
   const { node, socketPath } = configuration;
   const removed = Promise.withResolvers<number>();
-  // A container that ends is started again, and would bring everything back.
+  // A container must not exit: it would be restarted and would reinstall everything.
   const onRemoved = () => configuration.residence !== undefined && removed.resolve(removedExit);
   const etcd = nodeEtcd(configuration);
-  /** What goes on by itself: not before the register has been read. Resolves when it has stopped watching etcd. */
+  /** Starts the background tasks; call it after the register has been read. Resolves when etcd is no longer watched. */
   let begin = (): Promise<unknown> => Promise.resolve();
   const say = (line: string) => process.stderr.write(`kubectl-etcd-agent: ${line}\n`);
   const ended = new AbortController();
@@ -88,7 +88,7 @@ export async function serve(configuration: Configuration, inPod?: string): Promi
         keptStopped,
         setBack: () => memory.setBack,
         openOperation: async () => {
-          // A journal that cannot be read is for whoever asks for operations: etcd is what is asked about here.
+          // This request is about etcd. The operation routes report an unreadable journal.
           const open = await operations.store.open().catch(() => undefined);
           return open === undefined ? undefined : { id: open.plan.id, title: open.plan.title, by: open.plan.by };
         },
@@ -129,7 +129,7 @@ export async function serve(configuration: Configuration, inPod?: string): Promi
     // Must not throw: with any other exit code, systemd would start the agent again.
     await removeLearned(configuration.stateDirectory).catch((thrown: unknown) => say(messageOf(thrown)));
   }
-  // The socket and the port first: an agent that takes over must not find them answering.
+  // Release the socket and the port first, so that a replacement agent doesn't find them in use.
   await unlink(socketPath).catch(() => undefined);
   const closed = Promise.all([access.close(), new Promise((resolve) => server.close(resolve))]);
   await Promise.race([closed, late]);

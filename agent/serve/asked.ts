@@ -5,7 +5,10 @@ import { readCertificate, type Role } from '../../core/access/read-certificate.t
 import { Failure } from '../../core/failure.ts';
 import { decodeJson } from '../../core/protocol/decode.ts';
 
-/** Who asks: whoever can open the node's socket (root, or an exec through the API server), or the owner of a certificate. */
+/**
+ * The sender of a request: someone who can open the node's socket (root, or an exec through the API server), or a
+ * certificate holder.
+ */
 export type Caller =
   | { readonly by: 'socket' }
   | {
@@ -18,23 +21,23 @@ export type Caller =
 
 export interface Asked {
   readonly method: string;
-  /** What stands behind the route's path, where it is a prefix; with the query. */
+  /** For a prefix route, the rest of the path, including the query. */
   readonly rest: string;
   readonly query: URLSearchParams;
   readonly caller: Caller;
-  /** A header of the request, by its name in small letters. */
+  /** Looks up a request header by its lower-case name. */
   readonly header: (name: string) => string | undefined;
-  /** Aborted when the caller has gone or has cancelled the request. */
+  /** Aborted when the caller disconnects or cancels the request. */
   readonly signal: AbortSignal;
   /** The request's body. @throws {Failure} `protocol-mismatch`; `request-too-large`. */
   readonly json: <Schema extends v.GenericSchema>(schema: Schema) => Promise<v.InferOutput<Schema>>;
-  /** The same as it comes. The answer goes out when it has been read. */
+  /** The request's body as a stream. The response is sent after the body has been read. */
   readonly bytes: () => AsyncIterable<Buffer>;
 }
 
 const largestBodyBytes = 4 * 1024 * 1024;
 
-/** Who is at the other end of a session: the TLS handshake has verified the certificate before there was a session. */
+/** Identifies a session's caller. The TLS handshake has already verified the certificate. */
 export function callerOf(session: Http2Session | undefined): Caller {
   const socket: unknown = session?.socket;
   if (session?.encrypted !== true) return { by: 'socket' };
@@ -45,12 +48,12 @@ export function callerOf(session: Http2Session | undefined): Caller {
   return { by: 'network', role, name, serial, expiresAtMs: notAfter.getTime() };
 }
 
-/** A request's body. The answer is still to go out over this stream, so that leaving the loop does not destroy it. */
+/** A request's body. Leaving the loop doesn't destroy the stream, which is still needed for the response. */
 export function bodyOf(stream: ServerHttp2Stream): AsyncIterable<Buffer> {
   return stream.iterator({ destroyOnReturn: false }) as AsyncIterable<Buffer>;
 }
 
-/** Reads a request's body, bounded, and decodes it. */
+/** Reads and decodes a request's body, up to a size limit. */
 export async function jsonBody<Schema extends v.GenericSchema>(
   stream: ServerHttp2Stream,
   schema: Schema,
@@ -70,12 +73,12 @@ export async function jsonBody<Schema extends v.GenericSchema>(
   return decodeJson(schema, Buffer.concat(chunks).toString(), { what: 'the request' });
 }
 
-/** What agents tell each other, and whoever may open the node's socket. @throws {Failure} `socket-only`. */
+/** Allows only other agents and the local socket. @throws {Failure} `socket-only`. */
 export function notByPeople(asked: Asked): void {
   if (asked.caller.by === 'socket' || asked.caller.role !== 'agent') onlyOnSocket(asked);
 }
 
-/** What only whoever may open the node's socket may ask. @throws {Failure} `socket-only`. */
+/** Allows only the local socket. @throws {Failure} `socket-only`. */
 export function onlyOnSocket({ caller }: Asked): void {
   if (caller.by === 'socket') return;
   throw new Failure({

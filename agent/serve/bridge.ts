@@ -1,10 +1,9 @@
 import { connect } from 'node:net';
 
 /**
- * Joins standard input and output to the agent's socket: the far end of an exec stream. HTTP/2 runs through it, so the near side says in
- * band when it is done; the end of either side ends both, as v4 exec has no half-close.
- *
- * @returns the exit code: 0 when the stream ended, 1 when the agent could not be reached (with a sentence on standard error).
+ * Connects standard input and output to the agent's socket; this is the remote end of an exec stream. The v4 exec
+ * protocol has no half-close, so either side ending closes both. The client signals completion in band, through HTTP/2.
+ * @returns the exit code: 0 when the stream ended, 1 (with a message on standard error) if the agent is unreachable.
  */
 export async function bridge(socketPath: string): Promise<number> {
   const socket = connect(socketPath);

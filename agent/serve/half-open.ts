@@ -1,8 +1,8 @@
-/** From so many on, who has had time enough has to go when others come. */
+/** Above this count, a new connection evicts one that has used up its grace period. */
 const manyHalfOpen = 64;
-/** More there never are. */
+/** The hard limit. */
 const mostHalfOpen = 256;
-/** What a handshake may take on a busy machine before it counts as one that says nothing. */
+/** How long a handshake may take on a busy machine before it counts as stalled. */
 const graceMs = 1_000;
 
 interface Waiting<Connection> {
@@ -19,7 +19,7 @@ export interface HalfOpenLimits {
 
 /** Connections that have not shown a certificate yet. If there are too many, the oldest from the busiest address is closed. */
 export class HalfOpen<Connection extends { destroy(): unknown }> {
-  /** In the order in which they came. */
+  /** In order of arrival. */
   readonly #waiting = new Map<string, Waiting<Connection>>();
   readonly #limits: HalfOpenLimits;
 
@@ -31,7 +31,7 @@ export class HalfOpen<Connection extends { destroy(): unknown }> {
     return this.#waiting.size;
   }
 
-  /** @param nowMs of a clock that only goes forward. */
+  /** @param nowMs from a monotonic clock. */
   add(connection: Connection, { from, key }: { readonly from: string; readonly key: string }, nowMs: number): void {
     const { many, most, graceMs: grace } = this.#limits;
     this.#waiting.set(key, { connection, from, sinceMs: nowMs });
@@ -43,12 +43,12 @@ export class HalfOpen<Connection extends { destroy(): unknown }> {
     }
   }
 
-  /** It has shown its certificate: it is no concern of this list any more. */
+  /** Stops tracking a connection that has presented its certificate. */
   admit(key: string): void {
     this.#waiting.delete(key);
   }
 
-  /** It has gone. Its key may have come to be another's by now. */
+  /** Stops tracking a closed connection. Its key may already belong to a newer connection. */
   remove(key: string, connection: Connection): void {
     if (this.#waiting.get(key)?.connection === connection) this.#waiting.delete(key);
   }

@@ -16,7 +16,7 @@ import type { NodeEtcd } from './routes.ts';
 type Told = Pick<Configuration, 'node' | 'hostRoot' | 'processDirectory'> &
   Partial<Pick<Configuration, 'stateDirectory' | 'etcd'>>;
 
-/** etcd of this node for the routes: whichever driver finds it, with the credentials that go with what was found. */
+/** This node's etcd for the routes: detects how it is run, and picks the matching credentials. */
 export function nodeEtcd(told: Told): NodeEtcd {
   const { node, hostRoot, processDirectory, stateDirectory, etcd: wanted } = told;
   const root = new HostRoot(hostRoot);
@@ -46,17 +46,19 @@ export function nodeEtcd(told: Told): NodeEtcd {
       const log = (await host().catch((thrown: unknown) => hostOfLogs(thrown, root, node))).logs({ ...query, signal });
       for await (const chunk of log as AsyncIterable<Buffer | string>) yield Buffer.from(chunk);
     },
-    // What is asked for once says nothing of whose the others are.
+    // No state directory: a one-off request must not change the record of which etcd instances aren't ours.
     named: (etcd) => nodeEtcd({ node, hostRoot, processDirectory, etcd }),
   };
 }
 
-/** As `--etcd` takes it: its unit's, or its manifest's file. */
+/** The value for `--etcd`: the file name of the unit or manifest. */
 function etcdFlagOf({ source }: { readonly source: string }): string {
   return posix.basename(source);
 }
 
-/** Where this member speaks plain HTTP with its own node, they are for those of other nodes: without them it is still reached itself. */
+/**
+ * If the local member uses plain HTTP, credentials are only needed for other members, so missing ones aren't an error.
+ */
 async function credentialsFor(clientUrl: string, tls: TlsFiles, root: HostRoot): Promise<TlsCredentials> {
   const chosen = chooseCredentials({ root, tls, clientUrl });
   if (clientUrl.startsWith('https:')) return await chosen;
@@ -66,7 +68,7 @@ async function credentialsFor(clientUrl: string, tls: TlsFiles, root: HostRoot):
   });
 }
 
-/** A manifest that was moved away leaves its containers' logs behind, and they are wanted most just then. */
+/** Container logs outlive a manifest that was moved away, and that is when they are needed most. */
 function hostOfLogs(thrown: unknown, root: HostRoot, node: string): EtcdHost {
   if (thrown instanceof Failure && thrown.reason === 'etcd-not-found') return etcdWithoutManifest({ root, node });
   throw thrown;

@@ -26,26 +26,29 @@ import type { DamageMark } from '../host/damage-mark.ts';
 import type { EtcdOnHost } from '../host/host.ts';
 import type { Reply, Routes } from './server.ts';
 
-/** etcd on this node, however it is run. Looked at anew for every request: manifests and certificates change under a running agent. */
+/**
+ * etcd on this node, however it is run. Inspected again for every request, because manifests and certificates change
+ * while the agent runs.
+ */
 export interface NodeEtcd {
-  /** @throws {Failure} `etcd-not-found` and the like, saying where it looked. */
+  /** @throws {Failure} such as `etcd-not-found`, listing the places searched. */
   find(): Promise<EtcdOnHost>;
-  /** How to talk to it. @throws {Failure} naming the certificate that cannot be used. */
+  /** How to connect. @throws {Failure} naming the unusable certificate. */
   endpoint(): Promise<MemberEndpoint>;
   process(): Promise<EtcdProcess>;
   logs(query: LogsQuery, signal: AbortSignal): AsyncIterable<Buffer>;
   /** Whether its database failed the page check. Only kept for the cluster's own etcd. */
   readonly damage?: DamageMark | undefined;
-  /** Another etcd of this node: by its address, its unit or its manifest. Not there in the local mode. */
+  /** Selects another etcd on this node by address, unit or manifest. Absent in local mode. */
   readonly named?: (wanted: string) => NodeEtcd;
 }
 
-/** What an agent has to say of itself. */
+/** The agent's own state, for its reports. */
 export interface OwnState {
   readonly installedAt?: string | undefined;
-  /** Sentences. */
+  /** Full sentences. */
   readonly warnings: () => readonly string[];
-  /** Why etcd does not run, where the agent itself has seen to it. */
+  /** Why the agent itself is keeping etcd stopped, if it is. */
   readonly keptStopped: () => Failure | undefined;
   readonly setBack: () => SetBack | undefined;
   readonly openOperation: () => Promise<OpenOperation | undefined>;
@@ -58,13 +61,13 @@ const nothing: OwnState = {
   openOperation: () => Promise.resolve(undefined),
 };
 
-/** The etcd that was asked for: the API server's, unless the query names another. */
+/** The etcd that a request refers to: the API server's, unless the query names another. */
 export function etcdMeant(etcd: NodeEtcd, query: URLSearchParams): NodeEtcd {
   const wanted = query.get(etcdQuery);
   return wanted === null || etcd.named === undefined ? etcd : etcd.named(wanted);
 }
 
-/** What an agent answers: the requests of core/protocol/paths.ts. */
+/** The routes for the requests in core/protocol/paths.ts. */
 export function agentRoutes(etcd: NodeEtcd, node: string, own = nothing): Routes {
   const meant = (query: URLSearchParams) => etcdMeant(etcd, query);
   return {
@@ -106,7 +109,7 @@ export function agentRoutes(etcd: NodeEtcd, node: string, own = nothing): Routes
   };
 }
 
-/** As the reader asks for it: see compressionQuery. */
+/** Compresses the snapshot as the client requests; see `compressionQuery`. */
 export function snapshotReply({ source, bytes, end }: OpenSnapshot, query: URLSearchParams, node: string): Reply {
   const compression = compressionOf(query.get(compressionQuery));
   return {
@@ -127,7 +130,7 @@ export function keysReply({ source, records }: OpenKeys, node: string): Reply {
   };
 }
 
-/** What the reader does not ask for by a name that is known here goes out as it is. */
+/** Unknown values mean no compression. */
 function compressionOf(asked: string | null): Compression {
   return asked === 'zstd' || asked === 'when-slow' ? asked : 'none';
 }
@@ -137,7 +140,7 @@ async function openOf({ openOperation }: OwnState): Promise<Pick<AgentReport, 'o
   return defined({ openOperation: open });
 }
 
-/** What was found, or why nothing: an agent without etcd is an answer, not an error. */
+/** Reports the etcd that was found, or why none was. A node without etcd is a valid result, not an error. */
 async function report(etcd: NodeEtcd, node: string, own: OwnState): Promise<AgentReport> {
   const stopped = own.keptStopped();
   const keptStopped = stopped === undefined ? {} : { keptStopped: failureToRecord(stopped, node) };
@@ -159,7 +162,7 @@ async function report(etcd: NodeEtcd, node: string, own: OwnState): Promise<Agen
   }
 }
 
-/** Bytes on their way, and what the end of their stream says of them. */
+/** Passes bytes through, and computes the length and hash for the end of the stream. */
 class Measured implements AsyncIterable<Buffer> {
   readonly #bytes: AsyncIterable<Buffer>;
   readonly #hash = createHash('sha256');

@@ -9,7 +9,7 @@ import { listens } from '../host/runtime/socket.ts';
 import { bodyOf, callerOf, jsonBody, type Asked } from './asked.ts';
 import { assertPermitted } from './permissions.ts';
 
-/** What a route gives back: a value that goes out as JSON, or bytes with headers before them. */
+/** A route's response: a JSON value, or headers followed by a byte stream. */
 export type Reply =
   | { readonly json: unknown; readonly status?: number }
   | {
@@ -18,13 +18,16 @@ export type Reply =
       readonly bytes: AsyncIterable<Buffer | string>;
     };
 
-/** By path, with the method before it where that is not GET: `PUT /v1/thing`. A path that ends in a slash is a prefix, of any method. */
+/**
+ * Keyed by path, preceded by the method unless it is GET: `PUT /v1/thing`. A path that ends in a slash is a prefix and
+ * matches any method.
+ */
 export type Routes = Readonly<Record<string, (asked: Asked) => Promise<Reply>>>;
 
-/** Per stream and connection; with back-pressure this is what a slow reader can make the agent hold. */
+/** The flow-control window per stream and connection. It limits how much the agent buffers for a slow reader. */
 const windowBytes = 1024 * 1024;
 
-/** An HTTP/2 server for `routes`. It listens on nothing yet: hand it connections, or use listenOnSocket. */
+/** An HTTP/2 server for `routes` that isn't listening yet. Pass it connections, or call `listenOnSocket`. */
 export function agentServer(routes: Routes, node: string): Http2Server {
   const server = createServer({
     settings: {
@@ -34,7 +37,7 @@ export function agentServer(routes: Routes, node: string): Http2Server {
       maxHeaderListSize: 16_384,
     },
     maxHeaderListPairs: 64,
-    // Bounds of what one connection may cost: streams opened and reset at once, and frames that make no sense.
+    // Limit what one connection can cost through rapid stream resets and invalid frames.
     streamResetBurst: 200,
     streamResetRate: 30,
     maxSessionInvalidFrames: 100,
@@ -100,13 +103,16 @@ async function answer(asked: {
       await sendAll(reply.bytes, stream);
     }
   } catch (thrown) {
-    // Not close(): that ends the body in good order before it says that something went wrong.
+    // Not close(), which would end the body cleanly before signalling the error.
     if (stream.headersSent) stream.destroy(new Error('the reply was interrupted'));
     else respondJson(stream, thrown instanceof UnknownRequest ? 404 : 500, failureToRecord(thrown, node));
   }
 }
 
-/** Sends piece by piece: the next is requested when the last one has left this process, as its memory is used again. */
+/**
+ * Sends one chunk at a time, and reads the next only after the last has left this process, because the buffer is
+ * reused.
+ */
 async function sendAll(bytes: AsyncIterable<Buffer | string>, stream: ServerHttp2Stream): Promise<void> {
   for await (const piece of bytes) {
     await sendPiece(piece, stream);

@@ -10,28 +10,28 @@ import { HalfOpen } from './half-open.ts';
 
 export interface TlsListenerOptions {
   readonly node: string;
-  /** `::` is every address of both families, where the node has IPv6; then it is tried with 0.0.0.0. */
+  /** `::` listens on all IPv4 and IPv6 addresses, and falls back to 0.0.0.0 on a node without IPv6. */
   readonly host: string;
   readonly port: number;
-  /** Speaks with whoever has come through. */
+  /** Serves the authenticated connections. */
   readonly http2: Http2Server;
   readonly credentials: () => DialCredentials;
   readonly isRevoked: (serial: string) => boolean;
-  /** Until then only agents are served, and people wait. */
+  /** Until this resolves, only agents are served and users wait. */
   readonly readyForPeople?: Promise<unknown>;
   readonly idleMs?: number;
 }
 
 /** From the first byte to the verified certificate. */
 const handshakeTimeoutMs = 5_000;
-/** Connections that have shown their certificate. */
+/** The limit on authenticated connections. */
 const mostConnections = 128;
-/** A plugin sends a sign of life every three seconds; who is silent this long has gone. */
+/** The plugin pings every three seconds, so a client that is silent this long is gone. */
 const usualIdleMs = 60_000;
-/** After these many requests a connection is asked to be opened anew. */
+/** After this many requests, the client must reconnect. */
 const mostRequests = 10_000;
 const listenAgainAfterMs = 2_000;
-/** The other agents are told twice at worst, 2.5 s each. */
+/** Covers notifying the other agents: at worst two attempts of 2.5 s each. */
 const sparedMs = 10_000;
 
 /** The agent's port: TLS 1.3, only for clients with a valid certificate of this installation. */
@@ -56,7 +56,7 @@ export class TlsListener {
       minVersion: 'TLSv1.3',
       ALPNProtocols: ['h2'],
       handshakeTimeout: handshakeTimeoutMs,
-      // A session that is taken up again would not show its certificate again.
+      // Disable session resumption: a resumed session doesn't present its certificate again.
       secureOptions: constants.SSL_OP_NO_TICKET,
     });
     this.#tls.on('secureConnection', (socket) => void this.#admit(socket));
@@ -72,7 +72,7 @@ export class TlsListener {
     return { listening: this.#open.listening, problem: this.#problem };
   }
 
-  /** Where it listens; undefined where it does not. */
+  /** Undefined if not listening. */
   get port(): number | undefined {
     const address = this.#open.address();
     return typeof address === 'object' && address !== null ? address.port : undefined;
@@ -84,20 +84,23 @@ export class TlsListener {
     if (this.#shown !== certificate)
       this.#tls.setSecureContext({ ca: [authority], cert: certificate, key, minVersion: 'TLSv1.3' });
     this.#shown = certificate;
-    // Whoever came in under an authority that was replaced has nothing to show any more.
+    // If the CA was replaced, drop the connections that the old one authenticated.
     if (this.#authority !== authority) for (const socket of this.#trusted.keys()) socket.destroy();
     this.#authority = authority;
     this.dropUntrusted(Date.now());
     if (!this.#open.listening && this.#again === undefined) this.#listen(this.#options.host);
   }
 
-  /** Closes the connections whose certificate is no longer good. */
+  /** Closes connections whose certificate is revoked or expired. */
   dropUntrusted(nowMs: number): void {
     for (const [socket, { serial, expiresAtMs }] of this.#trusted)
       if ((this.#options.isRevoked(serial) && !this.#spared.has(serial)) || expiresAtMs < nowMs) socket.destroy();
   }
 
-  /** Keeps the connections of a certificate open for 10 s after it was revoked: whoever revokes their own should see the result. */
+  /**
+   * Keeps a certificate's connections open for up to 10 s after revocation, so that users who revoke their own see the
+   * result.
+   */
   spare(serial: string): () => void {
     if (this.#options.isRevoked(serial)) return () => undefined;
     this.#spared.add(serial);
@@ -110,7 +113,7 @@ export class TlsListener {
     return end;
   }
 
-  /** No new connections and requests. Resolves when what is under way is done. */
+  /** Stops accepting connections and requests. Resolves when the running requests have finished. */
   async close(): Promise<void> {
     clearTimeout(this.#again);
     this.#again = undefined;
@@ -126,7 +129,10 @@ export class TlsListener {
     this.#open.listen({ host, port: this.#options.port });
   }
 
-  /** Another process has the port, or the node has no IPv6. Neither ends the agent: it is there for the API server's way all the same. */
+  /**
+   * Handles a port in use or a node without IPv6. Neither ends the agent, which is still reachable through the API
+   * server.
+   */
   #later(error: Error): void {
     const noIPv6 = ['EAFNOSUPPORT', 'EADDRNOTAVAIL', 'EINVAL'].includes(systemCode(error) ?? '');
     if (noIPv6 && this.#options.host === '::') return this.#listen('0.0.0.0');
@@ -180,7 +186,7 @@ export class TlsListener {
       requests += 1;
       if (requests === mostRequests) session.close();
     });
-    // Node counts what goes out, and not the pings that come in: a log that is followed may be silent for hours.
+    // Node's idle timer ignores incoming pings, and a followed log may be silent for hours.
     const { idleMs = usualIdleMs } = this.#options;
     let heardAtMs = performance.now();
     session.on('ping', () => (heardAtMs = performance.now()));

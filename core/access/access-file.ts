@@ -1,6 +1,6 @@
 /**
- * The access file: what a person needs to reach the agents while no API server answers. Whoever holds it is root on the control plane.
- * The local mode's form of it names a unix socket for each node instead of addresses and certificates.
+ * The access file lets a user reach the agents while the API server is down. It grants root on the control plane. In
+ * local mode it lists a unix socket for each node instead of addresses and certificates.
  */
 import * as v from 'valibot';
 import { clusterName, clusterUid, nodeName } from '../protocol/names.ts';
@@ -28,24 +28,24 @@ export const socketAccess = v.object({
 export const networkAccess = v.object({
   formatVersion: v.literal(accessFileVersion),
   cluster,
-  /** As they were when the file was written; the agents know them better once one of them is reached. */
+  /** The nodes when the file was written. Any reachable agent has a more current list. */
   nodes: v.pipe(
     v.array(v.object({ name: nodeName, addresses: v.array(v.string()), port })),
     v.minLength(1, 'it lists no nodes'),
   ),
-  /** Whose file it is, as `access list` shows it and `access revoke` takes it. */
+  /** The name that `access list` shows and `access revoke` takes. */
   holder: v.string(),
   issuedAt: v.string(),
   expiresAt: v.string(),
   authority: pem,
   certificate: pem,
   key: pem,
-  /** Where the snapshots are, and how to get there with the cluster gone; as agents said it last. */
+  /** The snapshot stores and their credentials, as last reported by the agents, for use when the cluster is gone. */
   stores: v.optional(v.array(definitionRecord)),
 });
 export type NetworkAccess = v.InferOutput<typeof networkAccess>;
 
-/** What can be known of any file that claims to be one, of whichever version. */
+/** The fields common to all versions of the access file. */
 export const anyAccess = v.object({ formatVersion: v.number(), key: v.optional(v.string()) });
 
 export type SocketAccess = v.InferInput<typeof socketAccess>;

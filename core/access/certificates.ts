@@ -1,6 +1,6 @@
 /**
- * The installation's own certificates: one authority, and under it one certificate for each agent and for each access file. Only their form is
- * ours; encoding and signing are sign-certificate.ts's, and whether one may be trusted is OpenSSL's to say, in the TLS handshake.
+ * The installation's certificates: one CA, which issues a certificate for each agent and each access file. This file
+ * defines their contents. sign-certificate.ts encodes and signs them, and OpenSSL validates them in the TLS handshake.
  */
 import { createPublicKey, generateKeyPairSync, X509Certificate } from 'node:crypto';
 import { AsnConvert } from '@peculiar/asn1-schema';
@@ -29,13 +29,13 @@ export type { Credentials, Issued } from './sign-certificate.ts';
 export const dayMs = 24 * 3_600_000;
 export const authorityLifeMs = 3_652 * dayMs;
 export const certificateLifeMs = 365 * dayMs;
-/** A clock that is an hour, or a time zone, behind must not lock anybody out. */
+/** Backdating keeps a clock that is an hour or a time zone behind from locking anyone out. */
 const backdatedMs = dayMs;
 
 /** X.520's upper bound. */
 const commonNameLength = 64;
 
-/** A new pair of P-256 keys, as PEM: the private one in PKCS#8, the public one as SubjectPublicKeyInfo. */
+/** A new P-256 key pair as PEM: PKCS#8 for the private key, SubjectPublicKeyInfo for the public key. */
 export function newKeys(): { readonly key: string; readonly publicKey: string } {
   const { privateKey, publicKey } = generateKeyPairSync('ec', {
     namedCurve: 'P-256',
@@ -45,7 +45,7 @@ export function newKeys(): { readonly key: string; readonly publicKey: string } 
   return { key: privateKey, publicKey };
 }
 
-/** A new authority for the installation on one cluster: it signs itself and nothing that signs. */
+/** A new self-signed CA for one cluster's installation. It can't sign intermediate CAs. */
 export function makeAuthority(options: { readonly clusterName: string; readonly nowMs?: number }): Credentials {
   const { key, publicKey } = newKeys();
   const name = nameOf(['kubectl-etcd'], `kubectl-etcd ${options.clusterName}`.slice(0, commonNameLength));
@@ -65,14 +65,14 @@ export function makeAuthority(options: { readonly clusterName: string; readonly 
 }
 
 /**
- * A certificate under `authority` for the owner of `publicKey` (PEM). It never outlives the authority.
- * @throws when the public key is none of P-256.
+ * Issues a certificate for `publicKey` (PEM). It never outlives the CA.
+ * @throws if the public key isn't a P-256 key.
  */
 export function issueCertificate(options: {
   readonly authority: Credentials;
   readonly publicKey: string;
   readonly role: Role;
-  /** Whose it is: a node's name, or a person's. */
+  /** The name of the node or user. */
   readonly name: string;
   readonly dnsName?: string | undefined;
   readonly lifeMs?: number | undefined;
@@ -104,7 +104,7 @@ export function issueCertificate(options: {
   });
 }
 
-/** From a day ago on, for `lifeMs` from now. */
+/** Signs a certificate that is valid from a day ago until `lifeMs` from now. */
 function signed({
   nowMs,
   lifeMs,

@@ -1,5 +1,6 @@
 /**
- * The way to an agent over the network: mutual TLS 1.3, under the installation's authority alone. Plugin and agents go it alike.
+ * Connects to an agent with mutual TLS 1.3, trusting only the installation's CA. Used by both the plugin and the
+ * agents.
  */
 import { once } from 'node:events';
 import { setTimeout as sleep } from 'node:timers/promises';
@@ -11,7 +12,7 @@ import { agentServerName } from './names.ts';
 
 export interface DialTarget {
   readonly node: string;
-  /** Tried beside each other, a little later each: one may be of a network that is down. */
+  /** Tried in parallel with staggered starts, since one may be on a network that is down. */
   readonly addresses: readonly string[];
   readonly port: number;
 }
@@ -22,12 +23,12 @@ export interface DialCredentials extends Credentials {
 }
 
 const nextAddressAfterMs = 250;
-/** A node whose cable is pulled amid the handshake never says anything again, and its connection may stay open for ever. */
+/** If a node loses its network during the handshake, the connection could otherwise stay open forever. */
 const silentForMs = 20_000;
 
 /**
- * Opens the connection. It is handed over when the agent has shown its certificate, which must be that of `node`, and has accepted ours: it
- * speaks first (HTTP/2's settings), and only to whom it trusts.
+ * Connects to an agent. Resolves once the agent has presented `node`'s certificate and accepted ours. We know that it
+ * has when it sends its HTTP/2 settings, which go only to trusted clients.
  * @throws {Failure} `agent-unreachable`, `agent-untrusted`, `clocks-differ`, `access-refused`; or the signal's reason.
  */
 export async function dialAgent(
@@ -74,12 +75,12 @@ async function dialAddress({ target, address, credentials, signal, answerWithinM
     ca: [authority],
     cert: certificate,
     key,
-    // Node's default is what NODE_TLS_REJECT_UNAUTHORIZED says.
+    // Explicit, because NODE_TLS_REJECT_UNAUTHORIZED can change Node's default.
     rejectUnauthorized: true,
     minVersion: 'TLSv1.3',
     ALPNProtocols: ['h2'],
   });
-  // Raised below or by whoever uses the connection; an error that comes in between is not to be nobody's.
+  // Errors are handled below or by the connection's user. This keeps one that arrives in between from being unhandled.
   socket.on('error', () => undefined);
   const late = AbortSignal.timeout(answerWithinMs);
   try {
@@ -94,14 +95,14 @@ async function dialAddress({ target, address, credentials, signal, answerWithinM
   }
 }
 
-/** Resolves when the agent has said something. Bytes stay in the socket: HTTP/2 begins with what it finds there. */
+/** Resolves when the agent has sent data, and leaves that data in the socket for HTTP/2 to read. */
 async function firstByte(socket: TLSSocket, signal: AbortSignal): Promise<void> {
   await once(socket, 'readable', { signal });
-  // That is said of its end, too.
+  // `readable` also fires at the end of the stream.
   if (socket.readableLength === 0) throw new Error('it closed the connection');
 }
 
-/** In TLS 1.3 the server judges our certificate after the handshake is complete for us. */
+/** In TLS 1.3, the server validates our certificate after our side of the handshake has completed. */
 function refused(target: DialTarget, address: string, cause: unknown): Failure {
   return new Failure({
     reason: 'access-refused',
@@ -163,7 +164,7 @@ const untrustedCodes = new Set([
   'ERR_SSL_WRONG_VERSION_NUMBER',
 ]);
 
-/** One reason for all addresses: what an agent said says more than that others did not answer. */
+/** Picks one failure for all addresses, preferring an actual response over "unreachable". */
 function mostTelling(thrown: unknown, target: DialTarget): Failure {
   const errors: readonly unknown[] = thrown instanceof AggregateError ? thrown.errors : [thrown];
   const telling = errors.find((each) => each instanceof Failure && each.reason !== 'agent-unreachable');

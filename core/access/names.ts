@@ -1,9 +1,12 @@
-/** The port an agent listens on, on every address of its node. Next to etcd's own 2379 and 2380, and free in the registries that we know. */
+/**
+ * The agent's port, on all of its node's addresses. Next to etcd's 2379 and 2380, and unassigned in the registries that
+ * we know.
+ */
 export const defaultAgentPort = 2378;
 
 /**
- * The name in an agent's certificate. It is the node's name and never its address: an address may change, or come to belong to another
- * node, and the handshake must fail then. The name is in no DNS; nobody looks it up.
+ * The server name in an agent's certificate. It is based on the node's name, not its address: if an address moves to
+ * another node, the handshake must fail. The name is never looked up in DNS.
  */
 export function agentServerName(node: string): string {
   return `${node}.agents.kubectl-etcd`;

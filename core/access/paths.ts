@@ -1,28 +1,28 @@
 /**
- * The requests about access. All are answered on the node's socket; what is marked so, also on the agent's port.
- * Over the port the asker is whoever its certificate says: another agent, or a person with an access file.
+ * The access requests. All are served on the node's socket, and those marked also on the agent's port. On the port, the
+ * certificate identifies the caller: another agent, or a user with an access file.
  */
 export const accessPath = {
-  /** GET, port too: how the agent stands, and its register. */
+  /** GET, also on the port: the agent's state and its register. */
   state: '/v1/access',
-  /** GET and PUT, on the socket alone: the authority with its key, and the register to begin with. */
+  /** GET and PUT, socket only: the CA with its key, and the initial register. */
   authority: '/v1/access/authority',
-  /** PUT, on the port for agents alone: merges a register into the agent's own; the reply is the result. */
+  /** PUT, on the port for agents only: merges a register into the agent's own and returns the result. */
   register: '/v1/access/register',
-  /** POST, port too: issues a certificate for a public key. */
+  /** POST, also on the port: issues a certificate for a public key. */
   certificates: '/v1/access/certificates',
-  /** POST, on the socket alone: a certificate for whoever is root on the node, for the time of a command. */
+  /** POST, socket only: issues root on the node a certificate that lasts for one command. */
   pass: '/v1/access/pass',
-  /** POST, port too: withdraws certificates. */
+  /** POST, also on the port: revokes certificates. */
   revocations: '/v1/access/revocations',
 } as const;
 
-/** Followed by a node's name and the path of a request: the agent passes it on to that node's. */
+/** Followed by a node's name and a request path. The agent forwards the request to that node's agent. */
 export const nodesPrefix = '/v1/nodes/';
-/** Followed by the path of a GET that is answered in JSON: every node's agent is asked, and those that are silent are named. */
+/** Followed by the path of a GET that returns JSON. The agent queries all agents and lists those that don't respond. */
 export const allPrefix = '/v1/all/';
 
-/** `target` as a request to the agent of `node`, to be passed on by whichever agent is asked. */
+/** The path that makes any agent forward `target` to the agent of `node`. */
 export function passedOn(node: string, target: string): string {
   return `${nodesPrefix}${encodeURIComponent(node)}${target}`;
 }

@@ -1,16 +1,16 @@
 import { createHash, X509Certificate } from 'node:crypto';
 
 /**
- * An agent serves and reaches other agents; a plugin is a person with an access file, and may do everything; the others are people who may do less. It stands in the
- * certificate as its organization.
+ * The role, stored as the certificate's organization. `agent` serves requests and calls other agents. `plugin` is a
+ * user with an access file and full rights. The others are users with fewer rights.
  */
 export type Role = 'agent' | 'plugin' | 'backup' | 'read-only';
 const roles: readonly Role[] = ['agent', 'plugin', 'backup', 'read-only'];
 
 export interface CertificateFacts {
-  /** Undefined for a certificate that is neither an agent's nor a person's. */
+  /** Undefined if the certificate belongs to neither an agent nor a user. */
   readonly role: Role | undefined;
-  /** The node's, or the person's. */
+  /** The name of the node or user. */
   readonly name: string;
   /** Lower-case hexadecimal. */
   readonly serial: string;
@@ -20,12 +20,13 @@ export interface CertificateFacts {
   readonly fingerprint: string;
 }
 
-/** What a certificate (PEM) says of itself; nothing is verified. @throws when the text is no certificate. */
+/** Parses a certificate (PEM) without verifying it. @throws if the text isn't a certificate. */
 export function readCertificate(certificate: string | X509Certificate): CertificateFacts {
   const x509 = typeof certificate === 'string' ? new X509Certificate(certificate) : certificate;
-  // Else toLegacyObject loads half of it, and nobody in this process can open a TLS connection any more (Node.js 24.21).
+  // Otherwise toLegacyObject half-loads node:tls, which breaks all later TLS connections in this process (Node.js
+  // 24.21).
   process.getBuiltinModule('node:tls');
-  // An object by attribute; one that stands there twice is an array, and then none of ours.
+  // Keyed by attribute. A repeated attribute becomes an array, and our certificates never have one.
   const subject = x509.toLegacyObject().subject as unknown as Readonly<Record<string, unknown>>;
   return {
     role: roles.find((role) => organizationOf(role) === subject['O']),

@@ -1,4 +1,7 @@
-/** X.509 as bytes: encoding is @peculiar/asn1-x509's, signing node:crypto's. What a certificate says is its caller's. */
+/**
+ * Encodes X.509 certificates with @peculiar/asn1-x509 and signs them with node:crypto. The caller decides their
+ * contents.
+ */
 import { createHash, createPrivateKey, randomBytes, sign } from 'node:crypto';
 import type { X509Certificate } from 'node:crypto';
 import { AsnConvert, OctetString } from '@peculiar/asn1-schema';
@@ -43,17 +46,17 @@ export interface ToSign {
   readonly publicKey: string;
   /** PEM: RSA, or one of the NIST curves. */
   readonly signingKey: string;
-  /** Whose key signs; absent where the certificate signs itself. */
+  /** The signing CA; absent for a self-signed certificate. */
   readonly authority?: X509Certificate;
   readonly notBefore: Date;
   readonly notAfter: Date;
-  /** Without the key identifiers, which are made here. */
+  /** Excludes the key identifiers, which `signCertificate` adds. */
   readonly extensions: readonly Extension[];
 }
 
 const oid = { commonName: '2.5.4.3', organization: '2.5.4.10' } as const;
 
-/** Whose certificate it is, or who has signed it. */
+/** A subject or issuer name. */
 export function nameOf(organizations: readonly string[], commonName: string): Name {
   const attribute = (type: string, text: string) =>
     new RelativeDistinguishedName([
@@ -65,7 +68,7 @@ export function nameOf(organizations: readonly string[], commonName: string): Na
   ]);
 }
 
-/** A certificate with a serial number of its own. @throws when the key is none that can sign. */
+/** Signs a certificate with a new serial number. @throws if the signing key's type is unsupported. */
 export function signCertificate(options: ToSign): Issued {
   const { issuer, subject, publicKey, signingKey, authority, extensions } = options;
   const serial = newSerial();
@@ -103,7 +106,7 @@ export function extension(extnID: string, value: object, critical?: 'critical'):
   });
 }
 
-/** RFC 5758 and RFC 8017: the hash goes with the curve; RSA's parameters are an explicit NULL. */
+/** RFC 5758 and RFC 8017: the curve determines the hash, and RSA's parameters are an explicit NULL. */
 const byCurve: Readonly<Record<string, { readonly algorithm: string; readonly hash: string }>> = {
   prime256v1: { algorithm: '1.2.840.10045.4.3.2', hash: 'sha256' },
   secp384r1: { algorithm: '1.2.840.10045.4.3.3', hash: 'sha384' },
@@ -120,19 +123,19 @@ function algorithmOf(key: string) {
   return ofCurve;
 }
 
-/** Certificates know whole seconds. */
+/** Certificates store times in whole seconds. */
 function wholeSeconds(time: Date): Date {
   return new Date(Math.floor(time.getTime() / 1000) * 1000);
 }
 
-/** 126 random bits; positive, and of the same length however it is written. */
+/** 126 random bits. The fixed top bits keep the number positive and its length constant in every encoding. */
 function newSerial(): Buffer {
   const serial = randomBytes(16);
   serial[0] = ((serial[0] ?? 0) & 0x3f) | 0x40;
   return serial;
 }
 
-/** As the authority calls its own key; each maker of certificates derives it in his own way. */
+/** Uses the CA's own key identifier if it has one, because tools derive it in different ways. */
 function authorityIdentifier(authority: X509Certificate): ArrayBuffer {
   const { extensions } = AsnConvert.parse(authority.raw, Certificate).tbsCertificate;
   const found = extensions?.find(({ extnID }) => extnID === id_ce_subjectKeyIdentifier);

@@ -7,7 +7,7 @@ import { seal, type Sealed } from '../../seal/seal.ts';
 import { unseal, type Identities } from '../../seal/unseal.ts';
 import { isTar, telltaleBytes } from '../import/read-foreign.ts';
 
-/** A file of the host, by its path there. */
+/** A host file and its path on the host. */
 export interface BundleFile {
   /** Absolute. */
   readonly path: string;
@@ -30,12 +30,12 @@ export function sealBundle(
   return seal(writeTar(relative(files), { modifiedAt: at }), { compress: 'zstd', encryptTo });
 }
 
-/** As tar has it, so that `tar -x` in an empty directory makes what `extract` makes. */
+/** Makes paths relative, so that `tar -x` in an empty directory gives the same result as `extract`. */
 async function* relative(files: AsyncIterable<BundleFile>): AsyncGenerator<FileToArchive, void, undefined> {
   for await (const { path, mode, bytes } of files) yield { path: path.replace(/^\/+/, ''), mode, bytes };
 }
 
-/** One file is a certificate or a manifest. */
+/** Each file is only a certificate or a manifest. */
 const mostFileBytes = 4 * 1024 * 1024;
 const mostBundleBytes = 256 * 1024 * 1024;
 
@@ -60,7 +60,7 @@ export async function* readBundle(
   }
 }
 
-/** Relative, and nowhere `.` or `..` or empty: then it stays below any directory that has no links in it. */
+/** A relative path with no `.`, `..` or empty parts can't escape a directory that contains no links. */
 function isPlain(path: string): boolean {
   return path !== '' && !/[\0\\]/.test(path) && path.split('/').every((part) => !['', '.', '..'].includes(part));
 }

@@ -1,4 +1,7 @@
-/** Who is given etcd's authority with its key: the agent of the node that the plan names, and what its plan names, and nobody and nothing else. */
+/**
+ * etcd's CA key goes only to the agent of the node that the plan names, and only the files that the plan names are
+ * sent.
+ */
 import { describe, expect, test } from '@jest/globals';
 import type { EtcdOnHost } from '../../../agent/host/host.ts';
 import { authoritiesFor } from '../../../agent/operation/authorities.ts';
@@ -49,19 +52,19 @@ async function asked(caller: Caller, plan: Plan): Promise<string> {
   );
 }
 
-describe('the authority with its key', () => {
+describe('a request for the CA key', () => {
   test.each<[who: string, caller: Caller, plan: Plan, gets: string]>([
-    ['the agent of the node that gets a member', agent('cp3'), planOf(), 'the key'],
-    ['the agent of another node', agent('cp2'), planOf(), 'authority-withheld'],
+    ['is granted to the agent of the joining node', agent('cp3'), planOf(), 'the key'],
+    ["is refused to another node's agent", agent('cp2'), planOf(), 'authority-withheld'],
     [
-      'a person with an access file',
+      'is refused to a user with an access file',
       { by: 'network', role: 'plugin', name: 'cp3', serial: '02', expiresAtMs: Infinity },
       planOf(),
       'authority-withheld',
     ],
-    ['root on the socket', { by: 'socket' }, planOf(), 'authority-withheld'],
-    ['whoever names another file', agent('cp3'), planOf('/etc/shadow'), 'authority-withheld'],
-    ['whoever was to get it from another node', agent('cp3'), planOf(undefined, 'cp2'), 'authority-withheld'],
+    ['is refused to root on the socket', { by: 'socket' }, planOf(), 'authority-withheld'],
+    ['is refused if the plan names some other file', agent('cp3'), planOf('/etc/shadow'), 'authority-withheld'],
+    ['is refused if the plan names another source node', agent('cp3'), planOf(undefined, 'cp2'), 'authority-withheld'],
   ])('%s', async (_, caller, plan, gets) => {
     expect(await asked(caller, plan)).toBe(gets);
   });

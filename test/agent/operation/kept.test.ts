@@ -79,7 +79,7 @@ function put(path: string, bytes = 10): void {
   writeFileSync(here, Buffer.alloc(bytes));
 }
 
-/** What an operation has left: `kept`, `undone`, ... */
+/** Creates the leftovers of an operation: `kept`, `undone`, ... */
 function left(plan: Plan, ...whats: ('kept' | 'keptWal' | 'undone' | 'built' | 'manifest')[]): void {
   const exchange = plan.phases[0]?.steps[2]?.does;
   if (exchange?.kind !== 'exchange') throw new Error('no exchange');
@@ -88,8 +88,8 @@ function left(plan: Plan, ...whats: ('kept' | 'keptWal' | 'undone' | 'built' | '
     else put(`${besidePaths(exchange.places)[what] ?? ''}/member/snap/db`, 100);
 }
 
-describe('listed', () => {
-  test('what there is of it on this node, with its size', async () => {
+describe('listing kept data', () => {
+  test("lists this node's kept files with their sizes", async () => {
     expect(await listKept(operations)).toEqual([]);
     left(one, 'kept', 'keptWal', 'manifest');
     writeFileSync(join(operations.store.folderOf('r-1111'), 'before.db'), Buffer.alloc(7));
@@ -110,12 +110,12 @@ describe('listed', () => {
     );
   });
 
-  test('new data of one that was abandoned: it takes as much room as the old', async () => {
+  test('lists the unused new data of an abandoned operation', async () => {
     left(one, 'built');
     expect(await listKept(operations)).toMatchObject([{ what: 'new data, never used', sizeBytes: 100 }]);
   });
 
-  test('what was half moved when an agent was killed, and the operation abandoned', async () => {
+  test('lists data that was half moved when the agent was killed and the operation abandoned', async () => {
     for (const half of ['old.moving/member/snap/db', 'kubectl-etcd-new/member/snap/db'])
       put(`/etcd-kubectl-etcd/r-1111/${half}`);
     put('/wal/.kubectl-etcd/r-1111/kubectl-etcd-new-wal.entering/0.wal');
@@ -126,14 +126,14 @@ describe('listed', () => {
     ]);
   });
 
-  test('new data of one that is open waits for its place', async () => {
+  test('lists the new data of an open operation as not yet in place', async () => {
     left(two, 'built');
     expect(await listKept(operations)).toMatchObject([{ operation: 'r-2222', what: 'new data, not in place yet' }]);
   });
 });
 
-describe('deleted', () => {
-  test('what the named one keeps, and the folders that it leaves empty; nothing else', async () => {
+describe('deleting kept data', () => {
+  test("deletes only the named operation's files and the directories that they leave empty", async () => {
     left(one, 'kept', 'undone', 'built', 'manifest');
     left(two, 'kept');
     put('/etcd/member/snap/db');
@@ -147,7 +147,7 @@ describe('deleted', () => {
     for (const path of ['etcd/member/snap/db', 'wal/0.wal']) expect(existsSync(join(work, 'host', path))).toBe(true);
   });
 
-  test('not of one that is open, and then of none at all', async () => {
+  test('deletes nothing if any named operation is open', async () => {
     left(one, 'kept');
     left(two, 'kept');
     await expect(deleteKept(operations, ['r-1111', 'r-2222'])).rejects.toMatchObject({
@@ -157,18 +157,18 @@ describe('deleted', () => {
     expect(await listKept(operations)).toHaveLength(2);
   });
 
-  test('of one that this node knows nothing of there is nothing to delete', async () => {
+  test("deletes nothing for an operation that this node doesn't know", async () => {
     left(one, 'kept');
     expect(await deleteKept(operations, ['r-3333'])).toEqual({ deleted: [], needed: [] });
     expect(await listKept(operations)).toHaveLength(1);
   });
 
-  test('what a fence has moved aside is listed and stays; an older one in whose place nothing is is not needed, then', async () => {
+  test('keeps the manifest that a fence moved aside, and deletes an older copy', async () => {
     left(one, 'manifest');
     const own = { operation: 'r-4444', path: `${aside}/r-4444/etcd.yaml`, what: 'manifest of etcd', sizeBytes: 10 };
     fenced = [{ ...own, since: one.createdAt, inPlaceOf: '/etc/kubernetes/manifests/etcd.yaml', held: true }];
     expect((await listKept(operations)).map(({ operation }) => operation)).toEqual(['r-1111', 'r-4444']);
-    // Also where it was abandoned.
+    // This holds even if the operation was abandoned.
     await operations.store.append('r-1111', { event: 'closed', at: one.createdAt, outcome: 'abandoned', by: 'anna' });
     expect(await deleteKept(operations, ['r-1111', 'r-4444'])).toMatchObject({
       deleted: [{ operation: 'r-1111' }],
@@ -177,24 +177,24 @@ describe('deleted', () => {
     expect(await listKept(operations)).toEqual(fenced);
   });
 
-  test('of one that was carried through, also where nothing is in its place: the member was taken out', async () => {
+  test("deletes a completed operation's data even if nothing replaced it, as after a member removal", async () => {
     left(one, 'kept', 'manifest');
     expect(await deleteKept(operations, ['r-1111'])).toMatchObject({ deleted: { length: 2 }, needed: [] });
     expect(await listKept(operations)).toEqual([]);
   });
 
-  test('not what may be the only copy: nothing is in its place, as it was abandoned half-way; the rest goes', async () => {
+  test('keeps what may be the only copy after an operation was abandoned halfway, and deletes the rest', async () => {
     await operations.store.append('r-1111', { event: 'closed', at: one.createdAt, outcome: 'abandoned', by: 'anna' });
     left(one, 'kept', 'built', 'manifest');
     put('/etc/kubernetes/manifests/etcd.yaml');
     const { deleted, needed } = await deleteKept(operations, ['r-1111']);
     expect(deleted.map(({ what }) => what).sort()).toEqual(['new data, never used', 'old manifest of etcd']);
     expect(needed).toMatchObject([{ reason: 'kept-still-needed', node: 'n1', exit: 5 }]);
-    // What was taken out of the cluster must not be put back because this says so.
+    // The hint must not tell the user to put back data that was removed from the cluster.
     expect(needed[0]?.next).not.toContain('put it back');
     expect((await listKept(operations)).map(({ what }) => what)).toEqual(['old data']);
 
-    // The data without its log would be none.
+    // The data is useless without its WAL.
     left(one, 'keptWal');
     expect(await deleteKept(operations, ['r-1111'])).toMatchObject({ deleted: [], needed: { length: 2 } });
     rmSync(join(work, 'host/wal'), { recursive: true });
@@ -209,12 +209,12 @@ describe('deleted', () => {
   });
 });
 
-describe('of one that was rolled back', () => {
+describe('after a rollback', () => {
   beforeEach(() =>
     operations.store.append('r-1111', { event: 'closed', at: one.createdAt, outcome: 'rolled-back', by: 'anna' }),
   );
 
-  test('the only manifest stays: nothing was started where there was no data before', async () => {
+  test("keeps the only copy of a manifest that the rollback didn't put back", async () => {
     left(one, 'undone', 'manifest');
     expect(await deleteKept(operations, ['r-1111'])).toMatchObject({
       deleted: [{ what: 'data that was rolled back' }],
@@ -223,14 +223,14 @@ describe('of one that was rolled back', () => {
     expect((await listKept(operations)).map(({ what }) => what)).toEqual(['old manifest of etcd']);
   });
 
-  test('nor does what a fence holds go, where the operation had taken it from there', async () => {
+  test("keeps a manifest that a fence holds in the operation's directory", async () => {
     left(one, 'manifest');
     const own = { operation: 'r-4444', path: `${aside}/r-1111/etcd.yaml`, what: 'manifest of etcd', sizeBytes: 10 };
     fenced = [{ ...own, since: one.createdAt, inPlaceOf: '/etc/kubernetes/manifests/etcd.yaml', held: true }];
     expect(await deleteKept(operations, ['r-1111'])).toMatchObject({ deleted: [], needed: [{}] });
   });
 
-  test('what is in its place again goes', async () => {
+  test('deletes the copy of a manifest that is back in place', async () => {
     left(one, 'undone', 'manifest');
     put('/etc/kubernetes/manifests/etcd.yaml');
     expect(await deleteKept(operations, ['r-1111'])).toMatchObject({ deleted: { length: 2 }, needed: [] });
@@ -268,12 +268,12 @@ describe('certificates and keys', () => {
     await operations.store.append('r-2222', { event: 'closed', at: two.createdAt, outcome: 'done', by: 'anna' });
     await operations.store.takeUp(plan);
     await operations.store.append('c-3333', { event: 'closed', at: two.createdAt, outcome: 'abandoned', by: 'anna' });
-    // The folder of the keys is another one, on the host.
+    // On the host, the PKI directory is a symlink.
     mkdirSync(join(work, 'host/etc/kubernetes'), { recursive: true });
     symlinkSync('/data/pki', join(work, 'host/etc/kubernetes/pki'));
   });
 
-  test('that were not used are listed where they lie, and deleted', async () => {
+  test('lists unused ones at their real path, and deletes them', async () => {
     put('/data/pki/etcd/server.key');
     put('/data/pki/etcd/.kubectl-etcd/c-3333/new/server.key', 5);
     expect(await listKept(operations)).toMatchObject([
@@ -283,7 +283,7 @@ describe('certificates and keys', () => {
     expect(readdirSync(join(work, 'host/data/pki/etcd'))).toEqual(['server.key']);
   });
 
-  test('that were used have left their folder: the old ones are listed, and nothing is left of both', async () => {
+  test('lists only the old ones after an exchange, and deletes both directories', async () => {
     put('/data/pki/etcd/server.key');
     put('/data/pki/etcd/.kubectl-etcd/c-3333/old/server.key');
     mkdirSync(join(work, 'host/data/pki/etcd/.kubectl-etcd/c-3333/new'));
@@ -293,18 +293,21 @@ describe('certificates and keys', () => {
   });
 
   test.each<[what: string, served: number, deleted: number]>([
-    ['the others have lost their disks while somebody was asked', 0, 0],
-    ['the cluster that answers has begun anew', 1, 0],
-    ['a cluster has as much', 1_000_000, 1],
-  ])("a member's data, though the operation went well: %s", async (_, served, deleted) => {
-    left(one, 'kept');
-    copyFileSync(
-      join(import.meta.dirname, '../../core/snapshot/fixtures/etcd-3.5.db'),
-      join(work, 'host/etcd-kubectl-etcd/r-1111/old/member/snap/db'),
-    );
-    const outcome = await deleteKept(operations, ['r-1111'], { revision: served, members: 3, clusters: [] });
-    expect(outcome.deleted).toHaveLength(deleted);
-    expect(outcome.needed.map(({ reason }) => reason)).toEqual(deleted === 1 ? [] : ['kept-still-needed']);
-    expect(await listKept(operations)).toHaveLength(1 - deleted);
-  });
+    ['the other members lost their disks during the prompt', 0, 0],
+    ['the running cluster started from scratch', 1, 0],
+    ['the running cluster has a higher revision', 1_000_000, 1],
+  ])(
+    "deletes a completed operation's old data only if the cluster has caught up with it: %s",
+    async (_, served, deleted) => {
+      left(one, 'kept');
+      copyFileSync(
+        join(import.meta.dirname, '../../core/snapshot/fixtures/etcd-3.5.db'),
+        join(work, 'host/etcd-kubectl-etcd/r-1111/old/member/snap/db'),
+      );
+      const outcome = await deleteKept(operations, ['r-1111'], { revision: served, members: 3, clusters: [] });
+      expect(outcome.deleted).toHaveLength(deleted);
+      expect(outcome.needed.map(({ reason }) => reason)).toEqual(deleted === 1 ? [] : ['kept-still-needed']);
+      expect(await listKept(operations)).toHaveLength(1 - deleted);
+    },
+  );
 });

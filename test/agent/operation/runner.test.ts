@@ -1,4 +1,6 @@
-/** The runner with real steps and a real journal: a file comes from another node as fast as the test lets it. */
+/**
+ * Tests the runner with real steps and a real journal. The test controls when a download from another node finishes.
+ */
 import { afterAll, beforeEach, expect, test } from '@jest/globals';
 import { createHash } from 'node:crypto';
 import { existsSync, mkdtempSync, readFileSync, renameSync, rmSync, writeFileSync } from 'node:fs';
@@ -33,7 +35,7 @@ afterAll(() => rmSync(work, { recursive: true, force: true }));
 let count = 0;
 let store = new OperationStore({ stateDirectory: work, node: 'n1' });
 let runner = runnerOf();
-/** What was asked of the other node, each with what lets it answer: well, or not. */
+/** The downloads requested from the other node, each with a callback that completes or fails it. */
 let fetched: { file: string; answer: (failure?: Error) => void }[] = [];
 
 function runnerOf(): StepRunner {
@@ -88,12 +90,12 @@ async function until(condition: () => boolean): Promise<void> {
   }
 }
 
-/** Lets the others have their turn: long enough for what must not happen to happen. */
+/** Yields to the event loop long enough for any unwanted action to happen. */
 async function meanwhile(): Promise<void> {
   for (let turns = 0; turns < 200; turns += 1) await turn();
 }
 
-test('before it begins and when it has ended a line is on the disk', async () => {
+test('writes a journal record before and after a step', async () => {
   const ended = lastOf(runner.run(plan.id, one, 'do'));
   await until(() => fetched.length === 1);
   expect(await journal()).toEqual(['begun one.db']);
@@ -103,7 +105,7 @@ test('before it begins and when it has ended a line is on the disk', async () =>
   expect(readFileSync(join(store.folderOf(plan.id), 'one.db'))).toEqual(snapshot);
 });
 
-test('asked twice at once, it runs once and both hear of it', async () => {
+test('runs a step once for concurrent requests, and reports the result to all of them', async () => {
   const asked = [runner.run(plan.id, one, 'do'), runner.run(plan.id, one, 'do')].map(lastOf);
   await until(() => fetched.length > 0);
   asked.push(lastOf(runner.run(plan.id, one, 'do')));
@@ -116,7 +118,7 @@ test('asked twice at once, it runs once and both hear of it', async () => {
   expect(await journal()).toEqual(['begun one.db', 'failed one.db']);
 });
 
-test('a listener that goes away does not stop it, and one that comes late hears of it', async () => {
+test('continues when a listener disconnects, and reports the result to a late listener', async () => {
   for await (const event of runner.run(plan.id, one, 'do')) {
     expect(event).toMatchObject({ event: 'progress', text: 'from n2', doneBytes: 1000 });
     break;
@@ -127,7 +129,7 @@ test('a listener that goes away does not stop it, and one that comes late hears 
   expect(fetched).toHaveLength(1);
 });
 
-test('done is not done again; what was heard the first time is said again', async () => {
+test('returns the recorded result of a completed step without running it again', async () => {
   const first = lastOf(runner.run(plan.id, one, 'do'));
   await until(() => fetched.length === 1);
   fetched[0]?.answer();
@@ -137,7 +139,7 @@ test('done is not done again; what was heard the first time is said again', asyn
   expect(fetched).toHaveLength(1);
 });
 
-test('an agent that died in it applies it again; one that failed too', async () => {
+test('runs a step again after an agent crash or a failure', async () => {
   await store.append(plan.id, { event: 'begun', step: one.id, at: new Date().toISOString() });
   for (const failure of [new Error('the other node has gone'), undefined]) {
     fetched = [];
@@ -149,7 +151,7 @@ test('an agent that died in it applies it again; one that failed too', async () 
   expect(await journal()).toEqual(['begun one.db', 'begun one.db', 'failed one.db', 'begun one.db', 'done one.db']);
 });
 
-test('one at a time', async () => {
+test('runs one step at a time', async () => {
   const ended = [runner.run(plan.id, one, 'do'), runner.run(plan.id, two, 'do')].map(lastOf);
   await until(() => fetched.length > 0);
   await meanwhile();
@@ -164,7 +166,7 @@ test('one at a time', async () => {
   expect(runner.isBusy).toBe(false);
 });
 
-test('what waits for its turn is busy as well, from the moment it is asked for', async () => {
+test('is busy from the moment a step is queued', async () => {
   expect(runner.isBusy).toBe(false);
   const ended = lastOf(runner.run(plan.id, one, 'do'));
   expect(runner.isBusy).toBe(true);
@@ -174,12 +176,12 @@ test('what waits for its turn is busy as well, from the moment it is asked for',
   expect(runner.isBusy).toBe(false);
 });
 
-test('undoing what never began changes nothing; what began is undone, once', async () => {
+test('skips the undo of a step that never began, and undoes a started step once', async () => {
   expect(await lastOf(runner.run(plan.id, one, 'undo'))).toEqual({ event: 'done', tookMs: 0 });
   expect(await journal()).toEqual([]);
   const ended = lastOf(runner.run(plan.id, one, 'do'));
   await until(() => fetched.length === 1);
-  // Asked for while it runs: it waits until that has ended.
+  // An undo requested while the step runs waits for it to end.
   const undone = lastOf(runner.run(plan.id, one, 'undo'));
   await meanwhile();
   expect(await journal()).toEqual(['begun one.db']);
@@ -191,7 +193,7 @@ test('undoing what never began changes nothing; what began is undone, once', asy
   expect(await journal()).toEqual(['begun one.db', 'done one.db', 'undoing one.db', 'undone one.db']);
 });
 
-test('what is being rolled back is not gone on with, by whichever plugin', async () => {
+test('refuses to run steps of an operation that is being rolled back', async () => {
   for (const event of ['begun', 'undoing'] as const)
     await store.append(plan.id, { event, step: one.id, at: new Date().toISOString() });
   for (const step of [one, two])
@@ -202,7 +204,7 @@ test('what is being rolled back is not gone on with, by whichever plugin', async
   expect(fetched).toEqual([]);
 });
 
-test('closed while it waited for its turn: it does not begin', async () => {
+test("doesn't start a queued step after the operation was closed", async () => {
   const ended = lastOf(runner.run(plan.id, one, 'do'));
   await until(() => fetched.length === 1);
   const waiting = lastOf(runner.run(plan.id, two, 'do'));
@@ -213,7 +215,7 @@ test('closed while it waited for its turn: it does not begin', async () => {
   expect(fetched).toHaveLength(1);
 });
 
-test('a journal that cannot be written: failed, and the next step has its turn', async () => {
+test("fails a step if the journal can't be written, and still runs the next one", async () => {
   const folder = store.folderOf(plan.id);
   const ended = lastOf(runner.run(plan.id, one, 'do'));
   await until(() => fetched.length === 1);

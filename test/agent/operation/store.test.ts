@@ -39,7 +39,7 @@ beforeEach(() => {
   store = new OperationStore({ stateDirectory, node: 'n1' });
 });
 
-test('an operation is kept as it was asked for, readable by root alone', async () => {
+test('stores an operation unchanged, readable only by root', async () => {
   expect(await store.open()).toBeUndefined();
   expect(await store.all()).toEqual([]);
   await store.takeUp(plan);
@@ -50,19 +50,25 @@ test('an operation is kept as it was asked for, readable by root alone', async (
   expect(statSync(journalFile()).mode & 0o777).toBe(0o600);
 });
 
-test('the same plan again is no change: its journal stays', async () => {
+test('keeps the journal when the same plan is opened again', async () => {
   await store.takeUp(plan);
   await store.append(plan.id, begun);
   await store.takeUp(structuredClone(plan));
   expect((await store.read(plan.id)).journal).toEqual([begun]);
 });
 
-describe('refused', () => {
+describe('opening an operation', () => {
   test.each<[what: string, before: Plan, isClosed: boolean, wanted: Plan, reason: string | undefined]>([
-    ['another while one is open', plan, false, other, 'operation-open'],
-    ['another when it is closed: taken up', plan, true, other, undefined],
-    ['the same when it is closed', plan, true, plan, 'operation-differs'],
-    ['its id with another plan', plan, false, { ...plan, title: 'restore another.db' }, 'operation-differs'],
+    ['is refused while another is open', plan, false, other, 'operation-open'],
+    ['succeeds once the other is closed', plan, true, other, undefined],
+    ['is refused if it is already closed', plan, true, plan, 'operation-differs'],
+    [
+      'is refused if its ID exists with a different plan',
+      plan,
+      false,
+      { ...plan, title: 'restore another.db' },
+      'operation-differs',
+    ],
   ])('%s', async (_what, before, isClosed, wanted, reason) => {
     await store.takeUp(before);
     if (isClosed) await store.append(before.id, closed);
@@ -77,7 +83,7 @@ describe('refused', () => {
     }
   });
 
-  test('the one that is open is named, and who began it', async () => {
+  test('names the open operation and who started it', async () => {
     await store.takeUp(plan);
     await expect(store.takeUp(other)).rejects.toMatchObject({
       what: 'operation r-7kq2m is not finished',
@@ -86,12 +92,12 @@ describe('refused', () => {
     });
   });
 
-  test.each(['..', '../../etc', 'r-7kq2m/..', 'R-7KQ2M', ''])('an id that is a path: %j', async (id) => {
+  test.each(['..', '../../etc', 'r-7kq2m/..', 'R-7KQ2M', ''])('rejects an ID that could be a path: %j', async (id) => {
     await expect(store.read(id)).rejects.toThrow('it is not an operation ID');
   });
 });
 
-test('stopped at any change, an operation is there whole or not at all, and can be taken up again', async () => {
+test('opens an operation atomically, and can retry after an interruption at any change', async () => {
   for (let after = 0, ended = false; !ended; after += 1) {
     stateDirectory = join(work, `stopped-${after}`);
     store = new OperationStore({ stateDirectory, node: 'n1' });
@@ -114,7 +120,7 @@ test('stopped at any change, an operation is there whole or not at all, and can 
   }
 });
 
-test('what an agent that was killed has left does not stand in the way', async () => {
+test('ignores the partial directory of a killed agent', async () => {
   const part = join(stateDirectory, 'operations', `.${plan.id}.part`);
   mkdirSync(part, { recursive: true });
   writeFileSync(join(part, 'plan.json'), '{"format":');
@@ -122,7 +128,7 @@ test('what an agent that was killed has left does not stand in the way', async (
   expect(await store.read(plan.id)).toEqual({ plan, journal: [], closed: false });
 });
 
-test('torn at any byte, the next line is whole and those before it stay', async () => {
+test('keeps earlier records and appends cleanly after a write torn at any byte', async () => {
   await store.takeUp(plan);
   await store.append(plan.id, begun);
   const torn = JSON.stringify({ event: 'done', step: 'stage.n1', at: begun.at, tookMs: 3, result: { ü: 'ß' } });
@@ -137,7 +143,7 @@ test('torn at any byte, the next line is whole and those before it stay', async 
   expect(readFileSync(journalFile(), 'utf8').split('\n')).toHaveLength(3);
 });
 
-test('a journal that is damaged in its middle is said to be, and nothing else begins', async () => {
+test('reports a journal that is corrupt in the middle, and opens no other operation', async () => {
   await store.takeUp(plan);
   await store.append(plan.id, begun);
   writeFileSync(journalFile(), `{"event":"clo\n${readFileSync(journalFile(), 'utf8')}`);
@@ -145,15 +151,15 @@ test('a journal that is damaged in its middle is said to be, and nothing else be
   await expect(store.takeUp(other)).rejects.toMatchObject({ reason: 'operation-unreadable' });
 });
 
-test('an operation that nobody knows', async () => {
+test('reports an unknown operation', async () => {
   await expect(store.read('r-99999')).rejects.toMatchObject({ reason: 'unknown-operation', exit: 2 });
 });
 
-describe('of another version, with steps that this one does not know', () => {
+describe('an operation from another version, with unknown steps', () => {
   const unknownSteps = (id: string) =>
     writeFileSync(join(folder(id), 'plan.json'), JSON.stringify({ ...plan, id, kind: 'of-tomorrow' }));
 
-  test('closed: history, which keeps nobody from anything', async () => {
+  test('blocks nothing if it is closed', async () => {
     await store.takeUp(other);
     await store.append(other.id, begun);
     await store.append(other.id, closed);
@@ -163,7 +169,7 @@ describe('of another version, with steps that this one does not know', () => {
     expect((await store.open())?.plan.id).toBe(plan.id);
   });
 
-  test('open: nothing else is begun', async () => {
+  test('blocks new operations if it is open', async () => {
     await store.takeUp(other);
     await store.append(other.id, begun);
     unknownSteps(other.id);
@@ -172,7 +178,7 @@ describe('of another version, with steps that this one does not know', () => {
   });
 });
 
-describe('thousands that are over', () => {
+describe('closed operations', () => {
   const numbered = (number: number): Plan => ({
     ...plan,
     id: `r-${String(number).padStart(5, '0')}`,
@@ -191,7 +197,7 @@ describe('thousands that are over', () => {
   const anew = () => new OperationStore({ stateDirectory, node: 'n1' });
   const ids = (operations: readonly { readonly plan: Plan }[]) => operations.map((each) => each.plan.id);
 
-  test('are not read again for what is open, nor for the snapshots that they have left', async () => {
+  test("aren't read again to find the open operation or list snapshots", async () => {
     for (const each of [numbered(1), numbered(2)]) {
       await store.takeUp(each);
       await store.append(each.id, saved);
@@ -217,8 +223,8 @@ describe('thousands that are over', () => {
 
   test.each([
     ['gone', () => rmSync(indexFile())],
-    ['torn off', () => writeFileSync(indexFile(), readFileSync(indexFile()).subarray(0, 60))],
-    ['of something else', () => writeFileSync(indexFile(), '\0{"id":"r-00001"}\n[]\n')],
+    ['truncated', () => writeFileSync(indexFile(), readFileSync(indexFile()).subarray(0, 60))],
+    ['garbage', () => writeFileSync(indexFile(), '\0{"id":"r-00001"}\n[]\n')],
     [
       'a folder',
       () => {
@@ -226,7 +232,7 @@ describe('thousands that are over', () => {
         mkdirSync(indexFile());
       },
     ],
-  ])('what is known of them is %s: it is read from their journals', async (_what, spoil) => {
+  ])('are read from their journals if the index is %s', async (_what, spoil) => {
     await store.takeUp(numbered(1));
     await end(numbered(1), 'abandoned');
     expect(await store.open()).toBeUndefined();
@@ -234,12 +240,12 @@ describe('thousands that are over', () => {
     const outcomes: string[] = [];
     await anew().all(({ outcome }) => outcomes.push(outcome) > 0);
     expect(outcomes).toEqual(['abandoned']);
-    // One whose folder was taken away is not known by anything else.
+    // An operation whose directory was deleted disappears, even if the index lists it.
     rmSync(folder('r-00001'), { recursive: true });
     expect(await anew().all()).toEqual([]);
   });
 
-  test('which clusters they have replaced is read from each once', async () => {
+  test('are read only once to find which clusters they replaced', async () => {
     for (const each of [numbered(1), numbered(2)]) {
       await store.takeUp(each);
       await end(each);
@@ -252,14 +258,14 @@ describe('thousands that are over', () => {
     expect(read.sort()).toEqual(['r-00001', 'r-00002']);
   });
 
-  test('what another process has closed is closed', async () => {
+  test('include an operation that another process closed', async () => {
     await store.takeUp(plan);
     expect((await store.open())?.plan.id).toBe(plan.id);
     await anew().append(plan.id, closed);
     expect(await store.open()).toBeUndefined();
   });
 
-  test('are given in pieces, the open one first, each once, also where one is closed meanwhile', async () => {
+  test('are paginated after the open one, without duplicates even if it closes between pages', async () => {
     const all = Array.from({ length: 230 }, (_, at) => numbered(at));
     for (const each of all) {
       mkdirSync(folder(each.id), { recursive: true });
@@ -279,11 +285,11 @@ describe('thousands that are over', () => {
   });
 });
 
-describe('another plan for one that is open', () => {
+describe('changing the plan of an open operation', () => {
   const begin = async (step: string) => store.append(plan.id, { ...begun, step });
   const newer = v.parse(planSchema, { ...plan, version: 2, nodes: ['n1'], phases: plan.phases.slice(0, 2) });
 
-  test('takes its place, however often; the one before stays beside it', async () => {
+  test('replaces the plan idempotently, and keeps the previous one', async () => {
     await store.takeUp(plan);
     await begin('stage.n1');
     await store.change(newer);
@@ -294,17 +300,17 @@ describe('another plan for one that is open', () => {
   });
 
   test.each<[string, () => Promise<void>, Plan]>([
-    ['no newer one', () => store.change(newer), { ...plan, title: 'another' }],
-    ['without what has begun here', () => begin('stop.n1'), { ...newer, phases: plan.phases.slice(0, 1) }],
-    ['of one that is closed', () => store.append(plan.id, closed), newer],
-  ])('%s: refused', async (_, first, wanted) => {
+    ["that isn't newer", () => store.change(newer), { ...plan, title: 'another' }],
+    ['that drops a started step', () => begin('stop.n1'), { ...newer, phases: plan.phases.slice(0, 1) }],
+    ['for a closed operation', () => store.append(plan.id, closed), newer],
+  ])('refuses a plan %s', async (_, first, wanted) => {
     await store.takeUp(plan);
     await first();
     await expect(store.change(wanted)).rejects.toMatchObject({ reason: 'operation-differs', exit: 5 });
     expect((await store.read(plan.id)).plan).not.toEqual(wanted);
   });
 
-  test('killed at any point it is the one or the other', async () => {
+  test('leaves either the old or the new plan when killed at any point', async () => {
     for (let after = 0; after < 40; after += 1) {
       stateDirectory = join(work, String((count += 1)));
       store = new OperationStore({ stateDirectory, node: 'n1' });

@@ -1,4 +1,4 @@
-/** What a node finds of the cluster that a plan was made for: against real sockets and files. */
+/** Checks a plan's assumptions against real sockets and files. */
 import { afterAll, beforeAll, expect, test } from '@jest/globals';
 import { createHash } from 'node:crypto';
 import { mkdtempSync, rmSync, writeFileSync } from 'node:fs';
@@ -46,23 +46,33 @@ const manifest = (path: string, hash = sha256): Assumption => ({
 });
 
 test.each<[what: string, assumed: () => Assumption, more: Partial<Verifying>, why: string | undefined]>([
-  ['a machine that is off', () => off(['https://127.0.0.1:1']), {}, undefined],
+  ['accepts a dead node that is off', () => off(['https://127.0.0.1:1']), {}, undefined],
   [
-    'its etcd answers, whomever it trusts',
+    'rejects a dead node whose etcd port is open, even if TLS fails',
     () => off([url]),
     {},
     'cp2 is considered dead, but its etcd answers cp1 at https',
   ],
   ['its agent answers', () => off([]), { askAgent: () => Promise.resolve('{}') }, 'but its agent answers cp1'],
-  ['its agent refuses, and so is there', () => off([]), { askAgent: failing('access-refused') }, 'its agent answers'],
-  ['a node that nobody knows', () => off([]), { askAgent: failing('unknown-node') }, undefined],
-  ['the same manifest', () => manifest('/etcd.yaml'), {}, undefined],
-  ['edited meanwhile', () => manifest('/etcd.yaml', 'ab'), {}, '/etcd.yaml on cp1 was edited'],
-  ['taken away meanwhile', () => manifest('/gone.yaml'), {}, '/gone.yaml on cp1 is gone'],
-  ['moved by the operation itself', () => manifest('/gone.yaml'), { hasTouched: true }, undefined],
-  ['not fenced, as before', () => ({ that: 'fence' }), {}, undefined],
-  ['fenced meanwhile', () => ({ that: 'fence' }), { fencedBy: 'r-23456' }, 'cp1 was fenced by r-23456'],
-  ['an etcd that is stopped has no quorum', () => ({ that: 'no-quorum', memberId: 'a001' }), {}, undefined],
+  [
+    'rejects a dead node whose agent refuses access',
+    () => off([]),
+    { askAgent: failing('access-refused') },
+    'its agent answers',
+  ],
+  ['accepts a dead node that is unknown', () => off([]), { askAgent: failing('unknown-node') }, undefined],
+  ['accepts an unchanged manifest', () => manifest('/etcd.yaml'), {}, undefined],
+  ['rejects an edited manifest', () => manifest('/etcd.yaml', 'ab'), {}, '/etcd.yaml on cp1 was edited'],
+  ['rejects a removed manifest', () => manifest('/gone.yaml'), {}, '/gone.yaml on cp1 is gone'],
+  ['accepts a manifest that the operation itself moved', () => manifest('/gone.yaml'), { hasTouched: true }, undefined],
+  ['accepts a node that is still unfenced', () => ({ that: 'fence' }), {}, undefined],
+  [
+    'rejects a node that was fenced since',
+    () => ({ that: 'fence' }),
+    { fencedBy: 'r-23456' },
+    'cp1 was fenced by r-23456',
+  ],
+  ['treats a stopped etcd as having no quorum', () => ({ that: 'no-quorum', memberId: 'a001' }), {}, undefined],
 ])('%s', async (_, assumed, more, why) => {
   const held = assertHolds([assumed()], looking(more));
   if (why === undefined) await expect(held).resolves.toBeUndefined();

@@ -1,4 +1,4 @@
-/** What operations that are over have put aside, and nobody has put back: on a file system, from their plans. */
+/** Finds manifests that closed operations moved aside and nobody put back, from the plans and the file system. */
 import { describe, expect, test } from '@jest/globals';
 import { workloadsSetAside, explainMissingEtcd } from '../../../agent/operation/workloads-set-aside.ts';
 import type { KeptOperation } from '../../../core/operation/messages.ts';
@@ -12,7 +12,7 @@ const etcd = podOf('etcd', 'cp3');
 const manifest = '/etc/kubernetes/manifests/etcd.yaml';
 const aside = (id: string) => `/etc/kubernetes/kubectl-etcd/${id}/etcd.yaml`;
 
-/** One that has stopped etcd on a node. */
+/** An operation that stopped etcd on a node. */
 function operation(id: string, { closed = true, node = 'cp3' } = {}): KeptOperation {
   const does: Step = { kind: 'stop', workloads: [withOwnAside(id, etcd)], graceSeconds: 2, startsAgain: true };
   return {
@@ -42,19 +42,29 @@ async function parked(files: readonly string[], operations: readonly KeptOperati
 describe('a manifest that was put aside', () => {
   const [old, newer] = ['m-23456', 'm-34567'];
   test.each<[what: string, files: string[], operations: KeptOperation[], parked: string[]]>([
-    ['is taken up again', [aside(old)], [operation(old)], [aside(old)]],
-    ['is not, where another is in its place', [aside(old), manifest], [operation(old)], []],
-    ['is not, where it is gone', [], [operation(old)], []],
-    ['is not while its operation goes on: that puts it back', [aside(old)], [operation(old, { closed: false })], []],
-    ['is not, where it was put aside on another node', [aside(old)], [operation(old, { node: 'cp2' })], []],
-    ['of two the newer one counts', [aside(old), aside(newer)], [operation(newer), operation(old)], [aside(newer)]],
-    ['of two the one that is there', [aside(old)], [operation(newer), operation(old)], [aside(old)]],
+    ['is found', [aside(old)], [operation(old)], [aside(old)]],
+    ['is ignored if another manifest replaced it', [aside(old), manifest], [operation(old)], []],
+    ['is ignored if it is gone', [], [operation(old)], []],
+    ['is ignored while its operation is open', [aside(old)], [operation(old, { closed: false })], []],
+    ['is ignored if it belongs to another node', [aside(old)], [operation(old, { node: 'cp2' })], []],
+    [
+      'comes from the newer of two operations',
+      [aside(old), aside(newer)],
+      [operation(newer), operation(old)],
+      [aside(newer)],
+    ],
+    [
+      'comes from the older operation if only that copy exists',
+      [aside(old)],
+      [operation(newer), operation(old)],
+      [aside(old)],
+    ],
   ])('%s', async (_, files, operations, expected) => {
     expect(await parked(files, operations)).toEqual(expected);
   });
 });
 
-describe('no etcd is set up on a node', () => {
+describe('when a node has no etcd manifest', () => {
   const noEtcd = { reason: 'etcd-not-found', what: 'there is no etcd on this node', exit: 1, next: 'where is it?' };
   const survey = { node: 'cp3', workloads: [], obstacles: [], noEtcd };
   const next = async (outcome: 'abandoned' | 'done') => {
@@ -64,13 +74,13 @@ describe('no etcd is set up on a node', () => {
     return (await explainMissingEtcd(survey, { store: { all }, root: host.root, node: 'cp3' })).noEtcd?.next;
   };
 
-  test('an operation was abandoned half-way: the command that puts its manifest back', async () => {
+  test('shows the command that restores it if an operation was abandoned halfway', async () => {
     expect(await next('abandoned')).toBe(
       `an abandoned operation moved it aside; on the node: mv ${aside('r-23456')} /etc/kubernetes/manifests/`,
     );
   });
 
-  test('its member was taken out: nothing is to run there', async () => {
+  test("doesn't suggest restoring it if the member was removed", async () => {
     expect(await next('done')).toBe('where is it?');
   });
 });

@@ -10,7 +10,7 @@ class Connection {
 }
 const limits = { many: 3, most: 5, graceMs: 1_000 };
 
-/** `a@0 a@100 b@1200`: from which address, when. @returns which of them were sent away, in their order. */
+/** `a@0 a@100 b@1200` gives each connection's address and arrival time. @returns the evicted connections, in order. */
 function gone(line: string): string[] {
   const list = new HalfOpen<Connection>(limits);
   const came = line.split(' ').map((word, index) => {
@@ -22,20 +22,20 @@ function gone(line: string): string[] {
   return came.filter(({ connection }) => connection.destroyed).map(({ word }) => word);
 }
 
-describe('who has to go', () => {
+describe('eviction', () => {
   test.each([
-    ['a@0 a@0 a@0', [], 'as many as there may be'],
-    ['a@0 a@1 a@2 a@3 a@4', [], 'many at once, and all of them new'],
-    ['a@0 a@1 a@2 a@3 a@4 a@5', ['a@0'], 'more than there may ever be: the oldest'],
-    ['a@0 a@1 a@2 b@1500', ['a@0'], 'one that had its second, when another comes'],
-    ['b@0 a@1 a@2 a@3 b@1500', ['a@1'], 'of the address that has the most, not the oldest of all'],
-    ['b@0 a@1 a@2 a@900 a@901 a@902 a@903', ['a@1', 'a@2'], 'who says nothing pushes out his own'],
+    ['a@0 a@0 a@0', [], 'at the soft limit'],
+    ['a@0 a@1 a@2 a@3 a@4', [], 'all within the grace period'],
+    ['a@0 a@1 a@2 a@3 a@4 a@5', ['a@0'], 'the oldest goes above the hard limit'],
+    ['a@0 a@1 a@2 b@1500', ['a@0'], 'a new connection evicts one past its grace period'],
+    ['b@0 a@1 a@2 a@3 b@1500', ['a@1'], 'the busiest address loses a connection first'],
+    ['b@0 a@1 a@2 a@900 a@901 a@902 a@903', ['a@1', 'a@2'], 'a flooding address evicts only its own connections'],
   ])('%s: %j (%s)', (line, expected) => {
     expect(gone(line)).toEqual(expected);
   });
 });
 
-test('never more than there may be, whoever comes; and who has just come stays', () => {
+test('never exceeds the hard limit, and never evicts the newest connection', () => {
   fc.assert(
     fc.property(fc.array(fc.record({ from: fc.constantFrom('a', 'b', 'c'), waitMs: fc.nat(2_000) })), (comers) => {
       const list = new HalfOpen<Connection>(limits);
@@ -51,7 +51,7 @@ test('never more than there may be, whoever comes; and who has just come stays',
   );
 });
 
-test('who has shown a certificate is not sent away, and a key that was used again is not mistaken', () => {
+test("doesn't evict an authenticated connection, or confuse connections that share a key", () => {
   const list = new HalfOpen<Connection>(limits);
   const [first, second] = [new Connection(), new Connection()];
   list.add(first, { from: 'a', key: 'k' }, 0);

@@ -3,7 +3,7 @@ import { nodeEtcd } from '../../../agent/serve/node-etcd.ts';
 import { scratchRoot } from '../host/fs/scratch-root.ts';
 import { podWith } from '../host/static-pod/manifests.ts';
 
-test('a data directory that cannot be followed keeps nobody from asking etcd', async () => {
+test("returns etcd's endpoint even if the data directory is a symlink loop", async () => {
   const command = ['etcd', '--data-dir=/data/etcd', '--listen-client-urls=http://127.0.0.1:2379'];
   const volumes = [{ name: 'data', hostPath: { path: '/data' } }];
   const container = { name: 'etcd', command, volumeMounts: [{ name: 'data', mountPath: '/data' }] };

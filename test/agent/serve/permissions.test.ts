@@ -23,7 +23,7 @@ test.each<[method: string, target: string, readOnly: boolean, backup: boolean]>(
   ['POST', '/v1/backup/run', false, true],
   ['GET', '/v1/history', true, true],
   ['POST', '/v1/compact', false, false],
-  // What a request is passed on as counts, however often and however it is written.
+  // A forwarded request is judged by its final target, however it is nested or spelled.
   ['GET', '/v1/nodes/cp2/v1/stores/definitions', false, false],
   ['GET', '/v1/all/v1/stores/definitions', false, false],
   ['GET', '/v1/nodes/cp2/v1/nodes/cp3/v1/stores/definitions', false, false],

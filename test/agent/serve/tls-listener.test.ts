@@ -19,8 +19,8 @@ function credentials(role: 'agent' | 'plugin', by = authority) {
 const idleMs = 300;
 
 test.each([
-  ['who gives a sign of life stays, with nothing to say for long', 50, false],
-  ['who gives none is gone', undefined, true],
+  ['keeps an idle connection that sends pings', 50, false],
+  ['closes an idle connection that sends no pings', undefined, true],
 ])('%s', async (_, pingEveryMs, closed) => {
   const own = credentials('agent');
   const listener = new TlsListener({
@@ -51,7 +51,7 @@ test.each([
   await listener.close();
 });
 
-test('who withdraws his own certificate stays until he has heard of it, and nobody comes in with it', async () => {
+test("keeps a self-revoked certificate's connection open for the response, but refuses new ones", async () => {
   const own = credentials('agent');
   const person = credentials('plugin');
   const { serial } = readCertificate(person.certificate);
@@ -80,7 +80,7 @@ test('who withdraws his own certificate stays until he has heard of it, and nobo
   await listener.close();
 }, 30_000);
 
-test('people wait until the agent has asked others what was revoked; agents do not', async () => {
+test('makes users, but not agents, wait until revocations are synced from the other agents', async () => {
   const own = credentials('agent');
   const person = credentials('plugin');
   const ready = Promise.withResolvers<unknown>();
@@ -105,7 +105,7 @@ test('people wait until the agent has asked others what was revoked; agents do n
   await listener.close();
 }, 30_000);
 
-test('an authority that was replaced: nobody who came in under it stays', async () => {
+test('closes existing connections when the CA is replaced', async () => {
   let own = credentials('agent');
   const listener = new TlsListener({
     node: 'cp1',

@@ -18,7 +18,7 @@ const agent = (options: { lifeMs?: number; nowMs?: number } = {}) =>
     ...options,
   });
 
-/** What OpenSSL says of it, at its strictest. */
+/** The output of OpenSSL's strictest verification. */
 function openssl(purpose: string, certificate: string, ca = authority.certificate): string {
   const work = mkdtempSync('/tmp/kec-');
   try {
@@ -41,24 +41,24 @@ function openssl(purpose: string, certificate: string, ca = authority.certificat
   }
 }
 
-describe('what OpenSSL makes of them', () => {
+describe('verification by OpenSSL', () => {
   const plugin = issueCertificate({ authority, publicKey, role: 'plugin', name: 'anna@laptop' });
   test.each([
-    ['an agent as a server', 'sslserver', agent().certificate, /OK/],
-    ['an agent as a client', 'sslclient', agent().certificate, /OK/],
-    ['a person as a client', 'sslclient', plugin.certificate, /OK/],
-    ['a person as a server', 'sslserver', plugin.certificate, /unsuitable certificate purpose/],
-    ['the authority itself', 'any', authority.certificate, /OK/],
+    ['accepts an agent as a server', 'sslserver', agent().certificate, /OK/],
+    ['accepts an agent as a client', 'sslclient', agent().certificate, /OK/],
+    ['accepts a user as a client', 'sslclient', plugin.certificate, /OK/],
+    ['rejects a user as a server', 'sslserver', plugin.certificate, /unsuitable certificate purpose/],
+    ['accepts the CA itself', 'any', authority.certificate, /OK/],
   ])('%s', (_, purpose, certificate, says) => {
     expect(openssl(purpose, certificate)).toMatch(says);
   });
 
-  test('one of another installation of the same name', () => {
+  test('rejects a certificate from another installation with the same name', () => {
     const other = makeAuthority({ clusterName: 'prod-eu1' });
     expect(openssl('sslserver', agent().certificate, other.certificate)).toMatch(/unable to get local issuer|failed/);
   });
 
-  test('what a certificate that is none of an authority has signed', () => {
+  test('rejects a certificate signed by a non-CA', () => {
     const keys = newKeys();
     const own = issueCertificate({ authority, publicKey: keys.publicKey, role: 'plugin', name: 'mallory' });
     const forged = issueCertificate({
@@ -71,7 +71,7 @@ describe('what OpenSSL makes of them', () => {
   });
 });
 
-test('says whose it is, from a day before until the end of its life', () => {
+test('names its owner, and is valid from a day earlier until its lifetime ends', () => {
   const nowMs = Date.parse('2026-11-21T12:00:00Z');
   const { certificate, serial } = agent({ nowMs, lifeMs: 10 * dayMs });
   expect(readCertificate(certificate)).toMatchObject({
@@ -85,35 +85,35 @@ test('says whose it is, from a day before until the end of its life', () => {
   expect(new X509Certificate(certificate).checkHost('cp2.agents.kubectl-etcd')).toBeUndefined();
 });
 
-test('never outlives its authority', () => {
+test('never outlives its CA', () => {
   const { notAfter } = agent({ lifeMs: 100 * 365 * dayMs });
   expect(notAfter.getTime()).toBeLessThanOrEqual(readCertificate(authority.certificate).notAfter.getTime());
 });
 
-test('after 2049, when the form of times changes', () => {
+test('handles dates after 2049, when the time encoding changes', () => {
   const old = makeAuthority({ clusterName: 'old', nowMs: Date.parse('2048-01-01T00:00:00Z') });
   expect(readCertificate(old.certificate).notAfter.toISOString().slice(0, 4)).toBe('2057');
 });
 
-test('every serial number is new, and its length the same', () => {
+test('uses unique serial numbers of constant length', () => {
   const serials = Array.from({ length: 50 }, () => agent().serial);
   expect(new Set(serials).size).toBe(50);
   for (const serial of serials) expect(serial).toMatch(/^[4-7][0-9a-f]{31}$/);
 });
 
-test.each(['rsa', 'ed25519'] as const)('a key that is %s is refused', (kind) => {
+test.each(['rsa', 'ed25519'] as const)('refuses an %s key', (kind) => {
   const pair = kind === 'rsa' ? generateKeyPairSync('rsa', { modulusLength: 2048 }) : generateKeyPairSync('ed25519');
   const pem = pair.publicKey.export({ type: 'spki', format: 'pem' }).toString();
   expect(() => issueCertificate({ authority, publicKey: pem, role: 'plugin', name: 'x' })).toThrow('P-256');
 });
 
-test('whoever has read one can open TLS connections', () => {
+test("reading a certificate doesn't break later TLS connections", () => {
   const module = join(import.meta.dirname, '../../../core/access/read-certificate.ts');
   const program = `
     const { readCertificate } = await import(${JSON.stringify(module)});
     readCertificate(${JSON.stringify(authority.certificate)});
     console.log(typeof process.getBuiltinModule('node:tls').createSecureContext);`;
   const argv = ['--no-warnings', '--input-type=module', '--eval', program];
-  // In a process of its own: here, TLS was loaded long ago.
+  // Use a new process, because this one has already loaded TLS.
   expect(execFileSync(process.execPath, argv, { encoding: 'utf8' })).toBe('function\n');
 });

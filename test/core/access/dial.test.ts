@@ -14,9 +14,9 @@ afterEach(() => {
 });
 
 test.each([
-  ['own', 'the agent'],
-  ['foreign', 'no agent, whatever NODE_TLS_REJECT_UNAUTHORIZED says'],
-])('a server with a certificate of the %s authority is %s', async (whose) => {
+  ['own', 'accepted'],
+  ['foreign', 'rejected, regardless of NODE_TLS_REJECT_UNAUTHORIZED'],
+])('a server certificate from the %s CA is %s', async (whose) => {
   const [own, foreign] = [makeAuthority({ clusterName: 'prod' }), makeAuthority({ clusterName: 'prod' })];
   const of = (authority: typeof own, role: 'agent' | 'plugin') => {
     const { key, publicKey } = newKeys();
@@ -38,7 +38,7 @@ test.each([
   }
 });
 
-test('one that takes the connection and says nothing is given up, whether or not anybody else has a limit', async () => {
+test("times out on a server that accepts the connection but sends nothing, even without a caller's timeout", async () => {
   const authority = makeAuthority({ clusterName: 'prod' });
   const { key, publicKey } = newKeys();
   const own = issueCertificate({ authority, publicKey, role: 'agent', name: 'cp2' });

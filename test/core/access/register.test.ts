@@ -27,7 +27,7 @@ const definitions = fc.uniqueArray(
       name: fc.constantFrom('offsite', 'nodes'),
       url: fc.constantFrom('s3://one', 's3://other'),
       removed: fc.constant(true),
-      /** What this version knows nothing of. */
+      /** A field that this version doesn't know. */
       later: fc.record({ field: fc.boolean() }),
     },
     { requiredKeys: ['version', 'name'] },
@@ -79,17 +79,17 @@ const registers: fc.Arbitrary<Register> = fc
     stores: definitions,
     schedules: definitions,
   })
-  // As every register is: what was merged with nothing stands in order.
+  // Merging with an empty register sorts the records, as in every real register.
   .map(({ cluster, ...rest }) =>
     mergeRegisters(emptyRegister, { ...rest, ...(cluster === undefined ? {} : { cluster }) }),
   );
 
-describe('merging: any order, any number of times', () => {
-  test('of two it does not matter which comes first', () => {
+describe('merging', () => {
+  test('is commutative', () => {
     fc.assert(fc.property(registers, registers, (a, b) => expect(mergeRegisters(a, b)).toEqual(mergeRegisters(b, a))));
   });
 
-  test('of three it does not matter which two meet first', () => {
+  test('is associative', () => {
     fc.assert(
       fc.property(registers, registers, registers, (a, b, c) =>
         expect(mergeRegisters(mergeRegisters(a, b), c)).toEqual(mergeRegisters(a, mergeRegisters(b, c))),
@@ -97,7 +97,7 @@ describe('merging: any order, any number of times', () => {
     );
   });
 
-  test('once more changes nothing', () => {
+  test('is idempotent', () => {
     fc.assert(
       fc.property(registers, registers, (a, b) => {
         const merged = mergeRegisters(a, b);
@@ -107,7 +107,7 @@ describe('merging: any order, any number of times', () => {
     );
   });
 
-  test('what was revoked stays revoked', () => {
+  test('keeps every revocation', () => {
     fc.assert(
       fc.property(registers, registers, (a, b) => {
         const merged = new Set(mergeRegisters(a, b).revocations.map((each) => each.serial));
@@ -117,7 +117,7 @@ describe('merging: any order, any number of times', () => {
   });
 });
 
-test('a fence that was lifted stays so, whoever brings it back; one of another operation holds', () => {
+test("keeps a lifted fence lifted, without affecting another operation's fence", () => {
   const fence = { node: 'cp3', operation: 'r-2345', at: '2026-11-21T00:00:00.000Z', by: 'anna' };
   const fenced = { ...emptyRegister, fences: [fence] };
   const lifted = { ...emptyRegister, fences: [{ ...fence, lifted: { at: '2026-11-22T00:00:00.000Z', by: 'ben' } }] };
@@ -125,7 +125,7 @@ test('a fence that was lifted stays so, whoever brings it back; one of another o
   expect(standingFences(mergeRegisters(lifted, fenced))).toEqual([]);
   const again = { ...emptyRegister, fences: [{ ...fence, operation: 'r-2346' }] };
   expect(standingFences(mergeRegisters(mergeRegisters(again, lifted), fenced))).toEqual(again.fences);
-  // Those that know of none go on writing the register that they know.
+  // Without fences, the register keeps the format that older agents write.
   expect(mergeRegisters(emptyRegister, emptyRegister)).not.toHaveProperty('fences');
   expect(pruneRegister(fenced, Date.parse('2036-01-01T00:00:00Z')).fences).toEqual([fence]);
 });
@@ -134,7 +134,7 @@ describe.each(['stores', 'schedules'] as const)('%s', (kind) => {
   const first = withDefinition(emptyRegister, kind, { name: 'offsite', url: 's3://one' });
   const second = withDefinition(first, kind, { name: 'offsite', url: 's3://other' });
 
-  test('the newer version counts, and one that was removed is not brought back', () => {
+  test("prefers the newer version, and doesn't revive a removed definition", () => {
     expect(mergeRegisters(second, first)[kind]).toEqual([{ name: 'offsite', url: 's3://other', version: 2 }]);
     const removed = withDefinition(second, kind, { name: 'offsite', removed: true });
     expect(presentDefinitions(mergeRegisters(first, mergeRegisters(second, removed))[kind])).toEqual([]);
@@ -142,7 +142,7 @@ describe.each(['stores', 'schedules'] as const)('%s', (kind) => {
     expect(presentDefinitions(mergeRegisters(removed, again)[kind])).toHaveLength(1);
   });
 
-  test('that one was removed is remembered for 90 days, and does not win later over what was made anew under its name', () => {
+  test("keeps a tombstone for 90 days, after which it doesn't override a recreated definition", () => {
     const [nowMs, dayMs] = [Date.parse('2026-11-20T00:00:00Z'), 24 * 3_600_000];
     const removed = { name: 'offsite', removed: true, version: 5, at: '2026-08-22T00:00:00.000Z' };
     const long = { ...emptyRegister, [kind]: [removed, { name: 'there', version: 1, at: removed.at }] };
@@ -151,17 +151,17 @@ describe.each(['stores', 'schedules'] as const)('%s', (kind) => {
     const merged = mergePruned(first, long, nowMs)[kind] ?? [];
     expect(merged.map(({ name, version: of }) => `${name} ${of}`)).toEqual(['offsite 1', 'there 1']);
     expect(mergePruned(long, first, nowMs)[kind]).toEqual(merged);
-    // One of an earlier version that does not say when.
+    // A tombstone from an older version, without a timestamp.
     expect(pruneRegister({ ...emptyRegister, [kind]: [{ ...removed, at: undefined }] }, nowMs)[kind]).toHaveLength(1);
   });
 
-  test('what a newer agent says in them goes through one that does not know it', () => {
+  test('preserves unknown fields from a newer agent', () => {
     const later = { ...emptyRegister, [kind]: [{ name: 'offsite', version: 1, later: { field: 1 } }] };
     expect(v.parse(registerSchema, later)[kind]).toEqual(later[kind]);
   });
 });
 
-test('what is shown has no stores, and merging it back loses none', () => {
+test('omits stores from the shown register, and loses none when that is merged back', () => {
   fc.assert(
     fc.property(registers, (whole) => {
       const shown = withoutSecrets(whole);
@@ -171,14 +171,14 @@ test('what is shown has no stores, and merging it back loses none', () => {
   );
 });
 
-test('a node that moves is known at its new place everywhere, whatever the clocks say', () => {
+test("propagates a node's new address regardless of clocks", () => {
   const before = withNode(emptyRegister, { name: 'cp1', addresses: ['10.0.0.1'], port: 2378 });
   const after = withNode(before, { name: 'cp1', addresses: ['10.0.0.9'], port: 2378 });
   expect(mergeRegisters(after, before)).toEqual(after);
   expect(presentNodes(mergeRegisters(before, after))[0]?.addresses).toEqual(['10.0.0.9']);
 });
 
-test('a node that has left is not brought back by who has not heard of it, and comes back when it says so itself', () => {
+test("doesn't revive a removed node from a stale register, but lets it register again", () => {
   const node = { name: 'cp1', addresses: ['10.0.0.1'], port: 2378 };
   const there = withNode(emptyRegister, node);
   const left = withNode(there, { ...node, removed: true });
@@ -186,7 +186,7 @@ test('a node that has left is not brought back by who has not heard of it, and c
   expect(presentNodes(mergeRegisters(left, withNode(left, node)))).toHaveLength(1);
 });
 
-test('a cluster that was renamed has its new name', () => {
+test("propagates a cluster's new name", () => {
   const named = withCluster(emptyRegister, { name: 'one', apiServers: [] });
   const renamed = withCluster(named, { name: 'two', apiServers: [] });
   expect(mergeRegisters(named, renamed).cluster?.name).toBe('two');
@@ -196,7 +196,7 @@ test.each([
   ['before it expires', '2026-12-01T00:00:00Z', 1],
   ['in the months after', '2027-02-01T00:00:00Z', 1],
   ['a year later', '2028-01-01T00:00:00Z', 0],
-])('a certificate and its revocation are kept %s', (_, now, kept) => {
+])('prunes a certificate and its revocation only long after expiry: %s', (_, now, kept) => {
   const each = { serial: '4000000000000001', expiresAt: '2026-12-24T00:00:00.000Z' };
   const pruned = pruneRegister(
     {

@@ -1,4 +1,4 @@
-/** New data for an etcd whose directories are gone: built by etcd's own tool, and for whom it has to be. */
+/** Builds new data with etcd's own tool when etcd's directories are gone, and checks its ownership. */
 import { afterEach, beforeEach, expect, test } from '@jest/globals';
 import { chownSync, lstatSync, mkdirSync, mkdtempSync, readdirSync, rmSync } from 'node:fs';
 import { copyFile } from 'node:fs/promises';
@@ -11,7 +11,7 @@ import { identityOf } from '../../../../core/operation/identity.ts';
 import { fixtures } from '../../../core/snapshot/fixtures/fixtures.ts';
 import { realEtcd } from '../../etcd/tools/real-etcd.ts';
 
-/** Only root can give files away; anybody else can give them to himself. */
+/** Only root can chown to another user; other users chown to themselves. */
 const [uid, gid] = process.getuid?.() === 0 ? [4021, 4022] : [process.getuid?.() ?? 0, process.getgid?.() ?? 0];
 
 let work: string;
@@ -23,7 +23,7 @@ beforeEach(() => {
 });
 afterEach(() => rmSync(work, { recursive: true, force: true }));
 
-test('everything was wiped, its directories too: they belong to whom the folder above belongs to, and to nobody else', async () => {
+test("recreates wiped directories with mode 0700 and the parent directory's owner", async () => {
   const { folder: etcdFolder, version: etcdVersion } = await realEtcd('3.5');
   await copyFile(fixtures.etcd35, join(work, 'operation/snapshot.db'));
   const [dataDir, walDir] = [join(work, 'home/etcd/default'), join(work, 'home/wal')];

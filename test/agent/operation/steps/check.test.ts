@@ -1,4 +1,4 @@
-/** The last look before an API server sees the new data: three real etcds. */
+/** The last check before an API server sees the new data, against three real etcd members. */
 import { afterAll, beforeAll, expect, test } from '@jest/globals';
 import { checkStep } from '../../../../agent/operation/steps/check.ts';
 import type { StepContext } from '../../../../agent/operation/steps/step.ts';
@@ -31,14 +31,14 @@ function step(more: Partial<StepOf<'check'>> = {}): StepOf<'check'> {
   return { kind: 'check', identity: identity(), endpoints, revisionAtLeast: written + 1, liveKeys: written, ...more };
 }
 
-test('every key is there, and a key too few is none', async () => {
+test('passes if the key count matches, and fails if a key is missing', async () => {
   expect(await checkStep.apply(step(), context)).toMatchObject({ revision: written + 1, keys: written });
   await expect(checkStep.apply(step({ liveKeys: written + 1 }), context)).rejects.toMatchObject({
     reason: 'keys-differ',
   });
 }, 30_000);
 
-test('a revision that the members have not, and a member that is not of the plan', async () => {
+test("fails on a revision that is too low, or on a member that isn't in the plan", async () => {
   await expect(checkStep.apply(step({ revisionAtLeast: 1_000 }), context)).rejects.toMatchObject({
     why: expect.stringContaining('below 1000') as unknown,
   });
@@ -48,7 +48,7 @@ test('a revision that the members have not, and a member that is not of the plan
   ).rejects.toMatchObject({ reason: 'members-not-healthy' });
 }, 30_000);
 
-test('resumed after etcd has compacted by itself: the restored revision can no longer be counted', async () => {
+test('skips the key count if etcd has compacted the restored revision before a resume', async () => {
   for (let index = 0; index < 3; index += 1) await cluster.put('n1', 'later');
   cluster.ctl('n1', 'compact', String(written + 3));
   expect(await checkStep.apply(step(), context)).toMatchObject({ revision: written + 4, keys: undefined });

@@ -1,4 +1,4 @@
-/** Files on a disk, stopped at each of their renames, gone on with and undone. */
+/** Interrupts the certificate exchange at each rename on a real disk, then resumes or undoes it. */
 import { afterEach, beforeEach, describe, expect, test } from '@jest/globals';
 import {
   existsSync,
@@ -36,7 +36,7 @@ beforeEach(() => {
   write('ca.crt', authority.certificate);
   write('ca.key', authority.key, 0o600);
   for (const name of ['server', 'peer']) {
-    // Keys on a curve: those of RSA take their time.
+    // EC keys, because RSA keys are slow to generate.
     const { key, publicKey } = newKeys();
     write(
       `${name}.crt`,
@@ -69,7 +69,7 @@ const context = () =>
     signal: new AbortController().signal,
   }) as unknown as StepContext;
 
-/** Everything below the folder of the certificates, with content and mode. */
+/** Every file under the directory, with its content and mode. */
 function whole(folder = at('/etc')): Record<string, string> {
   const entries = readdirSync(folder, { recursive: true, withFileTypes: true }).filter((entry) => entry.isFile());
   return Object.fromEntries(
@@ -80,11 +80,11 @@ function whole(folder = at('/etc')): Record<string, string> {
   );
 }
 
-test('new ones in their place, like the old; the old ones kept for nobody else to read; and all of it undone', async () => {
+test('installs matching new certificates, keeps the old ones private, and can undo it all', async () => {
   const before = whole();
   const leaf = new X509Certificate(read(`${pki}/server.crt`));
   await issueCertificatesStep.apply(issue, context());
-  // Nothing is changed by issuing.
+  // Issuing doesn't change the live files.
   expect(whole()).toMatchObject(before);
   await exchangeCertificatesStep.apply(had(), context());
   const now = new X509Certificate(read(`${pki}/server.crt`));
@@ -103,7 +103,7 @@ test('new ones in their place, like the old; the old ones kept for nobody else t
   expect(whole()).toEqual(before);
 });
 
-test('whoever looks meanwhile finds a file at every moment, there and back', async () => {
+test('never leaves a file missing during apply or undo', async () => {
   await issueCertificatesStep.apply(issue, context());
   const looked = new Int32Array(new SharedArrayBuffer(12));
   const files = pairFiles.flatMap(({ certFile, keyFile }) => [at(certFile), at(keyFile)]);
@@ -122,7 +122,7 @@ test('whoever looks meanwhile finds a file at every moment, there and back', asy
   expect({ missing: Atomics.load(looked, 2) }).toEqual({ missing: 0 });
 });
 
-test('what was missing is made anew, and missing again when that is undone', async () => {
+test('creates missing files, and removes them again on undo', async () => {
   for (const { certFile, keyFile } of pairFiles) for (const file of [certFile, keyFile]) rmSync(at(file));
   const before = whole();
   await issueCertificatesStep.apply(issue, context());
@@ -134,7 +134,7 @@ test('what was missing is made anew, and missing again when that is undone', asy
   expect(whole()).toEqual(before);
 });
 
-test('what the file held of the authorities above is in the new one as well', async () => {
+test('keeps the CA chain from the old certificate file', async () => {
   writeFileSync(at(`${pki}/server.crt`), `${read(`${pki}/server.crt`)}${read(`${pki}/ca.crt`)}`);
   await issueCertificatesStep.apply(issue, context());
   await exchangeCertificatesStep.apply(had(), context());
@@ -142,7 +142,7 @@ test('what the file held of the authorities above is in the new one as well', as
   expect(read(`${pki}/server.crt`).match(/BEGIN/g)).toHaveLength(2);
 });
 
-test('through a symbolic link: the file that it leads to is exchanged, and the link stays', async () => {
+test('replaces the target of a symlink, not the link', async () => {
   mkdirSync(at('/data'), { recursive: true });
   writeFileSync(at('/data/server.crt'), read(`${pki}/server.crt`));
   rmSync(at(`${pki}/server.crt`));
@@ -154,9 +154,9 @@ test('through a symbolic link: the file that it leads to is exchanged, and the l
   expect(read('/data/.kubectl-etcd/c-test1/old/server.crt')).toBe(old);
 });
 
-describe('killed in the middle', () => {
+describe('when killed halfway', () => {
   const steps = 8;
-  /** The first `count` changes that an exchange makes, as a process that is killed there leaves them: second names first, then renames. */
+  /** Simulates a process killed after the first `count` changes of an exchange: hard links first, then renames. */
   async function killedAfter(count: number): Promise<void> {
     const { link, rename } = await import('node:fs/promises');
     const files = pairFiles.flatMap(({ certFile, keyFile }) => [keyFile, certFile]);
@@ -170,7 +170,7 @@ describe('killed in the middle', () => {
     for (const change of changes.slice(0, count)) await change();
   }
 
-  test.each(Array.from({ length: steps + 1 }, (_, count) => count))('after %i changes: gone on with', async (count) => {
+  test.each(Array.from({ length: steps + 1 }, (_, count) => count))('resumes after %i changes', async (count) => {
     const olds = pairFiles.map(({ certFile }) => read(certFile));
     await issueCertificatesStep.apply(issue, context());
     await killedAfter(count);
@@ -183,7 +183,7 @@ describe('killed in the middle', () => {
     await exchangeCertificatesStep.apply(had(), context());
   });
 
-  test.each(Array.from({ length: steps + 1 }, (_, count) => count))('after %i changes: undone', async (count) => {
+  test.each(Array.from({ length: steps + 1 }, (_, count) => count))('can be undone after %i changes', async (count) => {
     const before = whole();
     await issueCertificatesStep.apply(issue, context());
     await killedAfter(count);
@@ -193,7 +193,7 @@ describe('killed in the middle', () => {
     expect(whole()).toEqual(before);
   });
 
-  test('a file that was being written is written again', async () => {
+  test('rewrites a partially written file', async () => {
     await issueCertificatesStep.apply(issue, context());
     const fresh = at(`${pki}/.kubectl-etcd/c-test1/new/server.crt`);
     writeFileSync(fresh, readFileSync(fresh, 'utf8').slice(0, 100));
@@ -209,7 +209,7 @@ test.each([
     () => rmSync(at(`${pki}/.kubectl-etcd/c-test1/new`), { recursive: true }),
     'certificate-not-issued',
   ],
-])('%s: nothing is overwritten', async (_, meddle, reason) => {
+])('overwrites nothing if %s', async (_, meddle, reason) => {
   await issueCertificatesStep.apply(issue, context());
   const kept = at(`${pki}/.kubectl-etcd/c-test1/old/server.key`);
   mkdirSync(dirname(kept), { recursive: true });

@@ -1,4 +1,7 @@
-/** The exchange in a process of its own, that is really killed: what exchange.test.ts does by the thousand, a few times without any double. */
+/**
+ * Runs the exchange in a child process and really kills it. exchange.test.ts simulates thousands of kills; this runs a
+ * few without mocks.
+ */
 import { afterAll, expect, test } from '@jest/globals';
 import { spawn } from 'node:child_process';
 import { once } from 'node:events';
@@ -46,12 +49,12 @@ function files(root: string): Record<string, string> {
   );
 }
 
-/** What etcd would find. */
+/** The files that etcd would see. */
 function inUse(root: string): Record<string, string> {
   return Object.fromEntries(Object.entries(files(root)).filter(([path]) => !path.includes('kubectl-etcd')));
 }
 
-/** @returns whether it came to its end; it is killed before change number `changes`. */
+/** Kills the child before change number `changes`. @returns whether it finished first. */
 async function run(way: 'apply' | 'undo', root: string, changes: number): Promise<boolean> {
   const program = join(import.meta.dirname, 'killed-exchange.ts');
   const child = spawn(process.execPath, ['--no-warnings', program, way, root, String(changes), JSON.stringify(step)], {
@@ -65,7 +68,7 @@ async function run(way: 'apply' | 'undo', root: string, changes: number): Promis
   return code === 0;
 }
 
-test('killed at every change, and gone on with or gone back from', async () => {
+test('resumes or rolls back after a kill at any change', async () => {
   let ended = false;
   let kills = 0;
   for (; !ended; kills += 1) {

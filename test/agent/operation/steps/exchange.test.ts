@@ -1,4 +1,7 @@
-/** The commit of a restore, stopped at every call that changes something: nothing may be lost, and old and new never be mixed. */
+/**
+ * Interrupts the commit of a restore at every call that changes the disk. No file may be lost, and old and new files
+ * must never mix.
+ */
 import { afterAll, beforeEach, describe, expect, test } from '@jest/globals';
 import { spawn } from 'node:child_process';
 import { once } from 'node:events';
@@ -14,21 +17,21 @@ import { Killed, stoppable } from './stoppable-files.ts';
 const stop = stoppable();
 const { exchangeStep } = await import('../../../../agent/operation/steps/exchange.ts');
 
-/** In memory: thousands of fsyncs. */
+/** Use a RAM disk: the tests make thousands of fsync calls. */
 const folder = mkdtempSync(existsSync('/dev/shm') ? '/dev/shm/exchange-' : '/tmp/exchange-');
 afterAll(() => rmSync(folder, { recursive: true, force: true }));
 
-/** Which files there are; what they hold is their own old or new name, so that one found again is known. */
+/** The files on a node. Each file's content is "old" or "new" plus its name, so it can be recognized after a move. */
 interface Node {
-  /** Where the write-ahead log is: in `member`, in a folder of its own, or in one that is a mount point, with our folder in it. */
+  /** Where the WAL is: inside `member`, in its own directory, or on a mount point that also holds our directory. */
   readonly log: 'inside' | 'own' | 'mount';
-  /** Numbers of the old WAL files; undefined where there is no member at all. */
+  /** The numbers of the old WAL files; undefined if there is no member. */
   readonly old: readonly number[] | undefined;
   readonly built: readonly number[];
 }
 
 const nodes: Readonly<Record<string, Node>> = {
-  'the usual': { log: 'inside', old: [0], built: [0] },
+  'the default layout': { log: 'inside', old: [0], built: [0] },
   'no member': { log: 'inside', old: undefined, built: [0] },
   'a WAL directory of its own': { log: 'own', old: [0, 1], built: [0] },
   'a WAL directory of its own, older files gone': { log: 'own', old: [7, 8, 9], built: [0] },
@@ -50,7 +53,7 @@ function put(path: string, text: string): void {
   writeFileSync(join(root, path), text);
 }
 
-/** A node whose new data has been built. @returns what lies where. */
+/** Creates a node whose new data has been built. */
 function setUp({ log, old, built }: Node): void {
   root = join(folder, String((count += 1)));
   const walDir = log === 'inside' ? undefined : '/wal';
@@ -61,7 +64,7 @@ function setUp({ log, old, built }: Node): void {
     ...(walDir === undefined ? {} : { walDir, besideWal }),
   };
   mkdirSync(join(root, 'etcd'), { recursive: true });
-  // Not ours, not etcd's, and nobody's to move.
+  // Unrelated files, which must not be moved.
   put('/etcd/notes', 'foreign notes');
   put('/proc/locks', '');
   if (walDir !== undefined) put('/wal/lost+found/1', 'foreign 1');
@@ -78,7 +81,7 @@ function setUp({ log, old, built }: Node): void {
     put(`${logOf(`${data}/wal`, beside.builtWal ?? '')}/${walName(each)}`, `new ${walName(each)}`);
 }
 
-/** Every file with what it holds; empty folders do not count. */
+/** Every file with its content. Ignores empty directories. */
 function files(at = ''): Map<string, string> {
   const found = new Map<string, string>();
   for (const entry of readdirSync(join(root, at), { withFileTypes: true }))
@@ -87,12 +90,12 @@ function files(at = ''): Map<string, string> {
   return found;
 }
 
-/** Everything that there is, wherever it lies. */
+/** The contents of all files, wherever they are. */
 function texts(): string[] {
   return [...files().values()].sort();
 }
 
-/** Whose what etcd would find: `old`, `new`; both is what must never be. */
+/** Whether the files that etcd would see are `old` or `new`. They must never be both. */
 function owners(under: RegExp): string[] {
   const found = [...files()].flatMap(([path, text]) => (under.test(path) ? [text.split(' ')[0] ?? ''] : []));
   return [...new Set(found)].filter((owner) => owner !== 'foreign');
@@ -105,7 +108,7 @@ function context(): StepContext {
   return { node: 'cp1', root: new HostRoot(root), stateDirectory: root } as StepContext;
 }
 
-/** @returns whether it came to its end. */
+/** @returns whether the step finished. */
 async function run(way: 'apply' | 'undo', after: number): Promise<boolean> {
   stop.after = after;
   stop.done = [];
@@ -132,7 +135,7 @@ function newIsIn({ log }: Node): void {
   expect([...files().keys()].filter((path) => path.includes('/kubectl-etcd-new'))).toEqual([]);
 }
 
-/** Exactly what was there, and under the same names. */
+/** Asserts that exactly the original files are back under their original names. */
 function oldIsIn(before: ReadonlyMap<string, string>): void {
   const own = (all: ReadonlyMap<string, string>) =>
     [...all].filter(([path]) => !path.includes('kubectl-etcd')).sort(([one], [other]) => (one < other ? -1 : 1));
@@ -144,7 +147,7 @@ beforeEach(() => {
 });
 
 describe.each(Object.entries(nodes))('%s', (_name, node) => {
-  test('done, and done again; undone, and undone again', async () => {
+  test('apply and undo are idempotent', async () => {
     setUp(node);
     const before = files();
     const everything = texts();
@@ -160,7 +163,7 @@ describe.each(Object.entries(nodes))('%s', (_name, node) => {
     }
   });
 
-  test('undone before it began: nothing has changed, and it can still be done', async () => {
+  test('an undo before apply changes nothing, and apply still works', async () => {
     setUp(node);
     const before = files();
     await run('undo', Infinity);
@@ -169,7 +172,7 @@ describe.each(Object.entries(nodes))('%s', (_name, node) => {
     newIsIn(node);
   });
 
-  test('stopped anywhere: done to the end, or undone', async () => {
+  test('can be finished or undone after an interruption at any point', async () => {
     for (let after = 0, ended = false; !ended; after += 1)
       for (const next of ['apply', 'undo'] as const) {
         setUp(node);
@@ -185,7 +188,7 @@ describe.each(Object.entries(nodes))('%s', (_name, node) => {
     expect(stop.done.length).toBeGreaterThanOrEqual(1);
   });
 
-  test('stopped anywhere, its undoing stopped anywhere, and undone', async () => {
+  test('can be undone when both apply and undo are interrupted at any point', async () => {
     for (let after = 0, ended = false; !ended; after += 1)
       for (let undoneAfter = 0, undone = false; !undone; undoneAfter += 1) {
         setUp(node);
@@ -200,7 +203,7 @@ describe.each(Object.entries(nodes))('%s', (_name, node) => {
       }
   });
 
-  test('what is being taken back is not done again, and not said to be', async () => {
+  test('refuses to apply once the undo has begun', async () => {
     for (let undoneAfter = 1, undone = false; !undone; undoneAfter += 1) {
       setUp(node);
       const before = files();
@@ -212,7 +215,7 @@ describe.each(Object.entries(nodes))('%s', (_name, node) => {
     }
   });
 
-  test('with what was built gone, it does not begin', async () => {
+  test("doesn't start if the built data is gone", async () => {
     setUp(node);
     rmSync(join(root, besidePaths(places).built), { recursive: true });
     const before = files();
@@ -229,7 +232,7 @@ const anyNode: fc.Arbitrary<Node> = fc.record({
   built: fc.uniqueArray(fc.nat(9), { minLength: 1, maxLength: 3 }),
 });
 
-test('however often it is stopped, on the way there and on the way back', async () => {
+test('survives any number of interruptions during apply and undo', async () => {
   await fc.assert(
     fc.asyncProperty(
       anyNode,
@@ -262,7 +265,7 @@ test('however often it is stopped, on the way there and on the way back', async 
   );
 });
 
-test('a WAL directory without what was built for it: the new database does not go beside an old log', async () => {
+test('refuses to put the new database next to an old WAL if the built WAL is gone', async () => {
   setUp({ log: 'own', old: [0], built: [0] });
   rmSync(join(root, 'wal-kubectl-etcd'), { recursive: true });
   const before = files();
@@ -270,7 +273,7 @@ test('a WAL directory without what was built for it: the new database does not g
   expect(files()).toEqual(before);
 });
 
-test('a WAL directory that cannot be read is not taken for an empty one', async () => {
+test("doesn't treat an unreadable WAL directory as empty", async () => {
   setUp({ log: 'own', old: [0], built: [0] });
   cpSync(join(root, 'wal'), join(root, 'elsewhere'), { recursive: true });
   rmSync(join(root, 'wal'), { recursive: true });
@@ -280,7 +283,7 @@ test('a WAL directory that cannot be read is not taken for an empty one', async 
   expect(texts()).toEqual(everything);
 });
 
-test('an etcd that was started by hand on the empty place is not written over', async () => {
+test("doesn't overwrite the data of an etcd that was started by hand halfway through", async () => {
   setUp({ log: 'inside', old: [0], built: [0] });
   for (let after = 0; !existsSync(join(root, places.besideData, 'old/member')); after += 1) await run('apply', after);
   put('/etcd/member/snap/db', 'another db');
@@ -290,7 +293,7 @@ test('an etcd that was started by hand on the empty place is not written over', 
   expect(texts()).toEqual(everything);
 });
 
-/** The member's database is open, as etcd has it. */
+/** Runs `action` while the member's database is locked, as a running etcd would lock it. */
 async function whileHeld(action: () => Promise<void>): Promise<void> {
   const db = join(root, 'etcd/member/snap/db');
   const holder = spawn('flock', ['--no-fork', db, 'sh', '-c', 'echo held; exec sleep 60'], {
@@ -310,7 +313,7 @@ async function whileHeld(action: () => Promise<void>): Promise<void> {
 
 const inUse = { reason: 'data-in-use', why: expect.stringMatching(/^process \d+ has locked/) as unknown };
 
-test('whoever holds the database is named, and nothing moves; where nothing has moved yet there is nothing to undo', async () => {
+test('names the process that locks the database and moves nothing, leaving nothing to undo', async () => {
   setUp({ log: 'own', old: [0], built: [0] });
   await whileHeld(async () => {
     await expect(run('apply', Infinity)).rejects.toMatchObject(inUse);
@@ -318,7 +321,7 @@ test('whoever holds the database is named, and nothing moves; where nothing has 
   });
 });
 
-test('new data that is in use is not taken away', async () => {
+test("doesn't move new data away while it is in use", async () => {
   setUp({ log: 'own', old: [0], built: [0] });
   await run('apply', Infinity);
   await whileHeld(async () => {

@@ -1,4 +1,4 @@
-/** The authority of etcd comes onto a node, with its key: stopped anywhere, gone on with, undone; for root alone, and no other than was planned with. */
+/** Copies etcd's CA and key onto a node: resumable, undoable, readable only by root, and only the CA in the plan. */
 import { afterEach, beforeEach, describe, expect, test } from '@jest/globals';
 import { createHash, X509Certificate } from 'node:crypto';
 import {
@@ -34,7 +34,7 @@ const step: StepOf<'fetch-authority'> = {
   ],
 };
 
-describe('the authority', () => {
+describe('fetching the CA', () => {
   let root = '';
   let asked = 0;
   const at = (path: string) => join(root, path);
@@ -65,7 +65,7 @@ describe('the authority', () => {
   };
   const read = (name: string) => readFileSync(at(`${pki}/${name}`), 'utf8');
 
-  test('is brought, its key for root alone; what the step keeps of it is not the key', async () => {
+  test("copies it with a root-only key, and keeps the key out of the step's records", async () => {
     const result = await apply();
     expect([read('ca.crt'), read('ca.key')]).toEqual([authority.certificate, authority.key]);
     expect(statSync(at(`${pki}/ca.key`)).mode & 0o777).toBe(0o600);
@@ -76,7 +76,7 @@ describe('the authority', () => {
     expect(asked).toBe(1);
   });
 
-  test('undone, it is gone as if it had never been there; also twice, and before anything was done', async () => {
+  test('leaves no trace after undo, which also works twice or before apply', async () => {
     await undo();
     await apply();
     await undo();
@@ -84,11 +84,11 @@ describe('the authority', () => {
     expect(existsSync(at(pki))).toBe(false);
   });
 
-  test('what was there before stays, done or undone', async () => {
+  test('keeps existing files through apply and undo', async () => {
     put('ca.crt', authority.certificate);
     await apply();
     expect(read('ca.key')).toBe(authority.key);
-    // A second look, after a crash: what was brought is not taken for what was there.
+    // A retry after a crash must not mistake the copied key for an existing one.
     await apply();
     await undo();
     expect(readdirSync(at(pki))).toEqual(['ca.crt']);
@@ -99,7 +99,7 @@ describe('the authority', () => {
     expect(readdirSync(at(pki)).sort()).toEqual(['ca.crt', 'ca.key']);
   });
 
-  test('stopped between key and certificate, it is gone on with', async () => {
+  test('resumes after an interruption between key and certificate', async () => {
     await apply();
     rmSync(at(`${pki}/ca.crt`));
     writeFileSync(at(`${pki}/ca.crt.kubectl-etcd.part`), 'half');
@@ -109,7 +109,7 @@ describe('the authority', () => {
     expect(existsSync(at(pki))).toBe(false);
   });
 
-  test('what others have put in the place of what was brought stays, undone', async () => {
+  test('undo keeps a copied file that someone has replaced', async () => {
     await apply();
     writeFileSync(at(`${pki}/ca.key`), another.key);
     await undo();
@@ -117,7 +117,7 @@ describe('the authority', () => {
     expect(read('ca.key')).toBe(another.key);
   });
 
-  test('not where a key is there that is not its key, and no certificate to tell: nothing is written, nothing is taken away', async () => {
+  test('changes nothing if the node has a different key without a certificate', async () => {
     put('ca.key', another.key);
     await expect(apply()).rejects.toMatchObject({ reason: 'authority-foreign', node: 'cp3' });
     await undo();
@@ -125,10 +125,10 @@ describe('the authority', () => {
     expect(read('ca.key')).toBe(another.key);
   });
 
-  test('nor where such a key comes while it is written', async () => {
+  test('fails if a different key appears during the write', async () => {
     const racing = context();
     const { root: host } = racing;
-    // The certificate's place is looked at first when all has been read.
+    // The certificate's path is first resolved after all checks have run.
     const here = host.here.bind(host);
     host.here = async (path) => {
       if (asked === 1 && path.endsWith('ca.crt')) put('ca.key', another.key);
@@ -140,7 +140,7 @@ describe('the authority', () => {
     expect(read('ca.key')).toBe(another.key);
   });
 
-  test('its key of before stays with it', async () => {
+  test('adds the certificate to a matching existing key, and keeps that key on undo', async () => {
     put('ca.key', authority.key);
     await apply();
     expect(read('ca.crt')).toBe(authority.certificate);
@@ -149,15 +149,15 @@ describe('the authority', () => {
   });
 
   test.each([
-    ['another certificate is there', () => put('ca.crt', another.certificate)],
+    ['the node has a different certificate', () => put('ca.crt', another.certificate)],
     [
-      'another key is there',
+      'the node has a different key',
       () => {
         put('ca.crt', authority.certificate);
         put('ca.key', another.key);
       },
     ],
-  ])('not where %s: nothing is asked for, and nothing changed', async (_, prepare) => {
+  ])('fetches and changes nothing if %s', async (_, prepare) => {
     prepare();
     const before = readdirSync(at(pki)).map((name) => read(name));
     await expect(apply()).rejects.toMatchObject({ reason: 'authority-foreign', node: 'cp3' });
@@ -166,10 +166,10 @@ describe('the authority', () => {
   });
 
   test.each([
-    ['another comes than was planned with', another],
-    ['the key that comes is another’s', { certificate: authority.certificate, key: another.key }],
-    ['nonsense comes', { certificate: 'no', key: 'no' }],
-  ])('not where %s: nothing of it is written', async (_, given) => {
+    ["the fetched CA isn't the planned one", another],
+    ["the fetched key doesn't match", { certificate: authority.certificate, key: another.key }],
+    ['the response is garbage', { certificate: 'no', key: 'no' }],
+  ])('writes nothing if %s', async (_, given) => {
     await expect(apply(given)).rejects.toMatchObject({ reason: 'authority-foreign', node: 'cp1' });
     expect(existsSync(at(`${pki}/ca.key`))).toBe(false);
   });

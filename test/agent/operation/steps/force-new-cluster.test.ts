@@ -1,4 +1,6 @@
-/** One member of three made a cluster of its own, from what it had on its disk when all were killed: real etcds, and what they then serve. */
+/**
+ * Kills three real etcd members, turns one into a cluster of its own from its files, and checks what it then serves.
+ */
 import { describe, expect, test } from '@jest/globals';
 import { spawn } from 'node:child_process';
 import { once } from 'node:events';
@@ -65,7 +67,7 @@ async function powerOff(cluster: ThreeEtcds, signal: 'SIGKILL' | 'SIGTERM' = 'SI
   for (const name of names) await cluster.kill(name, signal);
 }
 
-/** Put in its place, and started as its manifest has it: nothing of the flag is left. */
+/** Moves the copy into place and starts etcd normally, without --force-new-cluster. */
 async function serve(cluster: ThreeEtcds, step: StepOf<'force-new-cluster'>): Promise<void> {
   await exchangeStep.apply({ kind: 'exchange', places: step.places, hadMember: true }, contextOf(cluster));
   cluster.launch('n1');
@@ -74,7 +76,7 @@ async function serve(cluster: ThreeEtcds, step: StepOf<'force-new-cluster'>): Pr
 
 describeEach(etcdVersions, ['3.4', '3.5'])('etcd %s', (version) => {
   testEach(['SIGKILL', 'SIGTERM'], ['SIGKILL'])(
-    'ended by %s: every key is there that was acknowledged, and what is written afterwards',
+    'keeps every acknowledged write after %s, and accepts new writes',
     async (signal) => {
       await using cluster = await ThreeEtcds.start(version);
       const written: string[] = [];
@@ -86,7 +88,7 @@ describeEach(etcdVersions, ['3.4', '3.5'])('etcd %s', (version) => {
 
       const done = await forceNewClusterStep.apply(step, contextOf(cluster));
       expect(done).toMatchObject({ commitIndex: step.commitAtLeast, removedMembers: [] });
-      // Nothing of the member itself has changed.
+      // The original member data is unchanged.
       expect((await stepFor(cluster, 'n1')).commitAtLeast).toBe(step.commitAtLeast);
 
       await serve(cluster, step);
@@ -96,7 +98,7 @@ describeEach(etcdVersions, ['3.4', '3.5'])('etcd %s', (version) => {
         written.push(`/later/${key}`);
       }
       expect(cluster.keys('n1').sort()).toEqual(written.sort());
-      // And again, as it is on the disk.
+      // The keys also survive a restart.
       await cluster.kill('n1');
       cluster.launch('n1');
       await cluster.untilHealthy('n1');
@@ -105,7 +107,7 @@ describeEach(etcdVersions, ['3.4', '3.5'])('etcd %s', (version) => {
     120_000,
   );
 
-  test('what it had appended without a quorum is counted, and there', async () => {
+  test('keeps and counts entries that were appended without a quorum', async () => {
     await using cluster = await ThreeEtcds.start(version);
     for (let key = 0; key < 20; key += 1) await cluster.put('n1', `/key/${key}`);
     if (cluster.leader() !== 'n1') {
@@ -131,7 +133,7 @@ describeEach(etcdVersions, ['3.4', '3.5'])('etcd %s', (version) => {
     expect(cluster.keys('n1')).toHaveLength(25);
   }, 120_000);
 
-  test('with a WAL directory of its own', async () => {
+  test('works with a separate WAL directory', async () => {
     await using cluster = await ThreeEtcds.start(version, { walDir: true });
     for (let key = 0; key < 20; key += 1) await cluster.put('n1', `/key/${key}`);
     await powerOff(cluster);
@@ -142,7 +144,7 @@ describeEach(etcdVersions, ['3.4', '3.5'])('etcd %s', (version) => {
     expect(cluster.members('n1').members).toHaveLength(1);
   }, 120_000);
 
-  test('a learner that was left behind goes with the others; undone, nothing is left', async () => {
+  test('removes a leftover learner too, and leaves nothing behind on undo', async () => {
     await using cluster = await ThreeEtcds.start(version);
     await cluster.put('n1', '/key');
     await addLearner(cluster);
@@ -158,7 +160,7 @@ describeEach(etcdVersions, ['3.4', '3.5'])('etcd %s', (version) => {
   }, 120_000);
 });
 
-/** etcd takes no change of its members until they have known each other for five seconds. */
+/** etcd rejects membership changes until the members have been connected for five seconds. */
 async function addLearner(cluster: ThreeEtcds): Promise<void> {
   for (const endMs = Date.now() + 20_000; ;)
     try {
@@ -170,8 +172,8 @@ async function addLearner(cluster: ThreeEtcds): Promise<void> {
     }
 }
 
-describe('whatever is found', () => {
-  test('one that runs is left alone; another member than was looked at is not taken', async () => {
+describe('unexpected states', () => {
+  test('refuses a running member, and a member that differs from the plan', async () => {
     await using cluster = await ThreeEtcds.start('3.5');
     await cluster.put('n1', '/key');
     await cluster.kill('n1');
@@ -188,7 +190,7 @@ describe('whatever is found', () => {
     expect(readdirSync(cluster.place('n1').dataDir)).toEqual(['member']);
   }, 60_000);
 
-  test('one that a killed agent has left running on the copy is ended, and the copy made anew', async () => {
+  test('kills an etcd that a dead agent left running on the copy, and copies again', async () => {
     await using cluster = await ThreeEtcds.start('3.5');
     await cluster.put('n1', '/key');
     await powerOff(cluster);

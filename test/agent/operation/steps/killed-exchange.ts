@@ -1,6 +1,6 @@
 /**
- * Does the exchange that it is told, or undoes it, and kills itself with the call that changes something for the Nth time: before it, as after it is
- * before the next. Run by exchange-killed.test.ts.
+ * Applies or undoes an exchange, and kills itself just before the Nth call that changes the disk (which equals just
+ * after the previous one). Run by exchange-killed.test.ts.
  */
 import { syncBuiltinESMExports } from 'node:module';
 import type { StepOf } from '../../../../core/operation/steps.ts';

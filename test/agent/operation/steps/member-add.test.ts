@@ -1,4 +1,4 @@
-/** What was there before a member was added is written down whole: taking it out again goes by it. */
+/** The member list before an add is saved atomically, because undo depends on it. */
 import { afterEach, beforeEach, expect, test } from '@jest/globals';
 import { once } from 'node:events';
 import { mkdirSync, mkdtempSync, readdirSync, readFileSync, rmSync, watch, writeFileSync } from 'node:fs';
@@ -31,7 +31,7 @@ const step: StepOf<'member-add'> = {
   asLearner: true,
 };
 
-test('a member comes, and leaves again; its note takes its place by a rename, over what a power loss left of one', async () => {
+test('adds and removes a member, and writes its record atomically despite a leftover partial file', async () => {
   const folder = join(work, 'operation');
   const context = {
     node: 'n1',
@@ -50,7 +50,7 @@ test('a member comes, and leaves again; its note takes its place by a rename, ov
   expect(members()).toBe(2);
   expect(readdirSync(folder)).toEqual([note]);
   expect(JSON.parse(readFileSync(join(folder, note), 'utf8'))).toHaveLength(1);
-  // All that came before it has been told when this is.
+  // Once this file's event arrives, all earlier events have arrived too.
   writeFileSync(join(folder, 'end'), '');
   while (!written.includes('rename end')) await once(watching, 'change');
   watching.close();

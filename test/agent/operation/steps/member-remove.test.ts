@@ -1,4 +1,4 @@
-/** What a member leaves behind when it has left: three real etcds, and the alarm that keeps all of them from taking writes. */
+/** A removed member can leave an alarm behind that blocks all writes. Uses three real etcd members. */
 import { afterAll, beforeAll, expect, test } from '@jest/globals';
 import { memberRemoveStep } from '../../../../agent/operation/steps/member-remove.ts';
 import type { StepContext } from '../../../../agent/operation/steps/step.ts';
@@ -10,7 +10,7 @@ beforeAll(async () => {
 }, 60_000);
 afterAll(() => cluster[Symbol.asyncDispose]());
 
-test('a member whose data differed is gone, and its alarm with it: the others take writes again', async () => {
+test("clears a removed member's CORRUPT alarm, so that the others accept writes again", async () => {
   const { clientUrl } = cluster.place('n1');
   const id = cluster.members('n1').members.find(({ name }) => name === 'n3')?.id ?? '';
   const body = JSON.stringify({ action: 'ACTIVATE', memberID: BigInt(`0x${id}`).toString(), alarm: 'CORRUPT' });

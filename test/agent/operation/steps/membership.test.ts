@@ -1,4 +1,4 @@
-/** The members as a quorum of three real etcds has them, while that comes and goes. */
+/** Lists the members of three real etcd processes while quorum is lost and regained. */
 import { afterAll, beforeAll, expect, test } from '@jest/globals';
 import { MemberClient } from '../../../../agent/etcd/member-client.ts';
 import { awaitMembers } from '../../../../agent/operation/steps/membership.ts';
@@ -10,7 +10,7 @@ beforeAll(async () => {
 }, 60_000);
 afterAll(() => cluster[Symbol.asyncDispose]());
 
-test('a quorum that is lost for a moment, in the middle of an operation, is waited for', async () => {
+test('waits out a brief loss of quorum', async () => {
   await Promise.all([cluster.kill('n2'), cluster.kill('n3')]);
   using client = new MemberClient({ url: cluster.place('n1').clientUrl, credentials: {} });
   const told: string[] = [];

@@ -31,7 +31,7 @@ beforeEach(() => {
   asked = 0;
 });
 
-/** In pieces whose memory is used again for the next one, as that of the blocks is. */
+/** Yields chunks in one reused buffer, as the block reader does. */
 async function* sent(bytes: Buffer, { broken = false } = {}): AsyncGenerator<Buffer, void, undefined> {
   const piece = Buffer.alloc(1000);
   for (let at = 0; at < bytes.length; at += piece.length) {
@@ -49,8 +49,8 @@ function flipped(bytes: Buffer): Buffer {
   return copy;
 }
 
-describe('taken in', () => {
-  test('as it was sent, readable by root alone, and nothing beside it', async () => {
+describe('receiveFile', () => {
+  test('stores the file unchanged, readable only by root, with no leftovers', async () => {
     const seen: number[] = [];
     await receiveFile(step, sent(snapshot), { folder, node: 'n1' }, (done) => seen.push(done));
     expect(readdirSync(folder)).toEqual(['snapshot.db']);
@@ -61,16 +61,16 @@ describe('taken in', () => {
 
   test.each<[what: string, bytes: AsyncIterable<Buffer>, thrown: object]>([
     ['truncated', sent(snapshot.subarray(0, -1)), { reason: 'stream-damaged' }],
-    ['nothing at all', sent(Buffer.alloc(0)), { reason: 'stream-damaged' }],
+    ['empty', sent(Buffer.alloc(0)), { reason: 'stream-damaged' }],
     ['altered', sent(flipped(snapshot)), { reason: 'stream-damaged' }],
     ['too long by a byte', sent(Buffer.concat([snapshot, Buffer.from('x')])), { reason: 'stream-damaged' }],
-    ['broken off at its very end', sent(snapshot, { broken: true }), { message: 'the connection was lost' }],
-  ])('%s: there is nothing under its name', async (_what, bytes, thrown) => {
+    ['cut off at the very end', sent(snapshot, { broken: true }), { message: 'the connection was lost' }],
+  ])('creates no file from a stream that is %s', async (_what, bytes, thrown) => {
     await expect(receiveFile(step, bytes, { folder, node: 'n1' }, () => undefined)).rejects.toMatchObject(thrown);
     expect(existsSync(join(folder, 'snapshot.db'))).toBe(false);
   });
 
-  test('without an end: no more is taken than was announced', async () => {
+  test('stops reading after the announced size', async () => {
     const endless = Buffer.concat([snapshot, Buffer.alloc(100_000)]);
     await expect(receiveFile(step, sent(endless), { folder, node: 'n1' }, () => undefined)).rejects.toMatchObject({
       reason: 'stream-damaged',
@@ -78,27 +78,27 @@ describe('taken in', () => {
     expect(asked).toBe(Math.floor(snapshot.length / 1000) + 1);
   });
 
-  test('a full disk: its own words, and nothing under its name', async () => {
+  test('reports a full disk as ENOSPC, and creates no file', async () => {
     symlinkSync('/dev/full', join(folder, 'snapshot.db.part'));
     await expect(receiveFile(step, sent(snapshot), { folder, node: 'n1' }, () => undefined)).rejects.toThrow('ENOSPC');
     expect(existsSync(join(folder, 'snapshot.db'))).toBe(false);
   });
 
-  test('a folder that has gone', async () => {
+  test('fails if the directory is gone', async () => {
     const gone = join(folder, 'gone');
     await expect(receiveFile(step, sent(snapshot), { folder: gone, node: 'n1' }, () => undefined)).rejects.toThrow(
       'ENOENT',
     );
   });
 
-  test('what an earlier one has left is not joined to it', async () => {
+  test("doesn't append to the partial file of an earlier attempt", async () => {
     writeFileSync(join(folder, 'snapshot.db.part'), Buffer.alloc(snapshot.length + 5000, 1));
     await receiveFile(step, sent(snapshot), { folder, node: 'n1' }, () => undefined);
     expect(readFileSync(join(folder, 'snapshot.db'))).toEqual(snapshot);
   });
 });
 
-describe('the step', () => {
+describe('the receive step', () => {
   const context = (bytes?: Buffer) =>
     ({
       node: 'n1',
@@ -111,28 +111,28 @@ describe('the step', () => {
       },
     }) as Partial<StepContext> as StepContext;
 
-  test('what was sent to this node is verified; nothing was sent: said so', async () => {
+  test('verifies an uploaded file, and reports a missing one', async () => {
     await expect(receiveStep.apply(step, context())).rejects.toMatchObject({ reason: 'file-not-sent' });
     writeFileSync(join(folder, 'snapshot.db'), snapshot);
     await receiveStep.apply(step, context());
     expect(readFileSync(join(folder, 'snapshot.db'))).toEqual(snapshot);
   });
 
-  test('from another node', async () => {
+  test('fetches the file from another node', async () => {
     await receiveStep.apply({ ...step, from: 'n2' }, context(snapshot));
     expect(readFileSync(join(folder, 'snapshot.db'))).toEqual(snapshot);
   });
 
   test.each([
-    ['a bit has turned over on the disk', flipped(snapshot)],
+    ['a bit flipped on disk', flipped(snapshot)],
     ['a page is missing', snapshot.subarray(0, -4096)],
-  ])('%s: it is taken away, so that it is asked for again', async (_what, stored) => {
+  ])('deletes the file so that a retry fetches it again if %s', async (_what, stored) => {
     writeFileSync(join(folder, 'snapshot.db'), stored);
     await expect(receiveStep.apply(step, context())).rejects.toMatchObject({ reason: 'snapshot-damaged', node: 'n1' });
     expect(existsSync(join(folder, 'snapshot.db'))).toBe(false);
   });
 
-  test('a sound snapshot, but another', async () => {
+  test('rejects a valid snapshot with the wrong sha256', async () => {
     writeFileSync(join(folder, 'snapshot.db'), snapshot);
     await expect(receiveStep.apply({ ...step, sha256: '0'.repeat(64) }, context())).rejects.toMatchObject({
       reason: 'snapshot-damaged',
@@ -140,7 +140,7 @@ describe('the step', () => {
     });
   });
 
-  test('undone, nothing is left of it', async () => {
+  test('leaves nothing behind on undo', async () => {
     writeFileSync(join(folder, 'snapshot.db'), snapshot);
     writeFileSync(join(folder, 'snapshot.db.part'), snapshot);
     await receiveStep.undo(step, context());

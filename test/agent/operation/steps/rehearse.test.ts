@@ -51,14 +51,14 @@ const step = (besideData: string): StepOf<'rehearse'> => ({
   ],
 });
 
-/** Everything but what lies on the other file system. */
+/** All paths except those on the other file system. */
 const everything = () =>
   readdirSync(root, { recursive: true })
     .map(String)
     .filter((path) => !path.startsWith('other'))
     .sort();
 
-test('what can be moved is tried, and nothing is left in the folders that others watch', async () => {
+test('tries each move, and leaves nothing in the directories that etcd and the kubelet watch', async () => {
   const before = everything();
   await rehearseStep.apply(step('/etcd-kubectl-etcd/r-2345'), context());
   for (const watched of ['etcd', 'etc/kubernetes/manifests']) expect(readdirSync(join(root, watched))).toHaveLength(1);
@@ -66,7 +66,7 @@ test('what can be moved is tried, and nothing is left in the folders that others
   expect(everything()).toEqual(before);
 });
 
-test('a container runtime that is gone is found now, and not when the manifests are aside', async () => {
+test('detects a missing container runtime before any manifest is moved', async () => {
   const before = everything();
   await runtime?.[Symbol.asyncDispose]();
   await expect(rehearseStep.apply(step('/etcd-kubectl-etcd/r-2345'), context())).rejects.toMatchObject({
@@ -75,7 +75,7 @@ test('a container runtime that is gone is found now, and not when the manifests 
   expect(everything()).toEqual(before.filter((path) => !path.endsWith('.sock')));
 });
 
-test('what a rehearsal that was killed has left goes with its undoing', async () => {
+test('undo deletes the probe files of a killed rehearsal', async () => {
   const before = everything();
   put('/etc/kubernetes/manifests/.kubectl-etcd-r-2345.probe', '');
   put('/etcd-kubectl-etcd/r-2345/.kubectl-etcd-r-2345.probe', '');
@@ -83,17 +83,17 @@ test('what a rehearsal that was killed has left goes with its undoing', async ()
   expect(everything()).toEqual(before);
 });
 
-test('what is kept in its folder stays', async () => {
+test("undo keeps old data in the operation's directory", async () => {
   put('/etcd-kubectl-etcd/r-2345/old/member/snap/db', 'old db');
   await rehearseStep.undo(step('/etcd-kubectl-etcd/r-2345'), context());
   expect(existsSync(join(root, 'etcd-kubectl-etcd/r-2345/old/member/snap/db'))).toBe(true);
 });
 
-test('another file system: said so while nothing has been stopped', async () => {
+test('reports a move across file systems before anything is stopped', async () => {
   if (!existsSync('/dev/shm')) throw new Error('this test wants a second file system');
   const other = mkdtempSync('/dev/shm/rehearse-');
   try {
-    // As a mount would be: the same path, another file system.
+    // Simulates a mount: the same path leads to another file system.
     const onHost = new HostRoot('/');
     symlinkSync(other, join(root, 'beside'));
     const places = { dataDir: join(root, 'etcd'), besideData: join(root, 'beside/r-2345') };

@@ -1,4 +1,4 @@
-/** What is there before anything is touched, saved once more: of an etcd that answers, and of one that does not. */
+/** Saves the current data before an operation changes anything. */
 import { afterAll, beforeEach, describe, expect, test } from '@jest/globals';
 import { mkdirSync, mkdtempSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { dirname, join } from 'node:path';
@@ -44,8 +44,8 @@ const context = () =>
 const stepWith = (where: typeof places | typeof withWal) =>
   ({ kind: 'safeguard', file: 'before.db', places: where }) as const;
 
-describe('an etcd that does not answer', () => {
-  test('its database and its log are copied, whole or not at all, wherever that was stopped', async () => {
+describe("when etcd doesn't respond", () => {
+  test('copies the database and WAL atomically, wherever it is interrupted', async () => {
     const step = stepWith(withWal);
     put('/etcd/member/snap/db', 'the database');
     put('/wal/0.wal', 'the log');
@@ -67,7 +67,7 @@ describe('an etcd that does not answer', () => {
     expect(readFileSync(join(folder, copy, 'wal/0.wal'), 'utf8')).toBe('the log');
   });
 
-  test('what has been saved is not saved again: it may have been touched since', async () => {
+  test("doesn't save again, because the data may have changed since", async () => {
     put('/etcd/member/snap/db', 'the database');
     expect(await safeguardStep.apply(stepWith(places), context())).toMatchObject({ file: copy });
     put('/etcd/member/snap/db', 'another');
@@ -76,12 +76,12 @@ describe('an etcd that does not answer', () => {
     expect(readFileSync(join(folder, copy, 'member/snap/db'), 'utf8')).toBe('the database');
   });
 
-  test('without a member there is nothing to save', async () => {
+  test('saves nothing if there is no member', async () => {
     expect(await safeguardStep.apply(stepWith(places), context())).toEqual({ nothing: '/etcd has no member' });
     expect(readdirSync(folder)).toEqual([]);
   });
 
-  test('what earlier operations keep in a WAL directory is not copied with it', async () => {
+  test('skips data that earlier operations kept in the WAL directory', async () => {
     put('/etcd/member/snap/db', 'the database');
     put('/wal/0.wal', 'the log');
     put('/wal/.kubectl-etcd/r-1111/old-wal/0.wal', 'an older log');
@@ -90,7 +90,7 @@ describe('an etcd that does not answer', () => {
   });
 });
 
-test('interrupted while it asked etcd: nothing is copied', async () => {
+test('copies nothing if it is aborted while querying etcd', async () => {
   put('/etcd/member/snap/db', 'the database');
   const interrupted = { ...context(), signal: AbortSignal.abort(new Error('interrupted')) };
   await expect(safeguardStep.apply(stepWith(places), interrupted)).rejects.toThrow();

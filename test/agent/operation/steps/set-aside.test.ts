@@ -1,4 +1,7 @@
-/** Old data put aside, stopped at every call that changes something: nothing may be lost, and what came since never be mixed with it. */
+/**
+ * Interrupts the set-aside step at every call that changes the disk. No file may be lost, and newer files must never
+ * mix with the old ones.
+ */
 import { afterAll, describe, expect, test } from '@jest/globals';
 import { existsSync, mkdirSync, mkdtempSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { dirname, join } from 'node:path';
@@ -15,14 +18,14 @@ afterAll(() => rmSync(folder, { recursive: true, force: true }));
 
 interface Node {
   readonly log: 'inside' | 'own' | 'mount';
-  /** How many old WAL files; undefined where there is no member. */
+  /** The number of old WAL files; undefined if there is no member. */
   readonly old: number | undefined;
-  /** WAL files that are there although there is no member. */
+  /** The number of WAL files that exist without a member. */
   readonly orphans?: number;
 }
 
 const nodes: readonly (readonly [string, Node])[] = [
-  ['the usual', { log: 'inside', old: 1 }],
+  ['the default layout', { log: 'inside', old: 1 }],
   ['no member', { log: 'inside', old: undefined }],
   ['a WAL directory of its own', { log: 'own', old: 3 }],
   ['a WAL directory of its own, and no member', { log: 'own', old: undefined, orphans: 2 }],
@@ -52,7 +55,7 @@ class Scene {
     for (let at = 0; at < (node.orphans ?? 0); at += 1) this.put(`/wal/${at}.wal`, 'old');
   }
 
-  /** As an etcd leaves it. */
+  /** Creates the files that etcd would write. */
   member(owner: 'old' | 'new', logs: number): void {
     this.put('/etcd/member/snap/db', owner);
     const at = this.node.log === 'inside' ? '/etcd/member/wal' : '/wal';
@@ -73,7 +76,7 @@ class Scene {
       .sort(([one], [other]) => (one < other ? -1 : 1));
   }
 
-  /** What etcd would find. */
+  /** The files that etcd would see. */
   inPlace(): [string, string][] {
     return this.files().filter(([path, text]) => /^etcd\/|^wal\/[^.]/.test(path) && text !== 'foreign');
   }
@@ -82,7 +85,7 @@ class Scene {
     return this.files().filter(([path]) => /kubectl-etcd/.test(path));
   }
 
-  /** @returns whether it came to its end. */
+  /** @returns whether the step finished. */
   async run(way: 'apply' | 'undo', after = Infinity): Promise<boolean> {
     stop.after = after;
     stop.done = [];
@@ -103,7 +106,7 @@ class Scene {
 describe.each(nodes)('%s', (_, node) => {
   const oldFiles = new Scene(node).inPlace().length;
 
-  test('goes aside, and nothing is in its place', async () => {
+  test('moves the data aside and leaves its place empty', async () => {
     const scene = new Scene(node);
     await scene.run('apply');
     expect(scene.inPlace()).toEqual([]);
@@ -111,7 +114,7 @@ describe.each(nodes)('%s', (_, node) => {
     expect(scene.files().filter(([, text]) => text === 'foreign').length).toBeGreaterThan(0);
   });
 
-  test('stopped at every call, and gone on with', async () => {
+  test('resumes after an interruption at any call', async () => {
     for (let after = 0; ; after += 1) {
       const scene = new Scene(node);
       const ended = await scene.run('apply', after);
@@ -124,7 +127,7 @@ describe.each(nodes)('%s', (_, node) => {
     }
   });
 
-  test('stopped at every call, and undone, stopped at every call of that too', async () => {
+  test('can be undone when both apply and undo are interrupted at any call', async () => {
     const before = new Scene(node).files();
     let ended = false;
     for (let after = 0; !ended; after += 1)
@@ -138,7 +141,7 @@ describe.each(nodes)('%s', (_, node) => {
       }
   });
 
-  test('an etcd has begun anew since: what it wrote goes aside, and what was comes back, stopped at every call', async () => {
+  test("undo moves a new etcd's data aside and restores the old data, even if interrupted", async () => {
     const before = new Scene(node).inPlace();
     for (let back = 0; ; back += 1) {
       const scene = new Scene(node);
@@ -156,7 +159,7 @@ describe.each(nodes)('%s', (_, node) => {
   });
 });
 
-test('what is being taken back does not go aside again', async () => {
+test('refuses to apply once the undo has begun', async () => {
   const scene = new Scene({ log: 'inside', old: 1 });
   await scene.run('apply');
   scene.member('new', 1);
@@ -164,7 +167,7 @@ test('what is being taken back does not go aside again', async () => {
   await expect(scene.run('apply')).rejects.toMatchObject({ reason: 'being-rolled-back', exit: 5 });
 });
 
-test('a member that has gone since it was planned is not taken for one that was put aside', async () => {
+test("doesn't mistake a member that vanished after planning for one that was set aside", async () => {
   const scene = new Scene({ log: 'inside', old: 1 });
   rmSync(join(scene.root, 'etcd/member'), { recursive: true });
   await expect(scene.run('apply')).rejects.toMatchObject({ reason: 'data-lost' });

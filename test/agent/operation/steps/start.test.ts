@@ -1,4 +1,7 @@
-/** An API server under systemd is told of other members, and of those of before again: files on a disk of their own, systemd itself answers on the lab. */
+/**
+ * Points an API server under systemd at new etcd members and back. Uses scratch files; the lab tests cover real
+ * systemd.
+ */
 import { expect, test } from '@jest/globals';
 import { once } from 'node:events';
 import { readFile } from 'node:fs/promises';
@@ -27,7 +30,7 @@ const workload: Workload = {
   configuration: { file, aside },
 };
 
-test('told anew, undone, told anew: whatever is done twice, the unit says the one list or the other', async () => {
+test("switches the unit's etcd servers and back, even if every step runs twice", async () => {
   await using host = await scratchRoot({ [file]: unit(from) });
   const run = ([, , property]: readonly string[]) =>
     Promise.resolve(
@@ -56,9 +59,9 @@ test('told anew, undone, told anew: whatever is done twice, the unit says the on
   }
 });
 
-test('etcd is waited for until it serves: a port that is merely open does not count', async () => {
+test('waits until etcd responds, not just until its port is open', async () => {
   const server = createServer((_, response) => response.writeHead(404).end());
-  // As etcd has it: connections are taken long before anybody answers them.
+  // Like etcd, accept connections long before responding to them.
   const listener = createListener((socket) => (isServing ? server.emit('connection', socket) : undefined));
   let isServing = false;
   await once(listener.listen(0, '127.0.0.1'), 'listening');

@@ -1,6 +1,6 @@
 /**
- * node:fs/promises that can be stopped: like a process that is killed, at every call that changes something. Whoever is to be stopped has to be
- * imported after `stoppable`.
+ * A node:fs/promises mock that simulates a kill at any call that changes the disk. Import the code under test after
+ * calling `stoppable`.
  */
 import { jest } from '@jest/globals';
 import * as files from 'node:fs/promises';
@@ -8,13 +8,13 @@ import * as files from 'node:fs/promises';
 export class Killed extends Error {}
 
 export interface Stop {
-  /** How many changes happen before the end; Infinity is none. */
+  /** How many changes succeed before the kill; Infinity means no kill. */
   after: number;
-  /** Those that have happened. */
+  /** The changes made so far. */
   done: string[];
 }
 
-/** @returns what says when to stop; from then on nothing is changed any more. */
+/** @returns the settings that control the kill. After the kill, every change throws. */
 export function stoppable(): Stop {
   const stop: Stop = { after: Infinity, done: [] };
   const guarded =

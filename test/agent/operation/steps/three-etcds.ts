@@ -53,7 +53,7 @@ export class ThreeEtcds implements AsyncDisposable {
     return found;
   }
 
-  /** Starts a member, on what it has. */
+  /** Starts a member on its existing data. */
   launch(name: Name, flags: readonly string[] = []): void {
     const { clientUrl, peerUrl, dataDir, walDir } = this.place(name);
     const log = openSync(join(this.work, `${name}.log`), 'a');
@@ -106,7 +106,10 @@ export class ThreeEtcds implements AsyncDisposable {
     });
   }
 
-  /** Over the gateway: hundreds of writes in a second. @returns whether it was acknowledged. */
+  /**
+   * Writes through the HTTP gateway, which manages hundreds of writes per second.
+   * @returns whether the write was acknowledged.
+   */
   async put(name: Name, key: string, timeoutMs = 2_000): Promise<boolean> {
     const base64 = (text: string) => Buffer.from(text).toString('base64');
     const body = JSON.stringify({ key: base64(key), value: base64('x') });
@@ -121,7 +124,7 @@ export class ThreeEtcds implements AsyncDisposable {
     return this.ctl(name, 'get', '', '--prefix', '--keys-only', '--consistency=s').split('\n').filter(Boolean);
   }
 
-  /** `ID NAME`, the cluster's id first. */
+  /** The cluster ID, and each member's ID and name. */
   members(name: Name): { readonly clusterId: string; readonly members: readonly { id: string; name: string }[] } {
     const text = this.ctl(name, 'member', 'list', '-w', 'json').replaceAll(/":(\d{15,20})/g, '":"$1"');
     const { header, members } = JSON.parse(text) as {

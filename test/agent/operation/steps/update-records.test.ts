@@ -1,4 +1,4 @@
-/** What becomes of a cluster's records on a small API server that keeps them. */
+/** Updates a cluster's records on a small fake API server. */
 import { afterAll, beforeAll, expect, test } from '@jest/globals';
 import { once } from 'node:events';
 import { createServer, type Server } from 'node:https';
@@ -43,7 +43,7 @@ beforeAll(async () => {
       const found = objects.get(url);
       if (found === undefined) return response.writeHead(404).end('{}');
       if (method === 'DELETE') objects.delete(url);
-      // Deep enough for what a merge patch does here.
+      // A shallow merge is enough for these patches.
       if (method === 'PATCH') objects.set(url, { ...found, ...(JSON.parse(body) as object) });
       return response.writeHead(200).end(JSON.stringify(objects.get(url) ?? {}));
     });
@@ -72,7 +72,7 @@ async function apply(change: Partial<Parameters<typeof updateRecordsStep.apply>[
   );
 }
 
-test('old nodes go, new ones are control-plane nodes, and every address is the new one; twice is as once', async () => {
+test('deletes old nodes, marks new ones as control-plane nodes and updates every address, idempotently', async () => {
   for (const [path, object] of Object.entries(before)) objects.set(path, object);
   expect(await apply()).toBeUndefined();
   const after = Object.fromEntries(objects);
@@ -96,7 +96,7 @@ test('old nodes go, new ones are control-plane nodes, and every address is the n
   expect(Object.fromEntries(objects)).toEqual(after);
 });
 
-test('with the old address of the API servers only the machines change', async () => {
+test('changes only the nodes if the API server endpoint stays the same', async () => {
   for (const [path, object] of Object.entries(before)) objects.set(path, object);
   await apply({ endpoint: undefined });
   expect(objects.get(proxy)).toEqual(before[proxy]);
