@@ -2,7 +2,7 @@ import type { ExitCode } from '../../core/failure.ts';
 import type { Terminal } from '../report/terminal.ts';
 import type { Reach } from './agent/reach.ts';
 
-/** kubectl's connection flags, as far as they were given. */
+/** kubectl's connection flags. */
 export interface ConnectionFlags {
   readonly kubeconfig?: string;
   readonly context?: string;
@@ -20,13 +20,13 @@ export interface ConnectionFlags {
   readonly asGroup?: readonly string[];
 }
 
-/** What every command is given; wired in main.ts. */
+/** Passed to every command; built in main.ts. */
 export interface CommandContext {
   readonly terminal: Terminal;
   readonly environment: NodeJS.ProcessEnv;
   /** Aborted by the first Ctrl-C, with a Failure of exit code 130. */
   readonly signal: AbortSignal;
-  /** Runs a command's action and keeps the exit code it gives. */
+  /** Runs a command's action and records its exit code. */
   readonly run: (action: () => Promise<ExitCode>) => Promise<void>;
 }
 

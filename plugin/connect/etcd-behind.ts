@@ -2,10 +2,13 @@ import { Failure } from '../../core/failure.ts';
 import type { KubeConfig } from './kubeconfig/client-node.ts';
 import { ApiRefusal, requestJson } from './kubeconfig/request-json.ts';
 
-/** The API server's own check of etcd waits 2 s for it. */
+/** The API server's own etcd check times out after 2 s. */
 const answerWithinMs = 4_000;
 
-/** Whether the API server itself reports that it cannot reach etcd: in `livez`, as OpenShift's leave etcd out of `readyz`. False if it does not answer. */
+/**
+ * Whether the API server reports that it cannot reach etcd; false if it doesn't answer. Uses `livez` because OpenShift
+ * leaves etcd out of `readyz`.
+ */
 export async function isEtcdFailing(config: KubeConfig, signal: AbortSignal): Promise<boolean> {
   const within = AbortSignal.any([signal, AbortSignal.timeout(answerWithinMs)]);
   return await requestJson(config, '/livez', { signal: within }).then(
@@ -15,8 +18,8 @@ export async function isEtcdFailing(config: KubeConfig, signal: AbortSignal): Pr
 }
 
 /**
- * The words in which an API server passes on that etcd did not answer it (etcd api/v3rpc/rpctypes/error.go), or, from Kubernetes 1.31 on with code 429, that it has not
- * read etcd since it started (ResilientWatchCacheInitialization).
+ * Matches API server errors that mean etcd didn't answer (etcd api/v3rpc/rpctypes/error.go), or that the server hasn't
+ * read etcd since it started (HTTP 429 since Kubernetes 1.31, ResilientWatchCacheInitialization).
  */
 export function isEtcdsError(message: string): boolean {
   return /etcdserver: (?:request timed out|no leader|leader changed)|storage is \(re\)initializing/.test(message);

@@ -12,11 +12,11 @@ const resolvedWithinMs = 500;
 
 export interface OwnNodeLookup {
   readonly own: OwnNode | undefined;
-  /** Why the agent of this node cannot be used, where there is one. */
+  /** Set if this machine has an agent but it cannot be used. */
   readonly problem: Failure | undefined;
 }
 
-/** Whether this machine is a node with an agent: elsewhere a look at a file that is not there. */
+/** Checks whether this machine is a node with an agent. Cheap on other machines, where the socket doesn't exist. */
 export async function lookForOwnNode(environment: NodeJS.ProcessEnv, signal: AbortSignal): Promise<OwnNodeLookup> {
   try {
     const own = await findOwnNode(environment['KUBECTL_ETCD_SOCKET'] ?? defaultSocketPath, signal);
@@ -28,7 +28,10 @@ export async function lookForOwnNode(environment: NodeJS.ProcessEnv, signal: Abo
   }
 }
 
-/** Whether an API server belongs to this node's cluster: it has the URL that the agents know, or it is on one of its nodes and has the same CA. */
+/**
+ * Whether an API server belongs to this node's cluster: either the agents know its URL, or it runs on one of the
+ * cluster's nodes and has the same CA.
+ */
 export async function isOfThisCluster(apiServer: ApiServer, register: Register): Promise<boolean> {
   const known = register.cluster?.apiServers ?? [];
   if (known.some((each) => isSameApiServer(each, apiServer))) return true;
@@ -43,7 +46,7 @@ export async function isOfThisCluster(apiServer: ApiServer, register: Register):
   return (await addressesOf(host)).some((address) => here.has(address));
 }
 
-/** As the node's own files and its resolver have them; none where that takes long, as it does when the resolver is what is down. */
+/** Resolves a host name. Returns no addresses if the lookup is slow, as it is when DNS is down too. */
 async function addressesOf(host: string): Promise<string[]> {
   const found = lookup(host, { all: true }).then((all) => all.map(({ address }) => address));
   return Promise.race([found, sleep(resolvedWithinMs, [], { ref: false })]).catch(() => []);

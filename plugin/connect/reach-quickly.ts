@@ -15,23 +15,24 @@ import { agentNamespace } from './kubeconfig/cluster.ts';
 import { requestJson } from './kubeconfig/request-json.ts';
 import { kubeConfigOrNone } from './kubeconfig/without-kubeconfig.ts';
 
-/** A node that is down keeps nobody from the next. */
+/** Delay before also dialing the next node, so that a dead node doesn't block the rest. */
 const nextNodeAfterMs = 100;
-/** An API server that is silent for longer is for `reachCluster` to judge. */
+/** If the API server takes longer, fall back to `reachCluster`. */
 const answerWithinMs = 1_000;
 
 const review = v.object({ status: v.object({ allowed: v.boolean() }) });
 
 /**
- * For what is read in a moment: straight to the agents with an administrator's access file, while the API server is asked whether we may run commands in their pods. That is
- * one request to each, where `reachCluster` has five and a process in a pod. `reachCluster` follows wherever this does not work, and says why.
+ * Fast path for short reads: connects directly with an administrator's access file, while asking the API server whether
+ * we may exec into the agents' pods. That takes one request to each, compared with five requests and an exec in
+ * `reachCluster`. On any failure it falls back to `reachCluster`, which reports the reason.
  */
 export async function reachQuickly(
   flags: ReachFlags & { readonly from?: string },
   context: CommandContext,
 ): Promise<Reach> {
   const usual = async () => (await import('./reach-cluster.ts')).reachCluster(flags, context);
-  // The file may not know of a node that has just been added; and `decide` does not know which etcd is meant.
+  // Not with a named node, which may be too new for the access file, nor with --etcd, which `decide` doesn't pass on.
   const isPlain = flags.from === undefined && flags.etcd === undefined;
   const past = isPlain ? await reachPast(flags, context, usual) : undefined;
   return past ?? (await usual());
@@ -55,9 +56,9 @@ async function reachPast(
   const first = dialFirst(access, dialSoon);
   const askedMs = performance.now();
   const isLetIn = mayReachAgents(config, answerSoon).catch(() => false);
-  // What talks to them takes as long to load as they take to answer.
+  // Preload the session module while the agents answer; both take about as long.
   setImmediate(() => void import('./agent/agent-session.ts'));
-  // The agents are beside the API server: if they need much longer than it did, something is between us.
+  // The agents run next to the API server. If they take much longer than it did, assume that the network blocks them.
   const late = isLetIn.then(() => sleep(performance.now() - askedMs, undefined, { signal: dialSoon }));
   late.catch(() => undefined);
   let isTaken = false;
@@ -72,7 +73,7 @@ async function reachPast(
       apiServer,
       cluster: { name: access.cluster.name, uid: access.cluster.uid },
       access: { path, holder: access.holder, expiresAt: access.expiresAt },
-      // The one that has answered is asked first.
+      // Put the node that answered first.
       nodes: access.nodes.map(viewOf).sort((one, other) => Number(other.name === node) - Number(one.name === node)),
       open: async ({ name }, signal) => {
         const opened = name === node ? unused : undefined;

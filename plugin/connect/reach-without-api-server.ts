@@ -40,7 +40,7 @@ async function isOwn(
   try {
     return await isOfThisCluster(apiServerOf(loadKubeConfig(flags, { environment })), register);
   } catch (thrown) {
-    // On a node without a kubeconfig it is this cluster that is meant.
+    // On a node without a kubeconfig, assume the node's own cluster.
     if (thrown instanceof Failure && thrown.reason === 'no-kubeconfig') return true;
     throw thrown;
   }

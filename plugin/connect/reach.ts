@@ -1,17 +1,20 @@
 import type { Reach } from './agent/reach.ts';
 import type { ReachFlags, CommandContext } from './context.ts';
 
-/** The agents of `found` for whoever means another etcd than the API server's. */
+/** Applies --etcd, which selects an etcd other than the API server's. */
 export function withEtcd(found: Reach, { etcd }: ReachFlags): Reach {
   if (etcd === undefined) return found;
-  // By a name of its own: its snapshots are none of the cluster's, and a restore refuses them.
+  // Give that etcd its own cluster name, so that a restore refuses its snapshots as another cluster's.
   const called = etcd.replace(/^.*\/|\.\w+$/g, '').replace(/[^\w.-]+/g, '-');
   return { ...found, etcd, cluster: { name: `${found.cluster.name}-${called}`, uid: undefined } };
 }
 
-/** Reaches the cluster that the flags name. @param isQuick for what is read in a moment: see `reachQuickly`. Loads client-node only when it is needed: it takes a tenth of a second to. */
+/**
+ * Connects to the cluster that the flags name. Imports client-node only when needed, because it takes 0.1 s to load.
+ * @param isQuick use the fast path for short reads; see `reachQuickly`.
+ */
 export async function reach(flags: ReachFlags, context: CommandContext, isQuick = false): Promise<Reach> {
-  // An empty variable is one that is not set, as with KUBECONFIG.
+  // An empty variable counts as unset, as with KUBECONFIG.
   if (flags.access !== undefined && flags.access !== '')
     return (await import('./agent/access-file.ts')).reachByAccessFile(flags.access, context.signal);
   if (isQuick) return (await import('./reach-quickly.ts')).reachQuickly(flags, context);

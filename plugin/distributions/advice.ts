@@ -1,16 +1,19 @@
-/** What the doctor advises is for people who own their etcd's files. Where an installer does, it is said in the installer's way. Pure. */
+/**
+ * Adapts the doctor's advice, which assumes that users own etcd's files, to clusters where an installer manages them.
+ * Pure.
+ */
 import type { Installer } from '../../core/protocol/messages.ts';
 import { shell } from '../../core/shell.ts';
 import { guides } from './guides.ts';
 
-/** They are about flags in files that the installer writes anew at each start: a finding would lead to nothing. */
+/** Rules about flags in files that the installer regenerates at every start. Users can't act on these findings. */
 const rulesAboutFiles = new Set([
   'initial-cluster-alone',
   'initial-cluster-stale',
   'force-new-cluster-left',
   'peer-urls-differ',
 ]);
-/** Hands over by itself, and prints the installer's own commands. */
+/** Commands that detect an installer and print its own procedure. */
 const handsOver = /kubectl etcd (?=recover|restore|certs renew|member (?:add|rejoin|remove|replace))/;
 const flags = /--(?:quota|initial|etcd|force)-/;
 const files = /manifest|kubeadm/i;

@@ -1,4 +1,4 @@
-/** A snapshot on its way to where an installer looks for one. */
+/** Copies a snapshot to where an installer expects it. */
 import { createWriteStream } from 'node:fs';
 import { mkdir, rename, rm, writeFile } from 'node:fs/promises';
 import { basename, join, resolve } from 'node:path';
@@ -10,7 +10,7 @@ import { fileBlocks } from '../../core/protocol/file-blocks.ts';
 import { clusterInName } from '../../core/snapshot/store-names.ts';
 import { nodeNamed, openSession, type Reach } from '../connect/agent/reach.ts';
 
-/** A plain name for a plain snapshot: it becomes a word of the commands. */
+/** Derives a shell-safe name for the unpacked snapshot, since the name appears in printed commands. */
 export function snapshotFileName(title: string): string {
   const name = basename(title.replaceAll('\\', '/')).replace(
     /(?:\.(?:db|zst|gz|xz|bz2|zip|tar|tgz|txz|tbz2|age))+$/i,
@@ -20,16 +20,16 @@ export function snapshotFileName(title: string): string {
 }
 
 export interface Delivery extends HandedFile {
-  /** Its plain bytes, on this machine. */
+  /** Local path of the unpacked snapshot. */
   readonly from: string;
   readonly onBytes: (doneBytes: number) => void;
   readonly signal: AbortSignal;
 }
 
-/** The agent verifies it on arrival, and the reply comes when it lies there for good. */
+/** The agent responds only after it has verified the snapshot and stored it durably. */
 const arrivedWithinMs = 3_600_000;
 
-/** @returns its path on the node. */
+/** @returns the snapshot's path on the node. */
 export async function deliverToNode(reach: Reach, node: string, delivery: Delivery): Promise<string> {
   const { from: path, onBytes, signal, ...file } = delivery;
   using session = await openSession(reach, nodeNamed(reach, node), signal);
@@ -51,7 +51,7 @@ export async function writeForEtcdManager(
     let doneBytes = 0;
     const pieces = async function* () {
       for await (const piece of piecesOf(from)) {
-        // The memory goes round, and gzip reads later.
+        // Copy, because the buffer is reused and gzip reads it asynchronously.
         yield Buffer.from(piece);
         onBytes((doneBytes += piece.length));
       }

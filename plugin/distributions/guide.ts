@@ -1,22 +1,25 @@
-/** What an installer's own way of doing a thing is made of: plain data, from pure functions. One file an installer has the rest. */
+/** Types for an installer's own procedures: plain data, built by pure functions. Each installer has its own file. */
 import type { HandoverSite } from '../../core/protocol/distributions.ts';
 import { shell } from '../../core/shell.ts';
 
-/** One thing to do. Whoever does it goes on with the next only when this one came out as expected. */
+/** One step of a procedure. The user continues only if it has the expected result. */
 export interface Instruction {
   /** `Stop RKE2 and its containers`. */
   readonly does: string;
-  /** Nodes, in this order, or in words which; none: any machine with the tools and the rights that the commands want. */
+  /**
+   * Where to run it: node names in order, or a description. Empty means any machine with the necessary tools and
+   * permissions.
+   */
   readonly on: readonly string[];
-  /** To be pasted, as root on a node. */
+  /** Commands to paste; on a node, as root. */
   readonly run: readonly string[];
   readonly expect?: string;
-  /** What to do when it does not come out like that. */
+  /** What to do if the result isn't as expected. */
   readonly otherwise?: string;
 }
 
 export interface Instructions {
-  /** What is not there and is needed, said before anything else. */
+  /** Unmet prerequisites, printed first. */
   readonly missing: readonly string[];
   readonly steps: readonly Instruction[];
 }
@@ -25,50 +28,50 @@ export interface Instructions {
 export interface Server {
   readonly name: string;
   readonly addresses: readonly string[];
-  /** Of its member, as the others list it. */
+  /** The ID of the node's member, from the member list. */
   readonly memberId?: string;
-  /** Where the other members find its etcd, without the port. */
+  /** The host part of the member's peer URL. */
   readonly peerHost?: string;
-  /** Absent where its agent does not answer. */
+  /** Absent if the node's agent doesn't answer. */
   readonly site?: HandoverSite;
 }
 
 export interface HandedSnapshot {
   readonly name: string;
-  /** On the first server; of kOps a folder of this machine. */
+  /** The path on the first server; for kOps, a local folder. */
   readonly path: string;
-  /** Under which k3s and RKE2 keep their bootstrap data in it: see HandoverSite. */
+  /** Hashes of the tokens under which k3s and RKE2 keep their bootstrap data in the snapshot; see HandoverSite. */
   readonly tokenHashes: readonly string[];
   readonly takenAt?: string;
 }
 
 export interface Situation {
   readonly cluster: string;
-  /** For the names of what is set aside. */
+  /** A timestamp for naming files that are set aside. */
   readonly stamp: string;
-  /** The one to begin with: whose data counts, or that has the snapshot. */
+  /** The server to start with: the one whose data is kept, or that has the snapshot. */
   readonly first: Server;
   readonly others: readonly Server[];
 }
 
 export interface OfNode extends Situation {
-  /** The node that was named. */
+  /** The node named on the command line. */
   readonly node: Server;
-  /** `member replace --with`: the node that takes its place; the same where none was named. */
+  /** The replacement node of `member replace --with`; defaults to `node`. */
   readonly by: Server;
 }
 
-/** How an installer does what this program does elsewhere. */
+/** An installer's own procedures for the operations that we perform ourselves on other clusters. */
 export interface Guide {
-  /** As its makers write it. */
+  /** The installer's official spelling. */
   readonly name: string;
-  /** Where its own manual says the same. */
+  /** Link to the same procedures in the installer's manual. */
   readonly manual: string;
-  /** A command that has it write its files of etcd anew. */
+  /** A command that makes the installer regenerate its etcd files. */
   readonly refresh: string;
-  /** Where it is told of etcd's flags. */
+  /** Where etcd's flags are configured. */
   readonly settings: string;
-  /** Whose journal says why etcd does not start. */
+  /** The systemd unit whose journal shows why etcd doesn't start. */
   readonly unit: string;
   readonly restore: (situation: Situation & { readonly snapshot: HandedSnapshot }) => Instructions;
   readonly recover: (situation: Situation) => Instructions;
@@ -76,7 +79,7 @@ export interface Guide {
   readonly add: (situation: OfNode) => Instructions;
   readonly remove: (situation: OfNode) => Instructions;
   readonly replace: (situation: OfNode) => Instructions;
-  /** `certs renew`: of one node, or of all. */
+  /** `certs renew`, for one node or all. */
   readonly renew: (situation: Situation & { readonly nodes: readonly Server[] }) => Instructions;
 }
 
@@ -86,7 +89,7 @@ export const allOf = ({ first, others }: Situation) => [first, ...others];
 
 export const steps = (...all: readonly Instruction[]): Instructions => ({ missing: [], steps: all });
 
-/** For installers that can only restore: what the best member holds is saved, and restored. */
+/** Recovery for installers that can only restore: save a snapshot of the best member, then restore it. */
 export function bySnapshot({ cluster, stamp, first }: Situation): Instructions {
   const file = `${cluster}-${stamp}.db`;
   return steps({

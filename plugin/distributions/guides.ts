@@ -7,5 +7,5 @@ import { openshift } from './openshift.ts';
 import { rke1 } from './rke1.ts';
 import { rke2 } from './rke2.ts';
 
-/** Talos has none: it runs nothing but its own programs, and so no agent. */
+/** Talos has no guide: it runs only its own programs, so it can't have an agent. */
 export const guides: Readonly<Record<Installer, Guide>> = { k0s, k3s, kops, openshift, rke1, rke2 };

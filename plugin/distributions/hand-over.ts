@@ -1,6 +1,6 @@
 /**
- * Called by commands that edit etcd's files, after they have looked at the nodes. If an installer manages etcd, shows its own procedure instead; else
- * returns at once.
+ * Called by commands that edit etcd's files, after they have inspected the nodes. If an installer manages etcd, prints
+ * its own procedure instead; otherwise returns immediately.
  */
 import { defined } from '../../core/defined.ts';
 import { minorOf } from '../../core/etcd-versions.ts';
@@ -20,9 +20,9 @@ import { guides } from './guides.ts';
 import { renderHandover, type HandoverDocument } from './render.ts';
 import { firstOf, installerOf, serverOf } from './servers.ts';
 
-/** A plain snapshot of this machine, which was verified. */
+/** A local snapshot, unpacked and verified. */
 export interface SnapshotToHand {
-  /** As people know it. */
+  /** The name shown to the user. */
   readonly file: string;
   readonly path: string;
   readonly sizeBytes: number;
@@ -30,14 +30,14 @@ export interface SnapshotToHand {
   readonly etcdVersion: string | undefined;
   readonly tokenHashes: readonly string[];
   readonly takenAt: string | undefined;
-  /** @throws {Failure} where it is another cluster's, and that is not said to be meant. */
+  /** @throws {Failure} if the snapshot is from another cluster and the user hasn't allowed that. */
   readonly assertOurs: () => void;
   readonly progress: Progress;
 }
 
 export type Wanted =
   | { readonly does: 'restore'; readonly snapshot: SnapshotToHand }
-  /** @param from whose data counts. */
+  /** `from` is the node whose data is kept. */
   | { readonly does: 'recover'; readonly from: string }
   | { readonly does: 'rejoin' | 'add' | 'remove' | 'replace'; readonly node: string; readonly by?: string }
   | { readonly does: 'renew'; readonly node: string | undefined };
@@ -59,7 +59,10 @@ export interface HandoverLook {
   readonly context: { readonly terminal: Terminal; readonly signal: AbortSignal };
 }
 
-/** @throws {Failure} `managed-by-installer`, exit code 5, when the installer's own commands have been printed and a snapshot lies where they want it. */
+/**
+ * @throws {Failure} `managed-by-installer`, exit code 5, after printing the installer's commands and delivering any
+ * snapshot.
+ */
 export async function handOver(wanted: Wanted, looked: HandoverLook): Promise<void> {
   const { reach, surveys, flags, context } = looked;
   const { terminal, signal } = context;
@@ -100,7 +103,7 @@ export async function handOver(wanted: Wanted, looked: HandoverLook): Promise<vo
   });
 }
 
-/** By node; without those whose agents do not answer. */
+/** Each node's site, omitting nodes whose agents don't answer. */
 async function sitesOf(reach: Reach, signal: AbortSignal): Promise<ReadonlyMap<string, HandoverSite>> {
   const sites = new Map<string, HandoverSite>();
   await Promise.all(
@@ -155,7 +158,7 @@ function instructionsFor(
   }
 }
 
-/** Brings the snapshot to where the installer takes it from; with --dry-run it only says where that is. */
+/** Copies the snapshot to where the installer reads it. With --dry-run, only computes the path. */
 async function deliverSnapshot(
   { file, path: from, sizeBytes, sha256, tokenHashes, takenAt, assertOurs, progress }: SnapshotToHand,
   { reach, surveys, flags, context, installer, first }: HandoverLook & { installer: Installer; first: Server },
@@ -189,7 +192,7 @@ async function deliverSnapshot(
   return { snapshot, document: { name, sizeBytes, node, path, delivered } };
 }
 
-/** None of them restores across minor versions. */
+/** No installer restores across minor versions of etcd. */
 function versionsDiffer(wanted: Wanted, surveys: readonly NodeSurvey[]): string[] {
   const written = wanted.does === 'restore' ? wanted.snapshot.etcdVersion : undefined;
   const running = surveys.flatMap(({ etcdVersion }) => etcdVersion ?? [])[0];
@@ -197,7 +200,7 @@ function versionsDiffer(wanted: Wanted, surveys: readonly NodeSurvey[]): string[
   return [`etcd ${minorOf(written)}, which wrote the snapshot: ${running} runs here. Install that version first`];
 }
 
-/** Whoever is not seen to be stopped may go on with the old data. */
+/** Warns about silent nodes, whose etcd may keep running with the old data. */
 function silent({ does }: Wanted, servers: readonly Server[], { name: installer }: Guide): string[] {
   const names = servers.filter(({ site }) => site === undefined).map(({ name }) => name);
   if (names.length === 0 || (does !== 'restore' && does !== 'recover')) return [];

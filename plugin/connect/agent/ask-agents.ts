@@ -8,14 +8,14 @@ export interface AgentRequest<Schema extends v.GenericSchema> {
   readonly target: string;
   readonly schema: Schema;
   readonly send?: Sent;
-  /** Where an answer takes longer than one from the agent's own memory. */
+  /** A longer timeout, for requests that the agent can't answer from memory. */
   readonly withinMs?: number;
 }
 
-/** An agent that passes a request on to others waits 2.5 s for them, twice at worst. */
+/** An agent that forwards a request waits 2.5 s for its peers, at most twice. */
 const answerWithinMs = 8_000;
 
-/** The answer of the agent on `node`. @throws {Failure} its own, or why it was not reached. */
+/** Sends a request to the agent on `node`. @throws {Failure} the agent's own, or the reason it was unreachable. */
 export async function askAgent<Schema extends v.GenericSchema>(
   reach: Reach,
   node: NodeView,
@@ -28,8 +28,9 @@ export async function askAgent<Schema extends v.GenericSchema>(
 }
 
 /**
- * Asks all agents at once, and returns each one's answer or failure.
- * @throws {Failure} `role-forbids`. It says nothing about the node, and callers would take it for an outage.
+ * Asks all agents in parallel, and returns each one's answer or failure.
+ * @throws {Failure} `role-forbids`, which isn't specific to a node; if returned, callers would mistake it for an
+ * outage.
  */
 export async function askEach<Schema extends v.GenericSchema>(
   reach: Reach,
@@ -64,7 +65,7 @@ export function isForbidden(thrown: unknown): thrown is Failure & { readonly rea
   return thrown instanceof Failure && thrown.reason === 'role-forbids';
 }
 
-/** What another agent may be able to do: this one could not be reached, or is not enrolled. */
+/** Failures specific to one agent, such as being unreachable or not enrolled. Another agent may succeed. */
 const isWorthAskingAnother = new Set([
   'no-agent',
   'agent-unreachable',
@@ -77,7 +78,7 @@ const isWorthAskingAnother = new Set([
   'access-state-unreadable',
 ]);
 
-/** The first answer of any agent; the next is asked if one cannot be reached. @throws {Failure} the last agent's; `no-agents`. */
+/** Tries the agents in turn until one answers. @throws {Failure} the last agent's; `no-agents`. */
 export async function askAny<Schema extends v.GenericSchema>(
   reach: Reach,
   request: AgentRequest<Schema>,
@@ -90,7 +91,7 @@ export async function askAny<Schema extends v.GenericSchema>(
     } catch (thrown) {
       signal.throwIfAborted();
       if (!(thrown instanceof Failure) || !isWorthAskingAnother.has(thrown.reason)) throw thrown;
-      // That nobody is enrolled says more than that somebody else was not reached.
+      // `not-enrolled` is more informative than a later connection failure, so keep it.
       if (last?.reason !== 'not-enrolled') last = thrown;
     }
   }

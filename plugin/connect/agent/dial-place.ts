@@ -3,7 +3,7 @@ import { dialAgent, type DialCredentials } from '../../../core/access/dial.ts';
 import { Failure } from '../../../core/failure.ts';
 import type { NodeView } from './reach.ts';
 
-/** The agents answer in milliseconds; a node that is down does not keep us from the others. */
+/** Agents answer in milliseconds, so a short timeout stops a dead node from delaying the others. */
 const openWithinMs = 2_500;
 
 /** Where the agent of a node listens. */
@@ -17,7 +17,7 @@ export function viewOf({ name, addresses }: Place): NodeView {
   return { name, addresses, agent: { pod: '', ready: true } };
 }
 
-/** @throws {Failure} `agent-unreachable` after 2.5 s at the latest; what dialAgent throws. */
+/** @throws {Failure} `agent-unreachable` within 2.5 s; anything that dialAgent throws. */
 export async function dialPlace(
   place: Place | undefined,
   credentials: DialCredentials,
@@ -41,7 +41,7 @@ export async function dialPlace(
   }
 }
 
-/** Waits no longer than `signal` wants; what was waited for goes on. */
+/** Stops waiting when `signal` aborts. The underlying work is not canceled. */
 export function abortable<Value>(waited: Promise<Value>, signal: AbortSignal): Promise<Value> {
   return new Promise((resolve, reject) => {
     const abort = () => reject(signal.reason instanceof Error ? signal.reason : new Error('aborted'));

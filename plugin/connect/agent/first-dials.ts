@@ -1,6 +1,6 @@
 import type { TLSSocket } from 'node:tls';
 
-/** Connections that nobody has come for are closed again after this long. */
+/** Unused connections are closed after this long. */
 const keptMs = 5_000;
 
 interface Dialled {
@@ -9,8 +9,8 @@ interface Dialled {
 }
 
 /**
- * Connects to all nodes as soon as a command begins, and once for all callers: a node that is down costs only one time-out. While it is still asked
- * for, it is dialled again in the background, so that a long command finds it when it is back.
+ * Connects to all nodes as soon as a command starts and shares the results, so a dead node costs only one timeout. Each
+ * request for a dead node redials it in the background, so a long-running command notices when it is back.
  */
 export class FirstDials {
   readonly #dialled: Map<string, Dialled>;
@@ -23,12 +23,15 @@ export class FirstDials {
     for (const dialled of this.#dialled.values()) void this.#closeUnused(dialled);
   }
 
-  /** Resolves when the connection is open, and leaves it to others. Fails as dialling has failed. */
+  /** Resolves when the connection is open, without taking it. Rejects with the dial's error. */
   async ready(node: string): Promise<void> {
     await this.#dialled.get(node)?.outcome;
   }
 
-  /** The connection; undefined where it was taken already, or the node has come back. Fails as dialling has failed. */
+  /**
+   * Takes the connection. Returns undefined if it is already taken or the node has since come back; the caller then
+   * dials. Rejects with the dial's error.
+   */
   async take(node: string): Promise<TLSSocket | undefined> {
     const dialled = this.#dialled.get(node);
     if (dialled === undefined) return undefined;

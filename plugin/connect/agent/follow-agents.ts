@@ -5,12 +5,13 @@ import { isOurs } from '../../../core/files/owner.ts';
 import type { Place } from './dial-place.ts';
 import { replaceAccessFile } from './replace-access-file.ts';
 
-/** Of a node, the newest first: those of years must not gather. */
+/** Addresses kept per node, newest first, so that old ones don't pile up. */
 const mostAddresses = 16;
 
 /**
- * Updates an access file with the nodes and stores that the agents report, for the day when all of them are down. Only writes a regular file that
- * nobody else has changed. Never fails. @returns whether it is up to date.
+ * Updates an access file with the nodes and stores that the agents report, so that it is current if all agents are
+ * lost. Only writes a regular file that nobody else has changed. Never throws.
+ * @returns whether the file is up to date.
  */
 export async function followAgents(
   path: string,
@@ -30,12 +31,15 @@ export async function followAgents(
     });
     return true;
   } catch {
-    // A read-only home, a full disk: the next command has another chance.
+    // For example a read-only home or a full disk. The next command tries again.
     return false;
   }
 }
 
-/** The updated nodes of a file; undefined if nothing has changed. Known addresses stay behind the new ones: they may be external. */
+/**
+ * Merges the reported nodes into the known ones; undefined if nothing changed. Known addresses are kept after the new
+ * ones, because they may be external addresses.
+ */
 export function followed(known: readonly Place[], told: readonly Place[]): NetworkAccess['nodes'] | undefined {
   if (told.length === 0) return undefined;
   const byName = new Map(known.map((place) => [place.name, place]));

@@ -6,8 +6,9 @@ import { followAgents } from './follow-agents.ts';
 import type { Reach } from './reach.ts';
 
 /**
- * Updates the stores in this cluster's access file, for the day when all nodes are lost. Needed only after going through the API server. Never fails.
- * @returns whether there is an up-to-date file.
+ * Updates the stores in this cluster's access file, so that they can be found if all nodes are lost. Needed only when
+ * connected through the API server. Never throws.
+ * @returns whether an up-to-date file exists.
  */
 export async function followStores(
   reach: Pick<Reach, 'access' | 'apiServer' | 'cluster'>,
@@ -20,7 +21,7 @@ export async function followStores(
   return await followAgents(file.path, file.access, { places: [], stores });
 }
 
-/** Read anew: another command, or this one a moment ago, may have written it since. */
+/** Re-reads the file, because this or another command may have changed it. */
 async function fileFor(
   { access, apiServer, cluster }: Pick<Reach, 'access' | 'apiServer' | 'cluster'>,
   directory: string,
@@ -31,7 +32,7 @@ async function fileFor(
   }
   if (apiServer === undefined) return undefined;
   const file = accessFor(apiServer, (await accessFiles(directory)).found);
-  // Two clusters may be reached at one URL, through a tunnel: neither may lose its stores to the other.
+  // Two clusters can share a URL through a tunnel. Don't overwrite one's stores with the other's.
   const [uid, known] = [cluster.uid, file?.access.cluster.uid];
   return uid === undefined || known === undefined || uid === known ? file : undefined;
 }

@@ -13,7 +13,7 @@ import { openSocketStream } from './socket-stream.ts';
 
 const answersWithinMs = 2_500;
 
-/** The agent of the machine that this runs on. */
+/** The agent on the local machine. */
 export interface OwnNode {
   readonly socketPath: string;
   readonly state: AccessState;
@@ -35,7 +35,7 @@ export async function findOwnNode(socketPath: string, signal: AbortSignal): Prom
   }
 }
 
-/** This node's cluster, through its own agent. That issues a certificate for the other agents, which is kept only in memory. */
+/** Reaches this node's cluster through the local agent, which issues an in-memory certificate for the other agents. */
 export async function reachFromNode({ socketPath, state }: OwnNode, signal: AbortSignal): Promise<Reach> {
   const own = state.node;
   const { cluster } = state.register;
@@ -50,7 +50,7 @@ export async function reachFromNode({ socketPath, state }: OwnNode, signal: Abor
   const ownPlace = enrolled.find(({ name }) => name === own) ?? { name: own, addresses: [], port: 0 };
   return {
     cluster: { name: cluster?.name ?? 'kubernetes', uid: cluster?.uid },
-    // The one that answers at once is asked first.
+    // The local agent is the fastest, so it comes first.
     nodes: [ownPlace, ...others.values()].map(viewOf),
     fromNode: own,
     open: async ({ name }, stop) => {

@@ -2,10 +2,10 @@ import type * as v from 'valibot';
 import { Failure } from '../../../core/failure.ts';
 import { decodeJson } from '../../../core/protocol/decode.ts';
 
-/** A line is one event, or one entry of a list. */
+/** Each line holds one event or one list entry. */
 const longestLine = 4 * 1024 * 1024;
 
-/** A reply of an agent that is a line of JSON each, as they come. @param from names it in failures. */
+/** Decodes an agent's JSON Lines response as it arrives. @param from identifies the response in failures. */
 export async function* jsonLines<Schema extends v.GenericSchema>(
   bytes: AsyncIterable<Buffer>,
   schema: Schema,
@@ -14,7 +14,7 @@ export async function* jsonLines<Schema extends v.GenericSchema>(
   const decoder = new TextDecoder();
   let text = '';
   for await (const chunk of bytes) {
-    // A letter may be in two pieces.
+    // A multi-byte character may span two chunks.
     text += decoder.decode(chunk, { stream: true });
     if (text.length > longestLine)
       throw new Failure({
@@ -29,7 +29,7 @@ export async function* jsonLines<Schema extends v.GenericSchema>(
   }
 }
 
-/** What ends without its last line has broken off. */
+/** The failure for a response that ends before its final line. */
 export function brokenOff(what: string, node: string): Failure {
   return new Failure({
     reason: 'link-lost',

@@ -1,4 +1,4 @@
-/** How somebody gets a right that the API server has just denied. Pure. */
+/** Explains how to get a permission that the API server has denied. Pure. */
 import { shell } from '../../../core/shell.ts';
 
 const role = 'kubectl-etcd-operator';
@@ -6,12 +6,15 @@ const role = 'kubectl-etcd-operator';
 const ofClusterRole = /^(?:get namespaces|(?:get|list) nodes)$/;
 const ofRole = /^(?:(?:get|list|watch) (?:pods|daemonsets)|(?:create|get) pods\/exec)$/;
 
-/** What an administrator can do about it; undefined where it is not for want of a right. @param why in the API server's words. */
+/**
+ * Returns the commands an administrator can run, or undefined if the refusal isn't about RBAC.
+ * @param why the API server's message.
+ */
 export function howToAllow(why: string): string | undefined {
   const denied = /\bUser "([^"]+)" cannot (\w+) resource "([^"]+)"/.exec(why);
   if (denied === null) return undefined;
   const [, user = '', verb = '', resource = ''] = denied;
-  // People are called after web addresses, too; bindings are not.
+  // User names can be URLs, but binding names can't contain `/` or `%`.
   const name = user.replaceAll(/[/%]/g, '-');
   const bindRole = shell`kubectl -n kubectl-etcd create rolebinding ${name} --role=${role} --user=${user}`;
   if (ofRole.test(`${verb} ${resource}`)) return `an administrator can allow it: ${bindRole}`;

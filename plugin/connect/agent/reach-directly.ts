@@ -14,7 +14,10 @@ import type { Reach } from './reach.ts';
 
 const askWithinMs = 1_500;
 
-/** Connects directly to the agents. The first to answer says which nodes there are. @throws {Failure} `access-refused`, `agent-untrusted`, `clocks-differ`. */
+/**
+ * Connects directly to the agents. The first to answer supplies the node list.
+ * @throws {Failure} `access-refused`, `agent-untrusted`, `clocks-differ`.
+ */
 export async function reachDirectly(options: {
   readonly access: NetworkAccess;
   readonly path: string;
@@ -28,20 +31,23 @@ export async function reachDirectly(options: {
   const known = told?.places ?? access.nodes;
   const places = new Map(known.map((place) => [place.name, withFormerAddresses(place, byName.get(place.name))]));
   return {
-    // It may have another name since, and is asked for by that; or a restore of another cluster's snapshot has made it that one.
+    // Prefer the agent's answer: the cluster may have been renamed, or restored from another cluster's snapshot.
     cluster: { name: told?.name ?? access.cluster.name, uid: told?.uid ?? access.cluster.uid },
     access: { path, holder: access.holder, expiresAt: access.expiresAt },
     nodes: [...places.values()].map(viewOf),
     open: async ({ name }, signal) => {
       const place = places.get(name);
-      // One that has moved was dialled where it is no longer.
+      // If the node has moved, the early connection went to its old address.
       if (!isSame(place, byName.get(name))) return dialPlace(place, access, signal);
       return (await abortable(first.take(name), signal)) ?? dialPlace(place, access, signal);
     },
   };
 }
 
-/** Where the node is said to be first, and where it used to be after that: an address that belongs to another now is noticed by its name. */
+/**
+ * Lists the current addresses first, then the former ones. If another node has taken over an address, the certificate's
+ * name reveals it.
+ */
 function withFormerAddresses(place: Place, known: Place | undefined): Place {
   return { ...place, addresses: [...new Set([...place.addresses, ...(known?.addresses ?? [])])] };
 }
@@ -54,14 +60,14 @@ function isSame(one: Place | undefined, other: Place | undefined): boolean {
 
 interface ClusterNow {
   readonly places: readonly Place[];
-  /** Of the cluster, both. */
+  /** The cluster's name and UID. */
   readonly name: string | undefined;
   readonly uid: string | undefined;
-  /** Where they are not those of the file. */
+  /** Set only if the stores differ from those in the access file. */
   readonly stores: readonly DefinitionRecord[] | undefined;
 }
 
-/** The nodes as the first agent that answers knows them; undefined where none does in time. */
+/** Gets the node list from the first agent to answer; undefined if none answers in time. */
 async function askFirstToAnswer(
   first: FirstDials,
   access: NetworkAccess,
@@ -86,7 +92,7 @@ async function askFirstToAnswer(
   }
 }
 
-/** One connection is used up by this; the others, which were slower by a moment, are left to whoever needs them. */
+/** Uses up only the fastest connection, and leaves the others for later callers. */
 async function askAgent(
   name: string,
   access: NetworkAccess,
@@ -105,14 +111,14 @@ async function askAgent(
   return { places, name: clusterName, uid, stores };
 }
 
-/** The versions that an agent names are not those of the file; one that names none is of an earlier version. */
+/** Whether the agent's store versions differ from the file's. Older agents report none. */
 function isNewerThan(told: AccessState['stores'], known: NetworkAccess['stores'] = []): boolean {
   if (told === undefined) return false;
   const versions = new Map(known.map(({ name, version }) => [name, version]));
   return told.length !== known.length || told.some(({ name, version }) => versions.get(name) !== version);
 }
 
-/** There is another command after this one: what is not had now is had then. */
+/** Best effort: after a failure, the next command fetches the stores. */
 async function storesOf(session: AgentSession, signal: AbortSignal): Promise<readonly DefinitionRecord[] | undefined> {
   try {
     const options = { timeoutMs: askWithinMs, signal };

@@ -3,40 +3,43 @@ import type { ApiServer } from '../../../core/access/register.ts';
 import { Failure, wrongUsage } from '../../../core/failure.ts';
 import type { AgentSession } from './agent-session.ts';
 
-/** A node and what is known of the agent on it, from whoever lists them: the API server, or a description of a local cluster. */
+/** A node and its agent, as listed by the API server or by the description of a local cluster. */
 export interface NodeView {
   readonly name: string;
   readonly addresses: readonly string[];
   readonly agent?: {
     readonly pod: string;
     readonly ready: boolean;
-    /** As its pod's label says; absent where there is no pod. */
+    /** From the pod's label; absent if there is no pod. */
     readonly version?: string | undefined;
-    /** Which pod template it was made from; absent where install did not make it. */
+    /** The pod template that the pod was created from; absent if `install` didn't create it. */
     readonly template?: string | undefined;
-    /** The program that `install` has to bring to its node; absent where its image does. */
+    /** The program that `install` must copy to the node; absent if the pod's image contains it. */
     readonly program?: string | undefined;
     readonly reason?: string;
   };
 }
 
-/** A cluster as the plugin reaches it: who it is, its nodes, and a way to the agent of each. */
+/** A connected cluster: its identity, its nodes, and a way to reach each node's agent. */
 export interface Reach {
   readonly cluster: { readonly name: string; readonly uid: string | undefined };
   readonly nodes: readonly NodeView[];
-  /** That of the kubeconfig, where one was used, whether it answers or not. */
+  /** The kubeconfig's API server, if a kubeconfig was used. Set even if the server doesn't answer. */
   readonly apiServer?: ApiServer;
-  /** Which etcd of each node is meant, where that is not the cluster's own: commands that only read know it. */
+  /** Selects an etcd on each node other than the cluster's own. Only read-only commands support this. */
   readonly etcd?: string;
-  /** The access file that leads there; absent where the way is the API server or a socket. */
+  /** The access file in use; absent when connected through the API server or a socket. */
   readonly access?: { readonly path: string; readonly holder: string; readonly expiresAt: string };
-  /** The node that this runs on, where the way leads through its own agent. */
+  /** The local node's name, when connected through its agent. */
   readonly fromNode?: string;
-  /** Opens a stream to the agent of a node, by whichever way this is. Rejects with a Failure naming the node. */
+  /** Opens a stream to a node's agent. Rejects with a Failure that names the node. */
   readonly open: (node: NodeView, signal: AbortSignal) => Promise<Duplex>;
-  /** The shorter way to the same agent, where `open` leads through the API server and an access file past it. It may be closed to this machine. */
+  /** Connects directly with an access file, when `open` goes through the API server. A firewall may block this. */
   readonly openDirect?: (node: NodeView, signal: AbortSignal) => Promise<Duplex>;
-  /** For what is only read: opens before the API server has said whether we may. Unless `isLetIn`, nothing of it is shown, and `decide` has the way that is left. */
+  /**
+   * Lets read-only commands connect before the API server has authorized them. Show no results unless `isLetIn` is
+   * true; otherwise `decide` returns the fallback connection.
+   */
   readonly ahead?: {
     readonly open: Reach['open'];
     readonly isLetIn: Promise<boolean>;
@@ -45,9 +48,9 @@ export interface Reach {
 }
 
 const openWithinMs = 10_000;
-/** In a network that lets us through the agent answers in milliseconds; one that does not may say nothing at all. */
+/** A reachable agent answers in milliseconds, while a firewall may never answer. */
 const openDirectWithinMs = 700;
-/** Less than an exec takes: where it is in vain, little is lost. */
+/** Shorter than an exec takes, so a failed direct attempt costs little. */
 const headStartMs = 250;
 
 /** Opens a session with the agent of `node`; dispose of it when done. */
@@ -70,12 +73,14 @@ export async function openSession(reach: Reach, node: NodeView, signal: AbortSig
   }
 }
 
-/** HTTP/2 takes 10 ms to load, while nobody waits for it if a connection is being opened. */
+/** Loads HTTP/2 lazily: it takes 10 ms, which can overlap with opening the connection. */
 async function talkTo(stream: Duplex, { name }: NodeView, reach: Reach): Promise<AgentSession> {
   return new (await import('./agent-session.ts')).AgentSession(stream, name, reach);
 }
 
-/** For quick questions: goes past the API server if a direct connection is open already. An exec takes a third of a second. */
+/**
+ * For quick requests: bypasses the API server if a direct connection opens quickly. An exec takes a third of a second.
+ */
 export function preferDirect(reach: Reach): Reach {
   const { open, openDirect } = reach;
   if (openDirect === undefined) return reach;
@@ -90,8 +95,8 @@ export function preferDirect(reach: Reach): Reach {
 }
 
 /**
- * For what only those may see whom the API server lets in: asks it, and goes past it if a direct connection is open by then. The API server says yes before the exec has
- * started a process, and that is most of what an exec takes.
+ * For data that needs the API server's authorization: opens the exec, then switches to a direct connection if one is
+ * ready. The API server accepts an exec before starting the process, which is the slow part.
  */
 export function directOnceLetIn(reach: Reach): Reach {
   const { open, openDirect } = reach;
@@ -117,13 +122,19 @@ export function directOnceLetIn(reach: Reach): Reach {
 /** A session for a body as large as a database. */
 export interface WideSession {
   readonly session: AgentSession;
-  /** Whether it pays to compress whatever shrinks: the way leads through the API server. */
+  /** True when going through the API server, where compression pays off. */
   readonly isNarrow: boolean;
-  /** Resolves when the API server has let us in too, and fails when it has not: before that nothing that came may be kept, and nothing be sent that stays. */
+  /**
+   * Resolves once the API server has authorized us, and rejects if it refuses. Until then, keep no received data and
+   * make no lasting change.
+   */
   readonly letIn: Promise<void>;
 }
 
-/** For a whole database: goes past the API server if possible, to save its machines the work. Still opens the exec, for its access rules and audit log. */
+/**
+ * Opens a session for transferring a whole database, bypassing the API server if possible to spare it the load. Still
+ * opens the exec, for authorization and the audit log.
+ */
 export async function openWideSession(reach: Reach, node: NodeView, signal: AbortSignal): Promise<WideSession> {
   const refused = new AbortController();
   const soon = AbortSignal.any([signal, refused.signal, AbortSignal.timeout(openDirectWithinMs)]);
@@ -136,7 +147,7 @@ export async function openWideSession(reach: Reach, node: NodeView, signal: Abor
       throw thrown;
     },
   );
-  // Whoever waits for it hears of it.
+  // Avoid an unhandled rejection; callers that await `letIn` still get the error.
   letIn.catch(() => undefined);
   const shorter = await past;
   if (shorter === undefined || refused.signal.aborted) {
@@ -148,7 +159,7 @@ export async function openWideSession(reach: Reach, node: NodeView, signal: Abor
   return { session: await talkTo(shorter, node, reach), isNarrow: false, letIn };
 }
 
-/** @throws {Failure} `unknown-node`, naming those that there are. */
+/** @throws {Failure} `unknown-node`, listing the known nodes. */
 export function nodeNamed(reach: Reach, name: string): NodeView {
   const found = reach.nodes.find((node) => node.name === name);
   if (found !== undefined) return found;
@@ -159,7 +170,7 @@ export function nodeNamed(reach: Reach, name: string): NodeView {
   });
 }
 
-/** Nodes whose agent may be asked, those that Kubernetes calls ready first. */
+/** Nodes that have an agent, ready ones first. */
 export function askable(reach: Reach): readonly NodeView[] {
   return reach.nodes
     .filter((node) => node.agent !== undefined)

@@ -3,9 +3,9 @@ import { mkdir, open, rename, rm } from 'node:fs/promises';
 import { dirname } from 'node:path';
 import type { NetworkAccess } from '../../../core/access/access-file.ts';
 
-/** Writes the file with mode 0600, whole or not at all, in place of what was there. Nobody sees a part of it. */
+/** Replaces the file atomically, with mode 0600. */
 export async function replaceAccessFile(path: string, access: NetworkAccess): Promise<void> {
-  // Of this writer alone: one command may learn of something new in two ways at once.
+  // Use a unique name, because one command may run two updates concurrently.
   const partPath = `${path}.${randomUUID()}.part`;
   try {
     await mkdir(dirname(path), { recursive: true, mode: 0o700 });

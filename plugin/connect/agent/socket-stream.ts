@@ -7,7 +7,7 @@ import { Failure, messageOf } from '../../../core/failure.ts';
 export async function openSocketStream(socketPath: string, node: string, signal: AbortSignal): Promise<Duplex> {
   signal.throwIfAborted();
   const socket = connect({ path: socketPath });
-  // Raised below or by whoever uses the stream; an error that comes in between is not to be nobody's.
+  // Avoid an unhandled error before the stream's user has attached a listener.
   socket.on('error', () => undefined);
   try {
     await once(socket, 'connect', { signal });
@@ -19,7 +19,7 @@ export async function openSocketStream(socketPath: string, node: string, signal:
       reason: 'agent-unreachable',
       what: 'the agent does not answer',
       node,
-      // The system's message names the socket.
+      // The system's message includes the socket's path.
       why: messageOf(cause),
       next: 'start the agent that listens there; kubectl etcd status shows which ones answer',
       cause,

@@ -6,7 +6,10 @@ import { ApiRefusal, requestTimeoutMs } from './request-json.ts';
 
 const status = v.object({ message: v.string() });
 
-/** A refusal of the API server, or a failed connection, with what to do next. @param doing as a clause: `list the control-plane nodes`. */
+/**
+ * Turns an API server refusal or a connection error into a Failure with a next step.
+ * @param doing a verb phrase, such as `list the control-plane nodes`.
+ */
 export function apiFailure(thrown: unknown, doing: string, server: string): Failure {
   if (thrown instanceof Failure) return thrown;
   if (!(thrown instanceof ApiRefusal)) {
@@ -59,9 +62,9 @@ export function apiFailure(thrown: unknown, doing: string, server: string): Fail
   });
 }
 
-/** What the kubeconfig says of credentials cannot be done: nothing was asked of the API server, and it may be in the best of health. */
+/** The kubeconfig's credentials could not be obtained. The API server was never contacted, and may be healthy. */
 export function noCredentials(thrown: unknown, server: string): Failure {
-  // Interrupted, say.
+  // For example an interruption.
   if (thrown instanceof Failure) return thrown;
   return new Failure({
     reason: 'no-credentials',
@@ -72,7 +75,10 @@ export function noCredentials(thrown: unknown, server: string): Failure {
   });
 }
 
-/** For what cannot be done past the API server: where that is silent, says so. @param what `install`. */
+/**
+ * Runs an action that needs the API server, and adds a hint saying so if the server is unreachable.
+ * @param what the command, such as `install`.
+ */
 export async function throughApiAlone<Result>(what: string, act: () => Promise<Result>): Promise<Result> {
   try {
     return await act();
@@ -93,7 +99,7 @@ export async function throughApiAlone<Result>(what: string, act: () => Promise<R
   }
 }
 
-/** Nobody there, or nobody there who could answer. What the API server refuses, or a certificate that is not right, is an answer. */
+/** Whether the API server is unreachable or unable to serve. A refusal or a bad certificate counts as an answer. */
 export function isSilence(thrown: unknown): thrown is Failure {
   if (!(thrown instanceof Failure)) return false;
   if (thrown.reason === 'api-unreachable' || thrown.reason === 'etcd-behind-api-silent') return true;
@@ -102,7 +108,10 @@ export function isSilence(thrown: unknown): thrown is Failure {
 
 const timeCodes = new Set(['CERT_HAS_EXPIRED', 'CERT_NOT_YET_VALID']);
 
-/** The errors of OpenSSL and Node for a wrong certificate. As kubeadm calls every CA "kubernetes", another cluster's may only fail by its signature. */
+/**
+ * OpenSSL and Node error codes for a wrong certificate. kubeadm names every CA "kubernetes", so another cluster's CA
+ * may show up only as a bad signature.
+ */
 const certificateCodes = new Set([
   'CERT_SIGNATURE_FAILURE',
   'DEPTH_ZERO_SELF_SIGNED_CERT',
@@ -118,7 +127,7 @@ const certificateCodes = new Set([
   'ERR_TLS_CERT_ALTNAME_INVALID',
 ]);
 
-/** fetch wraps the connection's error; the innermost says ECONNREFUSED and where. */
+/** Unwraps nested causes. The innermost error has the code (ECONNREFUSED) and the address. */
 function innermost(thrown: unknown): unknown {
   let inner = thrown;
   for (let depth = 0; depth < 8 && inner instanceof Error && inner.cause !== undefined; depth += 1) inner = inner.cause;

@@ -1,4 +1,4 @@
-/** What discovery reads of the API server's objects. */
+/** Schemas for the fields of Kubernetes objects that we read. */
 import * as v from 'valibot';
 
 const text = v.optional(v.string());
@@ -65,7 +65,7 @@ export const eventList = listOf(
   v.object({ message: text, lastTimestamp: v.nullish(v.string()), eventTime: v.nullish(v.string()) }),
 );
 
-/** The kinds of objects of an API version. */
+/** The resources that one API version offers. */
 export const resourceList = v.object({
   resources: v.array(v.object({ name: v.string(), kind: v.string(), namespaced: v.boolean() })),
 });

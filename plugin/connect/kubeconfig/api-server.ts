@@ -3,7 +3,7 @@ import { readFileSync } from 'node:fs';
 import type { ApiServer } from '../../../core/access/register.ts';
 import type { KubeConfig } from './client-node.ts';
 
-/** The API server that a kubeconfig leads to, as an access file knows it: by its URL, and by the authority that its certificate must be of. */
+/** Identifies the kubeconfig's API server the way access files do: by URL and CA fingerprint. */
 export function apiServerOf(config: KubeConfig): ApiServer {
   const { server = '', caData, caFile } = config.getCurrentCluster() ?? {};
   const pem = caData === undefined ? fileText(caFile) : Buffer.from(caData, 'base64').toString();
@@ -11,7 +11,7 @@ export function apiServerOf(config: KubeConfig): ApiServer {
   return certificates.length === 0 ? { url: server } : { url: server, caFingerprint: fingerprintOf(certificates) };
 }
 
-/** Of certificates (PEM): files may differ in their line ends and mean the same. */
+/** Hashes PEM certificates, ignoring whitespace because line endings vary. */
 export function fingerprintOf(certificates: readonly string[]): string {
   const hash = createHash('sha256');
   for (const certificate of certificates) hash.update(certificate.replace(/\s/g, ''));
@@ -23,7 +23,7 @@ function fileText(path: string | undefined): string | undefined {
   try {
     return readFileSync(path, 'utf8');
   } catch {
-    // The connection will say so.
+    // The error is reported when connecting.
     return undefined;
   }
 }

@@ -11,42 +11,42 @@ export const agentNamespace = 'kubectl-etcd';
 export const agentDaemonSet = 'kubectl-etcd-agent';
 export const agentSelector = 'app.kubernetes.io/name=kubectl-etcd-agent';
 const namespacePath = `/api/v1/namespaces/${agentNamespace}`;
-/** On the agents' pods: read from the list of pods, so that no agent has to be asked. */
+/** A label on the agents' pods, so that versions can be listed without asking each agent. */
 export const versionLabel = 'app.kubernetes.io/version';
-/** Which pod template a pod was made from: tells those of an earlier installation from those of this one while they are being replaced. */
+/** Identifies a pod's template, to tell old pods from new ones during a rollout. */
 export const templateLabel = 'kubectl-etcd.io/template';
-/** The program that a pod waits for and then runs, where its image brings none. */
+/** Identifies the program that a pod waits for and then runs, if its image doesn't contain one. */
 export const programLabel = 'kubectl-etcd.io/program';
 export const clusterNameAnnotation = 'kubectl-etcd.io/cluster-name';
 const doubtAfterMs = 2_500;
 const agentContainer = 'agent';
-/** On what a kubelet tells the API server of a pod that it has from a file. */
+/** Marks the mirror pod that a kubelet creates for a static pod. */
 const staticPodAnnotation = 'kubernetes.io/config.mirror';
-/** In a pod whose image brings no program too: links lead there. */
+/** Also works in a pod whose image has no program: symlinks provide these paths. */
 const bridgeCommand = ['/usr/local/bin/node', '/usr/local/lib/kubectl-etcd/kubectl-etcd-agent.cjs', 'bridge'];
-/** Both names of the role: the first since Kubernetes 1.20, the second until 1.24. */
+/** The first label exists since Kubernetes 1.20, the second until 1.24. */
 const controlPlaneLabels = ['node-role.kubernetes.io/control-plane', 'node-role.kubernetes.io/master'];
 
 export interface Discovered {
-  /** The name given at install; absent where nothing is installed. */
+  /** The name given at install; absent if nothing is installed. */
   readonly name: string | undefined;
-  /** The UID of the kube-system namespace: what a cluster is, through restores and renamings. */
+  /** The UID of the kube-system namespace, which identifies a cluster across restores and renames. */
   readonly uid: string;
   readonly nodes: readonly NodeView[];
 }
 
-/** A control-plane node, as far as an installation has to fit it. */
+/** What `install` needs to know about a control-plane node. */
 export interface NodeKind {
   readonly name: string;
-  /** As Go names it: `amd64`. */
+  /** The architecture, by its Go name: `amd64`. */
   readonly machine: string;
-  /** What its kubelet tells of them, by all their names: the fifty largest. */
+  /** All names of the images that the kubelet reports (the 50 largest). */
   readonly images: readonly string[];
-  /** Those of its static pods, as these name them. */
+  /** The images of the node's static pods, as named in their specs. */
   readonly ofStaticPods: readonly string[];
 }
 
-/** What the agents' DaemonSet says of itself. */
+/** Settings read from the agents' DaemonSet. */
 export interface Installed {
   readonly name: string | undefined;
   /** `templateLabel` of its pods. */
@@ -54,13 +54,19 @@ export interface Installed {
   /** `programLabel` of its pods. */
   readonly program: string | undefined;
   readonly image: string | undefined;
-  /** ISO 8601; undefined or empty where `install` has not written it. */
+  /** Time of installation, ISO 8601; undefined or empty if `install` didn't record it. */
   readonly at: string | undefined;
 }
 
-/** What the plugin asks of a cluster's API server: its nodes, and the agents on them. Each call fails with a Failure that says what could not be done and why. */
+/**
+ * Queries the API server about the cluster's nodes and agents. Every method throws a Failure that says what failed and
+ * why.
+ */
 export class Cluster extends KubernetesApi {
-  /** Finds the cluster, its control-plane nodes and their agents. If the API server reports that etcd is down, does not wait for time-outs. */
+  /**
+   * Finds the cluster, its control-plane nodes and their agents. Fails early if the API server reports that etcd is
+   * down.
+   */
   async discover(): Promise<Discovered> {
     const answered = new AbortController();
     try {
@@ -70,7 +76,7 @@ export class Cluster extends KubernetesApi {
     }
   }
 
-  /** Never resolves. */
+  /** Rejects if the API server reports that etcd is down. Never resolves. */
   async #silenceOfEtcd(answered: AbortSignal): Promise<never> {
     await this.asking;
     await sleep(doubtAfterMs, undefined, { signal: answered });
@@ -126,7 +132,7 @@ export class Cluster extends KubernetesApi {
     return (await this.get(`list pods in the namespace ${agentNamespace}`, path, podList)).items;
   }
 
-  /** What was chosen at install, from the DaemonSet itself: also where none of its pods has come up. */
+  /** Reads the install settings from the DaemonSet, so it works even if no pod has started. */
   async installed(): Promise<Installed | undefined> {
     const template = (await orNone(this.#daemonSet()))?.spec.template;
     if (template === undefined) return undefined;
@@ -140,7 +146,7 @@ export class Cluster extends KubernetesApi {
     };
   }
 
-  /** Whether every agent's pod is of the DaemonSet's newest template, and none is being replaced. */
+  /** Whether all agent pods are ready and use the DaemonSet's newest template. */
   async isRolledOut(): Promise<boolean> {
     const { metadata, status } = await this.#daemonSet();
     const wanted = status.desiredNumberScheduled;
@@ -151,7 +157,7 @@ export class Cluster extends KubernetesApi {
     );
   }
 
-  /** Why Kubernetes makes no pod of the agents' DaemonSet, in its own words; undefined where it has not said. */
+  /** The message of the DaemonSet's latest FailedCreate event, if any. */
   async whyNoPod(): Promise<string | undefined> {
     const selector = `involvedObject.kind=DaemonSet,involvedObject.name=${agentDaemonSet},reason=FailedCreate`;
     const path = `${namespacePath}/events?fieldSelector=${selector}`;
@@ -167,7 +173,7 @@ export class Cluster extends KubernetesApi {
     return await this.exists({ apiVersion: 'rbac.authorization.k8s.io/v1', kind: 'ClusterRole', metadata });
   }
 
-  /** `bridge` in an agent's pod. */
+  /** The exec target that runs `bridge` in an agent's pod. */
   async bridgeTarget(pod: string, node: string): Promise<ExecTarget> {
     return await this.execTarget(pod, node, bridgeCommand);
   }

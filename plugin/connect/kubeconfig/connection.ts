@@ -9,8 +9,9 @@ import { nonEmpty, readKubeconfig, type ClusterEntry, type Kubeconfig, type User
 import { KubectlConfig } from './kubectl-config.ts';
 
 /**
- * The same kubeconfig as kubectl's: --kubeconfig, KUBECONFIG, ~/.kube/config, or a pod's service account; then the flags. Contacts nothing. @throws
- * {Failure} `no-kubeconfig`, `kubeconfig-unreadable`, `unknown-context`.
+ * Loads the kubeconfig as kubectl does (--kubeconfig, KUBECONFIG, ~/.kube/config, or a pod's service account), then
+ * applies the flags. Makes no requests.
+ * @throws {Failure} `no-kubeconfig`, `kubeconfig-unreadable`, `unknown-context`.
  */
 export function loadKubeConfig(flags: ConnectionFlags, context: LoginContext): KubeConfig {
   const { clusters, users, contexts, currentContext } = readFiles(flags, context.environment);
@@ -41,7 +42,7 @@ function readFiles({ kubeconfig, server }: ConnectionFlags, environment: NodeJS.
   const present = (named.length > 0 ? named : [fallback]).filter((file) => existsSync(file));
   if (present.length > 0) {
     const files = present.map(readKubeconfig);
-    // The first to name a thing wins, here and where one is looked for.
+    // The first file to define a name wins, because lookups take the first match.
     return {
       clusters: files.flatMap(({ clusters }) => clusters),
       users: files.flatMap(({ users }) => users),
@@ -77,11 +78,11 @@ function clusterFor(flags: ConnectionFlags, name: string | undefined, clusters: 
     );
   const { caData, caFile, tlsServerName, skipTLSVerify, ...rest } = cluster;
   const { insecureSkipTlsVerify, certificateAuthority } = flags;
-  // What a flag replaces must be gone, not undefined beside it: data in the file would win over a file that a flag names.
+  // Remove fields that a flag overrides. Otherwise inline data in the kubeconfig would win over a file named by a flag.
   return {
     ...rest,
     ...nonEmpty({ server: flags.server }),
-    // The name was that of the server in the file.
+    // With --server, drop the kubeconfig's TLS server name, which belongs to the other server.
     ...nonEmpty({ tlsServerName: flags.tlsServerName ?? (flags.server === undefined ? tlsServerName : undefined) }),
     ...(insecureSkipTlsVerify === true || certificateAuthority !== undefined
       ? { ...nonEmpty({ caFile: certificateAuthority }), skipTLSVerify: insecureSkipTlsVerify === true }

@@ -12,7 +12,7 @@ import { proxyFor } from './proxy.ts';
 
 export type LoginContext = Pick<CommandContext, 'environment'> & Partial<Pick<CommandContext, 'terminal' | 'signal'>>;
 
-/** The credentials of an exec plugin, cached while they are valid. Runs it once for simultaneous callers. */
+/** Gets credentials from an exec plugin and caches them until they expire. Concurrent callers share one run. */
 export async function logIn(plugin: ExecPlugin, cluster: ClusterEntry, context: LoginContext): Promise<Credentials> {
   return await kept(JSON.stringify([plugin, cluster]), () => run(plugin, cluster, context));
 }
@@ -24,7 +24,7 @@ async function run(plugin: ExecPlugin, cluster: ClusterEntry, context: LoginCont
   if (interactiveMode === 'Always' && !interactive)
     throw new Error(`${command} needs your input, but standard input is not a terminal`);
   const spec = { interactive, ...(provideClusterInfo ? { cluster: clusterInfo(cluster, environment) } : {}) };
-  // What it says is for the person, and must stay on the screen: prompts, codes for the browser.
+  // Pause the progress display, so that the plugin's prompts and browser codes stay on screen.
   using _away = terminal?.holdLive();
   const child = spawn(command, args, {
     env: {
@@ -87,7 +87,7 @@ function decoded(answer: string, command: string): v.InferOutput<typeof execCred
   try {
     return v.parse(execCredential, JSON.parse(answer));
   } catch {
-    // What the parser says may quote the token.
+    // Drop the parser's error, which may quote the token.
     throw new Error(`${command} printed no ExecCredential`);
   }
 }

@@ -1,6 +1,6 @@
 import type { OutgoingHttpHeaders } from 'node:http';
 
-/** As whom the API server is to treat us; none without a user. */
+/** The identity to impersonate. An empty `user` means no impersonation. */
 export interface Impersonation {
   readonly user: string;
   readonly uid: string;
@@ -22,7 +22,7 @@ export function impersonating({ user, uid, groups, extra }: Impersonation): Outg
   return {};
 }
 
-/** Bytes that may not stand in the name of a header, and the % itself. */
+/** Percent-encodes `%` and any bytes not allowed in a header name. */
 function escaped(key: string): string {
   return Buffer.from(key)
     .toString('latin1')

@@ -1,6 +1,6 @@
 import { getCACertificates } from 'node:tls';
 
-/** In PEM. Node has a list of its own, and would not look at those that this machine was taught. */
+/** Node's bundled CAs plus the system's, as PEM. By default Node ignores the system's. */
 export function knownAuthorities(): string {
   return [...new Set([...getCACertificates('default'), ...getCACertificates('system')])].join('\n');
 }

@@ -9,12 +9,12 @@ import type { Impersonation } from './impersonation.ts';
 
 export interface ClusterEntry extends Cluster {
   readonly disableCompression?: boolean;
-  /** For exec plugins that ask for it. */
+  /** Passed to exec plugins that ask for cluster info. */
   readonly execConfig?: unknown;
 }
 
 export interface UserEntry extends User {
-  /** Which kubeconfig it is in. */
+  /** The kubeconfig file that defines this user. */
   readonly file?: string;
   readonly exec?: ExecPlugin;
   readonly authProvider?: AuthProvider;
@@ -47,7 +47,7 @@ const exec = v.object({
 const authProvider = v.object({ name: text, config: v.nullish(v.record(v.string(), v.string()), {}) });
 export type AuthProvider = v.InferOutput<typeof authProvider>;
 
-/** A program that gives credentials. */
+/** A program that supplies credentials. */
 export type ExecPlugin = v.InferOutput<typeof exec>;
 
 const user = v.object({
@@ -88,8 +88,8 @@ const kubeconfig = v.object({
 });
 
 /**
- * Reads every field that kubectl knows; client-node ignores half of them. Incomplete entries do no harm until they are used. @throws {Failure}
- * `kubeconfig-unreadable`, exit code 2.
+ * Reads every field that kubectl knows; client-node ignores half of them. Incomplete entries fail only when used.
+ * @throws {Failure} `kubeconfig-unreadable`, exit code 2.
  */
 export function readKubeconfig(file: string): Kubeconfig {
   const beside = (path: string) => (path === '' ? '' : resolve(dirname(file), path));
@@ -115,7 +115,7 @@ export function readKubeconfig(file: string): Kubeconfig {
   }
 }
 
-/** `yes` is true, a time is text, and of a key that stands twice the last counts. */
+/** Parses YAML as Go does: `yes` is true, timestamps stay strings, and the last duplicate key wins. */
 export const goYamlOptions: ParseOptions & DocumentOptions & SchemaOptions = {
   version: '1.1',
   uniqueKeys: false,
@@ -139,7 +139,7 @@ function clusterEntry(name: string, read: v.InferOutput<typeof cluster>, beside:
   };
 }
 
-/** Without a scheme it is plain HTTP, as for kubectl. */
+/** A URL without a scheme means plain HTTP, as in kubectl. */
 function serverUrl(server: string): string {
   if (server === '') return '';
   const [, scheme = 'http', rest = server] = /^(https?):\/\/(.*)$/is.exec(server) ?? [];
@@ -156,7 +156,7 @@ function userEntry(name: string, read: v.InferOutput<typeof user>, beside: Besid
     ...nonEmpty({ token: read.token, tokenFile: beside(read.tokenFile) }),
     ...nonEmpty({ username: read.username, password: read.password }),
     ...(authProvider ? { authProvider } : {}),
-    // A name alone is looked for in the PATH.
+    // A bare command name is looked up in PATH.
     ...(plugin
       ? { exec: { ...plugin, command: plugin.command.includes(sep) ? beside(plugin.command) : plugin.command } }
       : {}),
@@ -164,7 +164,10 @@ function userEntry(name: string, read: v.InferOutput<typeof user>, beside: Besid
   };
 }
 
-/** Only what is there: exactOptionalPropertyTypes tells an absent field from an undefined one, and so does client-node. */
+/**
+ * Drops undefined and empty fields. Both exactOptionalPropertyTypes and client-node treat an undefined field
+ * differently from an absent one.
+ */
 export function nonEmpty<Fields extends Readonly<Record<string, string | undefined>>>(
   fields: Fields,
 ): { [Name in keyof Fields]?: string } {

@@ -48,10 +48,11 @@ export class KubectlConfig extends KubeConfig {
   async #readyConfig(): Promise<KubeConfig> {
     const isTls = this.#cluster.server.startsWith('https:');
     const credentials = isTls ? await this.#credentials() : {};
-    // client-node would keep a connection with the certificate that it began with.
+    // Rebuild when the credentials change, or client-node would reuse a connection with the old certificate.
     if (this.#ready === undefined || !isDeepStrictEqual(this.#ready.credentials, credentials)) {
       const config = new KubeConfig();
-      // kubectl sends nobody's credentials in plain text either. Of exec plugins and OpenID Connect client-node knows the beginnings.
+      // Like kubectl, never send credentials over plain HTTP. We handle exec plugins and OpenID Connect ourselves,
+      // because client-node supports them only partly.
       const own = { ...this.#user, exec: undefined, ...(isOidc(this.#user) ? { authProvider: undefined } : {}) };
       const user = isTls ? { ...own, ...credentials } : { name: own.name };
       config.loadFromClusterAndUser(this.#way(isTls), user);
@@ -78,13 +79,13 @@ export class KubectlConfig extends KubeConfig {
       ...(isTls && !skipTLSVerify && caData === undefined && caFile === undefined
         ? { caData: Buffer.from(knownAuthorities()).toString('base64') }
         : {}),
-      // client-node takes plain HTTP only so.
+      // client-node allows plain HTTP only with this flag.
       skipTLSVerify: skipTLSVerify || !isTls,
     };
   }
 }
 
-/** Read for every request: whoever writes it renews it within the hour. */
+/** Read on every request, because the token is typically rotated within an hour. */
 function tokenIn(file: string, otherwise: string | undefined): string {
   try {
     const token = readFileSync(file, 'utf8').trim();

@@ -7,21 +7,21 @@ import type { KubeConfig, KubernetesObject } from './client-node.ts';
 import { forgetLogins } from './logins.ts';
 import { ApiRefusal, requestJson, type Sent } from './request-json.ts';
 
-/** As much of an object as tells it from all others. */
+/** The fields that identify an object. */
 type NamedObject = Pick<KubernetesObject, 'apiVersion' | 'kind'> & {
   readonly metadata?: { readonly name?: string; readonly namespace?: string };
 };
 
-/** An API server, and objects of any kind in it. Each call fails with a Failure that says what could not be done and why. */
+/** A client for objects of any kind. Every method throws a Failure that says what failed and why. */
 export class KubernetesApi {
   readonly config: KubeConfig;
   readonly server: string;
-  /** Resolves when the first request goes out. A login that the kubeconfig asks for comes before that, and may take its time. */
+  /** Resolves when the first request is sent, which is after any (possibly slow) login that the kubeconfig requires. */
   readonly asking: Promise<unknown>;
   readonly #signal: AbortSignal;
   readonly #resources = new Map<string, Promise<v.InferOutput<typeof resourceList>>>();
 
-  /** Every request ends with `signal`, and after `requestTimeoutMs` at the latest. */
+  /** Every request is aborted by `signal`, or after `requestTimeoutMs`. */
   constructor(config: KubeConfig, signal: AbortSignal) {
     this.config = config;
     this.server = config.getCurrentCluster()?.server ?? '';
@@ -30,7 +30,7 @@ export class KubernetesApi {
     this.asking = asking.promise;
     const authenticate = config.applyToHTTPSOptions.bind(config);
     let login: Promise<void> | undefined;
-    // Requests that begin together are not to log in each for itself: one does, and client-node keeps what it got.
+    // Concurrent requests wait for the first one's login and then use the cached credentials.
     config.applyToHTTPSOptions = async (options) => {
       if (login === undefined) await (login = authenticate(options));
       else await login.then(() => authenticate(options));
@@ -42,14 +42,15 @@ export class KubernetesApi {
     return (await this.read(object)) !== undefined;
   }
 
-  /** As JSON; undefined where there is none. */
+  /** Returns the object as JSON, or undefined if it doesn't exist. */
   async read(object: NamedObject): Promise<unknown> {
     return await orNone(this.#ofObject('get', object));
   }
 
   /**
-   * Server-side apply, even where others own the fields: creates the object, or brings the fields that it names to what it says. A service whose address or port is taken, or
-   * has changed, does without the old one. @returns the object as it is then, as JSON.
+   * Forced server-side apply: creates the object or updates the given fields, even if others own them. A Service gets a
+   * new address or port if its old one is taken or has changed.
+   * @returns the resulting object, as JSON.
    */
   async apply(object: NamedObject, { dryRun = false }: { readonly dryRun?: boolean } = {}): Promise<unknown> {
     const query = `?fieldManager=kubectl-etcd&force=true${dryRun ? '&dryRun=All' : ''}`;
@@ -69,14 +70,17 @@ export class KubernetesApi {
     });
   }
 
-  /** Changes only the fields in `patch`, and removes those that are null there. A `resourceVersion` in it counts as for `replace`. */
+  /**
+   * Changes only the fields in `patch`, and removes those set to null. A `resourceVersion` in the patch is checked as
+   * in `replace`.
+   */
   async merge(object: NamedObject, patch: object, { dryRun }: { readonly dryRun: boolean }): Promise<void> {
     const query = `?fieldManager=kubectl-etcd${dryRun ? '&dryRun=All' : ''}`;
     const body = Buffer.from(JSON.stringify(patch));
     await this.#ofObject('patch', object, query, { method: 'PATCH', type: 'application/merge-patch+json', body });
   }
 
-  /** Deletes the object and what belongs to it. @returns false where there was none. */
+  /** Deletes the object and its dependents. @returns false if it didn't exist. */
   async remove(object: NamedObject): Promise<boolean> {
     const deleted = this.#ofObject('delete', object, '?propagationPolicy=Background', { method: 'DELETE' });
     return (await orNone(deleted)) !== undefined;
@@ -110,7 +114,7 @@ export class KubernetesApi {
   }
 }
 
-/** Undefined for what the API server does not have. */
+/** Turns HTTP 404 into undefined. */
 export async function orNone<Found>(asked: Promise<Found>): Promise<Found | undefined> {
   return await asked.catch((thrown: unknown) => {
     if (httpStatusOf(thrown) === 404) return undefined;
@@ -123,7 +127,7 @@ export function httpStatusOf(thrown: unknown): number | undefined {
   return thrown instanceof Failure && thrown.cause instanceof ApiRefusal ? thrown.cause.code : undefined;
 }
 
-/** Sends a Service once more, without its address and node ports, if one of them is taken or cannot be changed. */
+/** Retries a Service without its cluster IPs and node ports if one of them is taken or immutable. */
 async function withFreeAddresses(object: NamedObject, send: (form: object) => Promise<unknown>): Promise<unknown> {
   return await send(object).catch(async (thrown: unknown) => {
     const isTaken = thrown instanceof Failure && /already allocated|may not change once set/.test(thrown.why ?? '');

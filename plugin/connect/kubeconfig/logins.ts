@@ -1,4 +1,4 @@
-/** The fields of client-node's user. */
+/** Field names match client-node's `User`. */
 export interface Credentials {
   readonly token?: string;
   readonly certData?: string;
@@ -10,15 +10,18 @@ export interface Login {
   readonly goodUntilMs: number;
 }
 
-/** Kept as long as this program runs: `--watch` would have a person log in every two seconds. */
+/** Cached for the life of the process; otherwise `--watch` would prompt for a login every two seconds. */
 const logins = new Map<string, Promise<Login>>();
 
-/** What was got under this key while it is good, else what `begin` gets, once for all who ask at the same time. A failure is not kept. */
+/**
+ * Returns the cached credentials for `key` while they are valid, or else calls `begin`. Concurrent callers share one
+ * call. Failures are not cached.
+ */
 export async function kept(key: string, begin: () => Promise<Login>): Promise<Credentials> {
   const before = logins.get(key);
   const login = await before;
   if (login !== undefined && Date.now() < login.goodUntilMs) return login.credentials;
-  // Somebody else may have begun to replace it meanwhile.
+  // Another caller may have started a refresh while we waited.
   if (logins.get(key) !== before) return await kept(key, begin);
   const begun = begin();
   logins.set(key, begun);
@@ -30,7 +33,7 @@ export async function kept(key: string, begin: () => Promise<Login>): Promise<Cr
   }
 }
 
-/** For when an API server refuses what they gave. */
+/** Call this when the API server rejects the cached credentials. */
 export function forgetLogins(): void {
   logins.clear();
 }

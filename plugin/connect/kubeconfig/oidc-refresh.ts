@@ -8,7 +8,7 @@ import { knownAuthorities } from './known-authorities.ts';
 import { proxyFor } from './proxy.ts';
 import { requestTimeoutMs } from './request-json.ts';
 
-/** As the kubeconfig calls them. */
+/** The auth provider's settings, keyed as in the kubeconfig. */
 type Settings = Readonly<Record<string, string>>;
 type Form = Readonly<Record<string, string>>;
 
@@ -21,7 +21,10 @@ const discovery = v.object({ token_endpoint: v.string() });
 const tokens = v.object({ id_token: v.string(), refresh_token: v.optional(v.string()) });
 const refusal = v.object({ error: v.string() });
 
-/** Another id-token for the refresh-token, and a new one of these where the issuer gives one. @throws {Error} without a secret in it. */
+/**
+ * Exchanges the refresh-token for a new id-token, and a new refresh-token if the issuer returns one.
+ * @throws {Error} whose message contains no secret.
+ */
 export async function refreshTokens(settings: Settings, context: LoginContext) {
   const { 'idp-issuer-url': issuer, 'client-id': client, 'client-secret': secret, 'refresh-token': refresh } = settings;
   if (!issuer || !client || !refresh)
@@ -31,14 +34,14 @@ export async function refreshTokens(settings: Settings, context: LoginContext) {
   const endpoint = understood(discovery, found, issuer).token_endpoint;
   const form = { grant_type: 'refresh_token', refresh_token: refresh };
   const inForm = { ...form, client_id: client, ...(secret ? { client_secret: secret } : {}) };
-  // Some issuers take the secret in a header alone, some in the form alone.
+  // Some issuers accept the client secret only in a header, others only in the form.
   const byHeader = secret ? await ask(endpoint, form, [client, secret].map(encodeURIComponent).join(':')) : undefined;
   const answer = byHeader === undefined || refusesClient(byHeader) ? await ask(endpoint, inForm) : byHeader;
   const { id_token: idToken, refresh_token: next = refresh } = understood(tokens, answer, endpoint);
   return { 'id-token': idToken, 'refresh-token': next };
 }
 
-/** Whether it is who asks that was refused, and not what was asked for. */
+/** Whether the issuer rejected the client's credentials rather than the refresh-token. */
 function refusesClient({ status, body }: Answer): boolean {
   return status >= 300 && !(v.is(refusal, body) && body.error === 'invalid_grant');
 }
@@ -55,7 +58,7 @@ async function requestToken(
   options: {
     readonly settings: Settings;
     readonly context: LoginContext;
-    /** Absent: GET. */
+    /** Without a form, the request is a GET. */
     readonly form: Form | undefined;
     readonly login: string | undefined;
   },

@@ -18,7 +18,7 @@ export function isOidc({ authProvider }: UserEntry): boolean {
  */
 export async function oidcToken({ file = '', name }: UserEntry, context: LoginContext): Promise<Credentials> {
   return await kept(JSON.stringify([file, name]), async () => {
-    // Read again: kubectl may have refreshed it since.
+    // Re-read the file, because kubectl may have refreshed the token.
     const settings = readKubeconfig(file).users.find((each) => each.name === name)?.authProvider?.config ?? {};
     const { 'id-token': idToken = '' } = settings;
     const goodUntilMs = idToken === '' ? 0 : expiryOf(idToken);
@@ -34,7 +34,7 @@ export async function oidcToken({ file = '', name }: UserEntry, context: LoginCo
 }
 
 const claims = v.object({ exp: v.number() });
-/** Clocks differ, and requests take their time. */
+/** Allows for clock skew and request latency. */
 const marginMs = 10_000;
 
 function expiryOf(token: string): number {
@@ -42,14 +42,14 @@ function expiryOf(token: string): number {
     const payload: unknown = JSON.parse(Buffer.from(token.split('.')[1] ?? '', 'base64url').toString());
     return v.parse(claims, payload).exp * 1000 - marginMs;
   } catch {
-    // What the parser says may quote the token.
+    // Drop the parser's error, which may quote the token.
     throw new Error('the id-token is not a JSON Web Token');
   }
 }
 
 const entries = v.object({ users: v.array(v.looseObject({ name: v.optional(v.string()) })) });
 
-/** All else stays as it is, comments too; whoever reads the file meanwhile finds a whole one. */
+/** Updates the settings atomically, preserving the rest of the file including comments. */
 function write(file: string, name: string, settings: Readonly<Record<string, string>>): void {
   const path = realpathSync(file);
   const document = parseDocument(textFrom(readFileSync(path)), goYamlOptions);

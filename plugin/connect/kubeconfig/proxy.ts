@@ -1,6 +1,9 @@
 import { BlockList, isIP } from 'node:net';
 
-/** The proxy for a URL, by the same rules as in kubectl. Node ignores networks in NO_PROXY (golang.org/x/net/http/httpproxy). */
+/**
+ * Picks the proxy for a URL by kubectl's rules (golang.org/x/net/http/httpproxy). Node's own rules ignore CIDR ranges
+ * in NO_PROXY.
+ */
 export function proxyFor(url: string, environment: NodeJS.ProcessEnv): string | undefined {
   const { protocol, hostname, port } = new URL(url);
   const scheme = protocol.slice(0, -1);
@@ -18,14 +21,17 @@ function variable(name: string, environment: NodeJS.ProcessEnv): string {
   return [environment[name.toUpperCase()], environment[name]].find(Boolean) ?? '';
 }
 
-/** `*`, a network, or an address or a domain with or without a port: a domain is itself and all below it, with a dot before it only what is below. */
+/**
+ * Matches one NO_PROXY entry: `*`, a CIDR range, or an address or domain with an optional port. A domain matches itself
+ * and its subdomains; with a leading dot, only its subdomains.
+ */
 function covers(
   exception: string,
   { host, port }: { readonly host: string; readonly port: string | undefined },
 ): boolean {
   if (exception === '*') return true;
   if (exception.includes('/')) return isIn(exception, host);
-  // An IPv6 address has colons of its own.
+  // Don't mistake the colons of an IPv6 address for a port.
   const [, name = exception, itsPort = port] =
     isIP(exception) === 0 ? (/^\[?(.+?)\]?:(\d+)$/.exec(exception) ?? []) : [];
   if (name === '' || itsPort !== port) return false;

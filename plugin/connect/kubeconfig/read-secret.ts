@@ -6,7 +6,11 @@ import { secretData } from './api-objects.ts';
 import { loadKubeConfig } from './connection.ts';
 import { requestJson } from './request-json.ts';
 
-/** A Secret's content as text. @param name `NAMESPACE/NAME`. @throws {Failure} `bad-secret-name`, exit code 2; what the API server answers. */
+/**
+ * Reads a Secret's values as text.
+ * @param name `NAMESPACE/NAME`.
+ * @throws {Failure} `bad-secret-name`, exit code 2; the API server's error.
+ */
 export async function readSecret(
   name: string,
   flags: ConnectionFlags,

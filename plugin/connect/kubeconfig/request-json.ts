@@ -4,10 +4,10 @@ import { text } from 'node:stream/consumers';
 import { parseExactly } from '../../../core/kubernetes/exact-json.ts';
 import type { KubeConfig } from './client-node.ts';
 
-/** A request takes milliseconds; one that the API server cannot pass on to etcd is ended by itself after 7 s. */
+/** Requests normally take milliseconds. If etcd is down, the API server itself gives up after 7 s. */
 export const requestTimeoutMs = 10_000;
 
-/** What an API server answers in place of what it was asked for. */
+/** An error response from the API server. */
 export class ApiRefusal extends Error {
   readonly code: number;
   readonly body: string;
@@ -26,8 +26,10 @@ export interface Sent {
 }
 
 /**
- * One request to the API server, with the credentials of the kubeconfig. Ours, as client-node's generated API takes a tenth of a second to load, and loses the fields that are
- * newer than it. @returns the JSON of the answer. @throws {ApiRefusal}
+ * Sends one request to the API server with the kubeconfig's credentials. client-node's generated API isn't used because
+ * it takes 0.1 s to load and drops fields it doesn't know.
+ * @returns the parsed JSON response.
+ * @throws {ApiRefusal}
  */
 export async function requestJson(
   config: KubeConfig,

@@ -2,7 +2,9 @@ import type { KubeConfig } from './client-node.ts';
 import { ApiRefusal, requestJson } from './request-json.ts';
 
 /**
- * Asks the API server to try a creation (dryRun=All) of an object in protobuf. @param path of the collection. @returns what it would have created.
+ * Dry-runs (dryRun=All) the creation of a protobuf-encoded object.
+ * @param path the collection's path.
+ * @returns the object that would be created.
  * @throws {ApiRefusal}
  */
 export async function tryCreation(
@@ -15,7 +17,7 @@ export async function tryCreation(
   return await requestJson(config, `${path}?dryRun=All`, { signal, send });
 }
 
-/** There is one of that name. */
+/** Whether an object with that name already exists. */
 export function isConflict(thrown: unknown): boolean {
   return thrown instanceof ApiRefusal && thrown.code === 409;
 }

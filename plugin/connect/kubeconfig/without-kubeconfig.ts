@@ -6,7 +6,11 @@ import type { KubeConfig } from './client-node.ts';
 import { loadKubeConfig } from './connection.ts';
 import type { LoginContext } from './exec-plugin.ts';
 
-/** The Failure where there is no kubeconfig and nobody has named one: there may be other ways. @throws what loadKubeConfig throws else. */
+/**
+ * Loads the kubeconfig. If there is none and no flag asks for one, returns the Failure so that the caller can connect
+ * another way.
+ * @throws any other error of loadKubeConfig.
+ */
 export function kubeConfigOrNone(flags: ConnectionFlags, context: LoginContext): KubeConfig | Failure {
   try {
     return loadKubeConfig(flags, context);
@@ -19,8 +23,11 @@ export function kubeConfigOrNone(flags: ConnectionFlags, context: LoginContext):
 }
 
 /**
- * The only usual access file, when nothing says which cluster is meant; of several for one cluster, the one that is valid longest. @param none there
- * is no kubeconfig. @param other why another way fails. @throws {Failure} `no-kubeconfig`.
+ * Picks an access file when nothing identifies the cluster. All files in the access directory must be for one cluster;
+ * the one that expires last wins.
+ * @param none the `no-kubeconfig` failure.
+ * @param other why another way of connecting failed.
+ * @throws {Failure} `no-kubeconfig`.
  */
 export async function onlyAccess(none: Failure, other?: Failure): Promise<FoundAccess> {
   const { found, refused } = await accessFiles();
@@ -41,7 +48,7 @@ export async function onlyAccess(none: Failure, other?: Failure): Promise<FoundA
   });
 }
 
-/** What is wrong and what to do, in one line, below something else that is wrong. */
+/** Formats a failure as one line, for use as a hint under another failure. */
 export function hintOf({ what, why, next }: Failure): string {
   return [[what, why].filter(Boolean).join(': '), next].filter(Boolean).join('; ');
 }

@@ -22,7 +22,7 @@ export interface Finished {
   readonly stderr: string;
 }
 
-/** One machine, logged in to as ssh would do it. */
+/** An SSH connection to one machine. */
 export class SshConnection implements Disposable {
   readonly settings: SshSettings;
   readonly #client: Client;
@@ -32,7 +32,10 @@ export class SshConnection implements Disposable {
     this.#client = client;
   }
 
-  /** Its standard streams. When it ends with another exit code than 0, reading fails with what it wrote on standard error. */
+  /**
+   * Runs a command and returns its standard input and output. If it exits non-zero, reading fails with its standard
+   * error.
+   */
   async open(command: string): Promise<Duplex> {
     const channel = await this.#start(command);
     return Duplex.from({
@@ -41,7 +44,7 @@ export class SshConnection implements Disposable {
     });
   }
 
-  /** To its end, whatever that is. */
+  /** Runs a command to completion. A non-zero exit code is returned, not thrown. */
   async run(command: string, input = ''): Promise<Finished> {
     const channel = await this.#start(command);
     const closed = once(channel, 'close') as Promise<[code?: number | null]>;
@@ -50,7 +53,7 @@ export class SshConnection implements Disposable {
     return { code: code ?? undefined, stdout, stderr };
   }
 
-  /** A way on from there to another machine. */
+  /** Opens a TCP tunnel through this machine to another. */
   async forward(host: string, port: number): Promise<Duplex> {
     return await new Promise((resolve, reject) => {
       this.#client.forwardOut('127.0.0.1', 0, host, port, (error, channel) => {
@@ -63,7 +66,7 @@ export class SshConnection implements Disposable {
 
   [Symbol.dispose](): void {
     this.#client.end();
-    // It waits for the other side, which may never answer.
+    // `end` waits for the peer, which may never answer.
     setTimeout(() => this.#client.destroy(), 1_000).unref();
   }
 
@@ -77,7 +80,7 @@ export class SshConnection implements Disposable {
   }
 }
 
-/** Logs in to machines; those on the way to several are logged in to once. */
+/** Opens SSH connections, sharing one connection per jump host. */
 export class SshDialer implements Disposable {
   readonly #people: People;
   readonly #signal: AbortSignal;
@@ -109,9 +112,9 @@ export class SshDialer implements Disposable {
     );
     client
       .on('ready', () => resolve(undefined))
-      // It stays: an error that nobody listens to would end the process.
+      // Keep this listener attached, because an unhandled error would end the process.
       .on('error', (error: Error & { level?: string }) => {
-        // An agent that has gone, or holds nothing, is one way in of several.
+        // A missing or empty SSH agent isn't fatal; other login methods remain.
         if (error.level === 'agent') withoutAgent = `; the SSH agent: ${error.message}`;
         else reject(untrusted ?? failureOf(settings, error, withoutAgent));
       })
@@ -128,7 +131,7 @@ export class SshDialer implements Disposable {
         );
       },
       hostVerifier: (key: Buffer, tell: (isRight: boolean) => void) => {
-        // From here on a person may be asked, who takes the time that it takes.
+        // The user may be prompted from here on, so cancel the timeout.
         clearTimeout(late);
         checkHostKey(settings, known, key, this.#people).then(
           () => tell(true),
@@ -158,7 +161,7 @@ export class SshDialer implements Disposable {
   }
 
   [Symbol.dispose](): void {
-    // The last first: it may lead through one of the others.
+    // Close in reverse order, because later connections may tunnel through earlier ones.
     for (const connection of this.#all.reverse()) connection[Symbol.dispose]();
   }
 
@@ -179,7 +182,7 @@ export class SshDialer implements Disposable {
   }
 }
 
-/** The next way in that the server has; undefined at their end. */
+/** Returns the next login method that the server offers, or undefined if none is left. */
 async function nextAcceptedMethod(ways: ReturnType<typeof loginMethods>, offered: readonly string[] | null) {
   for (;;) {
     const way = await ways.next();
@@ -227,7 +230,7 @@ function unreachable(host: string, why: string, cause?: unknown): Failure {
   });
 }
 
-/** ssh takes a port behind the name only in an address of its own. */
+/** ssh accepts HOST:PORT only as an ssh:// URL. */
 function sshTo(destination: string): string {
   return /:\d+$/.test(destination) ? shell`ssh ssh://${destination}` : shell`ssh ${destination}`;
 }

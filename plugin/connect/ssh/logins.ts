@@ -3,13 +3,12 @@ import { SshDialer } from './connection.ts';
 import { People } from './people.ts';
 import { RootShell } from './root-shell.ts';
 
-/** A machine that was logged in to. */
 export interface LoggedIn {
   readonly host: string;
   readonly root: RootShell;
 }
 
-/** Root on machines, over one SSH connection each, which end with this. */
+/** Root shells on remote machines, one SSH connection each. Disposing closes them all. */
 export class Logins implements Disposable {
   readonly #people: People;
   readonly #dialer: SshDialer;

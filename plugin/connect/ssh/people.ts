@@ -3,7 +3,10 @@ import { askSecret } from '../../report/ask-secret.ts';
 import { askLine } from '../../report/ask.ts';
 import type { Terminal } from '../../report/terminal.ts';
 
-/** Asks one question at a time, for any number of simultaneous logins. Answers that worked are tried for the other hosts first. */
+/**
+ * Prompts the user one question at a time, however many logins run concurrently. Earlier answers are tried on other
+ * hosts before prompting again.
+ */
 export class People {
   readonly #terminal: Terminal;
   readonly #signal: AbortSignal;
@@ -24,7 +27,10 @@ export class People {
     return (await this.#questions.run(() => askLine(question, asked)))?.toLowerCase() === 'yes';
   }
 
-  /** Known answers first, then up to three new ones from the terminal. @param about what they are for: `the password of root`. */
+  /**
+   * Yields the known answers, then prompts up to three times.
+   * @param about the cache key, such as `password of root`.
+   */
   async *secrets(about: string, question: string): AsyncGenerator<string> {
     const tried = new Set<string>();
     const known = this.#answers.get(about) ?? [];

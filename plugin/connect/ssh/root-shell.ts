@@ -4,11 +4,11 @@ import { shell } from '../../../core/shell.ts';
 import type { Finished, SshConnection } from './connection.ts';
 import type { People } from './people.ts';
 
-/** Root on a machine that was logged in to: by that user itself, or by sudo, with a password or without. */
+/** Runs commands as root over SSH, either directly or through sudo (with or without a password). */
 export class RootShell {
   readonly #connection: SshConnection;
   readonly #before: string;
-  /** What sudo reads before the command does. */
+  /** The password line that sudo reads before the command's own input. */
   readonly #firstLine: string;
 
   private constructor(connection: SshConnection, before: string, firstLine: string) {
@@ -25,7 +25,7 @@ export class RootShell {
     if (asked.code !== 0) throw noCommands(user, host, asked);
     const without = await connection.run('sudo -n true');
     if (without.code === 0) return new RootShell(connection, 'sudo -n ', '');
-    // With -k it reads the password in any case: nothing of it may be left for the command.
+    // -k makes sudo always read the password, so that it never reaches the command's input.
     const before = "sudo -S -k -p '' ";
     let said = without.stderr;
     for await (const password of people.secrets(`password of ${user}`, `[sudo] password of ${user} on ${host}: `)) {
@@ -52,7 +52,7 @@ export class RootShell {
   }
 }
 
-/** A restricted shell, or one that ends at once. */
+/** The failure for a restricted shell, or one that exits immediately. */
 function noCommands(user: string, host: string, { stdout, stderr }: Finished): Failure {
   return refusal({
     reason: 'no-root',
@@ -62,7 +62,7 @@ function noCommands(user: string, host: string, { stdout, stderr }: Finished): F
   });
 }
 
-/** For the shell of whoever logs in: nothing between single quotes means anything to any of them. */
+/** Single-quotes each argument, which is safe in any login shell. */
 function quoted(argv: readonly string[]): string {
   return argv.map((word) => `'${word.replaceAll("'", "'\\''")}'`).join(' ');
 }

@@ -4,14 +4,14 @@ import { join } from 'node:path';
 import { messageOf, systemCode, wrongUsage } from '../../../core/failure.ts';
 import { shell } from '../../../core/shell.ts';
 
-/** How one gets to a machine: what ssh itself would do. */
+/** The settings that ssh itself would use for a destination. */
 export interface SshSettings {
-  /** As it was typed: `root@cp1`. */
+  /** As the user typed it: `root@cp1`. */
   readonly destination: string;
   readonly host: string;
   readonly port: number;
   readonly user: string;
-  /** The name under which its key is known. */
+  /** The host's name in known_hosts. */
   readonly knownAs: string;
   readonly knownHostsFiles: readonly string[];
   readonly onUnknownHost: 'ask' | 'accept' | 'refuse';
@@ -19,12 +19,15 @@ export interface SshSettings {
   readonly identitiesOnly: boolean;
   /** The socket of the SSH agent. */
   readonly agent: string | undefined;
-  /** The machines between, from here on. */
+  /** Jump hosts, nearest first. */
   readonly jumps: readonly string[];
   readonly proxyCommand: string | undefined;
 }
 
-/** Reads the configuration by asking ssh itself; empty if there is no ssh. @throws {Failure} `bad-ssh-destination`, `ssh-config-unreadable`; exit code 2. */
+/**
+ * Reads the settings with `ssh -G`, or uses defaults if ssh isn't installed.
+ * @throws {Failure} `bad-ssh-destination`, `ssh-config-unreadable`; exit code 2.
+ */
 export async function sshSettings(destination: string, signal: AbortSignal): Promise<SshSettings> {
   if (!/^(?:[^\s@:/-][^\s@:/]*@)?(?:[\w.][\w.-]*(?::\d+)?|\[[0-9a-fA-F:.]+\](?::\d+)?)$/.test(destination))
     throw wrongUsage({
@@ -36,7 +39,7 @@ export async function sshSettings(destination: string, signal: AbortSignal): Pro
   return settingsFrom(destination, text ?? plain(destination), process.env);
 }
 
-/** @param text what `ssh -G` prints: each option on a line of its own, in lower case. */
+/** @param text the output of `ssh -G`: one lower-case option per line. */
 export function settingsFrom(destination: string, text: string, environment: NodeJS.ProcessEnv): SshSettings {
   const options = new Map<string, string[]>();
   for (const line of text.split(/\r?\n/)) {
@@ -83,10 +86,10 @@ export function settingsFrom(destination: string, text: string, environment: Nod
   };
 }
 
-/** Windows has one agent for all, which needs no variable. */
+/** On Windows the SSH agent has a fixed path, and no variable is needed. */
 const usualAgent = process.platform === 'win32' ? '\\\\.\\pipe\\openssh-ssh-agent' : undefined;
 
-/** Undefined where this machine has no ssh. */
+/** Returns undefined if ssh isn't installed. */
 function configurationOf(destination: string, signal: AbortSignal): Promise<string | undefined> {
   return new Promise((resolve, reject) => {
     execFile('ssh', ['-G', '--', destination], { signal, env: process.env }, (failed, stdout, stderr) => {
@@ -106,7 +109,7 @@ function configurationOf(destination: string, signal: AbortSignal): Promise<stri
   });
 }
 
-/** What ssh would say without a configuration. */
+/** Imitates the output of `ssh -G` without a configuration file. */
 function plain(destination: string): string {
   const { hostname, port, username } = new URL(`ssh://${destination}`);
   const keys = ['id_ed25519', 'id_ecdsa', 'id_rsa'].map((name) => `identityfile ${join(homedir(), '.ssh', name)}`);

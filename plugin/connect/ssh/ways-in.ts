@@ -5,10 +5,10 @@ import { whyUnusable } from '../../../core/store/sftp/private-key.ts';
 import type { People } from './people.ts';
 import type { SshSettings } from './settings.ts';
 
-/** The ways to log in, as ssh takes them: the agent, the identity files, and at last the person. */
+/** Yields login methods in ssh's order: the SSH agent, the identity files, then password prompts. */
 export async function* loginMethods(settings: SshSettings, people: People): AsyncGenerator<AnyAuthMethod> {
   const { user: username, host, agent, identityFiles, identitiesOnly } = settings;
-  // The server says by it which ways it has.
+  // The server responds to `none` with the methods it supports.
   yield { type: 'none', username };
   const texts = await Promise.all(identityFiles.map((file) => readFile(file, 'utf8').catch(() => undefined)));
   const keys = identityFiles.flatMap((file, index) => {
@@ -28,14 +28,17 @@ export async function* loginMethods(settings: SshSettings, people: People): Asyn
   }
   for await (const password of people.secrets(`password of ${username}`, `Password of ${username}@${host}: `)) {
     yield { type: 'password', username, password };
-    // Many servers ask for it in this way alone.
+    // Many servers accept passwords only through keyboard-interactive.
     const prompt = (...[, , , prompts, finish]: Parameters<KeyboardPrompt>) => finish(prompts.map(() => password));
     yield { type: 'keyboard-interactive', username, prompt };
   }
 }
 type KeyboardPrompt = Extract<AnyAuthMethod, { type: 'keyboard-interactive' }>['prompt'];
 
-/** Servers let nobody try more than a few keys: those of the identity files come first, and with IdentitiesOnly no others. */
+/**
+ * Offers the keys of the identity files first, because servers allow only a few attempts. With IdentitiesOnly, offers
+ * no others.
+ */
 function agentWith(path: string, named: readonly Buffer[], namedOnly: boolean): BaseAgent {
   const agent = ssh2.createAgent(path);
   const ask = agent.getIdentities.bind(agent);
@@ -53,7 +56,7 @@ function agentWith(path: string, named: readonly Buffer[], namedOnly: boolean): 
   return agent;
 }
 
-/** Of an identity file, which may be that file itself where the agent alone has the private key. */
+/** Reads an identity's public key from FILE.pub, or from FILE itself if only the SSH agent holds the private key. */
 async function publicKeyOf(file: string): Promise<Buffer | undefined> {
   for (const path of [`${file}.pub`, file]) {
     const text = await readFile(path, 'utf8').catch(() => undefined);

@@ -7,7 +7,7 @@ import { loadKubeConfig } from '../../../plugin/connect/kubeconfig/connection.ts
 
 test.each([
   [
-    'etcd fails, and readyz does not say so, as OpenShift has it',
+    'etcd fails in livez but not in readyz, as on OpenShift',
     500,
     '[+]ping ok\n[-]etcd failed: reason withheld\n',
     true,

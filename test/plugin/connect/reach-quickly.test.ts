@@ -1,4 +1,4 @@
-/** A key that is read past the API server: what is asked of whom. */
+/** Which requests are made when a key is read directly from an agent. */
 import { mkdirSync, mkdtempSync, rmSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
@@ -78,18 +78,18 @@ const get = async () => {
 };
 const review = '/apis/authorization.k8s.io/v1/selfsubjectaccessreviews';
 
-test('the API server is asked whether we may, and nothing else', async () => {
+test('asks the API server only for authorization', async () => {
   expect(await get()).toMatchObject({ code: 0, stdout: 'hello', stderr: '', asked: [review] });
 });
 
-test('who may not is told so by the usual way', async () => {
+test('falls back to the API server when authorization is denied', async () => {
   server.letsExec = false;
   const { code, stdout, asked } = await get();
   server.letsExec = true;
   expect([code, stdout, asked[0], asked.length > 1]).toEqual([1, '', review, true]);
 });
 
-test('whose access was revoked goes the usual way, too', async () => {
+test('falls back to the API server when the access file is revoked', async () => {
   isRevoked = true;
   const { code, stderr, asked } = await get();
   isRevoked = false;
@@ -97,7 +97,7 @@ test('whose access was revoked goes the usual way, too', async () => {
   expect(stderr).toMatch(/^error: /);
 });
 
-test('a member that knows of nobody is not taken for the cluster', async () => {
+test("doesn't trust a member that reports an empty member list", async () => {
   members = 0;
   expect(await get()).toMatchObject({ code: 1, stdout: '' });
 });

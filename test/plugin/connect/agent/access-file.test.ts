@@ -13,15 +13,15 @@ const access = { formatVersion: 1, cluster: { name: 'prod' }, nodes: [{ name: 'c
 const text = JSON.stringify(access, null, 2);
 
 test.each([
-  ['as it is written', Buffer.from(text)],
-  ['with a mark and the line ends of Windows', Buffer.from(`\uFEFF${text.replaceAll('\n', '\r\n')}`)],
-  ["out of PowerShell's >", Buffer.from(`\uFEFF${text}`, 'utf16le')],
-])('an access file %s is the same', async (_how, bytes) => {
+  ['as we write it', Buffer.from(text)],
+  ['with a BOM and CRLF line endings', Buffer.from(`\uFEFF${text.replaceAll('\n', '\r\n')}`)],
+  ["in UTF-16, as PowerShell's > writes it", Buffer.from(`\uFEFF${text}`, 'utf16le')],
+])('reads an access file %s', async (_how, bytes) => {
   const file = join(directory, 'access.json');
   writeFileSync(file, bytes, { mode: 0o600 });
   expect(await readAccessFile(file)).toMatchObject(access);
 });
 
-test('what has no end is none', async () => {
+test('rejects an endless file', async () => {
   await expect(readAccessFile('/dev/zero')).rejects.toMatchObject({ reason: 'access-file-unreadable', exit: 2 });
 });

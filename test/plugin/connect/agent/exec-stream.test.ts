@@ -23,7 +23,7 @@ const servers: Server[] = [];
 const accepting: WebSocketServer[] = [];
 const upgraded: Duplex[] = [];
 afterEach(() => {
-  // A connection that was upgraded is no longer the HTTP server's to close.
+  // The HTTP server doesn't close upgraded connections.
   for (const { clients } of accepting.splice(0)) clients.forEach((peer) => peer.terminate());
   for (const socket of upgraded.splice(0)) socket.destroy();
   for (const server of servers.splice(0)) {
@@ -62,7 +62,10 @@ async function opened(far: FarSide): Promise<{ stream: Duplex; peer: WebSocket; 
   return { stream, peer: await far.accepted, failed };
 }
 
-/** By a far side that accepts and sends its first message in one piece, as one reads them who was busy for a moment. */
+/**
+ * Opens a stream to a server that sends the handshake and its first message in one chunk, as a busy client would
+ * receive them.
+ */
 async function openedWith(first: Buffer): Promise<{ stream: Duplex; failed: Promise<unknown> }> {
   const server = createServer();
   servers.push(server);
@@ -76,7 +79,7 @@ async function openedWith(first: Buffer): Promise<{ stream: Duplex; failed: Prom
       `Sec-WebSocket-Accept: ${createHash('sha1').update(key).digest('base64')}`,
       'Sec-WebSocket-Protocol: v4.channel.k8s.io',
     ];
-    // A whole message, and its length.
+    // One final binary frame, with its length.
     const frame = Buffer.concat([Buffer.of(0x82, first.length), first]);
     socket
       .on('error', () => undefined)
@@ -96,7 +99,7 @@ function message(channel: number, body: string | Buffer): Buffer {
 
 describe('exec over WebSocket', () => {
   test.each([[['v4.channel.k8s.io']], [['v5.channel.k8s.io', 'v4.channel.k8s.io']]])(
-    'bytes go both ways over %s',
+    'transfers bytes both ways over %s',
     async (protocols) => {
       const { stream, peer } = await opened(await farSide({ protocols }));
       expect(peer.protocol).toBe(protocols[0]);
@@ -116,7 +119,7 @@ describe('exec over WebSocket', () => {
     [403, 'forbidden'],
     [404, 'agent-gone'],
     [500, 'exec-refused'],
-  ])('HTTP %d is %s, in the words of the API server', async (code, reason) => {
+  ])("maps HTTP %d to %s, with the API server's message", async (code, reason) => {
     const body = JSON.stringify({ kind: 'Status', status: 'Failure', message: 'pods "agent" is not for you' });
     const { url } = await farSide({ refuse: { code, body } });
     await expect(openExecStream({ url, options: {}, node: 'cp1' }, new AbortController().signal)).rejects.toMatchObject(
@@ -131,24 +134,24 @@ describe('exec over WebSocket', () => {
       { why: expect.stringContaining('User "anna" cannot create'), next: expect.stringContaining('--user=anna') },
     ],
     [
-      'who may only get, which Kubernetes 1.35 refuses without a word',
+      'only the verb get, which Kubernetes 1.35 refuses without a reason',
       'pods "agent" is forbidden: ',
       { why: expect.stringContaining('the verb get is not enough'), next: expect.stringContaining('--user=USER') },
     ],
-  ])('%s: told how to get the right', async (_, message, expected) => {
+  ])('explains how to get permission: %s', async (_, message, expected) => {
     const { url } = await farSide({ refuse: { code: 403, body: JSON.stringify({ kind: 'Status', message }) } });
     const opening = openExecStream({ url, options: {}, node: 'cp1' }, new AbortController().signal);
     await expect(opening).rejects.toMatchObject({ reason: 'forbidden', ...expected });
   });
 
-  test('nobody listens: api-unreachable', async () => {
+  test('fails with api-unreachable when nothing is listening', async () => {
     const target = { url: 'ws://127.0.0.1:1/exec', options: {}, node: 'cp1' };
     await expect(openExecStream(target, new AbortController().signal)).rejects.toMatchObject({
       reason: 'api-unreachable',
     });
   });
 
-  test('an abort while it opens ends it with the reason of the abort', async () => {
+  test('rejects with the abort reason when aborted while opening', async () => {
     const server = createServer();
     servers.push(server);
     server.on('upgrade', () => undefined);
@@ -161,7 +164,7 @@ describe('exec over WebSocket', () => {
     await expect(opening).rejects.toThrow('Ctrl-C');
   });
 
-  test('what comes in one piece with the acceptance is not lost', async () => {
+  test('keeps a message that arrives in the same chunk as the handshake', async () => {
     const { stream } = await openedWith(message(1, 'settings'));
     expect(String((await once(stream, 'data'))[0])).toBe('settings');
     stream.destroy();
@@ -169,7 +172,7 @@ describe('exec over WebSocket', () => {
     expect(await failed).toMatchObject({ reason: 'agent-not-answering', why: 'container not found ("agent")' });
   });
 
-  test('a time limit for opening does not end what is open', async () => {
+  test('keeps an open stream when the timeout for opening expires', async () => {
     const far = await farSide();
     const opening = new AbortController();
     const stream = await openExecStream({ url: far.url, options: {}, node: 'cp1' }, opening.signal);
@@ -180,7 +183,7 @@ describe('exec over WebSocket', () => {
     stream.destroy();
   });
 
-  test('the process ends by itself: its exit status and what it wrote to standard error', async () => {
+  test('reports the standard error of a process that exits by itself', async () => {
     const { peer, failed } = await opened(await farSide());
     peer.send(message(2, 'the agent does not answer on /run/x.sock'));
     peer.send(message(3, JSON.stringify({ status: 'Failure', message: 'command terminated with exit code 1' })));
@@ -191,7 +194,7 @@ describe('exec over WebSocket', () => {
     });
   });
 
-  test('the connection is cut: an error at once, never an end', async () => {
+  test('reports a cut connection as an error, not as the end of the data', async () => {
     const { stream, peer, failed } = await opened(await farSide());
     let ended = false;
     stream.on('end', () => (ended = true)).resume();
@@ -200,27 +203,27 @@ describe('exec over WebSocket', () => {
     expect(ended).toBe(false);
   });
 
-  test('a closing handshake without a status is an error too', async () => {
+  test('reports a close without an exit status as an error', async () => {
     const { peer, failed } = await opened(await farSide());
     peer.close(1000);
     expect(await failed).toMatchObject({ reason: 'link-lost' });
   });
 
-  test('a peer that answers no ping is given up', async () => {
+  test("gives up on a peer that doesn't answer pings", async () => {
     const { peer, failed } = await opened(await farSide());
-    // Answers are sent by the library itself: a paused socket reads no ping, as a host that is gone.
+    // `ws` answers pings automatically, so pause the socket to simulate a dead host.
     peer.pause();
     expect(await failed).toMatchObject({ reason: 'link-lost' });
   }, 30_000);
 
-  test('a reader that does not read stops the sender', async () => {
+  test('applies back-pressure to the sender when the reader stops', async () => {
     const { stream, peer } = await opened(await farSide());
     const chunk = message(1, Buffer.alloc(32 * 1024));
     for (let sent = 0; sent < 4096; sent += 1) peer.send(chunk);
     await sleep(500);
     const heldBack = peer.bufferedAmount;
     expect(stream.readableLength).toBeLessThan(1024 * 1024);
-    // 128 MiB were sent; what neither side's kernel nor we hold is still with the sender.
+    // Of the 128 MiB sent, everything beyond the kernel's buffers and ours must still be with the sender.
     expect(heldBack).toBeGreaterThan(100 * 1024 * 1024);
     let received = 0;
     for await (const data of stream as AsyncIterable<Buffer>) {

@@ -4,7 +4,7 @@ import { setImmediate } from 'node:timers/promises';
 import { TLSSocket } from 'node:tls';
 import { FirstDials } from '../../../../plugin/connect/agent/first-dials.ts';
 
-test('a node that is down keeps nobody waiting a second time, and is no longer given up once it is back', async () => {
+test('fails fast for a node known to be down, and notices when it is back', async () => {
   const dials: PromiseWithResolvers<TLSSocket>[] = [];
   const first = new FirstDials(['cp1'], () => {
     const dial = Promise.withResolvers<TLSSocket>();

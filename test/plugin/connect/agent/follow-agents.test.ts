@@ -22,25 +22,25 @@ const places = (text: string) => text.split('; ').filter(Boolean).map(place);
 
 test.each<[string, string, string, string | undefined]>([
   ['nothing is new', 'cp1 a; cp2 b', 'cp1 a; cp2 b', undefined],
-  ['an outer address that the agents do not know stays', 'cp1 a,outer', 'cp1 a', undefined],
-  ['another order is nothing new', 'cp1 a,b', 'cp1 b,a', undefined],
+  ["keeps an external address that the agents don't know", 'cp1 a,outer', 'cp1 a', undefined],
+  ['ignores a different order', 'cp1 a,b', 'cp1 b,a', undefined],
   ['a node has moved', 'cp1 a; cp2 b', 'cp1 a; cp2 c', 'cp1 a; cp2 c,b'],
   ['a port has changed', 'cp1 a', 'cp1 a 2390', 'cp1 a 2390'],
-  ['a node has come', 'cp1 a', 'cp1 a; cp2 b', 'cp1 a; cp2 b'],
+  ['a node has joined', 'cp1 a', 'cp1 a; cp2 b', 'cp1 a; cp2 b'],
   ['a node has left', 'cp1 a; cp2 b', 'cp1 a', 'cp1 a'],
-  ['an agent that knows of nobody is not believed', 'cp1 a', '', undefined],
+  ['ignores an empty node list', 'cp1 a', '', undefined],
 ])('%s', (_, known, told, expected) => {
   expect(followed(places(known), places(told))).toEqual(expected === undefined ? undefined : places(expected));
 });
 
-test('addresses of years do not gather', () => {
+test('keeps at most 16 addresses per node', () => {
   const known = [{ name: 'cp1', addresses: Array.from({ length: 16 }, (_, index) => `old${index}`), port: 2378 }];
   const [node] = followed(known, places('cp1 new')) ?? [];
   expect(node?.addresses).toHaveLength(16);
   expect(node?.addresses[0]).toBe('new');
 });
 
-describe('the file', () => {
+describe('the access file', () => {
   let directory: string;
   let path: string;
   const access: NetworkAccess = {
@@ -63,14 +63,14 @@ describe('the file', () => {
   });
   afterEach(() => rmSync(directory, { recursive: true, force: true }));
 
-  test('is replaced, 0600, and nothing is left beside it', async () => {
+  test('is replaced with mode 0600, leaving no temporary file', async () => {
     await follow();
     expect(nodesIn(path)).toEqual(places('cp1 b,a'));
     expect(statSync(path).mode & 0o777).toBe(0o600);
     expect(readdirSync(directory)).toEqual(['prod.json']);
   });
 
-  test('takes over the stores as agents say them, also where no node has moved', async () => {
+  test('gets the stores that the agents report, even if no node has moved', async () => {
     const stores = [{ name: 'offsite', version: 2, url: 's3://backups/prod' }];
     await followAgents(path, access, { places: places('cp1 a'), stores });
     const file = JSON.parse(readFileSync(path, 'utf8')) as NetworkAccess;
@@ -80,12 +80,9 @@ describe('the file', () => {
 
   test.each<[string, () => void]>([
     ['read-only', () => chmodSync(path, 0o400)],
+    ['its certificate has changed', () => writeFileSync(path, JSON.stringify({ ...access, certificate: 'C2' }))],
     [
-      'one that has another certificate by now',
-      () => writeFileSync(path, JSON.stringify({ ...access, certificate: 'C2' })),
-    ],
-    [
-      'a link to where somebody keeps it',
+      'a symlink',
       () => {
         rmSync(path);
         writeFileSync(join(directory, 'kept'), JSON.stringify(access));
@@ -99,7 +96,7 @@ describe('the file', () => {
     expect(readFileSync(path, 'utf8')).toBe(before);
   });
 
-  test('that cannot be written is no error', async () => {
+  test('causes no error if it cannot be written', async () => {
     rmSync(path);
     await expect(follow()).resolves.toBe(false);
   });

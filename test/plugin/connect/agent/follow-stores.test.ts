@@ -6,7 +6,7 @@ import type { NetworkAccess } from '../../../../core/access/access-file.ts';
 import { issueCertificate, makeAuthority, newKeys } from '../../../../core/access/certificates.ts';
 import { followStores } from '../../../../plugin/connect/agent/follow-stores.ts';
 
-/** The access file learns of stores also where nobody has needed it yet: the API server answers, and the agents are reached through it. */
+/** The access file's stores are kept current even when the agents are reached through the API server. */
 let directory: string;
 let path: string;
 beforeEach(() => {
@@ -35,29 +35,29 @@ const first = [{ name: 'offsite', version: 1, url: 's3://b/prod', credentials: {
 const renewed = [{ name: 'offsite', version: 1, url: 's3://b/prod', credentials: { kind: 's3', accessKeyId: 'new' } }];
 const inFile = () => JSON.parse(readFileSync(path, 'utf8')) as NetworkAccess;
 
-test('a store that was added, one with other credentials though its version is the same, and none any more', async () => {
+test('records an added store, changed credentials under the same version, and a removed store', async () => {
   for (const stores of [first, renewed, []]) {
     expect(await followStores(through, stores, directory)).toBe(true);
     expect(inFile()).toEqual({ ...access, stores });
   }
 });
 
-test('the file by which the agents were reached is the one, wherever it lies', async () => {
+test('updates the access file in use, wherever it is stored', async () => {
   const reach = { cluster: { name: 'prod', uid: 'uid-2' }, access: { path, holder: 'anna', expiresAt: '' } };
   expect(await followStores(reach, first, '/nowhere')).toBe(true);
   expect(inFile().stores).toEqual(first);
 });
 
 test.each<[string, Parameters<typeof followStores>[0], () => void]>([
-  ['there is none', { ...through, apiServer: { url: 'https://10.0.0.99:6443' } }, () => undefined],
+  ['there is no access file', { ...through, apiServer: { url: 'https://10.0.0.99:6443' } }, () => undefined],
   [
-    'it is of another cluster behind the same URL',
+    'the file is for another cluster at the same URL',
     { ...through, cluster: { name: 'x', uid: 'uid-2' } },
     () => undefined,
   ],
-  ['it may not be written', through, () => chmodSync(path, 0o400)],
+  ['the file is read-only', through, () => chmodSync(path, 0o400)],
   ['the agents are processes of this machine', { cluster: through.cluster }, () => undefined],
-])('nothing is written, and no error, where %s', async (_why, reach, make) => {
+])("writes nothing and doesn't fail when %s", async (_why, reach, make) => {
   make();
   expect(await followStores(reach, first, directory)).toBe(false);
   expect(inFile()).toEqual(access);

@@ -12,8 +12,8 @@ const node = { name: 'cp1', addresses: ['127.0.0.1'], agent: { pod: 'p', ready: 
 const never = new AbortController().signal;
 const forbidden = new Failure({ reason: 'forbidden', what: 'you may not exec into the agent' });
 
-/** Two real ways to agents that say which of them was asked. */
-describe('the way of large bodies', () => {
+/** Two real agent servers, each of which answers with the name of its route. */
+describe('the route for large transfers', () => {
   const listeners: Server[] = [];
   const opened: Socket[] = [];
   let through: () => Promise<Socket>;
@@ -56,7 +56,7 @@ describe('the way of large bodies', () => {
       expected: { way: 'through', isNarrow: true },
     },
     {
-      what: 'a firewall that says nothing',
+      what: 'a firewall drops the packets',
       reach: () => ({
         open: through,
         openDirect: (_, signal) => once(signal, 'abort').then(() => Promise.reject(new Error('aborted'))),
@@ -64,7 +64,7 @@ describe('the way of large bodies', () => {
       expected: { way: 'through', isNarrow: true },
     },
     {
-      what: 'reached straight anyhow',
+      what: 'the connection is already direct',
       reach: () => ({ open: past, access: { path: '', holder: '', expiresAt: '' } }),
       expected: { way: 'past', isNarrow: false },
     },
@@ -89,7 +89,7 @@ describe('the way of large bodies', () => {
     openDirect: past,
   });
 
-  test('begins past the API server while that still considers, and says when it has refused', async () => {
+  test('starts on the direct connection while authorization is pending, and reports a later refusal', async () => {
     const considered = Promise.withResolvers<never>();
     const { session, letIn } = await openWideSession(
       refusing(() => considered.promise),
@@ -103,7 +103,7 @@ describe('the way of large bodies', () => {
     await expect(letIn).rejects.toBe(forbidden);
   });
 
-  test('where the API server has refused already, nothing goes past it', async () => {
+  test('closes the direct connection if the API server has already refused', async () => {
     const before = opened.length;
     const opening = openWideSession(
       refusing(() => Promise.reject(forbidden)),
@@ -116,7 +116,7 @@ describe('the way of large bodies', () => {
     expect(left?.destroyed).toBe(true);
   });
 
-  test('what only those may see whom the API server lets in comes past it, and only to them', async () => {
+  test('directOnceLetIn connects directly, but only if the API server authorizes the user', async () => {
     using asked = await openSession(directOnceLetIn(refusing(through)), node, never);
     const { way } = await asked.get('/v1/way', v.object({ way: v.string() }), { timeoutMs: 2_000 });
     expect(way).toBe('past');

@@ -24,21 +24,21 @@ const rights = parseAllDocuments(manifest).flatMap((document) => {
   );
 });
 
-test.each(rights)('the %s of the manifests lets one %s %s: its binding is missing', (kind, verb, resource) => {
+test.each(rights)('suggests binding the %s for a denied %s %s', (kind, verb, resource) => {
   const commands = kind === 'Role' ? [bindRole] : [bindClusterRole, bindRole];
   expect(howToAllow(denied(verb, resource))).toBe(`an administrator can allow it: ${commands.join('\n')}`);
 });
 
-test('what neither role allows wants more than a binding', () => {
+test('says that cluster-admin is needed for anything neither role allows', () => {
   expect(howToAllow(denied('delete', 'namespaces'))).toMatch(/^this needs cluster-admin/);
 });
 
-test('a name of any kind becomes a command that works', () => {
+test('builds a valid command from a user name with special characters', () => {
   expect(howToAllow(denied('list', 'pods', 'https://sso.example/#a b'))).toBe(
     "an administrator can allow it: kubectl -n kubectl-etcd create rolebinding 'https:--sso.example-#a b' --role=kubectl-etcd-operator --user='https://sso.example/#a b'",
   );
 });
 
-test('a refusal for another reason is not for want of a binding', () => {
+test('suggests nothing for a refusal unrelated to RBAC', () => {
   expect(howToAllow('pods "agent" is forbidden: violates PodSecurity "restricted:latest"')).toBeUndefined();
 });

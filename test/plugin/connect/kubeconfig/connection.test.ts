@@ -32,14 +32,14 @@ function load(flags: ConnectionFlags, KUBECONFIG?: string) {
 }
 
 describe("kubectl's connection flags", () => {
-  test('--kubeconfig beats KUBECONFIG; of several files the first to name a thing wins, a missing one is passed over', () => {
+  test('prefers --kubeconfig to KUBECONFIG, takes the first definition of a name, and skips missing files', () => {
     const [a, b, c] = [kubeconfig('a', 'https://a'), kubeconfig('b', 'https://b'), kubeconfig('a', 'https://other')];
     expect(load({ kubeconfig: b }, a).cluster?.server).toBe('https://b');
     expect(load({}, [join(directory, 'missing'), a, c, b].join(':')).cluster?.server).toBe('https://a');
     expect(load({ context: 'b' }, [a, b].join(':')).cluster?.server).toBe('https://b');
   });
 
-  test('a flag replaces what the file says, and nothing of it stays beside it', () => {
+  test("removes the kubeconfig's fields that a flag overrides", () => {
     const file = kubeconfig('a', 'https://a');
     const { cluster, user } = load({
       kubeconfig: file,
@@ -64,7 +64,7 @@ describe("kubectl's connection flags", () => {
     expect(insecure).not.toHaveProperty('caData');
   });
 
-  test('--server goes without the name of another; --as comes before that of the file', () => {
+  test("drops the kubeconfig's TLS server name with --server, and prefers --as to the kubeconfig", () => {
     const file = join(directory, 'config');
     const cluster = { server: 'https://a', 'tls-server-name': 'a', 'insecure-skip-tls-verify': true };
     const user = { as: 'anna', 'as-groups': ['a'] };
@@ -77,7 +77,7 @@ describe("kubectl's connection flags", () => {
     expect(elsewhere.user).toMatchObject({ actAs: { user: 'bob', groups: ['a'] } });
   });
 
-  test('what is not there is said, with exit code 2 and what to do', () => {
+  test('fails with exit code 2 for a missing or invalid file, context, cluster or user', () => {
     const file = kubeconfig('a', 'https://a');
     const garbage = join(directory, 'garbage');
     writeFileSync(garbage, '{[');

@@ -19,7 +19,7 @@ const apiVersion = 'client.authentication.k8s.io/v1';
 const cluster = { name: 'c', server: 'https://api.example:6443', skipTLSVerify: false };
 const environment = { PATH: process.env['PATH'] };
 const runs = () => readFileSync(join(work, 'runs'), 'utf8').length;
-/** Prints what it is told to. */
+/** An exec plugin that runs the shell command `prints`, and counts its runs. */
 function plugin(prints: string, more: object = {}) {
   const args = ['-c', `printf x >> ${work}/runs; ${prints}`];
   const standard = { command: 'sh', args, env: [], apiVersion, interactiveMode: 'Never', installHint: '' };
@@ -27,7 +27,7 @@ function plugin(prints: string, more: object = {}) {
 }
 const printing = (status: object) => `echo '${JSON.stringify({ kind: 'ExecCredential', apiVersion, status })}'`;
 
-test('what it is told: KUBERNETES_EXEC_INFO, its own variables before those of the environment', async () => {
+test("passes KUBERNETES_EXEC_INFO, and lets the plugin's variables override the environment", async () => {
   const prints = `echo "$KUBERNETES_EXEC_INFO $STAGE" > ${work}/told; ${printing({ token: 't' })}`;
   const env = [{ name: 'STAGE', value: 'prod' }];
   const context = { environment: { ...environment, STAGE: 'test', HTTPS_PROXY: 'proxy.example:3128' } };
@@ -50,7 +50,7 @@ test('what it is told: KUBERNETES_EXEC_INFO, its own variables before those of t
   });
 });
 
-test('it is run once for all, again when what it gave has expired, and when that was refused', async () => {
+test('runs the plugin once, and again only after its credentials expire or are rejected', async () => {
   const good = plugin(printing({ token: 't', expirationTimestamp: new Date(Date.now() + 60_000).toISOString() }));
   await Promise.all([1, 2, 3].map(async () => logIn(good, cluster, { environment })));
   await logIn(good, cluster, { environment });
@@ -74,11 +74,11 @@ test.each([
   [printing({ clientCertificateData: 'x' }), {}, 'sh returned only half of a certificate and its key'],
 ])('%s %j: %s', async (prints, more, message) => {
   await expect(logIn(plugin(prints, more), cluster, { environment })).rejects.toThrow(message);
-  // A failure is not kept.
+  // Failures are not cached.
   await expect(logIn(plugin(prints, more), cluster, { environment })).rejects.toThrow(message);
 });
 
-test('whoever interrupts does not wait for it', async () => {
+test('stops waiting for the plugin when interrupted', async () => {
   const signal = AbortSignal.timeout(100);
   await expect(logIn(plugin('exec sleep 20'), cluster, { environment, signal })).rejects.toThrow('aborted');
 });

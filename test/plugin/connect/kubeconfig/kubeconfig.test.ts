@@ -1,6 +1,6 @@
 /**
- * Every field of a kubeconfig, as the API server and a proxy see it. What is expected is what they saw of kubectl 1.33 with the same files
- * (client-go tools/clientcmd/api/v1).
+ * Checks how each kubeconfig field affects what the API server and a proxy receive. The expected values were recorded
+ * from kubectl 1.33 with the same files (client-go tools/clientcmd/api/v1).
  * @integration because a kubeconfig can name a login program.
  */
 import { afterAll, beforeAll, beforeEach, expect, test } from '@jest/globals';
@@ -57,7 +57,7 @@ function kubeconfig({ user = {}, cluster = {} }: Situation): Fields {
   };
 }
 
-/** What a request and an exec looked like: the same, or this fails. */
+/** Makes a request and an exec, asserts that both look the same to the server, and returns what it saw. */
 async function asked(config: string | Buffer, environment: NodeJS.ProcessEnv = {}): Promise<Asked> {
   const file = join(work, 'config');
   writeFileSync(file, config);
@@ -74,7 +74,7 @@ async function asked(config: string | Buffer, environment: NodeJS.ProcessEnv = {
 }
 const askedWith = async (situation: Situation) =>
   asked(JSON.stringify(kubeconfig(situation)), { PATH: process.env['PATH'], ...situation.environment });
-/** Good until 2286. */
+/** Expires in 2286. */
 const idToken = `x.${Buffer.from('{"exp":9999999999}').toString('base64url')}.x`;
 const data = (name: string) => readFileSync(join(work, name), 'base64');
 
@@ -111,7 +111,7 @@ test.each<[string, Fields, readonly string[]]>([
   expect(await askedWith({ user })).toEqual({ path: '', headers });
 });
 
-test('a client certificate, in files and in the kubeconfig, which come first', async () => {
+test('reads a client certificate from files or inline data, preferring the inline data', async () => {
   const files = { 'client-certificate': 'me.crt', 'client-key': 'me.key' };
   expect(await askedWith({ user: files })).toEqual({ path: '', headers: [], certificate: 'anna' });
   server.asked.length = 0;
@@ -120,7 +120,7 @@ test('a client certificate, in files and in the kubeconfig, which come first', a
   expect(await askedWith({ user })).toMatchObject({ certificate: 'anna' });
 });
 
-test('an exec plugin beside the kubeconfig: run once for a certificate, and not at all where there are credentials', async () => {
+test('runs an exec plugin with a relative path once, and not at all if the user has other credentials', async () => {
   const [clientCertificateData, clientKeyData] = [server.anna.certificate, server.anna.key];
   const credential = { kind: 'ExecCredential', status: { clientCertificateData, clientKeyData } };
   writeFileSync(join(work, 'credential'), JSON.stringify(credential));
@@ -140,12 +140,12 @@ test('an exec plugin beside the kubeconfig: run once for a certificate, and not 
 });
 
 test.each<[string, (text: string) => string | Buffer]>([
-  ['JSON with a byte order mark', (text) => `\ufeff${text}`],
-  ['PowerShell', (text) => Buffer.from(`\ufeff${text}`, 'utf16le')],
-  ['YAML with CRLF', (text) => stringify(JSON.parse(text)).replaceAll('\n', '\r\n')],
-  ['a key that stands twice', (text) => text.replace('{', '{"current-context":"gone",')],
-  ['entries that are only begun', (text) => text.replaceAll('}}]', '}},{"name":"new"},{}]')],
-])('a file as people save it: %s', async (_, saved) => {
+  ['a byte order mark', (text) => `\ufeff${text}`],
+  ['UTF-16 from PowerShell', (text) => Buffer.from(`\ufeff${text}`, 'utf16le')],
+  ['CRLF line endings', (text) => stringify(JSON.parse(text)).replaceAll('\n', '\r\n')],
+  ['a duplicate key', (text) => text.replace('{', '{"current-context":"gone",')],
+  ['incomplete entries', (text) => text.replaceAll('}}]', '}},{"name":"new"},{}]')],
+])('accepts a file with %s', async (_, saved) => {
   const text = saved(JSON.stringify(kubeconfig({ user: { token: 't' } })));
   expect(await asked(text)).toEqual({ path: '', headers: ['authorization: Bearer t'] });
 });
@@ -154,7 +154,7 @@ test.each<[Situation, string]>([
   [{ user: { 'as-groups': ['system:masters'] } }, 'it sets a UID, groups or more to impersonate, but no user'],
   [{ user: { tokenFile: 'gone' } }, '/gone'],
   [{ cluster: { 'certificate-authority': 'gone' } }, '/gone'],
-])('%j: nothing is asked', async (situation, why) => {
+])('fails before sending a request for %j', async (situation, why) => {
   await expect(askedWith(situation)).rejects.toMatchObject({
     reason: 'no-credentials',
     why: expect.stringContaining(why),
@@ -179,7 +179,7 @@ test.each<[string, (own: SmallApiServer) => Fields, readonly string[]]>([
     ['accept-encoding: identity', 'authorization: Bearer t', 'impersonate-user: bob'],
   ],
   [
-    'plain HTTP, where nobody sends credentials',
+    'plain HTTP, which gets no credentials',
     ({ plainPort }) => ({ server: `http://127.0.0.1:${plainPort}` }),
     ['impersonate-user: bob'],
   ],
@@ -188,12 +188,12 @@ test.each<[string, (own: SmallApiServer) => Fields, readonly string[]]>([
   expect(await askedWith({ user: { token: 't', as: 'bob' }, cluster: cluster(server) })).toEqual({ path: '', headers });
 });
 
-test('a path in the URL', async () => {
+test("keeps the path of the server's URL", async () => {
   const cluster = { server: `HTTPS://127.0.0.1:${server.tlsPort}/k8s/clusters/c-1/?x=1` };
   expect(await askedWith({ cluster })).toMatchObject({ path: '/k8s/clusters/c-1' });
 });
 
-test('proxies: proxy-url, HTTPS_PROXY, and HTTP_PROXY for a server without TLS', async () => {
+test('honors proxy-url, HTTPS_PROXY, and HTTP_PROXY for a server without TLS', async () => {
   const { proxyPort, tlsPort, plainPort } = server;
   const proxy = `127.0.0.1:${proxyPort}`;
   const proxied = async (situation: Situation) => {

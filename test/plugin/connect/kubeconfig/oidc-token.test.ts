@@ -1,4 +1,4 @@
-/** The auth provider `oidc`: an issuer of our own on loopback, which takes each refresh-token once. */
+/** Tests the `oidc` auth provider against an issuer on loopback that accepts each refresh-token only once. */
 import { afterAll, beforeAll, beforeEach, expect, test } from '@jest/globals';
 import { once } from 'node:events';
 import { mkdtempSync, readFileSync, rmSync, statSync, writeFileSync } from 'node:fs';
@@ -17,7 +17,7 @@ const { key, publicKey } = newKeys();
 const { certificate } = issueCertificate({ authority, publicKey, name: 'i', role: 'agent', dnsName: 'localhost' });
 let work: string;
 let file: string;
-/** `client:secret` as this issuer takes it: in a header, or in the form. */
+/** Where the issuer expects `client:secret`. */
 let takes: 'header' | 'form';
 let refreshed: number;
 
@@ -78,7 +78,7 @@ beforeEach(() => {
   [refreshed, takes] = [0, 'header'];
 });
 
-test('an id-token that is good is taken as it is', async () => {
+test('uses a valid id-token without refreshing it', async () => {
   const good = tokenFor(60);
   kubeconfig({ 'id-token': good });
   expect(await token()).toBe(good);
@@ -86,7 +86,7 @@ test('an id-token that is good is taken as it is', async () => {
 });
 
 test.each(['header', 'form'] as const)(
-  'one that has expired: another, once for all, by a secret in the %s',
+  'refreshes an expired id-token once for concurrent callers, with the secret in the %s',
   async (how) => {
     takes = how;
     const secret = how === 'header' ? 's:' : 's%3A';
@@ -96,7 +96,7 @@ test.each(['header', 'form'] as const)(
     expect(inFile()).toMatchObject({ 'id-token': first, 'refresh-token': 'r1', 'client-id': 'me' });
     expect(readFileSync(file, 'utf8')).toMatch(/^# mine\n/);
     expect(statSync(file).mode & 0o777).toBe(0o600);
-    // By another program, later on.
+    // Simulate a later run of the program.
     kubeconfig({ ...inFile(), 'id-token': '' });
     forgetLogins();
     await token();

@@ -13,7 +13,7 @@ test.each<[string, NodeJS.ProcessEnv, string | undefined]>([
 });
 
 test.each(['https://localhost:6443', 'https://127.0.0.1:6443', 'https://127.1.2.3', 'https://[::1]:6443'])(
-  '%s is never behind one',
+  'never uses a proxy for %s',
   (url) => {
     expect(proxyFor(url, { HTTPS_PROXY: 'proxy:3128' })).toBeUndefined();
   },

@@ -1,4 +1,4 @@
-/** API servers that know one namespace and let everybody exec, and a proxy before them: for seeing what they are asked, and how. */
+/** Minimal API servers (one namespace, exec allowed for everyone) and a proxy, which record the requests they get. */
 import { once } from 'node:events';
 import { createServer, get } from 'node:http';
 import type { IncomingMessage, RequestListener, Server } from 'node:http';
@@ -12,20 +12,20 @@ import type { Credentials } from '../../../../core/access/certificates.ts';
 
 export interface Asked {
   readonly path: string;
-  /** Those that say who asks, and for whom; a line each. */
+  /** The authentication and impersonation headers, one per line. */
   readonly headers: readonly string[];
-  /** Whose certificate was shown. */
+  /** The common name of the client certificate. */
   readonly certificate?: string;
 }
 
 export class SmallApiServer implements AsyncDisposable {
   readonly asked: Asked[] = [];
-  /** What the proxy was asked for, with its password. */
+  /** The proxy's requests, each with its password. */
   readonly proxied: string[] = [];
-  /** What it says to whoever asks whether they may. */
+  /** The answer to access reviews. */
   letsExec = true;
   readonly authority = makeAuthority({ clusterName: 'kubernetes' });
-  /** Of a person whom the authority knows. */
+  /** A user's credentials, signed by the CA. */
   readonly anna = this.#issue('anna');
   readonly #own = this.#issue('api');
   readonly #answer: RequestListener = (request, response) => {
@@ -67,13 +67,13 @@ export class SmallApiServer implements AsyncDisposable {
     this.#proxy.on('connect', (request: IncomingMessage, client) => {
       const password = request.headers['proxy-authorization'];
       this.proxied.push([request.url, password].filter(Boolean).join(' '));
-      // Names that nobody can resolve lead here as well.
+      // Ignore the host name, so that unresolvable names work too.
       const onward = connect(Number(request.url?.split(':').at(-1)), '127.0.0.1', () => {
         client.write('HTTP/1.1 200 OK\r\n\r\n');
         client.pipe(onward).pipe(client);
       });
       onward.on('error', () => client.destroy());
-      // A client keeps its connection for the next request.
+      // Close the client's side too, or it would reuse the connection.
       onward.on('close', () => client.destroy());
       client.on('error', () => onward.destroy());
     });
@@ -103,7 +103,7 @@ export class SmallApiServer implements AsyncDisposable {
     const lines = rawHeaders.flatMap((name, at) =>
       at % 2 === 0 ? `${name.toLowerCase()}: ${rawHeaders[at + 1] ?? ''}` : [],
     );
-    // Empty where none was shown.
+    // Empty if the client sent no certificate.
     const shown: Partial<PeerCertificate> = socket instanceof TLSSocket ? socket.getPeerCertificate() : {};
     const subject = shown.subject?.CN;
     this.asked.push({

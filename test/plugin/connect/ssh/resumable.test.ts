@@ -1,14 +1,14 @@
 import { expect, test } from '@jest/globals';
 import { resumable } from '../../../../plugin/connect/ssh/resumable.ts';
 
-test('Ctrl-C does not wait for work on a machine, and says how it continues', async () => {
+test('returns immediately on Ctrl-C and says how to resume', async () => {
   const interrupted = new AbortController();
   const endless = resumable(new Promise(() => undefined), interrupted.signal);
   interrupted.abort(new Error('interrupted'));
   await expect(endless).rejects.toMatchObject({ exit: 130, next: expect.stringContaining('same command') as unknown });
 });
 
-test('what fails by itself says so itself', async () => {
+test("passes on the work's own result or error", async () => {
   const { signal } = new AbortController();
   await expect(resumable(Promise.reject(new Error('no room')), signal)).rejects.toThrow('no room');
   await expect(resumable(Promise.resolve(1), signal)).resolves.toBe(1);
