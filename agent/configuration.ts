@@ -2,33 +2,33 @@ import { hostname } from 'node:os';
 import { defaultAgentPort } from '../core/access/names.ts';
 import { defaultSocketPath } from '../core/protocol/paths.ts';
 
-/** Everything the agent is told from outside: the environment, read once. */
+/** The agent's configuration, read once from the environment. */
 export interface Configuration {
-  /** The name of the node as Kubernetes knows it. */
+  /** The Kubernetes node name. */
   readonly node: string;
-  /** Where the host's root file system is seen from here: `/host` in the pod. */
+  /** Where the host's root file system is mounted: `/host` in the pod. */
   readonly hostRoot: string;
   readonly socketPath: string;
-  /** Local mode: the folder that describes an etcd run as a plain process. */
+  /** Local mode only: the directory that describes an etcd run as a plain process. */
   readonly processDirectory: string | undefined;
-  /** An address, a unit or a manifest: which etcd of the node is the cluster's, where that is not the API server's. */
+  /** Selects the cluster's etcd by address, unit or manifest, instead of the one that the API server uses. */
   readonly etcd: string | undefined;
-  /** What outlives the agent: on the node's disk. */
+  /** The directory on the node's disk for persistent state. */
   readonly stateDirectory: string;
-  /** Where other machines reach the agent. */
+  /** The port on which other machines reach the agent. */
   readonly port: number;
   readonly listenHost: string;
-  /** Where Prometheus finds its metrics, as `127.0.0.1:2382`; undefined: nowhere. */
+  /** The listen address for Prometheus metrics, such as `127.0.0.1:2382`. Undefined turns metrics off. */
   readonly metricsAddress: string | undefined;
-  /** How this very agent outlives its pod; undefined in a pod of the DaemonSet, and in the local mode. */
+  /** How this agent is installed on the host. Undefined in a DaemonSet pod and in local mode. */
   readonly residence: string | undefined;
-  /** The image of the keeper's pod, for a host that runs static pods and no systemd. */
+  /** The image of the keeper pod, for hosts that have static pods but no systemd. */
   readonly image: string | undefined;
-  /** When `kubectl etcd install` has written the DaemonSet that this comes from; undefined where somebody else has. */
+  /** When `kubectl etcd install` wrote this agent's DaemonSet. Undefined if another tool wrote it. */
   readonly installedAt: string | undefined;
-  /** What an agent that this one starts is to be told. */
+  /** Environment variables to pass to an agent that this one starts. */
   readonly variables: Readonly<Record<string, string>>;
-  /** Of the agent's own certificate; undefined is the usual one. */
+  /** Overrides the lifetime of the agent's own certificate. */
   readonly certificateLifeMs: number | undefined;
 }
 
@@ -51,7 +51,7 @@ export function readConfiguration(environment: NodeJS.ProcessEnv): Configuration
   };
 }
 
-/** What holds for this agent alone: where it sees the host. */
+/** Variables that apply only to this process, and aren't passed on. */
 const own = ['KUBECTL_ETCD_HOST_ROOT', 'KUBECTL_ETCD_IMAGE'];
 
 function passedOn(environment: NodeJS.ProcessEnv): Record<string, string> {

@@ -41,7 +41,7 @@ type Tell = (event: BackupEvent) => void;
 const checksBeforeListingMs = 1_000;
 const never = new AbortController().signal;
 
-/** What an agent answers about backups, and about stores as this node reaches them. */
+/** Routes for backups, and for using stores through this node. */
 export function backupRoutes(backups: Backups): Routes {
   const { node, stores, parts } = backups;
   return {
@@ -83,7 +83,7 @@ export function backupRoutes(backups: Backups): Routes {
           schedule: { name, tick, ...(extra ? { extra } : {}) },
         };
         const record = await backups.take(wish, signal, tell);
-        // In a time of its own, as after a backup that nobody has asked for: whoever has what he wanted may hang up.
+        // Use a separate time limit, as scheduled backups do: the client may disconnect once it has its backup.
         const { limitSeconds = defaultLimitSeconds } = schedule;
         const tidying = timeLimit(name, 'backup', limitSeconds * 1000);
         await backups.cleanUp(schedule, { isThin: record.result === 'done' && !extra, stopped: never }, tidying);
@@ -106,7 +106,7 @@ export function backupRoutes(backups: Backups): Routes {
     [`POST ${storePath.read}`]: async (asked) => {
       const { store, name, offsetBytes, lengthBytes } = await asked.json(readRequest);
       const opened = await stores.open(store, asked.signal);
-      // What cannot be had is said before the first byte.
+      // Report a missing file before the response starts.
       await opened.store.stat(name, asked.signal).catch(async (thrown: unknown) => {
         await opened.store.close();
         throw thrown;
@@ -121,7 +121,7 @@ export function backupRoutes(backups: Backups): Routes {
       return {
         headers: {},
         bytes: writeBlocks(bytes(), {
-          // What is sealed does not shrink.
+          // Sealed data doesn't compress.
           compression: 'none',
           end: () => {
             const { sizeBytes, sha256 } = hash.finish();
@@ -236,7 +236,7 @@ async function sweepAfter(
     const whose = { clusterName, schedule: undefined, unfinished: undefined };
     await sweepLeavings({ store: opened.store, ...whose, limitMs: 0, signal });
   } catch (thrown) {
-    // The backup is there; what an earlier one has left is for the next run.
+    // The backup succeeded; the next run can remove the leftovers.
     backups.parts.say(`cannot sweep: ${thrown instanceof Error ? thrown.message : String(thrown)}`);
   }
 }
@@ -247,7 +247,7 @@ async function* catalogLines(
   signal: AbortSignal,
 ): AsyncGenerator<CatalogLine, void, undefined> {
   try {
-    // So that a file which was damaged just now is listed as such.
+    // Check first, so that a newly damaged file is listed as damaged.
     const schedules = schedulesOf(backups).filter(({ store }) => 'name' in choice && store === choice.name);
     await backups.checks.refresh(schedules, checksBeforeListingMs);
     await using opened = await backups.stores.open(choice, signal);

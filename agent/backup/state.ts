@@ -8,11 +8,13 @@ import { defined } from '../../core/defined.ts';
 import type { Backups } from './backups.ts';
 import { newestOf } from './records.ts';
 
-/** Of all that is kept so many go out: with three nodes' answers in one message it must stay small. */
+/** Limits the runs in a reply, because several nodes' replies are combined into one message. */
 const shownRuns = 200;
 const shownIncrements = 10;
 
-/** What this node has done, does and will do; with so many of its runs, and the newest of each schedule. */
+/**
+ * This node's past, running and planned backups. Includes up to `runs` recent runs, plus the newest of each schedule.
+ */
 export async function backupStateOf(backups: Backups, runs = shownRuns): Promise<BackupState> {
   const { node, records, stores, underWay, parts } = backups;
   const nowMs = Date.now();
@@ -57,7 +59,7 @@ function nextOf<Key extends 'nextTick' | 'nextDrill'>(key: Key, when: When, nowM
     const { next } = new Ticks(when).around(nowMs);
     return next === undefined ? {} : ({ [key]: new Date(next).toISOString() } as { [K in Key]?: string });
   } catch {
-    // A zone that this node's tables do not know; the runner has said so.
+    // This node doesn't know the time zone. The runner has already logged that.
     return {};
   }
 }

@@ -4,7 +4,7 @@ import { toldNews, type ToldNews } from '../../core/backup/node-state.ts';
 import { Remembered } from '../host/fs/remembered.ts';
 import { backupFolder } from '../install/places.ts';
 
-/** What people were last told of each schedule, as far as this node knows: so that nobody hears the same twice. */
+/** The last notification sent for each schedule, as far as this node knows. Prevents duplicates. */
 export class Told {
   readonly #remembered: Remembered;
 

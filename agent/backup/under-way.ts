@@ -2,7 +2,7 @@ import type { RunUnderWay } from '../../core/backup/node-state.ts';
 
 type Begun = Omit<RunUnderWay, 'startedAt'>;
 
-/** What this agent is at, for whoever asks: another agent that would do the same, or a person. */
+/** This agent's running backups and drills, as reported to other agents and to users. */
 export class UnderWay {
   readonly #runs = new Set<{ -readonly [Key in keyof RunUnderWay]: RunUnderWay[Key] }>();
 
@@ -10,7 +10,7 @@ export class UnderWay {
     return [...this.#runs];
   }
 
-  /** Stands in `all` until it is disposed of. */
+  /** Lists a run in `all` until it is disposed. */
   begin(run: Begun): Disposable & { progress: (doneBytes: number, totalBytes: number | undefined) => void } {
     const standing: RunUnderWay = { ...run, startedAt: new Date().toISOString() };
     this.#runs.add(standing);

@@ -9,8 +9,8 @@ import { surveyMembers } from '../etcd/inspect-member.ts';
 import type { NodeEtcd } from '../serve/routes.ts';
 
 /**
- * Which members are the cluster, by what this node's says and those of all others: one that was wiped has founded an empty cluster, leads it, and confirms every read. Never fails:
- * of whom nothing is heard, nothing is known.
+ * Works out which members form the cluster, from the views of all of them. One view isn't enough: a wiped member founds
+ * an empty cluster, leads it, and confirms every read. Never fails: a silent member is just unknown.
  */
 export async function viewCluster(
   { node, etcd, installation }: { readonly node: string; readonly etcd: NodeEtcd; readonly installation: Installation },

@@ -5,7 +5,7 @@ import { isThere, syncPath } from '../host/fs/durable.ts';
 import type { HostRoot } from '../host/fs/root.ts';
 import { dropKnown, serially, parseKnown, type KnownMember } from './known-member.ts';
 
-/** By which it is known as ours; the rest is for whoever finds it. */
+/** The first line identifies our file; the rest is for the administrator who finds it. */
 const title = 'kubectl etcd keeps etcd from starting here.';
 const text = (known: KnownMember, node: string) => `${title}
 The data of member ${known.memberId} is gone. On an empty directory etcd would start with its old ID,
@@ -18,12 +18,14 @@ ${JSON.stringify(known)}
 `;
 
 /**
- * Puts a file in the place of etcd's folder `member`: etcd 3.4 to 3.6 then exits at once, whoever starts it. @param dataDir as this process finds it.
- * @returns false if etcd was faster.
+ * Creates a file in place of etcd's `member` directory, which makes etcd 3.4 to 3.6 exit immediately, however it is
+ * started.
+ * @param dataDir the path as this process sees it.
+ * @returns false if etcd created the directory first.
  */
 export async function blockStart(dataDir: string, known: KnownMember, node: string): Promise<boolean> {
   const { owner } = known;
-  // As it was before somebody deleted it: etcd may be another user than root.
+  // Restore the deleted directory's owner: etcd may not run as root.
   if ((await mkdir(dataDir, { recursive: true, mode: owner.mode })) !== undefined) {
     await using folder = await open(dataDir);
     await folder.chown(owner.uid, owner.gid);
@@ -47,24 +49,27 @@ export async function isStartBlocked(dataDir: string): Promise<boolean> {
   return status?.isFile() === true && (await readFile(path, 'utf8')).startsWith(title);
 }
 
-/** What was known of the member then: the agent itself may have been taken away, and come anew. */
+/** Reads the member's record from the blocking file, in case the agent was reinstalled and lost its own. */
 export async function memberWhenBlocked(dataDir: string): Promise<KnownMember | undefined> {
   const lines = (await readFile(join(dataDir, 'member'), 'utf8')).trimEnd().split('\n');
   return parseKnown(lines.at(-1) ?? '');
 }
 
-/** Whether somebody has put an empty folder there, as the file says: etcd leaves none. */
+/** Whether someone replaced the file with an empty directory, as its text suggests. etcd itself never leaves one. */
 export async function isOverridden(dataDir: string): Promise<boolean> {
   return (await readdir(join(dataDir, 'member')).catch(() => undefined))?.length === 0;
 }
 
-/** Nothing where it is not held back. */
+/** Does nothing if the start isn't blocked. */
 export async function unblockStart(dataDir: string): Promise<void> {
   if (await isStartBlocked(dataDir)) await rm(join(dataDir, 'member'));
   if (await isThere(emptyMemberIn(dataDir))) await rm(emptyMemberIn(dataDir), { recursive: true });
 }
 
-/** What an etcd has begun that did not get as far as to have an entry in its log: nothing, but etcd would go on with it. */
+/**
+ * Moves aside the files of an etcd that exited before logging any entry. They hold no data, but etcd would start from
+ * them.
+ */
 export async function moveEmptyAside(dataDir: string): Promise<void> {
   await rm(emptyMemberIn(dataDir), { recursive: true, force: true });
   await rename(join(dataDir, 'member'), emptyMemberIn(dataDir));
@@ -74,7 +79,10 @@ function emptyMemberIn(dataDir: string): string {
   return join(dataDir, 'member.empty');
 }
 
-/** Call it before moving a member's data, and before bringing it back: the agent then accepts whatever comes next, and lets etcd start. */
+/**
+ * Call before moving a member's data away or back. The agent then accepts whatever data comes next, and lets etcd
+ * start.
+ */
 export async function forgetMember(
   dataDir: string,
   { stateDirectory, root }: { readonly stateDirectory: string; readonly root: HostRoot },

@@ -7,13 +7,13 @@ import type { WalFolder } from '../../core/wal/read-wal.ts';
 import type { HostRoot } from '../host/fs/root.ts';
 import type { KnownMember } from './known-member.ts';
 
-/** Whose a directory is, and where its file system is mounted; a path of the host. */
+/** The owner and mount point of a directory on the host. */
 export async function placeOf(directory: string, root: HostRoot): Promise<Pick<KnownMember, 'mountPoint' | 'owner'>> {
   const { uid, gid, mode } = await stat(await root.here(directory));
   return { mountPoint: await mountPointOf(directory, root), owner: { uid, gid, mode: mode & 0o7777 } };
 }
 
-/** Of what is not there: that of the nearest folder that is. */
+/** For a missing path, returns the mount point of its nearest existing ancestor. */
 export async function mountPointOf(path: string, root: HostRoot): Promise<string> {
   let at = await root.canonical(path);
   for (let device = await deviceOf(at, root); at !== '/';) {
@@ -34,7 +34,10 @@ async function deviceOf(path: string, root: HostRoot): Promise<number | undefine
   }
 }
 
-/** The write-ahead log; without a file where there is no such folder. @throws where it cannot be read: what is in it is not known then. */
+/**
+ * Lists the write-ahead log; a missing directory has no files.
+ * @throws if the directory can't be read, since its contents are then unknown.
+ */
 export async function logOf(
   { dataDir, walDir }: Pick<FoundEtcd, 'dataDir' | 'walDir'>,
   root: HostRoot,

@@ -7,32 +7,34 @@ import { SerialQueue } from '../../core/serial-queue.ts';
 import { isThere } from '../host/fs/durable.ts';
 
 const count = v.pipe(v.number(), v.safeInteger(), v.minValue(0));
-/** Within the state directory. */
+/** Relative to the state directory. */
 export const memoryFile = 'member.json';
 
-/** What the agent remembers of its node's member, and compares with what comes back. Paths are the host's own. */
+/** What the agent remembers about its node's member, to compare with after a restart. Paths are host paths. */
 const knownMember = v.object({
   memberId: v.string(),
   clusterId: v.string(),
   dataDir: v.string(),
   walDir: v.optional(v.string()),
-  /** The file system of its data, by where it is mounted; and whom the directory belongs to. */
+  /** The mount point of the data's file system; `owner` is the data directory's owner. */
   mountPoint: v.string(),
   owner: v.object({ uid: count, gid: count, mode: count }),
   seenAt: v.string(),
-  /** What its log had: an entry that was committed, and a record by which the log is known again. Absent until it has been seen for long enough. */
+  /**
+   * A committed log entry, and a record that identifies this log. Absent until the member has been observed long
+   * enough.
+   */
   log: v.optional(
     v.object({ term: count, index: count, mark: v.object({ file: v.string(), offset: count, crc: count }) }),
   ),
-  /** The newest that etcd itself has told. */
+  /** The latest revision that etcd reported. */
   revision: v.optional(count),
-  /** Where the other members hear each other. */
   otherPeerUrls: v.array(v.string()),
   setBack: v.optional(setBack),
 });
 export type KnownMember = v.InferOutput<typeof knownMember>;
 
-/** By state directory. One after the other: a look that has begun must not write down again what a step has just had forgotten. */
+/** One queue per state directory, so that a check in progress can't rewrite a record that a step has just dropped. */
 const queues = new Map<string, SerialQueue>();
 
 export function serially<Value>(stateDirectory: string, action: () => Promise<Value>): Promise<Value> {
@@ -41,7 +43,7 @@ export function serially<Value>(stateDirectory: string, action: () => Promise<Va
   return queue.run(action);
 }
 
-/** Undefined where nothing is known; a file that makes no sense is nothing known either. */
+/** Undefined if the file is missing or invalid. */
 export async function readKnown(stateDirectory: string): Promise<KnownMember | undefined> {
   return parseKnown(await readFile(join(stateDirectory, memoryFile), 'utf8').catch(() => ''));
 }
@@ -54,7 +56,10 @@ export function parseKnown(text: string): KnownMember | undefined {
   }
 }
 
-/** One flush, as it may lie on the disk that etcd flushes its log to. After a power cut it is this or the one before. */
+/**
+ * Flushes only once, because etcd's log may share this disk. A power cut leaves either this version or the previous
+ * one.
+ */
 export async function writeKnown(stateDirectory: string, known: KnownMember): Promise<void> {
   const path = join(stateDirectory, memoryFile);
   {

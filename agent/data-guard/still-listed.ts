@@ -19,7 +19,7 @@ export async function stillListed(
   if (credentials === undefined) return 'unknown';
   const asked = await Promise.all(known.otherPeerUrls.map((url) => askPeer(url, credentials)));
   const answers = asked.filter((answer) => answer !== undefined);
-  // One that lost its data, and made a cluster of its own, may have the id of the old one.
+  // Ignore a peer that lists only itself: it may have lost its data and founded a new cluster with the old ID.
   const heard = answers.filter(({ members }) => members.length > 1 || known.otherPeerUrls.length === 1);
   if (heard.length === 0) return 'unknown';
   const own = heard.filter(({ clusterId }) => clusterId === known.clusterId);
@@ -30,7 +30,7 @@ async function askPeer(url: string, credentials: TlsCredentials) {
   try {
     const signal = AbortSignal.timeout(answerWithinMs);
     const { text, headers } = await readPage(new URL('/members', url), credentials, signal);
-    // Ids pass 2^53.
+    // IDs can exceed 2^53.
     const members = decodeJson(peersList, text.replaceAll(/"id":(\d+)/g, '"id":"$1"'), { what: url });
     return {
       clusterId: String(headers['x-etcd-cluster-id']),
@@ -41,7 +41,7 @@ async function askPeer(url: string, credentials: TlsCredentials) {
   }
 }
 
-/** As etcd shows itself to its peers. */
+/** The credentials that etcd presents to its peers. */
 async function peerCredentials(tls: TlsFiles | undefined, root: HostRoot): Promise<TlsCredentials> {
   if (tls?.peer === undefined) return {};
   const { certFile, keyFile, trustedCaFile = tls.trustedCaFile } = tls.peer;

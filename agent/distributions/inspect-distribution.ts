@@ -1,4 +1,4 @@
-/** What an installer that manages its etcd itself has on this node. Files are read, and nothing is started or asked. */
+/** Inspects a distribution that manages its own etcd. Only reads files: starts no program and sends no request. */
 import { createHash } from 'node:crypto';
 import { stat } from 'node:fs/promises';
 import { posix } from 'node:path';
@@ -33,7 +33,7 @@ const readSite: Readonly<Record<Installer, (etcd: FoundEtcd, root: HostRoot) => 
   }),
   k0s: async ({ dataDir }, root) => ({
     dataDir: posix.dirname(dataDir),
-    // Not below the folder of k0s: its reset deletes that.
+    // Outside the k0s directory, which `k0s reset` deletes.
     folder: '/var/lib/k0s-restore',
     backups: await filesNewestFirst(root, '/root', /^k0s_backup_.*\.tar\.gz$/),
   }),
@@ -56,14 +56,14 @@ async function rancher(name: 'k3s' | 'rke2', etcd: FoundEtcd, root: HostRoot): P
   };
 }
 
-/** As both name the key of their bootstrap data: by the password alone, without the authority's hash and the user before it. */
+/** Hashes a token as k3s and RKE2 do for their bootstrap key: only the password, without the CA hash and user name. */
 export function hashOfToken(token: string): string {
   const credentials = token.trim().replace(/^K10[^:]*::/, '');
   const password = credentials.includes(':') ? credentials.slice(credentials.indexOf(':') + 1) : credentials;
   return createHash('sha256').update(password).digest('hex').slice(0, 12);
 }
 
-/** As the configuration says; else the unit. */
+/** The server URL from the configuration, or else from the systemd unit. */
 async function serverToJoin(name: 'k3s' | 'rke2', root: HostRoot): Promise<HandoverSite['joins']> {
   const configured = await rancherSetting(`/etc/rancher/${name}/config.yaml`, 'server', root);
   if (configured !== undefined) return { url: configured.value, file: configured.file };
@@ -77,12 +77,12 @@ async function serverToJoin(name: 'k3s' | 'rke2', root: HostRoot): Promise<Hando
   return undefined;
 }
 
-/** What cannot be read is not known: whoever follows the instructions finds out, and is told what it looks like. */
+/** Treats an unreadable file as unknown. The printed instructions help the user find out. */
 async function readIfAllowed(root: HostRoot, path: string): Promise<string | undefined> {
   return await root.readTextIfThere(path).catch(() => undefined);
 }
 
-/** Folders of cluster-backup.sh that have both files; Red Hat's manual puts them into the first. */
+/** Finds cluster-backup.sh directories that contain both files. Red Hat's manual uses the first path. */
 async function openshiftBackups(root: HostRoot): Promise<HandoverSite['backups']> {
   const folders = ['/home/core/assets/backup', '/home/core/backup'];
   const complete = await Promise.all(
@@ -92,7 +92,7 @@ async function openshiftBackups(root: HostRoot): Promise<HandoverSite['backups']
         const stamp = /snapshot_(.*)\.db$/.exec(path)?.[1] ?? '';
         return resources?.includes(`static_kuberesources_${stamp}.tar.gz`) === true;
       });
-      // The script takes the newest in the folder that it is given.
+      // The restore script uses the newest backup in the directory.
       return pairs.slice(0, 1).map(({ writtenAt }) => ({ path: folder, writtenAt }));
     }),
   );

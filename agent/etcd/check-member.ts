@@ -8,7 +8,8 @@ import { streamBroken, streamSnapshot } from './snapshot-stream.ts';
 
 /**
  * Checks every page of this node's member without saving anything. The result also goes to `own.onChecked`.
- * @returns undefined as `streamThenCheck`. @throws {Failure} if etcd does not answer.
+ * @returns undefined if a temporary copy is needed and doesn't fit.
+ * @throws {Failure} if etcd does not answer.
  */
 export async function checkMember(
   own: MemberEndpoint,

@@ -3,7 +3,7 @@ import type { StreamEnd } from '../../core/protocol/messages.ts';
 
 const checksumBytes = 32;
 
-/** Passes the bytes on and keeps what the end block says. */
+/** Passes a snapshot's bytes through, and records their length and trailing checksum for the end block. */
 export class CountedBytes implements AsyncIterable<Buffer> {
   readonly #bytes: AsyncIterable<Buffer>;
   #lengthBytes = 0;

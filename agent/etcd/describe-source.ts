@@ -4,7 +4,10 @@ import { silentMember } from './silent-member.ts';
 
 const answerWithinMs = 2_000;
 
-/** Says of a member what a snapshot's manifest has of it, right before it is taken; and makes the member apply everything acknowledged so far. */
+/**
+ * Collects the member's details for the manifest just before a snapshot. Also makes the member apply all acknowledged
+ * writes.
+ */
 export async function describeSource(own: MemberEndpoint, node: string): Promise<SnapshotSource> {
   using client = new MemberClient(own);
   const [status, list, read] = await Promise.all([

@@ -11,9 +11,12 @@ import { beginCall, openSession, outcomeOf } from '../grpc/session.ts';
 import type { MemberEndpoint } from './member-client.ts';
 import { streamBroken, joinSmall, silenceMs } from './snapshot-stream.ts';
 
-/** Little, so that etcd is soon held back: what it has sent by then is thrown away. */
+/** A small window makes etcd block early. Whatever it has sent by then is discarded. */
 const windowBytes = 64 * 1024;
-/** Well above all that may be on its way when etcd is held back: of what is smaller etcd may have sent the end, and have ended its transaction. */
+/**
+ * Well above the data in flight when etcd blocks. etcd could send a smaller database completely and end the
+ * transaction.
+ */
 const smallestBytes = 4 * 1024 * 1024;
 const pieceBytes = 512 * 1024;
 const mostTries = 4;
@@ -21,10 +24,11 @@ const mostTries = 4;
 const turnMs = 0.25;
 
 /**
- * The member's database file, while etcd holds a transaction open for us: what belongs to that transaction is not written over, so the file can be read at
- * leisure while etcd goes on writing to it. It is what etcd itself does for a snapshot; here it need not encrypt, hash and send a gigabyte.
+ * Reads the member's database file while etcd holds a transaction open for us. That transaction's pages aren't
+ * overwritten, so we can read at any pace while etcd keeps writing. etcd takes its own snapshots the same way, but this
+ * spares it from encrypting, hashing and sending a gigabyte.
  *
- * The transaction is that of a Snapshot call which is left unread after its beginning: etcd ends it when the call ends.
+ * The transaction belongs to a Snapshot call that we start and then stop reading. It ends when the call ends.
  */
 export class HeldDatabase implements AsyncDisposable {
   readonly #call: Call;
@@ -34,8 +38,9 @@ export class HeldDatabase implements AsyncDisposable {
   #sizeBytes = 0;
 
   /**
-   * The database of a member on this machine. Tried a few times: a write that comes between the transaction and the look at the file makes another of it.
-   * @returns undefined as `open`.
+   * Opens the database of a member on this machine. Retries a few times, because a write between the start of the
+   * transaction and our read of the meta pages makes them differ.
+   * @returns undefined if the file cannot be used.
    */
   static async of(endpoint: MemberEndpoint, signal: AbortSignal): Promise<HeldDatabase | undefined> {
     const path = await endpoint.findDatabase?.().catch(() => undefined);
@@ -77,8 +82,8 @@ export class HeldDatabase implements AsyncDisposable {
   }
 
   /**
-   * The database and its sha256, as `streamSnapshot` yields them. A piece is valid until the next but one is requested.
-   * @param hashed what the reader hashes each piece with before it asks for the next: then it is hashed once.
+   * Yields the database and its sha256, like `streamSnapshot`. A piece stays valid until two more have been requested.
+   * @param hashed a hash that the consumer updates with each piece before requesting the next, to avoid hashing twice.
    * @throws {Failure} `snapshot-interrupted`.
    */
   async *bytes(signal: AbortSignal, hashed?: SnapshotHash): AsyncGenerator<Buffer, void, undefined> {
@@ -89,18 +94,19 @@ export class HeldDatabase implements AsyncDisposable {
       };
       update(this.#metas);
       yield this.#metas;
-      // The next is read while the reader is busy with one, and may still need the one before.
+      // Three buffers: one for read-ahead, one that the consumer is using, and the previous one, which it may still
+      // need.
       const buffers = new BlockBuffers(3, pieceBytes);
       const readAt = (from: number) => {
         const reading = this.#file.read(buffers.next(), 0, Math.min(pieceBytes, this.#sizeBytes - from), from);
-        // Raised in its turn.
+        // The error surfaces when the read is awaited.
         reading.catch(() => undefined);
         return reading;
       };
       let next = readAt(this.#metas.length);
       for (let at = this.#metas.length; at < this.#sizeBytes;) {
         signal.throwIfAborted();
-        // Not left to the end, which may be minutes away for a slow reader.
+        // Fail early: a slow consumer may need minutes to reach the end.
         this.#call.throwIfEnded();
         const { buffer, bytesRead } = await next;
         if (bytesRead === 0) throw new Error(`its database file ends at ${at} of ${this.#sizeBytes} bytes`);
@@ -120,7 +126,7 @@ export class HeldDatabase implements AsyncDisposable {
     }
   }
 
-  /** For whoever reads here and there. What was read is the database's only if `assertUnchanged` says so afterwards. */
+  /** Random access to the database. The data read is valid only if `assertUnchanged` succeeds afterwards. */
   source(): RandomAccess {
     let turnedMs = performance.now();
     return {
@@ -128,7 +134,7 @@ export class HeldDatabase implements AsyncDisposable {
       sizeBytes: this.#sizeBytes,
       read: async (offset, lengthBytes, into = Buffer.allocUnsafe(lengthBytes)) => {
         const bytes = into.subarray(0, lengthBytes);
-        // Synchronously: for a page, another thread would take longer than the page.
+        // Read synchronously: handing one page to the thread pool takes longer than reading it.
         let filled = offset < this.#metas.length ? this.#metas.copy(bytes, 0, offset) : 0;
         while (filled < lengthBytes) {
           const bytesRead = readSync(this.#file.fd, bytes, filled, lengthBytes - filled, offset + filled);
@@ -153,7 +159,10 @@ export class HeldDatabase implements AsyncDisposable {
   }
 }
 
-/** Whether the transaction belongs to this file: one of its two metas, which etcd writes in turns, has the same number and checksum. */
+/**
+ * Whether the transaction belongs to this file: one of the file's two alternating meta pages has the same ID and
+ * checksum.
+ */
 async function isOf(file: FileHandle, beginning: Buffer, { pageBytes }: Meta): Promise<boolean> {
   const meta = beginning.subarray(pageHeadBytes, smallestMetaPage);
   const there = Buffer.alloc(meta.length);
@@ -164,7 +173,7 @@ async function isOf(file: FileHandle, beginning: Buffer, { pageBytes }: Meta): P
   return false;
 }
 
-/** A Snapshot call that is begun and then left unread. */
+/** A Snapshot call that is started and then left unread. */
 class Call {
   readonly #session: ClientHttp2Session;
   readonly #stream: ClientHttp2Stream;
@@ -182,7 +191,7 @@ class Call {
     signal.addEventListener('abort', this.#end, { once: true });
   }
 
-  /** The first pages, with both metas among them; fewer bytes where the database is smaller. */
+  /** The first pages, including both meta pages. Shorter if the database is smaller. */
   async beginning(): Promise<Buffer> {
     this.#stream.setTimeout(silenceMs, () => {
       this.#stream.destroy(new Error(`etcd sent nothing for ${silenceMs / 1000} s`));
@@ -192,12 +201,12 @@ class Call {
     return first.value ?? Buffer.alloc(0);
   }
 
-  /** @throws {Error} what has ended the transaction, as far as it is known here. */
+  /** @throws {Error} the cause, if the transaction is known to have ended. */
   throwIfEnded(): void {
     if (this.#ended !== undefined) throw this.#ended;
   }
 
-  /** Checks with a ping that etcd still holds the transaction. @throws {Error} what ended it. */
+  /** Pings etcd to check that it still holds the transaction. @throws {Error} the cause, if it has ended. */
   async assertOpen(): Promise<void> {
     const ponged = Promise.withResolvers<undefined>();
     const silent = setTimeout(() => this.#session.destroy(), silenceMs);
@@ -207,7 +216,7 @@ class Call {
     } finally {
       clearTimeout(silent);
     }
-    // What arrived before the answer has been told to its listeners by then.
+    // Let the listeners handle any frames that arrived before the ping's reply.
     await setImmediate();
     this.throwIfEnded();
   }

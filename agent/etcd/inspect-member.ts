@@ -6,10 +6,13 @@ import type { ListedMember, MemberListReply, StatusReply } from './messages.ts';
 import { otherMember } from './other-member.ts';
 import { silentMember } from './silent-member.ts';
 
-/** A member that does not answer within this is a row that says so: the whole of `status` stays within 3 s. */
+/** A slower member is shown as not answering, so that `status` finishes within 3 s. */
 const answerWithinMs = 1_500;
 
-/** Asks this node's member for the list, then all members at once. Needs no quorum. @throws {Failure} `etcd-silent` when this node's member does not answer. */
+/**
+ * Gets the member list from this node's member, then queries all members in parallel. Needs no quorum.
+ * @throws {Failure} `etcd-silent` if this node's member does not answer.
+ */
 export async function surveyMembers(own: MemberEndpoint, node: string): Promise<MembersReply> {
   using client = new MemberClient(own);
   const { header, members } = await client.members(answerWithinMs).catch((thrown: unknown) => {
@@ -21,14 +24,14 @@ export async function surveyMembers(own: MemberEndpoint, node: string): Promise<
     etcdClusterId: header.clusterId,
     memberId: header.memberId,
     members: answers,
-    // Listing them goes through raft and hangs without quorum.
+    // Take alarms from the statuses: listing them goes through raft and hangs without a quorum.
     alarms: alarmsIn(answers.flatMap(({ status }) => status?.errors ?? [])),
   };
 }
 
 interface AskOptions {
   readonly own: MemberEndpoint;
-  /** Of the own member's list. */
+  /** The header of the local member's list. */
   readonly header: MemberListReply['header'];
   readonly members: readonly ListedMember[];
 }
@@ -45,14 +48,16 @@ async function askMember(member: ListedMember, { own, header, members }: AskOpti
       isOwn ? undefined : client.membersNow(answerWithinMs).catch(() => undefined),
     ]);
     const { memberId, clusterId } = status.header;
-    // One that advertises nothing but a loopback address is asked in vain from elsewhere: whoever answers there would be taken for it.
+    // If a member advertises only a loopback address, a different member answers there. Don't mistake one for the
+    // other.
     const apart = clusterId === header.clusterId ? {} : { otherCluster: clusterId };
     const isForeign = clusterId !== header.clusterId && !members.some(({ id }) => id === memberId);
     if (memberId !== member.id && !isForeign) {
       const error = `member ${nameOf(memberId, members)} answers at ${url} instead`;
       return { ...member, endpoint: url, error, ...apart };
     }
-    // Wiped, and started on a manifest that names it alone, it has the id of before, made of its address; kubeadm's first node even that of the cluster.
+    // A wiped member whose manifest lists only itself gets its old ID back, since IDs derive from the address.
+    // kubeadm's first node even gets the old cluster ID.
     const isAlone = isConfirmed(read) && theirs?.members.every(({ id }) => id === memberId) === true;
     if (clusterId !== header.clusterId || isAlone)
       return { ...member, endpoint: url, error: 'it answers, but has its own cluster', otherCluster: clusterId };
@@ -66,7 +71,7 @@ function nameOf(id: string, members: readonly ListedMember[]): string {
   return members.find((member) => member.id === id)?.name || id;
 }
 
-/** @param read what became of a linearizable read, where one was tried. */
+/** @param read the result of a linearizable read, if one was tried. */
 export function memberStatus(reply: StatusReply, read: ReadConfirmation | undefined): MemberStatus {
   return {
     version: reply.version,

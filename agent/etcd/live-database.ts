@@ -4,18 +4,24 @@ import { HeldDatabase } from './held-database.ts';
 import type { MemberEndpoint } from './member-client.ts';
 import { streamSnapshot } from './snapshot-stream.ts';
 
-/** What is hardly larger than what etcd sends before it is held back is read whole. */
+/**
+ * A database up to this size is read into memory if its file can't be held. It is barely more than etcd sends before it
+ * blocks.
+ */
 const smallBytes = 16 * 1024 * 1024;
 
-/** A member's database at one moment, to be read anywhere in it. */
+/** Random access to a member's database at one point in time. */
 export interface LiveDatabase extends AsyncDisposable {
-  /** What was read is only the database's where `assertUnchanged` says so afterwards. */
+  /** The data read is valid only if `assertUnchanged` succeeds afterwards. */
   source(): RandomAccess;
-  /** The whole, and its sha256; @param hashed as HeldDatabase takes it. */
+  /** Yields the whole database and its sha256. @param hashed see HeldDatabase.bytes. */
   bytes(signal: AbortSignal, hashed?: SnapshotHash): AsyncIterable<Buffer>;
 }
 
-/** @returns undefined where its file cannot be had, and it is large: then use `streamSnapshot`. @throws {Failure} `snapshot-interrupted`. */
+/**
+ * @returns undefined if the database is large and its file can't be used: then use `streamSnapshot`.
+ * @throws {Failure} `snapshot-interrupted`.
+ */
 export async function openLive(
   own: MemberEndpoint,
   sizeBytes: number,

@@ -15,34 +15,35 @@ import { silentMember } from './silent-member.ts';
 
 const confirmWithinMs = 2_000;
 const pageWithinMs = 10_000;
-/** etcd reads the values of a page into its memory, even where it leaves them out. */
+/** etcd loads a page's values into memory even for a keys-only request. */
 const keysPerPage = 1_000;
 const valuesPerPage = 50;
-/** What a page with values is to have. */
+/** Target size of a page with values. */
 const pageBytes = 1024 * 1024;
-/** Of more keys the member's file is read: there, nobody counts them with each page. */
+/** Above this many keys, read the member's file instead, because etcd recounts the remaining keys for every page. */
 const mostByPages = 20_000;
 const pieceBytes = 64 * 1024;
 
 export interface OpenKeys {
   readonly source: KeysSource;
-  /** As core/protocol/key-records.ts writes them; each piece holds until the next is asked for. */
+  /** Encoded by core/protocol/key-records.ts. Each piece is valid until the next is requested. */
   readonly records: AsyncIterable<Buffer>;
 }
 
 export interface WantedKeys extends KeysQuery {
-  /** Changes a KeyValue on its way. */
+  /** Transforms each KeyValue before it is sent. */
   readonly change?: (keyValue: Buffer) => Buffer;
 }
 
 /**
- * Lists keys of this node's member, ascending, all as of one revision: that of the first page, unless another is wanted. Where there are many they are
- * read from the member's own file, while etcd holds it still; else page by page, each when the one before has gone out.
+ * Lists the keys of this node's member in ascending order, all at one revision: the requested one, or else that of the
+ * first page. Large ranges are read from the member's file while etcd holds a transaction open. Others are fetched page
+ * by page, as they are consumed.
  *
- * Right before, a linearizable read makes the member apply everything acknowledged so far. Where that fails (no quorum, a learner) the keys are
- * those that this member had applied, and `source` says why.
- * @throws {Failure} `etcd-silent`, `keys-refused`; from `records` also `keys-compacted`: what was listed then is of no use, since what
- * comes behind it can only be had as of another revision.
+ * A linearizable read first makes the member apply all acknowledged writes. If that fails (no quorum, or a learner),
+ * the listing shows what this member has applied, and `source` says why.
+ * @throws {Failure} `etcd-silent`, `keys-refused`. `records` may also throw `keys-compacted`, which invalidates the
+ * partial listing, since the rest is available only at another revision.
  */
 export async function openLiveKeys(
   own: MemberEndpoint,
@@ -50,7 +51,7 @@ export async function openLiveKeys(
 ): Promise<OpenKeys> {
   signal.throwIfAborted();
   const client = new MemberClient(own);
-  // Whoever asked may be gone before the first record is asked for.
+  // The caller may disconnect before it reads the first record.
   signal.addEventListener('abort', () => client[Symbol.dispose](), { once: true });
   try {
     const [read, listed] = await Promise.all([
@@ -98,7 +99,7 @@ class Listing {
   readonly #writer = new KeyRecordWriter();
   #revision: number;
   #limit: number;
-  /** What `begin` has read already. */
+  /** The page that `begin` fetched. */
   #first: KeyPageReply | undefined;
 
   constructor(of: {
@@ -115,7 +116,7 @@ class Listing {
     this.#limit = of.wanted.values === true ? valuesPerPage : keysPerPage;
   }
 
-  /** The names, or beginnings of names, in the order of the keys. */
+  /** The requested keys and prefixes, sorted and without overlaps. */
   get #parts(): { readonly name: string; readonly isPrefix: boolean }[] {
     const { prefixes = [], keys = [] } = this.#wanted;
     const begins = prefixes.filter((one) => !prefixes.some((other) => other !== one && one.startsWith(other)));
@@ -127,7 +128,7 @@ class Listing {
     ].sort((one, other) => (one.name < other.name ? -1 : 1));
   }
 
-  /** Reads the first page: all others are of its revision. */
+  /** Reads the first page, which fixes the revision for the rest. */
   async begin(): Promise<KeyPageReply> {
     const [part = { name: '', isPrefix: false }] = this.#parts;
     const first = await this.#page(rangeOf(part.name, part.isPrefix));
@@ -151,7 +152,7 @@ class Listing {
     }
   }
 
-  /** @returns whether the file could be had. */
+  /** @returns false if the file can't be used. */
   async *#fromFile(prefix: string): AsyncGenerator<Buffer, boolean, undefined> {
     const [signal, revision, writer] = [this.#signal, this.#revision, this.#writer];
     await using held = await HeldDatabase.of(this.#own, signal);
@@ -208,7 +209,7 @@ function listedPage({ more, count }: KeyPageReply, keys: readonly string[]): Lis
   return undefined;
 }
 
-/** @param revision that was asked for. */
+/** @param revision the requested revision, if any. */
 function whyUnlisted(thrown: unknown, node: string, revision?: number): unknown {
   if (!(thrown instanceof GrpcError)) return thrown;
   switch (thrown.code) {

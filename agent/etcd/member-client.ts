@@ -17,7 +17,7 @@ import {
 import { wantsUser } from './silent-member.ts';
 import type { KeyPageReply, MemberListReply, RaisedAlarm, StatusReply } from './messages.ts';
 
-/** A client URL, `https://127.0.0.1:2379`, and what to show there. */
+/** A client URL such as `https://127.0.0.1:2379`, and the credentials for it. */
 export interface MemberEndpoint extends GrpcTarget {
   /** Finds the database file of a member on this machine. Only snapshots need it: on a failing disk etcd may still answer everything else. */
   readonly findDatabase?: () => Promise<string>;
@@ -25,7 +25,7 @@ export interface MemberEndpoint extends GrpcTarget {
   readonly openScratch?: (sizeBytes: number) => Promise<FileHandle | undefined>;
   /** Gets the result of each page check: the damage, or undefined for a sound database. Never rejects. */
   readonly onChecked?: (damage: string | undefined) => Promise<void>;
-  /** Other etcds of this machine, whose data it does not have. */
+  /** Other etcds on this machine, whose data this member doesn't hold. */
   readonly without?: readonly string[];
 }
 
@@ -33,15 +33,18 @@ export interface MemberEndpoint extends GrpcTarget {
 export type ReadConfirmation =
   | { readonly revision: number; readonly tookMs: number }
   | { readonly unconfirmed: string }
-  /** Where etcd has authentication on, a refused read is still one that raft has confirmed, but its revision is not told. `refused` are its words. */
+  /**
+   * With authentication on, a refused read has still been confirmed by raft, but reveals no revision. `refused` is
+   * etcd's message.
+   */
   | { readonly unconfirmed: string; readonly refused: string; readonly tookMs: number };
 
-/** Whether a quorum stands behind the member. */
+/** Whether a quorum confirmed the read. */
 export function isConfirmed(read: ReadConfirmation): read is Extract<ReadConfirmation, { readonly tookMs: number }> {
   return 'tookMs' in read;
 }
 
-/** Keys from `from` up to, and without, `end`; an end of one zero byte is none. */
+/** Keys from `from` (inclusive) to `end` (exclusive). An `end` of one zero byte means no upper bound. */
 export interface KeyRange {
   readonly from: Buffer;
   readonly end: Buffer;
@@ -55,17 +58,17 @@ export class MemberClient implements Disposable {
     this.#endpoint = new GrpcEndpoint({ ...endpoint, definitions: etcdDefinitions });
   }
 
-  /** The members as this one knows them (etcd 3.5 would ask the leader first: not asked to, so that it answers without quorum). */
+  /** This member's own view of the membership. Not linearizable, so that it works without a quorum. */
   async members(timeoutMs: number): Promise<MemberListReply> {
     return this.#call(memberListReply, 'Cluster', 'MemberList', { linearizable: false }, timeoutMs);
   }
 
-  /** The same as the leader has them, from 3.5 on; it needs a quorum. */
+  /** The membership as confirmed by the leader (etcd 3.5 and later). Needs a quorum. */
   async membersNow(timeoutMs: number): Promise<MemberListReply> {
     return this.#call(memberListReply, 'Cluster', 'MemberList', { linearizable: true }, timeoutMs);
   }
 
-  /** Changes the membership, with a quorum. Sent once: without an answer, nobody knows whether it will happen. @returns the new member's id. */
+  /** Needs a quorum. Never retried: after a timeout, the change may still take effect. @returns the new member's ID. */
   async addMember(added: { readonly peerUrls: readonly string[]; readonly learner: boolean }, timeoutMs: number) {
     return (await this.#call(memberAddReply, 'Cluster', 'MemberAdd', added, timeoutMs)).member.id;
   }
@@ -75,12 +78,15 @@ export class MemberClient implements Disposable {
     await this.#call(nothing, 'Cluster', 'MemberRemove', { id: decimal(id) }, timeoutMs);
   }
 
-  /** @param id hexadecimal. Passed on to the leader, which alone knows whether the learner is in sync. */
+  /**
+   * etcd forwards this to the leader, since only the leader knows whether the learner is in sync.
+   * @param id hexadecimal.
+   */
   async promoteMember(id: string, timeoutMs: number): Promise<void> {
     await this.#call(nothing, 'Cluster', 'MemberPromote', { id: decimal(id) }, timeoutMs);
   }
 
-  /** @param id hexadecimal. Asked of the leader: no other member can. */
+  /** Must be sent to the leader. @param id hexadecimal. */
   async moveLeader(id: string, timeoutMs: number): Promise<void> {
     await this.#call(nothing, 'Maintenance', 'MoveLeader', { targetId: decimal(id) }, timeoutMs);
   }
@@ -89,7 +95,10 @@ export class MemberClient implements Disposable {
     return this.#call(statusReply, 'Maintenance', 'Status', {}, timeoutMs);
   }
 
-  /** A linearizable read of nothing: afterwards this member has applied everything acknowledged before. Fails without a quorum and on learners. */
+  /**
+   * An empty linearizable read, after which this member has applied all acknowledged writes. Unconfirmed without a
+   * quorum and on learners.
+   */
   async confirmRead(timeoutMs: number): Promise<ReadConfirmation> {
     const begunMs = performance.now();
     try {
@@ -107,8 +116,8 @@ export class MemberClient implements Disposable {
   }
 
   /**
-   * The first `limit` keys of a range at `revision` (0: the newest), ascending. Needs no quorum. The limit bounds etcd's memory: it reads the values
-   * even where they are not wanted.
+   * The first `limit` keys of a range at `revision` (0 for the newest), ascending. Needs no quorum. The limit bounds
+   * etcd's memory, since etcd loads the values even if they aren't requested.
    */
   async keys(
     asked: KeyRange & { readonly revision: number; readonly limit: number; readonly values: boolean },
@@ -119,22 +128,28 @@ export class MemberClient implements Disposable {
     return this.#call(keyPageReply, 'KV', 'Range', request, timeoutMs);
   }
 
-  /** One key as this member has it now, a KeyValue as protobuf; undefined where there is none. Serializable. */
+  /**
+   * Reads one key from this member, without a quorum. Returns the KeyValue as protobuf, or undefined if there is no
+   * such key.
+   */
   async keyValue(key: Buffer, timeoutMs: number): Promise<Buffer | undefined> {
     return (await this.#call(keyPageReply, 'KV', 'Range', { key, limit: 1, serializable: true }, timeoutMs)).kvs[0];
   }
 
-  /** The hash of this member's key space up to a revision; members agree where their compacted revisions are equal as well. */
+  /**
+   * The hash of this member's key space up to a revision. Hashes are comparable only if the compacted revisions are
+   * equal too.
+   */
   async hashKv(revision: number, timeoutMs: number): Promise<{ hash: number; compactRevision: number }> {
     return this.#call(hashReply, 'Maintenance', 'HashKV', { revision: String(revision) }, timeoutMs);
   }
 
-  /** Writes one key, with a quorum. Sent once. @param lease with which the key goes. */
+  /** Writes one key. Needs a quorum, and is never retried. @param lease the lease to attach the key to. */
   async put(key: string, value: string, timeoutMs: number, lease = '0'): Promise<void> {
     await this.#call(nothing, 'KV', 'Put', { key: Buffer.from(key), value: Buffer.from(value), lease }, timeoutMs);
   }
 
-  /** Keys that are put with it go when it is revoked, or when its time is over. @returns its id. */
+  /** Keys attached to the lease are deleted when it expires or is revoked. @returns the lease's ID. */
   async grantLease(ttlSeconds: number, timeoutMs: number): Promise<string> {
     return (await this.#call(leaseReply, 'Lease', 'LeaseGrant', { ttlSeconds }, timeoutMs)).id;
   }
@@ -169,12 +184,12 @@ export class MemberClient implements Disposable {
     }
   }
 
-  /** Gives the free pages of this member's file back; it serves nothing meanwhile. */
+  /** Releases the free pages of this member's file. The member serves no requests meanwhile. */
   async defragment(timeoutMs: number): Promise<void> {
     await this.#call(nothing, 'Maintenance', 'Defragment', {}, timeoutMs);
   }
 
-  /** All alarms, with a quorum: the request goes through raft. */
+  /** Lists all alarms. Needs a quorum, because the request goes through raft. */
   async alarms(timeoutMs: number): Promise<readonly RaisedAlarm[]> {
     return (await this.#call(alarmReply, 'Maintenance', 'Alarm', { action: 'GET' }, timeoutMs)).alarms;
   }
@@ -185,9 +200,8 @@ export class MemberClient implements Disposable {
     await this.#call(alarmReply, 'Maintenance', 'Alarm', request, timeoutMs);
   }
 
-  /** How many keys there are at a revision, as this member has them. */
+  /** Counts this member's keys at a revision. */
   async countKeys(revision: number, timeoutMs: number): Promise<number> {
-    // From the first key on, without an end.
     const everything = { key: Buffer.from([0]), rangeEnd: Buffer.from([0]) };
     const request = { ...everything, revision: String(revision), countOnly: true, serializable: true };
     return (await this.#call(rangeReply, 'KV', 'Range', request, timeoutMs)).count;

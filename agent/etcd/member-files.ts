@@ -5,28 +5,31 @@ import { openFile } from '../../core/files/source.ts';
 import { readSummary, type SnapshotSummary } from '../../core/snapshot/file/summary.ts';
 import { readWal, type WalFacts } from '../../core/wal/read-wal.ts';
 
-/** Where a member's files lie, as this process finds them. */
+/** The paths of a member's files, as this process sees them. */
 export interface MemberFiles {
   /** `DATA-DIR/member`. */
   readonly member: string;
-  /** Its write-ahead log: `member/wal`, unless etcd was told otherwise. */
+  /** The write-ahead log: `member/wal`, unless configured otherwise. */
   readonly wal: string;
 }
 
-/** What a member that does not run holds. */
+/** The state in a stopped member's files. */
 export interface HeldByFiles {
   readonly wal: WalFacts;
   readonly summary: SnapshotSummary;
-  /** What is surely committed: as its log says, or as its database has applied it, which may be further. */
+  /** The last index known to be committed: the log's commit index or the applied index, whichever is higher. */
   readonly commitIndex: number;
   /** The last entry that its database has applied. */
   readonly appliedIndex: number;
 }
 
-/** A log of gigabytes takes longer than whoever asks for a survey waits. The last one may have just been begun. */
+/**
+ * Read only the newest segments: gigabytes of log would make an inspection time out. The last segment may be nearly
+ * empty.
+ */
 const fewSegments = 3;
 
-/** Reads what a member holds while nobody has it open. @throws {Failure} `wal-damaged`, `wal-missing`, `log-behind-database`. */
+/** Reads the state of a stopped member. @throws {Failure} `wal-damaged`, `wal-missing`, `log-behind-database`. */
 export async function readHeld({ member, wal }: MemberFiles): Promise<HeldByFiles> {
   await using source = await openFile(join(member, 'snap/db'));
   const summary = await readSummary(source);
@@ -43,7 +46,7 @@ export async function readHeld({ member, wal }: MemberFiles): Promise<HeldByFile
   return { wal: facts, summary, commitIndex, appliedIndex };
 }
 
-/** The end of the log alone, which may be read while etcd writes. @throws {Failure} `wal-damaged`, `wal-missing`. */
+/** Reads only the end of the log; safe while etcd is writing. @throws {Failure} `wal-damaged`, `wal-missing`. */
 export async function readLog({ member, wal }: MemberFiles): Promise<WalFacts> {
   const files = await namesIn(wal);
   const open = async (file: string) => openFile(join(wal, file));

@@ -51,7 +51,7 @@ export const etcdDefinitions = definitionsOf({
           countOnly: bool(9),
         },
       },
-      // Each KeyValue as the bytes it is: of thousands of them, objects would cost several times as much.
+      // Leave each KeyValue as bytes: decoding thousands into objects would cost several times as much.
       RangeResponse: { fields: { header, kvs: list('bytes', 2), more: bool(3), count: i64(4) } },
       PutRequest: { fields: { key: bytes(1), value: bytes(2), lease: i64(3) } },
       DeleteRangeRequest: { fields: { key: bytes(1) } },
@@ -76,7 +76,7 @@ export const etcdDefinitions = definitionsOf({
   },
 });
 
-/** 64-bit ids arrive as decimal text and go on as etcdctl prints them. */
+/** 64-bit IDs arrive as decimal strings, and are converted to hexadecimal as etcdctl prints them. */
 const id = v.pipe(
   v.string(),
   v.digits(),
@@ -122,12 +122,12 @@ export type StatusReply = v.InferOutput<typeof statusReply>;
 
 export const rangeReply = v.object({ header: replyHeader, count });
 
-/** A page of keys; each is a KeyValue as protobuf (core/snapshot/keys/key-value.ts takes it apart). */
+/** A page of keys. Each is a KeyValue as protobuf, which core/snapshot/keys/key-value.ts parses. */
 export const keyPageReply = v.object({
   header: replyHeader,
   kvs: v.array(v.instance(Buffer)),
   more: v.boolean(),
-  /** Of the whole range, whatever the limit. */
+  /** The number of keys in the whole range, regardless of the limit. */
   count,
 });
 export type KeyPageReply = v.InferOutput<typeof keyPageReply>;
@@ -139,7 +139,7 @@ export const hashReply = v.object({
   compactRevision: v.pipe(v.string(), v.regex(/^-?\d+$/), v.transform(Number), v.safeInteger()),
 });
 
-/** Its id as etcd takes it back: decimal. */
+/** The lease ID stays decimal, as etcd expects it in requests. */
 export const leaseReply = v.object({ id: v.pipe(v.string(), v.digits()) });
 
 export const alarmReply = v.object({
@@ -147,5 +147,5 @@ export const alarmReply = v.object({
 });
 export type RaisedAlarm = v.InferOutput<typeof alarmReply>['alarms'][number];
 
-/** Of an answer nothing is wanted: it came. */
+/** For replies whose content is ignored. */
 export const nothing = v.object({});

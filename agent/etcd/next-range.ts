@@ -1,32 +1,32 @@
 import type { KeyRange } from './member-client.ts';
 
-/** The first key that there can be as `from`; as `end`: none. */
+/** As `from`, the first possible key. As `end`, no upper bound. */
 const zero = Buffer.from([0]);
-/** Up to so many it costs less to count them with each page than to ask for more ranges. */
+/** Up to this many remaining keys, recounting them for each page is cheaper than requesting more ranges. */
 const mostLeft = 8_000;
 
-/** The keys that begin with a name, or the one of that name. @param name latin1. */
+/** The range for a prefix or for a single key. @param name latin1. */
 export function rangeOf(name: string, isPrefix: boolean): KeyRange {
   const bytes = Buffer.from(name, 'latin1');
   if (!isPrefix) return { from: bytes, end: Buffer.concat([bytes, zero]) };
   return { from: bytes.length === 0 ? zero : bytes, end: endOf(bytes) };
 }
 
-/** What a page says of the range it is of. */
+/** Summary of one page of a range. */
 export interface ListedPage {
   readonly first: Buffer;
   readonly last: Buffer;
-  /** How many keys of the range come behind it. */
+  /** The number of keys in the range after this page. */
   readonly left: number;
 }
 
 /**
- * Where to go on; undefined at the end. With each page etcd goes over all that is left in the range to count it, under a lock that writers wait
- * for: of a million keys, by a thousand, that would be five hundred million. So where much is left, the range is made to end with the part in which
- * the page ended (what the last key begins with, up to where the page's keys differ), and when that is done, with what lies around it, a
- * character less each time.
- * @param page the last one of the range; undefined where it was empty.
- * @param whole the end of all that is listed.
+ * The next range to request, or undefined at the end. For each page, etcd counts all remaining keys in the range, under
+ * a lock that blocks writers. A million keys in pages of a thousand would take 500 million steps. So if many keys
+ * remain, we narrow the range to the last key's prefix, up to the first byte where the page's keys differ. Once that
+ * range is done, we widen it by one byte at a time.
+ * @param page the range's latest page, or undefined if the range was empty.
+ * @param whole the end of the entire listing.
  */
 export function nextRange({ end }: KeyRange, page: ListedPage | undefined, whole: Buffer = zero): KeyRange | undefined {
   if (page !== undefined && page.left > 0) {
@@ -37,7 +37,7 @@ export function nextRange({ end }: KeyRange, page: ListedPage | undefined, whole
   return end.equals(whole) ? undefined : { from: end, end: endOf(end.subarray(0, -1)) };
 }
 
-/** Behind all keys that begin with this. */
+/** The exclusive end of the range of keys with this prefix. */
 function endOf(prefix: Buffer): Buffer {
   let lengthBytes = prefix.length;
   while (lengthBytes > 0 && prefix[lengthBytes - 1] === 0xff) lengthBytes -= 1;

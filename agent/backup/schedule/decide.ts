@@ -1,81 +1,81 @@
 /**
- * When this agent does what is due: a pure function of the time and of what is known, asked again whenever something may have changed. DESIGN.md
- * says how it comes to one backup a tick without anybody in charge.
+ * Decides when this agent runs a due task. A pure function of the time and the known state, called again whenever
+ * either may have changed. DESIGN.md explains how this yields one backup per tick without a coordinator.
  */
 import type { Ticks } from '../../../core/backup/cron.ts';
 import { jitterOf, turnsOf } from '../../../core/backup/turn.ts';
 
-/** Something that comes back: a schedule's backup, or its drill. */
+/** A recurring task of a schedule: its backup, increment or drill. */
 export interface Task {
-  /** The same on all agents of the cluster, and of no other task. */
+  /** Identifies the task; the same on all of the cluster's agents. */
   readonly key: string;
   readonly ticks: Ticks;
-  /** Nothing from before is due. */
+  /** Earlier ticks are never due. */
   readonly sinceMs: number;
   readonly jitterMs: number;
-  /** How long one may take. */
+  /** Time limit for one run. */
   readonly limitMs: number;
-  /** After so many failures, of whichever nodes, a tick is given up; absent: never. */
+  /** Give up on a tick after this many failures, counted across all nodes. Unlimited by default. */
   readonly mostTries?: number | undefined;
-  /** Every node does it for itself, one after the other: what it writes to is its own. */
+  /** Every node runs the task in turn, because each writes to its own disk. */
   readonly onEach: boolean;
-  /** The same node does it each time, as long after the tick: the next is to come no later than it must. */
+  /** Use the same node and delay for every tick, so that runs are evenly spaced. */
   readonly isSteady?: boolean | undefined;
 }
 
-/** What this agent knows by itself. */
+/** This agent's local state. */
 export interface Known {
   readonly node: string;
-  /** All that may do it: those that have not left and are not fenced. */
+  /** The nodes that may run the task: neither removed nor fenced. */
   readonly nodes: readonly string[];
-  /** Of this task, on this node. */
+  /** This node's attempts at the task. */
   readonly attempts: readonly Attempt[];
-  /** Why this node does nothing now: fenced, an operation is open, paused. */
+  /** Why this node must not run it now: the node is fenced, an operation is open, or the schedule is paused. */
   readonly held?: string | undefined;
 }
 
 export interface Attempt {
   readonly tickMs: number;
   readonly endedAtMs: number;
-  /** `settled`: another has done it. */
+  /** `settled` means that another node did it. */
   readonly result: 'done' | 'failed' | 'settled';
 }
 
-/** What the store and the other agents say of a tick, right before. */
+/** What the store and the other agents report about a tick, just before acting. */
 export interface Seen {
   readonly tickMs: number;
-  /** It is in the store, complete, and this node would make no better one. */
+  /** The store has a complete backup, and this node couldn't take a better one. */
   readonly stored: boolean;
-  /** Agents that have done it. */
+  /** Agents that completed the tick. */
   readonly doneBy: readonly string[];
-  /** How often others have tried and failed. */
+  /** The number of failed attempts by other agents. */
   readonly failures?: number | undefined;
   readonly underWay: readonly { readonly node: string; readonly sinceMs: number }[];
-  /** Why this node's member is not known to be of the cluster: what it would save may be an empty cluster of its own. */
+  /** Why this node's member may not belong to the cluster. Its snapshot could be of an empty cluster of its own. */
   readonly outside?: string | undefined;
-  /** This node's member cannot say that it has every write: it may be cut off from the others. */
+  /** This node's member can't confirm that it has every write; it may be cut off from the others. */
   readonly unconfirmed?: boolean | undefined;
-  /** Agents whose member has less to do than this one's: this one leads, or does not answer, and theirs follow. */
+  /** Agents better suited to the task, such as followers when this node's member is the leader or doesn't respond. */
   readonly betterPlaced?: readonly string[] | undefined;
 }
 
 export type Action =
-  /** Ask again then, or when something has changed. */
+  /** Decide again at `untilMs`, or when something changes. */
   | { readonly do: 'wait'; readonly untilMs: number; readonly because: string }
-  /** Ask the store and the others what they know of this tick, and decide again with it. */
+  /** Ask the store and the other agents about this tick, then decide again. */
   | { readonly do: 'look'; readonly tickMs: number }
   | { readonly do: 'take'; readonly tickMs: number }
-  /** Write down that it cannot be done from here: nobody else has done it either. */
+  /** Record that this node can't run the task, and that no other node has. */
   | { readonly do: 'refuse'; readonly tickMs: number; readonly because: string }
-  /** Write down that it is done: whoever has done it may be gone when somebody asks. */
+  /** Record that another node did it, since that node may be down when someone asks. */
   | { readonly do: 'settle'; readonly tickMs: number; readonly because: string };
 
 const minuteMs = 60_000;
-/** A tick that nobody could do is made up once, the newest alone, and not when it is as old as this. */
+/** Only the newest missed tick is caught up, once, and only if it is younger than this. */
 export const madeUpWithinMs = 7 * 24 * 60 * minuteMs;
-/** While it is held: what holds it may end at any time. */
+/** Polling interval while the task is held, since the hold may end at any time. */
 const heldAgainMs = 15_000;
-/** A node whose clock stands still for ever must not be waited for for ever. */
+/** Caps each wait, so that a stuck clock can't make it endless. */
 const longestWaitMs = 15 * minuteMs;
 
 export function decide(nowMs: number, task: Task, known: Known, seen?: Seen): Action {
@@ -108,7 +108,8 @@ export function decide(nowMs: number, task: Task, known: Known, seen?: Seen): Ac
     return wait(next, 'it has failed often enough');
   const other = seen.underWay.find(({ sinceMs }) => nowMs - sinceMs <= task.limitMs + patienceMs);
   if (other !== undefined) return wait(nowMs + patienceMs, `${other.node} is at it`);
-  // What it saves may be as old as the moment at which it lost the others, and they may be well: it comes after all of them, also where it sees nobody.
+  // A member that is cut off may have stale data while the others are healthy, so it goes after all of them, even if it
+  // can't see any.
   const afterAllMs = beginsMs + known.nodes.length * patienceMs;
   if (seen.outside !== undefined)
     return nowMs < afterAllMs && !task.onEach
@@ -117,19 +118,21 @@ export function decide(nowMs: number, task: Task, known: Known, seen?: Seen): Ac
   if (seen.unconfirmed === true && nowMs < afterAllMs)
     return wait(afterAllMs, 'this member cannot confirm that it has every write');
   const [better] = seen.betterPlaced ?? [];
-  // Only as long as their turns last: it is not known whether they can.
+  // Defer only until their turns end: they may be unable to run it.
   const turnsEndMs = beginsMs + (known.nodes.length - turn) * patienceMs;
   if (better !== undefined && !task.onEach && failed === undefined && nowMs < turnsEndMs)
     return wait(turnsEndMs, `the member of ${better} has less to do`);
   return { do: 'take', tickMs: last };
 }
 
-/** How long each turn waits for the one before it: short beside the time until the next tick, and long enough to have begun. */
+/**
+ * How long each node waits for the previous one: short compared to the period, but long enough for that node to start.
+ */
 export function takeoverAfterMs(periodMs: number): number {
   return Math.min(Math.max(periodMs / 10, 2_000), 2 * minuteMs);
 }
 
-/** Doubled with each try: 1, 2, 4... times, to 16 minutes where the ticks are far apart. */
+/** Doubles with each failure, up to 16 minutes for schedules with long periods. */
 function backOffMs(failures: number, patienceMs: number): number {
   return Math.min(patienceMs * 2 ** (failures - 1), patienceMs * 8);
 }

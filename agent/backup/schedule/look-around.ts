@@ -13,7 +13,7 @@ import type { Seen } from './decide.ts';
 export const lookWithinMs = 60_000;
 
 export interface Looked extends Seen {
-  /** What the store has of this tick. */
+  /** The store's snapshot for this tick. */
   readonly found: StoredSnapshot | undefined;
 }
 
@@ -23,7 +23,10 @@ interface Tick {
   readonly tickMs: number;
 }
 
-/** What the store, the other agents and their members say of a tick, right before something is done about it. @throws {Failure} what the store says. */
+/**
+ * Asks the store, the other agents and their members about a tick, just before acting on it.
+ * @throws {Failure} store errors.
+ */
 export async function lookAround(
   backups: Backups,
   { schedule, kind, tickMs }: Tick,
@@ -41,13 +44,14 @@ export async function lookAround(
   const tick = new Date(tickMs).toISOString();
   const isThis = (each: Partial<Pick<RunRecord, 'kind' | 'schedule' | 'tick'>>) =>
     each.kind === kind && each.schedule === schedule.name && each.tick === tick;
-  // What a member has saved that was cut off is better than nothing, and no reason for one that is well to leave it at that.
+  // A snapshot from a cut-off member is better than nothing, but a healthy member should still take its own.
   const isEnough = (isUnconfirmed: boolean) => !isUnconfirmed || !confirmed;
   const isDone = (run: RunRecord) => isThis(run) && run.result === 'done' && isEnough(run.unconfirmed === true);
   const runsOf = ({ runs, increments = [] }: BackupState) => (kind === 'increment' ? increments : runs);
   const isDamaged = (await parts.etcd.damage?.current()) !== undefined;
   const able = others.filter(({ state }) => state.damage === undefined && state.openOperation === undefined);
-  // A damaged member lets every sound one go first, for increments too: the node that takes them also takes the full backup that a new chain needs.
+  // A damaged member defers to every healthy one, for increments too: the node that takes them also takes the full
+  // backup that a new chain needs.
   const better = isDamaged
     ? able.filter(({ state }) => state.role !== undefined)
     : able.filter(({ state }) => state.role === 'follower' && role !== 'follower' && kind !== 'drill');

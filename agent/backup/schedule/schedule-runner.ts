@@ -15,23 +15,26 @@ import type { Looked } from './look-around.ts';
 import { pauseUntil } from './pause-until.ts';
 import { timeLimit } from './time-limit.ts';
 
-/** Each fetches and restores a whole database: a second, as a rule on another node, tells a bad backup from a bad moment, and a third tells nothing new. */
+/**
+ * Each try fetches and restores a whole database. A second try, usually on another node, tells a bad backup from a
+ * transient failure; a third adds nothing.
+ */
 const mostDrillTries = 2;
 const leastDrillLimitMs = 3_600_000;
 
-/** Tries the newest snapshot of the schedule's store, and puts into the records how it went. */
+/** Drills the newest snapshot in the schedule's store, and records the outcome. */
 export type Drill = (schedule: ScheduleRecord, tick: string, signal: AbortSignal) => Promise<void>;
 
-/** What schedules want beside backups; without one of them it is left alone. */
+/** Scheduled work other than backups. A task without a handler is skipped. */
 export interface BesideBackups {
   readonly drill?: Drill;
-  /** After a backup that went well. Never fails. */
+  /** Runs after a successful backup. Never fails. */
   readonly defragment?: (schedule: ScheduleRecord, signal: AbortSignal) => Promise<void>;
 }
 
 type Kind = 'backup' | 'drill' | 'increment';
 
-/** Does what schedules say, one schedule beside the other; at most one backup or drill at a time. */
+/** Runs all schedules concurrently, but at most one backup or drill at a time. */
 export class ScheduleRunner {
   readonly #backups: Backups;
   readonly #beside: BesideBackups;
@@ -42,14 +45,14 @@ export class ScheduleRunner {
   readonly #pause: typeof pauseUntil;
   #turn: Promise<unknown> = Promise.resolve();
 
-  /** @param pause for tests whose hours are short. */
+  /** @param pause lets tests speed up time. */
   constructor(backups: Backups, beside: BesideBackups, pause = pauseUntil) {
     this.#backups = backups;
     this.#beside = beside;
     this.#pause = pause;
   }
 
-  /** Until `signal`. Nothing here fails: what does not go is recorded, and tried again. */
+  /** Runs until `signal`. Never fails: errors are recorded and the work is retried. */
   async keep(signal: AbortSignal): Promise<void> {
     const { installation, say } = this.#backups.parts;
     await this.#backups.records
@@ -65,18 +68,18 @@ export class ScheduleRunner {
     refresh();
   }
 
-  /** A loop for each schedule as it is now; those of earlier versions end, in the middle of what they are at. */
+  /** Starts loops for the current schedules, and aborts those of outdated definitions, even mid-run. */
   #refresh(signal: AbortSignal): void {
     if (signal.aborted) return;
     const { schedules } = readSchedules(this.#backups.parts.installation.register());
-    // The whole record: two that were made apart may have one version, and only one of them has won.
+    // Compare whole records: concurrent edits can share a version number, and only one of them wins.
     const wanted = new Map(schedules.map((schedule) => [schedule.name, JSON.stringify(schedule)]));
     for (const [name, { record, stop }] of this.#running) {
       if (wanted.get(name) === record) continue;
       stop.abort(new Failure({ reason: 'schedule-changed', what: `schedule ${name} was changed or removed` }));
       this.#running.delete(name);
     }
-    // A store may have new recipients, or a new address.
+    // A store's recipients or URL may have changed.
     this.#wakeKeepers();
     for (const schedule of schedules) {
       if (this.#running.has(schedule.name)) continue;
@@ -109,7 +112,7 @@ export class ScheduleRunner {
     while (!signal.aborted) {
       let task: Task;
       try {
-        // Anew each time: its store may have become another.
+        // Recompute: the store may have changed.
         task = this.#taskOf(schedule, kind);
       } catch (thrown) {
         say(`cannot run schedule ${schedule.name}: ${messageOf(thrown)}`);
@@ -129,7 +132,7 @@ export class ScheduleRunner {
           await this.#failed(schedule, kind, action, memberOutside(this.#backups.node, action.because));
         else if (action.do === 'take') {
           const { tickMs } = action;
-          // Small, and late if it waited for a backup: what it is to save would be gone.
+          // Increments are small and don't queue behind a backup: by then etcd may have compacted the changes.
           if (kind === 'increment') {
             await this.#act(schedule, kind, task, tickMs, signal);
             continue;
@@ -161,13 +164,13 @@ export class ScheduleRunner {
     return {
       key: `${uid ?? name} ${schedule.name} ${kind}`,
       ticks: new Ticks(when),
-      // A drill may have come with this very version.
+      // The drill may have been added in this version of the schedule.
       sinceMs: kind === 'drill' ? Date.parse(schedule.at) : sinceMsOf(schedule),
       jitterMs: jitterSeconds * 1000,
-      // What is given to a backup says little about how long it takes to fetch it, restore it and read all of it.
+      // The backup's limit says little about the time to fetch, restore and read it.
       limitMs: kind === 'drill' ? Math.max(leastDrillLimitMs, 2 * limitMs) : limitMs,
       ...(kind === 'drill' ? { mostTries: mostDrillTries } : {}),
-      // One drill is enough: that a snapshot can be restored does not depend on the node.
+      // Increments are evenly spaced. A drill runs on one node only, since its result doesn't depend on the node.
       isSteady: kind === 'increment',
       onEach: kind !== 'drill' && url.startsWith('node:'),
     };
@@ -183,7 +186,9 @@ export class ScheduleRunner {
     return { node: this.#backups.node, nodes: this.#backups.parts.installation.nodes(), attempts, held };
   }
 
-  /** Its turn may have come long after it was decided: meanwhile another agent may have done it, or an operation may have begun. */
+  /**
+   * Checks again after waiting in the queue: another agent may have done the task, or an operation may have started.
+   */
   async #isStillDue(
     schedule: ScheduleRecord,
     kind: Kind,
@@ -200,7 +205,7 @@ export class ScheduleRunner {
     return action?.do === 'take' && action.tickMs === tickMs;
   }
 
-  /** @returns undefined where the store cannot be looked at: that is an attempt that has failed. */
+  /** @returns undefined if the store can't be read, which is recorded as a failed attempt. */
   async #look(schedule: ScheduleRecord, kind: Kind, tickMs: number, signal: AbortSignal): Promise<Looked | undefined> {
     const startedAt = new Date().toISOString();
     try {
@@ -212,7 +217,7 @@ export class ScheduleRunner {
     }
   }
 
-  /** An attempt that has not come as far as a backup. */
+  /** Records an attempt that failed before the backup started. */
   async #failed(
     { name, store }: ScheduleRecord,
     kind: Kind,
@@ -226,7 +231,10 @@ export class ScheduleRunner {
     await records.append({ ...facts, startedAt: startedAt ?? endedAt, endedAt, result: 'failed', failure });
   }
 
-  /** On the disk, as all else that was done: the node that has done it may be off when somebody asks whether there is a backup. */
+  /**
+   * Records another node's run on this node's disk, since that node may be down when someone asks whether there is a
+   * backup.
+   */
   async #settle(
     schedule: ScheduleRecord,
     kind: Kind,
@@ -254,13 +262,13 @@ export class ScheduleRunner {
       return;
     }
     const record = await this.#take(schedule, tick, limited);
-    // In a time of its own; also after a failure, as what is in the way may be what earlier ones have left.
+    // Clean up under a separate time limit, even after a failure, which leftovers may have caused.
     const tidying = AbortSignal.any([signal, timeLimit(schedule.name, kind, task.limitMs)]);
     await this.#backups.cleanUp(schedule, { isThin: record.result === 'done', stopped: signal }, tidying);
     if (record.result === 'done' && schedule.defrag !== undefined) await this.#beside.defragment?.(schedule, signal);
   }
 
-  /** A schedule's backup now, whatever the time is. */
+  /** Takes a schedule's backup now, whether or not it is due. */
   async #take(schedule: ScheduleRecord, tick: string, signal: AbortSignal): Promise<RunRecord> {
     const { compress, encryptTo, withPki } = schedule;
     return await this.#backups.take(
@@ -308,7 +316,7 @@ function memberOutside(node: string, why: string): Failure {
   });
 }
 
-/** A function, as the compiler believes that a signal stays what it was. */
+/** A function, because the compiler would otherwise assume that `aborted` hasn't changed. */
 function isOver(signal: AbortSignal): boolean {
   return signal.aborted;
 }

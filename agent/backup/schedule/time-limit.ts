@@ -1,7 +1,7 @@
 import type { RunRecord } from '../../../core/backup/node-state.ts';
 import { Failure } from '../../../core/failure.ts';
 
-/** Aborts after so long, with what to do about it. */
+/** Returns a signal that aborts after `limitMs` with a `backup-too-slow` failure. */
 export function timeLimit(name: string, kind: RunRecord['kind'], limitMs: number): AbortSignal {
   const over = new AbortController();
   const failure = new Failure({

@@ -26,7 +26,7 @@ const node = {
   '/etc/kubernetes/manifests/kube-apiserver.yaml': apiServer,
   '/etc/kubernetes/admin.conf': 'kubeconfig',
   '/etc/kubernetes/kubeadm.yaml': 'kind: ClusterConfiguration',
-  // As somebody has moved it: an absolute link that means the host's own root.
+  // A relocated PKI: the absolute symlink is relative to the host's root.
   '/etc/kubernetes/pki': '-> /data/pki',
   '/data/pki/ca.crt': 'certificate',
   '/data/pki/ca.key': 'key',
@@ -47,7 +47,7 @@ async function collect(files: Readonly<Record<string, string>>) {
   return found;
 }
 
-test('takes what a control plane needs, wherever its flags and its links lead, and nothing else', async () => {
+test("collects exactly the control plane's files, following flags and symlinks", async () => {
   const found = await collect(node);
   expect(found.map(({ path }) => path)).toEqual([
     '/etc/kubernetes/admin.conf',
@@ -67,7 +67,7 @@ test('takes what a control plane needs, wherever its flags and its links lead, a
   expect(contents.files).toHaveLength(found.length - 1);
 });
 
-test("the kubelet's configuration is taken from wherever its flags say that it is", async () => {
+test("finds the kubelet's configuration through its flags", async () => {
   const flags = 'KUBELET_EXTRA_ARGS=--config=/opt/kubelet.yaml --config-dir=/opt/kubelet.d';
   const parts = ['/opt/kubelet.d/10-a.conf', '/opt/kubelet.d/site/20-b.conf', '/opt/kubelet.yaml'];
   const found = await collect({
@@ -79,12 +79,12 @@ test("the kubelet's configuration is taken from wherever its flags say that it i
   expect(found.map(({ path }) => path).filter((path) => path.startsWith('/opt/'))).toEqual(parts);
 });
 
-test('what is too large is left out and told', async () => {
+test('omits and lists oversized files', async () => {
   const found = await collect({ ...node, '/data/pki/dump.db': 'x'.repeat(2_000_000) });
   const contents = JSON.parse(found.at(-1)?.bytes.toString() ?? '') as { omitted: { path: string }[] };
   expect(contents.omitted.map(({ path }) => path)).toEqual(['/etc/kubernetes/pki/dump.db']);
 });
 
-test('a node without a PKI is refused', async () => {
+test('refuses a node without a PKI', async () => {
   await expect(collect({ '/etc/kubernetes/admin.conf': 'x' })).rejects.toMatchObject({ reason: 'bundle-incomplete' });
 });

@@ -1,4 +1,4 @@
-/** What an agent answers to a store that takes the place of another: the agent's own register on a real disk, and no others. */
+/** Tests redefining stores and schedules, with a single agent whose register is on a real disk. */
 import { afterEach, beforeEach, expect, test } from '@jest/globals';
 import { mkdtempSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
@@ -57,11 +57,11 @@ async function agent() {
 const store = { name: 'offsite', url: 's3://bucket/prod' };
 
 test.each<[what: string, before: string[] | undefined, wish: object, refused: boolean]>([
-  ['what was encrypted is not, and nobody says so', ['age1old'], {}, true],
-  ['by an empty list', ['age1old'], { encryptTo: [] }, true],
-  ['another key', ['age1old'], { encryptTo: ['age1new'] }, false],
-  ['it never was', undefined, {}, false],
-])('a store that is replaced: %s', async (_what, before, wish, refused) => {
+  ['needs confirmation if the recipients are omitted', ['age1old'], {}, true],
+  ['needs confirmation if the recipient list is empty', ['age1old'], { encryptTo: [] }, true],
+  ['accepts a different recipient', ['age1old'], { encryptTo: ['age1new'] }, false],
+  ['needs no recipients if it had none', undefined, {}, false],
+])('replacing a store %s', async (_what, before, wish, refused) => {
   const { put, recipients } = await agent();
   await put({ store: { ...store, encryptTo: before } });
   const again = put({ store: { ...store, ...wish } });
@@ -74,29 +74,29 @@ test.each<[what: string, before: string[] | undefined, wish: object, refused: bo
 });
 
 test.each<[what: string, before: object, wish: object, then: 'unchanged' | 'goes on' | 'begins anew']>([
-  ['the same once more', {}, {}, 'unchanged'],
-  ['other rules', {}, { keep: { last: 3 } }, 'goes on'],
-  ['another time', {}, { cron: '0 3 * * *' }, 'begins anew'],
-  ['another zone', {}, { timeZone: 'Europe/Berlin' }, 'begins anew'],
-  ['it is suspended', {}, { paused: true }, 'goes on'],
-  ['it was suspended', { paused: true }, {}, 'begins anew'],
-])('a schedule that is set again: %s', async (_what, before, wish, then) => {
+  ['changes nothing if it is identical', {}, {}, 'unchanged'],
+  ['keeps due backups if only retention changes', {}, { keep: { last: 3 } }, 'goes on'],
+  ['starts over if the time changes', {}, { cron: '0 3 * * *' }, 'begins anew'],
+  ['starts over if the time zone changes', {}, { timeZone: 'Europe/Berlin' }, 'begins anew'],
+  ['keeps due backups when it is paused', {}, { paused: true }, 'goes on'],
+  ['starts over when it is resumed', { paused: true }, {}, 'begins anew'],
+])('setting a schedule again %s', async (_what, before, wish, then) => {
   const { put, schedule } = await agent();
   await put({ store });
   const usual = { name: 'nightly', cron: '0 2 * * *', store: 'offsite', keep: { last: 7 } };
   const { schedule: first } = await schedule({ ...usual, ...before });
-  // As times are told apart by the millisecond.
+  // Timestamps have millisecond resolution.
   await new Promise((resolve) => setTimeout(resolve, 2));
   const { schedule: second, unchanged } = await schedule({ ...usual, ...wish });
   expect(unchanged).toBe(then === 'unchanged');
   if (then === 'unchanged') expect(second).toEqual(first);
   else expect([second.version, second.since]).toEqual([2, then === 'goes on' ? first.at : undefined]);
-  // And so again: it has had these times since the first.
+  // A further change that keeps the times also keeps `since`.
   const { schedule: third } = await schedule({ ...usual, ...wish, jitterSeconds: 5 });
   expect(third.since).toBe('paused' in wish ? undefined : then === 'begins anew' ? second.at : first.at);
 });
 
-test('a schedule stays encrypted though an older plugin does not say to whom, and not where nobody is named', async () => {
+test("keeps a schedule's recipients if an older plugin omits them, and clears them on an empty list", async () => {
   const { put, schedule } = await agent();
   await put({ store });
   const usual = { name: 'nightly', cron: '0 2 * * *', store: 'offsite', keep: {} };

@@ -17,7 +17,7 @@ async function* pieces(path: string): AsyncGenerator<Buffer> {
   yield await readFile(path);
 }
 
-test('what lies beside a snapshot opens with the key alone, is summed up, and goes with the snapshot', async () => {
+test('stores a bundle that needs only the key to open, and is deleted with its snapshot', async () => {
   await using scratch = await scratchRoot(node);
   const directory = await mkdtemp(join(tmpdir(), 'bundle-'));
   const store = await DirectoryStore.open({ url: 'file://s', directory, locality: 'shared' });
@@ -47,9 +47,9 @@ test('what lies beside a snapshot opens with the key alone, is summed up, and go
 });
 
 test.each([
-  ['nobody to encrypt it to', node, [], 'bundle-not-encrypted'],
+  ['no recipients', node, [], 'bundle-not-encrypted'],
   ['no PKI on the node', { '/etc/passwd': 'root' }, undefined, 'bundle-incomplete'],
-] as const)('%s: a failure, and nothing in the store', async (_what, files, recipients, reason) => {
+] as const)('fails and stores nothing with %s', async (_what, files, recipients, reason) => {
   await using scratch = await scratchRoot(files);
   const directory = await mkdtemp(join(tmpdir(), 'bundle-'));
   const store = await DirectoryStore.open({ url: 'file://s', directory, locality: 'shared' });

@@ -1,4 +1,4 @@
-/** A volume that backups go to, mounted and not, and the disk that they must not fill: real mounts, the real driver. */
+/** Tests the guards against unmounted and full volumes, with real mounts and the real store driver. */
 import { afterEach, beforeEach, expect, test } from '@jest/globals';
 import { execFileSync } from 'node:child_process';
 import { mkdirSync, mkdtempSync, readdirSync, rmSync } from 'node:fs';
@@ -33,7 +33,7 @@ const isMounted = () => execFileSync('cat', ['/proc/self/mounts'], { encoding: '
 const mount = (size = '8m') => execFileSync('mount', ['-t', 'tmpfs', '-o', `size=${size}`, 'tmpfs', volume]);
 const unmount = () => execFileSync('umount', [volume]);
 
-/** An agent that has just been started. */
+/** A freshly started agent. */
 const agent = () =>
   new NodeDisks({
     node: 'cp1',
@@ -48,7 +48,7 @@ async function write(disks: NodeDisks, name: string, expectedBytes?: number) {
   await store.write(name, inPieces(Buffer.from('x')), { expectedBytes }, signal);
 }
 
-test('a volume that is not there after a reboot: refused, and nothing made; mounted again, or meant, it goes on', async () => {
+test('refuses to write to an unmounted volume until it is remounted or the store is redefined', async () => {
   mount();
   await write(agent(), 'one');
   unmount();
@@ -72,13 +72,13 @@ test('a volume that is not there after a reboot: refused, and nothing made; moun
   expect(readdirSync(join(volume, 'etcd')).sort()).toEqual(['four', 'three']);
 });
 
-test('a directory on the disk of the node was never anywhere else: nothing is asked of it', async () => {
+test('accepts a directory that was always on the root disk', async () => {
   await write(agent(), 'one');
   await write(agent(), 'two');
   expect(readdirSync(join(volume, 'etcd')).sort()).toEqual(['one', 'two']);
 });
 
-test('where etcd has its data on the same disk some of it stays free; a volume of its own may be filled', async () => {
+test("reserves free space on etcd's disk, but not on a dedicated volume", async () => {
   mount('512m');
   await write(agent(), 'fits', 1024);
   dataDir = volume;
@@ -87,6 +87,6 @@ test('where etcd has its data on the same disk some of it stays free; a volume o
     reason: 'store-full',
     why: expect.stringContaining('stay free') as unknown,
   });
-  // The manifest of a file that is there.
+  // The manifest of an existing file may still be written.
   await write(agent(), 'fits.json');
 });

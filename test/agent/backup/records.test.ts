@@ -30,13 +30,13 @@ test.each<[most: number, expected: string]>([
   [9, 'weekly failed, weekly, weekly, hourly failed, hourly, hourly prune, hourly, hourly prune'],
   [2, 'weekly failed, weekly, hourly failed, hourly, hourly prune'],
   [0, 'weekly failed, weekly, hourly failed, hourly, hourly prune'],
-])('the last %d, and the newest of each schedule, kind and result', (most, expected) => {
+])('keeps the last %d runs, plus the newest of each schedule, kind and result', (most, expected) => {
   const all = 'weekly failed, weekly, weekly, hourly failed, hourly, hourly prune, hourly, hourly prune';
   const runs = all.split(', ').map(run);
   expect(newestOf(runs, most).map(shown).join(', ')).toBe(expected);
 });
 
-test('what a weekly schedule has done outlives thousands of runs of another, on the disk too', async () => {
+test("keeps a weekly schedule's run through thousands of hourly runs, in memory and on disk", async () => {
   const hourly = `${JSON.stringify(run('hourly'))}\n`;
   const file = join(directory, 'backup/runs.jsonl');
   mkdirSync(join(directory, 'backup'));

@@ -8,9 +8,9 @@ import { installation, manifestOf, storedBackups } from './stored-backups.ts';
 
 const signal = new AbortController().signal;
 
-describe('what is swept', () => {
+describe('sweepLeavings', () => {
   const name = 'prod-daily-20261124T101502Z.db';
-  /** An agent that has named `named`, and was killed. */
+  /** Sweeps as an agent that started the files in `named` and was then killed. */
   const sweep = async (store: Store, limitMs = 60_000, named = [name]) => {
     const known = new Map(named.map((each) => [`file://s ${each}`, '']));
     const unfinished = {
@@ -22,11 +22,11 @@ describe('what is swept', () => {
   };
 
   test.each<[string, string]>([
-    ['of a newer version', JSON.stringify({ ...manifestOf(name), format: 'kubectl-etcd.snapshot/v2' })],
-    ['damaged', '{"format":'],
-    ['of another file', JSON.stringify(manifestOf('prod-daily-20261123T101502Z.db'))],
-    ['that says another size', JSON.stringify({ ...manifestOf(name), stored: undefined })],
-  ])('never a file whose manifest is one %s, however old', async (_what, manifest) => {
+    ['is from a newer version', JSON.stringify({ ...manifestOf(name), format: 'kubectl-etcd.snapshot/v2' })],
+    ['is damaged', '{"format":'],
+    ['describes another file', JSON.stringify(manifestOf('prod-daily-20261123T101502Z.db'))],
+    ['states another size', JSON.stringify({ ...manifestOf(name), stored: undefined })],
+  ])('keeps an old file whose manifest %s', async (_what, manifest) => {
     await using stored = await storedBackups();
     await stored.put(name, manifest);
     for (const each of [name, `${name}.json`]) await stored.age(each, 3);
@@ -34,7 +34,7 @@ describe('what is swept', () => {
     expect(await stored.names()).toEqual([name, `${name}.json`]);
   });
 
-  test('a file of this schedule that never got a manifest, when it is old; none of others', async () => {
+  test("deletes only this schedule's old files without a manifest", async () => {
     await using stored = await storedBackups();
     const others = [
       'prod-20261124T101502Z.db',
@@ -49,7 +49,7 @@ describe('what is swept', () => {
     expect(await stored.names()).toEqual([young, ...others].sort());
   });
 
-  test('no file that this agent has not named itself: somebody has copied a snapshot there, without its manifest', async () => {
+  test("keeps a file without a manifest that this agent didn't start, such as a manual copy", async () => {
     await using stored = await storedBackups();
     const byHand = 'prod-20261124T101502Z.db';
     for (const each of [name, byHand]) {
@@ -62,7 +62,7 @@ describe('what is swept', () => {
     expect(await stored.names()).toEqual([name, byHand].sort());
   });
 
-  test('what is half-written, of this schedule alone: another writes as slowly as its own limit lets it', async () => {
+  test("deletes only this schedule's partial files, since others have their own time limits", async () => {
     await using stored = await storedBackups();
     const part = (of: string) => `.${of}.0123456789abcdef.part`;
     const stem = 'prod-daily-20261124T101502Z';
@@ -74,7 +74,7 @@ describe('what is swept', () => {
     expect(await stored.names()).toEqual(others.sort());
   });
 
-  test('nothing that a backup with two days for it may still be writing', async () => {
+  test('keeps a file that a backup with a two-day limit may still be writing', async () => {
     await using stored = await storedBackups();
     await stored.put(name);
     await stored.age(name, 3);
@@ -84,7 +84,7 @@ describe('what is swept', () => {
   });
 });
 
-/** The names and manifests that three days of a daily schedule leave, the newest first. */
+/** Three days of a daily schedule, newest first. */
 const days = ['2026-11-26', '2026-11-25', '2026-11-24'].map((day) => {
   const name = `prod-daily-${day.replaceAll('-', '')}T100000Z.db`;
   const tick = `${day}T10:00:00.000Z`;
@@ -94,7 +94,7 @@ const ours = installation();
 const theirs = installation();
 const unsigned = (manifest: SnapshotManifest) => manifest;
 
-/** The same store, but for what it does when something is deleted. */
+/** Wraps a store, replacing its `delete`. */
 function deleting(store: Store, act: Store['delete']): Store {
   return new Proxy(store, {
     get: (of, key) => {
@@ -105,7 +105,7 @@ function deleting(store: Store, act: Store['delete']): Store {
   });
 }
 
-describe('what retention counts and deletes', () => {
+describe('retain', () => {
   const prune = async (
     store: Parameters<typeof retain>[0]['store'],
     own: Own,
@@ -118,28 +118,25 @@ describe('what retention counts and deletes', () => {
   };
   const names = days.map(({ name }) => name);
 
-  test('its own, signed ones by the rules', async () => {
+  test("applies the rules to this installation's signed snapshots", async () => {
     await using stored = await storedBackups();
     for (const { name, manifest } of days) await stored.put(name, ours.sign(manifest));
     expect(await prune(stored.store, ours.own)).toEqual({ keep: names.slice(0, 2), remove: names.slice(2) });
   });
 
   test.each<[string, (manifest: SnapshotManifest) => SnapshotManifest, Partial<Own>?]>([
-    ['signed by nobody', unsigned],
+    ['unsigned', unsigned],
     ['signed by another installation', theirs.sign],
     [
-      'signed, and changed since',
+      'modified after signing',
       (manifest) => ({ ...ours.sign({ ...manifest, time: '2026-11-01T00:00:00.000Z' }), time: manifest.time }),
     ],
+    ['signed without naming their file', (manifest) => ours.sign({ ...manifest, stored: undefined, sizeBytes: 4 })],
     [
-      'signed without a word about which file',
-      (manifest) => ours.sign({ ...manifest, stored: undefined, sizeBytes: 4 }),
-    ],
-    [
-      'of another cluster of the same name',
+      'from another cluster with the same name',
       (manifest) => ours.sign({ ...manifest, cluster: { ...manifest.cluster, uid: 'uid-2' } }),
     ],
-  ])('not those of the future that are %s: they neither push out a real one nor go', async (_what, forge) => {
+  ])('neither counts nor deletes future-dated snapshots that are %s', async (_what, forge) => {
     await using stored = await storedBackups();
     for (const { name, manifest } of days) await stored.put(name, ours.sign(manifest));
     const forged = ['2030-01-01', '2030-01-02', '2030-01-03'].map(
@@ -157,7 +154,7 @@ describe('what retention counts and deletes', () => {
     );
   });
 
-  test('one of a node whose clock is ahead is as old as the store says', async () => {
+  test("uses the store's time for a snapshot from a node whose clock is ahead", async () => {
     await using stored = await storedBackups();
     const [newest, ahead, old] = days as [(typeof days)[0], (typeof days)[0], (typeof days)[0]];
     await stored.put(newest.name, ours.sign(newest.manifest));
@@ -167,14 +164,14 @@ describe('what retention counts and deletes', () => {
     expect(await prune(stored.store, ours.own)).toEqual({ keep: [newest.name, ahead.name], remove: [old.name] });
   });
 
-  test('not those whose certificate was revoked', async () => {
+  test('keeps snapshots signed with a revoked certificate', async () => {
     await using stored = await storedBackups();
     for (const { name, manifest } of days) await stored.put(name, ours.sign(manifest));
     const own = { ...ours.own, revoked: new Set([ours.serial]) };
     expect(await prune(stored.store, own)).toEqual({ keep: names, remove: [] });
   });
 
-  test('of one tick twice the own one stays, whatever stands before it in the alphabet', async () => {
+  test('deletes a duplicate of a tick, but never in favour of an unsigned snapshot', async () => {
     await using stored = await storedBackups();
     const [{ name, manifest }] = days as [(typeof days)[0]];
     const forged = name.replace('T100000Z', 'T095959Z');
@@ -186,11 +183,11 @@ describe('what retention counts and deletes', () => {
     expect((await prune(stored.store, ours.own)).remove).toEqual([again]);
   });
 
-  test('what a lock of the bucket holds stays, and is told once; what is older goes all the same', async () => {
+  test('keeps a locked snapshot, reports it once, and still deletes older ones', async () => {
     await using stored = await storedBackups();
     for (const { name, manifest } of days) await stored.put(name, ours.sign(manifest));
     const [newest = '', locked = '', old = ''] = names;
-    // As a bucket does whose objects are kept for 30 days.
+    // Simulate a bucket with a 30-day object lock.
     const store = deleting(stored.store, async (name) => {
       if (name.startsWith(locked)) throw new Failure({ reason: 'store-forbidden', what: 'may not delete from it' });
       await stored.store.delete(name, signal);
@@ -219,7 +216,7 @@ describe('what retention counts and deletes', () => {
     expect(await stored.names()).toEqual([locked, `${locked}.json`, newest, `${newest}.json`]);
   });
 
-  test('a store that has gone is not asked for each', async () => {
+  test('stops at the first error if the store is unreachable', async () => {
     await using stored = await storedBackups();
     for (const { name, manifest } of days) await stored.put(name, ours.sign(manifest));
     const asked: string[] = [];
@@ -233,7 +230,7 @@ describe('what retention counts and deletes', () => {
     expect(asked).toHaveLength(1);
   });
 
-  test('where the installation has no authority, those that are unsigned as well', async () => {
+  test('also prunes unsigned snapshots if the installation has no CA', async () => {
     await using stored = await storedBackups();
     for (const { name, manifest } of days) await stored.put(name, manifest);
     const signed = 'prod-daily-20300101T100000Z.db';
@@ -243,19 +240,19 @@ describe('what retention counts and deletes', () => {
   });
 });
 
-describe('whether a tick is done', () => {
+describe('findTick', () => {
   const [{ name, manifest }] = days as [(typeof days)[0]];
   const asked = async (store: Parameters<typeof findTick>[0]['store'], own: Own = ours.own) =>
     (await findTick({ store, own, schedule: 'daily', tickMs: Date.parse('2026-11-26T10:00:00.000Z'), signal }))?.name;
 
-  test.each(['T100000Z', 'T100001Z'])('its snapshot is there, under the name of %s', async (second) => {
+  test.each(['T100000Z', 'T100001Z'])("finds the tick's snapshot under the name %s", async (second) => {
     await using stored = await storedBackups();
     const named = name.replace('T100000Z', second);
     await stored.put(named, ours.sign(manifestOf(named, { schedule: manifest.schedule })));
     expect(await asked(stored.store)).toBe(named);
   });
 
-  test('a confirmed one, where a member that was cut off has saved another before it', async () => {
+  test('prefers a confirmed snapshot to an earlier one from a cut-off member', async () => {
     await using stored = await storedBackups();
     const { schedule } = manifest;
     const cutOff = { schedule, confirmed: { unconfirmed: 'deadline exceeded' } };
@@ -268,26 +265,26 @@ describe('whether a tick is done', () => {
 
   test.each<[string, SnapshotManifest | string]>([
     ['is empty', ''],
-    ['is of a newer version', JSON.stringify({ ...manifest, format: 'kubectl-etcd.snapshot/v2' })],
-    ['is signed by nobody', manifest],
+    ['is from a newer version', JSON.stringify({ ...manifest, format: 'kubectl-etcd.snapshot/v2' })],
+    ['is unsigned', manifest],
     ['is signed by another installation', theirs.sign(manifest)],
     [
-      'is of another cluster',
+      'names another cluster',
       ours.sign({ ...manifest, cluster: { name: 'prod-eu', uid: 'uid-2', etcdClusterId: '1' } }),
     ],
     [
-      'is of another schedule',
+      'names another schedule',
       ours.sign({ ...manifest, schedule: { name: 'eu-daily', tick: '2026-11-26T10:00:00.000Z' } }),
     ],
-    ['is of another tick', ours.sign({ ...manifest, schedule: { name: 'daily', tick: '2026-11-26T10:00:01.000Z' } })],
-    ['is of no schedule', ours.sign({ ...manifest, schedule: undefined })],
-  ])('not where its manifest %s', async (_what, text) => {
+    ['names another tick', ours.sign({ ...manifest, schedule: { name: 'daily', tick: '2026-11-26T10:00:01.000Z' } })],
+    ['names no schedule', ours.sign({ ...manifest, schedule: undefined })],
+  ])('ignores a snapshot whose manifest %s', async (_what, text) => {
     await using stored = await storedBackups();
     await stored.put(name, text);
     expect(await asked(stored.store)).toBeUndefined();
   });
 
-  test('not where one of file and manifest is missing', async () => {
+  test('ignores a snapshot that lacks its file or its manifest', async () => {
     await using stored = await storedBackups();
     await stored.put(name, ours.sign(manifest));
     await stored.store.delete(name, signal);
@@ -297,7 +294,7 @@ describe('whether a tick is done', () => {
     expect(await asked(stored.store)).toBeUndefined();
   });
 
-  test('`eu-daily` of `prod` and `daily` of `prod-eu` have the same names, and each its own snapshots', async () => {
+  test('tells `eu-daily` of `prod` from `daily` of `prod-eu`, although their file names match', async () => {
     await using stored = await storedBackups();
     const shared = 'prod-eu-daily-20261126T100000Z.db';
     const tick = '2026-11-26T10:00:00.000Z';
@@ -309,7 +306,7 @@ describe('whether a tick is done', () => {
     expect(await findTick({ store, own: other, schedule: 'daily', tickMs, signal })).toBeUndefined();
   });
 
-  test('an unsigned one will do where the installation has no authority', async () => {
+  test('accepts an unsigned snapshot if the installation has no CA', async () => {
     await using stored = await storedBackups();
     await stored.put(name, manifest);
     expect(await asked(stored.store, { ...ours.own, authority: undefined })).toBe(name);

@@ -13,7 +13,7 @@ interface Agent {
   up: boolean;
   /** Cut off from the other agents, not from the store. */
   alone: boolean;
-  /** On its disk. */
+  /** Survives a restart. */
   attempts: Attempt[];
   underWay:
     { tickMs: number; sinceMs: number; commitsMs: number; endsMs: number; name: string | undefined } | undefined;
@@ -30,7 +30,7 @@ interface Stored extends Candidate {
 export interface Found {
   ticks: number;
   missed: string[];
-  /** Ticks that were taken twice, and what was left of them was not one. */
+  /** Ticks that were backed up twice. `leftTwice` lists the times when a duplicate survived pruning. */
   twice: number;
   leftTwice: string[];
   emptied: string[];
@@ -40,8 +40,8 @@ export interface Found {
 }
 
 /**
- * Agents that decide with the real thing, on a clock that jumps from one event to the next. They die at any time, in the middle of an upload too, come
- * back with what is on their disks, lose sight of each other, and find the store out of reach. Seeded: it can be had again.
+ * Simulates agents that use the real `decide`, on a clock that jumps from event to event. Agents die at any time, even
+ * mid-upload, restart with their state on disk, get partitioned, and lose the store. Seeded, so runs are reproducible.
  */
 export function simulate(options: {
   readonly seed: number;
@@ -49,7 +49,7 @@ export function simulate(options: {
   readonly nodes: readonly string[];
   readonly task: Task;
   readonly rules: RetentionRules;
-  /** A node that has been up for so long after a tick has seen to it, or another has. */
+  /** If any node stays up this long after a tick, the tick must have a backup. */
   readonly graceMs: number;
 }): Found {
   const { days, nodes, task, rules, graceMs } = options;
@@ -68,7 +68,7 @@ export function simulate(options: {
     failed: 0,
   };
   const stored = new Map<string, Stored>();
-  /** Data of which the manifest has not been written. */
+  /** Files that have no manifest yet. */
   const unfinished = new Set<string>();
   const everStored = new Set<number>();
   const lifeMs = () => between(2 * minuteMs, 4 * dayMs);
@@ -133,7 +133,7 @@ export function simulate(options: {
         return;
       }
       if (underWay.name === undefined) {
-        // The name is created where it is free, else the next: never over another's.
+        // Take the first free name; never overwrite another agent's file.
         for (let number = 0; underWay.name === undefined; number += 1) {
           const name = `${underWay.tickMs}.${number}`;
           if (!stored.has(name) && !unfinished.has(name)) underWay.name = name;
@@ -154,7 +154,7 @@ export function simulate(options: {
         storedBytes: 100,
         cluster,
         verified: true,
-        // Whom the others cannot see etcd does not hear of either.
+        // An agent that is cut off from its peers has a cut-off member too.
         confirmed: !agent.alone,
         holding: { revision: 1, sizeBytes: 100, keys: 1 },
         by: agent.node,
@@ -206,11 +206,11 @@ export function simulate(options: {
       return;
     }
     agent.up = !agent.up;
-    // Whatever it was doing has not ended, and it does not know of it any more.
+    // The agent loses its unfinished run.
     agent.underWay = undefined;
     if (!agent.up) {
       found.deaths += 1;
-      // Often in the middle of an upload, and back at once, as something that crashes is; or gone for days.
+      // Either a crash with a quick restart, or an outage of up to two days.
       agent.changesMs = nowMs + (random() < 0.5 ? between(1_000, 5 * minuteMs) : between(0, 2 * dayMs));
       agent.wakesMs = Infinity;
       return;
@@ -226,7 +226,7 @@ export function simulate(options: {
       lastTickMs = last;
       found.ticks += 1;
       owed.push({ tickMs: last, untilMs: last + graceMs });
-      // The worst time to die is in the middle of it.
+      // Often kill an agent at the worst time: during the backup.
       const unlucky = agents[Math.floor(random() * agents.length)];
       if (unlucky !== undefined && random() < 0.3) unlucky.changesMs = nowMs + between(0, 10 * minuteMs);
     }
@@ -258,7 +258,7 @@ export function simulate(options: {
   return found;
 }
 
-/** A small generator of numbers from a seed. */
+/** A small seeded random number generator. */
 function mulberry(seed: number): () => number {
   let state = seed;
   return () => {

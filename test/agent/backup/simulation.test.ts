@@ -6,8 +6,8 @@ import { simulate } from './simulated-cluster.ts';
 const minuteMs = 60_000;
 const nodes = ['cp1', 'cp2', 'cp3'];
 
-/** 200 days, with agents that die, mostly while they are at it, with a network that falls apart and a store that goes away. */
-describe('200 days', () => {
+/** Simulates agents that die, mostly mid-backup, along with network partitions and store outages. */
+describe('over 200 days, misses no tick, leaves no duplicate and never empties the store', () => {
   test.each<[string, RetentionRules, string, readonly string[]]>([
     ['last 3', { last: 3 }, '0 */4 * * *', nodes],
     ['last 1', { last: 1 }, '0 */6 * * *', nodes],
@@ -41,7 +41,7 @@ describe('200 days', () => {
     expect(found.missed).toEqual([]);
     expect(found.leftTwice).toEqual([]);
     expect(found.emptied).toEqual([]);
-    // It was no walk in the park.
+    // Check that the simulation really injected faults.
     expect(found.ticks).toBeGreaterThanOrEqual(199);
     expect(found.deaths).toBeGreaterThan(40);
     expect(found.failed).toBeGreaterThan(2);

@@ -1,4 +1,4 @@
-/** A directory with snapshots, as agents leave them: real files, real signatures. */
+/** A directory of snapshots as agents write them, with real files and signatures. */
 import { mkdtemp, readdir, rm, utimes, writeFile } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
@@ -16,7 +16,10 @@ export async function storedBackups() {
   return {
     directory,
     store: await DirectoryStore.open({ url: 'file://s', directory, locality: 'shared' }),
-    /** The snapshot's file; with a manifest, or whatever text is to be one. The store had it when the manifest says, or when it is said here. */
+    /**
+     * Writes a snapshot file and, optionally, a manifest (an object or raw text). The file's mtime is `storedAt`, or
+     * else the manifest's time.
+     */
     put: async (name: string, manifest?: SnapshotManifest | string, storedAt?: Date) => {
       await writeFile(join(directory, name), content);
       if (manifest === undefined) return;
@@ -57,7 +60,7 @@ export function manifestOf(name: string, more: Partial<SnapshotManifest> = {}): 
   };
 }
 
-/** An installation: its authority, and who signs under it. */
+/** An installation: a CA and an agent that signs manifests. */
 export function installation() {
   const authority = makeAuthority({ clusterName: 'prod' });
   const { key, publicKey } = newKeys();

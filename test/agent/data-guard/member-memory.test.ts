@@ -1,6 +1,7 @@
 /**
- * Members that come back with less than they had, and all that only looks like it: three real etcds, whose flags say `existing`, as those of a kubeadm node that has
- * joined. An agent is started anew by making another memory of the same state directory.
+ * Tests members that restart with data missing, and harmless cases that look similar. Uses three real etcds with
+ * cluster state `existing`, like joined kubeadm nodes. A new MemberMemory on the same state directory simulates an
+ * agent restart.
  */
 import { afterAll, beforeAll, beforeEach, describe, expect, test } from '@jest/globals';
 import { execFileSync } from 'node:child_process';
@@ -23,7 +24,7 @@ import type { FoundEtcd } from '../../../core/protocol/messages.ts';
 import { names, ThreeEtcds } from '../operation/steps/three-etcds.ts';
 
 let cluster: ThreeEtcds;
-/** What the agent of n1 finds. */
+/** Overrides for what n1's agent detects. */
 let found: Partial<FoundEtcd> = {};
 let state: 'running' | 'exited' = 'running';
 let count = 0;
@@ -70,7 +71,7 @@ function startAgent(): MemberMemory {
   });
 }
 
-/** Two looks: what is remembered is what was there at the one before. */
+/** Checks repeatedly, because each check saves the position seen by the previous one. */
 async function remember(memory = startAgent()): Promise<MemberMemory> {
   for (const key of ['a', 'b', 'c']) {
     expect(await cluster.put('n1', key)).toBe(true);
@@ -85,7 +86,7 @@ async function stop(): Promise<void> {
 }
 
 const initialCluster = () => names.map((name) => `${name}=${cluster.place(name).peerUrl}`).join(',');
-/** @returns whether it serves. While the leader remembers what it had, an empty one ends at once. */
+/** @returns whether it serves. An empty member exits immediately while the leader remembers its log position. */
 async function start(): Promise<boolean> {
   cluster.launch('n1', [`--initial-cluster=${initialCluster()}`, '--initial-cluster-state=existing']);
   const serves = await cluster.untilHealthy('n1').then(
@@ -105,7 +106,7 @@ async function startWiped(): Promise<void> {
   }
 }
 
-/** n1 is stopped, and has nothing, until the end of the block; then it goes on with what it had. */
+/** Stops n1 and removes its data until the end of the block, then restarts it with that data. */
 async function emptied(): Promise<AsyncDisposable> {
   const { dataDir: path } = cluster.place('n1');
   await stop();
@@ -126,7 +127,7 @@ async function looked(memory = startAgent()): Promise<MemberMemory> {
 }
 
 describe('a member that lost its disk', () => {
-  test('and votes again: what it had is named, and that nothing of it is missing', async () => {
+  test('is reported once it votes again, with its former position and that no entry was lost', async () => {
     await remember();
     await stop();
     rmSync(member(), { recursive: true });
@@ -135,14 +136,14 @@ describe('a member that lost its disk', () => {
     expect(memory.keptStopped()).toBeUndefined();
     expect(memory.setBack).toMatchObject({ had: { revision: expect.any(Number) as unknown }, missing: 'nothing' });
     expect(memory.setBack?.had.index).toBeGreaterThan(4);
-    // The next agent knows it, too, and after a rejoin nobody does.
+    // The report survives an agent restart, and a rejoin clears it.
     const next = await remember();
     expect(next.setBack).toEqual(memory.setBack);
     await forgetMember(dataDir(), { root, stateDirectory: stateDirectory() });
     expect((await remember(next)).setBack).toBeUndefined();
   }, 60_000);
 
-  test('or has an older copy of it', async () => {
+  test('is reported when it restarts from an older copy', async () => {
     await remember();
     await stop();
     const copy = join(cluster.work, 'copy');
@@ -156,14 +157,14 @@ describe('a member that lost its disk', () => {
     expect((await remember()).setBack).toMatchObject({ missing: 'nothing' });
   }, 60_000);
 
-  test('is kept from starting where the agent sees it first, until an operation lets it go', async () => {
+  test('is kept from starting if the agent notices first, until an operation releases it', async () => {
     await remember();
     await using _ = await emptied();
     const memory = await looked();
     expect(memory.keptStopped()).toMatchObject({ reason: 'data-gone', exit: 5, next: 'kubectl etcd member rejoin n1' });
     expect(readFileSync(member(), 'utf8')).toContain('kubectl etcd member rejoin n1');
     expect(await start()).toBe(false);
-    // Also by an agent that was installed anew.
+    // The block also survives reinstalling the agent.
     rmSync(join(stateDirectory(), 'member.json'));
     const next = await looked();
     expect(next.keptStopped()).toBeDefined();
@@ -173,7 +174,7 @@ describe('a member that lost its disk', () => {
     expect(existsSync(member())).toBe(false);
   }, 60_000);
 
-  test('and was thrown out by the leader, to be started again: kept from it as well', async () => {
+  test('is kept from restarting after the leader rejected it', async () => {
     await remember();
     await using _ = await emptied();
     mkdirSync(join(member(), 'snap'), { recursive: true });
@@ -182,12 +183,12 @@ describe('a member that lost its disk', () => {
   }, 60_000);
 });
 
-describe('nothing is wrong, and nothing kept from starting', () => {
+describe('raises no alarm and lets etcd start', () => {
   const isWell = (memory: MemberMemory) => {
     expect([memory.setBack, memory.keptStopped()]).toEqual([undefined, undefined]);
   };
 
-  test('where it was killed and goes on, or moved with its data', async () => {
+  test('when the member is killed and restarted, or moved with its data', async () => {
     await remember();
     await stop();
     expect(await start()).toBe(true);
@@ -202,11 +203,11 @@ describe('nothing is wrong, and nothing kept from starting', () => {
   }, 60_000);
 
   test.each<[what: string, finds: () => Partial<FoundEtcd>, runs: typeof state]>([
-    ['etcd was told of another directory', () => ({ dataDir: join(cluster.work, 'new') }), 'exited'],
-    ['its installer looks after it', () => ({ managedBy: 'rke2' }), 'exited'],
-    ['it runs, and has its data in no directory any more', () => ({}), 'running'],
+    ['etcd is configured with another data directory', () => ({ dataDir: join(cluster.work, 'new') }), 'exited'],
+    ['a distribution manages etcd', () => ({ managedBy: 'rke2' }), 'exited'],
+    ['etcd is still running after its directory was removed', () => ({}), 'running'],
   ])(
-    'where %s',
+    'when %s',
     async (_what, finds, runs) => {
       await remember();
       await using _ = await emptied();
@@ -218,7 +219,7 @@ describe('nothing is wrong, and nothing kept from starting', () => {
     60_000,
   );
 
-  test('where nothing is known, or what was written down makes no sense', async () => {
+  test('when the saved record is invalid', async () => {
     await remember();
     const file = join(stateDirectory(), 'member.json');
     expect(statSync(file).mode & 0o777).toBe(0o600);
@@ -228,7 +229,7 @@ describe('nothing is wrong, and nothing kept from starting', () => {
     expect(existsSync(member())).toBe(false);
   }, 60_000);
 
-  test('where a person has said that it may start', async () => {
+  test('when an administrator overrides the block', async () => {
     await remember();
     await using _ = await emptied();
     const memory = await looked();
@@ -239,7 +240,7 @@ describe('nothing is wrong, and nothing kept from starting', () => {
     expect(statSync(member()).isDirectory()).toBe(true);
   }, 60_000);
 
-  test('where a person has restored a snapshot, with the ids of before', async () => {
+  test('when an administrator restored a snapshot with the same IDs', async () => {
     await remember();
     const snapshot = join(cluster.work, 'snapshot.db');
     cluster.ctl('n1', 'snapshot', 'save', snapshot);
@@ -250,9 +251,9 @@ describe('nothing is wrong, and nothing kept from starting', () => {
     isWell(await looked());
   }, 60_000);
 
-  test('for longer than its file system is away', async () => {
+  test('once a missing file system is mounted again', async () => {
     const { dataDir: path } = cluster.place('n1');
-    // As a mount would be: one path, another file system.
+    // Simulate a mount: the same path on another file system.
     const mounted = mkdtempSync('/dev/shm/member-');
     try {
       await stop();
@@ -281,7 +282,7 @@ describe('nothing is wrong, and nothing kept from starting', () => {
     }
   }, 60_000);
 
-  test('where the member was taken out of the cluster: it may start when the others say so', async () => {
+  test('once the other members confirm that the member was removed', async () => {
     await remember();
     await stop();
     rmSync(member(), { recursive: true });

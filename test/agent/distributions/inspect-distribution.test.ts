@@ -34,7 +34,7 @@ async function look(installer: Installer, found: Partial<FoundEtcd> = {}) {
   return await siteOf({ installer, etcd }, { root: new HostRoot(host), node: 'cp1' });
 }
 
-test('RKE2: its folder, the token by its hash, and whom it joins, as it reads its files', async () => {
+test("RKE2: finds the snapshot directory, the token's hash and the server to join", async () => {
   const dataDir = '/data/rke2/server/db/etcd';
   write({ '/data/rke2/server/token': 'K10abc0123::server:pass:word\n' });
   const site = await look('rke2', { dataDir });
@@ -50,7 +50,7 @@ test('RKE2: its folder, the token by its hash, and whom it joins, as it reads it
 
   write({ '/etc/systemd/system/rke2-server.service.env': 'RKE2_URL=https://unit:9345\n' });
   expect((await look('rke2', { dataDir })).joins?.url).toBe('https://unit:9345');
-  // With a byte order mark, Windows' line ends and quotes, as people save them.
+  // With a byte order mark, CRLF and quotes, as in hand-edited files.
   write({ '/etc/rancher/rke2/config.yaml': '\uFEFF# ours\r\n"server": "https://first:9345"\r\ntoken: x\r\n' });
   expect((await look('rke2', { dataDir })).joins).toEqual({
     url: 'https://first:9345',
@@ -68,11 +68,11 @@ test.each([
   ['short', 'short'],
   ['K10ab::server:long', 'long'],
   ['K10ab::long', 'long'],
-])('the token %s is known by its password', (token, password) => {
+])('hashes only the password of token %s', (token, password) => {
   expect(hashOfToken(token)).toBe(createHash('sha256').update(password).digest('hex').slice(0, 12));
 });
 
-test('OpenShift: only a folder with both files is a backup', async () => {
+test('OpenShift: counts a directory as a backup only if it has both files', async () => {
   const folder = '/home/core/assets/backup';
   write({ [`${folder}/snapshot_2026-11-20_000000.db`]: '', [`${folder}/static_kuberesources_2026.tar.gz`]: '' });
   expect((await look('openshift')).backups).toEqual([]);
@@ -80,14 +80,14 @@ test('OpenShift: only a folder with both files is a backup', async () => {
   expect((await look('openshift')).backups).toMatchObject([{ path: folder }]);
 });
 
-test("kOps: etcd-manager's store, out of its manifest", async () => {
+test("kOps: reads etcd-manager's store from its manifest", async () => {
   write({ '/manifest': 'command: exec /etcd-manager\n  --backup-store=s3://b/c/backups/etcd/main --client-urls=x' });
   const site = await look('kops');
   expect(site).toMatchObject({ backupStore: 's3://b/c/backups/etcd/main' });
   expect(site.folder).toBeUndefined();
 });
 
-test('k0s: its own archives are found', async () => {
+test('k0s: finds its backup archives', async () => {
   write({ '/root/k0s_backup_2026-11-20T00_00_00_000Z.tar.gz': '', '/root/other.tar.gz': '' });
   const site = await look('k0s', { dataDir: '/var/lib/k0s/etcd' });
   expect(site).toMatchObject({

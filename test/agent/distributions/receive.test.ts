@@ -34,7 +34,7 @@ async function* sent(bytes: Buffer, broken = false): AsyncGenerator<Buffer, void
 const arrive = (path: string, bytes: AsyncIterable<Buffer>) =>
   receive({ path, hostPath: '/snapshots/prod.db', file, bytes, node: 'cp1', stateDirectory });
 
-test('whole, verified, and for root alone; once more it is there already', async () => {
+test('stores the file with mode 0600, and accepts the same file again', async () => {
   const path = join(work, 'snapshots/prod.db');
   await arrive(path, sent(snapshot));
   await arrive(path, sent(snapshot));
@@ -46,16 +46,16 @@ test('whole, verified, and for root alone; once more it is there already', async
 
 test.each([
   ['cut off', () => sent(snapshot, true), 'the caller disconnected'],
-  ['altered on the way', () => sent(Buffer.alloc(snapshot.length)), 'the received snapshot differs'],
-  ['without an end', () => sent(Buffer.concat([snapshot, snapshot])), 'the received snapshot differs'],
-])('%s: nothing is left, and no folder that was made for it', async (_, bytes, message) => {
+  ['altered in transit', () => sent(Buffer.alloc(snapshot.length)), 'the received snapshot differs'],
+  ['longer than announced', () => sent(Buffer.concat([snapshot, snapshot])), 'the received snapshot differs'],
+])('leaves no file or new directory if the upload is %s', async (_, bytes, message) => {
   mkdirSync(join(work, 'own'));
   await expect(arrive(join(work, 'own/prod/snapshot_prod.db'), bytes())).rejects.toThrow(message);
   expect(readdirSync(join(work, 'own'))).toEqual([]);
   expect(readdirSync(stateDirectory)).toEqual([]);
 });
 
-test("another file of that name is the installer's own: it stays", async () => {
+test('refuses to overwrite a different file with the same name', async () => {
   const path = join(work, 'prod.db');
   for (const other of ['short', 'x'.repeat(snapshot.length)]) {
     writeFileSync(path, other);
@@ -68,7 +68,7 @@ test("another file of that name is the installer's own: it stays", async () => {
   }
 });
 
-test('an agent that was killed in the middle takes the rest away when it starts again, and nothing else', async () => {
+test('deletes only its own partial file after being killed mid-transfer', async () => {
   const path = join(work, 'snapshots/prod.db');
   const held = Promise.withResolvers<undefined>();
   const arriving = Promise.withResolvers<undefined>();

@@ -12,31 +12,35 @@ const newest = (more: Partial<SnapshotManifest> = {}) =>
   manifestOf(name, { time: '2026-11-27T10:00:00.000Z', ...more });
 const stranger = { name: 'prod', uid: 'uid-2', etcdClusterId: '1' };
 
-describe('what `latest` is to a drill', () => {
+describe('choosing `latest` for a drill', () => {
   test.each<[string, SnapshotManifest, string]>([
-    ['its own', ours.sign(newest()), name],
-    ['not what nobody has signed', newest(), old],
-    ['not what another installation has signed', theirs.sign(newest()), old],
-    ['not what was never verified', ours.sign(newest({ verified: undefined })), old],
-    ['not what another cluster of that name has left', ours.sign(newest({ cluster: stranger })), old],
+    ["picks this installation's newest snapshot", ours.sign(newest()), name],
+    ['skips an unsigned snapshot', newest(), old],
+    ['skips a snapshot signed by another installation', theirs.sign(newest()), old],
+    ['skips an unverified snapshot', ours.sign(newest({ verified: undefined })), old],
+    ['skips a snapshot of another cluster with the same name', ours.sign(newest({ cluster: stranger })), old],
     [
-      'not what a member has saved that was cut off',
+      'skips a stale snapshot from a cut-off member',
       ours.sign(newest({ revision: 6, confirmed: { unconfirmed: 'x' } })),
       old,
     ],
-    ['but where nothing holds more', ours.sign(newest({ revision: 8, confirmed: { unconfirmed: 'x' } })), name],
+    [
+      "picks a cut-off member's snapshot if no other has more data",
+      ours.sign(newest({ revision: 8, confirmed: { unconfirmed: 'x' } })),
+      name,
+    ],
   ])('%s', async (_what, manifest, expected) => {
     await using stored = await storedBackups();
     await stored.put(old, ours.sign(manifestOf(old, { time: '2026-11-26T10:00:00.000Z' })));
     await stored.put(name, manifest);
     const { entry, skipped } = await newestToDrill(stored.store, { own: ours.own, node: 'cp1' }, signal);
     expect(entry.name).toBe(expected);
-    // Another cluster's is nobody's loss.
+    // Another cluster's snapshot isn't reported as skipped.
     const isOurs = manifest.cluster.uid !== stranger.uid;
     expect(skipped.map((each) => each.name)).toEqual(expected === old && isOurs ? [name] : []);
   });
 
-  test('where the installation has no authority, what is verified and of this cluster, signed or not', async () => {
+  test("without a CA, picks this cluster's verified snapshot regardless of signature", async () => {
     await using stored = await storedBackups();
     const own = { ...ours.own, authority: undefined };
     await stored.put(name, newest({ cluster: stranger }));
@@ -44,7 +48,7 @@ describe('what `latest` is to a drill', () => {
     expect((await newestToDrill(stored.store, { own, node: 'cp1' }, signal)).entry.name).toBe(old);
   });
 
-  test('nothing, and why not the newest', async () => {
+  test("fails if no snapshot qualifies, and explains why the newest doesn't", async () => {
     await using stored = await storedBackups();
     const asked = () => newestToDrill(stored.store, { own: ours.own, node: 'cp1' }, signal);
     await expect(asked()).rejects.toMatchObject({ reason: 'no-snapshot', why: undefined });

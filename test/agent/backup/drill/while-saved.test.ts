@@ -4,7 +4,7 @@ import { whileSaved } from '../../../../agent/backup/drill/while-saved.ts';
 const pieces = Array.from({ length: 40 }, (_, at) => Buffer.alloc(100_000, at));
 const done = { result: 'done', name: 'a.db', node: 'cp1' } as const;
 
-/** Takes as a backup does: one buffer for all pieces, each gone when the next comes. */
+/** Like a real backup, reuses one buffer for all pieces. */
 function saving(said: string[], end: Parameters<typeof whileSaved>[0] | typeof done = done) {
   return whileSaved(async (onPlain) => {
     const buffer = Buffer.alloc(100_000);
@@ -17,8 +17,8 @@ function saving(said: string[], end: Parameters<typeof whileSaved>[0] | typeof d
   });
 }
 
-describe('the plain bytes of a backup while it is taken', () => {
-  test('are all there, in order, and end when the backup is in its store', async () => {
+describe('whileSaved', () => {
+  test('yields all bytes in order, and ends once the backup is stored', async () => {
     const said: string[] = [];
     const saved = saving(said);
     const read: Buffer[] = [];
@@ -27,7 +27,7 @@ describe('the plain bytes of a backup while it is taken', () => {
     expect([said, saved.name()]).toEqual([['saved'], 'a.db']);
   });
 
-  test('end with the failure of the backup', async () => {
+  test("throws the backup's failure", async () => {
     const failure = { reason: 'store-full', what: 'the store has no room', exit: 1 } as const;
     const saved = saving([], () => Promise.resolve({ result: 'failed', node: 'cp1', failure }));
     const reading = (async () => {
@@ -36,7 +36,7 @@ describe('the plain bytes of a backup while it is taken', () => {
     await expect(reading).rejects.toMatchObject({ reason: 'store-full' });
   });
 
-  test('may be left: the backup goes on to its end', async () => {
+  test('finishes the backup if the reader stops early', async () => {
     const said: string[] = [];
     for await (const piece of saving(said).plain) if (piece.length > 0) break;
     expect(said).toEqual(['saved']);

@@ -10,18 +10,18 @@ test.each([
   ['https://hooks.slack.com/services/T0/B0/x', { text: message.text }],
   ['https://discord.com/api/webhooks/1/x', { content: message.text }],
   ['https://example.org/hook', message],
-  // Somebody else's server that only looks like it.
+  // A look-alike host.
   ['https://hooks.slack.com.example.org/x', message],
-])('what %s is sent', (url, body) => {
+])('formats the body for %s', (url, body) => {
   expect(bodyFor(url, message)).toEqual(body);
 });
 
-test('Teams gets a card', () => {
+test('sends Teams an adaptive card', () => {
   const url = 'https://prod-1.westeurope.logic.azure.com/workflows/x';
   expect(JSON.stringify(bodyFor(url, message))).toContain('"type":"TextBlock","text":"prod: it fails"');
 });
 
-test('an answer without an end is one, and a refusal is told without the address', async () => {
+test("doesn't wait for an endless response body, and omits the URL from errors", async () => {
   const server = createServer((request, answer) => {
     answer.writeHead(request.url === '/good' ? 200 : 403).write('and so on');
   });

@@ -17,18 +17,18 @@ beforeAll(() => {
 });
 afterAll(() => rmSync(folder, { recursive: true }));
 
-test('a program gets the message on its standard input', async () => {
+test('passes the message on standard input', async () => {
   put('mail', `cat > ${folder}/got`);
   await run('mail');
   expect(JSON.parse(readFileSync(join(folder, 'got'), 'utf8'))).toEqual(message);
 });
 
-test('one that fails is told of in its own words, also where it reads nothing', async () => {
+test('reports the error output of a failing program, even if it reads no input', async () => {
   put('broken', 'echo no route to the mail server >&2; exit 3');
   await expect(run('broken')).rejects.toThrow('no route to the mail server (exit code 3)');
 });
 
-test('one that is missing, or that others may change, is not run', async () => {
+test('refuses a program that is missing or writable by others', async () => {
   put('open', 'true', 0o777);
   await expect(run('open')).rejects.toMatchObject({ reason: 'store-program-unsafe' });
   await expect(run('none')).rejects.toMatchObject({ reason: 'store-program-missing' });

@@ -6,7 +6,7 @@ afterEach(() => {
   jest.restoreAllMocks();
 });
 
-test('a clock that is set ends the pause, as does a signal', async () => {
+test('ends the pause when the clock jumps forward or the signal aborts', async () => {
   const startMs = Date.now();
   const clock = jest.spyOn(Date, 'now').mockReturnValue(startMs);
   const ended: string[] = [];
