@@ -1,6 +1,6 @@
 /**
- * The cluster changes while a question is open, or between a crash and whoever goes on: real etcds, two people, real SIGKILLs. Nothing that was planned for the
- * cluster as it was may be done to the one that there is.
+ * The cluster changes while a confirmation prompt is open, or between a crash and the resume. A plan made for the old
+ * state must never run against the new one. Uses real etcd, two operators and real SIGKILLs.
  */
 import { afterAll, beforeAll, describe, expect, test } from '@jest/globals';
 import { readFileSync, writeFileSync } from 'node:fs';
@@ -13,7 +13,7 @@ import { testAll, testEach } from '../local/tier.ts';
 
 const minutes = 60_000;
 
-/** A person reads the plan, and something happens before he types the cluster's name. */
+/** Runs a command at a terminal and calls `meanwhile` before confirming with the cluster's name. */
 async function typedLate(scene: Scene, argv: readonly string[], meanwhile: () => Promise<unknown>) {
   return await runAtTerminal(argv, {
     environment: scene.cluster.environment,
@@ -30,7 +30,9 @@ async function typedLate(scene: Scene, argv: readonly string[], meanwhile: () =>
   });
 }
 
-/** For when a member has just died: it may have been the leader, and what is on its way to a dead leader is lost. */
+/**
+ * Retries a write after a member died. That member may have been the leader, and writes sent to a dead leader are lost.
+ */
 async function untilWritten(scene: Scene, name: string, key: string): Promise<void> {
   for (const endMs = Date.now() + 30_000; ;)
     try {
@@ -57,7 +59,7 @@ describe('a cluster of three', () => {
   afterAll(() => scene.close());
 
   testEach(['rejoin', 'remove'], ['rejoin'])(
-    'member %s, confirmed when a colleague has brought the member back: the new one is left alone',
+    'refuses member %s if a colleague rejoins the member before the confirmation',
     async (verb) => {
       await scene.cluster.loseData('n3');
       let back: string[] | undefined;
@@ -75,7 +77,7 @@ describe('a cluster of three', () => {
   );
 
   testAll(
-    'the plugin dies before a member is removed, and another member dies: nothing to resume, and quorum stays',
+    'refuses to resume a removal that had not started after another member dies, and keeps quorum',
     async () => {
       const id = await scene.killPluginAt('settle', ['member', 'remove', 'n3', ...consent]);
       await scene.cluster.killEtcd('n2');
@@ -90,7 +92,7 @@ describe('a cluster of three', () => {
   );
 
   test(
-    'stopped half-way, and another member dies: it is not gone on with, and going back brings quorum back',
+    'refuses to resume a half-done removal after another member dies; rollback restores quorum',
     async () => {
       const id = await scene.killPluginAt('stop', ['member', 'remove', 'n3', ...consent], 'done');
       await scene.cluster.killEtcd('n2');
@@ -106,7 +108,7 @@ describe('a cluster of three', () => {
   );
 
   test(
-    'nodes that are declared dead come back while the question is open: there is one cluster, and what it took stays',
+    'refuses a restore if nodes declared dead come back during the prompt, and keeps their writes',
     async () => {
       const snapshot = join(scene.work, 'before.db');
       expectCode(await scene.plugin('snapshot', 'save', snapshot), 0);
@@ -129,7 +131,7 @@ describe('a cluster of three', () => {
   );
 
   test(
-    'a recovery that had only been taken up, and the cluster heals: nobody goes on with it',
+    'refuses to resume a recovery that had stopped nothing once the cluster has healed',
     async () => {
       await Promise.all(['n2', 'n3'].map(async (name) => scene.cluster.killEtcd(name)));
       await sleep(3_500);
@@ -145,7 +147,7 @@ describe('a cluster of three', () => {
   );
 
   test(
-    'rolled back while a colleague goes on: all nodes have the old data, or none',
+    'rolls back all nodes consistently when a colleague resumes during the rollback prompt',
     async () => {
       const snapshot = join(scene.work, 'again.db');
       expectCode(await scene.plugin('snapshot', 'save', snapshot), 0);
@@ -166,7 +168,7 @@ describe('a cluster of three', () => {
   );
 
   test(
-    'a snapshot in which etcd wants a user is refused before anything is stopped',
+    'refuses a snapshot with etcd authentication enabled before stopping anything',
     async () => {
       const snapshot = join(scene.work, 'auth.db');
       const root = ['--user', 'root:pw'];
@@ -183,7 +185,7 @@ describe('a cluster of three', () => {
   );
 
   test(
-    'a member that was added votes, and is taken out again: it leaves while it runs, and the others have a quorum',
+    'rolls back an added voting member without costing the remaining member its quorum',
     async () => {
       for (const name of ['n3', 'n2']) expectCode(await scene.plugin('member', 'remove', name, ...consent), 0);
       const id = await scene.killPluginAt('promote', ['member', 'add', 'n2', ...consent], 'done');
@@ -195,7 +197,7 @@ describe('a cluster of three', () => {
   );
 });
 
-/** Wiped, it makes an empty cluster of its own, as with kubeadm's manifest, which names it alone. */
+/** Wipes a member and starts it as an empty single-member cluster, as kubeadm's manifest would. */
 async function beginAnew(scene: Scene, name: string): Promise<void> {
   await scene.cluster.loseData(name);
   const file = join(scene.folder(name), 'etcd.json');
@@ -209,7 +211,7 @@ async function beginAnew(scene: Scene, name: string): Promise<void> {
 }
 
 testAll(
-  'a wiped node has begun an empty cluster of its own: nobody joins it with the last copies of the data',
+  'refuses to rejoin the last copies of the data into the empty cluster of a wiped node',
   async () => {
     const scene = await Scene.open();
     try {
@@ -221,7 +223,7 @@ testAll(
         const refused = expectCode(await scene.plugin('member', 'rejoin', name, ...consent), 5);
         expect(refused.stderr).toContain('its data is from another cluster, which has 3 members');
       }
-      // The way out: n3 comes back, and n1 joins the others.
+      // The fix: restart n3, then rejoin n1.
       await scene.cluster.restartEtcd('n3');
       expect(scene.keysOn('n2')).toContain('/precious');
       expectCode(await scene.plugin('member', 'rejoin', 'n1', ...consent), 0);
@@ -234,7 +236,7 @@ testAll(
 );
 
 testAll(
-  'the others have lost their disks since a member was taken out: what it had stays, however much an empty cluster has written',
+  "keeps a removed member's data after the others lose their disks, however much their empty cluster has written",
   async () => {
     const scene = await Scene.open();
     try {
@@ -254,7 +256,7 @@ testAll(
 );
 
 testAll(
-  'recovered from a member that was behind: revisions that watchers have seen do not come again, and every write is taken',
+  'recovery from a lagging member skips the revisions that watchers saw, and accepts writes',
   async () => {
     const scene = await Scene.open();
     try {

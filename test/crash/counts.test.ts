@@ -1,4 +1,7 @@
-/** Control planes of one node and of five, in the local mode: restored, with the plugin killed in the middle, and rolled back. */
+/**
+ * Restores clusters of one and five members in local mode, also with the plugin killed midway and then resumed or
+ * rolled back.
+ */
 import { afterEach, beforeEach, expect, test } from '@jest/globals';
 import { consent, Scene } from './scene.ts';
 import { expectCode } from '../local/expect-code.ts';
@@ -16,13 +19,13 @@ describeEach(['1', '5'], ['1'])('%s members', (count) => {
   }, 60_000);
   afterEach(() => scene.close());
 
-  test('restored: every member is there, and has the snapshot and nothing else', async () => {
+  test('restores exactly the snapshot on every member', async () => {
     expectCode(await scene.plugin(...restore), 0);
     await expectKeys('/kept');
   }, 120_000);
 
   testAll(
-    'the plugin is killed in the exchange of the last one: resumed',
+    "resumes after the plugin is killed during the last member's exchange",
     async () => {
       const id = await scene.killPluginAt(last, restore);
       expectCode(await scene.plugin('operation', 'resume', id), 0);
@@ -32,7 +35,7 @@ describeEach(['1', '5'], ['1'])('%s members', (count) => {
   );
 
   testAll(
-    'the same, and rolled back',
+    "rolls back after the plugin is killed during the last member's exchange",
     async () => {
       const id = await scene.killPluginAt(last, restore);
       expectCode(await scene.plugin('operation', 'rollback', id, ...consent), 0);

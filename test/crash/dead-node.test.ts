@@ -1,6 +1,6 @@
 /**
- * A node that is gone for good in the middle of a restore, in the local mode: real etcd, real agents, the real plugin. The others go on without it,
- * or go back; and when it comes back all the same there is one cluster.
+ * A node dies permanently during a restore in local mode. The other nodes continue without it or roll back. If the node
+ * returns after all, there is still only one cluster.
  */
 import { afterEach, beforeEach, describe, expect, test } from '@jest/globals';
 import { setTimeout as sleep } from 'node:timers/promises';
@@ -17,7 +17,7 @@ beforeEach(async () => {
 }, 60_000);
 afterEach(() => scene.close());
 
-/** The node goes when a step begins on it, and the plugin with it. */
+/** Starts a restore, then kills the plugin and powers off the `gone` nodes when `step` begins. */
 async function restoreUntil(step: string, ...gone: string[]): Promise<string> {
   let id = '';
   await scene.during(['restore', snapshot, ...consent], (child) => {
@@ -28,7 +28,7 @@ async function restoreUntil(step: string, ...gone: string[]): Promise<string> {
     });
   });
   while (id === '') await sleep(10);
-  // The others end the step that they are at.
+  // Let the other nodes finish their current step.
   await sleep(1_500);
   return id;
 }
@@ -41,7 +41,7 @@ async function expectRestoredOn(...living: string[]): Promise<void> {
   expect(await scene.openOperations()).toEqual([]);
 }
 
-/** It comes back with whatever it has, and is stopped; what it was in the middle of is over. */
+/** Restarts the node's agent, and expects it to fence the node and abandon the open operation. */
 async function expectFencedWhenBack(name: string, id: string, fencedBy = id): Promise<void> {
   await scene.cluster.restartAgent(name);
   const endMs = Date.now() + 10_000;
@@ -60,9 +60,9 @@ const points = [
   'check.n1.check',
 ];
 
-describe('the others go on without it', () => {
+describe('resuming without the dead node', () => {
   testEach(points, ['exchange.n3.exchange'])(
-    'gone when %s has begun',
+    'finishes the restore when a node dies during %s',
     async (step) => {
       const dead = step.split('.')[1] ?? '';
       const living = scene.names.filter((name) => name !== dead);
@@ -79,7 +79,7 @@ describe('the others go on without it', () => {
   );
 
   testAll(
-    'killed while it goes on without the node: the plan is the new one wherever it is asked',
+    'remembers --dead when the resume is itself killed and resumed',
     async () => {
       const id = await restoreUntil('exchange.n3.exchange', 'n3');
       await scene.during(['operation', 'resume', id, '--dead', 'n3'], (child) => {
@@ -92,9 +92,9 @@ describe('the others go on without it', () => {
   );
 });
 
-describe('going back', () => {
+describe('rolling back', () => {
   testAll(
-    'nothing was stopped yet: it does not go on, and is taken back',
+    'refuses to resume but rolls back if nothing was stopped yet',
     async () => {
       const id = await restoreUntil('prepare.n3.build', 'n3');
       const refused = expectCode(await scene.plugin('operation', 'resume', id, '--dead', 'n3'), 5);
@@ -108,7 +108,7 @@ describe('going back', () => {
   );
 
   testAll(
-    'the two that are left serve the old data; the third goes back when it is there again',
+    'serves the old data from the two remaining nodes, and rolls back the third when it returns',
     async () => {
       const id = await restoreUntil('exchange.n3.exchange', 'n3');
       const back = expectCode(await scene.plugin('operation', 'rollback', id, '--dead', 'n3', ...consent), 0);
@@ -122,7 +122,7 @@ describe('going back', () => {
     120_000,
   );
 
-  test('two of three are gone: the new cluster would have no quorum; back, and a restore onto one', async () => {
+  test('refuses to resume with two of three dead, then rolls back and restores onto one node', async () => {
     const id = await restoreUntil('exchange.n3.exchange', 'n2', 'n3');
     expect(expectCode(await scene.plugin('operation', 'resume', id, '--dead', 'n3'), 5).stderr).toContain(
       '--dead n2,n3',
@@ -138,7 +138,7 @@ describe('going back', () => {
   }, 120_000);
 
   testAll(
-    'who answers is not dead',
+    'refuses --dead for a node whose agent responds',
     async () => {
       const id = await restoreUntil('exchange.n3.exchange');
       for (const way of ['resume', 'rollback'])

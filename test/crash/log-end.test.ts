@@ -1,4 +1,7 @@
-/** What a survivor holds and does not know to be committed: the write that was acknowledged last may be there. A recovery by a restore has it as well. */
+/**
+ * A survivor's log may end with entries that it doesn't know to be committed, including the last acknowledged write.
+ * Recovery by restore must keep them too.
+ */
 import { afterEach, expect } from '@jest/globals';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { consent, Scene } from './scene.ts';
@@ -8,7 +11,7 @@ import { testEach } from '../local/tier.ts';
 let scene: Scene;
 afterEach(() => scene.close());
 
-/** @returns whether it was acknowledged. */
+/** @returns whether the write was acknowledged. */
 async function put(key: string): Promise<boolean> {
   const body = JSON.stringify({ key: Buffer.from(key).toString('base64') });
   const signal = AbortSignal.timeout(2_000);
@@ -19,10 +22,10 @@ async function put(key: string): Promise<boolean> {
 }
 
 testEach(['3.5', '3.4'], ['3.5'])(
-  '--method restore while its etcd %s runs without the others: the end of its log is counted, and there',
+  '--method restore reports and keeps the uncommitted log entries of a running etcd %s',
   async (version) => {
     scene = await Scene.open({ version });
-    // What a leader writes down when the others have just gone stays above its commit index.
+    // Entries that a leader appends just after losing its followers stay above its commit index.
     expectCode(await scene.plugin('member', 'move-leader', 'n1'), 0);
     const acknowledged: string[] = [];
     const enough = new AbortController();

@@ -1,6 +1,6 @@
 /**
- * A member added in the local mode, onto a node that has nothing of it any more: no description, no certificates, no authority. With whatever carries it
- * killed at every step: real etcd over TLS, real agents, the real plugin, real SIGKILLs.
+ * Adds a member in local mode on a node with no etcd configuration, certificates or CA, killing the plugin or agent at
+ * every step. Uses real etcd over TLS and real SIGKILLs.
  */
 import { afterAll, beforeAll, expect, test } from '@jest/globals';
 import { X509Certificate } from 'node:crypto';
@@ -12,13 +12,13 @@ import { consent, Scene } from './scene.ts';
 import { expectCode } from '../local/expect-code.ts';
 import { describeEach, testAll, testEach } from '../local/tier.ts';
 
-/** Every phase of an addition to a node that has nothing. */
+/** The phases of `member add` on a bare node. */
 const phases = ['authority', 'certificates', 'stop', 'set-aside', 'set-up', 'add', 'start-etcd', 'catch-up', 'promote'];
 const canGoBack = ['authority', 'certificates', 'set-up', 'add', 'start-etcd'];
-/** Before anything was stopped there is nothing to go on with. */
+/** An operation can only be resumed once it has stopped something. */
 const resumable = phases.filter((phase) => !['authority', 'certificates'].includes(phase));
 
-describeEach(['3.5', '3.4'], ['3.5'])('a member is added, etcd %s', (version) => {
+describeEach(['3.5', '3.4'], ['3.5'])('member add, etcd %s', (version) => {
   let scene: Scene;
 
   beforeAll(async () => {
@@ -29,14 +29,14 @@ describeEach(['3.5', '3.4'], ['3.5'])('a member is added, etcd %s', (version) =>
   const folder = (name: string) => scene.folder(name);
   const add = () => ['member', 'add', 'n3', ...(scene.urls.get('n3') ?? []), ...consent];
 
-  /** As after `member remove`, on a machine that was installed anew since: an agent, and nothing else. */
+  /** Makes n3 look like a machine that was reinstalled after `member remove` and has only an agent. */
   async function leftBare(): Promise<void> {
     if (scene.etcdctl('n1', 'member', 'list').includes('n3'))
       expectCode(await scene.plugin('member', 'remove', 'n3', ...consent), 0);
     for (const name of ['etcd.json', 'pki', 'data']) rmSync(join(folder('n3'), name), { recursive: true, force: true });
   }
 
-  /** Three members that vote, what was written before on the third as well, and nothing half done. */
+  /** Expects three voting members, writes replicated to n3, and no open operation. */
   async function expectThere(ran: Ran): Promise<void> {
     expectCode(ran, 0);
     const key = `/key/${Math.random()}`;
@@ -54,7 +54,7 @@ describeEach(['3.5', '3.4'], ['3.5'])('a member is added, etcd %s', (version) =>
     }
   }
 
-  test('removed, and added again', async () => {
+  test('adds a member that was removed earlier', async () => {
     expectCode(await scene.plugin('member', 'remove', 'n3', ...consent), 0);
     const shown = await scene.plugin('member', 'add', 'n3', '--dry-run');
     expect(shown.stdout).toMatch(/^Add a member on n3 to local\n {2}no member is listed for it\n/);
@@ -65,7 +65,7 @@ describeEach(['3.5', '3.4'], ['3.5'])('a member is added, etcd %s', (version) =>
     expect(again.stderr).toContain('kubectl etcd member rejoin n3');
   }, 120_000);
 
-  test('onto a node that has nothing: certificates like kubeadm’s, from an authority that is fetched', async () => {
+  test("copies the CA to a bare node and issues certificates like kubeadm's", async () => {
     await leftBare();
     const shown = await scene.plugin(...add().slice(0, -consent.length), '--dry-run');
     expect(shown.stdout).toMatch(/The PRIVATE KEY of etcd's CA is copied from n[12] to n3/);
@@ -85,7 +85,7 @@ describeEach(['3.5', '3.4'], ['3.5'])('a member is added, etcd %s', (version) =>
     expectNoKeyTold();
   }, 120_000);
 
-  /** Neither in what an operation keeps nor in what an agent or an etcd has said. */
+  /** Expects that the CA key appears in no operation file, agent log or etcd log. */
   function expectNoKeyTold(): void {
     const secret = readFileSync(join(folder('n1'), 'pki/ca.key'), 'utf8').split('\n')[1] ?? '';
     expect(secret.length).toBeGreaterThan(40);
@@ -98,14 +98,14 @@ describeEach(['3.5', '3.4'], ['3.5'])('a member is added, etcd %s', (version) =>
     }
   }
 
-  test('rejoin: its description and its certificates are lost, and it is still listed', async () => {
+  test('rejoins a listed member that has lost its configuration and certificates', async () => {
     await scene.cluster.killEtcd('n3');
     for (const name of ['etcd.json', 'pki', 'data']) rmSync(join(folder('n3'), name), { recursive: true, force: true });
     await expectThere(await scene.plugin('member', 'rejoin', 'n3', ...consent));
   }, 120_000);
 
   testEach(resumable, ['start-etcd'])(
-    'the plugin killed when %s has begun, then resume',
+    'resumes after the plugin is killed during %s',
     async (phase) => {
       await leftBare();
       const id = await scene.killPluginAt(phase, add());
@@ -115,7 +115,7 @@ describeEach(['3.5', '3.4'], ['3.5'])('a member is added, etcd %s', (version) =>
   );
 
   testEach(canGoBack, ['start-etcd'])(
-    'the plugin killed when %s has begun, then rollback: nothing is left',
+    'rolls back without leftovers after the plugin is killed during %s',
     async (phase) => {
       await leftBare();
       const before = scene.etcdctl('n1', 'member', 'list');
@@ -129,7 +129,7 @@ describeEach(['3.5', '3.4'], ['3.5'])('a member is added, etcd %s', (version) =>
   );
 
   testEach(phases, [])(
-    'the agent killed when %s has begun: the plugin goes on when it is back',
+    'continues after the agent is killed and restarted during %s',
     async (phase) => {
       await leftBare();
       await expectThere(await scene.killAgentAt(phase, add()));
@@ -138,7 +138,7 @@ describeEach(['3.5', '3.4'], ['3.5'])('a member is added, etcd %s', (version) =>
   );
 
   testAll(
-    'another authority on the node: refused, and nothing is touched',
+    'refuses a node that has a different CA, and changes nothing',
     async () => {
       await leftBare();
       execFileSync(

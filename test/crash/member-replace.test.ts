@@ -1,4 +1,4 @@
-/** A member replaced by one on another node in the local mode, with the plugin killed at steps of it: real etcd, real agents, real SIGKILLs. */
+/** Replaces a member with one on another node in local mode, killing the plugin at several steps. */
 import { afterAll, beforeAll, expect, test } from '@jest/globals';
 import { rmSync } from 'node:fs';
 import { join } from 'node:path';
@@ -7,7 +7,7 @@ import { consent, Scene } from './scene.ts';
 import { expectCode } from '../local/expect-code.ts';
 import { describeEach, testEach } from '../local/tier.ts';
 
-describeEach(['3.5', '3.4'], ['3.5'])('a member is replaced by one on another node, etcd %s', (version) => {
+describeEach(['3.5', '3.4'], ['3.5'])('member replace --with, etcd %s', (version) => {
   let scene: Scene;
 
   beforeAll(async () => {
@@ -31,14 +31,14 @@ describeEach(['3.5', '3.4'], ['3.5'])('a member is replaced by one on another no
     ...consent,
   ];
 
-  /** Exactly these vote, and the newest of them has what was written before. */
+  /** Expects exactly these voting members, each with the earlier write. */
   async function expectMembers(ran: Ran, ...names: string[]): Promise<void> {
     expectCode(ran, 0);
     expect(await scene.members()).toEqual(names);
     for (const name of names) expect(scene.etcdctl(name, 'get', '/key', '--consistency=s')).toContain('value');
   }
 
-  test('one that is well, and leads: at no time are there fewer members than before', async () => {
+  test('replaces a healthy leader without ever reducing the number of members', async () => {
     scene.etcdctl('n1', 'put', '/key', 'value');
     expectCode(await scene.plugin('member', 'move-leader', 'n3'), 0);
     const shown = await scene.plugin(...replace('n3', 'n4').slice(0, -consent.length), '--dry-run');
@@ -48,7 +48,7 @@ describeEach(['3.5', '3.4'], ['3.5'])('a member is replaced by one on another no
     strip('n3');
   }, 180_000);
 
-  test('one that is gone for good: only where somebody says so', async () => {
+  test('replaces an unreachable member only with --dead', async () => {
     await scene.cluster.killAgent('n4');
     await scene.cluster.killEtcd('n4');
     const refused = await scene.plugin(...replace('n4', 'n3'));
@@ -60,7 +60,7 @@ describeEach(['3.5', '3.4'], ['3.5'])('a member is replaced by one on another no
   }, 180_000);
 
   testEach(['set-up', 'add', 'start-etcd', 'promote', 'stop-n3', 'remove'], [])(
-    'the plugin killed when %s has begun, then resume; and back again',
+    'resumes after the plugin is killed during %s, then swaps the members back',
     async (phase) => {
       const id = await scene.killPluginAt(phase, replace('n3', 'n4'));
       await expectMembers(await scene.plugin('operation', 'resume', id), 'n1', 'n2', 'n4');

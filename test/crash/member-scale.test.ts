@@ -1,4 +1,4 @@
-/** Five members become three and one, and one becomes three and five, in the local mode: real etcd, real agents, the real plugin. */
+/** Scales a cluster from five members down to one and back up, in local mode. */
 import { afterAll, beforeAll, expect, test } from '@jest/globals';
 import { consent, Scene } from './scene.ts';
 import { expectCode } from '../local/expect-code.ts';
@@ -6,7 +6,7 @@ import { describeEach } from '../local/tier.ts';
 
 const written = Array.from({ length: 9 }, (_, at) => `/key/${at}`);
 
-describeEach(['3.5', '3.4'], [])('one, three, five members, etcd %s', (version) => {
+describeEach(['3.5', '3.4'], [])('scaling between one, three and five members, etcd %s', (version) => {
   let scene: Scene;
 
   beforeAll(async () => {
@@ -21,7 +21,10 @@ describeEach(['3.5', '3.4'], [])('one, three, five members, etcd %s', (version) 
     }
   };
 
-  /** Exactly these vote and have all that was written; and what starts them names exactly these, as far as each of them could be started anew. */
+  /**
+   * Expects exactly these voting members, each with all writes. With three or more, also checks each member's
+   * --initial-cluster.
+   */
   async function expectMembers(...names: string[]): Promise<void> {
     expect(await scene.members()).toEqual(names);
     expect(await scene.openOperations()).toEqual([]);
@@ -37,7 +40,7 @@ describeEach(['3.5', '3.4'], [])('one, three, five members, etcd %s', (version) 
     }
   }
 
-  test('the leader’s member leaves first, another takes the lead before', async () => {
+  test('scales down to one member, moving leadership before it removes the leader', async () => {
     expectCode(await scene.plugin('member', 'move-leader', 'n5'), 0);
     await change('remove', 'n5', 'n4');
     await expectMembers('n1', 'n2', 'n3');
@@ -45,7 +48,7 @@ describeEach(['3.5', '3.4'], [])('one, three, five members, etcd %s', (version) 
     await expectMembers('n1');
   }, 240_000);
 
-  test('and back: each one is a learner first', async () => {
+  test('scales back up, adding each member as a learner first', async () => {
     const shown = await scene.plugin('member', 'add', 'n2', '--dry-run');
     expect(shown.stdout).toContain('n2 joins as a non-voting learner');
     await change('add', 'n2', 'n3');

@@ -1,4 +1,6 @@
-/** A cluster that is restored from another's snapshot is that other one from then on, to all agents and to every access file. */
+/**
+ * A cluster restored from another cluster's snapshot takes on that cluster's identity, for all agents and access files.
+ */
 import { afterAll, beforeAll, expect, test } from '@jest/globals';
 import { consent, Scene } from './scene.ts';
 
@@ -17,14 +19,16 @@ const restore = async (name: string, ...flags: string[]) => {
   return { code: ran.code, reason: /another cluster|is from this cluster/.exec(ran.stderr)?.[0] };
 };
 
-/** As an API server stores it, but in JSON. */
+/**
+ * Saves a snapshot whose kube-system namespace has the given UID. The object is stored as JSON rather than protobuf.
+ */
 async function savedAs(name: string, uid: string): Promise<void> {
   const namespace = { kind: 'Namespace', apiVersion: 'v1', metadata: { name: 'kube-system', uid } };
   scene.etcdctl('n1', 'put', '/registry/namespaces/kube-system', JSON.stringify(namespace));
   expect(await scene.plugin('snapshot', 'save', `${name}.db`)).toMatchObject({ code: 0 });
 }
 
-test('whose snapshots are its own changes with the one that is restored', async () => {
+test("treats the restored snapshot's cluster as its own from then on", async () => {
   await savedAs('first', first);
   await savedAs('other', other);
   expect(await restore('first')).toEqual({ code: 0, reason: undefined });

@@ -1,6 +1,6 @@
 /**
- * A restore onto a part of the cluster in the local mode: real etcd, real agents, the real plugin. Those that were left out come back as they were,
- * and are stopped; their data stays as it is.
+ * Restores onto a subset of the nodes in local mode. When the excluded nodes come back, they are stopped and their data
+ * is left untouched.
  */
 import { afterEach, beforeEach, describe, expect, test } from '@jest/globals';
 import { readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
@@ -14,7 +14,7 @@ import { testAll, testEach } from '../local/tier.ts';
 import { consent, Scene } from './scene.ts';
 
 const stoppedWithinMs = 10_000;
-/** Longer than the keeper of fences waits between two looks. */
+/** Longer than the fence keeper's polling interval. */
 const nextLookMs = scaled(3_000) + 1_000;
 
 let scene: Scene;
@@ -25,7 +25,7 @@ const restore = (...argv: string[]) => scene.plugin('restore', snapshot, ...cons
 beforeEach(async () => {
   scene = await Scene.open();
   snapshot = await scene.saveBetween();
-  // etcd writes what it has applied into its database ten times a second; until then it is in the log alone.
+  // etcd commits applied entries to its database every 100 ms. Until then they are only in the WAL.
   await sleep(500);
 }, 60_000);
 afterEach(() => scene.close());
@@ -43,7 +43,7 @@ async function untilStopped(name: string): Promise<number> {
   return performance.now() - begunMs;
 }
 
-/** Nothing beside it, nothing gone, and what was written before the disaster can be read. */
+/** Expects an unchanged data directory that still holds the writes from before the disaster. */
 async function expectOldData(name: string): Promise<void> {
   const directory = scene.folder(name);
   expect(readdirSync(directory).filter((each) => each.startsWith('data'))).toEqual(['data']);
@@ -54,8 +54,8 @@ async function expectOldData(name: string): Promise<void> {
   expect(stdout).toMatch(/^\/later\b/m);
 }
 
-describe('two of three', () => {
-  test('one is gone: the others serve the snapshot; when it comes back it is stopped, and stays so', async () => {
+describe('restoring two of three nodes', () => {
+  test('serves the snapshot without the dead node, and keeps that node stopped when it returns', async () => {
     await scene.cluster.powerOff('n3');
     const shown = expectCode(await scene.plugin('restore', snapshot, '--dead', 'n3', '--dry-run'), 0);
     expect(shown.stdout).toContain('left out and fenced: n3 (declared dead); the new cluster has 2 members');
@@ -66,7 +66,7 @@ describe('two of three', () => {
       expect(scene.membersOn(name)).toEqual(['n1', 'n2']);
     }
 
-    // Back as it was: etcd first, as the kubelet would start it, then its agent.
+    // Bring n3 back as it was: etcd first, as the kubelet would start it, then the agent.
     await scene.cluster.launchEtcd('n3');
     await sleep(500);
     expect(runs('n3')).toBe(true);
@@ -74,7 +74,7 @@ describe('two of three', () => {
     await untilStopped('n3');
     await expectOldData('n3');
 
-    // Whoever starts it again: now, or while its agent is away and knows of nobody else.
+    // The fence also holds when etcd is started again, even while n3's agent is down and no other agent is reachable.
     await scene.cluster.launchEtcd('n3');
     await untilStopped('n3');
     for (const name of ['n3', 'n1', 'n2']) await scene.cluster.killAgent(name);
@@ -90,7 +90,7 @@ describe('two of three', () => {
     const list = expectCode(await scene.plugin('operation', 'list'), 0);
     expect(list.stderr).toMatch(/r-\w+ {3}n3 has been fenced since .*kubectl etcd member rejoin n3;/);
 
-    // It is not restored by mistake, and the others are without further ado.
+    // A restore refuses the fenced node, and needs no --dead for the other two.
     expect(expectCode(await restore(), 5).stderr).toMatch(/it is fenced by r-\w+, which left it out\n +node +n3/);
     expectCode(await restore('--nodes', 'n1,n2'), 0);
     expect(runs('n3')).toBe(false);
@@ -98,7 +98,7 @@ describe('two of three', () => {
   }, 120_000);
 
   testAll(
-    'one that was frozen: it is stopped within 10 s of its waking up',
+    'stops a frozen node within 10 s after it wakes up',
     async () => {
       const { etcd, agent } = scene.cluster.member('n3');
       for (const process of [etcd, agent]) process.kill('SIGSTOP');
@@ -112,7 +112,7 @@ describe('two of three', () => {
   );
 
   testEach(['not killed', 'the plugin killed when the fence is being lifted'], ['not killed'])(
-    'it is brought back, %s: the fence is lifted, and its agent leaves the new etcd alone',
+    'rejoin lifts the fence, and the agent leaves the new etcd running (%s)',
     async (who) => {
       const { etcd, agent } = scene.cluster.member('n3');
       for (const process of [etcd, agent]) process.kill('SIGSTOP');
@@ -134,7 +134,7 @@ describe('two of three', () => {
   );
 
   testEach(['the plugin', 'the agent'], [])(
-    '%s killed when the fence has begun: it goes on to its end',
+    'finishes the restore with %s killed during the fence phase',
     async (who) => {
       await scene.cluster.powerOff('n3');
       const withoutIt = ['restore', snapshot, ...consent, '--dead', 'n3'];
@@ -149,7 +149,7 @@ describe('two of three', () => {
     120_000,
   );
 
-  test('rolled back: the fence is lifted, which starts nothing, and status says what does', async () => {
+  test('rollback lifts the fence without starting etcd, and status explains the next step', async () => {
     await scene.cluster.powerOff('n3');
     const id = await scene.killPluginAt('fence', ['restore', snapshot, ...consent, '--dead', 'n3'], 'done');
     await scene.cluster.launchEtcd('n3');
@@ -161,7 +161,7 @@ describe('two of three', () => {
     expect(runs('n3')).toBe(false);
     const status = await scene.plugin('status');
     expect(`${status.stdout}${status.stderr}`).toMatch(/n3: the fence of r-\w+ was lifted, but that starts nothing/);
-    // The old cluster takes it back, and nobody stops it.
+    // n3 returns to the old cluster and is not stopped again.
     await scene.cluster.restartEtcd('n3');
     await sleep(nextLookMs);
     expect(runs('n3')).toBe(true);
@@ -169,7 +169,7 @@ describe('two of three', () => {
   }, 120_000);
 });
 
-test('one of three: refused while the others are there, and while they are not declared dead; then it serves alone', async () => {
+test('restores one of three nodes only after the others are down and declared dead', async () => {
   expect(expectCode(await restore('--nodes', 'n1'), 5).stderr).toMatch(/n2, n3 would be left out/);
   expect(expectCode(await restore('--nodes', 'n1,n2', '--dead', 'n3'), 5).stderr).toMatch(
     /it is declared dead, but its agent answers\n +node +n3/,
@@ -191,7 +191,8 @@ test('one of three: refused while the others are there, and while they are not d
   expect(scene.keysOn('n1')).toEqual(['/kept']);
   expect(scene.membersOn('n1')).toEqual(['n1']);
 
-  // Together they are the old quorum; it takes one of them that meets the new cluster's agent, and the other hears of it.
+  // Together they form the old quorum. Only one of them needs to reach the new cluster's agent, and then the other
+  // learns of the fence.
   for (const name of ['n2', 'n3']) await scene.cluster.launchEtcd(name);
   for (const name of ['n2', 'n3']) await scene.cluster.restartAgent(name);
   await Promise.all(['n2', 'n3'].map((name) => untilStopped(name)));
@@ -200,7 +201,7 @@ test('one of three: refused while the others are there, and while they are not d
 }, 120_000);
 
 testAll(
-  'rolled back when one of those that had put up the fence is gone as well: the other one lifts it, and the old cluster is back',
+  'rollback lifts the fence and brings back the old cluster even if one of the fencing nodes is dead too',
   async () => {
     await scene.cluster.powerOff('n3');
     const id = await scene.killPluginAt('fence', ['restore', snapshot, ...consent, '--dead', 'n3'], 'done');
@@ -216,14 +217,14 @@ testAll(
   120_000,
 );
 
-/** n1 alone has the snapshot, and the others are off. */
+/** Restores the snapshot onto n1 only, with the other nodes powered off. */
 async function restoreOntoFirst(): Promise<void> {
   for (const name of ['n2', 'n3']) await scene.cluster.powerOff(name);
   expectCode(await restore('--nodes', 'n1', '--dead', 'n2,n3'), 0);
 }
 
 testAll(
-  'the one that was restored is lost before the others were brought back: they are restored, fenced as they are',
+  'restores onto the fenced nodes if the restored node is lost before they rejoin',
   async () => {
     await restoreOntoFirst();
     for (const name of ['n2', 'n3']) await scene.cluster.launchEtcd(name);
@@ -234,7 +235,7 @@ testAll(
       /list them in --dead to restore to the fenced nodes/,
     );
 
-    // Rolled back they are fenced again, which does not end the operation under way.
+    // A rollback fences them again, and that must not abandon the operation being rolled back.
     const id = await scene.killPluginAt('lift-fence', ['restore', snapshot, ...consent, '--dead', 'n1'], 'done');
     expectCode(await scene.plugin('operation', 'rollback', id, ...consent), 0);
     expect(await scene.openOperations()).toEqual([]);
@@ -251,7 +252,7 @@ testAll(
 );
 
 testAll(
-  'a machine that was set up anew under the name of a fenced one, and is a member: enrolling it stops nothing',
+  'enrolling a reinstalled member that has the name of a fenced node stops nothing',
   async () => {
     await restoreOntoFirst();
     const directory = scene.folder('n2');
@@ -280,7 +281,7 @@ testAll(
 );
 
 testAll(
-  'all of them by name is the same as without',
+  'plans a full restore when --nodes lists every node',
   async () => {
     const ran = expectCode(
       await scene.plugin('restore', snapshot, '--nodes', 'n3,n1,n2', '--dry-run', '-o', 'json'),

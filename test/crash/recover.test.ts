@@ -1,6 +1,7 @@
 /**
- * Quorum lost in the local mode: real etcd, real agents, the real plugin, real SIGKILLs. Afterwards one cluster serves everything that the survivor
- * knew to be committed, above all revisions that were seen, and those that were left out are stopped when they come back.
+ * Recovers from lost quorum in local mode, with real etcd and real SIGKILLs. Afterwards a single cluster serves
+ * everything that the survivor knew to be committed, at revisions higher than any seen before. Excluded nodes are
+ * stopped when they come back.
  */
 import { afterEach, describe, expect, test } from '@jest/globals';
 import { existsSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
@@ -25,7 +26,10 @@ let cluster: LocalCluster;
 
 const plugin = (...argv: string[]) => scene.plugin(...argv);
 const recover = (...argv: string[]) => plugin('recover', ...consent, ...argv);
-/** As far as the question, which nobody is there to answer: what the member holds is saved, the restore shown, and nothing touched. */
+/**
+ * Runs up to the confirmation, which fails without a terminal. This saves the member's data and shows the restore plan,
+ * but changes nothing.
+ */
 const savedOnly = async () => expectCode(await plugin('recover', '--method', 'restore', '--dead', 'n2,n3'), 5).stderr;
 const savedFiles = () => readdirSync(work).filter((name) => /^local-recover-.*\.db$/.test(name));
 const etcdctl = (name: string, ...argv: string[]) => scene.etcdctl(name, ...argv);
@@ -61,14 +65,14 @@ function identity(name: string): Identity {
   return { clusterId: header.cluster_id, members: members.map((member) => `${member.name} ${member.ID}`).sort() };
 }
 
-/** Debian's tools of 3.4 cannot raise revisions: there the cluster goes on under its old id. */
+/** Debian's 3.4 tools can't bump revisions, so the cluster keeps its old ID there. */
 const canRaise = (version: EtcdVersion) => version !== '3.4';
 
 const revisionOn = (name: string) =>
   (JSON.parse(etcdctl(name, 'get', '/none', '--consistency=s', '-w', 'json')) as { header: { revision: number } })
     .header.revision;
 
-/** It serves alone, above all revisions that anybody can have seen, and takes writes. */
+/** Expects a single-member cluster that accepts writes, at a revision higher than any seen before. */
 async function expectAlone(
   name: string,
   before: Identity,
@@ -82,7 +86,7 @@ async function expectAlone(
   expect(keysOn(name)).toEqual(expect.arrayContaining([...keys]));
   expect(await write(name, '/after/', 3)).toHaveLength(3);
   expect(keysOn(name).filter((key) => key.startsWith('/after/'))).toHaveLength(3);
-  // Nothing that runs, and nothing that says how it is run, has the flag.
+  // Neither the running process nor its configuration has the flag.
   const described = readFileSync(join(work, 'c', name, 'etcd.json'), 'utf8');
   expect(described).not.toContain('force-new-cluster');
   const { process: running } = JSON.parse(described) as { process: { pid: number } };
@@ -100,8 +104,8 @@ async function untilStopped(name: string): Promise<void> {
   }
 }
 
-describe.each(versions)('two of three gone for good, etcd %s', (version) => {
-  test('the third serves everything; they are stopped when they come back', async () => {
+describe.each(versions)('two of three nodes lost permanently, etcd %s', (version) => {
+  test('serves all data from the survivor, and stops the others when they return', async () => {
     await start(version);
     const keys = await write('n1', '/kept/', 200);
     expect(keys).toHaveLength(200);
@@ -116,7 +120,7 @@ describe.each(versions)('two of three gone for good, etcd %s', (version) => {
     expect(done.stdout).toMatch(/^Recovered in /);
     await expectAlone('n1', before, keys, version);
 
-    // Together they are the old quorum.
+    // Together they form the old quorum.
     for (const name of ['n2', 'n3']) await cluster.launchEtcd(name);
     for (const name of ['n2', 'n3']) await cluster.restartAgent(name);
     await Promise.all(['n2', 'n3'].map((name) => untilStopped(name)));
@@ -124,7 +128,7 @@ describe.each(versions)('two of three gone for good, etcd %s', (version) => {
   }, 120_000);
 
   (version === '3.5' ? test : testAll)(
-    'its own etcd killed as well: from its disk, with what was acknowledged last',
+    'recovers from the disk of a killed survivor, including the last acknowledged write',
     async () => {
       await start(version);
       const keys = await write('n1', '/kept/', 200);
@@ -140,15 +144,15 @@ describe.each(versions)('two of three gone for good, etcd %s', (version) => {
   );
 });
 
-describeEach(versions, ['3.5'])('all went down and one came back, etcd %s', (version) => {
-  test('its etcd runs, and answers nobody: it is gone on with all the same, or saved and restored', async () => {
+describeEach(versions, ['3.5'])('all nodes went down and one came back, etcd %s', (version) => {
+  test("saves and recovers a member that runs but doesn't respond", async () => {
     await start(version);
     const keys = await write('n1', '/kept/', 200);
     const before = identity('n1');
     await powerOff('n2', 'n3');
     await cluster.killEtcd('n1');
     await cluster.launchEtcd('n1');
-    // An etcd that has just been started is given a moment.
+    // A freshly started etcd gets a grace period.
     await sleep(scaled(5_000));
     expect(await savedOnly()).toMatch(/Restore local-recover-.*\.db/);
     expectCode(await recover('--dead', 'n2,n3'), 0);
@@ -156,7 +160,7 @@ describeEach(versions, ['3.5'])('all went down and one came back, etcd %s', (ver
   }, 120_000);
 });
 
-/** A member that holds nothing any more, as after a disk was replaced. */
+/** Deletes a member's data, as if its disk had been replaced. */
 async function wipe(name: string): Promise<void> {
   await cluster.killEtcd(name);
   rmSync(join(work, 'c', name, 'data'), { recursive: true, force: true });
@@ -172,13 +176,13 @@ async function expectWhole(keys: readonly string[]): Promise<void> {
   expect(status.stdout).toMatch(/MEMBERS 3 of 3 healthy/);
 }
 
-test('two of three lost their data: the third goes on, and they come back with what it has', async () => {
+test('recovers from the survivor and rejoins two members that lost their data', async () => {
   await start();
   const keys = await write('n1', '/kept/', 200);
   for (const name of ['n2', 'n3']) await wipe(name);
   expectCode(await recover(), 0);
   await expectWhole(keys);
-  // Each is told all of them from now on.
+  // Each member's configuration now lists all members.
   for (const name of names) {
     const { command } = JSON.parse(readFileSync(join(work, 'c', name, 'etcd.json'), 'utf8')) as { command: string[] };
     const [listed = ''] = command.filter((word) => word.startsWith('--initial-cluster='));
@@ -188,7 +192,7 @@ test('two of three lost their data: the third goes on, and they come back with w
         .split(',')
         .map((each) => each.split('=')[0]),
     ).toEqual(names);
-    // That of the survivor is as it was: the local mode's etcd has no manifest.
+    // The survivor's state flag is unchanged, because etcd has no manifest in local mode.
     if (name !== 'n1') expect(command).toContain('--initial-cluster-state=existing');
   }
   expect(revisionOn('n1')).toBeGreaterThan(1_000_000_000);
@@ -198,26 +202,26 @@ test('two of three lost their data: the third goes on, and they come back with w
   expect(kept.kept.filter(({ what }) => what === 'old data').map(({ node }) => node)).toContain('n1');
 }, 180_000);
 
-test('two of three were wiped, and each has made a cluster of its own: neither is taken for a member, and the third goes on', async () => {
+test('recovers from the survivor when two wiped nodes have each started their own cluster', async () => {
   await start();
   const keys = await write('n1', '/kept/', 50);
   for (const name of ['n1', 'n2']) {
     await wipe(name);
-    // As kubeadm writes it: the node alone, and no state.
+    // Like kubeadm's manifest: only this node, and no cluster state.
     const file = join(work, 'c', name, 'etcd.json');
     const alone = new RegExp(`--initial-cluster=[^"]*(${name}=[^",]*)[^"]*`);
     writeFileSync(file, readFileSync(file, 'utf8').replace(alone, '--initial-cluster=$1'));
     await cluster.launchDescribed(name);
   }
   await cluster.untilHealthy('n1', 'n2');
-  // An agent that is slow to answer leaves the others to be believed.
+  // While one agent is slow to respond, status relies on the others' reports.
   while ((await plugin('status')).code !== 4) await sleep(500);
   expectCode(await recover(), 0);
   await expectWhole(keys);
 }, 300_000);
 
 testAll(
-  '--method restore: a snapshot through the third, with new ids and higher revisions; what was saved stays',
+  '--method restore restores a snapshot of the survivor with new IDs and keeps the file',
   async () => {
     await start();
     const keys = await write('n1', '/kept/', 50);
@@ -236,11 +240,11 @@ testAll(
   120_000,
 );
 
-describeEach(versions, ['3.5'])('--method restore while its etcd is stopped, etcd %s', (version) => {
+describeEach(versions, ['3.5'])('--method restore with the survivor stopped, etcd %s', (version) => {
   const leftBehind = () =>
     [join(work, 'c/n1/data-kubectl-etcd'), join(work, 'c/n1/state/snapshot-of-stopped')].filter(existsSync);
 
-  test('through an etcd on a copy of its data: what was acknowledged last is there, and nothing is left of the copy', async () => {
+  test('snapshots a copy of the data, including the last acknowledged write, and deletes the copy', async () => {
     await start(version);
     const keys = await write('n1', '/kept/', 200);
     const before = identity('n1');
@@ -256,7 +260,7 @@ describeEach(versions, ['3.5'])('--method restore while its etcd is stopped, etc
   }, 120_000);
 
   testAll(
-    'the agent killed meanwhile: the copy and its etcd go when it is back',
+    'removes the copy and its etcd when a killed agent restarts',
     async () => {
       await start(version);
       await write('n1', '/kept/', 50);
@@ -286,7 +290,7 @@ describeEach(versions, ['3.5'])('--method restore while its etcd is stopped, etc
   );
 });
 
-test('written throughout: what was acknowledged before and after is there', async () => {
+test('keeps every write acknowledged before, during and after the recovery', async () => {
   await start();
   const acknowledged: string[] = [];
   const enough = new AbortController();
@@ -307,7 +311,7 @@ test('written throughout: what was acknowledged before and after is there', asyn
   expect(acknowledged.filter((key) => !there.has(key))).toEqual([]);
 }, 120_000);
 
-test('refused while quorum is there, and from a member that holds less', async () => {
+test('refuses while quorum exists, and refuses a member that has less data', async () => {
   await start();
   await write('n1', '/kept/', 20);
   expect(expectCode(await recover(), 5).stderr).toMatch(/quorum is not lost: n1, n2, n3 are healthy, 3 of 3 members/);
@@ -315,7 +319,7 @@ test('refused while quorum is there, and from a member that holds less', async (
   expect(expectCode(await recover('--dead', 'n3'), 5).stderr).toMatch(/quorum is not lost: n1, n2 are healthy/);
   await cluster.killEtcd('n1');
   await cluster.restartEtcd('n1');
-  // It stays behind while the two others go on without it.
+  // Make n1 fall behind the other two.
   await cluster.killEtcd('n1');
   await cluster.restartAgent('n3');
   await cluster.restartEtcd('n3');
@@ -330,7 +334,7 @@ test('refused while quorum is there, and from a member that holds less', async (
 }, 120_000);
 
 testAll(
-  'quorum is back while somebody reads the plan: nothing is stopped',
+  'stops nothing if quorum returns during the confirmation prompt',
   async () => {
     await start();
     for (const name of ['n2', 'n3']) await cluster.killEtcd(name);
@@ -358,7 +362,7 @@ const steps = [
 const usualStep = 'force-new-cluster.n1.force-new-cluster';
 
 describeEach(versions, ['3.5'])('etcd %s', (version) => {
-  describeEach(steps, [usualStep])('killed when %s has begun', (step) => killedAt(step, version));
+  describeEach(steps, [usualStep])('killed during %s', (step) => killedAt(step, version));
 });
 
 function killedAt(step: string, version: EtcdVersion): void {
@@ -372,14 +376,14 @@ function killedAt(step: string, version: EtcdVersion): void {
     await powerOff('n2', 'n3');
   }
 
-  test('the plugin, then resume', async () => {
+  test('resumes after the plugin is killed', async () => {
     await lost();
     const id = await scene.killPluginAt(step, recovering);
     expectCode(await plugin('operation', 'resume', id), 0);
     await expectAlone('n1', before, keys, version);
   }, 120_000);
 
-  test('the plugin, then rollback: all as it was, and the old cluster comes back', async () => {
+  test('rolls back to the old cluster after the plugin is killed', async () => {
     await lost();
     const id = await scene.killPluginAt(step, recovering);
     expectCode(await plugin('operation', 'rollback', id, ...consent), 0);
@@ -389,13 +393,13 @@ function killedAt(step: string, version: EtcdVersion): void {
     await untilHealthy('n1');
     await expectWhole(keys);
     expect(identity('n1')).toEqual(before);
-    // What was in use and was taken out again is kept; the old data is in its place.
+    // Data that was in use before the rollback is kept, and the old data is back in place.
     const beside = join(work, 'c/n1/data-kubectl-etcd', id);
     expect(existsSync(beside) ? readdirSync(beside) : []).toEqual(existsSync(beside) ? ['undone'] : []);
   }, 120_000);
 
   testAll(
-    'the agent: the plugin goes on when it is back',
+    'continues after the agent is killed and restarted',
     async () => {
       await lost();
       expectCode(await scene.killAgentAt(step, recovering), 0);

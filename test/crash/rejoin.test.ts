@@ -1,6 +1,6 @@
 /**
- * A member brought back in the local mode, with whatever carries it killed at every step: real etcd, real agents, the real plugin, real SIGKILLs.
- * After each there are three members that vote, and nothing that was acknowledged meanwhile is missing on the one that came back.
+ * Rejoins a member in local mode, killing the plugin or agent at every step. Each case ends with three voting members,
+ * and the rejoined member has every acknowledged write.
  */
 import { afterAll, beforeAll, expect, test } from '@jest/globals';
 import { openSync, readdirSync, writeSync } from 'node:fs';
@@ -14,12 +14,12 @@ import { writeKeys } from './write-keys.ts';
 
 const names = ['n1', 'n2', 'n3'];
 
-/** Every phase of a rejoin; on which node a change of the membership is made depends on who leads. */
+/** The phases of a rejoin. Steps aren't named, because the node that changes the membership depends on the leader. */
 const phases = ['prepare', 'stop', 'set-aside', 'remove', 'add', 'start-etcd', 'catch-up', 'promote'];
 const canGoBack = ['stop', 'set-aside'];
 const rejoining = ['member', 'rejoin', 'n3', ...consent];
 
-describeEach(['3.5', '3.4'], ['3.5'])('a member is brought back, etcd %s', (version) => {
+describeEach(['3.5', '3.4'], ['3.5'])('member rejoin, etcd %s', (version) => {
   let scene: Scene;
   let load: WriteLoad;
 
@@ -37,7 +37,7 @@ describeEach(['3.5', '3.4'], ['3.5'])('a member is brought back, etcd %s', (vers
     await scene.close();
   });
 
-  /** Three members that vote, all that was acknowledged until now on n3, and nothing half done. */
+  /** Expects three voting members, every acknowledged write on n3, and no open operation. */
   async function expectBack(ran: Ran): Promise<void> {
     done(ran);
     const acknowledged = load.acknowledged();
@@ -53,7 +53,7 @@ describeEach(['3.5', '3.4'], ['3.5'])('a member is brought back, etcd %s', (vers
     expect(readdirSync(join(scene.folder('n3'), 'data'))).toEqual(['member']);
   }
 
-  test('its data is lost', async () => {
+  test('rejoins a member that lost its data', async () => {
     await scene.cluster.loseData('n3');
     const shown = await plugin('member', 'rejoin', 'n3', '--dry-run');
     expect(shown.stdout).toMatch(/^Bring back n3 in local\n/);
@@ -61,7 +61,7 @@ describeEach(['3.5', '3.4'], ['3.5'])('a member is brought back, etcd %s', (vers
     await expectBack(await rejoin());
   }, 60_000);
 
-  test('bytes of its database have flipped', async () => {
+  test('rejoins a member with a corrupt database', async () => {
     await scene.cluster.killEtcd('n3');
     const file = openSync(join(scene.folder('n3'), 'data/member/snap/db'), 'r+');
     for (const at of [0, 4096, 8192]) writeSync(file, Buffer.alloc(512, 0xa5), 0, 512, at);
@@ -72,13 +72,13 @@ describeEach(['3.5', '3.4'], ['3.5'])('a member is brought back, etcd %s', (vers
     expect(kept.filter(({ node, what }) => node === 'n3' && what === 'old data').length).toBeGreaterThan(0);
   }, 60_000);
 
-  test('it is well, and leads: the others choose another', async () => {
+  test('rejoins a healthy leader', async () => {
     done(await plugin('member', 'move-leader', 'n3'));
     await expectBack(await rejoin());
   }, 60_000);
 
   testAll(
-    'it leads, and leaves the cluster; then it is brought back',
+    'removes the leader and then rejoins it',
     async () => {
       done(await plugin('member', 'move-leader', 'n3'));
       const ran = await plugin('member', 'remove', 'n3', ...consent);
@@ -91,7 +91,7 @@ describeEach(['3.5', '3.4'], ['3.5'])('a member is brought back, etcd %s', (vers
     60_000,
   );
 
-  test('without another one: refused, and nothing is touched', async () => {
+  test('refuses and changes nothing while a second member is down', async () => {
     await scene.cluster.killEtcd('n3');
     await scene.cluster.killEtcd('n2');
     const ran = await rejoin();
@@ -102,12 +102,12 @@ describeEach(['3.5', '3.4'], ['3.5'])('a member is brought back, etcd %s', (vers
     await scene.untilWell();
   }, 60_000);
 
-  // Before anything was stopped there is nothing to go on with.
+  // An operation can only be resumed once it has stopped something.
   testEach(
     phases.filter((phase) => phase !== 'prepare'),
     ['set-aside'],
   )(
-    'the plugin killed when %s has begun, then resume',
+    'resumes after the plugin is killed during %s',
     async (phase) => {
       const id = await rejoinKilledAt(phase);
       await expectBack(await plugin('operation', 'resume', id));
@@ -116,7 +116,7 @@ describeEach(['3.5', '3.4'], ['3.5'])('a member is brought back, etcd %s', (vers
   );
 
   testEach(canGoBack, ['set-aside'])(
-    'the plugin killed when %s has begun, then rollback: as it was',
+    'rolls back to the original members after the plugin is killed during %s',
     async (phase) => {
       const before = etcdctl('n1', 'member', 'list');
       const id = await rejoinKilledAt(phase);
@@ -127,7 +127,7 @@ describeEach(['3.5', '3.4'], ['3.5'])('a member is brought back, etcd %s', (vers
     90_000,
   );
 
-  test('once the old member has left there is no way back, only on', async () => {
+  test('refuses rollback but allows resume once the old member has been removed', async () => {
     const id = await rejoinKilledAt('add');
     const back = await plugin('operation', 'rollback', id, ...consent);
     expect(back).toMatchObject({ code: 5 });
@@ -136,7 +136,7 @@ describeEach(['3.5', '3.4'], ['3.5'])('a member is brought back, etcd %s', (vers
   }, 90_000);
 
   testAll(
-    'abandoned when it was added, never started: another rejoin begins anew',
+    'starts over after a rejoin was abandoned with the member added but never started',
     async () => {
       const id = await rejoinKilledAt('start-etcd');
       done(await plugin('operation', 'abandon', id, ...consent));
@@ -146,7 +146,7 @@ describeEach(['3.5', '3.4'], ['3.5'])('a member is brought back, etcd %s', (vers
   );
 
   testEach(phases, ['remove'])(
-    'the agent killed when %s has begun: the plugin goes on when it is back',
+    'continues after the agent is killed and restarted during %s',
     async (phase) => {
       await expectBack(await scene.killAgentAt(phase, rejoining));
     },
@@ -154,7 +154,7 @@ describeEach(['3.5', '3.4'], ['3.5'])('a member is brought back, etcd %s', (vers
   );
 });
 
-/** Writes one key after the other, to each member in turn. A write that fails is not counted. */
+/** Writes keys continuously, round-robin across the members, and records the acknowledged ones. */
 class WriteLoad {
   readonly #acknowledged: string[] = [];
   readonly #stopped = new AbortController();

@@ -1,6 +1,6 @@
 /**
- * A restore in the local mode, with whatever carries it killed at every step: real etcd, real agents, the real plugin, real SIGKILLs. After each,
- * all members serve the snapshot, or what was there before, and nothing else; and nothing is lost.
+ * Restores in local mode, killing the plugin or agent at every step. Each case ends with all members serving either the
+ * snapshot or the previous data, and nothing is lost.
  */
 import { afterAll, beforeAll, describe, expect, test } from '@jest/globals';
 import { readdirSync } from 'node:fs';
@@ -22,10 +22,10 @@ const steps = [
   ),
   'check.n1.check',
 ];
-/** Before anything is stopped, whether it can be resumed depends on what was written since. */
+/** Excludes the steps before the first stop, where resuming depends on whether anything was written since. */
 const stopped = steps.filter((step) => !/^(stage|prepare)\./.test(step));
 
-describe('a restore, killed', () => {
+describe('an interrupted restore', () => {
   let scene: Scene;
   let snapshot: string;
   let round = 0;
@@ -44,7 +44,7 @@ describe('a restore, killed', () => {
   }, 60_000);
   afterAll(() => scene.close());
 
-  /** Something that the snapshot does not know, so that it shows which of the two is served. */
+  /** Writes a key that is not in the snapshot, to tell the old data from the restored data. */
   function writeLater(): string {
     round += 1;
     const key = `/later/${round}`;
@@ -75,7 +75,7 @@ describe('a restore, killed', () => {
     for (const name of names) expect(readdirSync(join(scene.folder(name), 'data'))).toEqual(['member']);
   }
 
-  test('not killed at all', async () => {
+  test('restores and keeps the old data when nothing is killed', async () => {
     const later = writeLater();
     await expectRestored(await plugin('restore', snapshot, ...consent), later);
     const kept = await plugin('kept', 'list', '-o', 'json');
@@ -84,7 +84,7 @@ describe('a restore, killed', () => {
   }, 60_000);
 
   testAll(
-    'what was restored is saved again, is sound, and can be restored itself',
+    'can save, verify and restore a snapshot of the restored cluster',
     async () => {
       const again = join(scene.work, 'again.db');
       done(await plugin('snapshot', 'save', again));
@@ -97,7 +97,7 @@ describe('a restore, killed', () => {
   );
 
   testEach(stopped, ['start-etcd.n1.start'])(
-    'the plugin killed when %s has begun, then resume',
+    'resumes after the plugin is killed during %s',
     async (step) => {
       const later = writeLater();
       const id = await restoreKilledAt(step);
@@ -107,7 +107,7 @@ describe('a restore, killed', () => {
   );
 
   testAll(
-    'the plugin killed before anything was stopped: it goes on as long as nothing was written',
+    'resumes from before the first stop only if nothing was written since',
     async () => {
       const later = writeLater();
       const id = await restoreKilledAt('prepare.n1.build');
@@ -123,7 +123,7 @@ describe('a restore, killed', () => {
   );
 
   testEach(steps, ['stop-etcd.n3.stop', 'exchange.n2.exchange'])(
-    'the plugin killed when %s has begun, then rollback',
+    'rolls back after the plugin is killed during %s',
     async (step) => {
       const later = writeLater();
       const id = await restoreKilledAt(step);
@@ -133,7 +133,7 @@ describe('a restore, killed', () => {
   );
 
   testEach(steps, ['prepare.n2.build', 'exchange.n2.exchange'])(
-    'the agent killed when %s has begun: the plugin goes on when it is back',
+    'continues after the agent is killed and restarted during %s',
     async (step) => {
       const later = writeLater();
       await expectRestored(await scene.killAgentAt(step, ['restore', snapshot, ...consent]), later);
@@ -141,7 +141,7 @@ describe('a restore, killed', () => {
     90_000,
   );
 
-  test('two at once: the second is refused, and the first goes on', async () => {
+  test('runs one of two concurrent restores and refuses the other', async () => {
     const later = writeLater();
     const both = await Promise.all([plugin('restore', snapshot, ...consent), plugin('restore', snapshot, ...consent)]);
     expect(both.map(({ code }) => code).sort()).toEqual([0, 5]);

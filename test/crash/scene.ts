@@ -1,6 +1,6 @@
 /**
- * What every test of operations in the local mode stands on: real etcd, real agents and the real plugin in a folder of their own, to be killed where the
- * journals say that they have come to.
+ * The fixture for operation tests in local mode: real etcd, real agents and the real plugin in a temporary directory.
+ * It watches the journals to kill a process at a chosen step.
  */
 import { execFileSync } from 'node:child_process';
 import { existsSync, mkdtempSync, readdirSync, readFileSync, rmSync, statSync } from 'node:fs';
@@ -28,11 +28,11 @@ interface SceneOptions extends Omit<LocalOptions, 'directory' | 'etcdDirectory'>
 type Point = string;
 
 export class Scene {
-  /** Commands run in it. */
+  /** Working directory for commands. */
   readonly work: string;
   readonly cluster: LocalCluster;
   readonly names: readonly string[];
-  /** `--peer-url` and `--client-url` of each, as it began: nothing on a node that was stripped says so any more. */
+  /** Each member's original `--peer-url` and `--client-url`, which a stripped node no longer records. */
   readonly urls: ReadonlyMap<string, readonly string[]>;
   readonly #etcdDirectory: string;
   readonly #options: SceneOptions;
@@ -53,7 +53,7 @@ export class Scene {
     this.#options = options;
   }
 
-  /** Three members of etcd 3.5 unless told otherwise. */
+  /** Starts three members of etcd 3.5 by default. */
   static async open({ version = '3.5', ...options }: SceneOptions = {}): Promise<Scene> {
     const work = mkdtempSync('/tmp/ke-');
     const etcdDirectory = await directoryOfEtcd(version);
@@ -66,12 +66,12 @@ export class Scene {
     rmSync(this.work, { recursive: true, force: true });
   }
 
-  /** Of a member, on the disk. */
+  /** Returns a member's directory. */
   folder(name: string): string {
     return join(this.work, 'c', name);
   }
 
-  /** Of its etcd, as what starts it has it now. */
+  /** Returns the value of an etcd flag from the member's current configuration. */
   flagOf(name: string, flag: string): string | undefined {
     const { command } = JSON.parse(readFileSync(join(this.folder(name), 'etcd.json'), 'utf8')) as { command: string[] };
     const word = command.find((each) => each.startsWith(`--${flag}=`));
@@ -82,12 +82,12 @@ export class Scene {
     return await this.during(argv, () => undefined);
   }
 
-  /** Something happens while the plugin runs. */
+  /** Runs the plugin and calls `meanwhile` while it runs. */
   async during(argv: readonly string[], meanwhile: NonNullable<RunOptions['meanwhile']>): Promise<Ran> {
     return await runPlugin(argv, { environment: this.cluster.environment, cwd: this.work, meanwhile });
   }
 
-  /** etcd's own tool, as the second opinion. @throws where it fails. */
+  /** Runs etcdctl as an independent check. @throws if the command fails. */
   etcdctl(name: string, ...argv: readonly string[]): string {
     const pki = (file: string) => join(this.folder(this.names[0] ?? ''), 'pki', file);
     const tls = [
@@ -100,7 +100,7 @@ export class Scene {
     ];
     return execFileSync(
       join(this.#etcdDirectory, 'etcdctl'),
-      // An election may be on, and the machine busy.
+      // Allow time for an election on a busy machine.
       [
         '--command-timeout=30s',
         '--endpoints',
@@ -112,12 +112,12 @@ export class Scene {
     );
   }
 
-  /** All that there are, as this member has them when it has what the others have. */
+  /** Returns all keys, using a linearizable read on this member. */
   keysOn(name: string): string[] {
     return this.etcdctl(name, 'get', '', '--prefix', '--keys-only').split('\n').filter(Boolean).sort();
   }
 
-  /** By their names, as a member lists them. */
+  /** Returns the member names that this member lists. */
   membersOn(name: string): string[] {
     const { members } = JSON.parse(this.etcdctl(name, 'member', 'list', '-w', 'json')) as {
       members: { name: string }[];
@@ -125,7 +125,7 @@ export class Scene {
     return members.map((member) => member.name).sort();
   }
 
-  /** The members by their nodes, with what is wrong with them: `n1`, `n2 learner`, `n3 ill`. */
+  /** Returns the members' nodes with any problems: `n1`, `n2 learner`, `n3 ill`. */
   async members(): Promise<string[]> {
     const { members } = JSON.parse((await this.plugin('member', 'list', '-o', 'json')).stdout) as {
       members: { node: string; role: string; healthy: boolean }[];
@@ -135,7 +135,7 @@ export class Scene {
       .sort();
   }
 
-  /** @returns a snapshot that has the key /kept; there is also /later now. */
+  /** Writes /kept, saves a snapshot, then writes /later. @returns the snapshot's path. */
   async saveBetween(): Promise<string> {
     const snapshot = join(this.work, 'before.db');
     this.etcdctl('n1', 'put', '/kept', 'x');
@@ -149,13 +149,13 @@ export class Scene {
     return existsSync(file) ? parseJournal(readFileSync(file, 'utf8')) : [];
   }
 
-  /** The ids of all that a node keeps. */
+  /** Returns the IDs of all operations stored on a node. */
   operationsOn(name: string): string[] {
     const folder = join(this.folder(name), 'state/operations');
     return existsSync(folder) ? readdirSync(folder).filter((id) => !id.startsWith('.')) : [];
   }
 
-  /** What a person would see as open. */
+  /** Returns the operations that `operation list` shows as open. */
   async openOperations(): Promise<{ readonly id: string }[]> {
     const { operations } = JSON.parse((await this.plugin('operation', 'list', '-o', 'json')).stdout) as {
       operations: { id: string; open: boolean }[];
@@ -187,7 +187,7 @@ export class Scene {
     throw new Error(`${point} is not ${event}`);
   }
 
-  /** Waits until every agent has seen its etcd run, and so knows its version and tools even after it has died. */
+  /** Waits until every agent has seen its etcd running and has cached its version and tools. */
   async untilToolsAreKept(): Promise<void> {
     const isKept = (name: string) => existsSync(join(this.folder(name), 'state', versionFile));
     for (const endMs = Date.now() + 30_000; !this.names.every(isKept);) {
@@ -206,7 +206,7 @@ export class Scene {
     }
   }
 
-  /** Kills the plugin when the operation that it begins has come there. @returns the operation's id. */
+  /** Runs a command and kills the plugin when its operation reaches `point`. @returns the operation's ID. */
   async killPluginAt(point: Point, argv: readonly string[], event: 'begun' | 'done' = 'begun'): Promise<string> {
     const before = this.#known();
     let id = '';
@@ -221,7 +221,7 @@ export class Scene {
     return id;
   }
 
-  /** Kills the agent that has come there, and starts it again. */
+  /** Runs a command, kills the agent that reaches `point`, and restarts that agent. */
   async killAgentAt(point: Point, argv: readonly string[]): Promise<Ran> {
     const before = this.#known();
     return await this.during(argv, () => {

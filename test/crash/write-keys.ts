@@ -1,4 +1,4 @@
-/** Keys written over etcd's gateway, as quickly as it goes. */
+/** Writes keys through etcd's HTTP gateway as fast as possible. Returns the acknowledged keys. */
 export async function writeKeys(
   clientUrl: string,
   keys: { readonly prefix: string; readonly count: number; readonly timeoutMs?: number | undefined },

@@ -7,7 +7,10 @@ import { exitCode } from '../../core/failure.ts';
 import { kubectlEtcd } from '../../plugin/commands/program.ts';
 import { Terminal } from '../../plugin/report/terminal.ts';
 
-/** What is written for people holds to what is built: no command, flag, exit code, link or reason that does not exist, and none left out. */
+/**
+ * Checks the docs against the program: every command, flag, exit code, link and failure reason that they mention
+ * exists, and no command, exit code or reason is missing.
+ */
 const root = resolve(import.meta.dirname, '../..');
 const pages = [
   ...['README.md', 'CONTRIBUTING.md', 'CHANGELOG.md'].map((name) => join(root, name)),
@@ -33,7 +36,7 @@ function leavesOf(command: Command, path: readonly string[]): { path: string; co
     .flatMap((sub) => leavesOf(sub, [...path, sub.name()]));
 }
 
-/** The words after `kubectl etcd` as far as they are commands, and the first that is none. */
+/** Resolves the words after `kubectl etcd` to a command, and returns the first unknown word. */
 function follow(words: readonly string[]): { command: Command; unknown: string | undefined } {
   let command = program;
   for (const word of words) {
@@ -52,7 +55,7 @@ function flagsOf(command: Command): string[] {
   ) as string[];
 }
 
-/** `kubectl etcd ...` in code: lines of blocks, and what stands between backquotes. */
+/** Finds `kubectl etcd ...` in code blocks and inline code. */
 function commandLines(text: string): string[] {
   const code = [...text.matchAll(/^(?: {4}|\$ ).*$/gm), ...text.matchAll(/`[^`\n]+`/g)].map(([found]) => found);
   return code.flatMap((found) =>
@@ -61,7 +64,7 @@ function commandLines(text: string): string[] {
 }
 
 describe.each(pages)('$page', ({ file, text }) => {
-  test('names no command and no flag that does not exist', () => {
+  test('mentions only commands and flags that exist', () => {
     for (const line of commandLines(text)) {
       const words = line.split(/\s+/).filter(Boolean);
       const { command, unknown } = follow(words);
@@ -71,7 +74,7 @@ describe.each(pages)('$page', ({ file, text }) => {
     }
   });
 
-  test('its links lead somewhere', () => {
+  test('has no broken links', () => {
     for (const [, target = ''] of text.matchAll(/\]\((?!https?:)([^)#]*)(?:#[^)]*)?\)/g))
       expect({ target, there: target === '' || existsSync(join(dirname(file), target)) }).toEqual({
         target,
@@ -79,30 +82,30 @@ describe.each(pages)('$page', ({ file, text }) => {
       });
   });
 
-  test('speaks of no machine but the reader’s own', () => {
+  test('mentions no paths from a development machine', () => {
     expect(text).not.toMatch(/\/work\/|\/var\/tmp\/|\/root\/|\.\.\/shared/);
   });
 });
 
-test.each(leaves)('$path has its page', ({ path }) => {
+test.each(leaves)('$path is documented', ({ path }) => {
   const inDocs = pages.filter(({ page }) => page.startsWith('docs/'));
   expect(inDocs.some(({ text }) => text.includes(`kubectl etcd ${path}`))).toBe(true);
 });
 
-test('the exit codes in the table are those that there are', () => {
+test('the exit code table matches the program', () => {
   const { text } = pages.find(({ page }) => page === 'docs/exit-codes.md') ?? { text: '' };
   const codes = [...text.matchAll(/^\| (\d+) \|/gm)].map(([, code]) => Number(code));
   expect(codes).toEqual(Object.values(exitCode).sort((one, other) => one - other));
 });
 
-test('every reason of a failure is explained', () => {
+test('every failure reason is documented', () => {
   const { text } = pages.find(({ page }) => page === 'docs/troubleshooting.md') ?? { text: '' };
   const explained = new Set([...text.matchAll(/`([a-z0-9-]+)`/g)].map(([, word]) => word));
   const missing = reasonsInCode().filter((reason) => !explained.has(reason));
   expect(missing).toEqual([]);
 });
 
-/** As they are written: `reason: 'word'`, or the first argument of the small makers of failures. */
+/** Finds reasons written as `reason: 'word'` or as the first argument of a failure helper. */
 function reasonsInCode(): string[] {
   const sources = ['core', 'agent', 'plugin'].flatMap((room) =>
     readdirSync(join(root, room), { recursive: true, encoding: 'utf8' })

@@ -1,4 +1,4 @@
-/** Clocks that a test controls, by Debian's libfaketime: every clock that a program reads, OpenSSL's too, is another one. */
+/** Fakes clocks with Debian's libfaketime, which affects every clock that a program reads, including OpenSSL's. */
 import { existsSync, globSync } from 'node:fs';
 import { run } from '../lab/command.ts';
 import type { Stage } from './stage.ts';
@@ -19,15 +19,15 @@ export async function fakeTimeLibrary(): Promise<string> {
 }
 
 export interface AgentClock extends AsyncDisposable {
-  /** Sets the clock while the agent runs. @param offset in seconds, with its sign */
+  /** Sets the clock while the agent runs. @param offset signed, in seconds. */
   readonly set: (offset: string) => Promise<void>;
 }
 
-/** Restarts the agent of a node with a clock of its own, and again with the right one in the end. */
+/** Restarts a node's agent with a fake clock. Disposing restarts it with the real clock. */
 export async function agentClock({ lab, shell }: Stage, node: string, offset: string): Promise<AgentClock> {
   const library = await fakeTimeLibrary();
   await lab.on(node, ['sh', '-c', `cat > ${onNode}`], { stdinFile: library });
-  // Renamed into place: the agent may read it at any time.
+  // Use a rename, because the agent may read the file at any time.
   const set = async (to: string): Promise<void> => {
     await shell(node, `echo '${to}' > ${offsetFile}.new && mv ${offsetFile}.new ${offsetFile}`);
   };

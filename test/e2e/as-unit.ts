@@ -1,5 +1,5 @@
-/** etcd of a lab's node as a service of systemd: with the same data, its flags in a file of variables, and a program of the host's own. */
-/** Of the unit. */
+/** Converts a lab node's etcd into a systemd service with the same data, an environment file and a host binary. */
+/** The unit's environment file. */
 export const variables = '/etc/etcd/etcd.conf';
 const unit = `[Unit]
 Description=etcd
@@ -12,7 +12,9 @@ RestartSec=2
 [Install]
 WantedBy=multi-user.target
 `;
-/** For a node's shell. As people write it by hand: every node names all members, and says that the cluster is new. */
+/**
+ * Shell command to run on a node. Like a handwritten setup, every node lists all members and has cluster state `new`.
+ */
 export const becomesUnit = [
   'mkdir -p /usr/local/bin /etc/etcd',
   'for tool in etcd etcdctl etcdutl; do for d in usr/local/bin usr/bin; do f=/proc/$(pidof etcd)/root/$d/$tool; [ ! -e $f ] || cp $f /usr/local/bin/; done; done',

@@ -1,4 +1,6 @@
-/** manifests/examples/cronjob-to-pvc.yaml on a real cluster: the plugin in a pod, with an access file that can take backups and nothing else. */
+/**
+ * Runs manifests/examples/cronjob-to-pvc.yaml on a real cluster: the plugin in a pod, with a backup-only access file.
+ */
 import { afterAll, beforeAll, expect, test } from '@jest/globals';
 import { readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
@@ -32,7 +34,7 @@ let stage: Stage;
 let applied: string;
 beforeAll(async () => {
   stage = await openStage();
-  // The job runs the image, which the agents do without.
+  // The job needs the image, although the agents don't.
   await loadAgentImage(undefined);
   await stage.shell('cp1', `install -d -o 65532 -g 65532 -m 0700 ${folder}`);
   const file = join(stage.work, 'backup.json');
@@ -50,7 +52,10 @@ afterAll(async () => {
   await stage.close();
 }, caseTimeoutMs);
 
-/** The lab has no network for pods and no storage class, and Kubernetes 1.20 no CronJob of `batch/v1`; everything else is as it stands in the file. */
+/**
+ * Adapts the manifest only where needed: the lab has no pod network or storage class, and Kubernetes 1.20 has no
+ * `batch/v1` CronJob.
+ */
 function onLab(text: string): string {
   const objects = parseAllDocuments(text).map((document) => {
     const object: unknown = document.toJS();
@@ -77,7 +82,7 @@ function onLab(text: string): string {
 }
 
 test(
-  'saves to the claim, thins out, and what it leaves is a snapshot of this cluster',
+  'the job saves a valid snapshot of this cluster to the volume claim, and prunes',
   async () => {
     await stage.kubectl('apply', '-f', applied);
     await stage.kubectl(...namespace, 'create', 'job', '--from=cronjob/etcd-backup', 'etcd-backup-now');

@@ -1,4 +1,7 @@
-/** Backups that nobody looks after, and the day on which nothing else is left: an S3 server beside the lab, which its nodes reach over the bridge. */
+/**
+ * Tests unattended backups, and restoring from them after all data is lost. The lab's nodes reach an S3 server over the
+ * bridge.
+ */
 import { afterAll, beforeAll, expect, test } from '@jest/globals';
 import { generateIdentity, identityToRecipient } from 'age-encryption';
 import { writeFileSync } from 'node:fs';
@@ -12,7 +15,7 @@ import { poweredOff } from './injuries.ts';
 import { before, consent, restoreCaseMs as caseMs, Restoring } from './restoring.ts';
 import { done } from '../local/expect-code.ts';
 
-/** A tick a minute, and what a loaded machine takes for one. */
+/** One minute until the next tick, plus time for a backup on a busy machine. */
 const nextTickMs = 150_000;
 
 let restoring: Restoring;
@@ -34,7 +37,7 @@ const plugin = async (...argv: string[]) => {
   done(ran);
   return ran.stdout;
 };
-/** The newest first. */
+/** Lists the verified backups, newest first. */
 const listed = async () => {
   const { snapshots } = JSON.parse(await plugin('snapshot', 'list', 'offsite', '-o', 'json')) as {
     snapshots: { name: string; state: string; node: string | null; verified: unknown }[];
@@ -43,7 +46,7 @@ const listed = async () => {
 };
 
 test(
-  'a schedule goes on while a node is off; everything is wiped, and the newest of it comes back from S3, sealed as it was',
+  'keeps taking backups while a node is off, and restores the latest encrypted one from S3 after a full wipe',
   async () => {
     const { stage } = restoring;
     const identity = await generateIdentity();
@@ -66,16 +69,16 @@ test(
     const [first] = await listed();
     expect(first?.name).toMatch(/^demo-.*\.db\.zst\.age$/);
 
-    // Not cp1, whose API server the administrator's kubeconfig names.
+    // Not cp1, because the administrator's kubeconfig points to its API server.
     await using off = await poweredOff(stage, 'cp3');
-    // It may have been the leader: what that had not passed on is asked for again.
+    // cp3 may have been the leader, so retry a write that it didn't replicate.
     const write = async () =>
       stage.kubectl('-n', before, 'create', 'configmap', 'while-off', '--from-literal=a=b').then(
         () => true as const,
         (thrown: unknown) => (String(thrown).includes('already exists') ? true : String(thrown)),
       );
     await until('a write without cp3', write, { timeoutMs: 30_000 });
-    // Names say when a backup was begun.
+    // A backup's name contains its start time.
     const written = formatStamp(new Date());
     const later = async () =>
       (await listed()).some(({ name }) => (/\d{8}T\d{6}Z/.exec(name)?.[0] ?? '') > written) || 'no later backup';

@@ -1,4 +1,7 @@
-/** Data that makes a save take seconds, so that something can happen in its middle. Written and taken away again past the API server. */
+/**
+ * Adds enough data for a save to take seconds, so that a test can interrupt it. Writes directly to etcd, bypassing the
+ * API server.
+ */
 import type { Stage } from './stage.ts';
 
 const prefix = '/kubectl-etcd-e2e/ballast/';
@@ -6,7 +9,7 @@ const valueBytes = 1_300_000;
 const etcdctl =
   'ETCDCTL_API=3 /opt/lab/etcdctl --cacert=/etc/kubernetes/pki/etcd/ca.crt --cert=/etc/kubernetes/pki/etcd/server.crt --key=/etc/kubernetes/pki/etcd/server.key';
 
-/** Random bytes, which nothing on the way can shrink. */
+/** Uses random bytes, so that compression can't speed up the transfer. */
 export async function loadBallast({ shell }: Stage, sizeBytes: number): Promise<void> {
   const count = Math.ceil(sizeBytes / valueBytes);
   await shell(
@@ -15,7 +18,7 @@ export async function loadBallast({ shell }: Stage, sizeBytes: number): Promise<
   );
 }
 
-/** Deleted, compacted and defragmented, one member after the other, as etcd stands still while it defragments. */
+/** Deletes the ballast, compacts, and defragments one member at a time, because defragmentation blocks a member. */
 export async function dropBallast({ shell, lab }: Stage): Promise<void> {
   await shell('cp1', `${etcdctl} del --prefix ${prefix}`);
   const status = await shell('cp1', `${etcdctl} endpoint status -w json`);

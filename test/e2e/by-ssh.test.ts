@@ -1,4 +1,4 @@
-/** The night on which there are no agents yet: quorum lost, no API server, and SSH as the only way to the nodes. */
+/** Recovers a cluster that has no agents, no quorum and no API server, using only SSH. */
 import { afterAll, beforeAll, describe, expect, test } from '@jest/globals';
 import { makeLabAnew } from './injuries.ts';
 import { sshToNodes } from './ssh-to-nodes.ts';
@@ -23,10 +23,10 @@ describe('install --ssh', () => {
   const plugin = (...argv: string[]) => stage.plugin(argv, { environment: { PATH: ssh.PATH } });
 
   test(
-    'quorum lost, no agents, no API server: recovered in one sitting',
+    'installs agents and recovers from lost quorum without an API server',
     async () => {
       await stage.lab.happens('power-cut', 'cp2', 'cp3');
-      // Two of the three do not let anybody in.
+      // Two of the three nodes don't accept SSH.
       for (const name of ['cp2', 'cp3']) await ssh.stop(name);
       const ran = await plugin('install', '--ssh', 'root@cp1,root@cp2,root@cp3', '--name', clusterName);
       expect(ran).toMatchObject({ code: 3 });
@@ -44,9 +44,9 @@ describe('install --ssh', () => {
     2 * caseTimeoutMs,
   );
 
-  // The controllers need a while to come back, and the dead nodes are waited for.
+  // Slow: the controllers take a while to return, and install waits for the dead nodes.
   testAll(
-    'install takes the agents over when the API server is back',
+    'install adopts the agents once the API server is back',
     async () => {
       const adopted = await stage.plugin(['install', '--name', clusterName, '--timeout', '60']);
       expect(adopted.stdout).toMatch(/^cp1 +0\.1\.0 +cp1, static-pod/m);

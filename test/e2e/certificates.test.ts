@@ -13,8 +13,8 @@ const clientPairs = [
 ];
 const node = 'cp2';
 
-/** The agent reads certificates anew for every request; etcd goes on with those that it has. */
-describe('certificates of etcd on a node', () => {
+/** The agent rereads certificates for every request, while etcd's open connections keep the old ones. */
+describe('etcd certificates on a node', () => {
   let stage: Stage;
   beforeAll(async () => (stage = await openStage()), caseTimeoutMs);
   afterAll(() => stage.close());
@@ -28,7 +28,7 @@ describe('certificates of etcd on a node', () => {
   };
 
   test(
-    "the server's has expired: named with file and date; status says so, and shows the other members",
+    'reports an expired server certificate with file and date; status still shows the other members',
     async () => {
       const content = await expiredCertificate(stage, { node, path: `${folder}/server.crt` });
       await using _ = await replaced(stage, { node, path: `${folder}/server.crt`, content });
@@ -36,7 +36,7 @@ describe('certificates of etcd on a node', () => {
       expect(stderr).toContain(`error: the certificate ${folder}/server.crt has expired\n  node  cp2\n`);
       expect(stderr).toMatch(/why +it was valid until 2020-12-31T00:00:00Z/);
       const { document, code } = await stage.status();
-      // etcd reads its certificate anew for every connection: new clients, as the other agents, are shown the expired one.
+      // etcd rereads its certificate for every new connection, so the other agents see the expired one.
       expect({ code, healthy: document.quorum?.healthy }).toEqual({ code: 3, healthy: 2 });
       expect(document.members.find((member) => member.node === node)?.status).toMatch(/certificate has expired/);
     },
@@ -44,7 +44,7 @@ describe('certificates of etcd on a node', () => {
   );
 
   test(
-    "the health check's is not there: the next fitting pair serves",
+    "falls back to another client certificate when the health check's is missing",
     async () => {
       await using _ = await movedAside(stage, node, `${folder}/healthcheck-client.crt`);
       expectCode(await stage.plugin(['snapshot', 'save', 'next-pair.db', '--from', node]), 0);
@@ -53,7 +53,7 @@ describe('certificates of etcd on a node', () => {
   );
 
   testAll(
-    "the health check's has expired: the next fitting pair serves",
+    "falls back to another client certificate when the health check's has expired",
     async () => {
       const path = `${folder}/healthcheck-client.crt`;
       await using _ = await replaced(stage, { node, path, content: await expiredCertificate(stage, { node, path }) });
@@ -63,7 +63,7 @@ describe('certificates of etcd on a node', () => {
   );
 
   testAll(
-    "every client's has expired or is not there: the first is named with its date",
+    'names the first client certificate and its expiry date when none is usable',
     async () => {
       await using injuries = new AsyncDisposableStack();
       for (const path of clientPairs)
@@ -77,7 +77,7 @@ describe('certificates of etcd on a node', () => {
   );
 
   test(
-    'a file that is no certificate, and an authority that is not there',
+    'reports an invalid certificate file and a missing CA',
     async () => {
       {
         await using _ = await replaced(stage, { node, path: `${folder}/server.crt`, content: 'garbage' });

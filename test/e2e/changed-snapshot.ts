@@ -1,4 +1,4 @@
-/** A snapshot of the lab with something in it that the lab has not: served by an etcd of its own on this machine, changed, and saved again. */
+/** Modifies a lab snapshot by restoring it into a temporary local etcd, changing it, and saving it again. */
 import { execFileSync, spawn } from 'node:child_process';
 import { once } from 'node:events';
 import { existsSync } from 'node:fs';
@@ -10,9 +10,9 @@ import type { Lab } from '../lab/cluster.ts';
 const clientUrl = 'http://127.0.0.1:42379';
 const peerUrl = 'http://127.0.0.1:42380';
 
-/** @param change is given etcdctl, with what it says. */
+/** @param change receives a function that runs etcdctl and returns its output. */
 export async function changedSnapshot(options: {
-  /** Whose etcd and tools are used. */
+  /** Provides the etcd binary and tools. */
   readonly lab: Pick<Lab, 'etcdDirectory'>;
   readonly from: string;
   readonly into: string;

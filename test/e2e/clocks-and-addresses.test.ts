@@ -12,10 +12,13 @@ import { expectCode } from '../local/expect-code.ts';
 const directions = ['ahead', 'behind'] as const;
 const hourSeconds = 3600;
 
-describe('clocks that are wrong, and addresses of version 6', () => {
+describe('clock skew and IPv6', () => {
   let stage: Stage;
   let library: string;
-  /** What libfaketime is told. Behind by more than the cluster is old, no certificate of Kubernetes' would be good yet. */
+  /**
+   * Offsets for libfaketime. The clock can't be behind by more than the cluster's age, or Kubernetes' certificates
+   * wouldn't be valid yet.
+   */
   let offsets: Record<(typeof directions)[number], string>;
   beforeAll(async () => {
     stage = await openStage();
@@ -31,7 +34,7 @@ describe('clocks that are wrong, and addresses of version 6', () => {
   const withClock = (direction: keyof typeof offsets) => ({ LD_PRELOAD: library, FAKETIME: offsets[direction] });
 
   testAll.each(directions)(
-    "the laptop's clock is an hour %s: both ways work, and an access file issued there is good",
+    "with the laptop's clock an hour %s, both connection methods work and a new access file is valid",
     async (direction) => {
       expectCode(await stage.plugin(['status'], { environment: withClock(direction) }), 0);
       expectCode(await straight(['status'], withClock(direction)), 0);
@@ -47,7 +50,7 @@ describe('clocks that are wrong, and addresses of version 6', () => {
   );
 
   testAll.each(directions)(
-    "a node's clock is an hour %s: its agent is reached by the plugin and by the others, and reaches them",
+    "with a node's clock an hour %s, its agent still talks to the plugin and the other agents",
     async (direction) => {
       await using _ = await agentClock(stage, 'cp2', offsets[direction]);
       const { document, code } = await stage.status(['--access', stage.accessFile]);
@@ -65,7 +68,7 @@ describe('clocks that are wrong, and addresses of version 6', () => {
   );
 
   testAll(
-    'nodes that are known by addresses of version 6 alone',
+    'reaches nodes that have only IPv6 addresses',
     async () => {
       await run(['ip', '-6', 'address', 'replace', 'fd99::1/64', 'dev', 'labbr', 'nodad']);
       for (const [at, { name }] of stage.lab.nodes.entries())

@@ -1,4 +1,4 @@
-/** A disk spoils one page of one member's database, on a cluster with scheduled backups and increments. */
+/** Corrupts one page of one member's database on a cluster with scheduled backups and increments. */
 import { afterAll, beforeAll, expect, test } from '@jest/globals';
 import { generateIdentity, identityToRecipient } from 'age-encryption';
 import { writeFileSync } from 'node:fs';
@@ -13,7 +13,7 @@ import { before, consent, restoreCaseMs as caseMs, Restoring } from './restoring
 import { clusterName, roles } from './stage.ts';
 
 const url = 's3://etcd-backups/demo';
-/** A tick a minute, the turns of three nodes, and what a loaded machine takes for a backup. */
+/** One minute until the next tick, plus three nodes' turns and time for a backup on a busy machine. */
 const nextTickMs = 180_000;
 const database = '/var/lib/etcd/member/snap/db';
 
@@ -39,14 +39,14 @@ async function installWithBackups(): Promise<void> {
   const credentials = `[default]\naws_access_key_id = ${accessKeyId}\naws_secret_access_key = ${secretAccessKey}\n`;
   writeFileSync(join(restoring.stage.work, 'key.txt'), `${identity}\n`, { mode: 0o600 });
   writeFileSync(join(restoring.stage.work, 'credentials'), credentials, { mode: 0o600 });
-  // install has no flag for an endpoint, and keeps the store that it finds.
+  // install has no endpoint flag, but keeps an existing store.
   const server = ['--endpoint', swift.endpoint, '--region', swift.region, '--credentials-file', 'credentials'];
   await plugin('store', 'add', 'main', url, ...server, '--encrypt-to', await identityToRecipient(identity));
   await plugin('install', '--name', clusterName, '--backup-to', url, ...consent);
   await plugin('schedule', 'set', 'main', '--cron', '* * * * *', '--increments', '1m');
 }
 
-/** Full backups whose tick is later than `stamp`. */
+/** Lists the full backups scheduled after `stamp`. */
 async function backupsAfter(stamp: string) {
   const { snapshots } = JSON.parse(await plugin('snapshot', 'list', 'main', '-o', 'json')) as {
     snapshots: { name: string; state: string; node: string | null }[];
@@ -68,7 +68,8 @@ test(
     await installWithBackups();
     const { follower } = await roles(stage);
 
-    // A new revision: etcd would crash if it compacted the bad page, and API servers only compact what is five minutes old.
+    // Use a new revision: etcd would crash if it compacted the bad page, and API servers only compact revisions older
+    // than five minutes.
     const name = `spoilt-${Date.now()}`;
     await stage.kubectl('-n', before, 'create', 'configmap', name, `--from-literal=a=${'b'.repeat(3000)}`);
     const offsets = `grep -abo /registry/configmaps/${before}/${name} ${database} | cut -d: -f1`;

@@ -1,4 +1,6 @@
-/** A node that is gone for good in the middle of a restore, on the lab: the others go on without it. The lab is made anew at the end. */
+/**
+ * A lab node dies permanently during a restore, and the others continue without it. The lab is recreated afterwards.
+ */
 import { afterAll, beforeAll, describe, expect } from '@jest/globals';
 import { makeLabAnew } from './injuries.ts';
 import { restoreCaseMs as caseMs, Restoring, say } from './restoring.ts';
@@ -7,7 +9,7 @@ import { done, expectCode } from '../local/expect-code.ts';
 
 const dead = 'cp3';
 
-describe('a node that is gone for good in the middle', () => {
+describe('a node that dies during a restore', () => {
   let restoring: Restoring;
 
   beforeAll(async () => {
@@ -22,7 +24,7 @@ describe('a node that is gone for good in the middle', () => {
   }, caseMs);
 
   testAll(
-    'the others go on without it, and when it is back it is stopped, and what it was in the middle of is over',
+    'resumes without the node, which is fenced and abandons the operation when it returns',
     async () => {
       const { stage } = restoring;
       const stopped = await restoring.whenBegun(`exchange.${dead}.exchange`, () =>

@@ -1,4 +1,4 @@
-/** What the doctor says on the real cluster: nothing where nothing is wrong, and the right thing first where something is. */
+/** Runs doctor on the real cluster. It must report nothing when healthy, and otherwise list the right finding first. */
 import { afterAll, afterEach, beforeAll, describe, expect, test } from '@jest/globals';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { until } from '../lab/command.ts';
@@ -33,14 +33,14 @@ describe('doctor', () => {
     const { code, stdout } = await stage.plugin(['doctor', '-o', 'json', ...flags]);
     const { findings } = JSON.parse(stdout) as Said;
     const said = findings
-      // The disk is the machine's that the lab runs on, with whatever else runs there.
+      // The lab shares its disk with everything else on the host.
       .filter(({ rule }) => rule !== 'slow-disk')
       .map(({ severity, rule, where }) => `${severity} ${rule} ${where.join()}`.trim());
     const isNote = (line: string) => line.startsWith('info');
     return { code, findings, alarms: said.filter((line) => !isNote(line)), notes: said.filter(isNote) };
   }
 
-  /** On a busy machine API servers and members that have just started need a while before nothing is wrong with them. */
+  /** Retries, because freshly started API servers and members need time to settle on a busy machine. */
   async function untilAlarmsAre(...wanted: string[]): Promise<void> {
     const saysSo = async () => {
       const { code, findings, alarms } = await doctor();
@@ -51,11 +51,11 @@ describe('doctor', () => {
   }
 
   test(
-    'a healthy cluster: no alarm; that kubeadm’s manifest names its node alone is a note',
+    'reports no problems on a healthy cluster, only a note about single-member kubeadm manifests',
     async () => {
       await untilAlarmsAre();
       const { notes } = await doctor();
-      // kubeadm's own, unless something has rewritten it since.
+      // kubeadm's manifest lists only its own node, unless an earlier test has rewritten it.
       const alone: string[] = [];
       for (const { name } of stage.lab.nodes) {
         const text = await stage.shell(name, 'cat /etc/kubernetes/manifests/etcd.yaml');
@@ -70,7 +70,7 @@ describe('doctor', () => {
   );
 
   test(
-    'a member that hangs: down, quorum is there, and nothing is to be recovered',
+    'reports a hung member as down, without suggesting recover or restore',
     async () => {
       await using _ = await pausedEtcd(stage, 'cp3');
       await sleep(3_000);
@@ -82,7 +82,7 @@ describe('doctor', () => {
   );
 
   test(
-    'a copy in the manifest directory',
+    'warns about a copy of a manifest in the manifest directory',
     async () => {
       const copy = '/etc/kubernetes/manifests/kube-scheduler.yaml.bak';
       await stage.shell('cp2', `cp /etc/kubernetes/manifests/kube-scheduler.yaml ${copy}`);
@@ -96,7 +96,7 @@ describe('doctor', () => {
   );
 
   testAll(
-    'the API servers are gone: past them, and etcd is well',
+    'bypasses stopped API servers and finds etcd healthy',
     async () => {
       await using _ = await withoutApiServers(stage);
       await untilAlarmsAre();
@@ -104,11 +104,11 @@ describe('doctor', () => {
     caseTimeoutMs,
   );
 
-  test('every certificate of etcd has expired on every node: found, renewed, and the cluster is back', async () => {
+  test('finds expired etcd certificates on all nodes, and certs renew brings the cluster back', async () => {
     const nodes = stage.lab.nodes.map(({ name }) => name);
     for (const node of nodes)
       for (const path of certificates)
-        // Not undone: what renews them is what puts it right.
+        // Not undone, because `certs renew` is the repair.
         await replaced(stage, { node, path, content: await expiredCertificate(stage, { node, path }) });
     await Promise.all(nodes.map((node) => stage.shell(node, 'pkill -9 -x etcd')));
     await sleep(5_000);
@@ -126,7 +126,7 @@ describe('doctor', () => {
   }, 300_000);
 
   testAll(
-    'renewed one node after the other: one API server or another answers throughout',
+    'certs renew keeps at least one API server available throughout',
     async () => {
       const answers: boolean[] = [];
       const over = new AbortController();

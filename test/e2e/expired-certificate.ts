@@ -3,7 +3,7 @@ import { dirname, join } from 'node:path';
 import { openssl } from './stage.ts';
 import type { Stage } from './stage.ts';
 
-/** As the one on the node: its key, its subject, its authority; but of 2020. */
+/** Issues a certificate like the node's, with the same key and CA, that expired in 2020. */
 export async function expiredCertificate(
   { shell, lab }: Stage,
   { node, path }: { readonly node: string; readonly path: string },
@@ -31,7 +31,7 @@ export async function expiredCertificate(
   }
 }
 
-/** `openssl ca` is the command whose dates can be set in every version. */
+/** Uses `openssl ca`, because it can set validity dates in every OpenSSL version. */
 async function signed(at: (name: string) => string, days: readonly string[]): Promise<void> {
   const [, from = '', , to = ''] = days;
   writeFileSync(at('index'), '');

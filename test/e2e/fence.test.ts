@@ -1,6 +1,6 @@
 /**
- * A restore without a node that is gone, on the lab, and what happens when that node comes back: static pods, a kubelet that starts them at boot, an
- * agent that has never heard of the restore. The lab is made anew at the end: what was fenced is not taken back in here.
+ * Restores the lab without a dead node, then boots that node: its kubelet starts the static pods, and its agent knows
+ * nothing of the restore. The lab is recreated afterwards, because the fenced node is never rejoined.
  */
 import { afterAll, beforeAll, describe, expect, test } from '@jest/globals';
 import { makeLabAnew } from './injuries.ts';
@@ -13,10 +13,10 @@ import { done } from '../local/expect-code.ts';
 const dead = 'cp3';
 const living = ['cp1', 'cp2'];
 const fencedWithinMs = 10_000;
-// The unit on the host: pods of a DaemonSet do not come back without an API server.
+// Matches the host's systemd unit. DaemonSet pods don't come back without an API server.
 const agentRuns = "pgrep -f '[k]ubectl-etcd-agent.cjs serve' > /dev/null";
 
-describe('a node that is left out', () => {
+describe('a node left out of a restore', () => {
   let restoring: Restoring;
   let stage: Stage;
   let id = '';
@@ -32,7 +32,7 @@ describe('a node that is left out', () => {
   }, caseMs);
 
   test(
-    'is not left out while it answers, and not without a word; then the others are restored without it',
+    'can be left out only when it is unreachable and declared dead',
     async () => {
       const refused = async (reason: RegExp, ...flags: string[]) => {
         const ran = await restoring.restore(...flags);
@@ -59,12 +59,12 @@ describe('a node that is left out', () => {
   );
 
   test(
-    'comes back with all that it had: its agent stops etcd and API server within 10 s, and its data stays',
+    'stops etcd and the API server within 10 s of reconnecting, and keeps its data',
     async () => {
-      // Nobody can tell it anything while its kubelet starts what it had.
+      // Keep the node unplugged while its kubelet starts the old pods.
       await stage.lab.happens('unplug', dead);
       await stage.lab.happens('boot', dead);
-      // A kubelet that has just been started may start etcd a second time.
+      // A freshly started kubelet may start etcd a second time.
       const both = `${agentRuns} && pidof etcd > /dev/null`;
       const plugged = (
         await stage.shell(dead, `for i in $(seq 600); do ${both} && date +%s%3N && exit 0; sleep 0.2; done; exit 1`)
@@ -74,14 +74,14 @@ describe('a node that is left out', () => {
       expect(await restoring.manifestsOn(dead)).toBe('');
       expect(await stage.shell(dead, 'ls -A /var/lib/etcd /var/lib/etcd/member')).toMatch(/member\n[^]*snap\nwal\n/);
       await stage.shell(dead, `! ls /var/lib/etcd-kubectl-etcd/${id}`);
-      // The new cluster is not touched by it.
+      // The new cluster is unaffected.
       await restoring.expectServed();
     },
     caseMs,
   );
 
   test(
-    'is named by every command that one would ask, with what can be done and what cannot',
+    'shows as fenced in status, operation and kept, and is refused by restore',
     async () => {
       const status = await stage.plugin(['status', '--access', stage.accessFile]);
       expect(status.stdout + status.stderr).toContain(
@@ -102,13 +102,14 @@ describe('a node that is left out', () => {
             'm',
           ),
         );
-      // What it holds is not deleted with the rest, and it takes part in nothing.
+      // `kept delete --all` keeps the fenced node's manifests, and a restore refuses the node.
       done(await stage.plugin(['kept', 'delete', '--all', ...consent]));
       expect((await stage.plugin(['kept', 'list'])).stdout).toMatch(/^cp3 .*etcd\.yaml/m);
       const again = await restoring.restore();
       expect(again).toMatchObject({ code: 5 });
       expect(again.stderr).toMatch(/it is fenced by/);
-      // Since Kubernetes 1.33 a kubelet asks the API server beside it. That one is stopped, so nobody hears of the agent's pod.
+      // Since Kubernetes 1.33 a kubelet talks to its local API server. That one is stopped, so the agent's pod is never
+      // reported.
       const kubelet = await stage.shell(dead, 'cat /etc/kubernetes/kubelet.conf');
       const address = stage.lab.nodes.find(({ name }) => name === dead)?.address ?? '';
       expect((await stage.install()).code).toBe(kubelet.includes(address) ? 3 : 0);
@@ -118,7 +119,7 @@ describe('a node that is left out', () => {
   );
 
   testAll(
-    'stays stopped: a manifest that is put back, the agent killed, a reboot',
+    'stays stopped after a manifest is put back, the agent is killed or the node reboots',
     async () => {
       const put = `cp /etc/kubernetes/kubectl-etcd/${id}/etcd.yaml /etc/kubernetes/manifests/etcd.yaml`;
       await stage.shell(dead, `${put}; pkill -9 -f '[k]ubectl-etcd-agent.cjs serve'; sleep 15; ! pidof etcd`);
@@ -132,7 +133,7 @@ describe('a node that is left out', () => {
   );
 
   testAll(
-    'is left out of the next restore by name, and the others are restored again',
+    'can be left out of the next restore with --nodes',
     async () => {
       const ran = await restoring.restore('--nodes', living.join(','), '-o', 'json');
       done(ran);
@@ -141,7 +142,10 @@ describe('a node that is left out', () => {
     caseMs,
   );
 
-  /** From then on, by the node's clock, until neither etcd nor an API server runs, and none comes for ten seconds. */
+  /**
+   * Returns the time from `begun`, on the node's clock, until etcd and the API server stop and stay stopped for ten
+   * seconds.
+   */
   async function msUntilStopped(begun: string): Promise<number> {
     const watch =
       'gone=; for i in $(seq 600); do now=$(date +%s%3N); ' +

@@ -1,4 +1,4 @@
-/** Members come and go on a lab of five nodes: one, three, five; and one takes the place of another. The lab is as large as before at the end. */
+/** Adds, removes and replaces members on a five-node lab. The lab gets its original size back afterwards. */
 import { afterAll, beforeAll, describe, expect } from '@jest/globals';
 import { endEtcd, labOf } from './injuries.ts';
 import { consent, restoreCaseMs as caseMs } from './restoring.ts';
@@ -31,7 +31,7 @@ describe('on five nodes', () => {
   };
   const addressOf = (node: string) => stage.lab.nodes.find(({ name }) => name === node)?.address ?? '';
 
-  /** Exactly these vote, and what starts each of them names exactly these. */
+  /** Expects exactly these voting members. With three or more, each manifest must list exactly these too. */
   async function expectMembers(...nodes: string[]): Promise<void> {
     const { members } = JSON.parse((await past('member', 'list', '-o', 'json')).stdout) as {
       members: { node: string; role: string; healthy: boolean }[];
@@ -49,7 +49,7 @@ describe('on five nodes', () => {
   }
 
   testAll(
-    'five members become three and one, the leader’s first; then three and five, learners first',
+    'scales from five members to one, leader first, and back to five through learners',
     async () => {
       done(await past('member', 'move-leader', 'cp5'));
       await member('remove', 'cp5');
@@ -71,7 +71,7 @@ describe('on five nodes', () => {
   );
 
   testAll(
-    'two are wiped, and each has begun a cluster of its own: three go on, and have both back',
+    'brings back two wiped nodes that each started their own cluster',
     async () => {
       const wiped = ['cp4', 'cp5'];
       for (const node of wiped) {
@@ -100,7 +100,7 @@ describe('on five nodes', () => {
   );
 
   testAll(
-    'a node of another name and address, which has nothing of etcd’s, takes the place of one that is off for good',
+    'replaces a dead node with a bare node that has a different name and address',
     async () => {
       await member('remove', 'cp5');
       await stage.shell(
@@ -113,7 +113,7 @@ describe('on five nodes', () => {
       expect(refused.stderr).toContain('--dead cp4');
       await member('replace', 'cp4', '--with', 'cp5', '--dead', 'cp4');
       await expectMembers('cp1', 'cp2', 'cp3', 'cp5');
-      // Back after all, with its old data: let in nowhere, until it is a member anew.
+      // cp4 returns with its old data, and stays out of the cluster until it is added again.
       await stage.lab.happens('boot', 'cp4');
       await stage.shell(
         'cp4',

@@ -1,10 +1,13 @@
-/** What is done to the lab, each undone at the end of its block: `await using paused = await pausedEtcd(stage, 'cp2')`. */
+/**
+ * Faults to inject into the lab. Each is undone at the end of its block: `await using paused = await pausedEtcd(stage,
+ * 'cp2')`.
+ */
 import { down } from '../lab/down.ts';
 import { currentState } from '../lab/state.ts';
 import { up } from '../lab/up.ts';
 import type { Stage } from './stage.ts';
 
-/** On a node, for its shell; the kubelet starts it again. */
+/** Shell command that kills a node's etcd. The kubelet restarts it. */
 export const endEtcd = 'pkill -9 -x etcd || true';
 
 /** Undone at the end of its block, or earlier by `undo`. */
@@ -12,13 +15,13 @@ export interface Injury extends AsyncDisposable {
   readonly undo: () => Promise<void>;
 }
 
-/** etcd on a node neither runs nor ends: it answers nobody, and its connections stay. */
+/** Freezes a node's etcd, so that it keeps its connections open but never responds. */
 export async function pausedEtcd({ shell }: Stage, node: string): Promise<Injury> {
   await shell(node, 'kill -STOP $(pidof etcd)');
   return undoing(() => shell(node, 'kill -CONT $(pidof etcd)'));
 }
 
-/** The pod's etcd dies whenever it is started, until somebody takes its manifest away. */
+/** Kills the pod's etcd whenever it starts, until its manifest is removed. */
 export async function crashingEtcd({ shell }: Stage, node: string): Promise<Injury> {
   const kill = 'for pid in $(pidof etcd); do grep -q kubepods /proc/$pid/cgroup && kill -9 $pid; done';
   const loop = `while [ -e /etc/kubernetes/manifests/etcd.yaml ]; do ${kill}; sleep 0.2; done`;
@@ -26,14 +29,14 @@ export async function crashingEtcd({ shell }: Stage, node: string): Promise<Inju
   return undoing(() => shell(node, 'systemctl stop etcd-crashes 2> /dev/null || true'));
 }
 
-/** A file or folder of a node is not where it was. */
+/** Moves a file or directory on a node out of the way. */
 export async function movedAside({ shell }: Stage, node: string, path: string): Promise<Injury> {
   const aside = `/root/aside${path.replaceAll('/', '-')}`;
   await shell(node, `mv ${path} ${aside}`);
   return undoing(() => shell(node, `mv ${aside} ${path}`));
 }
 
-/** A file of a node has another content. Its owner and mode stay. */
+/** Replaces the content of a file on a node, keeping its owner and mode. */
 export async function replaced(
   { shell }: Stage,
   { node, path, content }: { readonly node: string; readonly path: string; readonly content: string },
@@ -43,24 +46,24 @@ export async function replaced(
   return undoing(() => shell(node, `mv ${aside} ${path}`));
 }
 
-/** The node's network cable is pulled. Nobody is told: packets are lost, and its own link stays up. */
+/** Silently drops all of the node's packets. Its own link stays up. */
 export async function unplugged({ lab }: Pick<Stage, 'lab'>, node: string): Promise<Injury> {
   await lab.happens('unplug', node);
   return undoing(() => lab.happens('plug', node));
 }
 
-/** These nodes are off, all at once. Undone, they boot; the cluster takes longer: `lab.untilHealthy`. */
+/** Powers off the nodes simultaneously. Undoing boots them; use `lab.untilHealthy` to wait for the cluster. */
 export async function poweredOff({ lab }: Pick<Stage, 'lab'>, ...nodes: readonly string[]): Promise<Injury> {
   await lab.happens('power-cut', ...nodes);
   return undoing(() => lab.happens('boot', ...nodes));
 }
 
-/** No API server runs on any node, and no kubelet starts one. Undone, they come back; the cluster takes longer: `lab.untilHealthy`. */
+/** Stops the API server on every node. Undoing starts them again; use `lab.untilHealthy` to wait for the cluster. */
 export async function withoutApiServers(stage: Stage): Promise<Injury> {
   const manifest = '/etc/kubernetes/manifests/kube-apiserver.yaml';
   const nodes = stage.lab.nodes.map(({ name }) => name);
   const moved = await Promise.all(nodes.map((node) => movedAside(stage, node, manifest)));
-  // The kubelet's own stop is a graceful one and takes half a minute; and it may just have begun to start another one.
+  // The kubelet's graceful stop takes half a minute, and it may be starting another API server right now.
   const end =
     'quiet=0; for i in $(seq 300); do if pkill -9 -x kube-apiserver; then quiet=0; else quiet=$((quiet+1)); fi; ' +
     '[ $quiet -ge 10 ] && exit 0; sleep 0.2; done; echo it comes back; exit 1';
@@ -72,13 +75,13 @@ export async function withoutApiServers(stage: Stage): Promise<Injury> {
   });
 }
 
-/** The kubelet of a node does not run: nobody gets in by exec, and no pod is started or ended. */
+/** Stops a node's kubelet, so that exec fails and no pods start or stop. */
 export async function withoutKubelet({ shell }: Stage, node: string): Promise<Injury> {
   await shell(node, 'systemctl stop kubelet');
   return undoing(() => shell(node, 'systemctl start kubelet'));
 }
 
-/** Waits until etcd on a node has gone, or has come. */
+/** Waits until a node's etcd has stopped or started. */
 export async function untilEtcd({ shell }: Stage, node: string, wanted: 'gone' | 'there'): Promise<void> {
   const question = wanted === 'gone' ? '! pidof etcd' : 'pidof etcd';
   await shell(
@@ -87,13 +90,13 @@ export async function untilEtcd({ shell }: Stage, node: string, wanted: 'gone' |
   );
 }
 
-/** For what cannot be undone: the same lab as when it was new. Every stage that is open is over. */
+/** Recreates the lab after damage that can't be undone. This invalidates every open stage. */
 export async function makeLabAnew({ lab }: Pick<Stage, 'lab'>): Promise<void> {
   await down();
   await up(lab.shape);
 }
 
-/** A lab of so many nodes, with the etcd of the one that there is. @returns how many it had. */
+/** Recreates the lab with `count` nodes and the same etcd. @returns the previous number of nodes. */
 export async function labOf(count: number): Promise<number> {
   const shape = await currentState();
   if (shape.count === count) return count;

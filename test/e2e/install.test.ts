@@ -8,12 +8,12 @@ import { caseTimeoutMs, clusterName, openStage, testAll } from './stage.ts';
 import type { Stage } from './stage.ts';
 import { expectCode } from '../local/expect-code.ts';
 
-/** What install leaves on a node's disk. */
+/** Lists the files that install puts on a node. */
 const traces =
   'ls -d /var/lib/kubectl-etcd /var/lib/kubectl-etcd/* /etc/systemd/system/kubectl-etcd-agent.service /usr/local/bin/kubectl-etcd 2> /dev/null; true';
 const agents = "pgrep -cf '^/[^ ]*/node .*kubectl-etcd-agent.cjs'; true";
 
-/** Three pods are replaced, one after the other, more than once; for each the kubelet may take a minute. */
+/** Three pods are replaced in sequence, more than once, and the kubelet may take a minute for each. */
 const whileReplacedMs = 3 * caseTimeoutMs;
 
 describe('install and uninstall', () => {
@@ -35,9 +35,9 @@ describe('install and uninstall', () => {
   const uninstall = () => stage.plugin(['uninstall']);
 
   test(
-    'uninstall: everything is gone, on the nodes too; again: nothing is installed',
+    'uninstall removes everything, including files on the nodes, and does nothing the second time',
     async () => {
-      // As the agent itself does when it looks at etcd in its last second.
+      // Simulate the agent writing to its directory just before it stops.
       const writtenLate = stage.shell(
         'cp1',
         'd=/var/lib/kubectl-etcd; for i in $(seq 600); do [ -e $d/etcd-version ] || break; sleep 0.05; done; mkdir -p $d/tools',
@@ -56,7 +56,7 @@ describe('install and uninstall', () => {
     caseTimeoutMs,
   );
 
-  test('without agents every command says so, and what to do', async () => {
+  test('without agents, commands fail and suggest install', async () => {
     const status = await stage.plugin(['status']);
     expectCode(status, 1);
     expect(status.stdout + status.stderr).toMatch(/no agent[^]*kubectl etcd install/);
@@ -71,7 +71,7 @@ describe('install and uninstall', () => {
   }, 60_000);
 
   test(
-    'install --name: an agent answers on every node; again: up to date, and no pod is replaced',
+    'install --name starts an agent on every node, and a second install replaces no pods',
     async () => {
       const ran = await stage.plugin(['install', '--name', clusterName]);
       expectCode(ran, 0);
@@ -90,21 +90,24 @@ describe('install and uninstall', () => {
     caseTimeoutMs,
   );
 
-  test.each(['', '../x', 'a b', '-x', 'x'.repeat(64)])('install --name "%s": refused, exit 2', async (name) => {
-    const ran = await stage.plugin(['install', `--name=${name}`]);
-    expect({ code: ran.code, stdout: ran.stdout }).toEqual({ code: 2, stdout: '' });
-    expect(ran.stderr).toMatch(/not a valid cluster name[^]*next .*--name/);
-  });
+  test.each(['', '../x', 'a b', '-x', 'x'.repeat(64)])(
+    'install --name "%s" is refused with exit code 2',
+    async (name) => {
+      const ran = await stage.plugin(['install', `--name=${name}`]);
+      expect({ code: ran.code, stdout: ran.stdout }).toEqual({ code: 2, stdout: '' });
+      expect(ran.stderr).toMatch(/not a valid cluster name[^]*next .*--name/);
+    },
+  );
 
   testAll(
-    'an image that cannot be pulled: exit 3 by the time given, naming nodes and why; install puts it right',
+    'an image that cannot be pulled gives exit code 3 at the timeout, with nodes and reasons; install repairs it',
     async () => {
       await stage.install();
       const ran = await stage.plugin(['install', '--image', 'registry.invalid/agent:v9', '--timeout', '90']);
       expectCode(ran, 3);
       expect(ran.stdout).toMatch(/^demo: 0 of 3 agents answer\n/);
       expect(ran.stdout).toMatch(/^cp\d +(ErrImagePull|ImagePullBackOff|ContainerCreating)/m);
-      // One agent at a time is replaced: the others are left as they were.
+      // Agents are replaced one at a time, so the others are unchanged.
       expect(ran.stdout).toMatch(/^cp\d +still from an earlier installation/m);
       expect(ran.stderr).toMatch(
         /valid until \d{4}-\d\d-\d\d\.\nAnyone who has it, .* is root on the control plane\.\n/,
@@ -115,7 +118,7 @@ describe('install and uninstall', () => {
   );
 
   testAll(
-    'the default name tells one cluster from the next',
+    'the default name is unique to the cluster',
     async () => {
       await uninstall();
       expect((await stage.plugin(['install'])).stdout).toMatch(/^kubernetes-[0-9a-f]{8}: 3 of 3 agents answer\n/);
@@ -125,7 +128,7 @@ describe('install and uninstall', () => {
   );
 
   testAll(
-    'kubectl apply -k manifests: the same agents, without the plugin',
+    'kubectl apply -k manifests installs working agents without the plugin',
     async () => {
       await uninstall();
       await loadAgentImage(undefined);

@@ -1,4 +1,4 @@
-/** The lab's bad days are what they say they are: what every test of a recovery stands on. */
+/** Checks that the lab's fault commands do what they claim, because all recovery tests rely on them. */
 import { afterEach, beforeAll, describe, expect, test } from '@jest/globals';
 import { connect } from 'node:net';
 import type { Socket } from 'node:net';
@@ -11,7 +11,7 @@ import { poweredOff, unplugged } from './injuries.ts';
 import { caseTimeoutMs, testAll } from './stage.ts';
 import { expectCode } from '../local/expect-code.ts';
 
-describe('the verbs of the lab', () => {
+describe('lab fault commands', () => {
   let lab: Lab;
   beforeAll(async () => {
     lab = await useLab();
@@ -21,7 +21,7 @@ describe('the verbs of the lab', () => {
     for (const socket of opened.splice(0)) socket.destroy();
   });
 
-  /** A connection to a node's API server, and everything that is heard on it, from the other side or from the kernel. */
+  /** Connects to a node's API server and records all data and socket events. */
   const connection = async (node: string) => {
     const socket = connect(apiServerPort, lab.nodes.find(({ name }) => name === node)?.address ?? '');
     opened.push(socket);
@@ -33,7 +33,7 @@ describe('the verbs of the lab', () => {
   };
 
   test(
-    'unplugged: every packet is lost, both ways, and nobody is told; plugged in, the same connection goes on',
+    'unplug silently drops packets in both directions, and a connection survives until plug',
     async () => {
       const { socket, heard } = await connection('cp2');
       await using injury = await unplugged({ lab }, 'cp2');
@@ -44,7 +44,7 @@ describe('the verbs of the lab', () => {
       expect(heard).toEqual([]);
 
       await injury.undo();
-      await once(socket, 'data'); // the kernel says it again, and the server hears the question: this is no TLS
+      await once(socket, 'data'); // after a TCP retransmit, the server rejects the non-TLS request
       expect(heard[0]).toMatch(/^HTTP\/1.0 400/);
       await lab.untilHealthy({ timeoutMs: 60_000 });
     },
@@ -52,7 +52,7 @@ describe('the verbs of the lab', () => {
   );
 
   test(
-    'two of three lose their power at once: nobody is told, nothing of them runs, the quorum is lost, and they come back',
+    'power-cut silently stops two nodes at once, and quorum is lost until they boot',
     async () => {
       const connections = await Promise.all(['cp2', 'cp3'].map(connection));
       {
@@ -62,20 +62,20 @@ describe('the verbs of the lab', () => {
         await expect(lab.on('cp3', ['true'])).rejects.toMatchObject({ reason: 'node-off', node: 'cp3' });
         const put = await lab.etcdctl('cp1', ['--command-timeout=2s', 'put', 'lab-verbs', 'lost']);
         expect(put.code).not.toBe(0);
-        await lab.happens('power-cut', 'cp2'); // once more: there is nothing to do
+        await lab.happens('power-cut', 'cp2'); // a second power-cut does nothing
       }
       await lab.untilHealthy({ timeoutMs: 120_000 });
     },
     caseTimeoutMs,
   );
 
-  test('a name that is no node: nothing is done, to the others neither', async () => {
+  test('rejects an unknown node without touching the valid ones', async () => {
     await expect(lab.happens('power-cut', 'cp1', 'cp10')).rejects.toMatchObject({ reason: 'usage', exit: 2 });
     expectCode(await lab.on('cp1', ['true']), 0);
   });
 
   testAll(
-    'wiped: a machine of the same name and address with nothing of the cluster, which kubeadm join takes in again',
+    'wipe leaves a bare machine with the same name and address, which kubeadm can join again',
     async () => {
       await lab.happens('wipe', 'cp3');
       const left = ['/etc/kubernetes', '/var/lib/etcd', '/var/lib/kubectl-etcd'].map((path) => `ls -A ${path}`);

@@ -1,4 +1,4 @@
-/** Members added and replaced on the lab: onto a node that was stripped of everything of etcd's, and onto a fresh machine. */
+/** Adds and replaces members in the lab, on a node stripped of all etcd files and on a fresh machine. */
 import { afterAll, afterEach, beforeAll, describe, expect, test } from '@jest/globals';
 import { join } from 'node:path';
 import { run } from '../lab/command.ts';
@@ -8,10 +8,10 @@ import { openStage, testAll } from './stage.ts';
 import type { Stage } from './stage.ts';
 import { done } from '../local/expect-code.ts';
 
-describe('a member is added', () => {
+describe('adding a member', () => {
   let stage: Stage;
 
-  /** Since 1.33 the kubelet of a control-plane node asks its own API server alone, which needs etcd beside it. */
+  /** Since 1.33 a control-plane kubelet talks only to its local API server, which needs a local etcd. */
   let needsLocalEtcd = false;
 
   beforeAll(async () => {
@@ -29,7 +29,10 @@ describe('a member is added', () => {
   const addressOf = (node: string) => stage.lab.nodes.find(({ name }) => name === node)?.address ?? '';
   const manifestOf = (node: string) => stage.shell(node, 'cat /etc/kubernetes/manifests/etcd.yaml');
 
-  /** All vote, what was written before is on the new one, and its API server and etcd are those that kubeadm would have made. */
+  /**
+   * Expects that all members vote, and that the new one has the earlier write, a ready API server and a manifest like
+   * kubeadm's.
+   */
   async function expectThere(node: string, written: string): Promise<void> {
     const { members } = JSON.parse((await past('member', 'list', '-o', 'json')).stdout) as {
       members: { node: string; role: string; healthy: boolean }[];
@@ -58,7 +61,7 @@ describe('a member is added', () => {
   };
 
   test(
-    'onto a node without manifest, certificates and authority: all is brought there, and the manifests of all say who is there',
+    'provides a bare node with manifest, certificates and CA, and updates the member list in all manifests',
     async () => {
       done(await past('member', 'remove', 'cp3', ...consent));
       await stage.shell(
@@ -95,7 +98,7 @@ describe('a member is added', () => {
   );
 
   test(
-    'a fresh machine of the same name takes the place of the one that is lost',
+    'replaces a lost node with a fresh machine of the same name',
     async () => {
       await write('/replaced');
       await stage.lab.happens('wipe', 'cp3');
@@ -116,13 +119,13 @@ describe('a member is added', () => {
   );
 
   testAll(
-    'the same, where nobody brings the agent: its program is copied there from another node, and run once',
+    'replaces a lost node after the agent is copied to it by hand',
     async () => {
       if (needsLocalEtcd) return;
       await write('/copied');
       await stage.lab.happens('wipe', 'cp3');
       await joinAsControlPlane('cp3', '--skip-phases=preflight,check-etcd,control-plane-join/etcd');
-      // As docs/members.md says, but for ssh.
+      // Follows docs/members.md, without ssh.
       const lab = join(checkout, 'hack/lab');
       const program = '/var/lib/kubectl-etcd/program/current/kubectl-etcd-agent';
       await run([
@@ -133,7 +136,7 @@ describe('a member is added', () => {
       ]);
       const replace = () => past('member', 'replace', 'cp3', ...consent);
       const ran = await replace();
-      // The pod that keeps the agent may come at this very moment, and start it anew.
+      // The keeper pod may start just now and restart the agent.
       done(ran.stderr.includes('does not answer') ? await replace() : ran);
       await expectThere('cp3', '/copied');
     },
@@ -141,12 +144,12 @@ describe('a member is added', () => {
   );
 
   test(
-    'an API server that names all members one by one is told of one that leaves, and of one that comes; the others are left alone',
+    'updates an API server that lists all members on remove and add, and leaves the others alone',
     async () => {
       const file = '/etc/kubernetes/manifests/kube-apiserver.yaml';
       const list = (...nodes: string[]) => nodes.map((node) => `https://${addressOf(node)}:2379`).join();
       const withList = (wanted: string) => `sed 's#--etcd-servers=.*#--etcd-servers=${wanted}#' /root/before.yaml`;
-      // Every other character is what it was.
+      // The rest of the file must be unchanged.
       const expectList = (wanted: string) => stage.shell('cp2', `${withList(wanted)} | cmp - ${file}`);
       const all = list('cp1', 'cp2', 'cp3');
       await stage.shell(
@@ -168,7 +171,7 @@ describe('a member is added', () => {
   );
 
   testAll(
-    'rejoin: manifest and certificates are lost, and the member is still listed',
+    'rejoins a listed member that has lost its manifest and certificates',
     async () => {
       await write('/rejoined');
       await stage.shell(
@@ -182,7 +185,7 @@ describe('a member is added', () => {
     caseMs,
   );
 
-  /** As docs/members.md says. */
+  /** Follows docs/members.md. */
   async function joinAsControlPlane(node: string, ...flags: readonly string[]): Promise<void> {
     const key = (
       await stage.shell('cp1', 'kubeadm certs certificate-key 2>/dev/null || kubeadm alpha certs certificate-key')

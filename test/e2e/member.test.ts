@@ -1,4 +1,4 @@
-/** A member of the lab brought back while the others go on under a write load: static pods as kubeadm writes them. */
+/** Rejoins a kubeadm static-pod member in the lab while the others take writes. */
 import { afterAll, afterEach, beforeAll, describe, expect, test } from '@jest/globals';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { endEtcd } from './injuries.ts';
@@ -7,7 +7,7 @@ import { openStage, testAll } from './stage.ts';
 import type { Stage } from './stage.ts';
 import { done, expectCode } from '../local/expect-code.ts';
 
-describe('a member', () => {
+describe('member rejoin', () => {
   let stage: Stage;
 
   beforeAll(async () => {
@@ -28,7 +28,10 @@ describe('a member', () => {
       }
     ).members;
 
-  /** It is back, votes, and has everything that was acknowledged meanwhile; its manifest fails closed from now on. */
+  /**
+   * Expects that the member votes and has every acknowledged write, and that its manifest can no longer start a new
+   * cluster.
+   */
   async function expectBack(node: string, old: string, load: WriteLoad): Promise<void> {
     const now = await members();
     expect(now.map((member) => [member.node, member.role === 'learner', member.healthy]).sort()).toEqual(
@@ -46,7 +49,7 @@ describe('a member', () => {
     const there = new Set(stdout.split('\n'));
     expect(written.filter((key) => !there.has(key))).toEqual([]);
     await stage.lab.etcdctl(node, ['del', '/load/', '--prefix']);
-    // Its own API server serves it.
+    // The node's own API server is ready.
     expect(await stage.kubectl('--server', `https://${addressOf(node)}:6443`, 'get', '--raw', '/readyz')).toBe('ok');
   }
 
@@ -54,12 +57,12 @@ describe('a member', () => {
   const idOf = async (node: string) => (await members()).find((member) => member.node === node)?.id ?? '';
 
   test(
-    'on the first node, its data directory wiped: it has made a cluster of its own, and is brought back into that of the others',
+    'rejoins a wiped first node that has started its own cluster',
     async () => {
       const old = await idOf('cp1');
       await using load = new WriteLoad(stage, 'cp2');
-      // As kubeadm init leaves it: only itself, and no state. An agent that knew of its data would keep it from starting.
-      // Not within the kubelet's folder, where an editor's own copy would run as a pod.
+      // Recreate the manifest of kubeadm init: only this node, and no cluster state. The agent must forget the old
+      // data, or it would stop etcd. Edit outside the kubelet's directory, where a temporary copy would run as a pod.
       const manifest = '/etc/kubernetes/manifests/etcd.yaml';
       const alone = `s#--initial-cluster=.*#--initial-cluster=cp1=https://${addressOf('cp1')}:2380#`;
       await stage.shell(
@@ -80,7 +83,7 @@ describe('a member', () => {
   );
 
   test(
-    'with flipped bytes in its database',
+    'rejoins a member with a corrupt database',
     async () => {
       const old = await idOf('cp3');
       await using load = new WriteLoad(stage, 'cp2');
@@ -98,7 +101,7 @@ describe('a member', () => {
   );
 
   testAll(
-    'while another node is off: refused, and nothing is touched',
+    'refuses and changes nothing while another node is off',
     async () => {
       await stage.lab.happens('power-cut', 'cp2');
       const before = await stage.shell('cp3', 'ls /etc/kubernetes/manifests; ls /var/lib');
@@ -111,7 +114,7 @@ describe('a member', () => {
   );
 });
 
-/** Keys one after the other through the member of a node; those that were acknowledged. */
+/** Writes keys continuously through one member and records the acknowledged ones. */
 class WriteLoad implements AsyncDisposable {
   readonly #written: string[] = [];
   readonly #loop: Promise<void>;

@@ -12,11 +12,11 @@ import { expectInTime } from '../local/time-limits.ts';
 import { done, expectCode } from '../local/expect-code.ts';
 
 const ballastBytes = 200 * 1024 ** 2;
-/** Saved by then: enough to be in the middle, little enough to leave time. */
+/** Inject the fault after this many bytes: the save is under way, but far from done. */
 const middleBytes = 8 * 1024 ** 2;
-/** Longer than the time limit for opening a stream. */
+/** Longer than the timeout for opening a stream. */
 const standstillMs = 12_000;
-/** The node that is saved from: not cp1, whose API server the way leads through. */
+/** The node to save from. Not cp1, because the connection goes through its API server. */
 const node = 'cp2';
 
 interface Case {
@@ -26,7 +26,7 @@ interface Case {
   readonly says: RegExp;
 }
 
-/** Each happens in the middle of a save from cp2 through the API server of cp1. */
+/** Faults injected during a save from cp2 through cp1's API server. */
 const cases: readonly (Case & { readonly representative: boolean })[] = [
   {
     what: 'the API server is killed',
@@ -66,7 +66,7 @@ const cases: readonly (Case & { readonly representative: boolean })[] = [
   },
 ];
 
-describe('in the middle of a save', () => {
+describe('faults during a save', () => {
   let stage: Stage;
   beforeAll(async () => {
     stage = await openStage();
@@ -78,12 +78,12 @@ describe('in the middle of a save', () => {
   }, caseTimeoutMs);
   afterEach(() => stage.untilWell(), caseTimeoutMs);
 
-  /** Saves to `file`; calls `happens` once, in the middle. @returns how long the plugin went on after it had happened. */
+  /** Saves to `file` and calls `happens` once, midway. @returns how long the plugin kept running after that. */
   async function save(file: string, happens: (child: ChildProcess) => Promise<unknown>) {
     let happenedMs = Number.NaN;
     let happening: Promise<unknown> = Promise.resolve();
     const ran = await stage.plugin(['snapshot', 'save', file, '--from', node], {
-      // Without an access file there is no way past the API server.
+      // Without an access file, the plugin must go through the API server.
       environment: { HOME: join(stage.work, 'nobody') },
       meanwhile: (child) => {
         happening = middleOf(join(stage.work, file), child).then(async () => {
@@ -103,7 +103,7 @@ describe('in the middle of a save', () => {
   for (const { what, happens, withinMs, says, representative } of cases) {
     const file = `${what.replaceAll(/\W+/g, '-')}.db`;
     (representative ? test : testAll)(
-      `${what}: an error that says so, and no file`,
+      `reports an error and leaves no file when ${what}`,
       async () => {
         const { code, stdout, stderr, wentOnMs } = await save(file, () => happens(stage));
         expect({ code, stdout, left: left(file) }).toEqual({ code: 1, stdout: '', left: [] });
@@ -116,7 +116,7 @@ describe('in the middle of a save', () => {
   }
 
   test(
-    'the node is unplugged: nothing tells us, and it is noticed all the same within 15 s',
+    'detects an unplugged node within 15 s',
     async () => {
       let injury: Injury | undefined;
       try {
@@ -136,7 +136,7 @@ describe('in the middle of a save', () => {
   );
 
   test(
-    'the plugin is killed: a part is left at most, and the next save says what to do with it',
+    'leaves only a .part file when the plugin is killed, and the next save explains how to remove it',
     async () => {
       const ran = await save('killed.db', (child) => Promise.resolve(child.kill('SIGKILL')));
       expect(ran.signal).toBe('SIGKILL');
@@ -150,7 +150,7 @@ describe('in the middle of a save', () => {
   );
 
   test(
-    'the plugin stands still for longer than anything but the stream may take: it goes on where it was',
+    'finishes after the plugin is suspended for longer than the connection timeouts',
     async () => {
       const { code, stderr, wentOnMs } = await save('slow.db', async (child) => {
         child.kill('SIGSTOP');
@@ -164,7 +164,7 @@ describe('in the middle of a save', () => {
   );
 
   testAll(
-    'the pod is deleted with its grace period: the save that is under way is let finish',
+    "finishes when the agent's pod is deleted gracefully",
     async () => {
       done(
         await save('graceful.db', async () =>

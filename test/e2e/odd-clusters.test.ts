@@ -8,14 +8,14 @@ const roleLabels = ['node-role.kubernetes.io/control-plane', 'node-role.kubernet
 const versionLabel = 'app.kubernetes.io/version';
 const node = 'cp3';
 
-describe('clusters that are not as they should be', () => {
+describe('misconfigured clusters', () => {
   let stage: Stage;
   beforeAll(async () => (stage = await openStage()), caseTimeoutMs);
   afterAll(() => stage.close());
   afterEach(() => stage.untilWell(), caseTimeoutMs);
 
   test(
-    'a node without agent: its member is shown all the same, the node is named, save goes elsewhere; install brings it back',
+    'a node without an agent is reported, its member is still shown, and save uses another node',
     async () => {
       await stage.kubectl('label', 'node', node, 'kubectl-etcd-e2e=without');
       try {
@@ -39,7 +39,7 @@ describe('clusters that are not as they should be', () => {
   );
 
   test(
-    'an agent of another version: named by status; install brings it back',
+    'status reports an agent of another version and suggests install',
     async () => {
       const pod = await agentPod(stage, node);
       await stage.kubectl('-n', 'kubectl-etcd', 'label', 'pod', pod, '--overwrite', `${versionLabel}=0.0.9`);
@@ -53,7 +53,7 @@ describe('clusters that are not as they should be', () => {
   );
 
   test(
-    'no control-plane nodes: each command says so; install touches nothing',
+    'commands report that there are no control-plane nodes, and install refuses',
     async () => {
       const labelled = await Promise.all(
         roleLabels.map((label) => stage.kubectl('get', 'nodes', '-l', label, '-o', 'name')),
@@ -79,7 +79,7 @@ describe('clusters that are not as they should be', () => {
   );
 
   testAll(
-    'etcd elsewhere: the agent says what the API server points to',
+    "reports the API server's endpoint when etcd is external",
     async () => {
       const manifest = '/etc/kubernetes/manifests/kube-apiserver.yaml';
       await using etcd = await movedAside(stage, node, '/etc/kubernetes/manifests/etcd.yaml');
@@ -102,7 +102,7 @@ describe('clusters that are not as they should be', () => {
   );
 });
 
-/** The DaemonSet leaves the labelled node alone. */
+/** Patches the DaemonSet to skip the labelled node. */
 async function excludeFromDaemonSet({ kubectl }: Stage): Promise<void> {
   const expression = { key: 'kubectl-etcd-e2e', operator: 'DoesNotExist' };
   const terms = roleLabels.map((key) => ({ matchExpressions: [{ key, operator: 'Exists' }, expression] }));

@@ -1,6 +1,6 @@
 /**
- * One cluster, three nodes that are not as kubeadm leaves them: cp1's etcd reads a configuration file, cp2 has a second etcd for events, and cp3 has
- * lost its disk and founded an empty cluster of its own.
+ * One cluster whose three nodes all differ from a standard kubeadm setup: cp1's etcd reads a configuration file, cp2
+ * has a second etcd for events, and cp3 has lost its disk and started its own empty cluster.
  */
 import { afterAll, beforeAll, describe, expect, test } from '@jest/globals';
 import { readFileSync } from 'node:fs';
@@ -23,7 +23,10 @@ const quarterMs = 15 * 60_000;
 const threeHoursMs = 12 * quarterMs;
 const tls = ['cert-file', 'key-file', 'trusted-ca-file', 'client-cert-auth'];
 
-/** The flags of kubeadm's manifest as a configuration file, whose names for TLS are others, and whose durations are nanoseconds. */
+/**
+ * Converts the flags of kubeadm's manifest to a configuration file, which names the TLS settings differently and gives
+ * durations in nanoseconds.
+ */
 function configurationOf(text: string): string {
   const flags = new Map(
     [...text.matchAll(/^ *- --([a-z-]+)=(.*)$/gm)].map(([, name = '', value = '']) => [name, value]),
@@ -45,11 +48,11 @@ async function readsConfigurationFile({ shell }: Stage, node: string): Promise<v
   const text = await shell(node, `cat ${manifest}`);
   const command = text.replace(/(?:^ *- --.*\n)+/m, `    - --config-file=${configFile}\n`);
   await shell(node, `printf %s '${configurationOf(text)}' > ${configFile}`);
-  // Not written in the kubelet's folder, where it would read half of it.
+  // Write outside the kubelet's directory, so that it can't read a partial file.
   await shell(node, `printf %s '${command}' > /root/etcd.yaml && mv /root/etcd.yaml ${manifest}`);
 }
 
-/** As kOps and others have it, on ports of its own. */
+/** Adds a second etcd for events on separate ports, as kOps and others do. */
 async function hasEtcdForEvents({ shell, lab }: Stage, node: string): Promise<void> {
   const text = (await shell(node, `cat ${manifest}`))
     .replaceAll(/:23(79|80|81)\b/g, ':24$1')
@@ -62,7 +65,10 @@ async function hasEtcdForEvents({ shell, lab }: Stage, node: string): Promise<vo
   await shell(node, `printf %s '${text}' > /root/events.yaml && mv /root/events.yaml ${eventsManifest}`);
 }
 
-/** As kubeadm init leaves a first node: the manifest names it alone. An agent that knew of its data would keep it from starting. */
+/**
+ * Wipes a node and gives it the single-member manifest of kubeadm init. The agent must forget the old data, or it would
+ * stop etcd.
+ */
 async function foundsEmptyCluster({ shell, lab }: Stage, node: string): Promise<void> {
   const alone = `s#--initial-cluster=.*#--initial-cluster=${node}=https://${addressOf(lab, node)}:2380#`;
   await shell(
@@ -76,11 +82,11 @@ async function foundsEmptyCluster({ shell, lab }: Stage, node: string): Promise<
   await shell(node, "for i in $(seq 300); do ss -ltn | grep -q ':2378 ' && exit 0; sleep 0.2; done; exit 1");
 }
 
-describe('three nodes, none of them as kubeadm leaves it', () => {
+describe('three nodes with non-standard setups', () => {
   let restoring: Restoring;
   let stage: Stage;
   const past = (...argv: string[]) => stage.plugin([...argv, '--access', stage.accessFile]);
-  /** For which times a node has kept backups. */
+  /** Returns the schedule ticks for which a node has backups. */
   const scheduledOn = async (node: string) => {
     const manifests = await stage.shell(
       node,
@@ -108,7 +114,7 @@ describe('three nodes, none of them as kubeadm leaves it', () => {
   }, caseMs);
 
   test(
-    'the cluster is that of cp1 and cp2, which is saved; the events are not',
+    'identifies and saves the cluster of cp1 and cp2, without the events etcd',
     async () => {
       expectCode(await eventsEtcd('put', '/events/1', 'x'), 0);
       const status = await past('status');
@@ -121,7 +127,7 @@ describe('three nodes, none of them as kubeadm leaves it', () => {
       const { node } = JSON.parse(readFileSync(join(stage.work, 'odd.db.json'), 'utf8')) as { node: string };
       expect(['cp1', 'cp2']).toContain(node);
 
-      // Nobody else knows of the second etcd.
+      // Only cp2 knows about the second etcd.
       const told = await past('snapshot', 'save', 'told.db', '--from', 'cp2');
       expect(told.stderr).toMatch(/not contain the data of etcd-events/);
 
@@ -133,14 +139,14 @@ describe('three nodes, none of them as kubeadm leaves it', () => {
   );
 
   test(
-    'the etcd for events is diagnosed and defragmented by its name',
+    'diagnoses and defragments the events etcd with --etcd',
     async () => {
       const events = ['--etcd', 'etcd-events.yaml'];
       expect((await past('doctor', ...events)).stdout).toMatch(/-etcd-events: .*\(1 of 1 members? votes?\)/);
       const inode = async (name: string) => await stage.shell('cp2', `stat -c %i /var/lib/${name}/member/snap/db`);
       const before = await Promise.all([inode('etcd'), inode('etcd-events')]);
       done(await past('defrag', 'cp2', ...events, '--yes', '--cluster-name', `${clusterName}-etcd-events`));
-      // etcd writes a new file.
+      // Defragmentation writes a new file.
       expect(await inode('etcd')).toBe(before[0]);
       expect(await inode('etcd-events')).not.toBe(before[1]);
     },
@@ -148,7 +154,7 @@ describe('three nodes, none of them as kubeadm leaves it', () => {
   );
 
   testAll(
-    'three hours of scheduled backups: one every quarter of an hour, and none of cp3',
+    'takes a backup every 15 minutes for three hours, never from cp3',
     async () => {
       done(await past('store', 'add', 'quarterly', `node://${backupFolder}`));
       done(await past('schedule', 'set', 'often', '--cron', '*/15 * * * *', '--store', 'quarterly', '--jitter', '0s'));
@@ -158,7 +164,7 @@ describe('three nodes, none of them as kubeadm leaves it', () => {
       const firstMs = Math.ceil(Date.now() / quarterMs) * quarterMs;
       for (let tickMs = firstMs; tickMs < firstMs + threeHoursMs; tickMs += quarterMs) {
         const tick = new Date(tickMs).toISOString();
-        // Each node waits for its turn, so the minutes go by quickly.
+        // Each node waits for its turn, so keep advancing the clocks.
         let aheadMs = tickMs - Date.now();
         const taken = async () => {
           await Promise.all(clocks.map((clock) => clock.set(`+${Math.ceil(aheadMs / 1000)}`)));
@@ -176,7 +182,7 @@ describe('three nodes, none of them as kubeadm leaves it', () => {
   );
 
   test(
-    'cp3 comes back',
+    'rejoins cp3',
     async () => {
       done(await past('member', 'rejoin', 'cp3', ...consent));
       await restoring.expectServed();
@@ -185,7 +191,7 @@ describe('three nodes, none of them as kubeadm leaves it', () => {
   );
 
   test(
-    'restored: the configuration file is what was edited, and the etcd for events went on meanwhile',
+    'restore edits the configuration file and leaves the events etcd running',
     async () => {
       const pid = 'pgrep -f "^etcd .*etcd-events"';
       const before = await stage.shell('cp2', pid);

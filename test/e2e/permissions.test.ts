@@ -14,7 +14,7 @@ import { expectInTime } from '../local/time-limits.ts';
 
 const account = 'kubectl-etcd-e2e';
 
-describe('who may, and where to', () => {
+describe('permissions and kubeconfig', () => {
   let stage: Stage;
   let server: string;
   let ca: string;
@@ -34,7 +34,7 @@ describe('who may, and where to', () => {
     await stage.close();
   }, caseTimeoutMs);
 
-  /** A kubeconfig with a token, and nothing of the administrator's. */
+  /** Writes a kubeconfig that has only a token, without the administrator's credentials. */
   function kubeconfigOf(token: string, at = server): string {
     const file = join(stage.work, `config-${token.length}`);
     const text = stringify({
@@ -48,7 +48,7 @@ describe('who may, and where to', () => {
     writeFileSync(file, text, { mode: 0o600 });
     return file;
   }
-  /** Since 1.24 a service account has a lasting token only where somebody asks for one. */
+  /** Since 1.24, a service account gets a long-lived token only on request. */
   const accountToken = async () => {
     const file = join(stage.work, 'token.json');
     const metadata = { name: account, annotations: { 'kubernetes.io/service-account.name': account } };
@@ -60,12 +60,12 @@ describe('who may, and where to', () => {
       encoded = await stage.kubectl('-n', 'default', 'get', 'secret', account, '-o=jsonpath={.data.token}');
       return encoded === '' ? 'it is empty' : true;
     };
-    // The controller manager makes it, and needs a moment after it lost its lease.
+    // The controller manager creates the token, and needs a moment after losing its lease.
     await until(`the token of the service account ${account}`, isThere, { timeoutMs: 30_000 });
     return Buffer.from(encoded, 'base64').toString();
   };
 
-  test('without rights: which verb on which resource, for each command', async () => {
+  test('each command names the missing verb and resource', async () => {
     const flags = ['--kubeconfig', kubeconfigOf(await accountToken())];
     for (const argv of [['status'], ['snapshot', 'save', 'x.db'], ['logs', 'cp1'], ['install'], ['uninstall']]) {
       const ran = await stage.plugin([...argv, ...flags]);
@@ -77,7 +77,7 @@ describe('who may, and where to', () => {
   }, 60_000);
 
   test(
-    'bound to the roles of manifests/rbac.yaml: status, save, logs, version; without exec: that is said',
+    'the roles in manifests/rbac.yaml allow status, save, logs and version; a missing exec permission is reported',
     async () => {
       const token = await accountToken();
       const flags = ['--kubeconfig', kubeconfigOf(token)];
@@ -108,14 +108,14 @@ describe('who may, and where to', () => {
     caseTimeoutMs,
   );
 
-  test('a token that is not accepted (401)', async () => {
+  test('reports a rejected token (401) without printing it', async () => {
     const ran = await stage.plugin(['status', '--kubeconfig', kubeconfigOf('not-a-token')]);
     expect(ran).toMatchObject({ code: 1, stdout: '' });
     expect(ran.stderr).toMatch(/does not accept your credentials[^]*next /);
     expect(ran.stderr).not.toContain('not-a-token');
   });
 
-  test('an API server that is not there, or says nothing', async () => {
+  test('reports an API server that refuses the connection or never responds', async () => {
     const refused = await stage.plugin(['status', '--server', 'https://127.0.0.1:42399']);
     expect(refused).toMatchObject({ code: 1, stdout: '' });
     expect(refused.stderr).toMatch(/API server https:\/\/127\.0\.0\.1:42399 does not answer[^]*ECONNREFUSED/);
@@ -129,7 +129,7 @@ describe('who may, and where to', () => {
     expectInTime(silent.tookMs, 10_000);
   }, 30_000);
 
-  test('a certificate that is not the one of the kubeconfig', async () => {
+  test('rejects a server certificate from a different CA', async () => {
     const text = execFileSync(
       'openssl',
       [
@@ -163,7 +163,7 @@ describe('who may, and where to', () => {
     ['another YAML', {}, ['--kubeconfig', 'list.yaml'], /kubeconfig/],
     ['nothing in it', {}, ['--kubeconfig', 'empty'], /kubeconfig/],
     ['a directory', {}, ['--kubeconfig', 'folder'], /kubeconfig/],
-  ] as const)('a kubeconfig: %s', async (_name, environment, flags, says) => {
+  ] as const)('rejects a bad kubeconfig: %s', async (_name, environment, flags, says) => {
     writeFileSync(join(stage.work, 'garbage'), Buffer.from([0, 1, 2, 0x7b, 0xff, 0xfe, 0x3a]));
     writeFileSync(join(stage.work, 'list.yaml'), '- a\n- b\n');
     writeFileSync(join(stage.work, 'empty'), '');

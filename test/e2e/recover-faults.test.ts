@@ -1,4 +1,4 @@
-/** Recoveries on the lab under worse circumstances than those of recover.test.ts; each leaves a whole cluster. */
+/** Lab recoveries under worse conditions than in recover.test.ts. Each case leaves a healthy cluster. */
 import { afterAll, afterEach, beforeAll, describe, expect } from '@jest/globals';
 import { setTimeout as sleep } from 'node:timers/promises';
 import type { Ran } from '../local/run-plugin.ts';
@@ -33,7 +33,10 @@ describe('recover', () => {
   }, caseMs);
   afterAll(() => recovering.close(), caseMs);
 
-  /** Back with what they have, fenced, and in again. @returns what was said when they were taken in. */
+  /**
+   * Brings cp2 and cp3 back with their old data, waits for the fence, and rejoins them.
+   * @returns the output of the rejoins.
+   */
   async function broughtBack(off: Injury): Promise<string> {
     await off.undo();
     let told = '';
@@ -50,13 +53,13 @@ describe('recover', () => {
   }
 
   testAll(
-    'two are cut off as a quorum of their own, written to, and declared dead: plugged in again they stop, and what they wrote is told',
+    'stops a partitioned quorum that was declared dead when it reconnects, and reports its lost writes',
     async () => {
       await using cut = await unplugged(stage, 'cp1');
       await recovering.untilNoQuorum(() => recovering.on('cp1', 'status'));
       for (let at = 0; at < 20; at += 1) done(await put(stage, 'cp2', `/window/${at}`));
       done(await recovering.on('cp1', 'recover', ...dead, ...consent));
-      // Two clusters, as long as nobody of the one can reach anybody of the other.
+      // There are two clusters for as long as the partition lasts.
       done(await put(stage, 'cp1', '/kept/1'));
       done(await put(stage, 'cp2', '/window/last'));
       const begunMs = Date.now();
@@ -76,7 +79,7 @@ describe('recover', () => {
   );
 
   testAll(
-    'its etcd crashes whenever it starts: from the disk; a snapshot of it can be had all the same',
+    'recovers from the disk of a survivor whose etcd crash-loops',
     async () => {
       done(await put(stage, 'cp1', '/kept/1'));
       await using off = await poweredOff(stage, 'cp2', 'cp3');
@@ -93,7 +96,7 @@ describe('recover', () => {
   );
 
   testAll(
-    '--method restore while its etcd crashes: a new cluster with higher revisions',
+    '--method restore creates a new cluster with higher revisions from a crash-looping survivor',
     async () => {
       done(await put(stage, 'cp1', '/kept/1'));
       const before = (await stage.status()).document.members[0]?.revision ?? 0;
@@ -111,7 +114,7 @@ describe('recover', () => {
   );
 
   testAll(
-    'a learner was left behind by an attempt to join: it is gone afterwards',
+    'drops a learner left over from a failed join',
     async () => {
       const learner = ['--learner', 'cp9', '--peer-urls=https://10.99.0.99:2380'];
       done(await stage.lab.etcdctl('cp1', ['member', 'add', ...learner]));
@@ -127,7 +130,7 @@ describe('recover', () => {
   );
 
   testAll(
-    'written to throughout: every write that was acknowledged is there afterwards',
+    'keeps every write acknowledged before, during and after the recovery',
     async () => {
       const acknowledged: string[] = [];
       const over = new AbortController();
@@ -160,7 +163,7 @@ describe('recover', () => {
     'check.cp1.check',
   ];
   testAll.each(cutAt)(
-    'the power of the survivor fails when %s has begun: resumed when it is back',
+    'resumes after the survivor loses power during %s',
     async (step) => {
       done(await put(stage, 'cp1', '/kept/1'));
       await using off = await poweredOff(stage, 'cp2', 'cp3');
@@ -175,7 +178,7 @@ describe('recover', () => {
     caseMs,
   );
 
-  /** The plugin is killed with it: it would wait for the node for 40 s. */
+  /** Also kills the plugin, which would otherwise wait 40 s for the node. */
   async function whenBegun(step: string, what: () => Promise<unknown>): Promise<void> {
     const look =
       `for i in $(seq 3000); do grep -qs '"begun","step":"${step}"' /var/lib/kubectl-etcd/operations/v-*/journal.jsonl && exit 0; ` +
@@ -193,7 +196,7 @@ describe('recover', () => {
     await happened;
   }
 
-  /** A node that has just booted takes a while until its agent answers. */
+  /** Retries the resume, because the agent of a freshly booted node takes a while to respond. */
   async function resumed(): Promise<Ran> {
     for (let attempt = 1; ; attempt += 1) {
       const listed = await recovering.plugin('operation', 'list', '-o', 'json');
@@ -207,7 +210,7 @@ describe('recover', () => {
   }
 });
 
-describe('who is gone on with', () => {
+describe('choosing the survivor', () => {
   let recovering: Recovering;
   let stage: Stage;
 
@@ -218,13 +221,13 @@ describe('who is gone on with', () => {
   afterAll(() => recovering.close(), caseMs);
 
   testAll(
-    'a member that was cut off has a higher term and old data (3.4 has no pre-vote): not that one',
+    'ignores a partitioned member with a higher term but older data (3.4 has no pre-vote)',
     async () => {
       const cut = await unplugged(stage, 'cp3');
-      // It may have been the leader.
+      // cp3 may have been the leader.
       while ((await put(stage, 'cp1', '/kept/0')).code !== 0) await sleep(500);
       for (let at = 1; at < 20; at += 1) done(await put(stage, 'cp1', `/kept/${at}`));
-      // Each election that it loses raises its term.
+      // Every failed election raises cp3's term.
       await sleep(20_000);
       await using off = await poweredOff(stage, 'cp1');
       await using _one = await crashingEtcd(stage, 'cp2');
@@ -246,7 +249,7 @@ describe('who is gone on with', () => {
       for (const node of nodes) expect(await keysOn(stage, node, '/kept')).toHaveLength(20);
       await stage.lab.etcdctl('cp1', ['del', '/kept', '--prefix']);
     },
-    // A kubelet of 1.20 whose API server is off waits for it before each pod.
+    // A 1.20 kubelet waits for its unreachable API server before starting each pod.
     2 * caseMs,
   );
 });

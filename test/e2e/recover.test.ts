@@ -12,10 +12,10 @@ describe('recover', () => {
   afterAll(() => recovering.close(), caseMs);
 
   test(
-    'two of three lost their data: they come back with what the third has, by one command on that node',
+    'one command on the survivor rebuilds two members that lost their data',
     async () => {
       const { stage } = recovering;
-      // The third may give the empty ones its data by itself, and let them vote.
+      // Pause cp1, or it could send its data to the empty members and let them vote.
       await using _silent = await pausedEtcd(stage, 'cp1');
       for (const node of ['cp2', 'cp3']) await stage.shell(node, 'mv /etc/kubernetes/manifests/etcd.yaml /root/');
       for (const node of ['cp2', 'cp3']) await untilEtcd(stage, node, 'gone');
@@ -31,7 +31,7 @@ describe('recover', () => {
   );
 
   test(
-    'two of three are powered off: the third serves; booted again they are fenced, and rejoin',
+    'recovers with two of three nodes powered off, then fences and rejoins them when they boot',
     async () => {
       const { stage } = recovering;
       await using off = await poweredOff(stage, 'cp2', 'cp3');

@@ -1,4 +1,4 @@
-/** What every test of a recovery on the lab has in common. */
+/** The shared fixture for recovery tests in the lab. */
 import { expect } from '@jest/globals';
 import { setTimeout as sleep } from 'node:timers/promises';
 import type { Ran } from '../local/run-plugin.ts';
@@ -10,10 +10,10 @@ export const recoverCaseMs = 400_000;
 export const nodes = ['cp1', 'cp2', 'cp3'];
 export const consent = ['--yes', '--cluster-name', clusterName];
 const kept = 'recover-kept';
-/** The program that the agent leaves on every node. */
+/** The plugin that the agent installs on every node. */
 export const onNode = '/usr/local/bin/kubectl-etcd';
 
-/** A stage with an object in it that has to be there after everything. */
+/** A stage with a ConfigMap that must survive every recovery. */
 export class Recovering {
   readonly stage: Stage;
 
@@ -33,17 +33,17 @@ export class Recovering {
     await stage.untilWell();
     await stage.kubectl('-n', 'default', 'delete', 'configmap', kept, '--ignore-not-found');
     await stage.plugin(['kept', 'delete', '--all', ...consent]);
-    // What is left of them is history, which outlives an uninstall.
+    // Operation history would survive an uninstall.
     for (const node of nodes) await stage.shell(node, 'rm -rf /var/lib/kubectl-etcd/operations');
     await stage.close();
   }
 
-  /** Past the API server, which is down. */
+  /** Runs the plugin with the access file, because the API server is down. */
   plugin(...argv: string[]): Promise<Ran> {
     return this.stage.plugin([...argv, '--access', this.stage.accessFile]);
   }
 
-  /** On a node, as root there, through its own agent. */
+  /** Runs the plugin as root on a node, through the local agent. */
   on(node: string, ...argv: string[]) {
     return this.stage.lab.on(node, [onNode, ...argv], { timeoutMs: 300_000 });
   }
@@ -56,7 +56,7 @@ export class Recovering {
     await this.stage.kubectl('-n', 'default', 'annotate', 'configmap', kept, 'alone=yes', '--overwrite');
   }
 
-  /** No manifest and no process has the flag, and nothing else lies in the kubelet's directory. */
+  /** Expects that neither a manifest nor the running etcd has --force-new-cluster. */
   async expectNoFlag(node: string): Promise<void> {
     const look = "grep -rl force-new-cluster /etc/kubernetes/manifests; tr '\\0' ' ' < /proc/$(pidof etcd)/cmdline";
     const found = await this.stage.shell(node, look);
@@ -72,13 +72,13 @@ export class Recovering {
     for (const node of nodes) await this.expectNoFlag(node);
   }
 
-  /** What the manifest of a node names as its initial cluster. */
+  /** Returns the member names in a node's --initial-cluster flag. */
   async initialCluster(node: string): Promise<string[]> {
     const line = await this.stage.shell(node, "grep -o 'initial-cluster=.*' /etc/kubernetes/manifests/etcd.yaml");
     return [...line.matchAll(/(cp\d)=/g)].map(([, name = '']) => name).sort();
   }
 
-  /** A leader that has lost its followers steps down within an election's time. */
+  /** A leader that has lost its followers steps down within one election timeout. */
   async untilNoQuorum(status = () => this.plugin('status') as Promise<{ code: number | null }>): Promise<void> {
     const endMs = Date.now() + 60_000;
     while ((await status()).code !== 4) {
@@ -87,7 +87,10 @@ export class Recovering {
     }
   }
 
-  /** The others know of a fence before the node's own agent runs, by which it is brought back. */
+  /**
+   * Waits until the node is fenced and its agent is reachable. The other nodes report the fence earlier, but a rejoin
+   * needs the node's own agent.
+   */
   async untilFenced(node: string): Promise<void> {
     await this.stage.shell(
       node,
@@ -96,7 +99,7 @@ export class Recovering {
     for (const endMs = Date.now() + 120_000; ;) {
       const { stdout, stderr } = await this.plugin('status');
       const said = `${stdout}${stderr}`;
-      // Its agent answers to itself before it does to others, on a busy machine.
+      // On a busy machine, the agent responds locally before it responds to other nodes.
       if (said.includes(`${node}: fenced`) && !said.includes(`${node}: the agent is not ready`)) return;
       if (Date.now() > endMs) throw new Error(`${node} is not fenced, or not reached: ${said}`);
       await sleep(500);

@@ -1,4 +1,4 @@
-/** A cluster of systemd services that has lost members: one, whose machine was reinstalled, or its quorum. */
+/** A cluster run by systemd loses one member to a reinstall, or loses quorum. */
 import { afterAll, beforeAll, describe, expect } from '@jest/globals';
 import { join } from 'node:path';
 import { run } from '../lab/command.ts';
@@ -34,10 +34,10 @@ describe('lost members under systemd', () => {
     });
 
   testAll(
-    'the member is back, killed half-way and resumed, with everything by which systemd runs it',
+    'replaces a reinstalled member, including its systemd setup, after being killed halfway',
     async () => {
       await stage.lab.happens('wipe', 'cp3');
-      // Right after the programs have arrived, and before anybody has been asked.
+      // Kill the plugin while it copies the programs, before it asks for confirmation.
       const killed = await stage.plugin(['member', 'replace', 'cp3', '--ssh', 'root@cp3', ...consent], {
         environment: { PATH: ssh.PATH },
         meanwhile: (child, output) => {
@@ -60,7 +60,7 @@ describe('lost members under systemd', () => {
   );
 
   testAll(
-    'quorum is lost, two members have no data: all three are restored from the archive of an older tool',
+    "restores all three members from an older tool's archive after two lose their data",
     async () => {
       const archive = join(stage.work, `prod-backup-etcd-${stage.lab.etcdVersion}-20261124030000.db.tar.gz`);
       done(await stage.plugin(['snapshot', 'save', 'snapshot.db']));

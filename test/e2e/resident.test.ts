@@ -15,7 +15,7 @@ import { expectCode } from '../local/expect-code.ts';
 const ballastBytes = 100 * 1024 ** 2;
 const programs = '/var/lib/kubectl-etcd/program';
 
-describe('the agent lives on the node', () => {
+describe('the agent as a host service', () => {
   let stage: Stage;
   beforeAll(async () => (stage = await openStage()), caseTimeoutMs);
   afterAll(() => stage.close());
@@ -24,7 +24,7 @@ describe('the agent lives on the node', () => {
   const answersOn = async (node: string) => (await stage.there(node, ['access', 'list'])).code === 0;
 
   test(
-    'its process is killed: it answers again within 5 s',
+    'responds again within 5 s after being killed',
     async () => {
       const pid = (await stage.shell('cp2', 'systemctl show -p MainPID --value kubectl-etcd-agent')).trim();
       const begunMs = performance.now();
@@ -37,7 +37,7 @@ describe('the agent lives on the node', () => {
   );
 
   test(
-    'the pod of its keeper is deleted in the middle of a straight save: the save is whole',
+    "completes a direct save when the keeper's pod is deleted midway",
     async () => {
       await loadBallast(stage, ballastBytes);
       try {
@@ -52,7 +52,7 @@ describe('the agent lives on the node', () => {
                 if (child.exitCode !== null) throw new Error('it was over before anything could happen');
                 await sleep(2);
               }
-              // Held in its middle until the pod is gone.
+              // Suspend the save until the pod is gone.
               child.kill('SIGSTOP');
               const pod = await agentPod(stage, 'cp2');
               await stage.kubectl('-n', 'kubectl-etcd', 'delete', 'pod', pod, '--grace-period=1');
@@ -71,7 +71,7 @@ describe('the agent lives on the node', () => {
   );
 
   testAll(
-    'install of another build: the program is replaced whole, on one node after the other, and their agents are the new ones',
+    'installing another build replaces the program atomically and restarts the agents one node at a time',
     async () => {
       const image = await anotherBuild(stage);
       const seen: Look[][] = [];
@@ -91,7 +91,7 @@ describe('the agent lives on the node', () => {
         expect(looks.filter(({ active }) => !active).length).toBeLessThanOrEqual(1);
       }
       expect(new Set(after.map(({ program }) => program)).size).toBe(1);
-      // Each agent runs what lies there; beside it are the one before and the link, and older programs do not gather.
+      // Each agent runs the current build. The directory holds only that build, the previous one and the link.
       for (const { name } of stage.lab.nodes) {
         const running = await stage.shell(
           name,
@@ -107,13 +107,13 @@ describe('the agent lives on the node', () => {
 });
 
 interface Look {
-  /** What the link leads to, and the checksums of the whole. */
+  /** The link's target and a checksum of its files. */
   readonly program: string;
   readonly active: boolean;
 }
 
 async function look({ lab }: Stage, node: string): Promise<Look> {
-  // What was replaced while it was read is read again: the older program goes when the newer one is in its place.
+  // Retry if the link changed during the read, because the old build is deleted once the new one is in place.
   const sums =
     `cd ${programs} && while f=$(readlink current) && s=$(cat $f/*.cjs $f/kubectl-etcd* $f/node $f/lib/* 2> /dev/null | md5sum); ` +
     '[ "$f" != "$(readlink current)" ]; do :; done; echo "$f $s"';
@@ -124,7 +124,7 @@ async function look({ lab }: Stage, node: string): Promise<Look> {
   return { program, active: code === 0 };
 }
 
-/** The same programs with one more line, under another reference, on all nodes. */
+/** Loads an image with a slightly changed agent onto all nodes, and returns its reference. */
 async function anotherBuild({ work }: Stage): Promise<string> {
   const reference = 'ghcr.io/kubectl-etcd/kubectl-etcd-agent:another';
   const changed = join(work, 'kubectl-etcd-agent.cjs');

@@ -1,4 +1,7 @@
-/** A restore on the lab with whatever goes wrong beneath it: agents that die, nodes that go and come back in each phase, disks, certificates, snapshots. */
+/**
+ * Restores the lab under faults: killed agents, nodes that fail and return in each phase, full disks, expired
+ * certificates and bad snapshots.
+ */
 import { afterAll, afterEach, beforeAll, describe, expect, test } from '@jest/globals';
 import { join } from 'node:path';
 import { changedSnapshot } from './changed-snapshot.ts';
@@ -9,7 +12,7 @@ import { testAll } from './stage.ts';
 import type { Stage } from './stage.ts';
 import { expectCode } from '../local/expect-code.ts';
 
-/** A step of each phase, on the node that something happens to; where one node acts for all, on that one. */
+/** One step from each phase, on the node that gets the fault. If a phase runs on only one node, that node gets it. */
 const steps = [
   'stage.cp1.receive',
   'prepare.cp3.build',
@@ -46,7 +49,7 @@ describe('a restore', () => {
   };
 
   test(
-    'all agents are killed at once while etcd is being stopped: it goes on when they are back',
+    'continues after all agents are killed while etcd is being stopped',
     async () => {
       await restoring.writeLater();
       const ran = await restoring.whenBegun('stop-etcd.cp2.stop', () => killAgents(...restoring.nodes));
@@ -57,7 +60,7 @@ describe('a restore', () => {
   );
 
   testAll.each(steps)(
-    'the agent is killed when %s has begun',
+    'continues after the agent is killed during %s',
     async (step) => {
       await restoring.writeLater();
       const ran = await restoring.whenBegun(step, () => killAgents(step.split('.')[1] ?? ''));
@@ -68,7 +71,7 @@ describe('a restore', () => {
   );
 
   testAll.each(steps)(
-    'the node is unplugged when %s has begun, then plugged in and resumed',
+    'resumes after the node is unplugged during %s',
     async (step) => {
       const node = step.split('.')[1] ?? '';
       await restoring.writeLater();
@@ -83,7 +86,7 @@ describe('a restore', () => {
   );
 
   testAll.each(steps)(
-    'the node loses its power when %s has begun, then boots and is resumed',
+    'resumes after the node loses power during %s',
     async (step) => {
       const node = step.split('.')[1] ?? '';
       await restoring.writeLater();
@@ -98,7 +101,7 @@ describe('a restore', () => {
   );
 
   testAll(
-    'a disk that is too small for old and new data together: refused, and nothing is stopped',
+    'refuses a disk too small for both old and new data, and stops nothing',
     async () => {
       await onOwnFileSystem('cp2', 'size=230m', async () => {
         await refused(
@@ -111,10 +114,10 @@ describe('a restore', () => {
   );
 
   testAll(
-    'a disk that fills up while the new data is being built: taken back, and nothing is stopped',
+    'rolls back and stops nothing if the disk fills up while the new data is built',
     async () => {
       await onOwnFileSystem('cp2', 'size=900m', async () => {
-        // It waits between two steps: the look at the disk is over, and the building has not begun.
+        // Suspend the plugin after the space check and before the build.
         const ran = await restoring.whenBegun('stage.cp1.receive', async (signal) => {
           signal('SIGSTOP');
           await stage.shell('cp2', 'cat /dev/zero > /var/lib/etcd/filler || true');
@@ -130,7 +133,7 @@ describe('a restore', () => {
   );
 
   test(
-    "certificates that have expired: etcd's and the API server's are named with node and file, and nothing is stopped",
+    'refuses an expired etcd or API server certificate, naming node and file, and stops nothing',
     async () => {
       for (const path of ['/etc/kubernetes/pki/etcd/peer.crt', '/etc/kubernetes/pki/apiserver.crt']) {
         const content = await expiredCertificate(stage, { node: 'cp2', path });
@@ -147,7 +150,7 @@ describe('a restore', () => {
   );
 
   testAll(
-    'a Secret that was encrypted with a key that no API server has: refused, and nothing is stopped',
+    'refuses a Secret encrypted with a key that no API server has, and stops nothing',
     async () => {
       const encrypted = join(stage.work, 'encrypted.db');
       const key = '/registry/secrets/default/sealed';
@@ -160,7 +163,7 @@ describe('a restore', () => {
   );
 
   testAll(
-    'a NOSPACE alarm in the snapshot: named in the plan, and the restored cluster takes writes',
+    "shows the snapshot's NOSPACE alarm in the plan, and the restored cluster accepts writes",
     async () => {
       const full = join(stage.work, 'full.db');
       await changedSnapshot({
@@ -173,7 +176,7 @@ describe('a restore', () => {
             try {
               etcdctl('put', `/kubectl-etcd-e2e/full/${key}`, 'x'.repeat(100_000));
             } catch {
-              // At its quota it takes no more.
+              // etcd rejects writes once the quota is reached.
             }
           expect(etcdctl('alarm', 'list')).toMatch(/alarm:NOSPACE/);
         },
@@ -191,7 +194,7 @@ describe('a restore', () => {
     caseMs,
   );
 
-  /** The data directory of etcd on a node is a file system of its own meanwhile. */
+  /** Runs `what` with the node's etcd data directory on a separate file system. */
   async function onOwnFileSystem(node: string, options: string, what: () => Promise<void>): Promise<void> {
     const stop =
       'mv /etc/kubernetes/manifests/etcd.yaml /root/; for i in $(seq 300); do pidof etcd > /dev/null || break; sleep 0.2; done';

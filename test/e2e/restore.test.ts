@@ -20,7 +20,7 @@ describe('restore', () => {
   afterEach(() => restoring.tidy(), caseMs);
 
   test(
-    'a namespace that was deleted by mistake is back, what came later is gone, and what will be lost was said before',
+    'shows what will be lost, brings back a deleted namespace, and drops later writes',
     async () => {
       await restoring.writeLater();
       await stage.kubectl('delete', 'namespace', before);
@@ -40,7 +40,7 @@ describe('restore', () => {
   );
 
   test(
-    'all data directories are wiped, and the API servers are down with them',
+    'restores with all data directories wiped and the API servers down',
     async () => {
       await restoring.writeLater();
       await wipeAll();
@@ -50,7 +50,7 @@ describe('restore', () => {
   );
 
   test(
-    'the plugin is killed in the middle; another one, on a node, rolls back',
+    'rolls back from a node after the plugin is killed midway',
     async () => {
       await restoring.writeLater();
       const ran = await restoring.whenBegun('stop-etcd.cp2.stop', kills);
@@ -66,7 +66,7 @@ describe('restore', () => {
   );
 
   testAll(
-    'the plugin is killed; resumed from another directory with nothing but an access file',
+    'resumes from another directory with only an access file after the plugin is killed',
     async () => {
       await restoring.writeLater();
       await restoring.whenBegun('exchange.cp3.exchange', kills);
@@ -79,7 +79,7 @@ describe('restore', () => {
   );
 
   testAll(
-    'a node is unplugged in the middle: stops, and goes on when it is back',
+    'stops when a node is unplugged midway, and resumes when it is back',
     async () => {
       const ran = await restoring.whenBegun('stop-control-plane.cp3.stop', () => stage.lab.happens('unplug', 'cp3'));
       expectCode(ran, 6);
@@ -90,7 +90,7 @@ describe('restore', () => {
   );
 
   testAll(
-    'a node loses its power in the middle, boots with the API servers down, and the restore goes on',
+    'resumes after a node loses power midway and boots without an API server',
     async () => {
       const ran = await restoring.whenBegun('start-etcd.cp2.start', () => stage.lab.happens('power-cut', 'cp2'));
       expect([0, 6]).toContain(ran.code);
@@ -101,7 +101,7 @@ describe('restore', () => {
   );
 
   testAll(
-    'no API server runs, and a kubelet has ended: refused; it is started, another is started anew, and a node is rebooted: restored',
+    'without API servers, refuses while a kubelet is stopped, but restores after kubelet restarts and a reboot',
     async () => {
       await restoring.writeLater();
       await wipeAll();
@@ -120,7 +120,7 @@ describe('restore', () => {
   );
 
   testAll(
-    'the snapshot is older than the agents',
+    'suggests install after restoring a snapshot from before the agents were installed',
     async () => {
       const own = restoring.snapshot;
       done(await stage.plugin(['uninstall']));
@@ -141,7 +141,7 @@ describe('restore', () => {
   );
 
   testAll(
-    'a snapshot that is damaged, cut, or of another cluster: refused, and nothing is stopped',
+    'refuses a corrupt or truncated snapshot, a wrong cluster name or missing consent, and stops nothing',
     async () => {
       const bytes = readFileSync(restoring.snapshot);
       const flipped = Buffer.from(bytes);
@@ -168,7 +168,7 @@ describe('restore', () => {
   );
 
   testAll(
-    'the data directory is a symbolic link, the write-ahead log lies on another file system, and copies of the manifests lie beside them',
+    'handles a symlinked data directory, a WAL on another file system, and copies of manifests',
     async () => {
       const folder = '/etc/kubernetes/manifests';
       const stop = `mv ${folder}/etcd.yaml /root/ && for i in $(seq 300); do pidof etcd > /dev/null || break; sleep 0.2; done`;
@@ -210,7 +210,7 @@ describe('restore', () => {
   );
 
   testAll(
-    'the data directory is a mount point, and the manifest is an odd one',
+    'handles a data directory that is a mount point, and an unusual manifest',
     async () => {
       const odd = [
         'mv /etc/kubernetes/manifests/etcd.yaml /root/etcd.yaml',
@@ -238,7 +238,7 @@ describe('restore', () => {
     caseMs,
   );
 
-  /** etcd ends on all nodes, its data is gone, and no API server can be ready. */
+  /** Deletes etcd's data on all nodes, so that no API server can become ready. */
   async function wipeAll(): Promise<void> {
     for (const node of restoring.nodes) await stage.shell(node, 'mv /etc/kubernetes/manifests/etcd.yaml /root/');
     for (const node of restoring.nodes) await untilEtcd(stage, node, 'gone');

@@ -1,4 +1,4 @@
-/** What every test of a restore on the lab has: a snapshot, what comes after it, and how a cluster is to look that was restored. */
+/** The shared fixture for restore tests in the lab: a snapshot, a later write, and checks of the restored cluster. */
 import { expect } from '@jest/globals';
 import { join } from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
@@ -10,11 +10,11 @@ import { done, expectCode } from '../local/expect-code.ts';
 export const restoreCaseMs = 400_000;
 export const consent = ['--yes', '--cluster-name', clusterName];
 const manifests = 'etcd.yaml kube-apiserver.yaml kube-controller-manager.yaml kube-scheduler.yaml';
-/** What a cluster is restored to in these tests, and what comes after it. */
+/** Names of the namespace created before the snapshot and the ConfigMap created after it. */
 export const before = 'restore-before';
 const later = 'restore-later';
 
-/** What a restore with `-o json` says of itself. */
+/** The output of `restore -o json`. */
 export interface Report {
   readonly operation: string;
   readonly wholeMs: number;
@@ -24,11 +24,11 @@ export interface Report {
   readonly aftermath: readonly { readonly what: string; readonly next?: string }[];
 }
 
-/** A stage with a snapshot of it. */
+/** A stage together with a snapshot of its cluster. */
 export class Restoring {
   readonly stage: Stage;
   readonly nodes: readonly string[];
-  /** What is restored. */
+  /** Path of the snapshot to restore. */
   snapshot: string;
 
   private constructor(stage: Stage, snapshot: string) {
@@ -39,7 +39,7 @@ export class Restoring {
 
   static async open(): Promise<Restoring> {
     const stage = await openStage();
-    // What a run that was ended has left would be taken for this one's.
+    // Delete the leftovers of an interrupted run.
     await stage.kubectl('delete', 'namespace', before, '--ignore-not-found');
     await stage.kubectl('-n', 'default', 'delete', 'configmap', later, '--ignore-not-found');
     await stage.kubectl('create', 'namespace', before);
@@ -49,7 +49,7 @@ export class Restoring {
     return new Restoring(stage, snapshot);
   }
 
-  /** Between two cases: as they all begin. */
+  /** Resets the cluster between cases. */
   async tidy(): Promise<void> {
     await this.stage.untilWell();
     await this.stage.kubectl('-n', 'default', 'delete', 'configmap', later, '--ignore-not-found');
@@ -60,7 +60,7 @@ export class Restoring {
     await stage.untilWell();
     await stage.kubectl('delete', 'namespace', before, '--ignore-not-found');
     await stage.plugin(['kept', 'delete', '--all', ...consent]);
-    // What is left of them is history, which outlives an uninstall.
+    // Operation history would survive an uninstall.
     for (const node of this.nodes) await stage.shell(node, 'rm -rf /var/lib/kubectl-etcd/operations');
     await stage.close();
   }
@@ -77,7 +77,7 @@ export class Restoring {
     return (await this.stage.kubectl('-n', 'default', 'get', 'configmaps', '-o', 'name')).includes(later);
   }
 
-  /** The snapshot is served, nothing of later is, and everything is as a cluster should be. */
+  /** Expects a healthy cluster that serves the snapshot without the later write. */
   async expectRestored(ran: Ran): Promise<void> {
     done(ran);
     await this.expectServed();
@@ -101,7 +101,7 @@ export class Restoring {
     return (await this.stage.shell(node, 'ls -A /etc/kubernetes/manifests')).trim().split('\n').join(' ');
   }
 
-  /** Runs a restore, and does something to it or to the world as soon as a node's journal says that a step has begun. */
+  /** Runs a restore and calls `what` as soon as a node's journal shows that `step` has begun. */
   async whenBegun(step: string, what: (kill: (signal?: NodeJS.Signals) => void) => Promise<unknown>): Promise<Ran> {
     const { stage } = this;
     const known = await stage.shell('cp1', 'ls /var/lib/kubectl-etcd/operations 2> /dev/null || true');
@@ -119,14 +119,14 @@ export class Restoring {
     return ran;
   }
 
-  /** The one that is not closed, as the first of these nodes that answers knows it; empty where there is none. */
+  /** Returns the ID of the open operation, or '' if there is none. */
   async openOperation(): Promise<string> {
     const listed = await this.stage.plugin(['operation', 'list', '-o', 'json', '--access', this.stage.accessFile]);
     const { operations } = JSON.parse(listed.stdout) as { operations: { id: string; open: boolean }[] };
     return operations.find(({ open }) => open)?.id ?? '';
   }
 
-  /** A node that has just booted takes a while until its agent answers. */
+  /** Waits for the agent of a freshly booted node to respond. */
   async untilReached(): Promise<void> {
     for (let attempt = 1; ; attempt += 1) {
       const ran = await this.restore('--dry-run');
@@ -136,13 +136,13 @@ export class Restoring {
     }
   }
 
-  /** The same. */
+  /** Resumes the open operation, retrying until a freshly booted node responds. */
   async resumed(): Promise<Ran> {
     for (let attempt = 1; ; attempt += 1) {
       const id = await this.openOperation();
       const ran = await this.stage.plugin(['operation', 'resume', id, '--access', this.stage.accessFile, '-o', 'json']);
       if (ran.code === 0 || attempt === 12) return ran;
-      // Nothing was touched: as the message says, it is discarded, and begun anew.
+      // Nothing was changed yet, so discard the operation and start again, as the message advises.
       if (/had not stopped anything yet|is being rolled back/.test(ran.stderr)) {
         done(await this.stage.plugin(['operation', 'rollback', id, '--access', this.stage.accessFile]));
         return this.restore('-o', 'json');
@@ -152,7 +152,7 @@ export class Restoring {
   }
 }
 
-/** Into the log of the tests: what a case has cost. */
+/** Writes a restore's downtime and duration to the test log. */
 export function say(what: string, ran: Ran): void {
   const { apiServerDownMs, etcdDownMs, wholeMs } = JSON.parse(ran.stdout) as Report;
   const seconds = (ms: number) => (ms / 1000).toFixed(1);
@@ -161,7 +161,7 @@ export function say(what: string, ran: Ran): void {
   );
 }
 
-/** Nothing but that. */
+/** A `whenBegun` callback that only kills the plugin. */
 export function kills(kill: () => void): Promise<void> {
   kill();
   return Promise.resolve();

@@ -29,7 +29,7 @@ describe('snapshot save', () => {
   };
 
   test(
-    "from a follower, 0600, with a manifest that says what etcd's own tools say",
+    "saves from a follower with mode 0600 and a manifest that matches etcd's own tools",
     async () => {
       const { leader } = await roles(stage);
       const { file, ...told } = await save('first.db');
@@ -63,7 +63,7 @@ describe('snapshot save', () => {
   );
 
   test(
-    'a write acknowledged right before is in it: restored with a tool of etcd, served by an etcd, read with etcdctl',
+    "includes a write acknowledged just before, as verified with etcd's own tools",
     async () => {
       const name = `e2e-${Date.now()}`;
       await stage.kubectl('create', 'configmap', name, '--from-literal=written=before');
@@ -79,7 +79,7 @@ describe('snapshot save', () => {
   );
 
   test(
-    '--from each node, default names in a directory, verified',
+    'saves a valid snapshot from each node under a default name in a directory',
     async () => {
       mkdirSync(join(stage.work, 'kept'));
       for (const { name } of stage.lab.nodes) {
@@ -87,7 +87,7 @@ describe('snapshot save', () => {
         expect(node).toBe(name);
         expect(file).toMatch(/^kept\/demo-\d{8}T\d{6}Z\.db$/);
         expectCode(await stage.plugin(['snapshot', 'verify', file]), 0);
-        await sleep(1000); // names tell seconds
+        await sleep(1000); // names have a resolution of one second
       }
       expect(readdirSync(join(stage.work, 'kept'))).toHaveLength(6);
     },
@@ -95,7 +95,7 @@ describe('snapshot save', () => {
   );
 
   test(
-    'an existing file, a missing directory, an unknown node: refused, and nothing is touched',
+    'refuses an existing file, a missing directory and an unknown node without changing anything',
     async () => {
       writeFileSync(join(stage.work, 'mine.db'), 'mine');
       const exists = await stage.plugin(['snapshot', 'save', 'mine.db']);
@@ -113,7 +113,7 @@ describe('snapshot save', () => {
     caseTimeoutMs,
   );
 
-  test('Ctrl-C: exit 130, and nothing is left', async () => {
+  test('exits 130 on Ctrl-C and leaves no files', async () => {
     const ran = await stage.plugin(['snapshot', 'save', 'interrupted.db'], {
       meanwhile: (child) => setTimeout(() => child.kill('SIGINT'), 500),
     });
@@ -138,7 +138,7 @@ describe('snapshot save', () => {
     return [existsSync(etcdutl) ? etcdutl : join(tools, 'etcdctl'), 'snapshot'];
   }
 
-  /** What a key holds in an etcd that was started on the restored snapshot. */
+  /** Restores the snapshot into a temporary etcd and returns the value of `key`. */
   async function valueInRestored(file: string, key: string): Promise<string> {
     const dataDir = join(stage.work, `${file}-restored`);
     await run([...snapshotTool(), 'restore', join(stage.work, file), '--data-dir', dataDir]);

@@ -15,7 +15,7 @@ describe('a member that does not answer', () => {
   afterEach(() => stage.lab.untilHealthy({ timeoutMs: 150_000 }), caseTimeoutMs);
 
   test(
-    'etcd is paused: a row that says so, the others beside it, exit 3; save takes another',
+    'status marks a paused member and exits 3, and save uses another member',
     async () => {
       const { follower, leader } = await roles(stage);
       await using _ = await pausedEtcd(stage, follower);
@@ -43,13 +43,13 @@ describe('a member that does not answer', () => {
   );
 
   test(
-    "its manifest is moved away: the row says why, and etcd's log can still be read",
+    "status reports a missing manifest, and logs can still read etcd's log",
     async () => {
       const { follower } = await roles(stage);
       await using _ = await movedAside(stage, follower, manifest);
       await untilEtcd(stage, follower, 'gone');
       const logs = await stage.plugin(['logs', follower, '--tail', '100']);
-      // Once a minute the kubelet sweeps out what is left of pods that nobody wants any more.
+      // Once a minute, the kubelet garbage-collects the remains of removed pods.
       if (logs.code !== 0) expect(logs.stderr).toMatch(/(?:there is no log|cannot find etcd.s log)[^]*node {2}/);
       else expect(logs.stdout).toMatch(/closed etcd server|received terminated signal/);
       const { document, code } = await stage.status();
@@ -62,7 +62,7 @@ describe('a member that does not answer', () => {
   );
 
   test(
-    'etcd crashes: --previous shows the log of the container that died, without it that of the new one',
+    'after a crash, logs shows the new container and logs --previous the dead one',
     async () => {
       const { follower } = await roles(stage);
       const before = await stage.plugin(['logs', follower, '--tail', '5']);
@@ -74,7 +74,7 @@ describe('a member that does not answer', () => {
       await stage.lab.untilHealthy({ timeoutMs: 60_000 });
       const previous = await stage.plugin(['logs', follower, '--previous']);
       expectCode(previous, 0);
-      // What was last before the crash is in the log of the container that died and not in the new one's.
+      // The last line before the crash is only in the dead container's log.
       const lastLine = before.stdout.trimEnd().split('\n').at(-1) ?? '';
       expect(previous.stdout).toContain(lastLine);
       const now = await stage.plugin(['logs', follower]);
@@ -85,7 +85,7 @@ describe('a member that does not answer', () => {
     caseTimeoutMs,
   );
 
-  test('logs: a node that is not there, and what --tail takes', async () => {
+  test('logs rejects an unknown node and validates --tail', async () => {
     expect(await stage.plugin(['logs', 'cp9'])).toMatchObject({ code: 2, stdout: '' });
     expect((await stage.plugin(['logs', 'cp9'])).stderr).toMatch(/no control-plane node "cp9"[^]*cp1, cp2, cp3/);
     expectCode(await stage.plugin(['logs', 'cp1', '--tail', 'all']), 2);
@@ -93,7 +93,7 @@ describe('a member that does not answer', () => {
   }, 30_000);
 
   test(
-    'quorum is lost, and there is no access file: within 10 s a sentence that says where the fault is and what to do',
+    'without quorum or an access file, commands explain the fault and the next step within 10 s',
     async () => {
       await using _two = await pausedEtcd(stage, 'cp2');
       await using _three = await pausedEtcd(stage, 'cp3');
@@ -109,7 +109,7 @@ describe('a member that does not answer', () => {
   );
 
   testAll(
-    'one after the other is paused: each has its row',
+    'status identifies each member as it is paused in turn',
     async () => {
       for (const node of ['cp2', 'cp3']) {
         await using _ = await pausedEtcd(stage, node);

@@ -1,4 +1,4 @@
-/** The nodes of the lab have no sshd: one for each runs here, and everything that is asked of it on the node. */
+/** The lab's nodes have no sshd, so this runs one per node on the host and executes its commands inside the node. */
 import { mkdir, writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
 import { searchPath } from '../lab/machine.ts';
@@ -6,9 +6,9 @@ import { startSftp } from '../stores/sftp-server.ts';
 import type { Stage } from './stage.ts';
 
 export interface SshToNodes extends AsyncDisposable {
-  /** With an `ssh` first that knows the nodes by their names. */
+  /** A PATH whose `ssh` knows the nodes by name. */
   readonly PATH: string;
-  /** One that lets nobody in any more. */
+  /** Stops a node's sshd. */
   readonly stop: (node: string) => Promise<void>;
 }
 
@@ -19,7 +19,8 @@ export async function sshToNodes({ lab, work }: Pick<Stage, 'lab' | 'work'>): Pr
   const lines: string[] = [];
   for (const { name, directory } of lab.nodes) {
     const inNode = join(bin, name);
-    // A login is to cost no more than on a machine: no Node between. As test/lab/machine.ts enters a node.
+    // Enter the node as test/lab/machine.ts does, but without starting Node, so that a login is as fast as on a real
+    // machine.
     const command = `#!/bin/sh
 read -r supervisor _ < '${join(directory, 'process')}' || exit 255
 init=$(cut -d ' ' -f 1 "/proc/$supervisor/task/$supervisor/children")

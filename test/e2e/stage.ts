@@ -1,6 +1,6 @@
 /**
- * What every end-to-end test stands on: the healthy lab with the agents of this very build installed under the name `demo`, the built plugin
- * as the cluster's administrator, and a folder of its own.
+ * The fixture for all end-to-end tests: a healthy lab with this build's agents installed under the name `demo`, the
+ * built plugin as cluster administrator, and a temporary directory.
  */
 import { test } from '@jest/globals';
 import { mkdtemp, rm } from 'node:fs/promises';
@@ -16,39 +16,39 @@ import { up } from '../lab/up.ts';
 import { runPlugin } from '../local/run-plugin.ts';
 import type { Ran, RunOptions } from '../local/run-plugin.ts';
 
-/** A case beyond the representatives: runs with `hack/test.sh --lab --all`. */
+/** A test that runs only with `hack/test.sh --lab --all`. */
 export const testAll = process.env['KUBECTL_ETCD_TEST_ALL'] === 'yes' ? test : test.skip;
 
-/** One test on a cluster that has to get well again afterwards. */
+/** Timeout for one test, including the time that the cluster needs to recover. */
 export const caseTimeoutMs = 180_000;
 export const clusterName = 'demo';
 
 export interface Stage {
   readonly lab: Lab;
-  /** A folder for the files of these tests. */
+  /** Temporary directory for these tests. */
   readonly work: string;
-  /** The plugin as the administrator; `environment` is added to that. */
+  /** Runs the plugin as the administrator. `options.environment` adds to the administrator's environment. */
   readonly plugin: (argv: readonly string[], options?: RunOptions) => Promise<Ran>;
   readonly status: (argv?: readonly string[]) => Promise<Ran & { readonly document: StatusDocument }>;
-  /** kubectl as the administrator. @throws where it fails. */
+  /** Runs kubectl as the administrator. @throws if the command fails. */
   readonly kubectl: (...argv: string[]) => Promise<string>;
-  /** The program that the agent has left on a node, as root there. */
+  /** Runs the plugin that the agent installed on a node, as root. */
   readonly there: (node: string, argv: readonly string[]) => Promise<CommandResult>;
-  /** The access file that install has written. */
+  /** The access file that install wrote. */
   readonly accessFile: string;
-  /** A shell's line on a node. @throws where it fails. */
+  /** Runs a shell command on a node. @throws if the command fails. */
   readonly shell: (node: string, line: string) => Promise<string>;
   readonly install: () => Promise<Ran>;
-  /** The API servers, etcd and the agents, all well again. */
+  /** Waits until the API servers, etcd and the agents are healthy. */
   readonly untilWell: () => Promise<void>;
-  /** Takes the folder away; the agents stay for the next test. */
+  /** Deletes the directory. The agents stay installed for the next test. */
   readonly close: () => Promise<void>;
 }
 
 export async function openStage(options: { readonly installed: boolean } = { installed: true }): Promise<Stage> {
   const lab = await wholeLab();
   const work = await mkdtemp('/tmp/kubectl-etcd-e2e-');
-  // install writes an access file below the home directory, and every command looks for one there.
+  // install writes an access file under HOME, and every command looks for one there.
   const environment = { ...process.env, KUBECONFIG: lab.kubeconfig, HOME: join(work, 'home'), NO_COLOR: '1' };
   const plugin: Stage['plugin'] = (argv, more = {}) =>
     runPlugin(argv, { cwd: work, ...more, environment: { ...environment, ...more.environment } });
@@ -71,7 +71,7 @@ export async function openStage(options: { readonly installed: boolean } = { ins
         await lab.untilHealthy({ timeoutMs: 150_000 });
         const ran = await stage.install();
         if (ran.code === 0) return;
-        // A busy machine may lose an agent or an API server while the program is sent: install says to run it again.
+        // On a busy machine, an agent or API server may drop out during the upload. install then says to run it again.
         if (attempt === 3) throw new Error(`the agents do not get well: ${ran.stdout}${ran.stderr}`);
       }
     },
@@ -81,7 +81,10 @@ export async function openStage(options: { readonly installed: boolean } = { ins
   return stage;
 }
 
-/** The lab, mended where a file of tests has left it ill: that one has failed already, and those after it are to say what they find themselves. */
+/**
+ * Returns the lab, repairing it if an earlier test file left it unhealthy, so that one failure doesn't fail all later
+ * files.
+ */
 async function wholeLab(): Promise<Lab> {
   try {
     return await useLab();
@@ -98,19 +101,19 @@ function said({ stdout, stderr, code }: CommandResult, what: string): string {
   return stdout;
 }
 
-/** The pod of the agent on a node. */
+/** Returns the name of the agent's pod on a node. */
 export async function agentPod({ kubectl }: Stage, node: string): Promise<string> {
   const selector = `--field-selector=spec.nodeName=${node}`;
   const pods = await kubectl('-n', 'kubectl-etcd', 'get', 'pods', selector, '-o', 'name');
   return pods.trim().replace('pod/', '');
 }
 
-/** The node of the leader, and one of a follower that the administrator's API server (on cp1, with cp1's etcd) does not stand on. */
+/** Returns the leader's node and a follower other than cp1, whose etcd the administrator's API server uses. */
 export async function roles({ status }: Stage): Promise<{ leader: string; follower: string }> {
   const { members } = (await status()).document;
   const leader = members.find((member) => member.leader)?.node ?? '';
   return { leader, follower: leader === 'cp2' ? 'cp3' : 'cp2' };
 }
 
-/** An openssl command of this machine, with its standard output. */
+/** Runs openssl on the host and returns its stdout. */
 export const openssl = (...argv: string[]): Promise<string> => run(['openssl', ...argv]);

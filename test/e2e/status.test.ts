@@ -14,12 +14,12 @@ describe('status of a healthy cluster', () => {
   beforeAll(async () => (stage = await openStage()), caseTimeoutMs);
   afterAll(() => stage.close());
 
-  test("-o json: the fields that scripts were promised, with etcdctl's own values", async () => {
+  test('-o json has the documented fields, with the same values as etcdctl', async () => {
     const { document, code, stderr } = await stage.status();
     expect({ code, stderr }).toEqual({ code: 0, stderr: onlyWaits });
     const uid = await stage.kubectl('get', 'namespace', 'kube-system', '-o', 'jsonpath={.metadata.uid}');
     const { stdout } = await stage.lab.etcdctl('cp1', ['member', 'list', '-w', 'json', '--hex']);
-    // etcd 3.4 has decimal numbers there all the same.
+    // etcd 3.4 prints decimal numbers despite --hex.
     const inHex = stdout.replace(
       /("\w*ID"|"cluster_id"):(\d+)/g,
       (_, name: string, id: string) => `${name}:"${BigInt(id).toString(16)}"`,
@@ -40,11 +40,11 @@ describe('status of a healthy cluster', () => {
     expect(document.members.filter(({ leader }) => leader)).toHaveLength(1);
   });
 
-  test('table, wide, yaml, name; another output is wrong usage', async () => {
+  test('supports table, wide, yaml and name output, and rejects other formats', async () => {
     const table = await stage.plugin(['status']);
     expect(table).toMatchObject({ code: 0 });
     const lines = table.stdout.split('\n');
-    // Agents remember a backup that a test before this one has made; its age stands at the end then.
+    // If an earlier test took a backup, the line ends with its age.
     expect(lines[0]).toMatch(
       /^CLUSTER demo {3}MEMBERS 3 of 3 healthy {3}QUORUM 2, may lose 1( {3}LATEST VERIFIED BACKUP \d+[smh]\S* ago)?$/,
     );
@@ -58,7 +58,7 @@ describe('status of a healthy cluster', () => {
     expect(await stage.plugin(['status', '-o', 'xml'])).toMatchObject({ code: 2, stdout: '' });
   }, 30_000);
 
-  test('through kubectl, as its plugin, with its connection flags', async () => {
+  test("runs as a kubectl plugin with kubectl's connection flags", async () => {
     const { kubectlPath, kubeconfig } = stage.lab;
     const env = {
       PATH: `${join(checkout, 'dist')}:${dirname(kubectlPath)}:${process.env['PATH'] ?? ''}`,
@@ -69,7 +69,7 @@ describe('status of a healthy cluster', () => {
     expect(ran.stdout).toMatch(/^CLUSTER demo /);
   });
 
-  test('version: plugin, agents, etcd', async () => {
+  test('version shows the plugin, agent and etcd versions', async () => {
     const ran = await stage.plugin(['version', '-o', 'json']);
     expectCode(ran, 0);
     const { plugin, nodes } = JSON.parse(ran.stdout) as { plugin: string; nodes: Record<string, unknown>[] };
@@ -78,7 +78,7 @@ describe('status of a healthy cluster', () => {
   });
 
   test(
-    '--watch: sees a member go and come back, until Ctrl-C',
+    '--watch shows a member going down and coming back, until Ctrl-C',
     async () => {
       const { follower } = await roles(stage);
       const ran = await stage.plugin(['status', '--watch'], {

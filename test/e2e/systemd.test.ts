@@ -1,6 +1,6 @@
 /**
- * etcd as a service of systemd, on the lab: its static pods become units with the same data, the same flags in a file of variables, and a program of
- * the host's own. The lab is made anew at the end.
+ * Converts the lab's etcd static pods into systemd units with the same data, an environment file and a host binary. The
+ * lab is recreated afterwards.
  */
 import { afterAll, afterEach, beforeAll, describe, expect } from '@jest/globals';
 import { becomesUnit, variables } from './as-unit.ts';
@@ -48,7 +48,7 @@ describe('etcd under systemd', () => {
   };
 
   testAll(
-    'restored: the units are stopped and started, and their variables say `existing` and all members',
+    'restore restarts the units and writes `existing` and all members to their environment files',
     async () => {
       expect(await stateIn('cp2')).toBe('new');
       await restoring.writeLater();
@@ -68,7 +68,7 @@ describe('etcd under systemd', () => {
   );
 
   testAll(
-    'a node is rebooted while its unit is stopped: systemd does not start it, and the restore goes on',
+    'keeps a stopped unit stopped across a reboot, and the restore resumes',
     async () => {
       await restoring.writeLater();
       await restoring.whenBegun('exchange.cp2.exchange', kills);
@@ -88,7 +88,7 @@ describe('etcd under systemd', () => {
   );
 
   testAll(
-    'rolled back: the variables are those of before, and the old data is served',
+    'rollback restores the old environment file and the old data',
     async () => {
       await restoring.writeLater();
       const before = await stage.shell('cp3', `cat ${variables}`);

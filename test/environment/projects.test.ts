@@ -21,11 +21,11 @@ test.each([
   ['tests code that could start a process', "import { a } from '../../core/spawns.ts';", 'unit'],
   ['changes the owner of a file', "import { chown, rm } from 'node:fs/promises';", 'integration'],
   ['says so', '/** Runs the hook. @integration */', 'integration'],
-])('a file that %s', (_, text, project) => {
+])('classifies a file that %s', (_, text, project) => {
   expect(projectOf('test/core/a.test.ts', (path) => others[path] ?? text)).toBe(project);
 });
 
-test('the folder decides for tests on real clusters', () => {
+test('classifies tests on real clusters by their folder', () => {
   const files = ['story', 'crash', 'stores', 'integration', 'e2e'].map((folder) => `test/${folder}/a.test.ts`);
   expect(files.map((file) => projectOf(file, () => ''))).toEqual([
     'story',
@@ -36,7 +36,7 @@ test('the folder decides for tests on real clusters', () => {
   ]);
 });
 
-test('sorts the files of this checkout', () => {
+test('classifies the files of this checkout', () => {
   expect(filesOf('unit')).toContain('test/environment/projects.test.ts');
   expect(filesOf('integration')).toContain('test/environment/watchdog.test.ts');
 });

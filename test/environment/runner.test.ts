@@ -13,7 +13,7 @@ function ran(status: string, cases: readonly string[], succeeded = status === 'p
   return fileResults({ files: [file], succeeded, report: JSON.stringify({ testResults }) });
 }
 
-describe('the closing lines', () => {
+describe('the summary', () => {
   const once = ran('failed', ['passed', 'failed']);
 
   test.each([
@@ -37,13 +37,13 @@ describe('the closing lines', () => {
     ],
     ['a retry that fails too', withRetries(once, once), 0, '1 passed, 1 failed, 0 skipped', false],
     ['no tests at all', [], 0, '0 passed, 0 failed, 0 skipped', false],
-  ])('count %s', (_, files, retried, last, passed) => {
+  ])('counts %s', (_, files, retried, last, passed) => {
     const closing = closingLines({ checks: [], files, skipped: [] });
     expect(closing.lines.slice(-2)).toEqual([`${retried} retried`, last]);
     expect(closing.passed).toBe(passed);
   });
 
-  test('count checks, and the cases of files that were not run', () => {
+  test('counts checks and the cases of files that were not run', () => {
     const checks = [
       { name: 'types', passed: true },
       { name: 'lint', passed: false },
@@ -67,11 +67,11 @@ test.each([
   [['status', '--coverage'], { room: 'status', coverage: true }],
   [['status', '--lab'], { problem: 'give either one room or a tier' }],
   [['--within', '47'], { problem: expect.stringContaining('--within') }],
-])('reads the options %j', (words, options) => {
+])('parses the options %j', (words, options) => {
   expect(readOptions(words)).toMatchObject(options);
 });
 
-test('coverage merges the runs and sums up the files of a room', () => {
+test('coverage merges the runs and totals the files of a room', () => {
   const [one, other] = [resolve('core/wal/one.ts'), resolve('core/wal/deep/other.ts')];
   const runs = [{ [one]: { s: { 0: 1, 1: 0 } }, [other]: { s: { 0: 0, 1: 0 } } }, { [one]: { s: { 0: 0, 1: 3 } } }];
   expect(coverageByRoom(runs).slice(1)).toEqual(['    50% of     4  core/wal']);

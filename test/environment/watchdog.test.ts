@@ -1,4 +1,4 @@
-/** Tests that hang for good, in processes of their own. */
+/** Runs scripts that hang forever, each in its own process. */
 import { expect, test } from '@jest/globals';
 import { spawnSync } from 'node:child_process';
 import { join } from 'node:path';
@@ -19,7 +19,7 @@ test.each([
   ['waits for a command', `execFileSync('sleep', ['5'])`, '  it runs sleep 5 '],
   ['computes for ever', 'for (;;);', expect.stringMatching(/^ {2}at hangs /)],
   ['waits for nothing', '', undefined],
-])('a process that %s is killed, and it says what that was', (_, how, line) => {
+])('kills a process that %s, and reports what it was doing', (_, how, line) => {
   const { signal, lines } = hang(how);
   expect(signal).toBe('SIGKILL');
   expect(lines[0]).toBe('some.test.ts: no test has begun or ended for 0.3 s, so its process is killed');

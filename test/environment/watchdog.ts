@@ -1,4 +1,7 @@
-/** A thread beside the tests of one file. Where nothing has begun or ended for too long it says what their process does, and kills it: the file has failed. */
+/**
+ * A worker thread that watches one test file. If no test starts or ends for too long, it reports what the process is
+ * doing and kills it, which fails the file.
+ */
 import { readFileSync, writeSync } from 'node:fs';
 import { Session, type Debugger } from 'node:inspector';
 import { parentPort, workerData } from 'node:worker_threads';
@@ -15,7 +18,7 @@ async function end(): Promise<never> {
     ...children().map((child) => `  it runs ${child}`),
     ...(await stack()).map((frame) => `  at ${frame}`),
   ];
-  // What process.stderr gets goes through the thread that hangs.
+  // process.stderr would go through the hung main thread.
   writeSync(2, `${found.join('\n')}\n`);
   process.kill(process.pid, 'SIGKILL');
   throw new Error('killed');
@@ -29,12 +32,12 @@ function children(): string[] {
       try {
         return pid === '' ? [] : [read(`${pid}/cmdline`).replaceAll('\0', ' ')];
       } catch {
-        return []; // It has just ended.
+        return []; // The child has just exited.
       }
     });
 }
 
-/** Where the tests' thread is, if it runs JavaScript. */
+/** Returns the main thread's stack, if it is running JavaScript. */
 function stack(): Promise<string[]> {
   return new Promise((resolve) => {
     setTimeout(() => resolve([]), stackWithinMs);

@@ -20,7 +20,7 @@ export default class WatchedEnvironment extends TestEnvironment {
     this.#watchdog.unref();
   }
 
-  /** A test or a hook has begun or ended. */
+  /** Jest calls this whenever a test or hook starts or ends. */
   handleTestEvent(): void {
     this.#watchdog.postMessage('alive');
   }

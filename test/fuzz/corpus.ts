@@ -4,7 +4,7 @@ import { readKeys, readValue } from '../../core/snapshot/keys/keyspace.ts';
 import type { fixtures } from '../core/snapshot/fixtures/fixtures.ts';
 import { inMemory, readFixture } from '../core/snapshot/fixtures/fixtures.ts';
 
-/** Sound inputs for each target, from the files of real etcds and a real API server. */
+/** Returns valid inputs for each target, taken from snapshots written by real etcd and a real API server. */
 export async function readCorpus(): Promise<Readonly<Record<string, readonly Buffer[]>>> {
   const corpus = { page: [] as Buffer[], record: [] as Buffer[], object: [] as Buffer[] };
   for (const name of ['etcd34', 'etcd35', 'kubernetes'] satisfies (keyof typeof fixtures)[]) {

@@ -1,6 +1,7 @@
 /**
- * Fuzzes the decoders: node test/fuzz/main.ts [TARGET...] [--seconds N] [--seed TEXT]. Targets are page, record and object; each round has a seed of its own,
- * named when it fails: --seed gives that round again, alone. The tests run some thousand rounds of each (test/core/snapshot/file/fuzz.test.ts).
+ * Fuzzes the decoders: node test/fuzz/main.ts [TARGET...] [--seconds N] [--seed TEXT]. Targets are page, record and
+ * object. A failing round prints its seed, and --seed repeats just that round. test/core/snapshot/file/fuzz.test.ts
+ * runs a few thousand rounds of each.
  */
 import { parseArgs } from 'node:util';
 import { SeededRandom } from '../bench/seeded-random.ts';
