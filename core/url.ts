@@ -1,21 +1,23 @@
-/** Of a URL that etcd serves at, or that an API server is told of. Text that is none leads nowhere, and is no failure. */
+/** Functions for etcd's client and peer URLs. Only `hostOf` throws on an invalid URL. */
 
-/** Only from the node itself. */
 export function isLoopback(url: string): boolean {
   return URL.canParse(url) && /^(?:localhost|127\.[\d.]+|\[::1\])$/.test(new URL(url).hostname);
 }
 
-/** Its name or address, which of IPv6 has no brackets. */
+/** The host name or address, without IPv6 brackets. */
 export function hostOf(url: string): string {
   return new URL(url).hostname.replace(/^\[|\]$/g, '');
 }
 
-/** Puts URLs that other machines can reach first. etcd sorts as text, with 127.0.0.1 before 192.168.0.1: that would be one's own member. */
+/**
+ * Sorts loopback URLs last. etcd sorts them as text, so 127.0.0.1 would come first and lead another node to its own
+ * member.
+ */
 export function forOthers(urls: readonly string[]): string[] {
   return [...urls].sort((one, other) => Number(isLoopback(one)) - Number(isLoopback(other)));
 }
 
-/** What tells one place from another, however the URL is written. */
+/** Identifies a server regardless of how its URL is written. */
 export function hostAndPort(url: string): string {
   return URL.canParse(url) ? new URL(url).host : url;
 }

@@ -9,7 +9,7 @@ import { fileName } from '../protocol/names.ts';
 import { count, sha256 } from '../protocol/values.ts';
 
 export const manifestFormat = 'kubectl-etcd.snapshot/v1';
-/** Another one, so that earlier versions do not take it for a whole snapshot. */
+/** A separate format, so that older versions don't mistake an increment for a full snapshot. */
 export const incrementFormat = 'kubectl-etcd.increment/v1';
 
 /** RFC 3339. */
@@ -17,19 +17,19 @@ const utcTime = v.pipe(v.string(), v.isoTimestamp(), v.endsWith('Z'));
 
 const knownFields = v.object({
   format: v.picklist([manifestFormat, incrementFormat]),
-  /** Of the whole file, etcd's trailing checksum included, so that `sha256sum` says the same. */
+  /** Covers the whole file, including etcd's trailing checksum, so it matches `sha256sum`. */
   sha256,
   sizeBytes: count,
-  /** The file's own: the last revision in its `key` bucket. */
+  /** The last revision in the file's `key` bucket. */
   revision: count,
   /** The raft entry that the database had applied: its consistent index. */
   raftIndex: count,
-  /** The file's own where etcd writes it (3.5 and later), else the member's when the snapshot was taken. */
+  /** From the file (etcd 3.5 and later), or else the member's term when the snapshot was taken. */
   raftTerm: count,
   etcdVersion: v.string(),
   cluster: v.object({
     name: v.string(),
-    /** UID of the kube-system namespace; absent where there is no Kubernetes. */
+    /** UID of the kube-system namespace; absent without Kubernetes. */
     uid: v.optional(v.string()),
     etcdClusterId: snapshotSource.entries.etcdClusterId,
   }),
@@ -39,36 +39,42 @@ const knownFields = v.object({
   node: v.string(),
   memberId: snapshotSource.entries.memberId,
   pluginVersion: v.string(),
-  /** Either the revision that the snapshot is known to hold at least, from a linearizable read right before it, or why there is none. */
+  /**
+   * The minimum revision that the snapshot holds, from a linearizable read right before it, or why that read was not
+   * possible.
+   */
   confirmed: v.union([v.object({ revision: count }), v.object({ unconfirmed: v.string() })]),
-  /** Why the member was not known to be of the cluster when it was saved: somebody has named it. Absent where it was. */
+  /** Set if the user named a member that was not known to belong to the cluster. Holds the reason. */
   outside: v.optional(v.string()),
-  /** Other etcds of the node, whose data is not in it: events, most often. */
+  /** Other etcd instances on the node whose data is not included, usually the one for events. */
   without: v.optional(v.array(v.string())),
-  /** Distinct keys that exist at the last revision; absent where nobody counted them. */
+  /** Distinct keys at the last revision; absent if they were not counted. */
   keys: v.optional(count),
-  /** What of the database was in use: without free pages, which a defragmentation gives back. */
+  /** Database size without free pages. */
   inUseBytes: v.optional(count),
   /** The data that is meant to last. Absent from increments, imports and older versions. */
   unleased: v.optional(unleased),
   /** Every page and record passed the checks of `snapshot verify` when it was saved. Older versions did not check them. */
   pagesChecked: v.optional(v.boolean()),
-  /** It holds far less than the snapshot that was the newest then: which one that is, and what there is less of. */
+  /** Set if it holds far less than the previous snapshot: names that snapshot and what shrank. */
   holdsLess: v.optional(v.object({ than: v.string(), why: v.string() })),
-  /** The file in the store, where that is not the snapshot as it is: core/seal. `sha256` and `sizeBytes` above are always the snapshot's own. */
+  /**
+   * The stored file, if compressed or encrypted (core/seal). `sha256` and `sizeBytes` above always describe the plain
+   * snapshot.
+   */
   stored: v.optional(
     v.object({
       name: fileName,
       sizeBytes: count,
       sha256,
       compress: v.picklist(['zstd', 'gzip', 'none']),
-      /** Public keys of age; empty where it is not encrypted. */
+      /** age recipients; empty if unencrypted. */
       encryptTo: v.array(v.string()),
     }),
   ),
   /** The recovery bundle beside it (core/backup/bundle): always encrypted. */
   bundle: v.optional(v.object({ name: fileName, sizeBytes: count, sha256 })),
-  /** The schedule that wanted it, and for which of its ticks (RFC 3339, UTC). */
+  /** The schedule and the tick (RFC 3339, UTC) that the backup was taken for. */
   schedule: v.optional(
     v.object({
       name: v.string(),
@@ -77,25 +83,31 @@ const knownFields = v.object({
       extra: v.optional(v.boolean()),
     }),
   ),
-  /** When it was last found whole in the store, and by what: `read-back`, `store-checksum`, `drill`. */
+  /** When it was last verified in the store, and how: `read-back`, `store-checksum` or `drill`. */
   verified: v.optional(v.object({ at: utcTime, how: v.string() })),
-  /** It has only what etcd has written since another backup: core/snapshot/increment/chain.ts finds what else a restore needs. */
+  /**
+   * Set for an increment, which holds only the writes since another backup. core/snapshot/increment/chain.ts finds the
+   * rest of its chain.
+   */
   increment: v.optional(
     v.object({
-      /** The last revision that it does not have. */
+      /** Holds the revisions after this one. */
       from: count,
-      /** The backup that it continues; absent where it begins anew. */
+      /** The preceding backup; absent if this starts a new chain. */
       after: v.optional(v.object({ name: fileName, sha256, time: v.pipe(v.string(), v.isoTimestamp()) })),
-      /** Why it begins anew. */
+      /** Why it starts a new chain. */
       anew: v.optional(v.string()),
     }),
   ),
-  /** Some bits of the hash of its last record: etcd still has that record unless it was restored since. Too few to guess a value by. */
+  /**
+   * A few bits of the last record's hash, too few to guess a value from. etcd still has that record unless it was
+   * restored since.
+   */
   lastRecord: v.optional(v.pipe(v.string(), v.regex(/^[0-9a-f]{4}$/))),
-  /** By which whoever holds the store cannot change a snapshot unnoticed: core/seal/sign.ts. */
+  /** Reveals tampering by anyone with access to the store: core/seal/sign.ts. */
   signature: v.optional(
     v.object({
-      /** PEM; under the installation's authority. */
+      /** PEM, issued by the installation's CA. */
       certificate: v.string(),
       /** When it was signed: RFC 3339, UTC. */
       at: utcTime,
@@ -119,7 +131,7 @@ export const snapshotManifest = v.pipe(
   v.unknown(),
   v.rawTransform<unknown, SnapshotManifest>(({ dataset, addIssue, NEVER }) => {
     const known = v.safeParse(consistent, dataset.value, { abortEarly: true });
-    // Nothing in the schema changes a value: what was checked and what is given out are the same.
+    // The schema transforms nothing, so the input can be returned as validated.
     if (known.success) return dataset.value as SnapshotManifest;
     const [issue] = known.issues;
     addIssue({ message: `${v.getDotPath(issue) ?? 'the whole'}: ${issue.message}` });

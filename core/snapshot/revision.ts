@@ -2,30 +2,30 @@
 export interface Revision {
   /** Counts transactions. */
   readonly main: number;
-  /** Counts the changes within one. */
+  /** Counts the changes within a transaction. */
   readonly sub: number;
   readonly tombstone: boolean;
 }
 
-/** Of a revision that is no deletion. */
+/** Key length of a revision that is not a deletion. */
 export const plainBytes = 17;
 const tombstoneBytes = 18;
 const underscore = 0x5f;
 const letterT = 0x74;
 
-/** The main revision of the key at `start` up to `end`, without allocating; -1 where it is no revision. */
+/** Returns the main revision of the key from `start` to `end` without allocating, or -1 if it is malformed. */
 export function mainRevision(bytes: Uint8Array, start: number, end: number): number {
   const length = end - start;
   if (length !== plainBytes && length !== tombstoneBytes) return -1;
   if (bytes[start + 8] !== underscore || (length === tombstoneBytes && bytes[start + 17] !== letterT)) return -1;
   let main = 0;
   for (let at = start; at < start + 8; at++) main = main * 256 + (bytes[at] ?? 0);
-  // The sub-revision's first bytes are zeros as well where it is one.
+  // A valid sub-revision is also below 2^53.
   const sub = (bytes[start + 9] ?? 0) * 256 + (bytes[start + 10] ?? 0);
   return main > Number.MAX_SAFE_INTEGER || sub >= 0x20 ? -1 : main;
 }
 
-/** undefined where the bytes are no revision. */
+/** Returns undefined if the key is malformed. */
 export function parseRevision(key: Uint8Array): Revision | undefined {
   if (key.length !== plainBytes && key.length !== tombstoneBytes) return undefined;
   if (key[8] !== underscore || (key.length === tombstoneBytes && key[17] !== letterT)) return undefined;
@@ -36,7 +36,7 @@ export function parseRevision(key: Uint8Array): Revision | undefined {
   return { main, sub, tombstone: key.length === tombstoneBytes };
 }
 
-/** The first key in the bucket that a revision, or anything after it, can have. */
+/** The smallest bucket key at or after a revision. */
 export function revisionKey(main: number, sub = 0): Buffer {
   const key = Buffer.alloc(plainBytes);
   key.writeBigUInt64BE(BigInt(main), 0);
@@ -45,7 +45,7 @@ export function revisionKey(main: number, sub = 0): Buffer {
   return key;
 }
 
-/** etcd's revisions are signed 64-bit and count up from 1: one past 2^53 is damage, not a revision. */
+/** Revisions count up from 1, so a value above 2^53 means corruption. */
 function toNumber(view: DataView, offset: number): number | undefined {
   const high = view.getUint32(offset);
   return high > 0x1f_ffff ? undefined : high * 0x1_0000_0000 + view.getUint32(offset + 4);

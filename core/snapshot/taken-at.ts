@@ -1,4 +1,4 @@
-/** S3 tells whole seconds. */
+/** S3 reports times in whole seconds. */
 const storesToleranceMs = 1_000;
 
 /**
@@ -10,9 +10,9 @@ export function takenAtMs({ time }: { readonly time: string }, storedAt: Date | 
   return Math.min(saidMs, latestTakenMs(storedAt));
 }
 
-/** Nothing that a store has since then was taken later. */
+/** The latest time at which a file stored at `storedAt` can have been taken. */
 export function latestTakenMs(storedAt: Date | string): number {
   const storedMs = new Date(storedAt).getTime();
-  // Where a store tells no time, it is 1970.
+  // A store that reports no time gives 1970.
   return storedMs > 0 ? storedMs + storesToleranceMs : Infinity;
 }

@@ -1,4 +1,4 @@
-/** What holds for a snapshot that has just come out of etcd, wherever it goes: it is whole, it is new enough, and this is what its manifest says. */
+/** Checks that a snapshot fresh from etcd is complete and recent enough, and builds its manifest. */
 import { defined } from '../defined.ts';
 import { exitCode, Failure } from '../failure.ts';
 import type { SnapshotSource, StreamEnd, Unleased } from '../protocol/messages.ts';
@@ -7,7 +7,7 @@ import type { FileHashes } from './file/checksum.ts';
 import type { SnapshotSummary } from './file/summary.ts';
 import { manifestFormat, type SnapshotManifest } from './manifest.ts';
 
-/** All of it has come, as etcd sent it. @throws {Failure} `snapshot-damaged`. */
+/** Checks that the data matches what etcd sent. @throws {Failure} `snapshot-damaged`. */
 export function assertWhole(hashes: FileHashes, end: StreamEnd): void {
   if (hashes.trailer === 'matches' && hashes.contentSha256 === end.sha256) return;
   throw new Failure({
@@ -31,8 +31,8 @@ export function assertConfirmed(
   { confirmedRevision, node }: SnapshotSource,
   { revision, compactedRevision }: TakenSummary,
 ): void {
-  // Where all keys of the last revisions were deleted and compacted away, the compaction is the newest trace of them; and etcd calls the state
-  // before its first write revision 1.
+  // If the last revisions were deletions and have been compacted, only the compaction revision records them. An empty
+  // etcd is at revision 1.
   if (confirmedRevision === undefined || Math.max(revision, compactedRevision ?? 0, 1) >= confirmedRevision) return;
   throw new Failure({
     reason: 'snapshot-behind',
@@ -49,7 +49,7 @@ export function manifestOf(parts: {
   readonly hashes: FileHashes;
   readonly summary: TakenSummary;
   readonly cluster: { readonly name: string; readonly uid?: string | undefined };
-  /** When it began. */
+  /** When the snapshot began. */
   readonly time: Date;
   readonly outside?: string | undefined;
   /** From the page check, which a full snapshot must have passed. */

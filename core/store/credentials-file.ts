@@ -13,7 +13,7 @@ interface Place {
 /** @throws {Failure} `store-credentials-missing` */
 export async function readCredentialsFile(path: string, { url, hostRoot = '/' }: Place): Promise<string> {
   try {
-    // As the node's own root means the path.
+    // Resolve symlinks relative to the host's root.
     return await readTextFile(join(hostRoot, await pathOnHost(hostRoot, path)), credentialsFileBytes);
   } catch (cause) {
     throw credentialsMissing(url, messageOf(cause), otherFile, cause);
@@ -36,8 +36,9 @@ export async function parsedOnNode<Parsed>(
 }
 
 /**
- * What is made of a file of a node, made anew whenever that was renewed. One that is half written counts for nothing.
- * @throws {Failure} `store-credentials-missing`; what `make` throws the first time.
+ * Builds a value from a credentials file on the node, and rebuilds it whenever the file changes. Keeps the previous
+ * value if the file is half written.
+ * @throws {Failure} `store-credentials-missing`; any error from the first call of `make`.
  */
 export async function credentialsFile<Made>(
   path: string,

@@ -1,6 +1,6 @@
 /**
- * What is known of a store: where it is, and how to get in. Kept on the nodes' disks and in access files (0600), sent over the link, and shown to
- * nobody but as `redactedDefinition`.
+ * A store's location and credentials. Saved on the nodes and in access files (0600), and sent between plugin and agent.
+ * Display it only through `redactedDefinition`.
  */
 import * as v from 'valibot';
 import { azureCredentials } from './azure/azure-keys.ts';
@@ -11,7 +11,7 @@ const shortText = v.pipe(v.string(), v.maxLength(1_000));
 const secret = v.pipe(v.string(), v.minLength(1), v.maxLength(20_000));
 const pem = v.pipe(v.string(), v.includes('-----BEGIN '), v.maxLength(300_000));
 
-/** Nobody keeps more than a key and its certificates in a file of credentials. */
+/** Size limit for a credentials file: enough for a key and its certificates. */
 export const credentialsFileBytes = 64 * 1024;
 
 export const s3Credentials = v.object({
@@ -23,15 +23,16 @@ export const s3Credentials = v.object({
 
 export const sftpCredentials = v.object({
   kind: v.literal('sftp'),
-  /** In PEM or OpenSSH's own form. */
+  /** In PEM or OpenSSH format. */
   privateKey: v.optional(secret),
   passphrase: v.optional(secret),
   password: v.optional(secret),
 });
 
 /**
- * A file on each node, read whenever the store is opened, so that whoever renews it need not tell us. For S3 in the form of ~/.aws/credentials (its
- * profile `default`, or its only one), for SFTP a private key, or a password alone in its first line, for Azure a connection string, for Google a key in JSON.
+ * A file on each node, read whenever the store is opened, so it can be renewed without telling us. S3: the format of
+ * ~/.aws/credentials (the `default` or only profile). SFTP: a private key, or a password on the first line. Azure: a
+ * connection string. Google: a JSON key.
  */
 export const fileCredentials = v.object({
   kind: v.literal('node-file'),
@@ -48,7 +49,7 @@ export const storeCredentials = v.variant('kind', [
 export type StoreCredentials = v.InferOutput<typeof storeCredentials>;
 
 export const storeOptions = v.object({
-  /** S3, Azure, Google: the server, where it is not theirs: `https://s3.example.com:9000`. */
+  /** S3, Azure, Google: a custom server, such as `https://s3.example.com:9000`. */
   endpoint: v.optional(
     v.pipe(
       shortText,
@@ -59,18 +60,24 @@ export const storeOptions = v.object({
     ),
   ),
   region: v.optional(v.pipe(shortText, v.regex(/^[a-zA-Z0-9-]+$/, 'it is not a region'))),
-  /** S3: the bucket in the path and not in the host's name. Left out: with an endpoint as the server takes it, the path first; at Amazon's no. */
+  /**
+   * S3: put the bucket in the path instead of the host name. Default: false for Amazon; detected for other endpoints,
+   * path first.
+   */
   pathStyle: v.optional(v.boolean()),
-  /** Who signs the server's certificate, where the system does not know it. */
+  /** CA for the server's certificate, if the system doesn't trust it. */
   caBundle: v.optional(pem),
-  /** S3: 'required' sends none of the newer checksums, which some servers refuse. Left out: as pathStyle. */
+  /**
+   * S3: 'required' omits the newer checksums, which some servers reject. Default: 'supported' for Amazon, else
+   * 'required'.
+   */
   checksums: v.optional(v.picklist(['required', 'supported'])),
   storageClass: v.optional(v.pipe(shortText, v.regex(/^[A-Z0-9_]+$/, 'it is not a storage class'))),
-  /** S3: asked for with each object, for buckets that refuse others: `AES256`, `aws:kms`, or `aws:kms:KEY`. */
+  /** S3: requested for each object, for buckets that require it: `AES256`, `aws:kms`, or `aws:kms:KEY`. */
   serverSideEncryption: v.optional(
     v.pipe(shortText, v.regex(/^(AES256|aws:kms(:[\w:/-]+)?)$/, 'it is neither AES256 nor aws:kms')),
   ),
-  /** SFTP: whom to believe, as lines `TYPE BASE64` of known_hosts, or as fingerprints `SHA256:...`. */
+  /** SFTP: trusted host keys, as `TYPE BASE64` from known_hosts or as `SHA256:...` fingerprints. */
   hostKeys: v.optional(v.pipe(v.array(v.pipe(shortText, v.minLength(1))), v.maxLength(50))),
 });
 export type StoreOptions = v.InferOutput<typeof storeOptions>;
@@ -82,25 +89,25 @@ export const storeName = v.pipe(
 
 export const storeDefinition = v.object({
   name: storeName,
-  /** Counts changes: of two, the one with the higher number holds. */
+  /** Incremented on each change. The higher version wins. */
   version: v.pipe(v.number(), v.safeInteger(), v.minValue(1)),
   url: shortText,
   credentials: v.optional(storeCredentials),
   options: v.optional(storeOptions, {}),
-  /** age1...: whoever of these people can open what is saved there. None: it is not encrypted. */
+  /** age recipients (age1...), any of whom can decrypt the backups. Without any, backups are unencrypted. */
   encryptTo: v.optional(v.pipe(v.array(v.pipe(v.string(), v.maxLength(4_000))), v.maxLength(100))),
   compress: v.optional(v.picklist(['zstd', 'gzip', 'none'])),
-  /** It was removed. The record stays, so that an older one does not bring it back. */
+  /** Tombstone: the record stays so that an older version can't bring the store back. */
   removed: v.optional(v.boolean()),
   by: shortText,
   at: v.pipe(v.string(), v.isoTimestamp()),
 });
 export type StoreDefinition = v.InferOutput<typeof storeDefinition>;
 
-/** What is needed to open one: all that a url on the command line has. */
+/** The minimum needed to open a store. A URL on the command line is enough. */
 export type OpenableStore = Pick<StoreDefinition, 'url'> & Partial<Pick<StoreDefinition, 'credentials' | 'options'>>;
 
-/** What a listing may show: which kind of credentials there is, and whose, but nothing that opens anything. */
+/** Safe to display: the kind of credentials and their owner, but no secrets. */
 export type RedactedDefinition = Omit<StoreDefinition, 'credentials'> & {
   readonly credentials?:
     | { readonly kind: 's3'; readonly accessKeyId: string; readonly temporary: boolean }
@@ -115,7 +122,7 @@ function shownKeyId(id: string): string {
   return /[=\s]/.test(id) || /^(?=.*[A-Z])(?=.*[a-z])[A-Za-z0-9+/]{40,}$/.test(id) ? '(hidden)' : id;
 }
 
-/** Built from what may be shown, so that a field that is added to the credentials is not shown by accident. */
+/** Uses an allowlist, so that a new credentials field is not shown by accident. */
 export function redactedDefinition(definition: StoreDefinition): RedactedDefinition {
   const { credentials, ...shown } = definition;
   switch (credentials?.kind) {

@@ -1,7 +1,7 @@
 import { createHash } from 'node:crypto';
 import type { Hash } from 'node:crypto';
 
-/** Undefined where this machine's rules forbid it (FIPS). */
+/** Returns undefined if MD5 is disabled (FIPS). */
 export function beginMd5(): Hash | undefined {
   try {
     return createHash('md5');

@@ -1,11 +1,11 @@
 import { randomBytes } from 'node:crypto';
 import { exitCode, Failure } from '../failure.ts';
 
-/** File systems take 255 bytes; some of them are for what surrounds the name while it is written. */
+/** File systems allow 255 bytes, and the temporary name needs some of them. */
 const longestNameBytes = 200;
 const forbidden = /[/\u0000-\u001f\u007f]/;
 
-/** Whether a file may have that name in every store; others that lie there are not ours, and are not listed. */
+/** Whether a name is valid in every store. Files with other names aren't ours and aren't listed. */
 export function isStoreName(name: string): boolean {
   return (
     name !== '' &&
@@ -27,12 +27,12 @@ export function requireStoreName(name: string): void {
   });
 }
 
-/** Where a file is gathered until it is complete: beside it, hidden, and of one writer alone. */
+/** A hidden, unique name for a file while it is being written. */
 export function partNameFor(name: string): string {
   return `.${name}.${randomBytes(8).toString('hex')}.part`;
 }
 
-/** The name that the file was to get; undefined where it is none of ours: `sweep` touches nothing else. */
+/** The final name of a part file, or undefined if it isn't ours. `sweep` deletes nothing else. */
 export function nameOfPart(partName: string): string | undefined {
   return /^\.(.+)\.[0-9a-f]{16}\.part$/.exec(partName)?.[1];
 }

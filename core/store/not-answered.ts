@@ -1,9 +1,9 @@
-/** Where no service has answered: nobody has, or it is not believed. */
+/** Failures without an HTTP response: connection errors and untrusted certificates. */
 import type { TLSSocket } from 'node:tls';
 import { Failure, messageOf, systemCode } from '../failure.ts';
 import { isConnectionError, storeFailed, storeInterrupted, storeUnreachable } from './store-failure.ts';
 
-/** Where a store is, for people. */
+/** A store's location, for messages. */
 export interface WebPlace {
   readonly url: string;
   readonly bucket: string;
@@ -27,7 +27,7 @@ export function notAnswered(place: WebPlace, doing: string, thrown: unknown): Fa
   if (/CERT|^ERR_TLS|^ERR_SSL|UNABLE_TO/.test(code)) return notBelieved(place, code, thrown);
   if (code === 'ECONNRESET' || code === 'EPIPE') {
     const { reason, what, next } = storeInterrupted(url, doing, why);
-    // A port for TLS alone hangs up on whoever begins without.
+    // A TLS-only port closes the connection on plain HTTP.
     const also = hasTls ? '' : `; or does ${address} require TLS? Then start the endpoint with https://`;
     return new Failure({ reason, what, why, next: `${next ?? ''}${also}`, cause: thrown });
   }
@@ -45,7 +45,7 @@ export function wantsTls({ url, address }: WebPlace, cause: unknown): Failure {
   });
 }
 
-/** The first byte of what is no answer of HTTP: 21, an alert. */
+/** A TLS alert, received instead of an HTTP response, starts with byte 21. */
 function isAlertOfTls(thrown: unknown): boolean {
   return (
     thrown instanceof Error && 'rawPacket' in thrown && Buffer.isBuffer(thrown.rawPacket) && thrown.rawPacket[0] === 21
@@ -76,7 +76,7 @@ function notBelieved({ url, bucket, address }: WebPlace, code: string, thrown: u
   }
   return told(
     `cannot trust the server for ${url} at ${address}`,
-    // What Node adds is for its own command line.
+    // Drop Node's hint about its own command-line flags.
     `${messageOf(thrown).replace(/; if the root CA.*/s, '')} (${code})`,
     'if its certificate is from your own CA, add the CA certificate: --ca-bundle of store add, AWS_CA_BUNDLE here',
   );
@@ -84,7 +84,7 @@ function notBelieved({ url, bucket, address }: WebPlace, code: string, thrown: u
 
 type ForAnother = Error & { host: string; cert: ReturnType<TLSSocket['getPeerCertificate']> };
 
-/** What tls.checkServerIdentity throws. */
+/** Matches the error of tls.checkServerIdentity. */
 function isForAnother(thrown: unknown): thrown is ForAnother {
   return thrown instanceof Error && 'host' in thrown && 'cert' in thrown;
 }

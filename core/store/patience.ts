@@ -1,16 +1,23 @@
 import { setTimeout as sleep } from 'node:timers/promises';
 
-/** A server that is started anew, or a network that is mended. */
+/** Long enough for a server restart or a brief network outage. */
 const outageMs = 70_000;
-/** Where nobody has answered yet: the address may be wrong. */
+/** Shorter until the server has responded once, because the address may be wrong. */
 const firstMs = 6_000;
 const longestPauseMs = 5_000;
 
-/** Asks again, with growing pauses, while a service is away or too busy: an upload of gigabytes is not lost by a minute. One for each store that is open. */
+/**
+ * Retries with backoff while a service is down or busy, so that a one-minute outage doesn't fail a large upload. One
+ * instance per open store.
+ */
 export class Patience {
   #hasAnswered = false;
 
-  /** @param isPassing whether an error is worth another try. What is asked is asked again whole. @throws the signal's reason; the last error. */
+  /**
+   * Retries the whole request.
+   * @param isPassing whether an error is transient.
+   * @throws the signal's reason, or the last error.
+   */
   async ask<Result>(
     request: () => Promise<Result>,
     isPassing: (thrown: unknown) => boolean,
@@ -28,7 +35,7 @@ export class Patience {
         const withinMs = this.#hasAnswered ? outageMs : firstMs;
         if (!isPassing(thrown) || performance.now() - begunMs > withinMs) throw thrown;
       }
-      // The signal is looked at next.
+      // The next iteration checks the signal.
       await sleep(pauseMs, undefined, { signal }).catch(() => undefined);
     }
   }

@@ -3,11 +3,11 @@ import type { Failure } from '../failure.ts';
 import { storeInterrupted } from './store-failure.ts';
 import type { ReadRange } from './store.ts';
 
-/** In a row without a single byte. */
+/** Consecutive attempts that receive no data. */
 const attempts = 5;
 const firstPauseMs = 200;
 
-/** Where in a file an answer is to begin and, where that is known, end; and of which file, once there was an answer. */
+/** The range to request. After the first response, `version` pins the file. */
 export interface From {
   readonly at: number;
   readonly endBytes: number | undefined;
@@ -15,23 +15,23 @@ export interface From {
 }
 
 export interface Answer {
-  /** Changes with the file. */
+  /** Changes when the file is replaced. */
   readonly version: string | undefined;
   readonly sizeBytes: number;
   readonly body: AsyncIterable<Buffer>;
 }
 
 /**
- * A file, or a range of it. A connection that breaks is made again, and goes on where it was, with the same file.
- * @throws what `get` throws at first; {Failure} `store-interrupted`.
+ * Reads a file or a range. After a broken connection it resumes at the same offset, in the same version of the file.
+ * @throws any error of the first `get`; {Failure} `store-interrupted`.
  */
 export async function* readOn(
   file: {
     readonly url: string;
     readonly name: string;
-    /** `nothing` where the file ends before that. */
+    /** Returns `nothing` if the range starts past the end of the file. */
     readonly get: (from: From) => Promise<Answer | 'nothing'>;
-    /** Of what it throws; undefined where nobody has answered. */
+    /** The HTTP status of an error; undefined if there was no response. */
     readonly statusOf: (thrown: unknown) => number | undefined;
     readonly explain: (thrown: unknown) => Failure;
   },
@@ -63,7 +63,7 @@ export async function* readOn(
       if (version !== undefined && (status === 412 || status === 404))
         throw interrupted('it was replaced while being read', thrown);
       failed = at > begun ? 1 : failed + 1;
-      // Before a first answer it was asked again already.
+      // `get` has already retried the first request.
       if (version === undefined || (status !== undefined && status < 500)) throw thrown;
       if (failed >= attempts) throw interrupted(file.explain(thrown).message, thrown);
       await sleep(firstPauseMs * 2 ** failed, undefined, { signal }).catch(() => undefined);

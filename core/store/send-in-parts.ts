@@ -2,7 +2,7 @@ import { freeBuffer } from '../protocol/block-buffers.ts';
 import { untilAborted } from './until-aborted.ts';
 
 export interface Part {
-  /** From 1. */
+  /** Starts at 1. */
   readonly number: number;
   readonly body: Buffer;
   readonly isLast: boolean;
@@ -10,15 +10,16 @@ export interface Part {
 
 export interface SentInParts {
   readonly sizeBytes: number;
-  /** All of it, where it is not more than one part: then nothing was sent. */
+  /** The whole data if it fits in one part. Nothing was sent in that case. */
   readonly only: Buffer | undefined;
 }
 
 /**
- * Sends what comes in parts of one size, several at once. Takes from `bytes` only when a buffer is free.
- * @param options.buffers how many are held: one is filled while the others are on their way.
- * @param options.send its signal is aborted when another part has failed. All are waited for, whatever happens: one that came later would stay.
- * @throws what `bytes` throws; what the first part throws that fails; the signal's reason.
+ * Sends data in equal parts, several at once. Reads from `bytes` only when a buffer is free.
+ * @param options.buffers the number of buffers: one fills while the others are in flight.
+ * @param options.send its signal aborts when another part fails. All parts are awaited regardless, because one that
+ * arrived after cleanup would stay.
+ * @throws errors from `bytes`; the first failed part's error; the signal's reason.
  */
 export async function sendInParts(
   bytes: AsyncIterable<Buffer>,
@@ -53,7 +54,7 @@ export async function sendInParts(
     let buffer = await takeBuffer();
     let filledBytes = 0;
     let sizeBytes = 0;
-    // When a part fails, nobody waits for the source to say something more.
+    // If a part fails, stop waiting for the source.
     for await (const chunk of untilAborted(bytes, either)) {
       for (let at = 0; at < chunk.length;) {
         if (filledBytes === partBytes) {
@@ -74,7 +75,7 @@ export async function sendInParts(
     for (const each of free) freeBuffer(await each);
     return { sizeBytes, only: undefined };
   } catch (thrown) {
-    // The first part that fails ends the others, which only say that they were ended.
+    // Report the first failure. The other parts only report that they were aborted.
     const cause: unknown = stop.signal.aborted ? stop.signal.reason : thrown;
     stop.abort(cause);
     await Promise.allSettled(sent);

@@ -1,4 +1,4 @@
-/** What all drivers say in the same words. What only one knows is made where it arises. */
+/** Failures shared by all drivers. */
 import { exitCode, Failure, messageOf, systemCode } from '../failure.ts';
 import { shell } from '../shell.ts';
 
@@ -59,7 +59,7 @@ const unreachableCodes = [
   'ECONNABORTED',
 ];
 
-/** Whether a system error says that the other side is not there, or has gone. */
+/** Whether a system error means that the peer is unreachable or has disconnected. */
 export function isConnectionError(thrown: unknown): boolean {
   return unreachableCodes.includes(systemCode(thrown) ?? '');
 }
@@ -74,7 +74,7 @@ export function storeUnreachable(url: string, address: string, why: string, caus
   });
 }
 
-/** It was asked several times. */
+/** Use only after retries have failed. */
 export function storeBusy(
   { url, address }: { readonly url: string; readonly address: string },
   doing: string,
@@ -90,7 +90,7 @@ export function storeBusy(
   });
 }
 
-/** Whatever nobody has a better word for. */
+/** The fallback for unclassified errors. */
 export function storeFailed(url: string, doing: string, thrown: unknown): Failure {
   if (thrown instanceof Failure) return thrown;
   return new Failure({

@@ -6,11 +6,11 @@ import type { Store } from './store.ts';
 export interface TriedStore {
   readonly writeMs: number;
   readonly readMs: number;
-  /** Without that two agents may overwrite each other's. */
+  /** If false, two agents could overwrite each other's files. */
   readonly refusesToReplace: boolean;
 }
 
-/** Writes something small, lists it, reads it back, and takes it away again. @throws {Failure} of whatever did not work. */
+/** Writes, reads, lists and deletes a small test file. @throws {Failure} for the step that failed. */
 export async function tryStore(store: Store, signal: AbortSignal): Promise<TriedStore> {
   const name = `kubectl-etcd-test-${randomBytes(6).toString('hex')}`;
   const sent = randomBytes(64 * 1024);
@@ -28,7 +28,7 @@ export async function tryStore(store: Store, signal: AbortSignal): Promise<Tried
       refusesToReplace: await refusesToReplace(store, name, signal),
     };
   } finally {
-    // Also after a Ctrl-C: it is ours.
+    // Uses its own signal, so that cleanup also runs after Ctrl-C.
     await store.delete(name, AbortSignal.timeout(10_000)).catch(() => undefined);
   }
 }

@@ -1,11 +1,11 @@
 /**
- * Passes on what comes, and ends with the signal's reason the moment it is aborted, also while it waits for a source that never says anything
- * again. The source is told to stop, and not waited for.
+ * Passes a stream through, but rejects with the signal's reason as soon as it aborts, even if the source hangs. The
+ * source is asked to stop but not awaited.
  */
 export async function* untilAborted(bytes: AsyncIterable<Buffer>, signal: AbortSignal): AsyncGenerator<Buffer> {
   signal.throwIfAborted();
   const iterator = bytes[Symbol.asyncIterator]();
-  // Not Promise.race with one promise for all rounds: that would keep what every round has brought, the whole file, until the end.
+  // Don't Promise.race against one long-lived promise: that would retain every chunk until the end.
   let giveUp: ((reason: unknown) => void) | undefined;
   const abort = () => giveUp?.(signal.reason);
   signal.addEventListener('abort', abort, { once: true });
@@ -24,7 +24,7 @@ export async function* untilAborted(bytes: AsyncIterable<Buffer>, signal: AbortS
       signal.throwIfAborted();
     }
   } catch (thrown) {
-    // A source that threw has ended by itself.
+    // A source that threw has already finished.
     ended = !signal.aborted;
     throw thrown;
   } finally {
@@ -33,7 +33,7 @@ export async function* untilAborted(bytes: AsyncIterable<Buffer>, signal: AbortS
   }
 }
 
-/** What comes first: the promise, or the signal's reason. The promise is not waited for after that. */
+/** Races a promise against an abort, which rejects with the signal's reason. */
 export async function raced<Result>(promise: Promise<Result>, signal: AbortSignal): Promise<Result> {
   promise.catch(() => undefined);
   signal.throwIfAborted();
@@ -49,7 +49,7 @@ export async function raced<Result>(promise: Promise<Result>, signal: AbortSigna
   }
 }
 
-/** Aborts a little later than the other, with its reason: for what must still be heard, or tidied up. */
+/** A signal that aborts `afterMs` after another, with the same reason: a grace period for responses and cleanup. */
 export function aWhileAfter(signal: AbortSignal, afterMs: number): Disposable & { readonly signal: AbortSignal } {
   const later = new AbortController();
   let timer: NodeJS.Timeout | undefined;

@@ -1,4 +1,4 @@
-/** Tells an error of the source, which is passed on as it is, from one of the store's. */
+/** Records whether the source threw, so that its error is rethrown unchanged instead of blamed on the store. */
 export class WatchedSource {
   broken: { readonly cause: unknown } | undefined;
   readonly #bytes: AsyncIterable<Buffer>;

@@ -5,11 +5,14 @@ import type { SecureContext } from 'node:tls';
 import type { Duplex } from 'node:stream';
 import { Socket } from 'node:net';
 
-/** A server that is there answers a connection within seconds; one that was connected may think for a while, over the last request of an upload most. */
+/**
+ * A live server accepts a connection within seconds, but may take much longer to respond, especially when completing an
+ * upload.
+ */
 export const connectMs = 10_000;
 export const silentMs = 60_000;
 
-/** The connections to one server, through the proxy of the environment where there is one; one on which nothing comes is given up. */
+/** A connection pool for one server. Honours the proxy variables and times out idle connections. */
 export function webAgent(endpoint: string, caBundle: string | undefined, isOwnServer: boolean): HttpAgent {
   const options = { keepAlive: true, maxSockets: 16, proxyEnv: process.env, timeout: silentMs };
   const agent = /^http:/i.test(endpoint)
@@ -27,7 +30,7 @@ export function webAgent(endpoint: string, caBundle: string | undefined, isOwnSe
   return agent;
 }
 
-/** An agent tells of silence, and does nothing about it. */
+/** An http.Agent emits 'timeout' but doesn't close the socket. */
 function endSilence(socket: Duplex | null | undefined): void {
   if (!(socket instanceof Socket)) return;
   const end = () => socket.destroy(Object.assign(new Error('it does not answer'), { code: 'ETIMEDOUT' }));
@@ -40,7 +43,7 @@ function endSilence(socket: Duplex | null | undefined): void {
   });
 }
 
-/** Whom to believe: the authority that was named; without one, for a server of one's own, also those that this machine was taught. */
+/** The CAs to trust: the given bundle, or for a custom server the system's CAs as well as Node's. */
 export function believing(
   caBundle: string | undefined,
   ownServer: string | undefined,
@@ -51,7 +54,7 @@ export function believing(
   return { secureContext: createSecureContext({ ca: [...ca] }) };
 }
 
-/** HOST:PORT, for people. */
+/** HOST:PORT, for messages. */
 export function addressOf(endpoint: string): string {
   const { hostname, port, protocol } = new URL(endpoint);
   return `${hostname}:${port === '' ? (protocol === 'https:' ? '443' : '80') : port}`;

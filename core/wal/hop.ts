@@ -4,13 +4,16 @@ import { Window } from './window.ts';
 
 export interface HoppedRecord extends RecordHead {
   readonly offset: number;
-  /** The beginning of its data: of an entry its head, of a state and of a raft snapshot all of it. */
+  /** The start of the data: an entry's header, or a whole hard state or raft snapshot. */
   readonly start: Buffer;
-  /** Nothing is behind it yet: etcd may be in the middle of writing it. */
+  /** No record follows, so etcd may still be writing this one. */
   readonly isLast: boolean;
 }
 
-/** Steps over the records of a segment without checking their checksums, a thousand times faster than reading it. @throws {NotProtobuf} */
+/**
+ * Iterates over a segment's records without verifying checksums, which is much faster than reading them.
+ * @throws {NotProtobuf}
+ */
 export async function* skipThroughRecords(
   source: RandomAccess,
   from = 0,

@@ -1,10 +1,16 @@
-/** How far a log is, and whether a log is the one of before: cheap enough to be asked every few seconds, while etcd writes it. */
+/**
+ * Finds the end of a log and detects whether it was replaced. Cheap enough to poll every few seconds while etcd is
+ * writing.
+ */
 import { skipThroughRecords, type HoppedRecord } from './hop.ts';
 import type { WalFolder } from './read-wal.ts';
 import { entryIn, hardStateIn, idsIn, recordType, snapshotIn, type LogPosition } from './record.ts';
 import { segmentsAmong } from './segments.ts';
 
-/** A record by where it stands and by its checksum, which is that of all before it as well: no other log has the same there. */
+/**
+ * Identifies a record by position and checksum. The checksum covers all earlier records, so no other log has the same
+ * mark.
+ */
 export interface LogMark {
   readonly file: string;
   readonly offset: number;
@@ -14,17 +20,21 @@ export interface LogMark {
 export interface LogGlance {
   readonly memberId: string;
   readonly clusterId: string;
-  /** The newest entry, or the raft snapshot that has taken its place; 0 in a log without any. */
+  /** The newest entry, or the raft snapshot that replaced it; 0 in an empty log. */
   readonly last: LogPosition;
   readonly commit: number;
   readonly mark: LogMark;
 }
 
-/** Continues where the last glance ended, or reads the newest segment. @param since of the same log: see `findMark`. @returns undefined without a log. */
+/**
+ * Reads on from the previous result, or reads the newest segment.
+ * @param since must be from the same log: see `findMark`.
+ * @returns undefined without a log.
+ */
 export async function readNewEntries(folder: WalFolder, since?: LogGlance): Promise<LogGlance | undefined> {
   const newest = segmentsAmong(folder.files).at(-1);
   if (newest === undefined) return undefined;
-  // One that has just been cut has no entry yet: its name says how far the one before it went.
+  // A new segment has no entries yet, but its name says where the previous one ended.
   const before: Partial<LogGlance> & Pick<LogGlance, 'last' | 'commit'> = {
     last: { term: 0, index: Math.max(newest.firstIndex - 1, 0) },
     commit: 0,
@@ -44,7 +54,10 @@ export async function readNewEntries(folder: WalFolder, since?: LogGlance): Prom
   return { memberId, clusterId, last, commit, mark };
 }
 
-/** `purged`: etcd deletes old segments, and the log goes on after it; whether it is the same cannot be told. */
+/**
+ * Looks for a mark in the log. `purged` means that etcd has deleted its segment, so we can't tell whether the log is
+ * the same.
+ */
 export async function findMark(
   folder: WalFolder,
   { file, offset, crc }: LogMark,
@@ -66,15 +79,15 @@ async function recordAt(
   try {
     return (await skipThroughRecords(source, offset).next()).value ?? undefined;
   } catch {
-    // In another log that is the middle of something.
+    // In a different log, the offset may fall inside a record.
     return undefined;
   }
 }
 
 /**
- * Whether a log has a committed entry that there was, and with it all before it. By raft's own rule: of two logs that have an entry of one term in common, all before it is the same;
- * and a leader has one log as long as its term lasts.
- * @returns `unknown` where a raft snapshot of a later term has taken its place; `not-yet` where the log ends before it.
+ * Whether a log contains a given committed entry, and therefore all earlier ones. This relies on raft's log matching
+ * property, and on a leader never rewriting its log during its term.
+ * @returns `unknown` if a raft snapshot of a later term replaced the entry; `not-yet` if the log ends before it.
  */
 export async function hasEntry(
   folder: WalFolder,
@@ -93,7 +106,9 @@ export async function hasEntry(
   return isPassed ? 'unknown' : 'not-yet';
 }
 
-/** Whether etcd's own tool has made it out of a snapshot: it writes down a raft snapshot of the first term, in which no etcd has lived long enough for one. */
+/**
+ * Whether etcd's restore tool created this log. It writes a raft snapshot in term 1, which a running etcd never does.
+ */
 export async function wasRestored(folder: WalFolder): Promise<boolean> {
   const [first] = segmentsAmong(folder.files);
   if (first?.sequence !== 0) return false;

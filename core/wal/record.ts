@@ -7,7 +7,7 @@ import { NotProtobuf, readFields, wire, WireReader } from '../protobuf.ts';
 
 export const frameBytes = 8;
 
-/** walpb's numbers. */
+/** From walpb. */
 export const recordType = { metadata: 1, entry: 2, state: 3, crc: 4, snapshot: 5 } as const;
 
 export interface Frame {
@@ -15,17 +15,17 @@ export interface Frame {
   readonly paddingBytes: number;
 }
 
-/** What a record says of itself before its data. */
+/** The fields that precede a record's data. */
 export interface RecordHead {
   readonly type: number;
-  /** Of all data so far, this record's included. */
+  /** Running checksum of all data up to and including this record. */
   readonly crc: number;
-  /** Where its data begins within the record; at its end where there is none. */
+  /** Offset of the data within the record, or the record's length if it has none. */
   readonly dataOffset: number;
   readonly dataBytes: number;
 }
 
-/** Undefined where there is nothing: preallocated space. */
+/** Returns undefined for preallocated space. */
 export function readFrame(bytes: Buffer): Frame | undefined {
   const field = bytes.readBigUInt64LE();
   if (field === 0n) return undefined;
@@ -33,7 +33,7 @@ export function readFrame(bytes: Buffer): Frame | undefined {
   return { recordBytes: Number(BigInt.asUintN(56, field)), paddingBytes: isPadded ? Number((field >> 56n) & 7n) : 0 };
 }
 
-/** More than what stands before the data of any record. */
+/** Upper bound on the size of a record's header. */
 export const mostHeadBytes = 64;
 
 /** Reads the head of a record from its first bytes. @throws {NotProtobuf} if it is not one that etcd writes. */
@@ -55,32 +55,31 @@ function numberField(reader: WireReader, number: number): number {
   return Number(reader.varint());
 }
 
-/** The numbers of a small message by their fields. */
+/** Reads the varint fields of a small message, by field number. */
 function numbersIn(message: Uint8Array): (field: number) => bigint {
   const found = new Map<number, bigint>();
   for (const { number, wire: kind, value } of readFields(message)) if (kind === wire.varint) found.set(number, value);
   return (field) => found.get(field) ?? 0n;
 }
 
-/** Who a log belongs to, as its metadata record says (etcdserverpb.Metadata); hexadecimal. */
+/** The hexadecimal ids in a metadata record (etcdserverpb.Metadata). */
 export function idsIn(message: Uint8Array): { readonly memberId: string; readonly clusterId: string } {
   const field = numbersIn(message);
   return { memberId: field(1).toString(16), clusterId: field(2).toString(16) };
 }
 
-/** A place in the log: the entry `index`, which was made in `term`. */
 export interface LogPosition {
   readonly term: number;
   readonly index: number;
 }
 
-/** Where a raft snapshot stands (walpb.Snapshot). */
+/** The position of a raft snapshot (walpb.Snapshot). */
 export function snapshotIn(message: Uint8Array): LogPosition {
   const field = numbersIn(message);
   return { index: toSafeNumber(field(1)), term: toSafeNumber(field(2)) };
 }
 
-/** What raft has promised and knows to be committed (raftpb.HardState). */
+/** Raft's persistent state (raftpb.HardState). */
 export interface HardState {
   readonly term: number;
   readonly vote: bigint;
@@ -92,7 +91,7 @@ export function hardStateIn(message: Uint8Array): HardState {
   return { term: toSafeNumber(field(1)), vote: field(2), commit: toSafeNumber(field(3)) };
 }
 
-/** The head of an entry (raftpb.Entry: Type 1, Term 2, Index 3, Data 4), of which its data may be cut off. */
+/** Parses the header of a raftpb.Entry (Type 1, Term 2, Index 3, Data 4). The data may be truncated. */
 export function entryIn(bytes: Uint8Array): LogPosition {
   const reader = new WireReader(bytes);
   let [term, index] = [0, 0];
@@ -113,7 +112,7 @@ function toSafeNumber(value: bigint): number {
   return number;
 }
 
-/** A record of a hard state as it follows what has the checksum `crc`, its frame included. */
+/** Encodes a framed hard state record that continues the running checksum `crc`. */
 export function hardStateRecord({ term, vote, commit }: HardState, crc: number): Buffer {
   const data = Buffer.from([
     1 << 3,

@@ -1,4 +1,6 @@
-/** The files of a write-ahead log: `SEQUENCE-INDEX.wal`, both in 16 hexadecimal digits, INDEX that of the first entry which may be in it. */
+/**
+ * A WAL file, named `SEQUENCE-INDEX.wal` with 16 hexadecimal digits each. INDEX is the first entry that it may contain.
+ */
 export interface SegmentName {
   readonly file: string;
   readonly sequence: number;
@@ -7,7 +9,7 @@ export interface SegmentName {
 
 const pattern = /^([0-9a-f]{16})-([0-9a-f]{16})\.wal$/;
 
-/** Those of a folder that are segments, in their order; etcd passes over the rest (`0.tmp`, `….broken`), and so do we. */
+/** Selects and sorts the segment files. Like etcd, ignores the rest (`0.tmp`, `….broken`). */
 export function segmentsAmong(files: readonly string[]): SegmentName[] {
   return files
     .flatMap((file) => {
@@ -17,7 +19,7 @@ export function segmentsAmong(files: readonly string[]): SegmentName[] {
     .sort((one, other) => one.sequence - other.sequence);
 }
 
-/** From the segment on in which the entry after `index` is looked for: what lies before is not read by etcd either (wal.searchIndex). */
+/** The segments from the one that contains `index`. etcd skips earlier ones too (wal.searchIndex). */
 export function segmentsFrom(segments: readonly SegmentName[], index: number): readonly SegmentName[] {
   const first = segments.findLastIndex(({ firstIndex }) => firstIndex <= index);
   return segments.slice(Math.max(first, 0));

@@ -2,7 +2,7 @@ import type { RandomAccess } from '../files/source.ts';
 
 const windowBytes = 256 * 1024;
 
-/** A file of which one piece is at hand, read from its beginning to its end. */
+/** A buffered reader for sequential access to a file. */
 export class Window {
   readonly sizeBytes: number;
   readonly #source: RandomAccess;
@@ -15,7 +15,7 @@ export class Window {
     this.sizeBytes = source.sizeBytes;
   }
 
-  /** At most as much as is held at once; good until the next call. A range beyond the end is the caller's defect (RangeError). */
+  /** Reads up to one window. The result is valid until the next call. @throws {RangeError} past the end of the file. */
   async bytes(offset: number, lengthBytes: number): Promise<Buffer> {
     if (offset < this.#from || offset + lengthBytes > this.#from + this.#held.length) {
       const wanted = Math.max(lengthBytes, Math.min(windowBytes, this.sizeBytes - offset));
@@ -25,7 +25,7 @@ export class Window {
     return this.#held.subarray(offset - this.#from, offset - this.#from + lengthBytes);
   }
 
-  /** What there is of so many bytes. */
+  /** Like `bytes`, but stops at the end of the file. */
   async upTo(offset: number, lengthBytes: number): Promise<Buffer> {
     return this.bytes(offset, Math.min(lengthBytes, this.sizeBytes - offset));
   }

@@ -1,9 +1,9 @@
 /**
- * A snapshot's keys in their order, kept between commands: the file itself has them in the order of revisions, so that whoever looks for one after
- * another would scan gigabytes each time. Holds names, numbers and times, never values.
+ * An on-disk cache of a snapshot's keys in key order. The snapshot is sorted by revision, so without it every lookup
+ * would scan gigabytes. Holds names, numbers and times, never values.
  *
- * Sorted runs as they were gathered, then a directory of their blocks (JSON), its CRC-32 and its length. Nothing of it is believed that is not what was
- * written: without a whole directory of this very snapshot there is no index, and each block is told by its checksum when it is read.
+ * Format: sorted runs, then a JSON directory of their blocks, then the directory's CRC-32 and length. The index is used
+ * only if the directory is intact and belongs to this snapshot. Each block's checksum is verified on read.
  */
 import { createHash, randomUUID } from 'node:crypto';
 import { mkdir, open, readdir, rename, rm, stat } from 'node:fs/promises';
@@ -19,14 +19,14 @@ import { mergeRuns, readRun, writeRun, type StoredRun } from './run-file.ts';
 const format = 'kubectl-etcd keys 3';
 const suffix = '.keys';
 const partSuffix = '.part';
-/** Of the snapshots looked into last. */
+/** How many indexes to keep, newest first. */
 const mostKept = 8;
-/** What is still being written is younger. */
+/** A part file older than this is no longer being written. */
 const abandonedMs = 24 * 3_600_000;
 /** CRC-32 and length of the directory. */
 const tailBytes = 8;
 
-/** First key, length and CRC-32 of each block of each run: one lies behind the other. */
+/** First key, length and CRC-32 of each block of each run. Blocks are contiguous in the file. */
 const directoryShape = v.object({
   format: v.literal(format),
   identity: v.string(),
@@ -38,7 +38,7 @@ export class KeyIndex implements AsyncDisposable {
   readonly #source: RandomAccess;
   readonly #runs: readonly StoredRun[];
 
-  /** The one of this snapshot; undefined where there is none, or none that can be used. */
+  /** Opens the index of a snapshot. Returns undefined if it is missing or unusable. */
   static async open(directory: string, identity: string): Promise<KeyIndex | undefined> {
     const source = await openFile(fileOf(directory, identity)).catch(() => undefined);
     if (source === undefined) return undefined;
@@ -53,7 +53,7 @@ export class KeyIndex implements AsyncDisposable {
     this.#runs = runs;
   }
 
-  /** The keys that begin with a prefix, ascending. @throws {Failure} where a part of it is damaged or cannot be read. */
+  /** Yields the keys with a prefix, ascending. @throws {Failure} if a block is damaged or unreadable. */
   range(prefix: string): AsyncGenerator<KeyRecord, void, undefined> {
     const read = async (offset: number, lengthBytes: number) => await this.#source.read(offset, lengthBytes);
     return mergeRuns(this.#runs.map((run) => readRun(read, run, prefix)));
@@ -65,7 +65,7 @@ export class KeyIndex implements AsyncDisposable {
     return undefined;
   }
 
-  /** Of no use any more: it is made anew when it is wanted. */
+  /** Deletes the index. It is rebuilt on next use. */
   async remove(): Promise<void> {
     await rm(this.#source.name, { force: true }).catch(() => undefined);
   }
@@ -141,13 +141,13 @@ export async function writeKeyIndex(
   }
 }
 
-/** All but the newest, and what a program that was killed left half-written. */
+/** Deletes the oldest indexes, and part files left by killed processes. */
 async function forgetOldest(directory: string): Promise<void> {
   const names = await readdir(directory);
   const dated = await Promise.all(
     names.map(async (name) => {
       const file = path.join(directory, name);
-      // Another process may have been quicker.
+      // Another process may have deleted it.
       return { file, timeMs: (await stat(file).catch(() => undefined))?.mtimeMs ?? 0 };
     }),
   );
@@ -157,7 +157,7 @@ async function forgetOldest(directory: string): Promise<void> {
   await Promise.all([...old, ...left].map(async ({ file }) => await rm(file, { force: true })));
 }
 
-/** The identity holds nothing but numbers, and yet it is no file name. */
+/** Hashed, because the identity is not meant to be a file name. */
 function fileOf(directory: string, identity: string): string {
   return path.join(directory, `${createHash('sha256').update(identity).digest('hex').slice(0, 32)}${suffix}`);
 }

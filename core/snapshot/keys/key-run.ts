@@ -3,7 +3,7 @@ import type { KeyRecord } from './revision-match.ts';
 
 /** Length of the key, six numbers, lease; then the key's bytes. Little-endian. */
 const headBytes = 4 + 6 * 8 + 8;
-/** Entries that lie together on disk and are read together. */
+/** Entries are written and read in blocks of this size. */
 const blockBytes = 32 * 1024;
 
 export interface KeyBlock {
@@ -20,18 +20,18 @@ export class KeyRun {
   #starts = new Uint32Array(1024);
   #count = 0;
 
-  /** @param fullBytes more than so much makes it full. */
+  /** @param fullBytes the size at which the run counts as full. */
   constructor(fullBytes: number) {
     this.#fullBytes = fullBytes;
     this.#bytes = Buffer.allocUnsafeSlow(fullBytes);
   }
 
-  /** It takes what comes even then, but should be emptied. */
+  /** A full run still accepts keys, but should be flushed. */
   get isFull(): boolean {
     return this.#endBytes >= this.#fullBytes;
   }
 
-  /** The key must not be in it yet. */
+  /** The key must not be in the run yet. */
   add(record: KeyRecord): void {
     const start = this.#endBytes;
     this.#endBytes = start + headBytes + record.key.length;
@@ -49,12 +49,11 @@ export class KeyRun {
     this.#endBytes = this.#count = 0;
   }
 
-  /** Ascending. */
   *sorted(): Generator<KeyRecord, void, undefined> {
     for (const start of this.#order()) yield decode(this.#bytes, start);
   }
 
-  /** The same, as `recordsOf` reads it. */
+  /** The sorted entries, encoded as blocks for `recordsOf`. */
   *blocks(): Generator<KeyBlock, void, undefined> {
     let bytes: Buffer = Buffer.allocUnsafe(blockBytes);
     let firstKey = '';
@@ -65,7 +64,7 @@ export class KeyRun {
         yield { bytes: bytes.subarray(0, filled), firstKey };
         filled = 0;
       }
-      // Hardly ever: a key longer than a block.
+      // Rare: a key longer than a block.
       if (end - start > bytes.length) bytes = Buffer.allocUnsafe(end - start);
       if (filled === 0) firstKey = decode(this.#bytes, start).key;
       filled += this.#bytes.copy(bytes, filled, start, end);
@@ -83,7 +82,7 @@ export class KeyRun {
   }
 }
 
-/** The entries of a block. @throws {RangeError} where it is none. */
+/** Decodes the entries of a block. @throws {RangeError} if the block is malformed. */
 export function* recordsOf(bytes: Buffer): Generator<KeyRecord, void, undefined> {
   for (let at = 0; at < bytes.length; at = entryEnd(bytes, at)) yield decode(bytes, at);
 }

@@ -2,20 +2,20 @@
 export class KeySet {
   #low = new Uint32Array(1024);
   #high = new Uint32Array(1024);
-  /** Which key it was, counted as they came. */
+  /** Each key's ordinal, in order of insertion. */
   #numbers = new Uint32Array(1024);
   #size = 0;
   #count = 0;
-  /** Of the key that was added last, new or not. */
+  /** Ordinal of the key last passed to `add`, whether new or not. */
   number = 0;
-  /** Slots that ever held something: removed ones stay as marks, so that what lies behind them is found. */
+  /** Slots ever used. Deleted entries stay as tombstones so that probing continues past them. */
   #taken = 0;
 
   get size(): number {
     return this.#size;
   }
 
-  /** @returns whether it is new. */
+  /** @returns whether the key is new. */
   add(bytes: Uint8Array, start: number, end: number): boolean {
     hashKey(bytes, start, end);
     return this.#insert(hashLow, hashHigh, this.#count);
@@ -30,7 +30,7 @@ export class KeySet {
     this.#size -= 1;
   }
 
-  /** Keeps its memory, to be filled again. */
+  /** Keeps the allocated memory for reuse. */
   clear(): void {
     this.#low.fill(0);
     this.#high.fill(0);
@@ -76,7 +76,7 @@ export class KeySet {
   }
 }
 
-/** Never a hash: those are made to be at least 2. 0 is an empty slot. */
+/** Tombstone. Hashes are forced to be at least 2, and 0 is an empty slot. */
 const removed = 1;
 let hashLow = 0;
 let hashHigh = 0;

@@ -3,7 +3,7 @@ import type { From } from '../../protocol/decode.ts';
 import { readRecords, RecordReader, type LiveKey } from '../../protocol/key-records.ts';
 import { KeyValueParser } from './key-value.ts';
 
-/** A key with all that etcd has of it. */
+/** A key with its value and all its metadata. */
 export interface LiveKeyValue extends LiveKey {
   /** Counts the key's changes since it was created. */
   readonly version: number;
@@ -32,7 +32,7 @@ class KeyValueReader extends RecordReader<LiveKeyValue> {
   }
 }
 
-/** What etcd's KeyValue message at a place says; undefined if it is none. The value is a copy. */
+/** Decodes etcd's KeyValue message in a byte range; undefined if it is malformed. The value is copied. */
 export function keyValueOf(
   bytes: Buffer,
   { start, end }: { readonly start: number; readonly end: number } = { start: 0, end: bytes.length },

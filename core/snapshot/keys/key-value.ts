@@ -1,4 +1,7 @@
-/** etcd's mvccpb.KeyValue, the value of every revision. Parsed in place without allocating: a scan meets every one of them. */
+/**
+ * Parses etcd's mvccpb.KeyValue, the value of every revision. Works in place without allocating, because a scan visits
+ * every revision.
+ */
 export class KeyValueParser {
   keyStart = 0;
   keyEnd = 0;
@@ -7,11 +10,14 @@ export class KeyValueParser {
   version = 0;
   valueStart = 0;
   valueEnd = 0;
-  /** Where the lease's varint lies; -1 where there is none. Its 64 bits rarely matter. */
+  /** Offset of the lease's varint, or -1. Decoded lazily, because the 64-bit id is rarely needed. */
   leaseAt = -1;
   #at = 0;
 
-  /** Parses `bytes` from `start` to `end`; false if they are no KeyValue. Positions count from the beginning of `bytes`. Skips unknown fields. */
+  /**
+   * Parses `bytes` from `start` to `end`; false if they are not a KeyValue. Offsets are relative to `bytes`. Skips
+   * unknown fields.
+   */
   parse(bytes: Uint8Array, start: number, end: number): boolean {
     this.keyStart = this.keyEnd = this.valueStart = this.valueEnd = start;
     this.createRevision = this.modRevision = this.version = 0;
@@ -55,7 +61,7 @@ export class KeyValueParser {
     return this.#at === end;
   }
 
-  /** The lease's id, hexadecimal as etcdctl prints it; undefined where there is none. */
+  /** The lease id in hexadecimal, as etcdctl prints it; undefined if the key has no lease. */
   lease(bytes: Uint8Array): string | undefined {
     if (this.leaseAt < 0) return undefined;
     let value = 0n;
@@ -78,7 +84,7 @@ export class KeyValueParser {
         this.#at += 8;
         return true;
       case 2: {
-        // Not in one statement with +=, which takes the position from before the length was read.
+        // Keep as two statements: `+=` would read the position before `#varint` advances it.
         const length = this.#varint(bytes, end);
         this.#at += Math.max(0, length);
         return true;
@@ -91,7 +97,7 @@ export class KeyValueParser {
     }
   }
 
-  /** Inexact past 2^53; past the end of the bytes it leaves `#at` beyond `end`, which parse() sees. */
+  /** Inexact above 2^53. On overrun it leaves `#at` beyond `end`, which parse() detects. */
   #varint(bytes: Uint8Array, end: number): number {
     let value = 0;
     let scale = 1;

@@ -21,15 +21,15 @@ export interface KeyspaceOptions {
   readonly database: Database;
   /** Keys that begin with one of these. */
   readonly prefixes: readonly string[];
-  /** The state right after this revision; the last one without it. */
+  /** Read the state right after this revision. Default: the last. */
   readonly revision?: number | undefined;
   readonly signal?: AbortSignal | undefined;
   readonly onProgress?: ((doneBytes: number, totalBytes: number) => void) | undefined;
-  /** Keys in memory before they go to disk; tests lower it. */
+  /** Bytes of keys to buffer before spilling to disk; tests lower it. */
   readonly runBytes?: number | undefined;
 }
 
-/** More would take more memory and no less time: sorting runs over the processor's cache. */
+/** Larger runs use more memory and are no faster: sorting them overflows the CPU cache. */
 const defaultRunBytes = 4 * 1024 * 1024;
 
 /**
@@ -52,7 +52,8 @@ export async function* readKeys(options: KeyspaceOptions): AsyncGenerator<KeyRec
 export async function* readRuns(options: KeyspaceOptions): AsyncGenerator<KeyRun, void, undefined> {
   const { database, prefixes, runBytes = defaultRunBytes } = options;
   const limit = await assertReadable(database, options.revision);
-  // Of what was met in earlier runs the older states are met again, and merged away: so memory has a bound, whatever the number of keys.
+  // `seen` is cleared with each run, which bounds memory. Older states of a key then reappear in later runs, and the
+  // merge drops them.
   const seen = new KeySet();
   const run = new KeyRun(runBytes);
   for await (const record of matches(options, new RevisionMatch({ prefixes, limit, seen }))) {
@@ -65,7 +66,7 @@ export async function* readRuns(options: KeyspaceOptions): AsyncGenerator<KeyRun
   yield run;
 }
 
-/** The first of these keys that exists at a revision; if several do, the one changed last. @throws as `readKeys`. */
+/** Returns whichever of these keys exists at a revision; if several do, the one changed last. @throws as `readKeys`. */
 export async function readKey(options: {
   readonly database: Database;
   readonly keys: readonly string[];
@@ -74,7 +75,7 @@ export async function readKey(options: {
   readonly onProgress?: KeyspaceOptions['onProgress'];
 }): Promise<KeyRecord | undefined> {
   const { database } = options;
-  // Deleted then, though it may have existed before: its older revisions do not count.
+  // Keys not yet known to be deleted. Once a deletion is seen, the key's older revisions are ignored.
   const open = new Set(options.keys);
   const limit = await assertReadable(database, options.revision);
   const match = new RevisionMatch({ prefixes: options.keys, limit });
@@ -87,13 +88,13 @@ export async function readKey(options: {
   return undefined;
 }
 
-/** The value of a key that was read. */
+/** Reads the value of a record. */
 export async function readValue(database: Database, record: KeyRecord): Promise<Buffer> {
   const { bytes, parser } = await findRevision(database, record);
   return bytes.subarray(parser.valueStart, parser.valueEnd);
 }
 
-/** All that etcd has of a key that was read: its KeyValue message. */
+/** Reads the whole KeyValue message of a record. */
 export async function readKeyValue(database: Database, record: KeyRecord): Promise<Buffer> {
   const { bytes, start, end } = await findRevision(database, record);
   return bytes.subarray(start, end);
@@ -113,7 +114,7 @@ async function findRevision(database: Database, record: KeyRecord) {
   return { bytes, start, end, parser };
 }
 
-/** What of the `key` bucket matters, the newest revision first. */
+/** Yields the matching records of the `key` bucket, newest revision first. */
 async function* matches(
   { database, signal, onProgress }: Pick<KeyspaceOptions, 'database' | 'signal' | 'onProgress'>,
   match: RevisionMatch,
@@ -140,7 +141,7 @@ async function* matches(
     }
   }
 
-  /** Of a page of which only the beginning was read. */
+  /** Whether an element of a partly loaded page certainly doesn't match. */
   async function isAnother(page: Page, index: number): Promise<boolean> {
     if (page.holds(index, match.headBytes)) return match.surelyAnother(page.bytes, page.keyEnd(index));
     const [start, keyEnd] = [page.keyStart(index), page.keyEnd(index)];

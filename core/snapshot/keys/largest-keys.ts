@@ -1,27 +1,30 @@
-/** Names that are kept: a map cannot show more, nor anybody read them. */
+/** How many names to keep. The usage map can't show more. */
 const mostKept = 1_000;
 
 export interface KeySize {
   /** latin1, a character for each byte. */
   readonly key: string;
-  /** Of its last revision; 0 where that is a deletion. */
+  /** Size of the key's last revision; 0 if that is a deletion. */
   readonly liveBytes: number;
   /** Revisions that were overwritten or deleted since, deletions included. */
   readonly oldRevisions: number;
   readonly oldBytes: number;
 }
 
-/** Finds the keys that take most, with their history. Holds 24 bytes a key, and the names of the largest alone. */
+/** Finds the largest keys, history included. Stores 24 bytes per key, and names only for the largest. */
 export class LargestKeys {
-  /** By the number of the key. */
+  /** Indexed by the key's ordinal. */
   #live = new Float64Array(1024);
   #old = new Float64Array(1024);
   #revisions = new Float64Array(1024);
   readonly #names = new Map<number, string>();
-  /** Who takes less is not among the largest, as far as is known. Sizes only grow, so nobody is missed: his last revision counts him in. */
+  /**
+   * Keys up to this size are not among the largest so far. None is missed: sizes only grow, and each revision checks
+   * its key again.
+   */
   #leastBytes = 0;
 
-  /** Adds a revision. @param number counts the keys: 0 for the first that was met. */
+  /** Adds a revision. @param number the key's ordinal, starting at 0. */
   add(number: number, revision: { readonly sizeBytes: number; readonly isLive: boolean }, name: () => string): void {
     if (number >= this.#live.length) this.#grow();
     if (revision.isLive) this.#live[number] = revision.sizeBytes;

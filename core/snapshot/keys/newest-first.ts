@@ -1,4 +1,4 @@
-/** All revisions in the file, the newest first: what is met first of a key is the state that a restore brings back. */
+/** Scans all revisions, newest first. The first revision seen for a key is the state that a restore brings back. */
 import type { Database } from '../../bbolt/database.ts';
 import type { Page } from '../../bbolt/page.ts';
 import { scanLeaves } from '../../bbolt/scan.ts';
@@ -6,7 +6,6 @@ import { plainBytes } from '../revision.ts';
 import { KeySet } from './key-set.ts';
 import { KeyValueParser } from './key-value.ts';
 
-/** How the objects of a snapshot are to be gone through. */
 export interface ObjectScanOptions {
   /** The API server's prefix in etcd; default: `/registry`. */
   readonly etcdPrefix?: string | undefined;
@@ -14,15 +13,15 @@ export interface ObjectScanOptions {
   readonly onProgress?: ((doneBytes: number, totalBytes: number) => void) | undefined;
 }
 
-/** A revision where it lies. */
+/** A revision and its location. */
 export interface MetRevision {
   readonly page: Page;
   readonly index: number;
-  /** Of the page's bytes, both. */
+  /** Parsed in place: its offsets refer to the page's bytes. */
   readonly record: KeyValueParser;
-  /** It is its key's last, and no deletion. */
+  /** This is the key's last revision, and not a deletion. */
   readonly isLive: boolean;
-  /** Counts the keys as they are met, from 0. */
+  /** The key's ordinal in scan order, starting at 0. */
   readonly number: number;
 }
 
@@ -31,7 +30,7 @@ export async function eachNewestFirst(
   database: Database,
   options: {
     readonly onRevision: (met: MetRevision) => void;
-    /** Called with the bytes of the leaves gone through. */
+    /** Called with the number of leaf bytes scanned. */
     readonly onProgress: (doneBytes: number) => void;
     readonly signal?: AbortSignal | undefined;
   },
@@ -55,7 +54,7 @@ export async function eachNewestFirst(
     const keyEnd = page.keyEnd(index);
     if (!record.parse(page.bytes, keyEnd, page.valueEnd(index))) throw page.damageAt(index, 'its value is no KeyValue');
     const isNewest = seen.add(page.bytes, record.keyStart, record.keyEnd);
-    // Behind a deletion nothing of the key lives, whatever is met of it later.
+    // If the newest revision is a deletion, no revision of the key is live.
     const isLive = isNewest && keyEnd - page.keyStart(index) === plainBytes;
     onRevision({ page, index, record, isLive, number: seen.number });
   }

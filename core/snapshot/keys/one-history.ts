@@ -1,20 +1,20 @@
 /**
- * Whether a revision means the same write in a snapshot and in a running etcd. Only then a key that both have at one revision is unchanged, and
- * one that they have at two has changed. Nothing in a database says whose history it holds: its cluster id changes with every restore, and restoring
- * twice with the same token gives the same one. So it is told from the keys that both have.
+ * Decides whether a revision number means the same write in a snapshot and in a running etcd. Only then does an equal
+ * revision mean "unchanged" and a different one "changed". Cluster ids can't tell: the id changes with a restore, and
+ * two restores with the same token give the same id. So we compare the keys that both sides have.
  *
- * **Where it is so.** The running etcd has gone on from the snapshot; or both have gone on from a common past and the running one has, since, only
- * written at revisions that the snapshot's history never reached: it was restored with its revision bumped.
+ * **When it holds.** The running etcd continued from the snapshot. Or both share a common past, and the running etcd
+ * was restored with a revision bump, so that its later writes use revisions that the snapshot's history never reached.
  *
- * **How that shows.** Let S be the snapshot's last revision. What the running etcd still shows from revisions up to S (creations and changes) is then
- * all of the common past: call the newest of it P. A key that shows such an old revision has it in the snapshot too, or was written there after
- * the histories parted, and then at a revision behind P. So: it is so when the running etcd is at S or beyond, when some key agrees on an old
- * revision, and when no key that disagrees on one has a revision up to P in the snapshot.
+ * **The test.** Let S be the snapshot's last revision. In both cases, every create or mod revision up to S in the
+ * running etcd belongs to the common past; call the newest P. The snapshot either agrees on such a revision, or rewrote
+ * the key after the fork, at a revision above P. So we require that etcd is at S or later, that some key agrees on an
+ * old revision, and that no disagreeing key has a revision up to P in the snapshot.
  *
- * **What it refuses.** A cluster that was restored without a bump wrote anew at revisions that the snapshot's history used: P is one of those, and what
- * the snapshot has from the same revisions disagrees. Another cluster's early objects disagree at once. What could pass for one history and is
- * none would have to agree wherever both show the same revision, so that what is said of unchanged keys is right for all keys but those which two
- * histories happen to have written at the very same revision.
+ * **What it rejects.** A cluster restored without a bump reuses revisions of the snapshot's history: P is one of them,
+ * and the snapshot disagrees there. An unrelated cluster disagrees on its early objects. A false positive needs
+ * agreement wherever both sides show the same revision, so "unchanged" can be wrong only for keys that two histories
+ * happened to write at the same revision.
  */
 export interface Written {
   readonly createRevision: number;
@@ -25,7 +25,7 @@ export class OneHistory {
   readonly #snapshotRevision: number;
   #inBoth = 0;
   #agreeing = 0;
-  /** P. */
+  /** P in the comment above. */
   #newestOld = 0;
   #earliestDisagreeing = Infinity;
 
@@ -33,7 +33,7 @@ export class OneHistory {
     this.#snapshotRevision = snapshotRevision;
   }
 
-  /** A key that is there now and not in the snapshot. */
+  /** Records a key that exists in etcd but not in the snapshot. */
   onlyLive(live: Written): void {
     this.#note(live.createRevision);
     this.#note(live.modRevision);
@@ -56,7 +56,7 @@ export class OneHistory {
     if (live <= this.#snapshotRevision) this.#newestOld = Math.max(this.#newestOld, live);
   }
 
-  /** When all keys have been seen: why revisions tell nothing; undefined where they do. */
+  /** Call after all keys. Returns why revisions can't be compared, or undefined if they can. */
   whyNot(liveRevision: number): string | undefined {
     if (liveRevision < this.#snapshotRevision)
       return `etcd is at revision ${liveRevision}, but the snapshot is at ${this.#snapshotRevision}: etcd did not continue from it`;

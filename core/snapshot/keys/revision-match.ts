@@ -15,13 +15,13 @@ export interface KeyRecord {
   /** Hexadecimal, as etcdctl prints it. */
   readonly lease?: string | undefined;
   readonly valueBytes: number;
-  /** Names the revision within its transaction, for `readValue`. */
+  /** The sub-revision within the transaction, for `readValue`. */
   readonly sub: number;
-  /** When the object was created, in seconds since 1970; absent where only a closer look at the value tells. */
+  /** When the object was created, in seconds since 1970. Absent if that requires decoding the value. */
   readonly createdSeconds?: number | undefined;
 }
 
-/** Tells of each element of the `key` bucket whether it matters, without allocating for those that do not. */
+/** Filters the elements of the `key` bucket, without allocating for those that don't match. */
 export class RevisionMatch {
   readonly #prefixes: readonly Buffer[];
   readonly #limit: number;
@@ -29,9 +29,9 @@ export class RevisionMatch {
   readonly #parser = new KeyValueParser();
 
   /**
-   * @param options.prefixes one of which a key that matters begins with
-   * @param options.limit revisions after it do not exist yet
-   * @param options.seen of each key only the first that is met matters; these were
+   * @param options.prefixes a key must start with one of these
+   * @param options.limit later revisions are ignored
+   * @param options.seen keys already visited; only a key's first visit matches
    */
   constructor(options: { readonly prefixes: readonly string[]; readonly limit: number; readonly seen?: KeySet }) {
     this.#prefixes = options.prefixes.map((prefix) => Buffer.from(prefix, 'latin1'));
@@ -39,7 +39,7 @@ export class RevisionMatch {
     this.#seen = options.seen;
   }
 
-  /** What of a value must be in memory for `surelyAnother`. */
+  /** How many leading bytes of a value `surelyAnother` needs. */
   get headBytes(): number {
     return 2 + Math.max(0, ...this.#prefixes.map(({ length }) => length));
   }
@@ -53,7 +53,7 @@ export class RevisionMatch {
     const parser = this.#parser;
     if (!parser.parse(bytes, start, end)) throw page.damageAt(index, 'its value is no KeyValue');
     const { keyStart, keyEnd } = parser;
-    // etcd takes no empty key: it is the mark that a revision bump has left.
+    // etcd rejects empty keys, so this is the marker left by a revision bump.
     if (
       keyStart === keyEnd ||
       !this.#begins(bytes, keyStart, keyEnd) ||
@@ -92,7 +92,7 @@ export class RevisionMatch {
   }
 }
 
-/** From the end on: that is where keys differ. */
+/** Compares backwards, because keys differ near the end. */
 function beginsWith(bytes: Buffer, start: number, end: number, prefix: Buffer): boolean {
   if (end - start < prefix.length) return false;
   for (let at = prefix.length - 1; at >= 0; at--) if (bytes[start + at] !== prefix[at]) return false;

@@ -1,11 +1,11 @@
-/** Sorted runs of keys in a file: written one after the other, read from any key on, merged. Every block is told from what it was when written. */
+/** Sorted runs of keys in a file: append, read from any key, merge. Every block is checksummed. */
 import type { FileHandle } from 'node:fs/promises';
 import { crc32 } from 'node:zlib';
 import { Failure } from '../../failure.ts';
 import { recordsOf, type KeyRun } from './key-run.ts';
 import type { KeyRecord } from './revision-match.ts';
 
-/** Where a block lies, what its first key is, and the CRC-32 of its bytes. */
+/** A block's location, first key and CRC-32. */
 export interface StoredBlock {
   readonly offset: number;
   readonly lengthBytes: number;
@@ -18,7 +18,7 @@ export type StoredRun = readonly StoredBlock[];
 
 export type ReadAt = (offset: number, lengthBytes: number) => Promise<Buffer>;
 
-/** What is read is not what was written. An index is then left aside; without one only the disk of the temporary directory can be meant. */
+/** A block failed its checksum. Callers drop a damaged index, so users see this only for the temporary file. */
 function damaged(offset: number): Failure {
   return new Failure({
     reason: 'sorted-keys-damaged',
@@ -55,7 +55,7 @@ const writeBytes = 512 * 1024;
 
 /** The states of a run whose keys begin with `prefix`, ascending. @throws {Failure} `sorted-keys-damaged`; what `read` throws. */
 export async function* readRun(read: ReadAt, run: StoredRun, prefix = ''): AsyncGenerator<KeyRecord, void, undefined> {
-  // The last block that begins before the prefix may end in it.
+  // The last block that starts before the prefix may contain matching keys.
   const first = run.findLastIndex(({ firstKey }) => firstKey < prefix);
   for (const block of run.slice(Math.max(0, first))) {
     if (block.firstKey > prefix && !block.firstKey.startsWith(prefix)) return;
@@ -71,9 +71,9 @@ export async function* readRun(read: ReadAt, run: StoredRun, prefix = ''): Async
 
 type Run = Generator<KeyRecord, void, undefined> | AsyncGenerator<KeyRecord, void, undefined>;
 
-/** The keys of several runs, each in order, in their order: each key once, as the first run that has it says, and none that was deleted. */
+/** Merges sorted runs. For a duplicate key the earliest run wins. Deleted keys are dropped. */
 export async function* mergeRuns(runs: readonly Run[]): AsyncGenerator<KeyRecord, void, undefined> {
-  // What comes next of each, the first of all at the end.
+  // The next record of each run, in descending order, so that pop() returns the smallest.
   const heads: Head[] = [];
   const advance = async (run: Run, rank: number) => {
     const { done, value: record } = await run.next();
@@ -96,11 +96,11 @@ export async function* mergeRuns(runs: readonly Run[]): AsyncGenerator<KeyRecord
 interface Head {
   readonly record: KeyRecord;
   readonly run: Run;
-  /** Of its run: of the same key the lowest holds. */
+  /** Index of the run. For equal keys the lowest rank wins. */
   readonly rank: number;
 }
 
-/** Before the first head that comes earlier. */
+/** The insertion point that keeps `heads` in descending order. */
 function placeFor(heads: readonly Head[], { record, rank }: Head): number {
   let low = 0;
   let high = heads.length;

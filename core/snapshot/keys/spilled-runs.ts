@@ -6,7 +6,10 @@ import type { KeyRun } from './key-run.ts';
 import type { KeyRecord } from './revision-match.ts';
 import { readRun, writeRun, type StoredRun } from './run-file.ts';
 
-/** Runs that do not fit in memory: in a temporary file (0600) that has no name, so that nothing is left however the program ends. */
+/**
+ * Holds runs that don't fit in memory. The temporary file (0600) is unlinked at once, so nothing is left however the
+ * process ends.
+ */
 export class SpilledRuns implements AsyncDisposable {
   readonly #runs: StoredRun[] = [];
   #handle: FileHandle | undefined;
@@ -16,7 +19,7 @@ export class SpilledRuns implements AsyncDisposable {
     this.#runs.push(await writeRun(this.#handle, run));
   }
 
-  /** One for each that was written, in that order: its keys that begin with `prefix`. */
+  /** Returns one reader per run, in the order written, limited to keys with `prefix`. */
   read(prefix = ''): AsyncGenerator<KeyRecord, void, undefined>[] {
     const read = async (offset: number, lengthBytes: number) => await this.#readAt(offset, lengthBytes);
     return this.#runs.map((run) => readRun(read, run, prefix));

@@ -8,11 +8,11 @@ import { eachNewestFirst, type MetRevision, type ObjectScanOptions } from './new
 export interface StoredEncryption {
   /** The plural as in the key: `secrets`, `deployments`, `widgets.example.com`. */
   readonly resource: string;
-  /** `identity` for what is not encrypted. */
+  /** `identity` if unencrypted. */
   readonly provider: string;
   /** `v1` or `v2`; undefined for `identity`. */
   readonly version: string | undefined;
-  /** The key's name in the configuration, for kms the plugin's; undefined for `identity` and where it cannot be told. */
+  /** The key's name in the configuration, or the plugin's name for kms. Undefined for `identity` or if unknown. */
   readonly keyName: string | undefined;
   /** Objects that exist at the snapshot's last revision. */
   readonly keys: number;
@@ -20,7 +20,7 @@ export interface StoredEncryption {
 
 type Counted = { -readonly [Field in keyof StoredEncryption]: StoredEncryption[Field] };
 
-/** A file may claim any names; no cluster has this many. */
+/** Bounds memory for a malformed file. No real cluster has this many. */
 const mostEntries = 10_000;
 
 /** Scans the newest state of every object in 16 bytes per key. @throws {Failure} `not-a-database`, `snapshot-damaged`, `snapshot-changed`. */

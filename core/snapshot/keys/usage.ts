@@ -1,4 +1,4 @@
-/** What fills a database: by resource and namespace; what lives, what is history, what is free. */
+/** Breaks down a database's size by resource and namespace into live data, history and free space. */
 import { checkDatabase } from '../../bbolt/check.ts';
 import type { RandomAccess } from '../../files/source.ts';
 import { parseKeyName } from '../../kubernetes/key-name.ts';
@@ -7,30 +7,30 @@ import { LargestKeys, type KeySize } from './largest-keys.ts';
 import { eachNewestFirst, type MetRevision, type ObjectScanOptions } from './newest-first.ts';
 
 export interface UsageEntry {
-  /** The plural (`pods`); for keys that are no object's, the key up to its second slash. */
+  /** The plural (`pods`). For non-Kubernetes keys, the key up to its second slash. */
   readonly resource: string;
   readonly namespace: string | undefined;
   readonly liveKeys: number;
   readonly liveBytes: number;
-  /** Revisions that were overwritten or deleted since, deletions themselves included: what compaction takes away. */
+  /** Revisions since overwritten or deleted, and the deletions themselves. Compaction removes them. */
   readonly oldRevisions: number;
   readonly oldBytes: number;
 }
 
 /** One key, with its history. */
 export interface UsageObject extends Omit<UsageEntry, 'liveKeys'> {
-  /** Of what is no object: its key. */
+  /** The whole key if it is not a Kubernetes object. */
   readonly name: string;
 }
 
 export interface Usage {
   /** The largest first. Bytes are those of keys and values as stored, revision included. */
   readonly entries: readonly UsageEntry[];
-  /** The largest thousand, by what they take with their history; the largest first. */
+  /** The thousand largest keys, history included, largest first. */
   readonly objects: readonly UsageObject[];
   readonly databaseBytes: number;
   readonly pageBytes: number;
-  /** Free pages: what defragmentation gives back. */
+  /** Free pages, which defragmentation reclaims. */
   readonly freeBytes: number;
   /** Pages in use, less what the entries account for: partly filled pages, branches, the other buckets. */
   readonly overheadBytes: number;
@@ -38,7 +38,7 @@ export interface Usage {
 
 type MutableEntry = { -readonly [Field in keyof UsageEntry]: UsageEntry[Field] };
 
-/** More pairs of resource and namespace than any cluster has are counted together. */
+/** Resource and namespace pairs beyond this limit are counted together as `others`. */
 const mostEntries = 100_000;
 
 /** Scans the database twice: once for its pages, and once newest revision first. @throws {Failure} as `readStatus`. */
@@ -72,7 +72,7 @@ export async function readUsage(source: RandomAccess, options: ObjectScanOptions
 
   function count({ page, index, record, isLive, number }: MetRevision): void {
     const key = page.bytes.toString('utf8', record.keyStart, record.keyEnd);
-    // etcd takes no empty key: it is the mark that a revision bump has left, and nobody's.
+    // etcd rejects empty keys, so this is the marker left by a revision bump.
     if (key === '') return;
     const entry = entryOf(entries, key, options.etcdPrefix);
     const sizeBytes = page.valueEnd(index) - page.keyStart(index);

@@ -15,12 +15,12 @@ export interface AzureSession {
   readonly prefix: string;
   readonly address: string;
   readonly hasTls: boolean;
-  /** Asked for before each request, as credentials in a file may have been renewed. */
+  /** Called before each request, because a credentials file may have been renewed. */
   readonly container: () => Promise<ContainerClient>;
   readonly agent: Agent;
 }
 
-/** Nothing is sent yet. @throws {Failure} `store-credentials-missing` where the file that was named cannot be read. */
+/** Sends no request. @throws {Failure} `store-credentials-missing` if the credentials file is unreadable. */
 export async function openAzure(
   place: Extract<StoreUrl, { kind: 'azure' }>,
   definition: OpenableStore,
@@ -61,7 +61,7 @@ async function endpointInFile(
   return await parsedOnNode({ path, url }, async () => azureEndpoint(await azureInText(text), account));
 }
 
-/** Where the account has no host of its own, as with Azurite, it is the first folder. */
+/** If the account has no host name of its own, as with Azurite, it is the first path segment. */
 function accountUrl(account: string, endpoint: string | undefined): string {
   if (endpoint === undefined) return `https://${account}.blob.core.windows.net`;
   const { origin, hostname } = new URL(endpoint);
@@ -80,7 +80,7 @@ async function connected(
       : sas === ''
         ? await identity(keys?.application)
         : new AnonymousCredential();
-  // Whatever may be asked again is asked again by us.
+  // We do our own retries.
   const pipeline = newPipeline(credential, { retryOptions: { maxTries: 1 } });
   pipeline.factories.push({
     create: (next) => ({
@@ -93,7 +93,9 @@ async function connected(
   return new ContainerClient(`${account}/${encodeURIComponent(bucket)}${sas}`, pipeline);
 }
 
-/** An application's; else what Azure's tools find here: the environment, the identity of the pod or the machine, a login. */
+/**
+ * The application's credentials if given, else Azure's default chain: environment, pod or machine identity, CLI login.
+ */
 async function identity(application: AzureCredentials['application']) {
   const { ClientSecretCredential, DefaultAzureCredential } = await import('@azure/identity');
   if (application === undefined) return new DefaultAzureCredential();

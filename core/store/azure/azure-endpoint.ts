@@ -1,4 +1,6 @@
-/** The server that is named beside Azure credentials. If it were ignored, the backups would go to the public cloud. */
+/**
+ * Finds the endpoint configured alongside Azure credentials. Ignoring it would send the backups to the public cloud.
+ */
 import { shownEndpoint } from '../endpoint.ts';
 import { badCredentials, matching, refusePlaceholders, single, type Setting } from '../settings/setting.ts';
 import { azureName, type AzureFound } from './azure-settings.ts';
@@ -32,7 +34,7 @@ function originOf(address: Setting, account: string): string {
   refusePlaceholders([address]);
   const url = URL.parse(address.value);
   const [first = '', ...rest] = url?.pathname.split('/').filter((part) => part !== '') ?? [];
-  // A SAS URL goes on with the container.
+  // A SAS URL's path also includes the container.
   const isSas = address.key === 'sasaddress';
   const fits = url?.hostname.startsWith(`${account}.`)
     ? isSas || first === ''

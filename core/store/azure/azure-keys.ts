@@ -8,7 +8,7 @@ export const azureCredentials = v.object({
   accountKey: v.optional(v.pipe(text, v.base64())),
   /** A shared access signature, without its question mark. */
   sasToken: v.optional(text),
-  /** An application of Entra ID. */
+  /** An Entra ID application. */
   application: v.optional(v.object({ tenantId: text, clientId: text, clientSecret: text })),
 });
 export type AzureCredentials = v.InferOutput<typeof azureCredentials>;

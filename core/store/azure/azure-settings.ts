@@ -106,14 +106,14 @@ function applicationAmong(settings: readonly Setting[]): AzureFound | undefined 
   return undefined;
 }
 
-/** In `config.storage_account_key` or `0.value`, the last part says what it is. */
+/** In `config.storage_account_key` or `0.value`, only the last part identifies the setting. */
 function withoutParents(setting: Setting): Setting {
   return { ...setting, key: settingsOf({ [setting.name.split('.').at(-1) ?? '']: '' })[0]?.key ?? '' };
 }
 
 /** A connection string is complete in itself, so its parts replace all other settings. */
 function withParts(settings: readonly Setting[]): readonly Setting[] {
-  // Those of Cosmos DB and Service Bus look alike.
+  // Exclude Cosmos DB and Service Bus connection strings, which look similar.
   const strings = settings.filter(
     ({ value }) => connectionString.test(value) && !/\n|(^|;)(Account)?Endpoint=/i.test(value),
   );

@@ -1,7 +1,7 @@
 import { Failure, messageOf, systemCode } from '../../failure.ts';
 import { storeFailed, storeFull } from '../store-failure.ts';
 
-/** What the kernel says, as a Failure that names the store. */
+/** Converts a system error to a Failure that names the store. */
 export function directoryFailure(url: string, doing: string, thrown: unknown): Failure {
   if (thrown instanceof Failure) return thrown;
   const why = messageOf(thrown);
@@ -30,7 +30,7 @@ export function directoryFailure(url: string, doing: string, thrown: unknown): F
         cause: thrown,
       });
     default:
-      // A disk that fails, a network file system that has gone: EIO, ESTALE, ENOTCONN say it themselves.
+      // EIO, ESTALE and ENOTCONN (a failing disk, a lost network file system) explain themselves.
       return storeFailed(url, doing, thrown);
   }
 }

@@ -2,30 +2,32 @@ import { Failure } from '../../failure.ts';
 import { shell } from '../../shell.ts';
 import { aWhileAfter, raced } from '../until-aborted.ts';
 
-/** On a disk that works, what was begun has ended by then, and been tidied up. */
+/** On a healthy disk, an aborted call has finished and cleaned up by then. */
 const endsWithinMs = 3_000;
 
-/** What has not returned long after everybody has given it up, and the directory that it was for. */
+/** Aborted calls that still haven't returned, and their directories. */
 const hanging = new Map<Promise<unknown>, string>();
 
 /**
- * Calls to the file system of one directory. Where that is a network's, and its server has gone, they may never return, and nothing can end them; each holds one of the few
- * threads on which this process reads and writes all its files, looks up names and compresses. So nobody waits for them longer than he wants to, and a directory that has one gets
- * no other: the journals of a restore need a thread, too.
+ * Guards the file system calls for one directory. On a network file system whose server is gone, a call may never
+ * return and can't be cancelled. Each one blocks a thread of the small pool that does all file I/O, DNS lookups and
+ * compression. So callers stop waiting when aborted, and a directory with a hung call gets no further calls: a
+ * restore's journal needs a thread too.
  */
 export class FileCalls {
   readonly #url: string;
   readonly #directory: string;
 
-  /** @param directory by which stores of one place know each other. */
+  /** @param directory identifies hung calls, so that all stores on this directory share them. */
   constructor(url: string, directory: string) {
     this.#url = url;
     this.#directory = directory;
   }
 
   /**
-   * What `act` gives. When `signal` is aborted it gets a moment to end by itself; then the signal's reason comes out, whatever it is still at.
-   * @throws {Failure} `store-hangs`, at once.
+   * Returns the result of `act`. After an abort, `act` gets a short grace period; then this rejects with the signal's
+   * reason.
+   * @throws {Failure} `store-hangs` immediately if an earlier call still hangs.
    */
   async run<Result>(act: () => Promise<Result>, signal: AbortSignal): Promise<Result> {
     signal.throwIfAborted();
@@ -43,7 +45,7 @@ export class FileCalls {
     }
   }
 
-  /** The same for each of what `values` brings. */
+  /** Like `run`, for each value of a generator. */
   async *each<Value>(values: AsyncGenerator<Value, void, undefined>, signal: AbortSignal): AsyncGenerator<Value> {
     try {
       for (;;) {
@@ -52,7 +54,7 @@ export class FileCalls {
         yield next.value;
       }
     } finally {
-      // Closes what it has open: also when the reader stops early.
+      // Close the generator even if the consumer stops early.
       await raced(values.return(), signal).catch(() => undefined);
     }
   }

@@ -18,8 +18,8 @@ interface Place {
 }
 
 /**
- * A file on its way into a directory: hidden, 0600 and of this writer alone; under its name when it is complete and on the disk. Disposing of
- * it before `commit` takes it away.
+ * A file being written: hidden, 0600 and private to this writer. It gets its final name once it is complete and synced.
+ * Disposing before `commit` deletes it.
  */
 export class PartFile implements AsyncDisposable {
   writtenBytes = 0;
@@ -34,7 +34,7 @@ export class PartFile implements AsyncDisposable {
     this.#file = file;
   }
 
-  /** @throws {Failure} `store-full` where the disk has no room for what is expected; what the kernel says of the directory. */
+  /** @throws {Failure} `store-full` if the expected size doesn't fit; other directory failures. */
   static async create({
     expectedBytes,
     leaveFreeBytes,
@@ -42,7 +42,7 @@ export class PartFile implements AsyncDisposable {
   }: Place & { readonly expectedBytes: number | undefined; readonly leaveFreeBytes: number }): Promise<PartFile> {
     const { url, directory, name } = place;
     try {
-      // What nobody has announced is small, as a manifest is: the file that it is for is there already.
+      // Files without an expected size are small, such as the manifest of a snapshot that is already stored.
       if (expectedBytes !== undefined)
         requireRoom(await roomAt(place.directory), { bytes: expectedBytes, leaveFreeBytes }, (why) =>
           storeFull(place.url, why),
@@ -64,14 +64,14 @@ export class PartFile implements AsyncDisposable {
     this.writtenBytes += bytes.length;
   }
 
-  /** Makes the file appear: data on the disk, then the name, then the directory on the disk. */
+  /** Publishes the file: syncs the data, names it, then syncs the directory. */
   async commit(options: { readonly replace: boolean; readonly signal: AbortSignal }): Promise<Written['exclusive']> {
     const { url, directory, name } = this.#place;
     const path = join(directory, name);
     try {
       await this.#file.sync();
       await this.#file.close();
-      // The disk may have taken so long that nobody waits for it any more: what was given up must not appear.
+      // The caller may have aborted during a slow sync. An aborted write must not appear.
       options.signal.throwIfAborted();
       let how: Awaited<ReturnType<typeof nameOnce>> = 'by-link';
       if (options.replace) await rename(this.#partPath, path);

@@ -5,12 +5,15 @@ import { exitCode, Failure, messageOf, systemCode } from '../../failure.ts';
 import { pathOnHost } from '../../files/host-path.ts';
 import { shell } from '../../shell.ts';
 
-/** Where the programs of `exec://NAME` are. Only root can put one there, so nobody who defines a store decides what runs as root on a node. */
+/**
+ * Holds the programs for `exec://NAME`. Only root can write here, so defining a store doesn't let you choose what runs
+ * as root on a node.
+ */
 export const programFolder = '/etc/kubectl-etcd/stores';
 
 /**
- * The program of a store, as the host means its path.
- * @throws {Failure} `store-program-missing`; `store-program-unsafe` where somebody else could exchange it.
+ * Returns the host path of a store's program.
+ * @throws {Failure} `store-program-missing`; `store-program-unsafe` if another user could replace it.
  */
 export async function findProgram(
   place: { readonly url: string; readonly program: string },

@@ -3,8 +3,8 @@ import type { StoredFile } from '../store.ts';
 const mostLineBytes = 8 * 1024;
 
 /**
- * Lines `SIZE TIME NAME`: bytes; seconds since 1970, or as in RFC 3339; the rest is the name. What is no such line comes as a text: a file that is passed over would be a
- * backup that is missing.
+ * Parses lines of `SIZE TIME NAME`: size in bytes, time as Unix seconds or RFC 3339. Malformed lines are yielded as
+ * strings, because skipping one could hide a backup.
  */
 export async function* parseListed(output: AsyncIterable<Buffer>): AsyncGenerator<StoredFile | string> {
   let rest = Buffer.alloc(0);

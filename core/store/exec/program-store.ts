@@ -10,14 +10,14 @@ import type { RunningProgram } from './run-program.ts';
 
 export interface ProgramOptions {
   readonly url: string;
-  /** The program, and what has to stand before it. */
+  /** The program, preceded by any wrapper command. */
   readonly argv: readonly string[];
   readonly environment: NodeJS.ProcessEnv;
 }
 
 /**
- * A program that keeps files: `list`, `put NAME`, `get NAME`, `delete NAME`. That no file is replaced, and that a missing one is told from an error, is seen to here, so
- * that a program is a few lines of shell.
+ * A store backed by a program with the commands `list`, `put NAME`, `get NAME` and `delete NAME`. This class prevents
+ * overwrites and distinguishes missing files from errors, so the program can be a few lines of shell.
  */
 export class ProgramStore implements Store {
   readonly url: string;
@@ -66,7 +66,7 @@ export class ProgramStore implements Store {
       if (left === 0) return;
     }
     const why = await raced(program.ended, signal);
-    // Of a file that is not there some programs have nothing to say.
+    // Some programs succeed silently for a missing file.
     if (isEmpty) await this.stat(name, signal);
     if (why !== undefined) throw this.#failed(['get', name], why);
   }
@@ -86,11 +86,11 @@ export class ProgramStore implements Store {
     program.output.resume();
     let sizeBytes = 0;
     for await (const chunk of untilAborted(bytes, signal)) {
-      // One that reads no more has failed, and says why.
+      // The program stopped reading, so it failed. Its error is reported below.
       if (!(await raced(sendTo(program.input, chunk), signal))) break;
       sizeBytes += chunk.length;
     }
-    // Its input is still open: where another has taken the name meanwhile, it is ended and keeps nothing.
+    // Check again before closing stdin: if the name was taken meanwhile, the program is killed and saves nothing.
     await refuseTaken();
     program.input.end();
     const why = await raced(program.ended, signal);
@@ -110,7 +110,7 @@ export class ProgramStore implements Store {
     if (why !== undefined && (await this.#find(name, signal)) !== undefined) throw this.#failed(['delete', name], why);
   }
 
-  /** What a program that was killed has left, only the program knows. */
+  /** Does nothing: only the program knows what a killed write leaves behind. */
   // eslint-disable-next-line @typescript-eslint/require-await
   async sweep(_olderThanMs: number, signal: AbortSignal): Promise<number> {
     signal.throwIfAborted();

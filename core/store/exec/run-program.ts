@@ -4,33 +4,35 @@ import { constants, setPriority } from 'node:os';
 import type { Readable, Writable } from 'node:stream';
 import { messageOf } from '../../failure.ts';
 
-/** So long a program may tidy up after SIGTERM. */
+/** Grace period between SIGTERM and SIGKILL. */
 const tidiesUpWithinMs = 5_000;
 const mostErrorBytes = 4_096;
 
 export interface RunningProgram {
   readonly input: Writable;
   readonly output: Readable;
-  /** Never rejects. Why it failed, in its own last words; undefined where it exited with 0. */
+  /** Resolves to the end of stderr on failure, or undefined on exit code 0. Never rejects. */
   readonly ended: Promise<string | undefined>;
-  /** Ends it and all that it has started, and returns when they have. */
+  /** Kills the process group and waits for it to exit. */
   stop(): Promise<void>;
 }
 
 /**
- * Starts a program in a process group of its own. An end of its input means that all has come: so one that is to save nothing is ended first, and its input is closed after it.
+ * Starts a program in its own process group. EOF on stdin tells it that the data is complete, so to cancel a write,
+ * kill it before closing stdin.
  */
 export function runProgram(
   [program = '', ...given]: readonly string[],
   environment: NodeJS.ProcessEnv,
 ): RunningProgram {
   const child = spawn(program, given, { cwd: '/', detached: true, env: environment, stdio: 'pipe' });
-  // First of all: when file descriptors have run out, the child has no pipes, the next lines throw, and 'error' follows.
+  // Must come first: if file descriptors have run out, the child has no pipes, the next lines throw, and 'error'
+  // follows.
   child.on('error', () => undefined);
   if (child.pid !== undefined) giveWay(child.pid);
   let said = Buffer.alloc(0);
   child.stderr.on('data', (bytes: Buffer) => (said = Buffer.concat([said, bytes]).subarray(-mostErrorBytes)));
-  // A program that has ended reads nothing: what it said is the reason.
+  // Writes fail once the program has exited. Its stderr is the better explanation.
   child.stdin.on('error', () => undefined);
   let isOver = false;
   const ended = new Promise<string | undefined>((resolve) => {
@@ -48,12 +50,12 @@ export function runProgram(
     try {
       if (child.pid !== undefined) process.kill(-child.pid, signal);
     } catch {
-      // All of them have ended.
+      // The group has already exited.
     }
   };
   const stop = async () => {
     if (isOver) return;
-    // Nobody reads it any more; it would wait for that.
+    // Otherwise the program could block on output that nobody reads.
     child.stdout.destroy();
     send('SIGTERM');
     const timer = setTimeout(() => {
@@ -66,7 +68,10 @@ export function runProgram(
   return { input: child.stdin, output: child.stdout, ended, stop };
 }
 
-/** Writes all of it to the kernel, so that its buffer can be used again. @returns false where the program reads no more. */
+/**
+ * Resolves once the kernel has the bytes, so the buffer can be reused.
+ * @returns false if the program has stopped reading.
+ */
 export async function sendTo(input: Writable, bytes: Buffer): Promise<boolean> {
   if (input.destroyed) return false;
   return await new Promise((resolve) => {
@@ -74,17 +79,17 @@ export async function sendTo(input: Writable, bytes: Buffer): Promise<boolean> {
   });
 }
 
-/** etcd comes first, and where memory runs out a backup is the first to go: it can be made again. */
+/** Gives etcd priority for CPU and memory. A killed backup can be repeated. */
 function giveWay(pid: number): void {
   try {
     setPriority(pid, constants.priority.PRIORITY_BELOW_NORMAL);
     writeFileSync(`/proc/${pid}/oom_score_adj`, '900');
   } catch {
-    // Not on this system, or it has ended.
+    // Unsupported on this system, or the process has exited.
   }
 }
 
-/** The last lines, without what a URL has before its host. */
+/** The last lines of stderr, with credentials stripped from URLs. */
 function lastWords(said: Buffer): string {
   const lines = said.toString('utf8').trim().split('\n').slice(-3);
   return lines.join('; ').replaceAll(/:\/\/[^\s/@]*@/g, '://');

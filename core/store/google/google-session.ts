@@ -25,11 +25,11 @@ export interface GoogleSession {
   readonly address: string;
   readonly hasTls: boolean;
   readonly agent: Agent;
-  /** Asked before each request: a key in a file may have been renewed, a token has expired. */
+  /** Called before each request: the key file may have been renewed, or the token may have expired. */
   readonly authorization: () => Promise<string>;
 }
 
-/** Nothing is sent yet. @throws {Failure} `store-credentials-missing` where the file that was named cannot be read. */
+/** Sends no request. @throws {Failure} `store-credentials-missing` if the credentials file is unreadable. */
 export async function openGoogle(
   place: Extract<StoreUrl, { kind: 'google' }>,
   definition: OpenableStore,
@@ -53,7 +53,7 @@ export async function openGoogle(
   return { url, bucket, prefix, endpoint, agent, hasTls, authorization, address: addressOf(endpoint) };
 }
 
-/** Without credentials of the store: whatever Google's tools find here, the identity of the pod or the machine at last. */
+/** If the store has no credentials, uses Google's default chain, which ends with the pod's or machine's identity. */
 async function clientOf(
   url: string,
   { credentials }: Pick<OpenableStore, 'credentials'>,
@@ -87,7 +87,7 @@ function ofKey(key: OpeningKey): AuthClient {
   }
   const { client_email: email, private_key: secret, private_key_id: keyId } = key;
   const client = new JWT({ email, key: secret, scopes: [scope], ...(keyId === undefined ? {} : { keyId }) });
-  // Signed here: no other server of Google's has to be reached for a token.
+  // Self-signed tokens, so that Google's token server need not be reachable.
   client.useJWTAccessWithScope = true;
   return client;
 }
@@ -100,7 +100,7 @@ const vouchedForKey = v.looseObject({
   credential_source: v.looseObject({ file: v.string() }),
 });
 
-/** An identity that another service vouches for has its token in a file of the node. */
+/** A federated identity, whose token is in a file on the node. */
 async function vouchedFor(text: string, hostRoot: string): Promise<AuthClient> {
   const key = v.parse(vouchedForKey, JSON.parse(text));
   const file = join(hostRoot, await pathOnHost(hostRoot, key.credential_source.file));
@@ -109,13 +109,13 @@ async function vouchedFor(text: string, hostRoot: string): Promise<AuthClient> {
 
 export interface Asked {
   readonly method: string;
-  /** Below the endpoint, or whole. */
+  /** Absolute, or relative to the endpoint. */
   readonly url: string;
   readonly headers?: Readonly<Record<string, string>>;
   readonly body?: Buffer | undefined;
 }
 
-/** One request; whatever is answered is an answer. @throws system errors, and `AbortError`. */
+/** Sends one request and resolves for any HTTP status. @throws system errors and `AbortError`. */
 export async function send(session: GoogleSession, asked: Asked, signal: AbortSignal): Promise<IncomingMessage> {
   const { endpoint, agent, hasTls, authorization } = session;
   const { method, body = Buffer.alloc(0) } = asked;

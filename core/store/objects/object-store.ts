@@ -9,19 +9,22 @@ import { fileExists, fileMissing } from '../store-failure.ts';
 import type { ReadRange, Store, StoredFile, WriteOptions, Written } from '../store.ts';
 import { WatchedSource } from '../watched-source.ts';
 
-/** What a service for objects does for a store, under the names that the files have there. What it throws is told by `statusOf` and `explain`. */
+/**
+ * The operations that an object storage service provides, by store file name. `statusOf` and `explain` interpret its
+ * errors.
+ */
 export interface ObjectService {
   readonly url: string;
   /** Everything directly below the prefix. */
   list(signal: AbortSignal): AsyncIterable<StoredFile>;
-  /** @returns undefined where there is none, in a bucket that is there. */
+  /** @returns undefined if the bucket exists but the object doesn't. */
   look(name: string, signal: AbortSignal): Promise<FoundObject | undefined>;
   get(name: string, from: From, signal: AbortSignal): Promise<Answer | 'nothing'>;
   /** Nothing is sent before the first part. */
   begin(name: string, options: BeginOptions): ObjectUpload;
-  /** One that is missing is deleted. */
+  /** Succeeds if the object is missing. */
   delete(name: string, signal: AbortSignal): Promise<void>;
-  /** Of the answer that was thrown; undefined where there was none. */
+  /** The HTTP status of an error; undefined if there was no response. */
   statusOf(thrown: unknown): number | undefined;
   explain(doing: string, thrown: unknown): Failure;
   close(): void;
@@ -37,21 +40,21 @@ export interface BeginOptions extends WriteOptions {
   readonly signal: AbortSignal;
 }
 
-/** An object that comes to be: nobody sees it before `finish`. */
+/** An upload in progress. The object is invisible until `finish`. */
 export interface ObjectUpload {
   readonly partBytes: number;
   readonly buffers: number;
   send(part: Part, signal: AbortSignal): Promise<unknown>;
   /**
-   * Gives what was sent its name, unless another has it (409, 412), or sends what was `only` one part.
-   * @returns whether the service has said by a checksum that it has what was sent.
+   * Commits the parts, or uploads `only` if there was just one. Fails with 409 or 412 if the name is taken.
+   * @returns whether the service confirmed the data by checksum.
    */
   finish(all: SentInParts): Promise<boolean>;
   /** Never rejects. */
   giveUp(): Promise<void>;
 }
 
-/** Objects below a prefix, of a service that keeps another's object by itself and forgets unfinished ones. */
+/** A store on a service that itself prevents overwrites and discards unfinished uploads. */
 export class ObjectStore implements Store {
   readonly url: string;
   readonly locality = 'shared';
@@ -101,7 +104,7 @@ export class ObjectStore implements Store {
     try {
       yield* readOn(file, range, signal);
     } catch (thrown) {
-      // Of the file, or of the whole bucket.
+      // `stat` tells a missing file from a missing bucket.
       if (this.#service.statusOf(thrown) === 404) await this.stat(name, signal);
       throw this.#told('read from', thrown, signal);
     }
@@ -114,7 +117,7 @@ export class ObjectStore implements Store {
     signal: AbortSignal,
   ): Promise<Written> {
     requireStoreName(name);
-    // Said at once, not after gigabytes.
+    // Fail early rather than after gigabytes.
     if (options.replace !== true && (await this.#look(name, signal)) !== undefined) throw fileExists(this.url, name);
     const writeId = randomUUID();
     const source = new WatchedSource(bytes);
@@ -129,10 +132,10 @@ export class ObjectStore implements Store {
       await upload.giveUp();
       signal.throwIfAborted();
       if (source.broken !== undefined) throw source.broken.cause;
-      // 400: Azure forgets the parts of all others once one has the name.
+      // 400: once one writer commits, Azure discards the other writers' blocks.
       if (![400, 409, 412].includes(this.#service.statusOf(thrown) ?? 0)) throw this.#told('write to', thrown, signal);
       const there = await this.#look(name, signal);
-      // The answer to the first request was lost, and the repeated one refused because of it.
+      // Our first request succeeded, but its response was lost and the retry was refused.
       if (there?.writeId === writeId) return { sizeBytes: there.sizeBytes, exclusive: 'by-store' };
       if (there !== undefined && options.replace !== true) throw fileExists(this.url, name);
       throw this.#told('write to', thrown, signal);
@@ -149,7 +152,7 @@ export class ObjectStore implements Store {
     }
   }
 
-  /** The service does that by itself, after a week. */
+  /** Does nothing: the service discards unfinished uploads after a week. */
   sweep(_olderThanMs: number, signal: AbortSignal): Promise<number> {
     return signal.aborted ? Promise.reject(signal.reason as Error) : Promise.resolve(0);
   }
@@ -168,7 +171,7 @@ export class ObjectStore implements Store {
     }
   }
 
-  /** The signal's reason, whatever the service's client makes of it. */
+  /** Prefers the abort reason over the client library's error. */
   #told(doing: string, thrown: unknown, signal: AbortSignal): unknown {
     return signal.aborted ? signal.reason : this.#service.explain(doing, thrown);
   }

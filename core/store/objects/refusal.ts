@@ -2,20 +2,20 @@ import { Failure } from '../../failure.ts';
 import type { WebPlace } from '../not-answered.ts';
 import { storeBusy, storeFailed, storeFull } from '../store-failure.ts';
 
-/** What a service answers instead of what was asked for. */
+/** An error response from a storage service. */
 export interface Refusal {
   readonly status: number;
-  /** Its own word for it, where it has one. */
+  /** The service's error code, or empty. */
   readonly code: string;
   readonly message: string;
 }
 
-/** Worth another try: the service is busy, or somebody before it finds it away. */
+/** Whether to retry: the service is busy, or a gateway can't reach it. */
 export function isBusy(status: number | undefined): boolean {
   return status !== undefined && (status === 408 || status === 429 || (status >= 500 && status !== 501));
 }
 
-/** @param needs the rights of whoever uses a store there, as the service calls them; and what else may be used as credentials. */
+/** @param needs the permissions that a store requires, in the service's terms. */
 export function refused(
   place: WebPlace,
   doing: string,

@@ -4,22 +4,23 @@ import { isIP } from 'node:net';
 import { hostOf } from '../../url.ts';
 import { ForeignAnswer, refuseForeignAnswers } from './foreign-answer.ts';
 
-/** Also for a name server that says nothing to a name that it does not know. */
+/** Also covers DNS servers that don't respond for unknown names. */
 const answersWithinMs = 5_000;
 
 /**
- * Has a client find out by itself whether a server takes the bucket in the path, as nearly all do, or in the host's name alone, as some providers do. Each of those
- * refuses the path in words of its own, and to HEAD without any: so where the first request is refused, the bucket is listed in both ways.
+ * Detects whether a server wants the bucket in the path, as most do, or only in the host name. Providers reject path
+ * style with differing errors, and HEAD errors have no body. So if the first request is rejected, this tries listing
+ * the bucket both ways.
  */
 export function findAddressing(
   client: S3Client,
   config: S3ClientConfig,
   place: { readonly endpoint: string; readonly bucket: string; readonly prefix: string },
 ): void {
-  // There is no name before an address.
+  // A bucket name can't be prefixed to an IP address.
   if (isIP(hostOf(place.endpoint)) !== 0) return;
   const lists = async (forcePathStyle: boolean) => {
-    // Its connections are those of the first, and end with them.
+    // Shares the main client's connections, so it needs no cleanup.
     const once = new S3Client({ ...config, forcePathStyle, maxAttempts: 1 });
     refuseForeignAnswers(once);
     const request = new ListObjectsV2Command({ Bucket: place.bucket, Prefix: place.prefix, MaxKeys: 1 });

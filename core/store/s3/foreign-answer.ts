@@ -1,14 +1,14 @@
 /**
- * What answers in the place of S3: a gateway before it, the console beside it, a port that speaks TLS. Its pages are no answers of S3's, and the SDK would only
- * say that they cannot be parsed, or take them for an empty list.
+ * A response from something other than S3: a gateway, a web console or a TLS port. The SDK would only report a parse
+ * error, or take the page for an empty listing.
  */
 import type { S3Client } from '@aws-sdk/client-s3';
 
 export class ForeignAnswer extends Error {
   override readonly name = 'ForeignAnswer';
-  /** The SDK asks again by it, as it does for answers of S3's own. */
+  /** The SDK uses this to decide on retries, as for real S3 errors. */
   readonly $metadata: { readonly httpStatusCode: number };
-  /** How large the body was that was sent. */
+  /** Size of the request body. */
   readonly sentBytes: number;
 
   constructor(status: number, page: string, sentBytes: number) {
@@ -18,10 +18,10 @@ export class ForeignAnswer extends Error {
   }
 }
 
-/** Nobody needs more of a page than its title. */
+/** Enough to find the page's title. */
 const largestPageBytes = 64 * 1024;
 
-/** Lets every request of a client fail with a `ForeignAnswer` where something else than S3 answers it. */
+/** Makes a client's requests throw `ForeignAnswer` if something other than S3 responds. */
 export function refuseForeignAnswers({ middlewareStack }: S3Client): void {
   middlewareStack.add(
     (next, { commandName }) =>
@@ -31,7 +31,7 @@ export function refuseForeignAnswers({ middlewareStack }: S3Client): void {
         const { method, headers } = args.request as { method: string; headers: Record<string, string> };
         const isRefusal = response.statusCode >= 300;
         const type = response.headers['content-type'] ?? '';
-        // An object has the type that somebody gave it, and an answer to HEAD is that object's.
+        // Objects can have any content type, and HEAD reports the object's.
         const isObject = !isRefusal && commandName === 'GetObjectCommand';
         if (method === 'HEAD' || isObject || /xml/i.test(type)) return result;
         if (!isRefusal && !/^text\/html/i.test(type)) return result;
@@ -56,7 +56,7 @@ async function beginningOf(body: AsyncIterable<Uint8Array>): Promise<Buffer> {
   return Buffer.concat(pieces).subarray(0, largestPageBytes);
 }
 
-/** Its title, or its first words. */
+/** The page's title, or its first words. */
 function titleOf(page: string): string {
   const title = /<title[^>]*>([^<]+)/i.exec(page)?.[1] ?? page.replace(/<(style|script)\b.*?<\/\1>|<[^>]*>/gis, ' ');
   return title.replace(/\s+/g, ' ').trim().slice(0, 200);

@@ -1,4 +1,4 @@
-/** Where S3 itself has not answered: nobody has, or something in its place, or it is not believed. */
+/** Failures without a response from S3: no connection, another server in its place, or an untrusted certificate. */
 import { Failure, messageOf } from '../../failure.ts';
 import { notAnswered, wantsTls } from '../not-answered.ts';
 import { credentialsMissing, storeBusy } from '../store-failure.ts';
@@ -17,10 +17,10 @@ export function notAnsweredByS3(session: S3Session, doing: string, thrown: unkno
   return notAnswered(session, doing, thrown);
 }
 
-/** The parts of a file are as large at most, where it has less than 14 GB. */
+/** The largest part size for files under 14 GB. */
 const usualMebibytes = 16;
 
-/** A gateway before S3, or something that is no S3 at all. */
+/** Explains a response from a gateway, or from a server that isn't S3. */
 function answeredByAnother(session: S3Session, doing: string, answer: ForeignAnswer): Failure {
   const { url, address } = session;
   const { httpStatusCode: status } = answer.$metadata;

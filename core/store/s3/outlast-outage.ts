@@ -4,13 +4,14 @@ import { setTimeout as sleep } from 'node:timers/promises';
 import { isConnectionError } from '../store-failure.ts';
 import { ForeignAnswer } from './foreign-answer.ts';
 
-/** A server that is started anew, or a network that is mended: the SDK's own attempts are over after some 6 s. */
+/** Long enough for a server restart or a brief network outage. The SDK's own retries end after about 6 s. */
 const outageMs = 70_000;
 const pauseMs = 1_000;
 
 /**
- * Has requests wait while a server is away that has answered before: an upload of gigabytes is not lost by a minute. One that never has is told at once, as its address may be
- * wrong. What was asked for is asked again whole: every body is a buffer.
+ * Keeps retrying while a server that has responded before is down, so that a one-minute outage doesn't fail a large
+ * upload. A server that has never responded fails at once, because its address may be wrong. Every body is a buffer, so
+ * requests can be replayed.
  */
 export function outlastOutage(client: S3Client): void {
   let hasAnswered = false;
@@ -31,7 +32,7 @@ export function outlastOutage(client: S3Client): void {
   );
 }
 
-/** Nobody answers, or a gateway that finds nobody behind it. */
+/** No connection, or a gateway without a backend. */
 function isAway(thrown: unknown): boolean {
   if (isConnectionError(thrown)) return true;
   if (!(thrown instanceof S3ServiceException || thrown instanceof ForeignAnswer)) return false;

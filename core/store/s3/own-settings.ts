@@ -4,8 +4,9 @@ import { endpointTrouble, shownEndpoint } from '../endpoint.ts';
 import type { S3Keys } from './s3-keys.ts';
 
 /**
- * Where Amazon's own tools would go from this machine: AWS_ENDPOINT_URL_S3 and AWS_REGION, or ~/.aws/config, of the profile of AWS_PROFILE.
- * @throws {Failure} `wrong-usage` where that is no url.
+ * The endpoint and region that Amazon's tools would use here: AWS_ENDPOINT_URL_S3 and AWS_REGION, or the AWS_PROFILE
+ * profile in ~/.aws/config.
+ * @throws {Failure} `wrong-usage` if the endpoint is not a URL.
  */
 export async function ownPlace(): Promise<{
   readonly endpoint: string | undefined;
@@ -14,7 +15,7 @@ export async function ownPlace(): Promise<{
   const { config } = new S3Client({});
   const [endpoint, region] = await Promise.all([
     config.serviceConfiguredEndpoint?.(),
-    // It rejects where nothing names one, and leaves out a variable that Amazon's other tools know.
+    // The SDK rejects if no region is set, and ignores AWS_DEFAULT_REGION, which Amazon's other tools honour.
     config.region().catch(() => process.env['AWS_DEFAULT_REGION'] || undefined),
   ]);
   if (endpoint !== undefined && !/^https?:\/\//i.test(endpoint)) throw noEndpoint(endpoint);
@@ -34,16 +35,17 @@ function noEndpoint(given: string): Failure {
 }
 
 /**
- * As whom they would go: by the environment, ~/.aws with AWS_PROFILE, a login, the role of the machine or the pod. They may be good for an hour alone: whoever
- * stays on this machine lets the client find them, which renews them.
- * @returns undefined where there are none.
+ * The credentials that Amazon's tools would use here: the environment, ~/.aws with AWS_PROFILE, a login, or the
+ * machine's or pod's role. They may expire within an hour, so code that stays on this machine should let the client
+ * find and renew them.
+ * @returns undefined if there are none.
  */
 export async function ownCredentials(): Promise<S3Keys | undefined> {
   try {
     const { accessKeyId, secretAccessKey, sessionToken } = await new S3Client({}).config.credentials();
     return { accessKeyId, secretAccessKey, ...(sessionToken === undefined ? {} : { sessionToken }) };
   } catch {
-    // It says of none why there is nothing.
+    // The SDK's error gives no useful reason.
     return undefined;
   }
 }

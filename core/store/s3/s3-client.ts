@@ -11,31 +11,31 @@ import { outlastOutage } from './outlast-outage.ts';
 import { ownPlace } from './own-settings.ts';
 import { ownKeysNow, readS3Credentials } from './s3-credentials.ts';
 
-/** The pauses between them grow: up to 13 s in all, and up to 50 s of a server that says SlowDown. */
+/** With backoff: up to 13 s in total, or 50 s after SlowDown. */
 const attempts = 8;
 
-/** What the requests to one store go through. */
+/** The client and settings for one store. */
 export interface S3Session {
   readonly client: S3Client;
   readonly url: string;
   readonly bucket: string;
   readonly prefix: string;
-  /** HOST:PORT, for people. */
+  /** HOST:PORT, for messages. */
   readonly address: string;
   readonly hasTls: boolean;
   readonly checksums: 'required' | 'supported';
-  /** Once it has refused what came without one. */
+  /** Set once the server has rejected a request without Content-MD5. */
   wantsMd5: boolean;
   readonly storageClass: string | undefined;
   readonly serverSideEncryption: string | undefined;
-  /** Amazon's own, which is known to keep If-None-Match; others may take it and do nothing. */
+  /** Amazon is known to honour If-None-Match. Other servers may silently ignore it. */
   readonly isAmazon: boolean;
 }
 
 /**
- * Nothing is sent yet. What fails for a reason that passes (500, 503, SlowDown, a connection that broke, a timeout) is asked again with growing
- * pauses; what was refused is not. Every body is a whole buffer, so that it can be.
- * @throws {Failure} `store-credentials-missing` where the file that was named cannot be read.
+ * Sends no request. Transient errors (500, 503, SlowDown, broken connections, timeouts) are retried with backoff, and
+ * refusals are not. Every body is a buffer, so it can be resent.
+ * @throws {Failure} `store-credentials-missing` if the credentials file is unreadable.
  */
 export async function openS3(
   place: Extract<StoreUrl, { kind: 's3' }>,
@@ -45,21 +45,21 @@ export async function openS3(
   const { keys: credentials, ...ofFile } = await readS3Credentials({ ...definition, url: place.url }, options);
   const named = { ...ofFile, ...definition.options };
   const { pathStyle, caBundle, checksums, storageClass, serverSideEncryption } = named;
-  // Where neither is named Amazon's client asks the machine's metadata service, and waits a second where there is none.
+  // Skip the lookup if possible: the SDK may query the instance metadata service, and waits a second if there is none.
   const own = named.endpoint !== undefined && named.region !== undefined ? undefined : await ownPlace();
   const endpoint = named.endpoint ?? own?.endpoint;
   const isAmazon = endpoint === undefined || /\.amazonaws\.com(\.cn)?(:\d+)?\/?$/i.test(endpoint);
   const mode = checksums ?? (isAmazon ? 'supported' : 'required');
   const agent = { keepAlive: true, maxSockets: 16, proxyEnv: process.env };
   const withoutKeys: S3ClientConfig = {
-    // Amazon answers with the right one where this is not.
+    // Amazon redirects to the right region if this is wrong.
     region: named.region ?? own?.region ?? 'us-east-1',
     followRegionRedirects: isAmazon,
     ...(endpoint === undefined ? {} : { endpoint }),
     forcePathStyle: pathStyle ?? !isAmazon,
     maxAttempts: attempts,
     requestChecksumCalculation: mode === 'supported' ? 'WHEN_SUPPORTED' : 'WHEN_REQUIRED',
-    // Whoever reads has a sha256 of the whole to compare with.
+    // Readers verify the sha256 of the whole file.
     responseChecksumValidation: 'WHEN_REQUIRED',
     requestHandler: {
       connectionTimeout: connectMs,
@@ -67,7 +67,7 @@ export async function openS3(
       httpAgent: new HttpAgent(agent),
       httpsAgent: new HttpsAgent({ ...agent, ...believing(caBundle, isAmazon ? undefined : endpoint) }),
     },
-    // It would speak to standard error otherwise.
+    // Otherwise the SDK logs to stderr.
     logger: { debug: silent, info: silent, warn: silent, error: silent },
   };
   const config = { ...withoutKeys, credentials: credentials ?? ownKeysNow(withoutKeys) };
@@ -83,5 +83,5 @@ export async function openS3(
 }
 
 function silent(): void {
-  // What is worth saying comes as an error.
+  // Anything important is thrown as an error.
 }

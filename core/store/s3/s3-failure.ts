@@ -1,4 +1,4 @@
-/** What an S3 server, or the way to it, says, as a Failure that names the store and never a key or a token. */
+/** Converts S3 and network errors to Failures that name the store, but never a key or token. */
 import { S3ServiceException } from '@aws-sdk/client-s3';
 import { Failure, messageOf } from '../../failure.ts';
 import { storeBusy, storeFailed, storeFull } from '../store-failure.ts';
@@ -68,7 +68,7 @@ export function s3Failure(session: S3Session, doing: string, thrown: unknown): F
   return storeFailed(url, doing, thrown);
 }
 
-/** What `ask` throws becomes a Failure that says what was being done. @throws {Failure}; the signal's reason. */
+/** Runs `ask`, converting errors to a Failure that says what was being done. @throws {Failure}; the signal's reason. */
 export async function askS3<Answer>(
   session: S3Session,
   doing: string,
@@ -79,7 +79,7 @@ export async function askS3<Answer>(
   try {
     return await ask();
   } catch (thrown) {
-    // The SDK has its own error for it.
+    // Throw the abort reason rather than the SDK's AbortError.
     signal.throwIfAborted();
     throw s3Failure(session, doing, thrown);
   }
@@ -97,7 +97,7 @@ function forbidden(told: Told, doing: string, url: string): Failure {
 
 function whyOf(thrown: unknown, error: { readonly code: string; readonly status: number }): string {
   const message = messageOf(thrown);
-  // An answer to HEAD has no words, and the SDK puts "UnknownError" or nothing in their place.
+  // HEAD responses have no body, so the SDK's message is empty or "UnknownError".
   const words = message === '' || message === 'UnknownError' || message === error.code ? '' : `: ${message}`;
   return `${error.status} ${error.code}${words}`;
 }

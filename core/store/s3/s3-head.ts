@@ -1,4 +1,4 @@
-/** What there is to know of one object. An answer to HEAD has no words, so a listing is asked for them. */
+/** Reads an object's metadata. HEAD errors have no body, so a list request is used to get the reason. */
 import { HeadObjectCommand, ListObjectsV2Command } from '@aws-sdk/client-s3';
 import type { Failure } from '../../failure.ts';
 import { fileMissing } from '../store-failure.ts';
@@ -7,7 +7,7 @@ import { askS3, s3Error, s3Failure } from './s3-failure.ts';
 import { listObjects } from './s3-list.ts';
 import { writeIdName } from './s3-upload.ts';
 
-/** Undefined where there is none, in a bucket that is there. */
+/** Returns undefined on 404. */
 export async function headObject(session: S3Session, name: string, signal: AbortSignal) {
   const { client, bucket, prefix } = session;
   return await askS3(session, 'look into', signal, async () => {
@@ -21,7 +21,7 @@ export async function headObject(session: S3Session, name: string, signal: Abort
     } catch (thrown) {
       if (s3Error(thrown)?.status === 404) return undefined;
       const refused = await inWords(session, thrown, signal);
-      // Who may list a prefix alone hears 403 of what is missing there: the listing tells.
+      // Credentials limited to a prefix get 403 for missing objects, so check the listing.
       if (s3Error(thrown)?.status === 403 && refused === thrown && !(await isListed(session, name, signal)))
         return undefined;
       throw refused;
@@ -29,7 +29,7 @@ export async function headObject(session: S3Session, name: string, signal: Abort
   });
 }
 
-/** A HEAD does not say whether the file is missing or the whole bucket, or whether that is S3 at all. A listing does. */
+/** HEAD can't distinguish a missing file from a missing bucket or a server that isn't S3. A listing can. */
 export async function whyMissing(session: S3Session, name: string, signal: AbortSignal): Promise<Failure> {
   const refused = await whyNotListed(session, signal);
   signal.throwIfAborted();
@@ -37,7 +37,10 @@ export async function whyMissing(session: S3Session, name: string, signal: Abort
   return s3Failure(session, 'look into', refused);
 }
 
-/** An answer to HEAD has a status alone: a wrong key, an expired token and a missing right are all 403 or 400. A listing is refused in words. */
+/**
+ * For HEAD, a wrong key, an expired token and a missing permission are all just 403 or 400. A listing's error says
+ * which.
+ */
 async function inWords(session: S3Session, refused: unknown, signal: AbortSignal): Promise<unknown> {
   const { status = 500 } = s3Error(refused) ?? {};
   return status >= 500 ? refused : ((await whyNotListed(session, signal)) ?? refused);
@@ -62,7 +65,7 @@ async function isListed(session: S3Session, name: string, signal: AbortSignal): 
   } catch (thrown) {
     if (s3Error(thrown)?.status !== 403) throw thrown;
   }
-  // Of that prefix and no other.
+  // The policy may allow listing only the store's exact prefix.
   for await (const file of listObjects(session, signal)) if (file.name === name) return true;
   return false;
 }

@@ -6,7 +6,7 @@ import type { StoredFile } from '../store.ts';
 import type { S3Session } from './s3-client.ts';
 import { askS3 } from './s3-failure.ts';
 
-/** Page by page. What has no name for a store's file is left out. */
+/** Lists all pages, skipping objects whose names aren't valid in a store. */
 export async function* listObjects(session: S3Session, signal: AbortSignal): AsyncGenerator<StoredFile> {
   const { client, url, bucket, prefix } = session;
   for (let from: { ContinuationToken?: string; StartAfter?: string } = {}, more = true; more;) {
@@ -22,13 +22,13 @@ export async function* listObjects(session: S3Session, signal: AbortSignal): Asy
     more = page.IsTruncated === true;
     const last = lastOf(page);
     if (page.NextContinuationToken !== undefined) from = { ContinuationToken: page.NextContinuationToken };
-    // Some servers say that there is more, and not how to have it: the newest would be missing.
+    // Some servers truncate without a continuation token. Stopping here would miss the newest files.
     else if (more && last > (from.StartAfter ?? '')) from = { StartAfter: last };
     else if (more) throw storeFailed(url, 'list all of', new Error('it returns the same part of its list repeatedly'));
   }
 }
 
-/** In a listing's order; folders stand in it as well. */
+/** The last key or folder of a page, in listing order. */
 function lastOf({ Contents = [], CommonPrefixes = [] }: ListObjectsV2CommandOutput): string {
   return (
     [...Contents.map(({ Key = '' }) => Key), ...CommonPrefixes.map(({ Prefix = '' }) => Prefix)].sort().at(-1) ?? ''

@@ -1,11 +1,13 @@
 import type { WriteOptions } from '../store.ts';
 
 const mebibyte = 1024 * 1024;
-/** Amazon takes 10,000 parts, Swift 1,000 unless it is told otherwise; a tenth is left for a file that grows beyond what was expected. */
+/**
+ * Amazon allows 10,000 parts, and Swift 1,000 by default. A tenth is spare in case the file is larger than expected.
+ */
 const plannedParts = 900;
-/** Amazon's own limit, for all but the last. */
+/** Above Amazon's minimum, which applies to all parts but the last. */
 const smallestPartBytes = 8 * mebibyte;
-/** Where nobody knows: 16 GB to Swift, 160 GB to Amazon. */
+/** For files of unknown size: allows 16 GB on Swift and 160 GB on Amazon. */
 const unknownPartBytes = 16 * mebibyte;
 export const mostParts = 10_000;
 

@@ -44,7 +44,7 @@ async function get(
       throw new Error('the answer has no length, or no body');
     return { version: answer.ETag, sizeBytes: answer.ContentLength, body: answer.Body as AsyncIterable<Buffer> };
   } catch (thrown) {
-    // 416: the file ends before that.
+    // 416: the range starts past the end of the file.
     if (s3Error(thrown)?.status === 416) return 'nothing';
     throw thrown;
   }

@@ -1,4 +1,4 @@
-/** The server that is named beside S3 keys. If it were ignored, the keys and the backups would go to Amazon. */
+/** Finds the endpoint configured alongside S3 keys. Ignoring it would send the keys and the backups to Amazon. */
 import { endpointTrouble, shownEndpoint } from '../endpoint.ts';
 import { badCredentials, matching, refusePlaceholders, single, type Setting } from '../settings/setting.ts';
 import { prefixesIn, type NamedKeys } from './s3-keys.ts';
@@ -53,7 +53,7 @@ export function endpointBeside(beside: Beside): string | undefined {
   );
 }
 
-/** @throws {Failure} `bad-credentials` for a value that is no region. */
+/** @throws {Failure} `bad-credentials` for an invalid region. */
 export function regionBeside(beside: Beside, endpoint: string | undefined): string | undefined {
   const setting = beside('region|regionname') ?? beside('defaultregion') ?? beside('bucketlocation');
   // s3cmd's default, which means "find out".

@@ -14,17 +14,17 @@ import { readObject } from './s3-read.ts';
 import { gather } from './s3-upload.ts';
 import type { Gathered } from './s3-upload.ts';
 
-/** Of two who write the same name at once, both have ended then. */
+/** Two concurrent writers of one name have both finished by then. */
 const settledMs = 500;
 
-/** Objects below a prefix of a bucket, of whoever speaks S3. */
+/** Objects under a prefix of a bucket, on any S3-compatible server. */
 export class S3Store implements Store {
   readonly url: string;
   readonly locality = 'shared';
   readonly #session: S3Session;
-  /** Until the server says that it does not know of it. */
+  /** Send If-None-Match until the server rejects it as unsupported. */
   #conditional = true;
-  /** Once the server has refused to replace a file, it is known that it does. */
+  /** Whether the server is known to enforce If-None-Match. */
   #refuses: boolean;
 
   constructor(session: S3Session) {
@@ -69,7 +69,7 @@ export class S3Store implements Store {
   ): Promise<Written> {
     requireStoreName(name);
     const replace = options.replace === true;
-    // Said at once, not after gigabytes.
+    // Fail early rather than after gigabytes.
     if (!replace && (await headObject(this.#session, name, signal)) !== undefined) throw fileExists(this.url, name);
     const writeId = randomUUID();
     const key = this.#key(name);
@@ -78,14 +78,15 @@ export class S3Store implements Store {
     try {
       const partBytes = partBytesFor(options);
       gathered = await gather({ session: this.#session, key, writeId, partBytes, signal }, source.bytes());
-      // For servers that take the condition and do nothing with it: the gap is as narrow as can be.
+      // Check again just before committing, to narrow the race on servers that ignore If-None-Match.
       if (!replace && (await headObject(this.#session, name, signal)) !== undefined) throw fileExists(this.url, name);
       await this.#finish(gathered, { name, replace, writeId, signal });
       if (!replace && gathered.isCompared) await this.#learnWhetherItRefuses(gathered);
       let checkedByStore = await this.#requireWhole(gathered, { name, writeId, signal });
       const exclusive = this.#conditional && this.#refuses ? 'by-store' : 'by-looking';
       if (checkedByStore && exclusive === 'by-looking') {
-        // Whoever looked right before ours was there writes over it now. It has its name: who gives up does so with what comes next.
+        // A writer that checked just before our commit may still overwrite us. The file is already committed, so an
+        // abort is left to the caller's next step.
         await sleep(settledMs, undefined, { signal }).catch(() => undefined);
         checkedByStore = !signal.aborted && (await this.#requireWhole(gathered, { name, writeId, signal }));
       }
@@ -105,7 +106,7 @@ export class S3Store implements Store {
       try {
         await client.send(new DeleteObjectCommand({ Bucket: bucket, Key: this.#key(name) }), { abortSignal: signal });
       } catch (thrown) {
-        // Amazon says yes to what is not there, others say so.
+        // Amazon reports success for a missing object; other servers return 404.
         const error = s3Error(thrown);
         if (error?.status !== 404 || error.code === 'NoSuchBucket') throw thrown;
       }
@@ -152,12 +153,15 @@ export class S3Store implements Store {
         abortSignal: signal,
       });
     } catch (thrown) {
-      // Another has swept it, or it has come to its end.
+      // Someone else swept the upload, or it has completed.
       if (s3Error(thrown)?.code !== 'NoSuchUpload') throw thrown;
     }
   }
 
-  /** Gives what was gathered its name. An answer may be lost, and the repeated request be refused because of the first: the write's id tells. */
+  /**
+   * Commits the upload. If a response is lost, the retry may conflict with our own first request; the write id detects
+   * that.
+   */
   async #finish(
     gathered: Gathered,
     write: { readonly name: string; readonly replace: boolean; readonly writeId: string; readonly signal: AbortSignal },
@@ -191,7 +195,10 @@ export class S3Store implements Store {
     }
   }
 
-  /** The same parts under the same name once more: a server that keeps the condition refuses it, any other has forgotten the upload. Neither changes anything. */
+  /**
+   * Probes If-None-Match by committing the same parts again. A server that enforces it returns 412, and any other no
+   * longer knows the upload. Neither changes anything.
+   */
   async #learnWhetherItRefuses(gathered: Gathered): Promise<void> {
     if (!this.#conditional || this.#refuses) return;
     this.#refuses = await gathered.finish({ IfNoneMatch: '*' }).then(
@@ -200,14 +207,14 @@ export class S3Store implements Store {
     );
   }
 
-  /** What is there is what was sent, as far as a server's word goes. @returns whether it has said so by a checksum. */
+  /** Checks that the server reports the object that we sent. @returns whether it confirmed the data by checksum. */
   async #requireWhole(
     { sizeBytes, isCompared }: Gathered,
     { name, writeId, signal }: { readonly name: string; readonly writeId: string; readonly signal: AbortSignal },
   ): Promise<boolean> {
     const there = await headObject(this.#session, name, signal);
     if (there?.sizeBytes === sizeBytes) return isCompared && there.writeId === writeId;
-    // Replaced by another since then, who has seen to its own.
+    // Another writer has replaced the object, and verifies its own.
     if (there !== undefined && there.writeId !== undefined && there.writeId !== writeId) return false;
     const has = there === undefined ? 'nothing' : `${there.sizeBytes} bytes`;
     throw storeFailed(

@@ -23,7 +23,7 @@ export async function parseSettings(text: string): Promise<Section[]> {
   return document === undefined ? [{ settings: settingsOf(parseVariables(text)) }] : await sectionsOfDocument(document);
 }
 
-/** The values of a Kubernetes Secret, and the files among them, as Velero and Gardener have them. */
+/** Parses the values of a Kubernetes Secret, including embedded files as used by Velero and Gardener. */
 export async function parseSecret(data: Values): Promise<Section[]> {
   const own = settingsOf(data);
   const sections: Section[] = [];
@@ -62,7 +62,7 @@ export function parseVariables(text: string): Values {
       // Keep a command substitution recognisable: parseEnv would take its backticks for quotes.
       .replace(/^([\w.-]+)=(`[^`']*`)$/, "$1='$2'"),
   );
-  // What is not a name may be part of a secret, and names are shown.
+  // Drop invalid names: they may be part of a secret, and names are displayed.
   return Object.fromEntries(Object.entries(parseEnv(lines.join('\n'))).filter(([name]) => /^[\w.-]+$/.test(name)));
 }
 

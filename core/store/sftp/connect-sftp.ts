@@ -17,14 +17,14 @@ export interface SftpServer {
 
 const readyMs = 20_000;
 const beginsWithinMs = 10_000;
-/** One that says nothing for so long, asked three times, has gone: requests on their way fail. */
+/** After three unanswered keepalives the server counts as gone, and pending requests fail. */
 const keepaliveMs = 10_000;
 const pausesMs = [300, 1_500];
 
 /**
- * A connection, with SFTP begun on it. Connecting is tried three times where the network is to blame; never where the server is another than it
- * should be, or lets nobody in.
- * @throws {Failure} `store-host-key`, `store-credentials-refused`, `store-unreachable`, `store-failed`; the signal's reason.
+ * Connects and starts SFTP. Network errors get three attempts; a wrong host key or a refused login gets one.
+ * @throws {Failure} `store-host-key`, `store-credentials-refused`, `store-unreachable`, `store-failed`; the signal's
+ * reason.
  */
 export async function connectSftp(server: SftpServer, signal: AbortSignal): Promise<SftpConnection> {
   for (const pauseMs of [...pausesMs, undefined]) {
@@ -42,8 +42,8 @@ export async function connectSftp(server: SftpServer, signal: AbortSignal): Prom
 }
 
 /**
- * A server shows one of its keys alone, and a fingerprint does not say of which type its key is: where none but fingerprints are known, the keys of the other types are
- * asked for as well before it is called a stranger.
+ * A server presents only one host key per connection, and a fingerprint doesn't reveal the key type. So if a
+ * fingerprint is pinned, try the other key types before rejecting the server.
  */
 async function connectToKnown(server: SftpServer, signal: AbortSignal): Promise<SftpConnection> {
   const { known } = server;
@@ -58,7 +58,7 @@ async function connectToKnown(server: SftpServer, signal: AbortSignal): Promise<
     } catch (thrown) {
       signal.throwIfAborted();
       const reason = thrown instanceof Failure ? thrown.reason : undefined;
-      // It has no key of another type.
+      // The server has no key of another type.
       if (stranger !== undefined && reason === 'store-failed') throw stranger;
       if (!(thrown instanceof Failure) || reason !== 'store-host-key') throw thrown;
       stranger ??= thrown;
@@ -88,7 +88,7 @@ async function connectOnce(
   let beginning: NodeJS.Timeout | undefined;
   client
     .on('ready', () => {
-      // A server that lives, and whose disk does not, may let us in and never begin: it answers what only asks whether it is there.
+      // A server with a hung disk may accept the login and answer keepalives, but never start SFTP.
       beginning = setTimeout(() => {
         reject(
           new Failure({
@@ -113,9 +113,9 @@ async function connectOnce(
           );
       });
     })
-    // It stays: an error that nobody listens to would end the process.
+    // Keep this listener for good: an unhandled 'error' event would crash the process.
     .on('error', (error: Error & { level?: string }) => {
-      // An ssh-agent that has gone, or holds nothing, is one way in of several: the next is tried.
+      // A dead or empty ssh-agent isn't fatal: ssh2 tries the next method.
       if (error.level === 'agent') withoutAgent = `the ssh-agent at SSH_AUTH_SOCK: ${messageOf(error)}`;
       else reject(untrusted ?? connectFailure(place, error, withoutAgent));
     })

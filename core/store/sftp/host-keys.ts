@@ -1,11 +1,11 @@
-/** Whether a server is the one that it should be: never believed because it answers. */
+/** Host key verification. There is no trust on first use. */
 import { createHash, createHmac } from 'node:crypto';
 import type { ServerHostKeyAlgorithm } from 'ssh2';
 import { exitCode, Failure } from '../../failure.ts';
 
-/** What is known of a server: one of its keys, or a key's fingerprint; or a key that it must not have any more. */
+/** A trusted host key or fingerprint, or a revoked key. */
 export interface KnownHostKey {
-  /** `ssh-ed25519`; undefined for a fingerprint alone. */
+  /** For example `ssh-ed25519`; undefined if only the fingerprint is known. */
   readonly type: string | undefined;
   /** As `ssh-keygen -lf` shows it: `SHA256:...` */
   readonly fingerprint: string;
@@ -17,13 +17,13 @@ export function fingerprintOf(key: Buffer): string {
   return `SHA256:${createHash('sha256').update(key).digest('base64').replace(/=+$/, '')}`;
 }
 
-/** The type that a key's own first field says it is of. */
+/** Reads the key type from the key's first field. */
 export function keyTypeOf(key: Buffer): string {
   return key.length < 4 ? '' : key.subarray(4, 4 + key.readUInt32BE(0)).toString('latin1');
 }
 
 /**
- * Those that were pinned: `SHA256:...`, or `TYPE BASE64` with anything after it, as in a .pub file or behind the host in known_hosts.
+ * Parses pinned keys: `SHA256:...`, or `TYPE BASE64` as in a .pub file or a known_hosts line.
  * @throws {Failure} `bad-host-key`
  */
 export function parsePinned(lines: readonly string[]): KnownHostKey[] {
@@ -43,12 +43,12 @@ export function parsePinned(lines: readonly string[]): KnownHostKey[] {
 }
 
 /**
- * What known_hosts says of a host (sshd(8), SSH_KNOWN_HOSTS FILE FORMAT): plain names, patterns, [host]:port, hashed names, and revoked keys. Lines
- * for certificate authorities are left out: certificates of hosts are not asked for.
+ * Finds a host's keys in known_hosts (sshd(8), SSH_KNOWN_HOSTS FILE FORMAT). Supports plain names, patterns,
+ * [host]:port, hashed names and revoked keys. Skips CA lines, because we don't request host certificates.
  */
 export function parseKnownHosts(text: string, host: string, port: number): KnownHostKey[] {
   const keys = port === 22 ? [] : keysOf(text, `[${host}]:${port}`);
-  // As ssh does: where nothing is known of that port, what is known of the host holds for it.
+  // Like ssh, fall back to the bare host's entries if there are none for this port.
   return keys.length === 0 ? keysOf(text, host) : keys;
 }
 
@@ -83,7 +83,7 @@ function knownKey(type: string | undefined, base64: string | undefined, revoked:
   return { type, fingerprint: fingerprintOf(Buffer.from(base64 ?? '', 'base64')), revoked };
 }
 
-/** What a key that a server shows is, by what is known of it. */
+/** Compares the key that a server presents with the known keys. */
 export function judgeHostKey(known: readonly KnownHostKey[], key: Buffer): 'known' | 'revoked' | 'changed' | 'unknown' {
   const fingerprint = fingerprintOf(key);
   const same = known.filter((candidate) => candidate.fingerprint === fingerprint);
@@ -92,7 +92,7 @@ export function judgeHostKey(known: readonly KnownHostKey[], key: Buffer): 'know
   return known.some(({ revoked }) => !revoked) ? 'changed' : 'unknown';
 }
 
-/** @returns undefined where it is to be believed. */
+/** @returns undefined if the key is trusted. */
 export function refuseHostKey(
   server: { readonly url: string; readonly host: string; readonly port: number },
   known: readonly KnownHostKey[],
@@ -126,14 +126,14 @@ function typeName(type: string): string {
   return type.startsWith('ecdsa') ? 'ecdsa' : type === 'ssh-rsa' ? 'rsa' : 'ed25519';
 }
 
-/** Those of the known types first: a server with several keys would else show one that nobody has seen. */
+/** Lists known key types first. Otherwise a server with several keys could present an unknown one. */
 export function hostKeyAlgorithms(known: readonly KnownHostKey[]): ServerHostKeyAlgorithm[] {
   const types = new Set(known.flatMap(({ type, revoked }) => (type === undefined || revoked ? [] : [type])));
   const isKnown = (algorithm: string) => types.has(keyTypeFor(algorithm));
   return [...algorithms.filter(isKnown), ...algorithms.filter((algorithm) => !isKnown(algorithm))];
 }
 
-/** The type of the keys with which an algorithm signs: RSA's has several. */
+/** The key type of a signature algorithm. RSA keys have several algorithms. */
 export function keyTypeFor(algorithm: string): string {
   return algorithm.startsWith('rsa-') ? 'ssh-rsa' : algorithm;
 }

@@ -1,8 +1,8 @@
 import ssh2 from 'ssh2';
 
 /**
- * Why a private key does not let anybody in, in words about its form alone; undefined where it can be used.
- * `isLocked`: it has a passphrase, and none was given.
+ * Explains why a private key is unusable, without revealing its content; undefined if it is usable. `isLocked` means
+ * that it needs a passphrase and none was given.
  */
 export function whyUnusable(
   privateKey: string,

@@ -7,7 +7,10 @@ export interface SeenFile {
   readonly modifiedAt: Date;
 }
 
-/** The requests of SFTP as promises. Each rejects with ssh2's error, whose code is SFTP's; or when the connection ends. */
+/**
+ * SFTP requests as promises. Each rejects with ssh2's error, whose `code` is the SFTP status, or when the connection
+ * closes.
+ */
 export class SftpConnection {
   readonly sftp: SFTPWrapper;
   open = true;
@@ -25,12 +28,12 @@ export class SftpConnection {
     sftp.on('close', ended);
   }
 
-  /** What a command prints, where this account may run any: one that is for SFTP alone may not, and gives nothing. */
+  /** Runs a command and returns its output. SFTP-only accounts can't run commands, and return nothing. */
   async output(command: string): Promise<string> {
     const channel = await this.#asked<ssh2.ClientChannel>((done) => {
       this.#client.exec(command, done);
     });
-    // Decoded as it comes: its memory is used again.
+    // Decode immediately, because the buffers are reused.
     channel.setEncoding('utf8').end();
     channel.stderr.resume();
     return (await channel.toArray()).join('');
@@ -51,7 +54,7 @@ export class SftpConnection {
       this.sftp.opendir(path, done);
     });
   }
-  /** Some more of what is in it, or undefined at its end. */
+  /** The next batch of entries, or undefined at the end. */
   async readDirectory(handle: Buffer): Promise<readonly (SeenFile & { readonly name: string })[] | undefined> {
     try {
       const page = await this.#asked<FileEntryWithStats[]>((done) => {
@@ -63,7 +66,7 @@ export class SftpConnection {
       throw thrown;
     }
   }
-  /** Undefined where there is none. */
+  /** Returns undefined if the path doesn't exist. */
   async statIfThere(path: string): Promise<SeenFile | undefined> {
     try {
       return seen(
@@ -76,7 +79,7 @@ export class SftpConnection {
       throw thrown;
     }
   }
-  /** False where nobody can tell. */
+  /** Returns false on any error. */
   async isThere(path: string): Promise<boolean> {
     return (await this.statIfThere(path).catch(() => undefined)) !== undefined;
   }
@@ -85,7 +88,7 @@ export class SftpConnection {
       this.sftp.mkdir(path, { mode: 0o700 }, done);
     });
   }
-  /** One that is missing is deleted. */
+  /** Succeeds if the file is missing. */
   async delete(path: string): Promise<void> {
     try {
       await this.#asked((done) => {
@@ -100,7 +103,7 @@ export class SftpConnection {
       this.sftp.rename(from, to, done);
     });
   }
-  /** Undefined for the following where the server does not offer it: extensions of OpenSSH's. */
+  /** This and the following methods use OpenSSH extensions, and return undefined if the server lacks them. */
   replace(from: string, to: string): Promise<void> | undefined {
     return this.#offered((done) => {
       this.sftp.ext_openssh_rename(from, to, done);
@@ -116,7 +119,7 @@ export class SftpConnection {
       this.sftp.ext_openssh_fsync(handle, done);
     });
   }
-  /** OpenSSH opens a directory as it opens a file; a server that does not has no other way to say it. */
+  /** Best effort: OpenSSH can open a directory like a file, and other servers offer no way to sync one. */
   async syncDirectory(path: string): Promise<void> {
     const handle = await this.openFile(path, 'r').catch(() => undefined);
     if (handle === undefined) return;
@@ -132,7 +135,7 @@ export class SftpConnection {
   end(): void {
     this.open = false;
     this.#client.end();
-    // It waits for the other side, which may never answer.
+    // `end` waits for the server, which may never respond.
     setTimeout(() => this.#client.destroy(), 1_000).unref();
   }
 
@@ -140,7 +143,7 @@ export class SftpConnection {
     return new Promise((resolve, reject) => {
       if (!this.open) throw new Error('the connection was closed');
       ask((error, answer) => {
-        // A handle is a part of the packet that it came in, which is given back.
+        // Copy handles: they point into a packet buffer that may be reused.
         if (error === undefined || error === null)
           resolve((Buffer.isBuffer(answer) ? Buffer.from(answer) : answer) as Answer);
         else reject(error);
@@ -148,7 +151,7 @@ export class SftpConnection {
     });
   }
 
-  /** ssh2 throws at once where the server has not announced the extension. */
+  /** ssh2 throws synchronously if the server hasn't announced the extension. */
   #offered<Answer = void>(
     ask: (done: (error: Error | null | undefined, answer?: Answer) => void) => void,
   ): Promise<Answer> | undefined {
@@ -166,10 +169,13 @@ export class SftpConnection {
   }
 }
 
-/** Of SFTP's status. */
+/** SFTP status code. */
 export const noSuchFile = 2;
 
-/** SFTP's status (draft-ietf-secsh-filexfer-02, 7): 2 no such file, 3 permission denied, 4 failure. Undefined where the connection has ended. */
+/**
+ * The SFTP status (draft-ietf-secsh-filexfer-02, section 7): 2 no such file, 3 permission denied, 4 failure. Undefined
+ * for connection errors.
+ */
 export function sftpCode(thrown: unknown): number | undefined {
   return typeof thrown === 'object' && thrown !== null && 'code' in thrown && typeof thrown.code === 'number'
     ? thrown.code
@@ -182,7 +188,10 @@ function seen(stats: Pick<Stats, 'mode' | 'size' | 'mtime'>, longName?: string):
 
 const typeBits = 0o170000;
 
-/** Whether it is a file. Some servers tell no types, or no modes at all: then what is not called anything else is one. */
+/**
+ * Whether an entry is a regular file. Some servers omit the type or the whole mode; then it is a file unless its long
+ * name says otherwise.
+ */
 export function isFileThere({ mode }: { readonly mode: number | undefined }, longName = ''): boolean {
   const type = (mode ?? 0) & typeBits;
   return type === 0 ? !/^[dlbcps]/.test(longName) : type === 0o100000;

@@ -15,7 +15,7 @@ import { otherKeyMaterial } from './other-key-material.ts';
 import { whyUnusable } from './private-key.ts';
 
 type Place = Extract<StoreUrl, { kind: 'sftp' }>;
-/** A known_hosts of thousands of servers. */
+/** Enough for a known_hosts with thousands of servers. */
 const largestBytes = 16 * 1024 ** 2;
 
 interface Where {
@@ -23,7 +23,7 @@ interface Where {
 }
 
 /**
- * The ways to log in, in the order in which they are tried. Without any in the definition: the agent of SSH_AUTH_SOCK, and the keys that ssh takes.
+ * The authentication methods, in the order to try. Defaults to the agent at SSH_AUTH_SOCK and ssh's default key files.
  * @throws {Failure} `store-credentials-missing`
  */
 export async function waysToLogIn(place: Place, definition: OpenableStore, where: Where): Promise<AnyAuthMethod[]> {
@@ -55,7 +55,7 @@ export async function waysToLogIn(place: Place, definition: OpenableStore, where
       const ways: AnyAuthMethod[] = agent === undefined || agent === '' ? [] : [{ type: 'agent', username, agent }];
       for (const name of ['id_ed25519', 'id_ecdsa', 'id_rsa']) {
         const text = await readFile(join(homedir(), '.ssh', name), 'utf8').catch(() => undefined);
-        // One with a passphrase is the agent's to unlock.
+        // Keys with a passphrase are left to ssh-agent.
         if (text !== undefined && whyUnusable(text) === undefined)
           ways.push({ type: 'publickey', username, key: text });
       }
@@ -66,7 +66,7 @@ export async function waysToLogIn(place: Place, definition: OpenableStore, where
   }
 }
 
-/** The keys that were pinned for the store; where none were, those of known_hosts on this machine. @throws {Failure} `bad-host-key` */
+/** The store's pinned keys, or else those in this machine's known_hosts. @throws {Failure} `bad-host-key` */
 export async function knownHostKeys(place: Place, definition: OpenableStore, where: Where): Promise<KnownHostKey[]> {
   const { hostKeys = [] } = definition.options ?? {};
   if (hostKeys.length > 0) return parsePinned(hostKeys);
@@ -75,7 +75,10 @@ export async function knownHostKeys(place: Place, definition: OpenableStore, whe
   return texts.flatMap((text) => parseKnownHosts(text, place.host, place.port));
 }
 
-/** What known_hosts of this machine says of a server, in the form in which a store keeps it for machines that have never heard of it. */
+/**
+ * The server's fingerprints from the local known_hosts, to pin in a store definition for machines that don't know the
+ * server.
+ */
 export async function pinnedHere(place: Place): Promise<string[]> {
   const known = await knownHostKeys(place, { url: place.url }, {});
   return known.filter(({ revoked }) => !revoked).map(({ fingerprint }) => fingerprint);
@@ -87,7 +90,7 @@ function keyMethod(url: string, username: string, key: string, passphrase: strin
   return { type: 'publickey', username, key, ...(passphrase === undefined ? {} : { passphrase }) };
 }
 
-/** Many servers ask for the password in the second way alone. */
+/** Many servers accept passwords only through keyboard-interactive. */
 function passwordMethods(username: string, password: string): AnyAuthMethod[] {
   return [
     { type: 'password', username, password },

@@ -2,7 +2,7 @@ import { Failure, messageOf } from '../../failure.ts';
 import { storeFailed, storeInterrupted } from '../store-failure.ts';
 import { sftpCode } from './sftp-connection.ts';
 
-/** What an SFTP server says, which is little: most of what goes wrong on its disk is `Failure`. */
+/** Converts an SFTP error to a Failure. Servers give little detail: most disk errors are just "Failure". */
 export function sftpFailure(url: string, doing: string, thrown: unknown, isOpen: boolean): Failure {
   if (thrown instanceof Failure) return thrown;
   const code = sftpCode(thrown);

@@ -9,7 +9,7 @@ import { sftpFailure } from './sftp-failure.ts';
 import { readRange } from './sftp-transfer.ts';
 import { writeFile } from './write-file.ts';
 
-/** A directory on an SSH server. One connection, made when it is first needed, and made again when it has broken. */
+/** A directory on an SSH server. Uses one connection, opened lazily and reopened if it breaks. */
 export class SftpStore implements Store {
   readonly url: string;
   readonly locality = 'shared';
@@ -114,7 +114,7 @@ export class SftpStore implements Store {
       }
     } catch (thrown) {
       signal.throwIfAborted();
-      // No file has been written to it yet; a path that leads nowhere is a mistake of whoever wrote it.
+      // A missing directory just means nothing was written yet. A missing parent means the path is wrong.
       if (
         handle === undefined &&
         sftpCode(thrown) === noSuchFile &&
@@ -133,7 +133,7 @@ export class SftpStore implements Store {
 
   async #connect(signal: AbortSignal): Promise<SftpConnection> {
     signal.throwIfAborted();
-    // Another may be waiting for it, with more patience.
+    // The pending connection is shared, so an abort ends only our wait for it.
     const known = await raced(this.#connection?.catch(() => undefined) ?? Promise.resolve(undefined), signal);
     if (known?.open === true) return known;
     this.#connection = connectSftp(this.#server, signal);

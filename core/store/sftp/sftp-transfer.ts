@@ -1,17 +1,20 @@
-/** Many requests under way at once: one after the other, each would wait for the network there and back. */
+/** Pipelined reads and writes. Sequential requests would each cost a network round trip. */
 import type { SftpConnection } from './sftp-connection.ts';
 
-/** What OpenSSH before 8.5 gives at once; ssh2 cuts what is too large for the server. */
+/** The most that OpenSSH before 8.5 returns per read. ssh2 splits requests that are too large for the server. */
 const readBytes = 64 * 1024;
 const readsAtOnce = 48;
-/** Four of SSH's packets, the head of the request included: OpenSSH takes 255 KiB, and ssh2 cuts what is too large for others. */
+/**
+ * Four SSH packets, including the request header. OpenSSH accepts 255 KiB, and ssh2 splits requests for other servers.
+ */
 const writeBytes = 4 * 32 * 1024 - 512;
-/** 3 MiB on their way: enough for 250 Mbit/s over 100 ms. */
+/** 3 MiB in flight: enough for 250 Mbit/s at 100 ms latency. */
 const writesAtOnce = 24;
 
 /**
- * Writes what comes to an open file, and ends when the server has acknowledged all of it.
- * @returns how much that was. @throws what `bytes` throws; ssh2's errors.
+ * Writes a stream to an open file and waits until the server has acknowledged all of it.
+ * @returns the number of bytes written.
+ * @throws errors from `bytes` or ssh2.
  */
 export async function writeAll(
   connection: SftpConnection,
@@ -40,7 +43,7 @@ export async function writeAll(
   return writes.sentBytes;
 }
 
-/** A buffer for each: ssh2 needs it until the server has acknowledged all of it. */
+/** Each write has its own buffer, which ssh2 needs until the server acknowledges it. */
 class WritesUnderWay {
   sentBytes = 0;
   readonly #connection: SftpConnection;
@@ -49,7 +52,7 @@ class WritesUnderWay {
   #buffers = 0;
   #underWay = 0;
   #failure: Error | undefined;
-  /** Whoever waits for one of them to end. */
+  /** Wakes the caller that is waiting for a write to finish. */
   #waiting: (() => void) | undefined;
 
   constructor(connection: SftpConnection, handle: Buffer) {
@@ -57,7 +60,7 @@ class WritesUnderWay {
     this.#handle = handle;
   }
 
-  /** Waits until fewer are under way. @throws what one of them has failed with. */
+  /** Waits for a free buffer. @throws the error of any failed write. */
   async takeBuffer(): Promise<Buffer> {
     while (this.#free.length === 0 && this.#buffers === writesAtOnce) await this.#oneEnded();
     this.throwFailure();
@@ -92,7 +95,7 @@ class WritesUnderWay {
   }
 }
 
-/** Reads from an open file, in order. @throws ssh2's errors; `short` where the file has less. */
+/** Reads a range of an open file, in order. @throws ssh2's errors; an Error if the file ends early. */
 export async function* readRange(
   connection: SftpConnection,
   handle: Buffer,
@@ -104,7 +107,7 @@ export async function* readRange(
     while (asked < range.toBytes && underWay.length < readsAtOnce) {
       const lengthBytes = Math.min(readBytes, range.toBytes - asked);
       const request = readPiece(connection, handle, asked, lengthBytes);
-      // It may fail while an earlier one is waited for, or after the reader has gone.
+      // Avoid an unhandled rejection while an earlier request is awaited, or after the consumer has stopped.
       request.catch(() => undefined);
       underWay.push(request);
       asked += lengthBytes;
@@ -122,7 +125,7 @@ export async function* readRange(
   }
 }
 
-/** A server may answer with less than was asked for. */
+/** Loops, because a server may return fewer bytes than requested. */
 async function readPiece(
   connection: SftpConnection,
   handle: Buffer,
@@ -135,7 +138,7 @@ async function readPiece(
     const read = await new Promise<number>((resolve, reject) => {
       if (!connection.open) throw new Error('the connection was closed');
       connection.sftp.read(handle, buffer, offset, lengthBytes - offset, position + offset, (error, bytesRead) => {
-        // The types say that it is always there.
+        // ssh2's types wrongly say that `error` is always set.
         const failed = error as Error | null | undefined;
         if (failed === undefined || failed === null) resolve(bytesRead);
         else reject(failed);

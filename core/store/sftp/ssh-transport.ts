@@ -1,26 +1,29 @@
-/** Speeds up ssh2 without its native code; DESIGN.md has the figures. None of this changes what is sent. */
+/** Speeds up ssh2 without its native code. None of this changes what is sent. */
 import { createSecretKey } from 'node:crypto';
 import { Socket } from 'node:net';
 import type { Client } from 'ssh2';
 
 type Told = (error?: Error | null) => void;
 
-/** AES is the processor's own; ssh2 would take ChaCha20 first, which it computes itself where its native part is not built. */
+/** Prefer AES, which the CPU accelerates. ssh2 defaults to ChaCha20, which is slow without its native module. */
 export const ciphers = [
   ...(['aes128-gcm@openssh.com', 'aes256-gcm@openssh.com', 'aes128-ctr', 'aes192-ctr', 'aes256-ctr'] as const),
   'chacha20-poly1305@openssh.com' as const,
 ];
 
-/** ssh2 writes each packet in three pieces, two of them of a few bytes. What is written in one turn of the event loop goes to the system in one call. */
+/**
+ * Batches the writes of one event loop turn into one system call. ssh2 writes each packet in three pieces, two of them
+ * tiny.
+ */
 export class GatheringSocket extends Socket {
   #gathering = false;
 
   static to(server: { readonly host: string; readonly port: number }): GatheringSocket {
     const socket = new GatheringSocket();
-    // What asks for data is small, and would wait for the acknowledgement of what was asked before: 40 ms for each window, 9 s a gigabyte instead of 2.5.
+    // Read requests are small, so Nagle's algorithm would delay each window by 40 ms.
     socket.setNoDelay(true);
     socket.connect({ ...server });
-    // As it connects Node puts its own in the place of ours.
+    // On connecting, Node sets an own `write` property that hides our override.
     Reflect.deleteProperty(socket, 'write');
     return socket;
   }
@@ -39,9 +42,9 @@ export class GatheringSocket extends Socket {
 }
 
 /**
- * ssh2 gives node:crypto the keys of the connection anew with each packet, as bytes. Node 24 finds out that bytes are no key object by an error that it throws
- * and catches, stack and all: two thirds of the time of an upload. So each key is made an object once, after each exchange of keys. The fields are
- * ssh2's own; where another version has none of that name it is slow and nothing else.
+ * Converts the session keys to KeyObjects after each key exchange. ssh2 passes them to node:crypto as bytes with every
+ * packet, and Node 24 detects that by throwing and catching an error, which takes two thirds of an upload's time. The
+ * fields are private to ssh2: if a new version renames them, only speed is lost.
  */
 export function keepKeyObjects(client: Client): void {
   client.on('handshake', () => {
@@ -53,7 +56,7 @@ export function keepKeyObjects(client: Client): void {
   });
 }
 
-/** Of AES-GCM, and of the HMAC beside AES-CTR. ChaCha20 is asked for last. */
+/** The keys of AES-GCM, and the HMAC key used with AES-CTR. ChaCha20 is our last choice, so it isn't covered. */
 const keyFields: ReadonlySet<string> = new Set(['_encKey', '_decipherKey', '_macKey']);
 
 function isObject(value: unknown): value is object {

@@ -10,26 +10,26 @@ import { noSuchFile, sftpCode, type SftpConnection } from './sftp-connection.ts'
 import { sftpDirectoryMissing, sftpFailure } from './sftp-failure.ts';
 import { writeAll } from './sftp-transfer.ts';
 
-/** SFTP's status for whatever it has no other for. */
+/** SFTP's generic error status. */
 const failure = 4;
 const tidyMs = 10_000;
 const nameWithinMs = 3_000;
-/** What is less is read back before a program has begun. */
+/** Smaller files are faster to read back than to hash with a remote command. */
 const worthAskingBytes = 16 * 1024 ** 2;
-/** One that reads or hashes more slowly is not waited for. */
+/** Don't wait for a server that hashes more slowly than this. */
 const slowestBytesPerMs = 50_000;
-/** Less than this is no room: a directory entry or a few blocks are always left. */
+/** Less free space than this counts as full: a few blocks always remain. */
 const noRoomBytes = 1024 * 1024;
 
 export interface SftpPlace {
   readonly connection: SftpConnection;
-  /** Of the store. */
+  /** The store's URL. */
   readonly url: string;
   readonly directory: string;
   readonly name: string;
 }
 
-/** A file comes to be: hidden, 0600 and of this writer alone; under its name when it is complete and on the disk. */
+/** Writes to a hidden, unique part file (0600), which gets its final name once it is complete and synced. */
 export async function writeFile(
   place: SftpPlace,
   bytes: AsyncIterable<Buffer>,
@@ -42,12 +42,12 @@ export async function writeFile(
   const part = posix.join(directory, partNameFor(name));
   let handle: Buffer | undefined;
   try {
-    // Said at once, not after gigabytes.
+    // Fail early rather than after gigabytes.
     if (!replace && (await raced(connection.statIfThere(path), signal)) !== undefined) throw fileExists(url, name);
     handle = await raced(openPart(place, part), signal);
     requireRoom(await raced(roomOnServer(place), signal), { bytes: expectedBytes }, (why) => storeFull(place.url, why));
     const sizeBytes = await raced(writeAll(connection, handle, source.bytes()), signal);
-    // While the server's disk is busy, its processor has time.
+    // Let the server hash the file while its disk syncs.
     const digesting =
       // eslint-disable-next-line own/no-unobserved-promise -- never rejects
       sizeBytes < worthAskingBytes ? undefined : digestThere(connection, { path: part, sizeBytes }, signal);
@@ -56,14 +56,14 @@ export async function writeFile(
     await raced(connection.closeFile(handle), signal);
     handle = undefined;
     signal.throwIfAborted();
-    // What has begun to get its name is given a moment: nobody would know whether it has one.
+    // After an abort, give the rename a moment to finish. Otherwise its outcome would be unknown.
     using patient = aWhileAfter(signal, nameWithinMs);
     const naming = replace ? replaceBy(connection, part, path) : nameOnce(place, part, path);
     const exclusive = await raced(naming, patient.signal);
     await raced(connection.syncDirectory(directory), patient.signal);
     return { sizeBytes, exclusive, ...(sha256 === undefined ? {} : { sha256 }) };
   } catch (thrown) {
-    // A name that was given before the connection broke stays: the part has gone with it.
+    // If the rename succeeded before the connection broke, the file stays and the part is already gone.
     const failed = await writeFailure(place, thrown);
     await takeAway(connection, handle, part);
     signal.throwIfAborted();
@@ -72,7 +72,7 @@ export async function writeFile(
   }
 }
 
-/** New, of this writer alone; its directory is made where that alone is missing. */
+/** Creates the part file exclusively, and its directory if only that is missing. */
 async function openPart({ connection, url, directory }: SftpPlace, part: string): Promise<Buffer> {
   try {
     return await connection.openFile(part, 'wx');
@@ -81,7 +81,7 @@ async function openPart({ connection, url, directory }: SftpPlace, part: string)
   }
   await connection.makeDirectory(directory).catch((thrown: unknown) => {
     if (sftpCode(thrown) === noSuchFile) throw sftpDirectoryMissing(url, thrown);
-    // Another has made it meanwhile: opening tells.
+    // Another writer may have created it. The open below will tell.
     if (sftpCode(thrown) !== failure) throw thrown;
   });
   return await connection.openFile(part, 'wx');
@@ -93,8 +93,8 @@ async function roomOnServer({ connection, directory }: SftpPlace): Promise<Room>
 }
 
 /**
- * As the server itself computes it: three times as quick as reading it back. Many servers run no commands, and some have no such program. A path that some shell might read in another way
- * is not asked for.
+ * Has the server compute the sha256, which is three times faster than reading the file back. Returns undefined if the
+ * server can't run the command, or if the path is not shell-safe.
  */
 async function digestThere(
   connection: SftpConnection,
@@ -111,14 +111,17 @@ async function replaceBy(connection: SftpConnection, part: string, path: string)
   const replacing = connection.replace(part, path);
   if (replacing !== undefined) await replacing;
   else {
-    // Without OpenSSH's extension nothing replaces in one step: for a moment there is none.
+    // Without OpenSSH's extension there is no atomic replace, so the file is briefly missing.
     await connection.delete(path);
     await connection.rename(part, path);
   }
   return 'by-store';
 }
 
-/** A hard link replaces nothing. Where there are none: the standard says the same of a rename, and not every server has read it. */
+/**
+ * A hard link never overwrites. The fallback checks first: the standard says that rename doesn't overwrite either, but
+ * some servers do.
+ */
 async function nameOnce(
   { connection, url, name }: SftpPlace,
   part: string,
@@ -140,7 +143,7 @@ async function nameOnce(
   return 'by-looking';
 }
 
-/** Never rejects. What cannot be taken away, since the connection is gone, is for `sweep`. */
+/** Deletes the part file. Never rejects: if the connection is gone, `sweep` removes it later. */
 async function takeAway(connection: SftpConnection, handle: Buffer | undefined, part: string): Promise<void> {
   if (!connection.open) return;
   const tidying = (async () => {
@@ -150,7 +153,7 @@ async function takeAway(connection: SftpConnection, handle: Buffer | undefined, 
   await raced(tidying, AbortSignal.timeout(tidyMs)).catch(() => undefined);
 }
 
-/** A full disk is said as `Failure`, like everything: its room tells. */
+/** A full disk gives only the generic "Failure" status, so check the free space. */
 async function writeFailure({ connection, url, directory, name }: SftpPlace, thrown: unknown): Promise<Failure> {
   if (thrown instanceof Failure) return thrown;
   const doing = `writing ${name} to`;

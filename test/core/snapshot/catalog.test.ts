@@ -28,7 +28,7 @@ function manifestOf(name: string, more: Partial<SnapshotManifest> = {}): Snapsho
 
 let stores = 0;
 
-/** Files by name; `missing` are listed and then gone. */
+/** A store of files by name. Those in `missing` are listed but can't be read. */
 function storeOf(files: Readonly<Record<string, string>>, missing: readonly string[] = []): ListableStore {
   return {
     url: `memory://${(stores += 1)}`,
@@ -57,7 +57,7 @@ const kinds = async (store: ListableStore) =>
   ]);
 
 describe('the catalog of a store', () => {
-  test('reads a manifest once, and again when somebody has changed it', async () => {
+  test('caches a manifest until it changes', async () => {
     const files: Record<string, string> = {
       [a]: 'file',
       ...json(a, manifestOf(a)),
@@ -83,7 +83,7 @@ describe('the catalog of a store', () => {
     expect(read).toEqual([`${b}.json`]);
   });
 
-  test('snapshots with their manifests, the newest first, whosever they are', async () => {
+  test('lists the snapshots of all clusters, newest first', async () => {
     const store = storeOf({
       [b]: 'file',
       [a]: 'file',
@@ -135,7 +135,7 @@ describe('the catalog of a store', () => {
     expect(await listSnapshots(storeOf(files), { signal })).toMatchObject([{ there }]);
   });
 
-  test('what other programs keep there is named as theirs, JSON too', async () => {
+  test("marks other programs' files as foreign, including JSON", async () => {
     expect(await kinds(storeOf({ 'etcd-backup.db.gz': 'x', 'notes.json': '{}' }))).toEqual([
       ['etcd-backup.db.gz', 'foreign: it has no manifest: another program wrote it'],
       ['notes.json', 'foreign: it has no manifest: another program wrote it'],
@@ -151,7 +151,7 @@ describe('the catalog of a store', () => {
     ]);
   });
 
-  test('one that is deleted meanwhile is not there; a store that fails is no empty store', async () => {
+  test('skips a snapshot deleted during listing, but throws if the store fails', async () => {
     const files = { [a]: 'file', ...json(a, manifestOf(a)) };
     expect(await kinds(storeOf(files, [`${a}.json`]))).toEqual([]);
     const failing = {

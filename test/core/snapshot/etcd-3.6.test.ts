@@ -1,7 +1,7 @@
 /**
- * The layout of etcd 3.6 (server/storage/schema: storageVersion in the bucket "meta", confState and term beside it, members and the cluster's version in
- * their buckets alone, the v2 store gone). Debian has no 3.6 to make a file, so this is written as its sources say. It also stands for 3.7, whose
- * bbolt 1.5 writes the same pages.
+ * The layout of etcd 3.6 (server/storage/schema): storageVersion, confState and term in the "meta" bucket, members and
+ * cluster version only in their buckets, no v2 store. Debian has no 3.6, so the file is built from etcd's sources. It
+ * also covers 3.7, whose bbolt 1.5 writes the same pages.
  */
 import { expect, test } from '@jest/globals';
 import { readStatus } from '../../../core/snapshot/file/status.ts';
@@ -54,12 +54,12 @@ const layout = {
   members_removed: { '1': 'removed' },
 } as const;
 
-test('is sound', async () => {
+test('verifies a snapshot of etcd 3.6', async () => {
   const verdict = await verifySnapshot({ source: inMemory(writeSnapshot(layout)) });
   expect(verdict).toMatchObject({ sound: true, problems: [], trailer: 'matches' });
 });
 
-test('says its storage version, and counts as 3.6 does and as 3.5 does', async () => {
+test('reports the storage version, and the key counts of both 3.5 and 3.6', async () => {
   const status = await readStatus(inMemory(writeSnapshot(layout)));
   expect(status).toMatchObject({ liveKeys: 2, revisions: 5, totalEntries: 17, leases: 1 });
   expect(status.summary).toMatchObject({
@@ -77,14 +77,10 @@ test('says its storage version, and counts as 3.6 does and as 3.5 does', async (
 });
 
 test.each([
-  ['no revision as a key', { key: { short: 'x' } }, /no revision/],
-  [
-    'a storage version that is none',
-    { meta: { ...layout.meta, storageVersion: Buffer.from([0, 1]) } },
-    /storageVersion/,
-  ],
-  ['a member that is no JSON', { members: { '1': '{' } }, /"members"|makes no sense/],
-])('%s is reported', async (_what, change, text) => {
+  ['a key that is not a revision', { key: { short: 'x' } }, /no revision/],
+  ['an invalid storage version', { meta: { ...layout.meta, storageVersion: Buffer.from([0, 1]) } }, /storageVersion/],
+  ['a member that is not JSON', { members: { '1': '{' } }, /"members"|makes no sense/],
+])('reports %s', async (_what, change, text) => {
   const { sound, problems } = await verifySnapshot({ source: inMemory(writeSnapshot({ ...layout, ...change })) });
   expect(sound).toBe(false);
   expect(problems.map((problem) => problem.text).join('\n')).toMatch(text);

@@ -2,7 +2,7 @@ import { expect, test } from '@jest/globals';
 import fc from 'fast-check';
 import { mainRevision, parseRevision, revisionKey } from '../../../core/snapshot/revision.ts';
 
-test('a revision is told by its bytes alone just as when it is parsed', () => {
+test('mainRevision agrees with parseRevision', () => {
   const sound = fc
     .tuple(fc.maxSafeNat(), fc.maxSafeNat(), fc.boolean())
     .map(([main, sub, dead]) => Buffer.concat([revisionKey(main, sub), Buffer.from(dead ? 't' : '')]));

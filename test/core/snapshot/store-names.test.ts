@@ -16,7 +16,7 @@ describe('names in a store', () => {
     expect(storedName({ cluster, time, suffix })).toBe(expected);
   });
 
-  test('every name that is made is read back, and is one that every store takes', () => {
+  test('every generated name parses back and is valid in every store', () => {
     const parts = {
       cluster: fc.string({ unit: 'binary', maxLength: 300 }),
       time: fc.date({ min: new Date(0), max: new Date('9999-12-31T23:59:59Z'), noInvalidDate: true }),
@@ -44,7 +44,7 @@ describe('names in a store', () => {
     'prod-20261121T101502Z.db.xz',
     'prod-20261121T101502Z.db.json',
     '-20261121T101502Z.db',
-  ])('%s is none of ours', (name) => {
+  ])('rejects %s', (name) => {
     expect(parseStoredName(name)).toBeUndefined();
   });
 });

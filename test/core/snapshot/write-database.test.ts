@@ -32,14 +32,14 @@ async function contentOf(bytes: Buffer): Promise<Record<string, [string, string]
   return content;
 }
 
-/** Everything in it is in use, and all that bbolt's own check asks holds. */
+/** Expects the same content, no free pages, and that bbolt's consistency checks pass. */
 async function expectSame(written: Buffer, original: Buffer): Promise<void> {
   const { freePages } = await checkDatabase(await Database.open(inMemory(written)));
   expect(freePages).toBe(0);
   expect(await contentOf(written)).toEqual(await contentOf(original));
 }
 
-test.each(['etcd34', 'etcd35', 'kubernetes'] as const)('%s is written anew', async (name) => {
+test.each(['etcd34', 'etcd35', 'kubernetes'] as const)('rewrites %s without loss', async (name) => {
   const original = await readFixture(name);
   const written = await rewritten(original);
   await expectSame(written, original);
@@ -59,7 +59,7 @@ test.each([
   await expectSame(await rewritten(original, pageBytes), original);
 });
 
-test('whatever there is in whatever buckets', async () => {
+test('round-trips arbitrary buckets', async () => {
   const name = fc.string({ minLength: 1, maxLength: 40, unit: 'grapheme-ascii' });
   const value = fc.oneof(
     fc.string({ maxLength: 50 }),

@@ -1,4 +1,7 @@
-/** Who asks Azure, from small servers on loopback that answer as Azure documents it: the rest is tried on a real server in test/stores. */
+/**
+ * Azure authentication, against loopback servers that follow Azure's documentation. test/stores covers the rest with a
+ * real server.
+ */
 import { afterEach, beforeEach, expect, test } from '@jest/globals';
 import { once } from 'node:events';
 import { mkdtempSync, rmSync, writeFileSync } from 'node:fs';
@@ -49,7 +52,7 @@ const open = (definition: Omit<OpenableStore, 'url'>) =>
     { signal: new AbortController().signal, onNode: true },
   );
 
-test('a shared access signature goes with each request, and the next with the new one when its file was renewed', async () => {
+test('sends the SAS with each request and picks up a renewed file', async () => {
   const endpoint = `http://${await listening(createServer(emptyList))}`;
   const path = join(work, 'sas');
   writeFileSync(path, '?sv=2025-01-05&sr=c&sp=rwdlc&sig=first\n');
@@ -62,7 +65,7 @@ test('a shared access signature goes with each request, and the next with the ne
   await store.close();
 });
 
-test('without credentials the identity of the machine is asked for, at an address that a test can give', async () => {
+test('uses the managed identity if the store has no credentials', async () => {
   const identity = createServer((_request, answer) => {
     const token = { access_token: 'of-the-machine', expires_in: '3600', resource: 'x', token_type: 'Bearer' };
     answer.writeHead(200, { 'content-type': 'application/json' }).end(JSON.stringify(token));
@@ -72,7 +75,7 @@ test('without credentials the identity of the machine is asked for, at an addres
   const { certificate: cert, key } = issuePair({ authority, profile: { ...names, usages: ['server'] } });
   const endpoint = `https://${await listening(createTlsServer({ cert, key }, emptyList))}`;
   process.env = {
-    // Nothing else is tried: neither Azure's own address for machines nor its programs.
+    // Disable the rest of the chain, so that neither the real metadata address nor Azure's CLI is used.
     AZURE_TOKEN_CREDENTIALS: 'ManagedIdentityCredential',
     AZURE_POD_IDENTITY_AUTHORITY_HOST: `http://${await listening(identity)}`,
   };

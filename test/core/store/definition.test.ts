@@ -10,7 +10,7 @@ const offsite = {
   at: '2026-11-21T10:15:02Z',
 };
 
-describe('a listing shows', () => {
+describe('redactedDefinition', () => {
   test.each([
     [
       { kind: 's3', accessKeyId: 'AKIA1', secretAccessKey: 'S3CRET', sessionToken: 'S3CRET' },
@@ -33,7 +33,7 @@ describe('a listing shows', () => {
       { kind: 'node-file', path: '/etc/kubectl-etcd/s3' },
     ],
     [undefined, undefined],
-  ])('whose credentials, and nothing that opens: %j', (credentials, shown) => {
+  ])("shows the credentials' owner but no secrets: %j", (credentials, shown) => {
     const definition = v.parse(storeDefinition, { ...offsite, ...(credentials && { credentials }) });
     const redacted = redactedDefinition(definition);
     expect(redacted).toEqual({ ...offsite, options: {}, ...(shown && { credentials: shown }) });
@@ -41,15 +41,15 @@ describe('a listing shows', () => {
   });
 });
 
-describe('is no definition', () => {
+describe('the schema rejects', () => {
   test.each([
     ['a name with a slash', { name: 'a/b' }],
     ['version 0', { version: 0 }],
     ['an endpoint with a password', { options: { endpoint: 'https://u:p@host' } }],
     ['an endpoint without a scheme', { options: { endpoint: 'host:9000' } }],
-    ['credentials of no kind', { credentials: { secretAccessKey: 'x' } }],
+    ['credentials without a kind', { credentials: { secretAccessKey: 'x' } }],
     [
-      'an identity of Google that would have a node send a file of its own somewhere',
+      'a Google identity that would make a node send a local file',
       {
         credentials: { kind: 'google', key: '{"type":"external_account","credential_source":{"file":"/etc/shadow"}}' },
       },

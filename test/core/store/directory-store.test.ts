@@ -21,12 +21,12 @@ afterEach(async () => {
 const open = (directory: string, hostRoot?: string) =>
   DirectoryStore.open({ url: `file://${directory}`, directory, locality: 'shared', hostRoot });
 
-describe('a directory', () => {
+describe('a directory store', () => {
   storeSuite({
     make: async () => ({ store: await open(join(scratch, 'kept')), elsewhere: await open(join(scratch, 'kept')) }),
   });
 
-  test('and its files are for nobody else', async () => {
+  test('creates its directory as 0700 and files as 0600', async () => {
     const store = await open(join(scratch, 'kept'));
     await store.write('secret', inPieces(Buffer.from('x')), {}, never);
     expect((await stat(join(scratch, 'kept'))).mode & 0o777).toBe(0o700);
@@ -34,14 +34,14 @@ describe('a directory', () => {
     expect(await readdir(join(scratch, 'kept'))).toEqual(['secret']);
   });
 
-  test('that is there already keeps its mode', async () => {
+  test('keeps the mode of an existing directory', async () => {
     await mkdir(join(scratch, 'kept'));
     await chmod(join(scratch, 'kept'), 0o750);
     await (await open(join(scratch, 'kept'))).write('one', inPieces(Buffer.from('x')), {}, never);
     expect((await stat(join(scratch, 'kept'))).mode & 0o777).toBe(0o750);
   });
 
-  test('is not made where the one above it is missing: a disk that is not mounted, or a slip', async () => {
+  test('does not create missing parent directories', async () => {
     const store = await open(join(scratch, 'mnt/backups'));
     expect(await store.isThere(never)).toBe(false);
     const missing = { reason: 'store-directory-missing', message: withUrl(store) };
@@ -50,14 +50,14 @@ describe('a directory', () => {
     expect(await readdir(scratch)).toEqual([]);
   });
 
-  test('that is a file is said to be one', async () => {
+  test('rejects a path that is a file', async () => {
     await writeFile(join(scratch, 'file'), '');
     const store = await open(join(scratch, 'file'));
     for (const doing of [listed(store), store.write('one', inPieces(Buffer.from('x')), {}, never)])
       await expect(doing).rejects.toMatchObject({ reason: 'store-directory-missing' });
   });
 
-  test('lists files alone: no folders, links, hidden files, nor what other programs have not finished', async () => {
+  test('lists no folders, links, hidden files or part files', async () => {
     await mkdir(join(scratch, 'folder'));
     await writeFile(join(scratch, '.hidden'), 'x');
     await writeFile(join(scratch, 'other.db.part'), 'x');
@@ -65,7 +65,7 @@ describe('a directory', () => {
     await writeFile(join(scratch, 'file'), 'x');
     const store = await open(scratch);
     expect(await listed(store)).toEqual([['file', 1]]);
-    // Whoever may write into the directory must not make an agent read what only root may.
+    // A symlink must not trick an agent into reading root-only files.
     for (const name of ['link', 'folder'])
       await expect(readAll(store, name)).rejects.toMatchObject({ reason: 'store-file-missing' });
     await expect(store.write('link', inPieces(Buffer.from('x')), {}, never)).rejects.toMatchObject({
@@ -73,7 +73,7 @@ describe('a directory', () => {
     });
   });
 
-  test('loses what a killed write has left when it is old, and nothing else', async () => {
+  test('sweeps only its own old part files', async () => {
     const old = new Date(Date.now() - 7_200_000);
     const left = '.a.db.0123456789abcdef.part';
     for (const name of [left, '.a.db.fedcba9876543210.part', '.other.part', 'old.db', 'old.db.part'])
@@ -87,7 +87,7 @@ describe('a directory', () => {
     );
   });
 
-  test('tells a reader that a file was cut while it was read', async () => {
+  test('reports a file truncated during a read', async () => {
     const store = await open(scratch);
     await store.write('cut', inPieces(Buffer.alloc(8 * 1024 ** 2)), {}, never);
     const reading = (async () => {
@@ -99,7 +99,7 @@ describe('a directory', () => {
     await expect(reading).rejects.toMatchObject({ reason: 'store-interrupted' });
   });
 
-  test('tells a writer whose part somebody has taken away', async () => {
+  test('reports a part file deleted during a write', async () => {
     const store = await open(scratch);
     async function* source() {
       yield Buffer.from('x');
@@ -109,8 +109,8 @@ describe('a directory', () => {
     expect(await readdir(scratch)).toEqual([]);
   });
 
-  test('on a node is where the host’s links lead, not ours', async () => {
-    // /backups -> /data/etcd on the host: asked of the kernel, that is this machine's own /data.
+  test("resolves symlinks relative to the host's root", async () => {
+    // /backups links to /data/etcd on the host. The kernel would resolve that to our own /data.
     await mkdir(join(scratch, 'host/data/etcd'), { recursive: true });
     await symlink('/data/etcd', join(scratch, 'host/backups'));
     const store = await open('/backups/daily', join(scratch, 'host'));
@@ -120,7 +120,7 @@ describe('a directory', () => {
   });
 });
 
-describe('a disk that is full', () => {
+describe('a full or read-only disk', () => {
   const diskBytes = 4 * 1024 ** 2;
   let disk: string;
   beforeEach(async () => {
@@ -132,7 +132,7 @@ describe('a disk that is full', () => {
     execFileSync('umount', [disk]);
   });
 
-  test('is said before anything is written, when it is known how much will come', async () => {
+  test('reports lack of space before writing if the size is known', async () => {
     const store = await open(disk);
     let asked = false;
     // eslint-disable-next-line @typescript-eslint/require-await
@@ -145,7 +145,7 @@ describe('a disk that is full', () => {
     expect(asked).toBe(false);
   });
 
-  test('is said in the middle, and what was written is gone', async () => {
+  test('reports lack of space during a write and deletes the part file', async () => {
     const store = await open(disk);
     await store.write('small', inPieces(Buffer.alloc(1000)), {}, never);
     const writing = store.write('large', inPieces(Buffer.alloc(2 * diskBytes)), {}, never);
@@ -154,7 +154,7 @@ describe('a disk that is full', () => {
     await store.write('fits', inPieces(Buffer.alloc(diskBytes / 2)), {}, never);
   });
 
-  test('that may only be read is forbidden to write to', async () => {
+  test('reports a read-only disk as forbidden', async () => {
     execFileSync('mount', ['-o', 'remount,ro', disk]);
     const store = await open(disk);
     expect(await listed(store)).toEqual([]);
@@ -163,7 +163,7 @@ describe('a disk that is full', () => {
   });
 });
 
-/** A file system whose other side never answers, as that of an NFS server that has gone: nobody reads what the kernel asks on that descriptor. */
+/** Simulates a dead NFS server with a FUSE mount whose requests nobody reads. */
 describe('a file system that hangs', () => {
   let mounted: string;
   let server: ChildProcess;
@@ -183,7 +183,7 @@ describe('a file system that hangs', () => {
   };
   afterEach(end);
 
-  test('is waited for no longer than somebody wants to, costs one thread, and is used again when it answers', async () => {
+  test('honours the abort, blocks only one thread, and works again after recovery', async () => {
     const [store, again] = [await open(mounted), await open(mounted)];
     const late = new Error('that is long enough');
     await expect(listed(store, abortedSoon(late))).rejects.toBe(late);
@@ -211,7 +211,7 @@ describe('a file system that hangs', () => {
     ['a read', (store, signal) => readAll(store, 'one', undefined, signal)],
     ['a write', (store, signal) => store.write('one', inPieces(Buffer.from('x')), {}, signal)],
   ])(
-    '%s ends with the reason for which it was given up',
+    '%s rejects with the abort reason',
     async (_what, ask) => {
       const late = new Error('that is long enough');
       await expect(ask(await open(mounted), abortedSoon(late))).rejects.toBe(late);

@@ -1,5 +1,5 @@
 /**
- * Google Cloud Storage, against a small server that answers as its documentation says: Google has none that could be run here.
+ * Google Cloud Storage, against a small server that follows its documentation, because Google offers no emulator.
  * @integration because Google's library tries to run gcloud.
  */
 import { afterAll, afterEach, beforeAll, describe, expect, test } from '@jest/globals';
@@ -28,7 +28,7 @@ const credentials = {
   key: JSON.stringify({ ...account, private_key: privateKey.export({ type: 'pkcs8', format: 'pem' }) }),
 } as const;
 
-/** A token that the service account has signed for itself, or that of the machine. */
+/** Accepts the service account's self-signed token, or the machine's token. */
 function isLetIn(authorization: string): boolean {
   const [head = '', claims = '', signature = ''] = authorization.replace('Bearer ', '').split('.');
   if (head === 'of-the-machine') return true;
@@ -39,7 +39,7 @@ const environment = { ...process.env };
 let google: GoogleServer;
 let prefixes = 0;
 beforeAll(async () => {
-  // Nothing here may look for the identity of the machine that runs this test.
+  // Never query the real metadata server.
   process.env['METADATA_SERVER_DETECTION'] = 'none';
   google = await startGoogleServer('etcd', isLetIn);
 });
@@ -66,7 +66,7 @@ describe('Google Cloud Storage', () => {
   });
 });
 
-test('answers that are lost or cut, and a service that is away for a while, cost no upload', async () => {
+test('survives lost responses, cut connections and a brief outage', async () => {
   const proxy = await startHttpProxy(google.endpoint);
   google.seenAs = proxy.endpoint;
   const store = await open('faults', { options: { endpoint: proxy.endpoint } });
@@ -75,7 +75,7 @@ test('answers that are lost or cut, and a service that is away for a while, cost
   proxy.fault = (line, headers) => {
     if (!line.startsWith('PUT') || String(headers['content-range']).includes('*/') || left === 0) return undefined;
     left -= 1;
-    // Carried out, and nobody hears of it; never heard of; half of it.
+    // In turn: the response is lost, the request is refused, the request is cut off.
     if (left % 3 === 2) return { cutAnswerAfter: 0 };
     return left % 3 === 1 ? { answer: 503, code: 'backendError' } : { cutRequestAfter: 1_000_000 };
   };
@@ -89,7 +89,7 @@ test('answers that are lost or cut, and a service that is away for a while, cost
   await proxy.stop();
 }, 60_000);
 
-test('what is wrong is told apart', async () => {
+test('distinguishes bad credentials, a missing bucket and an unreachable server', async () => {
   const refused = async (more: Partial<OpenableStore>) => {
     const store = await open('wrong', more);
     const thrown = await listed(store).catch((each: unknown) => each);
@@ -106,7 +106,7 @@ test('what is wrong is told apart', async () => {
   expect(await refused({ options: { endpoint } })).toMatchObject({ reason: 'store-unreachable' });
 }, 60_000);
 
-describe('who it is', () => {
+describe('credentials', () => {
   let work: string;
   beforeAll(() => {
     work = mkdtempSync('/tmp/google-');
@@ -115,7 +115,7 @@ describe('who it is', () => {
     rmSync(work, { recursive: true });
   });
 
-  test('a file of the node says, and is read again when it was renewed', async () => {
+  test('come from a file on the node, which is reread when renewed', async () => {
     const path = join(work, 'key.json');
     writeFileSync(path, JSON.stringify({ ...account, private_key: 'none' }));
     const store = await open('file', { credentials: { kind: 'node-file', path } });
@@ -125,7 +125,7 @@ describe('who it is', () => {
     await store.close();
   });
 
-  test('without credentials the machine or the pod says, at an address that a test can give', async () => {
+  test('default to the identity of the machine or pod', async () => {
     const metadata = createServer((request, answer) => {
       const isToken = request.url?.startsWith('/computeMetadata/v1/instance/service-accounts/default/token') === true;
       const token = JSON.stringify({ access_token: 'of-the-machine', expires_in: 3600, token_type: 'Bearer' });

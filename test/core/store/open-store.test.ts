@@ -11,11 +11,11 @@ test.each([
   ['node:///backups', { onNode: false }],
   ['file:///backups', { onNode: true }],
   ['./backups', { onNode: true }],
-])('%s is not on this machine', async (url, { onNode }) => {
+])('refuses %s on the wrong kind of machine', async (url, { onNode }) => {
   await expect(openStore({ url }, { signal, onNode })).rejects.toMatchObject({ reason: 'store-elsewhere', exit: 5 });
 });
 
-test('a directory of a node is opened below its root', async () => {
+test("opens a node directory under the host's root", async () => {
   const root = await mkdtemp(join(tmpdir(), 'host-'));
   try {
     const store = await openStore({ url: 'node:///backups' }, { signal, onNode: true, hostRoot: root });
@@ -27,7 +27,7 @@ test('a directory of a node is opened below its root', async () => {
   }
 });
 
-test('what is no url opens nothing', async () => {
+test('rejects an unsupported URL', async () => {
   await expect(openStore({ url: 'ftp://host' }, { signal, onNode: true })).rejects.toMatchObject({
     reason: 'bad-store-url',
   });

@@ -1,7 +1,7 @@
 import { describe, expect, test } from '@jest/globals';
 import { parseStoreUrl } from '../../../core/store/parse-store-url.ts';
 
-describe('a store is written as', () => {
+describe('parseStoreUrl accepts', () => {
   test.each([
     ['s3://bucket', { kind: 's3', url: 's3://bucket', bucket: 'bucket', prefix: '' }],
     ['s3://bucket/', { kind: 's3', url: 's3://bucket', bucket: 'bucket', prefix: '' }],
@@ -30,12 +30,12 @@ describe('a store is written as', () => {
   ])('%s', (text, place) => {
     const parsed = parseStoreUrl(text, { cwd: '/home/anna' });
     expect(parsed).toMatchObject(place);
-    // What was understood is written so that it is understood again.
+    // The normalised URL parses to the same result.
     expect(parseStoreUrl(parsed.url)).toEqual(parsed);
   });
 });
 
-describe('no store is', () => {
+describe('parseStoreUrl rejects', () => {
   test.each([
     '',
     'backups',
@@ -76,7 +76,7 @@ describe('no store is', () => {
     expect(() => parseStoreUrl(text)).toThrow(expect.objectContaining({ reason: 'bad-store-url', exit: 2 }));
   });
 
-  test('one with a password in it, which is not repeated', () => {
+  test('a URL with a password, without echoing it', () => {
     expect(() => parseStoreUrl('sftp://anna:hunter2@host/x')).toThrow(/password/);
     for (const text of [
       'sftp://anna:hunter2@host/x',

@@ -23,7 +23,7 @@ function written(name: string, text: string): string {
   return path;
 }
 
-describe('a few lines of shell', () => {
+describe('the example shell script', () => {
   let count = 0;
   storeSuite({
     make: () => {
@@ -41,7 +41,7 @@ describe('a program that fails', () => {
     new ProgramStore({ url: `exec://${name}`, argv: [written(name, `#!/bin/sh\n${text}\n`)], environment });
   const save = (store: ProgramStore) => store.write('one', inPieces(Buffer.alloc(1_000_000)), {}, signal);
 
-  test('is quoted, without the password in a URL', async () => {
+  test('has its error quoted, with URL passwords removed', async () => {
     const store = storeOf('refused', '[ $1 = list ] || { echo "GET https://me:hunter2@host/: 403" >&2; exit 3; }');
     await expect(save(store)).rejects.toMatchObject({
       reason: 'store-failed',
@@ -49,7 +49,7 @@ describe('a program that fails', () => {
     });
   });
 
-  test('is not believed where it has kept less than it was given', async () => {
+  test('is caught if it stores less than it received', async () => {
     const store = storeOf(
       'half',
       'case $1 in list) cat $0.list 2>&-;; put) cat >$0.kept; echo 5 0 one >$0.list;; esac; :',
@@ -57,18 +57,18 @@ describe('a program that fails', () => {
     await expect(save(store)).rejects.toMatchObject({ reason: 'store-interrupted' });
   });
 
-  test('never has files passed over that it lists in another way', async () => {
+  test('fails the listing if it prints a malformed line', async () => {
     const store = storeOf('table', 'echo "-rw------- 1 root 5 Nov 21 one.db"');
     await expect(listed(store)).rejects.toMatchObject({ reason: 'store-failed' });
   });
 
-  test('gives no file that it has not read to its end', async () => {
+  test('fails the read if it exits with an error midway', async () => {
     const store = storeOf('cut', 'case $1 in list) echo 9 0 one;; get) echo half; exit 1;; esac');
     await expect(readAll(store, 'one')).rejects.toMatchObject({ reason: 'store-failed' });
   });
 });
 
-describe('which program is run', () => {
+describe('findProgram', () => {
   const find = (program: string) => findProgram({ url: `exec://${program}`, program }, { folder: join(work, 'etc') });
   beforeAll(() => {
     mkdirSync(join(work, 'etc'), { mode: 0o755 });
@@ -78,14 +78,14 @@ describe('which program is run', () => {
     chmodSync(join(work, 'etc/plain'), 0o644);
   });
 
-  test('one that nobody else can exchange', async () => {
+  test('accepts only an executable that other users cannot replace', async () => {
     await expect(find('good')).resolves.toBe(join(work, 'etc/good'));
     await expect(find('open')).rejects.toMatchObject({ reason: 'store-program-unsafe', exit: 5 });
     await expect(find('plain')).rejects.toMatchObject({ reason: 'store-program-missing' });
     await expect(find('none')).rejects.toMatchObject({ reason: 'store-program-missing' });
   });
 
-  test('none of a folder that others may write to', async () => {
+  test('rejects a folder that other users can write to', async () => {
     chmodSync(join(work, 'etc'), 0o777);
     await expect(find('good')).rejects.toMatchObject({ reason: 'store-program-unsafe' });
   });

@@ -1,4 +1,4 @@
-/** What people are told when something else than S3 answers, or S3 in a way of its own: small servers on loopback that answer as gateways, consoles and providers do. */
+/** Errors and quirks of gateways, consoles and S3 providers, simulated by loopback servers. */
 import '../../stores/one-realm.ts';
 import { afterEach, beforeEach, expect, test } from '@jest/globals';
 import { once } from 'node:events';
@@ -56,7 +56,7 @@ const answering =
     request.resume().on('end', () => answer.writeHead(status, { 'content-type': type }).end(body));
   };
 
-test('a gateway that refuses large bodies is told apart from a full disk, and what it has to take is said', async () => {
+test("reports a gateway's body size limit and the size to allow", async () => {
   const endpoint = `http://${await listening(
     createServer((request, answer) => {
       if (request.method === 'HEAD') answer.writeHead(404).end();
@@ -75,8 +75,8 @@ test('a gateway that refuses large bodies is told apart from a full disk, and wh
 test.each([
   ['a console, which has a page for everything', 200, 'text/html', '<html><title>Console</title></html>', /Console/],
   ['a page for people to log in', 403, 'text/html; charset=utf-8', page(403, 'Forbidden'), /403 Forbidden/],
-  ['what knows nothing of the bucket', 404, 'text/plain', 'no such page', /404 no such page/],
-])('it is not S3 that answers: %s', async (_what, status, type, body, why) => {
+  ['a plain web server', 404, 'text/plain', 'no such page', /404 no such page/],
+])('detects a server that is not S3: %s', async (_what, status, type, body, why) => {
   const endpoint = `http://${await listening(createServer(answering(status, type, body)))}`;
   expect(await failureOf({ endpoint })).toMatchObject({
     reason: 'store-gateway',
@@ -85,7 +85,7 @@ test.each([
   });
 });
 
-test('a page of a gateway that passes by is not the end', async () => {
+test("retries after a gateway's transient error page", async () => {
   let asked = 0;
   const endpoint = `http://${await listening(
     createServer((request, answer) => {
@@ -97,7 +97,7 @@ test('a page of a gateway that passes by is not the end', async () => {
   expect(await failureOf({ endpoint })).toEqual([]);
 });
 
-test('http:// where TLS is spoken', async () => {
+test('reports http:// used on a TLS port', async () => {
   const inWords = await listening(
     createServer(answering(400, 'text/plain', 'Client sent an HTTP request to an HTTPS server.\n')),
   );
@@ -111,7 +111,7 @@ test('http:// where TLS is spoken', async () => {
     });
 });
 
-test('a certificate for another name: both names are said, and no authority is asked for', async () => {
+test('reports both names when the certificate is for another host', async () => {
   const authority = makeAuthority({ clusterName: 'storage' });
   const names = { commonName: 's3', organizations: [], dnsNames: ['s3.internal'], ipAddresses: [] };
   const { certificate: cert, key } = issuePair({ authority, profile: { ...names, usages: ['server'] } });
@@ -125,10 +125,10 @@ test('a certificate for another name: both names are said, and no authority is a
   });
 });
 
-test('a provider that takes the bucket in the name of the host alone is found out, and nothing is written over there', async () => {
+test('detects a provider that requires virtual-hosted buckets, and does not overwrite there', async () => {
   const held = new Map<string, { readonly bytes: Buffer; readonly headers: Record<string, string> }>();
   const refusal = '<Error><Code>SecondLevelDomainForbidden</Code><Message>Not in the path.</Message></Error>';
-  // Names lead here by way of a proxy.
+  // A proxy routes the made-up host names here.
   const proxy = await listening(
     createServer((request, answer) => {
       const { hostname, pathname } = new URL(request.url ?? '', `http://${request.headers.host ?? ''}`);
@@ -171,7 +171,7 @@ test('a provider that takes the bucket in the name of the host alone is found ou
 test.each([
   ['AES256', { how: 'AES256' }],
   ['aws:kms:arn:aws:kms:eu-central-1:1:key/1a-2b', { how: 'aws:kms', key: 'arn:aws:kms:eu-central-1:1:key/1a-2b' }],
-])('a bucket that refuses what does not ask to be encrypted there: %s', async (serverSideEncryption, expected) => {
+])('requests server-side encryption: %s', async (serverSideEncryption, expected) => {
   const asked: unknown[] = [];
   const server = createServer((request, answer) => {
     const { method, headers } = request;
@@ -185,7 +185,7 @@ test.each([
     )(request, answer);
   });
   const endpoint = `http://${await listening(server)}`;
-  // Whole, and in parts.
+  // A single-part and a multipart upload.
   for (const sizeBytes of [1, 17 * 1024 ** 2])
     await failureOf({ endpoint, serverSideEncryption }, Buffer.alloc(sizeBytes));
   expect(asked).toEqual([expected, expected]);

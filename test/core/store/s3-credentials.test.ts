@@ -1,4 +1,4 @@
-/** Credentials that somebody renews while a store is open: the next request has the new ones. */
+/** Credentials renewed while a store is open must be used for the next request. */
 import { afterEach, beforeEach, expect, jest, test } from '@jest/globals';
 import { once } from 'node:events';
 import { mkdtempSync, rmSync, writeFileSync } from 'node:fs';
@@ -47,7 +47,7 @@ async function storeWith(more: Pick<OpenableStore, 'credentials'>) {
   return await openStore({ url: 's3://bucket/x', ...more, options: { endpoint } }, { signal, onNode: true });
 }
 
-test('in a file of the node; one that is half written counts for nothing', async () => {
+test("rereads a node's credentials file, and ignores it while half written", async () => {
   renew('first');
   const store = await storeWith({ credentials: { kind: 'node-file', path: file } });
   await listed(store);
@@ -59,7 +59,7 @@ test('in a file of the node; one that is half written counts for nothing', async
   await store.close();
 });
 
-test("in the file of Amazon's own tools, within minutes", async () => {
+test('rereads the AWS credentials file within minutes', async () => {
   renew('first');
   const store = await storeWith({});
   await listed(store);
@@ -71,7 +71,7 @@ test("in the file of Amazon's own tools, within minutes", async () => {
   await store.close();
 });
 
-test('of a role, for the identity that a file of the node names; the token is read each time', async () => {
+test("assumes the role named in a node's file, rereading the token each time", async () => {
   const secret = { accessKeyId: 'OfTheRole', secretAccessKey: 'x', sessionToken: 'y' };
   const roles = await startRoleServer(secret, 'the token');
   const token = join(work, 'token');

@@ -1,4 +1,4 @@
-/** What some S3 servers are known to answer, from a server of that behaviour: the rest is tried on a real one in test/stores. */
+/** Known quirks of some S3 servers, simulated here. test/stores covers the rest with a real server. */
 import { afterEach, expect, test } from '@jest/globals';
 import { createServer } from 'node:http';
 import type { Server } from 'node:http';
@@ -14,7 +14,10 @@ afterEach(() => {
   server.close();
 });
 
-/** Ten names at once, and never a token for the next; HEAD of what is missing is forbidden, as to whoever may list a prefix alone. */
+/**
+ * Returns ten names per page without a continuation token, and 403 for HEAD of a missing object, as with prefix-limited
+ * credentials.
+ */
 async function open(isStuck = false) {
   server = createServer((request, answer) => {
     const { pathname, searchParams } = new URL(request.url ?? '', 'http://s3');
@@ -44,15 +47,15 @@ async function listed(store: Awaited<ReturnType<typeof open>>) {
   return found;
 }
 
-test('a list that is cut short without a token is read to its end', async () => {
+test('reads a truncated listing to the end without a continuation token', async () => {
   expect(await listed(await open())).toEqual(names);
 });
 
-test('and one that never goes on is no whole one', async () => {
+test('fails if the listing never advances', async () => {
   await expect(listed(await open(true))).rejects.toMatchObject({ reason: 'store-failed' });
 });
 
-test('what may not be asked for, and is not in the list, is missing', async () => {
+test('treats a forbidden HEAD as a missing file if the listing lacks it', async () => {
   const store = await open();
   expect((await store.stat('prod-03.db', signal)).sizeBytes).toBe(7);
   await expect(store.stat('prod-99.db', signal)).rejects.toMatchObject({ reason: 'store-file-missing' });

@@ -1,4 +1,4 @@
-/** A server that is away for longer than the SDK asks again. */
+/** Outages that last longer than the SDK's retries. */
 import '../../stores/one-realm.ts';
 import { afterEach, expect, test } from '@jest/globals';
 import { ListObjectsV2Command, S3Client } from '@aws-sdk/client-s3';
@@ -15,7 +15,7 @@ afterEach(() => void server.close());
 const well = (answer: ServerResponse) =>
   answer.writeHead(200, { 'content-type': 'application/xml' }).end('<ListBucketResult/>');
 const gone = (answer: ServerResponse) => answer.destroy();
-/** Of a load balancer that has nobody behind it. */
+/** A load balancer without backends. */
 const unavailable = (answer: ServerResponse) =>
   answer.writeHead(503, { 'content-type': 'text/html' }).end('<html><title>503 Service Unavailable</title></html>');
 
@@ -26,7 +26,7 @@ async function ask(answers: readonly ((answer: ServerResponse) => unknown)[], re
   await once(server, 'listening');
   const endpoint = `http://127.0.0.1:${(server.address() as AddressInfo).port}`;
   const credentials = { accessKeyId: 'anna', secretAccessKey: 'only-for-this-test' };
-  // It does not ask again by itself: whoever does is what is tried here.
+  // Disable the SDK's retries, so that only ours are tested.
   const client = new S3Client({ endpoint, region: 'eu', credentials, forcePathStyle: true, maxAttempts: 1 });
   refuseForeignAnswers(client);
   outlastOutage(client);
@@ -37,10 +37,10 @@ async function ask(answers: readonly ((answer: ServerResponse) => unknown)[], re
   return said;
 }
 
-test('is waited for once it has answered, also where a load balancer speaks for it', async () => {
+test('waits for a server that has responded before, also behind a load balancer', async () => {
   expect(await ask([well, gone, unavailable], 2)).toEqual(['listed', 'listed']);
 });
 
-test('is told at once where it never has: its address may be wrong', async () => {
+test('fails at once if the server has never responded', async () => {
   expect(await ask([unavailable], 1)).toEqual([expect.stringContaining('Service Unavailable')]);
 });

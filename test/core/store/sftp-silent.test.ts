@@ -1,4 +1,4 @@
-/** SSH servers that live, and whose file system does not: they answer that they are there, and nothing that concerns a file. */
+/** SSH servers with a hung file system: they answer keepalives, but not file requests. */
 import { afterEach, expect, test } from '@jest/globals';
 import { once } from 'node:events';
 import type { AddressInfo } from 'node:net';
@@ -12,7 +12,7 @@ const never = new AbortController().signal;
 let server: ssh2.Server | undefined;
 afterEach(() => void server?.close());
 
-/** @param serve answers what it likes; undefined: SFTP is not even begun. */
+/** @param serve registers the handlers; if undefined, SFTP never starts. */
 async function storeOn(serve: ((sftp: SFTPWrapper) => void) | undefined) {
   const { private: key, public: publicKey } = ssh2.utils.generateKeyPairSync('ed25519');
   server = new ssh2.Server({ hostKeys: [key] }, (client) => {
@@ -34,7 +34,7 @@ async function storeOn(serve: ((sftp: SFTPWrapper) => void) | undefined) {
   );
 }
 
-test('one that never gives a file its name: a write ends soon after it was given up', async () => {
+test('ends an aborted write promptly when the rename hangs', async () => {
   const naming = Promise.withResolvers<unknown>();
   const store = await storeOn((sftp) => {
     const done = (request: number) => sftp.status(request, status.OK);
@@ -53,7 +53,7 @@ test('one that never gives a file its name: a write ends soon after it was given
   await store.close();
 }, 15_000);
 
-test('one that lets us in and never begins: said, and not waited for without end', async () => {
+test('times out if the server accepts the login but never starts SFTP', async () => {
   const store = await storeOn(undefined);
   const what = expect.stringContaining('does not start SFTP') as unknown;
   await expect(store.stat('one', never)).rejects.toMatchObject({ reason: 'store-failed', what });

@@ -3,7 +3,7 @@ import { setFlagsFromString } from 'node:v8';
 import { runInNewContext } from 'node:vm';
 import { untilAborted } from '../../../core/store/until-aborted.ts';
 
-test('keeps nothing of what has passed', async () => {
+test('does not retain chunks that have passed through', async () => {
   setFlagsFromString('--expose-gc');
   const collect = runInNewContext('gc') as () => void;
   const passed: WeakRef<Buffer>[] = [];
@@ -23,7 +23,7 @@ test('keeps nothing of what has passed', async () => {
   expect(pieces).toBe(50);
 });
 
-test('ends with the reason while a source says nothing, and tells the source', async () => {
+test('rejects with the abort reason while the source hangs, and stops the source', async () => {
   const aborting = new AbortController();
   let told = false;
   const silent: AsyncIterable<Buffer> = {

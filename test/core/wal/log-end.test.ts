@@ -1,4 +1,4 @@
-/** Whose log it is, how far it is, and whether it is the one of before: on what real etcds have written. */
+/** Tests log identity and progress on logs written by real etcds. */
 import { afterAll, beforeAll, describe, expect, test } from '@jest/globals';
 import { execFileSync } from 'node:child_process';
 import { readdirSync, rmSync } from 'node:fs';
@@ -31,7 +31,7 @@ async function write(name: Name, count: number): Promise<void> {
 
 describe('a log', () => {
   let before: LogGlance;
-  test('goes on, and is known again', async () => {
+  test('is recognised after it grows', async () => {
     await write('n1', 30);
     before = await glanced('n1');
     expect(before.last.index).toBeGreaterThan(30);
@@ -40,14 +40,14 @@ describe('a log', () => {
     await write('n1', 10);
     expect(await findMark(log('n1'), before.mark)).toBe('there');
     const later = await glanced('n1', before);
-    // Read on from there, or from the beginning, it is the same.
+    // Resuming gives the same result as reading from the start.
     expect(later).toEqual(await glanced('n1'));
     expect(later.last.index - before.last.index).toBe(10);
     expect(await hasEntry(log('n1'), before.last)).toBe('yes');
     expect(await wasRestored(log('n1'))).toBe(false);
   }, 30_000);
 
-  test('of another member, of one that was wiped, and one that was purged are told apart', async () => {
+  test("is distinguished from another member's log, a wiped log and a purged log", async () => {
     expect(await findMark(log('n2'), before.mark)).toBe('missing');
     expect(await findMark({ ...log('n1'), files: [] }, before.mark)).toBe('missing');
     const later = { ...log('n1'), files: ['0000000000000005-0000000000001234.wal'] };
@@ -55,11 +55,11 @@ describe('a log', () => {
     expect(await findMark(later, { ...before.mark, file: '0000000000000007-0000000000002234.wal' })).toBe('missing');
   });
 
-  test('that begins anew has what it had when the others have sent it, or another in its place', async () => {
+  test('loses its mark when wiped, but regains committed entries from its peers', async () => {
     await cluster.kill('n1');
     rmSync(join(cluster.place('n1').dataDir, 'member'), { recursive: true });
     const all = names.map((name) => `${name}=${cluster.place(name).peerUrl}`).join(',');
-    // While the leader remembers what it had, it ends again and again.
+    // The wiped member keeps crashing while the leader remembers its old progress.
     for (let healthy = false; !healthy;) {
       cluster.launch('n1', [`--initial-cluster=${all}`, '--initial-cluster-state=existing']);
       healthy = await cluster.untilHealthy('n1').then(
@@ -81,7 +81,7 @@ describe('a log', () => {
     expect(await hasEntry(log('n1'), { term: 90, index: 9_999 })).toBe('not-yet');
   }, 60_000);
 
-  test('that was made out of a snapshot says so, also where the ids are the ones of before', async () => {
+  test('is recognised as restored from a snapshot, even with unchanged ids', async () => {
     const snapshot = join(cluster.work, 'snapshot.db');
     cluster.ctl('n2', 'snapshot', 'save', snapshot);
     const dataDir = join(cluster.work, 'restored');

@@ -1,6 +1,4 @@
-/**
- * Bits turn over: in memory, on disks, on the way. A representative number of flips here; all 10,000 with hack/test.sh --all.
- */
+/** Flips a sample of bits; hack/test.sh --all flips 10,000. */
 import { describe, expect, test } from '@jest/globals';
 import fc from 'fast-check';
 import { Database } from '../../../../core/bbolt/database.ts';
@@ -20,12 +18,12 @@ const snapshots: [name: string, make: () => Promise<Buffer>][] = [
 ];
 
 describe.each(snapshots)('a bit flipped in a snapshot of %s', (_name, make) => {
-  test('the snapshot itself is sound', async () => {
+  test('the unmodified snapshot verifies', async () => {
     expect(await verifySnapshot({ source: inMemory(await make()) })).toMatchObject({ sound: true, trailer: 'matches' });
   });
 
   test(
-    'is reported wherever it is',
+    'is detected at any position',
     async () => {
       const snapshot = await make();
       await fc.assert(
@@ -40,7 +38,7 @@ describe.each(snapshots)('a bit flipped in a snapshot of %s', (_name, make) => {
   );
 
   test(
-    'and resealed is reported with page and offset, when it is in a meta, a head, an element table or the freelist',
+    'is reported with page and offset despite a valid checksum, if it is in a meta, header, element table or freelist',
     async () => {
       const snapshot = await make();
       const structures = await structuresOf(snapshot);
@@ -61,7 +59,7 @@ describe.each(snapshots)('a bit flipped in a snapshot of %s', (_name, make) => {
   );
 
   test(
-    'and resealed never makes a reader crash or loop',
+    'never makes a reader crash or loop, even with a valid checksum',
     async () => {
       const snapshot = await make();
       await fc.assert(
@@ -82,7 +80,7 @@ describe.each(snapshots)('a bit flipped in a snapshot of %s', (_name, make) => {
   );
 });
 
-test('a freelist that counts one page too few is named, and the page', async () => {
+test('reports a freelist whose count is one too low, and the leaked page', async () => {
   const snapshot = await withFreelist(await readFixture('etcd35'));
   const { meta } = await Database.open(inMemory(snapshot));
   const page = meta.freelist ?? 0;

@@ -7,7 +7,7 @@ import { readFixture } from '../fixtures/fixtures.ts';
 const sha256 = (bytes: Buffer) => createHash('sha256').update(bytes).digest('hex');
 
 describe('SnapshotHash', () => {
-  test('says of a real snapshot what sha256sum and etcd say, however it is cut into chunks', async () => {
+  test("matches sha256sum and etcd's checksum for any chunking", async () => {
     const snapshot = await readFixture('etcd35');
     await fc.assert(
       fc.asyncProperty(fc.array(fc.integer({ min: 0, max: 3000 }), { maxLength: 60 }), async (lengths) => {
@@ -30,7 +30,7 @@ describe('SnapshotHash', () => {
     );
   });
 
-  test('keeps nothing of a chunk that its owner uses again', async () => {
+  test("allows the caller to reuse a chunk's buffer", async () => {
     const snapshot = await readFixture('etcd35');
     const hash = new SnapshotHash();
     const reused = Buffer.alloc(1000);

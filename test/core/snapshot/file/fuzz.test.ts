@@ -13,13 +13,13 @@ beforeAll(async () => {
 });
 
 test.each(Object.entries(targets))(
-  'the decoder of a %s keeps its word on any bytes',
+  'the %s decoder honours its contract on any input',
   (name, target) => {
     const sound = corpus[name] ?? [];
     expect(sound.length).toBeGreaterThan(5);
     for (const bytes of sound) target(bytes);
     for (let round = 0; round < rounds; round++) {
-      // A seed a round, so that the one that fails can be run again alone: node test/fuzz/main.ts TARGET --seed SEED.
+      // One seed per round, so that a failure can be rerun alone: node test/fuzz/main.ts TARGET --seed SEED.
       const seed = `test-${round}`;
       const random = new SeededRandom(seed);
       const bytes = mutated(random.one(sound), random);
@@ -36,7 +36,7 @@ test.each(Object.entries(targets))(
 test.each([
   [32_768, undefined],
   [32_769, /a key of 32769 bytes/],
-] as const)('a key of %d bytes, which no mutation comes to', (keyBytes, refused) => {
+] as const)('handles a key of %d bytes, a size that fuzzing never reaches', (keyBytes, refused) => {
   const bytes = Buffer.alloc(16 + 16 + keyBytes);
   bytes.writeUInt16LE(2, 8);
   bytes.writeUInt16LE(1, 10);

@@ -9,9 +9,9 @@ import { temporaryFile } from '../fixtures/fixtures.ts';
 const mebibyte = 1024 * 1024;
 const never = new AbortController().signal;
 
-describe('a thread hashes a file', () => {
+describe('hashing in a worker thread', () => {
   test.each([32, 33, 512 + 32, mebibyte, mebibyte + 31, mebibyte + 32, 9 * mebibyte + 32])(
-    'of %d bytes as it is hashed here',
+    'matches the main thread for %d bytes',
     async (sizeBytes) => {
       const bytes = new SeededRandom(String(sizeBytes)).bytes(sizeBytes);
       createHash('sha256')
@@ -33,7 +33,7 @@ describe('a thread hashes a file', () => {
     },
   );
 
-  test('and has no answer where the file ends early or cannot be read', async () => {
+  test('returns undefined if the file is short or unreadable', async () => {
     await using file = await temporaryFile(Buffer.alloc(100_000));
     await using shorter = await open(file.path, 'r');
     await using unreadable = await open(file.path, 'a');
@@ -45,7 +45,7 @@ describe('a thread hashes a file', () => {
       expect(await hashInThread({ descriptor, sizeBytes, signal: never, onProgress: () => undefined })).toBeUndefined();
   });
 
-  test('and stops when it is told to, with the reason it was given', async () => {
+  test('rejects with the abort reason', async () => {
     await using file = await temporaryFile(Buffer.alloc(64));
     await using large = await open(file.path, 'r+');
     await large.truncate(4 * 1024 ** 3);

@@ -4,11 +4,11 @@ import { crc32c } from '../../../../core/crc32c.ts';
 import { readStatus } from '../../../../core/snapshot/file/status.ts';
 import { inMemory, readFixture } from '../fixtures/fixtures.ts';
 
-// What Debian 13's `etcdutl snapshot status -w json` says of the same files.
+// Output of Debian 13's `etcdutl snapshot status -w json` for the same files.
 test.each([
   ['etcd34', { hash: 2_642_810_810, revision: 67, totalKey: 65, totalSize: 69_632 }],
   ['etcd35', { hash: 3_301_270_241, revision: 67, totalKey: 67, totalSize: 65_536 }],
-] as const)('of %s it says what etcdutl says, to the digit', async (name, etcdutl) => {
+] as const)('matches etcdutl exactly for %s', async (name, etcdutl) => {
   const { hash, totalEntries, summary } = await readStatus(inMemory(await readFixture(name)));
   expect({ hash, revision: summary.revision, totalKey: totalEntries, totalSize: summary.databaseBytes }).toEqual(
     etcdutl,

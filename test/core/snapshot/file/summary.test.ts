@@ -3,7 +3,7 @@ import { readSummary } from '../../../../core/snapshot/file/summary.ts';
 import { writeSnapshot } from '../fixtures/bbolt-writer.ts';
 import { inMemory } from '../fixtures/fixtures.ts';
 
-/** A member's own record, what raft counts by, and whether it votes. */
+/** The member's record, raft's confState, and whether the member is a learner. */
 const cases: readonly [what: string, record: string, confState: string | undefined, learner: boolean][] = [
   ['a learner', '"isLearner":true', '{"voters":[1],"learners":[10]}', true],
   [

@@ -17,7 +17,7 @@ async function verify(bytes: Uint8Array, manifest?: SnapshotManifest) {
 }
 
 describe('a sound snapshot', () => {
-  test.each(['etcd34', 'etcd35'] as const)('of %s is sound', async (name) => {
+  test.each(['etcd34', 'etcd35'] as const)('verifies for %s', async (name) => {
     const verdict = await verify(await readFixture(name));
     expect(verdict).toMatchObject({
       sound: true,
@@ -28,13 +28,13 @@ describe('a sound snapshot', () => {
     });
   });
 
-  test('without its trailing checksum is sound, and the verdict says that there is none', async () => {
+  test('verifies without its trailing checksum, which is reported as absent', async () => {
     const snapshot = await readFixture('etcd35');
     const member = Buffer.concat([snapshot.subarray(0, -32), Buffer.alloc(65_536)]);
     expect(await verify(member)).toMatchObject({ sound: true, trailer: 'absent' });
   });
 
-  test('progress reaches the end and never goes back', async () => {
+  test('reports progress that increases to the total', async () => {
     await using source = await openFile(fixtures.etcd34);
     const seen: number[] = [];
     await verifySnapshot({
@@ -91,7 +91,7 @@ describe('bad input', () => {
     expect(verdict.problems.map((problem) => problem.text).join('\n')).toMatch(text);
   });
 
-  test('truncated anywhere, it is never sound, unless just the checksum is gone', async () => {
+  test('rejects any truncation, unless only the checksum is missing', async () => {
     const snapshot = await readFixture('etcd35');
     const reasonsAt = async (length: number) => {
       const verdict = await verifySnapshot({ source: inMemory(snapshot.subarray(0, length)) });
@@ -103,7 +103,7 @@ describe('bad input', () => {
     expect(await reasonsAt(snapshot.length - 32)).toEqual([]);
   }, 60_000);
 
-  test('truncated in the middle of a page that goes on over more, it is truncated, whichever that is', async () => {
+  test('reports a cut inside any overflow page as truncation', async () => {
     const snapshot = Buffer.from(await readFixture('etcd35'));
     const pageBytes = 4096;
     for (let page = 2; (page + 2) * pageBytes < snapshot.length; page += 1) {
@@ -131,7 +131,7 @@ describe('bad input', () => {
   test.each([
     ['grows', async (file: string) => await appendFile(file, 'more')],
     ['shrinks', async (file: string) => await truncate(file, 10_000)],
-  ])('a file that %s while it is read is said to have changed', async (_what, change) => {
+  ])('reports a file that %s during reading as changed', async (_what, change) => {
     await using file = await temporaryFile(await readFixture('etcd35'));
     await using source = await openFile(file.path);
     await change(file.path);
@@ -167,7 +167,7 @@ describe('the manifest', () => {
     };
   }
 
-  test('comes back as it was written, and agrees with its snapshot', async () => {
+  test('round-trips and matches its snapshot', async () => {
     await using file = await temporaryFile(await readFixture('etcd35'));
     const manifest = await manifestOf('etcd35');
     await writeManifest(file.path, manifest);
@@ -177,7 +177,7 @@ describe('the manifest', () => {
     expect(await verifySnapshot({ source, manifest: read })).toMatchObject({ sound: true, manifest: 'agrees' });
   });
 
-  test('is absent where there is none, and a failure where it is damaged', async () => {
+  test('is undefined if missing, and throws if damaged', async () => {
     await using file = await temporaryFile(await readFixture('etcd35'));
     expect(await readManifest(file.path)).toBeUndefined();
     await appendFile(`${file.path}.json`, '{"format":"kubectl-etcd.snapshot/v1","sha256":7}');
@@ -187,7 +187,7 @@ describe('the manifest', () => {
     });
   });
 
-  test('of another snapshot names every field that differs, with both values', async () => {
+  test('reports each mismatching field with both values', async () => {
     const verdict = await verify(await readFixture('etcd34'), await manifestOf('etcd35'));
     expect(verdict).toMatchObject({ sound: false, manifest: 'differs' });
     expect(verdict.problems.map(({ reason }) => reason)).toEqual(verdict.problems.map(() => 'differs-from-manifest'));
@@ -195,8 +195,8 @@ describe('the manifest', () => {
   });
 });
 
-describe('the sha256 by a thread beside the walk', () => {
-  /** Both ways of the same file. */
+describe('hashing in a thread during the page walk', () => {
+  /** Verifies a file with and without the thread. */
   async function bothWays(bytes: Uint8Array) {
     await using file = await temporaryFile(bytes);
     await using source = await openFile(file.path);
@@ -219,12 +219,12 @@ describe('the sha256 by a thread beside the walk', () => {
     ['hardly anything', () => Buffer.alloc(33, 'x')],
     ['less than a checksum', () => Buffer.alloc(31, 'x')],
     ['nothing', () => Buffer.alloc(0)],
-  ])('tells of %s what it tells without', async (_what, change) => {
+  ])('gives the same verdict as without a thread for %s', async (_what, change) => {
     const [beside, alone] = await bothWays(change(await readFixture('etcd35')));
     expect(beside).toEqual(alone);
   });
 
-  test('tells how far it is, to the end, and then of pages', async () => {
+  test('reports increasing progress up to the end', async () => {
     await using file = await temporaryFile(
       Buffer.concat([await readFixture('etcd35'), Buffer.alloc(64 * 1024 * 1024)]),
     );
@@ -239,17 +239,17 @@ describe('the sha256 by a thread beside the walk', () => {
   test.each([
     ['grows', async (file: string) => await appendFile(file, 'more')],
     ['shrinks', async (file: string) => await truncate(file, 10_000)],
-  ])('says that a file that %s while it is read has changed', async (_what, change) => {
+  ])('reports a file that %s during reading as changed', async (_what, change) => {
     await using file = await temporaryFile(await readFixture('etcd35'));
     await using source = await openFile(file.path);
     await change(file.path);
     await expect(verifySnapshot({ source, leastBytesBeside: 1 })).rejects.toMatchObject({ reason: 'snapshot-changed' });
   });
 
-  test('says why a file cannot be read, in the words of reading it here', async () => {
+  test('falls back to the main thread if the worker cannot read, and reports its error', async () => {
     await using file = await temporaryFile(await readFixture('etcd35'));
     await using source = await openFile(file.path);
-    // Open for writing alone: the thread's reads fail as those of a broken disk do.
+    // Write-only, so the thread's reads fail as on a broken disk.
     await using unreadable = await open(file.path, 'a');
     const broken: RandomAccess = {
       name: file.path,
@@ -268,7 +268,7 @@ describe('the sha256 by a thread beside the walk', () => {
     const failing = {
       ...broken,
       read: async (at: number, length: number) => {
-        // The walk of this small file is through by then.
+        // The page walk of this small file has finished by then.
         if (length > 60_000) throw reason;
         reads += 1;
         return await source.read(at, length);
@@ -278,7 +278,7 @@ describe('the sha256 by a thread beside the walk', () => {
     expect(reads).toBeGreaterThan(0);
   });
 
-  test('stops with its caller, whatever it is doing', async () => {
+  test('stops when aborted', async () => {
     // Sparse: a second of hashing, and nothing to walk.
     await using file = await temporaryFile(Buffer.from('no database'));
     await truncate(file.path, 4 * 1024 ** 3);

@@ -41,7 +41,7 @@ const night = made({ name: 'night', revision: 100, minute: 0 });
 const one = made({ name: 'one', revision: 150, minute: 5, from: 100, after: night });
 const two = made({ name: 'two', revision: 200, minute: 10, from: 150, after: one });
 const three = made({ name: 'three', revision: 250, minute: 15, from: 200, after: two });
-/** Taken while increments went on. */
+/** A full snapshot taken between two increments. */
 const noon = made({ name: 'noon', revision: 170, minute: 7 });
 const anew = made({ name: 'anew', revision: 300, minute: 30, from: 300 });
 const next = made({ name: 'next', revision: 350, minute: 35, from: 300, after: anew });
@@ -51,7 +51,7 @@ const names = (links: readonly Link[] | string) => (typeof links === 'string' ? 
 test.each<[what: string, all: Link[], wanted: Link, expected: string | string[]]>([
   ['a full snapshot stands alone', [night, one], night, ['night']],
   ['all increments since the full one', [three, two, one, night], three, ['night', 'one', 'two', 'three']],
-  ['from a full one taken on the way', [three, two, one, night, noon], three, ['noon', 'two', 'three']],
+  ['starts from a full snapshot taken mid-chain', [three, two, one, night, noon], three, ['noon', 'two', 'three']],
   ['without the first full one', [three, two, noon], three, ['noon', 'two', 'three']],
   ['a link is missing', [three, one, night], three, 'two, which it continues, is missing'],
   [
@@ -61,13 +61,13 @@ test.each<[what: string, all: Link[], wanted: Link, expected: string | string[]]
     'one, which it continues, is another file',
   ],
   [
-    'begun anew, and no full one since',
+    'a new chain without a full snapshot',
     [night, one, anew, next],
     next,
     'there is no full snapshot to begin with: it is the first',
   ],
   [
-    'begun anew, with a full one since',
+    'a new chain with a full snapshot',
     [night, anew, next, made({ name: 'full', revision: 320, minute: 31 })],
     next,
     ['full', 'next'],
@@ -88,20 +88,20 @@ test.each<[what: string, all: Link[], wanted: Link, expected: string | string[]]
   expect(names(new Chains(all).of(wanted))).toEqual(expected);
 });
 
-test('a full snapshot from just before a recovery is no base, although its revision fits', () => {
+test('rejects a base from just before a recovery, although its revision fits', () => {
   const before = backupAt(0, { revision: 7 });
   const after = backupAt(0.3, { revision: 5 });
   const increment = backupAt(0.6, { after, revision: 9 });
   expect(new Chains([before, after, increment]).of(increment)).toEqual([after, increment]);
 });
 
-test('nor is one that has another write at the same revision', () => {
+test('rejects a base with a different write at the same revision', () => {
   const before = backupAt(0, { revision: 7, lastRecord: 'aaaa' });
   const first = backupAt(0.5, { anew: 'another history', revision: 7, lastRecord: 'bbbb' });
   expect(new Chains([before, first]).of(first)).toMatch(/no full snapshot/);
 });
 
-test('the base that the same key opens is preferred, and a chain with two keys still opens', () => {
+test('prefers a base encrypted to the same key, but accepts a chain with two keys', () => {
   const old = backupAt(0.5, { revision: 7, encryptTo: ['old'] });
   const fresh = backupAt(0, { revision: 7, encryptTo: ['new'] });
   const increment = backupAt(1, { after: old, encryptTo: ['new'] });

@@ -5,11 +5,11 @@ import type { KeyComparison, KeyState } from '../../../../core/snapshot/keys/com
 import { DifferenceCounter } from '../../../../core/snapshot/keys/difference.ts';
 import type { Difference } from '../../../../core/snapshot/keys/difference.ts';
 
-/** etcd's keyspace as far as revisions go: each write counts one up, and a key that comes anew is created anew. */
+/** Models etcd's revisions: each write adds one, and a recreated key gets a new create revision. */
 class Keyspace {
   revision: number;
   readonly keys: Map<string, KeyState & { readonly write: number }>;
-  /** Tells writes apart that happen at one revision of two histories. */
+  /** Distinguishes writes that two histories make at the same revision. */
   static #writes = 0;
 
   constructor(from?: Keyspace, bump = 0) {
@@ -48,7 +48,7 @@ async function compared(snapshot: Keyspace, live: Keyspace): Promise<KeyComparis
   return { ...found, why: found.whyUnknown(live.revision) };
 }
 
-/** Each of these keys is a resource of its own: so the groups tell all keys, not the first three. */
+/** Each key is its own resource, so the groups list every key instead of three examples. */
 const keyNumber = fc.integer({ min: 0, max: 14 }).map((number) => `/registry/r${number}/x`);
 const resources = ({ groups }: Difference) => groups.map(({ resource }) => resource);
 const resourceOf = (key: string) => key.split('/')[2] ?? '';
@@ -63,8 +63,8 @@ function apply(to: Keyspace, list: readonly { readonly key: string; readonly wha
   return to;
 }
 
-describe('keys that are compared', () => {
-  test('of any two histories: only in one, only in the other, in both; as sets would have it', async () => {
+describe('comparing keys', () => {
+  test('matches set difference and intersection for any two histories', async () => {
     await fc.assert(
       fc.asyncProperty(operations, operations, operations, async (common, then, since) => {
         const past = apply(new Keyspace(), common);
@@ -86,7 +86,7 @@ describe('keys that are compared', () => {
     );
   });
 
-  test('of one history, gone on or forked with a bump: what changed is known, and is what was written anew', async () => {
+  test('finds exactly the rewritten keys if etcd continued from the snapshot or forked with a bump', async () => {
     await fc.assert(
       fc.asyncProperty(operations, operations, operations, fc.boolean(), async (common, then, since, forked) => {
         const past = apply(new Keyspace().put('/registry/anchor/x'), common);
@@ -110,29 +110,25 @@ describe('keys that are compared', () => {
   const hundred = Array.from({ length: 100 }, () => a);
   test.each<[what: string, live: Keyspace, why: RegExp | undefined]>([
     ['the snapshot as it is', new Keyspace(snapshot), undefined],
-    ['one that has gone on', new Keyspace(snapshot).put(a).delete(b), undefined],
+    ['an etcd that continued from the snapshot', new Keyspace(snapshot).put(a).delete(b), undefined],
     ['one restored from an older state with a bump', new Keyspace(past, 1000).put(b), undefined],
-    [
-      'one restored from an older state with a bump, where all was written anew',
-      new Keyspace(past, 1000).put(a, b, c),
-      undefined,
-    ],
+    ['an etcd restored with a bump, with every key rewritten', new Keyspace(past, 1000).put(a, b, c), undefined],
     ['one that is behind the snapshot', past, /etcd is at revision 4, but the snapshot is at 7/],
     ['one restored from an older state without a bump', new Keyspace(past).put(b, c, a, b), /different writes/],
     [
-      'one that used few revisions anew, which nothing shows and makes nothing wrong',
+      'an etcd that reused a few revisions, undetectably and harmlessly',
       new Keyspace(past).put(b, ...hundred),
       undefined,
     ],
     ['another, much older cluster', new Keyspace().put(c, b, ...hundred), /different writes/],
     ['another, much newer one', new Keyspace(undefined, 1000).put(a, b), /no key in both/],
-    ['one in which nothing is left', new Keyspace(snapshot).delete(a, b, c), undefined],
+    ['an etcd with every key deleted', new Keyspace(snapshot).delete(a, b, c), undefined],
   ])('with %s', async (_what, live, why) => {
     const found = await compared(snapshot, live);
     expect(found.why).toEqual(why === undefined ? undefined : expect.stringMatching(why));
   });
 
-  test('the key of no bytes, which a restore with a bump leaves, is none', async () => {
+  test('ignores the empty key left by a revision bump', async () => {
     const bumped = new Keyspace(snapshot).put('');
     expect(await compared(bumped, new Keyspace(snapshot, 1000))).toMatchObject({
       onlySnapshot: { keys: 0 },
@@ -140,7 +136,7 @@ describe('keys that are compared', () => {
     });
   });
 
-  test('the snapshot is read before etcd is asked; what one of them throws ends the other', async () => {
+  test('reads the snapshot first, and closes both sources if one throws', async () => {
     const events: string[] = [];
     async function* told(name: string, fails: boolean): AsyncGenerator<KeyState, void, undefined> {
       try {
@@ -161,7 +157,7 @@ describe('keys that are compared', () => {
 });
 
 describe('differences', () => {
-  test('are counted by resource and namespace, with the first names; what is no object, apart', () => {
+  test('are grouped by resource and namespace with examples, and non-Kubernetes keys separately', () => {
     const counter = new DifferenceCounter();
     const keys = [
       'compact_rev_key',
@@ -192,21 +188,21 @@ describe('differences', () => {
     });
   });
 
-  test('name the roles and bindings among them', () => {
+  test('list roles and bindings', () => {
     const counter = new DifferenceCounter();
     for (const key of ['clusterrolebindings/admins', 'rolebindings/shop/eve', 'secrets/shop/x', 'x.io/roles/shop/r'])
       counter.add(`/registry/${key}`);
     expect(counter.finish().permissions).toEqual(['clusterrolebindings/admins', 'rolebindings/shop/eve']);
   });
 
-  test('with another prefix of the API server', () => {
+  test('respect a custom etcd prefix', () => {
     const counter = new DifferenceCounter({ etcdPrefix: '/other' });
     counter.add('/other/pods/shop/a');
     counter.add('/registry/pods/shop/a');
     expect(counter.finish()).toMatchObject({ groups: [{ resource: 'pods' }], others: { keys: 1 } });
   });
 
-  test('more groups than there is room for are counted by resource, then apart; no key is lost', () => {
+  test('fall back to coarser groups at the group limit without losing keys', () => {
     fc.assert(
       fc.property(
         fc.array(fc.tuple(fc.nat(9), fc.nat(9)), { maxLength: 200 }),

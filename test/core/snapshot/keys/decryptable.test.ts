@@ -13,7 +13,7 @@ function provider(text: string): EncryptionProvider {
   };
 }
 
-/** `secrets *.apps = aescbc:a identity`, a rule a line. */
+/** Parses rules such as `secrets *.apps = aescbc:a identity`. */
 function configuration(...rules: readonly string[]): EncryptionConfiguration {
   return {
     file: '/e.yaml',
@@ -31,7 +31,7 @@ function stored(text: string): StoredEncryption {
   return { resource, provider: name, version, keyName: keyNames[0], keys: 3 };
 }
 
-describe('what an API server reads', () => {
+describe('which values an API server can decrypt', () => {
   test.each<[string, readonly string[], string, boolean]>([
     ['the key by its name', ['secrets = aescbc:a'], 'secrets aescbc/v1:a', true],
     ['any of its keys', ['secrets = aescbc:b,a'], 'secrets aescbc/v1:a', true],
@@ -40,11 +40,11 @@ describe('what an API server reads', () => {
     ['no other provider by the same name', ['secrets = aesgcm:a secretbox:a'], 'secrets aescbc/v1:a', false],
     ['no later version', ['secrets = aescbc:a'], 'secrets aescbc/v2:a', false],
     ['another resource’s rule is not its own', ['configmaps = aescbc:a'], 'secrets aescbc/v1:a', false],
-    ['plain values where nothing is said', ['secrets = aescbc:a'], 'configmaps identity', true],
+    ['plain values if no rule matches', ['secrets = aescbc:a'], 'configmaps identity', true],
     ['plain values by identity', ['secrets = aescbc:a identity'], 'secrets identity', true],
     ['no plain values without identity', ['secrets = aescbc:a'], 'secrets identity', false],
     ['kms by the name of its plugin', ['secrets = kms/v2:vault'], 'secrets kms/v2:vault', true],
-    ['kms v1 and v2 are two', ['secrets = kms/v1:vault'], 'secrets kms/v2:vault', false],
+    ['kms v1 does not read v2', ['secrets = kms/v1:vault'], 'secrets kms/v2:vault', false],
     ['a key with a colon in its name', ['secrets = aescbc:a:b'], 'secrets aescbc/v1:a', true],
     ['a key whose name cannot be told, by its provider', ['secrets = aescbc:ä'], 'secrets aescbc/v1', true],
     ['built-in groups', ['deployments.apps = aescbc:a'], 'deployments aescbc/v1:a', true],
@@ -64,21 +64,31 @@ describe('what an API server reads', () => {
       'things aescbc/v1:a',
       true,
     ],
-    ['the same by any group', ['*.new.k8s.io = aescbc:a', '*.* = aescbc:b'], 'things aescbc/v1:a', true],
-    ['the same by everything', ['*.new.k8s.io = aescbc:a', '*.* = aescbc:b'], 'things aescbc/v1:b', true],
-    ['but not by nothing', ['secrets = aescbc:a'], 'things aescbc/v1:a', false],
+    [
+      'an unknown resource, by any group wildcard',
+      ['*.new.k8s.io = aescbc:a', '*.* = aescbc:b'],
+      'things aescbc/v1:a',
+      true,
+    ],
+    [
+      'an unknown resource, by the global wildcard',
+      ['*.new.k8s.io = aescbc:a', '*.* = aescbc:b'],
+      'things aescbc/v1:b',
+      true,
+    ],
+    ['an unknown resource that no rule matches', ['secrets = aescbc:a'], 'things aescbc/v1:a', false],
     ['the allocations of the core group', ['*. = aescbc:a'], 'ranges aescbc/v1:a', true],
   ])('%s: %j, %s', (_, rules, text, readable) => {
     const found = stored(text);
     expect(unreadableBy([found], configuration(...rules))).toEqual(readable ? [] : [found]);
   });
 
-  test('without a configuration plain values alone', () => {
+  test('reads only unencrypted values without a configuration', () => {
     const all = ['secrets identity', 'secrets aescbc/v1:a', 'widgets.example.com kms/v2:vault'].map(stored);
     expect(unreadableBy(all, undefined)).toEqual(all.slice(1));
   });
 
-  test('of many what it cannot, with how much there is of it', () => {
+  test('lists the unreadable entries with their key counts', () => {
     const all = ['configmaps identity', 'secrets aescbc/v1:a', 'secrets aescbc/v1:old', 'secrets identity'].map(stored);
     expect(unreadableBy(all, configuration('secrets = aescbc:a'))).toEqual([
       { resource: 'secrets', provider: 'aescbc', version: 'v1', keyName: 'old', keys: 3 },

@@ -28,7 +28,7 @@ async function gathered(records: AsyncIterable<KeyRecord>): Promise<KeyRecord[]>
   return found;
 }
 
-/** In runs of a few. */
+/** Splits records into runs of `each`. */
 async function* runsOf(records: readonly KeyRecord[], each: number): AsyncGenerator<KeyRun> {
   const run = new KeyRun(1000);
   for (let at = 0; at < records.length; at += each) {
@@ -39,7 +39,7 @@ async function* runsOf(records: readonly KeyRecord[], each: number): AsyncGenera
 }
 const assertValid = () => Promise.resolve();
 
-test('finds in its runs what a list would have found', async () => {
+test('finds the same keys as a sorted list', async () => {
   // Long enough for many blocks, and with keys that are prefixes of others.
   const key = fc.string({ unit: fc.constantFrom('a', 'b', '/', '\u00ff', '"'), maxLength: 12 });
   await fc.assert(
@@ -72,10 +72,10 @@ test('finds in its runs what a list would have found', async () => {
   );
 });
 
-describe('the keys of a snapshot by its index', () => {
+describe('indexed keys', () => {
   const leastBytes = 1;
 
-  test('are those of a scan, and the second time nothing is written', async () => {
+  test('match a scan, and reuse the index the second time', async () => {
     await using file = await temporaryFile(await readFixture('etcd35'));
     await using source = await openFile(file.path, { settledMs: 0 });
     const database = await Database.open(source);
@@ -94,37 +94,37 @@ describe('the keys of a snapshot by its index', () => {
       expect(await indexedKey({ database, keys, indexDirectory, leastBytes })).toEqual(
         await readKey({ database, keys }),
       );
-    // An older state is none of the index's.
+    // The index doesn't cover older revisions.
     expect(await gathered(indexedKeys({ ...options, revision: 50, indexDirectory, leastBytes }))).toEqual(
       await gathered(readKeys({ ...options, revision: 50 })),
     );
   });
 
-  test('of a file that is another by now are looked up anew', async () => {
+  test('are reindexed when the file is rewritten', async () => {
     await using file = await temporaryFile(await readFixture('etcd35'));
     const identityNow = async () => {
       await using source = await openFile(file.path, { settledMs: 0 });
       return source.identity;
     };
     const before = await identityNow();
-    // The same size, and the same time as far as anybody can set it.
+    // Same size and same mtime.
     const { atime, mtime } = await stat(file.path);
     await writeFile(file.path, await readFixture('etcd35'));
     await utimes(file.path, atime, mtime);
     expect(await identityNow()).not.toBe(before);
   });
 
-  test('are scanned for where no index can be written', async () => {
+  test('fall back to a scan if the index cannot be written', async () => {
     await using file = await temporaryFile(await readFixture('etcd35'));
     await using source = await openFile(file.path, { settledMs: 0 });
     const database = await Database.open(source);
     const options = { database, prefixes: ['/registry/'] };
-    // A file where the directory would be.
+    // The directory's parent is a file.
     const found = await gathered(indexedKeys({ ...options, indexDirectory: path.join(file.path, 'x'), leastBytes }));
     expect(found).toEqual(await gathered(readKeys(options)));
   });
 
-  /** A snapshot with an index of many small runs, and what its keys are. */
+  /** A snapshot with an index of many small runs, and its expected keys. */
   async function indexed(name: string) {
     const file = await temporaryFile(await readFixture('kubernetes'));
     const source = await openFile(file.path, { settledMs: 0 });
@@ -150,7 +150,7 @@ describe('the keys of a snapshot by its index', () => {
     return { options, scanned, indexPath, whole, [Symbol.asyncDispose]: dispose };
   }
 
-  test('are never wrong, whatever bit of the index turns over, and it is made anew', async () => {
+  test('stay correct after any bit flip in the index, which is rebuilt', async () => {
     await using made = await indexed('flipped');
     const { options, scanned, indexPath, whole } = made;
     const key = scanned[scanned.length >> 1]?.key ?? '';
@@ -183,7 +183,7 @@ describe('the keys of a snapshot by its index', () => {
       () => Buffer.from('{"format":"kubectl-etcd keys 1","identity":"1-2"}\n["/registry/a",1,1,0,1,1,null]\n'),
     ],
     ['noise', (whole) => new SeededRandom('noise').bytes(whole.length)],
-  ])('are never wrong with an index that is %s', async (what, change) => {
+  ])('stay correct with an index that is %s', async (what, change) => {
     await using made = await indexed(what);
     const { options, scanned, indexPath, whole } = made;
     expect(change(whole).equals(whole)).toBe(false);
@@ -196,18 +196,18 @@ describe('the keys of a snapshot by its index', () => {
     }
   });
 
-  test('are never those of an index that was made for another file', async () => {
+  test('ignore the index of another file', async () => {
     await using made = await indexed('another');
     const { options, scanned, indexPath } = made;
     const none = { runs: () => runsOf([], 1), assertValid };
     await writeKeyIndex(path.dirname(indexPath), 'another', none);
     const [other = ''] = (await readdir(path.dirname(indexPath))).filter((name) => name !== path.basename(indexPath));
-    // As if their names were the same.
+    // Simulate a file name collision.
     await rename(path.join(path.dirname(indexPath), other), indexPath);
     expect(await gathered(indexedKeys(options))).toEqual(scanned);
   });
 
-  test('have no index of a file that changes meanwhile', async () => {
+  test('are not indexed if the file changes during the scan', async () => {
     await using file = await temporaryFile(await readFixture('etcd35'));
     await using source = await openFile(file.path, { settledMs: 0 });
     const options = { database: await Database.open(source), prefixes: [''], leastBytes };
@@ -217,7 +217,7 @@ describe('the keys of a snapshot by its index', () => {
     expect(await readdir(indexDirectory)).toEqual([]);
   });
 
-  test('have no index of a file that was written to a moment ago: its times may not tell the next change', async () => {
+  test('are not indexed for a file just written, whose timestamps could miss the next change', async () => {
     await using file = await temporaryFile(await readFixture('etcd35'));
     await using young = await openFile(file.path);
     expect(young.identity).toBeUndefined();
@@ -225,7 +225,7 @@ describe('the keys of a snapshot by its index', () => {
     expect(settled.identity).toBeDefined();
   });
 
-  test('no more than eight are kept, and nothing that a killed program left', async () => {
+  test('keeps at most eight indexes and removes abandoned part files', async () => {
     const kept = path.join(directory, 'kept');
     const none = { runs: () => runsOf([], 1), assertValid };
     await writeKeyIndex(kept, '0', none);
@@ -240,7 +240,7 @@ describe('the keys of a snapshot by its index', () => {
   });
 });
 
-/** Two pieces of the same length in each other's place. */
+/** Swaps two ranges of equal length. */
 function swapped(whole: Buffer): Buffer {
   const changed = Buffer.from(whole);
   whole.copy(changed, 0, 500, 1000);

@@ -20,9 +20,12 @@ async function keysAt(
   return keys;
 }
 
-/** As make-plain.sh wrote it: key0 to key19 in turns up to revision 61, then a deletion, a large value, a leased key, and so on. */
+/**
+ * make-plain.sh writes key0 to key19 in turn up to revision 61, then a deletion, a large value, a leased key, and so
+ * on.
+ */
 describe.each(['etcd34', 'etcd35'] as const)('the keyspace of %s', (name) => {
-  test('the newest state has every key that exists, in order, and none that was deleted', async () => {
+  test('lists the live keys in order, without deleted ones', async () => {
     const keys = await keysAt({ database: await databaseOf(name) });
     expect(keys).toEqual([...keys].sort());
     expect(keys).toHaveLength(23);
@@ -39,7 +42,7 @@ describe.each(['etcd34', 'etcd35'] as const)('the keyspace of %s', (name) => {
     [65, { big: true, key3: 'again', key4: true }],
     [66, { big: true, key3: 'again', key4: false }],
     [67, { big: true, key3: 'again', key4: false }],
-  ])('at revision %i it is as it was then', async (revision, expected) => {
+  ])('returns the state at revision %i', async (revision, expected) => {
     const database = await databaseOf(name);
     const keys = await keysAt({ database, revision });
     expect({ big: keys.includes('/registry/big'), key4: keys.includes('/registry/key4') }).toEqual({
@@ -51,7 +54,7 @@ describe.each(['etcd34', 'etcd35'] as const)('the keyspace of %s', (name) => {
     expect(value?.slice(0, expected.key3?.length ?? 0)).toBe(expected.key3);
   });
 
-  test('a key says when it was created, how often it changed and how long its value is', async () => {
+  test("reports a key's revisions, version and value size", async () => {
     const database = await databaseOf(name);
     expect(await readKey({ database, keys: ['/registry/key7'] })).toMatchObject({
       createRevision: 8,
@@ -64,7 +67,7 @@ describe.each(['etcd34', 'etcd35'] as const)('the keyspace of %s', (name) => {
     expect((await readKey({ database, keys: ['/registry/leased'] }))?.lease).toMatch(/^[0-9a-f]{15,16}$/);
   });
 
-  test('a value over several pages comes back whole', async () => {
+  test('reads a value that spans several pages', async () => {
     const database = await databaseOf(name);
     const record = await readKey({ database, keys: ['/registry/big'] });
     if (record === undefined) throw new Error('not found');
@@ -80,7 +83,7 @@ describe.each(['etcd34', 'etcd35'] as const)('the keyspace of %s', (name) => {
     await expect(readKey({ database, keys: ['/registry/a'], revision })).rejects.toMatchObject({ reason });
   });
 
-  test('prefixes choose', async () => {
+  test('filters by prefix', async () => {
     const database = await databaseOf(name);
     expect(await keysAt({ database, prefixes: ['/registry/key1'] })).toHaveLength(11);
     expect(await keysAt({ database, prefixes: ['/registry/key1', '/registry/big'] })).toHaveLength(12);
@@ -88,7 +91,7 @@ describe.each(['etcd34', 'etcd35'] as const)('the keyspace of %s', (name) => {
     expect(await keysAt({ database, prefixes: [] })).toEqual([]);
   });
 
-  test('what does not fit in memory is the same', async () => {
+  test('returns the same keys when spilling to disk', async () => {
     const database = await databaseOf(name);
     expect(await keysAt({ database, runBytes: 500 })).toEqual(await keysAt({ database }));
   });
@@ -99,7 +102,7 @@ describe.each(['etcd34', 'etcd35'] as const)('the keyspace of %s', (name) => {
   });
 });
 
-test('runs of keys are a map in order, however little fits in memory, and what an earlier one says holds', async () => {
+test('merges spilled runs in key order, and the earliest run wins', async () => {
   const key = fc.string({ unit: fc.constantFrom('a', 'b', '/', '\u00ff', '\0'), maxLength: 4 });
   const number = fc.nat({ max: Number.MAX_SAFE_INTEGER });
   const state = fc.record({
@@ -120,7 +123,7 @@ test('runs of keys are a map in order, however little fits in memory, and what a
       key,
       fc.constantFrom(0, 300, 40_000),
       async (runs, prefix, paddingBytes) => {
-        // Long keys make many blocks of few, and blocks of one.
+        // Long keys force many small blocks, some with a single entry.
         const padded = runs.map((run) => run.map((each) => ({ ...each, key: each.key + 'x'.repeat(paddingBytes) })));
         const expected = new Map<string, KeyRecord>();
         await using spilled = new SpilledRuns();

@@ -6,7 +6,7 @@ import { ProtobufWriter } from '../../../bench/protobuf-writer.ts';
 import { writeSnapshot } from '../fixtures/bbolt-writer.ts';
 import { inMemory, readFixture } from '../fixtures/fixtures.ts';
 
-/** The states of keys in the order of their writing; undefined is a deletion. */
+/** Builds a snapshot from writes in order; undefined is a deletion. */
 function snapshotOf(...states: readonly (readonly [key: string, value: string | undefined])[]) {
   const records = states.map(([key, value], index): [string, Buffer] => {
     const revision = index + 2;
@@ -21,7 +21,7 @@ function snapshotOf(...states: readonly (readonly [key: string, value: string | 
 
 const sealed = (key: string) => `k8s:enc:${key}:xxxx`;
 
-test("a real API server's objects: one Secret is encrypted, the rest is not", async () => {
+test("finds the one encrypted Secret in a real API server's data", async () => {
   const found = await readStoredEncryption(inMemory(await readFixture('kubernetes')));
   expect(found.filter(({ provider }) => provider !== 'identity')).toEqual([
     { resource: 'secrets', provider: 'aescbc', version: 'v1', keyName: 'key1', keys: 1 },
@@ -34,7 +34,7 @@ test("a real API server's objects: one Secret is encrypted, the rest is not", as
   ).toBeGreaterThan(0);
 });
 
-test.each(['etcd34', 'etcd35'] as const)('as many as there are live keys, over the leaves of %s', async (name) => {
+test.each(['etcd34', 'etcd35'] as const)('counts every live key of %s', async (name) => {
   const source = inMemory(await readFixture(name));
   const { liveKeys } = await readStatus(source);
   expect(await readStoredEncryption(source, { etcdPrefix: '' })).toEqual([
@@ -42,7 +42,7 @@ test.each(['etcd34', 'etcd35'] as const)('as many as there are live keys, over t
   ]);
 });
 
-test('the newest state of each object counts, and no deleted one', async () => {
+test('counts only the newest state of each object, and skips deleted ones', async () => {
   const source = snapshotOf(
     ['/registry/secrets/a/rotated', sealed('aescbc:v1:old')],
     ['/registry/secrets/a/gone', sealed('aescbc:v1:lost')],
@@ -62,7 +62,7 @@ test('the newest state of each object counts, and no deleted one', async () => {
   ]);
 });
 
-test('under another prefix', async () => {
+test('respects a custom etcd prefix', async () => {
   const source = snapshotOf(['/other/secrets/a/b', sealed('aescbc:v1:key')]);
   expect(await readStoredEncryption(source)).toEqual([]);
   expect(await readStoredEncryption(source, { etcdPrefix: '/other' })).toHaveLength(1);
