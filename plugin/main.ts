@@ -8,11 +8,12 @@ import { renderFailure } from './report/failure.ts';
 import { openKeyboard } from './report/keyboard.ts';
 import { Terminal } from './report/terminal.ts';
 
-// Where a certificate is not to be checked the kubeconfig says so. This would hold for agents and stores too, and hand them tokens and snapshots.
+// Only the kubeconfig may turn off certificate checks. This variable would also apply to agents and stores, exposing
+// tokens and snapshots.
 delete process.env['NODE_TLS_REJECT_UNAUTHORIZED'];
 
 const terminal = new Terminal({
-  // Node makes it when it is first asked for, with a good part of node:fs: few commands read anything.
+  // A getter, because Node creates stdin lazily and loads much of node:fs for it. Few commands read input.
   get stdin() {
     return process.stdin;
   },
@@ -35,7 +36,7 @@ const context: CommandContext = {
 
 for (const name of ['SIGINT', 'SIGTERM', 'SIGHUP'] as const)
   process.once(name, () => {
-    // The second of its kind finds no handler here and ends the process at once.
+    // A second signal of the same kind has no handler, and ends the process immediately.
     interrupted.abort(new Failure({ reason: 'interrupted', what: 'interrupted', exit: exitCode.interrupted }));
   });
 
@@ -53,7 +54,7 @@ async function main(): Promise<void> {
     }
   }
   process.exitCode = exit;
-  // Connections that are still closing must not hold the prompt; all output has been flushed.
+  // Don't let closing connections delay the exit; all output has been flushed.
   setImmediate(() => process.exit());
 }
 
@@ -63,7 +64,7 @@ async function act(): Promise<void> {
     exit = await runOverview(context, () => program.helpInformation());
     return;
   }
-  // Asked by shells, at every Tab: no command line yet, and nothing to complain of.
+  // Shells call this on every Tab with an incomplete command line, so skip normal parsing.
   if (argv[0] === '__complete')
     await (await import('./commands/completion/run-complete.ts')).runComplete(program, argv.slice(1), terminal);
   else await program.parseAsync(inOrder(program, argv), { from: 'user' });
@@ -72,9 +73,9 @@ async function act(): Promise<void> {
 const ownWords: ReadonlySet<number> = new Set([exitCode.interrupted, exitCode.resumable]);
 
 function report(thrown: unknown): number {
-  // What commander throws in place of leaving, after --help and --version; wrong usage is a Failure (see program.ts).
+  // commander throws this instead of exiting after --help and --version. Usage errors are Failures (see program.ts).
   if (thrown instanceof CommanderError) return exitCode.done;
-  // What was interrupted may know more than that: how to go on.
+  // Prefer the interrupted command's own failure, which may say how to resume.
   const told = thrown instanceof Failure && ownWords.has(thrown.exit);
   const reason: unknown = interrupted.signal.aborted && !told ? interrupted.signal.reason : thrown;
   const verbose = program.opts<{ verbose?: boolean }>().verbose === true;

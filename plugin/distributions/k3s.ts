@@ -1,6 +1,6 @@
 import { rancherGuide } from './rancher.ts';
 
-/** etcd is a part of the process, and ends with it; pods go on. */
+/** etcd is embedded in the K3s process and stops with it; pods keep running. */
 export const k3s = rancherGuide({
   name: 'K3s',
   program: 'k3s',

@@ -60,7 +60,7 @@ function missingFor(situation: Situation): string[] {
   ];
 }
 
-/** etcd-manager takes backups from its store alone, each in a folder that is named by its time. */
+/** etcd-manager restores only from its own store, where each backup is a folder named after its time. */
 function restored(folder: string, situation: Situation): Instruction[] {
   const store = storeOf(situation);
   const { stamp } = situation;
@@ -105,7 +105,7 @@ function copies(folder: string, to: string): string[] {
   return [`# copy both files of ${folder} to ${to}/`];
 }
 
-/** etcd-manager adds a member on an empty volume, and removes the one that is not there any more. */
+/** etcd-manager adds a member for an empty volume, and removes the member whose volume is gone. */
 function rebuildMember({ name }: Server): Instruction[] {
   return [
     {

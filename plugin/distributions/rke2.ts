@@ -1,6 +1,9 @@
 import { rancherGuide } from './rancher.ts';
 
-/** The unit stops the supervisor alone; etcd and the API servers are pods, and would go on with the old data. */
+/**
+ * Stopping the unit stops only the supervisor. etcd and the API servers are pods, and would keep running with the old
+ * data.
+ */
 export const rke2 = rancherGuide({
   name: 'RKE2',
   program: 'rke2',

@@ -1,11 +1,11 @@
-/** From what was looked at to what an installer's guide is told. Pure. */
+/** Converts node surveys into the input for an installer's guide. Pure. */
 import { defined } from '../../core/defined.ts';
 import type { NodeSurvey } from '../../core/operation/messages.ts';
 import type { HandoverSite } from '../../core/protocol/distributions.ts';
 import type { FoundEtcd, Installer } from '../../core/protocol/messages.ts';
 import type { Server } from './guide.ts';
 
-/** The installer that manages etcd itself; undefined where none does. A node of which that is not known does not contradict the others. */
+/** The installer that manages etcd, if any. One node reporting it is enough. */
 export function installerOf(etcds: readonly (Pick<FoundEtcd, 'managedBy'> | undefined)[]): Installer | undefined {
   return etcds.flatMap((etcd) => etcd?.managedBy ?? [])[0];
 }
@@ -35,7 +35,7 @@ export function serverOf(
   };
 }
 
-/** Members are named by their id as well. */
+/** Finds a member's node by member ID. */
 export function nodeOfMember(id: string, surveys: readonly NodeSurvey[]): string | undefined {
   const member = surveys.flatMap(({ members }) => members ?? []).find((each) => each.id === id);
   return surveys.find(({ etcd, raft }) => raft?.memberId === id || (member !== undefined && etcd?.name === member.name))
@@ -46,7 +46,10 @@ function hostOf(url: string): string {
   return URL.canParse(url) ? new URL(url).hostname.replace(/^\[(.*)\]$/, '$1') : '';
 }
 
-/** The server to begin with: its agent answers, and it does not join another one when it starts. Undefined if there is none. */
+/**
+ * Picks the server to start with: one whose agent answers, preferably not configured to join another. Undefined if no
+ * agent answers.
+ */
 export function firstOf(servers: readonly Server[]): Server | undefined {
   const rank = ({ site }: Server) => (site === undefined ? 2 : Number(site.joins !== undefined));
   return servers

@@ -1,9 +1,9 @@
-/** What a defragmentation may do to members of some versions. Pure. */
 import { etcdIs } from '../../core/etcd-versions.ts';
 
 /**
- * etcd 3.5.0 to 3.5.5 may apply log entries twice if it ends during a defragmentation, and then silently differs from the others (etcd#14685).
- * @returns the warning; none for other versions.
+ * etcd 3.5.0 to 3.5.5 may apply log entries twice if it exits during a defragmentation, and then silently diverges from
+ * the other members (etcd#14685).
+ * @returns the warning, or nothing for other versions.
  */
 export function appliedTwice(members: readonly { readonly name: string; readonly version: string }[]): string[] {
   const old = members.filter(({ version }) => etcdIs(version, 'appliesTwiceAfterDefrag'));

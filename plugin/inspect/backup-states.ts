@@ -6,16 +6,16 @@ import { Failure } from '../../core/failure.ts';
 import { askEach } from '../connect/agent/ask-agents.ts';
 import type { Reach } from '../connect/agent/reach.ts';
 
-/** What every node says of backups, and why the others say nothing. */
+/** Each node's backup state, or why it could not be reached. */
 export interface BackupStates {
   readonly states: readonly BackupState[];
   readonly unreached: ReadonlyMap<string, Failure>;
 }
 
-/** Has the agent check its stores first. If they are slow it answers with its last check. */
+/** Makes the agent check its stores first. If they are slow, it answers with its previous check. */
 export const checkedState = `${backupPath.state}?${checkQuery}=2000`;
 
-/** Each agent knows what it has done itself, so all are asked; one that is silent is no failure of the look. */
+/** Asks every agent, because each knows only its own backups. A silent agent doesn't fail the call. */
 export async function backupStates(reach: Reach, signal: AbortSignal): Promise<BackupStates> {
   const states: BackupState[] = [];
   const unreached = new Map<string, Failure>();
@@ -25,12 +25,12 @@ export async function backupStates(reach: Reach, signal: AbortSignal): Promise<B
   return { states, unreached };
 }
 
-/** Of all nodes, the newest first. */
+/** The runs of all nodes, newest first. */
 export function runsOf(states: readonly BackupState[]): RunRecord[] {
   return states.flatMap(({ runs }) => runs).sort((one, other) => (one.endedAt < other.endedAt ? 1 : -1));
 }
 
-/** The newest moment that can be restored, by what all nodes say. */
+/** The newest restorable point across all nodes. */
 export function newestVerifiedOf(states: readonly BackupState[]): RestorePoint | undefined {
   return newestRestorable(
     newestRecords(states),
@@ -39,7 +39,7 @@ export function newestVerifiedOf(states: readonly BackupState[]): RestorePoint |
   );
 }
 
-/** The newest version of each schedule: a node that was away may know an older one. */
+/** The newest version of each schedule. A node that was offline may have an older one. */
 export function newestRecords(states: readonly BackupState[]): ScheduleRecord[] {
   const byName = new Map<string, ScheduleRecord>();
   for (const { schedule } of states.flatMap(({ schedules }) => schedules))

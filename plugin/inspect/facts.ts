@@ -1,4 +1,4 @@
-/** What the observations of single nodes come to when they are laid side by side. Pure. */
+/** Combines the observations of individual nodes into facts about the cluster. Pure. */
 import type { NodeAccount } from '../../core/cluster-view/account.ts';
 import { quorumUnlisted, type QuorumState, type Standing } from '../../core/cluster-view/quorum.ts';
 import { fromExamination } from '../../core/cluster-view/read-account.ts';
@@ -14,21 +14,21 @@ import { nodeByAddress } from './join-nodes.ts';
 export type ExaminedNode = ObservedNode & { readonly examination: NodeExamination };
 
 export interface SeenMember extends ListedMember {
-  /** Undefined where it is on no node of the cluster. */
+  /** Undefined if the member isn't on any known node. */
   readonly node: string | undefined;
   readonly started: boolean;
-  /** Undefined where it does not answer anybody. */
+  /** Undefined if no agent got an answer from the member. */
   readonly status: MemberStatus | undefined;
-  /** Of a voter; a learner has none. */
+  /** Undefined for a learner. */
   readonly standing: Standing | undefined;
 }
 
 export interface Facts {
   readonly view: ClusterView;
-  /** Undefined where it is not known which members are the cluster. */
+  /** Undefined if it is unclear which members form the cluster. */
   readonly main: Side | undefined;
   readonly members: readonly SeenMember[];
-  /** Nodes whose etcd answers and is of the cluster. */
+  /** Nodes whose etcd answers and belongs to the cluster. */
   readonly answering: readonly ExaminedNode[];
   readonly voters: number;
   readonly needed: number;
@@ -80,7 +80,9 @@ export function factsOf(observation: Observation): Facts {
   };
 }
 
-/** What its agent was told by the other members is in it, too: an agent may be silent, and etcd there well. */
+/**
+ * Includes what the other members told this node's agent, because an etcd may be healthy while its own agent is silent.
+ */
 function accountOf({ name, addresses, examination, seen }: ObservedNode): NodeAccount {
   const account = { ...fromExamination(name, examination), addresses };
   const { etcd } = account;
@@ -88,7 +90,7 @@ function accountOf({ name, addresses, examination, seen }: ObservedNode): NodeAc
   return isOwn && seen.memberId === etcd.memberId ? { ...account, etcd: { ...etcd, members: seen.members } } : account;
 }
 
-/** Of its quota: with the next writes there is the alarm. */
+/** At this share of its quota, a database is about to raise the NOSPACE alarm. */
 const fullShare = 0.9;
 
 export function isFull({ examination: { etcd, member } }: ExaminedNode): boolean {
@@ -97,24 +99,24 @@ export function isFull({ examination: { etcd, member } }: ExaminedNode): boolean
 
 const collator = new Intl.Collator('en', { numeric: true });
 
-/** etcd lists members in the order of their ids, which says nothing to anybody. */
+/** etcd sorts members by ID, which means nothing to users. */
 function byName(one: SeenMember, other: SeenMember): number {
   return collator.compare(nameOf(one), nameOf(other));
 }
 
-/** What the node's own manifest says, else its name, else its addresses. */
+/** Finds a member's node by the name in the node's manifest, else by node name, else by address. */
 export function nodeOf(member: ListedMember, nodes: readonly ObservedNode[]): string | undefined {
   const called = examined({ nodes }).filter(({ examination }) => examination.etcd?.name === member.name);
   if (member.name !== '' && called.length === 1) return called[0]?.name;
   return nodes.find(({ name }) => name === member.name)?.name ?? nodeByAddress(member, nodes);
 }
 
-/** A member in words: by its node, else by its name, else by its id. */
+/** A member's display name: its node, else its name, else its ID. */
 export function nameOf({ node, name, id }: Pick<SeenMember, 'node' | 'name' | 'id'>): string {
   return node ?? (name === '' ? id : name);
 }
 
-/** Nodes from which a snapshot can be taken now, the furthest first. */
+/** Nodes that a snapshot can be taken from now, highest applied index first. */
 export function saveable({ answering }: Facts): string[] {
   const applied = ({ examination }: ExaminedNode) => examination.member?.status.raftAppliedIndex ?? 0;
   return answering
@@ -123,7 +125,7 @@ export function saveable({ answering }: Facts): string[] {
     .map(({ name }) => name);
 }
 
-/** How far the quorum that is there is from being lost. */
+/** Describes how many more members the intact quorum can lose. */
 export function quorumLeft({ voting, voters, needed }: Facts): string {
   const margin = voting === needed ? 'losing another member loses quorum' : `${voting - needed} more may be lost`;
   return `quorum is intact (${voting} of ${voters}): don't recover or restore; ${margin}`;

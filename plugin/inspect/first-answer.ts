@@ -1,9 +1,9 @@
-/** One agent answers for all: the first that can. */
+/** Gets an answer from whichever agent can give one first. */
 import { Failure } from '../../core/failure.ts';
 import type { AgentSession } from '../connect/agent/agent-session.ts';
 import { askable, openSession, type NodeView, type Reach } from '../connect/agent/reach.ts';
 
-/** When one agent has not answered by then, the next one is asked beside it. */
+/** If an agent hasn't answered by then, ask the next one in parallel. */
 const patienceMs = 700;
 
 /**
@@ -20,7 +20,7 @@ export async function firstAnswer<Answer>(
   return answer;
 }
 
-/** The same, for whoever has more to ask of that agent. Dispose of the session when done. */
+/** Like `firstAnswer`, but keeps the session open for further requests. Dispose of it when done. */
 export async function firstSession<Answer>(
   reach: Reach,
   signal: AbortSignal,
@@ -57,7 +57,7 @@ export async function firstSession<Answer>(
   }
 }
 
-/** etcd's authentication holds for the whole cluster, so it explains more than one node that is down. */
+/** Prefers an authentication failure: it applies to the whole cluster, so it explains more than one dead node. */
 function mostTelling(failures: readonly unknown[]): unknown {
   return failures.find((each) => each instanceof Failure && each.reason === 'etcd-wants-user') ?? failures[0];
 }
@@ -73,7 +73,7 @@ export async function inSession<Answer>(
   return await ask(session, signal);
 }
 
-/** Resolves after `timeoutMs`, or as soon as `sooner` has, or at the signal. */
+/** Resolves after `timeoutMs`, when `sooner` settles, or when the signal aborts, whichever comes first. */
 export function waitAtMost(timeoutMs: number, signal: AbortSignal, sooner?: Promise<unknown>): Promise<void> {
   return new Promise((resolve) => {
     const done = () => {
@@ -103,7 +103,7 @@ function noAgents(reach: Reach): Failure {
   });
 }
 
-/** Settles when `promise` fails, never when it succeeds. */
+/** Resolves if `promise` rejects; otherwise stays pending. */
 function failureOf(promise: Promise<unknown>): Promise<void> {
   return new Promise((resolve) => void promise.catch(() => resolve()));
 }

@@ -6,7 +6,7 @@ import type { KeySpaceHash, NodeExamination } from '../../core/protocol/inspecti
 import type { MembersReply } from '../../core/protocol/messages.ts';
 import type { Reach } from '../connect/agent/reach.ts';
 
-/** How far a node's clock is ahead of ours, and how wrong that may be: half of the time that the request was under way. */
+/** How far a node's clock is ahead of ours, with an uncertainty of half the round trip. */
 export interface ClockOffset {
   readonly aheadMs: number;
   readonly withinMs: number;
@@ -16,33 +16,33 @@ export interface ObservedNode {
   readonly name: string;
   /** IP addresses and host names, as the cluster knows them. */
   readonly addresses: readonly string[];
-  /** What its agent says of it, or why it does not. */
+  /** The agent's examination of its node, or why it is missing. */
   readonly examination: NodeExamination | Failure;
-  /** All members as its member lists them, each asked from here. */
+  /** The member list from this node's etcd, with each member's status as seen from this node. */
   readonly seen?: MembersReply | Failure | undefined;
   readonly access?: AccessState | undefined;
-  /** What it says of backups; absent where it is too old to. */
+  /** Absent if the agent is too old to report backups. */
   readonly backups?: BackupState | undefined;
-  /** The stores that it knows, without what is secret; absent where it is too old to. */
+  /** The agent's store definitions, without secrets; absent if the agent is too old. */
   readonly stores?: StoresReply['stores'] | undefined;
   readonly clock?: ClockOffset | undefined;
   readonly hash?: KeySpaceHash | undefined;
-  /** Of the agent; absent where nobody said. */
+  /** Absent if unknown. */
   readonly agentVersion?: string | undefined;
 }
 
-/** All that was looked at: the rules know nothing else. */
+/** Everything that was observed. This is the only input to the doctor's rules. */
 export interface Observation {
   readonly cluster: { readonly name: string; readonly uid: string | undefined };
-  /** As `--etcd` names it, where it is another than the API server's. */
+  /** The value of `--etcd`, if an etcd other than the API server's was inspected. */
   readonly etcd?: string | undefined;
   /** The control-plane nodes. */
   readonly nodes: readonly ObservedNode[];
-  /** Where a member was far behind: all of them once more, some seconds later. */
+  /** A second member list from a few seconds later, taken if a member was far behind. */
   readonly later?: MembersReply | undefined;
-  /** The access file that led there. */
+  /** The access file in use, if any. */
   readonly accessFile?: Reach['access'];
-  /** Whether this is a cluster that should be reachable without its API server; one of the local mode has none. */
+  /** Whether the cluster should be reachable without its API server. False in local mode, which has no API server. */
   readonly expectsEnrolment: boolean;
   readonly nowMs: number;
   readonly pluginVersion: string;

@@ -4,8 +4,8 @@ import type { AgentReport, MemberAnswer, MembersReply } from '../../core/protoco
 export { nodeByAddress, type NodeAddresses };
 
 /**
- * The node of each member, by member id, tested from the surest to the least sure: the answering agent's own member, the agents' findings, the node's
- * name, the host of a URL. What fits several nodes decides nothing.
+ * Maps member IDs to nodes, using the most reliable evidence first: the answering agent's own member, the agents'
+ * reports, the node's name, then the host in a URL. Evidence that matches several nodes is ignored.
  */
 export function joinMembersToNodes(
   reply: MembersReply,

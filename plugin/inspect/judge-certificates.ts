@@ -1,23 +1,25 @@
-/** What is wrong with a certificate, from what is written in it and in which place it lies. Pure. */
+/** Finds problems with a certificate from its contents and its role. Pure. */
 import type { CertificateReport } from '../../core/protocol/inspection.ts';
 
-/** `soon`: it will be, and nothing is wrong yet. */
+/** `soon`: expires soon, but is still valid. */
 export type Trouble =
   'missing' | 'unreadable' | 'expired' | 'not-yet-valid' | 'key' | 'authority' | 'names' | 'usage' | 'soon';
 
 export interface Judgement {
   readonly trouble: Trouble;
-  /** As a clause after the file's name: `expires in 9 days`. */
+  /** A phrase to follow the file's name: `expires in 9 days`. */
   readonly text: string;
 }
 
 const dayMs = 24 * 3_600_000;
-/** From this long before its end on. kubeadm renews with every upgrade, and clusters that are not upgraded are who runs into this. */
+/**
+ * Warn this many days before expiry. kubeadm renews on every upgrade, so this affects clusters that aren't upgraded.
+ */
 export const soonDays = 30;
-/** A new authority is weeks of work. */
+/** Replacing a CA takes weeks. */
 export const authoritySoonDays = 180;
 
-/** All that is wrong with it, the worst first; nothing where it is as it should be. */
+/** Lists a certificate's problems, worst first; empty if it is fine. */
 export function judge({ role, file, keyFile, facts, problem }: CertificateReport, nowMs: number): Judgement[] {
   if (facts === undefined) {
     const missing = problem?.reason === 'host-file-missing';

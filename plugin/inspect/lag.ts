@@ -1,11 +1,11 @@
-/** How far members are behind the leader, and whether that gets less. Pure. */
+/** Measures how far members lag behind the leader, and whether they are catching up. Pure. */
 import { Failure } from '../../core/failure.ts';
 import type { MemberAnswer, MembersReply } from '../../core/protocol/messages.ts';
 import type { Observation } from './inspection.ts';
 
-/** Entries of the log. A healthy follower is some dozens behind, in a busy cluster. */
+/** In log entries. A healthy follower in a busy cluster is a few dozen behind. */
 const farBehind = 1_000;
-/** One that catches up does so within seconds. */
+/** A member is stuck if this share of its lag remains; catching up takes only seconds. */
 const shareThatStays = 0.9;
 
 export interface Lag {
@@ -13,7 +13,10 @@ export interface Lag {
   readonly entries: number;
 }
 
-/** Of the voters that hear the leader, as one agent has asked them at one moment: whom it does not reach lacks a network, not data. */
+/**
+ * The lag of each voter that follows the leader, from one agent's survey. Other members have a network problem, not a
+ * lag.
+ */
 function lags(members: readonly MemberAnswer[]): Lag[] {
   const leader = members.find(({ id, status }) => status?.leader === id);
   const ahead = leader?.status?.raftIndex;
@@ -23,17 +26,17 @@ function lags(members: readonly MemberAnswer[]): Lag[] {
   );
 }
 
-/** Those who are so far behind that it is worth looking again. */
+/** Members far enough behind to warrant a second look. */
 export function farBehindIn({ members }: Pick<MembersReply, 'members'>): Lag[] {
   return lags(members).filter(({ entries }) => entries >= farBehind);
 }
 
 export interface StuckMember extends Lag {
-  /** Some seconds later. */
+  /** The lag a few seconds later. */
   readonly entriesLater: number;
 }
 
-/** Members that were far behind, and still are, though nobody is sending them the whole database: where that is not known, it may be so. */
+/** Members that stay far behind and are known not to be receiving a snapshot. */
 export function stuckBehind({ nodes, later }: Pick<Observation, 'nodes' | 'later'>): StuckMember[] {
   const before = nodes.find(({ name }) => name === later?.node)?.seen;
   if (later === undefined || before === undefined || before instanceof Failure) return [];

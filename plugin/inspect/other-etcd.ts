@@ -1,7 +1,7 @@
-/** Advice about another etcd than the API server's: no command of it may change that one instead. Pure. */
+/** Rewrites advice for `--etcd`, so that a suggested command never changes the API server's etcd by mistake. Pure. */
 import { shell } from '../../core/shell.ts';
 
-/** They take `--etcd`; a test compares. */
+/** Commands that accept `--etcd`. A test checks this list. */
 export const knowEtcd = [
   'alarm disarm',
   'alarm list',
@@ -19,12 +19,12 @@ export const knowEtcd = [
   'usage',
   'watch',
 ];
-/** About agents, operations and snapshots, whichever etcd they are of. */
+/** Commands about agents, operations and snapshots, which apply to any etcd. */
 const ofAny = /^(access|install|kept|operation|snapshot [a-z]+)$/;
 
 const ownCommand = /kubectl etcd ((?:alarm|certs|snapshot) [a-z]+|[a-z]+)/g;
 
-/** @param etcd as `--etcd` names it; undefined where it is the API server's, and all advice holds. */
+/** @param etcd the value of `--etcd`; undefined for the API server's etcd, which leaves the advice unchanged. */
 export function forEtcd(command: string, etcd: string | undefined): string {
   if (etcd === undefined) return command;
   const names = [...command.matchAll(ownCommand)].map(([, name = '']) => name);

@@ -1,4 +1,4 @@
-/** Members that came back with less than they had: nothing else in the cluster looks amiss. */
+/** Detects members that restarted with data missing, which has no other visible symptom. */
 import * as v from 'valibot';
 import { fanOutReply } from '../../core/access/messages.ts';
 import { allPrefix } from '../../core/access/paths.ts';
@@ -8,7 +8,7 @@ import type { AgentSession } from '../connect/agent/agent-session.ts';
 
 export type SetBacks = ReadonlyMap<string, SetBack>;
 
-/** By node, as far as they were reached in time. Never fails; older agents do not know the question. */
+/** Collects the set-backs of the nodes reached in time. Never throws; older agents don't support the request. */
 export async function setBacksOf(session: AgentSession, timeoutMs: number, signal: AbortSignal): Promise<SetBacks> {
   try {
     const target = `${allPrefix}${path.setBack.slice(1)}`;

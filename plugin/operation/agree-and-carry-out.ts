@@ -9,7 +9,11 @@ export interface PlanFlags extends ConsentFlags {
   readonly dryRun?: boolean;
 }
 
-/** Checks what a plan needs, shows it, asks for confirmation, and runs it. @param lines for people; @param document for programs, if there is more than the plan. */
+/**
+ * Checks a plan's needs, shows it, asks for confirmation, and runs it.
+ * @param lines the plan as text.
+ * @param document the JSON output, if it has more than the plan.
+ */
 export async function agreeAndCarryOut({
   flags,
   lines,
@@ -22,11 +26,11 @@ export async function agreeAndCarryOut({
   readonly flags: PlanFlags;
   readonly lines: string;
   readonly document?: object;
-  /** What is said once more right before the question. */
+  /** A warning repeated just before the prompt. */
   readonly mind?: string | undefined;
-  /** When all is agreed to, as a person may have thought for long. @throws where what was shown would be wrong by now. */
+  /** Runs after confirmation, which may have taken a long time. @throws if the plan shown is out of date. */
   readonly lookAgain?: (() => Promise<unknown>) | undefined;
-  /** What the plan would be now, for people. @throws {Failure} why there is none any more. */
+  /** Plans again and returns the new plan as text. @throws {Failure} if no plan is possible any more. */
   readonly planAgain?: (() => Promise<string>) | undefined;
 }): Promise<ExitCode> {
   const { reach, plan, format, context } = parts;
@@ -48,7 +52,7 @@ export async function agreeAndCarryOut({
   }
 }
 
-/** Nothing was touched, and the plan is another one by now, or none: that is what whoever asked wants to know next. */
+/** After the cluster changed but nothing was touched, shows the new plan or why there is none. */
 async function showNewPlan(terminal: Terminal, planAgain: (() => Promise<string>) | undefined): Promise<void> {
   if (planAgain === undefined) return;
   try {

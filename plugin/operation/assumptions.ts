@@ -1,17 +1,17 @@
-/** What plans take for granted, from what was looked at. Pure. */
+/** Builds a plan's assumptions from the inspection. Pure. */
 import { defined } from '../../core/defined.ts';
 import type { Assumption, PlacedAssumption } from '../../core/operation/assumptions.ts';
 import type { NodeSurvey } from '../../core/operation/messages.ts';
 import type { Phase } from '../../core/operation/plan.ts';
 import type { MemberAnswer } from '../../core/protocol/messages.ts';
 
-/** A machine that is taken for dead, with the addresses at which its etcd would answer. */
+/** A node presumed dead, with the URLs at which its etcd would answer. */
 export interface SilentNode {
   readonly node: string;
   readonly urls: readonly string[];
 }
 
-/** Everything on a node that a plan was made of: its data, what starts it, and whether it is fenced. */
+/** Assumes that the node's data, etcd configuration and fence are unchanged since the survey. */
 export function ownAssumptions(
   { node, raft, etcd, members, configuration, fencedBy }: NodeSurvey,
   limits: Pick<Extract<Assumption, { that: 'data' }>, 'revisionAtMost' | 'newestAtMost'> = {},
@@ -33,7 +33,7 @@ export function ownAssumptions(
   return assumed.map((assumes) => ({ node, assumes }));
 }
 
-/** That the data on a node is of the member that was looked at, whoever has joined or left since. */
+/** Assumes that the node's data still belongs to the same member, whoever has joined or left since. */
 export function sameMemberAssumptions({ node, raft, etcd }: NodeSurvey): PlacedAssumption[] {
   if (raft === undefined || etcd === undefined) return [];
   const { dataDir, walDir } = etcd;
@@ -42,14 +42,14 @@ export function sameMemberAssumptions({ node, raft, etcd }: NodeSurvey): PlacedA
   return [{ node, assumes: { that: 'data', dataDir, ...wal, clusterId, memberId } }];
 }
 
-/** Seen from each of the nodes, as one may be cut off from the others. */
+/** Assumes that the dead nodes stay silent. Every node checks this, because one may be cut off from the others. */
 export function silentAssumptions(nodes: readonly string[], silent: readonly SilentNode[]): PlacedAssumption[] {
   if (silent.length === 0) return [];
   const assumes: Assumption = { that: 'silent', nodes: silent.map(({ node, urls }) => ({ node, urls: [...urls] })) };
   return nodes.map((node) => ({ node, assumes }));
 }
 
-/** The voters that have to go on while another is stopped. None where there is nobody to go on. */
+/** Assumes that these voters keep serving while another is stopped. Empty if there are none. */
 export function servingAssumptions(
   through: string | undefined,
   voters: readonly { readonly name: string; readonly clientUrls: readonly string[] }[],
@@ -61,7 +61,11 @@ export function servingAssumptions(
 
 type Listed = Pick<MemberAnswer, 'id' | 'name' | 'learner' | 'clientUrls'> & { readonly isWell: boolean };
 
-/** Assumes that the members are unchanged, and that a quorum remains. @param through the node to ask. @param leaving ids of the members that stop or leave. */
+/**
+ * Assumes that the members are unchanged, and that a quorum remains.
+ * @param through the node to ask.
+ * @param leaving IDs of the members that stop or leave.
+ */
 export function membershipAssumptions(
   through: string,
   { clusterId, members }: { readonly clusterId: string; readonly members: readonly Listed[] },
@@ -85,7 +89,7 @@ export function membershipAssumptions(
   ];
 }
 
-/** Adds assumptions to the phases that rest on them. */
+/** Adds assumptions to the phases that depend on them. */
 export function addAssumptions(
   phases: readonly Phase[],
   on: (phase: Phase, index: number) => readonly PlacedAssumption[],

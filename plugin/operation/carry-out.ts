@@ -13,24 +13,24 @@ import { OperationView } from './view.ts';
 export interface CarryOut {
   readonly reach: Reach;
   readonly plan: Plan;
-  /** What has to be sent for a step. */
+  /** Sends any data that a step needs. */
   readonly before?: (step: PlacedStep, onBytes: (doneBytes: number) => void) => Promise<void>;
-  /** Throws where it is not to go on: right before the first phase that stops something. */
+  /** Runs just before the first phase that stops something. Throw to abort. */
   readonly beforeStopping?: () => Promise<void>;
   readonly context: CommandContext;
   readonly format: OutputFormat;
-  /** Where it is still to be taken up; everywhere, unless said otherwise. */
+  /** Nodes on which the operation must still be opened. Default: all. */
   readonly takenUpOn?: readonly string[];
-  /** Where it is closed when it is done; everywhere, unless said otherwise. */
+  /** Nodes on which to close the operation when it is done. Default: all. */
   readonly closedOn?: readonly string[];
-  /** What is done already. */
+  /** Step states from an earlier run, when resuming. */
   readonly states?: ReadonlyMap<string, StepState>;
 }
 
-/** With all nodes of the installation, also those that take no part. */
+/** `everywhere` includes the nodes that take no part in the plan. */
 type CarryingOut = CarryOut & { readonly everywhere?: Reach };
 
-/** Takes an operation up on all nodes, carries it out, closes it, and says what it took. */
+/** Opens the operation on all nodes, runs it, closes it, and prints the report. */
 export async function carryOut(all: CarryOut): Promise<ExitCode> {
   const parts = { ...all, everywhere: all.reach, reach: onlyNodesOf(all) };
   const { reach, plan, context, states = new Map(), format } = parts;
@@ -49,7 +49,10 @@ export async function carryOut(all: CarryOut): Promise<ExitCode> {
   return exitCode.done;
 }
 
-/** Undoes what was begun and closes the operation. @throws {Failure} exit code 6 where that stops half-way. */
+/**
+ * Rolls back the steps that were begun and closes the operation.
+ * @throws {Failure} exit code 6 if the rollback stops half-way.
+ */
 export async function undoAndClose(parts: CarryOut, outcome: 'rolled-back' | 'withdrawn'): Promise<void> {
   const { reach, plan, context, states = new Map() } = parts;
   try {
@@ -63,7 +66,7 @@ export async function undoAndClose(parts: CarryOut, outcome: 'rolled-back' | 'wi
     throw notClosed(plan, failure, 'rollback');
 }
 
-/** All of it went well, which whoever reads of a node that is silent would not think; but nothing else begins there. */
+/** Explains that the work succeeded, but the operation is still open on a silent node and blocks new ones there. */
 function notClosed({ id }: Plan, failure: Failure, by: 'resume' | 'rollback'): Failure {
   if (!isUnreachable(failure)) return failure;
   return new Failure({
@@ -77,7 +80,7 @@ function notClosed({ id }: Plan, failure: Failure, by: 'resume' | 'rollback'): F
   });
 }
 
-/** A node that is left out is not waited for: it may be dead. */
+/** Drops nodes that the plan leaves out. They may be dead, so don't wait for them. */
 function onlyNodesOf({ reach, plan }: CarryOut): Reach {
   return { ...reach, nodes: reach.nodes.filter(({ name }) => plan.nodes.includes(name)) };
 }
@@ -101,14 +104,14 @@ function executionOf(
   };
 }
 
-/** Where nothing was touched, what was prepared is taken back, and it is as if nothing had been asked for. */
+/** If nothing was touched, removes the preparations and withdraws the operation. Otherwise explains how to continue. */
 async function withdrawOrExplain(parts: CarryOut, stopped: StoppedInPhase): Promise<Failure> {
   const { reach, plan } = parts;
-  // Also after a Ctrl-C. Each agent is given its time, and no more.
+  // A fresh signal, so that this also runs after Ctrl-C. Each request still has its own timeout.
   const { kept } = await operationOnNodes(reach, plan.id, new AbortController().signal);
   const state = stateOf(plan, new Map([...kept].map(([node, { journal }]) => [node, journal])));
   const mayHaveTouched = stopped.begun && stopped.phase.touches === true;
-  // A phase only begins when the one before is done everywhere: what a silent node may have done is known, too.
+  // A phase begins only when the previous one is done everywhere, which limits what a silent node can have done.
   const onlyPrepared = plan.phases
     .slice(0, plan.phases.indexOf(stopped.phase) + 1)
     .every((each) => each.touches !== true);
@@ -122,7 +125,7 @@ async function withdrawOrExplain(parts: CarryOut, stopped: StoppedInPhase): Prom
   );
   if (!(failure instanceof Failure)) return explainInterruption(plan, stopped, { served: false, undoing: false });
   const { reason, what, node, why, next, exit } = failure;
-  // Why it could not begin is what has to be mended, whatever became of the tidying up.
+  // Report the original failure, which is what needs fixing, even if the cleanup failed too.
   if (left !== undefined)
     return new Failure({
       reason,

@@ -17,22 +17,22 @@ export interface Watcher {
 
 export interface Execution {
   readonly reach: Reach;
-  /** All nodes of the installation: one that is left out may be back. */
+  /** All nodes of the installation, since one that was left out may have come back. */
   readonly everywhere: Reach;
   readonly plan: Plan;
   readonly watcher: Watcher;
-  /** Before a step is asked for: what has to be sent for it. */
+  /** Sends any data that a step needs, before the step runs. */
   readonly before: (step: PlacedStep) => Promise<void>;
-  /** Right before the first phase that stops something. */
+  /** Runs just before the first phase that stops something. */
   readonly beforeStopping?: (() => Promise<void>) | undefined;
   readonly signal: AbortSignal;
 }
 
-/** What went wrong in a phase: the first failure counts, and the phase says whether anything was touched. */
+/** The first failure in a phase. The phase tells callers whether anything was touched. */
 export class StoppedInPhase extends Error {
   readonly phase: Phase;
   readonly failure: unknown;
-  /** Whether a step of it was asked for in this run. */
+  /** Whether any step of the phase was started in this run. */
   readonly begun: boolean;
   constructor(phase: Phase, failure: unknown, begun = true) {
     super(`stopped in ${phase.name}`);
@@ -42,7 +42,10 @@ export class StoppedInPhase extends Error {
   }
 }
 
-/** Runs the remaining steps, phase by phase, on all nodes of a phase at once. Ctrl-C stops before the next step. @throws {StoppedInPhase} */
+/**
+ * Runs the remaining steps phase by phase, with the nodes of a phase in parallel. Ctrl-C stops before the next step.
+ * @throws {StoppedInPhase}
+ */
 export async function execute(execution: Execution, states: ReadonlyMap<string, StepState>): Promise<void> {
   for (const phase of execution.plan.phases) {
     if (phase.steps.every(({ id }) => states.get(id) === 'done')) continue;
@@ -50,7 +53,7 @@ export async function execute(execution: Execution, states: ReadonlyMap<string, 
   }
 }
 
-/** Undoes what was begun, the last phase first. @throws {StoppedInPhase} */
+/** Undoes the steps that were begun, last phase first. @throws {StoppedInPhase} */
 export async function rollBack(execution: Execution, states: ReadonlyMap<string, StepState>): Promise<void> {
   const begun = ({ id }: PlacedStep) => !['open', 'undone'].includes(states.get(id) ?? 'open');
   for (const phase of execution.plan.phases.toReversed())
@@ -76,7 +79,7 @@ async function runPhase(
         for (const step of way === 'do' ? steps : steps.reverse()) await runOneStep(execution, step, way);
       };
       if (inTurn !== true) return run();
-      // On the way back each node that can be started counts, whatever the one before did.
+      // When rolling back, continue after a failed node, because every node that can be restarted helps.
       return (before = way === 'do' ? before.then(run) : before.then(run, run));
     }),
   );
@@ -85,7 +88,9 @@ async function runPhase(
   watcher.phaseDone(phase, performance.now() - begunMs);
 }
 
-/** A barrier of its own: if one node sees a change or lacks something, no node is stopped. */
+/**
+ * Verifies a phase before any of its steps, so that no node is stopped if one node sees a change or lacks something.
+ */
 async function assertVerified(
   { reach, everywhere, plan, beforeStopping, signal }: Execution,
   phase: Phase,
@@ -121,10 +126,10 @@ async function runOneStep(execution: Execution, step: PlacedStep, way: 'do' | 'u
   watcher.done(step, tookMs, result);
 }
 
-/** These say to run the command again, which an operation that is open would refuse. */
+/** These failures advise running the command again, which the open operation would block. */
 const plannedAnew = new Set(['cluster-changed', 'link-lost']);
 
-/** Says how to go on from where an operation has stopped. */
+/** Builds the failure that tells the user how to resume or roll back. */
 export function explainInterruption(
   plan: Plan,
   { phase, failure }: StoppedInPhase,
@@ -134,7 +139,7 @@ export function explainInterruption(
   const resume = `resume it: kubectl etcd operation resume ${plan.id}`;
   const rollback = `undo it: kubectl etcd operation rollback ${plan.id}`;
   const { noWayBack, instead } = wordsOf(plan);
-  // Only a restore goes on without a node.
+  // Only a restore can continue without a node.
   const without =
     own?.node !== undefined && plan.kind === 'restore' && isUnreachable(own)
       ? `if it is gone for good and powered off: kubectl etcd operation ${undoing ? 'rollback' : 'resume'} ${plan.id} --dead ${own.node}`
@@ -145,7 +150,7 @@ export function explainInterruption(
     what: `stopped ${undoing ? 'while undoing' : 'in'} the phase "${phase.name}"${own === undefined ? '' : `: ${own.what}`}`,
     node: own?.node,
     why: own?.why ?? (own === undefined && failure instanceof Error ? failure.message : undefined),
-    // What was stopped is not planned again: it goes on, or back.
+    // A stopped operation can't be planned again; it must be resumed or rolled back.
     next: [
       own !== undefined && plannedAnew.has(own.reason) ? undefined : own?.next,
       ...(undoing ? [rollback, without] : [resume, without, forward]),

@@ -5,7 +5,7 @@ import { Failure } from '../../core/failure.ts';
 import { askAny } from '../connect/agent/ask-agents.ts';
 import type { Reach } from '../connect/agent/reach.ts';
 
-/** The nodes that must not run etcd, as the first agent that answers knows them; none where that cannot be found out. */
+/** Lists the nodes that must not run etcd, according to the first agent that answers. Empty if none answers. */
 export async function listFences(reach: Reach, signal: AbortSignal): Promise<FenceRecord[]> {
   try {
     const { register } = await askAny(reach, { target: accessPath.state, schema: accessState }, signal);
@@ -17,7 +17,7 @@ export async function listFences(reach: Reach, signal: AbortSignal): Promise<Fen
   }
 }
 
-/** What remains to be done for one of them. */
+/** Describes a fenced node and how to bring it back. */
 export function fenceLine({ node, operation, at }: FenceRecord): string {
   return (
     `${operation}   ${node} has been fenced since ${at}: its agent keeps etcd and the API server stopped, and the old data untouched. ` +

@@ -1,4 +1,4 @@
-/** What the commands about operations have in common: looking at them, and what they refuse. */
+/** Lookups and checks shared by the `operation` commands. */
 import { refusal, wrongUsage } from '../../core/failure.ts';
 import type { Reach } from '../connect/agent/reach.ts';
 import type { CommandContext, CommandInput } from '../connect/context.ts';
@@ -6,7 +6,7 @@ import { Progress } from '../report/progress.ts';
 import { gatherOperation, stateText, type Gathered } from './gather.ts';
 import { savedRevision } from './unchanged-since-saved.ts';
 
-/** What a command is given that is about one operation. */
+/** Input of a command that acts on one operation. */
 export type OfOne<Flags extends object = { readonly output?: string }> = CommandInput<Flags> & { readonly id: string };
 
 export async function connectAndRead<Found>(
@@ -20,7 +20,7 @@ export async function connectAndRead<Found>(
   return { found: await look(reach), reach };
 }
 
-/** One operation, as its nodes have it now. @throws {Failure} `unknown-operation`. */
+/** Reads one operation's current state from its nodes. @throws {Failure} `unknown-operation`. */
 export async function findOperation({ id, context, open }: Pick<OfOne, 'id' | 'context' | 'open'>) {
   return connectAndRead(context, open, async (reach) => gatherOperation(reach, id, context.signal));
 }
@@ -34,18 +34,21 @@ export function assertOpen({ plan, open, state }: Gathered): void {
   });
 }
 
-/** Whether something has been stopped, or may have been; what was merely prepared is not worth going on with, as the cluster has gone on meanwhile. */
+/**
+ * Whether anything was, or may have been, stopped. Preparations alone aren't worth resuming, because the cluster has
+ * moved on since.
+ */
 export function hasBegun({ plan, state }: Pick<Gathered, 'plan' | 'state'>): boolean {
-  // The others have ended it before anything was stopped, when one fell silent.
+  // A node went silent before anything was stopped, and the others withdrew the operation.
   const isWithdrawn = [...state.closed.values()].includes('withdrawn');
   return state.touched || (state.undoing && !isWithdrawn) || !plan.phases.some(({ touches }) => touches === true);
 }
 
 export interface Needs {
   readonly dead: readonly string[];
-  /** Of the silent ones: see needed.ts. */
+  /** The silent nodes that the operation needs; see needed-nodes.ts. */
   readonly needed: ReadonlySet<string>;
-  /** What is left to do where these are gone for good. */
+  /** Returns the advice for when these nodes are gone for good. */
   readonly nextWithout: (nodes: readonly string[]) => string;
 }
 
@@ -104,7 +107,7 @@ export function documentOf(operation: Gathered) {
   };
 }
 
-/** The commands with which an operation that is open goes on. */
+/** The commands that resume or roll back an open operation. */
 export function nextLines({ plan, state }: Gathered): string {
   const { id } = plan;
   if (!hasBegun({ plan, state }))

@@ -8,23 +8,26 @@ import { operationId } from '../../core/protocol/names.ts';
 import type { Reach } from '../connect/agent/reach.ts';
 import { allOperations, oneOperation } from './session.ts';
 
-/** An operation, joined from what its nodes keep of it. */
+/** An operation, merged from the records on its nodes. */
 export interface Gathered {
-  /** The newest that a node has. */
+  /** The newest version of the plan on any node. */
   readonly plan: Plan;
-  /** As each node that answers has it. */
+  /** Each answering node's version of the plan. */
   readonly plans: ReadonlyMap<string, Plan>;
   readonly journals: ReadonlyMap<string, readonly JournalRecord[]>;
   readonly state: OperationState;
-  /** Nodes that it concerns and that could not be asked. */
+  /** Nodes of the plan that could not be reached. */
   readonly unreached: ReadonlyMap<string, Failure>;
-  /** Nodes that it concerns and that know nothing of it: it was not taken up there. */
+  /** Nodes of the plan that have no record of the operation, because it was never opened there. */
   readonly unknown: readonly string[];
-  /** Whether there is a node where it is not closed. */
+  /** Whether the operation is still open on any node. */
   readonly open: boolean;
 }
 
-/** All operations that the agents keep, the newest first. @throws {Failure} the first node's, where no agent answers. */
+/**
+ * All operations that the agents have recorded, newest first.
+ * @throws {Failure} the first node's, if no agent answers.
+ */
 export async function gatherOperations(reach: Reach, signal: AbortSignal): Promise<Gathered[]> {
   return joinByOperation(await allOperations(reach, signal));
 }
@@ -54,7 +57,7 @@ function joinByOperation(answers: ReadonlyMap<string, readonly KeptOperation[] |
   return [...newest.values()]
     .sort((one, other) => (one.createdAt < other.createdAt ? 1 : -1))
     .map((plan) => {
-      // What a node did before the others went on without it does not count any more.
+      // Ignore the journals of nodes that have since been dropped from the plan.
       const own = new Map([...(journals.get(plan.id) ?? [])].filter(([node]) => plan.nodes.includes(node)));
       return {
         plan,
@@ -72,7 +75,7 @@ function joinByOperation(answers: ReadonlyMap<string, readonly KeptOperation[] |
     });
 }
 
-/** A node of the plan that the access file, or whoever lists the nodes, does not have. */
+/** The failure for a node of the plan that is missing from the node list (of the access file, for example). */
 function unknownAddress(node: string): Failure {
   return new Failure({
     reason: 'unknown-node',
@@ -93,7 +96,7 @@ export async function gatherOperation(reach: Reach, id: string, signal: AbortSig
   });
 }
 
-/** How an operation stands, in a few words: `done`, `stopped in check on cp1`, `rolled back`. */
+/** An operation's state in a few words: `done`, `stopped in check on cp1`, `rolled back`. */
 export function stateText({ plan, state, open, unreached }: Gathered): string {
   const outcomes = [...new Set(state.closed.values())];
   if (!open && outcomes.length > 0) return outcomes.join(', ');

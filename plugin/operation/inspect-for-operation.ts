@@ -4,16 +4,19 @@ import { operationPath } from '../../core/operation/paths.ts';
 import { askEach } from '../connect/agent/ask-agents.ts';
 import type { Reach } from '../connect/agent/reach.ts';
 
-/** What a plan is made of: everything that the agents say of their nodes, and why the others say nothing. */
+/** The input to planning: each agent's survey of its node, or why it could not be reached. */
 export interface SurveyedNodes {
   readonly surveys: readonly NodeSurvey[];
   readonly unreached: ReadonlyMap<string, Failure>;
 }
 
-/** An agent asks its node's runtime and reads its files and its programs' versions: seconds, where the machine is busy. */
+/**
+ * A survey queries the container runtime, reads files and checks program versions, which takes seconds on a busy
+ * machine.
+ */
 const lookedWithinMs = 15_000;
 
-/** Looks at every node at once, and changes nothing. One that does not answer is no failure of the look. */
+/** Surveys all nodes in parallel. Changes nothing, and doesn't fail when nodes are silent. */
 export async function surveyNodes(reach: Reach, signal: AbortSignal): Promise<SurveyedNodes> {
   const answers = await askEach(
     reach,

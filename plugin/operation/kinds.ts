@@ -1,17 +1,17 @@
-/** What differs between the kinds of operations in what a person reads of them. */
+/** User-facing wording for each kind of operation. */
 import { randomInt } from 'node:crypto';
 import type { Plan } from '../../core/operation/plan.ts';
 
 export interface KindWords {
-  /** The first letter of its ids. */
+  /** The first letter of the operation's ID. */
   readonly letter: string;
   /** `Restored in 41 s` */
   readonly done: string;
-  /** Why there is no going back any more, once a phase that serves the new state has begun. */
+  /** Why rollback is refused once a phase that serves the new state has begun. */
   readonly noWayBack: string;
-  /** What is done instead. */
+  /** What to do instead of rolling back. */
   readonly instead: string;
-  /** What would be lost by going back all the same. */
+  /** What a forced rollback would lose. */
   readonly lostByForce: string;
 }
 
@@ -41,7 +41,7 @@ const words: { readonly [Kind in Plan['kind']]: KindWords } = {
   'member-add': { letter: 'a', done: 'Added', ...added },
   'member-remove': { letter: 'm', done: 'Removed', ...removed },
   'certs-renew': { letter: 'c', done: 'Renewed', ...removed },
-  // Nothing in it is undone, and nothing has to be.
+  // A defragmentation has nothing to undo.
   defrag: { letter: 'd', done: 'Defragmented', ...removed },
 };
 
@@ -52,7 +52,7 @@ export function wordsOf({ kind }: Pick<Plan, 'kind'>): KindWords {
 /** Without letters that look like digits. */
 const idLetters = '23456789abcdefghjkmnpqrstuvwxyz';
 
-/** `r-7kq2m`: of the 28 million of a kind, none that is likely to be known already. */
+/** Returns an ID such as `r-7kq2m`. With 28 million per kind, a collision is unlikely. */
 export function newOperationId(kind: Plan['kind']): string {
   const letters = Array.from({ length: 5 }, () => idLetters[randomInt(idLetters.length)]).join('');
   return `${words[kind].letter}-${letters}`;

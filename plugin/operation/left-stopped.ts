@@ -2,8 +2,8 @@ import { allSteps, type Plan } from '../../core/operation/plan.ts';
 import type { StepState } from '../../core/operation/state.ts';
 
 /**
- * The nodes where a rollback starts nothing, because they had no data: etcd would start a new cluster. @param states of the steps before the
- * rollback. Pure.
+ * Nodes that a rollback leaves stopped because they had no data, so etcd would start a new cluster. Pure.
+ * @param states the step states before the rollback.
  */
 export function nodesLeftStopped(plan: Plan, states: ReadonlyMap<string, StepState>): string[] {
   const steps = allSteps(plan);

@@ -1,10 +1,13 @@
-/** Of the nodes that do not answer those without which an operation cannot go on, or back. Every node that answers takes part, so that none begins another one; few of them do anything. Pure. */
+/**
+ * Decides which silent nodes are needed to resume or roll back an operation. Every answering node takes part in an
+ * operation so that it can't start another, but few have steps. Pure.
+ */
 import { allSteps } from '../../core/operation/plan.ts';
 import type { Gathered } from './gather.ts';
 
 type Known = Pick<Gathered, 'plan' | 'state' | 'unreached'>;
 
-/** Those that have a step which is not done, by all that is known. What one that is silent has done is not. */
+/** The silent nodes that have a step not known to be done. */
 export function neededToResume({ plan, state, unreached }: Known): ReadonlySet<string> {
   return new Set(
     allSteps(plan).flatMap(({ id, node }) => (unreached.has(node) && state.steps.get(id) !== 'done' ? [node] : [])),
@@ -24,7 +27,10 @@ export function neededToRollBack({ plan, state, unreached }: Known): ReadonlySet
   return needed;
 }
 
-/** Those that are silent, not declared dead, and not needed: they are left out for now, and keep the operation open until they are told. */
+/**
+ * Silent nodes that are neither needed nor declared dead. They are skipped for now, and keep the operation open until
+ * it is closed there.
+ */
 export function unneededSilentNodes(
   { unreached }: Known,
   needed: ReadonlySet<string>,

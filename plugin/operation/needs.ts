@@ -58,7 +58,7 @@ export async function requireNeeds(
   return warnings;
 }
 
-/** The same before a plan is shown: prints the warnings. */
+/** Like `requireNeeds`, but prints the warnings. Runs before a plan is shown. */
 export async function checkAndWarn(
   reach: Reach,
   requests: ReadonlyMap<string, NeedsRequest>,

@@ -1,4 +1,4 @@
-/** A certificate of etcd and its key that an operation issues, and puts in the place of what is there. Pure. */
+/** Describes an etcd certificate and key that an operation issues to replace the existing pair. Pure. */
 import {
   clientNames,
   clientProfile,
@@ -13,7 +13,7 @@ import { hostOf } from '../../core/url.ts';
 export type IssuedPair = StepOf<'issue-certificates'>['pairs'][number];
 export type ExchangedPair = StepOf<'exchange-certificates'>['pairs'][number];
 
-/** What signs it: peers may have an authority of their own. */
+/** The CA that signs certificates of this role. Peer certificates may have their own CA. */
 export function authorityFor(
   role: CertificateRole,
   certificates: readonly CertificateReport[],
@@ -22,7 +22,7 @@ export function authorityFor(
   return own ?? certificates.find((each) => each.role === 'etcd-ca');
 }
 
-/** What it says where there is none to be like. */
+/** The default profile, for when there is no existing certificate to copy from. */
 export function profileFor(
   role: CertificateRole,
   node: string,

@@ -1,11 +1,11 @@
-/** On which nodes an operation is taken up that was planned from what the doctor sees. Pure. */
+/** Chooses the nodes on which to open an operation that was planned from the doctor's observation. Pure. */
 import { refusal, type Failure } from '../../core/failure.ts';
 import { examined, type ExaminedNode } from '../inspect/facts.ts';
 import type { Observation } from '../inspect/inspection.ts';
 
 /**
- * All nodes that answer, so that no other operation can begin. Not fenced ones: everything is stopped there. @throws {Failure} `operation-open`, exit
- * code 5.
+ * All answering nodes, so that no other operation can begin, except fenced ones, where everything is stopped.
+ * @throws {Failure} `operation-open`, exit code 5.
  */
 export function participatingNodes(observation: Pick<Observation, 'nodes'>): string[] {
   const nodes = examined(observation).filter(({ examination }) => examination.fencedBy === undefined);

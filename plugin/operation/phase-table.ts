@@ -1,7 +1,7 @@
 import type { Plan } from '../../core/operation/plan.ts';
 import { renderTable } from '../report/table.ts';
 
-/** The phases of a plan, a line each: what a person reads before saying yes. */
+/** One line per phase, shown before the confirmation prompt. */
 export function phaseTable({ phases }: Pick<Plan, 'phases'>): string[] {
   const rows = phases.map(({ name, what, steps }, at) => ({
     phase: `${at + 1} ${name}`,

@@ -1,4 +1,4 @@
-/** What plans of all kinds are put together from. Pure. */
+/** Building blocks for all kinds of plans. Pure. */
 import { posix } from 'node:path';
 import { defined } from '../../core/defined.ts';
 import type { NodeSurvey } from '../../core/operation/messages.ts';
@@ -7,14 +7,17 @@ import type { Step } from '../../core/operation/steps.ts';
 import type { DataPlaces } from '../../core/operation/places.ts';
 import type { Workload } from '../../core/operation/workload.ts';
 
-/** Enough: etcd has everything acknowledged in its write-ahead log, and open streams would use up any longer time. */
+/**
+ * Short, because etcd has all acknowledged writes in its write-ahead log, and open streams would use up any longer
+ * period.
+ */
 export const graceSeconds = 2;
 
 export const touchesNode = { touches: true };
 
 export type Steps = readonly { readonly node: string; readonly does: Step }[];
 
-/** Ids are `PHASE.NODE.KIND`: unique as long as the names of a plan's phases are. */
+/** Step IDs are `PHASE.NODE.KIND`, and are unique as long as phase names are. */
 export function phaseOf(
   name: string,
   what: string,
@@ -34,13 +37,13 @@ export const isEtcd = ({ component }: Workload) => component === 'etcd';
 export const isApiServer = ({ component }: Workload) => component === 'kube-apiserver';
 export const isControlPlane = (workload: Workload) => !isEtcd(workload);
 
-/** Whether an operation can tell etcd other flags: in its static manifest, or among its unit's variables. */
+/** Whether an operation can change etcd's flags, in its static pod manifest or its unit's environment. */
 export function isConfigurable(workload: Workload): boolean {
   if (!isEtcd(workload) || workload.by === 'process') return false;
   return workload.by === 'static-pod' || workload.configuration !== undefined;
 }
 
-/** With the operation's own place for the manifest, or for what a unit reads. */
+/** Gives the workload's set-aside manifest or unit configuration a path specific to this operation. */
 export function withOwnAside(id: string, workload: Workload): Workload {
   const own = (aside: string) => posix.join(posix.dirname(aside), id, posix.basename(aside));
   if (workload.by === 'process') return workload;
@@ -49,7 +52,7 @@ export function withOwnAside(id: string, workload: Workload): Workload {
   return { ...workload, ...(workload.by === 'static-pod' ? { aside: own(workload.aside) } : {}), ...configured };
 }
 
-/** With the operation's own folders beside the data. */
+/** Adds this operation's own folders next to the data directories. */
 export function placesFor(
   id: string,
   { dataDir, walDir, besideData, besideWal }: NonNullable<NodeSurvey['places']>,

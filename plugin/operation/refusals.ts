@@ -1,10 +1,10 @@
-/** Why operations do not begin: what several kinds of them have in common. */
+/** Refusals shared by several kinds of operations. */
 import { exitCode, refusal, type Failure } from '../../core/failure.ts';
 import type { NodeSurvey } from '../../core/operation/messages.ts';
 import { failureFrom } from '../../core/protocol/failure-record.ts';
 import { asksForUser, wantsUserDetails } from '../../core/protocol/wants-user.ts';
 
-/** All reasons at once: three nodes that lack room are one trip to three machines and not three. */
+/** Reports all reasons together, so that the user can fix them in one go. */
 export function combineRefusals(what: string, reasons: readonly Failure[]): Failure {
   const [first, ...others] = reasons;
   if (first === undefined) throw new Error('nothing to refuse');
@@ -17,7 +17,7 @@ export function combineRefusals(what: string, reasons: readonly Failure[]): Fail
   });
 }
 
-/** What a node's agent has found. */
+/** Turns the obstacles that a node's agent found into refusals. */
 export function foundInTheWay(
   node: string,
   records: readonly (NodeSurvey['obstacles'][number] | undefined)[],
@@ -50,7 +50,7 @@ export function openOperation({ node, openOperation: id }: NodeSurvey): Failure[
   ];
 }
 
-/** Who is left out is told by these to stay so. */
+/** An agent must be enrolled to tell left-out nodes that they are fenced. */
 export function unableToFence({ node, enrolled }: NodeSurvey): Failure[] {
   if (enrolled !== false) return [];
   return [
@@ -65,8 +65,8 @@ export function unableToFence({ node, enrolled }: NodeSurvey): Failure[] {
 }
 
 /**
- * With authentication on, etcd may withhold its status: it could have a quorum, and no step could ask it anything. Older agents pass on only etcd's
- * message, under another reason.
+ * With authentication on, etcd may withhold its status: it could still have a quorum, and no step could query it. Older
+ * agents report this under another reason, so check etcd's message too.
  */
 export function refusedByEtcd(nodes: readonly Pick<NodeSurvey, 'node' | 'silent'>[]): Failure | undefined {
   for (const { node, silent } of nodes) {

@@ -9,7 +9,7 @@ import { formatDuration, formatShare, formatSize } from '../report/units.ts';
 import { wordsOf } from './kinds.ts';
 import { operationOnNodes } from './session.ts';
 
-/** What an operation took, when it is done. */
+/** Prints the timings and warnings of a finished operation. */
 export async function printReport(parts: {
   readonly reach: Reach;
   readonly plan: Plan;
@@ -56,7 +56,7 @@ export async function printReport(parts: {
     took.apiServerDownMs === undefined ? '' : `API server down ${formatDuration(took.apiServerDownMs)}`,
     took.etcdDownMs === undefined ? '' : `etcd down ${formatDuration(took.etcdDownMs)}`,
   ].filter(Boolean);
-  // Unknown where a node that had a part in the end does not answer any more.
+  // Unknown if a node that took part in the last phase no longer answers.
   const whole = took.wholeMs === undefined ? '' : ` in ${formatDuration(took.wholeMs)}`;
   terminal.print(
     `${wordsOf(plan).done}${whole}${downtimes.length === 0 ? '' : `: ${downtimes.join(', ')}`}. ` +
@@ -80,7 +80,7 @@ function keptText(plan: Plan): string {
   return kept === undefined ? '' : `; ${kept} kept on the nodes: kubectl etcd kept list`;
 }
 
-/** From this share of its quota on: a few writes more, and it takes none. */
+/** Warn from this share of the quota, when the database is close to refusing writes. */
 const fullShare = 0.8;
 
 function quotaWarning({ name, afterBytes, quotaBytes }: Defragmented['members'][number]): string[] {

@@ -4,7 +4,10 @@ import type { MemberAnswer } from '../../core/protocol/messages.ts';
 import type { Reach } from '../connect/agent/reach.ts';
 import { lookAtCluster } from '../inspect/inspect-cluster.ts';
 
-/** Every member that one of those that answer lists, of whichever cluster it is, and whether it answered one of them: an etcd may run where its agent is silent. */
+/**
+ * Lists every member known to any answering node, in any cluster, with its status if it answered. An etcd may be
+ * running even though its agent is silent.
+ */
 export async function listSeenMembers(
   reach: Reach,
   silent: readonly string[],
@@ -23,7 +26,7 @@ export async function listSeenMembers(
   }
 }
 
-/** A person's word is all that there is for a node that is silent; for one whose etcd answers the other members there is better. @throws {Failure} */
+/** We trust the user that a silent node is dead, unless its etcd still answers the other members. @throws {Failure} */
 export async function assertSilent(
   reach: Reach,
   plan: Plan,

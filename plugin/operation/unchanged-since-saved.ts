@@ -3,12 +3,12 @@ import type { Reach } from '../connect/agent/reach.ts';
 import type { Gathered } from './gather.ts';
 import { surveyNodes } from './inspect-for-operation.ts';
 
-/** What the step `safeguard` has to say; that of the new data is no revision of the cluster. */
+/** Matches the result of the `safeguard` step only; the new data's revision isn't the cluster's. */
 const savedResult = v.object({ revision: v.number(), clusterId: v.string() });
-/** Of an etcd that nobody has ever written to. */
+/** The revision of an etcd that has never been written to. */
 const emptyRevision = 1;
 
-/** The newest revision when an operation saved what was there, before it stopped anything; undefined where it has not come to that. */
+/** The highest revision in the safety snapshots taken before anything was stopped; undefined if there are none yet. */
 export function savedRevision({ journals }: Pick<Gathered, 'journals'>): number | undefined {
   const revisions = [...journals.values()].flat().flatMap((record) => {
     const result = record.event === 'done' ? v.safeParse(savedResult, record.result) : undefined;
@@ -17,7 +17,10 @@ export function savedRevision({ journals }: Pick<Gathered, 'journals'>): number 
   return revisions.length === 0 ? undefined : Math.max(...revisions);
 }
 
-/** Whether all nodes of the operation say that nothing was written since. One that cannot say so may have been written to. */
+/**
+ * Whether every node of the operation confirms that nothing was written since the safety snapshot. A node that can't
+ * tell counts as changed.
+ */
 export async function isUnchangedSinceSaved(reach: Reach, found: Gathered, signal: AbortSignal): Promise<boolean> {
   const revision = savedRevision(found);
   if (revision === undefined) return false;

@@ -1,4 +1,4 @@
-/** Whether what a phase assumes of the cluster still holds, by all nodes that can tell and by this machine: nothing of it begins before. */
+/** Checks that a phase's assumptions still hold, on the nodes and from this machine, before any of its steps begin. */
 import * as v from 'valibot';
 import { Failure, refusal } from '../../core/failure.ts';
 import { verifyPath } from '../../core/operation/paths.ts';
@@ -8,11 +8,11 @@ import { askAgent } from '../connect/agent/ask-agents.ts';
 import { nodeNamed, type Reach } from '../connect/agent/reach.ts';
 import { isUnreachable, ignoreUnknownRequest, retryWhileUnreachable } from './session.ts';
 
-/** Members elect, and files of an etcd that was just stopped come to rest. */
+/** Allows for a leader election, and for a just-stopped etcd's files to settle. */
 const verifiedWithinMs = 60_000;
 const answerWithinMs = 2_000;
 
-/** @throws {Failure} `cluster-changed`, exit code 5; why a node was not reached. */
+/** @throws {Failure} `cluster-changed`, exit code 5; a node's connection error. */
 export async function verifyPhase(reach: Reach, { id }: Plan, phase: Phase, signal: AbortSignal): Promise<void> {
   const { assumes = [] } = phase;
   if (assumes.length === 0) return;
@@ -33,7 +33,7 @@ export async function verifyPhase(reach: Reach, { id }: Plan, phase: Phase, sign
   ]);
 }
 
-/** A node that the others cannot see may be seen from here. */
+/** A node that the other nodes can't reach may still be reachable from this machine. */
 async function assertSilentFromHere(reach: Reach, node: string, signal: AbortSignal): Promise<void> {
   const known = reach.nodes.find(({ name }) => name === node);
   if (known === undefined) return;

@@ -7,7 +7,9 @@ import type { Watcher } from './execute.ts';
 const redrawMs = 100;
 const toldAfterMs = 5_000;
 
-/** The progress of an operation. On a terminal, a live list of the nodes; else a line when a phase begins and when it ends. */
+/**
+ * Shows an operation's progress: a live list of nodes on a terminal, otherwise a line when each phase begins and ends.
+ */
 export class OperationView implements Watcher, Disposable {
   readonly #terminal: Terminal;
   readonly #columns: number;
@@ -20,7 +22,7 @@ export class OperationView implements Watcher, Disposable {
   readonly #interrupted: () => void;
   readonly #told = new Map<string, { readonly text: string; readonly atMs: number }>();
 
-  /** @param signal of Ctrl-C: what runs goes on to its end, and whoever pressed it is told so at once. */
+  /** @param signal Ctrl-C. Running steps still finish, and the user is told so immediately. */
   constructor(terminal: Terminal, plan: Plan, signal: AbortSignal) {
     this.#terminal = terminal;
     this.#columns = Math.max(...plan.phases.map(({ name }) => name.length)) + 3;
@@ -69,7 +71,7 @@ export class OperationView implements Watcher, Disposable {
     this.#terminal.showLive([]);
   }
 
-  /** Without a terminal: what takes its time, and not every word of it. */
+  /** Without a terminal, prints only for slow steps, and at a limited rate. */
   #tell(node: string, text: string): void {
     const told = this.#told.get(node);
     const nowMs = performance.now();

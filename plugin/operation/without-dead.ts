@@ -1,4 +1,7 @@
-/** How an operation goes on, or back, when a node is gone for good in its middle. Pure: from the plan and from what the journals that are left say. */
+/**
+ * Rewrites a plan to resume or roll back after a node is lost for good mid-operation. Pure: uses only the plan and the
+ * surviving journals.
+ */
 import { refusal } from '../../core/failure.ts';
 import { allSteps, stepsOn, type Phase, type PlacedStep, type Plan } from '../../core/operation/plan.ts';
 import type { OperationState, StepState } from '../../core/operation/state.ts';
@@ -10,8 +13,10 @@ type States = ReadonlyMap<string, StepState>;
 type Named = Pick<ClusterIdentity['members'][number], 'id' | 'name' | 'peerUrls'>;
 
 /**
- * Continues a restore without dead nodes: drops their steps, moves shared steps to other nodes, fences them, and removes them from the new cluster.
- * @param states of the steps on the remaining nodes. @throws {Failure} `all-nodes-needed`, `not-prepared`, `no-quorum-left`.
+ * Continues a restore without dead nodes: drops their steps, moves shared steps to other nodes, fences them, and
+ * removes them from the new cluster.
+ * @param states the step states on the remaining nodes.
+ * @throws {Failure} `all-nodes-needed`, `not-prepared`, `no-quorum-left`.
  */
 export function withoutDead(plan: Plan, dead: readonly string[], states: States): Plan {
   const living = plan.nodes.filter((node) => !dead.includes(node));
@@ -24,7 +29,7 @@ export function withoutDead(plan: Plan, dead: readonly string[], states: States)
   const version = (plan.version ?? 1) + 1;
   const label = dead.join('-');
   const begun = ({ id, node }: PlacedStep) => living.includes(node) && (states.get(id) ?? 'open') !== 'open';
-  /** A phase is a barrier: when a later one has begun, it is done, on those that are dead as well. */
+  /** Phases are barriers: once a later phase has begun, this one is done on the dead nodes too. */
   const isPassed = (name: string) => {
     const at = plan.phases.findIndex((phase) => phase.name === name);
     return plan.phases.slice(at + 1).some(({ steps }) => steps.some(begun));
@@ -37,11 +42,11 @@ export function withoutDead(plan: Plan, dead: readonly string[], states: States)
     const id = `${phase}.${node}.${does.kind}${same === 0 ? '' : same + 1}-without-${label}`;
     newSteps.set(phase, [...before, { id, node, does }]);
   };
-  // Also those whom one that is dead now was to remove: whether it has is not known.
+  // Repeat any member removals assigned to the dead nodes, since we can't tell whether they happened.
   const removed = allSteps(plan).flatMap(({ node, does }) =>
     dead.includes(node) && does.kind === 'member-remove' ? [does.member] : [],
   );
-  // By each, as in every plan: whoever is left can lift it.
+  // Every node records the fence, as in any plan, so that any survivor can lift it.
   for (const node of living) add('fence', node, { kind: 'fence', nodes: [...dead], by: plan.by });
   for (const member of [...gone, ...removed]) add('remove-members', first, { kind: 'member-remove', member });
 
@@ -92,13 +97,16 @@ export function withoutDead(plan: Plan, dead: readonly string[], states: States)
   };
 }
 
-/** What of a plan concerns these nodes. */
+/** The plan with only these nodes' steps. */
 export function restrictedTo(plan: Plan, nodes: readonly string[]): Plan {
   const phases = plan.phases.map((phase) => ({ ...phase, steps: nodes.flatMap((node) => stepsOn(phase, node)) }));
   return { ...plan, nodes: [...nodes], phases: phases.filter(({ steps }) => steps.length > 0) };
 }
 
-/** Whether an API server may have served the new data, including on dead nodes: there, if everything before that phase is done elsewhere. */
+/**
+ * Whether an API server may have served the new data. A dead node may have, if all earlier phases are done on the other
+ * nodes.
+ */
 export function mayHaveServed(plan: Plan, dead: readonly string[], { steps, served }: OperationState): boolean {
   if (served) return true;
   const at = plan.phases.findIndex((phase) => phase.servesNewData === true && hasStepOn(plan, phase.name, dead));
@@ -116,7 +124,7 @@ function assertRestore({ id, kind }: Plan, dead: readonly string[]): void {
   });
 }
 
-/** What is left for an operation that does not go on without nodes that are gone for good. The last one always goes. */
+/** Advice for an operation that cannot continue without its dead nodes. The last option always works. */
 export function nextWithoutNodes(id: string, dead: readonly string[]): string[] {
   return [
     `kubectl etcd operation rollback ${id} --dead ${dead.join(',')}`,
@@ -135,7 +143,9 @@ function assertPrepared(left: Plan, dead: readonly string[], states: States): vo
   });
 }
 
-/** The data that was built knows all members of the plan: a majority of them has to be there for it to serve, and to let the others go. */
+/**
+ * The restored data lists every member of the plan, so a majority of them must survive to serve and to remove the rest.
+ */
 function assertQuorum(plan: Plan, living: readonly string[], dead: readonly string[], states: States): void {
   const removed = allSteps(plan).flatMap(({ id, does }) =>
     does.kind === 'member-remove' && states.get(id) === 'done' ? [does.member] : [],
@@ -153,7 +163,7 @@ function assertQuorum(plan: Plan, living: readonly string[], dead: readonly stri
   });
 }
 
-/** Of the new cluster, as it was built. */
+/** The members of the new cluster, as built. */
 function identityOf(plan: Plan): readonly Named[] {
   for (const { does } of allSteps(plan)) if (does.kind === 'build') return does.identity.members;
   return [];
@@ -170,7 +180,7 @@ function nodeOf(plan: Plan, member: string): string {
   return allSteps(plan).find(({ does }) => does.kind === 'build' && does.name === member)?.node ?? member;
 }
 
-/** What is asked of the members together, of those that are left. */
+/** Rewrites a cluster-wide step for the surviving members. Undefined for other steps. */
 function withoutMembers(does: Step, gone: readonly Named[]): Step | undefined {
   if (does.kind === 'disarm' || does.kind === 'write') return does;
   if (does.kind !== 'check' && does.kind !== 'defragment') return undefined;
@@ -181,7 +191,7 @@ function withoutMembers(does: Step, gone: readonly Named[]): Step | undefined {
   return { ...does, endpoints, identity: { ...does.identity, members } };
 }
 
-/** The step that starts the API server of a node, with the others of its control plane or without. */
+/** A step that starts only the node's API server, derived from its `start` step. */
 function apiServerOn(plan: Plan, node: string): StepOf<'start'> | undefined {
   for (const { node: on, does } of allSteps(plan))
     if (on === node && does.kind === 'start' && does.apiServer !== undefined)
@@ -193,7 +203,7 @@ function hasStepOn(plan: Plan, name: string, nodes: readonly string[]): boolean 
   return plan.phases.some((phase) => phase.name === name && phase.steps.some(({ node }) => nodes.includes(node)));
 }
 
-/** With the phases for what is new, where they belong: the fence before anything is started, the removal before the check. */
+/** Inserts the extra phases: `fence` before anything starts, and `remove-members` before the check. */
 function withPhases({ phases }: Plan): Phase[] {
   const has = (name: string) => phases.some((phase) => phase.name === name);
   return phases.flatMap((phase) => [

@@ -24,11 +24,11 @@ test.each([
   ['on cp1: journalctl -u kubelet -n 50', 'on cp1: journalctl -u rke2-server -n 50'],
 ])('%s', (command, expected) => {
   expect(advised('rke2', command)).toEqual([expected]);
-  // Where nobody else owns the files, it is said as it is.
+  // Without an installer, the advice is unchanged.
   expect(advised(undefined, command)).toEqual([command]);
 });
 
-test('what is about the flags of files alone is not said where these are written anew', () => {
+test('drops findings about flags in files that the installer regenerates', () => {
   for (const installer of Object.keys(guides) as Installer[])
     expect(advised(installer, 'edit it', 'initial-cluster-alone')).toEqual([]);
   expect(advised(undefined, 'edit it', 'initial-cluster-alone')).toEqual(['edit it']);

@@ -21,7 +21,7 @@ test.each([
   expect(snapshotFileName(title)).toBe(name);
 });
 
-test('kOps: a backup as etcd-manager keeps them; nothing is left of one that was interrupted', async () => {
+test("writes a kOps backup in etcd-manager's format, and leaves nothing behind when interrupted", async () => {
   const from = join(work, 'snapshot');
   const bytes = randomBytes(3_000_000);
   writeFileSync(from, bytes);

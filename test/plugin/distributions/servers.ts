@@ -12,7 +12,7 @@ const sites: Readonly<Record<Installer, Partial<HandoverSite>>> = {
   kops: { dataDir: '/mnt/master-vol-1/data', backupStore: 's3://backups/k8s.example.com/backups/etcd/main' },
 };
 
-/** cp1, cp2 and so on; those of k3s and RKE2 join cp1, as the servers of a cluster do that was installed by the manual. */
+/** Builds cp1, cp2 and so on. K3s and RKE2 servers join cp1, as in an installation that follows the manual. */
 export function serverOfTest(installer: Installer, number: number, more: Partial<HandoverSite> = {}): Server {
   const name = `cp${number}`;
   const joins =

@@ -11,7 +11,7 @@ import { examination } from '../commands/doctor/observations.ts';
 const reachWithinMs = 100;
 const answer = examination(0, { member: undefined });
 
-test('an agent that is reached in time may take longer to answer; one that is not is silent', async () => {
+test('applies the connect timeout only to connecting, not to the response', async () => {
   const late = async () => {
     await sleep(3 * reachWithinMs);
     return { json: answer };

@@ -108,7 +108,7 @@ test.each(cases)('$is', ({ name, urls, nodes, found = {}, then }) => {
   expect(joinMembersToNodes(reply, places, reports).get(member.id)).toBe(then);
 });
 
-test("the answering agent's own member is on its node, whatever its name", () => {
+test("maps the answering agent's own member to its node, whatever the member's name", () => {
   const reply = membersOf(['strange leader']);
   expect(joinMembersToNodes(reply, [{ name: 'cp1', addresses: [] }], new Map()).get('a001')).toBe('cp1');
 });

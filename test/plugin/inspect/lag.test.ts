@@ -1,4 +1,4 @@
-/** A follower that the others leave behind, told from one that catches up. */
+/** Distinguishes a follower that is stuck behind from one that is catching up. */
 import { describe, expect, test } from '@jest/globals';
 import { Failure } from '../../../core/failure.ts';
 import type { NodeExamination } from '../../../core/protocol/inspection.ts';
@@ -8,7 +8,7 @@ import { found, member, observed, rulesIn } from '../commands/doctor/observation
 
 const names = ['cp1', 'cp2', 'cp3'];
 
-/** cp1 leads and is at entry 50,000; cp3 has applied up to `applied`, and confirms no read within its time. */
+/** cp1 leads at index `leader`. cp3 has applied up to `applied`, and its reads time out. */
 function cluster(applied: number, leader: number, more: Partial<NodeExamination> = {}, hears = 'a001') {
   const at = (index: number) => ({ raftIndex: leader, raftAppliedIndex: index });
   return observed([
@@ -35,7 +35,7 @@ function seenBy({ nodes: [first] }: Observation) {
 }
 
 describe('a member that is far behind', () => {
-  test('and stays so is to join anew', () => {
+  test('should be rejoined if it stays behind', () => {
     const observation = lookedAtTwice([48_600, 50_000], [48_900, 50_310]);
     expect(rulesIn(observation)).toEqual(['warning member-stays-behind cp3']);
     const { evidence, commands } = found(observation, 'member-stays-behind');
@@ -46,14 +46,14 @@ describe('a member that is far behind', () => {
   test.each([
     ['it catches up', lookedAtTwice([48_600, 50_000], [49_400, 50_310])],
     ['it is being sent a snapshot', lookedAtTwice([100, 50_000], [100, 50_310], { receivesSnapshot: true })],
-    ['nobody knows whether it is', lookedAtTwice([100, 50_000], [100, 50_310], { receivesSnapshot: undefined })],
-    ['nobody has looked again', cluster(100, 50_000)],
-    ['it hears no leader', { ...cluster(100, 50_000, {}, '0'), later: seenBy(cluster(100, 50_310, {}, '0')) }],
-  ])('is left alone where %s', (_, observation) => {
+    ['it may be receiving a snapshot', lookedAtTwice([100, 50_000], [100, 50_310], { receivesSnapshot: undefined })],
+    ['there was no second look', cluster(100, 50_000)],
+    ['it knows no leader', { ...cluster(100, 50_000, {}, '0'), later: seenBy(cluster(100, 50_310, {}, '0')) }],
+  ])('is not reported as stuck when %s', (_, observation) => {
     expect(rulesIn(observation)).toEqual(['warning reads-unconfirmed cp3']);
   });
 
-  test('is what makes it worth to look again', () => {
+  test('triggers a second look from 1,000 entries on', () => {
     const seen = (applied: number) => farBehindIn(seenBy(cluster(applied, 50_000)) ?? { members: [] });
     expect(seen(49_000)).toEqual([{ id: 'a003', entries: 1_000 }]);
     expect(seen(49_001)).toEqual([]);

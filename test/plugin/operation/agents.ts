@@ -1,6 +1,6 @@
 /**
- * The agent's side of operations as it is, in this process: its store, its runner and its routes over HTTP/2 on a unix socket, without an etcd.
- * `stop` and `start` are an agent that dies and one that comes after it; what is on its disk stays.
+ * Runs the agent's real operation store, runner and routes in this process, over HTTP/2 on unix sockets, without etcd.
+ * `stopOne` and `startOne` simulate a crash and a restart; the agent's files survive.
  */
 import { mkdirSync, mkdtempSync, rmSync, writeFileSync } from 'node:fs';
 import type { Http2Server, ServerHttp2Session } from 'node:http2';
@@ -45,11 +45,11 @@ export class Agents implements AsyncDisposable {
   readonly folder = mkdtempSync('/tmp/keo-');
   readonly nodes: readonly string[];
   readonly #running = new Map<string, { server: Http2Server; sessions: Set<ServerHttp2Session> }>();
-  /** What a `receive` step from another node waits for; at once where it is not said. */
+  /** Promises that hold up `receive` steps. A step without a gate runs immediately. */
   readonly gates = new Map<string, Promise<Buffer>>();
-  /** What a node waits for before it says that it has taken an operation up. */
+  /** Promises that delay a node's response to opening an operation. */
   readonly answers = new Map<string, Promise<unknown>>();
-  /** Requests for a file of another node, as `n2 one.db`. */
+  /** The files requested from peers, such as `n2 one.db`. */
   readonly fetched: string[] = [];
   readonly screen = openScreen();
 
@@ -95,7 +95,7 @@ export class Agents implements AsyncDisposable {
     this.#running.set(node, { server, sessions });
   }
 
-  /** Cuts every connection; a step that runs is forgotten with the agent, as its gate may never open. */
+  /** Cuts every connection. A running step is abandoned, since its gate may never open. */
   async stopOne(node: string): Promise<void> {
     const running = this.#running.get(node);
     if (running === undefined) return;
@@ -119,7 +119,7 @@ export class Agents implements AsyncDisposable {
     return new OperationStore({ stateDirectory: join(this.folder, node), node });
   }
 
-  /** `begun one, done one, closed done`; undefined where the operation is not known. */
+  /** The journal as text, such as `begun one, done one, closed done`; undefined for an unknown operation. */
   async journal(node: string, { id }: Plan): Promise<string | undefined> {
     const kept = await this.store(node)
       .read(id)

@@ -1,4 +1,6 @@
-/** Operations carried out against the agent's own routes, over HTTP/2: the lock, the barriers, what stops half-way and how it goes on. */
+/**
+ * Runs operations against the agent's real routes over HTTP/2: locking, barriers, interruption, resume and rollback.
+ */
 import { afterEach, beforeEach, describe, expect, test } from '@jest/globals';
 import { renameSync } from 'node:fs';
 import { join } from 'node:path';
@@ -20,7 +22,7 @@ const plan = planWith('r-2222', 'a: n1 n2 n3', 'b!: n1 n2', 'c!: n3 n1', 'd!!: n
 const other = planWith('r-3333', 'a: n1 n2 n3');
 
 let agents: Agents;
-/** The gates that are shut, by `n1 a`. */
+/** The closed gates, keyed like `n1 a`. */
 let shut: Map<string, PromiseWithResolvers<Buffer>>;
 
 beforeEach(async () => {
@@ -38,7 +40,7 @@ function shutGate(gate: string): PromiseWithResolvers<Buffer> {
   return made;
 }
 
-/** What comes is not what was announced: the step fails. */
+/** Makes the step fail by delivering the wrong file. */
 function spoil(gate: string): void {
   agents.gates.set(gate, Promise.resolve(Buffer.from('another file')));
 }
@@ -57,8 +59,8 @@ const parts = (id: string) => ({
 });
 const takeUpAll = async (of: Plan) => takeUp(await agents.reach(), of, { nodes: of.nodes, by: 'anna', signal });
 
-describe('carried out', () => {
-  test('phase by phase, each done on all of its nodes before the next begins', async () => {
+describe('running an operation', () => {
+  test('finishes each phase on all nodes before starting the next', async () => {
     const slow = shutGate('n2 a');
     const ended = run();
     await until(() => agents.fetched.length === 3);
@@ -75,7 +77,7 @@ describe('carried out', () => {
     ]);
   });
 
-  test('an agent that dies in a step, and comes again: the step is done again, and nobody is asked', async () => {
+  test('reruns a step without prompting when its agent dies and restarts', async () => {
     shutGate('n2 a');
     const ended = run();
     await until(() => agents.fetched.includes('n2 a'));
@@ -87,7 +89,7 @@ describe('carried out', () => {
     expect((await journals())[1]).toBe('begun a.n2, begun a.n2, done a.n2, begun b.n2, done b.n2, closed done');
   });
 
-  test('interrupted while an agent does not answer: it is waited for no longer, and how to go on without it is said', async () => {
+  test('stops waiting for a silent agent on Ctrl-C, and says how to resume without it', async () => {
     shutGate('n2 b');
     const interrupted = new AbortController();
     const ended = run(plan, interrupted.signal);
@@ -101,10 +103,10 @@ describe('carried out', () => {
       node: 'n2',
       next: expect.stringContaining('kubectl etcd operation resume r-2222 --dead n2') as unknown,
     });
-    // The test's timeout is below the 40 s that a lost agent is waited for without the interrupt.
+    // This timeout is shorter than the 40 s that we would wait for a lost agent without the interrupt.
   }, 35_000);
 
-  test('interrupted: what runs goes on to its end, and nothing new begins', async () => {
+  test('lets running steps finish on Ctrl-C, and starts no new ones', async () => {
     const slow = shutGate('n1 b');
     const interrupted = new AbortController();
     const ended = run(plan, interrupted.signal);
@@ -125,8 +127,8 @@ describe('carried out', () => {
   });
 });
 
-describe('one at a time', () => {
-  test('refused by the second node, it is given back on the first; what is open there stays', async () => {
+describe('one operation at a time', () => {
+  test("withdraws from the first node if the second refuses, leaving the second's open operation alone", async () => {
     await takeUp(await agents.reach(), other, { nodes: ['n2'], by: 'ben', signal });
     await expect(run()).rejects.toMatchObject({ reason: 'operation-open', node: 'n2', exit: 5 });
     expect(await journals()).toEqual(['closed withdrawn', undefined, undefined]);
@@ -134,13 +136,13 @@ describe('one at a time', () => {
     expect(agents.fetched).toEqual([]);
   });
 
-  test('a node that is not there is a refusal, too', async () => {
+  test('withdraws if a node is unreachable', async () => {
     await agents.stopOne('n3');
     await expect(run()).rejects.toMatchObject({ reason: 'agent-unreachable', node: 'n3' });
     expect(await journals()).toEqual(['closed withdrawn', 'closed withdrawn', undefined]);
   });
 
-  test('Ctrl-C while a node is taking it up: it is given back there, too, though the answer was never heard', async () => {
+  test('on Ctrl-C while opening, also withdraws from the node whose response never arrived', async () => {
     const answer = Promise.withResolvers<undefined>();
     agents.answers.set('n2', answer.promise);
     const interrupted = new AbortController();
@@ -154,7 +156,7 @@ describe('one at a time', () => {
     for (const node of agents.nodes) expect(await agents.store(node).open()).toBeUndefined();
   });
 
-  test('two plugins at once: one of them, and of the other nothing is left open', async () => {
+  test('lets one of two concurrent operations run, and leaves nothing of the other open', async () => {
     const both = [plan, other];
     const ended = await Promise.allSettled(both.map((each) => run(each)));
     const won = ended.findIndex(({ status }) => status === 'fulfilled');
@@ -167,7 +169,7 @@ describe('one at a time', () => {
     ).toEqual([]);
   });
 
-  test('two plugins resume the same one: each step is done once, and both hear of the end', async () => {
+  test('runs each step only once when two plugins resume the same operation', async () => {
     spoil('n2 b');
     await expect(run()).rejects.toMatchObject({ exit: 6 });
     mend('n2 b');
@@ -184,7 +186,7 @@ describe('one at a time', () => {
 });
 
 describe('stopped half-way', () => {
-  test('before anything was touched: it is as if nothing had been asked for', async () => {
+  test('withdraws completely if nothing was touched yet', async () => {
     spoil('n2 a');
     await expect(run()).rejects.toMatchObject({
       reason: 'stream-damaged',
@@ -199,7 +201,7 @@ describe('stopped half-way', () => {
     ]);
   });
 
-  test('after that: it stays, says how to go on, and goes on where it was', async () => {
+  test('stays open once something was touched, says how to continue, and resumes where it stopped', async () => {
     spoil('n2 b');
     await expect(run()).rejects.toMatchObject({
       reason: 'stopped-half-way',
@@ -217,7 +219,7 @@ describe('stopped half-way', () => {
     expect([...agents.fetched].sort()).toEqual(['n1 c', 'n1 d', 'n2 b', 'n3 c']);
   });
 
-  test('rolled back: the last phase first, what never began is left alone, and it ends closed', async () => {
+  test('rolls back last phase first, skips steps that never began, and closes', async () => {
     spoil('n3 c');
     await expect(run()).rejects.toMatchObject({ exit: 6 });
     expect(await runRollback(parts(plan.id))).toBe(0);
@@ -229,7 +231,7 @@ describe('stopped half-way', () => {
     await expect(runResume(parts(plan.id))).rejects.toMatchObject({ reason: 'operation-closed', exit: 5 });
   });
 
-  test('the steps of one node in a phase: one after the other, and undone the last one first', async () => {
+  test("runs a node's steps within a phase in order, and undoes them in reverse", async () => {
     const both: Phase = { name: 'b', what: 'b', touches: true, steps: [step('b', 'n1'), step('c', 'n1')] };
     const two: Plan = { ...plan, phases: [both, { name: 'd', what: 'd', touches: true, steps: [step('d', 'n1')] }] };
     spoil('n1 d');
@@ -240,14 +242,14 @@ describe('stopped half-way', () => {
     expect(undone).toEqual(['undone d.n1', 'undone c.n1', 'undone b.n1']);
   });
 
-  test('once an API server may have served the new data there is no way back', async () => {
+  test('refuses rollback once an API server may have served the new data', async () => {
     spoil('n1 d');
     await expect(run()).rejects.toMatchObject({ exit: 6, next: expect.not.stringContaining('undo it') as unknown });
     await expect(runRollback(parts(plan.id))).rejects.toMatchObject({ reason: 'already-served', exit: 5 });
     expect((await journals())[0]).toMatch(/failed d\.n1$/);
   });
 
-  test('a node is away: neither is gone on nor back, and nothing that is half done is closed', async () => {
+  test('refuses resume and rollback while a needed node is unreachable', async () => {
     spoil('n2 b');
     await expect(run()).rejects.toMatchObject({ exit: 6 });
     const before = await journals();
@@ -260,7 +262,7 @@ describe('stopped half-way', () => {
     expect(await runResume(parts(plan.id))).toBe(0);
   });
 
-  test('a node that has nothing to do is away: the others go on without it, and it is told when it is back', async () => {
+  test('resumes without an unreachable node that has no steps, and closes it there later', async () => {
     const mostly = planWith('r-4444', 'a: n1 n2', 'b!: n1', 'c!!: n2');
     spoil('n1 b');
     await expect(run(mostly)).rejects.toMatchObject({ exit: 6 });
@@ -274,7 +276,7 @@ describe('stopped half-way', () => {
     expect(await agents.journal('n3', mostly)).toBe('closed done');
   });
 
-  test('and they go back without it', async () => {
+  test('rolls back without an unreachable node whose steps never began', async () => {
     const mostly = planWith('r-5555', 'a: n1 n2', 'b!: n1', 'c!!: n3');
     spoil('n1 b');
     await expect(run(mostly)).rejects.toMatchObject({ exit: 6 });
@@ -292,7 +294,7 @@ describe('stopped half-way', () => {
     expect(await agents.journal('n3', mostly)).toBe('turned back, closed rolled-back');
   });
 
-  test('a node is gone for good: the others go back without it, and it goes back when it is there again', async () => {
+  test('rolls back without a node declared dead, and rolls that node back when it returns', async () => {
     spoil('n2 b');
     await expect(run()).rejects.toMatchObject({ exit: 6 });
     await agents.stopOne('n3');
@@ -312,7 +314,7 @@ describe('stopped half-way', () => {
     );
   });
 
-  test('a node that knows nothing of it refuses: what is half done elsewhere stays open', async () => {
+  test('stays open when a node that lost its record refuses to open it again', async () => {
     spoil('n2 b');
     await expect(run()).rejects.toMatchObject({ exit: 6 });
     const folder = agents.store('n3').folderOf(plan.id);
@@ -324,7 +326,7 @@ describe('stopped half-way', () => {
     expect(await journals()).toEqual(before);
   });
 
-  test('closed on some nodes only: it is closed on the others, and nothing is done again', async () => {
+  test('closes a finished operation on the remaining nodes without repeating steps', async () => {
     await takeUpAll(plan);
     for (const { id, node } of plan.phases.flatMap(({ steps }) => steps))
       for (const event of ['begun', 'done'] as const)
@@ -335,11 +337,11 @@ describe('stopped half-way', () => {
     for (const journal of await journals()) expect(journal?.match(/closed done/g)).toHaveLength(1);
   });
 
-  test('a rollback that stops half-way goes on, and does not undo twice', async () => {
+  test('continues an interrupted rollback without undoing any step twice', async () => {
     spoil('n3 c');
     await expect(run()).rejects.toMatchObject({ exit: 6 });
     const { state } = await gatherOperation(await agents.reach(), plan.id, signal);
-    // The plugin dies after the first phase that it has undone.
+    // The plugin dies after undoing one phase.
     const [, , c] = plan.phases;
     await undoAndClose(
       {
@@ -360,7 +362,7 @@ describe('stopped half-way', () => {
     }
   });
 
-  test('one plugin goes on while another rolls back: all nodes are turned before the first of them undoes anything', async () => {
+  test('switches all nodes to rollback before undoing anything, while another plugin is still running it', async () => {
     const slow = shutGate('n1 b');
     const forward = run();
     forward.catch(() => undefined);
@@ -375,7 +377,7 @@ describe('stopped half-way', () => {
     for (const journal of await journals()) expect(journal).toMatch(/turned back, undoing .* closed rolled-back$/);
   });
 
-  test('it was gone on with while the question was open: what is undone is what there is now, or nothing', async () => {
+  test('refuses rollback if the new data was served while the prompt was open', async () => {
     spoil('n2 b');
     await expect(run()).rejects.toMatchObject({ exit: 6 });
     const reach = await agents.reach();
@@ -384,7 +386,7 @@ describe('stopped half-way', () => {
     await expect(
       startRollback(reach, plan, { nodes: plan.nodes, by: 'anna', force: false, signal }),
     ).rejects.toMatchObject({ reason: 'already-served', node: 'n1', exit: 5 });
-    // The others may go on again.
+    // The other nodes accept a resume again.
     expect((await journals()).map((journal) => journal?.split(', ').at(-1))).toEqual([
       'begun d.n1',
       'turned on',
@@ -394,7 +396,7 @@ describe('stopped half-way', () => {
     expect(await runResume(parts(plan.id))).toBe(0);
   });
 
-  test('nothing was stopped yet: it is not gone on with, and discarded without a question', async () => {
+  test('refuses to resume if nothing was stopped yet, and discards it without a prompt', async () => {
     await takeUpAll(plan);
     await expect(runResume(parts(plan.id))).rejects.toMatchObject({
       reason: 'nothing-to-resume',
@@ -405,7 +407,7 @@ describe('stopped half-way', () => {
     for (const journal of await journals()) expect(journal).toBe('turned back, closed withdrawn');
   });
 
-  test('not closed as what it is not', async () => {
+  test('refuses to close with an outcome that contradicts the journal', async () => {
     spoil('n2 b');
     await expect(run()).rejects.toMatchObject({ exit: 6 });
     for (const outcome of ['done', 'withdrawn', 'rolled-back'] as const) {
@@ -415,7 +417,7 @@ describe('stopped half-way', () => {
     for (const node of agents.nodes) expect(await agents.store(node).open()).toBeDefined();
   });
 
-  test('abandoned while a step runs: it goes on to its end, and all nodes are closed', async () => {
+  test('lets a running step finish when abandoned, then closes on all nodes', async () => {
     const slow = shutGate('n1 b');
     const forward = run();
     forward.catch(() => undefined);
@@ -428,7 +430,7 @@ describe('stopped half-way', () => {
     for (const journal of await journals()) expect(journal).toMatch(/closed abandoned$/);
   });
 
-  test('abandoned: closed as it stands', async () => {
+  test('closes an abandoned operation without undoing anything', async () => {
     spoil('n2 b');
     await expect(run()).rejects.toMatchObject({ exit: 6 });
     expect(await runAbandon(parts(plan.id))).toBe(0);
@@ -436,7 +438,7 @@ describe('stopped half-way', () => {
     expect(await run(other)).toBe(0);
   });
 
-  test('neither abandoned nor rolled back without the name of the cluster', async () => {
+  test("requires the cluster's name to abandon or roll back", async () => {
     spoil('n2 b');
     await expect(run()).rejects.toMatchObject({ exit: 6 });
     const before = await journals();

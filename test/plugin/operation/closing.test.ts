@@ -1,4 +1,4 @@
-/** All was done, or taken back, and then a node does not answer: what is said of it, and how it is closed there. */
+/** What is reported when a node goes silent as an operation ends, and how the operation is closed there later. */
 import { afterEach, beforeEach, expect, test } from '@jest/globals';
 import { readdirSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
@@ -23,7 +23,7 @@ beforeEach(async () => {
 });
 afterEach(() => agents[Symbol.asyncDispose]());
 
-/** Carried out, while n2 falls silent as soon as its journal ends so. */
+/** Runs the plan. n2 goes silent once its journal ends with `silentAfter`. */
 async function run(silentAfter: string) {
   const reach = await agents.reach();
   const open: typeof reach.open = async (node, stop) => {
@@ -37,7 +37,7 @@ async function run(silentAfter: string) {
 const endings = async () =>
   Promise.all(agents.nodes.map(async (node) => (await agents.journal(node, plan))?.split(', ').at(-1)));
 
-test('done: the report is printed, and the one node is named with what closes it there', async () => {
+test('prints the report, and says how to close the operation on the silent node', async () => {
   await expect(run('done b.n2')).rejects.toMatchObject({
     reason: 'not-closed-everywhere',
     node: 'n2',
@@ -50,7 +50,7 @@ test('done: the report is printed, and the one node is named with what closes it
   expect(await endings()).toEqual(['closed done', 'closed done', 'closed done']);
 });
 
-test('taken back before anything was touched: why it could not begin is said all the same', async () => {
+test('reports the original failure even if withdrawing fails on a node', async () => {
   agents.gates.set('n1 a', Promise.resolve(Buffer.from('another file')));
   await expect(run('undone a.n2')).rejects.toMatchObject({
     reason: 'stream-damaged',
@@ -62,7 +62,7 @@ test('taken back before anything was touched: why it could not begin is said all
   expect(await endings()).toEqual(['closed withdrawn', 'closed withdrawn', 'closed withdrawn']);
 });
 
-test('a node falls silent while all is being prepared: nothing was stopped, the others are free, and it is closed there later', async () => {
+test('withdraws from the other nodes when one goes silent during preparation, and closes it there later', async () => {
   agents.gates.set('n2 a', new Promise(() => undefined));
   const interrupted = new AbortController();
   const context = agents.context(interrupted.signal);
@@ -83,14 +83,14 @@ test('a node falls silent while all is being prepared: nothing was stopped, the 
   expect(await endings()).toEqual(['closed withdrawn', 'closed withdrawn', 'closed withdrawn']);
 });
 
-test('a connection that is lost half-way: to resume is advised, and not to begin anew', () => {
+test('advises resuming, not running the command again, after a lost connection', () => {
   const failure = new Failure({ reason: 'link-lost', what: 'lost', node: 'n1', next: 'run the command again' });
   const stopped = new StoppedInPhase(plan.phases[1] as Phase, failure);
   const { next } = explainInterruption(plan, stopped, { served: false, undoing: false });
   expect(next).toMatch(/^resume it: kubectl etcd operation resume r-2222\n/);
 });
 
-test('abandoned: the snapshot that was taken before stays, and half of one, which nothing would list, does not', async () => {
+test('keeps the safety snapshot when abandoning, but deletes a partial one', async () => {
   const places = { dataDir: '/etcd', besideData: '/etcd-kubectl-etcd/r-2222' };
   const does = { kind: 'safeguard', file: 'before.db', places } as const;
   const saving = { ...plan, phases: [{ name: 'prepare', what: '', steps: [{ id: 'prepare.n1', node: 'n1', does }] }] };

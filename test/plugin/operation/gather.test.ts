@@ -1,4 +1,4 @@
-/** What the nodes keep of operations, gathered from the agents' own routes. */
+/** Gathers operation records from the agents' real routes. */
 import { afterEach, beforeEach, describe, expect, test } from '@jest/globals';
 import { gatherOperations, gatherOperation } from '../../../plugin/operation/gather.ts';
 import { takeUp } from '../../../plugin/operation/session.ts';
@@ -15,8 +15,8 @@ beforeEach(async () => {
 });
 afterEach(() => agents[Symbol.asyncDispose]());
 
-describe('gathered', () => {
-  test('of what the nodes keep, the newest first; nodes that are away, and those that know nothing of it', async () => {
+describe('gathering operations', () => {
+  test('distinguishes unreachable nodes from nodes that have no record', async () => {
     await takeUp(await agents.reach(), plan, { nodes: ['n1', 'n2'], by: 'anna', signal });
     await agents.stopOne('n2');
     const [found] = await gatherOperations(await agents.reach(), signal);
@@ -24,7 +24,7 @@ describe('gathered', () => {
     expect([...(found?.unreached.keys() ?? [])]).toEqual(['n2']);
   });
 
-  test('a node of the plan that the access file does not have is one that is not reached', async () => {
+  test('treats a node missing from the access file as unreachable', async () => {
     const wider = { ...plan, nodes: [...plan.nodes, 'n4'] };
     await takeUp(await agents.reach(), wider, { nodes: plan.nodes, by: 'anna', signal });
     const found = await gatherOperation(await agents.reach(), plan.id, signal);
@@ -32,7 +32,7 @@ describe('gathered', () => {
     expect(found.unknown).toEqual([]);
   });
 
-  test('nobody answers: that is said, and not that there are none', async () => {
+  test('fails instead of listing no operations when no agent answers', async () => {
     for (const node of agents.nodes) await agents.stopOne(node);
     await expect(gatherOperations(await agents.reach(), signal)).rejects.toMatchObject({ reason: 'agent-unreachable' });
     expect(await runAgainst(agents, 'operation', 'list')).toMatchObject({

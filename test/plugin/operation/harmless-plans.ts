@@ -1,4 +1,4 @@
-/** Plans whose steps do nothing but take a file from another node: what the engine does with them is all that is seen. */
+/** Plans whose steps only fetch a file from another node, so that tests see nothing but the engine's behavior. */
 import { createHash } from 'node:crypto';
 import { readFileSync } from 'node:fs';
 import { resolve } from 'node:path';
@@ -8,7 +8,7 @@ import { planOf } from '../../core/operation/plans.ts';
 export const snapshot = readFileSync(resolve(import.meta.dirname, '../../core/snapshot/fixtures/etcd-3.5.db'));
 const sha256 = createHash('sha256').update(snapshot).digest('hex');
 
-/** A harmless step that takes as long as its gate: a file that comes from another node. */
+/** A harmless step that fetches a file from another node, and finishes when its gate opens. */
 export function step(name: string, node: string): PlacedStep {
   return {
     id: `${name}.${node}`,

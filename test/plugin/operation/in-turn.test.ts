@@ -8,7 +8,7 @@ import { confirmed, runAgainst } from '../commands/operation/run-against.ts';
 import { Agents } from './agents.ts';
 import { planWith, snapshot } from './harmless-plans.ts';
 
-test('a phase in turn: one node after the other', async () => {
+test('runs an `inTurn` phase on one node at a time', async () => {
   await using agents = await Agents.start('n1', 'n2', 'n3');
   const slow = Promise.withResolvers<Buffer>();
   for (const node of agents.nodes) agents.gates.set(`${node} a`, Promise.resolve(snapshot));
@@ -25,7 +25,7 @@ test('a phase in turn: one node after the other', async () => {
   expect(agents.fetched).toEqual(['n1 a', 'n2 a', 'n3 a']);
 });
 
-/** Done on all in one phase, and stopped in the next. */
+/** Runs a plan that completes its first phase on all nodes and fails in the second. */
 async function stopHalfWay(agents: Agents): Promise<Plan> {
   for (const node of agents.nodes) agents.gates.set(`${node} a`, Promise.resolve(snapshot));
   agents.gates.set('n1 b', Promise.resolve(Buffer.from('another file')));
@@ -37,7 +37,7 @@ async function stopHalfWay(agents: Agents): Promise<Plan> {
   return plan;
 }
 
-test('a phase that is undone in turn, though it was done at once', async () => {
+test('undoes an `undoneInTurn` phase one node at a time, though it ran in parallel', async () => {
   await using agents = await Agents.start('n1', 'n2', 'n3');
   const plan = await stopHalfWay(agents);
   expect(await runAgainst(agents, 'operation', 'rollback', plan.id, ...confirmed)).toMatchObject({ code: 0 });
@@ -49,15 +49,15 @@ test('a phase that is undone in turn, though it was done at once', async () => {
       (journal) => journal.find((each) => each.event === event && 'step' in each && each.step[0] === 'a')?.at,
     );
   const [begun, ended] = [at('undoing'), at('undone')];
-  // Of n1 and n2, n2 and n3: the next begins when the one before has ended.
+  // Each node begins only after the previous one has ended.
   for (const next of [1, 2])
     expect(Date.parse(begun[next] ?? '')).toBeGreaterThanOrEqual(Date.parse(ended[next - 1] ?? ''));
 });
 
-test('on the way back a node that fails does not keep the next ones from being undone', async () => {
+test('keeps rolling back the later nodes after one fails', async () => {
   await using agents = await Agents.start('n1', 'n2', 'n3');
   const plan = await stopHalfWay(agents);
-  // A folder where the file was: it cannot be deleted as one.
+  // Replace the file with a folder, so that deleting it fails.
   const file = join(agents.store('n1').folderOf(plan.id), 'a');
   await rm(file);
   await mkdir(file);

@@ -11,12 +11,12 @@ const wiped = surveyOf('cp3', { places: { ...places, hasMember: false } });
 const plan = planRestore(factsOf([surveyOf('cp1'), surveyOf('cp2'), wiped]));
 const all = (state: StepState) => new Map(allSteps(plan).map(({ id }) => [id, state]));
 
-test('one whose data was gone before: nothing is started there by going back, also by a second attempt', () => {
+test('leaves a node that had no data stopped, even on a second rollback attempt', () => {
   expect(nodesLeftStopped(plan, all('done'))).toEqual(['cp3']);
   expect(nodesLeftStopped(plan, all('undone'))).toEqual(['cp3']);
 });
 
-test('nobody where nothing was stopped yet', () => {
+test('lists no nodes if nothing was stopped yet', () => {
   expect(nodesLeftStopped(plan, all('open'))).toEqual([]);
   expect(nodesLeftStopped(plan, new Map())).toEqual([]);
 });

@@ -1,4 +1,4 @@
-/** Which nodes an operation needs to go on, or back, when some of them are silent: tables of journals. */
+/** Which silent nodes an operation needs to resume or roll back, given the other nodes' journals. */
 import { describe, expect, test } from '@jest/globals';
 import { Failure } from '../../../core/failure.ts';
 import { stateOf } from '../../../core/operation/state.ts';
@@ -8,7 +8,7 @@ import { assertReached } from '../../../plugin/operation/find-operation.ts';
 import { withoutDead } from '../../../plugin/operation/without-dead.ts';
 import { journalsOf, planOf } from '../../core/operation/plans.ts';
 
-/** As when one member is changed: n4 is only kept from beginning anything else. */
+/** Like a change to one member. n4 has no steps; it takes part only to block other operations. */
 const rejoin: Plan = {
   ...planOf('prepare: n1', 'stop!: n1', 'remove!!: n2', 'restart!!: n3'),
   id: 'j-7kq2m',
@@ -31,14 +31,29 @@ describe('silent nodes', () => {
   const stopped = { n1: 'prepare done, stop done', n2: 'remove failed' };
   test.each<[what: string, journals: Readonly<Record<string, string>>, on: string, back: string]>([
     ['all answer', { ...stopped, n3: '', n4: '' }, '', ''],
-    ['one that does nothing', { ...stopped, n3: '' }, '', ''],
-    ['one that is to do something later', { ...stopped, n4: '' }, 'n3', ''],
-    ['one that may have begun', { n1: 'prepare done, stop done', n3: '', n4: '' }, 'n2', 'n2'],
-    ['one that had begun, and others since', { n2: 'remove done', n3: 'restart done', n4: '' }, 'n1', 'n1'],
-    ['all that came before is done', { n1: 'prepare done, stop done', n2: 'remove done', n4: '' }, 'n3', 'n3'],
-    ['nothing was done yet', { n1: 'prepare begun', n2: '' }, 'n3', ''],
+    ['a node without steps is not needed', { ...stopped, n3: '' }, '', ''],
+    ['a node with a later step is needed only to resume', { ...stopped, n4: '' }, 'n3', ''],
     [
-      'a rollback was interrupted: what was undone had been done',
+      'a node that may have begun a step is always needed',
+      { n1: 'prepare done, stop done', n3: '', n4: '' },
+      'n2',
+      'n2',
+    ],
+    [
+      'a node with steps in earlier phases is always needed',
+      { n2: 'remove done', n3: 'restart done', n4: '' },
+      'n1',
+      'n1',
+    ],
+    [
+      'a node whose phase is next is always needed',
+      { n1: 'prepare done, stop done', n2: 'remove done', n4: '' },
+      'n3',
+      'n3',
+    ],
+    ['no silent node is needed to roll back the first phase', { n1: 'prepare begun', n2: '' }, 'n3', ''],
+    [
+      'after an interrupted rollback, undone steps count as having been done',
       { n1: 'prepare done, prepare undone, stop done, stop undone', n2: 'remove done, remove undone', n4: '' },
       'n3',
       'n3',
@@ -48,7 +63,7 @@ describe('silent nodes', () => {
     expect([...neededToRollBack(known(journals))].join()).toBe(back);
   });
 
-  test('who is not needed keeps nobody from going on, and is told later', () => {
+  test("doesn't block on a silent node that isn't needed, and lists it for later", () => {
     const found = known({ ...stopped, n3: '' });
     const needs = { dead: [], needed: neededToResume(found), nextWithout: () => '' };
     expect(() => assertReached(found, needs)).not.toThrow();
@@ -56,7 +71,7 @@ describe('silent nodes', () => {
     expect(unneededSilentNodes(found, needs.needed, ['n4'])).toEqual([]);
   });
 
-  test('who is needed is named, with what is left to do without it', () => {
+  test('names a needed silent node, with advice for continuing without it', () => {
     const found = known({ ...stopped, n4: '' });
     const needs = { dead: [], needed: neededToResume(found), nextWithout: (nodes: readonly string[]) => nodes.join() };
     expect(() => assertReached(found, needs)).toThrow(
@@ -69,7 +84,7 @@ describe('silent nodes', () => {
   });
 });
 
-test('what goes on without nobody can always be closed as it stands', () => {
+test('suggests rollback or abandon when the operation cannot continue without a node', () => {
   expect(() => withoutDead(rejoin, ['n3'], new Map())).toThrow(
     expect.objectContaining({
       reason: 'all-nodes-needed',

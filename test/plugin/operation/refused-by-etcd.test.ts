@@ -12,6 +12,6 @@ test.each([
   expect(refusalOf(reason, why)).toMatchObject({ reason: 'etcd-wants-user', node: 'cp2', why, exit: 5 });
 });
 
-test('an etcd that is down does not', () => {
+test('an etcd that is merely down does not stop the operation', () => {
   expect(refusalOf('etcd-silent', 'connect ECONNREFUSED 127.0.0.1:2379')).toBeUndefined();
 });

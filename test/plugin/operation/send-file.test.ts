@@ -1,4 +1,4 @@
-/** The snapshot on its way to an agent, and what an agent says to requests that make no sense: its own routes, over HTTP/2. */
+/** Sends snapshots and invalid requests to the agent's real routes, over HTTP/2. */
 import { afterEach, beforeEach, describe, expect, test } from '@jest/globals';
 import { createHash } from 'node:crypto';
 import { readdirSync, readFileSync } from 'node:fs';
@@ -39,7 +39,7 @@ beforeEach(async () => {
 });
 afterEach(() => agents[Symbol.asyncDispose]());
 
-/** As the plugin sends it; `announced` is what the end of the stream says of it. */
+/** Encodes bytes as the plugin does. The stream's trailer describes `announced`. */
 function blocksOf(bytes: Buffer, announced = bytes): AsyncIterable<Buffer> {
   async function* read(): AsyncGenerator<Buffer, void, undefined> {
     for (let at = 0; at < bytes.length; at += 10_000) {
@@ -59,7 +59,7 @@ const send = async (bytes: AsyncIterable<Buffer>, file = 'snapshot.db') =>
 const folder = () => readdirSync(agents.store('n1').folderOf(plan.id)).sort();
 const takeUpHere = async (of = plan) => takeUp(await agents.reach(), of, { nodes: ['n1'], by: 'anna', signal });
 
-test('sent, verified, and gone when the operation is closed', async () => {
+test('stores the sent file, and deletes it when the operation closes', async () => {
   let held: string[] = [];
   const code = await carryOut({
     reach: await agents.reach(),
@@ -76,12 +76,12 @@ test('sent, verified, and gone when the operation is closed', async () => {
   expect(folder()).toEqual(['journal.jsonl', 'plan.json']);
 });
 
-describe('not stored under its name', () => {
+describe("the agent doesn't store", () => {
   test.each<[what: string, bytes: () => AsyncIterable<Buffer>]>([
-    ['another file, sent well', () => blocksOf(Buffer.concat([snapshot, Buffer.from('x')]))],
-    ['a part of it, sent well', () => blocksOf(snapshot.subarray(0, -100))],
-    ['a part of it, said to be all', () => blocksOf(snapshot.subarray(0, -100), snapshot)],
-    ['nothing', () => blocksOf(Buffer.alloc(0))],
+    ['a different file', () => blocksOf(Buffer.concat([snapshot, Buffer.from('x')]))],
+    ['a truncated file', () => blocksOf(snapshot.subarray(0, -100))],
+    ['a truncated file that is announced as complete', () => blocksOf(snapshot.subarray(0, -100), snapshot)],
+    ['an empty file', () => blocksOf(Buffer.alloc(0))],
   ])('%s', async (_what, bytes) => {
     await takeUpHere();
     await expect(send(bytes())).rejects.toMatchObject({ name: 'Failure' });
@@ -90,7 +90,7 @@ describe('not stored under its name', () => {
     expect(folder()).toContain('snapshot.db');
   });
 
-  test('broken off in its middle', async () => {
+  test('a transfer that breaks off half-way', async () => {
     await takeUpHere();
     async function* broken(): AsyncGenerator<Buffer, void, undefined> {
       for await (const block of blocksOf(snapshot)) {
@@ -103,7 +103,7 @@ describe('not stored under its name', () => {
   });
 });
 
-describe('refused by the agent', () => {
+describe('the agent refuses', () => {
   const ask = async (target: string, send_?: { method: 'POST' | 'PUT'; json: unknown }) => {
     const reach = await agents.reach();
     using session = await openSession(reach, nodeNamed(reach, 'n1'), signal);
@@ -116,15 +116,15 @@ describe('refused by the agent', () => {
   test.each<
     [what: string, target: string, send: { method: 'POST' | 'PUT'; json: unknown } | undefined, reason: string]
   >([
-    ['a step that there is not', doPath(plan.id, 'stage.n2'), post, 'unknown-step'],
-    ['the undoing of one that there is not', undoPath(plan.id, ''), post, 'unknown-step'],
-    ['a file that no step brings', filePath(plan.id, 'journal.jsonl'), { method: 'PUT', json: {} }, 'unknown-file'],
-    ['a file that is a path', filePath(plan.id, '../../other'), { method: 'PUT', json: {} }, 'unknown-file'],
-    ['the plan, as a file', filePath(plan.id, 'plan.json'), undefined, 'unknown-file'],
-    ['an operation that nobody knows', doPath('r-99999', 'stage.n1'), post, 'unknown-operation'],
-    ['a plan that is none', operationPath.operations, { method: 'POST', json: { format: 1 } }, 'protocol-mismatch'],
+    ['an unknown step', doPath(plan.id, 'stage.n2'), post, 'unknown-step'],
+    ['to undo an unknown step', undoPath(plan.id, ''), post, 'unknown-step'],
+    ['a file that no step expects', filePath(plan.id, 'journal.jsonl'), { method: 'PUT', json: {} }, 'unknown-file'],
+    ['a file name that is a path', filePath(plan.id, '../../other'), { method: 'PUT', json: {} }, 'unknown-file'],
+    ['to serve the plan as a file', filePath(plan.id, 'plan.json'), undefined, 'unknown-file'],
+    ['an unknown operation', doPath('r-99999', 'stage.n1'), post, 'unknown-operation'],
+    ['an invalid plan', operationPath.operations, { method: 'POST', json: { format: 1 } }, 'protocol-mismatch'],
     [
-      'a plan of other nodes',
+      'a plan for other nodes',
       operationPath.operations,
       { method: 'POST', json: { ...plan, nodes: ['n2'] } },
       'wrong-node',
@@ -135,14 +135,14 @@ describe('refused by the agent', () => {
       { method: 'POST', json: { ...plan, id: '../r-2222' } },
       'protocol-mismatch',
     ],
-    ['what it does not know', `${operationPath.operations}/${plan.id}/burn`, post, 'unknown-request'],
+    ['an unknown request', `${operationPath.operations}/${plan.id}/burn`, post, 'unknown-request'],
   ])('%s', async (_what, target, sent, reason) => {
     await takeUpHere();
     await expect(ask(target, sent)).rejects.toMatchObject({ reason });
     expect(folder()).toEqual(['journal.jsonl', 'plan.json']);
   });
 
-  test('anything of an operation that is closed', async () => {
+  test('any request for a closed operation', async () => {
     await takeUpHere();
     expect(await close(await agents.reach(), plan, ['n1'], 'withdrawn', 'anna')).toEqual(new Map());
     for (const target of [doPath(plan.id, 'stage.n1'), undoPath(plan.id, 'stage.n1')])
@@ -151,7 +151,7 @@ describe('refused by the agent', () => {
     await expect(takeUpHere()).rejects.toMatchObject({ reason: 'operation-differs' });
   });
 
-  test('a step whose file was never sent says so, and not that the link was lost', async () => {
+  test('to run a step whose file was never sent, without reporting a lost connection', async () => {
     await takeUpHere();
     const [step] = plan.phases[0]?.steps ?? [];
     if (step === undefined) throw new Error('no step');

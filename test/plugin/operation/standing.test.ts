@@ -9,12 +9,12 @@ const built = 'stage done, build done';
 const all = `${built}, stop done, serve done`;
 
 test.each<[what: string, n1: string, n2: string | undefined, stands: string]>([
-  ['taken up', '', '', 'begun on n1'],
+  ['just opened', '', '', 'begun on n1'],
   ['in its first phase', 'stage begun', '', 'begun on n1'],
-  ['in the second', 'stage done, build begun', '', 'stopped in build on n1, n2'],
-  ['on one node', built, 'build failed', 'stopped in build on n2'],
+  ['in its second phase', 'stage done, build begun', '', 'stopped in build on n1, n2'],
+  ['failed on one node', built, 'build failed', 'stopped in build on n2'],
   ['a node that is needed is away', built, undefined, 'stopped in build on n2 (n2 not reached)'],
-  ['touched', `${built}, stop begun`, 'build done, stop done', 'stopped in stop on n1'],
+  ['in a phase that changes the node', `${built}, stop begun`, 'build done, stop done', 'stopped in stop on n1'],
   ['all done', all, 'build done, stop done', 'done, not closed'],
   ['all done, closed on one node', `${all}, closed done`, 'build done, stop done', 'done, not closed everywhere'],
   ['closed', `${all}, closed done`, 'build done, stop done, closed done', 'done'],

@@ -1,4 +1,4 @@
-/** A restore that goes on, or back, without a node: the plan that comes out, for each point at which the node may have gone. */
+/** The plan for resuming or rolling back a restore without a node, for each point at which the node may have died. */
 import { describe, expect, test } from '@jest/globals';
 import * as v from 'valibot';
 import { allSteps, plan as planSchema } from '../../../core/operation/plan.ts';
@@ -14,7 +14,7 @@ const three = planRestore(factsOf(cluster('cp1', 'cp2', 'cp3')));
 const five = planRestore(factsOf(cluster('cp1', 'cp2', 'cp3', 'cp4', 'cp5')));
 const phases = three.phases.map(({ name }) => name);
 
-/** Everything up to, and with, this phase is done; what the dead have done is not known. */
+/** Marks every step up to and including phase `last` as done, except on the dead nodes. */
 function doneUpTo(plan: Plan, last: string, dead: readonly string[]): Map<string, StepState> {
   const at = plan.phases.findIndex(({ name }) => name === last);
   const steps = plan.phases.slice(0, at + 1).flatMap((phase) => phase.steps);
@@ -30,7 +30,7 @@ describe.each(['cp1', 'cp2', 'cp3'])('without %s', (dead) => {
   const living = ['cp1', 'cp2', 'cp3'].filter((node) => node !== dead);
   const first = living[0] ?? '';
 
-  test.each(phases.slice(phases.indexOf('prepare')))('gone after %s', (last) => {
+  test.each(phases.slice(phases.indexOf('prepare')))('builds a valid plan when the node dies after %s', (last) => {
     const plan = without(three, [dead], last);
     expect(v.is(planSchema, plan)).toBe(true);
     expect(plan.nodes).toEqual(living);
@@ -45,13 +45,13 @@ describe.each(['cp1', 'cp2', 'cp3'])('without %s', (dead) => {
     expect(order.indexOf('start-etcd')).toBeLessThan(order.indexOf('remove-members'));
     const check = order.indexOf('check');
     if (check !== -1) expect(order.indexOf('remove-members')).toBeLessThan(check);
-    // All that they have done stays: it can still be undone.
+    // The survivors' steps stay in the plan, so that they can still be undone.
     const kept = new Set(allSteps(plan).map(({ id }) => id));
     for (const { id, node, does } of allSteps(three))
       if (node !== dead && !['check', 'defragment', 'disarm', 'write'].includes(does.kind)) expect(kept).toContain(id);
   });
 
-  test('what it was to do for all goes to another', () => {
+  test("moves the dead node's cluster-wide steps to another node", () => {
     const plan = without(three, [dead], 'start-etcd');
     const [check] = allSteps(plan).filter(({ does }) => does.kind === 'check');
     expect(check?.node).toBe(first);
@@ -63,14 +63,14 @@ describe.each(['cp1', 'cp2', 'cp3'])('without %s', (dead) => {
   });
 });
 
-test('a phase after which another has begun is over, on the dead as well: the check is not made again under API servers', () => {
+test("doesn't repeat the dead node's check once a later phase has begun", () => {
   const plan = without(three, ['cp1'], 'start-control-plane');
   expect(plan.phases.map(({ name }) => name)).not.toContain('check');
   expect(plan.phases.map(({ name }) => name)).not.toContain('start-api-server');
   expect(stepsIn(plan, 'remove-members')).toEqual(['cp2 member-remove']);
 });
 
-test('the next one to go leaves the plan that is left', () => {
+test('can drop a second dead node from an already reduced plan', () => {
   const once = without(five, ['cp5'], 'start-etcd');
   const twice = without(once, ['cp1'], 'start-etcd');
   expect(twice).toMatchObject({ version: 3, nodes: ['cp2', 'cp3', 'cp4'] });
@@ -79,12 +79,12 @@ test('the next one to go leaves the plan that is left', () => {
     does.kind === 'fence' ? [`${node} ${does.nodes.join()}`] : [],
   );
   expect(fences.sort()).toEqual(['cp2 cp1', 'cp2 cp5', 'cp3 cp1', 'cp3 cp5', 'cp4 cp1', 'cp4 cp5']);
-  // Whether the first has let the other one go is not known.
+  // We can't tell whether cp1 removed cp5, so that removal is repeated.
   expect(stepsIn(twice, 'remove-members')).toEqual(['cp2 member-remove', 'cp2 member-remove']);
   expect(new Set(allSteps(twice).map(({ id }) => id)).size).toBe(allSteps(twice).length);
 });
 
-test('another cluster stays another cluster: who was to write that down goes, and another does', () => {
+test("moves the record-cluster step to another node when restoring another cluster's snapshot", () => {
   const uid = 'cccccccc-0000-4000-8000-000000000003';
   const other = planRestore(factsOf(cluster('cp1', 'cp2', 'cp3'), { snapshot: snapshotWith({ clusterUid: uid }) }));
   expect(stepsIn(other, 'start-control-plane')).toContain('cp1 record-cluster');
@@ -102,13 +102,13 @@ test.each<[string, Plan, string[], string, string, RegExp]>([
     /rollback r-7kq2m --dead cp2,cp3\nthen restore again: --nodes cp1/,
   ],
   ['three of five', five, ['cp1', 'cp2', 'cp3'], 'exchange', 'no-quorum-left', /--nodes cp4,cp5/],
-])('refused: %s', (_, plan, dead, last, reason, next) => {
+])('refuses to continue: %s', (_, plan, dead, last, reason, next) => {
   expect(() => without(plan, dead, last)).toThrow(
     expect.objectContaining({ reason, exit: 5, next: expect.stringMatching(next) as unknown }),
   );
 });
 
-describe('going back', () => {
+describe('rollback', () => {
   test.each<[string, string[], boolean]>([
     ['check', ['cp1'], true],
     ['start-etcd', ['cp1'], true],
@@ -121,7 +121,7 @@ describe('going back', () => {
     expect(mayHaveServed(three, dead, { ...stateOf(three, new Map()), steps: states, served })).toBe(expected);
   });
 
-  test('is for those that are there', () => {
+  test('covers only the surviving nodes', () => {
     const part = restrictedTo(three, ['cp1', 'cp2']);
     expect(new Set(allSteps(part).map(({ node }) => node))).toEqual(new Set(['cp1', 'cp2']));
     expect(part.phases.map(({ name }) => name)).toEqual(phases);
