@@ -3,12 +3,13 @@ import { join } from 'node:path';
 import { systemCode } from '../../core/failure.ts';
 import { scaled } from '../../core/time-scale.ts';
 
-/** Where there is a quorum and an API server, etcd writes every second or two: leases are renewed. */
+/** With a quorum and an API server, etcd writes every second or two as leases are renewed. */
 const quietForMs = scaled(3_000);
 
 /**
- * Reads a member's database if nothing writes to it meanwhile and, while etcd has it open, has not for some seconds. An etcd that waits for its
- * quorum does not write there. @returns undefined if it was written to, even if `read` failed.
+ * Runs `read` on a member's database, provided that nothing writes to it meanwhile. If etcd has it open, it must also
+ * have been idle for a few seconds, as it is while etcd waits for a quorum.
+ * @returns undefined if it was written to, even if `read` failed.
  */
 export async function readUnchanged<Value>(
   snap: string,
@@ -27,13 +28,15 @@ export async function readUnchanged<Value>(
   }
 }
 
-/** By sizes and times of all files: what etcd writes changes the one or the other. Of a folder that is not there nothing: that is for `read` to say. */
+/**
+ * The sizes and mtimes of all files; any write changes one of them. A missing directory is left for `read` to report.
+ */
 async function fingerprint(folder: string): Promise<{ readonly text: string; readonly changedAgoMs: number }> {
   const names = (await unlessGone(readdir(folder))) ?? [];
   const files = await Promise.all(
     names.sort().map(async (name) => {
       const found = await unlessGone(stat(join(folder, name), { bigint: true }));
-      // Deleted between the two looks, just now.
+      // Deleted since the listing.
       if (found === undefined) return { text: `${name} gone`, changedMs: Date.now() };
       return { text: `${name} ${found.size} ${found.mtimeNs}`, changedMs: Number(found.mtimeMs) };
     }),

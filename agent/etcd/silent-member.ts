@@ -2,7 +2,10 @@ import { Failure } from '../../core/failure.ts';
 import { asksForUser, wantsUserDetails } from '../../core/protocol/wants-user.ts';
 import { GrpcError, grpcStatus } from '../grpc/session.ts';
 
-/** A failed call to this node's own member, as a Failure that says that etcd does not answer, or wants a user. Other errors stay as they are. */
+/**
+ * Converts a gRPC error from this node's member into a Failure: etcd doesn't answer, or requires authentication. Other
+ * errors pass through.
+ */
 export function silentMember(thrown: unknown, node: string): unknown {
   if (!(thrown instanceof GrpcError)) return thrown;
   if (wantsUser(thrown)) return new Failure({ ...wantsUserDetails(thrown.message, node), cause: thrown });
@@ -16,7 +19,7 @@ export function silentMember(thrown: unknown, node: string): unknown {
   });
 }
 
-/** Whether it is refused to whoever has no name, or one without the right to it. */
+/** Whether etcd refused the call for lack of authentication or permission. */
 export function wantsUser({ code, message }: GrpcError): boolean {
   return code === grpcStatus.permissionDenied || code === grpcStatus.unauthenticated || asksForUser(message);
 }

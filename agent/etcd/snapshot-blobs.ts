@@ -1,9 +1,9 @@
 /**
- * Cuts gRPC's stream of SnapshotResponse messages into the blobs that they carry, as slices of the received chunks. Checks lengths first, so that a
- * peer that is not etcd costs no memory.
+ * Extracts the blobs from a gRPC stream of SnapshotResponse messages, as slices of the received chunks. Checks lengths
+ * first, so that a peer that isn't etcd can't make us allocate memory.
  */
 
-/** etcd sends 32 KiB a message; gRPC's own limit for others is 4 MiB. */
+/** etcd sends 32 KiB per message; gRPC's default limit is 4 MiB. */
 const largestMessageBytes = 64 * 1024 * 1024;
 const blobField = 3;
 
@@ -13,14 +13,14 @@ export class SnapshotBlobs {
   #expecting: Expecting = 'envelope';
   #envelope = Buffer.alloc(5);
   #envelopeBytes = 0;
-  /** What is left of the present message, and of the present field of known length. */
+  /** Bytes left in the current message, and in the current length-delimited field. */
   #messageLeft = 0;
   #fieldLeft = 0;
   #number = 0;
   #shift = 1;
   #field = 0;
 
-  /** @throws {Error} when the bytes are no gRPC stream of SnapshotResponse. */
+  /** @throws {Error} if the bytes aren't a gRPC stream of SnapshotResponse. */
   *push(chunk: Buffer): Generator<Buffer, void, undefined> {
     let at = 0;
     while (at < chunk.length) {

@@ -9,12 +9,13 @@ import { SnapshotBlobs } from './snapshot-blobs.ts';
 /** Enough that etcd is never kept waiting on loopback; small enough that a slow link costs no memory. */
 const windowBytes = 1024 * 1024;
 const pieceBytes = 128 * 1024;
-/** etcd sends the first bytes at once, and stalls only with its disk. */
+/** etcd sends the first bytes immediately, and stalls only if its disk does. */
 export const silenceMs = 30_000;
 
 /**
- * Streams the member's database like `etcdctl snapshot save`, with back-pressure. Stopping the loop or aborting the signal cancels the call. @throws
- * {Failure} `snapshot-interrupted`.
+ * Streams the member's database like `etcdctl snapshot save`, with back-pressure. Leaving the loop or aborting the
+ * signal cancels the call.
+ * @throws {Failure} `snapshot-interrupted`.
  */
 export async function* streamSnapshot(
   endpoint: MemberEndpoint,
@@ -26,7 +27,7 @@ export async function* streamSnapshot(
     const stream = beginCall(session, '/etcdserverpb.Maintenance/Snapshot', Buffer.alloc(0));
     const cancel = () => stream.close(constants.NGHTTP2_CANCEL);
     signal.addEventListener('abort', cancel, { once: true });
-    // While we hold it back ourselves, for a slow reader, it is no silence of etcd's.
+    // Don't time out while we have paused the stream for a slow reader.
     stream.setTimeout(silenceMs, () => {
       if (!stream.isPaused()) stream.destroy(new Error(`etcd sent nothing for ${silenceMs / 1000} s`));
     });
@@ -48,7 +49,7 @@ export async function* streamSnapshot(
   }
 }
 
-/** What to say of a snapshot that etcd did not bring to its end: the signal's reason where it was us. */
+/** The error for an incomplete snapshot: the signal's reason if we aborted it, otherwise `snapshot-interrupted`. */
 export function streamBroken(thrown: unknown, signal: AbortSignal): unknown {
   if (signal.aborted) return signal.reason;
   return new Failure({
@@ -61,8 +62,8 @@ export function streamBroken(thrown: unknown, signal: AbortSignal): unknown {
 }
 
 /**
- * Joins the 8 KiB slices that etcd sends, in reusable buffers: passing on each slice would cost a third of the processor time. A piece is valid until
- * the next but one is requested.
+ * Joins etcd's 8 KiB slices in reusable buffers: passing each slice on would cost a third of the CPU time. A piece
+ * stays valid until two more have been requested.
  */
 export async function* joinSmall(stream: ClientHttp2Stream): AsyncGenerator<Buffer, void, undefined> {
   const blobs = new SnapshotBlobs();

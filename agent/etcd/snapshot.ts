@@ -23,13 +23,13 @@ export interface OpenSnapshot {
   readonly end: () => StreamEnd;
   /** Valid once `bytes` has ended. Undefined if this node could not check the pages: the reader must then check its own copy. */
   readonly verdict?: () => PagesVerdict | undefined;
-  /** Of a full snapshot, for its manifest. Valid once `bytes` has ended; undefined if it could not be read. */
+  /** For a full snapshot's manifest. Valid once `bytes` has ended; undefined if it could not be read. */
   readonly lastRecord?: () => string | undefined;
   /** Set for an increment. */
   readonly increment?: {
     /** Additional fields of its manifest. */
     readonly facts: Required<Pick<SnapshotManifest, 'increment'>> & Pick<SnapshotManifest, 'lastRecord'>;
-    /** Of the database that it comes from. */
+    /** Summary of the source database. */
     readonly summary: TakenSummary;
     readonly sizeBytes: number;
   };
@@ -90,7 +90,10 @@ interface Checking extends Pick<SnapshotOptions, 'hashed'> {
   readonly signal: AbortSignal;
 }
 
-/** The check runs while the reader waits for compression, the disk or the network. Its failure ends the stream at once. */
+/**
+ * Runs the check while the reader waits for compression, the disk or the network. A failed check ends the stream
+ * immediately.
+ */
 async function* checkedMeanwhile(
   live: LiveDatabase,
   { hashed, check, signal }: Checking,
@@ -104,7 +107,7 @@ async function* checkedMeanwhile(
     await checking;
     failed.signal.throwIfAborted();
   } catch (thrown) {
-    // If the file cannot be read, the check runs into that too, and blames the member.
+    // If the file can't be read, the check fails too. Prefer its error, which marks the member as damaged.
     await checking;
     failed.signal.throwIfAborted();
     throw thrown;

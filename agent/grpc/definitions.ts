@@ -1,4 +1,4 @@
-/** Messages and services of protobuf as data: a bundle has no .proto files. */
+/** Builds protobuf messages and services as data, because the bundle has no .proto files. */
 import { fromJSON } from '@grpc/proto-loader';
 
 export const text = (id: number) => ({ type: 'string', id });
@@ -10,7 +10,10 @@ export const textMap = (id: number) => ({ keyType: 'string', type: 'string', id 
 export const message = (type: string, id: number) => ({ type, id });
 export const list = (type: string, id: number) => ({ rule: 'repeated' as const, type, id });
 
-/** Its messages are called like its methods. @param commands those of whose answer nothing is wanted but that it came, as an empty message `Done`. */
+/**
+ * Defines a service whose messages are named after its methods.
+ * @param commands methods whose response is ignored, and decoded as the empty message `Done`.
+ */
 export function service(methods: readonly string[], commands: readonly string[] = []) {
   const method = (name: string, responseType: string) =>
     [name, { requestType: `${name}Request`, responseType, comment: '' }] as const;
@@ -22,7 +25,7 @@ export function service(methods: readonly string[], commands: readonly string[] 
   };
 }
 
-/** @param packages by their names. Numbers of 64 bits and enumerations come as text. */
+/** 64-bit integers and enums are decoded as strings. @param packages keyed by name. */
 export function definitionsOf(
   packages: NonNullable<Parameters<typeof fromJSON>[0]['nested']>,
 ): ReturnType<typeof fromJSON> {

@@ -1,4 +1,4 @@
-/** Which of several etcds of one node is the cluster's own. Pure. */
+/** Picks the cluster's etcd among several on one node. Pure. */
 import { posix } from 'node:path';
 import { Failure, wrongUsage } from '../../core/failure.ts';
 import { shell } from '../../core/shell.ts';
@@ -6,37 +6,38 @@ import { hostAndPort, isLoopback } from '../../core/url.ts';
 import type { EtcdOnHost, EtcdSetUp } from './host.ts';
 
 export interface Candidate extends EtcdSetUp {
-  /** What is known of it, or why that is nothing. */
+  /** Its configuration, or the reason that can't be read. */
   readonly found: EtcdOnHost | Failure;
 }
 
 export interface Choice {
   readonly chosen: Candidate;
-  /** Why it is not sure that it is that one: `two-etcd-manifests`. */
+  /** Set if the choice is ambiguous: `two-etcd-manifests`. */
   readonly doubt?: Failure;
-  /** The same member, told a second time: the kubelet may run the one or the other. */
+  /** Duplicate definitions of the same member. The kubelet may run any of them. */
   readonly copies: readonly Candidate[];
-  /** Etcds of their own: for events, or of a network. */
+  /** Separate etcds, such as those for events or a network plugin. */
   readonly others: readonly Candidate[];
 }
 
 export interface ChooseOptions {
   readonly candidates: readonly Candidate[];
-  /** `--etcd-servers` of the node's API server; empty where there is none, or it is stopped. */
+  /** `--etcd-servers` of the node's API server. Empty if there is none, or it is stopped. */
   readonly servers: readonly string[];
-  /** Those that were known to be another's when the API server said so. */
+  /** Sources that an earlier reading of `--etcd-servers` showed to be separate etcds. */
   readonly knownOthers: readonly string[];
-  /** What was asked for: an address, a unit or a manifest. */
+  /** The user's choice: an address, a unit or a manifest. */
   readonly wanted?: string | undefined;
   readonly node: string;
 }
 
-/** What others than the API server keep there; events may have an etcd of their own. */
+/** Names that suggest another purpose than the API server's main store. */
 const otherPurposes = /event|calico|cilium|flannel|patroni|apisix/i;
 
 /**
- * The etcd that the API server uses, else the one that is called etcd. Undefined if none can be it: while the cluster's own is stopped, another must
- * not be taken for it. @throws {Failure} `unknown-etcd`.
+ * Picks the etcd that the API server uses, or else the one named etcd. Undefined if none fits: while the cluster's etcd
+ * is stopped, another must not be mistaken for it.
+ * @throws {Failure} `unknown-etcd`.
  */
 export function chooseEtcd(among: ChooseOptions): Choice | undefined {
   const { candidates, wanted, node } = among;
@@ -57,7 +58,7 @@ function clusterEtcds({ candidates, servers, knownOthers }: ChooseOptions): read
     .map((serves) => candidates.filter(({ found }) => !(found instanceof Failure) && serves(found, servers)))
     .find((each) => each.length > 0);
   if (asked !== undefined) return asked;
-  // An API server that goes to this very node goes to another than those that could be read.
+  // If the API server uses a local etcd and no readable candidate matched, only the unreadable ones remain possible.
   const isHere = servers.length > 0 && servers.every(isLoopback);
   const left = candidates.filter(
     ({ source, found }) => !knownOthers.includes(source) && !(isHere && !(found instanceof Failure)),
@@ -72,7 +73,7 @@ function servesAny({ etcd }: EtcdOnHost, servers: readonly string[]): boolean {
   return servers.some((url) => own.includes(hostAndPort(url)));
 }
 
-/** By another name, or on another of the node's addresses. */
+/** Matches by port alone, in case the API server uses another name or address of the node. */
 function hasPortOf({ etcd }: EtcdOnHost, servers: readonly string[]): boolean {
   return servers.some((url) => portOf(url) === portOf(etcd.clientUrl));
 }
@@ -89,7 +90,7 @@ function matchesName({ name, source, found }: Candidate, wanted: string): boolea
   return servesAny(found, [address]);
 }
 
-/** Whether two lead to one and the same process and data, so that it does not matter which of them runs. */
+/** Whether both describe the same member and data, so that it doesn't matter which one runs. */
 function isSameMember({ found: one }: Candidate, { found: other }: Candidate): boolean {
   if (one instanceof Failure || other instanceof Failure) return false;
   const facts = ({ etcd, tls }: EtcdOnHost) =>

@@ -5,7 +5,10 @@ import { StaticPodControl } from './static-pod/static-pod-control.ts';
 import { SystemdControl } from './systemd/systemd-control.ts';
 import type { ControlParts, WorkloadControl } from './workload-control.ts';
 
-/** Refuses to stop, start or edit what an installer manages: `managed-elsewhere`. */
+/**
+ * Returns the driver for a workload. It refuses to stop, start or edit a workload that a distribution manages:
+ * `managed-elsewhere`.
+ */
 export function controlOf(workload: Workload, parts: ControlParts): WorkloadControl {
   const driver = driverOf(workload, parts);
   const ours = async (act: () => Promise<void>): Promise<void> => {

@@ -6,15 +6,15 @@ import type { HostRoot } from './fs/root.ts';
 import type { TlsFiles } from './options/options.ts';
 import { certificatesIn, unreadable } from './read-certificates.ts';
 
-/** What a client of this node's etcd shows and trusts. PEM; keys are never logged, and never leave the agent. */
+/** TLS credentials for this node's etcd, in PEM. Keys are never logged and never leave the agent. */
 export interface EtcdCredentials {
   readonly ca: Buffer;
-  /** Absent where etcd asks for none and none is at hand. */
+  /** Absent if etcd requires no client certificate and none was found. */
   readonly certificate?: Buffer;
   readonly key?: Buffer;
   /** The name to check the server's certificate against, where it is not valid for the address that we connect to. */
   readonly serverName?: string;
-  /** The file of the client's certificate, for messages. */
+  /** The client certificate's path, for messages. */
   readonly certificateFile?: string;
 }
 
@@ -26,11 +26,12 @@ const clientAuth = '1.3.6.1.5.5.7.3.2';
 const anyUse = '2.5.29.37.0';
 
 /**
- * Chooses what to show to etcd: the first pair that is readable, whose key matches, that is valid now, allowed for clients and issued by the
- * authority that etcd trusts. The health check's pair comes first: kubeadm makes it for reading clients like us.
- * @throws {Failure} `certificate-expired`, `certificate-not-yet-valid`, `certificate-unreadable`, `certificate-unfit` naming file and date;
- *   `certificate-missing` where there is no pair at all and etcd wants one. The first pair's reason counts; the server's own certificate
- *   and the authority are looked at too, as nothing connects when these have expired.
+ * Chooses a client certificate for etcd: the first pair that is readable, has a matching key, is currently valid,
+ * allows client use and was issued by the CA that etcd trusts. The health check's pair comes first, since kubeadm
+ * creates it for reading clients like us. Also validates the server's certificate and the CA, because nothing can
+ * connect once they expire.
+ * @throws {Failure} `certificate-expired`, `certificate-not-yet-valid`, `certificate-unreadable` or `certificate-unfit`
+ * for the first pair; `certificate-missing` if etcd requires a pair and there is none.
  */
 export async function chooseCredentials(options: {
   readonly root: HostRoot;
@@ -67,7 +68,7 @@ export async function chooseCredentials(options: {
   );
 }
 
-/** Where kubeadm puts client pairs, then the pairs that etcd itself uses: kubeadm's are made for both sides. */
+/** kubeadm's client pairs, then etcd's own pairs, which kubeadm issues for both server and client use. */
 function candidates(tls: TlsFiles): readonly Pair[] {
   const folder = posix.dirname(tls.trustedCaFile ?? tls.certFile);
   const named = (stem: string): Pair => ({ certFile: `${stem}.crt`, keyFile: `${stem}.key` });
@@ -79,7 +80,7 @@ function candidates(tls: TlsFiles): readonly Pair[] {
   ];
 }
 
-/** @returns why it cannot be used, where it is there and that is so; undefined where it is not there. */
+/** @returns the pair, a Failure if it is unusable, or undefined if it doesn't exist. */
 async function readUsable(
   { certFile, keyFile }: Pair,
   options: { readonly root: HostRoot; readonly authority: readonly X509Certificate[] | undefined; readonly now: Date },
@@ -90,7 +91,7 @@ async function readUsable(
     const leaf = leafOf(certificate, certFile);
     assertValid(leaf, certFile, now);
     const uses = leaf.keyUsage;
-    // Typed as always there, and undefined in a certificate that restricts nothing.
+    // Despite its type, this is undefined if the certificate has no usage restrictions.
     if (Array.isArray(uses) && !uses.includes(clientAuth) && !uses.includes(anyUse))
       throw unfit(certFile, 'it is not a client certificate');
     const key = await readPem(root, keyFile);
@@ -128,7 +129,7 @@ async function authorityOf(
   );
 }
 
-/** undefined where the certificate is valid for the address itself. */
+/** A DNS name from the certificate to verify against. Undefined if the certificate is valid for `hostname`. */
 function nameFor(server: X509Certificate, hostname: string): string | undefined {
   const address = hostname.replace(/^\[|\]$/g, '');
   const valid = /^[\d.]+$|:/.test(address) ? server.checkIP(address) : server.checkHost(address);
@@ -156,7 +157,7 @@ function matches(leaf: X509Certificate, key: Buffer, keyFile: string): boolean {
   try {
     return leaf.checkPrivateKey(createPrivateKey(key));
   } catch (cause) {
-    // Only the parser's own words: never what it parsed.
+    // Report only the parser's message, never the key.
     throw unreadable(keyFile, messageOf(cause), cause);
   }
 }
@@ -181,7 +182,7 @@ function assertValid(certificate: X509Certificate, file: string, now: Date): voi
   }
 }
 
-/** RFC 3339 without fractions: certificates have none. */
+/** RFC 3339 without fractional seconds, which certificates don't have. */
 function dateOf(date: Date): string {
   return date.toISOString().replace(/\.\d+Z$/, 'Z');
 }

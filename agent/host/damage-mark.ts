@@ -9,7 +9,7 @@ export const damageFile = 'damage.json';
 
 const mark = v.object({
   ...memberDamage.entries,
-  /** Of the database file; absent if the agent could not find it. */
+  /** The database file's inode; absent if the agent could not find the file. */
   inode: v.optional(v.string()),
 });
 
@@ -38,7 +38,10 @@ export class DamageMark {
     this.#listeners.push(listener);
   }
 
-  /** The known damage of the file that is there now. A rejoin or a restore replaces the file, which ends the warning at once. */
+  /**
+   * The known damage of the current file. A rejoin or a restore replaces the file, which clears the warning
+   * immediately.
+   */
   async current(): Promise<MemberDamage | undefined> {
     const known = await this.#read();
     if (known === undefined) return undefined;

@@ -12,7 +12,7 @@ export async function findDefragCopies(dataDir: string, root: HostRoot): Promise
   return await Promise.all(files.map(async (file) => ({ file, sizeBytes: await sizeOf(await root.here(file)) })));
 }
 
-/** The same without a copy that etcd has locked, as it may still be writing that. */
+/** Like `findDefragCopies`, but skips a copy that etcd has locked and may still be writing. */
 export async function findDefragLeftovers(dataDir: string, root: HostRoot): Promise<DefragLeftover[]> {
   const leftovers: DefragLeftover[] = [];
   for (const copy of await findDefragCopies(dataDir, root))

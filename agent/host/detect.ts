@@ -15,9 +15,9 @@ import { staticPodEtcds } from './static-pod/static-pod.ts';
 import { systemdEtcds } from './systemd/systemd.ts';
 
 export interface DetectOptions extends HostNode {
-  /** Local mode: the folder with etcd.json. Nothing else is looked at then. */
+  /** Local mode: the directory with etcd.json. If set, nothing else is searched. */
   readonly processDirectory?: string | undefined;
-  /** An address, a unit or a manifest, where the node has several etcds and another is meant than the API server's. */
+  /** Selects an etcd by address, unit or manifest, instead of the one that the API server uses. */
   readonly wanted?: string | undefined;
   readonly otherEtcds?: OtherEtcds | undefined;
 }
@@ -47,7 +47,7 @@ async function candidatesOn(
   on: Pick<DetectOptions, 'root' | 'node'>,
 ): Promise<readonly Candidate[]> {
   const pods = manifests === undefined ? [] : staticPodEtcds(manifests, on);
-  // Beside a static pod only a unit that runs is of interest: many a system comes with one.
+  // If there is a static pod, consider only running units: many systems ship an unused one.
   let found: readonly EtcdSetUp[] = [...pods, ...units.filter(({ isRunning }) => pods.length === 0 || isRunning)];
   for (const look of [dockerEtcds, k3sEtcd, k0sEtcd]) if (found.length === 0) found = await look(on);
   return Promise.all(
@@ -57,7 +57,7 @@ async function candidatesOn(
   );
 }
 
-/** With a word on the others of this node. */
+/** The chosen etcd, with warnings about the node's other etcds. */
 function foundOf({ chosen, doubt, copies, others }: Choice, manifests: Manifests | undefined): EtcdOnHost {
   const { found } = chosen;
   if (doubt !== undefined) throw doubt;

@@ -7,7 +7,7 @@ import { isSameFile } from './fs/durable.ts';
 const runFile = promisify(execFile);
 const usualTimeoutMs = 60_000;
 
-/** Runs a command of the host: with its files, its libraries and its namespaces. @returns its standard output. */
+/** Runs a command with the host's files, libraries and namespaces. @returns its standard output. */
 export type HostCommand = (argv: readonly string[]) => Promise<string>;
 
 /** Runs commands on the host, from a pod through `nsenter`. @throws {Failure} `host-command-failed`, with what the command wrote on standard error. */
@@ -15,7 +15,7 @@ export function hostCommand(hostRoot: string): HostCommand {
   return async (argv) => {
     const [program = '', ...rest] = await throughHost(hostRoot, argv);
     try {
-      // The host's programs are found where hosts have them, whatever this process's own PATH says.
+      // Search the usual host directories, not this process's PATH.
       const env = { ...process.env, PATH: hostSearchPath };
       return (await runFile(program, rest, { env, timeout: usualTimeoutMs })).stdout;
     } catch (thrown) {
@@ -30,14 +30,20 @@ export function hostCommand(hostRoot: string): HostCommand {
   };
 }
 
-/** What to run here so that it runs on the host. @throws {Failure} `host-command-failed` where that host is another machine. */
+/**
+ * Wraps a command so that it runs on the host.
+ * @throws {Failure} `host-command-failed` if `hostRoot` isn't this machine's root.
+ */
 export async function throughHost(hostRoot: string, argv: readonly string[]): Promise<readonly string[]> {
   if (hostRoot === '/') return argv;
   await assertRootOf(hostRoot, argv);
   return ['nsenter', '--target', '1', '--mount', '--uts', '--ipc', '--net', '--pid', '--', ...argv];
 }
 
-/** The files in a copy of a node are not those of the machine that process 1 belongs to: a command there would be another machine's. */
+/**
+ * `hostRoot` may be a copy of a node's files. nsenter would then run the command on the wrong machine: the one that
+ * owns PID 1.
+ */
 async function assertRootOf(hostRoot: string, argv: readonly string[]): Promise<void> {
   if (await isSameFile(hostRoot, '/proc/1/root')) return;
   throw new Failure({

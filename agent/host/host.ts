@@ -3,44 +3,44 @@ import type { Failure } from '../../core/failure.ts';
 import type { EtcdProcess, FoundEtcd } from '../../core/protocol/messages.ts';
 import type { TlsFiles } from './options/options.ts';
 
-/** What is known of the etcd of this node without asking it. */
+/** What we can learn about this node's etcd without connecting to it. */
 export interface EtcdOnHost {
   readonly etcd: FoundEtcd;
-  /** Absent where all clients speak plain HTTP. Paths of the host, for chooseCredentials. */
+  /** Host paths, for chooseCredentials. Absent if all clients use plain HTTP. */
   readonly tls: TlsFiles | undefined;
-  /** Sentences about what a person should mend; nothing that stops us. */
+  /** Problems for the user to fix, which don't block us. */
   readonly warnings: readonly string[];
-  /** Why no operation may change how it runs, or write its data; whatever only reads goes on. */
+  /** Reasons why no operation may reconfigure this etcd or write its data. Reading is still allowed. */
   readonly obstacles?: readonly Failure[];
 }
 
-/** An etcd that something on this node would run. */
+/** An etcd that is configured on this node, running or not. */
 export interface EtcdSetUp {
   readonly host: EtcdHost;
-  /** Of its pod, or of its unit without `.service`. */
+  /** The name of its pod, or of its unit without `.service`. */
   readonly name: string;
-  /** Where it is described. */
+  /** The file that defines it. */
   readonly source: string;
-  /** Comes with the system, and nobody uses it. */
+  /** Shipped with the system but unused. */
   readonly isIdle?: boolean;
 }
 
 export interface LogsWanted {
-  /** Of the last one that died, instead of the newest. */
+  /** Read the log of the last container that exited, instead of the newest. */
   readonly previous: boolean;
-  /** All lines where undefined. */
+  /** Defaults to all lines. */
   readonly tailLines: number | undefined;
-  /** Goes on with what is written, and with the next container when this one is replaced, until the signal aborts. */
+  /** Keep streaming new lines, across container restarts, until the signal aborts. */
   readonly follow: boolean;
-  /** Ends the stream, not as an error. */
+  /** Ends the stream without an error. */
   readonly signal: AbortSignal;
 }
 
-/** How etcd is run on this node: one driver for each way. Every method reads the node anew: files and containers change under us. */
+/** A driver for one way of running etcd. No method caches, because files and containers change at any time. */
 export interface EtcdHost {
-  /** @throws {Failure} that says precisely which file cannot be understood and why. */
+  /** @throws {Failure} naming the file that can't be parsed, and why. */
   find(): Promise<EtcdOnHost>;
-  /** Never fails for want of an answer: `unknown` says that nobody could tell. */
+  /** Returns the state `unknown` instead of failing if it can't tell. */
   state(): Promise<EtcdProcess>;
   /** etcd's own log, in chunks of whole lines. Uses little memory, whatever the log's size. Fails with `no-log` where there is none. */
   logs(wanted: LogsWanted): Readable;

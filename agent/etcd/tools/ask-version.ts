@@ -8,12 +8,12 @@ import { failureLine } from './last-words.ts';
 const runFile = promisify(execFile);
 const answerWithinMs = 5_000;
 
-/** All that etcd's programs get of our environment: an ETCDCTL_ or LD_ variable of somebody's would change what they do. */
+/** The whole environment for etcd's programs. Inherited ETCDCTL_ or LD_ variables would change their behaviour. */
 export const toolEnvironment: Readonly<Record<string, string>> = { ETCDCTL_API: '3' };
 
 /**
- * Runs `etcdutl version`, `etcdctl version` or `etcd --version`, for at most five seconds: the file may be anything. Scripts called etcd are not run,
- * as they may start a member.
+ * Runs `etcdutl version`, `etcdctl version` or `etcd --version` with a five-second timeout, since the file could be
+ * anything. A script named etcd isn't run, because it might start a member.
  */
 export async function askVersion(
   argv: readonly string[],
@@ -36,7 +36,7 @@ export async function askVersion(
   }
 }
 
-/** In the format of Linux's programs (elf(5)). */
+/** Whether the file is an ELF binary (elf(5)). */
 async function isExecutable(path: string): Promise<boolean> {
   await using file = await open(path);
   const { buffer } = await file.read(Buffer.alloc(4), 0, 4, 0);
@@ -46,7 +46,7 @@ async function isExecutable(path: string): Promise<boolean> {
 function reasonOf(thrown: unknown): string {
   const failed = typeof thrown === 'object' && thrown !== null ? thrown : {};
   if ('killed' in failed && failed.killed === true) return `no answer within ${answerWithinMs / 1000} s`;
-  // The kernel's word for a program whose loader is not there is the one for a missing file.
+  // The kernel also reports ENOENT if the program's loader is missing.
   if (systemCode(failed) === 'ENOENT') return 'its loader is missing (it is dynamically linked)';
   const said = 'stderr' in failed ? failureLine(String(failed.stderr)) : undefined;
   return said ?? systemCode(failed) ?? messageOf(thrown);

@@ -12,42 +12,43 @@ import { runRestore } from './run-restore.ts';
 
 export interface BuildOptions {
   readonly tool: EtcdTool;
-  /** The database file, with or without etcd's checksum at its end. Paths are this process's own. */
+  /** The database file, with or without etcd's trailing checksum. All paths are as this process sees them. */
   readonly snapshot: string;
-  /** The new data directory, whose last part has `kubectl-etcd` in it: what is there is taken for the leftover of an earlier try, and deleted. */
+  /** The new data directory. Its name must contain `kubectl-etcd`, because anything there is deleted as a leftover. */
   readonly into: string;
-  /** The new WAL directory, where it is not to be `into`/member/wal; the same holds for it. */
+  /** The new WAL directory, if not `into`/member/wal. The same naming rule applies. */
   readonly walInto?: string | undefined;
   /** The member's own name, one of those in `initialCluster`. */
   readonly name: string;
-  /** As etcd's flag: `a=https://10.0.0.1:2380,b=…`. */
+  /** In the format of etcd's flag: `a=https://10.0.0.1:2380,b=…`. */
   readonly initialCluster: string;
   readonly token: string;
-  /** The member's own, as in `initialCluster`. */
+  /** This member's peer URLs, as in `initialCluster`. */
   readonly peerUrls: readonly string[];
-  /** How far the revision is to be ahead of the snapshot's; what lies between is marked as compacted. 0 or absent: as in the snapshot. */
+  /** How much to add to the snapshot's revision. The skipped revisions are marked as compacted. Defaults to 0. */
   readonly bumpRevision?: number | undefined;
   /** For a member's own database file, which has no checksum. */
   readonly skipHashCheck?: boolean | undefined;
-  /** Of the database, which is most of the work. */
+  /** Reports progress on the database file, which is most of the work. */
   readonly onProgress?: ((doneBytes: number, totalBytes: number) => void) | undefined;
-  /** Kills the tool and takes away what it wrote. */
+  /** Kills the tool and deletes its output. */
   readonly signal?: AbortSignal | undefined;
 }
 
 export interface BuiltData {
-  /** This node's. */
+  /** The ID of this node's member. */
   readonly memberId: string;
-  /** In the order of their names: equal on all nodes, or they are not one cluster. */
+  /** Sorted by name. Must be identical on all nodes for them to form one cluster. */
   readonly members: readonly BuiltMember[];
   readonly revision: number;
-  /** Of the database file. */
+  /** Size of the database file. */
   readonly sizeBytes: number;
 }
 
 /**
- * Builds a member's data directory from a snapshot with etcd's own tool. `into` appears only when it is complete and checked. @throws {Failure}
- * `restore-failed` in the tool's own words; `revision-not-bumped`.
+ * Builds a member's data directory from a snapshot with etcd's own tool. `into` appears only when it is complete and
+ * checked.
+ * @throws {Failure} `restore-failed`, with the tool's message; `revision-not-bumped`.
  */
 export async function buildData(options: BuildOptions): Promise<BuiltData> {
   const { snapshot, into, walInto, name, bumpRevision = 0, signal } = options;
@@ -56,7 +57,7 @@ export async function buildData(options: BuildOptions): Promise<BuiltData> {
   signal?.throwIfAborted();
   const snapshotRevision = await revisionOf(snapshot);
   await removeLeftovers(places);
-  // Another name each time: a tool that outlived an agent that was killed must not write into what its successor builds.
+  // Use a unique name: a tool left running by a killed agent must not write into the next attempt's directory.
   const suffix = `${partSuffix}${randomBytes(4).toString('hex')}`;
   const made = places.map((place) => ({ place, part: `${place}${suffix}` }));
   try {
@@ -68,7 +69,7 @@ export async function buildData(options: BuildOptions): Promise<BuiltData> {
     const data = await readNewData(`${into}${suffix}`, options.initialCluster);
     const own = checkNewData(data, { name, snapshot, snapshotRevision, bumpRevision });
     signal?.throwIfAborted();
-    // The data directory last: it is what makes the whole.
+    // Rename the data directory last, as the commit point.
     for (const { part, place } of made.toReversed()) {
       await rename(part, place);
       await syncPath(dirname(place));
@@ -101,7 +102,7 @@ async function restore(options: BuildOptions, suffix: string): Promise<void> {
     `--initial-cluster=${initialCluster}`,
     `--initial-cluster-token=${token}`,
     `--initial-advertise-peer-urls=${peerUrls.join(',')}`,
-    // etcd wants both or neither.
+    // etcd requires both flags or neither.
     ...(bumpRevision > 0 ? [`--bump-revision=${bumpRevision}`, '--mark-compacted'] : []),
     ...(skipHashCheck ? ['--skip-hash-check'] : []),
   ];
@@ -150,12 +151,12 @@ function checkNewData(
   });
 }
 
-/** What the agent deletes by itself has its name on it: a mistaken path must not cost a member's data. */
+/** The agent deletes only paths that carry its name, so that a wrong path can't destroy a member's data. */
 function assertOurs(path: string): void {
   if (!basename(path).includes('kubectl-etcd')) throw new Error(`${path} does not belong to kubectl-etcd`);
 }
 
-/** Deletes what was built there, and what was begun. */
+/** Deletes the built directories and any partial ones. */
 export async function removeLeftovers(places: readonly string[]): Promise<void> {
   for (const place of places) {
     const parts = (await readdir(dirname(place)).catch(() => [])).filter((name) =>

@@ -7,13 +7,15 @@ import type { MemberFiles } from '../member-files.ts';
 
 const lookEveryMs = 250;
 
-/** Where a copy of a member lies, as this process finds it: a data directory of its own, and a directory for its log where the member has one. */
+/**
+ * The paths of a member's copy, as this process sees them. `walDir` is set if the member has a separate WAL directory.
+ */
 export interface CopyPlaces {
   readonly dataDir: string;
   readonly walDir: string | undefined;
 }
 
-/** Of the member itself. @param dataDir paths of the host. */
+/** Locates the original member's files. `dataDir` and `walDir` are host paths. */
 export async function filesOfMember(
   { dataDir, walDir }: { readonly dataDir: string; readonly walDir?: string | undefined },
   root: HostRoot,
@@ -26,7 +28,7 @@ export function filesOfCopy({ dataDir, walDir }: CopyPlaces): MemberFiles {
   return { member: join(dataDir, 'member'), wal: walDir ?? join(dataDir, 'member/wal') };
 }
 
-/** Copies a member that nobody has open. @returns its size in bytes. */
+/** Copies a stopped member's files. @returns their size in bytes. */
 export async function copyMember(
   from: MemberFiles,
   places: CopyPlaces,
@@ -46,7 +48,7 @@ export async function copyMember(
       .catch(() => undefined);
   }, lookEveryMs);
   try {
-    // Shares the blocks where the file system can. Preallocated files of etcd's are not part of what it holds.
+    // Use reflinks where the file system supports them. Skip etcd's preallocated .tmp files, which hold no data.
     const options = { recursive: true, mode: constants.COPYFILE_FICLONE } as const;
     const filter = (path: string) =>
       [from.member, from.wal].includes(path) || (!path.endsWith('.tmp') && basename(path) !== '.kubectl-etcd');

@@ -8,26 +8,26 @@ import { librariesFolder, toolsFolder } from './keep-tools.ts';
 import { loaderPrefix } from './shared-libraries.ts';
 import { suits, type ToolProgram } from './versions.ts';
 
-/** A program that builds data for the etcd of this node: it has been run, and has said its version. */
+/** An etcdutl or etcdctl that can restore data for this node's etcd. It has been run and has reported its version. */
 export interface EtcdTool {
-  /** As this process starts it. */
+  /** The path as this process sees it. */
   readonly path: string;
   readonly program: ToolProgram;
   readonly version: string;
-  /** What stands before the path when it is started: its own loader, or nothing. */
+  /** Arguments that go before the path: its dynamic loader, if needed. */
   readonly argvPrefix: readonly string[];
-  /** Whether its `snapshot restore` knows --bump-revision and --mark-compacted. */
+  /** Whether its `snapshot restore` supports --bump-revision and --mark-compacted. */
   readonly canBump: boolean;
 }
 
 export interface FindToolOptions {
-  /** Of the etcd that is to run on the data. */
+  /** The version of the etcd that will run on the data. */
   readonly version: string;
   readonly stateDirectory: string;
   readonly root: HostRoot;
-  /** A folder of the host where etcd's own program lies, where that is known. */
+  /** The host directory that holds the etcd binary, if known. */
   readonly etcdFolder?: string | undefined;
-  /** Passes over tools that cannot bump the revision. */
+  /** Skips tools that cannot bump the revision. */
   readonly needsBump?: boolean | undefined;
 }
 
@@ -36,16 +36,16 @@ const hostFolders = ['/usr/local/sbin', '/usr/local/bin', '/usr/sbin', '/usr/bin
 const imageFolders = ['/usr/local/bin', '/usr/bin'];
 const programs: readonly ToolProgram[] = ['etcdutl', 'etcdctl'];
 
-/** A folder to look into. */
+/** A directory to search. */
 export interface Place {
-  /** What a person knows it by. */
+  /** The name to show in messages. */
   readonly name: string;
   readonly here: string;
 }
 
 /**
- * Finds a tool for an offline restore, and runs it to make sure: kept copies of this version, then of the same minor version, then the host's, then
- * the agent image's. @throws {Failure} `no-etcd-tool`, with all candidates.
+ * Finds a tool for an offline restore, and runs it to check that it works. See `placesOf` for the search order.
+ * @throws {Failure} `no-etcd-tool`, listing all candidates.
  */
 export async function findTool(options: FindToolOptions): Promise<EtcdTool> {
   const { version, needsBump = false } = options;
@@ -92,7 +92,7 @@ async function tryPrograms(
   return { said };
 }
 
-/** Directly where the host has what it needs, else through the loader that was kept beside it. */
+/** Runs the program directly or, if that fails, through the loader that was kept with it. */
 export async function askEither(
   path: string,
   loader: readonly string[] | undefined,
@@ -105,7 +105,10 @@ export async function askEither(
   return 'version' in through ? { ...through, argvPrefix: loader } : through;
 }
 
-/** Kept copies of exactly this version, those of the same minor version, the host's own, the agent image's. */
+/**
+ * The search order: kept copies of this exact version, then of the same minor version, then the host, then the agent's
+ * image.
+ */
 export async function* placesOf({ version, stateDirectory, root, etcdFolder }: FindToolOptions): AsyncGenerator<Place> {
   const tools = join(stateDirectory, toolsFolder);
   for (const name of keptFor(version, await readdir(tools).catch(() => [])))
@@ -120,7 +123,7 @@ export async function* placesOf({ version, stateDirectory, root, etcdFolder }: F
   for (const here of imageFolders) yield { name: `the agent's image (${here})`, here };
 }
 
-/** The version itself, then its siblings, the newest first. */
+/** The exact version first, then its other patch releases, newest first. */
 function keptFor(version: string, names: readonly string[]): readonly string[] {
   const server = parseVersion(version);
   const siblings = names

@@ -7,17 +7,18 @@ import { HostRoot } from '../../host/fs/root.ts';
 import { askVersion } from './ask-version.ts';
 import { copyLibraries, loaderPrefix } from './shared-libraries.ts';
 
-/** Within the state directory: a folder for each version. */
+/** Relative to the state directory; has one directory per version. */
 export const toolsFolder = 'tools';
-/** Within a version's folder: what its programs need to run, where they are not static. */
+/** Relative to a version's directory; holds the libraries of dynamically linked programs. */
 export const librariesFolder = 'lib';
 
 const programs = ['etcd', 'etcdutl', 'etcdctl'] as const;
 const usualFolders = ['/usr/local/bin', '/usr/bin', '/bin'];
 
 /**
- * Copies etcd and its tools out of the running container, for when it is down. Keeps the version before, too. Nothing where etcd runs in the host's own
- * root, where findTool looks anyway, or is another one by now. @param options.pid as the host sees it.
+ * Copies etcd and its tools out of the running container, for use when it is down. Also keeps the previous version.
+ * Does nothing if etcd runs in the host's root, where findTool looks anyway, or if its version has changed meanwhile.
+ * @param options.pid as the host sees it.
  * @throws {Failure} `tools-not-kept`
  */
 export async function keepTools(options: {
@@ -29,7 +30,7 @@ export async function keepTools(options: {
   const { pid, version, root, stateDirectory } = options;
   const tools = join(stateDirectory, toolsFolder);
   const what = `cannot save the tools of etcd ${version} on the node`;
-  // The version becomes a folder's name.
+  // The version is used as a directory name.
   if (parseVersion(version) === undefined || !/^[\w.+-]+$/.test(version))
     throw new Failure({ reason: 'tools-not-kept', what, why: `${JSON.stringify(version)} is not a version` });
   const folder = join(tools, version);
@@ -79,14 +80,17 @@ async function copyPrograms({
   await copyLibraries({ programs: found, from, into: join(into, librariesFolder) });
 }
 
-/** Where the program of a process lies within its root. The kernel tells both as we see them, which matters for a root that is no mount of its own. */
+/**
+ * The directory of a process's binary, relative to the process's root. The kernel shows both links from our point of
+ * view, which matters if that root isn't a separate mount.
+ */
 async function folderOf(process: string): Promise<string> {
   const [root, executable] = await Promise.all([readlink(join(process, 'root')), readlink(join(process, 'exe'))]);
   const within = root !== '/' && executable.startsWith(`${root}/`) ? executable.slice(root.length) : executable;
   return dirname(within);
 }
 
-/** Whether the copied etcd says another version of itself than its server did. */
+/** Whether the copied etcd reports a different version than the server did. */
 async function isOther(folder: string, version: string): Promise<boolean> {
   const argv = [join(folder, 'etcd'), '--version'];
   const prefix = (await loaderPrefix(join(folder, librariesFolder))) ?? [];

@@ -11,7 +11,7 @@ import { toolEnvironment } from './ask-version.ts';
 import type { EtcdProgram } from './find-etcd.ts';
 import { killFirst, lowerPriority } from './lower-priority.ts';
 
-/** Its index is built from the database first: seconds for a gigabyte. */
+/** etcd first builds its index from the database, which takes seconds per gigabyte. */
 const readyWithinMs = 180_000;
 const answerWithinMs = 2_000;
 const stopsWithinMs = 30_000;
@@ -19,28 +19,32 @@ const lookEveryMs = 50;
 const keptOutput = 16 * 1024;
 
 export interface LoneMember {
-  /** `copy`: of a member's data, which names the others: it has to be told that it is alone. `built`: made for this one member alone. */
+  /**
+   * `copy`: a member's data, which still lists the other members and needs --force-new-cluster. `built`: restored as a
+   * single-member cluster.
+   */
   readonly data: 'copy' | 'built';
   readonly program: EtcdProgram;
-  /** The copy that it runs on, and that is its own: as this process finds it. */
+  /** A private copy of the data, as this process sees it. */
   readonly dataDir: string;
   readonly walDir: string | undefined;
-  /** As the member is known; it says so of itself again. */
+  /** The member's name and URLs, which it advertises again. */
   readonly name: string;
   readonly peerUrls: readonly string[];
   readonly clientUrls: readonly string[];
-  /** Nobody but root can look into it: its sockets are there. */
+  /** A directory that only root can access, for the sockets. */
   readonly folder: string;
-  /** It runs beside a member whom it must not starve. */
+  /** Run at low priority, so as not to starve the node's real member. */
   readonly isPatient?: boolean | undefined;
-  /** What to do when it does not run. */
+  /** The hint to show if it fails to start. */
   readonly next: string;
   readonly signal: AbortSignal;
 }
 
 /**
- * Runs etcd alone on its own data, listening only on sockets in a folder of root, so that nobody takes it for the original member. It has ended when
- * this returns. @throws {Failure} `lone-member-failed`, in etcd's own words.
+ * Runs a standalone etcd on a private copy of the data. It listens only on sockets that are restricted to root, so that
+ * nothing mistakes it for the real member. The process has exited when this returns.
+ * @throws {Failure} `lone-member-failed`, with etcd's message.
  */
 export async function withLoneMember<Result>(
   member: LoneMember,
@@ -50,7 +54,8 @@ export async function withLoneMember<Result>(
   const [path = '', ...words] = [...program.argvPrefix, program.path, ...flagsOf(member)];
   await dropSockets(folder);
   const child = spawn(path, words, { env: environment, cwd: folder, stdio: ['ignore', 'ignore', 'pipe'] });
-  // First of all: when file descriptors have run out, the child has no pipes, the next lines throw, and 'error' follows.
+  // Register this first: without free file descriptors the child has no pipes, the next lines throw, and 'error'
+  // follows.
   child.on('error', () => undefined);
   let output = '';
   child.stderr.setEncoding('utf8').on('data', (text: string) => (output = (output + text).slice(-keptOutput)));
@@ -97,7 +102,7 @@ export async function withLoneMember<Result>(
     if (!hasEnded()) throw failed(`it does not stop within ${stopsWithinMs / 1000} s`);
     return result;
   } catch (thrown) {
-    // In the words of whoever has ended it, not in those of a timer.
+    // Prefer the signal's reason to the timer's generic AbortError.
     signal.throwIfAborted();
     throw thrown;
   } finally {
@@ -111,7 +116,7 @@ async function dropSockets(folder: string): Promise<void> {
   for (const socket of [clientSocket, peerSocket]) await rm(join(folder, socket), { force: true });
 }
 
-/** Kills an etcd that outlived the agent that started it. @param dataDir as this process finds it. */
+/** Kills an etcd that outlived the agent that started it. @param dataDir the path as this process sees it. */
 export async function endLoneMember(dataDir: string, root: HostRoot): Promise<void> {
   const database = join(dataDir, 'member/snap/db');
   for (const endMs = performance.now() + stopsWithinMs; ;) {
@@ -127,11 +132,11 @@ export async function endLoneMember(dataDir: string, root: HostRoot): Promise<vo
   }
 }
 
-/** etcd makes a socket's file of the host and the port, in its working directory: 3.4 takes no path. */
+/** etcd names a socket file HOST:PORT, in its working directory; 3.4 doesn't accept a path. */
 const clientSocket = 'client:0';
 const peerSocket = 'peer:0';
 
-/** etcd 3.4 refuses to run on arm64 unless told. */
+/** etcd 3.4 refuses to run on arm64 without this variable. */
 const environment = { ...toolEnvironment, ...(process.arch === 'x64' ? {} : { ETCD_UNSUPPORTED_ARCH: process.arch }) };
 
 function flagsOf({ data, dataDir, walDir, name, peerUrls, clientUrls }: LoneMember): string[] {
@@ -142,13 +147,13 @@ function flagsOf({ data, dataDir, walDir, name, peerUrls, clientUrls }: LoneMemb
     `--name=${name}`,
     `--listen-client-urls=unix://${clientSocket}`,
     `--listen-peer-urls=unix://${peerSocket}`,
-    // What it tells of itself goes into its data.
+    // The advertised URLs are written to its data.
     `--advertise-client-urls=${clientUrls.join(',')}`,
     `--initial-advertise-peer-urls=${peerUrls.join(',')}`,
     `--initial-cluster=${peerUrls.map((url) => `${name}=${url}`).join(',')}`,
-    // A database that is larger than the default would raise an alarm that stays.
+    // Otherwise a database above the default quota would raise a persistent alarm.
     '--quota-backend-bytes=-1',
-    // Members that were left over are removed, whether they were ever started or not.
+    // Allow removing leftover members, even those that never started.
     '--strict-reconfig-check=false',
   ];
 }

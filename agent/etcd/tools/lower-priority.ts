@@ -1,7 +1,9 @@
 import { readdir, writeFile } from 'node:fs/promises';
 import { setPriority } from 'node:os';
 
-/** nice(1)'s own default. The kernel takes the priority of reading and writing from it as well: the last but one of the usual class. */
+/**
+ * The default of nice(1). The kernel also derives the I/O priority from it: the second lowest of the best-effort class.
+ */
 const niceness = 10;
 
 /** Lowers a process's priority. Linux has one per thread, and new threads inherit it, so all existing ones are lowered one by one. */
@@ -10,11 +12,14 @@ export async function lowerPriority(pid: number): Promise<void> {
     try {
       setPriority(Number(thread), niceness);
     } catch {
-      // It has ended since.
+      // The thread has exited.
     }
 }
 
-/** Where memory runs out this process goes first: it can be started again. Else it would inherit the agent's -950, the last to go. */
+/**
+ * Makes the OOM killer pick this restartable process first. Otherwise it would inherit the agent's -950 and be picked
+ * last.
+ */
 export async function killFirst(pid: number | undefined): Promise<void> {
   if (pid !== undefined) await writeFile(`/proc/${pid}/oom_score_adj`, '900').catch(() => undefined);
 }

@@ -11,16 +11,17 @@ export interface BuiltMember {
 }
 
 export interface NewData {
-  /** In the order of their names. */
+  /** Sorted by name. */
   readonly members: readonly BuiltMember[];
   readonly summary: SnapshotSummary;
-  /** Of the database file. */
+  /** Size of the database file. */
   readonly sizeBytes: number;
 }
 
 /**
- * Reads a data directory that was just built. Its members are the voters of the raft snapshot; with 3.4 their names are found by their addresses.
- * @throws {Failure}, or an Error if it makes no sense.
+ * Reads a freshly built data directory. Its members are the voters in the raft snapshot; for 3.4, their names are
+ * looked up by peer URL.
+ * @throws {Failure}, or an Error if the data is inconsistent.
  */
 export async function readNewData(dataDirectory: string, initialCluster: string): Promise<NewData> {
   const snap = join(dataDirectory, 'member/snap');
@@ -48,7 +49,7 @@ function nameMembers(members: readonly RaftMember[], initialCluster: string): Bu
   return members.map(({ id, peerUrls }) => ({ id, name: names.get([...peerUrls].sort().join()) ?? '', peerUrls }));
 }
 
-/** `a=https://1:2380,a=https://2:2380,b=…`: the peer URLs of each name, sorted. */
+/** Parses `a=https://1:2380,a=https://2:2380,b=…` into each name's sorted peer URLs. */
 export function readInitialCluster(initialCluster: string): ReadonlyMap<string, readonly string[]> {
   const urls = new Map<string, string[]>();
   for (const entry of initialCluster.split(',')) {

@@ -4,8 +4,9 @@ import type { WalFacts } from '../../../core/wal/read-wal.ts';
 import { hardStateRecord } from '../../../core/wal/record.ts';
 
 /**
- * Marks log entries up to `commit` as committed, with one more record at the end of a log that nobody has open. Only for entries that are known to be
- * committed. @param wal the folder, as this process finds it.
+ * Marks log entries up to `commit` as committed, by appending a record to a stopped member's log. Use only for entries
+ * that are known to be committed.
+ * @param wal the directory, as this process sees it.
  */
 export async function raiseCommit(wal: string, { end, hardState, last }: WalFacts, commit: number): Promise<void> {
   if (hardState === undefined || commit > last.index) throw new Error(`entry ${commit} is not in the log`);
@@ -13,7 +14,7 @@ export async function raiseCommit(wal: string, { end, hardState, last }: WalFact
   await using file = await open(join(wal, end.file), 'r+');
   const record = hardStateRecord({ ...hardState, commit }, end.crc);
   const { size } = await file.stat();
-  // Behind the last record there are zeros, or what was half written: those have to go.
+  // Zero everything after the last record, which may include a partial write.
   await file.truncate(end.offset);
   await file.truncate(Math.max(size, end.offset + record.length));
   await file.write(record, 0, record.length, end.offset);

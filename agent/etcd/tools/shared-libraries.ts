@@ -10,7 +10,10 @@ const answerWithinMs = 5_000;
 /** Dynamic loaders by their file names: glibc's (`ld-linux-x86-64.so.2`, `ld-linux-aarch64.so.1`, `ld64.so.2`) and musl's. */
 const loaderName = /^ld(?:64|-linux[\w-]*|-musl-\w+)\.so\.\d+$/;
 
-/** Copies the libraries that these programs need, and the loader, into `into`. Nothing for static programs. @param programs as this process finds them. */
+/**
+ * Copies the libraries that these programs need, and the loader, into `into`. Does nothing for static programs.
+ * @param programs paths as this process sees them.
+ */
 export async function copyLibraries({
   programs,
   from,
@@ -31,7 +34,7 @@ export async function copyLibraries({
     }
 }
 
-/** The words that start a program through the loader in this folder; undefined where there is none. */
+/** The arguments that run a program through the loader in this directory. Undefined if it has no loader. */
 export async function loaderPrefix(folder: string): Promise<readonly string[] | undefined> {
   const [loader] = await loadersIn([folder]);
   return loader === undefined ? undefined : [loader, '--library-path', folder];
@@ -45,7 +48,10 @@ async function loadersIn(folders: readonly string[]): Promise<readonly string[]>
   return found;
 }
 
-/** Where a root keeps libraries, Debian's folders per architecture (`/usr/lib/x86_64-linux-gnu`) included; each once, though it has several names. */
+/**
+ * A root's library directories, without duplicates. Includes Debian's multiarch directories
+ * (`/usr/lib/x86_64-linux-gnu`).
+ */
 async function libraryFolders(root: HostRoot): Promise<readonly string[]> {
   const found = new Set<string>();
   for (const folder of ['/lib64', '/usr/lib64', '/lib', '/usr/lib']) {
@@ -59,7 +65,7 @@ async function libraryFolders(root: HostRoot): Promise<readonly string[]> {
   return [...found];
 }
 
-/** As the loader itself resolves them (`--list` is what ldd runs), and only those within the root. */
+/** Asks the loader for the program's libraries (`--list`, as ldd does), and returns those inside the root. */
 async function librariesOf(
   program: string,
   { loader, folders, root }: { readonly loader: string; readonly folders: readonly string[]; readonly root: string },
@@ -67,7 +73,7 @@ async function librariesOf(
   const argv = ['--library-path', folders.join(':'), '--list', program];
   const listed = await runFile(loader, argv, { env: {}, timeout: answerWithinMs, killSignal: 'SIGKILL' }).then(
     ({ stdout }) => stdout,
-    // Static, of another C library, or of another architecture: not this loader's.
+    // The program is static, or built for another C library or architecture.
     () => '',
   );
   const resolved = [...listed.matchAll(/^\t(\S+) => (\S+) \(0x/gm)];

@@ -1,14 +1,14 @@
-/** Which version of which of etcd's programs may build data for which etcd. Pure. */
+/** Decides which versions of etcdutl and etcdctl may restore data for which etcd. Pure. */
 import { compareVersions, etcdIs, parseVersion } from '../../../core/etcd-versions.ts';
 
 export type ToolProgram = 'etcdutl' | 'etcdctl';
 
 export type Suits =
   | { readonly suits: true; readonly canBump: boolean }
-  /** `why` follows the program's name: `is of another minor version`. */
+  /** `why` is a clause that follows the program's name in a message. */
   | { readonly suits: false; readonly why: string };
 
-/** Whether a program may build data for a server: only one of the same minor version, and only if it can restore at all. */
+/** A program is suitable if it has the server's minor version and supports restoring. */
 export function suits(candidate: {
   readonly program: ToolProgram;
   readonly toolVersion: string;

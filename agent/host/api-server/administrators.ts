@@ -1,4 +1,4 @@
-/** With whose certificates an API server is asked that runs on this very node. */
+/** Finds client certificates for calling this node's API server. */
 import { readFile } from 'node:fs/promises';
 import * as v from 'valibot';
 import { parseBoundedYaml } from '../../../core/files/bounded-yaml.ts';
@@ -10,7 +10,10 @@ export interface ClientPair {
   readonly key: Buffer;
 }
 
-/** kubeadm's: the second is an administrator by its group alone, without a role that a restored cluster would have to have; it is on the first node since 1.29. */
+/**
+ * kubeadm's kubeconfigs. super-admin.conf (first node, since 1.29) is an administrator by group alone, so it needs no
+ * RBAC role in the restored cluster.
+ */
 const kubeconfigs = ['/etc/kubernetes/admin.conf', '/etc/kubernetes/super-admin.conf'];
 
 const base64 = v.pipe(v.string(), v.minLength(1));
@@ -22,8 +25,8 @@ const kubeconfig = v.object({
 });
 
 /**
- * The existing pairs, best first. The API server's kubelet client comes last: only before Kubernetes 1.35.5 and 1.36.1 did kubeadm make it an
- * administrator's.
+ * The available certificate and key pairs, best first. The API server's kubelet client comes last, because kubeadm gave
+ * it admin rights only before Kubernetes 1.35.5 and 1.36.1.
  */
 export async function administratorPairs(
   { certificateFile, keyFile }: ApiServerPlace,
@@ -44,7 +47,7 @@ async function pairIn(file: string, root: HostRoot): Promise<ClientPair | undefi
     const [cert, key] = [user['client-certificate-data'], user['client-key-data']];
     return { cert: Buffer.from(cert, 'base64'), key: Buffer.from(key, 'base64') };
   } catch {
-    // Unreadable, or no YAML: another pair may do.
+    // Unreadable or invalid YAML; another pair may work.
     return undefined;
   }
 }

@@ -13,23 +13,23 @@ import { listsServersOnce } from './etcd-servers.ts';
 const program = 'kube-apiserver';
 export const apiServerUnit = `${program}.service`;
 
-/** The API server of a node as what starts it says. */
+/** A node's API server, as configured in its manifest or unit. */
 export interface ApiServerOnHost {
   /** Where it listens. */
   readonly place: ApiServerPlace;
-  /** Those that it serves with and those that it shows to etcd and to kubelets. */
+  /** Its serving certificate, its client certificates for etcd and kubelets, and the CAs. */
   readonly certificates: readonly string[];
-  /** `--etcd-servers`, word for word; empty where it is not there. */
+  /** The exact value of `--etcd-servers`; empty if the flag is missing. */
   readonly etcdServers: string;
-  /** The one file that says so, where it is somebody's to edit: a manifest, or what an administrator has written for the unit. */
+  /** The one editable file that sets the flag, if any: a manifest, or an administrator's file for the unit. */
   readonly source: string | undefined;
-  /** Its encryption configuration, by the name that the flag has, and by that on the host where it is on a volume. */
+  /** Its encryption configuration: the path in the flag, and the host path if the file is on a host volume. */
   readonly encryptionConfig: { readonly named: string; readonly file: string | undefined } | undefined;
-  /** Absent where it speaks plain HTTP to etcd. */
+  /** Absent if it uses plain HTTP for etcd. */
   readonly etcdTls: ApiServerTls | undefined;
 }
 
-/** A static pod, else a service of systemd. */
+/** Looks for a static pod, then for a systemd service. */
 export async function findApiServer(
   manifests: Manifests | undefined,
   { root, node }: HostNode,
@@ -42,7 +42,7 @@ export async function findApiServer(
   const service = unit === undefined ? undefined : await readService(unit, { root, node }).catch(ignoreFailure);
   if (service === undefined) return undefined;
   const found = readApiServer(flagsOf(service.argv), (path) => posix.resolve(service.workingDirectory, path));
-  // Those of packages are written anew with the next version.
+  // Only files in /etc are editable: a package upgrade overwrites the others.
   const [source, ...others] = service.files.filter(({ text }) => listsServersOnce(text, found.etcdServers));
   return {
     ...found,
@@ -50,33 +50,35 @@ export async function findApiServer(
   };
 }
 
-/** One whose file of variables is missing is started by nobody either. */
+/** A unit with a missing environment file can't start anyway. */
 function ignoreFailure(thrown: unknown): undefined {
   if (!(thrown instanceof Failure)) throw thrown;
 }
 
-/** Also behind `hyperkube kube-apiserver`, and behind a program that takes its log and has flags of its own. */
+/** Also handles `hyperkube kube-apiserver`, and log wrappers that have flags of their own. */
 function flagsOf(argv: readonly string[]): EtcdOptions {
   const own = argv.slice(argv.findLastIndex((word) => posix.basename(word) === program) + 1);
   const first = own.findIndex((word) => word.startsWith('-'));
   const words = first === -1 ? [] : own.slice(first);
-  // An underscore is a dash to the API server.
+  // The API server treats underscores in flag names as dashes.
   const flags = findFlags(words).map(({ name, value }) => [name.replaceAll('_', '-'), value] as const);
-  // A list that is given in pieces is one to it as well; extraArgs of kubeadm's v1beta4 can repeat a flag.
+  // The API server joins repeated list flags, which extraArgs in kubeadm's v1beta4 can produce.
   const servers = flags.flatMap(([name, value]) => (name === 'etcd-servers' ? [value] : []));
   return new Map(servers.length === 0 ? flags : [...flags, ['etcd-servers', servers.join()]]);
 }
 
 const anyAddress: ReadonlySet<string> = new Set(['', '0.0.0.0', '::']);
 
-/** The address of this API server, not of a load balancer: where it is bound, else where it advertises, else loopback. */
+/**
+ * The address of this API server rather than a load balancer: the bind address, else the advertised one, else loopback.
+ */
 function addressOf(flags: EtcdOptions): string {
   const bound = flags.get('bind-address') ?? '';
   const named = [bound, flags.get('advertise-address') ?? ''].find((address) => !anyAddress.has(address));
   return named ?? (bound.includes(':') ? '::1' : '127.0.0.1');
 }
 
-/** @param hostPath where a file that a flag names is on the host. */
+/** @param hostPath maps a path in a flag to the host path. */
 function readApiServer(
   flags: EtcdOptions,
   hostPath: (path: string) => string | undefined,
@@ -85,10 +87,10 @@ function readApiServer(
     const inside = flags.get(flag);
     return inside === undefined ? undefined : hostPath(inside);
   };
-  // What is on no volume of the host is said to be missing there, by the name that the flag has.
+  // For a file that isn't on a host volume, keep the flag's path, so that it is reported as missing.
   const named = (flag: string) => file(flag) ?? flags.get(flag);
   const address = addressOf(flags);
-  // What it was called before Kubernetes 1.13.
+  // The flag had this prefix before Kubernetes 1.13.
   const encryption = ['', 'experimental-']
     .map((before) => `${before}encryption-provider-config`)
     .find((flag) => flags.get(flag));

@@ -31,7 +31,8 @@ export async function waitUntilReady(place: ApiServerPlace, { root, node, progre
       body: messageOf(thrown),
     }));
     if (answer.status === 200) return;
-    // One that lets nobody in whom it does not know is up; but while it starts it does not know anybody yet.
+    // An API server that keeps rejecting our credentials is up. Wait a while, because it also rejects everyone during
+    // startup.
     refusedSinceMs = [401, 403].includes(answer.status) ? (refusedSinceMs ?? performance.now()) : undefined;
     if (refusedSinceMs !== undefined && performance.now() - refusedSinceMs > refusedForMs) return;
     if (performance.now() > endMs)
@@ -46,7 +47,10 @@ export async function waitUntilReady(place: ApiServerPlace, { root, node, progre
   }
 }
 
-/** `/livez` too: the API servers of OpenShift and of what is built from it leave etcd out of `/readyz`. The first answer that is not 200 counts. */
+/**
+ * Checks `/readyz`, then `/livez`, because OpenShift and its derivatives omit etcd from `/readyz`. Returns the first
+ * response that isn't 200.
+ */
 export async function askIfReady(place: ApiServerPlace, context: Pick<Waiting, 'root' | 'signal'>): Promise<ApiAnswer> {
   const ready = await askApiServer(place, { path: '/readyz' }, context);
   return ready.status === 200 ? await askApiServer(place, { path: '/livez' }, context) : ready;
@@ -56,7 +60,7 @@ interface Asked {
   readonly path: string;
   readonly method?: string;
   readonly json?: unknown;
-  /** Of `json`, where it is no whole object. */
+  /** The content type of `json`; set it for a patch. */
   readonly contentType?: string;
 }
 
@@ -72,7 +76,7 @@ export async function askApiServer(
   const [first, ...others] = await administratorPairs(place, root);
   let answer = await askAs(first, place.url, asked, signal);
   for (const pair of others) {
-    // Expired, of another authority, or without the right to do this.
+    // Try the next pair if this one is expired, from another CA or not authorized.
     if (answer.status !== 401 && answer.status !== 403) break;
     answer = await askAs(pair, place.url, asked, signal);
   }
@@ -92,7 +96,7 @@ async function askAs(
   return { status, body: text };
 }
 
-/** Of what an API server says when it is not ready: `[-]etcd failed: reason withheld`. */
+/** Extracts the failed checks from a response, such as `[-]etcd failed: reason withheld`. */
 export function failedChecks(body: string): string {
   const failed = body.split('\n').filter((line) => line.startsWith('[-]'));
   return (failed.length > 0 ? failed.join(', ') : body.trim()).slice(0, 200);

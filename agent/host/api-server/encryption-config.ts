@@ -6,15 +6,18 @@ import { readManifests, type Manifests } from '../static-pod/manifest-directory.
 import { apiServerUnit, findApiServer } from './api-server.ts';
 
 /**
- * The API server's encryption configuration, with the names of its keys but no secrets; undefined without one. @throws {Failure}
- * `api-server-not-found`, `encryption-config-unreadable`.
+ * The API server's encryption configuration, with key names but no secrets. Undefined if it has none.
+ * @throws {Failure} `api-server-not-found`, `encryption-config-unreadable`.
  */
 export async function readEncryptionConfiguration(host: HostNode): Promise<EncryptionConfiguration | undefined> {
   const found = await readEncryptionFile(host);
   return found && { file: found.file, resources: decode(found.text, found.file, host.node) };
 }
 
-/** The file itself, with the keys' secrets: for decryption on this node, and for nobody else. @throws as `readEncryptionConfiguration`. */
+/**
+ * The raw file, including the secrets. Use only for decryption on this node.
+ * @throws the same as `readEncryptionConfiguration`.
+ */
 export async function readEncryptionFile({
   root,
   node,

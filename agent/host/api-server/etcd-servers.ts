@@ -1,18 +1,18 @@
-/** `--etcd-servers` of the API server in the file that starts it: found as text, and changed as text. */
+/** Finds and edits `--etcd-servers` as text, in the file that starts the API server. */
 import { refusal, type Failure } from '../../../core/failure.ts';
 import { parseBoundedYaml } from '../../../core/files/bounded-yaml.ts';
 import type { EtcdServers } from '../../../core/operation/steps.ts';
 import type { Workload } from '../../../core/operation/workload.ts';
 
-/** The file that has the list: a manifest, a unit or its variables; undefined where nobody knows which it is. */
+/** The file that holds the list: a manifest, a unit or an environment file. Undefined if unknown. */
 export function serversFileOf(workload: Workload): string | undefined {
   if (workload.by === 'static-pod') return workload.file;
   return workload.by === 'systemd' ? workload.configuration?.file : undefined;
 }
 
 /**
- * Replaces the list of servers in the text that starts an API server, and nothing else. Can be repeated. @throws {Failure}
- * `etcd-servers-not-editable` unless the list is there exactly once.
+ * Replaces the server list in that file's text, and changes nothing else. Idempotent.
+ * @throws {Failure} `etcd-servers-not-editable` unless the list appears exactly once.
  */
 export function withEtcdServers(text: string, change: EtcdServers, workload: Workload): string {
   const edited = exchanged(text, change);
@@ -23,12 +23,14 @@ export function withEtcdServers(text: string, change: EtcdServers, workload: Wor
   return edited;
 }
 
-/** Whether the list stands there once, so that it could be another. */
+/** Whether the list appears exactly once, so that it can be replaced. */
 export function listsServersOnce(text: string, list: string): boolean {
   return list !== '' && (placeOf(text, list, behindFlag) ?? placeOf(text, list, alone)) !== undefined;
 }
 
-/** A flag's value where there is one, else wherever the list stands alone (`SERVERS="..."`); never as a part of a longer one. */
+/**
+ * Replaces the flag's value, or else a standalone occurrence (`SERVERS="..."`). Never matches part of a longer list.
+ */
 function exchanged(text: string, { from, to }: EtcdServers): string | undefined {
   const flagged = placeOf(text, from, behindFlag);
   if (flagged === undefined && placeOf(text, to, behindFlag) !== undefined) return text;
@@ -40,7 +42,7 @@ function exchanged(text: string, { from, to }: EtcdServers): string | undefined 
 const behindFlag = '--?etcd-servers[= ]["\']?';
 const alone = '(?<![\\w.,:/-])';
 
-/** Undefined where it stands there several times as well. */
+/** The list's offset in the text. Undefined unless it appears exactly once. */
 function placeOf(text: string, servers: string, before: string): number | undefined {
   const list = servers.replace(/[^\w/:,-]/g, '\\$&');
   const [first, ...others] = text.matchAll(new RegExp(`(${before})${list}(?![\\w.,:/-])`, 'g'));

@@ -1,4 +1,7 @@
-/** Whose a node's control plane is: the last guard before anything of it is stopped or edited, whatever a plan says. */
+/**
+ * Detects whether a distribution manages the node's control plane. The last guard before anything is stopped or edited,
+ * whatever the plan says.
+ */
 import type { Workload } from '../../../core/operation/workload.ts';
 import type { Installer } from '../../../core/protocol/messages.ts';
 import type { HostRoot } from '../fs/root.ts';
@@ -13,7 +16,7 @@ const units: Readonly<Record<string, Installer>> = {
   'rke2-server.service': 'rke2',
 };
 
-/** Who writes this manifest anew whenever he likes. */
+/** The distribution that owns this manifest, and may rewrite it at any time. */
 export function installerOfPod(pod: Pod, node: string): Installer | undefined {
   const { namespace, annotations } = pod.metadata;
   if (namespace?.startsWith('openshift-') === true) return 'openshift';
@@ -21,7 +24,7 @@ export function installerOfPod(pod: Pod, node: string): Installer | undefined {
   return containersOf(pod, node).some((container) => managerFlags(container) !== undefined) ? 'kops' : undefined;
 }
 
-/** One who runs etcd by a static pod writes those of the control plane too. */
+/** A distribution that owns etcd's static pod owns the other control-plane pods too. */
 async function installerOf(workload: Workload, root: HostRoot): Promise<Installer | undefined> {
   if (workload.by === 'systemd') return units[workload.unit];
   if (workload.by === 'process') return undefined;

@@ -1,4 +1,4 @@
-/** Installers that write their etcd's files anew at each start. What they own is read here, and never edited. */
+/** Distributions that rewrite their etcd's files at every start. We read those files and never edit them. */
 import { refusal, type Failure } from '../../../core/failure.ts';
 import type { Installer } from '../../../core/protocol/messages.ts';
 
@@ -11,7 +11,7 @@ const productNames: Readonly<Record<Installer, string>> = {
   rke2: 'RKE2',
 };
 
-/** Why nothing here may stop it, or change how it runs. */
+/** The refusal to stop or reconfigure an etcd that a distribution manages. */
 export function managedElsewhere(installer: Installer, node: string | undefined): Failure {
   const name = productNames[installer];
   return refusal({

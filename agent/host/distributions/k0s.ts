@@ -1,4 +1,7 @@
-/** k0s: etcd is its child, and gets flags that stand in no file. While it does not run they are put together as k0s does (pkg/component/controller/etcd.go). */
+/**
+ * k0s runs etcd as a child process, with flags that aren't in any file. While etcd is down, we derive them as k0s does
+ * (pkg/component/controller/etcd.go).
+ */
 import { posix } from 'node:path';
 import * as v from 'valibot';
 import { parseBoundedYaml } from '../../../core/files/bounded-yaml.ts';
@@ -38,7 +41,7 @@ const settings = v.object({
 });
 type Spec = NonNullable<v.InferOutput<typeof settings>['spec']>;
 
-/** None where k0s has another database than an etcd of its own, or is not here. */
+/** Empty if k0s isn't installed or doesn't use its own etcd. */
 export async function k0sEtcd(on: HostNode): Promise<readonly EtcdSetUp[]> {
   const controller = await controllerOn(on);
   if (controller === undefined) return [];
@@ -48,7 +51,7 @@ export async function k0sEtcd(on: HostNode): Promise<readonly EtcdSetUp[]> {
   return [{ name: 'k0s', source, host: k0sHost(on, controller) }];
 }
 
-/** What the unit of a controller and its configuration say; undefined where there is none. */
+/** Reads the k0s controller's unit and configuration. Undefined if there is no controller. */
 async function controllerOn({ root, node }: HostNode) {
   const unit = await findUnit(root, unitName);
   const service = unit === undefined ? undefined : await readService(unit, { root, node }).catch(() => undefined);
@@ -70,7 +73,7 @@ function parsed(text: string): unknown {
   try {
     return parseBoundedYaml(text) ?? {};
   } catch {
-    // k0s would not start with it: what it has set up before is the usual.
+    // k0s wouldn't start with this file either. Assume the defaults.
     return {};
   }
 }
@@ -108,12 +111,12 @@ function k0sHost({ root, node }: HostNode, { source, spec, folder }: Controller)
         ? { state: 'exited' }
         : { state: 'running', pid: running.pid, startedAt: start.startedAt };
     },
-    // k0s writes what its children say into its own log.
+    // k0s forwards its children's output to its own log.
     logs: (wanted) => readJournal({ root, node, unit: unitName }, wanted),
   };
 }
 
-/** What k0s would start etcd with. */
+/** The flags that k0s would start etcd with. */
 async function flagsOf({ spec, folder }: Pick<Controller, 'spec' | 'folder'>, { root, node }: HostNode) {
   const { peerAddress, extraArgs } = spec.storage?.etcd ?? {};
   const address = peerAddress ?? spec.api?.address ?? undefined;

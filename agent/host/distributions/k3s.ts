@@ -1,4 +1,4 @@
-/** k3s with etcd of its own, which is a part of its process. Its configuration is written anew at each start. */
+/** k3s embeds etcd in its own process, and rewrites etcd's configuration at every start. */
 import { posix } from 'node:path';
 import type { HostNode } from '../fs/root.ts';
 import type { EtcdHost, EtcdSetUp } from '../host.ts';
@@ -9,7 +9,7 @@ import { stateOfService } from '../running.ts';
 import { managedElsewhere } from './installer.ts';
 import { rancherFolder, serverUnit } from './rancher-folder.ts';
 
-/** None where k3s has another database than etcd, or is not here. */
+/** Empty if k3s isn't installed or doesn't use embedded etcd. */
 export async function k3sEtcd({ root, node }: HostNode): Promise<readonly EtcdSetUp[]> {
   const config = posix.join(await rancherFolder('k3s', { root, node }), 'server/db/etcd/config');
   if ((await root.readTextIfThere(config)) === undefined) return [];

@@ -17,7 +17,7 @@ import { managedElsewhere } from './installer.ts';
 
 const program = 'etcd-manager';
 
-/** The flags of etcd-manager, where a container runs it: most often behind a shell that takes its log. */
+/** The flags of etcd-manager, if the container runs it. It is usually wrapped in a shell that captures its log. */
 export function managerFlags({ argv, environment }: PodContainer): EtcdOptions | undefined {
   const scripts = argv.filter((word) => /\s/.test(word)).flatMap((script) => commandsOf(script, { environment }));
   const found = [argv, ...scripts.map(({ words }) => words)].flatMap((words) => {
@@ -31,12 +31,12 @@ interface Member {
   readonly name: string;
   readonly peerUrls: readonly string[];
   readonly clientUrls: readonly string[];
-  /** Where it serves while only etcd-manager is to reach it. */
+  /** The URLs that it uses while quarantined, when only etcd-manager should reach it. */
   readonly quarantinedUrls: readonly string[];
 }
 
 interface State {
-  /** The folder on the volume that has the data, the certificates and the state itself. */
+  /** The directory on the volume that holds the data, the certificates and the state file. */
   readonly folder: string;
   readonly token: string;
   readonly members: readonly Member[];
@@ -44,11 +44,11 @@ interface State {
 }
 
 interface On extends HostNode {
-  /** The manifest. */
+  /** The manifest's path. */
   readonly file: string;
 }
 
-/** @throws {Failure} `etcd-not-found` where no volume has the state of this one: it has not been mounted yet. */
+/** @throws {Failure} `etcd-not-found` if no volume has this etcd's state, because it isn't mounted yet. */
 export async function kopsEtcd(container: PodContainer, flags: EtcdOptions, on: On): Promise<EtcdOnHost> {
   const { root, node, file } = on;
   const states = await statesOn(root, flags.get('data-dir'));
@@ -83,7 +83,7 @@ function optionsOf({ folder, token, isQuarantined }: State, own: Member): EtcdOp
   return new Map([
     ['name', own.name],
     ['data-dir', posix.join(folder, 'data', token)],
-    // It listens everywhere, whatever names it goes by.
+    // etcd listens on all addresses, whatever names it advertises.
     ['listen-client-urls', clients.map((url) => url.replace(/\/\/.*(?=:\d+)/, '//0.0.0.0')).join()],
     ['advertise-client-urls', clients.join()],
     ['initial-advertise-peer-urls', own.peerUrls.join()],
@@ -97,7 +97,7 @@ function optionsOf({ folder, token, isQuarantined }: State, own: Member): EtcdOp
   }
 }
 
-/** Its certificate has its name; a volume that is a folder is called like it. */
+/** Identifies this node's member by the name in its certificate, or in the volume's path. */
 async function ownOf({ folder, token, members }: State, root: HostRoot): Promise<{ own: Member; isKnown: boolean }> {
   const pem = await root.readFile(posix.join(folder, 'pki', token, 'clients/server.crt')).catch(() => undefined);
   const names = [subjectOf(pem), ...folder.split('/')];
@@ -115,7 +115,7 @@ function subjectOf(pem: Buffer | undefined): string | undefined {
   }
 }
 
-/** Those of all volumes that are mounted: for each etcd there is one. */
+/** Reads the state file of every mounted volume; each etcd has its own. */
 async function statesOn(root: HostRoot, dataDir: string | undefined): Promise<State[]> {
   const below = async (folder: string) =>
     ((await root.namesIn(folder).catch(() => undefined)) ?? []).map((name) => posix.join(folder, name));
@@ -142,7 +142,7 @@ function decodeState(bytes: Uint8Array, folder: string): State | undefined {
     const token = textOf(cluster.last(5));
     return token === '' || members.length === 0 ? undefined : { folder, token, members, isQuarantined: state.isSet(4) };
   } catch {
-    // Another file of that name.
+    // An unrelated file with the same name.
     return undefined;
   }
 }

@@ -1,14 +1,17 @@
-/** Where a server of k3s or RKE2 keeps all that it writes. */
+/** Finds the data directory of a k3s or RKE2 server. */
 import { posix } from 'node:path';
 import { parseBoundedYaml } from '../../../core/files/bounded-yaml.ts';
 import type { HostNode, HostRoot } from '../fs/root.ts';
 import { findUnit, readService } from '../systemd/service.ts';
 
 type Product = 'k3s' | 'rke2';
-/** As their installers call them. */
+/** The unit names that their install scripts use. */
 export const serverUnit = { k3s: 'k3s.service', rke2: 'rke2-server.service' } as const;
 
-/** The --data-dir of a server of that kind: its flags, then its configuration with the files beside it, then its variable. */
+/**
+ * The server's data directory: from its flags, then its configuration and drop-ins, then its environment, then the
+ * default.
+ */
 export async function rancherFolder(product: Product, { root, node }: HostNode): Promise<string> {
   const { words, environment } = await serverCommand(product, { root, node });
   const config = flagIn(words, 'config', 'c') ?? environment[`${product.toUpperCase()}_CONFIG_FILE`];
@@ -26,14 +29,14 @@ async function serverCommand(product: Product, { root, node }: HostNode) {
   return { words: service?.argv ?? [], environment: service?.environment ?? {} };
 }
 
-/** `--data-dir=/x`, `--data-dir /x`, `-d /x`: the last counts. */
+/** Accepts `--data-dir=/x`, `--data-dir /x` and `-d /x`. The last occurrence wins. */
 function flagIn(words: readonly string[], long: string, short: string): string | undefined {
   const at = words.findLastIndex((word) => [`--${long}`, `-${short}`].includes(word) || word.startsWith(`--${long}=`));
   const word = words[at];
   return word?.includes('=') === true ? word.slice(word.indexOf('=') + 1) : at === -1 ? undefined : words[at + 1];
 }
 
-/** What a server's configuration says, and the files in the folder beside it: of several the last that does. */
+/** Reads a setting from the server's configuration file and its drop-ins. The last file that sets it wins. */
 export async function rancherSetting(
   config: string,
   name: string,
@@ -57,7 +60,7 @@ function settingIn(text: string, name: string): string | undefined {
       typeof config === 'object' && config !== null ? new Map(Object.entries(config)).get(name) : undefined;
     return typeof value === 'string' && value !== '' ? value : undefined;
   } catch {
-    // The server would not start with it either, and says so better than we.
+    // The server wouldn't start with this file either, and gives a better error.
     return undefined;
   }
 }

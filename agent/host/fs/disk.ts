@@ -9,7 +9,7 @@ export interface Disk extends Room {
   readonly device: number;
 }
 
-/** The file system of the nearest folder that exists; `path` as this process finds it. */
+/** The file system of `path`, or of its nearest existing ancestor. `path` is as this process sees it. */
 export async function diskOf(path: string): Promise<Disk> {
   try {
     const [room, { dev: device }] = await Promise.all([roomAt(path), stat(path)]);
@@ -20,12 +20,15 @@ export async function diskOf(path: string): Promise<Disk> {
   }
 }
 
-/** Of the file system on which etcd and the kubelet live, as a rule. */
+/** The reserve for a node's disk, which etcd and the kubelet usually share. */
 const leastFreeBytes = 1024 ** 3;
 
 const leastFreeShare = 0.1;
 
-/** So much stays free on a disk of the node, whatever this agent puts there: a full one stops etcd. Takes what statfs says. */
+/**
+ * The space that the agent always leaves free on a node's disk, because a full disk stops etcd. Takes the result of
+ * statfs.
+ */
 export function reservedBytes({ blocks, bsize }: { readonly blocks: number; readonly bsize: number }): number {
   return Math.ceil(Math.max(leastFreeBytes, leastFreeShare * blocks * bsize));
 }

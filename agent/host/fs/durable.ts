@@ -2,29 +2,31 @@ import { lstat, mkdir, open, readdir, rename, rm, stat } from 'node:fs/promises'
 import { basename, dirname, join } from 'node:path';
 import { systemCode } from '../../../core/failure.ts';
 
-/** A rename that has happened when this returns, whatever happens to the power. Both must be on one file system. */
+/** A rename that survives a power loss once this returns. Both paths must be on one file system. */
 export async function renameDurably(from: string, to: string): Promise<void> {
   const made = await mkdir(dirname(to), { recursive: true, mode: 0o700 });
   await rename(from, to);
   await syncPath(dirname(to));
-  // A new folder is only as durable as its entry in the one above it.
+  // A new directory is durable only once its parent is synced.
   if (made !== undefined)
     for (let at = dirname(to); at !== dirname(made); at = dirname(at)) await syncPath(dirname(at));
   if (dirname(from) !== dirname(to)) await syncPath(dirname(from));
 }
 
-/** A file for root alone, or with the owner and the mode of another one. Whole when it is there at all, whatever happens to the power. */
+/**
+ * Writes a file atomically and durably. By default only root can read it; `like` copies another file's owner and mode.
+ */
 export async function writeDurably(
   path: string,
   text: string | Buffer,
   { like, mode = 0o600 }: { readonly like?: string | undefined; readonly mode?: number } = {},
 ): Promise<void> {
-  // A name that the kubelet and systemd pass over.
+  // The kubelet and systemd ignore dot files.
   const part = join(dirname(path), `.${basename(path)}.part`);
   await makeFolders(dirname(path));
   await rm(part, { force: true });
   {
-    // What shall be readable for nobody else is so from its first byte on.
+    // Create the file private, so that its contents are never exposed.
     await using file = await open(part, 'wx', 0o600);
     await file.writeFile(text);
     const other = like === undefined ? undefined : await stat(like);
@@ -33,11 +35,11 @@ export async function writeDurably(
     await file.sync();
   }
   await renameDurably(part, path);
-  // Its folders may be as new as it is.
+  // The parent directories may be new too.
   for (let at = dirname(path), steps = 0; steps < 3; at = dirname(at), steps += 1) await syncPath(dirname(at));
 }
 
-/** Folders that only root can look into; those that are there stay as they are. */
+/** Creates missing directories with mode 0700. Existing ones are unchanged. */
 export async function makeFolders(path: string): Promise<void> {
   await mkdir(path, { recursive: true, mode: 0o700 });
 }
@@ -56,7 +58,7 @@ export async function isFolder(path: string): Promise<boolean> {
   return (await stat(path).catch(() => undefined))?.isDirectory() === true;
 }
 
-/** By whatever names: whether both lead to one file or folder. */
+/** Whether both paths lead to the same file or directory. */
 export async function isSameFile(one: string, other: string): Promise<boolean> {
   const [first, second] = await Promise.all(
     [one, other].map((path) => stat(path, { bigint: true }).catch(() => undefined)),
@@ -64,7 +66,9 @@ export async function isSameFile(one: string, other: string): Promise<boolean> {
   return first !== undefined && first.ino === second?.ino && first.dev === second.dev;
 }
 
-/** Whether a member's data is there: a file in its place is none, see agent/data-guard/block-start.ts. */
+/**
+ * Whether the directory has a member's data. A file named `member` doesn't count: see agent/data-guard/block-start.ts.
+ */
 export async function hasMember(dataDir: string): Promise<boolean> {
   const status = await lstat(join(dataDir, 'member')).catch((thrown: unknown) => {
     if (systemCode(thrown) === 'ENOENT' || systemCode(thrown) === 'ENOTDIR') return undefined;
@@ -73,7 +77,7 @@ export async function hasMember(dataDir: string): Promise<boolean> {
   return status !== undefined && !status.isFile();
 }
 
-/** The sum of the files' sizes below a folder or of a file; 0 where there is none. */
+/** The total size of a file or directory tree; 0 if it doesn't exist. */
 export async function sizeOf(path: string): Promise<number> {
   const status = await lstat(path).catch(() => undefined);
   if (status === undefined) return 0;
@@ -83,7 +87,7 @@ export async function sizeOf(path: string): Promise<number> {
   return sizes.reduce((sum, size) => sum + size, 0);
 }
 
-/** Makes a tree durable, from the leaves up: the content of every file, and of every folder its entries. Symbolic links are not followed. */
+/** Syncs every file and directory in a tree, bottom up. Doesn't follow symlinks. */
 export async function syncTree(folder: string): Promise<void> {
   for (const entry of await readdir(folder, { withFileTypes: true })) {
     const path = join(folder, entry.name);
@@ -93,7 +97,7 @@ export async function syncTree(folder: string): Promise<void> {
   await syncPath(folder);
 }
 
-/** Of one file, or of a folder's entries alone: what a rename in it needs. */
+/** Syncs one file, or just a directory's entries, as needed after a rename. */
 export async function syncPath(path: string): Promise<void> {
   const handle = await open(path, 'r');
   try {

@@ -7,15 +7,18 @@ import { isThere } from './durable.ts';
 import type { HostNode } from './root.ts';
 
 const mib = 1024 ** 2;
-/** etcd preallocates the next file of its write-ahead log as it starts. What new data takes is the plan's to know. */
+/** etcd preallocates its next WAL file at startup. Space for new data is checked by the plan. */
 const forLogBytes = 64 * mib;
-/** For journals, manifests, the folders and logs of a pod, and what a runtime writes down of a container. */
+/** For journals, manifests, pod directories and logs, and the runtime's container metadata. */
 const forOthersBytes = 16 * mib;
 const fewestFiles = 500;
-/** What the kubelet and the runtimes write when they start a pod. */
+/** Where the kubelet and the runtimes write when they start a pod. */
 const ofPods = ['/var/lib/kubelet', '/var/log/pods', '/var/lib/containerd', '/var/lib/containers', '/var/lib/docker'];
 
-/** File systems with too little space for starting again what is stopped here. @param stateDirectory holds the journal: without it no step begins. */
+/**
+ * Finds file systems that are too full to restart the workloads that we stop.
+ * @param stateDirectory holds the journal, which every step needs.
+ */
 export async function findFullDisks(
   { dataDir, walDir }: Pick<DataPlaces, 'dataDir' | 'walDir'>,
   { root, node, stateDirectory }: HostNode & { readonly stateDirectory: string },
@@ -38,7 +41,7 @@ export async function findFullDisks(
     const why = free && whyNoRoom(free, { bytes: leastBytes, inodes: fewestFiles });
     return why === undefined ? [] : [{ folder, device: free?.device, why }];
   });
-  // One that holds them all is said once.
+  // Report each file system once.
   const first = short.filter(({ device }, at) => short.findIndex((each) => each.device === device) === at);
   return first.map(
     ({ folder, why }) =>

@@ -5,7 +5,7 @@ import { Failure } from '../../../core/failure.ts';
 import { GrowingFile } from '../../../core/files/growing-file.ts';
 import { syncPath } from './durable.ts';
 
-/** Stores what arrives; under its name only when its length and its sha256 are those that were announced. */
+/** Stores an incoming file. It gets its final name only if its length and sha256 match those announced. */
 export async function receiveFile(
   step: { readonly file: string; readonly sizeBytes: number; readonly sha256: string },
   bytes: AsyncIterable<Buffer>,
@@ -22,7 +22,7 @@ export async function receiveFile(
     for await (const piece of bytes) {
       hash.update(piece);
       arrivedBytes += piece.length;
-      // What has no end would fill the disk.
+      // An endless stream would fill the disk.
       if (arrivedBytes > step.sizeBytes) break;
       await written.write(piece);
       onBytes(arrivedBytes);

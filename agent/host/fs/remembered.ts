@@ -19,7 +19,7 @@ export class Remembered {
     return (await this.#all()).get(name);
   }
 
-  /** On the disk when it returns, where that can be. */
+  /** The value is on disk when this returns, unless the write failed. */
   async set(name: string, value: string): Promise<void> {
     const known = await this.#all();
     if (known.get(name) === value) return;

@@ -7,14 +7,15 @@ import { decodeYaml } from '../../../core/files/yaml-encoding.ts';
 import { createHash } from 'node:crypto';
 import { yamlLimitBytes } from '../../../core/files/bounded-yaml.ts';
 
-/** Configuration, certificates and manifests are a few KiB; what is larger is none. */
+/** Configuration files, certificates and manifests are a few KiB. Reject anything much larger. */
 export const defaultFileLimitBytes = 1024 * 1024;
 
 /**
- * The host's file system as seen from here: at `/host` in the pod, at `/` as a plain process. Paths that go in and come out are the host's
- * own. A symbolic link on the host means what it means to the host: `/etc/kubernetes/pki -> /data/pki` leads to `/host/data/pki`, where the
- * kernel, asked for `/host/etc/kubernetes/pki`, would look into the agent's own `/data`. So links are followed here, one by one.
- * Not for the magic links of /proc: those are no paths.
+ * The host's file system: at `/host` in the pod, or at `/` for a plain process. Arguments and results are host paths.
+ *
+ * Symlinks are resolved here, one at a time, relative to the host's root. `/etc/kubernetes/pki -> /data/pki` must lead
+ * to `/host/data/pki`, whereas the kernel would use the agent's own `/data`. Not for the magic links in /proc, whose
+ * targets aren't real paths.
  */
 export class HostRoot {
   readonly #root: string;
@@ -24,14 +25,14 @@ export class HostRoot {
   }
 
   /**
-   * The host's path without symbolic links. A path that does not exist resolves to itself. @throws {Failure} `host-path-loop` after 40 links;
-   * `host-file-unreadable`.
+   * The host path with symlinks resolved. A path that does not exist resolves to itself.
+   * @throws {Failure} `host-path-loop` after 40 links; `host-file-unreadable`.
    */
   canonical(hostPath: string): Promise<string> {
     return pathOnHost(this.#root, hostPath);
   }
 
-  /** Where this process finds that file: for opening it, and for nothing that a person reads. Fails as `canonical` does. */
+  /** The path at which this process can open the file. Don't use it in messages. Fails like `canonical`. */
   async here(hostPath: string): Promise<string> {
     return join(this.#root, await this.canonical(hostPath));
   }
@@ -51,7 +52,7 @@ export class HostRoot {
       const status = await file.stat();
       if (!status.isFile())
         throw new Failure({ reason: 'host-file-unreadable', what: `cannot read ${hostPath}`, why: 'it is not a file' });
-      // Files of /proc and /sys say that they are empty: what is read counts, not what is announced.
+      // Files in /proc and /sys report a size of 0, so count the bytes actually read.
       const bytes = Buffer.alloc(Math.min(Math.max(status.size, 4096), limitBytes) + 1);
       const gathered: Buffer[] = [];
       for (let total = 0; ;) {
@@ -69,7 +70,7 @@ export class HostRoot {
     }
   }
 
-  /** The first bytes of a regular file, which may be of any size; fewer where it has no more. Fails as `readFile` does. */
+  /** Reads up to `count` bytes from the start of a file of any size. Fails like `readFile`. */
   async firstBytes(hostPath: string, count: number): Promise<Buffer> {
     try {
       await using file = await open(await this.here(hostPath), constants.O_RDONLY | constants.O_NONBLOCK);
@@ -89,7 +90,7 @@ export class HostRoot {
     return decodeYaml(await this.readFile(hostPath, limitBytes));
   }
 
-  /** Like `readText`, and undefined where there is no such file: for what need not be there. */
+  /** Like `readText`, but returns undefined for a missing file. */
   async readTextIfThere(hostPath: string): Promise<string | undefined> {
     try {
       return await this.readText(hostPath);
@@ -110,10 +111,10 @@ export class HostRoot {
   }
 }
 
-/** A node whose files are looked at. */
+/** A node and its file system. */
 export interface HostNode {
   readonly root: HostRoot;
-  /** Its name as the kubelet uses it. */
+  /** The kubelet's name for the node. */
   readonly node: string;
 }
 
@@ -128,7 +129,7 @@ function unreadable(hostPath: string, thrown: unknown): Failure {
   });
 }
 
-/** Undefined where there is no such file. */
+/** The file's sha256; undefined if the file is missing. */
 export async function fileHash(path: string, { root }: { readonly root: HostRoot }): Promise<string | undefined> {
   try {
     return createHash('sha256')

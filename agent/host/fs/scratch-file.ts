@@ -5,8 +5,8 @@ import { roomAt, whyNoRoom } from '../../../core/files/room.ts';
 import { reservedBytes } from './disk.ts';
 
 /**
- * Opens a temporary file without a name, so that nothing is left however the agent ends.
- * @returns undefined if the folder cannot take `sizeBytes` and still leave the disk's reserve free.
+ * Opens an unlinked temporary file, so that nothing is left behind even if the agent crashes.
+ * @returns undefined if `sizeBytes` wouldn't fit without using the disk's reserve.
  */
 export async function openScratchFile(folder: string, sizeBytes: number): Promise<FileHandle | undefined> {
   if (!(await hasRoom(folder, sizeBytes).catch(() => false))) return undefined;

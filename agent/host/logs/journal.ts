@@ -1,4 +1,4 @@
-/** The journal of a unit, read by the host's own journalctl: the format of the journal's files is systemd's business. */
+/** Reads a unit's journal with the host's journalctl, since the file format is internal to systemd. */
 import { spawn } from 'node:child_process';
 import { Readable } from 'node:stream';
 import { Failure, messageOf } from '../../../core/failure.ts';
@@ -12,7 +12,7 @@ interface JournalOf extends HostNode {
   readonly unit: string;
 }
 
-/** As EtcdHost.logs promises. */
+/** Implements EtcdHost.logs. */
 export function readJournal(of: JournalOf, { previous, tailLines, follow, signal }: LogsWanted): Readable {
   if (previous)
     return new Readable({ read: () => undefined }).destroy(
@@ -30,7 +30,8 @@ async function* journal(
 ): AsyncGenerator<Buffer, void, undefined> {
   const [program = 'journalctl', ...before] = await hostProgram('journalctl', of.root);
   const child = spawn(program, [...before, ...words], { stdio: ['ignore', 'pipe', 'pipe'] });
-  // First of all: when file descriptors have run out, the child has no pipes, the next lines throw, and 'error' follows.
+  // Register this first: without free file descriptors the child has no pipes, the next lines throw, and 'error'
+  // follows.
   child.on('error', () => undefined);
   const stop = () => child.kill('SIGTERM');
   signal.addEventListener('abort', stop);
@@ -59,7 +60,10 @@ async function* journal(
   }
 }
 
-/** How to run one of the host's programs. The agent's image has none, and the host's chroot needs the host's loader and libraries. */
+/**
+ * The command prefix that runs a host program. The agent's image has no tools, so use the host's chroot, with the
+ * host's loader and libraries.
+ */
 async function hostProgram(program: string, root: HostRoot): Promise<readonly string[]> {
   if (root.isOwn) return [program];
   const arch = process.arch === 'arm64' ? 'aarch64' : 'x86_64';

@@ -1,10 +1,11 @@
 /**
- * Why etcd stopped, in a few words, from the last lines of its log: zap's JSON (3.5 and later, and 3.4 when told), zap's text
- * (--log-format=console, since 3.6), capnslog's text (3.4's default), or whatever the Go runtime and the flag parser print. Pure.
+ * Extracts a short reason why etcd stopped from the end of its log. Understands zap's JSON (3.5 and later, optional in
+ * 3.4), zap's text (--log-format=console, since 3.6), capnslog (3.4's default), and the output of the Go runtime and
+ * the flag parser. Pure.
  */
 export function lastErrorOf(lines: readonly string[]): string | undefined {
   const read = lines.map(readLine);
-  // What ends the process is the reason; lines of level error come and go while it runs, and a stack trace may follow.
+  // Prefer a fatal line: errors also occur during normal operation, and a stack trace may follow it.
   const fatal = read.findLast(({ weight }) => weight === 'fatal');
   if (fatal !== undefined) return shorten(fatal.text);
   const signalAt = read.findLastIndex(({ text }) =>
@@ -29,7 +30,7 @@ const zapWeights: Readonly<Record<string, ReadLine['weight']>> = {
 };
 /** capnslog: `2026-11-21 10:00:00.000000 C | etcdmain: …`. */
 const capnslogWeights: Readonly<Record<string, ReadLine['weight']>> = { C: 'fatal', E: 'error' };
-/** Connections to peers: they fail while etcd is being stopped, and never stop it. */
+/** Peer connections log errors during shutdown, but never cause it. */
 const ofPeers = 'rafthttp';
 
 function readLine(line: string): ReadLine {
@@ -41,7 +42,7 @@ function readLine(line: string): ReadLine {
     return { weight: (source === ofPeers ? undefined : capnslogWeights[level]) ?? 'other', text };
   }
   const runtime = /^(?:panic|fatal error): (.*)$/.exec(line);
-  // zap's panic repeats the message in the runtime's line; the JSON line before it says more and is found by being fatal as well.
+  // Not fatal, so that zap's more detailed line just before a panic takes precedence.
   if (runtime !== null) return { weight: 'error', text: runtime[1] ?? '' };
   if (
     /^(?:Error: |error verifying flags?|flag provided but not defined|invalid value |conflicting environment variable)/i.test(
@@ -60,7 +61,7 @@ function readZap(line: string): ReadLine | undefined {
   return { weight: zapWeights[String(entry.level)] ?? 'other', text: withError(String(entry.msg), entry) };
 }
 
-/** Time, level, the logger's name where it has one, the place in the source, the message, and the rest as JSON, with tabs between them. */
+/** Tab-separated: time, level, optional logger name, source location, message, and the other fields as JSON. */
 function readConsole(line: string): ReadLine | undefined {
   const [, level = '', message, rest = ''] =
     /^\d{4}-\d\d-\d\dT\S+\t(\w+)\t(?:[^\t:]+\t)?[^\t]+:\d+\t([^\t]*)(?:\t(.*))?$/.exec(line) ?? [];

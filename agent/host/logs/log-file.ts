@@ -5,22 +5,27 @@ import { Failure, messageOf } from '../../../core/failure.ts';
 import type { LineDecoder } from './log-lines.ts';
 
 const blockBytes = 64 * 1024;
-/** How often it is looked for more. */
+/** Polling interval for new data. */
 const readAgainMs = 200;
-/** How often, while nothing comes, it is looked whether the log goes on in another file. */
+/** While the log is idle, how often to check whether it has moved to another file. */
 const lookAgainMs = 1_000;
 
 export interface LogReading {
-  /** The file to read, as this process finds it. While following it is asked again: another path or another file there is the log's continuation. */
+  /**
+   * The path to read, as this process sees it. Called again while following: a different path or file continues the
+   * log.
+   */
   readonly newest: () => Promise<string>;
   readonly decoder: () => LineDecoder;
-  /** Lines of the file; a line that the kubelet has split in two counts twice. */
+  /** Counts lines in the file, so a line that the kubelet split in two counts twice. */
   readonly tailLines: number | undefined;
   readonly follow: boolean;
   readonly signal: AbortSignal;
 }
 
-/** A log as chunks (Buffers) of whole lines. Fails as `newest` does at the beginning; later it waits for a file that is not there yet. */
+/**
+ * Streams a log as Buffers of whole lines. Fails if the first call to `newest` does; later it waits for missing files.
+ */
 export function readLog(reading: LogReading): Readable {
   return Readable.from(chunks(reading), { objectMode: true, highWaterMark: 1 });
 }
@@ -42,7 +47,7 @@ async function* chunks({
   }
 }
 
-/** @returns where the log goes on; undefined when it is at its end or nobody wants more. */
+/** @returns the log's next file; undefined at the end or when aborted. */
 async function* oneFile(options: {
   readonly path: string;
   readonly decoder: LineDecoder;
@@ -61,7 +66,7 @@ async function* oneFile(options: {
     const lines = decoder.push(block);
     if (lines.length > 0) yield lines;
     if (block.length > 0) continue;
-    // What was written before the log moved on has been read by now: the end of the file was met once more after the move was seen.
+    // We reached the end of the file again after noticing the rotation, so no line is lost.
     if (following === undefined || next !== undefined) {
       const rest = decoder.end();
       if (rest.length > 0) yield rest;
@@ -96,7 +101,7 @@ async function continuation(
     const [there, ours] = [await stat(now), await file.stat()];
     return now !== path || there.ino !== ours.ino || there.dev !== ours.dev ? now : undefined;
   } catch {
-    // Between two containers, and while the runtime is restarted, there is no newest: this one is as good as any until there is.
+    // There is no newest file between containers or during a runtime restart. Stay on this one until there is.
     return undefined;
   }
 }
@@ -114,7 +119,7 @@ async function startOfLastLines(file: FileHandle, lines: number): Promise<number
   for (let end = size; end > 0;) {
     const start = Math.max(0, end - blockBytes);
     const block = (await readBlock(file, start)).subarray(0, end - start);
-    // The line feed that ends the file ends its last line, and begins none.
+    // Skip the file's final line feed, which doesn't start a line.
     for (let at = start + block.length === size ? block.length - 2 : block.length - 1; at >= 0; at -= 1) {
       at = block.lastIndexOf(10, at);
       if (at === -1) break;
@@ -126,12 +131,12 @@ async function startOfLastLines(file: FileHandle, lines: number): Promise<number
   return 0;
 }
 
-/** A stack trace is some dozens of lines; the reason stands before it. */
+/** The reason comes before a stack trace of several dozen lines. */
 const enoughLines = 200;
 
 const enoughBytes = 256 * 1024;
 
-/** The end of a log, to find the reason in: empty where there is none to be read. Bounded in lines and bytes. */
+/** The end of a log, for finding why etcd stopped. Limited in lines and bytes; empty if the log can't be read. */
 export async function lastLines(log: Pick<LogReading, 'newest' | 'decoder'>): Promise<readonly string[]> {
   let text = '';
   try {
@@ -140,7 +145,7 @@ export async function lastLines(log: Pick<LogReading, 'newest' | 'decoder'>): Pr
       text = `${text}${String(chunk)}`.slice(-enoughBytes);
     }
   } catch {
-    // The reason is an extra: without a log there is still a state to tell.
+    // The reason is optional: the state can be reported without a log.
   }
   return text.split('\n').filter((line) => line !== '');
 }

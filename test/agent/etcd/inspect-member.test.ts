@@ -1,4 +1,4 @@
-/** Whoever answers at a member's address may be another: all know themselves as 127.0.0.1. */
+/** Tests that a different member answering at a member's address is detected, such as when all advertise 127.0.0.1. */
 import { afterEach, beforeEach, expect, test } from '@jest/globals';
 import { mkdtempSync, rmSync } from 'node:fs';
 import { join } from 'node:path';
@@ -14,7 +14,7 @@ beforeEach(() => {
 });
 afterEach(() => rmSync(work, { recursive: true, force: true }));
 
-test('one that is asked at an address where another answers is not taken to be well', async () => {
+test("doesn't report a member as healthy if another member answers at its address", async () => {
   const { folder } = await realEtcd('3.5');
   const argv = [join(folder, 'etcd')];
   const [one, other] = [`http://127.0.0.1:${await freePort()}`, `http://127.0.0.1:${await freePort()}`];
@@ -40,11 +40,11 @@ test('one that is asked at an address where another answers is not taken to be w
       ]),
     );
   expect(await seen(n1.clientUrl)).toEqual({ n1: 'well', n2: `member n1 answers at ${n1.clientUrl} instead` });
-  // A member's own agent knows where it is.
+  // A member's own agent knows its real address.
   expect(await seen(n2.clientUrl)).toEqual({ n1: 'well', n2: 'well' });
 }, 60_000);
 
-test('one that was wiped and has made a cluster of its own has the ids of before, and is not well', async () => {
+test('detects a wiped member that founded its own cluster with the old IDs', async () => {
   const { folder } = await realEtcd('3.5');
   const [one, other] = [`http://127.0.0.1:${await freePort()}`, `http://127.0.0.1:${await freePort()}`];
   const first = {
@@ -78,7 +78,7 @@ test('one that was wiped and has made a cluster of its own has the ids of before
   expect(members.find(({ name }) => name === 'n1')).toMatchObject({ error: 'it answers, but has its own cluster' });
 }, 60_000);
 
-test('an older one that wants a user still tells its status, and says so', async () => {
+test('reports the status of an older etcd that requires authentication, and notes the refusal', async () => {
   const folder = await directoryOfDebianEtcd('3.5');
   const peerUrl = `http://127.0.0.1:${await freePort()}`;
   const own = { argv: [join(folder, 'etcd')], folder, dataDirectory: join(work, 'n1'), name: 'n1', peerUrl };
@@ -92,7 +92,7 @@ test('an older one that wants a user still tells its status, and says so', async
   expect(members[0]?.status?.wantsUser).toContain('user name is empty');
 }, 60_000);
 
-test('the address at which others find a member is the first of those that it is listed with', () => {
+test("sorts a member's non-loopback client URLs first", () => {
   const clientUrls = ['https://127.0.0.1:2379', 'https://192.168.0.2:2379', 'https://[::1]:2379', 'https://cp2:2379'];
   const header = { clusterId: '1', memberId: '1', revision: '1', raftTerm: '1' };
   const member = { id: '2', name: 'cp2', peerUrls: [], clientUrls, learner: false };

@@ -5,7 +5,9 @@ import type { KeyRange } from '../../../agent/etcd/member-client.ts';
 
 const start = { from: Buffer.from([0]), end: Buffer.from([0]) };
 
-/** What etcd gives for a range; `left` is what it goes over to count it (mvcc's index), besides the page. */
+/**
+ * Simulates etcd's reply for a range. `left` is the number of extra keys that etcd visits in its index to count them.
+ */
 function page(keys: readonly Buffer[], { from, end }: KeyRange, limit: number) {
   const begin = placeOf(keys, from);
   const behind = end.equals(start.end) ? keys.length : placeOf(keys, end);
@@ -13,7 +15,7 @@ function page(keys: readonly Buffer[], { from, end }: KeyRange, limit: number) {
   return { found, left: behind - begin - found.length };
 }
 
-/** The first key that is not before this one. */
+/** The index of the first key that is at least `key`. */
 function placeOf(keys: readonly Buffer[], key: Buffer): number {
   let [low, high] = [0, keys.length];
   while (low < high) {
@@ -44,7 +46,7 @@ const sorted = (names: readonly string[]) =>
 const part = fc.constantFrom('a', 'b', '/', '\u00ff', '\0');
 const names = fc.uniqueArray(fc.string({ unit: part, minLength: 1, maxLength: 8 }), { maxLength: 60 });
 
-test('ranges, one behind the other, meet every key once and in order', () => {
+test('successive ranges cover every key once, in order', () => {
   const meetsAll = (all: readonly string[], limit: number) => {
     const keys = sorted(all);
     expect(listed(keys, limit).found).toEqual(keys);
@@ -53,7 +55,7 @@ test('ranges, one behind the other, meet every key once and in order', () => {
     fc.property(names, (few) => meetsAll(few, 3)),
     { numRuns: 1000 },
   );
-  // More than is counted with each page, with others before, in the midst and behind; the first page ends in a part that begins with the last byte.
+  // Enough keys to trigger narrowing, mixed with random ones. The first page ends within a prefix that has a 0xff byte.
   const many = (count: number, beginning: string) => Array.from({ length: count }, (_, at) => `${beginning}${at}`);
   const much = [
     ...many(400, 'b\u00fe'),
@@ -75,11 +77,11 @@ test.each([
     'with names that begin alike',
     (at: number) => `/registry/pods/default/${'x'.repeat(60)}${String(at).padStart(6, '0')}`,
   ],
-])('what etcd goes over is far less than all that is left, time and again: %s', (_what, name) => {
+])('makes etcd visit far fewer keys than a single range would, for keys %s', (_what, name) => {
   const keys = sorted(Array.from({ length: 60_000 }, (_, at) => name(at)));
   const { found, wentOver, pages } = listed(keys, 1_000);
   expect(found).toHaveLength(60_000);
   expect(pages).toBeLessThan(400);
-  // With one range for all: 60 pages of 30,000 on average.
+  // A single range would take 60 pages, visiting 30,000 keys each on average.
   expect(wentOver).toBeLessThan(1_800_000 / 2);
 });

@@ -43,7 +43,7 @@ function blobsOf(stream: Buffer, sizes: readonly number[]): Buffer {
 }
 
 describe("etcd's snapshot stream", () => {
-  test('the blobs of any messages, cut anywhere', () => {
+  test('extracts the blobs of any messages, however the stream is chunked', () => {
     const message = fc.record(
       {
         header: fc.record({ clusterId: fc.nat(), memberId: fc.nat(), revision: fc.nat() }),
@@ -74,16 +74,16 @@ describe("etcd's snapshot stream", () => {
     ['a field longer than its message', '0000000003' + '1a7f00'],
     ['a field of an unknown wire type', '0000000002' + '1d00'],
     ['a tag and nothing after it', '0000000001' + '1a'],
-    ['a number without an end', '0000000002' + '10ff'],
+    ['an unterminated varint', '0000000002' + '10ff'],
     ['a number of eleven bytes', '000000000d' + '10' + 'ff'.repeat(11) + '01'],
-    ['an end inside the head', '000000'],
-    ['an end inside a blob', '0000000004' + '1a02aa'],
-  ])('%s is refused', (_what, hex) => {
+    ['a truncated header', '000000'],
+    ['a truncated blob', '0000000004' + '1a02aa'],
+  ])('rejects %s', (_what, hex) => {
     expect(() => blobsOf(Buffer.from(hex, 'hex'), [1])).toThrow();
     expect(() => blobsOf(Buffer.from(hex, 'hex'), [1000])).toThrow();
   });
 
-  test('any bytes: refused or read, never more than was given', () => {
+  test('either rejects random bytes or yields no more than it was given', () => {
     fc.assert(
       fc.property(fc.uint8Array({ maxLength: 200 }), (bytes) => {
         try {

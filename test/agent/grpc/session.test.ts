@@ -5,7 +5,7 @@ import type { AddressInfo } from 'node:net';
 import { setImmediate } from 'node:timers/promises';
 import { openSession } from '../../../agent/grpc/session.ts';
 
-test('a session that is ended in the moment in which it is connected ends nothing else', async () => {
+test("doesn't throw if a session is destroyed just as it connects", async () => {
   const server = createServer().listen(0, '127.0.0.1');
   await once(server, 'listening');
   const thrown: unknown[] = [];
@@ -20,7 +20,7 @@ test('a session that is ended in the moment in which it is connected ends nothin
   expect(thrown).toEqual([]);
 });
 
-/** What a listener throws would end the process, the test's own as well. */
+/** Catches errors from listeners, which would otherwise crash the test process. */
 function catching<Arguments extends unknown[]>(
   emit: (...given: Arguments) => boolean,
   catchIt: (error: unknown) => void,

@@ -20,7 +20,7 @@ async function listening(server: Server): Promise<string> {
 const endpoint = (url: string) => new GrpcEndpoint({ url, credentials: {}, definitions: etcdDefinitions });
 const status = (of: GrpcEndpoint, timeoutMs = 1_000) => of.call('etcdserverpb.Maintenance', 'Status', {}, timeoutMs);
 
-/** A server that answers every call in its own way. */
+/** A server that handles every call with `answer`. */
 function answering(answer: (stream: ServerHttp2Stream) => void): Server {
   return createHttp2().on('stream', (stream: ServerHttp2Stream) => {
     stream.on('error', () => undefined).resume();
@@ -29,12 +29,12 @@ function answering(answer: (stream: ServerHttp2Stream) => void): Server {
 }
 
 describe('a unary call', () => {
-  test('nobody listens: the words of the connection, at once', async () => {
+  test('fails with the connection error if nothing listens', async () => {
     using gone = endpoint('http://127.0.0.1:1');
     await expect(status(gone)).rejects.toThrow('ECONNREFUSED');
   });
 
-  test('a server that accepts and says nothing, as a stopped etcd: given up in time, and its connection is closed', async () => {
+  test('times out and closes the connection if the server accepts but stays silent', async () => {
     const accepted: Socket[] = [];
     const url = await listening(createServer((socket) => accepted.push(socket.on('error', () => undefined).resume())));
     {
@@ -49,7 +49,7 @@ describe('a unary call', () => {
   test.each<[string, (stream: ServerHttp2Stream) => void, string | RegExp]>([
     ['HTTP 404', (stream) => stream.respond({ ':status': 404 }, { endStream: true }), /HTTP 404/],
     [
-      "the server's own words",
+      "the server's error message",
       (stream) =>
         stream.respond(
           { ':status': 200, 'grpc-status': '14', 'grpc-message': 'etcdserver: no leader%21' },
@@ -58,22 +58,22 @@ describe('a unary call', () => {
       'etcdserver: no leader!',
     ],
     [
-      'words that are encoded wrongly',
+      'a wrongly encoded error message',
       (stream) => stream.respond({ ':status': 200, 'grpc-status': '2', 'grpc-message': '100%' }, { endStream: true }),
       '100%',
     ],
-    ['a reply that is no message', (stream) => (stream.respond(), stream.end('garbage')), 'no single gRPC message'],
+    ['a malformed reply', (stream) => (stream.respond(), stream.end('garbage')), 'no single gRPC message'],
     [
       'a connection that closes half-way',
       (stream) => (stream.respond(), stream.write(Buffer.alloc(3)), setTimeout(() => stream.session?.destroy(), 20)),
       /closed|message/,
     ],
-  ])('%s', async (_what, answer, words) => {
+  ])('reports %s', async (_what, answer, words) => {
     using one = endpoint(await listening(answering(answer)));
     await expect(status(one)).rejects.toThrow(words);
   });
 
-  test('after a lost connection the next call makes a new one', async () => {
+  test('reconnects on the next call after a lost connection', async () => {
     let calls = 0;
     const url = await listening(
       answering((stream) => {

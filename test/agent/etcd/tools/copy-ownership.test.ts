@@ -6,7 +6,7 @@ import { join } from 'node:path';
 import { copyOwnership } from '../../../../agent/etcd/tools/copy-ownership.ts';
 import { HostRoot } from '../../../../agent/host/fs/root.ts';
 
-/** Only root can give files away; anybody else can give them to himself. */
+/** Only root can chown to another user; other users test with their own IDs. */
 const [uid, gid] = process.getuid?.() === 0 ? [4021, 4022] : [process.getuid?.() ?? 0, process.getgid?.() ?? 0];
 
 let host: string;
@@ -36,9 +36,9 @@ function modeOf(path: string): string {
 }
 
 test.each([
-  ['its member', 'old/member', 0o750],
-  ['itself where it has none', 'old', 0o700],
-])('everything belongs to whom the old one belonged, by %s', async (_what, reference, mode) => {
+  ['the old member directory', 'old/member', 0o750],
+  ['the old directory if it has no member', 'old', 0o700],
+])('copies the owner and mode from %s', async (_what, reference, mode) => {
   mkdirSync(join(host, reference), { recursive: true });
   chmodSync(join(host, 'old'), 0o755);
   chmodSync(join(host, reference), mode);
@@ -59,7 +59,7 @@ test.each([
   expect(commands).toEqual([]);
 });
 
-test('where SELinux is on, the label too, by the host’s own command and paths', async () => {
+test("copies the SELinux label with the host's chcon and host paths", async () => {
   mkdirSync(join(host, 'old/member'));
   mkdirSync(join(host, 'sys/fs/selinux'), { recursive: true });
   writeFileSync(join(host, 'sys/fs/selinux/enforce'), '1');
@@ -67,7 +67,7 @@ test('where SELinux is on, the label too, by the host’s own command and paths'
   expect(commands).toEqual([['chcon', '--recursive', '--reference=/old/member', '/new']]);
 });
 
-test('what cannot be done is said', async () => {
+test('fails if the old directory is missing', async () => {
   await rm(join(host, 'old'), { recursive: true });
   await expect(alike()).rejects.toMatchObject({ reason: 'data-owner-not-set' });
 });

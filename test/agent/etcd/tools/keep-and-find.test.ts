@@ -23,7 +23,7 @@ beforeEach(async () => {
 });
 afterEach(() => rm(work, { recursive: true }));
 
-/** A real etcd in a root of its own, dynamically linked, as in the lab's image; kubeadm's images are the same without libraries. */
+/** A real, dynamically linked etcd in its own root, as in the lab's image. kubeadm's images are the same but static. */
 describe('an etcd in a container', () => {
   let image: string;
   let version: string;
@@ -45,7 +45,7 @@ describe('an etcd in a container', () => {
       await mkdir(dirname(join(image, path)), { recursive: true });
       await copyFile(from, join(image, path));
     }
-    // What it means is known within the image alone: on this machine it leads nowhere.
+    // An absolute symlink that resolves only inside the image.
     symlinkSync('/opt/tools/etcdutl', join(image, 'usr/local/bin/etcdutl'));
     const chroot = process.getuid?.() === 0 ? ['chroot'] : ['unshare', '--map-root-user', 'chroot'];
     etcd = await startEtcd({
@@ -64,7 +64,7 @@ describe('an etcd in a container', () => {
     keepTools({ pid: etcd.pid, version, root: new HostRoot('/'), stateDirectory: state, ...more });
   const kept = (...path: string[]) => join(state, 'tools', version, ...path);
 
-  test('its programs are kept with what they need, wherever they lie, whole, and once', async () => {
+  test('copies its programs and libraries once, wherever they are', async () => {
     await keep();
     expect(readdirSync(kept()).sort()).toEqual(['etcd', 'etcdctl', 'etcdutl', 'lib']);
     expect(readdirSync(kept('lib')).sort()).toEqual([basename(loader), 'libc.so.6']);
@@ -75,7 +75,7 @@ describe('an etcd in a container', () => {
     expect(readdirSync(join(state, 'tools'))).toEqual([version]);
   });
 
-  test('they serve on a host that has nothing, and through their own loader where the host has not theirs', async () => {
+  test('the copies work on a bare host, through the kept loader if necessary', async () => {
     await keep();
     const find = () => findTool({ version, stateDirectory: state, root: new HostRoot(host), needsBump: true });
     const direct = { path: kept('etcdutl'), program: 'etcdutl', version, argvPrefix: [] as string[], canBump: true };
@@ -91,7 +91,7 @@ describe('an etcd in a container', () => {
     expect(await askVersion([...tool.argvPrefix, tool.path, 'version'])).toEqual({ version });
   });
 
-  test('the version before stays, older ones and what was left half-done go', async () => {
+  test('keeps the previous version, and deletes older and partial copies', async () => {
     for (const [name, seconds] of [
       ['3.5.1', 2_000],
       ['3.4.30', 1_000],
@@ -105,24 +105,24 @@ describe('an etcd in a container', () => {
     expect(readdirSync(join(state, 'tools')).sort()).toEqual([version, '3.5.1'].sort());
   });
 
-  test('one that was replaced meanwhile is not kept under its predecessor’s version', async () => {
+  test("doesn't keep a replaced etcd under the old version number", async () => {
     await keep({ version: '3.5.1' });
     expect(readdirSync(join(state, 'tools'))).toEqual([]);
   });
 
   test.each([
     ['a process of the host', { pid: process.pid }, undefined],
-    ['a version that leads elsewhere', { version: '3.5.1/../../..' }, 'tools-not-kept'],
-    ['a process that has gone', { pid: 2 ** 22 + 1 }, 'tools-not-kept'],
-  ])('%s: nothing is kept', async (_what, more, expected) => {
+    ['a version with a path traversal', { version: '3.5.1/../../..' }, 'tools-not-kept'],
+    ['a process that has exited', { pid: 2 ** 22 + 1 }, 'tools-not-kept'],
+  ])('keeps nothing for %s', async (_what, more, expected) => {
     const refused = await keep(more).catch((thrown: unknown) => (thrown as { reason: string }).reason);
     expect(refused).toEqual(expected);
     expect(readdirSync(work)).toEqual(['host']);
   });
 });
 
-/** Which of several is taken. Programs of versions that cannot be had here are scripts that say so. */
-describe('the order', () => {
+/** Scripts that print a version stand in for releases that aren't available here. */
+describe('choosing a tool', () => {
   const place = (path: string, said: string) => {
     mkdirSync(dirname(join(work, path)), { recursive: true });
     writeFileSync(join(work, path), `#!/bin/sh\n${said}\n`, { mode: 0o755 });
@@ -132,25 +132,25 @@ describe('the order', () => {
 
   test.each<[string, string, boolean, Record<string, string>, string]>([
     [
-      'the kept copy of the version before the host’s own',
+      "prefers the kept copy to the host's tool",
       ...(['3.5.16', false] as const),
       { 'state/tools/3.5.16/etcdutl': '3.5.16', 'host/usr/bin/etcdutl': '3.5.16' },
       'state/tools/3.5.16/etcdutl',
     ],
     [
-      'etcdutl before etcdctl',
+      'prefers etcdutl to etcdctl',
       ...(['3.5.16', false] as const),
       { 'state/tools/3.5.16/etcdctl': '3.5.16', 'state/tools/3.5.16/etcdutl': '3.5.16' },
       'state/tools/3.5.16/etcdutl',
     ],
     [
-      'etcdctl where the image had no etcdutl',
+      'uses etcdctl if the image had no etcdutl',
       ...(['3.5.16', true] as const),
       { 'state/tools/3.5.16/etcdctl': '3.5.16', 'host/usr/bin/etcdutl': '3.5.16' },
       'state/tools/3.5.16/etcdctl',
     ],
     [
-      'the newest sibling before older ones and before the host’s own',
+      'prefers the newest kept patch release',
       ...(['3.5.16', false] as const),
       {
         'state/tools/3.5.9/etcdutl': '3.5.9',
@@ -160,19 +160,19 @@ describe('the order', () => {
       'state/tools/3.5.10/etcdutl',
     ],
     [
-      'one that can bump where that is needed',
+      'picks a tool that can bump if that is needed',
       ...(['3.5.9', true] as const),
       { 'state/tools/3.5.9/etcdutl': '3.5.9', 'host/usr/local/bin/etcdutl': '3.5.21' },
       'host/usr/local/bin/etcdutl',
     ],
     [
-      'where etcd itself lies before the PATH',
+      "prefers etcd's own directory to the PATH",
       ...(['3.5.16', false] as const),
       { 'host/opt/etcd/etcdctl': '3.5.16', 'host/usr/local/sbin/etcdutl': '3.5.16' },
       'host/opt/etcd/etcdctl',
     ],
     [
-      'never one of another minor version, wherever it lies',
+      'never picks another minor version',
       ...(['3.5.16', false] as const),
       { 'state/tools/3.6.1/etcdutl': '3.6.1', 'state/tools/3.5.16/etcdutl': '3.6.1', 'host/usr/bin/etcdutl': '3.5.1' },
       'host/usr/bin/etcdutl',
@@ -183,14 +183,14 @@ describe('the order', () => {
     expect((await find(version, needsBump)).path).toBe(join(work, expected));
   });
 
-  test('a link of the host’s is followed as the host would', async () => {
+  test("resolves host symlinks relative to the host's root", async () => {
     place('host/opt/etcd-3.5/etcdutl', 'echo "etcdutl version: 3.5.16"');
     mkdirSync(join(host, 'usr'), { recursive: true });
     symlinkSync('/opt/etcd-3.5', join(host, 'usr/bin'));
     expect((await find('3.5.16')).path).toBe(join(host, 'opt/etcd-3.5/etcdutl'));
   });
 
-  test('a script called etcd is not run', async () => {
+  test("doesn't run a script named etcd", async () => {
     place('host/usr/local/bin/etcd', `echo run >> ${join(work, 'was-run')}; echo "etcd Version: 3.5.16"`);
     await expect(
       findEtcd({ version: '3.5.16', stateDirectory: state, root: new HostRoot(host) }),
@@ -198,7 +198,7 @@ describe('the order', () => {
     expect(readdirSync(work)).not.toContain('was-run');
   });
 
-  test('none: all that was looked at is named, with what was wrong with it', async () => {
+  test('lists every candidate and its problem if none is suitable', async () => {
     place('state/tools/3.5.16/etcdctl', 'echo "etcdctl version: 3.4.23"');
     place('host/usr/local/bin/etcdutl', 'echo "etcdutl version: 3.6.1"');
     place('host/usr/bin/etcdutl', 'echo hello');

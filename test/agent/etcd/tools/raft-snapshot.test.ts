@@ -8,12 +8,12 @@ const field = (number: number, content: readonly number[]) => [(number << 3) | 2
 const crc = [1 << 3, 7];
 
 test.each([
-  ['each voter in a field of its own', [1 << 3, 0x11, 1 << 3, 0xac, 2]],
-  ['the voters packed', field(1, [0x11, 0xac, 2])],
-])('%s, with and without a v2 store', async (_, voters) => {
+  ['unpacked voters', [1 << 3, 0x11, 1 << 3, 0xac, 2]],
+  ['packed voters', field(1, [0x11, 0xac, 2])],
+])('reads %s, with and without a v2 store', async (_, voters) => {
   const folder = await mkdtemp(join(tmpdir(), 'snap-'));
   try {
-    // Beside the voters: whether raft leaves a joint configuration by itself; behind them the index.
+    // The voters, then the auto-leave flag for joint configurations, then the index.
     const metadata = field(2, [...field(1, [...voters, 5 << 3, 0]), 2 << 3, 9]);
     for (const [name, store] of [
       ['0000000000000001-0000000000000009.snap', field(1, [0x7b, 0x7d])],

@@ -24,14 +24,14 @@ export interface RunningEtcd extends AsyncDisposable {
   readonly ctl: (...argv: readonly string[]) => string;
 }
 
-/** Starts a member of a one-member cluster, by `argv` (the program and whatever stands before it), and waits until it is healthy. */
+/** Starts a single-member cluster and waits until it is healthy. `argv` is the program, with any wrapper before it. */
 export async function startEtcd(options: {
   readonly argv: readonly string[];
   readonly folder: string;
   readonly dataDirectory: string;
   readonly name: string;
   readonly peerUrl: string;
-  /** Where others know it already; anywhere, unless said otherwise. */
+  /** Defaults to a free port. */
   readonly clientUrl?: string;
   readonly flags?: readonly string[];
   readonly readyWithinMs?: number;
@@ -84,7 +84,7 @@ export async function startEtcd(options: {
   };
 }
 
-/** Free right now, which is as near as one gets. */
+/** A port that is free right now; nothing reserves it. */
 export async function freePort(): Promise<number> {
   const server = createServer().listen(0, '127.0.0.1');
   await once(server, 'listening');

@@ -42,7 +42,7 @@ test.each<[ToolProgram, string, string, boolean, ReturnType<typeof refused> | ty
 const version = fc.tuple(fc.nat(4), fc.nat(12), fc.nat(60)).map((numbers) => numbers.join('.'));
 const program = fc.constantFrom<ToolProgram>('etcdutl', 'etcdctl');
 
-test('never one of another minor version, and never one that cannot do what is needed', () => {
+test('never accepts another minor version, or a tool that cannot bump when that is needed', () => {
   fc.assert(
     fc.property(program, version, version, fc.boolean(), (which, toolVersion, serverVersion, needsBump) => {
       const verdict = suits({ program: which, toolVersion, serverVersion, needsBump });
@@ -53,7 +53,7 @@ test('never one of another minor version, and never one that cannot do what is n
   );
 });
 
-test('versions are in the order of their numbers, not of their letters', () => {
+test('compares versions numerically', () => {
   const parsed = ['3.4.27', '3.5.9', '3.5.10', '3.10.0', '4.0.0'].map((text) => parseVersion(text));
   const sorted = parsed.toReversed().sort((one, other) => (one && other ? compareVersions(one, other) : 0));
   expect(sorted).toEqual(parsed);
@@ -61,7 +61,7 @@ test('versions are in the order of their numbers, not of their letters', () => {
 });
 
 describe.each(etcdVersions)('etcd %s', (suite) => {
-  test('the table of who can bump is what its programs say of themselves', async () => {
+  test("the table of bump support matches the programs' --help", async () => {
     const { binaries } = await etcdBinaries(suite);
     const folder = dirname(binaries[0] ?? '');
     const programs = binaries.map((path) => path.slice(folder.length + 1)).filter((name) => name !== 'etcd');
