@@ -29,6 +29,7 @@ function successionsOf({ plan, journal }: KeptOperation): NonNullable<NodeSurvey
   ];
   const isInPlace = exchanges.at(-1)?.event === 'done';
   const replaced = isInPlace ? [...new Set(before)].filter((from) => from !== to) : [];
-  // Where no data was left, or all was rolled back, it is in nobody's place; its revisions may have been seen all the same.
+  // If there was no old data, or the exchange was rolled back, the new cluster replaced nothing. Record it anyway:
+  // clients may have seen its revisions.
   return (replaced.length === 0 ? [to] : replaced).map((from) => ({ from, to, revision }));
 }

@@ -1,20 +1,19 @@
 /**
- * What every agent of an installation keeps on its disk: who the cluster is, the nodes and their addresses, the certificates that were issued
- * and those that were withdrawn, the nodes that must not run etcd any more, and where backups go and when. Any two registers can be merged, in any
- * order and any number of times, with the same result: an agent that was away catches up with whichever other it meets first, and no agent is in
- * charge.
+ * The state that every agent keeps on disk: the cluster's identity, nodes and addresses, issued and revoked
+ * certificates, fences, stores and schedules. Merging registers gives the same result in any order and any number of
+ * times. An agent that was offline can therefore catch up from any other agent, and no leader is needed.
  */
 import * as v from 'valibot';
 import { clusterName, clusterUid, nodeName } from '../protocol/names.ts';
 import { port, sha256, shortText, time } from '../protocol/values.ts';
 
 const serial = v.pipe(v.string(), v.regex(/^[0-9a-f]{8,40}$/, 'it is not a serial number'));
-/** Counts changes of one record. Not a time: a clock that was ahead once would win for ever. */
+/** A per-record change counter. Not a timestamp, because a clock that once ran ahead would win forever. */
 const version = v.pipe(v.number(), v.safeInteger(), v.minValue(1));
 
 export const apiServer = v.object({
   url: shortText,
-  /** sha256 of the CA certificates that the kubeconfig names; absent where it names none. */
+  /** sha256 of the kubeconfig's CA certificates; absent if it has none. */
   caFingerprint: v.optional(sha256),
 });
 export type ApiServer = v.InferOutput<typeof apiServer>;
@@ -22,9 +21,9 @@ export type ApiServer = v.InferOutput<typeof apiServer>;
 export const clusterRecord = v.object({
   version,
   name: clusterName,
-  /** Of the namespace kube-system. */
+  /** The UID of the kube-system namespace. */
   uid: v.optional(clusterUid),
-  /** Those whose place the agents take while they do not answer. */
+  /** The API servers that the agents stand in for during an outage. */
   apiServers: v.pipe(v.array(apiServer), v.maxLength(100)),
 });
 export type ClusterRecord = v.InferOutput<typeof clusterRecord>;
@@ -34,7 +33,7 @@ export const nodeRecord = v.object({
   name: nodeName,
   addresses: v.pipe(v.array(shortText), v.maxLength(64)),
   port,
-  /** The node has left the cluster. The record stays, so that an older one does not bring it back. */
+  /** The node has left the cluster. The record stays as a tombstone, so that an older record can't revive the node. */
   removed: v.optional(v.boolean()),
 });
 export type NodeRecord = v.InferOutput<typeof nodeRecord>;
@@ -45,11 +44,11 @@ export const certificateRecord = v.object({
   name: shortText,
   issuedAt: time,
   expiresAt: time,
-  /** Who asked for it: the name in that certificate, or the node's where root or an exec did. */
+  /** The requester: the name in its certificate, or the node's name for root or an exec. */
   issuedBy: shortText,
-  /** The certificate that asked for it: when that one is revoked, so is this one. Absent where root or an exec asked. */
+  /** The serial of the requesting certificate. Revoking that one revokes this one too. Absent for root or an exec. */
   issuedWith: v.optional(serial),
-  /** What its holder may do, for listings; the certificate itself says it to the agents. Absent: everything. */
+  /** For listings only: agents read the role from the certificate. Absent means full access. */
   role: v.optional(shortText),
 });
 export type CertificateRecord = v.InferOutput<typeof certificateRecord>;
@@ -58,8 +57,8 @@ export const revocationRecord = v.object({ serial, revokedAt: time, by: shortTex
 export type RevocationRecord = v.InferOutput<typeof revocationRecord>;
 
 /**
- * A node that a restore has left out: its etcd belongs to the cluster of before, and must not run. A record for each node and operation; once it
- * is lifted it stays so, and the next operation makes another.
+ * A node that a restore left out. Its etcd belongs to the old cluster and must not run. There is one record per node
+ * and operation. Lifting is permanent; a later operation adds a new record.
  */
 export const fenceRecord = v.object({
   node: shortText,
@@ -71,20 +70,20 @@ export const fenceRecord = v.object({
 export type FenceRecord = v.InferOutput<typeof fenceRecord>;
 
 /**
- * A store or a schedule. What it may say is core/store's and core/backup's to know: here it is carried whole, also what a newer agent has put into it,
- * as agents that keep different parts of one version would never agree.
+ * A store or a schedule; core/store and core/backup define the fields. Unknown fields from newer agents are preserved,
+ * because agents that kept different parts of the same version would never converge.
  */
 export const definitionRecord = v.looseObject({
   version,
   name: shortText,
-  /** Nothing that is secret is in the record then. It stays, so that an older one does not bring it back. */
+  /** A tombstone, which holds no secrets. It stays so that an older record can't revive the definition. */
   removed: v.optional(v.boolean()),
 });
 export type DefinitionRecord = v.InferOutput<typeof definitionRecord>;
 
 /**
- * As many stores, and as many schedules, may be made: those that were removed lately among them. Far below what is read, as agents that have not heard of each
- * other may each make the last one.
+ * The limit on stores, and separately on schedules, including recently removed ones. Far below the schema's limit,
+ * because agents that are out of sync may each add the last one.
  */
 export const mostDefinitions = 200;
 
@@ -93,9 +92,9 @@ export const register = v.object({
   nodes: v.pipe(v.array(nodeRecord), v.maxLength(1_000)),
   certificates: v.pipe(v.array(certificateRecord), v.maxLength(10_000)),
   revocations: v.pipe(v.array(revocationRecord), v.maxLength(10_000)),
-  /** Absent where there has never been one, as in the registers of agents that know of none. */
+  /** Absent if there has never been a fence, as in the registers of agents that don't support fences. */
   fences: v.optional(v.pipe(v.array(fenceRecord), v.maxLength(1_000))),
-  /** With credentials: never shown to anybody but agents, see shownRegister. */
+  /** Contains credentials, so only agents may see it; see `shownRegister`. */
   stores: v.optional(v.pipe(v.array(definitionRecord), v.maxLength(1_000))),
   schedules: v.optional(v.pipe(v.array(definitionRecord), v.maxLength(1_000))),
 });
@@ -103,7 +102,7 @@ export type Register = v.InferOutput<typeof register>;
 
 export const emptyRegister: Register = { nodes: [], certificates: [], revocations: [] };
 
-/** The register as people may see it: without the stores. Merging it into another one loses nothing there. */
+/** The register that users may see, without the stores. Merging it into a full register loses nothing. */
 export const shownRegister = v.omit(register, ['stores']);
 export type ShownRegister = v.InferOutput<typeof shownRegister>;
 
@@ -113,7 +112,7 @@ export function withoutSecrets(whole: Register): ShownRegister {
   return shown;
 }
 
-/** Everything that either knows. Commutative, associative and idempotent; records stand in the order of their keys. */
+/** The union of two registers, with records sorted by key. Commutative, associative and idempotent. */
 export function mergeRegisters(one: Register, other: Register): Register {
   const clusters = [one.cluster, other.cluster].filter((record) => record !== undefined);
   const cluster = mergeRecords(clusters, () => '', newer)[0];
@@ -136,18 +135,19 @@ export function mergeRegisters(one: Register, other: Register): Register {
 }
 
 /**
- * How long a certificate that has expired is still listed, and its revocation kept: clocks differ, and people ask. And for how long it is remembered that a store or
- * a schedule was removed: an agent that was away for longer may bring it back, where people see it.
+ * How long an expired certificate and its revocation are kept, to allow for clock skew and later questions. Also how
+ * long the tombstone of a store or schedule is kept: an agent that was offline for longer may revive the definition,
+ * which users would notice.
  */
 const keptAfterEndMs = 90 * 24 * 3_600_000;
-/** Of certificates that have expired, and of their revocations, the latest: a script may have one issued every minute. */
+/** Keep only this many of the latest expired certificates and revocations: a script may issue one every minute. */
 const mostExpired = 1_000;
-/** Clocks may differ by a day: for an agent whose clock is behind, a certificate may still be valid. */
+/** Clocks may differ by a day, and an agent whose clock is behind may still accept the certificate. */
 const surelyExpiredAfterMs = 2 * 24 * 3_600_000;
 
 /**
- * Without what can do no harm any more, so that a register does not grow for ever. Fences stay, lifted ones too: whoever comes back after a year
- * with one that had been forgotten would stop a member of today.
+ * Drops obsolete records so that the register doesn't grow forever. Fences stay, even lifted ones: otherwise an agent
+ * that returns after a year with a forgotten fence would stop a current member.
  */
 export function pruneRegister(whole: Register, nowMs: number): Register {
   const remembered = ({ removed, at }: DefinitionRecord) =>
@@ -162,7 +162,7 @@ export function pruneRegister(whole: Register, nowMs: number): Register {
   };
 }
 
-/** Those that expire after `expiredMs`, and the latest of the others, in the order in which they came. */
+/** The items that expire after `expiredMs`, plus the latest of the rest, in their original order. */
 function withoutOld<Item extends { readonly serial: string; readonly expiresAt: string }>(
   items: readonly Item[],
   nowMs: number,
@@ -177,8 +177,8 @@ function withoutOld<Item extends { readonly serial: string; readonly expiresAt: 
 }
 
 /**
- * What both know, without what can do no harm any more. Each is pruned before they are merged, too: that something was removed long ago must not win over what has
- * been made anew under its name, from version 1 again, where it was forgotten.
+ * Merges two registers and prunes the result. Each is also pruned beforehand, so that an old tombstone can't beat a
+ * definition that was recreated at version 1 after the tombstone was dropped.
  */
 export function mergePruned(one: Register, other: Register, nowMs: number): Register {
   const merged = mergeRegisters(pruneRegister(one, nowMs), pruneRegister(other, nowMs));
@@ -190,7 +190,7 @@ export function presentNodes({ nodes }: Register): NodeRecord[] {
   return nodes.filter(({ removed }) => removed !== true);
 }
 
-/** `record` as the next version of what the register has under its name. */
+/** Adds `record` as the next version of the node with that name. */
 export function withNode(whole: Register, record: Omit<NodeRecord, 'version'>): Register {
   const known = whole.nodes.find(({ name }) => name === record.name)?.version ?? 0;
   return mergeRegisters(whole, { ...emptyRegister, nodes: [{ ...record, version: known + 1 }] });
@@ -201,12 +201,12 @@ export function withCluster(whole: Register, cluster: Omit<ClusterRecord, 'versi
   return mergeRegisters(whole, { ...emptyRegister, cluster: { ...cluster, version } });
 }
 
-/** Those that have not been removed. */
+/** The definitions that have not been removed. */
 export function presentDefinitions(records: readonly DefinitionRecord[] = []): DefinitionRecord[] {
   return records.filter(({ removed }) => removed !== true);
 }
 
-/** `record` as the next version of what the register has under its name. */
+/** Adds `record` as the next version of the definition with that name. */
 export function withDefinition(
   whole: Register,
   kind: 'stores' | 'schedules',
@@ -216,7 +216,7 @@ export function withDefinition(
   return mergeRegisters(whole, { ...emptyRegister, [kind]: [{ ...record, version: known + 1 }] });
 }
 
-/** Those that hold: the nodes that must not run etcd. */
+/** The fences that have not been lifted. */
 export function standingFences({ fences = [] }: Pick<Register, 'fences'>): FenceRecord[] {
   return fences.filter((fence) => fence.lifted === undefined);
 }
@@ -242,19 +242,19 @@ function fenceKey({ node, operation }: FenceRecord): string {
   return `${node} ${operation}`;
 }
 
-/** Lifting is for good. */
+/** A lifted fence always wins. */
 function lifted(one: FenceRecord, other: FenceRecord): FenceRecord {
   if ((one.lifted === undefined) === (other.lifted === undefined)) return sameForAll(one, other);
   return one.lifted === undefined ? other : one;
 }
 
-/** An agent of an earlier version drops the fields that it does not know. */
+/** Prefers the longer record, because an older agent drops fields that it doesn't know. */
 function fuller(one: CertificateRecord, other: CertificateRecord): CertificateRecord {
   const [length, others] = [JSON.stringify(one).length, JSON.stringify(other).length];
   return length === others ? sameForAll(one, other) : length > others ? one : other;
 }
 
-/** Two that should be equal and are not: which one wins does not matter, as long as it is the same one everywhere. */
+/** A tie-breaker. It doesn't matter which record wins, as long as all agents pick the same one. */
 function sameForAll<Item>(one: Item, other: Item): Item {
   return JSON.stringify(one) >= JSON.stringify(other) ? one : other;
 }

@@ -1,20 +1,20 @@
 import { Cron } from 'croner';
 import { messageOf, wrongUsage } from '../failure.ts';
 
-/** When something is due, as crontab(5) writes it: five fields, and the zone in which they are meant. */
+/** A five-field crontab(5) expression and its time zone. */
 export interface When {
   readonly cron: string;
-  /** IANA's name; UTC where absent. */
+  /** An IANA name; defaults to UTC. */
   readonly timeZone?: string | undefined;
 }
 
 /**
- * The times of a cron expression, the same on every node. If the clock is put forward, skipped times follow at once; if it is put back, fixed times
- * come once.
+ * The times (ticks) of a cron expression, identical on every node. When daylight saving time starts, skipped ticks fire
+ * right after the change; when it ends, fixed times fire only once.
  */
 export class Ticks {
   readonly #cron: Cron;
-  /** It is asked for every few seconds, and changes at a tick. */
+  /** Caches the last result, which is requested every few seconds but changes only at a tick. */
   #known: Around = { last: undefined, next: undefined };
 
   /** @throws {Failure} `bad-cron`, exit code 2. */
@@ -27,7 +27,7 @@ export class Ticks {
         next: 'use five fields, as in crontab: minute, hour, day of month, month, day of week; every two hours is "0 */2 * * *"; zones are named like Europe/Berlin',
         cause,
       });
-    // Filled in from the time at which it is read, so that each agent would have a schedule of its own.
+    // The library replaces `?` with the current time, which would give each agent a different schedule.
     if (cron.includes('?')) throw bad('? is not supported here');
     try {
       const domAndDow = bothDaysMustMatch(cron);
@@ -38,11 +38,11 @@ export class Ticks {
     }
   }
 
-  /** The last that was due at this time, itself included, and the first that comes after it; undefined where there is none. */
+  /** The last tick at or before this time, and the first tick after it. Either may be undefined. */
   around(timeMs: number): Around {
     const { last = Infinity, next = -Infinity } = this.#known;
     if (last <= timeMs && timeMs < next) return this.#known;
-    // The library leaves out the time itself, and knows whole seconds.
+    // The library excludes the given time, and works in whole seconds.
     const before = new Date((Math.floor(timeMs / 1000) + 1) * 1000);
     return (this.#known = {
       last: this.#cron.previousRuns(1, before)[0]?.getTime(),
@@ -50,9 +50,9 @@ export class Ticks {
     });
   }
 
-  /** How many there are in the hour that has most, of those that come next. */
+  /** The largest number of upcoming ticks within any one hour. */
   mostInAnHour(timeMs: number): number {
-    // Of sixty in an hour at least one hour is whole.
+    // Even at 60 ticks per hour, 130 ticks cover at least one full hour.
     const times = this.#cron.nextRuns(130, new Date(timeMs)).map((time) => time.getTime());
     return Math.max(0, ...times.map((from) => times.filter((time) => time >= from && time < from + hourMs).length));
   }
@@ -60,7 +60,9 @@ export class Ticks {
 
 const hourMs = 3_600_000;
 
-/** crontab(5): of two fields that name days either will do, unless one of them begins with a star, as in every second day that is a Monday. */
+/**
+ * crontab(5): either day field may match, unless one starts with a star, as in "every second day, if it is a Monday".
+ */
 function bothDaysMustMatch(cron: string): boolean {
   const [, , ofMonth = '', , ofWeek = ''] = cron.trim().split(/\s+/);
   return ofMonth.startsWith('*') || ofWeek.startsWith('*');

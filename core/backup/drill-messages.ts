@@ -24,10 +24,10 @@ export const drillReport = v.object({
   etcdVersion: v.string(),
   revision: count,
   keys: count,
-  /** Of etcd's own HashKV on the restored data. */
+  /** The result of etcd's HashKV on the restored data. */
   hash: count,
   sampledObjects: count,
-  /** Newer snapshots that `latest` was not, and why. */
+  /** Newer snapshots that `latest` skipped, and why. */
   skipped: v.optional(v.array(v.object({ name: v.string(), why: v.string() }))),
   /** How long each part took. */
   parts: v.array(v.object({ part: drillPart, tookMs: v.number() })),

@@ -1,4 +1,4 @@
-/** Requests and replies about schedules and backups: see paths.ts for who asks what. */
+/** Requests and responses for schedules and backups. See paths.ts for the routes. */
 import * as v from 'valibot';
 import { by, toldReply } from '../access/messages.ts';
 import { failureRecord, snapshotSource } from '../protocol/messages.ts';
@@ -15,9 +15,9 @@ export const removeRequest = v.object({ name: definitionName, by });
 export const scheduleRequest = v.object({ schedule: scheduleWish, by });
 export const scheduleReply = v.object({
   schedule: scheduleRecord,
-  /** Why the node that was asked cannot take the increments that it wants. */
+  /** Why the responding node can't take the increments that the schedule requires. */
   noIncrements: v.optional(v.string()),
-  /** There was one like that already, and it goes on. */
+  /** An identical schedule already existed, and was kept. */
   unchanged: v.optional(v.boolean()),
   ...toldReply.entries,
 });
@@ -30,10 +30,10 @@ export const takeRequest = v.object({
   store: storeChoice,
   ...sealChoice.entries,
   withPki: v.optional(v.boolean()),
-  /** As the cluster is called in names and manifests, where no register says it. */
+  /** The cluster's name for file names and manifests, if the register doesn't have one. */
   clusterName: v.optional(shortText),
   clusterUid: v.optional(shortText),
-  /** As the manifest has it: somebody has named a member that is not known to be of the cluster. */
+  /** Copied into the manifest. Set if the user chose a member that isn't known to belong to the cluster. */
   outside: v.optional(v.string()),
   by,
 });
@@ -41,23 +41,25 @@ export const takeRequest = v.object({
 /** POST /v1/backup/run */
 export const runRequest = v.object({ schedule: definitionName, by });
 
-/** What an agent says while a backup, or a look at one, goes on, a line of JSON each; the last is `done` or `failed`. */
+/**
+ * The events that an agent streams during a backup or verification, one JSON line each. The last is `done` or `failed`.
+ */
 export const backupEvent = v.variant('event', [
-  /** Which member it is of: right before its first byte. */
+  /** Identifies the source member. Sent right before the first byte. */
   v.object({ event: v.literal('source'), source: snapshotSource }),
   v.object({
     event: v.literal('progress'),
-    /** `save`: out of etcd and into the store at once. `verify`: read back. */
+    /** `save`: streaming from etcd into the store. `verify`: reading it back. */
     phase: v.picklist(['save', 'verify']),
     doneBytes: count,
     totalBytes: v.optional(count),
   }),
   v.object({
     event: v.literal('done'),
-    /** In the store. */
+    /** The file name in the store. */
     name: v.string(),
     manifest: snapshotManifest,
-    /** As it is stored. */
+    /** The size in the store. */
     storedBytes: count,
     tookMs: v.number(),
     verifyMs: v.optional(v.number()),

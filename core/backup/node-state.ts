@@ -1,4 +1,4 @@
-/** What a node has done of backups, does, and will do. */
+/** A node's past, running and upcoming backup work. */
 import * as v from 'valibot';
 import { failureRecord, memberDamage, snapshotSource } from '../protocol/messages.ts';
 import { nodeName } from '../protocol/names.ts';
@@ -6,38 +6,41 @@ import { count, time } from '../protocol/values.ts';
 import { drillReport } from './drill-messages.ts';
 import { scheduleRecord } from './schedule.ts';
 
-/** Something that was done, as it stands in the node's records. */
+/** The node's record of a finished run. */
 export const runRecord = v.object({
   kind: v.picklist(['backup', 'drill', 'prune', 'increment']),
   node: nodeName,
-  /** Absent for what somebody asked for. */
+  /** Absent for a manual run. */
   schedule: v.optional(v.string()),
   /** The time at which it was due. */
   tick: v.optional(time),
-  /** Its name, or its URL where it has none. */
+  /** The store's name, or its URL if it has no name. */
   store: v.string(),
   startedAt: time,
   endedAt: time,
-  /** `settled`: another has done it, and this node has found that so; what is said of the snapshot is what the store has. */
+  /** `settled`: this node found that another node had done the run. The snapshot's details then come from the store. */
   result: v.picklist(['done', 'failed', 'settled']),
-  /** Of the snapshot. */
+  /** The snapshot's name. */
   name: v.optional(v.string()),
   sizeBytes: v.optional(count),
   storedBytes: v.optional(count),
   revision: v.optional(count),
-  /** How what was stored has been checked. */
+  /** How the stored file was verified. */
   verified: v.optional(v.string()),
-  /** The member could not say that it had every write: it may have been cut off. */
+  /** The member couldn't confirm that it had every write; it may have been partitioned. */
   unconfirmed: v.optional(v.boolean()),
-  /** As the snapshot's manifest has it: it holds far less than one that the store had before. */
+  /** From the manifest: this snapshot holds far less data than an earlier one in the store. */
   holdsLess: v.optional(v.object({ than: v.string(), why: v.string() })),
-  /** What its recovery bundle lacks for a rebuild from nothing, as sentences; absent where no bundle was saved. */
+  /** What the recovery bundle lacks for a rebuild from scratch, as sentences. Absent if no bundle was saved. */
   lacks: v.optional(v.array(v.string())),
   clusterUid: v.optional(v.string()),
   etcdClusterId: v.optional(v.string()),
   removed: v.optional(v.array(v.string())),
   drill: v.optional(drillReport),
-  /** The backup on which a drill has passed a verdict, as its manifest identifies it. Absent if the drill failed for a reason of the node's. */
+  /**
+   * The backup that a drill passed or failed, identified as in its manifest. Absent if the drill failed because of a
+   * problem on the node.
+   */
   drilled: v.optional(v.object({ schedule: v.string(), tick: time, time: v.optional(time) })),
   failure: v.optional(failureRecord),
   by: v.optional(v.string()),
@@ -47,9 +50,9 @@ export type RunRecord = v.InferOutput<typeof runRecord>;
 /** A full backup or an increment that can be restored. */
 export const restorePoint = v.object({
   name: v.string(),
-  /** Its name, or its URL where it has none. */
+  /** The store's name, or its URL if it has no name. */
   store: v.string(),
-  /** The moment that it restores. */
+  /** The point in time that it restores. */
   time,
   revision: count,
   verified: v.string(),
@@ -58,7 +61,7 @@ export const restorePoint = v.object({
 });
 export type RestorePoint = v.InferOutput<typeof restorePoint>;
 
-/** What a node found when it last followed the chains in a schedule's store. */
+/** The result of a node's last check of the chains in a schedule's store. */
 export const chainCheck = v.object({
   at: time,
   node: nodeName,
@@ -68,14 +71,14 @@ export const chainCheck = v.object({
   /** The newest backup whose chain is complete and undamaged, and its tick. */
   newest: v.optional(restorePoint),
   tick: v.optional(time),
-  /** The tick of the newest such full backup. */
+  /** The tick of the newest undamaged full backup. */
   fullTick: v.optional(time),
   /** Why newer backups cannot be restored; `why` names the file too. */
   broken: v.optional(v.object({ file: v.string(), why: v.string() })),
 });
 export type ChainCheck = v.InferOutput<typeof chainCheck>;
 
-/** What people were last told of a schedule, and when this node last failed to tell them something. */
+/** The last notification sent for a schedule, and this node's last failure to send one. */
 export const toldNews = v.object({
   event: v.optional(v.string()),
   at: v.optional(time),
@@ -84,7 +87,7 @@ export const toldNews = v.object({
 });
 export type ToldNews = v.InferOutput<typeof toldNews>;
 
-/** What goes on at this moment. */
+/** A run in progress. */
 export const runUnderWay = v.object({
   kind: v.picklist(['backup', 'drill', 'prune']),
   schedule: v.optional(v.string()),
@@ -104,28 +107,31 @@ export const backupState = v.object({
       schedule: scheduleRecord,
       nextTick: v.optional(time),
       nextDrill: v.optional(time),
-      /** Why this node would not take it now: it is fenced, an operation is open, it is paused. */
+      /** Why this node wouldn't take a backup now: a fence, an open operation, or a paused schedule. */
       held: v.optional(v.string()),
       told: v.optional(toldNews),
       check: v.optional(chainCheck),
     }),
   ),
   underWay: v.array(runUnderWay),
-  /** Of this node, the newest first: the last, and of each schedule the newest that went well and that failed, however old. */
+  /**
+   * This node's runs, newest first: the most recent ones, plus each schedule's latest success and latest failure,
+   * however old.
+   */
   runs: v.array(runRecord),
-  /** The same of increments: earlier versions do not know of them. */
+  /** Like `runs`, for increments. Separate because older versions don't know increments. */
   increments: v.optional(v.array(runRecord)),
   /** The newest moment that can be restored, as far as this node knows. */
   newestVerified: v.optional(restorePoint),
-  /** The operation that keeps everything else from this node. */
+  /** The open operation that blocks other work on this node. */
   openOperation: v.optional(v.string()),
-  /** How this node's member takes part; absent where it does not answer. */
+  /** The role of this node's member; absent if the member doesn't respond. */
   role: v.optional(snapshotSource.entries.role),
   /** Set while this node's member is known to have a damaged database. */
   damage: v.optional(memberDamage),
-  /** What it reads at this moment, as `URL NAME`: nobody may delete it. */
+  /** The files that this node is reading, as `URL NAME`. They must not be deleted. */
   reading: v.array(v.string()),
-  /** Schedules that this version does not understand: a newer one has made them. */
+  /** Schedules from a newer version that this version can't parse. */
   unreadable: v.array(v.object({ name: v.string(), why: v.string() })),
 });
 export type BackupState = v.InferOutput<typeof backupState>;

@@ -1,14 +1,14 @@
-/** A program on the nodes, by its name alone. */
+/** A program on the nodes, given by name without a path. */
 const program = /^exec:\/\/[a-zA-Z0-9][a-zA-Z0-9._-]{0,99}$/;
 
-/** A webhook's address is its password: whoever has it can write there. It is shown as far as its host. */
+/** A webhook URL is a secret, since anyone who has it can post there. Shows only the origin. */
 export function shownNotifyUrl(url: string): string {
   if (program.test(url)) return url;
   const { origin } = new URL(url);
   return `${origin}/...`;
 }
 
-/** A schedule as anybody may see it. */
+/** A schedule with its webhook URLs redacted. */
 export function shownSchedule<Schedule extends { readonly notify?: string[] | undefined }>(
   schedule: Schedule,
 ): Schedule {

@@ -1,4 +1,4 @@
-/** The one rule for "overdue". Pure. */
+/** The single definition of "overdue". Pure. */
 import { Ticks } from './cron.ts';
 import type { Restorable } from './restorable.ts';
 import { defaultJitterSeconds, defaultLimitSeconds, sinceMsOf, type ScheduleRecord } from './schedule.ts';
@@ -8,11 +8,15 @@ export interface Due {
   readonly backupMs: number | undefined;
   /** The same for increments. */
   readonly incrementMs: number | undefined;
-  /** What is overdue: a full backup, or only the changes since. */
+  /** What is overdue: a full backup, or only an increment. */
   readonly missing: 'backup' | 'increment' | undefined;
 }
 
-/** A schedule is overdue when what can be restored is older than what is due. Nothing is due while it is paused. @throws {Failure} `bad-cron`. */
+/**
+ * A schedule is overdue when its newest restorable backup is older than the last due tick. Nothing is due while it is
+ * paused.
+ * @throws {Failure} `bad-cron`.
+ */
 export function dueOf(
   schedule: ScheduleRecord,
   { fullTickMs = -Infinity, tickMs = -Infinity }: Pick<Restorable, 'fullTickMs' | 'tickMs'>,
@@ -26,7 +30,7 @@ export function dueOf(
   return { backupMs, incrementMs, missing: isLate ? 'increment' : undefined };
 }
 
-/** The newest tick whose backup has had all the time that it may take. */
+/** The newest tick whose jitter and time limit have both elapsed. */
 function lastDueMs(schedule: ScheduleRecord, nowMs: number): number | undefined {
   const { jitterSeconds = defaultJitterSeconds, limitSeconds = defaultLimitSeconds } = schedule;
   const dueMs = new Ticks(schedule).around(nowMs - (jitterSeconds + limitSeconds) * 1000).last;

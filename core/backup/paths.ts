@@ -1,20 +1,20 @@
-/** The requests about stores, schedules, backups and drills. Names of stores are in the body, not in the path: paths end up in logs. */
+/** The requests for stores, schedules, backups and drills. Store names go in the body, because paths end up in logs. */
 export const storePath = {
-  /** GET: the definitions, without what is secret. PUT: a new one, or a new version of it. */
+  /** GET: the definitions without secrets. PUT: creates or updates a definition. */
   stores: '/v1/stores',
-  /** GET: the definitions as they are. For whoever holds an access file, which is root anyway; kept in that file. */
+  /** GET: the definitions with secrets, to be saved in an access file. Its holder is effectively root anyway. */
   definitions: '/v1/stores/definitions',
   /** POST */
   remove: '/v1/stores/remove',
-  /** POST: writes, lists, reads and deletes something small, from this node. */
+  /** POST: writes, lists, reads and deletes a small file from this node. */
   test: '/v1/stores/test',
-  /** POST: what snapshots there are, a line of JSON each (`catalogLine`). */
+  /** POST: lists the snapshots, one JSON line each (`catalogLine`). */
   list: '/v1/stores/list',
   /** POST: one file, or a part of it, in blocks. */
   read: '/v1/stores/read',
-  /** PUT: keeps a file as a store's `write` does. A line of JSON (`writeRequest`), and behind it the file in blocks. */
+  /** PUT: stores a file like `Store.write`. The body is one JSON line (`writeRequest`), then the file in blocks. */
   write: '/v1/stores/write',
-  /** POST: reads all of a file, and says its sum: whoever sent it need not have it sent back. */
+  /** POST: hashes a stored file, so that the uploader needn't download it to verify it. */
   digest: '/v1/stores/digest',
   /** POST: lines of JSON (`backupEvent`). */
   verify: '/v1/stores/verify',
@@ -27,25 +27,31 @@ export const storePath = {
 } as const;
 
 export const backupPath = {
-  /** GET: what this node has done, does, and will do; asked of all by `/v1/all/`. */
+  /** GET: this node's past, running and upcoming runs. `/v1/all/` collects it from all nodes. */
   state: '/v1/backup',
-  /** GET: the schedules. PUT: a new one, or a new version of it. */
+  /** GET: the schedules. PUT: creates or updates a schedule. */
   schedules: '/v1/schedules',
   /** POST */
   removeSchedule: '/v1/schedules/remove',
-  /** POST: one backup, now, from this node; lines of JSON (`backupEvent`). Whoever hangs up stops it, and nothing of it stays. */
+  /**
+   * POST: takes a backup now on this node; streams JSON lines (`backupEvent`). Disconnecting cancels it and leaves no
+   * files.
+   */
   take: '/v1/backup/take',
-  /** POST: the same, as a schedule says it. */
+  /** POST: like `take`, with a schedule's settings. */
   run: '/v1/backup/run',
-  /** POST: a drill with what the store holds; lines of JSON (`drillEvent`). */
+  /** POST: runs a drill on a stored snapshot; streams JSON lines (`drillEvent`). */
   drill: '/v1/backup/drill',
-  /** PUT: a drill with a snapshot that comes, plain, in blocks; its manifest in `drillManifestHeader`. */
+  /** PUT: runs a drill on an unsealed snapshot uploaded in blocks, with its manifest in `drillManifestHeader`. */
   drillUpload: '/v1/backup/drill',
 } as const;
 
 /** Base64 of the manifest's JSON. */
 export const drillManifestHeader = 'x-drill-manifest';
-/** Query of GET /v1/backup: how many of the last runs are wanted; none is quick and small, for whoever asks every time. */
+/**
+ * Query of GET /v1/backup: how many recent runs to return. Frequent callers ask for none, which keeps the response
+ * small and fast.
+ */
 export const runsQuery = 'runs';
-/** Query of GET /v1/backup: check the stores first, and wait up to so many ms for that. Earlier versions ignore it. */
+/** Query of GET /v1/backup: check the stores first, waiting up to this many ms. Older versions ignore it. */
 export const checkQuery = 'check';

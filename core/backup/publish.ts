@@ -1,4 +1,4 @@
-/** The one way a snapshot gets into a store, for agents and for the plugin. */
+/** The only code that writes a snapshot to a store, for both the agents and the plugin. */
 import { Readable } from 'node:stream';
 import { Failure } from '../failure.ts';
 import { seal, type SealOptions } from '../seal/seal.ts';
@@ -40,8 +40,10 @@ export interface Published {
 }
 
 /**
- * Seals a snapshot into a store, reads it back unless the store vouches for it, and writes the signed manifest last. Until then nothing is listed.
- * @throws {Failure} `alteredReason` if the store returns other bytes; what `plain`, the hooks and the store throw.
+ * Seals a snapshot into a store, reads it back unless the store's checksum confirms it, and writes the signed manifest
+ * last. The snapshot isn't listed before that.
+ * @throws {Failure} `alteredReason` if the store returns different bytes, or an error from `plain`, the hooks or the
+ * store.
  */
 export async function publishSnapshot(publishing: Publishing): Promise<Published> {
   const { store, name, writing, signer, alteredReason, signal } = publishing;
@@ -51,7 +53,7 @@ export async function publishSnapshot(publishing: Publishing): Promise<Published
     yield* sealed.bytes;
     described = publishing.describe(sealed.end().plain);
   }
-  // The manifest of a replaced snapshot must never stand beside the new one.
+  // The old manifest must never be paired with the new file.
   if (writing.replace === true) await store.delete(manifestPath(name), signal);
   const written = await store.write(name, bytes(), writing, signal);
   const files = [name];
@@ -95,7 +97,7 @@ export async function putManifest(
   await store.write(manifestPath(name), Readable.from([text]), { expectedBytes: text.length }, signal);
 }
 
-/** For all files together, also after Ctrl-C. */
+/** The timeout for deleting all files, which also applies after Ctrl-C. */
 const takeBackWithinMs = 10_000;
 
 /**

@@ -1,13 +1,13 @@
-/** What lies beside the snapshots of a store for whoever finds them without this program. */
+/** The README in each store, for anyone who finds the snapshots and doesn't have this program. */
 import { Readable } from 'node:stream';
 import { Failure } from '../failure.ts';
 import { readmeName } from '../snapshot/store-names.ts';
 import type { Store } from '../store/store.ts';
 
-/** A backup never waits longer for it. */
+/** The longest that writing the README may delay a backup. */
 const writtenWithinMs = 10_000;
 
-/** Each line that is set in can be pasted: a test does. */
+/** Every indented line is a command that can be pasted; a test runs them. */
 export const readmeText = `These are snapshots of etcd, the database of a Kubernetes cluster, saved by kubectl etcd.
 Beside each FILE is its manifest, FILE.json, which says what it holds.
 
@@ -49,10 +49,10 @@ NAME.pki.tar.zst.age, if there is one, has the certificates and the configuratio
     age --decrypt --identity key.txt NAME.pki.tar.zst.age | zstd --decompress --stdout | tar --extract --file -
 `;
 
-/** Those that have one, as far as this process knows. */
+/** The URLs of the stores that this process has already handled. */
 const done = new Set<string>();
 
-/** Writes it where there is none. A store that takes none is as good without: nothing fails here. */
+/** Writes the README if it is missing. Never throws: a store works just as well without one. */
 export async function leaveReadme(store: Pick<Store, 'url' | 'write'>, signal: AbortSignal): Promise<void> {
   if (done.has(store.url)) return;
   const within = AbortSignal.any([signal, AbortSignal.timeout(writtenWithinMs)]);

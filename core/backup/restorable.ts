@@ -6,9 +6,9 @@ import type { ScheduleRecord } from './schedule.ts';
 export interface Restorable {
   /** The newest full backup or increment whose chain is complete and undamaged. */
   readonly newest: RestorePoint | undefined;
-  /** The newest tick that can be restored, in ms since 1970. A backup that somebody has asked for is its own tick. */
+  /** The newest tick that can be restored, in ms since 1970. A manual backup's tick is its start time. */
   readonly tickMs: number | undefined;
-  /** The same for full backups alone. */
+  /** Like `tickMs`, for full backups only. */
   readonly fullTickMs: number | undefined;
   /** Why newer backups cannot be restored. `node` is set where each node has a store of its own. */
   readonly broken: readonly BrokenChain[];
@@ -19,8 +19,8 @@ export type BrokenChain = NonNullable<ChainCheck['broken']> & { readonly node: s
 type Account = Pick<BackupState, 'schedules' | 'increments'> & { readonly runs: readonly RunRecord[] };
 
 /**
- * What an agent has found in the store outranks what it remembers having saved. A full backup counts on its record alone until the store has been checked
- * again. An increment does so only where nobody checks: with agents of earlier versions.
+ * A check of the store overrides an agent's record of what it saved. A full backup's record counts until the store is
+ * checked again. An increment's record counts only if there is no check at all, as with older agents.
  */
 export function restorableOf({ name, store }: ScheduleRecord, accounts: readonly Account[]): Restorable {
   const checks = currentChecks(
@@ -49,7 +49,7 @@ export function restorableOf({ name, store }: ScheduleRecord, accounts: readonly
   };
 }
 
-/** The newest moment that any backup can restore: those of the schedules, and `others`, which were saved by hand or by a schedule that is gone. */
+/** The newest restore point of the schedules and of `others`, which were saved manually or by a deleted schedule. */
 export function newestRestorable(
   schedules: readonly ScheduleRecord[],
   accounts: readonly Account[],
@@ -61,7 +61,7 @@ export function newestRestorable(
   ]);
 }
 
-/** What a record says was saved; undefined unless it names a verified backup. */
+/** The restore point that a run saved; undefined unless the run produced a verified backup. */
 export function pointOf(run: RunRecord): RestorePoint | undefined {
   const { name, store, startedAt: time, revision = 0, verified, schedule, etcdClusterId } = run;
   if (run.result === 'failed' || name === undefined || verified === undefined) return undefined;
@@ -72,7 +72,7 @@ export function tickOf({ tick, startedAt }: RunRecord): string {
   return tick ?? startedAt;
 }
 
-/** All nodes see the same shared store, so only the last look at it counts. */
+/** All nodes see the same shared store, so only the latest check of it counts. */
 function currentChecks(checks: readonly ChainCheck[]): readonly ChainCheck[] {
   const [last] = checks.toSorted((one, other) => Date.parse(other.at) - Date.parse(one.at));
   return last?.isShared === true ? [last] : checks.filter(({ isShared }) => !isShared);

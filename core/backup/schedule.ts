@@ -1,11 +1,11 @@
-/** A schedule: backups that the agents take by themselves. It is stored on the nodes' disks, not in etcd. */
+/** A schedule defines automatic backups. It is stored on the nodes' disks, not in etcd. */
 import * as v from 'valibot';
 import { presentDefinitions, type Register } from '../access/register.ts';
 import { shortText, time } from '../protocol/values.ts';
 import { isNotifyUrl } from './notify-url.ts';
 import { retentionRules } from './retention/rules.ts';
 
-/** Of a store or a schedule: it becomes part of commands. */
+/** The name of a store or schedule. Restricted because it appears in commands. */
 export const definitionName = v.pipe(
   v.string(),
   v.regex(/^[a-z0-9]([-a-z0-9]{0,61}[a-z0-9])?$/, 'a name has up to 63 lowercase letters, digits and dashes'),
@@ -13,11 +13,11 @@ export const definitionName = v.pipe(
 
 export const when = v.object({
   cron: v.pipe(v.string(), v.maxLength(200)),
-  /** IANA's name; UTC where absent. */
+  /** An IANA name; defaults to UTC. */
   timeZone: v.optional(v.pipe(v.string(), v.maxLength(100))),
 });
 
-/** How a snapshot is stored; what is absent is as the store's definition has it. */
+/** How a snapshot is stored. Absent fields default to the store's settings. */
 export const sealChoice = v.object({
   compress: v.optional(v.picklist(['zstd', 'gzip', 'none'])),
   /** age's public keys: `age1...` */
@@ -42,53 +42,57 @@ const wanted = {
   store: definitionName,
   ...sealChoice.entries,
   keep: retentionRules,
-  /** A backup begins up to so much later than its tick: clusters with one schedule do not all meet at one store. The same for all agents. */
+  /**
+   * The maximum delay after a tick, so that clusters with the same schedule don't all hit the store at once. All agents
+   * compute the same delay.
+   */
   jitterSeconds: v.optional(seconds),
-  /** How long one may take before it is given up. */
+  /** The timeout for one backup. */
   limitSeconds: v.optional(v.pipe(seconds, v.minValue(1))),
   /**
-   * How often what is new is saved between the backups. API servers compact what is older than five minutes, and deletions are then gone without a trace.
+   * The interval between increments. At most five minutes, because API servers compact older history, which erases all
+   * trace of deletions.
    */
   incrementMinutes: v.optional(v.pipe(v.number(), v.safeInteger(), v.minValue(1), v.maxValue(5))),
-  /** With what a restore onto new machines needs and etcd does not hold; only ever encrypted. */
+  /** Also save the recovery bundle, which a restore onto new machines needs. Always encrypted. */
   withPki: v.optional(v.boolean()),
-  /** When the newest snapshot is tried: restored into a throw-away etcd. */
+  /** When to test the newest snapshot by restoring it into a throwaway etcd. */
   drill: v.optional(when),
-  /** After each backup members are defragmented whose file has at least that much free space. */
+  /** After each backup, defragment the members whose database file has at least this much free space. */
   defrag: v.optional(v.object({ freePercent: v.pipe(v.number(), v.safeInteger(), v.minValue(1), v.maxValue(99)) })),
-  /** Webhooks that are told when backups fail, are overdue, and work again. */
+  /** Webhooks to notify when backups fail, are overdue, or recover. */
   notify: v.optional(
     v.pipe(
       v.array(v.pipe(v.string(), v.maxLength(2_000), v.check(isNotifyUrl, 'it is not the URL of a webhook'))),
       v.maxLength(10),
     ),
   ),
-  /** It stays, and nothing is done. */
+  /** A paused schedule is kept but doesn't run. */
   paused: v.optional(v.boolean()),
 };
 
-/** What somebody wants; version, time and author are the agent's to say. */
+/** A schedule as the user requests it. The agent adds the version, time and author. */
 export const scheduleWish = v.object(wanted);
 export type ScheduleWish = v.InferOutput<typeof scheduleWish>;
 
-/** As it is in the register. */
+/** A schedule as stored in the register. */
 export const scheduleRecord = v.object({
   version: v.pipe(v.number(), v.safeInteger(), v.minValue(1)),
   ...wanted,
   by: shortText,
   /** When this version was made. */
   at: time,
-  /** Since when it has had these times, where that is longer. */
+  /** When the current timing took effect, if that was before `at`. */
   since: v.optional(time),
 });
 export type ScheduleRecord = v.InferOutput<typeof scheduleRecord>;
 
-/** No backup from before is due. */
+/** Ticks before this time are never due. */
 export function sinceMsOf({ at, since = at }: Pick<ScheduleRecord, 'at' | 'since'>): number {
   return Date.parse(since);
 }
 
-/** The schedules of a register, and those that this version does not understand: a newer one has made them. */
+/** Parses a register's schedules. `unreadable` lists those from a newer version that this version can't parse. */
 export function readSchedules({ schedules }: Pick<Register, 'schedules'>): {
   readonly schedules: readonly ScheduleRecord[];
   readonly unreadable: readonly { readonly name: string; readonly why: string }[];

@@ -1,4 +1,4 @@
-/** Requests and replies about stores and what is in them: see paths.ts for who asks what. */
+/** Requests and responses for stores and their contents. See paths.ts for the routes. */
 import * as v from 'valibot';
 import { by, toldReply } from '../access/messages.ts';
 import { failureRecord } from '../protocol/messages.ts';
@@ -8,35 +8,38 @@ import { snapshotManifest } from '../snapshot/manifest.ts';
 import { retentionRules } from './retention/rules.ts';
 import { definitionName } from './schedule.ts';
 
-/** Flat within a store, and never hidden. */
+/** No subdirectories and no hidden files. */
 export const storedFileName = v.pipe(v.string(), v.regex(/^[^./\0][^/\0]{0,254}$/, 'it is not a file name in a store'));
 
-/** A store as a request names it: by its name in the register, or by all that is to be known of it. */
+/** Identifies a store by its name in the register, or by a full definition. */
 export const storeChoice = v.union([
   v.object({ name: definitionName }),
-  // Decoded by core/store, which knows what it may say.
+  // core/store validates the other fields.
   v.object({ definition: v.looseObject({ url: v.string() }) }),
 ]);
 export type StoreChoice = v.InferOutput<typeof storeChoice>;
 
-/** A definition as it may be shown: core/store says what of it is secret. */
+/** A definition without secrets; core/store decides which fields are secret. */
 const shownStore = v.looseObject({ name: v.string(), version: count, url: v.string() });
 
 /** GET /v1/stores */
 export const storesReply = v.object({ node: nodeName, stores: v.array(shownStore) });
 export type StoresReply = v.InferOutput<typeof storesReply>;
 
-/** PUT /v1/stores: a definition but for `version`, `by` and `at`. */
+/** PUT /v1/stores: a definition without `version`, `by` and `at`. */
 export const storeWish = v.object({
   store: v.looseObject({ name: definitionName, url: v.string() }),
   by,
-  /** Without it, one that encrypts is not replaced by one that does not: schedules would go on, in the clear. */
+  /**
+   * Required to replace an encrypting store with one that doesn't encrypt, since its schedules would continue in
+   * plaintext.
+   */
   withoutEncryption: v.optional(v.boolean()),
 });
 export const storeReply = v.object({ store: shownStore, ...toldReply.entries });
 export type StoreReply = v.InferOutput<typeof storeReply>;
 
-/** GET /v1/stores/definitions: as the register has them, with what is secret. */
+/** GET /v1/stores/definitions: the register's definitions, including secrets. */
 export const definitionsReply = v.object({ stores: v.array(v.looseObject({ name: v.string(), version: count })) });
 export type DefinitionsReply = v.InferOutput<typeof definitionsReply>;
 
@@ -48,38 +51,41 @@ export const storeTestReply = v.object({
   locality: v.picklist(['shared', 'node']),
   writeMs: v.number(),
   readMs: v.number(),
-  /** Whether the store refused to write over what was there: without that two agents may overwrite each other's. */
+  /** Whether the store refused to overwrite an existing file. If not, two agents may overwrite each other's files. */
   refusesToReplace: v.boolean(),
 });
 export type StoreTestReply = v.InferOutput<typeof storeTestReply>;
 
-/** A line of the reply to /v1/stores/list. The last is `end`: what ends without it has broken off. */
+/** One line of the response to /v1/stores/list. A response without a final `end` line was cut off. */
 export const catalogLine = v.variant('line', [
   v.object({
     line: v.literal('snapshot'),
     name: v.string(),
-    /** As it is stored. */
+    /** The size in the store. */
     sizeBytes: count,
     modifiedAt: time,
     manifest: snapshotManifest,
   }),
-  /** `incomplete`: without a manifest (being written, or left by one that was cut off), or without its file. `foreign`: never one of ours. */
+  /**
+   * `incomplete`: the manifest is missing (the write is in progress or was interrupted), or the data file is.
+   * `foreign`: not one of our files.
+   */
   v.object({
     line: v.picklist(['incomplete', 'foreign']),
     name: v.string(),
     sizeBytes: v.optional(count),
     modifiedAt: v.optional(time),
     why: v.string(),
-    /** It is a snapshot all the same, for whoever knows increments: earlier versions read this line as that of a foreign file. */
+    /** Set if the file is really an increment. Older versions ignore this field and list the file as foreign. */
     increment: v.optional(snapshotManifest),
   }),
   v.object({ line: v.literal('failed'), failure: failureRecord }),
-  /** `isThere`: false of a directory that nobody has made yet. */
+  /** `isThere` is false for a directory that doesn't exist yet. */
   v.object({ line: v.literal('end'), isThere: v.optional(v.boolean()) }),
 ]);
 export type CatalogLine = v.InferOutput<typeof catalogLine>;
 
-/** POST /v1/stores/read: the reply is blocks, as a snapshot's. */
+/** POST /v1/stores/read: the response is in blocks, like a snapshot. */
 export const readRequest = v.object({
   store: storeChoice,
   name: storedFileName,
@@ -87,7 +93,10 @@ export const readRequest = v.object({
   lengthBytes: v.optional(count),
 });
 
-/** PUT /v1/stores/write: what stands before the file. Its store may have an authority's certificates in it: too long for a header. */
+/**
+ * PUT /v1/stores/write: the JSON line before the file. Not a header, because a store definition with CA certificates is
+ * too long.
+ */
 export const writeRequest = v.object({ store: storeChoice, name: storedFileName, expectedBytes: v.optional(count) });
 export const writeReply = v.object({ sizeBytes: count, exclusive: v.picklist(['by-store', 'by-looking']) });
 
@@ -96,17 +105,17 @@ export const storedFileRequest = v.object({ store: storeChoice, name: storedFile
 export const recheckReply = v.object({ isDamaged: v.boolean() });
 export const digestReply = v.object({ sizeBytes: count, sha256: v.string() });
 
-/** POST /v1/stores/delete: snapshots, each with its manifest. */
+/** POST /v1/stores/delete: deletes snapshots with their manifests. */
 export const deleteRequest = v.object({
   store: storeChoice,
-  /** These files alone, whether they are there or not: what a writer takes back that has failed. */
+  /** Delete exactly these files and ignore missing ones. Used to clean up after a failed write. */
   filesAlone: v.optional(v.boolean()),
   names: v.pipe(v.array(storedFileName), v.maxLength(1000)),
 });
 export const deleteReply = v.object({ deleted: v.array(v.string()) });
 export type DeleteReply = v.InferOutput<typeof deleteReply>;
 
-/** POST /v1/stores/prune: by these rules, of this cluster's snapshots alone. */
+/** POST /v1/stores/prune: applies these rules to this cluster's snapshots only. */
 export const pruneRequest = v.object({ store: storeChoice, rules: retentionRules, dryRun: v.boolean() });
 export const pruneReply = v.object({
   node: nodeName,

@@ -1,7 +1,7 @@
 /** Decides which agent takes a scheduled backup. Every agent computes the same order; later ones first check whether an earlier one did it. */
 import { createHash } from 'node:crypto';
 
-/** In the order of their turns: another order for each tick, so that the work goes around. */
+/** The nodes in turn order. The order differs for each tick, which spreads the work. */
 export function turnsOf(key: string, tickMs: number, nodes: readonly string[]): readonly string[] {
   return nodes
     .map((node) => ({ node, draw: hashOf(key, String(tickMs), node) }))
@@ -9,7 +9,7 @@ export function turnsOf(key: string, tickMs: number, nodes: readonly string[]): 
     .map(({ node }) => node);
 }
 
-/** From 0 up to, and without, `jitterMs`; the same for all agents of a cluster. */
+/** A delay in [0, `jitterMs`), the same on all agents of a cluster. */
 export function jitterOf(key: string, tickMs: number, jitterMs: number): number {
   return Math.floor((parseInt(hashOf(key, String(tickMs), 'jitter').slice(0, 8), 16) / 2 ** 32) * jitterMs);
 }

@@ -1,4 +1,4 @@
-/** Pieces are aligned to this, as pages are read by words. */
+/** Allocations are aligned because pages are read in words. */
 const alignBytes = 16;
 
 /** Memory for short-lived pages, reused so that the garbage collector does not let hundreds of MiB pile up. */
@@ -13,12 +13,12 @@ export class Arena {
     this.#chunkBytes = chunkBytes;
   }
 
-  /** Since the last reset. */
+  /** Bytes allocated since the last reset. */
   get takenBytes(): number {
     return this.#takenBytes;
   }
 
-  /** Bytes that are the caller's until `reset`. */
+  /** Allocates a buffer that is valid until `reset`. */
   take(lengthBytes: number): Buffer {
     const room = (this.#chunks[this.#chunk]?.length ?? this.#chunkBytes) - this.#at;
     if (lengthBytes > room) {
@@ -26,7 +26,7 @@ export class Arena {
       this.#at = 0;
     }
     let chunk = this.#chunks[this.#chunk];
-    // A chunk that was made larger for one large piece stays so: where there is one, there are more.
+    // Keep an enlarged chunk: one large allocation usually means that more will follow.
     if (chunk === undefined || chunk.length < lengthBytes)
       chunk = this.#chunks[this.#chunk] = Buffer.allocUnsafeSlow(Math.max(lengthBytes, this.#chunkBytes));
     const piece = chunk.subarray(this.#at, this.#at + lengthBytes);
@@ -35,7 +35,7 @@ export class Arena {
     return piece;
   }
 
-  /** Everything taken may be overwritten from now on. */
+  /** Invalidates all allocated buffers. */
   reset(): void {
     this.#chunk = 0;
     this.#at = 0;

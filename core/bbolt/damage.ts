@@ -2,13 +2,16 @@ import { Failure } from '../failure.ts';
 import { shell } from '../shell.ts';
 
 export interface DamagePlace {
-  /** The page, where one can be named. */
+  /** The page, if known. */
   readonly page?: number | undefined;
   /** Bytes from the beginning of the file. */
   readonly offset: number;
 }
 
-/** Something in the file that bbolt does not write. Names page and offset, for the person and for the code that lists all of them. */
+/**
+ * File content that bbolt would never write. Carries the page and offset, for messages and for code that lists all
+ * damage.
+ */
 export class Damage extends Failure {
   readonly page: number | undefined;
   readonly offset: number;

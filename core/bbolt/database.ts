@@ -12,10 +12,10 @@ export class Database {
   /** A meta page that cannot be used; the database is read through the other. */
   readonly badMetas: readonly BadMeta[];
   readonly #root: Bucket;
-  /** Those that were asked for by name. */
+  /** Caches the buckets that were looked up by name. */
   readonly #buckets = new Map<string, Bucket>();
 
-  /** @throws {Failure} `not-a-database` where neither meta page is valid. */
+  /** @throws {Failure} `not-a-database` if neither meta page is valid. */
   static async open(source: RandomAccess): Promise<Database> {
     const metas = await readMetas(source);
     if (metas.current === undefined) {
@@ -40,7 +40,10 @@ export class Database {
     return this.pages.meta;
   }
 
-  /** The size that the database says it has: bbolt's tx.Size(). The file may be longer (a member's) and must not be shorter. */
+  /**
+   * The size according to the meta page, like bbolt's tx.Size(). The file may be longer, as a member's is, but not
+   * shorter.
+   */
   get sizeBytes(): number {
     return this.meta.pageCount * this.meta.pageBytes;
   }

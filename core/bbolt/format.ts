@@ -1,23 +1,26 @@
 /**
- * bbolt's file format, version 2, as etcd 3.0 to 3.7 write it: pages of one size, of which 0 and 1 are the metas. The others begin with a head, and
- * may continue over `overflow` more pages. Little endian.
+ * bbolt's file format, version 2, as written by etcd 3.0 to 3.7. Little endian, with fixed-size pages; pages 0 and 1
+ * are the meta pages. Each page starts with a header, and may extend over `overflow` more pages.
  */
 export const pageHeadBytes = 16;
 /** An element of a branch (pos u32, key size u32, page u64) or of a leaf (flags u32, pos u32, key size u32, value size u32). */
 export const elementBytes = 16;
-/** What a bucket's value begins with: root page u64, sequence u64; an inline bucket's page follows. */
+/** The header of a bucket's value: root page u64, sequence u64. An inline bucket's page follows it. */
 export const bucketHeadBytes = 16;
 
 export const pageFlag = { branch: 0x01, leaf: 0x02, meta: 0x04, freelist: 0x10 } as const;
-/** A leaf's element that is a bucket, not a value. */
+/** Marks a leaf element as a bucket rather than a value. */
 export const bucketElementFlag = 0x01;
 
 export const magic = 0xed0cdaed;
 export const formatVersion = 2;
-/** A meta's freelist where none is kept on disk (etcd on Linux): all ones. */
+/** The meta's freelist field if no freelist is stored on disk, as with etcd on Linux. */
 export const noFreelist = 0xffff_ffff_ffff_ffffn;
 
-/** bbolt takes page sizes from 512 (its smallest test) to 64 KiB; the operating system's in practice: 4, 16 or 64 KiB. */
+/**
+ * bbolt accepts page sizes from 512 bytes (its smallest test) to 64 KiB. In practice it uses the OS page size: 4, 16 or
+ * 64 KiB.
+ */
 export const smallestPageBytes = 512;
 export const largestPageBytes = 65_536;
 /** bbolt's own limit. */
@@ -28,7 +31,7 @@ export function readPageId(view: DataView, offset: number): number {
   return view.getUint32(offset + 4, true) * 0x1_0000_0000 + view.getUint32(offset, true);
 }
 
-/** Which way round two keys are, bytewise as bbolt orders them; negative when a is the lesser. */
+/** Compares two keys bytewise, as bbolt does. Negative if `a` comes first. */
 export function compareRanges(
   a: Uint8Array,
   aStart: number,

@@ -3,7 +3,7 @@ import { Damage } from './damage.ts';
 import type { Page } from './page.ts';
 import type { Pages } from './pages.ts';
 
-/** Where a page is referred to, and what it may hold. */
+/** A branch's reference to a page, with the key range that the page may hold. */
 export interface Reference {
   readonly id: number;
   readonly parent: Page;
@@ -14,13 +14,19 @@ export interface Reference {
 export interface WalkOptions {
   /** From the last leaf to the first. */
   readonly reverse?: boolean | undefined;
-  /** Begins with the leaf in which this key is, or would be; not together with `reverse`. */
+  /** Start at the leaf that would contain this key. Can't be combined with `reverse`. */
   readonly from?: Uint8Array | undefined;
-  /** Called with each page, branches too, when it has been found sound by itself; false leaves out the page and what is below it. */
+  /**
+   * Called for each branch and leaf once the page itself has been validated. Return false to skip the page and its
+   * subtree.
+   */
   readonly onPage?: ((page: Page, from: (why: string) => Damage) => boolean) | undefined;
 }
 
-/** The references to all leaves below a branch, in order: a walk over the branches alone. Leaves lie at one depth, that of the first. */
+/**
+ * Lists the references to all leaves under a branch, in order, reading only branch pages. All leaves are at the same
+ * depth.
+ */
 export class LeafWalk {
   readonly #pages: Pages;
   readonly #options: WalkOptions;
@@ -28,7 +34,7 @@ export class LeafWalk {
   readonly #path: { readonly page: Page; next: number; readonly bounds: Bounds }[];
   #height: number | undefined;
 
-  /** @param onBelow called with what is wrong with a branch, and how it was come to. */
+  /** @param onBelow called with a branch's error and the reference that led to the branch. */
   constructor(
     pages: Pages,
     root: Page,
@@ -40,7 +46,7 @@ export class LeafWalk {
     this.#path = [{ page: root, next: branchIndex(root, options.from), bounds: unbounded }];
   }
 
-  /** The next `count`; fewer, or none, at the end. */
+  /** The next `count` references; fewer or none at the end. */
   async take(count: number): Promise<Reference[]> {
     const taken: Reference[] = [];
     for (let step = this.#path.at(-1); step !== undefined && taken.length < count; step = this.#path.at(-1)) {

@@ -1,4 +1,4 @@
-/** Which pages were met: one bit a page, 32 KiB for each GiB of 4 KiB pages. */
+/** A bitmap of pages: 32 KiB per GiB of 4 KiB pages. */
 export class PageSet {
   readonly #bits: Uint8Array;
   #count = 0;
@@ -15,7 +15,7 @@ export class PageSet {
     return ((this.#bits[page >>> 3] ?? 0) & (1 << (page & 7))) !== 0;
   }
 
-  /** Adds a page; false when it was there already. */
+  /** Adds a page. @returns false if it was already in the set. */
   add(page: number): boolean {
     if (this.has(page)) return false;
     this.#bits[page >>> 3] = (this.#bits[page >>> 3] ?? 0) | (1 << (page & 7));

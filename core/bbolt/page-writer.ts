@@ -1,6 +1,6 @@
 import { elementBytes, pageFlag, pageHeadBytes, type bucketElementFlag } from './format.ts';
 
-/** What a full block comes to, about: pages are handed on in blocks. */
+/** Pages are output in blocks of about this size. */
 const blockBytes = 1024 * 1024;
 
 interface Child {
@@ -9,8 +9,8 @@ interface Child {
 }
 
 /**
- * Lays out the trees of a bbolt database from keys that come in order: each page is written once, right behind the one before. Holds a leaf, and one open branch
- * a level.
+ * Builds bbolt trees from sorted keys, writing each page once and sequentially. Buffers one leaf, and one open branch
+ * per level.
  */
 export class PageWriter {
   readonly pageBytes: number;
@@ -18,11 +18,11 @@ export class PageWriter {
   next = 2;
   #blocks: Buffer[] = [];
   #pendingBytes = 0;
-  /** The open leaf: its keys and values, one behind the other, and the lengths of each. */
+  /** The open leaf: its keys and values back to back, and their lengths. */
   #data: Buffer;
   #dataBytes = 0;
   #elements: { readonly flags: number; readonly keyBytes: number; readonly valueBytes: number }[] = [];
-  /** From the leaves up. */
+  /** The open branch of each level, lowest first. */
   #branches: Child[][] = [];
 
   constructor(pageBytes: number) {
@@ -34,7 +34,7 @@ export class PageWriter {
     return this.#pendingBytes >= blockBytes;
   }
 
-  /** The pages since the last time. */
+  /** Returns the pages written since the last call. */
   take(): Buffer {
     const taken = Buffer.concat(this.#blocks);
     this.#blocks = [];
@@ -42,11 +42,11 @@ export class PageWriter {
     return taken;
   }
 
-  /** Copies an element, whose key follows the one before; key and value lie one behind the other. */
+  /** Copies an element, given as its key followed by its value. Keys must be added in ascending order. */
   add(keyAndValue: Buffer, keyBytes: number, flags: 0 | typeof bucketElementFlag = 0): void {
     const { length } = keyAndValue;
     const usedBytes = pageHeadBytes + (this.#elements.length + 1) * elementBytes + this.#dataBytes + length;
-    // Two at least, as bbolt does: of large values only every second leaves the rest of a page unused.
+    // Like bbolt, put at least two elements in a leaf, so that only every second large value wastes the rest of a page.
     if (usedBytes > this.pageBytes && this.#elements.length >= 2) this.#endLeaf();
     const neededBytes = this.#dataBytes + length;
     if (neededBytes > this.#data.length) {
@@ -59,7 +59,7 @@ export class PageWriter {
     this.#elements.push({ flags, keyBytes, valueBytes: length - keyBytes });
   }
 
-  /** Ends a tree. @returns the number of its root page; undefined where nothing was added. */
+  /** Finishes a tree. @returns its root page's number; undefined if nothing was added. */
   endTree(): number | undefined {
     if (this.#elements.length > 0) this.#endLeaf();
     for (let level = 0; ; level += 1) {
@@ -74,7 +74,7 @@ export class PageWriter {
     }
   }
 
-  /** A freelist on which nothing is: without one bbolt reads all branches when it opens the file. */
+  /** Writes an empty freelist. Without one, bbolt reads all branches when it opens the file. */
   emptyFreelist(): number {
     return this.#page(pageFlag.freelist, 0, pageHeadBytes).id;
   }
@@ -122,7 +122,7 @@ export class PageWriter {
     if (first !== undefined) this.#addChild(level + 1, { key: first.key, page: id });
   }
 
-  /** Room for the next page, with as much overflow as it needs; zeros but for its head. */
+  /** Allocates the next page with any overflow that it needs, zeroed except for the header. */
   #page(flag: number, count: number, usedBytes: number): { readonly id: number; readonly bytes: Buffer } {
     const pages = Math.ceil(usedBytes / this.pageBytes);
     const bytes = Buffer.alloc(pages * this.pageBytes);

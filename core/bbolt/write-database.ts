@@ -3,17 +3,19 @@ import { metaPage } from './meta.ts';
 import { PageWriter } from './page-writer.ts';
 import type { Page } from './page.ts';
 
-/** A bucket as it is to be: some or all elements of leaves that come in the order of their keys. */
+/** A bucket to write: some or all elements of the given leaves, which are in key order. */
 export interface NewBucket {
   readonly name: string;
   readonly leaves: AsyncIterable<readonly Page[]>;
-  /** Absent: all are wanted. */
+  /** If absent, all elements are written. */
   readonly isWanted?: ((page: Page, index: number) => boolean) | undefined;
 }
 
 /**
- * Writes a database in one pass and constant memory, as compact as a new one. @param buckets in the order of their names. @returns what stands before all
- * that was yielded: both meta pages, as they name the last page.
+ * Writes a fully compact database in one pass and constant memory.
+ * @param buckets sorted by name.
+ * @returns the two meta pages, which belong before the yielded bytes. They come last because they contain the page
+ * count.
  */
 export async function* writeDatabase(
   buckets: AsyncIterable<NewBucket>,
@@ -43,7 +45,7 @@ export async function* writeDatabase(
   return Buffer.concat(metas);
 }
 
-/** An empty bucket has no page of its own: it lies within its head. */
+/** An empty bucket is stored inline and has no page of its own. */
 function bucketHead(root: number | undefined): Buffer {
   if (root === undefined) {
     const inline = Buffer.alloc(bucketHeadBytes + pageHeadBytes);

@@ -1,4 +1,4 @@
-/** Certificates of etcd from the authority whose key lies on this node, in the form that kubeadm gives them. */
+/** Issues kubeadm-style etcd certificates from the CA whose key is on this node. */
 import { createPrivateKey, generateKeyPairSync, X509Certificate } from 'node:crypto';
 import { AsnConvert } from '@peculiar/asn1-schema';
 import {
@@ -27,15 +27,16 @@ export interface IssuedPair extends Credentials {
   readonly notAfter: Date;
 }
 
-/** What kubeadm gives where its configuration does not say otherwise. */
+/** kubeadm's default. */
 const certificateLifeMs = 365 * 24 * 3_600_000;
-/** A node whose clock is hours behind must not refuse it: on a bad day clocks are wrong as well. */
+/** Backdating lets a node accept the certificate even if its clock is hours behind, which happens during outages. */
 const backdatedMs = 24 * 3_600_000;
 const usageOf = { server: id_kp_serverAuth, client: id_kp_clientAuth } as const;
 
 /**
- * Issues a new pair with a new key, like `old` if given, else by `profile` for a year. Never valid for longer than the authority. @throws {Failure}
- * `authority-unusable`, `certificate-unreadable`.
+ * Issues a certificate with a new key, modelled on `old` if given, or else on `profile` and valid for a year. It never
+ * outlives the CA.
+ * @throws {Failure} `authority-unusable`, `certificate-unreadable`.
  */
 export function issuePair(options: {
   readonly authority: Credentials;
@@ -73,7 +74,7 @@ function usableAuthority({ certificate, key }: Credentials, nowMs: number): X509
   try {
     matches = x509.checkPrivateKey(createPrivateKey(key));
   } catch (cause) {
-    // Only the parser's own words: never what it parsed.
+    // Pass on only the parser's message, never its input.
     throw unusable(messageOf(cause));
   }
   if (!matches) throw unusable('the key beside it does not match');
@@ -98,12 +99,15 @@ function parsed(pem: string, failure: (why: string) => Failure): X509Certificate
   }
 }
 
-/** Two days at least, of which the first is over. */
+/** The old certificate's lifetime, but at least two days, since backdating uses up the first. */
 function lifeMsOf({ validFromDate, validToDate }: X509Certificate): number {
   return Math.max(2 * backdatedMs, validToDate.getTime() - validFromDate.getTime());
 }
 
-/** PEM; the private one in the form that its kind is usually written in: RSA as kubeadm's, PKCS#1, curves as SEC1. */
+/**
+ * A key pair of the same type as `old`, as PEM. The private key uses the usual format: PKCS#1 for RSA, as in kubeadm,
+ * and SEC1 for EC.
+ */
 function newKeysLike(old: X509Certificate | undefined): { readonly key: string; readonly publicKey: string } {
   const details = old?.publicKey.asymmetricKeyDetails;
   const publicKeyEncoding = { type: 'spki', format: 'pem' } as const;

@@ -1,4 +1,4 @@
-/** On which node a listed member is. Pure. */
+/** Finds the node that runs a listed member. Pure. */
 import type { KnownMember, NodeAccount } from './account.ts';
 
 export interface NodeAddresses {
@@ -7,7 +7,10 @@ export interface NodeAddresses {
   readonly addresses: readonly string[];
 }
 
-/** The only node that fits, tested from the surest to the least sure: peer URL, etcd's name, node's name, address. Undefined if none fits, or several do. */
+/**
+ * The only matching node, trying the most reliable criterion first: peer URL, etcd name, node name, address. Undefined
+ * if none or several match.
+ */
 export function nodeOfMember(member: KnownMember, accounts: readonly NodeAccount[]): string | undefined {
   const fitting = (fits: (account: NodeAccount) => boolean) => onlyOne(accounts.filter(fits).map(({ node }) => node));
   return (
@@ -21,7 +24,7 @@ export function nodeOfMember(member: KnownMember, accounts: readonly NodeAccount
   );
 }
 
-/** The only node that has the host of one of the member's URLs. */
+/** The only node whose name or address appears in the member's URLs. */
 export function nodeByAddress(
   { clientUrls = [], peerUrls }: Pick<KnownMember, 'clientUrls' | 'peerUrls'>,
   nodes: readonly NodeAddresses[],
@@ -41,7 +44,7 @@ function hostOfUrl(url: string): string | undefined {
   return URL.canParse(url) ? normalHost(new URL(url).hostname) : undefined;
 }
 
-/** One spelling for one host: IPv6 addresses have many, and the URL standard knows the shortest. */
+/** Normalizes a host. IPv6 addresses have many spellings, and URL parsing yields the shortest. */
 function normalHost(host: string): string | undefined {
   const bare = host.replace(/^\[|\]$/g, '').replace(/%.*$/, '');
   const url = bare.includes(':') ? `http://[${bare}]` : `http://${bare}`;

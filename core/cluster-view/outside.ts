@@ -1,8 +1,11 @@
-/** What a person is told of members that are not known to be of the cluster. Pure. */
+/** Messages about members that aren't known to belong to the cluster. Pure. */
 import type { Side } from './sides.ts';
 import { isOfCluster, type ClusterView } from './view.ts';
 
-/** Why the member of this node is not known to be of the cluster, as a sentence without a full stop; undefined where it is, or where nothing speaks against it. */
+/**
+ * Why this node's member may not belong to the cluster, as a sentence without a full stop. Undefined if there is no
+ * reason for doubt.
+ */
 export function whyOutside(view: ClusterView, node: string): string | undefined {
   switch (view.verdict) {
     case 'found':
@@ -18,7 +21,7 @@ export function whyOutside(view: ClusterView, node: string): string | undefined 
   }
 }
 
-/** `cp1 (revision 5), cp2 and cp3 (revision 900)`: the most data first. */
+/** `cp2, cp3 (revision 900); cp1 (revision 5)`, highest revision first. */
 export function inWords({ others }: Pick<ClusterView, 'others'>): string {
   return others
     .toSorted((one, other) => other.revision - one.revision)

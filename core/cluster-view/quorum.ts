@@ -1,31 +1,33 @@
-/** Whether the cluster has its quorum, and whether that is known at all. Pure. */
+/** Decides whether the cluster has quorum, and whether that can be known. Pure. */
 import { quorumOf } from '../operation/quorum.ts';
 import type { KnownMember, NodeAccount } from './account.ts';
 import { nodeOfMember } from './node-of-member.ts';
 import { votersOf, type Side } from './sides.ts';
 
 /**
- * - `voting`: it answers and knows a leader; `leaderless`: it answers and knows none.
- * - `gone`: it is known not to take part: its etcd is stopped, is of another cluster, or was never started.
- * - `silent`: its agent answers, and its etcd does not; it may take part all the same.
- * - `unknown`: nobody can tell.
+ * - `voting`: responds and knows a leader.
+ * - `leaderless`: responds but knows no leader.
+ * - `gone`: known not to vote, because its etcd is stopped, belongs to another cluster, or never started.
+ * - `silent`: its agent responds but its etcd doesn't. It may still be voting.
+ * - `unknown`: no information.
  */
 export type Standing = 'voting' | 'leaderless' | 'gone' | 'silent' | 'unknown';
 
 export interface Voter {
   readonly id: string;
   readonly name: string;
-  /** Undefined where it fits no node. */
+  /** Undefined if no node matches. */
   readonly node: string | undefined;
   readonly standing: Standing;
 }
 
 /**
- * - `kept`: it is there.
- * - `leaderless`: enough voters answer, and too few know a leader: an election, or a network. Nothing is lost.
- * - `lost`: so many are known to be gone that the others are too few.
- * - `unseen`: those that answer have none; whether the others go on without them is not known.
- * - `unknown`: no voter answers, and not enough are known to be gone.
+ * - `kept`: the cluster has quorum.
+ * - `leaderless`: enough voters respond, but too few know a leader, because of an election or a network problem.
+ *   Nothing is lost.
+ * - `lost`: too many voters are known to be gone.
+ * - `unseen`: the voters that respond have no quorum, and the others may or may not have one without them.
+ * - `unknown`: no voter responds, and too few are known to be gone.
  */
 export type QuorumState = 'kept' | 'leaderless' | 'lost' | 'unseen' | 'unknown';
 
@@ -46,7 +48,7 @@ export function quorumView(cluster: Side, accounts: readonly NodeAccount[]): Quo
   return { state: isConfirmed ? 'kept' : stateOf(voters, needed), needed, voters };
 }
 
-/** If no member list is available, every node counts as a voter unless it is known to have none. */
+/** Without a member list, every node counts as a voter unless it is known to have no member. */
 export function quorumUnlisted(accounts: readonly NodeAccount[]): {
   readonly state: 'lost' | 'unknown';
   readonly needed: number;
@@ -63,13 +65,15 @@ function stateOf(voters: readonly Voter[], needed: number): QuorumState {
   if (count('voting') >= needed) return 'kept';
   const answering = count('voting') + count('leaderless');
   if (answering >= needed) return 'leaderless';
-  // One that is silent may only be slow; not where a member that answers does not hear it either.
+  // A silent member may just be slow, unless a responding member can't hear it either.
   const mayGoOn = count('voting') + count('unknown') + (answering > 0 ? 0 : count('silent'));
   if (mayGoOn < needed) return 'lost';
   return answering > 0 ? 'unseen' : 'unknown';
 }
 
-/** Of the node on which a member is: by its own word, else by how etcd is set up there. */
+/**
+ * The account of the node that runs a member: by the member's own response, or else by the node's etcd configuration.
+ */
 function accountOf(member: KnownMember, cluster: Side, accounts: readonly NodeAccount[]): NodeAccount | undefined {
   const own = accounts.find(
     ({ node, etcd }) => cluster.nodes.includes(node) && etcd.state === 'answering' && etcd.memberId === member.id,
@@ -77,7 +81,7 @@ function accountOf(member: KnownMember, cluster: Side, accounts: readonly NodeAc
   if (own !== undefined) return own;
   const node = nodeOfMember(member, accounts);
   const found = accounts.find((account) => account.node === node);
-  // Another member of the same cluster runs there: this one has only the name or the address of that node.
+  // If another member of this cluster runs there, the match on name or address is a coincidence.
   return found !== undefined && cluster.nodes.includes(found.node) ? undefined : found;
 }
 

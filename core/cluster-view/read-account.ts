@@ -1,4 +1,4 @@
-/** From what an agent answers to what that says of the etcd of its node. Pure. */
+/** Turns an agent's response into an account of its node's etcd. Pure. */
 import { Failure } from '../failure.ts';
 import type { NodeExamination } from '../protocol/inspection.ts';
 import type { AgentReport, EtcdProcess, FailureRecord, FoundEtcd, MembersReply } from '../protocol/messages.ts';
@@ -6,7 +6,7 @@ import type { EtcdAccount, NodeAccount } from './account.ts';
 
 type Reason = Pick<FailureRecord, 'reason' | 'what' | 'why'>;
 
-/** GET /v1/members, or why there is no answer. */
+/** From the response to GET /v1/members, or its failure. */
 export function fromMembers(node: string, reply: MembersReply | Failure): NodeAccount {
   if (reply instanceof Failure) return { node, etcd: unread(reply) };
   const { etcdClusterId: clusterId, memberId, members } = reply;
@@ -15,14 +15,14 @@ export function fromMembers(node: string, reply: MembersReply | Failure): NodeAc
   return { node, etcd: { state: 'answering', clusterId, memberId, members, status: own.status } };
 }
 
-/** GET /v1/agent of a node whose etcd gave no answer, and why not. */
+/** From GET /v1/agent, for a node whose etcd didn't respond. `silence` says why it didn't. */
 export function fromReport(node: string, report: AgentReport, silence: Reason): NodeAccount {
   const { etcd, noEtcd, process } = report;
   if (etcd === undefined) return { node, etcd: unread(noEtcd ?? silence) };
   return { node, ...setUp(etcd), etcd: notAnswering(process, silence, 'unread') };
 }
 
-/** GET /v1/examination, or why there is no answer. */
+/** From the response to GET /v1/examination, or its failure. */
 export function fromExamination(node: string, examination: NodeExamination | Failure): NodeAccount {
   if (examination instanceof Failure) return { node, etcd: unread(examination) };
   const { etcd, noEtcd, member, process, silent, disk, fencedBy, lockedBy } = examination;
@@ -64,12 +64,18 @@ function notAnswering(process: EtcdProcess | undefined, silence: Reason, holds: 
   }
 }
 
-/** An etcd that runs and does not let the agent in, or is asked at the wrong place, may be as well as any: only one from which nothing comes is silent. */
+/**
+ * Only a timeout counts as silence. An etcd that rejects the agent, or was queried at the wrong address, may be
+ * healthy.
+ */
 function isNoAnswer({ reason, why = '' }: Reason): boolean {
   return reason === 'etcd-silent' && why.startsWith('no answer within');
 }
 
-/** Members refuse an expired certificate when they connect: one that was started with it has reached nobody. One that ran before goes on as it was. */
+/**
+ * Peers check certificates when they connect, so an etcd started with an expired one has reached nobody. One started
+ * earlier keeps its connections.
+ */
 function isShutOut({ certificates, process }: NodeExamination): boolean {
   const startedAt = process?.state === 'running' ? process.startedAt : undefined;
   return certificates.some(

@@ -1,4 +1,4 @@
-/** Whether members of one cluster hold different data, by what they say of themselves. Pure. */
+/** Detects from their statuses whether members of one cluster hold different data. Pure. */
 import type { MemberStatus } from '../protocol/messages.ts';
 
 export interface SeenStatus {
@@ -11,14 +11,16 @@ export interface AppliedAlike {
   readonly members: readonly { readonly id: string; readonly revision: number }[];
 }
 
-/** Whether that is worth a second look: some that were seen once at one entry do not have the same revision. */
+/** Whether a second sample is needed: some members report the same applied index but different revisions. */
 export function mayDiffer(seen: readonly SeenStatus[]): boolean {
   return differentRevisions([...seen, ...seen]) !== undefined;
 }
 
 /**
- * Members that have applied the same log entry but have different revisions: their data differs. A revision counts only if it was seen twice at that
- * index. @param seen all answers of each member. @returns undefined if nothing can be told.
+ * Finds members with the same applied index but different revisions, which means that their data differs. A member
+ * counts only if it was sampled twice at that index.
+ * @param seen all samples of all members.
+ * @returns undefined if there is no evidence.
  */
 export function differentRevisions(seen: readonly SeenStatus[]): AppliedAlike | undefined {
   const byIndex = Map.groupBy(seen, ({ status }) => status.raftAppliedIndex);

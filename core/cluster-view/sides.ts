@@ -1,18 +1,18 @@
-/** Which members call themselves one cluster. Pure. */
+/** Groups members by the cluster that they claim to belong to. Pure. */
 import { quorumOf } from '../operation/quorum.ts';
 import type { MemberStatus } from '../protocol/messages.ts';
 import type { KnownMember, Membership, NodeAccount } from './account.ts';
 
-/** Members that say that they are of one cluster. */
+/** Members that claim to belong to the same cluster. */
 export interface Side {
   readonly clusterId: string;
-  /** Nodes whose etcd answers as one of them. */
+  /** The nodes whose etcd responds as a member of this side. */
   readonly nodes: readonly string[];
-  /** All members, as the one lists them that has applied most; each with its status, whoever was told it. */
+  /** The member list of the most up-to-date member, with each member's status from any agent. */
   readonly members: readonly KnownMember[];
-  /** The highest that one of them has. */
+  /** The highest revision among the members. */
   readonly revision: number;
-  /** Voters that stand behind this list: they answer as its members, or are the quorum that has confirmed a read. */
+  /** How many voters support this list: those that respond as its members, or the quorum that confirmed a read. */
   readonly backedBy: number;
 }
 
@@ -37,8 +37,8 @@ export function hasMajority(side: Side): boolean {
 }
 
 /**
- * Groups members that list each other. Cluster ids are not enough: a wiped first node of kubeadm's gets the same one again, and --force-new-cluster
- * keeps it.
+ * Groups members that list each other. Cluster IDs aren't enough: kubeadm's first node gets the same ID again after a
+ * wipe, and --force-new-cluster keeps the ID.
  */
 function together(claims: readonly Claim[]): Claim[][] {
   let groups: Claim[][] = [];
@@ -50,14 +50,14 @@ function together(claims: readonly Claim[]): Claim[][] {
 }
 
 function listEachOther(one: Claim, other: Claim): boolean {
-  // A learner does not tell whom it knows: the others list it.
+  // A learner returns no member list, so it is enough that the others list it.
   const lists = ({ members }: Claim, { memberId }: Claim) =>
     members.length === 0 || members.some(({ id }) => id === memberId);
   return one.members.length + other.members.length > 0 && lists(one, other) && lists(other, one);
 }
 
 function sideOf(claims: readonly Claim[], ofOneId: readonly Claim[]): Side {
-  // What another thinks of one that speaks for itself does not count.
+  // A member's own response overrides what others report about it.
   const speaks = (id: string) => ofOneId.some(({ memberId }) => memberId === id);
   const seen = claims.flatMap(({ members }) => members).filter(({ id }) => !speaks(id));
   const statusOf = (id: string) =>
@@ -66,7 +66,7 @@ function sideOf(claims: readonly Claim[], ofOneId: readonly Claim[]): Side {
   const members = (newest(claims)?.members ?? []).map((member) => ({ ...member, status: statusOf(member.id) }));
   const voters = votersOf({ members });
   const answered = voters.flatMap(({ status }) => status ?? []);
-  // Behind a confirmed read stands a quorum, of those that do not say themselves that they are of another cluster.
+  // A confirmed read proves a quorum, but that can't include voters who claim to belong to another cluster.
   const maybe = voters.filter(({ id, status }) => status !== undefined || !speaks(id)).length;
   const confirmed = answered.some(({ readMs }) => readMs !== undefined) ? Math.min(maybe, quorumOf(voters.length)) : 0;
   return {
@@ -78,7 +78,10 @@ function sideOf(claims: readonly Claim[], ofOneId: readonly Claim[]): Side {
   };
 }
 
-/** Whose list counts: changes of the membership are entries of the log, so that who has applied most knows the last of them. */
+/**
+ * Picks the authoritative member list. Membership changes are log entries, so the member that has applied the most has
+ * the latest list.
+ */
 function newest(claims: readonly Claim[]): Claim | undefined {
   const leads = ({ status }: Claim) => Number(status.leader !== '0');
   const [first] = claims

@@ -1,13 +1,16 @@
-/** Decides which members form the cluster: the one judgement for everything that looks at etcd, saves it or changes it. See DESIGN.md. Pure. */
+/**
+ * Decides which members form the cluster. Everything that inspects, saves or changes etcd uses this decision. See
+ * DESIGN.md. Pure.
+ */
 import type { NodeAccount } from './account.ts';
 import { quorumView, type QuorumView } from './quorum.ts';
 import { hasMajority, sidesOf, type Side } from './sides.ts';
 
 /**
- * - `found`: `cluster` is the cluster, and `others` have split off, or were removed from it.
- * - `divided`: there are several, and nothing tells which of them is the cluster: somebody has to say it.
- * - `unknown`: no etcd answers; or a single member answers that knows itself alone, while the cluster may be on nodes
- *   of which nothing is known.
+ * - `found`: `cluster` is the cluster; `others` have split off or were removed.
+ * - `divided`: there are several clusters, and the user must choose the right one.
+ * - `unknown`: no etcd responds, or a single member lists only itself while the real cluster may be on nodes whose
+ *   state is unknown.
  */
 export type ClusterView = Found | Undecided;
 
@@ -25,7 +28,7 @@ export interface Undecided extends Common {
 
 interface Common {
   readonly others: readonly Side[];
-  /** Nodes of whose etcd nothing is known, and why. */
+  /** The nodes whose etcd state is unknown, and why. */
   readonly unknown: readonly { readonly node: string; readonly why: string }[];
 }
 
@@ -38,7 +41,7 @@ export function clusterView(accounts: readonly NodeAccount[]): ClusterView {
   return { verdict: 'found', cluster, others, unknown, quorum: quorumView(cluster, accounts) };
 }
 
-/** Whether the etcd of a node is of the cluster; undefined where that is not known. */
+/** Whether a node's etcd belongs to the cluster; undefined if unknown. */
 export function isOfCluster({ cluster, others }: ClusterView, node: string): boolean | undefined {
   const isIn = ({ nodes }: Side) => nodes.includes(node);
   if (cluster === undefined) return undefined;
@@ -50,7 +53,7 @@ function choose(sides: readonly Side[], mayBeElsewhere: boolean): Side | Undecid
   const large = listed.filter(({ members }) => members.length > 1);
   const [most, next] = large.filter(hasMajority).toSorted((one, other) => other.backedBy - one.backedBy);
   if (most !== undefined) return most.backedBy === next?.backedBy ? 'divided' : most;
-  // Without a quorum for the moment: the one with the members and with the data. Where these are two, a person has to say which it is.
+  // No side has quorum, so pick the one with the most members and the most data. If those differ, the user must choose.
   const [largest] = large.toSorted(
     (one, other) => other.members.length - one.members.length || other.revision - one.revision,
   );
@@ -62,12 +65,14 @@ function choose(sides: readonly Side[], mayBeElsewhere: boolean): Side | Undecid
   return mayBeElsewhere ? 'unknown' : only;
 }
 
-/** One with more data: an empty cluster that a wiped node has founded has less. */
+/** A rival has more data. An empty cluster started by a wiped node has less. */
 function isRival(side: Side, largest: Side): boolean {
   return side.revision > largest.revision;
 }
 
-/** A member that knows itself alone may have been wiped: what it was a member of may go on where nobody has looked. */
+/**
+ * A member that lists only itself may have been wiped, and its real cluster may be on a node that we couldn't inspect.
+ */
 function mayHoldTheCluster({ etcd }: NodeAccount): boolean {
   return etcd.state === 'unknown' || ('holds' in etcd && etcd.holds === 'unread');
 }

@@ -1,13 +1,13 @@
-/** What a rebuild from nothing needs, and a bundle may lack: said while the cluster still has it. Pure. */
+/** Finds what a bundle lacks for a rebuild from scratch, so that we can warn while the cluster still has it. Pure. */
 import { createPrivateKey, X509Certificate } from 'node:crypto';
 import { posix } from 'node:path';
 import * as v from 'valibot';
 import { parseBoundedYaml } from '../../files/bounded-yaml.ts';
 
-/** By absolute path, as on the node that they are from. */
+/** Keyed by absolute path on the source node. */
 export type BundleFiles = ReadonlyMap<string, Buffer>;
 
-/** Where an installation keeps its own authority, the stores and the schedules. */
+/** Where an installation keeps its CA, stores and schedules. */
 export const accessFolder = '/var/lib/kubectl-etcd/access';
 const manifestFolder = '/etc/kubernetes/manifests';
 const components = ['kube-apiserver', 'kube-controller-manager', 'kube-scheduler', 'etcd'] as const;
@@ -27,7 +27,10 @@ const pod = v.object({
   }),
 });
 
-/** The flags of a control plane's component that name files of the host, by flag; undefined where the bundle has no manifest of it. */
+/**
+ * The host files that a control-plane component's flags refer to, keyed by flag. Undefined if the bundle has no
+ * manifest for the component.
+ */
 export function filesNamedBy(component: Component, files: BundleFiles): ReadonlyMap<string, string> | undefined {
   const read = v.safeParse(pod, parsed(manifestOf(component, files)));
   if (!read.success) return undefined;
@@ -46,7 +49,7 @@ export function filesNamedBy(component: Component, files: BundleFiles): Readonly
   return named;
 }
 
-/** Undefined for what is no YAML: the kubelet would not run it either. */
+/** Undefined for invalid YAML, which the kubelet wouldn't run either. */
 function parsed(text = ''): unknown {
   try {
     return parseBoundedYaml(text);
@@ -55,12 +58,12 @@ function parsed(text = ''): unknown {
   }
 }
 
-/** A manifest of kubeadm's is called after what it runs. */
+/** kubeadm names each manifest after its component. */
 export function manifestOf(component: Component, files: BundleFiles): string | undefined {
   return files.get(posix.join(manifestFolder, `${component}.yaml`))?.toString('utf8');
 }
 
-/** As sentences; empty if new machines can be set up with what is there. */
+/** Describes each missing item in a sentence. Empty if the bundle is enough to set up new machines. */
 export function lacksOf(files: BundleFiles, now = new Date()): readonly string[] {
   const apiServer = filesNamedBy('kube-apiserver', files);
   if (apiServer === undefined)
@@ -103,12 +106,12 @@ function authorityLacks(path: string, files: BundleFiles, now: Date): readonly s
     if (!x509.checkPrivateKey(createPrivateKey(key))) return [`${path}.key is not the key of ${path}.crt`];
     return x509.validToDate > now ? [] : [`${path}.crt expired on ${x509.validToDate.toISOString().slice(0, 10)}`];
   } catch {
-    // The parser's words could hold what it parsed.
+    // Drop the parser's error: its message could quote the key.
     return [`${path}.crt or ${path}.key is damaged`];
   }
 }
 
-/** What `kubeadm init phase certs` issues anew for each machine. */
+/** The files that `kubeadm init phase certs` generates for each machine. */
 export function issuedByKubeadm(pki: string): readonly string[] {
   const names = [
     'apiserver',

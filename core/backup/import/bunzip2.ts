@@ -12,7 +12,10 @@ import { sealDamaged } from '../../seal/damage.ts';
 const readyBytes = 2 * 1024 * 1024;
 const pieceBytes = 256 * 1024;
 
-/** Reads all streams of the file, as pbzip2 and lbzip2 write them. @throws {Failure} `seal-damaged`; what the reader throws. */
+/**
+ * Reads all streams in the file; pbzip2 and lbzip2 write several.
+ * @throws {Failure} `seal-damaged`, or the reader's error.
+ */
 export async function* bunzip2(reader: ByteReader): AsyncGenerator<Buffer, void, undefined> {
   const ready: Buffer[] = [];
   let takenBytes = 0;
@@ -38,7 +41,7 @@ export async function* bunzip2(reader: ByteReader): AsyncGenerator<Buffer, void,
       const before: number = crc;
       crc = decoded(() => bzip2.decompress(bits, output.put, work, size, before));
       yield* output.full.splice(0);
-      // Lets progress and Ctrl-C have their turn.
+      // Yield to the event loop for progress output and Ctrl-C.
       await nextTurn();
       await takeInput(bits.bytesRead);
     }
@@ -48,7 +51,7 @@ export async function* bunzip2(reader: ByteReader): AsyncGenerator<Buffer, void,
 
 class CutOff extends Error {}
 
-/** The decoder's own messages say nothing that helps. */
+/** Replaces the decoder's unhelpful error messages. */
 function decoded<Value>(decode: () => Value): Value {
   try {
     return decode();
@@ -57,7 +60,7 @@ function decoded<Value>(decode: () => Value): Value {
   }
 }
 
-/** Gathers single bytes into pieces. */
+/** Collects single bytes into chunks. */
 class Output {
   readonly full: Buffer[] = [];
   #piece = Buffer.allocUnsafe(pieceBytes);

@@ -14,12 +14,14 @@ export interface Link {
   readonly manifest: SnapshotManifest;
 }
 
-/** Increments are small, and a store far away answers each in tenths of a second. */
+/** Increments are small, so the latency of a remote store (tenths of a second each) dominates. */
 const fetchedAtOnce = 8;
 
 /**
- * The snapshot that an increment is with all that it needs, as etcd would have given it then. Each link is fetched first, into files of the folder that are gone in the end: as much as a whole database.
- * @param links as `Chains` finds them. @throws {Failure} an `UnreadableLink`; what the store and joining throw.
+ * Joins a full snapshot and its increments into the snapshot that etcd would have produced at the last increment. First
+ * downloads every link to a temporary file in `folder`, which needs room for a whole database.
+ * @param links the chain, as returned by `Chains`.
+ * @throws {Failure} an `UnreadableLink`, or an error from the store or the join.
  */
 export async function* joinLinks<Each extends Link>(
   links: readonly Each[],
@@ -58,7 +60,7 @@ export async function* joinLinks<Each extends Link>(
       throw thrown;
     });
   });
-  // None still writes when the files are taken away.
+  // Wait for all writers before the files are deleted.
   await Promise.allSettled(fetching);
   await Promise.all(fetching);
   const [first = '', ...increments] = files;

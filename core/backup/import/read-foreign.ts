@@ -9,33 +9,36 @@ import type { Identities } from '../../seal/unseal.ts';
 import { unwrap } from './unwrap.ts';
 
 export interface ForeignSnapshot {
-  /** Of the database. Nobody may rely on them before they have ended without a failure: that a second one follows is known only then. */
+  /**
+   * The database. Don't trust it until the stream ends without an error: a second database in an archive is detected
+   * only then.
+   */
   readonly bytes: AsyncIterable<Buffer>;
-  /** What was taken off, from the outside in, as `gzip`, `tar`: valid once the bytes have ended. */
+  /** The layers that were removed, outermost first, such as `gzip`, `tar`. Valid after `bytes` has ended. */
   found(): Found;
-  /** Of the file as it came: valid once the bytes have ended. */
+  /** The digest of the original file. Valid after `bytes` has ended. */
   stored(): Digest;
 }
 
 export interface Found {
   readonly layers: readonly string[];
-  /** Which file of an archive it was. */
+  /** The database's path in the archive. */
   readonly entry: string | undefined;
 }
 
 export interface ForeignOptions {
   readonly identities: Identities;
-  /** Which file of an archive, where it holds several. */
+  /** Selects a file in an archive that holds several databases. */
   readonly entry?: string | undefined;
   /** Called for each file of an archive that belongs to a write-ahead log. It may read the file's bytes. */
   readonly onLogFile?: ((entry: TarEntry) => Promise<void>) | undefined;
-  /** A small file may unpack to anything; no database of etcd's is larger. */
+  /** Guards against decompression bombs. The default exceeds any etcd database. */
   readonly mostBytes?: number | undefined;
 }
 
 const defaultMostBytes = 64 * 1024 ** 3;
 const tarMagicAt = 257;
-/** How much of the beginning tells what a file is. */
+/** How many leading bytes are needed to detect the file type. */
 export const telltaleBytes = tarMagicAt + 5;
 
 /** One pass, bounded memory. @throws {Failure} when read: `import-ambiguous`, `import-nothing-found`, `import-too-large`, `archive-damaged`. */
@@ -68,17 +71,17 @@ export function readForeign(stored: AsyncIterable<Buffer>, options: ForeignOptio
   };
 }
 
-/** @param beginning `telltaleBytes` of it. */
+/** @param beginning the file's first `telltaleBytes`. */
 export function isTar(beginning: Buffer): boolean {
   return beginning.toString('latin1', tarMagicAt, telltaleBytes) === 'ustar';
 }
 
-/** @param beginning `telltaleBytes` of it. */
+/** @param beginning the file's first `telltaleBytes`. */
 export function isArchive(beginning: Buffer): boolean {
   return isTar(beginning) || isZip(beginning);
 }
 
-/** The one database among the files of an archive; it may be compressed itself. */
+/** Yields the only database in an archive. The database may itself be compressed. */
 async function* databaseIn(
   entries: AsyncIterable<TarEntry>,
   { identities, entry: wanted, onLogFile, within }: ForeignOptions & { readonly within: readonly string[] },
@@ -103,7 +106,7 @@ async function* databaseIn(
       continue;
     }
     databases.push(path);
-    // All of them are named, so that one can be chosen.
+    // Keep scanning, so that the error can list all candidates.
     if (databases.length > 1) continue;
     onFound(path, inner.layers());
     yield* reader;
@@ -112,7 +115,7 @@ async function* databaseIn(
   if (databases.length === 0) throw nothingFound(others, wanted);
 }
 
-/** Nothing of what is damaged, or encrypted for somebody else, is a database: another file may be. */
+/** Treats a damaged or undecryptable file as empty, because another file in the archive may be the database. */
 async function beginningOf(reader: ByteReader): Promise<Buffer> {
   try {
     return await reader.peek(pageHeadBytes + 4);

@@ -7,9 +7,9 @@ import { unseal, type Identities } from '../../seal/unseal.ts';
 
 export interface Unwrapped {
   readonly bytes: AsyncIterable<Buffer>;
-  /** From the outside in. Valid once the first bytes have come. */
+  /** Outermost first. Valid once the first bytes have been read. */
   layers(): readonly string[];
-  /** Of the file as it came. Valid once the bytes have ended. */
+  /** The digest of the original file. Valid after `bytes` has ended. */
   stored(): Digest;
 }
 
@@ -25,7 +25,10 @@ export function isWrapped(beginning: Buffer): boolean {
   return (layerOf(beginning) ?? foreignLayerOf(beginning)) !== undefined;
 }
 
-/** @param options.within the layers of the archive that this file is in. @throws {Failure} when read: what `unseal` throws. */
+/**
+ * @param options.within the layers of the archive that contains this file.
+ * @throws {Failure} while reading: the failures of `unseal`.
+ */
 export function unwrap(
   stored: AsyncIterable<Buffer>,
   { identities, within = [] }: { readonly identities: Identities; readonly within?: readonly string[] },

@@ -4,7 +4,7 @@ import { Failure, messageOf } from '../../failure.ts';
 import type { ByteReader } from '../../seal/byte-reader.ts';
 import { sealDamaged } from '../../seal/damage.ts';
 
-/** Reads all streams of the file, like xz -d. @throws {Failure} `seal-damaged`; what the reader throws. */
+/** Reads all streams in the file, like xz -d. @throws {Failure} `seal-damaged`, or the reader's error. */
 export async function* unxz(reader: ByteReader): AsyncGenerator<Buffer, void, undefined> {
   do yield* oneStream(reader);
   while (await skipPadding(reader));
@@ -28,19 +28,19 @@ async function* oneStream(reader: ByteReader): AsyncGenerator<Buffer, void, unde
 }
 
 /**
- * The decoder stops at the end of a stream, and drops the rest of its piece. A stream ends in "YZ", so pieces are cut wherever that occurs, and the next
- * stream stays in the reader.
+ * At the end of a stream, the decoder discards the rest of its chunk. Streams end in "YZ", so cut chunks after every
+ * "YZ" to keep the next stream in the reader.
  */
 async function upToFooter(reader: ByteReader): Promise<Buffer | undefined> {
   const piece = await reader.next();
   if (piece === undefined) return undefined;
-  // The Y may have been the last byte of the piece before.
+  // The Y may have been the last byte of the previous chunk.
   const at = piece.toString('latin1', 0, 1) === 'Z' ? -1 : piece.includes('YZ') ? piece.indexOf('YZ') : piece.length;
   reader.unread(piece.subarray(at + 2));
   return piece.subarray(0, at + 2);
 }
 
-/** Zeros may follow a stream. @returns whether anything else does. */
+/** Skips the zeros that may follow a stream. @returns whether more data follows. */
 async function skipPadding(reader: ByteReader): Promise<boolean> {
   for (let piece = await reader.next(); piece !== undefined; piece = await reader.next()) {
     const at = piece.findIndex((byte) => byte !== 0);
@@ -51,7 +51,7 @@ async function skipPadding(reader: ByteReader): Promise<boolean> {
   return false;
 }
 
-/** By the numbers of `enum xz_ret` in xz.h. */
+/** The codes are those of `enum xz_ret` in xz.h. */
 function undecodable(thrown: unknown): Failure {
   const code = Number(/error code (\d+)/.exec(messageOf(thrown))?.[1]);
   if (![2, 3, 4, 6].includes(code)) return sealDamaged(`xz: the data is ${code === 8 ? 'cut off' : 'corrupt'}`, thrown);

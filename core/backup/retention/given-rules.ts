@@ -3,7 +3,10 @@ import type { RetentionRules } from './rules.ts';
 
 const dayMs = 86_400_000;
 
-/** What each rule keeps. A full snapshot stands for its whole chain: in number, size and age. Periods are those of UTC. */
+/**
+ * What each rule keeps. A full snapshot and its increments count as one unit for number, size and age. Periods are in
+ * UTC.
+ */
 const kinds: { readonly [Name in keyof RetentionRules]-?: (wanted: number) => Rule } = {
   last: (count) => (newestFirst) =>
     newestFirst.slice(0, count).map(({ name }, index) => ({ name, because: `last ${index + 1} of ${count}` })),
@@ -15,12 +18,12 @@ const kinds: { readonly [Name in keyof RetentionRules]-?: (wanted: number) => Ru
       return `week of ${new Date(timeMs - daysSinceMonday * dayMs).toISOString().slice(0, 10)}`;
     }),
   monthly: (count) => keepPeriod('monthly', count, (timeMs) => new Date(timeMs).toISOString().slice(0, 7)),
-  // One of the future is young: a clock was wrong, and that is no reason to delete.
+  // A snapshot dated in the future counts as recent: a wrong clock is no reason to delete it.
   withinSeconds: (seconds) => (newestFirst, nowMs) =>
     newestFirst
       .filter(({ timeMs, increments }) => nowMs - (increments?.endMs ?? timeMs) <= seconds * 1000)
       .map(({ name }) => ({ name, because: `not older than ${durationText(seconds)}` })),
-  // The first that does not fit ends it: older ones are not kept in its place.
+  // Stop at the first snapshot that doesn't fit, even if an older one would.
   totalBytes: (totalBytes) => (newestFirst) => {
     let sumBytes = 0;
     const sums = newestFirst.map(({ name, storedBytes, increments }) => ({
@@ -40,7 +43,10 @@ export function givenRules(rules: RetentionRules): readonly Rule[] {
   });
 }
 
-/** The newest of each of the last `count` periods that have one: a week without a backup does not cost the one before. */
+/**
+ * Keeps the newest snapshot in each of the last `count` periods that have one, so a period without backups doesn't use
+ * up a slot.
+ */
 function keepPeriod(word: string, count: number, periodOf: (timeMs: number) => string): Rule {
   return (newestFirst) => {
     const wanted = new Map<string, Wanted>();

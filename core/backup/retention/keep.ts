@@ -5,15 +5,15 @@ import type { RetentionRules } from './rules.ts';
 
 export interface RetentionContext {
   readonly nowMs: number;
-  /** Whose snapshots may go; another cluster's never do. */
+  /** Only this cluster's snapshots may be deleted. */
   readonly cluster: Candidate['cluster'];
-  /** What is being read right now, by a restore, a drill, a copy. */
+  /** The snapshots that a restore, drill or copy is reading right now. */
   readonly inUse: ReadonlySet<string>;
 }
 
 export interface Decided<Snapshot extends Candidate> {
   readonly snapshot: Snapshot;
-  /** Why it stays, or goes. */
+  /** Why the snapshot is kept or removed. */
   readonly because: readonly string[];
 }
 
@@ -22,10 +22,13 @@ export interface Retention<Snapshot extends Candidate> {
   readonly remove: readonly Decided<Snapshot>[];
 }
 
-/** How much later than the newest snapshot it is at most, where age is what counts. */
+/** Age rules treat "now" as at most this long after the newest snapshot. */
 const mostAheadMs = 3_600_000;
 
-/** Which complete snapshots to keep, newest first. One is kept if any rule wants it; the newest verified one is always kept. */
+/**
+ * Decides which complete snapshots to keep, newest first. A snapshot is kept if any rule wants it; the newest verified
+ * one is always kept.
+ */
 export function keep<Snapshot extends Candidate>(
   snapshots: readonly Snapshot[],
   rules: RetentionRules,
@@ -37,7 +40,8 @@ export function keep<Snapshot extends Candidate>(
   const wants = (name: string, because: string) => reasons.set(name, [...(reasons.get(name) ?? []), because]);
 
   const given = givenRules(rules);
-  // By a clock that is ahead all would be too old at once; and where no new ones come, the last ones are worth more than before.
+  // A clock that runs ahead would expire everything at once. And if backups have stopped, the last ones matter even
+  // more.
   const nowMs = Math.min(context.nowMs, (own[0]?.timeMs ?? Infinity) + mostAheadMs);
   for (const rule of given) for (const { name, because } of rule(own, nowMs)) wants(name, because);
   for (const { name, cluster } of newestFirst) {
@@ -49,9 +53,9 @@ export function keep<Snapshot extends Candidate>(
   const newestVerified = own.find(({ verified }) => verified);
   const newestConfirmed = own.find(({ verified, confirmed }) => verified && confirmed);
   if (newestVerified !== undefined) wants(newestVerified.name, 'the newest verified one');
-  // Nothing is known to be good: then the newest is the best guess.
+  // With nothing verified, the newest is the best guess.
   else if (newest !== undefined) wants(newest.name, 'the newest, as none is verified');
-  // What a member has taken that is cut off may be newer by the clock alone.
+  // A partitioned member's snapshot may have a later timestamp but older data.
   if (newestConfirmed !== undefined && newestConfirmed !== newestVerified)
     wants(newestConfirmed.name, 'the newest known to have every write');
 

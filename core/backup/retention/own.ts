@@ -6,13 +6,13 @@ import { isSameCluster, type Candidate } from './candidate.ts';
 /** How an installation recognises its own snapshots in a shared store. Otherwise forged manifests could make retention delete the real ones. */
 export interface Own {
   readonly cluster: Candidate['cluster'];
-  /** Of the installation, PEM. Without one its own manifests are unsigned too, and are believed as they are. */
+  /** The installation's CA (PEM). Without a CA, our own manifests are unsigned too, so unsigned ones are trusted. */
   readonly authority: string | undefined;
-  /** Serial numbers of certificates that were withdrawn. */
+  /** The serial numbers of revoked certificates. */
   readonly revoked: ReadonlySet<string>;
 }
 
-/** Why nothing is done to it, or by it; undefined where it is this installation's, of this cluster. */
+/** Why retention must ignore this snapshot. Undefined if this installation took it from this cluster. */
 export function whyNotOwn(
   { name, manifest }: { readonly name: string; readonly manifest: SnapshotManifest },
   own: Own,
@@ -31,6 +31,6 @@ function whyNotSigned(name: string, manifest: SnapshotManifest, { authority, rev
     if (!(thrown instanceof Failure)) throw thrown;
     return thrown.what;
   }
-  // A manifest that names no file would be good beside any.
+  // A manifest without a file name could be paired with any file.
   return manifest.stored?.name === name ? undefined : 'its manifest is for another file';
 }

@@ -2,18 +2,21 @@ import * as v from 'valibot';
 
 const atLeastOne = v.pipe(v.number(), v.safeInteger(), v.minValue(1));
 
-/** What is to stay: a snapshot stays while any of them wants it. No rules: everything stays. */
+/** A snapshot is kept if any rule wants it. Without rules, everything is kept. */
 export const retentionRules = v.object({
-  /** The newest so many. */
+  /** Keep the newest N. */
   last: v.optional(atLeastOne),
-  /** The newest of each of the last so many hours, days, weeks (from Monday on) and months that have one; UTC. */
+  /**
+   * Keep the newest snapshot in each of the last N hours, days, weeks or months that have one. UTC; weeks start on
+   * Monday.
+   */
   hourly: v.optional(atLeastOne),
   daily: v.optional(atLeastOne),
   weekly: v.optional(atLeastOne),
   monthly: v.optional(atLeastOne),
-  /** All that are not older. */
+  /** Keep all snapshots up to this age. */
   withinSeconds: v.optional(atLeastOne),
-  /** The newest, as many as fit into so many bytes, as they are stored. */
+  /** Keep the newest snapshots whose stored sizes fit in this many bytes. */
   totalBytes: v.optional(atLeastOne),
 });
 export type RetentionRules = v.InferOutput<typeof retentionRules>;

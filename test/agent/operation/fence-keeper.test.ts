@@ -1,6 +1,6 @@
 /**
- * A fenced node, on a disk of its own, with a stand-in for the kubelet and the container runtime: what has its manifest in place runs at the next
- * look, as it would. The agent is started anew by making another keeper.
+ * A fenced node in a scratch directory, with a fake kubelet and container runtime: a component runs once its manifest
+ * is in place. Creating a new keeper simulates an agent restart.
  */
 import { afterEach, beforeEach, describe, expect, test } from '@jest/globals';
 import {
@@ -33,13 +33,13 @@ let ended = new AbortController();
 let fences: FenceRecord[] = [];
 let enrolled = true;
 let change: () => void = () => undefined;
-/** Components that run. */
+/** The running components. */
 let running = new Set<string>();
-/** What cannot be stopped just now. */
+/** The component that currently fails to stop. */
 let stubborn = '';
-/** What happens while the runtime is asked what runs. */
+/** Called whenever the keeper asks the runtime what is running. */
 let whileAsked: () => void = () => undefined;
-/** Operations that are over for this node. */
+/** The operations that this node has left. */
 let left: string[] = [];
 
 beforeEach(() => {
@@ -68,7 +68,7 @@ function place(component: string, text: string): void {
   running.add(component);
 }
 
-/** Stops as StaticPodControl does: the manifest first, and it refuses one that came back where one is kept. */
+/** Mimics StaticPodControl: moves the manifest first, and fails if a manifest reappeared while another is set aside. */
 function control(workload: Workload): WorkloadControl {
   if (workload.by !== 'static-pod') throw new Error('there are static pods alone');
   const [file, kept] = [join(root, workload.file), join(root, workload.aside)];
@@ -126,8 +126,8 @@ async function until(what: () => boolean): Promise<void> {
 const allStopped = () => until(() => running.size === 0);
 const inFolder = (path: string) => (existsSync(join(root, path)) ? readdirSync(join(root, path)).sort() : []);
 
-describe('a fence', () => {
-  test('that is not there: nothing is stopped', async () => {
+describe('the fence keeper', () => {
+  test('stops nothing without a fence', async () => {
     const keeper = startAgent();
     await sleep(100);
     expect(running.size).toBe(3);
@@ -135,7 +135,7 @@ describe('a fence', () => {
     expect(() => keeper.assertNotFenced()).not.toThrow();
   });
 
-  test('that was there before the agent started: manifests aside under its id, and the data as it was', async () => {
+  test('applies an existing fence at startup: moves the manifests aside and leaves the data alone', async () => {
     fences = [fence];
     const keeper = startAgent();
     await allStopped();
@@ -155,8 +155,8 @@ describe('a fence', () => {
     );
   });
 
-  // Without being told, the keeper would not look again for a minute.
-  test('that somebody tells: at once', async () => {
+  // Without the notification, the keeper's next check would be a minute away.
+  test('applies a new fence as soon as it is notified', async () => {
     startAgent();
     await sleep(50);
     fences = [fence];
@@ -164,7 +164,7 @@ describe('a fence', () => {
     await allStopped();
   });
 
-  test('a manifest that is put back goes aside beside the first, and replaces none', async () => {
+  test('moves a manifest that was put back aside again, without overwriting the first', async () => {
     fences = [fence];
     startAgent();
     await allStopped();
@@ -178,7 +178,7 @@ describe('a fence', () => {
     expect(inFolder(folder)).toEqual([]);
   }, 20_000);
 
-  test('an agent that died between the manifest and the container: the next one goes on, though there is no manifest to find', async () => {
+  test('stops a container whose manifest the previous agent moved before it died', async () => {
     fences = [fence];
     stubborn = 'etcd';
     const keeper = startAgent();
@@ -189,7 +189,7 @@ describe('a fence', () => {
     await allStopped();
   });
 
-  test('what runs again without a manifest is stopped again', async () => {
+  test('stops a component again if it runs without a manifest', async () => {
     fences = [fence];
     startAgent();
     await allStopped();
@@ -197,7 +197,7 @@ describe('a fence', () => {
     await allStopped();
   });
 
-  test('a register that cannot be read any more lifts nothing', async () => {
+  test('keeps the fence when the register becomes unreadable', async () => {
     fences = [fence];
     startAgent();
     await allStopped();
@@ -208,7 +208,7 @@ describe('a fence', () => {
     expect(keeper.keptStopped()).toMatchObject({ reason: 'node-fenced' });
   });
 
-  test('lifted: nothing starts, how to is said, the manifest that ran first; and no more when etcd runs', async () => {
+  test('starts nothing after a lift, and explains how to restore the original manifest until etcd runs', async () => {
     fences = [fence];
     startAgent();
     await allStopped();
@@ -222,7 +222,7 @@ describe('a fence', () => {
     expect(keeper.keptStopped()?.next).not.toContain('etcd.yaml.2');
     expect(inFolder(folder)).toEqual([]);
     expect(running.size).toBe(0);
-    // An agent that is dead writes no more; this one, in the same process, is to have written before the next begins.
+    // Unlike a dead agent, the old keeper in this process can still write. Let it finish before starting the next one.
     await until(() => readFileSync(join(root, 'var/lib/kubectl-etcd/fence.json'), 'utf8').includes('"lifted": true'));
     running.add('etcd');
     const later = startAgent();
@@ -230,7 +230,7 @@ describe('a fence', () => {
     await until(() => later.keptStopped() === undefined);
   }, 20_000);
 
-  test('asked to forget, as by uninstall: not while it holds or etcd is stopped, and then at once', async () => {
+  test('forgets the fence for uninstall only once it is lifted and etcd runs', async () => {
     const kept = join(root, 'var/lib/kubectl-etcd/fence.json');
     const staysAfterAsking = () => keeper.forgetIfOver().then(() => existsSync(kept));
     fences = [fence];
@@ -248,7 +248,7 @@ describe('a fence', () => {
     expect(await staysAfterAsking()).toBe(false);
   }, 20_000);
 
-  test('lifted while the runtime is asked what runs: what an operation has just started goes on', async () => {
+  test("doesn't stop a newly started etcd if the fence is lifted during the runtime query", async () => {
     fences = [fence];
     startAgent();
     await allStopped();
@@ -264,7 +264,7 @@ describe('a fence', () => {
     expect([...running]).toEqual(['etcd']);
   }, 20_000);
 
-  test('lifted, and etcd joined again: an agent that is installed anew, and has no register yet, leaves it alone', async () => {
+  test('leaves a rejoined etcd alone after a reinstall, before the agent has a register', async () => {
     const kept = join(root, 'var/lib/kubectl-etcd/fence.json');
     fences = [fence];
     startAgent();
@@ -281,14 +281,14 @@ describe('a fence', () => {
     await until(() => anew.keptStopped() === undefined);
   }, 20_000);
 
-  test('fenced again soon after it had joined again: what ran is what ran last', async () => {
+  test('tracks the latest manifests when a node is fenced again soon after rejoining', async () => {
     fences = [fence];
     startAgent();
     await allStopped();
     fences = [];
     change();
     await until(() => readFileSync(join(root, 'var/lib/kubectl-etcd/fence.json'), 'utf8').includes('"lifted": true'));
-    // The scheduler was not brought back.
+    // The scheduler's manifest is not put back.
     for (const component of ['etcd', 'kube-apiserver'])
       renameSync(join(root, aside, `${component}.yaml`), join(root, folder, `${component}.yaml`));
     fences = [{ ...fence, operation: 'v-6789' }];

@@ -9,22 +9,23 @@ const at = (text: string) => Date.parse(text);
 test.each([
   ['0 */2 * * *', 'UTC', '2026-11-21T00:00:00Z', '2026-11-21T02:00:00.000Z'],
   ['0 */2 * * *', 'UTC', '2026-11-21T01:59:59.999Z', '2026-11-21T02:00:00.000Z'],
-  // Both fields of a day: either will do, as crontab has it.
+  // If both day fields are set, either may match, as in crontab.
   ['0 12 13 * 5', 'UTC', '2026-11-08T00:00:00Z', '2026-11-13T12:00:00.000Z'],
   ['0 12 13 * 5', 'UTC', '2026-11-13T12:00:00Z', '2026-11-20T12:00:00.000Z'],
-  // Unless one of them begins with a star: the odd days that are a Monday, the 13th where it is Sunday, Tuesday, Thursday or Saturday.
+  // Both must match if one starts with a star: odd days that are Mondays; the 13th if it is a Sunday, Tuesday, Thursday
+  // or Saturday.
   ['0 0 */2 * 1', 'UTC', '2026-11-01T12:00:00Z', '2026-11-09T00:00:00.000Z'],
   ['0 0 */2 * 1', 'UTC', '2026-11-09T00:00:00Z', '2026-11-23T00:00:00.000Z'],
   ['0 0 13 * */2', 'UTC', '2026-11-01T00:00:00Z', '2026-12-13T00:00:00.000Z'],
   ['0 0 13 * *', 'UTC', '2026-11-01T00:00:00Z', '2026-11-13T00:00:00.000Z'],
   ['0 0 * * 1', 'UTC', '2026-11-10T00:00:00Z', '2026-11-16T00:00:00.000Z'],
   ['30 2 * * *', 'Europe/Berlin', '2026-07-01T12:00:00Z', '2026-07-02T00:30:00.000Z'],
-  // The clock is put forward at 2: what is due at half past comes right after.
+  // Clocks go forward at 2:00, so the 2:30 tick fires right after the change.
   ['30 2 * * *', 'Europe/Berlin', '2026-03-28T12:00:00Z', '2026-03-29T01:00:00.000Z'],
-  // It is put back: once, and every hour all the same.
+  // Clocks go back: a fixed time fires once, and an hourly schedule keeps firing every hour.
   ['30 2 * * *', 'Europe/Berlin', '2026-10-25T00:30:00Z', '2026-10-26T01:30:00.000Z'],
   ['0 * * * *', 'Europe/Berlin', '2026-10-25T00:00:00Z', '2026-10-25T01:00:00.000Z'],
-])('%s in %s: after %s comes %s', (cron, timeZone, after, next) => {
+])('%s in %s: the next tick after %s is %s', (cron, timeZone, after, next) => {
   expect(iso(new Ticks({ cron, timeZone }).around(at(after)).next)).toBe(next);
 });
 
@@ -32,7 +33,7 @@ test.each([
   ['2026-11-21T01:59:59.999Z', '2026-11-21T00:00:00.000Z'],
   ['2026-11-21T02:00:00.000Z', '2026-11-21T02:00:00.000Z'],
   ['2026-11-21T02:00:00.001Z', '2026-11-21T02:00:00.000Z'],
-])('at %s the last that is due is %s', (now, last) => {
+])('at %s the last tick was %s', (now, last) => {
   expect(iso(new Ticks({ cron: '0 */2 * * *' }).around(at(now)).last)).toBe(last);
 });
 
@@ -42,12 +43,12 @@ test.each([
   ['*/5 * * * *', 12],
   ['0,30 8-18 * * 1-5', 2],
   ['0 0 1 1 *', 1],
-])('"%s" comes at most %d times in an hour', (cron, expected) => {
+])('"%s" fires at most %d times per hour', (cron, expected) => {
   for (const now of ['2026-11-21T03:41:00Z', '2026-11-21T04:59:30Z'])
     expect(new Ticks({ cron }).mostInAnHour(at(now))).toBe(expected);
 });
 
-test('what it has been asked before changes no answer', () => {
+test('returns the same ticks with a warm cache as with a cold one', () => {
   const times = fc.array(fc.integer({ min: at('2026-03-27T00:00:00Z'), max: at('2026-03-31T00:00:00Z') }));
   fc.assert(
     fc.property(times, (all) => {
@@ -63,13 +64,13 @@ test('what it has been asked before changes no answer', () => {
   );
 });
 
-describe('is refused, as wrong usage that says what would do', () => {
+describe('rejects an invalid schedule as a usage error', () => {
   test.each([
     ['* * * *', 'UTC'],
     ['0 0 * * * *', 'UTC'],
     ['0 25 * * *', 'UTC'],
     ['0 0 31 2 *', 'UTC'],
-    // Each agent would fill in another time.
+    // Each agent would substitute a different time.
     ['? * * * *', 'UTC'],
     ['0 0 * * *', 'Mars/Phobos'],
     ['', 'UTC'],

@@ -7,7 +7,7 @@ import { inPieces, listed, readAll } from '../../suites/store.ts';
 
 const { signal } = new AbortController();
 
-test('every store gets it once, and it is no snapshot', async () => {
+test("writes the README once per store, and doesn't list it as a snapshot", async () => {
   const store = new MemoryStore({ url: 'memory:one' });
   await leaveReadme(store, signal);
   expect((await readAll(store, 'README.txt')).toString()).toBe(readmeText);
@@ -18,14 +18,14 @@ test('every store gets it once, and it is no snapshot', async () => {
   expect(await listSnapshots(store, { signal })).toEqual([]);
 });
 
-test('what somebody else has written there stays', async () => {
+test('keeps an existing README', async () => {
   const store = new MemoryStore({ url: 'memory:other' });
   await store.write('README.txt', inPieces(Buffer.from('do not touch')), {}, signal);
   await leaveReadme(store, signal);
   expect((await readAll(store, 'README.txt')).toString()).toBe('do not touch');
 });
 
-test('a store that takes none is no failure', async () => {
+test('ignores a store that rejects the write', async () => {
   const refused = new Failure({ reason: 'store-forbidden', what: 'no' });
   await leaveReadme({ url: 'memory:refusing', write: () => Promise.reject(refused) }, signal);
   await leaveReadme({ url: 'memory:broken', write: () => Promise.reject(new Error('no')) }, signal);

@@ -1,4 +1,4 @@
-/** One value, and every reporter shows it. */
+/** The newest restore point is computed once, and every report shows the same value. */
 import { expect, test } from '@jest/globals';
 import { judgeNews } from '../../../agent/backup/notify/judge-news.ts';
 import { backupSignals } from '../../../agent/metrics/backup-signals.ts';
@@ -62,7 +62,7 @@ test.each<[what: string, states: BackupState[], newest: string]>([
   ['older agents do not check, so their records count', [state(undefined, run('increment', 5))], '5m'],
   ['the last check of a shared store wins', [state(check(4, 5)), state(check(1, 30, { node: 'cp2' }))], '30m'],
   [
-    'the best directory of a node wins',
+    'the newest backup wins among node-local stores',
     [state(check(4, 5, local)), state(check(1, 30, { ...local, node: 'cp2' }))],
     '5m',
   ],
@@ -74,32 +74,35 @@ test.each<[what: string, states: BackupState[], newest: string]>([
 test.each([
   { minutes: 5, event: 'failed', headline: 'BROKEN', rules: ['backup-chain-broken'] },
   { minutes: 19, event: 'overdue', headline: 'OVERDUE', rules: ['backup-chain-broken', 'backup-overdue'] },
-])('increments go on, but the chain broke $minutes minutes ago', ({ minutes, event, headline, rules }) => {
-  const broken = { file: 'x.inc', why: 'x.inc, which it continues, is missing' };
-  const own = state(check(0, minutes, { broken }), run('increment', 0.1));
-  const overdue = event === 'overdue';
+])(
+  'reports a chain that broke $minutes minutes ago although increments continue',
+  ({ minutes, event, headline, rules }) => {
+    const broken = { file: 'x.inc', why: 'x.inc, which it continues, is missing' };
+    const own = state(check(0, minutes, { broken }), run('increment', 0.1));
+    const overdue = event === 'overdue';
 
-  expect(backupsView([own], nowMs)).toMatchObject({
-    newestVerified: { ageSeconds: minutes * 60 },
-    overdue: overdue ? ['main'] : [],
-    broken: [broken],
-  });
+    expect(backupsView([own], nowMs)).toMatchObject({
+      newestVerified: { ageSeconds: minutes * 60 },
+      overdue: overdue ? ['main'] : [],
+      broken: [broken],
+    });
 
-  const seen = { schedules: judgeSchedules([own], nowMs), newest: newestVerifiedOf([own]), nowMs };
-  const lines = statusLines(seen, { widthColumns: undefined, paint: (_style, text) => text });
-  expect(lines).toContain(`1 of 1 schedules ${headline}; latest verified backup ${minutes}m ago`);
-  expect(lines).toContain(broken.why);
+    const seen = { schedules: judgeSchedules([own], nowMs), newest: newestVerifiedOf([own]), nowMs };
+    const lines = statusLines(seen, { widthColumns: undefined, paint: (_style, text) => text });
+    expect(lines).toContain(`1 of 1 schedules ${headline}; latest verified backup ${minutes}m ago`);
+    expect(lines).toContain(broken.why);
 
-  const { findings } = diagnose(observed([{}, {}, {}], { ofNodes: [{ backups: own }] })).diagnosis;
-  const ofBackups = findings.filter(({ rule }) => rule.startsWith('backup-'));
-  expect(ofBackups.map(({ rule }) => rule).sort()).toEqual(rules);
-  for (const { evidence } of ofBackups) expect(evidence.join()).toContain(`is ${minutes}m old`);
+    const { findings } = diagnose(observed([{}, {}, {}], { ofNodes: [{ backups: own }] })).diagnosis;
+    const ofBackups = findings.filter(({ rule }) => rule.startsWith('backup-'));
+    expect(ofBackups.map(({ rule }) => rule).sort()).toEqual(rules);
+    for (const { evidence } of ofBackups) expect(evidence.join()).toContain(`is ${minutes}m old`);
 
-  const [full, increments] = backupSignals({ schedules: own.schedules, runs: own.increments ?? [] }, nowMs);
-  expect(full).toMatchObject({ lastVerifiedMs: Date.parse(ago(minutes)), isBroken: true });
-  expect((increments?.mustHaveRunMs ?? 0) > (increments?.lastDoneMs ?? 0)).toBe(overdue);
+    const [full, increments] = backupSignals({ schedules: own.schedules, runs: own.increments ?? [] }, nowMs);
+    expect(full).toMatchObject({ lastVerifiedMs: Date.parse(ago(minutes)), isBroken: true });
+    expect((increments?.mustHaveRunMs ?? 0) > (increments?.lastDoneMs ?? 0)).toBe(overdue);
 
-  const news = judgeNews(schedule, [own], nowMs);
-  expect(news?.event).toBe(event);
-  for (const part of [broken.why, ago(minutes)]) expect(news?.text).toContain(part);
-});
+    const news = judgeNews(schedule, [own], nowMs);
+    expect(news?.event).toBe(event);
+    for (const part of [broken.why, ago(minutes)]) expect(news?.text).toContain(part);
+  },
+);

@@ -1,4 +1,4 @@
-/** Issued here, judged by OpenSSL: what etcd and the API server would say is what it says. */
+/** Verifies issued certificates with OpenSSL, which stands in for etcd and the API server. */
 import { afterAll, beforeAll, describe, expect, test } from '@jest/globals';
 import { execFileSync } from 'node:child_process';
 import { X509Certificate } from 'node:crypto';
@@ -46,8 +46,8 @@ function verify(kind: string, certificate: string, ...words: string[]): string {
   return openssl('verify', '-x509_strict', '-CAfile', `${kind}-ca.crt`, ...words, 'leaf.crt');
 }
 
-describe.each(Object.keys(kinds))('from an authority with a key of the kind %s', (kind) => {
-  test('a member’s is good for servers and clients, under its names', () => {
+describe.each(Object.keys(kinds))('with an %s CA key', (kind) => {
+  test('issues a member certificate that is valid for server and client use under its names', () => {
     const pair = issuePair({ authority: authority(kind), profile });
     for (const words of [
       ['-purpose', 'sslserver', '-verify_ip', '10.0.0.11'],
@@ -60,13 +60,13 @@ describe.each(Object.keys(kinds))('from an authority with a key of the kind %s',
     expect(new X509Certificate(pair.certificate).subject).toBe('CN=cp1');
   });
 
-  test('a client’s is good for clients alone', () => {
+  test('issues a client certificate that is valid only for client use', () => {
     const pair = issuePair({ authority: authority(kind), profile: clientProfile('kube-apiserver-etcd-client') });
     expect(verify(kind, pair.certificate, '-purpose', 'sslclient')).toMatch(/OK/);
     expect(() => verify(kind, pair.certificate, '-purpose', 'sslserver')).toThrow(/purpose/);
   });
 
-  test('like the one before, whatever that said', () => {
+  test("copies the old certificate's attributes on renewal", () => {
     writeFileSync(
       join(work, 'names'),
       'subjectAltName=DNS:a.example,IP:10.9.9.9,URI:spiffe://x\nextendedKeyUsage=clientAuth\n',
@@ -110,7 +110,7 @@ describe.each(Object.keys(kinds))('from an authority with a key of the kind %s',
       of: publicKey.asymmetricKeyDetails,
     });
     expect(said(renewed)).toEqual(said(old));
-    // As long as the old one, and its first day is over.
+    // Same lifetime as the old certificate, but backdated by a day.
     const earlierMs = old.validToDate.getTime() - renewed.validToDate.getTime();
     expect(earlierMs / (24 * 3_600_000)).toBeCloseTo(1, 1);
     expect(renewed.publicKey.equals(old.publicKey)).toBe(false);
@@ -118,7 +118,7 @@ describe.each(Object.keys(kinds))('from an authority with a key of the kind %s',
     expect(verify(kind, pair.certificate, '-purpose', 'sslclient')).toMatch(/OK/);
   });
 
-  test('the key is that of the certificate, as OpenSSL reads it', () => {
+  test('returns a key that matches the certificate according to OpenSSL', () => {
     const pair = issuePair({ authority: authority(kind), profile });
     writeFileSync(join(work, 'leaf.key'), pair.key);
     writeFileSync(join(work, 'leaf.crt'), pair.certificate);
@@ -126,7 +126,7 @@ describe.each(Object.keys(kinds))('from an authority with a key of the kind %s',
   });
 });
 
-test('for a year, and never longer than the authority', () => {
+test("issues for a year, but never beyond the CA's expiry", () => {
   const until = (nowMs?: number) => issuePair({ authority: authority('rsa'), profile, nowMs }).notAfter.getTime();
   const dayMs = 24 * 3_600_000;
   expect((until() - Date.now()) / dayMs).toBeCloseTo(365, 1);
@@ -135,20 +135,20 @@ test('for a year, and never longer than the authority', () => {
 });
 
 test.each([
-  ['the key of another', () => ({ ...authority('rsa'), key: authority('ec-256').key }), /does not match/],
+  ['a mismatched key', () => ({ ...authority('rsa'), key: authority('ec-256').key }), /does not match/],
   [
-    'no authority at all',
+    'a non-CA certificate',
     () => ({ ...authority('rsa'), certificate: issuePair({ authority: authority('rsa'), profile }).certificate }),
     /not a CA certificate/,
   ],
-  ['no certificate', () => ({ ...authority('rsa'), certificate: 'x' }), /./],
-])('%s signs nothing, and its key is in no message', (_, given, why) => {
+  ['an unparsable certificate', () => ({ ...authority('rsa'), certificate: 'x' }), /./],
+])('refuses a CA with %s', (_, given, why) => {
   expect(() => issuePair({ authority: given(), profile })).toThrow(
     expect.objectContaining({ reason: 'authority-unusable', why: expect.stringMatching(why) }),
   );
 });
 
-test('an authority that has expired signs nothing', () => {
+test('refuses an expired CA', () => {
   const after = new X509Certificate(authority('rsa').certificate).validToDate.getTime() + 1000;
   expect(() => issuePair({ authority: authority('rsa'), profile, nowMs: after })).toThrow(/expired/);
 });

@@ -1,4 +1,4 @@
-/** What a bundle of a kubeadm node holds, with authorities that are some. */
+/** The contents of a kubeadm node's bundle, with real CAs. */
 import { generateKeyPairSync } from 'node:crypto';
 import { makeAuthority } from '../../../../core/access/certificates.ts';
 
@@ -60,7 +60,7 @@ const texts: Readonly<Record<string, string>> = {
   [`${pki}/apiserver.key`]: 'issued',
 };
 
-/** By path; with other authorities each time. */
+/** Keyed by path. Generates new CAs on each call. */
 export function bundleFiles(): ReadonlyMap<string, Buffer> {
   const files = new Map(Object.entries(texts).map(([path, text]) => [path, Buffer.from(text)]));
   for (const path of [...['ca', 'front-proxy-ca', 'etcd/ca'].map((name) => `${pki}/${name}`), `${access}/ca`]) {

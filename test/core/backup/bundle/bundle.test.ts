@@ -52,7 +52,7 @@ async function reasonOf(work: Promise<unknown> | (() => unknown)): Promise<strin
 }
 
 describe('a recovery bundle', () => {
-  test('comes back as it went in, and nothing of it can be read in between', async () => {
+  test('is encrypted, and reads back unchanged', async () => {
     const stored = await sealed();
     expect(stored.subarray(0, 21).toString()).toBe('age-encryption.org/v1');
     expect(await read(stored)).toEqual(files);
@@ -64,12 +64,12 @@ describe('a recovery bundle', () => {
     );
   });
 
-  test('lies beside its snapshot', () => {
+  test('is named after its snapshot', () => {
     expect(bundleNameOf('prod-20261121T101502Z.db.zst.age')).toBe('prod-20261121T101502Z.pki.tar.zst.age');
     expect(bundleNameOf('prod-20261121T101502Z.db')).toBe('prod-20261121T101502Z.pki.tar.zst.age');
   });
 
-  test('cut off anywhere it is refused', async () => {
+  test('is rejected if truncated at any point', async () => {
     const stored = await sealed();
     for (const part of [0.2, 0.5, 0.9, 0.999])
       expect(await reasonOf(read(stored.subarray(0, Math.floor(stored.length * part))))).toBe('seal-damaged');
@@ -83,7 +83,7 @@ describe('a recovery bundle', () => {
     ['etc/link', 'SymbolicLink'],
     ['etc/hard', 'Link'],
     ['dev/sda', 'BlockDevice'],
-  ] as const)('%s (%s) is not read', async (path, type) => {
+  ] as const)('is rejected if it contains %s (%s)', async (path, type) => {
     const block = Buffer.alloc(512);
     const linkpath = type === 'SymbolicLink' || type === 'Link' ? { linkpath: '/etc/shadow' } : {};
     new Header({ path, type, size: 0, mode: 0o644, mtime: new Date(0), ...linkpath }).encode(block);
@@ -94,7 +94,7 @@ describe('a recovery bundle', () => {
 });
 
 describe('extracting', () => {
-  test('writes 0600 in 0700, below an empty directory, and over nothing', async () => {
+  test('writes private files and directories, and only into an empty directory', async () => {
     const directory = await mkdtemp(join(tmpdir(), 'kubectl-etcd-bundle-'));
     try {
       const into = join(directory, 'new');

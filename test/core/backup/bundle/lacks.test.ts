@@ -6,28 +6,40 @@ const now = new Date();
 const register = '/var/lib/kubectl-etcd/access/register.json';
 
 test.each<[what: string, change: Readonly<Record<string, string | undefined>>, lacks: readonly (string | RegExp)[]]>([
-  ['everything is there', {}, []],
-  ['an external CA', { '/etc/kubernetes/pki/ca.key': undefined }, [/pki\/ca\.key is missing: new machines could not/]],
+  ['reports nothing for a complete bundle', {}, []],
+  [
+    'reports the missing key of an external CA',
+    { '/etc/kubernetes/pki/ca.key': undefined },
+    [/pki\/ca\.key is missing: new machines could not/],
+  ],
   [
     "another CA's key",
     { '/etc/kubernetes/pki/etcd/ca.key': bundleFiles().get('/etc/kubernetes/pki/etcd/ca.key')?.toString() },
     [/etcd\/ca\.key is not the key of/],
   ],
-  ['a damaged one', { '/etc/kubernetes/pki/front-proxy-ca.key': 'x' }, [/front-proxy-ca\.key is damaged/]],
-  ['the keys of tokens', { '/etc/kubernetes/pki/sa.key': undefined }, [/sa\.key is missing: tokens/]],
+  ['reports a damaged CA key', { '/etc/kubernetes/pki/front-proxy-ca.key': 'x' }, [/front-proxy-ca\.key is damaged/]],
   [
-    'the encryption configuration, which is mounted elsewhere',
+    'reports a missing service account key',
+    { '/etc/kubernetes/pki/sa.key': undefined },
+    [/sa\.key is missing: tokens/],
+  ],
+  [
+    'reports a missing encryption configuration by its host path',
     { '/srv/enc/config.yaml': undefined },
     [/^\/srv\/enc\/config\.yaml is missing, which the API server reads \(--encryption-provider-config\)$/],
   ],
-  ['what kubeadm issues anew', { '/etc/kubernetes/pki/apiserver.key': undefined }, []],
-  ['a manifest', { '/etc/kubernetes/manifests/etcd.yaml': undefined }, ['there is no static manifest of etcd']],
+  ['ignores missing files that kubeadm regenerates', { '/etc/kubernetes/pki/apiserver.key': undefined }, []],
   [
-    'no control plane',
+    'reports a missing manifest',
+    { '/etc/kubernetes/manifests/etcd.yaml': undefined },
+    ['there is no static manifest of etcd'],
+  ],
+  [
+    'reports a bundle without a kubeadm control plane',
     { '/etc/kubernetes/manifests/kube-apiserver.yaml': undefined },
     [/only a control plane made by/],
   ],
-  ['schedules and stores', { [register]: undefined }, [/agents' own keys, stores and schedules/]],
+  ['reports a missing register', { [register]: undefined }, [/agents' own keys, stores and schedules/]],
 ])('%s', (_what, change, lacks) => {
   const files = new Map(bundleFiles());
   for (const [path, text] of Object.entries(change))
@@ -39,7 +51,7 @@ test.each<[what: string, change: Readonly<Record<string, string | undefined>>, l
     expect(found[at]).toEqual(typeof each === 'string' ? each : expect.stringMatching(each));
 });
 
-test('a CA that has expired issues nothing', () => {
+test('reports an expired CA', () => {
   const inTenYears = new Date(now.getTime() + 11 * 365 * 24 * 3_600_000);
   expect(lacksOf(bundleFiles(), inTenYears)).toContainEqual(expect.stringMatching(/pki\/ca\.crt expired on 20\d\d-/));
 });

@@ -19,7 +19,10 @@ beforeEach(async () => {
 });
 afterEach(() => rm(folder, { recursive: true }));
 
-/** Revision by revision what was written: `a=1` puts, `a` deletes. @param compacted what etcd has compacted up to then is left out by the caller. */
+/**
+ * Builds a database from writes by revision: `a=1` puts, `a` deletes.
+ * @param compacted the compaction revision; the caller omits the compacted writes.
+ */
 function databaseOf(writes: Readonly<Record<number, string>>, compacted = 0): Buffer {
   const key = Object.entries(writes).map(([revision, write]) => {
     const [name = '', value] = write.split('=');
@@ -63,14 +66,14 @@ async function joined(...links: Stored[]): Promise<string[]> {
   return found;
 }
 
-test('what was changed, added and deleted, without what was compacted meanwhile', async () => {
+test('applies changed, added and deleted keys across a compaction', async () => {
   const first = await whole({ 2: 'a=1', 3: 'b=1', 4: 'c=1' });
   const live = databaseOf({ 3: 'b=1', 5: 'a=2', 6: 'c', 7: 'd=1' }, 4);
   expect(await joined(first, await since(4, live))).toEqual(['a@5', 'b@3', 'd@7']);
   expect(await readdir(folder)).toEqual([]);
 });
 
-test('an increment that began before the full snapshot was taken', async () => {
+test('joins an increment that overlaps the full snapshot', async () => {
   const live = { 2: 'a=1', 3: 'b=1', 4: 'a=2', 5: 'b=2' };
   expect(await joined(await whole({ 2: 'a=1', 3: 'b=1', 4: 'a=2' }), await since(2, databaseOf(live)))).toEqual([
     'a@4',
@@ -78,7 +81,7 @@ test('an increment that began before the full snapshot was taken', async () => {
   ]);
 });
 
-test('a link that was altered is named', async () => {
+test('names a link that was altered', async () => {
   const increment = await since(2, databaseOf({ 2: 'a=1', 3: 'b=1' }));
   const { manifest } = await since(2, databaseOf({ 2: 'a=1', 3: 'b=2' }));
   const first = await whole({ 2: 'a=1' });
@@ -90,7 +93,7 @@ test('a link that was altered is named', async () => {
   expect(await readdir(folder)).toEqual([]);
 });
 
-test('other writes at the same revisions are another history', async () => {
+test('rejects an increment with different writes at the same revisions', async () => {
   const live = databaseOf({ 2: 'a=1', 3: 'x=1', 4: 'y=1', 5: 'z=1' });
   await expect(joined(await whole({ 2: 'a=1', 3: 'b=1', 4: 'c=1' }), await since(2, live))).rejects.toMatchObject({
     reason: 'increment-of-another-history',

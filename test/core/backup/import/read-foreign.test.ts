@@ -57,7 +57,7 @@ async function reasonOf(work: Promise<unknown>): Promise<string> {
 
 const others = { 'README.md': 'backups', 'pki/ca.crt': 'x'.repeat(3000) };
 
-describe('what other tools leave', () => {
+describe('snapshots from other tools', () => {
   test.each<[string, () => Promise<Buffer>, readonly string[], string | undefined]>([
     ['.db', () => Promise.resolve(database), [], undefined],
     ['.db.gz', () => Promise.resolve(gzipSync(database)), ['gzip'], undefined],
@@ -83,20 +83,20 @@ describe('what other tools leave', () => {
       ['age', 'zstd', 'tar'],
       'x.db',
     ],
-  ])('%s', async (_, make, layers, entry) => {
+  ])('reads %s', async (_, make, layers, entry) => {
     const stored = await make();
     for (const pieceBytes of [511, 10_000, stored.length])
       expect(await reading(stored, { pieceBytes })).toEqual({ whole: true, bytes: database.length, layers, entry });
   });
 
-  test('several databases are named, and one can be chosen', async () => {
+  test('lists multiple databases, and lets the caller choose one', async () => {
     const stored = gzipSync(await tar({ 'monday.db': database, 'tuesday.db': database }));
     await expect(reading(stored)).rejects.toMatchObject({ reason: 'import-ambiguous', why: 'monday.db, tuesday.db' });
     expect(await reading(stored, { entry: 'tuesday.db' })).toMatchObject({ whole: true, entry: 'tuesday.db' });
     expect(await reasonOf(reading(stored, { entry: 'friday.db' }))).toBe('import-nothing-found');
   });
 
-  test('an archive without a database, one cut off, one that is damaged', async () => {
+  test('rejects a tar archive that has no database, is truncated or is damaged', async () => {
     expect(await reasonOf(reading(await tar(others)))).toBe('import-nothing-found');
     const stored = await tar({ 'x.db': database });
     expect(await reasonOf(reading(stored.subarray(0, stored.length / 2)))).toBe('archive-damaged');
@@ -105,7 +105,7 @@ describe('what other tools leave', () => {
     expect(await reasonOf(reading(damaged))).toBe('archive-damaged');
   });
 
-  test('a zip archive that is damaged, cut off, without a database or too large', async () => {
+  test('rejects a zip archive that is damaged, truncated, too large or has no database', async () => {
     const zip = zipOf({ 'x.db': database });
     const altered = Buffer.from(zip);
     altered.writeUInt8(altered.readUInt8(1000) ^ 1, 1000);
@@ -119,13 +119,13 @@ describe('what other tools leave', () => {
     expect(readdirSync(tmpdir()).filter((name) => name.startsWith('kubectl-etcd-zip-'))).toEqual([]);
   });
 
-  test('what unpacks to more than any database is given up', async () => {
+  test('stops unpacking a file that exceeds the size limit', async () => {
     const bomb = gzipSync(Buffer.alloc(3_000_000));
     const bounded = readForeign(inPieces(bomb, 1000), { identities: [], mostBytes: 1_000_000 });
     expect(await reasonOf(all(bounded.bytes))).toBe('import-too-large');
   });
 
-  test('whoever leaves early, and a source that fails, end it', async () => {
+  test("closes the source if the reader stops early, and passes on the source's error", async () => {
     const stored = await tar({ 'x.db': database, 'y.txt': 'x' });
     let left = false;
     async function* watched() {

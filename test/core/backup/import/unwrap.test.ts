@@ -77,7 +77,7 @@ describe.each(['xz', 'bzip2'])('%s', (program) => {
   });
 });
 
-test('names the way out for an xz checksum that it cannot verify', async () => {
+test('suggests a workaround for an unsupported xz checksum', async () => {
   await expect(read(packed('xz', plain, '--check=sha256'))).rejects.toMatchObject({
     next: 'decompress it first: xz -dk FILE',
   });

@@ -23,7 +23,7 @@ function chainFrom(minute: number): Backup[] {
 const [a, b, c] = [chainFrom(0), chainFrom(60), chainFrom(120)];
 
 test.each<[what: string, rules: RetentionRules, reading: Backup[], expected: Backup[]]>([
-  ['a count is one of chains', { last: 2 }, [], [...b, ...c]],
+  ['a count limit counts whole chains', { last: 2 }, [], [...b, ...c]],
   ['a size limit includes the increments', { totalBytes: 599 }, [], c],
   ['two chains fit exactly', { totalBytes: 600 }, [], [...b, ...c]],
   ['the newest chain stays whole, even if it is too large', { totalBytes: 1 }, [], c],
@@ -33,7 +33,7 @@ test.each<[what: string, rules: RetentionRules, reading: Backup[], expected: Bac
   expect(await kept([...a, ...b, ...c], rules, reading)).toEqual(names(expected));
 });
 
-test('extra backups never cost another backup its place', async () => {
+test('extra backups never displace another backup', async () => {
   const some = fc.option(fc.integer({ min: 1, max: 3 }), { nil: undefined });
   const minutes = fc.uniqueArray(fc.nat(300), { maxLength: 6 });
   await fc.assert(

@@ -7,7 +7,10 @@ import type { RetentionRules } from '../../../../core/backup/retention/rules.ts'
 const cluster = { name: 'prod', uid: 'u-1' };
 const nowMs = Date.parse('2026-11-21T12:00:00Z');
 
-/** `21T08`, `20T23:30 v` (verified), `20 v cut` (its member was cut off), `19 other`, `18 v keys=7`: of November 2026, 10 bytes each. */
+/**
+ * Parses 10-byte snapshots in November 2026: `21T08`, `20T23:30 v` (verified), `20 v cut` (partitioned member), `19
+ * other` (other cluster), `18 v keys=7`.
+ */
 const snapshots = (text: string): Candidate[] =>
   text.split('; ').map((line) => {
     const [time = '', ...words] = line.split(' ');
@@ -37,7 +40,7 @@ test.each<[string, RetentionRules, string]>([
   ['nothing', {}, hours],
   ['last 2', { last: 2 }, '21T11 v; 21T10:30 v'],
   ['hourly 2', { hourly: 2 }, '21T11 v; 21T10:30 v'],
-  // An hour without one does not count.
+  // Hours without a snapshot don't count.
   ['hourly 4', { hourly: 4 }, '21T11 v; 21T10:30 v; 21T09 v; 20T23 v'],
   ['daily 2', { daily: 2 }, '21T11 v; 20T23 v'],
   // The 16th is a Monday, the 15th a Sunday.
@@ -48,13 +51,13 @@ test.each<[string, RetentionRules, string]>([
   ['35 bytes', { totalBytes: 35 }, '21T11 v; 21T10:30 v; 21T10 v'],
   ['less than one fits', { totalBytes: 5 }, '21T11 v'],
   ['any rule is enough', { last: 1, daily: 2, weekly: 2 }, '21T11 v; 20T23 v; 15T01 v'],
-])('%s', (_, rules, expected) => {
+])('applies the rule: %s', (_, rules, expected) => {
   expect(kept(hours, rules)).toBe(expected);
 });
 
 test.each<[string, string, RetentionRules, string]>([
   ['the newest verified one stays', '21T11; 21T10; 21T09 v; 21T08 v', { last: 1 }, '21T11; 21T09 v'],
-  ['none is verified: the newest', '21T11; 21T10', { withinSeconds: 1 }, '21T11'],
+  ['keeps the newest if none is verified', '21T11; 21T10', { withinSeconds: 1 }, '21T11'],
   [
     "another cluster's stay, and count for nothing",
     '21T11 other; 21T10 v; 20 other; 19 v',
@@ -68,30 +71,35 @@ test.each<[string, string, RetentionRules, string]>([
     '21T11 v cut; 21T09 v',
   ],
   [
-    'by a clock that is ahead: none is older than that',
+    'measures age from the newest snapshot if the clock is ahead',
     '10T11 v; 10T10 v; 09T10 v',
     { withinSeconds: 7200 },
     '10T11 v; 10T10 v',
   ],
-  ['one of tomorrow is young', '22T11; 21T10 v', { withinSeconds: 60 }, '22T11; 21T10 v'],
+  ['treats a future snapshot as recent', '22T11; 21T10 v', { withinSeconds: 60 }, '22T11; 21T10 v'],
   [
-    'what holds far less pushes out nothing that holds more',
+    'keeps the last large snapshot before much smaller ones',
     '21T11 v keys=3; 21T10 v keys=2; 21T09 v; 21T08 v',
     { last: 1 },
     '21T11 v keys=3; 21T09 v',
   ],
-  ['until one comes up to it', '21T11 v; 21T10 v keys=2; 21T09 v', { last: 1 }, '21T11 v'],
-  ['and that one is verified', '21T11; 21T10 v keys=2; 21T09 v', { last: 1 }, '21T11; 21T10 v keys=2; 21T09 v'],
-  ['half of the keys is not far less', '21T11 v keys=50; 21T10 v', { last: 1 }, '21T11 v keys=50'],
+  ['drops the large snapshot once a newer one is as large', '21T11 v; 21T10 v keys=2; 21T09 v', { last: 1 }, '21T11 v'],
+  [
+    'keeps the large snapshot if its newer equal is unverified',
+    '21T11; 21T10 v keys=2; 21T09 v',
+    { last: 1 },
+    '21T11; 21T10 v keys=2; 21T09 v',
+  ],
+  ["doesn't treat half the keys as far less", '21T11 v keys=50; 21T10 v', { last: 1 }, '21T11 v keys=50'],
 ])('%s', (_, all, rules, expected) => {
   expect(kept(all, rules)).toBe(expected);
 });
 
-test('what is being read stays, whatever the rules say', () => {
+test('keeps a snapshot that is being read, regardless of the rules', () => {
   expect(kept(hours, { last: 1 }, ['09T01 v'])).toBe('21T11 v; 09T01 v');
 });
 
-test('each says why', () => {
+test('gives a reason for each decision', () => {
   const { keep: stay, remove } = keep(
     snapshots('21T11 v; 20T11; 19T11'),
     { last: 1, daily: 2 },
@@ -124,10 +132,10 @@ const anyRules: fc.Arbitrary<RetentionRules> = fc.record(
   { requiredKeys: [] },
 );
 
-describe('whatever there is and whatever the rules', () => {
+describe('for any snapshots and rules', () => {
   const own = (each: Candidate) => each.cluster.uid !== 'u-2' && each.cluster.name === 'prod';
 
-  test('the newest verified one of the cluster stays, and all of others; each is decided once, with a reason', () => {
+  test("keeps the newest verified snapshot and other clusters' snapshots, and decides each once with a reason", () => {
     fc.assert(
       fc.property(named, anyRules, (all, rules) => {
         const { keep: stay, remove } = keep(all, rules, { nowMs, cluster, inUse: new Set(['n0']) });
@@ -149,7 +157,7 @@ describe('whatever there is and whatever the rules', () => {
     );
   });
 
-  test('once more removes nothing more', () => {
+  test('removes nothing on a second run', () => {
     fc.assert(
       fc.property(named, anyRules, (all, rules) => {
         const context = { nowMs, cluster, inUse: new Set<string>() };
@@ -159,7 +167,7 @@ describe('whatever there is and whatever the rules', () => {
     );
   });
 
-  test('one of each tick stays, and it is verified where one is, and then confirmed', () => {
+  test('keeps one snapshot per tick, preferring verified and then confirmed ones', () => {
     fc.assert(
       fc.property(named, (all) => {
         const gone = new Set(surplusOfTicks(all, { cluster, inUse: new Set() }));
