@@ -1,9 +1,9 @@
 import type { SeededRandom } from '../bench/seeded-random.ts';
 
-/** Numbers at which decoders err. */
+/** Boundary values that often break decoders. */
 const edges = [0, 1, 0x7f, 0x80, 0xff, 0xffff, 0x7fff_ffff, 0xffff_ffff];
 
-/** The same as protocol buffers write them, one of them longer than it needs to be, and one longer than any may be. */
+/** Boundary values as protobuf varints, including one that is padded and one that exceeds the maximum length. */
 const varints = [
   '8001',
   'ffff03',
@@ -14,7 +14,7 @@ const varints = [
   'ffffffffffffffffffff01',
 ].map((digits) => Buffer.from(digits, 'hex'));
 
-/** Some bytes of a sound input, changed in a few of the ways in which inputs go bad. */
+/** Returns a valid input with a few random corruptions. */
 export function mutated(sound: Buffer, random: SeededRandom): Buffer {
   let bytes = Buffer.from(sound);
   for (let changes = 1 + random.below(4); changes > 0 && bytes.length > 4; changes--) {
@@ -42,7 +42,7 @@ export function mutated(sound: Buffer, random: SeededRandom): Buffer {
         bytes = bytes.subarray(0, bytes.length - 1 - random.below(3));
         break;
       case 7:
-        // Where sizes, counts and flags are.
+        // Sizes, counts and flags are near the start.
         bytes.writeUInt8(random.below(4), random.below(Math.min(bytes.length, 48)));
         break;
       default:

@@ -1,4 +1,4 @@
-/** What must hold for any bytes whatever. Each target throws where it does not. */
+/** Invariants that must hold for any input. Each target throws if one is violated. */
 import { Damage } from '../../core/bbolt/damage.ts';
 import { Page } from '../../core/bbolt/page.ts';
 import { stringifyExactly } from '../../core/kubernetes/exact-json.ts';
@@ -10,7 +10,10 @@ import { KeyValueParser } from '../../core/snapshot/keys/key-value.ts';
 
 export type FuzzTarget = (bytes: Buffer) => void;
 
-/** A page is refused with a place inside it, or every key and value of it lies inside it, in order and apart. */
+/**
+ * A page is either rejected with an offset inside it, or all its keys and values are in bounds, in order and don't
+ * overlap.
+ */
 const page: FuzzTarget = (bytes) => {
   const place = { file: 'fuzz.db', page: 7, offset: 7 * 4096 };
   let decoded: Page;
@@ -20,7 +23,7 @@ const page: FuzzTarget = (bytes) => {
     if (thrown instanceof RangeError && bytes.length < 16) return;
     if (!(thrown instanceof Damage)) throw thrown;
     const at = thrown.offset - place.offset;
-    // The table of elements may be claimed to be longer than the page.
+    // A corrupt count can make the element table extend past the page.
     if (thrown.page !== 7 || at < 0 || at > 16 + 16 * 0xffff)
       throw new Error(`names a place outside: ${thrown.offset}`, { cause: thrown });
     return;
@@ -42,7 +45,7 @@ const page: FuzzTarget = (bytes) => {
   if (end !== decoded.usedBytes || end > bytes.length) throw new Error(`ends at ${end} of ${bytes.length}`);
 };
 
-/** A record is read as whoever reads any message reads it, though in place; or neither takes it. */
+/** The in-place record parser must agree with the general protobuf reader, both on the fields and on what to reject. */
 const record: FuzzTarget = (bytes) => {
   const parser = new KeyValueParser();
   const isTaken = parser.parse(bytes, 0, bytes.length);
@@ -73,7 +76,9 @@ const record: FuzzTarget = (bytes) => {
   if ((parser.lease(bytes) ?? '0') !== lease.toString(16)) throw new Error(`the lease is not ${lease.toString(16)}`);
 };
 
-/** The last field of each number and wire type, by the byte that begins it; undefined where the bytes are no message. */
+/**
+ * Returns the last field for each tag (field number and wire type), or undefined if the bytes aren't a valid message.
+ */
 function fieldsOf(bytes: Buffer): Map<number, Field> | undefined {
   const found = new Map<number, Field>();
   try {
@@ -86,8 +91,8 @@ function fieldsOf(bytes: Buffer): Map<number, Field> | undefined {
 }
 
 /**
- * An object whose message can be read is decoded into what JSON can carry, with each of its unknown fields listed and shown; all else is something
- * else.
+ * A readable protobuf object must decode to JSON, with every unknown field both listed and shown. Any other input must
+ * not be classified as protobuf.
  */
 const object: FuzzTarget = (bytes) => {
   const decoded = decodeObject(bytes);
@@ -107,7 +112,10 @@ const object: FuzzTarget = (bytes) => {
       throw new Error(`field ${number} is lost: ${text}`);
 };
 
-/** The numbers of the fields of the object in an envelope; undefined where one of the two, or the type, is no message. */
+/**
+ * Returns the field numbers of the object in an envelope, or undefined if the envelope, its type or the object is
+ * invalid.
+ */
 function topFieldsOf(bytes: Buffer): number[] | undefined {
   if (bytes.toString('latin1', 0, 4) !== 'k8s\0') return undefined;
   const envelope = fieldsOf(bytes.subarray(4));

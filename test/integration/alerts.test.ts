@@ -1,4 +1,4 @@
-/** The alerts on backups and quorum, as Prometheus itself judges them. */
+/** Tests the backup and quorum alerts with Prometheus' own promtool. */
 import { afterAll, beforeAll, expect, test } from '@jest/globals';
 import { mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
@@ -27,7 +27,7 @@ const verified = 'backup_last_verified_timestamp_seconds';
 const due = 'schedule_must_have_run_timestamp_seconds';
 const done = 'schedule_last_done_timestamp_seconds';
 
-/** Two days after 1970 began: what the agents say all the time, and whether there is an alert. */
+/** Constant metric values, and whether the alert fires two days after the epoch. */
 const cases: readonly [what: string, alert: string, fires: boolean, said: Readonly<Record<string, number>>][] = [
   ['a weekly backup, two days old', 'EtcdNoVerifiedBackup', false, { [verified]: 60, [due]: 0, [done]: 0 }],
   ['one that was made by hand, two days old', 'EtcdNoVerifiedBackup', false, { [verified]: 60 }],
@@ -41,7 +41,7 @@ const cases: readonly [what: string, alert: string, fires: boolean, said: Readon
   ['every member is dead', 'EtcdQuorumLost', true, { member_up: 0 }],
 ];
 
-test('each comes when it should, and not otherwise', async () => {
+test('each alert fires only when it should', async () => {
   const tests = cases.map(([name, alert, fires, said]) => ({
     name,
     interval: '15m',

@@ -1,4 +1,7 @@
-/** A current etcd with its own authentication on refuses the agent even its status. It has a quorum all the while, and no command may say otherwise. */
+/**
+ * With authentication enabled, a current etcd refuses even the agent's status request. The cluster still has quorum,
+ * and no command may claim otherwise.
+ */
 import { afterAll, beforeAll, describe, expect, test } from '@jest/globals';
 import { execFileSync } from 'node:child_process';
 import { mkdtempSync, rmSync } from 'node:fs';
@@ -12,7 +15,7 @@ import { runPlugin } from '../local/run-plugin.ts';
 
 const consent = '--yes --cluster-name local';
 
-// etcd takes the name in a client's certificate for a user's, and what it tells an unknown user differs by version.
+// etcd uses the client certificate's name as the user name, and its error for an unknown user differs between versions.
 describe.each([
   ['without a certificate', false],
   ['with a certificate that names no user', true],
@@ -38,7 +41,7 @@ describe.each([
   });
 
   test.each(['status', 'doctor', 'member list', 'alarm list', 'defrag --dry-run', 'member rejoin n2 --dry-run'])(
-    '%s claims neither silence nor a lost quorum',
+    '%s reports neither an unresponsive member nor lost quorum',
     async (line) => {
       const { code, stdout, stderr } = await plugin(line);
       expect([0, 1, 3, 5]).toContain(code);
@@ -48,7 +51,7 @@ describe.each([
     },
   );
 
-  test.each(['status', 'doctor'])('%s says how to let the agent in', async (line) => {
+  test.each(['status', 'doctor'])('%s explains how to give the agent access', async (line) => {
     expect((await plugin(line)).stdout).toContain(howToLetIn);
   });
 

@@ -32,7 +32,7 @@ import type { LocalCluster } from '../local/local-cluster.ts';
 import { runPlugin } from '../local/run-plugin.ts';
 import { snapshotFilesIn } from '../suites/snapshot-files.ts';
 
-/** Real etcd, real agents over mutual TLS, and a directory that all three have mounted, as far as they know. */
+/** Real etcd and real agents over mutual TLS, with one directory acting as a volume shared by all three. */
 let work: string;
 let cluster: LocalCluster;
 let reach: Reach;
@@ -47,7 +47,7 @@ const etcdctl = (...argv: string[]) =>
     stdio: ['ignore', 'pipe', 'ignore'],
   });
 
-/** From standard input: it is too much for an argument. */
+/** Uses stdin, because the value is too large for an argument. */
 const putMebibyte = (key: string) =>
   execFileSync(join(etcdDirectory, 'etcdctl'), ['--endpoints', cluster.member('n1').clientUrl, 'put', key], {
     env: { ...process.env, ETCDCTL_API: '3' },
@@ -63,7 +63,7 @@ beforeAll(async () => {
   etcdDirectory = await directoryOfEtcd();
   cluster = await startLocalCluster({ directory: join(work, 'c'), etcdDirectory, tls: true });
   for (let key = 0; key < 20; key += 1) etcdctl('put', `/registry/things/${key}`, 'v'.repeat(key));
-  // Last: etcdctl blocks this process, and connections that are being opened would time out.
+  // Do this last: etcdctl blocks this process, which would make pending connections time out.
   reach = await reachByAccessFile(cluster.accessFile, within());
 }, 60_000);
 afterAll(async () => {
@@ -80,8 +80,8 @@ const directory = (name: string) => {
 };
 const adHoc = (path: string): StoreChoice => ({ definition: { url: `node://${path}` } });
 
-describe('one backup, asked for', () => {
-  test('goes from etcd into the store, signed and read back, and etcd opens what is there', async () => {
+describe('an on-demand backup', () => {
+  test('writes a valid snapshot to the store, signs it and reads it back', async () => {
     const path = directory('one');
     const done = await lastOf(events('n2', backupPath.take, { store: adHoc(path), compress: 'zstd' }));
     if (done?.event !== 'done') throw new Error(JSON.stringify(done));
@@ -111,7 +111,7 @@ describe('one backup, asked for', () => {
     expect(newestVerified).toMatchObject({ name: done.name, revision: manifest.revision, verified: 'read-back' });
   });
 
-  test('fails in the words of whoever knows, and leaves nothing', async () => {
+  test('reports the specific reason for each failure', async () => {
     const file = join(work, 'one', readdirSync(join(work, 'one'))[0] ?? '');
     const failed = await lastOf(events('n1', backupPath.take, { store: adHoc(file) }));
     expect(failed).toMatchObject({ event: 'failed', failure: { node: 'n1' } });
@@ -121,7 +121,7 @@ describe('one backup, asked for', () => {
     expect(refused).toMatchObject({ event: 'failed', failure: { reason: 'unknown-store' } });
   });
 
-  test('a store is tried, verified, pruned; no rules delete nothing, and the newest stays', async () => {
+  test('tests, prunes and verifies a store; pruning keeps the newest backup, and everything if there are no rules', async () => {
     const path = directory('one');
     for (const node of nodes)
       expect(await lastOf(events(node, backupPath.take, { store: adHoc(path) }))).toMatchObject({ event: 'done' });
@@ -154,18 +154,18 @@ describe('one backup, asked for', () => {
   });
 });
 
-describe('killed in the middle of an upload', () => {
+describe('an interrupted upload', () => {
   beforeAll(() => {
     for (let key = 0; key < 120; key += 1) putMebibyte(`/big/${key}`);
   }, 60_000);
-  // Everything after it would copy it again and again.
+  // Remove the data so that later tests don't have to copy it.
   afterAll(() => {
     etcdctl('del', '/big/', '--prefix');
     compact();
     for (const node of nodes) etcdctl('defrag', '--endpoints', cluster.member(node).clientUrl);
   }, 60_000);
 
-  test('nothing is listed, and what it has left goes at a later run', async () => {
+  test('leaves no complete-looking backup when the agent is killed, and a later run deletes the leftovers', async () => {
     const path = directory('killed');
     const telling = events('n3', backupPath.take, { store: adHoc(path), compress: 'none' });
     for (;;) {
@@ -185,7 +185,7 @@ describe('killed in the middle of an upload', () => {
     expect(snapshotFilesIn(path)).toEqual([done.name, `${done.name}.json`]);
   }, 60_000);
 
-  test('whoever hangs up stops it, and nothing stays', async () => {
+  test('stops and leaves nothing when the client disconnects', async () => {
     const path = directory('hung-up');
     const stop = new AbortController();
     const telling = events('n1', backupPath.take, { store: adHoc(path), compress: 'none' }, stop.signal);
@@ -201,7 +201,7 @@ describe('killed in the middle of an upload', () => {
 });
 
 describe('a drill', () => {
-  test('of the newest in a store: restored, run, compared, and in the records', async () => {
+  test('restores, starts and compares the latest backup, and records the result', async () => {
     const path = directory('drilled');
     await lastOf(events('n2', backupPath.take, { store: adHoc(path) }));
     const done = await lastOf(drills('n1', { store: adHoc(path), snapshot: 'latest' }));
@@ -211,7 +211,7 @@ describe('a drill', () => {
     expect(existsSync(join(cluster.member('n1').directory, 'state/drill'))).toBe(false);
   }, 60_000);
 
-  test('of one that has been altered fails, and says so; of nothing as well', async () => {
+  test('fails for an altered backup and for an empty store', async () => {
     const path = directory('drilled');
     const name = snapshotFilesIn(path).find((each) => !each.endsWith('.json')) ?? '';
     const dd = [
@@ -231,7 +231,7 @@ describe('a drill', () => {
 });
 
 describe('stores and schedules', () => {
-  test('a schedule that would fail every time is refused', async () => {
+  test('refuses a schedule that would always fail', async () => {
     const encryptTo = [`age1${'q'.repeat(58)}`];
     await ask('n1', 'PUT', storePath.stores, storeReply, {
       store: { name: 'sealed', url: `node://${directory('sealed')}`, encryptTo },
@@ -246,7 +246,7 @@ describe('stores and schedules', () => {
     await ask('n1', 'POST', storePath.remove, toldReply, { name: 'sealed' });
   });
 
-  test('a drill of what only a key elsewhere opens: of a backup on its way to the seal, and reported as that', async () => {
+  test('drills a backup before encryption when the nodes lack the key, and reports that', async () => {
     const path = directory('sealed-drill');
     const encryptTo = [await identityToRecipient(await generateIdentity())];
     const store = { name: 'to-drill', url: `node://${path}`, encryptTo };
@@ -271,7 +271,7 @@ describe('stores and schedules', () => {
 
   const secret = 'a-secret-that-nobody-may-see';
 
-  test('are on the disks of all nodes, and what is secret of them is shown nowhere', async () => {
+  test('stores the definitions on every node without exposing their secrets', async () => {
     const store = {
       name: 'offsite',
       url: 's3://backups/prod',
@@ -297,20 +297,20 @@ describe('stores and schedules', () => {
       }
     }
     expect(etcdctl('get', '/registry', '--prefix')).not.toContain(secret);
-    // It fails where nobody listens, without a word of it.
+    // The failure for an unreachable endpoint must not contain the secret.
     const failed = await lastOf(events('n1', backupPath.take, { store: { name: 'offsite' } }));
     expect(failed?.event).toBe('failed');
     expect(JSON.stringify(failed)).not.toContain(secret);
     for (const node of nodes)
       expect(readFileSync(join(cluster.member(node).directory, 'agent.log'), 'utf8')).not.toContain(secret);
     expect(readFileSync(cluster.accessFile, 'utf8')).not.toContain(secret);
-    // The next command takes it into the access file.
+    // The next command copies the store into the access file.
     await runPlugin(['status'], { environment: cluster.environment, cwd: work });
     expect(readFileSync(cluster.accessFile, 'utf8')).toContain(secret);
     expect(statSync(cluster.accessFile).mode & 0o777).toBe(0o600);
   }, 60_000);
 
-  test('a removed one is gone everywhere, its secret from the disks as well', async () => {
+  test('removing a store deletes it and its secret from every node', async () => {
     await ask('n2', 'POST', storePath.remove, toldReply, { name: 'offsite' });
     for (const node of nodes) {
       expect((await ask(node, 'GET', storePath.stores, storesReply)).stores).toEqual([]);
@@ -320,7 +320,7 @@ describe('stores and schedules', () => {
     }
   });
 
-  test('one backup a tick, also when the agent whose turn it is has been killed; free space is given back after it', async () => {
+  test('takes one backup per tick even if the first agent in line is killed, and defragments afterwards', async () => {
     for (let write = 0; write < 24; write += 1) putMebibyte('/overwritten');
     compact();
     const path = directory('ticks');
@@ -344,7 +344,7 @@ describe('stores and schedules', () => {
     };
     await wait(() => snapshots().length === 1, 80_000);
     await wait(() => memberStatus('dbSize') < 5e6, 40_000);
-    // Every agent keeps the operation until it has ended, and does nothing else meanwhile.
+    // Every agent holds the operation until it ends, and does nothing else meanwhile.
     for (const node of nodes) {
       const kept = async () => (await ask(node, 'GET', operationPath.operations, operationsReply)).operations;
       await wait(async () => (await kept()).some(({ closed }) => closed), 20_000);

@@ -1,4 +1,7 @@
-/** Snapshots in stores as a person has them: real etcd, real agents over mutual TLS, the real plugin, a directory as the store. */
+/**
+ * Tests snapshots in stores from the user's side: real etcd, real agents over mutual TLS, the real plugin, and a
+ * directory as the store.
+ */
 import { afterAll, beforeAll, describe, expect, jest, test } from '@jest/globals';
 import { execFileSync } from 'node:child_process';
 import { mkdirSync, mkdtempSync, readFileSync, renameSync, rmSync, statSync, utimesSync, writeFileSync } from 'node:fs';
@@ -17,7 +20,7 @@ import { runPlugin } from '../local/run-plugin.ts';
 import type { RunOptions } from '../local/run-plugin.ts';
 import { snapshotFilesIn } from '../suites/snapshot-files.ts';
 
-/** Each case starts the plugin many times; a busy machine takes a second for each. */
+/** Each case starts the plugin many times, which takes a second each on a busy machine. */
 jest.setTimeout(180_000);
 
 let work: string;
@@ -35,7 +38,7 @@ const etcdctl = (...argv: string[]) =>
   });
 const files = (directory: string) => snapshotFilesIn(join(work, directory));
 const snapshots = (directory: string) => files(directory).filter((name) => !name.endsWith('.json'));
-/** `snapshot list -o json`, as far as a case looks. */
+/** Returns the fields of `snapshot list -o json` that the tests need. */
 async function listed(store: string) {
   const ran = await plugin(['snapshot', 'list', store, '-o', 'json']);
   expect(ran).toMatchObject({ code: 0, stderr: onlyWaits });
@@ -66,13 +69,13 @@ afterAll(async () => {
   await cluster.stop();
   rmSync(work, { recursive: true, force: true });
 });
-// What is plain of a snapshot is nowhere, whatever a case has done.
+// No test may leave a decrypted snapshot behind.
 const noneLeft = () => expect(files('tmp')).toEqual([]);
 
-describe('one after the other', () => {
+describe('snapshots in stores, in sequence', () => {
   let first: string;
 
-  test('save: sealed, verified, signed with the access file, 0600', async () => {
+  test('save encrypts, verifies and signs the snapshot, with mode 0600', async () => {
     const ran = await plugin(['snapshot', 'save', './a/', '--encrypt-to', recipient]);
     expectCode(ran, 0);
     const [name = '', manifest = '', ...more] = files('a');
@@ -88,7 +91,7 @@ describe('one after the other', () => {
     noneLeft();
   });
 
-  test('save: the same place with and without encryption, a folder or a file; a word that is no store is a file', async () => {
+  test('save treats directories and files the same with and without encryption, and takes an unknown store name as a file', async () => {
     const sealed = ['--encrypt-to', recipient];
     for (const [folder, how, name] of [
       ['./plain-ones/', [], /^local-.*\.db$/],
@@ -112,7 +115,7 @@ describe('one after the other', () => {
     noneLeft();
   });
 
-  test('verify: needs the key, and then knows', async () => {
+  test('verify needs the key, and succeeds with it', async () => {
     const without = await plugin(['snapshot', 'verify', 'latest', '--store', './a']);
     expect(without).toMatchObject({ code: 2, stdout: '' });
     expect(without.stderr).toContain('--identity FILE');
@@ -123,7 +126,7 @@ describe('one after the other', () => {
     noneLeft();
   });
 
-  test('copy: as it is, without a key, never twice over', async () => {
+  test('copy preserves the bytes, needs no key, and never overwrites', async () => {
     expect(await plugin(['snapshot', 'copy', 'latest', '--store', './a', './b', '-o', 'name'])).toMatchObject({
       code: 0,
       stdout: `snapshot/${first}\n`,
@@ -134,7 +137,7 @@ describe('one after the other', () => {
     expect((await listed('./c2')).map(({ signature }) => signature.verdict)).toEqual(['good']);
   });
 
-  test('import: what another tool has left, compressed by gzip, verified and sealed', async () => {
+  test('import verifies and encrypts a gzipped snapshot from another tool', async () => {
     await plugin(['snapshot', 'save', 'plain.db']);
     writeFileSync(join(work, 'other.db.gz'), gzipSync(readFileSync(join(work, 'plain.db'))));
     const ran = await plugin(['snapshot', 'import', 'other.db.gz', './d', '--encrypt-to', recipient]);
@@ -145,7 +148,7 @@ describe('one after the other', () => {
     });
     writeFileSync(join(work, 'bad.db'), readFileSync(join(work, 'plain.db')).fill(7, 9000, 9010));
     expect(await plugin(['snapshot', 'import', 'bad.db', './e'])).toMatchObject({ code: 5 });
-    // Out of a store it is as old as it is there: what was fetched just now would be the latest.
+    // An import from a store keeps the file's time. Otherwise an old snapshot would become the latest.
     const old = new Date('2025-03-01T04:05:06Z');
     utimesSync(join(work, 'other.db.gz'), old, old);
     const fetched = await plugin(['snapshot', 'import', `file://${work}/other.db.gz`, './d', '-o', 'json']);
@@ -153,7 +156,7 @@ describe('one after the other', () => {
     noneLeft();
   });
 
-  test('who holds the store can pass off nothing', async () => {
+  test('rejects forged manifests, unsigned snapshots and altered bytes in a store', async () => {
     const manifestOf = (store: string) =>
       JSON.parse(readFileSync(join(work, store, `${first}.json`), 'utf8')) as object;
     const tampered = (store: string, manifest: object) => {
@@ -169,7 +172,7 @@ describe('one after the other', () => {
 
     tampered('unsigned', { ...manifestOf('a'), signature: undefined });
     expectCode(await plugin(['snapshot', 'verify', 'latest', '--store', './unsigned']), 5);
-    // By its name in the store, and by its path: it was made for a store.
+    // It was made for a store, so it needs a signature whether it is given by name or by path.
     const named = [first, '--store', './unsigned'];
     for (const which of [named, [`unsigned/${first}`]])
       for (const command of [
@@ -184,7 +187,7 @@ describe('one after the other', () => {
     expect(allowed).toMatchObject({ code: 0 });
     expect(allowed.stderr).toContain(`warning: ${first} is not signed`);
 
-    // Another's bytes under this name, as long as those.
+    // Different bytes with the same name and length.
     tampered('bytes', manifestOf('a'));
     const bytes = readFileSync(join(work, 'a', first));
     bytes[bytes.length - 1] = (bytes.at(-1) ?? 0) ^ 1;
@@ -197,7 +200,7 @@ describe('one after the other', () => {
     noneLeft();
   });
 
-  test('nor who holds a file: what is signed is held to it wherever it lies, and an import vouches for nobody else', async () => {
+  test('checks the signature of a local file too, and import discards the claims of an unsigned manifest', async () => {
     expectCode(await plugin(['snapshot', 'save', './p/', '--compress', 'none']), 0);
     const [name = ''] = snapshots('p');
     const file = `p/${name}`;
@@ -234,7 +237,7 @@ describe('one after the other', () => {
     noneLeft();
   });
 
-  test('prune and delete: shown, asked for by name, and never the newest that is known to be good', async () => {
+  test('prune and delete show a plan, need the cluster name, and spare the newest verified snapshot', async () => {
     etcdctl('put', '/registry/things/one-more', 'x');
     expectCode(await plugin(['snapshot', 'save', './a', '--compress', 'none']), 0);
     const second = snapshots('a').find((name) => name !== first) ?? '';
@@ -251,14 +254,14 @@ describe('one after the other', () => {
     expect(files('a')).toEqual([second, `${second}.json`]);
   });
 
-  test('what is unfinished or somebody else’s is listed, and no snapshot', async () => {
+  test('lists unfinished and foreign files, but not as complete snapshots', async () => {
     writeFileSync(join(work, 'a', 'local-20990101T000000Z.db.zst'), 'half');
     writeFileSync(join(work, 'a', 'notes.txt'), 'mine');
     const states = (await listed('./a')).map(({ name, state }) => `${name.replace(/-.*/, '')} ${state}`);
     expect(states.sort()).toEqual(['local complete', 'local unfinished', 'notes.txt foreign']);
   });
 
-  test('a key that others may read is refused; wrong input is said before anything is reached', async () => {
+  test('refuses a key file that others can read, and rejects invalid arguments', async () => {
     writeFileSync(join(work, 'open.txt'), readFileSync(join(work, 'key.txt')), { mode: 0o644 });
     expectCode(await plugin(['snapshot', 'verify', `b/${first}`, '--identity', 'open.txt']), 5);
     for (const argv of [
@@ -283,16 +286,16 @@ describe('one after the other', () => {
       expect({ argv, ...(await plugin(argv)) }).toMatchObject({ argv, code: 2, stdout: '' });
   });
 
-  test('a store by name: defined on all nodes, tried from each, saved to by the agents straight; a schedule, run and judged', async () => {
+  test('adds, tests, saves to, schedules and removes a named store', async () => {
     mkdirSync(join(work, 'nodes'));
     const url = `node://${work}/nodes`;
     const known = () => (JSON.parse(readFileSync(cluster.accessFile, 'utf8')) as NetworkAccess).stores ?? [];
     const added = await plugin(['store', 'add', 'nas', url, '--encrypt-to', recipient]);
     expect(added).toMatchObject({ code: 0, stderr: expect.not.stringContaining('access save') as unknown });
-    // At once: the nodes may burn before there is another command.
+    // The access file is updated immediately, because the nodes may be lost before the next command.
     expect(known()).toMatchObject([{ name: 'nas', url }]);
     expect(await plugin(['store', 'add', 'nas', url])).toMatchObject({ code: 5 });
-    // What is saved there later is encrypted all the same.
+    // Replacing the store keeps its encryption.
     const again = await plugin(['store', 'add', 'nas', url, '--replace']);
     expectCode(again, 0);
     expect(again.stderr).toContain(`Encryption is unchanged: ${recipient}\n`);
@@ -310,7 +313,7 @@ describe('one after the other', () => {
     expect(await listed('nas')).toMatchObject([
       { state: 'complete', encryptTo: [recipient], signature: { verdict: 'good' } },
     ]);
-    // It is the only one.
+    // The only store is the default.
     expect((await plugin(['snapshot', 'list', '-o', 'name'])).stdout).toMatch(/^snapshot\/local-\S+\n$/);
     const opened = await plugin(['snapshot', 'verify', 'latest', '--identity', 'key.txt']);
     expect(opened).toMatchObject({ code: 0 });
@@ -319,7 +322,7 @@ describe('one after the other', () => {
     const inIt = ['latest', '--store', 'nas', '--identity', 'key.txt'];
     expect((await plugin(['snapshot', 'keys', ...inIt])).stdout).toContain('/registry/things/19\n');
     const status = JSON.parse((await plugin(['snapshot', 'status', ...inIt, '-o', 'json'])).stdout) as object;
-    // By the name that it has there: which was the latest is another question tomorrow.
+    // The output has the actual name, because `latest` changes over time.
     const file = expect.stringMatching(/^local-.*\.db\./) as unknown;
     expect(status).toMatchObject({ file, totalKey: expect.any(Number) as unknown, cluster: { name: 'local' } });
     noneLeft();
@@ -333,7 +336,7 @@ describe('one after the other', () => {
     expect(JSON.parse(stdout)).toMatchObject({
       schedules: [{ name: 'nightly', overdue: false, lastSuccess: { verified: 'read-back' } }],
     });
-    // It waits for a second for what is said of backups, and a busy machine may take longer.
+    // status waits only one second for the backup state, and a busy machine may take longer.
     const isSaid = async () => {
       const said = await plugin(['status']);
       return /^CLUSTER local .* LATEST VERIFIED BACKUP \d+[sm].* ago\n/.test(said.stdout) || said.stdout;
@@ -350,7 +353,7 @@ describe('one after the other', () => {
     noneLeft();
   });
 
-  test('everything wiped: restore latest from the store, by its key', async () => {
+  test('restores the latest encrypted snapshot after all data is wiped', async () => {
     rmSync(join(work, 'a', 'local-20990101T000000Z.db.zst'));
     for (const { name } of cluster.members) await cluster.killEtcd(name);
     for (const { directory } of cluster.members) renameSync(join(directory, 'data'), join(directory, 'burnt'));
@@ -363,7 +366,7 @@ describe('one after the other', () => {
     noneLeft();
   }, 120_000);
 
-  test('Ctrl-C while it is fetched leaves nothing plain behind', async () => {
+  test('Ctrl-C during a download leaves no decrypted data behind', async () => {
     for (let key = 0; key < 16; key += 1)
       execFileSync(
         join(etcdDirectory, 'etcdctl'),
@@ -382,7 +385,7 @@ describe('one after the other', () => {
         });
       },
     });
-    // On a quick machine it may have been done already.
+    // On a fast machine the command may already have finished.
     expect([0, 130]).toContain(ran.code);
     noneLeft();
   });

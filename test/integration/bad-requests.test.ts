@@ -1,4 +1,7 @@
-/** No request may end the agent. Sends the built agent malformed and mistyped requests on every route, and then checks on it. */
+/**
+ * No request may crash the agent. Sends malformed and mistyped requests to every route of the built agent, then checks
+ * that it still works.
+ */
 import { mkdtempSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { connect, constants, type ClientHttp2Session } from 'node:http2';
 import { connect as connectSocket } from 'node:net';
@@ -13,7 +16,10 @@ interface Route {
   readonly path: string;
 }
 
-/** Every first group of `pattern` in the source below `folder`, so that new routes and parameters are tried without a change here. */
+/**
+ * Returns the first group of every match of `pattern` in the source under `folder`, so that new routes and parameters
+ * are covered automatically.
+ */
 function foundIn(folder: string, pattern: RegExp): string[] {
   const base = join(import.meta.dirname, '../..', folder);
   const files = readdirSync(base, { recursive: true, encoding: 'utf8' }).filter((name) => name.endsWith('.ts'));
@@ -25,7 +31,7 @@ const paths = foundIn('core', /'(\/v\d+\/[\w/-]*)'/g);
 const parameters = ['agent', 'core'].flatMap((folder) => foundIn(folder, /query\.(?:get|getAll|has)\('(\w+)'\)/g));
 /** These take no input that could be wrong: one uninstalls the agent, the other puts load on etcd. */
 const withoutInput = ['DELETE /v1/agent', 'POST /v1/write-test'];
-/** Some requests are valid by chance and stream for ever. They are cancelled, which is another thing to survive. */
+/** Some requests happen to be valid and stream forever. They are cancelled, which the agent must survive too. */
 const cancelAfterMs = 1_000;
 
 let work: string;
@@ -40,7 +46,7 @@ async function send(
     cancel = 'when idle',
   }: { readonly body?: string | Buffer; readonly cancel?: 'at once' | 'when idle' | 'never' } = {},
 ): Promise<number | undefined> {
-  // A connection for each request: the agent closes one that cancels too many.
+  // Use one connection per request, because the agent closes a connection that cancels too many.
   const session: ClientHttp2Session = connect('http://agent', {
     createConnection: () => connectSocket(cluster.member('n1').socketPath),
   });
@@ -62,7 +68,7 @@ async function send(
 
 const plugin = (...argv: string[]) => runPlugin(argv, { environment: cluster.environment, cwd: work });
 
-/** What the agent has logged since the last call. */
+/** Returns what the agent has logged since the last call. */
 function takeAgentLog(): string {
   const file = join(cluster.member('n1').directory, 'agent.log');
   const log = readFileSync(file, 'utf8');
@@ -92,7 +98,7 @@ afterAll(async () => {
 afterEach(async () => {
   const status = await send({ method: 'GET', path: '/v1/agent' }, { cancel: 'never' }).catch(() => undefined);
   const log = takeAgentLog();
-  // The safety net must not hide a bug.
+  // The agent's handler for unhandled rejections must not hide a bug.
   expect({ status, log }).toEqual({ status: 200, log: expect.not.stringContaining('unhandled rejection') as unknown });
 });
 
@@ -138,7 +144,7 @@ test.each(mistypedStores)('survives well-formed requests for the store %s', asyn
   for (const route of routes) if (route.method === 'POST') await send(route, { body });
 });
 
-test.each(mistypedStores)('snapshot save %s fails with an error of its own', async (url) => {
+test.each(mistypedStores)('snapshot save %s fails with a specific error', async (url) => {
   const { code, stderr } = await plugin('snapshot', 'save', url.replace('WORK', work));
   expect(code).not.toBe(0);
   expect(stderr).toMatch(/^error: .*(?:missing|below|no-such-program)/m);

@@ -1,4 +1,7 @@
-/** Three real etcds over TLS: their certificates renewed one after the other while something writes, and all at once when all have expired. */
+/**
+ * Renews the certificates of three real etcd members: one at a time under write load, and all at once after they have
+ * expired.
+ */
 import { afterAll, beforeAll, expect, test } from '@jest/globals';
 import { execFileSync } from 'node:child_process';
 import { X509Certificate } from 'node:crypto';
@@ -52,7 +55,7 @@ function etcdctl(...words: string[]): string {
   );
 }
 
-test('check: every certificate of every node, and the agents’ own', async () => {
+test('check lists the etcd and agent certificates of every node', async () => {
   const { code, stdout } = await plugin('certs', 'check', '-o', 'json');
   expect(code).toBe(0);
   const { certificates } = JSON.parse(stdout) as {
@@ -80,7 +83,7 @@ test('a dry run shows the plan and touches nothing', async () => {
   expect(serials()).toEqual(before);
 });
 
-test('one after the other: what is written meanwhile is there, and quorum never goes', async () => {
+test('renews one node at a time without losing quorum or writes', async () => {
   const before = serials();
   const olds = statSync(file('n1', 'server.key'));
   let written = 0;
@@ -90,7 +93,8 @@ test('one after the other: what is written meanwhile is there, and quorum never 
       try {
         etcdctl('put', `/k/${written}`, 'v');
       } catch (thrown) {
-        // etcdctl reads its pair anew each time, and just then it was being exchanged; and what the leader had not passed on when it left is asked for again.
+        // Retry if etcdctl read its key pair while it was being replaced, or if the leader stopped before replicating
+        // the write.
         if (/no such file|private key does not match|request timed out/.test(String(thrown))) continue;
         throw thrown;
       }
@@ -106,7 +110,7 @@ test('one after the other: what is written meanwhile is there, and quorum never 
   expect(serials().filter((each) => before.includes(each))).toEqual([]);
   expect(etcdctl('get', '/k/', '--prefix', '--count-only', '--write-out=fields')).toContain(`"Count" : ${written}`);
   expect(written).toBeGreaterThan(5);
-  // The old ones are kept, for nobody else to read, and the new ones are as readable as they were.
+  // The old files are kept, readable only by their owner, and the new files have the original mode.
   const id = /c-[0-9a-z]+/.exec(stdout)?.[0] ?? '';
   const old = file('n1', `.kubectl-etcd/${id}/old/server.key`);
   expect(statSync(old).mode & 0o777).toBe(0o600);
@@ -116,8 +120,7 @@ test('one after the other: what is written meanwhile is there, and quorum never 
   expect(await plugin('doctor')).toMatchObject({ code: 0, signal: null });
 }, 120_000);
 
-test('expired on all nodes: no member reaches another, and renewing brings the cluster back', async () => {
-  // The same revision as before, and one more write.
+test('renew brings back a cluster whose certificates have expired on all nodes', async () => {
   for (const name of names) await cluster.killEtcd(name);
   for (const name of names) renewIn(join(cluster.member(name).directory, 'pki'), Date.now() - yearMs - 60_000);
   for (const name of names) await cluster.launchEtcd(name);
@@ -134,9 +137,9 @@ test('expired on all nodes: no member reaches another, and renewing brings the c
   expect(await plugin('doctor')).toMatchObject({ code: 0, signal: null });
 }, 120_000);
 
-test('an authority whose key is gone on one node: nothing was stopped, and all is as it was', async () => {
+test('changes nothing if one node lacks the CA key', async () => {
   const before = names.map((node) => ({ serial: serial(node), mode: statSync(file(node, 'server.crt')).mode }));
-  // It goes as soon as the plan is shown, or before that.
+  // Delete the key no later than when the plan is shown.
   const key = file('n3', 'ca.key');
   const kept = readFileSync(key);
   const ran = await runPlugin(['certs', 'renew', ...agreed], {
@@ -158,7 +161,7 @@ test.each([
   ['gone on with', 'resume', [], true],
   ['rolled back', 'rollback', agreed, false],
 ])(
-  'a plugin that is killed half-way: %s',
+  'a renewal whose plugin is killed halfway can be %s',
   async (_, verb, words, renewed) => {
     const before = serials();
     const ran = await runPlugin(['certs', 'renew', ...agreed], {
@@ -184,14 +187,14 @@ test.each([
 test.each([
   ['a node that is not there', ['n9'], 2, 'unknown-node'],
   ['without a word of agreement', [], 5, 'not-confirmed'],
-])('refused: %s', async (_, words, exit, reason) => {
+])('refuses %s', async (_, words, exit, reason) => {
   const before = serials();
   const { code, stderr } = await plugin('-v', 'certs', 'renew', ...words);
   expect({ code, told: stderr.includes(reason) }).toEqual({ code: exit, told: true });
   expect(serials()).toEqual(before);
 });
 
-test('refused: with one member down no other may be stopped, but the one that is down may be renewed', async () => {
+test('with one member down, refuses to renew another but renews the one that is down', async () => {
   const pid = describedPid('n3');
   process.kill(pid, 'SIGKILL');
   await sleep(1_000);
@@ -202,7 +205,7 @@ test('refused: with one member down no other may be stopped, but the one that is
   expect(await plugin('doctor')).toMatchObject({ code: 0, signal: null });
 }, 60_000);
 
-/** An etcd that an agent has started is nobody's child here. */
+/** Reads the PID from etcd.json, because an etcd started by an agent is not a child of this process. */
 function describedPid(name: string): number {
   const { process: described } = JSON.parse(
     readFileSync(join(cluster.member(name).directory, 'etcd.json'), 'utf8'),

@@ -59,7 +59,10 @@ async function increment(name: string): Promise<string> {
   return record.name ?? '';
 }
 
-/** A schedule and a store of that name, with a full backup and three increments. While it is suspended the agent starts no new chain. */
+/**
+ * Creates a schedule and a store named `name`, with a full backup and three increments. The schedule is suspended, so
+ * the agent starts no new chain.
+ */
 async function chain(name: string, more: Partial<ScheduleWish> = {}) {
   const { ask, events } = asking(() => reach);
   mkdirSync(join(work, name));
@@ -149,7 +152,7 @@ afterAll(async () => {
   rmSync(work, { recursive: true, force: true });
 });
 
-test('a missing link breaks the chain everywhere, until the agent starts a new one', async () => {
+test('every command reports a chain with a missing link as broken, until the agent starts a new one', async () => {
   const { one, two, three } = await chain('missing');
   expect(await statusOf('missing', 0)).toMatchObject({ restorable: { name: three }, broken: [] });
   for (const file of [two, `${two}.json`]) rmSync(join(work, 'missing', file));
@@ -167,7 +170,7 @@ test('a missing link breaks the chain everywhere, until the agent starts a new o
   expect(await statusOf('missing', 0)).toMatchObject({ restorable: { name }, broken: [] });
 });
 
-test('a link that was overwritten is found without a drill, and counts again once it is put back', async () => {
+test('detects an overwritten link without a drill, and accepts it again once it is repaired', async () => {
   const { one, two, three } = await chain('changed');
   const file = join(work, 'changed', two);
   const good = readFileSync(file);
@@ -184,7 +187,7 @@ test('a link that was overwritten is found without a drill, and counts again onc
   expect(await statusOf('changed', 0)).toMatchObject({ restorable: { name: three }, broken: [] });
 });
 
-test('silent damage is named with the newest backup that avoids it, and a drill ends the chain', async () => {
+test('verify names silent damage and the newest unaffected backup, and a drill marks the chain broken', async () => {
   const { full, one, two } = await chain('rotten');
   damage(join(work, 'rotten', two), { isSilent: true });
   const { code, stderr } = await plugin('snapshot', 'verify', 'latest', '--store', 'rotten');
@@ -224,7 +227,7 @@ test('a new key, no key and another store each start a new chain at once', async
   expect(await nextFull('keys', '--store', 'other')).toMatchObject({ store: 'other' });
 });
 
-test('the role `backup` cannot push out a backup, then or at the next clean-up', async () => {
+test('the backup role cannot displace a backup through retention, immediately or later', async () => {
   const { full, three } = await chain('role', { keep: { last: 2 } });
   put('/later');
   done(await plugin('access', 'save', 'job.json', '--name', 'job', '--role', 'backup'));

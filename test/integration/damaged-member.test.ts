@@ -1,4 +1,4 @@
-/** A disk spoils a page that etcd has not read yet. The cases share one cluster, and build on each other. */
+/** Corrupts a page that etcd has not read yet. The cases share one cluster and build on each other. */
 import { afterAll, beforeAll, describe, expect, test } from '@jest/globals';
 import { createHash } from 'node:crypto';
 import { once } from 'node:events';
@@ -53,7 +53,7 @@ async function putHundred(prefix: string, valueBytes: number) {
   return await etcd('txn', { success });
 }
 
-/** Zeroes the page that holds a key, or only the start of its record. @returns what puts the bytes back. */
+/** Zeroes the page that holds a key, or only the start of its record. @returns a function that undoes the damage. */
 async function spoil(node: string, how: 'page' | 'record' = 'page'): Promise<() => Promise<void>> {
   const bytes = readFileSync(databaseOf(node));
   const key = '/things/1/50.';
@@ -136,7 +136,7 @@ test(
 );
 
 test(
-  'a store whose parent directory is missing is an error, and the agent lives on',
+  'a store whose parent directory is missing is an error, and the agent keeps running',
   async () => {
     const ran = expectCode(await plugin('snapshot', 'save', `node://${work}/missing/parent/dir`, '--from', 'n1'), 1);
     expect(ran.stderr).toContain('there is no directory');
@@ -146,7 +146,7 @@ test(
   caseMs,
 );
 
-describe('a member that is named', () => {
+describe('a member selected with --from', () => {
   test.each([
     ['page', 'named.db'],
     ['record', 'disk'],
@@ -179,7 +179,7 @@ describe('a member that is named', () => {
       done(await plugin('snapshot', 'save', 'sound.db', '--from', 'n2'));
       expect(existsSync(join(work, 'damaged.db.json'))).toBe(false);
       expect(expectCode(await plugin('snapshot', 'import', 'damaged.db', './other'), 5).stderr).toContain('is damaged');
-      // As an older version would have saved it.
+      // Write the manifest that an older version would have written.
       const bytes = readFileSync(join(work, 'damaged.db'));
       const sound = JSON.parse(readFileSync(join(work, 'sound.db.json'), 'utf8')) as SnapshotManifest;
       const sha256 = createHash('sha256').update(bytes).digest('hex');
@@ -213,7 +213,7 @@ test(
 );
 
 test(
-  'both followers are damaged: backups come from the leader, everything names them, and a rejoin cures them',
+  'with both followers damaged, backs up from the leader, reports the followers, and rejoin repairs them',
   async () => {
     const damaged = await followers();
     const [leader] = nodes.filter((node) => !damaged.includes(node));

@@ -1,4 +1,4 @@
-/** Three real etcds over TLS, real agents, the real plugin: what the doctor says while things break. */
+/** Runs doctor against three real etcd members over TLS while breaking them in various ways. */
 import { afterAll, beforeAll, expect, test } from '@jest/globals';
 import { spawn } from 'node:child_process';
 import { mkdtempSync, rmSync, writeFileSync, readFileSync } from 'node:fs';
@@ -43,10 +43,10 @@ async function doctor() {
   };
 }
 
-test('three members that are well: no alarm', async () => {
+test('reports no problems for three healthy members', async () => {
   await doctor();
   const { code, rules, tookMs } = await doctor();
-  // What is only good to know: Debian's 3.5 is older than 3.5.26, and nothing was saved yet; its disk is whatever disk this is.
+  // Expected notes: Debian's 3.5 is older than 3.5.26, nothing was saved yet, and the host's disk may be slow.
   expect(rules.filter((rule) => !/^info (?:upgrade-trap|no-recent-snapshot|slow-disk)/.test(rule))).toEqual([]);
   expect(code).toBe(0);
   expectInTime(tookMs, 6_000);
@@ -54,7 +54,7 @@ test('three members that are well: no alarm', async () => {
   expect(table.stdout.split('\n')[0]).toMatch(/^local: no problems found \(3 of 3 members vote\)/);
 });
 
-test('a key that is not that of its certificate, before anything is started with it', async () => {
+test('finds a key that does not match its certificate before etcd restarts with it', async () => {
   const file = join(cluster.member('n3').directory, 'pki/peer.key');
   const before = readFileSync(file);
   writeFileSync(file, readFileSync(join(cluster.member('n2').directory, 'pki/peer.key')));
@@ -65,7 +65,7 @@ test('a key that is not that of its certificate, before anything is started with
   expect(said.findings[0]?.commands).toEqual(['kubectl etcd certs renew n3']);
 });
 
-test('one member killed: quorum is there, and nothing is to be recovered', async () => {
+test('reports a killed member as down, without suggesting recover or restore', async () => {
   await cluster.killEtcd('n3');
   const { code, rules, said } = await doctor();
   expect({ code, first: rules[0], state: said.quorum.state }).toEqual({
@@ -81,7 +81,7 @@ test('one member killed: quorum is there, and nothing is to be recovered', async
   await cluster.restartEtcd('n3');
 });
 
-test('another process has the database of one open: it is named, and no disk is blamed', async () => {
+test("names the process that has locked a member's database instead of blaming the disk", async () => {
   await cluster.killEtcd('n3');
   const database = join(cluster.member('n3').directory, 'data/member/snap/db');
   const holder = spawn('flock', ['--exclusive', '--no-fork', database, 'sleep', '60'], { stdio: 'ignore' });
@@ -99,7 +99,7 @@ test('another process has the database of one open: it is named, and no disk is 
   await cluster.untilHealthy('n3');
 }, 60_000);
 
-test('two paused: quorum is lost, and what answers is saved first; a silent one is not waited for', async () => {
+test('reports lost quorum promptly with two members paused, and suggests saving the survivor first', async () => {
   const paused = ['n2', 'n3'].map((name) => cluster.member(name).etcd.pid ?? 0);
   for (const pid of paused) process.kill(pid, 'SIGSTOP');
   try {
@@ -113,7 +113,7 @@ test('two paused: quorum is lost, and what answers is saved first; a silent one 
   }
 });
 
-test('a node without an agent and without etcd: is it gone for good?', async () => {
+test('reports a node on which neither etcd nor the agent responds', async () => {
   await cluster.killEtcd('n3');
   await cluster.killAgent('n3');
   await sleep(2_000);

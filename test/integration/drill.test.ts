@@ -1,4 +1,4 @@
-/** A real snapshot, restored by etcd's own tool and run by a real etcd; and what must not pass for one that restores. */
+/** Drills real snapshots with etcd's own tools and a real etcd, and checks that bad snapshots fail. */
 import { afterEach, beforeAll, beforeEach, describe, expect, test } from '@jest/globals';
 import { existsSync, readFileSync, writeFileSync } from 'node:fs';
 import { mkdir, mkdtemp, readdir, rm } from 'node:fs/promises';
@@ -22,7 +22,7 @@ import type { EtcdVersion } from '../lab/where.ts';
 const root = new HostRoot('/');
 let stateDirectory: string;
 beforeEach(async () => {
-  // Short: sockets are made in it.
+  // Keep the path short, because it holds Unix sockets.
   stateDirectory = await mkdtemp(join(tmpdir(), 'dr-'));
 });
 afterEach(() => rm(stateDirectory, { recursive: true }));
@@ -60,7 +60,7 @@ describe.each<[EtcdVersion, string]>([
     });
   };
 
-  test('what is in the snapshot is in the etcd that was restored from it, and nothing stays on the node', async () => {
+  test("finds the snapshot's content in the restored etcd, and leaves nothing on the node", async () => {
     await using source = await openFile(file);
     const { summary, liveKeys } = await readStatus(source);
     const report = await drill(readFileSync(file));
@@ -72,18 +72,18 @@ describe.each<[EtcdVersion, string]>([
     expect(await readdir(stateDirectory)).toEqual([]);
   });
 
-  test('one flipped bit: it is not even restored', async () => {
+  test('rejects a snapshot with one flipped bit', async () => {
     const bytes = Buffer.from(flipped(readFileSync(file), Math.floor(readFileSync(file).length / 2)));
     await expect(drill(bytes)).rejects.toMatchObject({ reason: 'snapshot-damaged', node: 'n1' });
     expect(await readdir(stateDirectory)).toEqual([]);
   });
 
-  test('one that is cut off in the middle', async () => {
+  test('rejects a truncated snapshot', async () => {
     const bytes = readFileSync(file);
     await expect(drill(bytes.subarray(0, bytes.length / 2))).rejects.toMatchObject({ reason: 'snapshot-damaged' });
   });
 
-  test('one that unfolds to more than it says is not written on', async () => {
+  test('stops writing a snapshot that expands beyond its declared size', async () => {
     const bytes = readFileSync(file);
     async function* endless(): AsyncGenerator<Buffer> {
       for (;;) yield* inPieces(Buffer.alloc(4 * 1024 * 1024));
@@ -91,14 +91,14 @@ describe.each<[EtcdVersion, string]>([
     await expect(drill(bytes, { plain: endless() })).rejects.toMatchObject({ reason: 'snapshot-damaged' });
   });
 
-  test('no room: refused before anything is fetched', async () => {
+  test('reports lack of space before fetching anything', async () => {
     await expect(drill(readFileSync(file), { expectedBytes: 2 ** 50 })).rejects.toMatchObject({
       reason: 'drill-no-room',
     });
     expect(events).toEqual([]);
   });
 
-  test('given up while etcd is being started: no process and no file is left', async () => {
+  test('leaves nothing behind when cancelled while etcd starts', async () => {
     const stop = new AbortController();
     const given = drill(readFileSync(file), {
       signal: stop.signal,
@@ -108,7 +108,7 @@ describe.each<[EtcdVersion, string]>([
     expect(await readdir(stateDirectory)).toEqual([]);
   });
 
-  test('what an agent has left that was killed is gone with the next', async () => {
+  test('removes the leftovers of a killed agent', async () => {
     const folder = join(stateDirectory, 'drill');
     await mkdir(join(folder, 'kubectl-etcd-drill'), { recursive: true });
     writeFileSync(join(folder, 'snapshot.db'), 'half');
@@ -117,7 +117,7 @@ describe.each<[EtcdVersion, string]>([
     await sweepDrill({ node: 'n1', root, stateDirectory });
   });
 
-  test('the content of a restored database is that of the snapshot, and a lost revision is seen', async () => {
+  test('matches a restored database with its snapshot, and detects any difference', async () => {
     const tool = await findTool({ version: etcd.version, stateDirectory, root, etcdFolder: etcd.folder });
     const into = join(stateDirectory, 'kubectl-etcd-new');
     const peerUrls = ['http://127.0.0.1:2380'];
@@ -141,7 +141,7 @@ describe.each<[EtcdVersion, string]>([
   });
 });
 
-test('a version of which this node has no tools is said, with where to put them', async () => {
+test('fails if the node has no tools for the etcd version', async () => {
   const { folder } = await realEtcd('3.5');
   const drill = runDrill({
     snapshot: 's',

@@ -15,7 +15,7 @@ import type { CommandContext } from '../../plugin/connect/context.ts';
 import { LoneAgent } from '../local/lone-agent.ts';
 import { manifestOf } from '../plugin/plans/restore/facts.ts';
 
-/** What install does after the agents answer, with a real agent, run after run. */
+/** Repeatedly runs the part of install that follows the agents' start, against a real agent. */
 let agent: LoneAgent;
 let directory: string;
 beforeAll(async () => {
@@ -41,7 +41,7 @@ const run = (uid = 'uid-1', clusterName = 'prod', isWhole = true) =>
   });
 const read = (path: string) => JSON.parse(readFileSync(path, 'utf8')) as NetworkAccess;
 
-test('the first time: the node is enrolled, and a file leads there without the API server', async () => {
+test('the first run enrols the node and writes a working access file', async () => {
   const { enrolled, failures, file, written } = await run();
   expect({ enrolled, written, failures: [...failures] }).toEqual({ enrolled: ['cp1'], written: true, failures: [] });
   expect(file.path).toBe(join(directory, 'prod.json'));
@@ -51,7 +51,7 @@ test('the first time: the node is enrolled, and a file leads there without the A
   expect(straight.nodes.map(({ name }) => name)).toEqual(['cp1']);
 });
 
-test('whoever reaches an agent signs what he puts into a store, without an access file too', async () => {
+test('signs manifests through an agent when there is no access file', async () => {
   const signal = AbortSignal.timeout(10_000);
   const context = { environment: {}, signal } as unknown as CommandContext;
   const nowhere = { kubeconfig: join(directory, 'none') };
@@ -64,13 +64,13 @@ test('whoever reaches an agent signs what he puts into a store, without an acces
   expect(await signerOf(silent)).toBeUndefined();
 });
 
-test('again: nothing new', async () => {
+test('a second run changes nothing', async () => {
   const before = read(join(directory, 'prod.json'));
   expect(await run()).toMatchObject({ enrolled: ['cp1'], written: false });
   expect(read(join(directory, 'prod.json'))).toEqual(before);
 });
 
-test('by SSH to new nodes alone: refused while agents of the same cluster answer, and named with what to type', async () => {
+test('refuses an SSH install on new nodes only while the cluster has agents, and suggests the right command', async () => {
   const refuse = (caFingerprint: string) =>
     refuseSecondInstallation(
       { machines: ['root@cp2'], apiServer: { url: 'https://127.0.0.1:6443', caFingerprint } },
@@ -85,7 +85,7 @@ test('by SSH to new nodes alone: refused while agents of the same cluster answer
   await expect(refuse('b'.repeat(64))).resolves.toBeUndefined();
 });
 
-test('by SSH to some of the nodes: the others stay enrolled', async () => {
+test('an SSH install on some nodes keeps the others enrolled', async () => {
   const json = withNode(emptyRegister, { name: 'cp2', addresses: ['127.0.0.1'], port: 1, removed: false });
   const send = { method: 'PUT', json } as const;
   await askAny(agent.reach, { target: accessPath.register, schema: register, send }, AbortSignal.timeout(5_000));
@@ -93,7 +93,7 @@ test('by SSH to some of the nodes: the others stay enrolled', async () => {
   expect((await run()).enrolled).toEqual(['cp1']);
 });
 
-test('of before the agents got another port, and the API server another address: it leads there again', async () => {
+test("updates the access file after the agents' port and the API server's address change", async () => {
   const path = join(directory, 'prod.json');
   const before = read(path);
   const outer = { url: 'https://api.example:6443' };
@@ -104,7 +104,7 @@ test('of before the agents got another port, and the API server another address:
   expect(read(path)).toEqual({ ...before, cluster: { ...before.cluster, apiServers: [outer, apiServer] } });
 });
 
-test("the cluster has been given another name: who has an older file hears of it, and the installer's says it", async () => {
+test("renaming the cluster updates the installer's access file, and older files get the new name from the agents", async () => {
   const path = join(directory, 'prod.json');
   const older = join(directory, 'of-a-colleague');
   copyFileSync(path, older);
@@ -115,7 +115,7 @@ test("the cluster has been given another name: who has an older file hears of it
   expect(read(path).cluster.name).toBe('prod');
 });
 
-test('two thirds through its life: a new one in its place', async () => {
+test('replaces an access file that is two thirds through its lifetime', async () => {
   const path = join(directory, 'prod.json');
   const before = read(path);
   writeFileSync(path, JSON.stringify({ ...before, issuedAt: new Date(Date.now() - 3 * 3_600_000).toISOString() }));
@@ -123,7 +123,7 @@ test('two thirds through its life: a new one in its place', async () => {
   expect(read(path).certificate).not.toBe(before.certificate);
 });
 
-test('revoked: a new one in its place', async () => {
+test('replaces a revoked access file', async () => {
   const path = join(directory, 'prod.json');
   const { holder } = read(path);
   await askAny(
@@ -134,7 +134,7 @@ test('revoked: a new one in its place', async () => {
   expect(await run()).toMatchObject({ written: true, file: { path } });
 });
 
-test("another cluster's file of the same name is left alone", async () => {
+test("does not overwrite another cluster's file of the same name", async () => {
   const path = join(directory, 'prod.json');
   const other = read(path);
   const foreign = { ...other, authority: other.certificate, cluster: { ...other.cluster, uid: 'uid-of-another' } };

@@ -1,4 +1,4 @@
-/** Agents without etcd that become one installation, or don't. */
+/** Enrols agents, without etcd, into one installation. */
 import { afterAll, beforeAll, describe, expect, test } from '@jest/globals';
 import { once } from 'node:events';
 import { mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
@@ -33,7 +33,7 @@ afterAll(() => rmSync(work, { recursive: true, force: true }));
 const signal = () => AbortSignal.timeout(15_000);
 const plugin = (argv: readonly string[]) => runPlugin(argv, { environment: { ...process.env, HOME: work }, cwd: work });
 
-test('a node that comes later gets the same authority; one that is silent is named, and the others enrolled', async () => {
+test('gives a later node the same CA, and reports an unresponsive node', async () => {
   await using first = await LoneAgent.start({}, 'cp1');
   await first.enrol();
   await using later = await LoneAgent.start({}, 'cp2');
@@ -50,7 +50,7 @@ test('a node that comes later gets the same authority; one that is silent is nam
   expect([...again.failures.keys()]).toEqual(['cp1']);
 }, 20_000);
 
-test('agents of two installations: refused, and neither takes the authority of the other', async () => {
+test("refuses agents of two installations, and neither accepts the other's CA", async () => {
   await using one = await (await LoneAgent.start({}, 'cp1')).enrol();
   await using other = await (await LoneAgent.start({}, 'cp2')).enrol();
   const asked = enrol({ reach: both(one, other), clusterName: 'x', apiServer: undefined, signal: signal() });
@@ -64,7 +64,7 @@ test('agents of two installations: refused, and neither takes the authority of t
   await expect(forced).rejects.toMatchObject({ reason: 'other-authority', exit: 5 });
 }, 20_000);
 
-test('a node that is new to the installation gets no key before somebody agrees', async () => {
+test('gives a new node no key without confirmation', async () => {
   const nobody = { stdin: new PassThrough(), stdout: new PassThrough(), stderr: new PassThrough(), env: {} };
   const terminal = new Terminal(nobody);
   const asks = (flags: ConsentFlags) => confirmNewNodes(flags, { terminal, signal: signal() }, 'local');
@@ -72,7 +72,7 @@ test('a node that is new to the installation gets no key before somebody agrees'
   await using later = await LoneAgent.start({}, 'worker1');
   const run = (agents: Reach, flags: ConsentFlags = {}) =>
     enrol({ reach: agents, clusterName: 'local', apiServer: undefined, confirmNew: asks(flags), signal: signal() });
-  // The first installation asks nobody.
+  // The first installation needs no confirmation.
   expect((await run(first.reach)).added).toEqual(['cp1']);
   const refused = await run(both(first, later));
   expect(refused.added).toEqual([]);
@@ -82,12 +82,12 @@ test('a node that is new to the installation gets no key before somebody agrees'
   expect((await state()).authority).toBeUndefined();
   expect((await run(both(first, later), { yes: true, clusterName: 'local' })).added).toEqual(['worker1']);
   expect((await state()).authority).toBeDefined();
-  // One that has lost its disk is not new.
+  // A node that has lost its disk doesn't count as new.
   await using again = await LoneAgent.start({}, 'worker1');
   expect((await run(both(first, again))).added).toEqual(['worker1']);
 }, 30_000);
 
-test('a new CA for all agents: access files of before are worth nothing, stores stay; also when it was interrupted', async () => {
+test('replace-ca invalidates old access files and keeps the stores, also after an interrupted attempt', async () => {
   await using first = await (await LoneAgent.start({}, 'cp1')).enrol();
   await using second = await LoneAgent.start({}, 'cp2');
   const reach = both(first, second);
@@ -102,7 +102,7 @@ test('a new CA for all agents: access files of before are worth nothing, stores 
   const network = await plugin([...replace, '--access', old]);
   expect(network).toMatchObject({ code: 5, stderr: expect.stringContaining('nothing was touched') as unknown });
 
-  // As it is left behind by one that was interrupted after the first node.
+  // Simulate a replacement that was interrupted after the first node.
   const replaces = readCertificate(first.authority.certificate).fingerprint;
   const json = { ...makeAuthority({ clusterName: 'local' }), register: emptyRegister, replaces };
   const half = { target: accessPath.authority, schema: accessState, send: { method: 'PUT', json } as const };
@@ -122,7 +122,7 @@ test('a new CA for all agents: access files of before are worth nothing, stores 
   expect(certificates.map(({ status }) => status)).toEqual(['good', 'revoked']);
 }, 60_000);
 
-describe('after a start', () => {
+describe('an agent that missed a revocation', () => {
   let [first, second]: LoneAgent[] = [];
   let thief: Person;
   beforeAll(async () => {
@@ -139,7 +139,7 @@ describe('after a start', () => {
     await first?.[Symbol.asyncDispose]();
     await second?.[Symbol.asyncDispose]();
   });
-  /** The first one, with what it had on its disk. */
+  /** Restarts the first agent with its old state. */
   const again = () => {
     if (first === undefined) throw new Error('it was never there');
     const state = join(first.directory, 'state');
@@ -151,7 +151,7 @@ describe('after a start', () => {
     return await session.get(target, schema, { timeoutMs: 5_000, ...(send === undefined ? {} : { send }) });
   };
 
-  test('alone, an agent serves when it has asked the others, but says that it may accept revoked access files, and issues none to their owners', async () => {
+  test('serves without its peers, but warns about missed revocations and issues no certificates', async () => {
     second?.process.kill('SIGSTOP');
     await using alone = await again();
     const problem = { reason: 'revocations-unknown', node: 'cp1' };
@@ -162,11 +162,11 @@ describe('after a start', () => {
     await expect(asked).rejects.toMatchObject(problem);
   }, 30_000);
 
-  test('it refuses them as soon as another agent has answered', async () => {
+  test('refuses the revoked access file as soon as a peer responds', async () => {
     second?.process.kill('SIGCONT');
     await using back = await again();
     const state = () => askAny(back.reach, { target: accessPath.state, schema: accessState }, signal());
-    // On a busy machine the other one may not answer in time at first.
+    // On a busy machine the peer's first response may time out.
     while ((await state()).problem !== undefined) await sleep(100);
     await expect(ask(accessPath.state, accessState)).rejects.toMatchObject({ reason: 'access-refused' });
   }, 30_000);

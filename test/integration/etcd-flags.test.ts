@@ -7,7 +7,10 @@ import { etcdContainer, parseManifest } from '../../agent/host/static-pod/static
 import { directoryOfEtcd } from '../lab/etcd-packages.ts';
 import { etcdVersions } from '../lab/where.ts';
 
-/** What the editing of manifests takes etcd to do, asked of etcd itself. It ends soon: a member of another name is not in its own initial cluster. */
+/**
+ * Checks the manifest editor's assumptions against real etcd. Each run exits quickly, because the member's name is not
+ * in its initial cluster.
+ */
 describe.each(etcdVersions)('etcd %s', (version) => {
   const run = async (words: readonly string[], environment: Readonly<Record<string, string>> = {}) => {
     const work = mkdtempSync('/tmp/kef-');
@@ -21,7 +24,7 @@ describe.each(etcdVersions)('etcd %s', (version) => {
   };
   const complaint = /couldn't find local name|conflicting environment variable/;
 
-  test('does not start with flag and variable both, be the variable empty', async () => {
+  test('refuses to start with both a flag and its variable, even an empty one', async () => {
     for (const value of ['b=http://127.0.0.1:1', '']) {
       const { said, code } = await run(['--initial-cluster=c=http://127.0.0.1:1'], { ETCD_INITIAL_CLUSTER: value });
       expect(said).toMatch(/conflicting environment variable/);
@@ -29,12 +32,12 @@ describe.each(etcdVersions)('etcd %s', (version) => {
     }
   });
 
-  test('starts with neither: it goes on to its name, which is wrong here', async () => {
+  test('gets as far as checking its name when there is no conflict', async () => {
     const { said } = await run(['--initial-cluster=c=http://127.0.0.1:1', '--name=a']);
     expect(complaint.exec(said)?.[0]).toBe("couldn't find local name");
   });
 
-  test('takes the last of several flags, one dash for two, and a variable as edited', async () => {
+  test('uses the edited value with repeated flags, single-dash flags and variables', async () => {
     const wrong = 'c=http://127.0.0.1:1';
     const pod = (container: object) =>
       JSON.stringify({
@@ -55,7 +58,7 @@ describe.each(etcdVersions)('etcd %s', (version) => {
     }
   });
 
-  test('hears no flag beside a configuration file', async () => {
+  test('ignores flags when it has a configuration file', async () => {
     const folder = mkdtempSync('/tmp/kef-');
     const file = join(folder, 'etcd.yaml');
     writeFileSync(file, `name: of-the-file\ninitial-cluster: c=http://127.0.0.1:1\ndata-dir: ${folder}/data\n`);

@@ -18,7 +18,7 @@ import type { LocalCluster } from '../local/local-cluster.ts';
 import { runPlugin } from '../local/run-plugin.ts';
 import { expectInTime } from '../local/time-limits.ts';
 
-/** The ways in which an API server can be no help, and the real plugin going around it to real agents, or not. */
+/** Tests which API server failures make the real plugin fall back to direct connections to real agents. */
 let work: string;
 let home: string;
 let cluster: LocalCluster;
@@ -39,7 +39,7 @@ const authority = makeAuthority({ clusterName: 'kubernetes' });
 const caFingerprint = createHash('sha256').update(authority.certificate.replace(/\s/g, '')).digest('hex');
 const servers: Server[] = [];
 
-/** A kubeconfig for an API server at `port`, and an access file that stands in for it. */
+/** Writes a kubeconfig for an API server at `port`, and an access file for the same server. */
 async function situation(port: number, options: { fingerprint?: string; user?: object } = {}): Promise<string> {
   const url = `https://127.0.0.1:${port}`;
   const kubeconfig = join(work, `kubeconfig-${port}`);
@@ -87,7 +87,7 @@ test.each<[string, () => Promise<number>]>([
   ['it cannot serve', () => listening(answering(503, 'service unavailable'))],
   ['it gave up waiting', () => listening(answering(504, 'context deadline exceeded'))],
 ])(
-  '%s: gone around within 3 s, and said',
+  'falls back within 3 s and says so when %s',
   async (_, start) => {
     const port = await start();
     const ran = await status(await situation(port));
@@ -108,7 +108,7 @@ test.each<[string, () => Server, string]>([
   ["it is another kubeadm's of years ago", () => answering(200, '', withoutIdentifier()), 'api-certificate'],
   ['its certificate is not good yet', () => answering(200, '', shown(authority, 48 * 3_600_000)), 'api-certificate'],
 ])(
-  '%s: not gone around',
+  'does not fall back when %s',
   async (_, make, reason) => {
     const ran = await status(await situation(await listening(make())));
     expect(ran.stderr).toContain(`reason  ${reason}`);
@@ -118,7 +118,7 @@ test.each<[string, () => Server, string]>([
   20_000,
 );
 
-test('an access file for the same address and another authority is not taken, and that is said', async () => {
+test('ignores an access file for the same address but another CA, and suggests access save', async () => {
   const ran = await status(await situation(await freePort(), { fingerprint: '0'.repeat(64) }));
   expect(ran.stderr).toContain('kubectl etcd access save');
   expect(ran.stderr).not.toContain('reaching the agents directly');
@@ -131,7 +131,7 @@ test.each<[string, (file: string, text: string) => void, RegExp]>([
   ['it has expired', (file, text) => changed(file, text, alien(-1_000)), /local\.json has expired/],
   ['it is of an installation that is no more', (file, text) => changed(file, text, alien(60_000)), /agent-untrusted/],
 ])(
-  'the access file cannot be used, for %s: that is named',
+  'explains that the access file is unusable because %s',
   async (_, spoil, said) => {
     const kubeconfig = await situation(await freePort());
     const file = join(home, '.kube/kubectl-etcd/local.json');
@@ -144,18 +144,18 @@ test.each<[string, (file: string, text: string) => void, RegExp]>([
   20_000,
 );
 
-test('it answers, and its etcd does not: that is said, and it is gone around', async () => {
+test('falls back and says so when the API server responds but its etcd does not', async () => {
   const ran = await status(await situation(await listening(answering(500, 'etcdserver: request timed out'))));
   expect(ran.stderr).toContain('answers, but its etcd does not; reaching the agents directly');
   expectCode(ran, 0);
 }, 20_000);
 
-describe('a login that the kubeconfig asks for', () => {
+describe('a credential plugin in the kubeconfig', () => {
   const exec = (command: string) => ({
     exec: { apiVersion: 'client.authentication.k8s.io/v1', command, interactiveMode: 'Never' },
   });
 
-  test('takes longer than the patience for a silent API server: waited for, once, and then it answers', async () => {
+  test('runs once and may take longer than the API server timeout', async () => {
     const login = join(work, 'login.sh');
     const credential = {
       apiVersion: 'client.authentication.k8s.io/v1',
@@ -171,7 +171,7 @@ describe('a login that the kubeconfig asks for', () => {
     expect(readFileSync(join(work, 'logins'), 'utf8')).toBe('x\n');
   }, 20_000);
 
-  test('fails: that is said, and is no silence', async () => {
+  test('reports a failed login instead of falling back', async () => {
     const ran = await status(await situation(await freePort(), { user: exec('/bin/false') }));
     expectCode(ran, 1);
     expect(ran.stderr).toContain('reason  no-credentials');
@@ -180,14 +180,14 @@ describe('a login that the kubeconfig asks for', () => {
   }, 20_000);
 });
 
-/** What an API server shows; it begins a day before `afterMs` from now. */
+/** Issues an API server certificate whose validity starts one day before now + `afterMs`. */
 function shown(of: Credentials, afterMs = 0): Credentials {
   const { key, publicKey } = newKeys();
   const options = { authority: of, publicKey, role: 'agent', name: 'api', dnsName: 'api' } as const;
   return { key, certificate: issueCertificate({ ...options, nowMs: Date.now() + afterMs }).certificate };
 }
 
-/** Of an authority with the same name and another key, and nothing in the certificate says by which it was signed. */
+/** Issues a certificate without an authority key identifier, from a CA with the same name but a different key. */
 function withoutIdentifier(): Credentials {
   const { key, certificate } = makeAuthority({ clusterName: 'kubernetes' });
   const file = (name: string, text: string) => {
@@ -214,7 +214,7 @@ function changed(file: string, text: string, change: object): void {
   writeFileSync(file, JSON.stringify({ ...(JSON.parse(text) as object), ...change }));
 }
 
-/** Shakes hands, and then says nothing. */
+/** A server that completes the TLS handshake but never responds. */
 function silent(): Server {
   const { key, publicKey } = newKeys();
   const { certificate } = issueCertificate({ authority, publicKey, role: 'agent', name: 'api', dnsName: 'api' });

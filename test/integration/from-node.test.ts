@@ -26,7 +26,10 @@ import { besidesWaits, onlyWaits } from '../local/only-waits.ts';
 import { runPlugin } from '../local/run-plugin.ts';
 import { expectInTime } from '../local/time-limits.ts';
 
-/** Root on a node, with no kubeconfig and no access file: the real plugin, the node's real agent on its socket, and the others over mutual TLS. */
+/**
+ * Runs the real plugin as root on a node, with no kubeconfig or access file. It reaches the local agent over its socket
+ * and the others over mutual TLS.
+ */
 let work: string;
 let home: string;
 let cluster: LocalCluster;
@@ -38,7 +41,7 @@ beforeAll(async () => {
   mkdirSync(home);
   const etcdDirectory = await directoryOfEtcd();
   cluster = await startLocalCluster({ directory: join(work, 'c'), etcdDirectory, tls: true });
-  // As install has left it, with the API server whose place the agents take.
+  // Record the cluster's API server, as install does.
   const signal = AbortSignal.timeout(10_000);
   const reach = await reachByAccessFile(cluster.socketAccessFile, signal);
   await enrol({ reach, clusterName: 'prod', apiServer, signal });
@@ -60,20 +63,20 @@ const plugin = (argv: readonly string[], environment: NodeJS.ProcessEnv = onNode
   runPlugin(argv, { environment, cwd: work });
 const said = 'No kubeconfig here; reaching the agents from this node, n2 (3 nodes)\n';
 
-describe('with nothing else at hand', () => {
-  test('status of the whole cluster, logs of another node, a snapshot from a third; said in one line', async () => {
+describe('without a kubeconfig or access file', () => {
+  test('runs status, logs and snapshot save across the cluster, and says how it connected', async () => {
     const status = await plugin(['status']);
     expect(status).toMatchObject({ code: 0, stderr: besidesWaits(said) });
     expect(status.stdout.split('\n')[0]).toBe('CLUSTER prod   MEMBERS 3 of 3 healthy   QUORUM 2, may lose 1');
     expect((await plugin(['logs', 'n1', '--tail', '1'])).stdout).not.toBe('');
     expect(await plugin(['snapshot', 'save', 's.db', '--from', 'n3'])).toMatchObject({ code: 0 });
     expectCode(await plugin(['snapshot', 'verify', 's.db']), 0);
-    // Nothing was issued that anybody would have to know of.
+    // No extra certificate was registered.
     const list = await plugin(['access', 'list', '-o', 'json']);
     expect((JSON.parse(list.stdout) as { certificates: unknown[] }).certificates).toHaveLength(1);
   }, 30_000);
 
-  test('all laptops are gone: an access file that stands in for the API server of the cluster', async () => {
+  test("issues a new access file that covers the cluster's API server", async () => {
     const saved = await plugin(['access', 'save', 'new.json', '--name', 'anna@laptop']);
     expect(saved).toMatchObject({ code: 0 });
     const file = join(work, 'new.json');
@@ -87,7 +90,7 @@ describe('with nothing else at hand', () => {
     expectCode(await plugin(['status', '--access', file]), 1);
   }, 30_000);
 
-  test('two of three are gone: what is left says so, and is saved', async () => {
+  test('reports lost quorum and saves the survivor when two of three nodes are down', async () => {
     for (const name of ['n1', 'n3']) {
       await cluster.killAgent(name);
       await cluster.killEtcd(name);
@@ -104,7 +107,7 @@ describe('with nothing else at hand', () => {
     }
   }, 40_000);
 
-  test('the socket named as the way', async () => {
+  test("accepts the agent's socket as --access", async () => {
     const { socketPath } = cluster.member('n1');
     expect(await plugin(['status', '--access', socketPath])).toMatchObject({ code: 0, stderr: onlyWaits });
   });
@@ -115,14 +118,14 @@ describe('with nothing else at hand', () => {
       expect(ran).toMatchObject({ code: 2, stdout: '' });
       expect(ran.stderr).toContain(`${command} needs the API server`);
     }
-    // This node alone would get the new one.
+    // Only this node would get the new CA.
     const ran = await plugin(['access', 'replace-ca', '--yes', '--cluster-name', 'prod']);
     expect(ran).toMatchObject({ code: 5, stdout: '' });
     expect(ran.stderr).toContain('the CA can only be replaced through the API server');
     expect(await plugin(['status'])).toMatchObject({ code: 0 });
   });
 
-  test('who is not root reads that root can', async () => {
+  test('tells a non-root user to use sudo', async () => {
     const shut = join(work, 'shut');
     mkdirSync(shut);
     chmodSync(shut, 0o700);
@@ -133,14 +136,14 @@ describe('with nothing else at hand', () => {
     expect(ran.stderr).toMatch(/there is no kubeconfig[^]*only root can use[^]*sudo kubectl-etcd/);
   });
 
-  test('a node without an agent reads as a machine like any other', async () => {
+  test('treats a node without an agent like any other machine', async () => {
     const ran = await plugin(['status', '-v'], onNode('n2', { KUBECTL_ETCD_SOCKET: join(work, 'none.sock') }));
     expectCode(ran, 2);
     expect(ran.stderr).toContain('reason  no-kubeconfig');
     expect(ran.stderr).not.toContain('this node');
   });
 
-  test('elsewhere: the access file in its usual place is the way, and of two clusters neither', async () => {
+  test('off the nodes, uses the access file in the default directory, unless there are several', async () => {
     const alone = (...argv: string[]) => plugin(argv, onNode('n2', { KUBECTL_ETCD_SOCKET: join(work, 'none.sock') }));
     const usual = join(home, '.kube/kubectl-etcd');
     expect((await alone('status')).stderr).toContain(`or an access file in ${usual}: kubectl etcd access save`);
@@ -159,7 +162,7 @@ describe('with nothing else at hand', () => {
     expect(several.stderr).toContain(`--access ${usual}/local.json, --access ${usual}/other.json`);
   });
 
-  test('a node whose agent is dead says where to look', async () => {
+  test('suggests systemctl status when the local agent is dead', async () => {
     await cluster.killAgent('n2');
     expect(existsSync(cluster.member('n2').socketPath)).toBe(true);
     const ran = await plugin(['status', '-v']);
@@ -168,18 +171,18 @@ describe('with nothing else at hand', () => {
     expect(ran.stderr).toContain('systemctl status kubectl-etcd-agent');
   });
 
-  test('a node that is not enrolled has itself', async () => {
+  test('reaches only the local node if it is not enrolled', async () => {
     await using agent = await LoneAgent.start({}, 'cp9');
     const ran = await plugin(['status'], onNode('n2', { KUBECTL_ETCD_SOCKET: join(agent.directory, 'agent.sock') }));
     expect(ran.stderr).toContain('from this node, cp9 (only this node: it is not enrolled)');
   });
 });
 
-describe('with a kubeconfig whose API server is silent', () => {
+describe('with a kubeconfig whose API server is down', () => {
   test.each<[string, () => { server: string; certificate: string }]>([
     ['the one that the agents know', () => ({ server: apiServer.url, certificate: api })],
     ['one on this very node, as kubeadm writes it', () => ({ server: 'https://127.0.0.1:1', certificate: api })],
-  ])('%s: through the node', async (_, of) => {
+  ])('uses the local agent if the server is %s', async (_, of) => {
     const { server, certificate } = of();
     const ran = await plugin(['status'], onNode('n2', { KUBECONFIG: kubeconfig(server, certificate) }));
     expect(ran).toMatchObject({
@@ -188,7 +191,7 @@ describe('with a kubeconfig whose API server is silent', () => {
     });
   });
 
-  test('and an access file of an earlier installation: through the node, which can issue a new one', async () => {
+  test('uses the local agent if the access file is from an earlier installation, and can issue a new one', async () => {
     const access = JSON.parse(readFileSync(cluster.accessFile, 'utf8')) as NetworkAccess;
     const earlier = makeAuthority({ clusterName: 'prod' });
     const stale = { ...access, authority: earlier.certificate, cluster: { name: 'prod', apiServers: [apiServer] } };
@@ -204,7 +207,7 @@ describe('with a kubeconfig whose API server is silent', () => {
   test.each<[string, () => { server: string; certificate: string }]>([
     ['of another cluster', () => ({ server: 'https://127.0.0.1:1', certificate: other })],
     ['elsewhere, of the same authority', () => ({ server: 'https://127.9.9.9:1', certificate: api })],
-  ])('%s: never the cluster of this node, and how to say that it is meant', async (_, of) => {
+  ])('does not use the local agent if the server is %s, but suggests --access', async (_, of) => {
     const { server, certificate } = of();
     const ran = await plugin(['status'], onNode('n2', { KUBECONFIG: kubeconfig(server, certificate) }));
     expect(ran).toMatchObject({ code: 1, stdout: '' });

@@ -1,4 +1,4 @@
-/** Whoever asks an agent may be gone at any moment: a closed laptop, Ctrl-C, a killed script. It must cost the agent nothing. */
+/** A client may vanish at any moment: a closed laptop, Ctrl-C, a killed script. The agent must survive that. */
 import { afterAll, beforeAll, describe, expect, test } from '@jest/globals';
 import { mkdtempSync, rmSync } from 'node:fs';
 import { join } from 'node:path';
@@ -11,13 +11,16 @@ import { runPlugin } from '../local/run-plugin.ts';
 import type { RunOptions } from '../local/run-plugin.ts';
 
 const members = ['n1', 'n2', 'n3'];
-/** From before the first connection to after the last answer. */
+/** Kill times that span from before the first connection to after the last response. */
 const momentsMs = Array.from({ length: 12 }, (_, at) => 80 + 40 * at);
 
-/** More than is read as etcd sends it, and more than all windows on the way hold. */
+/**
+ * Large enough that the agent reads the database file instead of etcd's stream, and larger than all flow-control
+ * windows on the way.
+ */
 const databaseBytes = 12e6;
 
-describe('killed at any moment, every agent lives on', () => {
+describe('the agents survive a plugin killed at any moment', () => {
   let work: string;
   let cluster: LocalCluster;
   beforeAll(async () => {

@@ -1,4 +1,7 @@
-/** A database file that is read while a real etcd writes over whatever no transaction needs, on each etcd that Debian carries. */
+/**
+ * Reads a database file while a real etcd overwrites every page that no transaction needs, for each etcd version in
+ * Debian.
+ */
 import { afterAll, afterEach, beforeAll, beforeEach, expect, test } from '@jest/globals';
 import { execFile } from 'node:child_process';
 import { copyFileSync, mkdtempSync, rmSync, statSync, writeFileSync } from 'node:fs';
@@ -18,7 +21,7 @@ import type { LocalCluster, LocalMember } from '../local/local-cluster.ts';
 import { describeEach } from '../local/tier.ts';
 
 const databaseBytes = 24e6;
-/** The reader takes so long for all: etcd commits ten times a second. */
+/** Total duration of the slow read. etcd commits ten times per second. */
 const slowlyMs = 3_000;
 
 describeEach(etcdVersions, ['3.5'])('etcd %s', (version) => {
@@ -47,7 +50,10 @@ describeEach(etcdVersions, ['3.5'])('etcd %s', (version) => {
 
   const hold = async (path = database) => HeldDatabase.open({ url: member.clientUrl, credentials: {} }, path, signal);
 
-  /** Where a write comes between the transaction and the look at the file, it is not taken: etcd is asked for its own stream then. */
+  /**
+   * Retries, because the file is rejected if a write lands between opening the transaction and checking the file. The
+   * agent would then use etcd's stream.
+   */
   async function holdAmidWrites(): Promise<HeldDatabase> {
     for (let tries = 0; tries < 20; tries += 1) {
       const held = await hold();
@@ -56,7 +62,7 @@ describeEach(etcdVersions, ['3.5'])('etcd %s', (version) => {
     throw new Error('the file was never taken for the one of the transaction');
   }
 
-  /** Writes the same keys again and again, and compacts: freed pages are used again at once. */
+  /** Keeps overwriting the same keys and compacting, so that freed pages are reused immediately. */
   function churn(): AsyncDisposable {
     const stop = new AbortController();
     const call = async (method: string, body: object) => {
@@ -81,7 +87,7 @@ describeEach(etcdVersions, ['3.5'])('etcd %s', (version) => {
     };
   }
 
-  /** Takes its time over all pieces, into a file. */
+  /** Slowly writes all pieces to a file. */
   async function keepSlowly(pieces: AsyncIterable<Buffer>): Promise<string> {
     const path = join(work, 'slow.db');
     await using file = await open(path, 'w');
@@ -97,20 +103,20 @@ describeEach(etcdVersions, ['3.5'])('etcd %s', (version) => {
     return await verifySnapshot({ source });
   }
 
-  test('written to all the time, it is read as it was', async () => {
+  test('reads a consistent snapshot under constant writes', async () => {
     await using _ = churn();
     await using held = await holdAmidWrites();
     const { sound, trailer, problems } = await verdictOn(await keepSlowly(held.bytes(signal)));
     expect({ sound, trailer, problems }).toEqual({ sound: true, trailer: 'matches', problems: [] });
   });
 
-  test('with no transaction held, the same reading gives a damaged file', async () => {
+  test('the same read without a held transaction gives a damaged file', async () => {
     await using _ = churn();
     const { sound } = await verdictOn(await keepSlowly(unheld(database)));
     expect(sound).toBe(false);
   });
 
-  test('a defragmentation waits, and puts another file in its place', async () => {
+  test('reads a consistent snapshot while a defragmentation waits', async () => {
     await using held = await hold();
     if (held === undefined) throw new Error('the file was not taken for the one of the transaction');
     const etcdctl = promisify(execFile)(
@@ -124,7 +130,7 @@ describeEach(etcdVersions, ['3.5'])('etcd %s', (version) => {
     await etcdctl;
   });
 
-  test('etcd dies meanwhile: nobody can vouch for what is read, and the reader hears of it before the end', async () => {
+  test('fails early if etcd dies during the read', async () => {
     await using held = await hold();
     if (held === undefined) throw new Error('the file was not taken for the one of the transaction');
     const reading = keepSlowly(held.bytes(signal));
@@ -138,7 +144,7 @@ describeEach(etcdVersions, ['3.5'])('etcd %s', (version) => {
     ['an older copy', () => copyFileSync(database, join(work, 'other'))],
     ['no database', () => writeFileSync(join(work, 'other'), Buffer.alloc(1e6))],
     ['not there', () => rmSync(join(work, 'other'), { force: true })],
-  ])('another file is not taken for it: %s', async (_, make) => {
+  ])('rejects a file that is %s', async (_, make) => {
     make();
     await fetch(`${member.clientUrl}/v3/kv/put`, { method: 'POST', body: JSON.stringify({ key: 'YQ==' }) });
     expect(await hold(join(work, 'other'))).toBeUndefined();
@@ -146,7 +152,7 @@ describeEach(etcdVersions, ['3.5'])('etcd %s', (version) => {
 });
 
 async function* unheld(path: string): AsyncGenerator<Buffer, void, undefined> {
-  // Both metas first, as etcd sends them; the rest as it is when its turn comes.
+  // Read both meta pages first, as etcd sends them, and each later piece in whatever state it has by then.
   const pieceBytes = 256 * 1024;
   const { length } = await readFile(path);
   await using file = await open(path);

@@ -1,4 +1,4 @@
-/** Snapshots and credentials in the forms that people have them, given to the built program. */
+/** Gives the built plugin snapshots and credentials in the various formats that users have. */
 import { afterAll, beforeAll, describe, expect, test } from '@jest/globals';
 import { execFileSync } from 'node:child_process';
 import { mkdirSync, mkdtempSync, readdirSync, rmSync, writeFileSync } from 'node:fs';
@@ -59,7 +59,7 @@ describe('snapshots', () => {
   });
 
   test.each(['data', 'data/member/', 'data/member/snap', 'data/member/snap/db', 'member.tar.gz'])(
-    'reads %s, and says what its log has beyond the database',
+    'reads %s and reports the log entries that its database lacks',
     async (given) => {
       const { stdout, stderr } = done(await plugin('snapshot', 'keys', given));
       expect(stdout).toContain('/early');
@@ -93,7 +93,7 @@ describe('snapshots', () => {
     expect(done(await plugin('drill', 'data')).stdout).toContain('data/member/snap/db');
   });
 
-  test('restore asks at the terminal when standard input is the snapshot', async () => {
+  test('restore prompts at the terminal when standard input is the snapshot', async () => {
     const types = [{ when: /Type the name of the cluster/, type: 'another\n' }];
     const ran = await runAtTerminal(['restore', '-'], { environment: environment(), cwd: work, types, piped: 's.db' });
     expect(ran).toMatchObject({ code: 5, screen: expect.stringContaining('not "another"') as unknown });

@@ -108,7 +108,7 @@ describe('put and del', () => {
       done(await undo());
       expect(await stored(key)).toEqual(before);
 
-      // The first release saved the value decrypted, under such a name.
+      // The first release saved the decrypted value under a name like this.
       write(`registry-${resource}-default-db.7.value`, plain);
       await change('put', key, '--file', `registry-${resource}-default-db.7.value`, '--allow-dangerous');
       expect(await kubernetes.etcdctl('get', key)).not.toContain('hunter2');
@@ -151,7 +151,7 @@ describe('put and del', () => {
     expect(expectCode(await plugin('put', '/a\ufffd', 'bar', ...yes), 2).stderr).toContain('--hex');
   });
 
-  test.concurrent('put takes what kubectl prints, but not with a mistake in it', async () => {
+  test.concurrent("put accepts kubectl's output, but rejects a field of the wrong type", async () => {
     await kubernetes.kubectl('create', 'deployment', 'cart', '--image=example.com/cart', '--replicas=3');
     const printed = await kubernetes.kubectl('get', 'deploy/cart', '-o', 'json', '--show-managed-fields');
     write('wrong.json', printed.replace('"replicas": 3', '"replicas": "4"'));

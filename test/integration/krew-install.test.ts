@@ -1,4 +1,4 @@
-/** What krew does with the archive, on a machine with neither a checkout nor a Node. */
+/** Installs the archive as krew does, on a machine without a checkout or Node. */
 import { execFile } from 'node:child_process';
 import { cp, mkdir, mkdtemp, readdir, readFile, rename, rm, symlink, writeFile } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
@@ -38,13 +38,13 @@ beforeAll(async () => {
   });
   await rm(dist, { recursive: true });
 
-  // As krew: unpack, copy the files that the manifest names, link its bin under the plugin's name.
+  // Like krew: unpack, copy the files listed in the manifest, and link its bin under the plugin's name.
   const { spec } = v.parse(manifest, parse(await readFile(join(root, 'krew/etcd.yaml'), 'utf8')));
   const [platform] = spec.platforms;
   if (platform === undefined) throw new Error('krew/etcd.yaml names no platform');
   await mkdir(unpacked);
   await extract({ file, cwd: unpacked });
-  // krew takes patterns, as Go's filepath.Glob has them.
+  // krew accepts patterns in the syntax of Go's filepath.Glob.
   const names = await readdir(unpacked);
   const taken = platform.files.flatMap(({ from }) => names.filter((name) => matchesGlob(name, from)));
   expect(taken.sort()).toEqual(names.sort());
@@ -75,7 +75,7 @@ test('the plugin runs with nothing but its own directory and the link on PATH', 
   });
 });
 
-test('it runs on its own Node, though an old one is on PATH', async () => {
+test('uses its bundled Node even if an old one is on PATH', async () => {
   await writeFile(join(bin, 'node'), '#!/bin/sh\necho v18.19.0\n', { mode: 0o755 });
   expect(await start(join(bin, 'kubectl-etcd'))).toMatchObject({
     code: 0,
@@ -83,7 +83,7 @@ test('it runs on its own Node, though an old one is on PATH', async () => {
   });
 });
 
-test('without its own Node it refuses the old one in a sentence', async () => {
+test('without its bundled Node, refuses an old one with a clear message', async () => {
   await rm(join(directory, 'store/etcd/v0/program/node'));
   expect(await start(join(bin, 'kubectl-etcd'))).toMatchObject({
     code: 1,

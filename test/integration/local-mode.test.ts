@@ -24,7 +24,7 @@ import { expectInTime } from '../local/time-limits.ts';
 import { expectCode } from '../local/expect-code.ts';
 import { describeEach } from '../local/tier.ts';
 
-/** Real etcd, real agents, the real plugin; every case on each etcd that Debian carries. */
+/** Runs each case with real etcd, real agents and the real plugin, for each etcd version in Debian. */
 describeEach(etcdVersions, ['3.4', '3.5'])('etcd %s, three members', (version) => {
   let work: string;
   let etcdDirectory: string;
@@ -60,7 +60,7 @@ describeEach(etcdVersions, ['3.4', '3.5'])('etcd %s, three members', (version) =
     rmSync(work, { recursive: true, force: true });
   });
 
-  test('status: three healthy members, one leader, may lose one', async () => {
+  test('status shows three healthy members, one leader and a tolerance of one failure', async () => {
     const { code, document, stderr } = await status();
     expect(stderr).toBe('');
     expect(code).toBe(0);
@@ -78,7 +78,7 @@ describeEach(etcdVersions, ['3.4', '3.5'])('etcd %s, three members', (version) =
     expect((await plugin(['status', '-o', 'name'])).stdout).toBe('member/n1\nmember/n2\nmember/n3\n');
   });
 
-  test('save: a plain etcd snapshot from a follower, 0600, with its manifest, that etcd restores', async () => {
+  test('save writes a standard snapshot and manifest from a follower, with mode 0600, that etcd can restore', async () => {
     const ran = await plugin(['snapshot', 'save', 's.db']);
     expectCode(ran, 0);
     const file = join(work, 's.db');
@@ -105,7 +105,7 @@ describeEach(etcdVersions, ['3.4', '3.5'])('etcd %s, three members', (version) =
     expectCode(await plugin(['snapshot', 'verify', 's.db']), 0);
   });
 
-  test('save: holds every write acknowledged before it began, under a load of writes', async () => {
+  test('save includes every write acknowledged before it began', async () => {
     for (let round = 0; round < 5; round += 1) {
       const put = JSON.parse(etcdctl('put', '/registry/acknowledged', String(round), '-w', 'json')) as {
         header: { revision: number };
@@ -118,7 +118,7 @@ describeEach(etcdVersions, ['3.4', '3.5'])('etcd %s, three members', (version) =
     }
   }, 30_000);
 
-  test('save: an existing file is not overwritten without --force; a missing directory is said; nothing is left', async () => {
+  test('save refuses an existing file without --force and a missing directory, and leaves no .part file', async () => {
     writeFileSync(join(work, 'mine.db'), 'mine');
     const refused = await plugin(['snapshot', 'save', 'mine.db']);
     expect(refused).toMatchObject({ code: 5, stdout: '' });
@@ -132,7 +132,7 @@ describeEach(etcdVersions, ['3.4', '3.5'])('etcd %s, three members', (version) =
     expect(readdirSync(work).filter((name) => name.includes('.part'))).toEqual([]);
   });
 
-  test('verify: says what is wrong with an altered, a truncated and a foreign file', async () => {
+  test('verify explains what is wrong with an altered, truncated or foreign file', async () => {
     await plugin(['snapshot', 'save', 'good.db']);
     const good = readFileSync(join(work, 'good.db'));
     const altered = Buffer.from(good);
@@ -148,7 +148,7 @@ describeEach(etcdVersions, ['3.4', '3.5'])('etcd %s, three members', (version) =
       expectCode(ran, 1);
       expect(ran.stdout).toContain(words);
     }
-    // What other tools leave is unpacked, and cannot be judged where that does not go.
+    // Compressed files are unpacked first. If that fails, there is no verdict.
     writeFileSync(join(work, 'gzip.db'), Buffer.from('1f8b0800000000000003', 'hex'));
     const cut = await plugin(['snapshot', 'verify', 'gzip.db']);
     expect({ code: cut.code, stdout: cut.stdout }).toEqual({ code: 1, stdout: '' });
@@ -161,7 +161,7 @@ describeEach(etcdVersions, ['3.4', '3.5'])('etcd %s, three members', (version) =
     expect((await plugin(['snapshot', 'verify', 'other.db'])).stdout).toContain('revision 7');
   });
 
-  test("logs: etcd's own, the last lines, and followed until Ctrl-C", async () => {
+  test('logs prints the whole log, tails it, and follows it until Ctrl-C', async () => {
     const all = await plugin(['logs', 'n1']);
     expectCode(all, 0);
     expect(Buffer.byteLength(all.stdout)).toBe(statSync(join(cluster.member('n1').directory, 'etcd.log')).size);
@@ -174,7 +174,7 @@ describeEach(etcdVersions, ['3.4', '3.5'])('etcd %s, three members', (version) =
     expectCode(await plugin(['logs', 'n9']), 2);
   }, 60_000);
 
-  test('version: plugin, agents and etcd', async () => {
+  test('version shows the plugin, agent and etcd versions', async () => {
     const ran = await plugin(['version', '-o', 'json']);
     expectCode(ran, 0);
     const { plugin: own, nodes } = JSON.parse(ran.stdout) as {
@@ -185,8 +185,8 @@ describeEach(etcdVersions, ['3.4', '3.5'])('etcd %s, three members', (version) =
     expect(nodes.map(({ etcd }) => etcd)).toEqual([exactVersion, exactVersion, exactVersion]);
   });
 
-  test('Ctrl-C in the middle of a save: exit code 130, nothing half-written', async () => {
-    // etcd stands still, so that the save is under way when the signal comes, however quick the machine is.
+  test('Ctrl-C during a save exits 130 and leaves no partial file', async () => {
+    // Freeze etcd, so that the save is still running when the signal arrives, however fast the machine is.
     const stopped = cluster.members.map(({ etcd }) => etcd);
     stopped.forEach((etcd) => etcd.kill('SIGSTOP'));
     try {
@@ -201,12 +201,12 @@ describeEach(etcdVersions, ['3.4', '3.5'])('etcd %s, three members', (version) =
     }
   });
 
-  test('a reader of results that goes away is no error', async () => {
+  test('exits 0 when the reader of its output closes the pipe', async () => {
     const ran = await plugin(['logs', 'n1', '-f'], {
       meanwhile: (child) =>
         child.stdout?.once('data', () => {
           child.stdout?.destroy();
-          // A pipe tells that nobody reads any more when something is written to it: each snapshot is a few lines of log.
+          // A closed pipe is only noticed on the next write, and each snapshot adds a few log lines.
           void plugin(['snapshot', 'save', 'lines-1.db', '--from', 'n1']).then(() =>
             plugin(['snapshot', 'save', 'lines-2.db', '--from', 'n1']),
           );
@@ -216,7 +216,7 @@ describeEach(etcdVersions, ['3.4', '3.5'])('etcd %s, three members', (version) =
     expect(ran.stderr).toBe('');
   });
 
-  test('a disk that is full: a sentence, exit code 5 or 1, nothing left', async () => {
+  test('reports a full disk with exit code 5 and leaves nothing', async () => {
     const small = join(work, 'small');
     mkdirSync(small);
     execFileSync('mount', ['-t', 'tmpfs', '-o', 'size=16k', 'tmpfs', small]);
@@ -230,7 +230,7 @@ describeEach(etcdVersions, ['3.4', '3.5'])('etcd %s, three members', (version) =
     }
   });
 
-  test('an agent that is killed: said with its node, the others shown; saving from there fails and leaves nothing', async () => {
+  test('with one agent killed, status still shows all members, and a save from that node fails cleanly', async () => {
     await cluster.killAgent('n2');
     const { code, document } = await status();
     expect(code).toBe(0);
@@ -243,9 +243,9 @@ describeEach(etcdVersions, ['3.4', '3.5'])('etcd %s, three members', (version) =
     expectCode(await plugin(['snapshot', 'save', 'n2.db', '--from', 'n2']), 0);
   });
 
-  test('one member dead: degraded, within 3 s; two: quorum lost, and a snapshot from the survivor all the same', async () => {
+  test('status reports degraded with one member dead and lost quorum with two, and save still works', async () => {
     await cluster.killEtcd('n3');
-    // It may have been the leader: the others elect a new one.
+    // n3 may have been the leader, so wait for an election.
     await cluster.untilHealthy('n1', 'n2');
     const degraded = await status();
     expectCode(degraded, 3);
@@ -282,8 +282,9 @@ describeEach(etcdVersions, ['3.4', '3.5'])('etcd %s, three members', (version) =
     expectCode(await status(), 0);
   }, 60_000);
 
-  test('etcd killed in mid-snapshot: a clear error, no file under the final name', async () => {
-    // Bytes that do not shrink, and more of them than all windows on the way hold: with the plugin stopped, etcd cannot be done.
+  test('save fails clearly and leaves no file when etcd is killed midway', async () => {
+    // Write more incompressible data than the flow-control windows hold, so that etcd can't finish while the plugin is
+    // suspended.
     for (let key = 0; key < 20; key += 1)
       etcdctlGiven(randomBytes(900_000).toString('base64'), 'put', `/registry/large/${key}`);
     const ran = await plugin(['snapshot', 'save', 'cut.db', '--from', 'n2'], {

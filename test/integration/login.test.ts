@@ -1,15 +1,15 @@
-/** A kubeconfig whose exec plugin asks a person at a terminal, and which names no certificate authority. */
+/** Tests a kubeconfig that names no CA and whose exec plugin prompts at the terminal. */
 import { expect, test } from '@jest/globals';
 import { mkdirSync, mkdtempSync, rmSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { runAtTerminal } from '../local/run-at-terminal.ts';
 import { SmallApiServer } from '../plugin/connect/kubeconfig/small-api-server.ts';
 
-test('prompts stay on the screen, and are answered there; the authority is one that this machine was taught', async () => {
+test("keeps an exec plugin's prompt on screen, passes on the answer, and trusts the system's CAs", async () => {
   await using server = await SmallApiServer.start();
   const work = mkdtempSync('/tmp/login-');
   const credential = { kind: 'ExecCredential', status: { token: "'$code'" } };
-  // It takes long enough for what is drawn meanwhile to be drawn over it.
+  // The sleep gives a progress display time to draw over the prompt.
   const script = `printf 'Enter the code ' >&2; sleep 1; read code; printf 'Thanks\\n' >&2; echo '${JSON.stringify(credential)}'`;
   const exec = { apiVersion: 'client.authentication.k8s.io/v1', command: 'sh', args: ['-c', script] };
   const config = {
@@ -22,13 +22,13 @@ test('prompts stay on the screen, and are answered there; the authority is one t
   writeFileSync(join(work, '.kube/config'), JSON.stringify(config));
   writeFileSync(join(work, 'ca.crt'), server.authority.certificate);
   const ran = await runAtTerminal(['install'], {
-    // An empty variable is one that is not set.
+    // An empty variable counts as unset.
     environment: { ...process.env, HOME: work, KUBECONFIG: '', SSL_CERT_FILE: join(work, 'ca.crt') },
     cwd: work,
     types: [{ when: /Enter the code /, type: '1234\r' }],
   });
   rmSync(work, { recursive: true, force: true });
-  // Whatever was drawn after the prompt did not go up over it.
+  // Later output did not overwrite the prompt.
   expect(ran.screen).toMatch(/Enter the code 1234\r\nThanks\r\n/);
   expect(ran.screen).toContain('no control-plane');
   expect(new Set(server.asked.flatMap(({ headers }) => headers))).toEqual(new Set(['authorization: Bearer 1234']));

@@ -22,7 +22,7 @@ const confirmed = ['--yes', '--cluster-name', 'local'];
 const foreignAddress = '192.0.2.77';
 
 let work = '';
-/** The data directory of n2: a file system of its own. */
+/** n2's data directory, which is a separate file system. */
 let small = '';
 let etcdDirectory = '';
 let cluster: LocalCluster;
@@ -59,7 +59,7 @@ async function expectRefused(argv: readonly string[], message: RegExp): Promise<
   expect(ran.stderr).toMatch(message);
 }
 
-/** Changes what the member would be started with next; the running one is left alone. */
+/** Changes the flags for the member's next start, without affecting the running process. */
 function reconfigured(name: string, flags: Readonly<Record<string, string>>): Disposable {
   const file = join(cluster.member(name).directory, 'etcd.json');
   const before = readFileSync(file, 'utf8');
@@ -115,7 +115,7 @@ describe('defrag', () => {
     etcdctl(['get', 'still-serves'], '', 'n2');
   });
 
-  test('names an unfinished copy, and so does doctor; without that copy it fits', async () => {
+  test('names an unfinished copy, as does doctor, and succeeds once the copy is deleted', async () => {
     using _ = filledUp(14 * mib);
     const leftover = join(small, 'member/snap/db.tmp.123');
     writeFileSync(leftover, Buffer.alloc(10 * mib));
@@ -193,7 +193,7 @@ test('restore adds up what it needs on one file system', async () => {
   await expectRefused(['restore', 'saved.db', '--dry-run'], /not enough space for the restore[^]*n2[^]*needs 26\d MiB/);
 });
 
-// Last, because it takes the quorum away.
+// Runs last, because it destroys quorum.
 describe('recover', () => {
   beforeAll(async () => {
     await cluster.killEtcd('n2');

@@ -81,7 +81,7 @@ async function scene(namespace: string) {
     patch: (name: string, patch: object) => kubectl('patch', name, '--type=merge', '-p', JSON.stringify(patch)),
     claim: (name: string, spec: object = {}) =>
       object('PersistentVolumeClaim', name, { spec: { ...claimSpec, ...spec } }),
-    /** The controller manager deletes such a folder itself, as a driver would delete a disk. */
+    /** The controller manager deletes this directory itself, as a driver would delete a disk. */
     volume: (persistentVolumeReclaimPolicy: string, name = namespace) => {
       mkdirSync(disk(name));
       const spec = { capacity: { storage: '1Gi' }, accessModes: ['ReadWriteOnce'], storageClassName: namespace };
@@ -100,7 +100,7 @@ async function scene(namespace: string) {
       await until(`pv/${volume}`, '{.status.phase} {.spec.claimRef.uid}', `Bound ${uid}`);
       expect(existsSync(disk(volume))).toBe(true);
     },
-    /** As after the restore of an older backup: no controller sees a deletion coming. */
+    /** Deletes directly in etcd, as restoring an older backup would, so that no controller gets advance notice. */
     lose: (name: string) =>
       kubernetes.etcdctl(
         'del',
@@ -187,7 +187,7 @@ describe('volumes', () => {
     await here.untilBound('other');
   });
 
-  test.concurrent('a volume stays reserved if its claim has got another one', async () => {
+  test.concurrent('a volume stays reserved if its claim is bound to another one', async () => {
     const here = await withBoundClaim('moved', 'Delete');
     await here.lose('pv');
     await here.until('pvc/data', '{.status.phase}', 'Lost');
@@ -198,7 +198,7 @@ describe('volumes', () => {
       expect(expectCode(await here.putBack(name, '--overwrite'), 1).stdout).toContain('has the volume moved-new now');
     await here.until('pv/moved', '{.status.phase}', 'Available');
     await here.untilBound('data', 'moved-new');
-    // The printed advice.
+    // Follow the printed advice.
     await here.kubectl('delete', 'pvc/data');
     done(await here.putBack('pvc/data'));
     await here.untilBound('data');
@@ -282,7 +282,7 @@ describe('other objects', () => {
     ownerReferences: [{ apiVersion: 'example.com/v1', kind: 'Database', name: 'db', uid, controller: true }],
   });
 
-  test.concurrent('a namespace comes back with everything that no controller makes again', async () => {
+  test.concurrent('a namespace comes back with everything that controllers do not recreate', async () => {
     const here = await scene('shop');
     await here.create(database, object('ServiceAccount', 'ci'));
     const token = { annotations: { 'kubernetes.io/service-account.name': 'ci' } };

@@ -45,14 +45,14 @@ afterAll(async () => {
   rmSync(work, { recursive: true, force: true });
 });
 
-test('recover refuses to lose the writes that a backup has, and its advice is accepted', async () => {
+test('recover refuses to lose writes that a backup has, and the commands it suggests work', async () => {
   const { stderr } = expectCode(await plugin('recover', '--dry-run'), 5);
   expect(stderr).toContain(`kubectl etcd restore ${backup} --store disk`);
   done(await plugin('restore', backup, '--store', 'disk', '--dry-run'));
   done(await plugin('recover', '--dry-run', '--ignore-snapshots'));
 });
 
-test('if the store cannot be listed, what the agents remember counts', async () => {
+test("uses the agents' records if the store cannot be listed", async () => {
   renameSync(join(work, 'disk/backups'), join(work, 'disk/away'));
   writeFileSync(join(work, 'disk/backups'), '');
   const { stderr } = expectCode(await plugin('recover', '--dry-run'), 5);
@@ -60,7 +60,7 @@ test('if the store cannot be listed, what the agents remember counts', async () 
   expect(stderr).toContain(backup);
 });
 
-test('a backup that is gone does not stand in the way', async () => {
+test('a deleted backup does not block recover', async () => {
   rmSync(join(work, 'disk/backups'));
   mkdirSync(join(work, 'disk/backups'));
   done(await plugin('recover', '--dry-run'));

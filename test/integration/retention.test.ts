@@ -16,7 +16,10 @@ import type { LocalCluster } from '../local/local-cluster.ts';
 import { runPlugin } from '../local/run-plugin.ts';
 import { snapshotFilesIn } from '../suites/snapshot-files.ts';
 
-/** Real etcd and real agents, with a directory that all have mounted: what is deleted after a backup, and what never is. */
+/**
+ * Tests what retention deletes after a backup and what it never deletes, with real etcd, real agents and a shared
+ * directory.
+ */
 let work: string;
 let cluster: LocalCluster;
 let reach: Reach;
@@ -54,11 +57,11 @@ describe('a backup that holds far less than the one before', () => {
     return done;
   };
 
-  // A transaction without a condition: what is done, and nothing else.
+  // A transaction with only success operations.
   const putForty = (under: string) =>
     etcdctl(['txn'], `\n${Array.from({ length: 40 }, (_, key) => `put ${under}${key} v`).join('\n')}\n\n\n`);
 
-  test('says so, and pushes out nothing until another comes up to that one', async () => {
+  test('is flagged, and the full backup is kept until a later one is as large', async () => {
     putForty('/registry/things/');
     putForty('/less/');
     const full = await take('n2');
@@ -68,7 +71,7 @@ describe('a backup that holds far less than the one before', () => {
     etcdctl(['del', '/registry/things/0']);
     const less = await take('n3');
     expect(less.manifest.holdsLess).toEqual({ than: full.name, why: '39 keys instead of 80' });
-    // It is told of the next one as well, which holds as much as the one before it.
+    // The next backup is flagged too, although it is as large as its predecessor.
     const again = await take('n1');
     expect(again.manifest.holdsLess?.than).toBe(full.name);
     const { runs } = await ask('n1', 'GET', backupPath.state, backupState);
@@ -84,7 +87,7 @@ describe('a backup that holds far less than the one before', () => {
   }, 60_000);
 });
 
-test('`schedule run` deletes what no rule wants any more, as the agents do after their own', async () => {
+test('`schedule run` applies retention, like a scheduled backup', async () => {
   const path = directory('by-hand');
   await ask('n1', 'PUT', storePath.stores, storeReply, { store: { name: 'by-hand', url: `node://${path}` } });
   const schedule = { name: 'yearly', cron: '0 0 1 1 *', store: 'by-hand', keep: { last: 1 } };

@@ -16,7 +16,10 @@ import { runPlugin } from '../local/run-plugin.ts';
 const roles = ['read-only', 'backup'] as const;
 const yes = '-y --cluster-name local';
 
-/** Command lines that a role may run, with what they print for the healthy cluster. Each role may also run those of the one before. */
+/**
+ * Command lines that a role may run, with their output for a healthy cluster. Each role may also run those of the
+ * previous role.
+ */
 const allowed: Readonly<Record<(typeof roles)[number], Readonly<Record<string, RegExp>>>> = {
   'read-only': {
     status: /3 of 3 healthy .* LATEST VERIFIED BACKUP/,
@@ -85,7 +88,7 @@ const onlyForAdmins = [
   `access replace-ca ${yes}`,
 ];
 
-/** These go through the API server or SSH, or contact nobody. */
+/** These use the API server or SSH, or make no connection. */
 const withoutAccessFile = ['install', 'uninstall', 'rebuild', 'completion'];
 const outageOrDrasticAdvice =
   /quorum is lost|QUORUM LOST|does not answer|do not answer|no member|--dead|etcd (?:restore|recover|rebuild|member rejoin)/;
@@ -152,7 +155,7 @@ describe.each(roles)('with the role %s', (role) => {
       const { code, stdout, stderr } = await run(line);
       expect(stdout).toMatch(state);
       expect(stdout + stderr).not.toMatch(outageOrDrasticAdvice);
-      // These two also judge the speed of this machine.
+      // These two also measure the speed of this machine.
       expect(['check', 'doctor'].includes(line) ? [0, 3] : [0]).toContain(code);
       if (line === 'top') expect(stdout.includes('Top writers are not shown')).toBe(!isBackup);
     },
@@ -174,7 +177,7 @@ describe.each(roles)('with the role %s', (role) => {
   );
 });
 
-test('names the role when it keeps the agents from reaching a store for this machine', async () => {
+test('names the role when it prevents reaching a store through the agents', async () => {
   await using server = createServer((socket) => socket.destroy()).listen(0, '127.0.0.1');
   await once(server, 'listening');
   const environment = {

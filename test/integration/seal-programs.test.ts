@@ -1,4 +1,4 @@
-/** What is sealed here opens with the programs that everybody has, and what they made opens here. */
+/** Checks that age, zstd and gzip can open our sealed files, and that we can open theirs. */
 import { afterAll, beforeAll, describe, expect, test } from '@jest/globals';
 import { execFile } from 'node:child_process';
 import { randomBytes } from 'node:crypto';
@@ -24,7 +24,7 @@ const at = (name: string) => join(directory, name);
 beforeAll(async () => {
   await installPackages(['age', 'zstd', 'gzip']);
   directory = await mkdtemp(join(tmpdir(), 'kubectl-etcd-seal-'));
-  // More than a chunk of age and a window of zlib, and not a multiple of any.
+  // Larger than an age chunk and a zlib window, and not a multiple of either.
   plain = Buffer.concat([await readFile(database), randomBytes(300_001), await readFile(database)]);
   await writeFile(at('plain'), plain);
   await run('age-keygen', ['-o', at('key')]);
@@ -40,7 +40,7 @@ async function all(bytes: AsyncIterable<Buffer>): Promise<Buffer> {
 }
 const file = (name: string): AsyncIterable<Buffer> => createReadStream(at(name));
 
-describe('ours, opened by the programs', () => {
+describe('the standard tools open our files', () => {
   test.each([
     ['zstd', ['zstd', '-d', '-q', '-c']],
     ['gzip', ['gzip', '-d', '-c']],
@@ -53,7 +53,7 @@ describe('ours, opened by the programs', () => {
   });
 });
 
-describe('as the README.txt of every store says', () => {
+describe("the commands in every store's README.txt", () => {
   test.each([
     ['.db.zst.age', 'zstd', true],
     ['.db.gz.age', 'gzip', true],
@@ -69,7 +69,7 @@ describe('as the README.txt of every store says', () => {
   });
 });
 
-describe('theirs, opened by us', () => {
+describe('we open files from the standard tools', () => {
   test.each([
     ['zstd -3', 'zstd -q -c "$1" | age -r "$2"'],
     ['zstd -19 --long', 'zstd -q -19 --long -c "$1" | age -r "$2"'],
@@ -83,15 +83,15 @@ describe('theirs, opened by us', () => {
     expect((await all(unseal(file('theirs'), { identities }).bytes)).equals(plain)).toBe(true);
   });
 
-  test('a window of more than 128 MiB is not held, and the failure says what to do', async () => {
+  test('rejects a zstd window larger than 128 MiB', async () => {
     await run('sh', ['-c', 'head -c 300000000 /dev/zero | zstd -q --long=28 -c >"$1"', 'sh', at('wide')]);
     await expect(all(unseal(file('wide'), { identities }).bytes)).rejects.toMatchObject({
       reason: 'seal-window-too-large',
     });
   });
 
-  test('a passphrase', async () => {
-    // age asks for it on a terminal only: a header of its own is enough.
+  test('explains that a file needs a passphrase', async () => {
+    // age reads a passphrase only from a terminal, so use a ready-made header.
     const header =
       'age-encryption.org/v1\n-> scrypt rF0/NwblUHHTpgQgRpe5CQ 10\ngUjEymFKMVXQEKdMMHL24oYexjE3TIC0O0zGSqJ2aUY\n';
     const text = `${header}--- IqQ6+TCYPQ9P8PQnUvbGuTDkEu7qvz1yqV6PnaaZv0s\n${'x'.repeat(100)}`;

@@ -1,4 +1,4 @@
-/** What is compressed and encrypted, for a person who wants to look into it: real etcd, real agents, the real plugin, real keys of age. */
+/** Inspects compressed and encrypted snapshots, with real etcd, real agents, the real plugin and real age keys. */
 import { afterAll, afterEach, beforeAll, describe, expect, jest, test } from '@jest/globals';
 import { execFileSync } from 'node:child_process';
 import { existsSync, mkdirSync, mkdtempSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
@@ -27,7 +27,7 @@ let work: string;
 let cluster: LocalCluster;
 let etcdDirectory: string;
 let identity: string;
-/** In the store ./s */
+/** Name of the snapshot in the store ./s. */
 let name: string;
 
 const environment = () => ({ ...cluster.environment, TMPDIR: join(work, 'tmp'), HOME: join(work, 'home') });
@@ -70,7 +70,7 @@ afterAll(async () => {
   await cluster.stop();
   rmSync(work, { recursive: true, force: true });
 });
-// Neither what is plain of a snapshot nor the names of its keys.
+// Neither decrypted data nor cached key names may be left behind.
 afterEach(() => {
   expect(readdirSync(join(work, 'tmp'))).toEqual([]);
   expect(existsSync(join(work, 'home/.cache/kubectl-etcd/keys'))).toBe(false);
@@ -82,7 +82,7 @@ test.each([
   ['get', 'widgets.example.com/two'],
   ['keys', '/registry', '--values'],
   ['usage', '-o', 'json'],
-])('%s says of a sealed one what it says of the plain one', async (command, ...more) => {
+])('%s prints the same for a sealed and a plain snapshot', async (command, ...more) => {
   const sealed = await plugin('snapshot', command, `s/${name}`, ...more, '--identity', 'key.txt');
   const plain = await plugin('snapshot', command, 'plain.db', ...more);
   expect(sealed).toMatchObject({ code: 0, stdout: plain.stdout });
@@ -94,7 +94,7 @@ test.each([
   });
 });
 
-test('status has the same figures, and its own file', async () => {
+test("status shows the same figures, with the sealed file's name", async () => {
   const figures = async (...argv: string[]) => {
     const { hash, revision, totalKey, file } = JSON.parse(
       (await plugin('snapshot', 'status', ...argv, '-o', 'json')).stdout,
@@ -109,7 +109,7 @@ test('status has the same figures, and its own file', async () => {
 test.each<[string, () => string[]]>([
   ['a file', () => [`s/${name}`]],
   ['the newest of a store', () => ['latest', '--store', './s']],
-])('diff of %s: what its restore would lose', async (_what, given) => {
+])('diff of %s shows what a restore would lose', async (_what, given) => {
   const { code, stdout } = await plugin('snapshot', 'diff', ...given(), '--identity', 'key.txt', '-o', 'json');
   expect(code).toBe(0);
   expect(JSON.parse(stdout)).toMatchObject({
@@ -118,7 +118,7 @@ test.each<[string, () => string[]]>([
   });
 });
 
-describe('at a terminal the key is asked for, and seen by nobody', () => {
+describe('prompts for the key at a terminal without echoing it', () => {
   const asked = /AGE-SECRET-KEY-1\.\.\.; not shown\): $/;
   const at = (types: readonly Typed[], ...argv: string[]) =>
     runAtTerminal(argv, { environment: environment(), cwd: work, types });
@@ -140,7 +140,7 @@ describe('at a terminal the key is asked for, and seen by nobody', () => {
         { when: /Passphrase of locked.age: $/, type: 'open sesame\r' },
       ],
     ],
-  ])('%s', async (_what, types) => {
+  ])('accepts %s', async (_what, types) => {
     const encrypter = new Encrypter();
     encrypter.setPassphrase('open sesame');
     encrypter.setScryptWorkFactor(10);
@@ -151,7 +151,7 @@ describe('at a terminal the key is asked for, and seen by nobody', () => {
     expect(screen).not.toContain('sesame');
   });
 
-  test('Ctrl-C ends it, and an empty answer says how else', async () => {
+  test('exits 130 on Ctrl-C, and suggests --identity after an empty answer', async () => {
     expect(await at([{ when: asked, type: '\u0003' }], 'snapshot', 'ls', `s/${name}`)).toMatchObject({ code: 130 });
     const { code, screen } = await at([{ when: asked, type: '\r' }], 'snapshot', 'ls', `s/${name}`);
     expect(code).toBe(2);
@@ -163,7 +163,7 @@ describe('on the nodes', () => {
   const folder = () => join(work, 'nodes');
   const url = () => `node://${folder()}`;
 
-  test('a copy gets onto the disk of one, read back there, and never twice', async () => {
+  test("copy writes to a node's disk, verifies the copy there, and never overwrites", async () => {
     const copy = ['snapshot', 'copy', 'latest', '--store', './s', url(), '--node', 'n2'];
     expect(await plugin(...copy)).toMatchObject({ code: 0, stdout: expect.stringContaining('on n2') as unknown });
     expect(snapshotFilesIn(folder())).toEqual([name, `${name}.json`]);
@@ -175,14 +175,14 @@ describe('on the nodes', () => {
     expect(await plugin(...copy.slice(0, -1), 'n9')).toMatchObject({ code: 2 });
   });
 
-  test('an import gets there as well', async () => {
+  test("import writes to a node's disk", async () => {
     const ran = await plugin('snapshot', 'import', 'plain.db', `${url()}-imported`, '-o', 'json');
     expectCode(ran, 0);
     expect(JSON.parse(ran.stdout)).toMatchObject({ onNode: 'n1', revision: 3 });
     expect(snapshotFilesIn(`${folder()}-imported`)).toHaveLength(2);
   });
 
-  test('a drill has it opened here, and says so', async () => {
+  test('drill decrypts on this machine and says so', async () => {
     const drill = ['drill', 'latest', '--store', './s'];
     expect(await plugin(...drill)).toMatchObject({ code: 2, stderr: expect.stringContaining('--identity') as unknown });
     const ran = await plugin(...drill, '--identity', 'key.txt');
@@ -192,7 +192,7 @@ describe('on the nodes', () => {
     expect(JSON.parse(stdout)).toMatchObject({ node: 'n3', from: 'uploaded', revision: 3, keys: 2 });
   });
 
-  test('a drill of what is damaged fails, and names what is wrong', async () => {
+  test('drill fails for a damaged snapshot and names it', async () => {
     writeFileSync(join(work, 'bad.db'), readFileSync(join(work, 'plain.db')).fill(7, 9000, 9010));
     const ran = await plugin('drill', 'bad.db');
     expect(ran.code).not.toBe(0);
@@ -201,7 +201,7 @@ describe('on the nodes', () => {
 });
 
 describe('a recovery bundle', () => {
-  test('is shown and extracted with its key alone', async () => {
+  test('can be shown and extracted only with its key', async () => {
     const bundle = 'local.pki.tar.zst.age';
     const path = '/etc/kubernetes/pki/ca.key';
     async function* files(): AsyncGenerator<BundleFile> {
@@ -230,7 +230,7 @@ describe('a recovery bundle', () => {
     expect(notOne.stderr).toContain('this is not a kubectl-etcd recovery bundle');
   });
 
-  test('is had out of a store, and held to the signed manifest of its snapshot, there and in a copy', async () => {
+  test("is checked against its snapshot's signed manifest, whether read from a store or by path", async () => {
     const store = join(work, 'with-pki');
     mkdirSync(store);
     const bundle = bundleNameOf(name);
@@ -266,7 +266,7 @@ describe('a recovery bundle', () => {
       stderr: expect.stringContaining('--with-pki') as unknown,
     });
 
-    // Whoever holds the store has the public key, and can make one for it.
+    // Anyone who controls the store has the public key, and can encrypt a fake bundle to it.
     await sealed('his');
     for (const given of ways)
       expect({ given, ...(await shown(...given)) }).toMatchObject({
@@ -276,7 +276,7 @@ describe('a recovery bundle', () => {
         stderr: expect.stringContaining('changed since it was saved') as unknown,
       });
 
-    // Nor does a manifest of his help him: without a signature, or with one of his own authority.
+    // A matching fake manifest is rejected too, whether unsigned or signed by another CA.
     const his = { ...manifest, signature: undefined, bundle: { name: bundle, ...(await sealed('his')) } };
     const authority = makeAuthority({ clusterName: 'local' });
     const { key, publicKey } = newKeys();

@@ -1,4 +1,7 @@
-/** `install --backup-to` after the agents answer: a real etcd and its agent, and a directory of the node as the store. */
+/**
+ * Tests the backup setup of `install --backup-to`, with a real etcd, its agent, and a directory on the node as the
+ * store.
+ */
 import { afterAll, beforeAll, expect, test } from '@jest/globals';
 import { once } from 'node:events';
 import {
@@ -77,7 +80,7 @@ test('takes an encrypted backup right away, which commands open without --identi
   expect(verified).toMatchObject({ code: 0, stdout: expect.stringContaining('is intact and unaltered') as unknown });
 }, 120_000);
 
-test('uses a saved key only if it fits, and skips one that is unusable', async () => {
+test('uses a saved key only if it matches, and skips unusable key files', async () => {
   const home = join(work, 'other-home');
   mkdirSync(join(home, keys), { recursive: true });
   writeFileSync(join(home, keys, 'broken.agekey'), 'no key', { mode: 0o600 });
@@ -89,7 +92,7 @@ test('uses a saved key only if it fits, and skips one that is unusable', async (
   expect(await status()).toMatchObject({ code: 0, stderr: expect.stringContaining('broken.agekey') });
 }, 60_000);
 
-test('again, more often: the schedule follows, store and key stay', async () => {
+test('a second run with a new interval updates the schedule and keeps the store and key', async () => {
   const before = key();
   expect(await setUp({ every: '30m' })).toMatchObject({ exit: 0, said: expect.not.stringContaining('Saved') });
   expect((await plugin('schedule', 'list')).stdout).toMatch(/^main +\*\/30 \* \* \* \*/m);
@@ -97,13 +100,13 @@ test('again, more often: the schedule follows, store and key stay', async () => 
   expect(key()).toBe(before);
 }, 60_000);
 
-test('and once more without a time: what was changed since stays', async () => {
+test('a run without an interval keeps later changes to the schedule', async () => {
   expect(await plugin('schedule', 'set', 'main', '--keep-daily', '90')).toMatchObject({ code: 0 });
   expect(await setUp({})).toMatchObject({ exit: 0, said: expect.stringContaining('main is unchanged') as unknown });
   expect((await plugin('schedule', 'list')).stdout).toMatch(/^main +\*\/30 .*daily 90/m);
 }, 60_000);
 
-test('whoever wants to hear of it is told once that backups fail, and a webhook that refuses is shown', async () => {
+test('notifies a webhook once about failing backups, and reports a webhook that rejects the message', async () => {
   let isWell = true;
   const heard: { readonly event: string; readonly text: string }[] = [];
   const server = createServer((request, answer) => {
@@ -116,12 +119,12 @@ test('whoever wants to hear of it is told once that backups fail, and a webhook 
   await once(server, 'listening');
   const url = `http://127.0.0.1:${(server.address() as AddressInfo).port}/a-secret`;
   writeFileSync(join(work, 'webhook.txt'), `${url}\n`);
-  // From here on none is due by itself: a full backup amid what follows would take the place of those that are counted.
+  // Make the schedule yearly, so that no automatic backup interferes with the ones counted below.
   const yearly = ['--cron', '0 0 1 1 *'];
   const set = await plugin('schedule', 'set', 'main', ...yearly, '--notify', 'webhook.txt', '-o', 'json');
   expectCode(set, 0);
   expect(set.stdout + (await plugin('schedule', 'list', '-o', 'json')).stdout).not.toContain('a-secret');
-  // Nor does an agent tell it to whoever may only look.
+  // The agent doesn't reveal the URL to the read-only role either.
   expect(await plugin('access', 'save', 'looks.json', '--name', 'looks', '--role', 'read-only')).toMatchObject({
     code: 0,
   });
@@ -159,16 +162,16 @@ test('whoever wants to hear of it is told once that backups fail, and a webhook 
   server.close();
 }, 120_000);
 
-test('a backup that somebody asks for deletes the old ones, too', async () => {
+test('a manually started backup also prunes old ones', async () => {
   expect(await plugin('schedule', 'set', 'main', '--keep-all', '--keep-last', '1')).toMatchObject({ code: 0 });
   const names: string[] = [];
   for (let run = 0; run < 2; run += 1) names.push((await plugin('schedule', 'run', 'main', '-o', 'name')).stdout);
-  // The agent does it after the command has what it wanted.
+  // The agent prunes after the command has returned.
   const left = async () => (await plugin('snapshot', 'list', '-o', 'name')).stdout;
   await until('the last one is left', async () => (await left()) === names[1] || left(), { timeoutMs: 60_000 });
 }, 120_000);
 
-test('with increments each minute can be restored, and nothing is deleted that one of them needs', async () => {
+test('increments allow restoring any minute, and retention keeps everything they depend on', async () => {
   const done = async (...argv: string[]) => {
     const ran = await plugin(...argv);
     if (ran.code !== 0) throw new Error(`${argv.join(' ')}: ${ran.stderr}`);
@@ -178,7 +181,7 @@ test('with increments each minute can be restored, and nothing is deleted that o
     readdirSync(join(work, 'store'))
       .filter((name) => name.endsWith('.json'))
       .map((name) => parseManifest(readFileSync(join(work, 'store', name), 'utf8'), name));
-  /** @returns when the first increment was taken that has it. */
+  /** @returns the time of the first increment that contains the value. */
   const saved = async (value: string): Promise<string> => {
     const body = JSON.stringify({ key: 'a2V5', value: Buffer.from(value).toString('base64') });
     const put = await fetch(`${cluster.member('n1').clientUrl}/v3/kv/put`, { method: 'POST', body });
@@ -212,7 +215,7 @@ test('with increments each minute can be restored, and nothing is deleted that o
     expect(JSON.parse(await run([etcdutl, 'snapshot', 'status', file, '-w', 'json']))).toMatchObject({ revision });
     expect(['value-one', 'value-two'].map((value) => readFileSync(file).includes(value))).toEqual(has);
   }
-  // One that somebody asks for counts for the schedule whose newest backup it is.
+  // A manual drill counts for the schedule whose newest backup it tests.
   await done('drill', 'latest');
   expect(JSON.parse(await done('schedule', 'status', '-o', 'json'))).toMatchObject({
     schedules: [{ name: 'main', lastDrill: { result: 'done' } }],

@@ -1,4 +1,4 @@
-/** What a restore would change: real etcd, real agents, the real plugin, on each etcd that Debian carries. */
+/** Tests what `snapshot diff` says a restore would change, with real agents and each etcd version in Debian. */
 import { afterAll, beforeAll, describe, expect, test } from '@jest/globals';
 import { execFileSync } from 'node:child_process';
 import { once } from 'node:events';
@@ -28,7 +28,7 @@ const several = (count: number, path_: string) =>
   Array.from({ length: count }, (_, at) => `/registry/${path_}${String(at).padStart(4, '0')}`);
 const signal = new AbortController().signal;
 
-/** Through etcd's own gateway, a hundred keys a transaction. */
+/** Writes through etcd's HTTP gateway, 100 keys per transaction. */
 async function put(clientUrl: string, keys: readonly string[], value = 'v'): Promise<void> {
   const base64 = (text: string) => Buffer.from(text).toString('base64');
   for (let at = 0; at < keys.length; at += 100) {
@@ -65,7 +65,7 @@ describeEach(etcdVersions, ['3.5'])('etcd %s', (version) => {
       return { ...ran, document: JSON.parse(ran.stdout) as LostDocument };
     };
 
-    /** Several pages of what stays, and a namespace that will go. */
+    /** Several pages of keys that stay, and a namespace that will be deleted. */
     const kept = [
       ...several(3_000, 'configmaps/default/c'),
       ...several(1_200, 'minions/w'),
@@ -83,7 +83,7 @@ describeEach(etcdVersions, ['3.5'])('etcd %s', (version) => {
     }, 60_000);
     afterAll(async () => cluster.stop());
 
-    test('nothing has changed: nothing is lost', async () => {
+    test('reports no differences when nothing has changed', async () => {
       const ran = await plugin('snapshot', 'diff', 's.db');
       expect(ran).toMatchObject({ code: 0, stderr: onlyWaits });
       expect(ran.stdout).toBe(
@@ -100,7 +100,7 @@ describeEach(etcdVersions, ['3.5'])('etcd %s', (version) => {
       });
     });
 
-    test('get, ls and usage of the running etcd: as of its snapshot, and at an older revision', async () => {
+    test('get, ls and usage read the running etcd, also at an older revision', async () => {
       const put = (value: string) =>
         (JSON.parse(etcdctl(member, 'put', '/changing', value, '-w', 'json')) as { header: { revision: number } })
           .header;
@@ -128,7 +128,7 @@ describeEach(etcdVersions, ['3.5'])('etcd %s', (version) => {
       );
     }, 60_000);
 
-    test('put and del: the old value is kept, and what it held can be written again', async () => {
+    test('put prints an undo command, and del saves the old value', async () => {
       const yes = ['--yes', '--cluster-name', 'local'];
       const { stdout } = await plugin('put', '/by-hand', 'one', ...yes);
       expect(stdout).toMatch(/^Wrote \/by-hand at revision \d+\. To undo it: kubectl etcd del \/by-hand\n$/);
@@ -139,7 +139,7 @@ describeEach(etcdVersions, ['3.5'])('etcd %s', (version) => {
       expect(etcdctl(member, 'get', '/by-hand')).toBe('');
     }, 60_000);
 
-    test('what came, what went and what was written since, by resource and namespace', async () => {
+    test('groups added, deleted and changed keys by resource and namespace', async () => {
       etcdctl(member, 'del', '--prefix', '/registry/pods/legacy/');
       etcdctl(member, 'del', '/registry/secrets/legacy/s');
       etcdctl(member, 'del', '/registry/namespaces/legacy');
@@ -171,14 +171,14 @@ describeEach(etcdVersions, ['3.5'])('etcd %s', (version) => {
       ]);
     });
 
-    test('a file that is none, and a node that is none: said, with the code of each', async () => {
+    test('gives the right exit codes for a missing file and an unknown node', async () => {
       expect(await plugin('snapshot', 'diff', 'none.db')).toMatchObject({ code: 1, stdout: '' });
       expect(await plugin('snapshot', 'diff', 's.db', '--from', 'n9')).toMatchObject({ code: 2, stdout: '' });
       const other = await plugin('snapshot', 'diff', 's.db', '--etcd-prefix', '/other');
       expect(other.stdout.split('\n')[0]).toBe('Lost, compared with now:   430 keys outside Kubernetes');
     });
 
-    test('quorum lost: the same, with a warning; etcd dead: a failure that says so', async () => {
+    test('works with a warning when quorum is lost, and fails clearly when etcd is dead', async () => {
       await Promise.all(['n2', 'n3'].map((name) => cluster.killEtcd(name)));
       const { code, document, stderr } = await diff('--from', 'n1');
       expect(code).toBe(0);
@@ -210,7 +210,7 @@ describeEach(etcdVersions, ['3.5'])('etcd %s', (version) => {
     }, 60_000);
     afterAll(async () => cluster.stop());
 
-    /** The agent's routes and the plugin's session, joined in this process; etcd is the real one. */
+    /** Connects the agent's routes to the plugin's session in this process. etcd is real. */
     async function withRoutes<Found>(
       change: (routes: Routes) => Routes,
       ask: (session: AgentSession) => Promise<Found>,
@@ -228,7 +228,7 @@ describeEach(etcdVersions, ['3.5'])('etcd %s', (version) => {
       return await ask(session);
     }
 
-    /** Writes and compacts behind the first page, as often as is left. */
+    /** Writes and compacts after the first page of keys, up to `times` times. */
     function compactedMeanwhile(times: number) {
       let left = times;
       return (routes: Routes): Routes => ({
@@ -247,7 +247,7 @@ describeEach(etcdVersions, ['3.5'])('etcd %s', (version) => {
       });
     }
 
-    test('a compaction meanwhile: it is listed anew, three times at most', async () => {
+    test('restarts the listing after a compaction, with at most three attempts', async () => {
       const compare = (times: number) =>
         withRoutes(compactedMeanwhile(times), (session) =>
           compareWithLive({ session, snapshotFile: file('first.db'), signal }),
@@ -256,7 +256,7 @@ describeEach(etcdVersions, ['3.5'])('etcd %s', (version) => {
       expect(await compare(3)).toMatchObject({ live: null, unreadable: { reason: 'keys-compacted', node: 'n1' } });
     });
 
-    test('an agent that is older and knows no such request: said, and no failure', async () => {
+    test('reports an older agent that lacks the request, without failing', async () => {
       const older = (routes: Routes): Routes =>
         Object.fromEntries(Object.entries(routes).filter(([known]) => known !== path.keys));
       const document = await withRoutes(older, (session) =>
@@ -265,7 +265,7 @@ describeEach(etcdVersions, ['3.5'])('etcd %s', (version) => {
       expect(document).toMatchObject({ live: null, unreadable: { reason: 'unknown-request' } });
     });
 
-    test('whoever asks and goes away ends it; a snapshot that is damaged is a failure', async () => {
+    test('stops when cancelled, and fails for a file that is not a snapshot', async () => {
       const gone = new AbortController();
       const comparing = withRoutes(
         (routes) => routes,
@@ -285,7 +285,7 @@ describeEach(etcdVersions, ['3.5'])('etcd %s', (version) => {
       await expect(none).rejects.toMatchObject({ reason: 'not-a-database' });
     });
 
-    test('after a restore with a bump: what is of before it is compared all the same; without one it is unknown', async () => {
+    test('finds changed keys after a restore with a revision bump, and reports them as unknown without one', async () => {
       const compare = (name: string) =>
         withRoutes(
           (routes) => routes,
@@ -303,7 +303,7 @@ describeEach(etcdVersions, ['3.5'])('etcd %s', (version) => {
           lost: { keys: 1, groups: [{ examples: ['c0200'] }] },
           setBack: { keys: 100 },
         });
-        // The key of no bytes, which the restore has left, is in its snapshots, and in no list of etcd's.
+        // The restore leaves an empty key, which appears in snapshots but never in etcd's listings.
         await save('bumped.db');
         expect(await compare('bumped.db')).toMatchObject({
           lost: { keys: 0 },
@@ -325,7 +325,7 @@ describeEach(etcdVersions, ['3.5'])('etcd %s', (version) => {
       expect(await compare('second.db')).toMatchObject(anew);
     }, 60_000);
 
-    /** By hand, of the first snapshot, as a runbook has it. */
+    /** Restores the first snapshot by hand, as a runbook would. */
     async function restore(...flags: string[]): Promise<void> {
       await cluster.killEtcd('n1');
       const { command } = JSON.parse(readFileSync(join(member.directory, 'etcd.json'), 'utf8')) as {
@@ -339,7 +339,7 @@ describeEach(etcdVersions, ['3.5'])('etcd %s', (version) => {
       await cluster.restartEtcd('n1');
     }
 
-    test('etcd that wants a password: its own words', async () => {
+    test("passes on etcd's error when authentication is enabled", async () => {
       etcdctl(member, 'user', 'add', 'root:x');
       etcdctl(member, 'user', 'grant-role', 'root', 'root');
       etcdctl(member, 'auth', 'enable');

@@ -1,4 +1,4 @@
-/** Three real members, of which some lose their data and found clusters of their own: who is shown, and who is saved. */
+/** Some of three real members lose their data and start their own clusters. Tests which cluster is shown and saved. */
 import { afterAll, beforeAll, expect, test } from '@jest/globals';
 import { execFileSync } from 'node:child_process';
 import { mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
@@ -28,7 +28,7 @@ function etcdctl(name: string, ...words: string[]) {
   execFileSync(join(etcdDirectory, 'etcdctl'), [endpoint, ...words], { env: { ETCDCTL_API: '3' }, stdio: 'ignore' });
 }
 
-/** As kubeadm's manifest has it: its disk is lost, and it is told of nobody else. */
+/** Wipes a member and restarts it with only itself in the initial cluster, as kubeadm's manifest would. */
 async function foundOwnCluster(name: string) {
   const { directory } = cluster.member(name);
   await cluster.killEtcd(name);
@@ -50,7 +50,7 @@ const plugin = (...argv: string[]) => runPlugin(argv, { environment: cluster.env
 const manifestOf = (file: string) =>
   JSON.parse(readFileSync(join(work, `${file}.json`), 'utf8')) as { node: string; revision: number; outside?: string };
 
-test('one has founded an empty cluster: the others are shown and saved, and it is by name alone', async () => {
+test('shows and saves the main cluster, and saves a split-off member only when it is named', async () => {
   await foundOwnCluster('n1');
   const status = await plugin('status');
   expectCode(status, 3);
@@ -66,13 +66,13 @@ test('one has founded an empty cluster: the others are shown and saved, and it i
   expect((await plugin('doctor')).stdout).toMatch(/^CRITICAL +n1 is a cluster of its own/m);
 }, 60_000);
 
-test('the others lose their quorum: theirs is the cluster all the same', async () => {
+test('still saves the main cluster after it loses quorum', async () => {
   await cluster.killEtcd('n3');
   expectCode(await plugin('snapshot', 'save', 'left.db'), 0);
   expect(manifestOf('left.db').node).toBe('n2');
 }, 60_000);
 
-test('three clusters of one member each: that is said, and nothing is saved without a name', async () => {
+test('reports three single-member clusters as divided, and saves only from a named node', async () => {
   await foundOwnCluster('n2');
   await foundOwnCluster('n3');
   const status = await plugin('status');

@@ -1,4 +1,4 @@
-/** Logging in to machines as ssh does: real sshds, ssh's own reading of its configuration, a real ssh-agent. */
+/** Checks that we log in as ssh does, using real sshd servers, ssh's own configuration parser and a real ssh-agent. */
 import { afterAll, beforeAll, beforeEach, describe, expect, test } from '@jest/globals';
 import { execFileSync } from 'node:child_process';
 import { createHash, randomBytes } from 'node:crypto';
@@ -20,7 +20,7 @@ let bastion: SftpServer;
 beforeAll(async () => {
   work = mkdtempSync(join(tmpdir(), 'kubectl-etcd-ssh-'));
   [cp1, bastion] = await Promise.all([startSftp(), startSftp()]);
-  // ssh looks for its configuration in the home directory that the system knows, which is not the test's.
+  // ssh takes its home directory from the user database rather than HOME, so pass the configuration with -F.
   mkdirSync(join(work, 'bin'));
   writeFileSync(join(work, 'bin/ssh'), `#!/bin/sh\nexec /usr/bin/ssh -F '${work}/config' "$@"\n`, { mode: 0o755 });
   process.env['PATH'] = `${work}/bin:${usualPath}`;
@@ -39,7 +39,7 @@ beforeEach(() => {
   configure();
 });
 
-/** @param lines more about cp1; the first to say a thing is right. */
+/** @param lines extra settings for cp1. They take priority, because ssh uses the first value it finds. */
 function configure(...lines: string[]): void {
   const host = (name: string, server: SftpServer) =>
     [`Host ${name}`, `HostName ${server.address}`, `Port ${server.port}`, `IdentityFile ${work}/${name}`].join('\n  ');
@@ -61,12 +61,12 @@ const whoIsThere = (destination = 'cp1') =>
   logIn(async (dialer) => (await dialer.connect(destination)).run('echo "$SSH_CONNECTION"; exit 3'));
 const there = () => ({ code: 3, stdout: expect.stringMatching(new RegExp(` ${cp1.port}\n$`)) as unknown });
 
-test('a machine that the configuration knows by a name of its own', async () => {
+test('connects to a host alias from the configuration', async () => {
   expect(await whoIsThere()).toMatchObject(there());
   expect(await whoIsThere(`${cp1.user}@cp1`)).toMatchObject(there());
 });
 
-test('what is sent arrives byte for byte, and what a command says of its end too', async () => {
+test("transfers bytes unchanged and reports a failed command's stderr", async () => {
   const bytes = randomBytes(3_000_000);
   await logIn(async (dialer, people) => {
     const root = await RootShell.on(await dialer.connect('cp1'), people);
@@ -85,7 +85,7 @@ test('what is sent arrives byte for byte, and what a command says of its end too
   });
 });
 
-describe('through another machine', () => {
+describe('through a jump host', () => {
   test('ProxyJump', async () => {
     configure('  ProxyJump bastion');
     expect(await whoIsThere()).toMatchObject(there());
@@ -96,7 +96,7 @@ describe('through another machine', () => {
     expect(await whoIsThere()).toMatchObject(there());
   });
 
-  test('one that is not known stops it there', async () => {
+  test('refuses a jump host with an unknown key', async () => {
     configure('  ProxyJump bastion');
     writeFileSync(join(work, 'known'), `${place(cp1)} ${cp1.hostKey}\n`);
     await expect(whoIsThere()).rejects.toMatchObject({ reason: 'ssh-host-key', exit: 5 });
@@ -104,13 +104,13 @@ describe('through another machine', () => {
 });
 
 describe('a host key', () => {
-  test('that nobody has seen, with nobody to ask: refused, and nothing is written down', async () => {
+  test('is refused and not recorded if it is unknown and there is no terminal', async () => {
     writeFileSync(join(work, 'known'), '');
     await expect(whoIsThere()).rejects.toMatchObject({ reason: 'ssh-host-key' });
     expect(readFileSync(join(work, 'known'), 'utf8')).toBe('');
   });
 
-  test('that nobody has seen, where the configuration accepts new ones: written down, and ssh knows it from then on', async () => {
+  test('is recorded under accept-new, in a form that ssh accepts', async () => {
     rmSync(join(work, 'known'));
     configure('  StrictHostKeyChecking accept-new');
     expect(await whoIsThere()).toMatchObject(there());
@@ -119,7 +119,7 @@ describe('a host key', () => {
     expect(await whoIsThere()).toMatchObject(there());
   });
 
-  test('that is another than before: refused, whatever the configuration accepts', async () => {
+  test('is refused if it has changed, even under accept-new', async () => {
     writeFileSync(join(work, 'known'), `${place(cp1)} ${bastion.hostKey}\n`);
     configure('  StrictHostKeyChecking accept-new');
     await expect(whoIsThere()).rejects.toMatchObject({
@@ -129,13 +129,13 @@ describe('a host key', () => {
   });
 });
 
-describe('a key', () => {
-  test('that the agent holds: found among others, with IdentitiesOnly by its public half', async () => {
+describe('a client key', () => {
+  test('is selected from ssh-agent by its public key under IdentitiesOnly', async () => {
     const socket = join(work, 'agent');
     const [, pid = ''] = /SSH_AGENT_PID=(\d+)/.exec(execFileSync('ssh-agent', ['-a', socket]).toString()) ?? [];
     try {
       const environment = { ...process.env, SSH_AUTH_SOCK: socket };
-      // More than a server lets anybody try.
+      // More keys than a server allows attempts.
       for (let other = 0; other < 7; other += 1) await makeKey(join(work, `other${other}`), 'ed25519');
       const add = (name: string) =>
         execFileSync('ssh-add', ['-q', join(work, name)], { env: environment, stdio: 'ignore' });
@@ -154,7 +154,7 @@ describe('a key', () => {
     }
   });
 
-  test('that is not let in: said with who it was for', async () => {
+  test('that is rejected gives an error that names the user', async () => {
     configure(`  IdentityFile ${work}/bastion`, '  User nobody-we-know');
     await expect(whoIsThere()).rejects.toMatchObject({
       reason: 'ssh-refused',
@@ -163,16 +163,19 @@ describe('a key', () => {
   });
 });
 
-test('a machine that is not there', async () => {
+test('reports an unreachable host', async () => {
   writeFileSync(join(work, 'config'), 'Host cp1\n  HostName 127.0.0.1\n  Port 1\n');
   await expect(whoIsThere()).rejects.toMatchObject({ reason: 'ssh-unreachable' });
 });
 
-test.each(['', '-oProxyCommand=x', 'a b', 'root@cp1/x', 'root@cp1:x'])('%j is no machine', async (destination) => {
-  await expect(whoIsThere(destination)).rejects.toMatchObject({ reason: 'bad-ssh-destination', exit: 2 });
-});
+test.each(['', '-oProxyCommand=x', 'a b', 'root@cp1/x', 'root@cp1:x'])(
+  'rejects the destination %j',
+  async (destination) => {
+    await expect(whoIsThere(destination)).rejects.toMatchObject({ reason: 'bad-ssh-destination', exit: 2 });
+  },
+);
 
-test('a configuration that ssh does not read is no reason to go without it', async () => {
+test('fails if ssh cannot parse its configuration', async () => {
   writeFileSync(join(work, 'config'), 'Nonsense yes\n');
   await expect(whoIsThere()).rejects.toMatchObject({ reason: 'ssh-config-unreadable', exit: 2 });
 });

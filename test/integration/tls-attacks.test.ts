@@ -18,10 +18,13 @@ import { LoneAgent } from '../local/lone-agent.ts';
 import type { Person } from '../local/lone-agent.ts';
 import { expectInTime } from '../local/time-limits.ts';
 
-/** Less than a silent connection may stay, so that waiting for one to end would be seen; enough for a machine with other work. */
+/**
+ * Shorter than the timeout for silent connections, so that waiting for one to close would fail the test, but long
+ * enough for a busy machine.
+ */
 const servedWithinMs = 3_000;
 
-/** A real agent's port, and what strangers, people who left, and people who mean harm do to it. */
+/** Tests a real agent's port against unknown, revoked and malicious clients. */
 let agent: LoneAgent;
 let anna: Person;
 beforeAll(async () => {
@@ -30,7 +33,7 @@ beforeAll(async () => {
 }, 30_000);
 afterAll(() => agent[Symbol.asyncDispose]());
 
-/** @throws unless the agent answers this person on a new connection. */
+/** @throws unless the agent responds to this person on a new connection. */
 async function expectServed(person: Person = anna): Promise<void> {
   const begunMs = performance.now();
   const target = { node: agent.node, addresses: ['127.0.0.1'], port: agent.port };
@@ -39,13 +42,13 @@ async function expectServed(person: Person = anna): Promise<void> {
   expectInTime(performance.now() - begunMs, servedWithinMs);
 }
 
-/** What a client of HTTP/2 begins with: its magic, and empty settings. */
+/** The HTTP/2 client preface: the magic string and an empty SETTINGS frame. */
 const preface = Buffer.concat([
   Buffer.from('PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n'),
   frame({ type: 4, flags: 0, stream: 0, payload: Buffer.alloc(0) }),
 ]);
 
-/** Everything that the agent says to somebody within two seconds after the handshake. */
+/** Connects and counts the bytes that the agent sends within two seconds after the handshake. */
 async function heard(options: ConnectionOptions): Promise<{ bytes: number; closed: boolean; shook: boolean }> {
   const socket = connectTls({
     host: '127.0.0.1',
@@ -61,7 +64,7 @@ async function heard(options: ConnectionOptions): Promise<{ bytes: number; close
   socket.on('close', () => (closed = true));
   socket.on('secureConnect', () => {
     shook = true;
-    // What a client would begin with: nothing of it is to be answered.
+    // Send the preface, which an unauthorized client must get no response to.
     socket.write(preface);
   });
   const endMs = Date.now() + 2_000;
@@ -77,8 +80,8 @@ function credentialsOf(authority: Credentials, options: { lifeMs?: number; role?
   return { cert: certificate, key };
 }
 
-describe('who gets not one byte', () => {
-  test('to begin with: anna does', async () => {
+describe('client authentication', () => {
+  test('responds to a valid client', async () => {
     const { bytes, closed } = await heard({ cert: anna.certificate, key: anna.key });
     expect(bytes).toBeGreaterThan(0);
     expect(closed).toBe(false);
@@ -95,11 +98,11 @@ describe('who gets not one byte', () => {
       () => ({ cert: anna.certificate, key: anna.key, ALPNProtocols: ['http/1.1'] }),
     ],
     ['who says not what he wants to speak', () => ({ cert: anna.certificate, key: anna.key, ALPNProtocols: [] })],
-  ])('%s', async (_, options) => {
+  ])('sends nothing to a client %s', async (_, options) => {
     expect(await heard(options())).toMatchObject({ bytes: 0, closed: true });
   });
 
-  test('who was revoked; and what he has open is closed', async () => {
+  test('sends nothing to a revoked client, and closes its open connections', async () => {
     const ben = await agent.person('ben@laptop');
     await expectServed(ben);
     const target = { node: agent.node, addresses: ['127.0.0.1'], port: agent.port };
@@ -114,7 +117,7 @@ describe('who gets not one byte', () => {
     await expectServed();
   });
 
-  test('a session that is taken up again shows no certificate, and is none', async () => {
+  test('sends nothing on a resumed TLS session without a certificate', async () => {
     const first = await tls({ cert: anna.certificate, key: anna.key });
     const session = first.getSession();
     first.destroy();
@@ -123,7 +126,7 @@ describe('who gets not one byte', () => {
     expect(bytes).toBe(0);
   });
 
-  test('plain HTTP', async () => {
+  test('rejects plain HTTP', async () => {
     await expect(fetch(`http://127.0.0.1:${agent.port}/v1/agent`)).rejects.toThrow();
   });
 });
@@ -131,7 +134,7 @@ describe('who gets not one byte', () => {
 test.each([
   ['fast', 3_600_000],
   ['slow', -3_600_000],
-])('a certificate that was issued where the clock is an hour %s is good', async (_, offMs) => {
+])('accepts a certificate issued on a clock that is an hour %s', async (_, offMs) => {
   const { key, publicKey } = newKeys();
   const nowMs = Date.now() + offMs;
   const issued = issueCertificate({ authority: agent.authority, publicKey, role: 'plugin', name: 'x', nowMs });
@@ -142,7 +145,7 @@ test.each([
   ['every address of both families', '::', ['::1', '127.0.0.1']],
   ['IPv6 alone', '::1', ['::1']],
 ])(
-  'listening on %s',
+  'listens on %s',
   async (_, host, addresses) => {
     await using other = await LoneAgent.start({ KUBECTL_ETCD_LISTEN: host });
     await other.enrol();
@@ -167,7 +170,7 @@ test('reaches an agent although its first address never answers', async () => {
   connection.destroy();
 }, 20_000);
 
-test('a port that another process has: said, and taken when it is free', async () => {
+test('reports a port that is in use, and binds it once it is free', async () => {
   await using other = await LoneAgent.start();
   const server = createServer().listen(other.port, '127.0.0.1');
   await once(server, 'listening');
@@ -182,8 +185,8 @@ test('a port that another process has: said, and taken when it is free', async (
   expect((await state()).problem).toBeUndefined();
 }, 20_000);
 
-describe('what goes over the port at all', () => {
-  test('not the key of the authority, and no register but from agents', async () => {
+describe('socket-only requests', () => {
+  test('refuses requests for the CA key, register updates and passes over the network', async () => {
     const target = { node: agent.node, addresses: ['127.0.0.1'], port: agent.port };
     using session = new AgentSession(await dialAgent(target, anna, AbortSignal.timeout(5_000)), agent.node);
     const send = { method: 'PUT', json: { nodes: [], certificates: [], revocations: [] } } as const;
@@ -203,10 +206,10 @@ describe('what goes over the port at all', () => {
   });
 });
 
-describe('others are served meanwhile, and memory is bounded', () => {
+describe('keeps serving with bounded memory despite', () => {
   const most = 150e6;
 
-  test('200 connections that say nothing', async () => {
+  test('200 silent connections', async () => {
     const silent = await Promise.all(Array.from({ length: 200 }, () => open()));
     await expectServed();
     const endMs = Date.now() + 8_000;
@@ -220,7 +223,7 @@ describe('others are served meanwhile, and memory is bounded', () => {
 
   test('a handshake that never ends', async () => {
     const sockets = await Promise.all(Array.from({ length: 50 }, () => open()));
-    // The head of a ClientHello of 16 KiB, and then a byte now and then.
+    // Send the start of a 16 KiB ClientHello, then trickle single bytes.
     for (const socket of sockets) socket.write(Buffer.from('16030140000100', 'hex'));
     const endMs = Date.now() + 8_000;
     while (sockets.some((socket) => !socket.closed) && Date.now() < endMs) {
@@ -231,7 +234,7 @@ describe('others are served meanwhile, and memory is bounded', () => {
     await expectServed();
   }, 20_000);
 
-  test('noise by the megabyte', async () => {
+  test('megabytes of garbage', async () => {
     const socket = await open();
     while (!socket.closed) {
       socket.write(Buffer.alloc(65_536, 'noise'));
@@ -240,11 +243,11 @@ describe('others are served meanwhile, and memory is bounded', () => {
     await expectServed();
   });
 
-  test('headers without end, from somebody with a certificate', async () => {
+  test('endless headers from an authenticated client', async () => {
     const socket = await tls({ cert: anna.certificate, key: anna.key });
     socket.write(preface);
     socket.write(frame({ type: 1, flags: 0, stream: 1, payload: Buffer.from([0x82]) }));
-    // A literal header without indexing, again and again, and never the flag that ends them.
+    // Repeat a literal header without indexing, and never set END_HEADERS.
     const header = Buffer.concat([Buffer.from([0x00, 0x01, 0x61, 0x7f, 0x80, 0x1f]), Buffer.alloc(4_000, 'b')]);
     let sent = 0;
     while (!socket.closed && sent < 200 * 1024 ** 2) {
@@ -258,10 +261,10 @@ describe('others are served meanwhile, and memory is bounded', () => {
     expect(agent.peakBytes).toBeLessThan(most);
   }, 20_000);
 
-  test('requests that are opened and reset at once, from somebody with a certificate', async () => {
+  test('a rapid-reset flood from an authenticated client', async () => {
     const socket = await tls({ cert: anna.certificate, key: anna.key });
     socket.write(preface);
-    // GET https /v1/agent, as HPACK's static table and one literal say it.
+    // GET https /v1/agent, encoded with HPACK's static table and one literal.
     const headers = Buffer.concat([Buffer.from([0x82, 0x87, 0x04, 9]), Buffer.from('/v1/agent')]);
     const cancel = Buffer.from([0, 0, 0, 8]);
     let opened = 0;
@@ -282,7 +285,7 @@ describe('others are served meanwhile, and memory is bounded', () => {
     expect(agent.peakBytes).toBeLessThan(most);
   }, 20_000);
 
-  test('a request without end, from somebody with a certificate', async () => {
+  test('an endless request body from an authenticated client', async () => {
     const session = connectHttp2('https://agent', { createConnection: () => connectTls(secure(anna)) });
     session.on('error', () => undefined);
     const stream = session.request({ ':method': 'POST', ':path': accessPath.certificates });
@@ -301,7 +304,7 @@ describe('others are served meanwhile, and memory is bounded', () => {
     expect(agent.peakBytes).toBeLessThan(most);
   }, 20_000);
 
-  test('more connections with a certificate than there may be: those that are there go on', async () => {
+  test('more authenticated connections than the limit, without dropping existing ones', async () => {
     const first = await tls({ cert: anna.certificate, key: anna.key });
     const many = await Promise.all(
       Array.from({ length: 200 }, () => tls({ cert: anna.certificate, key: anna.key }).catch(() => undefined)),
@@ -316,13 +319,13 @@ describe('others are served meanwhile, and memory is bounded', () => {
   }, 20_000);
 });
 
-test('a certificate of its own that is renewed while it serves, without a restart', async () => {
+test('renews its own certificate without a restart', async () => {
   await using young = await LoneAgent.start({ KUBECTL_ETCD_CERTIFICATE_LIFE_SECONDS: '6' });
   await young.enrol();
   const person = await young.person('anna@laptop');
   const target = { node: young.node, addresses: ['127.0.0.1'], port: young.port };
   const serials = new Set<string>();
-  // Three lives of four seconds each, and two to spare in each of them for a machine that is busy.
+  // Covers three certificates, each used for four seconds and valid for two more in case the machine is busy.
   const endMs = Date.now() + 13_000;
   while (Date.now() < endMs) {
     const socket = await dialAgent(target, person, AbortSignal.timeout(10_000));
@@ -333,7 +336,7 @@ test('a certificate of its own that is renewed while it serves, without a restar
   expect(serials.size).toBeGreaterThanOrEqual(3);
 }, 30_000);
 
-/** There is room again, or an end to it. */
+/** Resolves when the stream drains or ends. */
 function movedOn(stream: Duplex, other = 'close'): Promise<unknown> {
   return Promise.race(
     ['drain', 'close', 'error', other].map((event) => new Promise((done) => stream.once(event, done))),

@@ -1,6 +1,6 @@
 /**
- * What runs in an agent's pod that has no image of ours, in a root directory as a container runtime would make it: an empty one, with the host's own folders mounted as the DaemonSet
- * says. Only the program is a stand-in; the lab has the whole.
+ * Runs the command of an agent pod that doesn't use our image. Builds its root as a container runtime would: an empty
+ * directory with the host mounts from the DaemonSet. Only the agent program is fake; the lab tests the real one.
  */
 import { afterAll, beforeAll, expect, test } from '@jest/globals';
 import { execFile, spawn } from 'node:child_process';
@@ -32,7 +32,7 @@ beforeAll(async () => {
   const [{ command, volumeMounts }] = v.parse(daemonSet, set).spec.template.spec.containers;
   const mounts = volumeMounts.flatMap(({ name, mountPath, readOnly }) => {
     const there = `'${work}/root${mountPath}'`;
-    // Those of the host itself are of the product; what may be written lies in the test's folder.
+    // Read-only mounts are the real host directories. Writable ones are redirected to the test's directory.
     if (readOnly === true)
       return [`mkdir -p ${there}`, `mount --bind ${mountPath} ${there}`, `mount -o remount,ro,bind ${there}`];
     mkdirSync(join(work, name));
@@ -62,7 +62,7 @@ afterAll(async () => {
   rmSync(work, { recursive: true, force: true });
 });
 
-/** It says who it is, and what it was started with. */
+/** Installs a fake program that prints its version and arguments. */
 function program(name: string, version: string): void {
   const folder = join(work, 'state/program', `.${name}`);
   mkdirSync(folder, { recursive: true });
@@ -80,7 +80,7 @@ async function untilSaid(text: string): Promise<void> {
   }
 }
 
-/** As the plugin execs into it, whichever kind of pod it is. */
+/** Runs the command that the plugin execs in every kind of agent pod. */
 function bridge(): Promise<{ readonly stdout: string; readonly stderr: string }> {
   const argv = ['/usr/local/bin/node', '/usr/local/lib/kubectl-etcd/kubectl-etcd-agent.cjs', 'bridge'];
   return new Promise((resolve) => {
@@ -94,13 +94,13 @@ function bridge(): Promise<{ readonly stdout: string; readonly stderr: string }>
   });
 }
 
-test('before there is a program, whoever execs into it hears what to do', async () => {
+test('an exec suggests install while the program is missing', async () => {
   const { stderr } = await bridge();
   expect(stderr).toBe('the program is not yet on this node: kubectl etcd install\n');
   expect(exitedWith('', stderr, 'cp1')).toMatchObject({ next: 'kubectl etcd install', node: 'cp1' });
 });
 
-test('as soon as the program lies there it keeps the agent, and lets in whoever execs into it', async () => {
+test('runs the keeper and the bridge as soon as the program arrives', async () => {
   program(onNodes.program, 'new');
   await untilSaid('new: /usr/local/lib/kubectl-etcd/kubectl-etcd-agent.cjs keep');
   expect((await bridge()).stdout).toBe('new: /usr/local/lib/kubectl-etcd/kubectl-etcd-agent.cjs bridge\n');

@@ -1,6 +1,7 @@
 /**
- * Three hours of scheduled backups, while one node has lost its disk and founded an empty cluster of its own, as kubeadm's manifest tells it to. Real etcds, and the agents' own
- * parts in this process, over mutual TLS as ever: only the hours are short. Their clock jumps to what comes next as soon as all of them wait.
+ * Simulates three hours of scheduled backups while one node has lost its disk and started its own empty cluster, as
+ * kubeadm's manifest makes it do. etcd and mutual TLS are real. The agents run in this process, and their clock jumps
+ * ahead whenever all of them are waiting.
  */
 import { afterAll, beforeAll, expect, jest, test } from '@jest/globals';
 import { execFileSync } from 'node:child_process';
@@ -39,7 +40,7 @@ const agents: OpenAccess[] = [];
 const backups: Backups[] = [];
 const ended = new AbortController();
 
-/** Whoever waits, and until when. */
+/** The wake-up time of each waiting agent. */
 const waiting = new Map<() => void, number>();
 const pause = (untilMs: number, signal: AbortSignal) =>
   new Promise<void>((resolve, reject) => {
@@ -50,7 +51,7 @@ const pause = (untilMs: number, signal: AbortSignal) =>
     });
   });
 
-/** To the next time at which somebody has something to do, when all have nothing to do. */
+/** Waits until all agents are idle, then advances the clock to the earliest wake-up time. */
 async function jump(): Promise<void> {
   while (waiting.size < nodes.length) await sleep(2);
   const nextMs = Math.min(...waiting.values());
@@ -109,7 +110,7 @@ afterAll(async () => {
   rmSync(work, { recursive: true, force: true });
 });
 
-test('none of them is of the member that broke away, and none is missing', async () => {
+test('takes every scheduled backup, and none from the split-off member', async () => {
   const path = join(work, 'backups');
   mkdirSync(path);
   await ask('n2', 'PUT', storePath.stores, storeReply, { store: { name: 'nas', url: `node://${path}` } });
@@ -135,9 +136,9 @@ test('none of them is of the member that broke away, and none is missing', async
   expect(manifests.filter(({ keys }) => keys !== 1)).toEqual([]);
   const ticks = new Set(manifests.map((manifest) => Date.parse(manifest.schedule?.tick ?? '')));
   for (let atMs = firstMs; atMs < firstMs + threeHoursMs; atMs += tickMs) expect(ticks).toContain(atMs);
-  // It says that it cannot, and why.
+  // The split-off node records why it can't take a backup.
   const refused = () => backups[0]?.records.all.find(({ result }) => result === 'failed')?.failure;
-  // Where the others were first, it has nothing to say; whose turn it is changes with the time of day.
+  // n1 only tries when it is first in line, which depends on the time of day.
   while (refused() === undefined && Date.now() < firstMs + 8 * threeHoursMs) await jump();
   const why = 'n1 has its own cluster; the main cluster is n2, n3';
   expect(refused()).toMatchObject({ reason: 'member-outside', why });

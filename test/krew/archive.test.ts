@@ -35,7 +35,7 @@ test('the same content gives the same bytes, whatever its order, times and modes
   ).toBe(first);
 });
 
-test('it says nothing of the machine it was made on', async () => {
+test('the archive contains no owners or timestamps from the build machine', async () => {
   const entries: Partial<Header>[] = [];
   await list({ file: join(directory, 'first.tar.gz'), onReadEntry: ({ header }) => entries.push(header) });
   expect(
@@ -52,7 +52,7 @@ test('it says nothing of the machine it was made on', async () => {
   ]);
 });
 
-test("a Node.js that is not the lock file's is not shipped", async () => {
+test('refuses to ship a Node.js that does not match the lock file', async () => {
   const file = join(directory, 'program');
   const integrity = `sha512-${createHash('sha512').update('program\n').digest('base64')}`;
   await expect(checkIntegrity(file, integrity)).resolves.toBeUndefined();
@@ -60,12 +60,12 @@ test("a Node.js that is not the lock file's is not shipped", async () => {
   await expect(checkIntegrity(file, integrity)).rejects.toMatchObject({ reason: 'node-altered' });
 });
 
-test('what the plugin knows of the Node.js for other machines is what the lock file names', async () => {
+test("the plugin's list of Node.js packages for other machines matches the lock file", async () => {
   for (const [name, { version, integrity }] of Object.entries(nodePackages))
     expect(await lockedNode(join(import.meta.dirname, '../..'), name)).toEqual({ name, version, integrity });
 });
 
-test('an archive has a Node.js for its system, a launcher that the system knows, and what the nodes need', async () => {
+test("an archive contains the platform's Node.js and launcher, and the files for the nodes", async () => {
   const program = join(directory, 'dist/program');
   await mkdir(join(program, 'modules'), { recursive: true });
   await writeFile(join(program, 'modules/chunk.mjs'), '');

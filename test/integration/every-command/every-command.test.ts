@@ -80,7 +80,7 @@ function exportsOf(file: string): string[] {
   return JSON.parse(output) as string[];
 }
 
-// Libraries load parts of their own only in some situations, such as behind a proxy.
+// Libraries load some of their modules only in special situations, such as behind a proxy.
 test.each(lazyParts.filter(({ source, isLoadedByUs }) => !isLoadedByUs || source in onlyLoaded))(
   '$source loads and has named exports',
   ({ file }) => {

@@ -17,11 +17,11 @@ export interface Stage {
   /** For the plugin. It and the agents record the modules that they load in the file `LOADED_MODULES`. */
   readonly environment: NodeJS.ProcessEnv & { readonly LOADED_MODULES: string };
   readonly accessFile: string;
-  /** For the placeholders in the steps. */
+  /** Values for the placeholders in the steps. */
   readonly values: Record<string, string>;
 }
 
-/** @param stack gets what has to be stopped and deleted afterwards. */
+/** @param stack collects everything that must be stopped and deleted afterwards. */
 export async function setStage(stack: AsyncDisposableStack): Promise<Stage> {
   const work = mkdtempSync('/tmp/keec-');
   stack.defer(() => rmSync(work, { recursive: true, force: true }));

@@ -2,7 +2,10 @@
 export type Step = readonly [commandLine: string, code: number | readonly number[], output: RegExp];
 
 const yes = '--yes --cluster-name local';
-/** Its API server refuses connections: the Kubernetes client is used, and nothing is installed. The lab tests the rest. */
+/**
+ * A kubeconfig whose API server refuses connections, which exercises the Kubernetes client without installing anything.
+ * The lab tests the rest.
+ */
 const apiDown = '--kubeconfig kubeconfig';
 const noAnswer = /API server https:\/\/127\.0\.0\.1:\d+ does not answer/;
 
@@ -17,7 +20,7 @@ const reading: readonly Step[] = [
   ['member list', 0, /n3 +started/],
   ['logs n1 --tail 5', 0, /"level":/],
   ['top', 0, /3 of 3 members answer/],
-  // It measures latency, which a busy machine fails.
+  // The latency check can fail on a busy machine.
   ['check --no-writes', [0, 3], /checks passed/],
   ['alarm list', 0, /no alarms/],
   ['alarm disarm', 0, /no alarms/],
@@ -79,7 +82,7 @@ const stores: readonly Step[] = [
   ['store test google', 0, /this machine .* works\nn1 .* works/],
   ['snapshot list azure://backups/etcd/a', 0, /no snapshots/],
   ['snapshot list s3://etcd/a', 0, /no snapshots/],
-  // Azure's library refuses to send a token without TLS, before it asks anybody for one.
+  // Azure's library refuses to send a token without TLS, even before it requests one.
   [
     'store add app azure://backups/etcd/b --endpoint {azure} --credentials-file azure-app.env --no-encryption',
     0,
