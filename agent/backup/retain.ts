@@ -13,12 +13,15 @@ import type { Store, StoredFile } from '../../core/store/store.ts';
 import type { Remembered } from '../host/fs/remembered.ts';
 import { heldKey } from './node-stores.ts';
 
-/** Younger leavings stay, also where a backup may take less: what others write may be under way under the same names, and S3 counts from an upload's beginning. */
+/**
+ * Minimum age of leftovers to delete, even if the backup timeout is shorter: another writer may be using the same
+ * names, and S3 dates an upload by its start.
+ */
 const leftForMs = 24 * 3_600_000;
 
 export interface RetainOptions extends Omit<Judging, 'inUse' | 'nowMs'> {
   readonly store: Store;
-  /** As `URL NAME`: what is being read, here or elsewhere. */
+  /** Files that any agent is reading, as `URL NAME`. */
   readonly held: ReadonlySet<string>;
   readonly dryRun: boolean;
 }
@@ -28,16 +31,16 @@ export type StoredSnapshot = Extract<CatalogEntry, { kind: 'snapshot' }>;
 type InStore = JudgedCandidate<StoredSnapshot>;
 
 export interface Retained extends Retention<InStore> {
-  /** Why some of those that stay do, though no rule wants them; one for all, however many they are. */
+  /** One failure that covers all snapshots that the store refused to delete. */
   readonly refused: Failure | undefined;
 }
 
-/** What a store says of one file alone, of one that a lock of the bucket's still holds for example; the next may go all the same. */
+/** Store errors that concern a single file, such as an object lock. Other files may still be deletable. */
 const refusals: ReadonlySet<string> = new Set(['store-forbidden', 'store-failed']);
 
 /**
- * Deletes what core/backup/retention says may go. The manifest goes first: what is cut off in the middle leaves no snapshot that lacks its file. What the store does not let go of
- * stays, and the others go.
+ * Deletes the snapshots that core/backup/retention selects. The manifest goes first, so an interruption never leaves a
+ * listed snapshot without its file. If the store refuses one deletion, the others continue.
  */
 export async function retain({ store, held, dryRun, signal, ...judging }: RetainOptions): Promise<Retained> {
   const entries = (await listSnapshots(store, { signal })).filter((entry) => entry.kind === 'snapshot');
@@ -55,7 +58,11 @@ export async function retain({ store, held, dryRun, signal, ...judging }: Retain
   };
 }
 
-/** The oldest first, whose locks end first. @returns what the store refuses, by name. @throws {Failure} what concerns the store as a whole. */
+/**
+ * Deletes oldest first, since those locks expire first.
+ * @returns the store's refusals, by name.
+ * @throws {Failure} errors that affect the whole store.
+ */
 async function deleteEach(
   store: Store,
   doomed: readonly Decided<InStore>[],
@@ -90,11 +97,12 @@ export async function deleteSnapshot(store: Store, name: string, signal: AbortSi
 }
 
 /**
- * Takes away what backups of this cluster that were killed have left in the store: parts, and files that this agent has named for a schedule and that never got a manifest.
- * Of others it is not known: a snapshot that somebody has copied there without its manifest looks the same, and may be the only one he has. None that may still be written: what
- * is younger than a backup may take stays.
- * @param options.unfinished what this agent has named, by `heldKey`; undefined: parts alone.
- * @returns how many things are gone.
+ * Deletes the leftovers of this cluster's killed backups: partial files, and files that this agent started for a
+ * schedule and that never got a manifest. Other files without a manifest stay: one could be a user's only snapshot,
+ * copied there by hand. Files young enough to belong to a running backup also stay.
+ * @param options.unfinished the files that this agent started, by `heldKey`. If undefined, only partial files are
+ * deleted.
+ * @returns the number of items deleted.
  */
 export async function sweepLeavings(options: {
   readonly store: Store;
@@ -113,7 +121,8 @@ export async function sweepLeavings(options: {
   for await (const { name, modifiedAt } of store.list(signal)) files.set(name, modifiedAt);
   for (const [name, modifiedAt] of files) {
     if (parseStoredName(name)?.cluster !== prefix) continue;
-    // Where there is a manifest, be it one that cannot be read here, the file may be whole: of a newer version, or damaged beside it.
+    // Keep a file that has a manifest, even an unreadable one: the manifest may be from a newer version, or be the only
+    // thing damaged.
     if (files.has(manifestPath(name)) || Date.now() - modifiedAt.getTime() < olderThanMs) continue;
     const key = heldKey(store.url, name);
     if ((await unfinished.get(key)) === undefined) continue;
@@ -124,21 +133,22 @@ export async function sweepLeavings(options: {
   return gone;
 }
 
-/** Of a snapshot, its manifest or its bundle; undefined: none of ours. */
+/** The cluster prefix in the name of a snapshot, manifest or bundle. Undefined for other files. */
 function prefixInName(name: string): string | undefined {
   const of = snapshotOf(name);
   return parseStoredName(of.endsWith(bundleSuffix) ? `${of.slice(0, -bundleSuffix.length)}.db` : of)?.cluster;
 }
 
 /**
- * The complete snapshot of this tick that the store has; a confirmed one where there is one. Names are for finding it alone: anybody may have written one, and the schedule
- * `eu-daily` of `prod` has the same as `daily` of `prod-eu`. What counts is the manifest, and that its file is there.
+ * Finds a tick's complete snapshot in the store, preferring a confirmed one. Names only select candidates: anyone can
+ * write a file, and schedule `eu-daily` of `prod` has the same names as `daily` of `prod-eu`. The manifest decides, and
+ * its file must exist.
  */
 export async function findTick(options: {
   readonly store: Store;
   readonly own: Own;
   readonly schedule: string;
-  /** Absent: a full one. */
+  /** By default, looks for a full snapshot. */
   readonly isIncrement?: boolean;
   readonly tickMs: number;
   readonly signal: AbortSignal;
@@ -148,7 +158,7 @@ export async function findTick(options: {
   const files = new Map<string, StoredFile>();
   for await (const file of store.list(signal)) {
     const named = parseStoredName(snapshotOf(file.name));
-    // The seconds behind the tick are the names that come when the first is taken.
+    // If the tick's own name was taken, the backup used one of the following seconds.
     const afterMs = (named?.time.getTime() ?? -Infinity) - tickMs;
     if (named?.kind === (isIncrement ? 'inc' : 'db') && named.cluster === prefix && afterMs >= 0 && afterMs < 60_000)
       files.set(file.name, file);
@@ -166,7 +176,7 @@ export async function findTick(options: {
   return unconfirmed;
 }
 
-/** The snapshot whose manifest that is; any other name as it is. */
+/** Maps a manifest's name to its snapshot's name. Other names are unchanged. */
 export function snapshotOf(name: string): string {
   const manifestEnd = manifestPath('');
   return name.endsWith(manifestEnd) ? name.slice(0, -manifestEnd.length) : name;

@@ -29,41 +29,45 @@ export interface TakeOptions {
   readonly store: Store;
   readonly seal: SealOptions;
   readonly cluster: { readonly name: string; readonly uid?: string | undefined };
-  /** Its name and the tick, for one that a schedule wants. */
+  /** Set for a scheduled backup. */
   readonly schedule?: { readonly name: string; readonly tick: string } | undefined;
-  /** Why the member is not known to be of the cluster. */
+  /** Why the member may not belong to the cluster. */
   readonly outside?: string | undefined;
-  /** The node's files that go beside it, where they are wanted. */
+  /** If set, a recovery bundle of this host's files is stored with the snapshot. */
   readonly pkiOf?: HostRoot | undefined;
-  /** What it is compared with: the store's own ones of this cluster. */
+  /** Identifies this cluster's earlier snapshots, which the new one is compared with. */
   readonly own: Own;
-  /** With which the manifest is signed; undefined: it is not. */
+  /** Signs the manifest. If undefined, the manifest is unsigned. */
   readonly credentials: Credentials | undefined;
-  /** Aborts it; nothing of it is listed then. */
+  /** Aborts the backup, which then doesn't appear in listings. */
   readonly signal: AbortSignal;
   readonly onEvent: (event: BackupEvent) => void;
-  /** Has the name from when it is given until its manifest is there, or it is taken away again: what is killed meanwhile leaves it so. */
+  /**
+   * Tracks the file's name until its manifest is written or the file is deleted. After a crash, the entry identifies
+   * the leftover.
+   */
   readonly unfinished?: Pick<Remembered, 'set' | 'forget'> | undefined;
-  /** What is taken of the member: all of it, unless said otherwise. */
+  /** Opens the data to read from the member. Defaults to a full snapshot. */
   readonly open?: typeof openSnapshot | undefined;
-  /** Has each piece as etcd gave it, before it is sealed; the next waits for it. */
+  /** Receives each piece before it is sealed. The next piece waits until it resolves. */
   readonly onPlain?: ((piece: Buffer) => Promise<void>) | undefined;
 }
 
 export interface Taken extends Published {
-  /** What its bundle lacks for a rebuild from nothing; undefined without a bundle. */
+  /** What the bundle lacks for a rebuild from scratch; undefined without a bundle. */
   readonly lacks: readonly string[] | undefined;
 }
 
-/** A name that is taken is given up for the next second's: what has it may be another agent's that this one cannot see. */
+/** If a name is taken, perhaps by an agent that this one can't see, the next second's name is tried. */
 const mostNames = 20;
 const tellEveryMs = 250;
-/** A million keys take it less than a second. */
+/** Counting a million keys takes etcd less than a second. */
 const countWithinMs = 5_000;
 
 /**
- * Takes one backup: from etcd through the page check and the seal into the store.
- * @throws {Failure} `member-damaged`, `summary-not-in-stream`, `backup-altered`; what etcd, the seal and the store throw. Nothing is listed then.
+ * Takes one backup: reads from etcd, checks the pages, seals the data and writes it to the store.
+ * @throws {Failure} `member-damaged`, `summary-not-in-stream`, `backup-altered`, or errors from etcd, sealing or the
+ * store. The backup then doesn't appear in listings.
  */
 export async function takeBackup(options: TakeOptions): Promise<Taken> {
   const { node, etcd, store, seal, schedule, pkiOf: root, unfinished, signal, onEvent } = options;
@@ -152,7 +156,7 @@ function unchecked(node: string): Failure {
   });
 }
 
-/** At the snapshot's own revision; undefined where that has been compacted away, or the member does not say. */
+/** Counts keys at the snapshot's revision. Undefined if that revision was compacted or the member doesn't reply. */
 async function countKeys(etcd: MemberEndpoint, revision: number): Promise<number | undefined> {
   try {
     using client = new MemberClient(etcd);
@@ -176,7 +180,10 @@ async function* watched(
   }
 }
 
-/** By the time for which it is: that of the tick, where there is one, so that agents which cannot see each other want the same. */
+/**
+ * Finds an unused name. A scheduled backup is named after its tick, so that agents that can't see each other try the
+ * same name.
+ */
 async function freeName(
   { store, seal: options, cluster, schedule, signal }: TakeOptions,
   begun: Date,

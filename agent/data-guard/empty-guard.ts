@@ -19,9 +19,12 @@ import { dropKnown, type KnownMember } from './known-member.ts';
 import type { MemoryParts } from './memory-parts.ts';
 import { stillListed } from './still-listed.ts';
 
-/** An etcd that is to found a cluster is waited with for so long that the network of a node that boots is there, and no longer. */
+/**
+ * How long to hold back an etcd that is configured to found a cluster: just enough for a booting node's network to come
+ * up.
+ */
 const founderWaitsMs = 30_000;
-/** A database into which nothing was written is a tenth of that. */
+/** An empty database is about a tenth of this size. */
 const emptyDatabaseBytes = 1024 ** 2;
 
 interface Found {
@@ -33,11 +36,11 @@ interface Log {
   readonly now: LogGlance | undefined;
 }
 
-/** Keeps etcd from starting where its member's data is gone, for as long as the others count on that member. */
+/** Keeps etcd from starting when its data is gone, for as long as the other members still list it. */
 export class EmptyGuard {
   readonly #parts: MemoryParts;
   #held: { readonly sinceMs: number; readonly failure: Failure } | undefined;
-  /** There is no data, and there was, and whoever starts etcd may be about to. */
+  /** True while the data has disappeared and etcd may be about to start. */
   isWatching = false;
 
   constructor(parts: MemoryParts) {
@@ -48,7 +51,7 @@ export class EmptyGuard {
     return this.#held?.failure;
   }
 
-  /** @returns whether there is no member here, and so nothing to remember. */
+  /** @returns true if the node has no member data to remember. */
   async look(found: Found, remembered: KnownMember | undefined, { log, now }: Log): Promise<boolean> {
     const dataDir = await this.#parts.root.here(found.etcd.dataDir);
     const isHeld = await isStartBlocked(dataDir);
@@ -57,7 +60,7 @@ export class EmptyGuard {
     if (!isGone || known === undefined) {
       this.isWatching = false;
       this.#held = undefined;
-      // Nobody knows any more whom to ask about it.
+      // Without a record of the member, there are no peers to ask.
       if (isHeld) await unblockStart(dataDir);
       return isGone;
     }
@@ -74,7 +77,10 @@ export class EmptyGuard {
     return true;
   }
 
-  /** Before etcd has started, and where it is its own data directory that is empty: not one that it was told of since, nor one that others look after. */
+  /**
+   * Blocking is allowed only if etcd isn't running, still uses the remembered data directory, and isn't managed by a
+   * distribution.
+   */
   async #mayHold({ etcd }: Found, known: KnownMember, { log, now }: Log): Promise<boolean> {
     const { dataDir, walDir, managedBy, host } = etcd;
     if (known.dataDir !== dataDir || known.walDir !== walDir) return false;
@@ -83,7 +89,7 @@ export class EmptyGuard {
     const here = await this.#parts.root.here(dataDir);
     if ((await lstat(join(here, 'member')).catch(() => undefined)) === undefined)
       return segmentsAmong(log.files).length === 0;
-    // It has been started, has found nobody to join or has been thrown out, and will be started again.
+    // etcd may have started, failed to join or been rejected, and be about to restart.
     const size = (await stat(join(here, 'member/snap/db')).catch(() => undefined))?.size ?? 0;
     const isOurs = now === undefined || (now.memberId === known.memberId && now.clusterId === known.clusterId);
     const isBegun = segmentsAmong(log.files).every(({ sequence }) => sequence === 0);
@@ -92,7 +98,7 @@ export class EmptyGuard {
     return true;
   }
 
-  /** As long as the others list the member, or may. */
+  /** Keeps the block while the other members list this one, or might. */
   async #reconsider({ etcd, tls }: Found, known: KnownMember, dataDir: string): Promise<void> {
     const { root, stateDirectory, say } = this.#parts;
     const sinceMs = this.#held?.sinceMs ?? performance.now();

@@ -12,25 +12,25 @@ import { serially, readKnown, writeKnown, type KnownMember } from './known-membe
 import type { MemoryParts } from './memory-parts.ts';
 
 const lookEveryMs = 5_000;
-/** While there is no data: whoever starts etcd may be about to. */
+/** Shorter interval while the data is missing, since etcd may be about to start. */
 const lookAgainMs = 1_000;
 const askEveryMs = 60_000;
 const answerWithinMs = 2_000;
 const tellForMs = 7 * 24 * 3_600_000;
 
 /**
- * Remembers how far the log of this node's member was, and reports if it comes back with less. If the data is gone, keeps etcd from starting. See
- * DESIGN.md.
+ * Remembers the log position of this node's member, and reports if the member restarts with less. If the data is gone,
+ * keeps etcd from starting. See DESIGN.md.
  */
 export class MemberMemory {
   readonly #parts: MemoryParts;
   readonly #guard: EmptyGuard;
-  /** At the look before: what is remembered is so old that etcd has flushed it. */
+  /** The position at the previous check. Only positions this old are saved, because etcd has flushed them by now. */
   #seen: (LogGlance & { readonly at: string }) | undefined;
   #told: Pick<KnownMember, 'revision' | 'otherPeerUrls'> | undefined;
   #toldAtMs = -Infinity;
   #setBack: SetBack | undefined;
-  /** Whether the log reaches as far as it did: then it is known what is missing. */
+  /** Whether the log has regained its former length. Only then can we tell whether entries were lost. */
   #isCaughtUp = false;
   #problem: string | undefined;
 
@@ -39,7 +39,7 @@ export class MemberMemory {
     this.#guard = new EmptyGuard(parts);
   }
 
-  /** Until `signal`. Nothing here fails: what cannot be read is looked at again. */
+  /** Runs until `signal`. Never fails: read errors are retried. */
   async keep(signal: AbortSignal): Promise<void> {
     while (!signal.aborted) {
       await this.look();
@@ -48,12 +48,12 @@ export class MemberMemory {
     }
   }
 
-  /** That its member came back with less than it had, within the last week. */
+  /** Set if the member restarted with data missing within the last week. */
   get setBack(): SetBack | undefined {
     return this.#setBack;
   }
 
-  /** Why etcd is kept from starting, where that is so. */
+  /** The reason etcd is being kept from starting, if it is. */
   keptStopped(): Failure | undefined {
     return this.#guard.keptStopped();
   }
@@ -63,7 +63,7 @@ export class MemberMemory {
       await serially(this.#parts.stateDirectory, () => this.#look());
       this.#problem = undefined;
     } catch (thrown) {
-      // A node without etcd is told of elsewhere.
+      // A node without etcd is reported elsewhere.
       const problem = thrown instanceof Failure && thrown.reason === 'etcd-not-found' ? undefined : messageOf(thrown);
       if (problem !== undefined && problem !== this.#problem) this.#parts.say(`remembering the member: ${problem}`);
       this.#problem = problem;
@@ -80,7 +80,7 @@ export class MemberMemory {
     const now = await readNewEntries(log, seen);
     this.#seen = now && { ...now, at: new Date().toISOString() };
     if (await this.#guard.look(found, known, { log, now })) return;
-    // The first records are the same in every log that a member begins.
+    // Every new log starts with the same records, so they can't identify it.
     if (now === undefined || now.last.term < 2) return;
     const isSame = known?.memberId === now.memberId && known.clusterId === now.clusterId;
     const before = isSame ? await this.#compare(known, log) : undefined;
@@ -88,7 +88,7 @@ export class MemberMemory {
     await this.#remember(found.etcd, { before, known, seen, now });
   }
 
-  /** @returns what goes on being known of it; undefined where it begins anew. */
+  /** @returns the record to carry forward, or undefined to start over. */
   async #compare(known: KnownMember, log: WalFolder): Promise<KnownMember | undefined> {
     const { log: had, setBack, ...rest } = known;
     if (had !== undefined && (await findMark(log, had.mark)) === 'missing') {
@@ -112,7 +112,7 @@ export class MemberMemory {
     return ({ yes: 'nothing', no: 'something', unknown: 'unknown', 'not-yet': 'unknown' } as const)[has];
   }
 
-  /** What only etcd itself tells, and what is wanted when it does not answer any more. */
+  /** Fetches the revision and peer URLs, which only a running etcd reports and which we need once it is down. */
   async #ask(): Promise<void> {
     if (performance.now() - this.#toldAtMs < askEveryMs) return;
     try {
@@ -125,7 +125,7 @@ export class MemberMemory {
       this.#told = { revision: header.revision, otherPeerUrls: others.flatMap(({ peerUrls }) => peerUrls) };
       this.#toldAtMs = performance.now();
     } catch {
-      // Its log is enough.
+      // The log alone is enough.
     }
   }
 
@@ -143,7 +143,7 @@ export class MemberMemory {
       readonly now: LogGlance;
     },
   ): Promise<void> {
-    // Committed by now, and in the same term, so that nothing has taken its place.
+    // The entry is committed by now, and the term hasn't changed, so it can't have been overwritten.
     const isSure =
       seen !== undefined && seen.last.index > 0 && seen.last.term === now.last.term && now.commit >= seen.last.index;
     const log = isSure ? { ...seen.last, mark: seen.mark } : before?.log;
