@@ -1,24 +1,27 @@
-/** How snapshots are called in a store: `prod-eu1-20261121T101502Z.db.zst.age`, and increments `….inc.zst.age`. A name is for people; what counts stands in the manifest. */
+/**
+ * File names in a store: `prod-eu1-20261121T101502Z.db.zst.age`, or `….inc.zst.age` for increments. Names are for
+ * people; the manifest is authoritative.
+ */
 import { manifestPath } from './manifest.ts';
 
 const layers = String.raw`(?<suffix>(?:\.zst|\.gz)?(?:\.age)?)`;
 const pattern = new RegExp(
   String.raw`^(?<cluster>.+)-(?<year>\d{4})(?<month>\d\d)(?<day>\d\d)T(?<hour>\d\d)(?<minute>\d\d)(?<second>\d\d)Z\.(?<kind>db|inc)${layers}$`,
 );
-/** Names in a store have 200 bytes; a manifest's are five longer than its snapshot's. */
+/** Store names are limited to 200 bytes, and a manifest's name is five longer than its snapshot's. */
 const mostClusterCharacters = 150;
 
 export interface StoredName {
-  /** As it stands there: what a name may not hold was replaced. */
+  /** As it appears in the name, with unsafe characters replaced. */
   readonly cluster: string;
   readonly time: Date;
   /** `inc`: an increment. */
   readonly kind: 'db' | 'inc';
-  /** `.zst.age`; empty where the file is the snapshot as it is. */
+  /** For example `.zst.age`; empty for a plain snapshot. */
   readonly suffix: string;
 }
 
-/** @param name.suffix as `sealedSuffix` (core/seal) gives it. */
+/** @param name.suffix from `sealedSuffix` (core/seal). */
 export function storedName(name: Omit<StoredName, 'kind'> & Partial<Pick<StoredName, 'kind'>>): string {
   const stamp = name.time
     .toISOString()
@@ -27,20 +30,20 @@ export function storedName(name: Omit<StoredName, 'kind'> & Partial<Pick<StoredN
   return `${clusterInName(name.cluster)}-${stamp}.${name.kind ?? 'db'}${name.suffix}`;
 }
 
-/** undefined: not one of ours. */
+/** Returns undefined if the name is not in our format. */
 export function parseStoredName(name: string): StoredName | undefined {
   const found = pattern.exec(name)?.groups;
   if (found === undefined) return undefined;
   const { cluster = '', year, month, day, hour, minute, second, kind, suffix = '' } = found;
   const text = `${year}-${month}-${day}T${hour}:${minute}:${second}.000Z`;
   const time = new Date(text);
-  // The 31st of November is a date to Date.
+  // Date accepts days such as 31 November.
   return Number.isNaN(time.getTime()) || time.toISOString() !== text
     ? undefined
     : { cluster, time, kind: kind === 'inc' ? 'inc' : 'db', suffix };
 }
 
-/** Says how snapshots are opened without this program; never one itself. */
+/** Explains how to open snapshots without this program. */
 export const readmeName = 'README.txt';
 
 /** `NAME.damaged` is a note that an agent leaves beside a snapshot whose bytes no longer match its manifest. */
@@ -53,12 +56,12 @@ export function filesOf(name: string): readonly string[] {
 
 export const bundleSuffix = '.pki.tar.zst.age';
 
-/** Beside `prod-20261121T101502Z.db.zst.age` lies the recovery bundle `prod-20261121T101502Z.pki.tar.zst.age`. */
+/** The recovery bundle of `prod-20261121T101502Z.db.zst.age` is `prod-20261121T101502Z.pki.tar.zst.age`. */
 export function bundleNameOf(snapshotName: string): string {
   return `${snapshotName.replace(/\.db(\.zst|\.gz)?(\.age)?$/, '')}${bundleSuffix}`;
 }
 
-/** What every store takes, and what no shell takes for anything: letters, digits, `.`, `_`, `-`, and none of these first but letters and digits. */
+/** Makes a name safe for every store and shell: letters, digits, `.`, `_` and `-`, starting with a letter or digit. */
 export function clusterInName(cluster: string): string {
   const safe = cluster
     .replaceAll(/[^A-Za-z0-9._-]/g, '-')
@@ -67,7 +70,10 @@ export function clusterInName(cluster: string): string {
   return safe === '' ? 'cluster' : safe;
 }
 
-/** What stands before the time in a snapshot's name: two schedules of one cluster may be due at the same time. */
+/**
+ * The part of a snapshot's name before the time. Two schedules of one cluster may be due at once, so it must tell them
+ * apart.
+ */
 export function prefixOf(clusterName: string, schedule: string | undefined): string {
   return schedule === undefined ? clusterName : `${clusterName}-${schedule}`;
 }

@@ -29,9 +29,12 @@ interface CommandText<Flags extends object, Arguments extends readonly unknown[]
   readonly anyRole?: true;
   readonly exits: Exits;
   /**
-   * How the command reaches the cluster, and which flags it takes for that. Most go through the API server, or straight to the agents if it is down.
-   * `direct`: always straight to the agents, because the command may stop the API server. `prefer-direct`: through it only where there is no other way.
-   * `api-server`: only through it. `quickly`: for what is read in a moment.
+   * How the command reaches the cluster, which also selects its connection flags. Default: through the API server, or
+   * directly to the agents if it is down.
+   * `direct`: always directly, because the command may stop the API server.
+   * `prefer-direct`: through the API server only if there is no other route.
+   * `api-server`: only through the API server.
+   * `quickly`: for commands that do only a brief read.
    */
   readonly connect?: 'direct' | 'prefer-direct' | 'quickly' | 'api-server' | 'none';
   /** Imports the code that does the work: `--help` must not wait for it. */
@@ -46,7 +49,7 @@ export type Given<Flags extends object = object> = CommandInput<ReachFlags & Fla
 
 /** A command, or a group of commands, ready to be added to the program. */
 export interface CommandDefinition extends Pick<CommonText, 'name' | 'summary'> {
-  /** Adds everything else: the help of the program only needs name and summary. */
+  /** Adds arguments, flags and action. The top-level help needs only name and summary. */
   readonly complete: (command: KubectlCommand, context: CommandContext) => void;
   /** Works, but neither the help nor completion offers it. */
   readonly hidden?: boolean;

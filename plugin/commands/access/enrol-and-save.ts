@@ -12,18 +12,19 @@ import { enrol } from './enrol.ts';
 import { issueAccess, placesOf, writeAccessFile } from './issue-access.ts';
 
 export interface EnrolledAndSaved {
-  /** Nodes that can be reached without the API server now. */
+  /** Nodes that are now reachable without the API server. */
   readonly enrolled: readonly string[];
   readonly failures: ReadonlyMap<string, Failure>;
   readonly file: FoundAccess;
-  /** Whether the file was written just now; else it was there, and good for long enough. */
+  /** False if a usable access file already existed. */
   readonly written: boolean;
 }
 
 /**
- * What `install` does once the agents answer: enrols their nodes, and sees that whoever installs has an access file that is good. One that is two
- * thirds through its life is replaced, a younger one says afterwards where the agents are now; one of the same name that is another cluster's is left alone.
- * @throws {Failure} `two-authorities`; what issueAccess and writeAccessFile throw.
+ * The last step of `install`: enrols the nodes and makes sure the user has a valid access file. A file past two thirds
+ * of its lifetime is replaced, and a younger one gets the agents' current addresses. Another cluster's file with the
+ * same name is left alone.
+ * @throws {Failure} `two-authorities`; failures of issueAccess and writeAccessFile.
  */
 export async function enrolAndSave(options: {
   readonly reach: Reach;
@@ -62,8 +63,8 @@ function isGoodForLong({ certificate, issuedAt, expiresAt }: NetworkAccess, revo
 }
 
 /**
- * The file as it would be if it were issued now: it may be of before the agents got another port, the nodes were exchanged, or the API server another address, and would lead
- * nowhere on the day on which it is needed.
+ * Updates the addresses in an access file. If ports, nodes or the API server's address have changed, a stale file would
+ * fail just when it is needed.
  */
 function broughtUpToDate(access: NetworkAccess, register: Register, reach: Reach): NetworkAccess {
   const { name, uid, apiServers } = register.cluster ?? access.cluster;
@@ -75,7 +76,7 @@ function broughtUpToDate(access: NetworkAccess, register: Register, reach: Reach
   };
 }
 
-/** Clusters are called alike more often than one would think. */
+/** Picks a file name, adding a suffix if another cluster has the same name. */
 function pathFor(access: NetworkAccess, found: readonly FoundAccess[], directory: string): string {
   const usual = join(directory, `${access.cluster.name}.json`);
   const there = found.find(({ path }) => path === usual);

@@ -18,29 +18,29 @@ import { nodeNamed, type Reach } from '../../connect/agent/reach.ts';
 import { hasFenced, withoutFencesOfNewMachines } from './new-machines.ts';
 
 export interface Enrolment {
-  /** The authority's certificate. */
+  /** The CA certificate. */
   readonly authority: string;
-  /** As all that answered know it now. */
+  /** The register that all responding agents now share. */
   readonly register: Register;
-  /** Nodes that were given the authority just now. */
+  /** Nodes that received the CA in this run. */
   readonly added: readonly string[];
-  /** Why the agents of the others could not be enrolled. */
+  /** Why the other nodes could not be enrolled. */
   readonly failures: ReadonlyMap<string, Failure>;
 }
 
 /**
- * Gives every agent that answers the installation's authority: that of those which have one, else a new one. Doing it again enrols nodes that
- * came later and changes nothing else. The key passes through this program's memory and is on no disk but the nodes'.
- * @param reach a way to the nodes' sockets: through the API server, or on the machine itself.
+ * Gives the installation's CA to every responding agent, creating one if no agent has it. Running it again only enrols
+ * new nodes. The CA key passes through this process's memory, but is stored only on the nodes.
+ * @param reach must use the nodes' sockets, through the API server or locally.
  * @throws {Failure} `two-authorities`.
  */
 export async function enrol(options: {
   readonly reach: Reach;
   readonly clusterName: string;
   readonly apiServer: ApiServer | undefined;
-  /** False where `reach` has only some of the control-plane nodes: the others stay enrolled. */
+  /** False if `reach` covers only some control-plane nodes. The others then stay enrolled. */
   readonly isWhole?: boolean;
-  /** Called with nodes that an installation does not know, before they get its authority's key. Where it throws a Failure, they don't. */
+  /** Called before unknown nodes receive the CA key. Throw `not-confirmed` to exclude them. */
   readonly confirmNew?: ((nodes: readonly string[]) => Promise<void>) | undefined;
   readonly signal: AbortSignal;
 }): Promise<Enrolment> {
@@ -79,10 +79,10 @@ export async function enrol(options: {
     const asked = { ...reach, nodes: reach.nodes.filter(({ name }) => !failures.has(name)) };
     const answers = await askEach(asked, { target: path.members, schema: membersReply }, signal);
     const members = new Map([...answers].flatMap(([node, reply]) => (reply instanceof Failure ? [] : [[node, reply]])));
-    // Before they hear of it: their agents act on a fence at once.
+    // Lift fences before the new agents get the register, because they would enforce them at once.
     register = withoutFencesOfNewMachines(register, { added, members, at: new Date() });
   }
-  // One after the other: when the first refuses, the others have nothing that they would have to forget.
+  // Sequential, so that a refusal by the first node leaves nothing to undo on the others.
   for (const node of added) {
     const state = await deliver(reach, node, { authority, register }, signal).catch((thrown: unknown) => {
       signal.throwIfAborted();
@@ -91,7 +91,7 @@ export async function enrol(options: {
     });
     if (state !== undefined) register = mergeRegisters(register, state.register);
   }
-  // Now that every node has said where it is, all hear of all.
+  // Every node has now reported its address, so distribute the complete register.
   const told = await askEach(
     { ...reach, nodes: reach.nodes.filter(({ name }) => !failures.has(name)) },
     { target: accessPath.register, schema: registerSchema, send: { method: 'PUT', json: register } },
@@ -129,7 +129,7 @@ function withThisCluster(
   return same ? register : withCluster(register, wanted);
 }
 
-/** Nodes that Kubernetes no longer knows: nobody is to wait for them. */
+/** Marks nodes that Kubernetes no longer lists as removed, so that nothing waits for them. */
 function withoutLeft(register: Register, reach: Reach): Register {
   const names = new Set(reach.nodes.map(({ name }) => name));
   return presentNodes(register)

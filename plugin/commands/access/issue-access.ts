@@ -15,21 +15,22 @@ import { replaceAccessFile } from '../../connect/agent/replace-access-file.ts';
 
 export interface IssuedAccess {
   readonly access: NetworkAccess;
-  /** Agents that do not know of it yet; they hear of it when they are back. */
+  /** Agents that haven't learned of the certificate yet. They will when they return. */
   readonly unreached: readonly UnreachedNode[];
 }
 
 /**
- * Has an agent issue a certificate, and makes the access file of it. The private key is made here and leaves this machine only in that file.
- * @throws {Failure} `not-enrolled`, `too-many-certificates`, or why no agent was reached.
+ * Has an agent issue a certificate, and builds the access file. The private key is generated locally and stored only in
+ * that file.
+ * @throws {Failure} `not-enrolled`, `too-many-certificates`, or a connection failure.
  */
 export async function issueAccess(options: {
   readonly reach: Reach;
   readonly holder: string;
   readonly lifeSeconds: number;
-  /** Everything where it is left out. */
+  /** Default: admin. */
   readonly role?: HolderRole;
-  /** That of the kubeconfig, where one was used: the file stands in for it. */
+  /** From the kubeconfig, if one was used. The access file is the fallback for this API server. */
   readonly apiServer: ApiServer | undefined;
   readonly signal: AbortSignal;
 }): Promise<IssuedAccess> {
@@ -63,7 +64,7 @@ export async function issueAccess(options: {
   return { access, unreached: reply.unreached };
 }
 
-/** An agent of an earlier version issues certificates for everything, whatever is asked. This one is dropped with its key. */
+/** Older agents ignore the role and issue an admin certificate. We discard it with its key. */
 function withoutRoles(holder: string): Failure {
   return new Failure({
     reason: 'protocol-mismatch',
@@ -74,7 +75,7 @@ function withoutRoles(holder: string): Failure {
   });
 }
 
-/** Where the agents say that they are, and behind that the addresses that Kubernetes alone knows. */
+/** The addresses that the agents report, followed by any that only Kubernetes knows. */
 export function placesOf(nodes: readonly NodeRecord[], reach: Reach): NetworkAccess['nodes'] {
   const inKubernetes = new Map(reach.nodes.map(({ name, addresses }) => [name, addresses]));
   return nodes.map(({ name, addresses, port }) => ({
@@ -85,7 +86,7 @@ export function placesOf(nodes: readonly NodeRecord[], reach: Reach): NetworkAcc
 }
 
 /**
- * Writes the file with mode 0600, whole or not at all.
+ * Writes the file atomically, with mode 0600.
  * @throws {Failure} `file-exists`, `file-unwritable`; exit code 5.
  */
 export async function writeAccessFile(path: string, access: NetworkAccess, replace: 'never' | 'always'): Promise<void> {

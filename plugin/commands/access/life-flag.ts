@@ -4,7 +4,7 @@ import { parseDuration } from '../../report/time-flag.ts';
 const tenYearsSeconds = 10 * 365 * 86_400;
 export const usualLife = '365d';
 
-/** `90d`, `12h`, `1y` in seconds. @throws {Failure} `bad-life`, exit code 2. */
+/** Parses `90d`, `12h` or `1y` into seconds. @throws {Failure} `bad-life`, exit code 2. */
 export function lifeFlag(text: string): number {
   const seconds = parseDuration(text) ?? 0;
   if (Number.isInteger(seconds) && seconds >= 60 && seconds <= tenYearsSeconds) return seconds;

@@ -2,22 +2,22 @@ import { emptyRegister, mergeRegisters, standingFences, type Register } from '..
 import type { MembersReply } from '../../../core/protocol/messages.ts';
 
 export interface Newcomers {
-  /** Nodes whose agents know of no installation yet. */
+  /** Nodes whose agents aren't enrolled yet. */
   readonly added: readonly string[];
-  /** What the members of these, and of the others, say; who does not answer is not in it. */
+  /** The member list reported by each responding node, new or not. */
   readonly members: ReadonlyMap<string, MembersReply>;
   readonly at: Date;
 }
 
-/** Whether a node that is new to the installation has the name of one that is fenced. */
+/** Whether a newly enrolled node has the name of a fenced one. */
 export function hasFenced(register: Register, added: readonly string[]): boolean {
   return standingFences(register).some(({ node }) => added.includes(node));
 }
 
 /**
- * A fence is for what came back, and goes by the node's name; a machine that was set up anew under that name has a member of the present cluster, whose quorum may
- * hang on it. Its fence is lifted where a member on a node that is neither new nor fenced lists it, in the same cluster: those that were left out are in
- * nobody's list. Where nobody can say so, the fence holds. Pure.
+ * Lifts fences from replacement machines. Fences go by node name, but a reinstalled machine with that name may run a
+ * current member that quorum depends on. Its fence is lifted only if a node that is neither new nor fenced lists that
+ * member in the same cluster. Members that were left out are in no such list. Pure.
  */
 export function withoutFencesOfNewMachines(register: Register, { added, members, at }: Newcomers): Register {
   const standing = standingFences(register);

@@ -21,7 +21,7 @@ interface Listed {
   readonly revokedBy: string | null;
 }
 
-/** The access files that were ever issued, as the first agent that answers knows them; they all know the same. */
+/** Lists all access files ever issued. Every agent has the same register, so any one is asked. */
 export async function runAccessList(options: CommandInput<{ readonly output?: string }>): Promise<ExitCode> {
   const { flags, context, open } = options;
   const { terminal, signal } = context;

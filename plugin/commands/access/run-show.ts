@@ -11,7 +11,7 @@ import { renderTable } from '../../report/table.ts';
 import { asText } from '../../report/text.ts';
 import { described, summary } from './run-save.ts';
 
-/** Whose the file is, until when, and which of its nodes answer: 3 where one does not. */
+/** Shows an access file's holder and expiry, and which nodes respond. Exits with 3 if one doesn't. */
 export async function runAccessShow(options: {
   readonly find: () => Promise<FoundAccess>;
   readonly flags: { readonly output?: string };

@@ -46,7 +46,7 @@ export async function runAlarmDisarm({ flags, context, open }: CommandInput): Pr
   return left.length === 0 ? exitCode.done : exitCode.degraded;
 }
 
-/** Hashing takes a second for 200 MB: only where an alarm is about that. */
+/** Reads the alarms. Hashing takes a second per 200 MB, so data is compared only for a CORRUPT alarm. */
 async function look({ context, open }: Pick<CommandInput, 'context' | 'open'>) {
   using progress = new Progress(context.terminal, 'connecting to the nodes');
   const reach = await open();

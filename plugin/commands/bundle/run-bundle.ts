@@ -17,7 +17,7 @@ import { findBundle } from './find-bundle.ts';
 export type BundleFlags = ReachFlags & IdentityFlags & { readonly store?: string; readonly output?: string };
 
 interface Parts extends CommandInput<BundleFlags> {
-  /** As `findBundle` takes it. */
+  /** A file or a name in a store: see `findBundle`. */
   readonly given: string;
 }
 

@@ -6,12 +6,12 @@ import type { CertificateReport } from '../../../core/protocol/inspection.ts';
 import type { Observation } from '../../inspect/inspection.ts';
 import { daysLeft, judge, soonDays, type Trouble } from '../../inspect/judge-certificates.ts';
 
-/** A contract with scripts: fields are only added; what is not known is null. */
+/** A contract with scripts: fields are only added, and unknown values are null. */
 export interface CertificateRow {
   readonly node: string;
-  /** `etcd-server`, …; `agent` and `agent-ca` are those of this program's own agents. */
+  /** Such as `etcd-server`. `agent` and `agent-ca` belong to our own agents. */
   readonly certificate: CertificateReport['role'] | 'agent' | 'agent-ca';
-  /** Null for an agent's own, which is in its memory alone. */
+  /** Null for the agent's certificates. */
   readonly file: string | null;
   readonly subject: string | null;
   readonly names: readonly string[];
@@ -23,7 +23,7 @@ export interface CertificateRow {
 
 export interface CertificatesDocument {
   readonly cluster: { readonly name: string; readonly uid: string | null };
-  /** Days from which on a certificate is named. */
+  /** Certificates with fewer days left are reported. */
   readonly soonDays: number;
   readonly certificates: readonly CertificateRow[];
   readonly notReached: readonly { readonly node: string; readonly why: string }[];
@@ -48,7 +48,7 @@ export function certificatesOf(observation: Observation): CertificatesDocument {
   };
 }
 
-/** 0 all is well, 1 something does not serve, 3 something soon will not, or a node was not reached. */
+/** 0: all fine. 1: a certificate is unusable. 3: one needs attention, or a node wasn't reached. */
 export function exitCodeOfCertificates({ certificates, notReached }: CertificatesDocument): ExitCode {
   const troubles = certificates.flatMap(({ problems }) => problems.map(({ trouble }) => trouble));
   if (troubles.some((trouble) => !['soon', 'names', 'usage'].includes(trouble))) return exitCode.failed;
@@ -70,7 +70,7 @@ function rowOf(node: string, report: CertificateReport, nowMs: number): Certific
   };
 }
 
-/** The agent's own, which it renews by itself, and the authority of all agents. */
+/** Rows for the agent's certificate, which it renews itself, and for the agents' CA. */
 function ofAgent({ node, certificate, authority }: AccessState, nowMs: number): CertificateRow[] {
   const row = (
     kind: 'agent' | 'agent-ca',

@@ -36,7 +36,7 @@ export interface RenewFlags extends PlanFlags {
   readonly output?: string;
 }
 
-/** `certs renew`: looks, shows the plan, asks, carries it out, and says what it took. */
+/** `certs renew`: inspects the nodes, shows the plan, asks for confirmation and runs it. */
 export async function runRenew({
   node,
   flags,

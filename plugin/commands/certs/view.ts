@@ -7,14 +7,14 @@ import { oneLine, type Paint, asText } from '../../report/text.ts';
 import type { CertificateRow, CertificatesDocument } from './check.ts';
 
 export interface CertificatesView {
-  /** As `--etcd` names it, where they are another's than the API server's: this program does not renew those. */
+  /** The value of `--etcd`, for an etcd other than the API server's main one. We don't renew its certificates. */
   readonly etcd?: string | undefined;
   readonly format: OutputFormat;
   readonly widthColumns?: number | undefined;
   readonly paint?: Paint;
 }
 
-/** The answer first, then the table. */
+/** Renders a headline, then the table. */
 export function renderCertificates(
   document: CertificatesDocument,
   { format, etcd, widthColumns, paint }: CertificatesView,
@@ -78,7 +78,7 @@ const wide: readonly Column<CertificateRow>[] = [
   { header: 'NOT AFTER', cell: ({ notAfter }) => notAfter ?? '' },
 ];
 
-/** What a person reads before saying yes. */
+/** The plan as shown before confirmation. */
 export function renewLines(plan: Plan, before: CertificatesDocument): string {
   const files = plan.phases
     .flatMap(({ steps }) => steps)

@@ -20,10 +20,10 @@ export interface CheckFlags {
   readonly output?: string;
 }
 
-/** Ten seconds, and what is slow. */
+/** The test takes ten seconds; the rest allows for a slow cluster. */
 const writtenWithinMs = 60_000;
 
-/** `check`: compares the members' data, then measures while some seconds of writes go through. */
+/** `check`: compares the members' data, then measures latencies during a short write test. */
 export async function runCheck({ flags, context, open }: CommandInput<CheckFlags>): Promise<ExitCode> {
   const { terminal, signal } = context;
   const format = parseOutputFormat(flags.output, ['json', 'yaml']);
@@ -43,7 +43,7 @@ export async function runCheck({ flags, context, open }: CommandInput<CheckFlags
   signal.throwIfAborted();
   const after = await loads();
   progress.end();
-  // Without writes there is little to measure: then it is what etcd has measured since it was started.
+  // Without test writes there are too few new samples, so use all since etcd started.
   const checks = judge({
     observation,
     before: writes === undefined || writes instanceof Failure ? new Map() : before,
@@ -64,7 +64,7 @@ async function testWrites(reach: Reach, signal: AbortSignal) {
   return await askAgent(reach, await nodeOfCluster(reach, signal), request, signal);
 }
 
-/** Two megabytes more are too many for a database that has reached its quota. */
+/** The test writes two megabytes, which is too much for a database near its quota. */
 function whyNotWrite(observation: Observation): Failure | undefined {
   const full = factsOf(observation).answering.filter(isFull);
   if (full.length === 0) return undefined;

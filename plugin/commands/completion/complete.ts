@@ -7,16 +7,19 @@ export interface Candidate {
 
 export interface Completion {
   readonly candidates: readonly Candidate[];
-  /** Whether a path may stand there: the shell knows those. */
+  /** Whether the shell should also offer file names. */
   readonly orFiles: boolean;
 }
 
-/** What people give by a name that lies outside the command line. */
+/** Names to offer that aren't part of the command definitions. */
 export interface Names {
   readonly nodes: readonly string[];
 }
 
-/** Completes the last word. Contacts nobody: this runs whenever Tab is pressed. @param words after `kubectl etcd`. */
+/**
+ * Completes the last word. Makes no requests, because it runs on every Tab.
+ * @param words those after `kubectl etcd`.
+ */
 export function complete(program: Command, words: readonly string[], names: Names): Completion {
   const begun = words.at(-1) ?? '';
   let command = program;
@@ -80,7 +83,7 @@ function flagsOf(command: Command): Candidate[] {
   ];
 }
 
-/** Formats stand in the description, as the help shows them. */
+/** Completes a flag's value. Output formats are taken from the flag's help text. */
 function valuesOf(option: Option | undefined, names: Names): Completion {
   if (option === undefined) return nothing;
   if (option.argChoices !== undefined) return chosen(option.argChoices);

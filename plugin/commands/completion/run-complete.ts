@@ -8,7 +8,10 @@ import { complete } from './complete.ts';
 
 const named = v.object({ nodes: v.array(v.object({ name: v.string() })) });
 
-/** Answers as kubectl asks its plugins: a candidate a line, what it is behind a tab, and at last whether the shell may offer files (0) or not (4). */
+/**
+ * Speaks kubectl's plugin completion protocol: one `value<TAB>description` per line, then `:0` if the shell may offer
+ * files, or `:4` if not.
+ */
 export async function runComplete(program: Command, words: readonly string[], terminal: Terminal): Promise<void> {
   // PowerShell drops an empty word.
   const asked = words.map((word) => (word === '""' ? '' : word));
@@ -18,7 +21,7 @@ export async function runComplete(program: Command, words: readonly string[], te
   terminal.print(orFiles ? ':0\n' : ':4\n');
 }
 
-/** Of all clusters to which an access file leads: the API server is not asked for a Tab. */
+/** Node names from all local access files. Completion never queries the API server. */
 async function knownNodes(): Promise<string[]> {
   const names = new Set<string>();
   const directory = accessDirectory();
@@ -28,7 +31,7 @@ async function knownNodes(): Promise<string[]> {
       const access = v.safeParse(named, JSON.parse(await readFile(join(directory, file), 'utf8')));
       if (access.success) for (const { name } of access.output.nodes) names.add(name);
     } catch {
-      // Whoever uses the file hears what is wrong with it.
+      // Ignore broken files here: the commands that use them report the error.
     }
   }
   return [...names].sort();

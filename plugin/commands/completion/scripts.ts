@@ -1,4 +1,6 @@
-/** What each shell is to be told once. All of them ask `kubectl-etcd __complete` at every Tab, whose answer is as kubectl's plugins give it. */
+/**
+ * Shell completion scripts. Each calls `kubectl-etcd __complete`, which speaks kubectl's plugin completion protocol.
+ */
 export const shells = ['bash', 'zsh', 'fish', 'powershell'] as const;
 export type Shell = (typeof shells)[number];
 

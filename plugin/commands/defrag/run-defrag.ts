@@ -15,7 +15,7 @@ export interface DefragFlags extends PlanFlags {
   readonly output?: string;
 }
 
-/** `defrag`: looks, shows the plan, asks, carries it out, and says what was given back. */
+/** `defrag`: inspects the members, shows the plan, asks for confirmation and runs it. */
 export async function runDefrag({
   nodes: named,
   flags,

@@ -53,7 +53,7 @@ export interface Diagnosis {
   readonly findings: readonly Finding[];
 }
 
-/** Within a severity they are shown in this order: what decides comes first, what is only good to know last. */
+/** Findings of equal severity are shown in this order, most important first. */
 const rules: readonly Rule[] = [
   quorumLost,
   noLeader,
@@ -106,13 +106,13 @@ const rules: readonly Rule[] = [
   pkiNotSaved,
 ];
 
-/** What changes the members is refused before a quorum agrees to it, whatever finding it would mend. */
+/** Marks commands that would be refused until quorum is back. */
 function afterQuorum({ commands, ...finding }: Finding): Finding {
   const needsQuorum = /kubectl etcd (?=member (?!list)|defrag)/;
   return { ...finding, commands: commands.map((command) => command.replace(needsQuorum, 'once quorum is back: $&')) };
 }
 
-/** What the observations come to. Pure: the same observation gives the same diagnosis. */
+/** Applies all rules to an observation. Pure. */
 export function diagnose(observation: Observation): { readonly diagnosis: Diagnosis; readonly exit: ExitCode } {
   const { main, quorum, voters, needed, voting } = factsOf(observation);
   const installer = installerOf(examined(observation).map(({ examination }) => examination.etcd));

@@ -6,7 +6,7 @@ import { Progress } from '../../report/progress.ts';
 import { diagnose } from './diagnose.ts';
 import { renderDiagnosis } from './view.ts';
 
-/** `doctor`: looks at everything, changes nothing, says what is wrong and what mends it; the exit code is how bad it is. */
+/** `doctor`: reports problems and their fixes, and changes nothing. The exit code gives the severity. */
 export async function runDoctor(options: CommandInput): Promise<ExitCode> {
   const { terminal, signal } = options.context;
   const format = parseOutputFormat(options.flags.output, ['json', 'yaml']);

@@ -7,7 +7,7 @@ import type { Finding, Severity } from './finding.ts';
 const styles: Readonly<Record<Severity, Style>> = { critical: 'red', warning: 'yellow', info: 'dim' };
 const indent = ' '.repeat(10);
 
-/** The diagnosis as text for standard output: the answer first, then each finding with its evidence and what to type. */
+/** Renders a headline, then each finding with its evidence and commands. */
 export function renderDiagnosis(
   diagnosis: Diagnosis,
   { format, paint = paintNothing }: { readonly format: OutputFormat; readonly paint?: Paint },

@@ -1,4 +1,4 @@
-/** Why an etcd does not run, told from the last words of its log, and what that calls for. Pure. */
+/** Works out from etcd's last log lines why it stopped, and what to do. Pure. */
 import { removeLeftover } from '../../../core/protocol/defrag-leftovers.ts';
 import type { NodeExamination } from '../../../core/protocol/inspection.ts';
 import { howToLetIn } from '../../../core/protocol/wants-user.ts';
@@ -6,9 +6,11 @@ import { shell } from '../../../core/shell.ts';
 import { otherVersion } from './other-version.ts';
 
 /**
- * `certificates`, `disk-full`, `operation`, `fenced`, `no-manifest`, `unread`, `port`, `locked`, `memory`, `version`: the data is not to blame, and it comes back when that is mended.
- * `data-damaged`, `data-missing`, `not-a-member`: its data is of no more use here. `wants-user`: it runs and refuses the agent.
- * `silent`: it runs and says nothing. `stopped`: nobody knows why.
+ * `certificates`, `disk-full`, `operation`, `no-manifest`, `unread`, `port`, `locked`, `memory`, `version`: the data is
+ * fine, and the member returns once the cause is fixed.
+ * `data-damaged`, `data-missing`, `not-a-member`, `fenced`: the member's data is no longer usable.
+ * `wants-user`: etcd runs but rejects the agent. `silent`: it runs but doesn't respond. `stopped`: the cause is
+ * unknown.
  */
 export type Ailment =
   | 'certificates'
@@ -30,11 +32,11 @@ export type Ailment =
 
 export interface Stopped {
   readonly ailment: Ailment;
-  /** As a clause after the node's name: `cp3's etcd exits: "walpb: crc mismatch" (6 restarts)`. */
+  /** A clause to follow the node's name: `etcd exits: "walpb: crc mismatch" (6 restarts)`. */
   readonly text: string;
 }
 
-/** etcd's own words and Go's, in the order in which they count (etcd 3.4 to 3.7). */
+/** Error messages of etcd 3.4 to 3.7 and Go. The first match wins. */
 const words: readonly (readonly [RegExp, Ailment])[] = [
   [/no space left on device|disk quota exceeded|read-only file system/i, 'disk-full'],
   [
@@ -53,7 +55,7 @@ const words: readonly (readonly [RegExp, Ailment])[] = [
   ],
 ];
 
-/** Undefined where it answers. */
+/** Returns undefined if the member responds. */
 export function whyStopped(examination: NodeExamination): Stopped | undefined {
   const { noEtcd, process, silent, disk, openOperation, fencedBy, keptStopped, member, certificates, lockedBy } =
     examination;
@@ -112,12 +114,12 @@ function inBrackets(why: string | undefined): string {
   return why === undefined ? '' : ` (${why})`;
 }
 
-/** Whether the member comes back with its data when something beside it is mended. */
+/** Whether the member returns with its data once the cause is fixed. */
 export function returnsWithData(ailment: Ailment): boolean {
   return !['data-damaged', 'data-missing', 'not-a-member', 'fenced'].includes(ailment);
 }
 
-/** What to do about it on this node, while there is a quorum. */
+/** The fix for this node, assuming that the cluster has quorum. */
 export function repairsFor(
   node: string,
   { ailment, text }: Stopped,
@@ -135,7 +137,7 @@ export function repairsFor(
     case 'operation':
       return openOperation === undefined ? [] : operationCommands(openOperation);
     case 'no-manifest':
-      // How else it may be run there the agent does not know.
+      // etcd may be run in some way that the agent doesn't know.
       return [
         shell`kubectl etcd logs ${node}`,
         `on ${node}: put etcd's manifest back if it was moved; if it is lost, see docs/members.md for giving the node a new member`,

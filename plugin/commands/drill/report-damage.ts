@@ -9,8 +9,8 @@ import type { Reach } from '../../connect/agent/reach.ts';
 const readsWithinMs = 10 * 60_000;
 
 /**
- * A drill that fails while this machine fetches the backup never reaches a node. So the agents are told which file to read again; otherwise they would
- * go on extending its chain. An agent that does not have the file, or does not know the request, is ignored: the drill's own failure is the result.
+ * A drill that fails while this machine fetches the backup never reaches a node. So ask the agents to recheck the file,
+ * or they would keep extending its chain. Their errors are ignored: the drill's own failure is the result.
  */
 export async function reportDamage(
   thrown: unknown,

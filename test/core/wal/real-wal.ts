@@ -1,4 +1,4 @@
-/** Write-ahead logs that real etcds have written, and were killed in the middle of. */
+/** Write-ahead logs from real etcds that were killed. */
 import { mkdtempSync, readdirSync, readFileSync, rmSync } from 'node:fs';
 import { join } from 'node:path';
 import { openFile } from '../../../core/files/source.ts';
@@ -10,7 +10,7 @@ import { inMemory } from '../snapshot/fixtures/fixtures.ts';
 export interface WrittenWal {
   readonly dataDirectory: string;
   readonly wal: string;
-  /** As etcd itself said before it was killed. */
+  /** What etcd reported before it was killed. */
   readonly said: {
     readonly clusterId: string;
     readonly memberId: string;
@@ -29,7 +29,7 @@ interface EndpointStatus {
   };
 }
 
-/** A member of one that was given `puts` writes of so many bytes, and SIGKILL. */
+/** Starts a single member, writes `puts` values, then sends SIGKILL. */
 export async function writtenWal(
   version: EtcdVersion,
   { puts, valueBytes = 100 }: { readonly puts: number; readonly valueBytes?: number },
@@ -69,7 +69,7 @@ export function walFolder(folder: string): WalFolder {
   return { name: folder, files: readdirSync(folder), open: async (file) => openFile(join(folder, file)) };
 }
 
-/** The used part of a log, in memory: what is preallocated behind it is cut down to a few sectors of zeros. */
+/** An in-memory log. `segmentsOf` trims the preallocated space to a few sectors. */
 export function walInMemory(segments: ReadonlyMap<string, Buffer>): WalFolder {
   return {
     name: 'wal',

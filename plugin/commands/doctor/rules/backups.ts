@@ -1,4 +1,4 @@
-/** Whether there is something to go back to: snapshots, schedules and drills. */
+/** Rules for snapshots, schedules and drills. */
 import type { BackupState, RunRecord } from '../../../../core/backup/node-state.ts';
 import { shell } from '../../../../core/shell.ts';
 import { newestRecords, newestVerifiedOf } from '../../../inspect/backup-states.ts';
@@ -11,9 +11,9 @@ import type { Finding, Findings, Rule } from '../finding.ts';
 
 const dayMs = 24 * 3_600_000;
 
-/** As far as agents know: what people save themselves is in no register. */
+/** Covers only snapshots that the agents know of, not files that users save themselves. */
 export const snapshots: Rule = (observation) => {
-  // Where it matters, saving one stands first already.
+  // Without quorum, another finding already advises saving a snapshot.
   if (factsOf(observation).quorum !== 'kept') return [];
   const known = examined(observation).flatMap(({ name, examination }) =>
     examination.snapshots.map((snapshot) => ({ name, ...snapshot })),
@@ -41,7 +41,7 @@ export const snapshots: Rule = (observation) => {
   };
 };
 
-/** A file on somebody's machine would leave the finding as it is. */
+/** A command that saves a snapshot where the agents see it. A local file wouldn't clear the finding. */
 function oneThatAgentsKnow(observation: Observation): string {
   const schedule = newestRecords(backupsOf(observation)).find(({ paused }) => paused !== true);
   if (schedule !== undefined) return `kubectl etcd schedule run ${schedule.name}`;
@@ -51,10 +51,10 @@ function oneThatAgentsKnow(observation: Observation): string {
     : shell`kubectl etcd snapshot save --store ${store.name}`;
 }
 
-/** What is relied upon and does not hold: a schedule that has missed its time, backups that fail or hold far less than before, a drill that has failed. */
+/** Reports overdue, failing or shrunken backups, broken chains and failed drills. */
 export const backups: Rule = (observation) => {
   const { main } = factsOf(observation);
-  // It has come back since; its own next backup would be the first to say so.
+  // Ignore the failure if the member has since rejoined. Its record would stay until that node's next backup.
   const isMended = ({ node, failure }: RunRecord) =>
     failure?.reason === 'member-outside' && main?.nodes.includes(node) === true;
   return judgeSchedules(backupsOf(observation), observation.nowMs).flatMap((schedule) => {
@@ -112,12 +112,12 @@ function failing({ name, failures }: JudgedSchedule): Findings {
     where: [...new Set(failures.map(({ node }) => node))],
     what: `backups for schedule ${name} are failing`,
     evidence: failures.map(failedOn),
-    // Increments are tried again within minutes, whoever asks.
+    // Increments are retried automatically within minutes.
     commands: [...cures(failures), ...(failures.some(({ kind }) => kind === 'backup') ? [again(name)] : [])],
   };
 }
 
-/** What the failures themselves say is to be done. */
+/** The hints attached to the failures. */
 function cures(failures: readonly RunRecord[]): string[] {
   return [...new Set(failures.flatMap(({ failure }) => failure?.next ?? []))];
 }

@@ -1,4 +1,4 @@
-/** Certificates of etcd and of its clients: see plugin/inspect/judge-certificates.ts for what is wrong with one. */
+/** Rules for the certificates of etcd and its clients. The checks are in plugin/inspect/judge-certificates.ts. */
 import type { CertificateReport } from '../../../../core/protocol/inspection.ts';
 import { shell } from '../../../../core/shell.ts';
 import { examined } from '../../../inspect/facts.ts';
@@ -23,7 +23,7 @@ const called: readonly (readonly [Trouble, Severity, (count: string) => string])
   ['soon', 'warning', (count) => `${count} about to expire`],
 ];
 
-/** One finding a kind of trouble, over all nodes: a year after kubeadm init they all have the same. */
+/** One finding per kind of problem across all nodes: a year after kubeadm init, they all have the same one. */
 export const certificateTroubles: Rule = (observation) => {
   const all = judgeAll(observation);
   return [false, true].flatMap((ofAuthorities) =>
@@ -60,12 +60,12 @@ function repairCertificate(
   observation: Observation,
 ): string[] {
   const { nodes } = observation;
-  // A fenced node gets new ones when it rejoins, and is refused before.
+  // Renewal is refused on a fenced node. It gets new certificates when it rejoins.
   const fenced = examined(observation).filter(({ examination }) => examination.fencedBy !== undefined);
   const where = all.filter((node) => !fenced.some(({ name }) => name === node));
   if (where.length === 0) return all.map((node) => shell`kubectl etcd member rejoin ${node}`);
   if (trouble === 'not-yet-valid') return where.map((node) => `on ${node}: timedatectl`);
-  // Renewing keeps names and uses as they are: these have to be made anew.
+  // Renewal keeps names and usages, so these certificates must be recreated.
   if (trouble === 'names' || trouble === 'usage')
     return found.flatMap(({ node, report }) => [
       `on ${node}: ${shell`mv ${report.file} ${report.file}.old`}; then create it again, as kubeadm would: ${shell`kubectl etcd certs renew ${node}`}`,
@@ -83,7 +83,7 @@ function mendAuthority(trouble: Trouble): string[] {
   ];
 }
 
-/** Members of one cluster trust one authority: where two do not share any, they refuse each other. */
+/** Members that share no CA reject each other. */
 export const authoritiesDiffer: Rule = (observation) => {
   const known = examined(observation).flatMap(({ name, examination: { certificates } }) => {
     const facts = certificates.find(({ role }) => role === 'etcd-ca')?.facts;
@@ -106,7 +106,7 @@ export const authoritiesDiffer: Rule = (observation) => {
   };
 };
 
-/** The API server goes to etcd with an authority of its own file: it has to be etcd's. */
+/** The API server has its own CA file for etcd, which must contain etcd's CA. */
 export const apiServerTrusts: Rule = (observation) =>
   examined(observation).flatMap(({ name, examination: { certificates } }): Findings => {
     const printsOf = (role: string) => certificates.find((each) => each.role === role)?.facts?.fingerprints;

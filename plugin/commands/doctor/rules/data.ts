@@ -1,4 +1,4 @@
-/** What the members hold: alarms, quota, room. */
+/** Rules for alarms, quota and disk space. */
 import { alarmsIn } from '../../../../core/protocol/alarm-text.ts';
 import { describeLeftover, removeLeftover } from '../../../../core/protocol/defrag-leftovers.ts';
 import { shell } from '../../../../core/shell.ts';
@@ -8,13 +8,13 @@ import { formatShare, formatSize } from '../../../report/units.ts';
 import type { Rule, Findings } from '../finding.ts';
 import { backBefore, safety } from './quorum.ts';
 
-/** From this share of its quota on; at the quota etcd refuses every write. */
+/** Warn from this share of the quota. At the quota, etcd refuses all writes. */
 const fullShare = 0.8;
-/** The kubelet begins to evict pods at 10 %; etcd ends where nothing is left. */
+/** The kubelet starts evicting pods at 10 % free, and etcd exits when the disk is full. */
 const diskWarningShare = 0.1;
 const diskCriticalShare = 0.03;
 
-/** Alarms as every member tells them among its errors: listing them goes through raft, and hangs without a quorum. */
+/** Reads alarms from each member's status. The alarm list API goes through raft, and hangs without quorum. */
 export const alarms: Rule = (observation) => {
   const facts = factsOf(observation);
   const raised = alarmsIn(facts.members.flatMap(({ status }) => status?.errors ?? []));
@@ -44,14 +44,14 @@ function noSpace(raised: Raised, facts: Facts): Findings {
     commands: [
       ...safety(saveable(facts).slice(0, 1)),
       ...promoteFirst(facts),
-      // Each member pauses while it is its turn: with another one away there would be no quorum.
+      // Each member pauses while it is defragmented, which would break quorum if another is down.
       ...(facts.voters > 2 && facts.alive - 1 < facts.needed ? backBefore(facts.members) : []),
       'kubectl etcd defrag',
     ],
   };
 }
 
-/** etcd does not defragment a learner, and one that is full raises the alarm again. */
+/** etcd doesn't defragment learners, and a full learner would raise the alarm again. */
 function promoteFirst({ members }: Facts): string[] {
   const learners = members.filter(({ learner, status }) => learner && status !== undefined);
   return learners.map((member) => shell`kubectl etcd member promote ${nameOf(member)}`);
@@ -66,7 +66,7 @@ function versionsOf({ members }: Facts) {
 function corrupt(raised: Raised, facts: Facts): Findings {
   if (raised.length === 0) return [];
   const where = nodesOfAlarm(raised, facts);
-  // The sound ones first; what only the other one holds may be wanted yet.
+  // Save the healthy members first, then the corrupt one, which may hold data that only it has.
   const all = saveable(facts);
   const first = [...all.filter((node) => !where.includes(node)), ...all.filter((node) => where.includes(node))];
   return {
@@ -78,7 +78,7 @@ function corrupt(raised: Raised, facts: Facts): Findings {
     commands: [
       ...safety(first),
       ...where.map((node) => shell`kubectl etcd member rejoin ${node}`),
-      // Of a member that was taken out by hand, or of `0`, as etcd raises it before 3.5.5: it stays until somebody takes it back.
+      // An alarm for a removed member, or for member `0` (etcd before 3.5.5), stays until it is disarmed.
       ...(raised.every(({ id }) => facts.members.some((member) => member.id === id))
         ? []
         : ['raised for a member that no longer exists: kubectl etcd alarm disarm compares the data and clears it']),
@@ -101,7 +101,7 @@ export const quotaNearlyFull: Rule = (observation) => {
       : [],
   );
   if (alarmed || full.length === 0) return [];
-  // What is free within the file is written into before the file grows.
+  // etcd reuses free pages before it grows the file.
   const inUse = full.some(({ dbInUseBytes, quotaBytes }) => dbInUseBytes >= fullShare * quotaBytes);
   return {
     severity: inUse ? 'warning' : 'info',

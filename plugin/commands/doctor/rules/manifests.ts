@@ -1,17 +1,18 @@
-/** What the kubelets are told to run. */
+/** Rules for static pod manifests. */
 import { posix } from 'node:path';
 import { shell } from '../../../../core/shell.ts';
 import { examined, factsOf } from '../../../inspect/facts.ts';
 import type { Rule, Findings } from '../finding.ts';
 import { whyStopped } from '../why-stopped.ts';
 
-/** A file that was put aside in the kubelet's own folder: it runs, whatever its name (k8s#129364). */
+/** The kubelet runs a backup copy left in its manifest folder, whatever the extension (k8s#129364). */
 export const copyLeft: Rule = (observation) =>
   examined(observation).flatMap(({ name: node, examination: { manifests, noEtcd, etcd } }): Findings => {
-    // An etcd of its own is needed, whatever it holds.
+    // The manifest of a separate etcd instance isn't a copy.
     const others = etcd?.others?.map(({ source }) => source) ?? [];
     const pods = manifests?.pods.filter(({ file }) => !others.includes(file)) ?? [];
-    // One pod twice, or one member by two names; of two members nobody knows here which one is needed.
+    // A copy is the same pod twice, or the same member under two names. With two different members we can't tell which
+    // is needed.
     const isOneMember = noEtcd === undefined;
     const keyOf = ({ namespace, name, runsEtcd }: (typeof pods)[number]) =>
       runsEtcd && isOneMember ? 'etcd' : `${namespace}/${name}`;
@@ -60,14 +61,14 @@ export const unreadableManifest: Rule = (observation) =>
  */
 export const wouldBeAlone: Rule = (observation) => {
   const facts = factsOf(observation);
-  // Before the members are known, nobody can say that there are others.
+  // Applies only if we know that there are other members.
   if (facts.members.length < 2) return [];
   const alone = examined(observation).filter(({ examination: { etcd } }) => {
     const { cluster, state } = etcd?.initial ?? {};
     return cluster !== undefined && state !== 'existing' && cluster.split(',').length === 1;
   });
   if (alone.length === 0) return [];
-  // Where the data has gone already, the next start is the one that does it.
+  // If the data is already gone, this happens at the next start.
   const imminent = alone.filter(({ examination }) => {
     const stopped = whyStopped(examination);
     return examination.disk?.hasMember === false || stopped?.ailment === 'data-missing';
@@ -96,7 +97,7 @@ export const wouldBeAlone: Rule = (observation) => {
   };
 };
 
-/** What a recovery by hand has left: with the next start it leaves the others, and there are two clusters. */
+/** A leftover of manual recovery. At its next start the member would leave the others and split the cluster. */
 export const forceLeft: Rule = (observation) => {
   const forcing = examined(observation).filter(
     ({ examination: { etcd, openOperation } }) =>
@@ -114,7 +115,7 @@ export const forceLeft: Rule = (observation) => {
   };
 };
 
-/** While etcd serves, an API server that does not is another's fault. */
+/** etcd has quorum, so the API server is down for another reason. */
 export const apiServerNotReady: Rule = (observation) => {
   if (factsOf(observation).quorum !== 'kept') return [];
   const down = examined(observation).filter(

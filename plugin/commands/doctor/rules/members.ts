@@ -1,4 +1,4 @@
-/** Single members, while there is a quorum. Without one they are all in the one finding about that: see quorum.ts. */
+/** Rules for single members while the cluster has quorum. Without quorum, quorum.ts reports them in one finding. */
 import { Failure } from '../../../../core/failure.ts';
 import { canAddWhileDown, quorumOf } from '../../../../core/operation/quorum.ts';
 import { alarmIn } from '../../../../core/protocol/alarm-text.ts';
@@ -19,11 +19,11 @@ import type { Finding, Rule, Findings } from '../finding.ts';
 import { returnsWithData, repairsFor, whyStopped, type Stopped } from '../why-stopped.ts';
 import { backBefore, safety } from './quorum.ts';
 
-/** A member that was started once and does not answer. */
+/** A member that has run before but doesn't respond. */
 export const memberDown: Rule = (observation) => {
   const facts = factsOf(observation);
   if (facts.quorum !== 'kept') return [];
-  // One that has a cluster of its own has a finding of its own.
+  // A member that formed its own cluster gets a separate finding.
   const apart = new Set(facts.view.verdict === 'found' ? facts.view.others.flatMap(({ nodes }) => nodes) : []);
   return facts.members
     .filter(({ started, status, node }) => started && status === undefined && !apart.has(node ?? ''))
@@ -40,7 +40,7 @@ function ofMember(member: SeenMember, observation: Observation, facts: Facts): F
     where: member.node === undefined ? [] : [member.node],
   };
   const quorum = quorumLeft(facts);
-  // A snapshot of one that is well, before the next thing goes wrong.
+  // If one more failure would lose quorum, save a snapshot first.
   const first = mayLose === 0 ? safety(saveable(facts).slice(0, 1)) : [];
   if (node === undefined)
     return {
@@ -57,7 +57,7 @@ function ofMember(member: SeenMember, observation: Observation, facts: Facts): F
       commands: [
         ...first,
         `switch ${name} on or reconnect it: its etcd rejoins by itself`,
-        // Its agent alone may be silent: it is the other members' word that nobody hears of its etcd.
+        // Perhaps only the agent is down. Suggest replacement only if other nodes can't reach its etcd either.
         ...(wasAsked(member, observation)
           ? [
               `if it is gone for good: ${shell`kubectl etcd member replace ${name} --with NEWNODE --dead ${name}`}; or set up a new machine with that name, then: ${shell`kubectl etcd member replace ${name}`}`,
@@ -67,7 +67,7 @@ function ofMember(member: SeenMember, observation: Observation, facts: Facts): F
     };
   const stopped = whyStopped(node.examination);
   const own = node.examination.member;
-  // The node has its name or its address from one that is gone, and a member of its own, which is well.
+  // The node reuses the name or address of a dead member, and runs a healthy member itself.
   if (stopped === undefined && own !== undefined && facts.main?.nodes.includes(node.name) === true)
     return {
       ...common,
@@ -104,7 +104,7 @@ function ofMember(member: SeenMember, observation: Observation, facts: Facts): F
   };
 }
 
-/** Whether another node's agent has asked it, and had no answer. */
+/** Whether another node's agent tried to reach the member and failed. */
 function wasAsked({ id }: SeenMember, observation: Observation): boolean {
   return examined(observation).some(
     ({ seen }) =>
@@ -114,7 +114,7 @@ function wasAsked({ id }: SeenMember, observation: Observation): boolean {
   );
 }
 
-/** Most etcds take no new member while a voter is away, and one that rejoins is new. */
+/** A rejoin adds a new member, which most etcd versions refuse while another voter is down. */
 function othersFirst(member: SeenMember, { ailment }: Stopped, { members }: Facts): string[] {
   const others = members.filter((other) => other !== member);
   const voters = others.filter(({ learner }) => !learner);
@@ -124,7 +124,7 @@ function othersFirst(member: SeenMember, { ailment }: Stopped, { members }: Fact
   return backBefore(others);
 }
 
-/** A member that was added and never started: what a join that failed leaves. */
+/** A member that was added but never started, as left by a failed join. */
 export const neverStarted: Rule = (observation) => {
   const facts = factsOf(observation);
   return facts.members
@@ -144,7 +144,7 @@ export const neverStarted: Rule = (observation) => {
     }));
 };
 
-/** A learner that answers: somebody has to promote it. */
+/** A running learner that needs to be promoted. */
 export const stillLearner: Rule = (observation) =>
   factsOf(observation)
     .members.filter(({ learner, status }) => learner && status !== undefined)
@@ -157,7 +157,7 @@ export const stillLearner: Rule = (observation) =>
       commands: [shell`kubectl etcd member promote ${nameOf(member)}`],
     }));
 
-/** One more than an odd number is one more that can break, and none that may. */
+/** An even number of voters adds a member that can fail, but no fault tolerance. */
 export const evenNumber: Rule = (observation) => {
   const { voters, main } = factsOf(observation);
   if (main === undefined || voters % 2 === 1) return [];
@@ -173,11 +173,11 @@ export const evenNumber: Rule = (observation) => {
   };
 };
 
-/** Members that answer their own agent, and not the others. */
+/** Members that respond to their own agent, but not to other nodes. */
 export const cutOff: Rule = (observation) => {
   const facts = factsOf(observation);
   return facts.members.flatMap((member): Findings => {
-    // One that has a cluster of its own is no news of the network.
+    // A member that formed its own cluster isn't a network problem.
     const own = facts.answering.find(({ examination }) => examination.member?.memberId === member.id);
     if (own === undefined) return [];
     const blind = examined(observation).flatMap(({ name, seen }) => {
@@ -192,7 +192,7 @@ export const cutOff: Rule = (observation) => {
       what: `etcd on ${own.name} answers on its own node, but not from ${blind.map(({ name }) => name).join(', ')}`,
       where: [own.name],
       evidence: blind.map(({ name, error }) => `from ${name} to ${member.clientUrls.join(', ')}: ${error}`),
-      // Not its /health, which --listen-client-http-urls moves to another port.
+      // Not /health, which --listen-client-http-urls moves to another port.
       commands: [
         `on ${blind[0]?.name ?? ''}: curl -vk ${member.clientUrls[0] ?? ''}: a firewall, a route, a certificate?`,
       ],
@@ -200,7 +200,7 @@ export const cutOff: Rule = (observation) => {
   });
 };
 
-/** A follower that the leader no longer reaches with what it lacks: it answers, and never has all. */
+/** A follower that responds but never catches up with the leader. */
 export const staysBehind: Rule = (observation) => {
   const facts = factsOf(observation);
   if (facts.quorum !== 'kept') return [];
@@ -221,7 +221,7 @@ export const staysBehind: Rule = (observation) => {
   });
 };
 
-/** A member that answers and serves no reads that are sure to be the newest: its disk is stuck, or the others do not hear it. */
+/** A member that responds but can't serve linearizable reads: its disk is stuck, or its peers can't hear it. */
 export const readsUnconfirmed: Rule = (observation) => {
   const facts = factsOf(observation);
   if (facts.quorum !== 'kept') return [];
@@ -252,7 +252,7 @@ export const readsUnconfirmed: Rule = (observation) => {
   };
 };
 
-/** Members that confirm reads, and let no agent have them. It is the same on all. */
+/** etcd's authentication rejects the agents. The setting is cluster-wide, so there is one finding. */
 export const wantsUser: Rule = (observation) => {
   const facts = factsOf(observation);
   const refusing = facts.members.flatMap((member) =>

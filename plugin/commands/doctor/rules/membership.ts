@@ -1,4 +1,4 @@
-/** Who the members are: by their own lists, by the manifests, by the nodes, and by what the API servers are told. */
+/** Rules that compare membership across member lists, manifests, nodes and API server flags. */
 import { whyOutside } from '../../../../core/cluster-view/outside.ts';
 import { etcdIs } from '../../../../core/etcd-versions.ts';
 import { shell } from '../../../../core/shell.ts';
@@ -8,7 +8,7 @@ import type { Observation } from '../../../inspect/inspection.ts';
 import type { Rule, Findings } from '../finding.ts';
 import { safety } from './quorum.ts';
 
-/** A node that was wiped and started on a manifest that names it alone: it serves an empty cluster, and its API server beside it. */
+/** A wiped node whose manifest lists only itself starts an empty cluster, which its API server then serves. */
 export const clusterOfItsOwn: Rule = (observation) => {
   const facts = factsOf(observation);
   const { view } = facts;
@@ -33,7 +33,10 @@ export const clusterOfItsOwn: Rule = (observation) => {
     }));
 };
 
-/** Several clusters, or one member that lists itself alone beside nodes of which nothing is known: only a person knows which is meant, and nothing is mended before. */
+/**
+ * There are several clusters, or a lone member beside nodes that we can't read. Only a person can tell which is right,
+ * so no repair is suggested.
+ */
 export const clusterUnclear: Rule = (observation) => {
   const { view } = factsOf(observation);
   if (view.verdict === 'found' || view.others.length === 0) return [];
@@ -76,7 +79,9 @@ function nameOfListed({ name, id }: { readonly name: string; readonly id: string
   return name === '' ? id : name;
 }
 
-/** Members of one cluster that do not agree on who its members are: one is stale, or was removed in one store and not in the other (etcd#20967). */
+/**
+ * Members disagree on the member list: one is stale, or a removal reached only one of etcd's two stores (etcd#20967).
+ */
 export const listsDiffer: Rule = (observation) => {
   const { main, answering } = factsOf(observation);
   const told = answering.filter(({ examination }) => (examination.member?.members.length ?? 0) > 0);
@@ -107,7 +112,7 @@ export const listsDiffer: Rule = (observation) => {
   };
 };
 
-/** A member that answers and is on no node that Kubernetes knows: it votes, and nobody looks after it. */
+/** A running member that isn't on any node known to Kubernetes. It votes, but nothing manages it. */
 export const onNoNode: Rule = (observation) =>
   factsOf(observation)
     .members.filter(({ node, started, status }) => node === undefined && started && status !== undefined)
@@ -123,16 +128,16 @@ export const onNoNode: Rule = (observation) =>
       ],
     }));
 
-/** A control-plane node whose etcd is set up, or expected by its API server, and whom the list does not name. */
+/** A control-plane node that should have a member but isn't in the member list. */
 export const nodeWithoutMember: Rule = (observation) => {
   const facts = factsOf(observation);
   if (facts.main === undefined) return [];
   return examined(observation).flatMap(({ name, examination }): Findings => {
     const { member, etcd, noEtcd, fencedBy } = examination;
     const isMember = facts.members.some(({ node }) => node === name);
-    // One of another cluster, and one that is fenced, have findings of their own; an external etcd is not on these nodes.
+    // Fenced nodes and members of another cluster get their own findings. An external etcd isn't on these nodes.
     if (isMember || member !== undefined || fencedBy !== undefined) return [];
-    // How etcd is run there may only not have been understood.
+    // The node may run etcd in a way that we couldn't parse.
     if (noEtcd !== undefined && noEtcd.reason !== 'etcd-not-found') return [];
     return {
       severity: 'warning',
@@ -150,7 +155,7 @@ export const nodeWithoutMember: Rule = (observation) => {
   });
 };
 
-/** What a member is listed with, against what its manifest starts it with. */
+/** Compares a member's listed peer URLs with those in its manifest. */
 export const addressesDiffer: Rule = (observation) => {
   const facts = factsOf(observation);
   return facts.answering.flatMap(({ name, examination: { etcd, member } }): Findings => {
@@ -167,7 +172,7 @@ export const addressesDiffer: Rule = (observation) => {
       evidence: [`listed: ${known}`, `${etcd.source}: ${wanted}`],
       commands: [
         shell`kubectl etcd logs ${name}`,
-        // One that is alone has nobody to join.
+        // A single member has no cluster to rejoin.
         facts.members.length === 1
           ? `on ${name}: etcdctl member update ${listed.id} --peer-urls=${etcd.peerUrls.join(',')}`
           : shell`kubectl etcd member rejoin ${name}`,
@@ -176,11 +181,14 @@ export const addressesDiffer: Rule = (observation) => {
   });
 };
 
-/** Whom a manifest names and no member is: etcd does not look at it while it has data, and asks in vain there when it has none. */
+/**
+ * --initial-cluster names members that no longer exist. etcd ignores it while it has data, but would try to contact
+ * them without.
+ */
 export const initialClusterStale: Rule = (observation) => {
   const facts = factsOf(observation);
   if (facts.main === undefined || facts.quorum !== 'kept') return [];
-  // One whose node is there may come back: that is told of the node.
+  // A member whose node still exists may return. Other rules cover that node.
   const names = new Set([
     ...facts.members.map(({ name }) => name),
     ...observation.nodes.map(({ name }) => name),
@@ -205,7 +213,7 @@ export const initialClusterStale: Rule = (observation) => {
   };
 };
 
-/** API servers that are told of members that are gone: they lose time with each, and have none when the others go. */
+/** API servers configured with removed members waste time on them, and have no etcd once the rest are gone. */
 export const serversGone: Rule = (observation) => {
   const facts = factsOf(observation);
   if (facts.main === undefined) return [];
@@ -231,7 +239,7 @@ function ownUrls({ answering }: Facts): string[] {
   );
 }
 
-/** What a name leads to is not known from here. */
+/** True for IP addresses. We can't tell from here what a host name resolves to. */
 function isAddress(url: string): boolean {
   return URL.canParse(url) && /^(?:[\d.]+|\[.*\])$/.test(new URL(url).hostname);
 }

@@ -1,4 +1,4 @@
-/** The decision: whether anything can be written, and when not, which of recover, restore, or neither. */
+/** Rules that decide whether etcd can write and, if not, whether to recover, restore or do neither. */
 import { Failure } from '../../../../core/failure.ts';
 import { shell } from '../../../../core/shell.ts';
 import { examined, factsOf, nameOf, saveable, type Facts, type SeenMember } from '../../../inspect/facts.ts';
@@ -8,9 +8,9 @@ import { returnsWithData, repairsFor, operationCommands, whyStopped, type Stoppe
 
 interface Lost {
   readonly node: string;
-  /** Undefined where not even its agent answers. */
+  /** Undefined if the agent doesn't respond either. */
   readonly stopped: Stopped | undefined;
-  /** What is known of it, in words. */
+  /** The node's state, for display. */
   readonly text: string;
   readonly mending: readonly string[];
 }
@@ -30,7 +30,8 @@ export const quorumLost: Rule = (observation) => {
   const canMend = facts.alive + mendable.length >= facts.needed;
   const hasData = survivors.length > 0 || mendable.length > 0;
   const open = openOperations(observation);
-  // Nothing else can be begun before it is ended, and an end that puts things in their places is the better one.
+  // An open operation blocks all others. Abandoning it is a last resort, because resuming or rolling back leaves a
+  // cleaner state.
   const lastResort =
     unread.length > 0
       ? []
@@ -69,7 +70,9 @@ export const quorumLost: Rule = (observation) => {
   return [finding];
 };
 
-/** Enough members answer, and none leads them: that is a network or an overload, and nothing to be recovered from. */
+/**
+ * Enough members respond, but there is no leader. That points to the network or overload, and recovery wouldn't help.
+ */
 export const noLeader: Rule = (observation) => {
   const facts = factsOf(observation);
   if (facts.quorum !== 'leaderless') return [];
@@ -93,7 +96,10 @@ export const noLeader: Rule = (observation) => {
   };
 };
 
-/** What answers has no quorum, and the others may go on without it: a machine that is off and one behind a cut cable look alike from here. */
+/**
+ * The members we reach have no quorum, but the others may: from here, a machine that is off looks like one behind a
+ * network partition.
+ */
 export const quorumUnseen: Rule = (observation) => {
   const facts = factsOf(observation);
   if (facts.quorum !== 'unseen') return [];
@@ -114,10 +120,10 @@ export const quorumUnseen: Rule = (observation) => {
   };
 };
 
-/** Nobody can tell: too few agents answer, or they cannot read how etcd is run. */
+/** Quorum is unknown: too few agents respond, or they can't read how etcd is run. */
 export const quorumUnknown: Rule = (observation) => {
   const facts = factsOf(observation);
-  // Of those that answer, and may not be the cluster, another rule tells.
+  // `clusterUnclear` covers responding members that may not be the cluster.
   if (facts.quorum !== 'unknown' || (facts.main === undefined && facts.view.others.length > 0)) return [];
   const unknown = lostNodes(observation, facts);
   const elsewhere = facts.voters === 0;
@@ -133,11 +139,11 @@ export const quorumUnknown: Rule = (observation) => {
   };
 };
 
-/** What shows more, and changes nothing. */
+/** Advice that gathers more information without risking data. */
 function lookAgain(nodes: readonly Lost[]): string[] {
   const silent = nodes.filter(({ stopped }) => stopped === undefined).map(({ node }) => node);
   return [
-    // What would set data aside is for later.
+    // Skip repairs that would set a member's data aside.
     ...new Set(
       nodes
         .filter(({ stopped }) => stopped === undefined || returnsWithData(stopped.ailment))
@@ -152,7 +158,7 @@ function lookAgain(nodes: readonly Lost[]): string[] {
   ];
 }
 
-/** Each once, though all of its nodes tell of it. */
+/** The open operations, deduplicated across nodes. */
 function openOperations(observation: Observation) {
   const told = examined(observation).flatMap(({ examination: { openOperation: open } }) =>
     open === undefined ? [] : [[open.id, open] as const],
@@ -160,7 +166,7 @@ function openOperations(observation: Observation) {
   return [...new Map(told).values()];
 }
 
-/** Each thing once: an operation is that of all nodes, and certificates that have expired on several are renewed on all at once. */
+/** Deduplicates repairs: an operation spans all nodes, and one renewal covers all expired certificates. */
 function combineRepairs(mendable: readonly Lost[]): string[] {
   const expired = mendable.filter(({ stopped }) => stopped?.ailment === 'certificates');
   const others = mendable.filter((each) => expired.length < 2 || !expired.includes(each));
@@ -170,12 +176,12 @@ function combineRepairs(mendable: readonly Lost[]): string[] {
   ];
 }
 
-/** Of how etcd is run there, or whether it is, nothing could be found out. */
+/** We couldn't find out whether or how etcd runs on the node. */
 function isUnread({ ailment }: Stopped): boolean {
   return ailment === 'unread' || ailment === 'no-manifest';
 }
 
-/** Voters that do not answer, and control-plane nodes where nobody gave a list. */
+/** The voters that don't respond, or all control-plane nodes if there is no member list. */
 function lostNodes(observation: Observation, facts: Facts): Lost[] {
   const names =
     facts.main === undefined
@@ -190,7 +196,7 @@ function lostNodes(observation: Observation, facts: Facts): Lost[] {
       const text = [what, why].filter(Boolean).join(': ');
       return { node, stopped: undefined, text, mending: next?.split('\n') ?? [] };
     }
-    // One that answers and is of another cluster has left this one.
+    // A member that responds but belongs to another cluster has left this one.
     const stopped = whyStopped(examination) ?? {
       ailment: 'not-a-member' as const,
       text: `its etcd is in a cluster of its own, ${examination.member?.etcdClusterId ?? ''}`,
@@ -206,7 +212,7 @@ function describeMembers({ answering }: Facts): string[] {
   });
 }
 
-/** While objects can be read nothing is lost that a restore would bring back. */
+/** A ready API server suggests that the data is intact and needs no restore. */
 function apiEvidence(observation: Observation): string[] {
   const ready = examined(observation).filter(({ examination }) => examination.apiServer?.state === 'ready');
   return ready.length === 0
@@ -214,12 +220,14 @@ function apiEvidence(observation: Observation): string[] {
     : [`the API server on ${ready.map(({ name }) => name).join(', ')} still reports that it is ready`];
 }
 
-/** Needs neither quorum nor leader, and is the first thing to do in any disaster. */
+/** Commands that save a safety snapshot. They need no quorum or leader, and come first in any disaster. */
 export function safety(nodes: readonly string[]): string[] {
   return nodes.map((node) => shell`kubectl etcd snapshot save --node ${node}`);
 }
 
-/** For what is refused while a voter is away. Only one that is known to be gone may be taken out for it. */
+/**
+ * Advice for commands that are refused while a voter is down. Suggests removal only if the voter is known to be gone.
+ */
 export function backBefore(members: readonly SeenMember[]): string[] {
   return members
     .filter(({ learner, status }) => !learner && status === undefined)
@@ -234,17 +242,19 @@ function comeBack(dead: readonly string[]): string {
   return `switch ${dead.join(', ')} back on, or reconnect, if possible: quorum may then return by itself`;
 }
 
-/** From whom, it finds out by itself: it reads the disks of those that are silent as well, and would refuse one that has less. */
+/**
+ * Doesn't name a survivor: `recover` also reads stopped members' disks to find the best, and would refuse a worse one.
+ */
 function recover(dead: readonly string[]): string[] {
   return [`${off(dead)}${['kubectl etcd recover', ...dead.map((node) => `--dead ${node}`)].join(' ')}`];
 }
 
-/** Declared dead is only who is. */
+/** Reminds the user to check that nodes are really off before declaring them dead. */
 function off(dead: readonly string[]): string {
   return dead.length === 0 ? '' : `make sure that ${dead.join(', ')} ${dead.length === 1 ? 'is' : 'are'} off, then: `;
 }
 
-/** The newest that is known of; people have theirs elsewhere. */
+/** Names the newest snapshot that the agents know of. The user may have a newer one. */
 function restore(observation: Observation, dead: readonly string[]): string[] {
   const [newest] = examined(observation)
     .flatMap(({ name, examination }) => examination.snapshots.map((snapshot) => ({ name, ...snapshot })))

@@ -7,7 +7,7 @@ import type { Observation } from '../../../inspect/inspection.ts';
 import type { Finding, Findings, Rule } from '../finding.ts';
 import { safety } from './quorum.ts';
 
-/** Hashes say something only at one revision, and where what is below was compacted alike. */
+/** Hashes are comparable only at the same revision and compaction point. */
 export const hashesDiffer = (observation: Observation): readonly Finding[] => {
   const facts = factsOf(observation);
   const hashes = facts.answering.flatMap(({ name, hash }) => (hash === undefined ? [] : [{ name, ...hash }]));
@@ -24,7 +24,7 @@ export const hashesDiffer = (observation: Observation): readonly Finding[] => {
   );
 };
 
-/** As after a restore of each member from a snapshot of its own: they go on together, and never were alike. */
+/** Members at the same raft index but different revisions, as after restoring each from a different snapshot. */
 export const revisionsDiffer: Rule = (observation) => {
   if (hashesDiffer(observation).length > 0) return [];
   const facts = factsOf(observation);

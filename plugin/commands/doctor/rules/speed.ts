@@ -1,4 +1,4 @@
-/** How quick the disks are, and whether the clocks agree. */
+/** Rules for disk latency and clock skew. */
 import type { Histogram } from '../../../../core/protocol/inspection.ts';
 import { examined } from '../../../inspect/facts.ts';
 import { formatDuration } from '../../../report/units.ts';
@@ -9,10 +9,10 @@ const limits = {
   walFsync: { called: "an fsync of etcd's write-ahead log", wantedSeconds: 0.01, heartbeatSeconds: 0.1 },
   backendCommit: { called: "a commit of etcd's database", wantedSeconds: 0.025, heartbeatSeconds: 0.25 },
 } as const;
-/** Of fewer nothing can be told. */
+/** Fewer samples aren't meaningful. */
 const fewestSamples = 500;
 
-/** As etcd measures since it was started: one bad hour may be long over. */
+/** etcd's histograms cover its whole uptime, so the slow period may be long over. */
 export const slowDisk: Rule = (observation) => {
   const slow = examined(observation).flatMap(({ name, examination: { durations } }) =>
     (['walFsync', 'backendCommit'] as const).flatMap((kind) => {
@@ -51,7 +51,7 @@ export function percentileAtLeast(histogram: Histogram | undefined, share: numbe
   return below?.upToSeconds;
 }
 
-/** etcd complains of its peers' clocks from here on (rafthttp, monitor of the clock difference). Certificates and leases go by clocks. */
+/** etcd's own threshold for clock warnings (rafthttp). Certificates and leases depend on clocks. */
 const skewMs = 1_000;
 
 export const clocksDiffer: Rule = (observation) => {
@@ -60,7 +60,7 @@ export const clocksDiffer: Rule = (observation) => {
   const sorted = clocks.toSorted((one, other) => one.aheadMs - other.aheadMs);
   const middle = sorted[Math.floor((sorted.length - 1) / 2)];
   if (middle === undefined) return [];
-  // Only what lies outside of what the measurement itself may be wrong by.
+  // Subtract the measurement error.
   const surely = ({ aheadMs, withinMs }: (typeof clocks)[number]) =>
     Math.abs(aheadMs - middle.aheadMs) - withinMs - middle.withinMs;
   const off = clocks.filter((clock) => surely(clock) > skewMs);

@@ -1,4 +1,4 @@
-/** What keeps recovery possible: agents, enrolment, fences, operations, snapshots. */
+/** Rules for what recovery depends on: agents, enrolment, fences and operations. */
 import { presentNodes } from '../../../../core/access/register.ts';
 import { Failure } from '../../../../core/failure.ts';
 import { shell } from '../../../../core/shell.ts';
@@ -7,16 +7,16 @@ import { accessProblems, accessView } from '../../status/access.ts';
 import type { Finding, Rule, Findings } from '../finding.ts';
 import { operationCommands } from '../why-stopped.ts';
 
-/** Nodes without an agent, or whose agent is too old to be asked. */
+/** Nodes whose agent is missing, unresponsive or too old. */
 export const agentSilent: Rule = (observation) => {
   const facts = factsOf(observation);
   if (facts.quorum === 'unknown' || facts.quorum === 'unseen') return [];
   const isDown = (name: string) => facts.members.some(({ node, status }) => node === name && status === undefined);
   return observation.nodes.flatMap(({ name, examination }): Findings => {
-    // Where etcd is down too the member is the news, or the quorum.
+    // If etcd is down too, the member or quorum finding covers the node.
     if (!(examination instanceof Failure) || isDown(name) || facts.main === undefined) return [];
     const old = examination.reason === 'unknown-request';
-    // After a recovery without it, say: nobody knows whether anything runs there.
+    // For example, a node left out of a recovery. We can't tell whether anything runs there.
     if (!old && examination.reason !== 'no-agent' && !facts.members.some(({ node }) => node === name))
       return [withoutMember(name, examination)];
     return {
@@ -48,7 +48,7 @@ function withoutMember(name: string, { message }: Failure): Finding {
   };
 }
 
-/** The way that is left when the API server is down, as `status` judges it. */
+/** Checks the direct route to the agents, which is needed when the API server is down. Same checks as `status`. */
 export const access: Rule = (observation) => {
   const { nodes, nowMs, accessFile: file, expectsEnrolment: expected } = observation;
   const [first, ...others] = nodes.flatMap(({ access: state }) => (state === undefined ? [] : [state]));
@@ -81,7 +81,7 @@ export const fenced: Rule = (observation) => {
   }));
 };
 
-/** Nothing else can be begun before it is ended. */
+/** An open operation blocks all others. */
 export const operationOpen: Rule = (observation) => {
   const open = examined(observation).flatMap(({ name, examination: { openOperation } }) =>
     openOperation === undefined ? [] : [{ name, ...openOperation }],
@@ -100,13 +100,13 @@ export const operationOpen: Rule = (observation) => {
   });
 };
 
-/** What the agents themselves have to say, but for what has a finding of its own. */
+/** Passes on the agents' warnings, except those that other rules cover. */
 export const agentWarnings: Rule = (observation) =>
   examined(observation).flatMap(({ name, examination: { warnings } }) =>
     warnings
       .filter((text) => !/is a second manifest of etcd|fenced|cannot read the static manifest/.test(text))
       .map((text) => ({
-        // How a node is set up, and nothing that somebody should change.
+        // This describes the node's setup and needs no action.
         severity: /is another etcd of this node/.test(text) ? 'info' : 'warning',
         rule: 'agent-warning',
         what: `${name}: ${text}`,

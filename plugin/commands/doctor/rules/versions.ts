@@ -1,4 +1,4 @@
-/** What the etcd versions that run hold in store for whoever changes members, restarts etcd or upgrades it. */
+/** Known bugs in the running etcd versions that affect member changes, restarts or upgrades. */
 import { etcdIs } from '../../../../core/etcd-versions.ts';
 import { factsOf, type Facts } from '../../../inspect/facts.ts';
 import type { Rule } from '../finding.ts';
@@ -7,7 +7,9 @@ function versionsOf({ answering }: Facts): { readonly name: string; readonly ver
   return answering.map(({ name, examination }) => ({ name, version: examination.member?.status.version ?? '' }));
 }
 
-/** The way from 3.5 to 3.6 leads through 3.5.26 (etcd#20967): before, learners and removed members may come back to life. */
+/**
+ * Upgrades from 3.5 to 3.6 must go through 3.5.26 (etcd#20967). Otherwise learners and removed members may reappear.
+ */
 export const upgradeTrap: Rule = (observation) => {
   const facts = factsOf(observation);
   if (facts.quorum !== 'kept') return [];
@@ -32,7 +34,10 @@ export const upgradeTrap: Rule = (observation) => {
   };
 };
 
-/** etcd 3.6.0 to 3.6.3 may not start again once a member has left that had joined as a learner (etcd#20340); kubeadm joins all but the first so. */
+/**
+ * etcd 3.6.0 to 3.6.3 may fail to restart after the removal of a member that joined as a learner (etcd#20340). kubeadm
+ * joins all but the first that way.
+ */
 export const restartTrap: Rule = (observation) => {
   const affected = versionsOf(factsOf(observation)).filter(({ version }) => etcdIs(version, 'failsAfterPromotion'));
   if (affected.length === 0) return [];

@@ -1,4 +1,7 @@
-/** cp1 was restored alone, and cp2 and cp3 are fenced; cp2 is new to the installation: a new machine, or the old one without its agent's state. */
+/**
+ * cp1 was restored alone, and cp2 and cp3 are fenced. cp2 now enrols: either a new machine, or the old one without its
+ * agent's state.
+ */
 import { expect, test } from '@jest/globals';
 import { emptyRegister, standingFences } from '../../../../core/access/register.ts';
 import type { MembersReply } from '../../../../core/protocol/messages.ts';
@@ -7,7 +10,7 @@ import { withoutFencesOfNewMachines } from '../../../../plugin/commands/access/n
 const fenceOf = (node: string) => ({ node, operation: 'r-2345', at: '2026-11-21T00:00:00.000Z', by: 'anna' });
 const register = { ...emptyRegister, fences: [fenceOf('cp2'), fenceOf('cp3')] };
 
-/** What the member on a node says: `CLUSTER ID: the ids that it lists`. */
+/** Parses a node's reply from `CLUSTER MEMBER: LISTED IDS`. */
 function says(node: string, text: string): [string, MembersReply] {
   const [own = '', listed = ''] = text.split(': ');
   const [etcdClusterId = '', memberId = ''] = own.split(' ');

@@ -8,7 +8,7 @@ const hash = (value: number, revision = 900) => ({ revision, hash: value, compac
 const raised = (error: string, dbSizeBytes = gib): Change => ({
   member: member(0, names, { errors: [error], dbSizeBytes }),
 });
-/** Member ids of these observations, as etcd writes them: a001 is cp1's. */
+/** etcd prints member ids in decimal: 40961 is a001, the member on cp1. */
 const noSpace = 'memberID:40961 alarm:NOSPACE ';
 const corrupt = 'memberID:40961 alarm:CORRUPT ';
 const quotaBytes = 2 * gib;
@@ -18,7 +18,7 @@ test.each<[string, Change, Partial<ReturnType<typeof judgeAlarms>[number]>]>([
   ['below it again', raised(noSpace, gib), { node: 'cp1', isOver: true, next: null }],
   ['of a member that has left', raised('memberID:9 alarm:NOSPACE', quotaBytes), { node: null, isOver: true }],
   ['data that nobody has compared', raised(corrupt), { isOver: false, next: 'kubectl etcd doctor' }],
-  ['an alarm of tomorrow', raised('memberID:40961 alarm:TIRED'), { isOver: false }],
+  ['an unknown alarm', raised('memberID:40961 alarm:TIRED'), { isOver: false }],
 ])('%s', (_, change, expected) => {
   expect(judgeAlarms(observed([change]))).toEqual([expect.objectContaining(expected)]);
 });

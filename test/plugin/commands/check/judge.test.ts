@@ -4,7 +4,7 @@ import type { MemberLoad } from '../../../../core/protocol/maintenance.ts';
 import { exitCodeOfChecks, judge, percentileMs, type Measured } from '../../../../plugin/commands/check/judge.ts';
 import { member, observed } from '../doctor/observations.ts';
 
-/** So many took up to 8 ms, and the rest up to 16. */
+/** `quick` samples took up to 8 ms, and the rest up to 16 ms. */
 const histogram = (quick: number, total: number) => ({
   total,
   sumSeconds: 1,
@@ -30,7 +30,7 @@ const load = (walFsync = histogram(100, 100), roundTripSeconds = 0.001): MemberL
     peers: [
       {
         memberId: 'a002',
-        // One took very long, when the cluster began.
+        // One outlier from cluster startup.
         roundTrips: { total: 10, sumSeconds: 60, buckets: [{ upToSeconds: roundTripSeconds, count: 9 }] },
       },
     ],

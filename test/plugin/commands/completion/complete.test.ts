@@ -20,7 +20,7 @@ test.each([
   ['sta', ['status']],
   ['snapshot ver', ['verify']],
   ['status --con', ['--context']],
-  // A flag of kubectl's before the command, with its value.
+  // A flag before the command.
   ['--verbose snapshot ver', ['verify']],
   ['status --context logs -o ', ['wide', 'json', 'yaml', 'name']],
   ['status --output=y', ['--output=yaml']],
@@ -33,19 +33,19 @@ test.each([
   expect(valuesFor(line)).toEqual(values);
 });
 
-test('every command is offered, with what it does', () => {
+test('offers every command with a description', () => {
   const { candidates } = complete(program, [''], { nodes: [] });
   expect(candidates.length).toBe(program.createHelp().visibleCommands(program).length);
   expect(candidates.every(({ description }) => description !== '')).toBe(true);
 });
 
-test.each(['snapshot verify ', 'status --kubeconfig ', 'status --access=/h'])('%j: paths too', (line) => {
+test.each(['snapshot verify ', 'status --kubeconfig ', 'status --access=/h'])('offers file names for %j', (line) => {
   expect(complete(program, line.split(' '), { nodes: [] }).orFiles).toBe(true);
 });
 
 const command = join(import.meta.dirname, '../../../../dist/kubectl-etcd');
-test('bash completes by its script', () => {
-  // As bash does at a Tab; the real program answers.
+test('the bash script completes a command', () => {
+  // Simulates Tab in bash, against the built program.
   expect(existsSync(command)).toBe(true);
   const typed = `${completionScripts.bash}
     COMP_WORDS=('${command}' snapshot ver); COMP_CWORD=2

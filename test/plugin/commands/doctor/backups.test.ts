@@ -1,4 +1,4 @@
-/** What the doctor says of backups, and that whoever does what it advises is rid of the finding. */
+/** The doctor's backup findings, and that following its advice clears them. */
 import { expect, test } from '@jest/globals';
 import type { BackupState, RunRecord } from '../../../../core/backup/node-state.ts';
 import type { ScheduleRecord } from '../../../../core/backup/schedule.ts';
@@ -26,7 +26,7 @@ const failed = (reason: string, next: string) =>
   ({ result: 'failed', failure: { reason, what: 'it did not work', next } }) as const;
 const changes = (days: number, more: Partial<RunRecord> = {}) => run(days, { kind: 'increment', ...more });
 
-/** What there is to see of backups, where the safety snapshots of operations do not count. */
+/** Diagnoses a cluster with these backup runs and no safety snapshots. */
 function findings(runs: readonly RunRecord[], schedules = [main], more: Partial<ObservedNode> = {}) {
   const all = runs.toSorted((one, other) => (one.endedAt < other.endedAt ? 1 : -1));
   const newest = all.find(({ kind, result }) => kind === 'backup' && result === 'done');
@@ -117,7 +117,7 @@ test.each<
   expect(findings([...before, ...done], [as])).toEqual([]);
 });
 
-test('where there is no schedule a snapshot goes to where the agents know of it', () => {
+test('without a schedule, advises saving to a store that the agents know', () => {
   const stores = [{ name: 'nas', version: 1, url: 'node:///nas', by: 'anna', at: inDays(-9) }];
   expect(findings([], [], { stores })).toEqual([['no-recent-snapshot', 'kubectl etcd snapshot save --store nas']]);
   expect(findings([], [])).toEqual([

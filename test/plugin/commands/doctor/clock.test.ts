@@ -2,7 +2,7 @@ import { expect, test } from '@jest/globals';
 import fc from 'fast-check';
 import { offsetOf } from '../../../../plugin/inspect/inspect-nodes.ts';
 
-test('however long the agent takes, and each way: the true difference lies within what is said', () => {
+test('the true clock offset is within the reported error for any delays', () => {
   const ms = fc.integer({ min: 0, max: 5_000 });
   fc.assert(
     fc.property(fc.integer({ min: -1e7, max: 1e7 }), ms, ms, ms, (ahead, there, thinking, back) => {

@@ -1,4 +1,4 @@
-/** From what was observed to what is said: one case a line, and for each disaster the commands in their order. */
+/** Maps observations to findings, with the expected commands for each disaster. */
 import { describe, expect, test } from '@jest/globals';
 import fc from 'fast-check';
 import { Failure } from '../../../../core/failure.ts';
@@ -20,16 +20,16 @@ import type { Change } from './observations.ts';
 const gone = undefined as never;
 const leaderless = (at: number) => ({ member: member(at, undefined, { leader: '0', readMs: gone }) });
 const names = ['cp1', 'cp2', 'cp3'];
-/** A member's id is made of its address, that of its cluster of those of all members. */
+/** A member's id derives from its address, and the cluster id from all members' addresses. */
 const ownIds = (at: number) => ({ etcdClusterId: `bad${at}`, members: member(at).members.slice(at, at + 1) });
 
-test('nothing wrong, nothing said', () => {
+test('reports nothing for a healthy cluster', () => {
   const { diagnosis, exit } = diagnose(observed());
   expect(diagnosis.findings).toEqual([]);
   expect(exit).toBe(0);
 });
 
-describe('what is decided', () => {
+describe('advice', () => {
   const crc = 'walpb: crc mismatch';
   const alarm = (kind: string, memberId = 0xa003) => ({ errors: [`memberID:${memberId} alarm:${kind} `] });
   const expired = { certificates: certificates(certificate('etcd-server', { notAfter: inDays(-1) })) };
@@ -46,7 +46,7 @@ describe('what is decided', () => {
       1,
     ],
     [
-      'quorum there, a damaged log: the member joins anew',
+      'quorum kept, a damaged log: rejoin the member',
       [undefined, undefined, exits(crc)],
       'critical member-down cp3',
       ['kubectl etcd snapshot save --node cp2', 'kubectl etcd member rejoin cp3'],
@@ -101,7 +101,7 @@ describe('what is decided', () => {
       4,
     ],
     [
-      'an operation has stopped etcd: go on with that, and begin nothing else',
+      'an operation has stopped etcd: resume it first',
       [0, 1, 2].map(() =>
         exits('stopped by a signal', {
           process: { state: 'absent' },
@@ -119,7 +119,7 @@ describe('what is decided', () => {
       4,
     ],
     [
-      'enough are there and none leads: a network, and nothing to recover from',
+      'enough members but no leader: no recovery is advised',
       [leaderless(0), leaderless(1), leaderless(2)],
       'critical no-leader',
       [
@@ -130,7 +130,7 @@ describe('what is decided', () => {
       1,
     ],
     [
-      'two machines are off, or behind a cut cable: they may go on without the third, and nothing is to be recovered',
+      'two machines are off or partitioned: no recovery is advised',
       [leaderless(0), agentSilent, agentSilent],
       'critical quorum-unseen cp2,cp3',
       [
@@ -140,14 +140,14 @@ describe('what is decided', () => {
       4,
     ],
     [
-      'three clusters of one member each: which is meant, a person has to say',
+      'three single-member clusters: the user must choose',
       names.map((name, at) => ({ member: { ...member(at, [name]), ...ownIds(at), memberId: member(at).memberId } })),
       'critical cluster-unclear cp1,cp2,cp3',
       names.map((name) => `kubectl etcd snapshot save --node ${name}`),
       1,
     ],
     [
-      'another process has the database open: that one is named, and no disk',
+      'another process has locked the database: name that process',
       [
         undefined,
         undefined,
@@ -169,7 +169,7 @@ describe('what is decided', () => {
       1,
     ],
     [
-      'a wiped node made a cluster of its own: both are saved, it joins anew',
+      'a wiped node formed its own cluster: save both, then rejoin it',
       [undefined, undefined, { member: { ...member(2, ['cp3']), etcdClusterId: 'bad' } }],
       'critical cluster-of-its-own cp3',
       [
@@ -181,7 +181,7 @@ describe('what is decided', () => {
       1,
     ],
     [
-      'the first node was wiped, and its own cluster has the ids of before: it is not one of those that are left',
+      'a wiped first node with its old ids does not count as a survivor',
       [{ member: member(0, ['cp1']) }, exits(crc), leaderless(2)],
       'critical quorum-lost cp1,cp2',
       ['kubectl etcd snapshot save --node cp3', 'kubectl etcd recover'],
@@ -202,7 +202,7 @@ describe('what is decided', () => {
       1,
     ],
     [
-      'CORRUPT: the sound ones are saved, the other joins anew',
+      'CORRUPT: save the healthy members, then rejoin the corrupt one',
       [0, 1, 2].map((at) => ({ member: member(at, names, alarm('CORRUPT')) })),
       'critical alarm-corrupt cp3',
       [
@@ -221,10 +221,10 @@ describe('what is decided', () => {
     expect(diagnose(observation).exit).toBe(exit);
   });
 
-  test('what is named is not refused: each by what it would be refused for', () => {
+  test('never advises a command that would be refused', () => {
     const five = [...names, 'cp4', 'cp5'];
     const of = (at: number) => ({ member: member(at, five) });
-    // Older etcds take no new member while another voter is away.
+    // Older etcd versions refuse new members while another voter is down.
     const twoDamaged = observed([of(0), of(1), of(2), exits(crc), exits(crc)]);
     expect(found(twoDamaged, 'member-down').commands.slice(-2)).toEqual([
       'cp5 has to return first; if it cannot: kubectl etcd member remove cp5',
@@ -235,7 +235,7 @@ describe('what is decided', () => {
       'kubectl etcd snapshot save --node cp3',
       'kubectl etcd member rejoin cp4',
     ]);
-    // Nor is a member defragmented where that would leave no quorum.
+    // Defragmentation is refused if it would break quorum.
     const full = [0, 1].map((at) => ({ member: member(at, names, alarm('NOSPACE', 0xa001)) }));
     expect(found(observed([...full, exits(crc)]), 'alarm-nospace').commands.slice(1)).toEqual([
       'cp3 has to return first; if it cannot: kubectl etcd member remove cp3',
@@ -246,7 +246,7 @@ describe('what is decided', () => {
     expect(found(noData, 'quorum-lost').commands.at(-1)).toMatch(
       /^make sure that cp3 is off, then: kubectl etcd restore SNAPSHOT --dead cp3, with/,
     );
-    // Members change by a quorum.
+    // Member changes need quorum.
     const learning = [leaderless(0), agentSilent, exits(crc)].map((change, at) =>
       at === 0 ? { member: { ...member(0, [...names, 'cp4'], { leader: '0' }) }, fencedBy: 'r-1' } : change,
     );
@@ -262,7 +262,7 @@ describe('what is decided', () => {
     expect(found(left, 'alarm-corrupt').commands.at(-1)).toContain('kubectl etcd alarm disarm');
   });
 
-  test('NOSPACE, and a learner: it has to vote first, as etcd defragments none', () => {
+  test('advises promoting a learner before defragmenting after NOSPACE', () => {
     const members = member(0).members.map((each) => ({ ...each, learner: each.name === 'cp2' }));
     const observation = observed(
       [0, 1, 2].map((at) => ({ member: { ...member(at, names, alarm('NOSPACE')), members } })),
@@ -273,13 +273,13 @@ describe('what is decided', () => {
     ]);
   });
 
-  test('of several kept snapshots the newest is named', () => {
+  test('names the newest kept snapshot', () => {
     const kept = (days: number) => [{ path: `/kept-${-days}.db`, takenAt: inDays(days), sizeBytes: 1 }];
     const observation = observed([0, 1, 2].map((at) => exits(crc, { snapshots: kept(-3 + at) })));
     expect(found(observation, 'quorum-lost').commands[0]).toBe(`on cp3: /kept-1.db, taken ${inDays(-1)}`);
   });
 
-  test('the survivor that has most is saved first; from whom to recover is not said, as more may be on a disk', () => {
+  test('saves the most advanced survivor first, and lets recover choose the source', () => {
     const behind = { member: member(0, [...names, 'cp4', 'cp5'], { leader: '0', raftAppliedIndex: 10, readMs: gone }) };
     const ahead = { member: member(1, [...names, 'cp4', 'cp5'], { leader: '0', raftAppliedIndex: 99, readMs: gone }) };
     const { commands } = found(observed([behind, ahead, exits(crc), agentSilent, agentSilent]), 'quorum-lost');
@@ -291,7 +291,7 @@ describe('what is decided', () => {
   });
 });
 
-test('whatever is missing, there is an answer, and a lost quorum is never exit code 0', () => {
+test('diagnoses any mix of faults, and never exits with 0 without quorum', () => {
   const anyChange = fc.constantFrom<Change | undefined>(
     undefined,
     agentSilent,
@@ -315,7 +315,7 @@ test('whatever is missing, there is an answer, and a lost quorum is never exit c
   );
 });
 
-describe('what could not be read is unknown, and not broken', () => {
+describe('unreadable nodes count as unknown, not broken', () => {
   const destroys =
     /kubectl etcd (?:recover|restore|member (?:remove|rejoin|replace)|operation abandon|kept delete)|kubectl delete|\bmv /;
   const unread = (reason: string, next?: string): Change => ({
@@ -343,12 +343,12 @@ describe('what could not be read is unknown, and not broken', () => {
   );
   const well = fc.constant<Change | undefined>(undefined);
 
-  test('whatever mix of it comes in: no lost quorum, and nothing that destroys anything', () => {
+  test('never reports lost quorum or advises anything destructive', () => {
     fc.assert(
       fc.property(fc.array(fc.oneof(unreadable, well), { minLength: 3, maxLength: 5 }), (changes) => {
         const all = changes.map((_, at) => `cp${at + 1}`);
         const own = changes.map((change, at) => change ?? { member: member(at, all) });
-        // Whoever is asked by another node's agent answers: it is well, and only its own agent does not know.
+        // Every member responds to other nodes' agents: it is healthy, and only its own agent can't tell.
         const members = listed(all).map((each, at) => ({ ...each, status: member(at, all).status }));
         const ofNodes = changes.map((change, at) =>
           change === undefined
@@ -370,20 +370,20 @@ describe('what could not be read is unknown, and not broken', () => {
           [],
         );
         expect(exit).not.toBe(4);
-        // Nor is it said that all is well where nothing is known.
+        // Don't report a healthy cluster when nothing is known.
         if (changes.every((change) => change !== undefined)) expect(exit).toBe(1);
       }),
       { numRuns: 300 },
     );
   });
 
-  test('beside a member that has lost its leader, too', () => {
+  test('advises nothing destructive next to a leaderless member either', () => {
     fc.assert(
       fc.property(fc.array(unreadable, { minLength: 2, maxLength: 2 }), (others) => {
         const { diagnosis } = diagnose(observed([leaderless(0), ...others]));
         const isSilent = (change: Change) =>
           !(change instanceof Failure) && change.silent?.why?.startsWith('no answer');
-        // Only where their own agents hear nothing of them either they are known to be gone.
+        // A member that doesn't respond to its own agent does count as down.
         if (others.some(isSilent)) return;
         expect(diagnosis.findings[0]?.what).not.toMatch(/quorum is lost/);
         expect(diagnosis.findings.flatMap(({ commands }) => commands).filter((each) => destroys.test(each))).toEqual(

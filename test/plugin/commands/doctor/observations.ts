@@ -1,4 +1,4 @@
-/** Clusters as the agents would describe them: three nodes that are well, and what a case changes. */
+/** Builds observations of a healthy three-node cluster, with per-test changes. */
 import { Failure } from '../../../../core/failure.ts';
 import type {
   CertificateReport,
@@ -87,7 +87,7 @@ export function certificate(
   };
 }
 
-/** With these certificates in the place of the usual ones. */
+/** The default certificates, with these overrides. */
 export function certificates(...changed: readonly CertificateReport[]): CertificateReport[] {
   const roles = Object.keys(files) as CertificateRole[];
   return roles.map((role) => changed.find((each) => each.role === role) ?? certificate(role));
@@ -137,7 +137,7 @@ export type Change = Partial<NodeExamination> | Failure;
 
 export const agentSilent = new Failure({ reason: 'agent-silent', what: 'the agent does not answer within 3 s' });
 
-/** etcd does not answer on this node, and these were its last words. */
+/** A node whose etcd has exited with this error. */
 export function exits(lastError: string, more: Partial<NodeExamination> = {}): Partial<NodeExamination> {
   return {
     member: undefined,
@@ -147,7 +147,7 @@ export function exits(lastError: string, more: Partial<NodeExamination> = {}): P
   };
 }
 
-/** `cp1` to `cp3`, each as usual but for its change; what is undefined in a change is not there. */
+/** Nodes `cp1` to `cp3`, each with its change applied. Fields set to undefined are removed. */
 export function observed(
   changes: readonly (Change | undefined)[] = [],
   more: Partial<Observation> & { readonly ofNodes?: readonly Partial<ObservedNode>[] } = {},
@@ -175,7 +175,7 @@ export function observed(
   };
 }
 
-/** As its agent asks all members that its own lists: who answers and is of the same cluster has a status. */
+/** Simulates an agent querying all listed members. Only responding members of the same cluster get a status. */
 function seenBy({ name, examination: own }: ObservedNode, nodes: readonly ObservedNode[]): MembersReply | undefined {
   if (own instanceof Failure || own.member === undefined) return undefined;
   const { etcdClusterId, memberId, members } = own.member;
@@ -193,7 +193,7 @@ function seenBy({ name, examination: own }: ObservedNode, nodes: readonly Observ
   };
 }
 
-/** `severity rule node,node`, a line a finding, in their order. */
+/** One `severity rule node,node` string per finding, in order. */
 export function rulesIn(observation: Observation): string[] {
   return diagnose(observation).diagnosis.findings.map(({ severity, rule, where }) =>
     [severity, rule, where.join()].join(' ').trim(),

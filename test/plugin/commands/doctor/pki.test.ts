@@ -1,4 +1,4 @@
-/** Whether the schedules save what new machines need: which of them are told of, and with which command. */
+/** When the doctor reports that no schedule saves the PKI, and which command it advises. */
 import { expect, test } from '@jest/globals';
 import type { BackupState } from '../../../../core/backup/node-state.ts';
 import type { ScheduleRecord } from '../../../../core/backup/schedule.ts';
@@ -46,7 +46,7 @@ test.each<[what: string, nodes: readonly Partial<ObservedNode>[], commands: read
   ['not encrypted, though the store would', [node([schedule('main', { encryptTo: [] })])], withKey('main')],
   ['one of two has it', [node([schedule('a'), schedule('b', withPki)])], undefined],
   [
-    'the one that encrypts is to save it',
+    'prefers the schedule that encrypts',
     [node([schedule('a', { encryptTo: [] }), schedule('b')])],
     ['kubectl etcd schedule set b --with-pki'],
   ],
@@ -62,7 +62,11 @@ test.each<[what: string, nodes: readonly Partial<ObservedNode>[], commands: read
   ],
   ['no schedules', [node([])], undefined],
   ['schedules could not be read', [{}], undefined],
-  ['one of them could not', [node([schedule('main')], [sealed], [{ name: 'new', why: 'keep: unknown' }])], undefined],
+  [
+    'one schedule could not be read',
+    [node([schedule('main')], [sealed], [{ name: 'new', why: 'keep: unknown' }])],
+    undefined,
+  ],
   ['stores could not be read', [{ ...node([schedule('main')]), stores: undefined }], undefined],
 ])('%s', (_what, ofNodes, commands) => {
   const { findings } = diagnose(observed([], { ofNodes })).diagnosis;
@@ -71,7 +75,7 @@ test.each<[what: string, nodes: readonly Partial<ObservedNode>[], commands: read
   );
 });
 
-test('the newest bundle lacks something: what is missing is the evidence', () => {
+test('lists what the newest bundle lacks', () => {
   const run = { kind: 'backup', node: 'cp1', schedule: 'main', store: 'offsite', result: 'done' } as const;
   const at = (days: number, lacks: string[]) => ({ ...run, startedAt: inDays(days), endedAt: inDays(days), lacks });
   const found = (...runs: ReturnType<typeof at>[]) => {
@@ -86,7 +90,7 @@ test('the newest bundle lacks something: what is missing is the evidence', () =>
 test.each<[what: string, change: Change]>([
   ['an installer has it elsewhere', { etcd: { ...examination(0).etcd, managedBy: 'k3s' } as never }],
   ['there is no API server', { apiServer: undefined }],
-])('no backup could save the PKI: %s', (_what, change) => {
+])('reports nothing if the PKI cannot be saved: %s', (_what, change) => {
   const observation = observed([change, change, change], { ofNodes: [node([schedule('main')])] });
   expect(diagnose(observation).diagnosis.findings).toEqual([]);
 });

@@ -1,4 +1,4 @@
-/** Each rule: what is observed, and what it says of that; and what it does not take for anything wrong. */
+/** For each rule, observations that trigger it and observations that don't. */
 import { describe, expect, test } from '@jest/globals';
 import { Failure } from '../../../../core/failure.ts';
 import { diagnose } from '../../../../plugin/commands/doctor/diagnose.ts';
@@ -19,7 +19,7 @@ import {
 const gone = undefined as never;
 const names = ['cp1', 'cp2', 'cp3'];
 
-test('a node that has its name from one that is gone: that one is to leave, and its own member is no stranger', () => {
+test('advises removing a dead member whose node name was reused', () => {
   const members = [...listed(names), { ...listed(['cp3'])[0], id: 'a009', peerUrls: ['https://10.0.0.99:2380'] }];
   const all = names.map((_, at) => ({ member: { ...member(at), members: members as ReturnType<typeof listed> } }));
   const down = diagnose(observed(all)).diagnosis.findings.find(({ rule }) => rule === 'member-down');
@@ -27,7 +27,7 @@ test('a node that has its name from one that is gone: that one is to leave, and 
   expect(down?.commands.at(-1)).toBe('if it is gone for good: kubectl etcd member remove a009');
 });
 
-test('a disk is timed in milliseconds: 0.0 s would say nothing', () => {
+test('reports disk latency in milliseconds', () => {
   const buckets = [0.01, 0.016, 0.032].map((upToSeconds, at) => ({ upToSeconds, count: 500 + at * 250 }));
   const { findings } = diagnose(
     observed([{ durations: { walFsync: { total: 1000, sumSeconds: 9, buckets } } }]),
@@ -123,7 +123,7 @@ describe('each rule', () => {
       ['warning slow-disk cp1'],
     ],
     ['clocks within a second', observed([], clocks(0, 900, -300)), []],
-    ['a second, and the measurement may be wrong by as much', observed([], clocks(0, 1150, 0)), []],
+    ['skew above a second, but within the measurement error', observed([], clocks(0, 1150, 0)), []],
     ['one clock two seconds ahead', observed([], clocks(0, 2000, 0)), ['warning clocks-differ cp2']],
     ['this machine’s own clock is wrong: no finding about the nodes', observed([], clocks(7000, 7000, 7000)), []],
     ['expired', observed([ofRole('etcd-server', { notAfter: inDays(-1) })]), ['critical certificate-expired cp1']],
@@ -134,10 +134,14 @@ describe('each rule', () => {
       observed([ofRole('etcd-ca', { notAfter: inDays(100) })]),
       ['warning authority-soon cp1'],
     ],
-    ['the key of another', observed([ofRole('etcd-server', { key: 'other' })]), ['critical certificate-key cp1']],
+    [
+      'a key that does not match',
+      observed([ofRole('etcd-server', { key: 'other' })]),
+      ['critical certificate-key cp1'],
+    ],
     ['no key', observed([ofRole('apiserver-etcd-client', { key: 'missing' })]), ['critical certificate-key cp1']],
     [
-      'of another authority',
+      'a certificate from another CA',
       observed([ofRole('etcd-peer', { signed: false })]),
       ['critical certificate-authority cp1'],
     ],
@@ -184,7 +188,7 @@ describe('each rule', () => {
       ['warning manifest-copy cp1'],
     ],
     [
-      'an etcd of its own is no copy',
+      'a separate etcd is not a copy',
       observed([
         {
           ...withPods(['etcd.yaml', 'etcd'], ['etcd-events.yaml', 'etcd-events']),
@@ -197,7 +201,7 @@ describe('each rule', () => {
       [],
     ],
     [
-      'of two etcds that nobody can tell apart none is to go',
+      'two ambiguous etcd manifests: neither is called a copy',
       observed([
         {
           ...withPods(['a.yaml', 'a-etcd'], ['b.yaml', 'b-etcd']),
@@ -206,7 +210,7 @@ describe('each rule', () => {
       ]),
       [],
     ],
-    ['another pod is no copy', observed([withPods(['etcd.yaml', 'etcd'], ['etcd-defrag.yaml', 'defrag'])]), []],
+    ['another pod is not a copy', observed([withPods(['etcd.yaml', 'etcd'], ['etcd-defrag.yaml', 'defrag'])]), []],
     [
       'kubeadm’s own manifest, while all is well',
       observed([initial('cp1=https://10.0.0.11:2380')]),
@@ -249,7 +253,7 @@ describe('each rule', () => {
       ['warning member-lists-differ cp1,cp2,cp3'],
     ],
     [
-      'an old 3.5 is told of the way to 3.6',
+      'an old 3.5 gets the upgrade note',
       observed([{ member: member(0, names, { version: '3.5.16' }) }]),
       ['info upgrade-trap cp1'],
     ],
@@ -273,14 +277,14 @@ describe('each rule', () => {
       ['warning peer-urls-differ cp1'],
     ],
     [
-      'an API server that is told of a member that is gone',
+      'an API server configured with a removed member',
       observed([
         { apiServer: { url: 'x', state: 'ready', etcdServers: ['https://127.0.0.1:2379', 'https://10.0.0.99:2379'] } },
       ]),
       ['warning etcd-servers-gone cp1'],
     ],
     [
-      'an API server that is told of a name: what it leads to is not known',
+      'an API server configured with a host name',
       observed([{ apiServer: { url: 'x', state: 'ready', etcdServers: ['https://etcd.example:2379'] } }]),
       [],
     ],
@@ -297,7 +301,7 @@ describe('each rule', () => {
       ['critical quorum-unknown'],
     ],
     [
-      'an API server that is told of members',
+      'an API server configured with current members',
       observed([{ apiServer: { url: 'x', state: 'ready', etcdServers: ['https://10.0.0.12:2379'] } }]),
       [],
     ],
@@ -328,17 +332,17 @@ describe('each rule', () => {
       ['warning agent-silent cp1'],
     ],
     [
-      'one that a recovery has left out, and that is off: nothing is said of its etcd',
+      'a node that is off and was left out of a recovery',
       observed([...[0, 1].map((at) => ({ member: member(at, ['cp1', 'cp2']) })), agentSilent]),
       ['warning even-number', 'warning agent-silent cp3'],
     ],
-    ['answers at home alone', observed([], cutOff()), ['warning member-cut-off cp3']],
+    ['a member reachable only from its own node', observed([], cutOff()), ['warning member-cut-off cp3']],
   ];
   test.each(cases)('%s', (_, observation, rules) => {
     expect(rulesIn(observation)).toEqual(rules);
   });
 
-  test('whether the port of a member is reached shows without /health, which may be on another', () => {
+  test('advises probing the client port rather than /health', () => {
     const { findings } = diagnose(observed([], cutOff())).diagnosis;
     expect(findings.flatMap(({ commands }) => commands)).toEqual([
       expect.stringMatching(/^on cp2: curl -vk https:\/\/[\w.]+:2379: /),
