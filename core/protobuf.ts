@@ -104,7 +104,7 @@ export class WireReader {
   #take(lengthBytes: number): Uint8Array {
     const start = this.#at;
     if (lengthBytes > this.#bytes.length - start)
-      throw new NotProtobuf(start, `${lengthBytes} bytes are promised, ${this.#bytes.length - start} are left`);
+      throw new NotProtobuf(start, `expected ${lengthBytes} bytes, but only ${this.#bytes.length - start} are left`);
     this.#at += lengthBytes;
     return this.#bytes.subarray(start, this.#at);
   }

@@ -47,7 +47,7 @@ export class Peers {
     if (record === undefined)
       throw new Failure({
         reason: 'unknown-node',
-        what: `this agent knows no other node "${node}"`,
+        what: `this agent does not know a node named "${node}"`,
         next: `it knows ${
           this.others()
             .map(({ name }) => name)

@@ -73,7 +73,7 @@ export function accessRoutes(parts: AccessParts, own: Routes): Routes {
       if (asked.caller.by === 'network' && parts.missed.problem !== undefined) throw parts.missed.problem;
       const { certificate, record } = await issueFor(access, request, askerOf(asked, access.node, request.by));
       const { cluster } = access.register;
-      if (cluster === undefined) throw new Error('an authority without a cluster');
+      if (cluster === undefined) throw new Error('the CA was sent without a cluster');
       const { unreached } = await spread(parts, asked.signal);
       // The sync revealed that the caller's certificate had been revoked.
       if (access.isRevoked(record.serial)) throw revokedMeanwhile(record);
@@ -125,7 +125,7 @@ async function revokeEverywhere(
     throw new Failure({
       reason: 'unknown-certificate',
       what: `there is no access file named "${name}"`,
-      next: 'kubectl etcd access list shows those that there are',
+      next: 'kubectl etcd access list shows the existing ones',
       exit: exitCode.usage,
     });
   let reached = await spread(parts, signal);

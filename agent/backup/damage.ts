@@ -27,7 +27,7 @@ export async function noteIfDamaged(
   const found = await digestOf(store, name, signal);
   if (found.sha256 === sha256) return false;
   const note = `${name}${damageSuffix}`;
-  const text = `${name} is damaged: its sha256 is ${found.sha256}, but its manifest says ${sha256}.\nThis note stops counting when you replace the file.\n`;
+  const text = `${name} is damaged: its sha256 is ${found.sha256}, but its manifest says ${sha256}.\nThis note no longer applies once you replace the file.\n`;
   // A store that is full or forbids deleting gets no new note. The caller still knows of the damage, and reports it.
   await store.delete(note, signal).catch(() => undefined);
   await store.write(note, Readable.from([Buffer.from(text)]), {}, signal).catch(() => undefined);

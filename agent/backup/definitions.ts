@@ -222,7 +222,7 @@ function inUse(name: string, schedules: readonly string[]): Failure {
 function notOnNodes(url: string): Failure {
   return new Failure({
     reason: 'store-elsewhere',
-    what: `${url} is on the machine where you typed it, and agents cannot write there`,
+    what: `${url} is on your machine, and agents cannot write there`,
     next: `for a directory on the nodes, use node://${url.slice('file://'.length)}`,
     exit: exitCode.usage,
   });

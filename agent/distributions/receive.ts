@@ -34,7 +34,7 @@ export async function receive({ path, hostPath, file, bytes, node, stateDirector
   if (state === 'other')
     throw refusal({
       reason: 'file-exists',
-      what: `another file with that name is where the snapshot belongs: ${hostPath}`,
+      what: `a different file already exists at the snapshot's destination: ${hostPath}`,
       node,
       next: 'move it away, or rename the snapshot; then run the same command again',
     });

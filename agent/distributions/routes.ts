@@ -42,7 +42,7 @@ export class Handover {
     const file = readFileQuery(query);
     const { installer, folder } = await this.site();
     if (folder === undefined) throw this.#refused('its installer does not use snapshots from this node');
-    if (this.#arriving) throw this.#refused('another snapshot is arriving here right now');
+    if (this.#arriving) throw this.#refused('this node is already receiving another snapshot');
     this.#arriving = true;
     try {
       await this.#swept;

@@ -41,7 +41,7 @@ export async function openIncrement(
       ? before
       : source.etcdClusterId === before.manifest.cluster.etcdClusterId
         ? await whyNotAfter(database, summary, before.manifest)
-        : 'etcd is another cluster since: it was restored';
+        : 'etcd was restored, and is now another cluster';
   const after = anew === undefined && typeof before !== 'string' ? before : undefined;
   const from = after?.manifest.revision ?? summary.revision;
   const { sizeBytes, bytes } = await readIncrement(database, from);
@@ -77,7 +77,7 @@ async function whyNotAfter(
     return `etcd had already compacted part of what was written since ${before.time}`;
   if (revision < before.revision) return 'etcd is behind the last backup: it was restored since';
   if ((await lastRecordAt(database, before.revision)) !== before.lastRecord)
-    return 'etcd has another history than the last backup: it was restored since';
+    return 'etcd was restored since the last backup, and has a different history';
   return undefined;
 }
 
@@ -94,7 +94,7 @@ async function* heldToTheEnd(
 function mayLackWrites(node: string, why: string | undefined): Failure {
   return new Failure({
     reason: 'snapshot-behind',
-    what: 'the member may lack writes of the others, so nothing can be continued from it',
+    what: 'the member may be missing writes, so it cannot provide an increment',
     node,
     why,
     next: 'kubectl etcd status',
@@ -106,7 +106,7 @@ function outOfReach(node: string): Failure {
     reason: 'database-out-of-reach',
     what: "cannot read the member's database file, so there are no increments from this node",
     node,
-    why: 'the agent finds no file that is the one etcd has open',
-    next: 'kubectl etcd schedule set NAME --no-increments goes back to full backups alone',
+    why: 'the agent cannot find the file that etcd has open',
+    next: 'kubectl etcd schedule set NAME --no-increments switches to full backups only',
   });
 }

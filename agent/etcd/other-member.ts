@@ -16,8 +16,8 @@ export async function whyNotServing(url: string, own: MemberEndpoint, id?: strin
     using client = otherMember(url, own);
     const [status, read] = await Promise.all([client.status(answerWithinMs), client.confirmRead(answerWithinMs)]);
     if (id !== undefined && status.header.memberId !== id)
-      return `is not what answers at ${url}: that is member ${status.header.memberId}`;
-    if (status.leader === '0') return 'knows no leader yet';
+      return `does not answer at ${url}: member ${status.header.memberId} answers there instead`;
+    if (status.leader === '0') return 'has no leader yet';
     return isConfirmed(read) ? undefined : `does not confirm reads yet: ${read.unconfirmed}`;
   } catch (thrown) {
     return `does not answer yet: ${messageOf(thrown)}`;

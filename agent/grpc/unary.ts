@@ -70,6 +70,6 @@ async function messageOf(stream: ClientHttp2Stream): Promise<Buffer> {
   const bytes = Buffer.concat(chunks, gathered);
   if (bytes.length === 0) return bytes;
   if (bytes.length < envelopeBytes || bytes[0] !== 0 || bytes.readUInt32BE(1) !== bytes.length - envelopeBytes)
-    throw new Error('the reply is no single gRPC message');
+    throw new Error('the reply is not a single gRPC message');
   return bytes.subarray(envelopeBytes);
 }

@@ -25,7 +25,7 @@ export function examinationRoutes(examined: Examined): Routes {
     [hashPath]: async ({ query, signal }) => {
       const revision = Number(query.get('revision'));
       if (!Number.isSafeInteger(revision) || revision < 1)
-        throw new Failure({ reason: 'unknown-request', what: `there is no revision ${revision}`, node });
+        throw new Failure({ reason: 'unknown-request', what: `there is not a revision ${revision}`, node });
       const own = await etcdMeant(examined.etcd, query).endpoint();
       // To hash its data etcd reads every page, and it crashes on a bad one. If it is silent, the call below says so.
       const verdict = await checkMember(own, node, signal).catch(() => undefined);

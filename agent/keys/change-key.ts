@@ -37,7 +37,7 @@ export async function changeKey(own: MemberEndpoint, node: string, change: KeyCh
       what: 'etcd did not confirm the change',
       node,
       why: messageOf(thrown),
-      next: 'look whether it was made before you try again: kubectl etcd get KEY',
+      next: 'check whether it was applied before you try again: kubectl etcd get KEY',
       cause: thrown,
     });
   } finally {
@@ -45,8 +45,8 @@ export async function changeKey(own: MemberEndpoint, node: string, change: KeyCh
   }
   throw refusal({
     reason: 'key-changed',
-    what: 'somebody else has just changed this key',
+    what: 'another client has just changed this key',
     node,
-    next: 'nothing was touched; look at it again: kubectl etcd get KEY',
+    next: 'nothing was touched; check its current value: kubectl etcd get KEY',
   });
 }

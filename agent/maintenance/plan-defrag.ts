@@ -27,7 +27,7 @@ export function planScheduledDefrag(wish: DefragWish): Plan | string | undefined
   const { id, now, schedule, cluster, nodes, node, survey } = wish;
   const { members, alarms } = survey;
   const ailing = members.find(({ learner, status }) => (learner ? status === undefined : status?.readMs === undefined));
-  if (ailing !== undefined) return `member ${ailing.name || ailing.id} is not well`;
+  if (ailing !== undefined) return `member ${ailing.name || ailing.id} is unhealthy`;
   if (alarms[0] !== undefined) return `alarm ${alarms[0].alarm} is raised`;
   const known = members.flatMap(({ id: memberId, name, learner, clientUrls: [url], status }) =>
     learner || url === undefined || status === undefined ? [] : [{ memberId, name, url, status }],
@@ -41,7 +41,8 @@ export function planScheduledDefrag(wish: DefragWish): Plan | string | undefined
     .sort((one, other) => Number(one.status.leader === one.memberId) - Number(other.status.leader === other.memberId));
   if (worthwhile.length === 0) return undefined;
   const risky = worthwhile.find(({ status }) => etcdIs(status.version, 'appliesTwiceAfterDefrag'));
-  if (risky !== undefined) return `etcd ${risky.status.version} may damage its data if it stops meanwhile`;
+  if (risky !== undefined)
+    return `etcd ${risky.status.version} may corrupt its data if it stops during the defragmentation`;
   const endpoints = known.map(({ name, url }) => ({ name, url }));
   const phases = worthwhile.map(({ name, url }, at): Phase => {
     const others = endpoints.filter((each) => each.url !== url);

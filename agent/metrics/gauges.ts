@@ -17,21 +17,21 @@ export function registryOf(node: string, signals: NodeSignals): Registry {
         : new Gauge({ name: prefix + name, help, labelNames: ['node', ...Object.keys(labels)], registers: [registry] });
     gauge.set({ node, ...labels }, typeof value === 'boolean' ? Number(value) : value);
   };
-  set('agent_info', 'The agent that answers; always 1.', 1, { version: programVersion });
+  set('agent_info', 'Information about the agent; always 1.', 1, { version: programVersion });
   setMember(set, signals.member);
   setCluster(set, signals.cluster);
-  set('fenced', 'Whether an operation keeps etcd of this node stopped.', signals.fenced);
+  set('fenced', 'Whether an operation keeps etcd stopped on this node.', signals.fenced);
   if (signals.setBack !== undefined)
-    set('member_set_back', 'The member came back with less than it had, within the last week; always 1.', 1, {
+    set('member_set_back', 'The member restarted with data missing within the last week; always 1.', 1, {
       missing: signals.setBack,
     });
   set('member_damaged', "Whether the member's database failed the page check of a backup.", signals.damaged);
-  set('operation_open', 'Whether an operation was begun on this node and is not ended.', signals.operationOpen);
+  set('operation_open', 'Whether this node has an unfinished operation.', signals.operationOpen);
   for (const backup of signals.backups) setBackup(set, backup);
   for (const { role, notAfterMs } of signals.certificates)
     set(
       'certificate_expiry_timestamp_seconds',
-      'When a certificate that etcd of this node goes by expires (Unix time).',
+      'When a certificate used by etcd on this node expires (Unix time).',
       notAfterMs / 1000,
       { certificate: role },
     );
@@ -49,32 +49,36 @@ function setMember(set: SetGauge, member: NodeSignals['member']): void {
   set('member_up', 'Whether the etcd member of this node answers.', member !== undefined);
   if (member === undefined) return;
   const { status, memberId, quotaBytes } = member;
-  set('member_has_leader', 'Whether the member knows of a leader.', status.leader !== '0');
+  set('member_has_leader', 'Whether the member has a leader.', status.leader !== '0');
   set('member_is_leader', 'Whether the member is the leader.', status.leader === memberId);
   set('member_is_learner', 'Whether the member is a learner, which does not vote.', status.learner);
   set('member_db_size_bytes', 'Size of the database file.', status.dbSizeBytes);
-  set('member_db_in_use_bytes', 'What of the database file is in use.', status.dbInUseBytes);
-  set('member_quota_bytes', 'At which size of the database etcd takes no more writes.', quotaBytes);
+  set('member_db_in_use_bytes', 'Size of the part of the database file that is in use.', status.dbInUseBytes);
+  set('member_quota_bytes', 'Database size at which etcd refuses writes.', quotaBytes);
   set('member_revision', 'Revision of the key space that the member has applied.', status.revision);
   set('member_raft_applied_index', 'The last raft entry that the member has applied.', status.raftAppliedIndex);
   set(
     'member_linearizable_read_seconds',
-    'How long a linearizable read took; absent where it was not answered in time.',
+    'How long a linearizable read took; absent if it timed out.',
     status.readMs === undefined ? undefined : status.readMs / 1000,
   );
 }
 
 function setCluster(set: SetGauge, cluster: NodeSignals['cluster']): void {
   if (cluster === undefined) return;
-  set('voting_members', 'Voting members as this member lists them.', cluster.voters);
-  set('voting_members_healthy', 'Of these the ones that answer this agent and confirm reads.', cluster.healthyVoters);
+  set('voting_members', 'Number of voting members, according to this member.', cluster.voters);
+  set(
+    'voting_members_healthy',
+    'Number of voting members that answer this agent and confirm reads.',
+    cluster.healthyVoters,
+  );
   set(
     'members_may_be_lost',
-    'How many more voting members may fail before quorum is lost; -1 where it is lost.',
+    'How many more voting members may fail before quorum is lost; -1 if it is lost.',
     cluster.mayLose,
   );
   for (const { memberId, alarm } of cluster.alarms)
-    set('alarm', 'An alarm that is raised in etcd; always 1.', 1, { member: memberId, alarm });
+    set('alarm', 'An active etcd alarm; always 1.', 1, { member: memberId, alarm });
 }
 
 function setBackup(set: SetGauge, { schedule, failures, ...known }: BackupSignal): void {
@@ -84,26 +88,31 @@ function setBackup(set: SetGauge, { schedule, failures, ...known }: BackupSignal
   set('schedule_next_tick_timestamp_seconds', 'When the next backup is due.', seconds(known.nextTickMs), of);
   set(
     'schedule_must_have_run_timestamp_seconds',
-    'The last tick whose backup must be there by now: all the time that it may take has passed.',
+    'Scheduled time of the latest backup whose deadline has passed.',
     seconds(known.mustHaveRunMs),
     of,
   );
   set(
     'schedule_last_done_timestamp_seconds',
-    'The newest tick that can be restored, whichever node has taken its backup.',
+    'Scheduled time of the newest restorable backup, taken by any node.',
     seconds(known.lastDoneMs),
     of,
   );
   set(
     'backup_last_success_timestamp_seconds',
-    'When the newest backup that this node has taken began.',
+    'Start time of the newest backup taken by this node.',
     seconds(lastBackup?.atMs),
     of,
   );
-  set('backup_last_duration_seconds', 'How long that one took.', seconds(lastBackup?.tookMs), of);
-  set('backup_last_size_bytes', 'The size of its database.', lastBackup?.sizeBytes, of);
-  set('backup_last_stored_bytes', 'Its size as it is stored.', lastBackup?.storedBytes, of);
-  set('backup_last_revision', 'The revision that it holds.', lastBackup?.revision, of);
+  set(
+    'backup_last_duration_seconds',
+    'Duration of the newest backup taken by this node.',
+    seconds(lastBackup?.tookMs),
+    of,
+  );
+  set('backup_last_size_bytes', 'Database size of the newest backup taken by this node.', lastBackup?.sizeBytes, of);
+  set('backup_last_stored_bytes', 'Stored size of the newest backup taken by this node.', lastBackup?.storedBytes, of);
+  set('backup_last_revision', 'Revision of the newest backup taken by this node.', lastBackup?.revision, of);
   set(
     'backup_last_verified_timestamp_seconds',
     'The newest moment that can be restored from a complete, undamaged chain of verified backups.',
@@ -118,16 +127,11 @@ function setBackup(set: SetGauge, { schedule, failures, ...known }: BackupSignal
   );
   for (const [reason, count] of failures)
     set('backup_failures', 'Failed backups in the records that this node keeps, by reason.', count, { ...of, reason });
-  set(
-    'drill_last_success_timestamp_seconds',
-    'When a snapshot was last restored on trial, and was what it should be.',
-    seconds(lastDrill?.atMs),
-    of,
-  );
-  set('drill_last_duration_seconds', 'How long that took.', seconds(lastDrill?.tookMs), of);
+  set('drill_last_success_timestamp_seconds', 'When a test restore last succeeded.', seconds(lastDrill?.atMs), of);
+  set('drill_last_duration_seconds', 'Duration of the last successful test restore.', seconds(lastDrill?.tookMs), of);
   set(
     'drill_last_failure_timestamp_seconds',
-    'When a trial restore last failed.',
+    'When a test restore last failed.',
     seconds(known.lastDrillFailureMs),
     of,
   );

@@ -41,7 +41,7 @@ export function assertPermitted(caller: Caller, method: string, target: string):
     reason: 'role-forbids',
     what: `the access file of ${caller.name} does not allow this`,
     why: `its role is ${caller.role}`,
-    next: 'use another one: --access FILE; whoever has the role admin can issue it: kubectl etcd access save',
+    next: 'use another one: --access FILE; anyone with the admin role can issue one: kubectl etcd access save',
     exit: exitCode.refused,
   });
 }

@@ -28,7 +28,7 @@ export async function readBack(reading: ReadingBack): Promise<void> {
   reading.onBytes?.(0);
   const { sha256 } = await (store.digest?.(name, signal) ?? digestOf(reading));
   if (sha256 === expected.sha256) return;
-  const what = `${store.url} returned other data than was saved as ${name}`;
+  const what = `${store.url} returned data that differs from what was saved as ${name}`;
   const why = `its sha256 is ${sha256}, not ${expected.sha256}`;
   const next = `save it again, and test the store: ${shell`kubectl etcd store test ${store.url}`}`;
   throw alteredReason === 'backup-altered'

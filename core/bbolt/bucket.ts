@@ -49,13 +49,13 @@ export class Bucket {
     const name = page.key(index).toString();
     const value = page.value(index);
     const damage = (why: string) => page.damageAt(index, `bucket ${JSON.stringify(name)} ${why}`);
-    if (value.length < bucketHeadBytes) throw damage(`has ${value.length} bytes, fewer than a bucket's head`);
+    if (value.length < bucketHeadBytes) throw damage(`has ${value.length} bytes, fewer than a bucket header`);
     const view = new DataView(value.buffer, value.byteOffset, value.length);
     const root = readPageId(view, 0);
     const sequence = view.getBigUint64(8, true);
     if (root !== 0) {
       if (value.length > bucketHeadBytes)
-        throw damage(`has ${value.length - bucketHeadBytes} bytes too many behind its head`);
+        throw damage(`has ${value.length - bucketHeadBytes} extra bytes after its header`);
       return new Bucket(pages, name, { root, sequence, inline: undefined, damage });
     }
     return new Bucket(pages, name, { root, sequence, inline: inlinePage(page, index, damage), damage });
@@ -120,8 +120,7 @@ export class Bucket {
 
   async #child({ page: parent, bounds: above, depth }: Place, index: number): Promise<Place> {
     const damage = (why: string) => parent.damageAt(index, why);
-    if (depth === deepest)
-      throw damage('lies deeper than any that bbolt writes: pages refer to each other in a circle');
+    if (depth === deepest) throw damage('is nested deeper than bbolt allows: the pages form a cycle');
     const page = await this.#pages.load(parent.child(index), damage);
     const bounds = childBounds(parent, index, above);
     assertWithin(page, bounds);
@@ -162,15 +161,15 @@ function inlinePage(page: Page, index: number, damage: (why: string) => Damage):
   const start = page.keyEnd(index) + bucketHeadBytes;
   const value = page.value(index);
   if (value.length < bucketHeadBytes + pageHeadBytes)
-    throw damage(`lies inline, and its ${value.length} bytes hold no page`);
+    throw damage(`is inline, but its ${value.length} bytes hold no page`);
   // A copy, as the page's own bytes need not be aligned here.
   const bytes = Buffer.from(value.subarray(bucketHeadBytes));
   const id = readPageId(new DataView(bytes.buffer, bytes.byteOffset, bytes.length), 0);
-  if (id !== 0) throw damage(`lies inline, and says that it is page ${id}`);
+  if (id !== 0) throw damage(`is inline, but claims to be page ${id}`);
   const inline = new Page({ ...page.place, offset: page.place.offset + start }, bytes);
-  if (inline.overflow !== 0) throw damage(`lies inline, and goes on over ${inline.overflow} pages`);
-  if (inline.kind !== 'leaf') throw damage('lies inline, and is no leaf');
+  if (inline.overflow !== 0) throw damage(`is inline, but spans ${inline.overflow} pages`);
+  if (inline.kind !== 'leaf') throw damage('is inline, but is not a leaf');
   if (inline.usedBytes !== bytes.length)
-    throw damage(`lies inline, and uses ${inline.usedBytes} of its ${bytes.length} bytes`);
+    throw damage(`is inline, but uses ${inline.usedBytes} of its ${bytes.length} bytes`);
   return inline;
 }

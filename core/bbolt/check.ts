@@ -114,11 +114,11 @@ function markUsed(
   // bbolt allocates what the elements need; older ones a page more when that is a whole number of pages.
   const needed = Math.ceil(page.usedBytes / pageBytes) - 1;
   if (page.overflow !== needed && page.overflow !== Math.floor(page.usedBytes / pageBytes))
-    onDamage(page.damage(12, `goes on over ${page.overflow} pages; its elements need ${needed}`));
+    onDamage(page.damage(12, `spans ${page.overflow} pages; its elements need ${needed}`));
   // So is what follows them: bbolt writes from zeroed buffers. Anything else means that the last element was longer.
   const rest = page.bytes.length - page.usedBytes;
   if (rest > 0 && rest <= zeros.length && page.bytes.compare(zeros, 0, rest, page.usedBytes) !== 0)
-    onDamage(page.damage(page.usedBytes, 'something is written behind the last element'));
+    onDamage(page.damage(page.usedBytes, 'unexpected data after the last element'));
   for (let id = page.id; id <= page.id + page.overflow; id++)
     if (!used.add(id)) {
       onDamage(from(`refers to page ${page.id}, of which page ${id} is in use elsewhere`));
@@ -141,11 +141,11 @@ async function checkMetas(database: Database, used: PageSet, onDamage: (damage: 
     }
     const bytes = await pages.source.read(offset, meta.pageBytes);
     if (bytes.readUInt16LE(8) !== pageFlag.meta)
-      onDamage(damage(8, `flags 0x${bytes.readUInt16LE(8).toString(16)} are not a meta's`));
-    if (bytes.readUInt16LE(10) !== 0) onDamage(damage(10, `a meta with a count of ${bytes.readUInt16LE(10)}`));
-    if (bytes.readUInt32LE(12) !== 0) onDamage(damage(12, `a meta that goes on over ${bytes.readUInt32LE(12)} pages`));
+      onDamage(damage(8, `flags 0x${bytes.readUInt16LE(8).toString(16)} are invalid for a meta page`));
+    if (bytes.readUInt16LE(10) !== 0) onDamage(damage(10, `a meta page with a count of ${bytes.readUInt16LE(10)}`));
+    if (bytes.readUInt32LE(12) !== 0) onDamage(damage(12, `a meta page that spans ${bytes.readUInt32LE(12)} pages`));
     const written = bytes.findIndex((byte, at) => at >= smallestMetaPage && byte !== 0);
-    if (written >= 0) onDamage(damage(written, 'something is written behind the meta'));
+    if (written >= 0) onDamage(damage(written, 'unexpected data after the metadata'));
   }
 }
 

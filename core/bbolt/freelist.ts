@@ -29,11 +29,10 @@ export async function checkFreelist(
     if (readPageId(view, 0) !== page)
       throw damage(0, `the freelist's page says that it is page ${readPageId(view, 0)}`);
     if (view.getUint16(8, true) !== pageFlag.freelist)
-      throw damage(8, `flags 0x${view.getUint16(8, true).toString(16)} are not a freelist's`);
-    if (page + overflow >= meta.pageCount)
-      throw damage(12, `the freelist goes on over ${overflow} pages, past the end`);
+      throw damage(8, `flags 0x${view.getUint16(8, true).toString(16)} are invalid for a freelist page`);
+    if (page + overflow >= meta.pageCount) throw damage(12, `the freelist spans ${overflow} pages, past the end`);
     for (let each = page; each <= page + overflow; each++)
-      if (!sets.used.add(each)) throw damage(12, `the freelist lies on page ${each}, which is in use`);
+      if (!sets.used.add(each)) throw damage(12, `the freelist is on page ${each}, which is in use`);
     const short = view.getUint16(10, true);
     const count = short === countInList ? readPageId(view, pageHeadBytes) : short;
     const listAt = short === countInList ? pageHeadBytes + entryBytes : pageHeadBytes;
@@ -41,7 +40,7 @@ export async function checkFreelist(
     if (endBytes > (overflow + 1) * meta.pageBytes)
       throw damage(10, `the freelist's ${count} entries do not fit in its ${overflow + 1} pages`);
     if (Math.ceil(endBytes / meta.pageBytes) < overflow)
-      throw damage(12, `the freelist goes on over ${overflow} pages, more than its ${count} entries need`);
+      throw damage(12, `the freelist spans ${overflow} pages, more than its ${count} entries need`);
     await checkEntries();
 
     async function checkEntries(): Promise<void> {
@@ -53,7 +52,7 @@ export async function checkFreelist(
           const id = readPageId(entries, offset);
           if (id < 2 || id >= meta.pageCount)
             onDamage(damage(at + offset, `the freelist names page ${id}; pages are 2 to ${meta.pageCount - 1}`));
-          else if (id <= previous) onDamage(damage(at + offset, `the freelist names page ${id} behind ${previous}`));
+          else if (id <= previous) onDamage(damage(at + offset, `the freelist names page ${id} after ${previous}`));
           else if (sets.used.has(id)) onDamage(damage(at + offset, `the freelist names page ${id}, which is in use`));
           else sets.free.add(id);
           if (id > previous && id < meta.pageCount) previous = id;

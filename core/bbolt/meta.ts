@@ -71,7 +71,7 @@ async function readMeta(source: RandomAccess, page: number, offset: number): Pro
 
 /** Reads the meta out of the beginning of its page: of page 0 or 1, which lies at `offset`. */
 export function metaOf(bytes: Buffer, page: number, offset: number): Meta | BadMeta {
-  if (bytes.length < smallestMetaPage) return { page, offset, why: 'this meta page is cut short' };
+  if (bytes.length < smallestMetaPage) return { page, offset, why: 'this meta page is truncated' };
   const view = new DataView(bytes.buffer, bytes.byteOffset, bytes.length);
   const bad = (at: number, why: string): BadMeta => ({ page, offset: offset + at, why });
   const at = pageHeadBytes;
@@ -87,12 +87,12 @@ export function metaOf(bytes: Buffer, page: number, offset: number): Meta | BadM
   const id = readPageId(view, 0);
   if (id !== page) return bad(0, `the page says that it is page ${id}`);
   if (view.getUint16(8, true) !== pageFlag.meta)
-    return bad(8, `the flags 0x${view.getUint16(8, true).toString(16)} are not a meta's`);
+    return bad(8, `the flags 0x${view.getUint16(8, true).toString(16)} are invalid for a meta page`);
   const pageBytes = view.getUint32(at + 8, true);
   if (pageBytes < smallestPageBytes || pageBytes > largestPageBytes || (pageBytes & (pageBytes - 1)) !== 0)
-    return bad(at + 8, `${pageBytes} is no page size`);
+    return bad(at + 8, `${pageBytes} is not a valid page size`);
   if (page === 1 && pageBytes !== offset)
-    return bad(at + 8, `the page size is ${pageBytes}, and this page lies at ${offset}`);
+    return bad(at + 8, `the page size is ${pageBytes}, but this page is at ${offset}`);
   return {
     page,
     pageBytes,

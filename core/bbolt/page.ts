@@ -154,7 +154,7 @@ export class Page {
         throw this.damageAt(index, `flags 0x${view.getUint32(element, true).toString(16)}`);
       if (start !== end) throw this.damageAt(index, `begins at ${start}, not at ${end} where the one before ends`);
       if (keyBytes > largestKeyBytes)
-        throw this.damageAt(index, `a key of ${keyBytes} bytes; bbolt takes ${largestKeyBytes} at most`);
+        throw this.damageAt(index, `a key of ${keyBytes} bytes; bbolt allows at most ${largestKeyBytes}`);
       end += keyBytes + valueBytes;
       if (end > wholeBytes) throw this.damageAt(index, `ends at ${end}, past the page's ${wholeBytes} bytes`);
       // The order of keys that are not in memory is left to who reads the whole page.

@@ -62,11 +62,11 @@ export class Pages {
       new Damage(this.source.name, { page, offset: this.offsetOf(page) + at }, why);
     if (id !== page) throw damage(0, `the page says that it is page ${id}`);
     if (page + overflow >= this.meta.pageCount)
-      throw damage(12, `goes on over ${overflow} pages, past the last page ${this.meta.pageCount - 1}`);
+      throw damage(12, `spans ${overflow} pages, past the last page ${this.meta.pageCount - 1}`);
     if (this.offsetOf(page + overflow + 1) > this.source.sizeBytes)
-      throw damage(12, `goes on over ${overflow} pages, past the end of the file (${this.source.sizeBytes} bytes)`);
+      throw damage(12, `spans ${overflow} pages, past the end of the file (${this.source.sizeBytes} bytes)`);
     if ((overflow + 1) * this.meta.pageBytes > largestPageBytes)
-      throw damage(12, `goes on over ${overflow} pages, more than etcd ever writes in one`);
+      throw damage(12, `spans ${overflow} pages, more than etcd ever writes in one`);
     return overflow;
   }
 
@@ -74,7 +74,7 @@ export class Pages {
     if (page < 2 || page >= this.meta.pageCount)
       throw from(`refers to page ${page}; pages are 2 to ${this.meta.pageCount - 1}`);
     if (this.offsetOf(page + 1) > this.source.sizeBytes)
-      throw from(`refers to page ${page}, which lies past the end of the file (${this.source.sizeBytes} bytes)`);
+      throw from(`refers to page ${page}, which is past the end of the file (${this.source.sizeBytes} bytes)`);
   }
 
   #keep(page: Page): void {

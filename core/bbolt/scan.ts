@@ -39,7 +39,7 @@ export async function* scanLeaves(
   const onBelow = (thrown: unknown, { parent, index, id }: Reference): void => {
     tolerate(thrown);
     if (thrown instanceof Damage && thrown.page !== parent.id)
-      tolerate(parent.damageAt(index, `refers to page ${id}, which is no part of this tree, or damaged`));
+      tolerate(parent.damageAt(index, `refers to page ${id}, which is damaged or not part of this tree`));
   };
   let root: Page;
   try {

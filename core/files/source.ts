@@ -52,7 +52,7 @@ export function copiedFrom(
 
 function assertInside({ sizeBytes }: { readonly sizeBytes: number }, offset: number, lengthBytes: number): void {
   if (offset < 0 || lengthBytes < 0 || offset + lengthBytes > sizeBytes)
-    throw new RangeError(`${lengthBytes} bytes at ${offset} of ${sizeBytes} were asked for`);
+    throw new RangeError(`${lengthBytes} bytes at offset ${offset} of ${sizeBytes} were requested`);
 }
 
 /** File systems keep times by the second or two at worst. */
@@ -161,7 +161,7 @@ class FileAccess implements RandomAccess {
       reason: 'snapshot-changed',
       what: `${this.name} changed while it was being read`,
       why,
-      next: 'wait until whatever writes it is done, then run the command again',
+      next: 'wait until it is no longer being written, then run the command again',
     });
   }
 

@@ -75,7 +75,7 @@ export async function newAgeKey(recipients: readonly string[]): Promise<AgeKey> 
     },
   });
   const file = await encrypter.encrypt(new Uint8Array(0));
-  if (fileKey === undefined) throw new Error('age did not say the key of the file');
+  if (fileKey === undefined) throw new Error('age did not return the file key');
   return { header: Buffer.from(file.subarray(0, file.length - emptyPayloadBytes)), fileKey };
 }
 
@@ -94,10 +94,9 @@ export async function readAgeHeader(reader: ByteReader): Promise<Buffer> {
       reader.unread(read.subarray(end + 1));
       return read.subarray(0, end + 1);
     }
-    if (read.length > mostHeaderBytes)
-      throw sealDamaged(`the header of age does not end within ${mostHeaderBytes} bytes`);
+    if (read.length > mostHeaderBytes) throw sealDamaged(`the age header is longer than ${mostHeaderBytes} bytes`);
     const more = await reader.take(headerPieceBytes);
-    if (more.length === 0) throw sealDamaged('it ends within the header of age');
+    if (more.length === 0) throw sealDamaged('it ends inside the age header');
     read = Buffer.concat([read, more]);
   }
 }
@@ -118,7 +117,7 @@ export async function openAgeHeader(header: Buffer, identities: readonly string[
     return await decrypter.decryptHeader(header);
   } catch (thrown) {
     if (!/no identity matched/.test(messageOf(thrown)))
-      throw sealDamaged(`the header of age: ${messageOf(thrown)}`, thrown);
+      throw sealDamaged(`invalid age header: ${messageOf(thrown)}`, thrown);
     throw new Failure({
       reason: 'seal-wrong-identity',
       what: 'the identity cannot decrypt the snapshot',

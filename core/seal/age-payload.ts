@@ -44,7 +44,7 @@ export async function* decryptPayload(
   fileKey: Uint8Array,
 ): AsyncGenerator<Buffer, void, undefined> {
   const nonce = await reader.take(nonceBytes);
-  if (nonce.length < nonceBytes) throw sealDamaged('it ends behind the header of age');
+  if (nonce.length < nonceBytes) throw sealDamaged('it ends right after the age header');
   const chunks = new Chunks(fileKey, nonce);
   let first = true;
   let chunk = await reader.take(chunkBytes + tagBytes);
@@ -53,7 +53,7 @@ export async function* decryptPayload(
     const last = next === undefined || next.length === 0;
     const plain = chunks.decrypt(chunk, last);
     // Else a file could be followed by any number of bytes that say nothing.
-    if (plain.length === 0 && !first) throw sealDamaged('an empty chunk follows the last one of age');
+    if (plain.length === 0 && !first) throw sealDamaged('an empty chunk follows the last age chunk');
     if (plain.length > 0) yield plain;
     if (last) return;
     first = false;
@@ -83,7 +83,7 @@ class Chunks {
 
   decrypt(chunk: Buffer, last: boolean): Buffer {
     const number = this.#count;
-    if (chunk.length < tagBytes) throw sealDamaged(`it ends within chunk ${number} of age`);
+    if (chunk.length < tagBytes) throw sealDamaged(`it ends inside age chunk ${number}`);
     const decipher = createDecipheriv(algorithm, this.#key, this.#next(last), { authTagLength: tagBytes });
     const contentBytes = chunk.length - tagBytes;
     decipher.setAuthTag(chunk.subarray(contentBytes));
@@ -92,7 +92,7 @@ class Chunks {
       decipher.final();
     } catch (cause) {
       throw sealDamaged(
-        `chunk ${number} of age${last ? ', the last one,' : ''} was changed, cut off or exchanged`,
+        `age chunk ${number}${last ? ', the last one,' : ''} was modified, truncated or replaced`,
         cause,
       );
     }

@@ -112,7 +112,8 @@ export async function* decompress(reader: ByteReader, kind: 'zstd' | 'gzip'): As
     const behind = await reader.peek(4);
     if (behind.length === 0) return;
     // node:zlib stops without a word behind the first frame of a piece. gzip's further members it does read by itself.
-    if (kind === 'gzip' || !isZstd(behind)) throw sealDamaged(`something follows the end of what ${kind} compressed`);
+    if (kind === 'gzip' || !isZstd(behind))
+      throw sealDamaged(`there is extra data after the end of the ${kind} stream`);
   }
   throw sealDamaged(`it has more than ${mostFrames} frames`);
 }
@@ -156,7 +157,7 @@ async function* throughTransform(
 /** Rejects as well when the stream is destroyed meanwhile: then nobody calls back. */
 function written(transform: Transform, piece: Buffer): Promise<void> {
   return new Promise((resolve, reject) => {
-    const onClose = () => reject(new Error('nobody reads what comes out'));
+    const onClose = () => reject(new Error('the output is no longer being read'));
     transform.once('close', onClose);
     transform.write(piece, (error) => {
       transform.off('close', onClose);

@@ -49,7 +49,7 @@ export function parseStoreUrl(text: string, options: { readonly cwd?: string } =
       // As Azure's own pages and tools show it.
       const [, account, path = ''] = /^([a-z0-9]+)\.blob\.core\.windows\.net(\/.*)?$/.exec(rest) ?? [];
       if (account !== undefined) return parseAzure(account + path);
-      throw bad('https://...', 'a server of your own is named with --endpoint, and its bucket as s3://BUCKET/PREFIX');
+      throw bad('https://...', 'set your own server with --endpoint, and give its bucket as s3://BUCKET/PREFIX');
     }
     case 'sftp':
     case 'ssh':

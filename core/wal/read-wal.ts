@@ -64,7 +64,7 @@ export async function readWal(
     }
   }
   const facts = reading.facts();
-  if (facts === undefined) throw damaged(folder, segments[0]?.file ?? '', 0, 'it does not say of which member it is');
+  if (facts === undefined) throw damaged(folder, segments[0]?.file ?? '', 0, 'it does not name its member');
   return facts;
 }
 
@@ -73,7 +73,7 @@ function damaged({ name }: WalFolder, file: string, offset: number, why: string)
     reason: 'wal-damaged',
     what: 'the write-ahead log is damaged',
     why: `${name}/${file} at offset ${offset}: ${why}`,
-    next: 'etcd does not start on it either: another member has to be the one to go on with, or a snapshot',
+    next: 'etcd cannot start with it either: use another member, or a snapshot',
   });
 }
 
@@ -121,7 +121,10 @@ class Reading {
       const next = offset + frameBytes + frame.recordBytes + frame.paddingBytes;
       try {
         if (next > window.sizeBytes)
-          throw new NotARecord(offset, `a record of ${frame.recordBytes} bytes, and ${left - frameBytes} are left`);
+          throw new NotARecord(
+            offset,
+            `a record has ${frame.recordBytes} bytes, but only ${left - frameBytes} are left`,
+          );
         this.#take(await this.#read(window, offset, frame));
       } catch (thrown) {
         if (!(thrown instanceof NotARecord)) throw thrown;
@@ -157,7 +160,7 @@ class Reading {
     const from = at + head.dataOffset;
     let crc = this.#crc;
     if (head.type === recordType.crc) {
-      if (crc !== 0 && head.crc !== crc) throw new NotARecord(offset, 'it does not follow what is before it');
+      if (crc !== 0 && head.crc !== crc) throw new NotARecord(offset, 'it does not continue the previous segment');
       crc = head.crc;
     } else {
       for await (const piece of window.pieces(from, head.dataBytes)) crc = crc32c(piece, crc);
@@ -182,7 +185,10 @@ class Reading {
   #takeIds(ids: ReturnType<typeof idsIn>, offset: number): void {
     const known = this.#ids;
     if (known !== undefined && (known.memberId !== ids.memberId || known.clusterId !== ids.clusterId))
-      throw new NotARecord(offset, `it is of member ${ids.memberId}, and what is before it of ${known.memberId}`);
+      throw new NotARecord(
+        offset,
+        `it belongs to member ${ids.memberId}, but the earlier records belong to ${known.memberId}`,
+      );
     this.#ids = ids;
   }
 

@@ -16,7 +16,7 @@ export async function findAccess(
     throw wrongUsage({
       reason: 'access-file-unreadable',
       what: `${path} lists only sockets on this machine: nothing to show`,
-      next: 'kubectl etcd access save writes a file for the way over the network',
+      next: 'kubectl etcd access save writes a file for access over the network',
     });
   }
   // Few get here, and it brings the Kubernetes client.

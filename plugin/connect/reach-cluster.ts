@@ -165,7 +165,7 @@ function openOrBypassKubelet(
       if (!access.nodes.some(({ name }) => name === node.name)) throw thrown;
       try {
         const stream = await openDirect(node, signal);
-        noteOnce(terminal, `${node.name}: no way through the API server; reaching the agent directly`);
+        noteOnce(terminal, `${node.name}: not reachable through the API server; reaching the agent directly`);
         return stream;
       } catch {
         // What was wrong with the usual way is the news.

@@ -112,8 +112,8 @@ function joining(nodes: readonly Server[], through: Server, { stamp }: Situation
         `k0s install controller --force --token-file ${token} -c /etc/k0s/k0s.yaml`,
         'k0s start',
       ],
-      expect: 'kubectl etcd member list has it as a voter, before the next one',
-      otherwise: `k0s stop, and look: journalctl -u k0scontroller -n 50. ${isNew ? 'It needs the k0s.yaml of the others, with its own addresses' : 'Flags that its unit had, such as --enable-worker, belong in k0s install too'}`,
+      expect: 'kubectl etcd member list shows it as a voter, before the next one',
+      otherwise: `k0s stop, then check the log: journalctl -u k0scontroller -n 50. ${isNew ? 'It needs the k0s.yaml of the others, with its own addresses' : 'Flags that its unit had, such as --enable-worker, belong in k0s install too'}`,
     },
   ];
 }
@@ -123,7 +123,7 @@ function removal({ name, peerHost }: Server, situation: Situation): Instruction 
     does: `Remove the member of ${name}`,
     on: [serverToJoin({ name, addresses: [] }, situation).name],
     run: [`k0s etcd leave --peer-address ${peerHost ?? 'ADDRESS'}`],
-    expect: `k0s etcd member-list has no ${name} any more`,
+    expect: `k0s etcd member-list no longer shows ${name}`,
     otherwise: 'stop here: it cannot join again until then',
   };
 }

@@ -69,14 +69,14 @@ export const openshift: Guide = {
       does: `Add ${by.name} as a control-plane machine: cluster-etcd-operator makes it a member automatically`,
       on: [],
       run: ['oc get machines -n openshift-machine-api -o wide', 'oc adm wait-for-stable-cluster'],
-      expect: 'kubectl etcd member list has it',
+      expect: 'kubectl etcd member list shows it',
     }),
   remove: ({ node }) =>
     steps({
       does: `Delete the machine of ${node.name}: cluster-etcd-operator removes its member when another has taken its place`,
       on: [],
       run: ['oc get machines -n openshift-machine-api -o wide', 'oc delete machine -n openshift-machine-api MACHINE'],
-      expect: `a new machine; kubectl etcd member list has no ${node.name} any more`,
+      expect: `a new machine; kubectl etcd member list no longer shows ${node.name}`,
     }),
   replace: ({ node, ...situation }) =>
     steps(
@@ -128,7 +128,7 @@ function restored({ path }: HandedSnapshot, situation: Situation): Instruction[]
       on: [first.name],
       run: [shell`sudo cp /PATH/TO/static_kuberesources_*.tar.gz ${folder}/`],
       expect: `${shell`sudo ls ${folder}`} shows both files`,
-      otherwise: `no archive from then: sudo ${scripts}/cluster-backup.sh /home/core/assets/backup makes one of today, while the API answers. By the script it fits as long as release and encryption keys are the same; Red Hat's manual does not provide for it`,
+      otherwise: `no archive from then: sudo ${scripts}/cluster-backup.sh /home/core/assets/backup creates a current one while the API answers. The script accepts it if the release and encryption keys are unchanged, but Red Hat's manual does not cover this`,
     },
     ...(alone
       ? []
@@ -138,7 +138,8 @@ function restored({ path }: HandedSnapshot, situation: Situation): Instruction[]
             on: namesOf(allOf(situation)),
             run: [`sudo -E ${scripts}/disable-etcd.sh`],
             expect: '"complete" for each container',
-            otherwise: `back as it was: sudo mv /home/core/assets/manifests-stopped/etcd-pod.yaml /etc/kubernetes/manifests/`,
+            otherwise:
+              'to undo it: sudo mv /home/core/assets/manifests-stopped/etcd-pod.yaml /etc/kubernetes/manifests/',
           },
         ]),
     {
@@ -158,7 +159,7 @@ function removal({ name, memberId }: Server, situation: Situation): Instruction 
     does: `Remove the member of ${name}`,
     on: [],
     run: [`oc rsh -n openshift-etcd -c etcdctl etcd-${through} etcdctl member remove ${memberId ?? 'ID'}`],
-    expect: `kubectl etcd member list has no ${name} any more`,
+    expect: `kubectl etcd member list no longer shows ${name}`,
   };
 }
 

@@ -69,7 +69,7 @@ function missingFor({ tokenHashes }: HandedSnapshot, { name, site }: Server, ran
     ];
   if (site === undefined || (site.tokenHash !== undefined && tokenHashes.includes(site.tokenHash))) return [];
   return [
-    `the server token from when the snapshot was taken: ${site.tokenHash === undefined ? `${name} has none` : `that of ${name} is another`}. Write it into a file, and add --token-file=FILE to the restore; /etc/rancher/${rancher.program}/config.yaml must name no other`,
+    `the server token from when the snapshot was taken: ${site.tokenHash === undefined ? `${name} has none` : `the token on ${name} is different`}. Write it into a file, and add --token-file=FILE to the restore; /etc/rancher/${rancher.program}/config.yaml must name no other`,
   ];
 }
 
@@ -102,7 +102,7 @@ function reset(situation: Situation, rancher: Rancher, path: string): Instructio
       otherwise:
         path === ''
           ? `if it says that it was reset before: ${shell`rm ${dataDir}/server/db/reset-flag`}, then try again; leave the other servers stopped`
-          : `leave the other servers as they are. The old data is in ${dataDir}/server/db/etcd-old-*: back under the name etcd, it starts as before`,
+          : `leave the other servers as they are. The old data is in ${dataDir}/server/db/etcd-old-*: rename it to etcd to start as before`,
     },
     {
       does: `Start ${name} there`,
@@ -133,8 +133,8 @@ function joinAgain(servers: readonly Server[], to: Server, situation: Situation,
       does: `Let ${servers.length === 1 ? server.name : 'the others'} join without ${their} old data, one at a time`,
       on: namesOf(servers),
       run: [stop, shell`mv ${db} ${db}-old-${situation.stamp}`, shell`systemctl start ${unit}`],
-      expect: 'kubectl etcd member list has it as a voter, before the next one',
-      otherwise: `${shell`journalctl -u ${unit} -n 50`}; where "server:" in the configuration of ${name} is missing, or leads elsewhere than to ${to.name}, it begins an empty cluster: stop it, correct that`,
+      expect: 'kubectl etcd member list shows it as a voter, before the next one',
+      otherwise: `${shell`journalctl -u ${unit} -n 50`}; if "server:" in the configuration of ${name} is missing or does not point to ${to.name}, it starts an empty cluster: stop it and correct the setting`,
     },
   ];
 }
@@ -171,7 +171,7 @@ function removal({ name }: Server, { name: installer }: Rancher): Instruction {
     does: `Take ${name} out: ${installer} removes its member with the node`,
     on: [],
     run: [`kubectl get node ${name} -o yaml > ${name}.yaml`, `kubectl delete node ${name}`],
-    expect: `kubectl etcd member list has no member on ${name} any more; labels and taints set by hand are in ${name}.yaml`,
+    expect: `kubectl etcd member list no longer shows a member on ${name}; labels and taints set by hand are in ${name}.yaml`,
     otherwise: 'stop here: it cannot join again until then',
   };
 }
@@ -190,7 +190,7 @@ function addServer(server: Server, to: Server, rancher: Rancher): Instruction[] 
   const token = `/etc/rancher/${program}/server-token`;
   return [
     {
-      does: `Install ${name} on ${server.name}, of the version that the others run, and tell it whom to join`,
+      does: `Install ${name} on ${server.name}, in the same version as the others, and set the server to join`,
       on: [server.name],
       run: [
         shell`mkdir -p /etc/rancher/${program}`,

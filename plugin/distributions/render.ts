@@ -23,7 +23,7 @@ export interface HandoverDocument extends Instructions {
 /** For people: what is missing, then the steps, each with its place, its commands, and how it ought to come out. */
 export function renderHandover({ cluster, installer, request, snapshot, missing, steps }: HandoverDocument): string {
   return asText([
-    `${installer} manages the etcd of ${cluster} itself: kubectl etcd ${request} changes nothing there. Its own way:`,
+    `${installer} manages the etcd of ${cluster} itself: kubectl etcd ${request} changes nothing there. Follow these steps instead:`,
     ...(snapshot === null ? [] : [snapshotLine(snapshot)]),
     ...(missing.length === 0 ? [] : ['', 'Needed first', ...missing.map((each) => `  - ${each}`)]),
     ...steps.flatMap(stepLines),

@@ -27,9 +27,9 @@ export const rke1: Guide = {
         does: `Restore the snapshot: rke copies it to ${namesOf(allOf(situation)).join(', ')}, removes Kubernetes from all nodes and rebuilds it`,
         on: [],
         run: [shell`rke etcd snapshot-restore --config cluster.yml --name ${name}`],
-        expect: '"Finished restoring snapshot"; it looks in S3 first, where cluster.yml names a bucket',
+        expect: '"Finished restoring snapshot"; it looks in S3 first if cluster.yml names a bucket',
         otherwise:
-          'the same command again; before "Cleaning old kubernetes cluster" nothing but etcd was stopped: rke up starts it',
+          'run the same command again; before "Cleaning old kubernetes cluster" nothing but etcd was stopped: rke up starts it',
       },
     ],
   }),

@@ -187,10 +187,7 @@ export async function runStep(options: {
     try {
       using session = await openSession(reach, nodeNamed(reach, step.node), lost ? interrupted : toItsEnd);
       const { bytes } = await session.stream(target, toItsEnd, { method: 'POST', json: {} });
-      for await (const event of jsonLines(bytes, stepEvent, {
-        what: "the agent's account of a step",
-        node: step.node,
-      })) {
+      for await (const event of jsonLines(bytes, stepEvent, { what: "the agent's step report", node: step.node })) {
         lost = undefined;
         if (event.event === 'done') return event;
         if (event.event === 'failed') throw new StepFailed(failureFrom(event.failure, step.node));

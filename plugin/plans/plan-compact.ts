@@ -17,7 +17,7 @@ export function planCompact(history: History, wanted: string | undefined): Compa
     throw wrongUsage({
       reason: 'no-compaction-known',
       what: 'no API server has compacted this etcd yet',
-      why: 'they begin within ten minutes; of an etcd that they do not use, only you know how much history its clients need',
+      why: 'they begin within ten minutes; if they do not use this etcd, decide how much history its clients need',
       next: `--revision latest removes all of it; --revision N keeps everything since N (${history.revision} is the newest)`,
     });
   return revision <= oldestRevision ? undefined : { revision, isMore: revision > (nextRevision ?? 0) };

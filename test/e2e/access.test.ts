@@ -77,7 +77,7 @@ describe('access files', () => {
         await using _ = await unplugged(stage, 'cp3');
         const revoked = await stage.plugin(['access', 'revoke', 'carl', '--access', stage.accessFile]);
         expectCode(revoked, 3);
-        expect(revoked.stderr).toContain('cp3 does not know it yet');
+        expect(revoked.stderr).toContain('cp3 is not updated yet');
         expectInTime(revoked.tookMs, 8_000);
       }
       const listed = async () =>

@@ -179,7 +179,7 @@ describe('rebuild', () => {
       await stage.lab.happens('wipe', 'cp1', 'cp2', 'cp3');
       const ran = await rebuild(...consent);
       done(ran);
-      expect(ran.stderr).toMatch(/^Saved \S+ to offsite; the schedules go on/m);
+      expect(ran.stderr).toMatch(/^Saved \S+ to offsite; scheduled backups continue/m);
       expect(ran.stderr).not.toContain('worker-9');
       process.stderr.write(`    rebuilt in ${(ran.tookMs / 1000).toFixed(0)} s\n`);
       await expectServed('10.99.0.11');
@@ -199,7 +199,7 @@ describe('rebuild', () => {
       await killedAt('start-etcd on', ...more);
       const ran = await rebuild(...more);
       done(ran);
-      expect(ran.stderr).toMatch(/^Saved \S+ to offsite; the schedules go on/m);
+      expect(ran.stderr).toMatch(/^Saved \S+ to offsite; scheduled backups continue/m);
       expect(ran.stderr).toMatch(/Run this for each:\n +ssh root@worker-9 .*https:\/\/new1:6443/);
       const kubectl = await expectServed('10.99.0.21');
       expect((await kubectl('get', 'nodes', '-o', 'name')).trim().split('\n')).toEqual([

@@ -105,7 +105,7 @@ describe('a static pod', () => {
       // Away and back are two events of that name.
       expect(seen.filter((name) => name === '.kube-scheduler.yaml.again')).toHaveLength(2);
       expect(ranOnHost).toEqual(['systemctl restart kubelet']);
-      expect(said).toContain('starting kube-scheduler: the kubelet does not, so it is restarted');
+      expect(said).toContain('starting kube-scheduler: restarting the kubelet, which has not started it');
       expect((await stage.shell(node, 'ls -A /etc/kubernetes/manifests')).split('\n')).not.toContain(
         '.kube-scheduler.yaml.again',
       );

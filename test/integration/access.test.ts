@@ -189,7 +189,7 @@ describe('access files', () => {
     const revoked = await plugin(['access', 'revoke', 'ben@laptop']);
     expectCode(revoked, 3);
     expect(revoked.stdout).toMatch(/ on n1, n2\n$/);
-    expect(revoked.stderr).toContain('n3 does not know it yet');
+    expect(revoked.stderr).toContain('n3 is not updated yet');
     expectInTime(revoked.tookMs, 3_500 + slackMs);
     await cluster.restartAgent('n3');
     await until(async () => (await register('n3')).revocations.length >= 2);

@@ -156,7 +156,7 @@ test('a snapshot that needs another server token says so first', async () => {
   const { stdout } = await plugin('restore', 'prod.db');
   writeFileSync(token, before);
   expect(stdout).toMatch(
-    /Needed first\n {2}- the server token from when the snapshot was taken: that of cp1 is another/,
+    /Needed first\n {2}- the server token from when the snapshot was taken: the token on cp1 is different/,
   );
 });
 

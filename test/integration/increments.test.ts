@@ -126,7 +126,7 @@ describeEach(['3.4', 'testing'], ['testing'])('etcd %s', (suite) => {
       const { etcdClusterId } = elsewhere.manifest.cluster;
       const sameId = { ...manifest, cluster: { ...manifest.cluster, etcdClusterId } };
       const other = await take(restored, `kubectl-etcd-${count}`, { name, manifest: sameId });
-      expect(other.manifest.increment?.anew).toMatch(/another history/);
+      expect(other.manifest.increment?.anew).toMatch(/has a different history/);
     }
 
     /** As an agent does it: into a file, with what its manifest would say. */

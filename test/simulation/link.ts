@@ -102,7 +102,7 @@ class Lost extends Error {
 
   constructor(node: string) {
     super('the connection is lost');
-    const why = 'no sign of life from the agent for 9 s';
+    const why = 'no response from the agent for 9 s';
     this.failure = new Failure({ reason: 'link-lost', what: 'the connection to the agent was lost', node, why });
   }
 }

@@ -30,9 +30,7 @@ export function judgeNews(schedule: ScheduleRecord, states: readonly BackupState
   } = restorable;
   const { missing, backupMs = 0 } = dueOf(schedule, restorable, nowMs);
   const last =
-    newest === undefined
-      ? 'No backup is known to restore.'
-      : `The newest moment that can be restored is ${newest.time}.`;
+    newest === undefined ? 'No backup is known to be restorable.' : `The latest restore point is ${newest.time}.`;
   const next = `kubectl etcd schedule status ${name}`;
   const cause = broken === undefined ? '' : `: ${broken.why}`;
   if (missing !== undefined) {

@@ -34,7 +34,7 @@ export class Notifier {
     while (!signal.aborted) {
       changed = Promise.withResolvers();
       await this.#look(signal).catch((thrown: unknown) => {
-        if (!signal.aborted) parts.say(`cannot tell how backups are: ${messageOf(thrown)}`);
+        if (!signal.aborted) parts.say(`cannot check the state of the backups: ${messageOf(thrown)}`);
       });
       await Promise.race([changed.promise, sleep(everyMs, undefined, { signal, ref: false })]).catch(() => undefined);
     }

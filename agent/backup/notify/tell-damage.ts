@@ -16,7 +16,7 @@ export async function tellDamage(backups: Backups, { name, store, notify = [] }:
   const event = damage === undefined ? 'repaired' : 'damaged';
   const text =
     damage === undefined
-      ? `the etcd database on ${node} is sound again.`
+      ? `the etcd database on ${node} is healthy again.`
       : `the etcd database on ${node} is damaged, and cannot be backed up: ${damage.why}. Next: kubectl etcd doctor`;
   const cluster = backups.cluster().name;
   const at = new Date().toISOString();

@@ -42,7 +42,7 @@ export async function copyOwnership(options: {
   } catch (thrown) {
     throw asFailure(thrown, {
       reason: 'data-owner-not-set',
-      what: `cannot give ${newDirectory} the owner and the mode of ${oldDirectory}`,
+      what: `cannot set the owner and mode of ${newDirectory} to those of ${oldDirectory}`,
     });
   }
 }

@@ -35,7 +35,7 @@ export async function findEtcd(options: Omit<FindToolOptions, 'needsBump'>): Pro
     what: `etcd ${version} itself is missing on this node`,
     why:
       said.length === 0 ? 'it has not run here since the agent was installed, and the host has none' : said.join('; '),
-    next: `put the program etcd ${version} in /usr/local/bin on the node: that release of etcd and its image contain it`,
+    next: `put the etcd ${version} binary in /usr/local/bin on the node: that release of etcd and its image contain it`,
   });
 }
 

@@ -19,6 +19,6 @@ function isStack(line: string): boolean {
 function readable(said: string): string {
   if (/^expected sha256 \[/.test(said)) return 'its content does not match the checksum at its end';
   if (said.startsWith('snapshot missing hash'))
-    return "it does not end in a checksum: it was cut short, or is a member's own database file";
+    return "it does not end in a checksum: it is truncated, or is a member's own database file";
   return said;
 }

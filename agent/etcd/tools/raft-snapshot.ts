@@ -63,5 +63,5 @@ export function membersOf({ store }: RaftSnapshot): readonly RaftMember[] {
 
 function bytesOf(message: Uint8Array, number: number): Uint8Array {
   for (const found of readFields(message)) if (found.number === number) return found.bytes;
-  throw new Error(`a raft snapshot without field ${number}`);
+  throw new Error(`the raft snapshot has no field ${number}`);
 }

@@ -54,7 +54,7 @@ export async function runRestore({ argv, databasePath, onBytes, signal }: Restor
   }
 }
 
-const whoKills = ', as the kernel does when memory runs out: dmesg on the node';
+const whoKills = ', possibly because memory ran out: check dmesg on the node';
 
 async function watch({
   pid,

@@ -52,7 +52,7 @@ function withObstacles({ etcd, tls, warnings, inContainer }: Member, source: str
     refusal({
       reason: 'data-in-container',
       what: `etcd's data is in its container, not on a host volume`,
-      why: `${directory} in ${source} is on no mount: etcd would never see what an operation writes on the host`,
+      why: `${directory} in ${source} is not on a mounted volume: etcd would never see what an operation writes on the host`,
       next: `save a snapshot, then mount a host folder there in ${source}`,
     }),
   );

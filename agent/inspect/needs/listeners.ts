@@ -38,7 +38,9 @@ export async function checkListeners(start: NextStart, on: On): Promise<(Failure
   // Behind NAT or a load balancer it is normal to advertise an address that the node doesn't have.
   for (const address of new Set(start.etcd.peerUrls.map(hostOf)))
     if (!listeners.some((each) => each.address === address) && (await isMissing(address)))
-      found.push(`etcd advertises ${address}, which is not an address of this node; make sure that it leads here`);
+      found.push(
+        `etcd advertises ${address}, which is not an address of this node; make sure that it reaches this node`,
+      );
   return found;
 }
 
@@ -92,7 +94,7 @@ async function checkPort({ option, url, address, port }: Listener, start: NextSt
         what: `etcd could not start: another process listens on port ${port}`,
         node,
         // Only the program: its arguments may hold secrets.
-        why: `process ${pid} (${program.split(' ')[0] ?? ''}) is in the way of --${option} ${url}`,
+        why: `process ${pid} (${program.split(' ')[0] ?? ''}) conflicts with --${option} ${url}`,
         next: `on ${node}: ps -fp ${pid} shows what it is; stop it, or move it to another port`,
       }),
     ];

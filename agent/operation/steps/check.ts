@@ -62,7 +62,7 @@ async function findProblem(
       return say(`is member ${status.header.memberId}, not ${itself ?? 'one of the plan'}`, true);
     if (found.join() !== wanted.join())
       return say(`has the members ${found.join(', ')}, not ${wanted.join(', ')}`, true);
-    if (status.leader === '0') return say('knows no leader yet');
+    if (status.leader === '0') return say('has no leader yet');
     if (!('revision' in read)) return say(`does not confirm reads yet: ${read.unconfirmed}`);
     if (read.revision < revisionAtLeast) return say(`is at revision ${read.revision}, below ${revisionAtLeast}`, true);
     return undefined;

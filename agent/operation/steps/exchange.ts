@@ -127,6 +127,6 @@ function lost({ dataDir, besideData }: DataPlaces, node: string): Failure {
     what: `${dataDir} has no member, and none was built for it`,
     node,
     why: `someone has removed the data from ${besideData}`,
-    next: 'kubectl etcd operation rollback brings back what was kept',
+    next: 'kubectl etcd operation rollback restores the old data',
   });
 }

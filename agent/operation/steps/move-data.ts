@@ -91,6 +91,6 @@ export function alreadyMovedBack({ dataDir }: DataPlaces, node: string): Failure
     reason: 'being-rolled-back',
     what: `the old data of ${dataDir} has already been moved back, or is being moved`,
     node,
-    next: 'kubectl etcd operation rollback goes on with that',
+    next: 'kubectl etcd operation rollback continues the rollback',
   });
 }

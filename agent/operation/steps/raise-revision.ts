@@ -23,7 +23,7 @@ export async function raiseRevision(
   const { root, stateDirectory, node, signal, progress } = context;
   const { etcdVersion: version, etcdFolder, member } = step;
   const tool = await findTool({ version, stateDirectory, root, etcdFolder, needsBump: true });
-  progress('raising its revisions above any seen');
+  progress('raising the revision above any that clients have seen');
   const into = await raisedHere(step.places, context);
   const data = await buildData({
     tool,

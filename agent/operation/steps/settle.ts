@@ -24,7 +24,7 @@ export const settleStep: StepDriver<'settle'> = {
       what: `the members are not all ready within ${settledWithinMs / 1000} s`,
       node: context.node,
       why,
-      next: 'kubectl etcd doctor says what brings them back',
+      next: 'kubectl etcd doctor shows how to bring them back',
     });
   },
 
@@ -74,7 +74,7 @@ async function findDivided(
   const most = known.toSorted((one, other) => other.ids.length - one.ids.length)[0];
   const other = known.find(({ ids }) => ids.join() !== most?.ids.join());
   if (most === undefined || other === undefined) return undefined;
-  return { name: other.name, why: `has another member list than ${most.name}: it may have its own cluster` };
+  return { name: other.name, why: `has a different member list from ${most.name}: it may have its own cluster` };
 }
 
 async function idsListed(client: MemberClient): Promise<string[] | undefined> {

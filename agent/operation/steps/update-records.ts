@@ -59,7 +59,7 @@ export const updateRecordsStep: OneWayStep<'update-records'> = {
     );
     if (!isLate) return undefined;
     return {
-      warning: 'the Service "kubernetes" does not lead to all API servers yet: kubectl get endpoints kubernetes',
+      warning: 'the Service "kubernetes" does not include all API servers yet: kubectl get endpoints kubernetes',
     };
   },
 };
@@ -103,10 +103,10 @@ function apiFor({ apiServer }: UpdateRecords, context: StepContext) {
     if (status >= 200 && status < 300) return body;
     throw new Failure({
       reason: 'records-not-updated',
-      what: "the API server does not accept a change of the cluster's records",
+      what: "the API server rejects the update of the cluster's records",
       node: context.node,
       why: `${method} ${path}: ${status} ${body.slice(0, 200)}`,
-      next: 'kubectl etcd operation resume tries it again',
+      next: 'to retry: kubectl etcd operation resume',
     });
   };
   return {
@@ -121,7 +121,7 @@ async function until(withinMs: number, { signal }: StepContext, isTrue: () => Pr
   const endMs = performance.now() + withinMs;
   // A newly started API server may still reject all requests.
   while (!(await isTrue().catch(() => false))) {
-    if (performance.now() > endMs) throw new Error('it takes too long');
+    if (performance.now() > endMs) throw new Error('it timed out');
     await sleep(lookEveryMs, undefined, { signal });
   }
 }

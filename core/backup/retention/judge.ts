@@ -66,7 +66,7 @@ export async function judgeSnapshots<Entry extends Listed>(
     decided.remove.flatMap(({ snapshot }) => (isExtra(snapshot) ? [] : (chains.get(snapshot.name) ?? []))),
   );
   const ofIncrements = decideIncrements(increments, decided.keep, { rules, inUse, nowMs, gone });
-  const twice = [...surplus].map((snapshot) => ({ snapshot, because: ['there is another of its tick'] }));
+  const twice = [...surplus].map((snapshot) => ({ snapshot, because: ['another backup has the same scheduled time'] }));
   return {
     keep: [...decided.keep, ...ofIncrements.keep, ...others].sort(newerFirst),
     remove: [...decided.remove, ...ofIncrements.remove, ...twice].sort(newerFirst),

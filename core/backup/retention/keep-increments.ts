@@ -30,7 +30,7 @@ export function keepIncrements(
     const links = chains.of(increment);
     // A full snapshot that makes it whole may be under way.
     if (typeof links === 'string') {
-      if (increment.timeMs > (whole[0]?.timeMs ?? 0)) reasons.set(increment.name, 'it waits for a full snapshot');
+      if (increment.timeMs > (whole[0]?.timeMs ?? 0)) reasons.set(increment.name, 'it is waiting for a full snapshot');
       continue;
     }
     for (const { name } of links) if (!reasons.has(name)) reasons.set(name, `${increment.name} needs it`);

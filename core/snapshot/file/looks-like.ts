@@ -11,7 +11,7 @@ const signatures: readonly (readonly [at: number, bytes: string, what: string])[
   [0, '-----BEGIN AGE ENCRYPTED FILE-----', 'encrypted with age: decrypt it first, with age -d -i KEY'],
   [0, '-----BEGIN PGP MESSAGE-----', 'encrypted with PGP: decrypt it first'],
   [0, 'Salted__', 'encrypted with openssl enc: decrypt it first'],
-  [0, 'kubectl-etcd increment', 'an increment: restore it out of its store, with --store'],
+  [0, 'kubectl-etcd increment', 'an increment: restore it from its store, with --store'],
   [0, 'SQLite format 3\0', 'an SQLite database'],
   [0, '\x7fELF', 'a program'],
 ];
@@ -27,7 +27,7 @@ export function looksLike(beginning: Buffer): string | undefined {
   if (beginning.every((byte) => byte === 0))
     return 'zeros: it was reserved and never written, or its beginning was lost';
   const text = beginning.toString('utf8');
-  if (/^\s*<(!doctype|html|\?xml)/i.test(text)) return 'a web page or XML: a failed download, perhaps';
+  if (/^\s*<(!doctype|html|\?xml)/i.test(text)) return 'a web page or XML: possibly a failed download';
   if (/^\s*[{[]/.test(text) && isText(beginning)) return 'JSON';
   return isText(beginning) ? 'text' : undefined;
 }

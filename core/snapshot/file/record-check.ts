@@ -35,12 +35,13 @@ export class RecordCheck {
   #revisionProblem(page: Page, index: number): string | undefined {
     const [keyStart, keyEnd] = [page.keyStart(index), page.keyEnd(index)];
     const main = mainRevision(page.bytes, keyStart, keyEnd);
-    if (main < 0) return `the key ${page.key(index).toString('hex')} is no revision`;
+    if (main < 0) return `the key ${page.key(index).toString('hex')} is not a revision`;
     if (page.kind === 'branch') return undefined;
     // `snapshot restore --bump-revision` marks the revision that it goes up to by a record of nothing.
     if (page.valueEnd(index) === keyEnd) return undefined;
     const parser = this.#parser;
-    if (!parser.parse(page.bytes, keyEnd, page.valueEnd(index))) return `the value of revision ${main} is no KeyValue`;
+    if (!parser.parse(page.bytes, keyEnd, page.valueEnd(index)))
+      return `the value of revision ${main} is not a KeyValue`;
     // A deletion's record holds the key alone.
     const isDeletion = keyEnd - keyStart !== plainBytes;
     if (!isDeletion && parser.modRevision !== main)
@@ -99,11 +100,11 @@ function recordProblem(bucket: string, page: Page, index: number): string | unde
   if (shapes === undefined) return undefined;
   const key = page.key(index);
   const shown = JSON.stringify(isText(key) ? key.toString('utf8') : key.toString('hex'));
-  if (!shapes.key(key)) return `${shown} is no key that etcd puts into the bucket "${bucket}"`;
+  if (!shapes.key(key)) return `${shown} is not a valid etcd key in the bucket "${bucket}"`;
   if (page.kind === 'branch') return undefined;
   const named = key.toString('utf8');
   if (typeof shapes.value !== 'function' && !(named in shapes.value))
-    return `${shown} is no key that etcd puts into the bucket "${bucket}"`;
+    return `${shown} is not a valid etcd key in the bucket "${bucket}"`;
   const shape = typeof shapes.value === 'function' ? shapes.value : (shapes.value[named] ?? isAnything);
-  return shape(page.value(index)) ? undefined : `the value of ${shown} in the bucket "${bucket}" makes no sense`;
+  return shape(page.value(index)) ? undefined : `the value of ${shown} in the bucket "${bucket}" is invalid`;
 }

@@ -106,7 +106,8 @@ class Tally {
     const keyEnd = page.keyEnd(index);
     const tombstone = keyEnd - page.keyStart(index) === 18;
     const parser = this.#parser;
-    if (!parser.parse(page.bytes, keyEnd, page.valueEnd(index))) throw page.damageAt(index, 'its value is no KeyValue');
+    if (!parser.parse(page.bytes, keyEnd, page.valueEnd(index)))
+      throw page.damageAt(index, 'its value is not a KeyValue');
     if (tombstone) {
       this.live.delete(page.bytes, parser.keyStart, parser.keyEnd);
       return;

@@ -95,7 +95,8 @@ export async function lastRevisionOf(keys: Bucket | undefined): Promise<number> 
   const last = await keys?.last();
   if (last === undefined) return 0;
   const revision = parseRevision(last.page.key(last.first));
-  if (revision === undefined) throw last.page.damageAt(last.first, 'the last key of the bucket "key" is no revision');
+  if (revision === undefined)
+    throw last.page.damageAt(last.first, 'the last key of the bucket "key" is not a revision');
   return revision.main;
 }
 
@@ -110,7 +111,7 @@ async function valueOf<T>(
   if (decoded === undefined)
     throw span.page.damageAt(
       span.first,
-      `the value of ${JSON.stringify(key)} in the bucket ${JSON.stringify(bucket?.name)} makes no sense`,
+      `the value of ${JSON.stringify(key)} in the bucket ${JSON.stringify(bucket?.name)} is invalid`,
     );
   return decoded;
 }
@@ -122,7 +123,7 @@ async function all<T>(bucket: Bucket | undefined, decode: (page: Page, index: nu
     for (let index = first; index < page.count; index++) {
       const decoded = decode(page, index);
       if (decoded === undefined)
-        throw page.damageAt(index, `an entry of the bucket ${JSON.stringify(bucket.name)} makes no sense`);
+        throw page.damageAt(index, `an entry of the bucket ${JSON.stringify(bucket.name)} is invalid`);
       found.push(decoded);
       if (found.length > mostRecords)
         throw page.damageAt(index, `the bucket ${JSON.stringify(bucket.name)} has more than ${mostRecords} entries`);

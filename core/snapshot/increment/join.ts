@@ -103,14 +103,14 @@ class Revisions {
   /** Of an element of the page that was yielded last: its revision; undefined where a link before had it. */
   newAt(page: Page, index: number): number | undefined {
     const revision = mainRevision(page.bytes, page.keyStart(index), page.keyEnd(index));
-    if (revision < 0) throw page.damageAt(index, 'its key is no revision');
+    if (revision < 0) throw page.damageAt(index, 'its key is not a revision');
     return revision > this.#reached ? revision : undefined;
   }
 
   keyAt(page: Page, index: number): string {
     const record = this.#record;
     if (!record.parse(page.bytes, page.keyEnd(index), page.valueEnd(index)))
-      throw page.damageAt(index, 'its value is no KeyValue');
+      throw page.damageAt(index, 'its value is not a KeyValue');
     return page.bytes.toString('latin1', record.keyStart, record.keyEnd);
   }
 
@@ -130,7 +130,7 @@ async function assertContinues(
     throw new Failure({
       reason: 'increment-of-another-history',
       what: 'an increment does not continue the snapshot before it',
-      why: 'both have another write at the same revision: etcd was restored between them',
+      why: 'they have different writes at the same revision: etcd was restored between them',
       next: 'use an earlier snapshot, or a later full one: kubectl etcd snapshot list STORE',
     });
   }

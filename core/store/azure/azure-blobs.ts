@@ -152,7 +152,7 @@ class BlobInBlocks implements ObjectUpload {
 
   async send({ number, body }: Pick<Part, 'number' | 'body'>, abortSignal: AbortSignal): Promise<void> {
     if (number > mostBlocks)
-      throw storeFailed(this.#blobs.url, 'write to', new Error(`more than ${mostBlocks} blocks came`));
+      throw storeFailed(this.#blobs.url, 'write to', new Error(`the upload has more than ${mostBlocks} blocks`));
     // Of one length, and nobody else's: another may be writing the same name.
     const id = Buffer.from(`${this.#options.writeId}-${String(number).padStart(5, '0')}`).toString('base64');
     const md5 = md5Of(body);

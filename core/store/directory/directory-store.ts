@@ -133,7 +133,11 @@ export class DirectoryStore implements Store {
         signal.throwIfAborted();
         const bytes = await this.#told('read from', () => next);
         if (bytes.length === 0)
-          throw storeInterrupted(this.url, `reading ${name} from`, `it was cut to ${at} bytes while it was read`);
+          throw storeInterrupted(
+            this.url,
+            `reading ${name} from`,
+            `it was truncated to ${at} bytes while it was being read`,
+          );
         at += bytes.length;
         next = readAt(at);
         // Read ahead: a failure is reported in the next round, however long the reader takes.

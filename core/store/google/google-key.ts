@@ -27,7 +27,7 @@ export const googleCredentials = v.object({
   key: v.pipe(
     v.string(),
     v.maxLength(20_000),
-    v.check((text) => keyIn(text) !== undefined, 'it is no key of a service account'),
+    v.check((text) => keyIn(text) !== undefined, 'it is not a service account key'),
   ),
 });
 export type GoogleCredentials = v.InferOutput<typeof googleCredentials>;

@@ -117,7 +117,7 @@ class UploadInParts {
 
   readonly send = async ({ number, body }: Part, abortSignal: AbortSignal): Promise<void> => {
     const { session, key } = this.#upload;
-    if (number > mostParts) throw storeFull(session.url, `a file has at most ${mostParts} parts, and more came`);
+    if (number > mostParts) throw storeFull(session.url, `the upload exceeds the limit of ${mostParts} parts`);
     const UploadId = await (this.#id ??= this.#begin());
     const request = { Bucket: session.bucket, Key: key, UploadId, PartNumber: number, Body: body };
     const answer = await sendChecked(session, body, (checksum) =>
@@ -156,7 +156,7 @@ class UploadInParts {
     const begun = await session.client.send(new CreateMultipartUploadCommand({ ...request, ...algorithm }), {
       abortSignal: patient.signal,
     });
-    if (begun.UploadId === undefined) throw new Error('the server has begun an upload and not said which');
+    if (begun.UploadId === undefined) throw new Error('the server started an upload but returned no upload ID');
     this.#isCompared = await this.#refusesWrongSum(begun.UploadId);
     return begun.UploadId;
   }

@@ -36,7 +36,7 @@ export function single(settings: readonly Setting[], key: RegExp): Setting | und
   const [first, ...others] = matching(settings, key);
   const other = others.find(({ value }) => value !== first?.value);
   if (first === undefined || other === undefined) return first;
-  throw badCredentials(`${first.name} and ${other.name} disagree`, 'remove the one that is not meant for this store');
+  throw badCredentials(`${first.name} and ${other.name} disagree`, 'remove the one that does not belong to this store');
 }
 
 /**

@@ -9,7 +9,7 @@ export const access = defineGroup({
   name: 'access',
   summary: 'Manage access to the agents while the API server is down',
   details:
-    'An access file leads straight to the agents, without the API server. Whoever has one is root on the control plane, unless it was saved with a smaller --role.',
+    'An access file lets you connect to the agents without the API server. Anyone who has one is root on the control plane, unless it was saved with a more limited --role.',
   examples: { 'Get an access file before you need it': 'kubectl etcd access save' },
   commands: [save, show, list, revoke, replaceCa],
 });

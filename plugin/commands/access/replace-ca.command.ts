@@ -5,11 +5,10 @@ import { consentFlags } from '../flags.ts';
 export const replaceCa = defineCommand({
   name: 'replace-ca',
   summary: 'Replace the CA of the agents after a break-in',
-  details: `Whoever was root on a control-plane node may have the key of the CA that the agents trust, and can issue access files that nobody can revoke. This gives all agents a new CA. All access files stop working, and you get a new one. Stores, schedules and fences stay.
-
-Needs the API server. If it is interrupted, run it again.`,
+  details:
+    'Anyone who was root on a control-plane node may have the key of the CA that the agents trust, and can issue access files that nobody can revoke. This gives all agents a new CA. All access files stop working, and you get a new one. Stores, schedules and fences stay.\n\nNeeds the API server. If it is interrupted, run it again.',
   flags: consentFlags,
-  examples: { 'Lock out whoever broke into a node': 'kubectl etcd access replace-ca' },
+  examples: { 'Lock out an intruder who had access to a node': 'kubectl etcd access replace-ca' },
   exits: {
     done: 'replaced on all nodes',
     degraded: 'replaced, but a node still has the old CA; the output names it',

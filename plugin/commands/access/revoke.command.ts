@@ -5,11 +5,11 @@ export const revoke = defineCommand({
   name: 'revoke',
   summary: 'Revoke an access file on all nodes',
   details:
-    "Revokes every access file of this owner, and everything issued with it, and closes their connections. A node that is down learns of it when it is back. The stores' credentials in the file stay valid; the output names the stores.",
+    "Revokes every access file of this owner, and everything issued with it, and closes their connections. A node that is down is updated when it returns. The stores' credentials in the file stay valid; the output names the stores.",
   arguments: { '<name>': 'Owner or serial number, as shown by "access list"' },
   flags: outputFlag('json or yaml'),
   examples: { 'Revoke the access of a stolen laptop': 'kubectl etcd access revoke anna@laptop' },
-  exits: { done: 'revoked on all nodes', degraded: 'revoked, but an agent does not know yet; the output names it' },
+  exits: { done: 'revoked on all nodes', degraded: 'revoked, but an agent is not updated yet; the output names it' },
   run: async (given: Given<{ readonly output?: string }>, name: string) =>
     (await import('./run-revoke.ts')).runAccessRevoke({ ...given, name }),
 });

@@ -74,14 +74,14 @@ export async function runReplaceCa(options: CommandInput<ConsentFlags>): Promise
   terminal.print(`Replaced the CA on ${replaced.join(', ')}\n`);
   terminal.note(`Wrote ${file.path}. Everyone else needs a new access file: kubectl etcd access save FILE --name NAME`);
   terminal.note(
-    'Backups so far are signed under the old CA, and restore only takes them with --allow-unsigned. Take a new one: kubectl etcd schedule run NAME',
+    'Backups so far are signed under the old CA, and restore only accepts them with --allow-unsigned. Take a new one: kubectl etcd schedule run NAME',
   );
   terminal.note('Check that nobody has changed where backups go: kubectl etcd store list; kubectl etcd schedule list');
   for (const [node, { what, why }] of missed)
     terminal.note(`warning: ${node} still has the old CA: ${[what, why].filter(Boolean).join(': ')}`);
   if (missed.size === 0) return exitCode.done;
   terminal.note(
-    `When ${[...missed.keys()].join(', ')} can be reached, run it again: kubectl etcd access replace-ca; or if set up anew by then: kubectl etcd install`,
+    `When ${[...missed.keys()].join(', ')} can be reached, run it again: kubectl etcd access replace-ca; or if reinstalled by then: kubectl etcd install`,
   );
   return exitCode.degraded;
 }

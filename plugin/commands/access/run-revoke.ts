@@ -31,10 +31,10 @@ export async function runAccessRevoke(
       const why = isOfOther ? `, requested by ${issuedBy},` : '';
       terminal.print(`revoked ${owner} (${serial.slice(0, 8)})${why} on ${told.join(', ')}\n`);
     }
-  noteUnreached(terminal, unreached, 'does not know it yet, and still accepts it');
+  noteUnreached(terminal, unreached, 'is not updated yet, and still accepts it');
   if (unreached.length > 0)
     terminal.note(
-      `These nodes learn of it from the others when they are back. To make sure, run again: ${shell`kubectl etcd access revoke ${name}`}`,
+      `The other nodes update them when they return. To make sure, run again: ${shell`kubectl etcd access revoke ${name}`}`,
     );
   for (const { name: other, issuedAt } of issuedByThem)
     terminal.note(

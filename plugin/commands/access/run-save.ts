@@ -68,7 +68,7 @@ export function summary(access: NetworkAccess): string {
 }
 
 const mayDo: Readonly<Record<HolderRole, string>> = {
-  'read-only': 'Anyone with this file can see the state of etcd and its logs, and change nothing.',
+  'read-only': 'Anyone with this file can see the state of etcd and its logs, but cannot change anything.',
   backup: 'Anyone with this file can save snapshots, and with them read every Secret.',
   admin: 'Anyone with this file is root on the control plane.',
 };

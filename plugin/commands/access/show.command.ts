@@ -7,7 +7,7 @@ export const show = defineCommand({
   details: 'Shows the owner, when the file expires, and which agents answer. Never shows the key.',
   arguments: { '[file]': 'Access file; default: the one used if the API server is down' },
   flags: outputFlag('json or yaml'),
-  examples: { 'Check that you can do without the API server': 'kubectl etcd access show' },
+  examples: { 'Check that you can connect without the API server': 'kubectl etcd access show' },
   anyRole: true,
   exits: { done: 'valid, and every agent answers', degraded: 'valid, but an agent does not answer' },
   run: async ({ flags, context }: Given<{ readonly output?: string }>, file?: string) => {

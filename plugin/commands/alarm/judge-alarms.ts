@@ -49,7 +49,7 @@ function noSpace(member: SeenMember, { answering }: Facts): Judgement {
   const on = answering.find(({ examination }) => examination.member?.memberId === member.id);
   const next = 'kubectl etcd defrag';
   if (on?.examination.etcd === undefined)
-    return { why: 'its database has reached its quota; how large it is now is unknown', isOver: false, next };
+    return { why: 'its database has reached its quota; its current size is unknown', isOver: false, next };
   const sizes = `${formatSize(on.examination.member?.status.dbSizeBytes ?? 0)} of ${formatSize(on.examination.etcd.quotaBytes)}`;
   return !isFull(on)
     ? over(`the database is well below its quota again: ${sizes}`)
@@ -62,7 +62,7 @@ function corrupt(
   { facts, observation }: { readonly facts: Facts; readonly observation: Observation },
 ): Judgement {
   const { members, answering } = facts;
-  if (members.length === 1) return over('there is no other member that it could differ from');
+  if (members.length === 1) return over('there is no other member to compare it with');
   const hashes = answering.flatMap(({ hash }) => (hash === undefined ? [] : [hash]));
   const different = hashesDiffer(observation).length > 0;
   const compared = new Set(hashes.map(({ revision, compactRevision }) => `${revision} ${compactRevision}`));
@@ -70,7 +70,7 @@ function corrupt(
     return over(`all members hold the same data at revision ${hashes[0]?.revision ?? ''}`);
   const node = member?.node;
   return {
-    why: different ? "the members' data differs" : "whether the members' data is the same is unknown",
+    why: different ? "the members' data differs" : 'cannot tell whether the members have the same data',
     isOver: false,
     next: different && node !== undefined ? shell`kubectl etcd member rejoin ${node}` : 'kubectl etcd doctor',
   };

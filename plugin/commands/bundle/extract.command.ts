@@ -15,7 +15,7 @@ export const extract = defineCommand({
   },
   exits: {
     done: 'extracted',
-    refused: 'refused, because the directory is not empty, or this is no bundle of this installation',
+    refused: 'refused, because the directory is not empty, or the bundle is not from this installation',
   },
   run: async (given: Given<BundleFlags>, bundle: string, directory: string) =>
     (await import('./run-bundle.ts')).runBundleExtract({ ...given, given: bundle, directory }),

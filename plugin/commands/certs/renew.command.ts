@@ -6,9 +6,8 @@ import type { RenewFlags } from './run-certs.ts';
 export const renew = defineCommand({
   name: 'renew',
   summary: "Renew etcd's certificates, and those of its API servers",
-  details: `Issues new certificates with new keys from the authority on each node, and keeps the old ones. Then restarts etcd and the API server on one node after the other, or on all at once if there is no quorum.
-
-Works with the API server down.`,
+  details:
+    'Issues new certificates with new keys from the authority on each node, and keeps the old ones. Then restarts etcd and the API server one node at a time, or on all at once if there is no quorum.\n\nWorks with the API server down.',
   arguments: { '[node]': 'Only this node; default: all' },
   connect: 'direct',
   flags: { ...consentFlags, ...dryRunFlag, ...outputFlag('json or yaml') },

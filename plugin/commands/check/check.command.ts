@@ -13,7 +13,7 @@ export const check = defineCommand({
     ...outputFlag('json or yaml'),
   },
   examples: {
-    'Test new machines before they get work': 'kubectl etcd check',
+    'Test new machines before you use them': 'kubectl etcd check',
     'Compare the data without writing anything': 'kubectl etcd check --no-writes',
   },
   anyRole: true,

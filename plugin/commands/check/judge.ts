@@ -64,7 +64,7 @@ function sameData(observation: Observation): Check {
   const alike = new Set(hashes.map(({ revision, compactRevision }) => `${revision} ${compactRevision}`)).size === 1;
   if (members.length === 1) return { ...common, result: 'passed', measured: 'there is only one member' };
   if (!alike || hashes.length < members.length)
-    return { ...common, result: 'unknown', measured: `${hashes.length} of ${members.length} members gave a hash` };
+    return { ...common, result: 'unknown', measured: `${hashes.length} of ${members.length} members returned a hash` };
   const { hash, revision } = hashes[0] ?? { hash: 0, revision: 0 };
   const measured = `${hashes.length} members have hash ${hash.toString(16)} at revision ${revision}`;
   return { ...common, result: 'passed', measured };

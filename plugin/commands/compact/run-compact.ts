@@ -70,7 +70,7 @@ export async function runCompact({ flags, context, open }: CommandInput<CompactF
 function planLines({ revision, isMore }: CompactPlan, { oldestRevision }: History, cluster: string): string {
   return [
     `Remove the history of ${cluster} from revision ${oldestRevision} to ${revision}`,
-    '  only overwritten and deleted versions go; no object is lost',
+    '  only overwritten and deleted versions are removed; no object is lost',
     isMore
       ? '  this is more than the API servers remove: clients that watch or list from an older revision have to start again'
       : '  the API servers would do the same within five minutes',

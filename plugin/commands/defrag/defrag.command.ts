@@ -6,8 +6,8 @@ export const defrag = defineCommand({
   name: 'defrag',
   summary: "Free unused space in etcd's databases",
   details:
-    'Defragments one member after the other, the leader last, each only while all others serve. If a database has reached its quota, also compacts the history and clears the NOSPACE alarm, so that the cluster accepts writes again.',
-  arguments: { '[node...]': 'Nodes to defragment, however little it frees; default: all where it is worthwhile' },
+    'Defragments one member at a time, the leader last, and only while all others are healthy. If a database has reached its quota, also compacts the history and clears the NOSPACE alarm, so that the cluster accepts writes again.',
+  arguments: { '[node...]': 'Nodes to defragment, even if it frees little space; default: all where it is worthwhile' },
   connect: 'direct',
   flags: { ...etcdFlag, ...consentFlags, ...dryRunFlag, ...outputFlag('json or yaml') },
   examples: {

@@ -15,7 +15,7 @@ export const doctor = defineCommand({
   anyRole: true,
   exits: {
     done: 'no problems found; there may be notes',
-    failed: 'something is critical but there is a quorum, or nothing could be found out',
+    failed: 'something is critical but there is a quorum, or nothing could be checked',
     degraded: 'warnings; nothing is urgent',
     quorumLost: 'quorum lost',
   },

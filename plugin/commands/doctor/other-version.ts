@@ -8,7 +8,7 @@ const known: readonly (readonly [said: RegExp, next: string])[] = [
   // mustDetectDowngrade, and the storage's version since 3.6
   [
     /invalid downgrade|cannot be downgraded|version "\d+\.\d+\.\d+" is not supported/,
-    'run the newer etcd again that ran before',
+    'go back to the newer etcd version that ran before',
   ],
   [
     /custom content in v2store/,

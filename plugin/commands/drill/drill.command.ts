@@ -18,7 +18,7 @@ export const drill = defineCommand({
       'Only check that the snapshot and its recovery bundle have everything to rebuild the cluster on new machines',
     ...identityFlag,
     ...sourceStoreFlag,
-    '--node <name>': 'Node to restore on; default: that of a healthy member',
+    '--node <name>': 'Node to restore on; default: a node with a healthy member',
     ...outputFlag('json or yaml'),
   },
   examples: {

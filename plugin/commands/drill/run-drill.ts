@@ -142,7 +142,7 @@ async function follow({
   using session = await openSession(reach, node, signal);
   const { bytes } = await session.stream(target, signal, send);
   let part = '';
-  for await (const event of jsonLines(bytes, drillEvent, { what: "the agent's account of a drill", node: node.name })) {
+  for await (const event of jsonLines(bytes, drillEvent, { what: "the agent's drill report", node: node.name })) {
     if (event.event === 'done') return event.report;
     if (event.event === 'failed') throw failureFrom(event.failure, node.name);
     if (event.part !== part) progress.state(`drill on ${node.name}: ${doing[event.part]}`);

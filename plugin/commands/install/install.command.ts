@@ -5,9 +5,8 @@ import type { InstallFlags } from './run-install.ts';
 export const install = defineCommand({
   name: 'install',
   summary: 'Install an agent on every control-plane node',
-  details: `Needs no image, registry or internet access. Run it again after an upgrade, or when a control-plane node has joined: it names nodes that are new and asks before it enrolls them.
-
-Also writes an access file, with which the plugin reaches the agents while the API server is down. Whoever has this file, or may exec into the agents' pods, is root on the control plane.`,
+  details:
+    "Needs no image, registry or internet access. Run it again after an upgrade, or when a control-plane node has joined: it names nodes that are new and asks before it enrolls them.\n\nAlso writes an access file, which the plugin uses to reach the agents while the API server is down. Anyone who has this file, or can exec into the agents' pods, is root on the control plane.",
   connect: 'api-server',
   flags: {
     '--name <cluster>': 'Name of the cluster in file names and prompts; default: its name in the kubeconfig',

@@ -31,5 +31,5 @@ export async function removeResidents(reach: Reach, signal: AbortSignal): Promis
 }
 
 function withoutPod(node: string): Failure {
-  return new Failure({ reason: 'no-agent', what: 'it has no pod through which to ask it', node });
+  return new Failure({ reason: 'no-agent', what: 'there is no agent pod on that node', node });
 }

@@ -15,11 +15,11 @@ const vital: readonly (readonly [path: RegExp, why: string])[] = [
   [/^namespaces\//, 'without it, the objects in the namespace can neither be listed by namespace nor deleted'],
   [
     /^clusterrole(binding)?s\/(cluster-admin|system:)/,
-    'administrators and the control plane have their rights from it',
+    'it grants administrators and the control plane their permissions',
   ],
-  [/^role(binding)?s\/kube-system\//, 'the control plane has its rights from it'],
+  [/^role(binding)?s\/kube-system\//, 'it grants the control plane its permissions'],
   [/^(configmaps|secrets|serviceaccounts)\/kube-system\//, 'the control plane uses it'],
-  [/^minions\//, 'the pods of a node that has gone are deleted'],
+  [/^minions\//, 'Kubernetes deletes the pods of a deleted node'],
 ];
 
 export interface ChangeOfKey {
@@ -33,7 +33,7 @@ export interface ChangeOfKey {
 /** Returns the reasons against the change, if any. `reader` is asked for the objects that depend on the key. */
 export async function dangersOf(change: ChangeOfKey, reader: Pick<KeyReader, 'keys' | 'find'>): Promise<string[]> {
   const { key, value, etcdPrefix } = change;
-  if (key === 'compact_rev_key') return ['the API servers agree through it on what history to remove'];
+  if (key === 'compact_rev_key') return ['the API servers use it to coordinate compaction'];
   if (!key.startsWith(`${etcdPrefix}/`)) return [];
   const path = key.slice(etcdPrefix.length + 1);
   const objectAt = async (other: string) =>
@@ -48,7 +48,7 @@ export async function dangersOf(change: ChangeOfKey, reader: Pick<KeyReader, 'ke
     const [, plural, group] = /^apiextensions\.k8s\.io\/customresourcedefinitions\/([^.]+)\.(.+)$/.exec(path) ?? [];
     if (plural === undefined || group === undefined) return undefined;
     for await (const _ of reader.keys([keyBytes(`${etcdPrefix}/${group}/${plural}/`)]))
-      return 'there are objects of this definition, which nobody could read any more';
+      return 'existing objects of this definition would become unreadable';
     return undefined;
   }
 

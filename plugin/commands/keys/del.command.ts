@@ -6,7 +6,7 @@ export const del = defineCommand({
   name: 'del',
   summary: 'Delete a key of the running etcd',
   details:
-    'For a bad night: while the API server answers, use kubectl delete, which runs finalizers and deletes what belongs to the object. Saves the old value to the current directory.',
+    'For emergencies only: while the API server answers, use kubectl delete, which runs finalizers and deletes dependent objects. Saves the old value to the current directory.',
   arguments: { '<key>': 'Key, or an object: deployment, deployment/cart', '[name]': 'Name of the object' },
   flags: { '-n, --namespace <name>': 'Namespace of the object; default: default', ...changeFlags },
   examples: {

@@ -7,7 +7,7 @@ export const get = defineCommand({
   name: 'get',
   summary: 'Print an object or a key from the running etcd',
   details:
-    'Prints objects as "kubectl get -o yaml" does, even when the API server is down. A value that is no Kubernetes object is printed with what etcd knows of its key.',
+    'Prints objects as "kubectl get -o yaml" does, even when the API server is down. Other values are printed with the metadata of their key.',
   arguments: {
     '<key>': 'Resource as for kubectl get (deployment, deployment/cart), or a key: /registry/...',
     '[name]': 'Name of the object; without it, the resource is listed',
@@ -18,7 +18,7 @@ export const get = defineCommand({
     '--prefix': 'Print all keys that start with KEY',
     '--keys-only': 'Print names without values',
     '--show-managed-fields': 'Include managedFields',
-    '--via-server': 'Let the API server decode unknown fields, by a dry run that stores nothing',
+    '--via-server': 'Let the API server decode unknown fields, using a dry run that stores nothing',
     ...revisionFlag,
     ...fromFlag,
     ...etcdFlag,

@@ -62,7 +62,7 @@ export async function inspectChange(
   if (!isOldAgent && facts.stored?.modRevision !== before?.modRevision)
     throw refusal({
       reason: 'key-changed',
-      what: 'somebody else has just changed this key',
+      what: 'another client has just changed this key',
       next: 'nothing was touched; run this again',
     });
   const provider = name && encryptingProvider(name.resource, facts.encryption ?? undefined)?.provider;

@@ -5,7 +5,7 @@ import type { ChangeFlags } from './run-change.ts';
 
 export const changeFlags: Texts = {
   '--hex': 'KEY is given as hexadecimal bytes, for keys that are not text',
-  '--allow-dangerous': 'Also change what the cluster needs to work',
+  '--allow-dangerous': 'Allow changes to keys that the cluster depends on',
   ...dryRunFlag,
   ...consentFlags,
   ...etcdPrefixFlag,
@@ -20,7 +20,7 @@ export const put = defineCommand({
   name: 'put',
   summary: 'Write a key of the running etcd',
   details:
-    'For a bad night: while the API server answers, use kubectl, which checks what you write. Saves the old value to the current directory, and writes only if nobody else has changed the key meanwhile.',
+    'For emergencies only: while the API server answers, use kubectl, which validates what you write. Saves the old value to the current directory, and writes only if the key has not changed in the meantime.',
   arguments: { '<key>': 'Key, or an object: deployment/cart', '[value]': 'New value; default: standard input' },
   flags: {
     '--file <file>': 'Read the value from this file',

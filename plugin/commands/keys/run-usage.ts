@@ -38,7 +38,7 @@ async function readLiveUsage(
   },
 ): Promise<Usage> {
   const { node } = session;
-  const what = "the agent's account of the database";
+  const what = "the agent's database report";
   const query = new URLSearchParams({ [etcdPrefixQuery]: options.etcdPrefix });
   const { bytes } = await session.stream(`${usagePath}?${query.toString()}`, options.signal);
   const entries: UsageEntry[] = [];

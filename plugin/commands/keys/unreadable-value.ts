@@ -54,7 +54,7 @@ export function whyUnreadable(value: NewValue, around: Surroundings): string | u
   const plain = value.decrypted ?? value.stored;
   const object = decodeObject(plain);
   if (object.form === 'encrypted') return breaks('the new value is encrypted twice');
-  if (object.form === 'other') return breaks(`the new value is no Kubernetes object (${object.why})`);
+  if (object.form === 'other') return breaks(`the new value is not a Kubernetes object (${object.why})`);
   const wrong = whyWrongKind(object, around) ?? whyWrongFields(object, plain);
   if (wrong !== undefined) return breaks(wrong);
   const [namespace, name] = ['namespace', 'name'].map((field) => textAt(object.object, 'metadata', field));

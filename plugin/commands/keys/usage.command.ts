@@ -9,7 +9,7 @@ export const usage = defineCommand({
   details:
     'Shows live data, history that a compaction frees, and free space that "defrag" returns: by resource, by namespace, and the largest objects.',
   flags: {
-    '--html <file>': 'Also write a page with a map of the space',
+    '--html <file>': 'Also write an HTML page that maps the space usage',
     ...fromFlag,
     ...etcdFlag,
     ...etcdPrefixFlag,

@@ -5,7 +5,7 @@ import type { WatchFlags } from './run-watch.ts';
 
 export const watch = defineCommand({
   name: 'watch',
-  summary: 'Show who writes how much to etcd',
+  summary: 'Show which clients write to etcd, and how much',
   details:
     'Counts writes by resource and writer, until Ctrl-C. The writer is the field manager that changed the object last.',
   arguments: { '[prefix]': 'Resource, such as leases, or a prefix of keys: /registry/leases/; default: everything' },
@@ -20,8 +20,8 @@ export const watch = defineCommand({
     '-o, --output <format>': 'Output format: json or yaml; with --events json, one object per line',
   },
   examples: {
-    'Find out who writes so much': 'kubectl etcd watch',
-    'Follow the changes of a namespace': 'kubectl etcd watch pods -n shop --events',
+    'Find the busiest writers': 'kubectl etcd watch',
+    'Follow the changes in a namespace': 'kubectl etcd watch pods -n shop --events',
   },
   exits: { done: 'shown' },
   run: async (given: Given<WatchFlags>, what?: string) => (await import('./run-watch.ts')).runWatch({ ...given, what }),

@@ -6,10 +6,9 @@ import { memberFlags, memberUrlFlags } from './shared-flags.ts';
 export const add = defineCommand({
   name: 'add',
   summary: 'Add a member on a control-plane node that has none',
-  details: `The node needs an agent. If it lacks etcd's manifest or certificates, they are created; if it lacks etcd's certificate authority, that is copied from a healthy node with its private key.
-
-The new member copies the data of the others before it votes. Then the manifests of the other members are updated, one node after the other.`,
-  arguments: { '<node>': 'Node that gets a member' },
+  details:
+    "The node needs an agent. If it lacks etcd's manifest or certificates, they are created; if it lacks etcd's certificate authority, that is copied from a healthy node with its private key.\n\nThe new member copies the data of the others before it votes. Then the manifests of the other members are updated, one node at a time.",
+  arguments: { '<node>': 'Node to add the member on' },
   connect: 'direct',
   flags: { ...memberFlags, ...memberUrlFlags },
   examples: {

@@ -3,7 +3,7 @@ import { defineCommand, type Given } from '../command.ts';
 export const moveLeader = defineCommand({
   name: 'move-leader',
   summary: 'Make the member on a node the leader',
-  details: 'Harmless: reads and writes wait for some milliseconds.',
+  details: 'This is safe: reads and writes pause for a few milliseconds.',
   arguments: { '<node>': 'Node of the new leader' },
   connect: 'prefer-direct',
   examples: { 'Move the leader away before maintenance on cp1': 'kubectl etcd member move-leader cp2' },

@@ -13,7 +13,7 @@ export const remove = defineCommand({
   flags: memberFlags,
   examples: {
     'Remove a machine that is gone for good': 'kubectl etcd member remove cp3',
-    'Remove what a failed attempt to join left': 'kubectl etcd member remove 3f1c09e2a4b7d855',
+    'Remove a member left by a failed join': 'kubectl etcd member remove 3f1c09e2a4b7d855',
   },
   exits: { done: 'removed', ...operationExits },
   run: async (given: Given<MemberFlags>, target: string) =>

@@ -93,7 +93,7 @@ async function listed(open: () => Promise<Reach>, { terminal, signal }: CommandC
       throw thrown;
     terminal.note(`warning: ${thrown.message}`);
     const view = await largestView(look, reach, signal);
-    terminal.note("warning: this list comes from one member's memory");
+    terminal.note('warning: this list comes from one member and may be out of date');
     return view;
   }
 }

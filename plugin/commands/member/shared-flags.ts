@@ -4,7 +4,7 @@ import { consentFlags, dryRunFlag, list, outputFlag, type Texts } from '../flags
 export const memberFlags: Texts = {
   ...consentFlags,
   '--wiped <node>': list('Ignore this other node, which lost its data and started a cluster of its own'),
-  '--drop-cluster <id>': list('Give up the etcd cluster with this ID, so that its nodes can join a smaller one'),
+  '--drop-cluster <id>': list('Discard the etcd cluster with this ID, so that its nodes can join a smaller one'),
   ...dryRunFlag,
   ...outputFlag('json or yaml'),
 };

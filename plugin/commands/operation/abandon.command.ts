@@ -6,7 +6,8 @@ import { operationArgument } from './shared-flags.ts';
 export const abandon = defineCommand({
   name: 'abandon',
   summary: 'Close an operation and leave everything as it is',
-  details: 'For work that you finished by hand. Stopped components stay stopped, and old data stays aside.',
+  details:
+    'For work that you finished by hand. Stopped components stay stopped, and old data stays where it was moved.',
   arguments: operationArgument,
   connect: 'prefer-direct',
   flags: consentFlags,

@@ -25,7 +25,7 @@ export async function finish(done: {
   const { context, recorded, endpoint, before, hasAgents } = done;
   const { terminal } = context;
   const isSaved = await backUp(done);
-  if (!hasAgents) terminal.note('Next: kubectl etcd install, so that Kubernetes keeps the agents');
+  if (!hasAgents) terminal.note('Next: kubectl etcd install, so that Kubernetes manages the agents');
   const workers = before === undefined ? [] : recorded.nodes.filter(({ isControlPlane }) => !isControlPlane);
   if (workers.length > 0) {
     terminal.note(`The workers still look for the API servers at ${before}. Run this for each:`);
@@ -59,14 +59,14 @@ async function backUp({ reach, context }: Parameters<typeof finish>[0]): Promise
       followBackup({ reach, node, target: backupPath.run, json, progress, signal }),
     );
     progress.end();
-    terminal.note(`Saved ${name} to ${schedule.store}; the schedules go on: kubectl etcd schedule status`);
+    terminal.note(`Saved ${name} to ${schedule.store}; scheduled backups continue: kubectl etcd schedule status`);
     return true;
   } catch (thrown) {
     signal.throwIfAborted();
     if (!(thrown instanceof Failure)) throw thrown;
     progress.end();
     const why = [thrown.what, thrown.why].filter(Boolean).join(': ');
-    terminal.note(`warning: the cluster serves, but has no backup yet: ${why}\nOnce that works: ${next}`);
+    terminal.note(`warning: the cluster is up, but has no backup yet: ${why}\nOnce that works: ${next}`);
     return false;
   }
 }

@@ -43,7 +43,7 @@ const servesNewData = { touches: true, servesNewData: true };
 
 function controlPlanePhases(machines: RebuildFacts['machines'], facts: RebuildFacts): Phase[] {
   const [first, ...others] = machines;
-  if (first === undefined) throw new Error('a rebuild on no machine');
+  if (first === undefined) throw new Error('a rebuild needs at least one machine');
   const apiServer = apiServerOf(first, facts.old);
   const start = (machine: Pick<Machine, 'name' | 'address'>, components: readonly string[]) => ({
     node: machine.name,

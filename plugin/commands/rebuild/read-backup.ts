@@ -78,7 +78,7 @@ function recordLacks(snapshot: SnapshotFacts, files: BundleFiles, cluster: Recor
     lacks.push(
       'the snapshot has no readable ConfigMap kubeadm-config in kube-system: only clusters made by kubeadm can be rebuilt',
     );
-  if (snapshot.clusterUid === undefined) lacks.push('the snapshot does not say which cluster it is of');
+  if (snapshot.clusterUid === undefined) lacks.push('the snapshot does not say which cluster it is from');
   const path = filesNamedBy('kube-apiserver', files)?.get('encryption-provider-config');
   const file = path === undefined ? undefined : files.get(path);
   // Without a bundle, or without that file, it has been said.

@@ -6,9 +6,8 @@ import type { RebuildFlags } from './run-rebuild.ts';
 export const rebuild = defineCommand({
   name: 'rebuild',
   summary: 'Set up a lost control plane on new machines from a backup',
-  details: `For when no control-plane machine is left. Needs a snapshot with its recovery bundle (--with-pki), and machines with a kubelet and a container runtime. Their names and addresses may be the old ones or new ones.
-
-Checks the machines first and lists what they lack. If it is interrupted, run it again.`,
+  details:
+    'Use this when no control-plane machine is left. Needs a snapshot with its recovery bundle (--with-pki), and machines with a kubelet and a container runtime. Their names and addresses may be the old ones or new ones.\n\nChecks the machines first and lists what they lack. If it is interrupted, run it again.',
   flags: {
     '--snapshot <store-or-file>': {
       text: 'URL or file of the snapshot; or a store, to use its newest one',
@@ -33,8 +32,8 @@ Checks the machines first and lists what they lack. If it is interrupted, run it
       'kubectl etcd rebuild --snapshot s3://etcd-backups/prod-eu1 --ssh root@new1,root@new2,root@new3 --endpoint new.example.com:6443',
   },
   exits: {
-    done: 'the cluster serves and has a new backup',
-    degraded: 'the cluster serves, but has no new backup yet',
+    done: 'the cluster is up and has a new backup',
+    degraded: 'the cluster is up, but has no new backup yet',
     ...operationExits,
   },
   run: async ({ flags, context }: Given<RebuildFlags>) =>

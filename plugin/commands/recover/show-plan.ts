@@ -63,7 +63,7 @@ export function restoreLines(may: Recoverable, { cluster, file, onto }: WouldRes
   const { survivor, candidates, here, leftOut, held } = may;
   const { name, raft, places } = survivor;
   return asText([
-    `Recover ${cluster} from ${name} with a restore (--method restore): new IDs, and revisions above any seen`,
+    `Recover ${cluster} from ${name} with a restore (--method restore): new IDs, and higher revisions than clients have seen`,
     ...(leftOut.length === 0 ? [] : [`  left out and fenced: ${leftOut.map(nameOf).join(', ')}`]),
     '',
     ...candidateTable(candidates, name).map((line) => `  ${line}`),

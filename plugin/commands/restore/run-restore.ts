@@ -157,7 +157,7 @@ async function lostIn(
   const { signal } = context;
   const running = nodes.filter(({ survey }) => survey.status !== undefined);
   const answering = running.find(({ survey }) => survey.damage === undefined) ?? running[0] ?? nodes[0];
-  if (answering === undefined) throw new Error('a restore to no node');
+  if (answering === undefined) throw new Error('a restore needs at least one node');
   progress.wait('comparing with the current data');
   using session = await openSession(reach, nodeNamed(reach, answering.name), signal);
   return await compareWithLive({

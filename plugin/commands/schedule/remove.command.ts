@@ -8,7 +8,7 @@ export const remove = defineCommand({
   arguments: scheduleArgument,
   flags: outputFlag('json or yaml'),
   examples: { 'Stop the nightly backups': 'kubectl etcd schedule remove nightly' },
-  exits: { done: 'removed on all nodes', degraded: 'removed, but an agent does not know yet; the output names it' },
+  exits: { done: 'removed on all nodes', degraded: 'removed, but an agent is not updated yet; the output names it' },
   run: async (given: Given<{ readonly output?: string }>, name: string) =>
     (await import('./run-remove.ts')).runScheduleRemove({ ...given, name }),
 });

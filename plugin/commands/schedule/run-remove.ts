@@ -24,6 +24,6 @@ export async function runScheduleRemove({
   progress.end();
   if (format === 'json' || format === 'yaml') terminal.print(formatValue({ name, ...reply }, format));
   else terminal.print(`Removed schedule ${name} on ${reply.told.join(', ')}; its snapshots stay\n`);
-  noteUnreached(terminal, reply.unreached, 'does not know yet; it will learn of it when it is back');
+  noteUnreached(terminal, reply.unreached, 'is not updated yet; it catches up when it is back');
   return reply.unreached.length === 0 ? exitCode.done : exitCode.degraded;
 }

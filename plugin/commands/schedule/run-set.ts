@@ -84,7 +84,7 @@ export async function runScheduleSet(
     if (why !== undefined) terminal.note(`warning: there will be no increments, only full backups: ${why}`);
   }
   for (const warning of tooOften(schedule)) terminal.note(warning);
-  noteUnreached(terminal, reply.unreached, 'does not know it yet; it will learn of it when it is back');
+  noteUnreached(terminal, reply.unreached, 'is not updated yet; it catches up when it is back');
   if (Object.keys(schedule.keep).length === 0)
     terminal.note(
       'Nothing is ever deleted, because no rule limits what is kept. To change that: --keep-last, --keep-daily, --max-age and others.',
@@ -160,7 +160,7 @@ function cronOf({ cron, every }: SetFlags): string | undefined {
   if (cron === undefined) return cronEvery(every);
   throw wrongUsage({
     reason: 'wrong-usage',
-    what: '--every and --cron both say when to back up',
+    what: '--every and --cron cannot be used together',
     next: 'omit one of them',
   });
 }
@@ -185,7 +185,7 @@ function freeOf(text: string): NonNullable<ScheduleWish['defrag']> {
   if (percent !== '') return { freePercent: Number(percent) };
   throw new Failure({
     reason: 'bad-share',
-    what: `--defrag takes a share of the database file, not "${text}"`,
+    what: `--defrag takes a percentage of the database file, not "${text}"`,
     next: '--defrag 50% defragments when half of it is free',
     exit: exitCode.usage,
   });
@@ -204,7 +204,7 @@ function pkiInTheClear(): Failure {
   return new Failure({
     reason: 'pki-needs-encryption',
     what: '--with-pki stores private keys, so it requires encryption',
-    next: '--encrypt-to age1...; age-keygen -o key.txt creates a key and prints its public half',
+    next: '--encrypt-to age1...; age-keygen -o key.txt creates a key and prints its public key',
     exit: exitCode.usage,
   });
 }

@@ -4,7 +4,7 @@ import { scheduleArgument } from './shared-flags.ts';
 
 export const run = defineCommand({
   name: 'run',
-  summary: 'Make the backup of a schedule now',
+  summary: 'Run a scheduled backup now',
   arguments: scheduleArgument,
   flags: outputFlag('json, yaml or name'),
   examples: { 'Test a new schedule': 'kubectl etcd schedule run main' },

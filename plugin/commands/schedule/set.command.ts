@@ -24,14 +24,14 @@ A snapshot stays as long as any of the --keep and --max rules keeps it. Without 
     '--compress <method>': "Compression: zstd, gzip or none; default: the store's",
     '--with-pki':
       "Also save the control plane's PKI and configuration, to rebuild the cluster on new machines; default for a new schedule that encrypts",
-    '--no-with-pki': 'Do not save them',
+    '--no-with-pki': 'Do not save the PKI and configuration',
     '--keep-all': 'Remove all earlier rules',
     '--drill <expression>': 'When to test that the newest snapshot restores, as in crontab',
     '--no-drill': 'Stop these tests',
     '--defrag <share>': 'After each backup, defragment members whose database has this much free space: 50%',
     '--no-defrag': 'Stop defragmenting',
     '--notify <webhook>': list(
-      'Tell this webhook when backups fail, are overdue, and work again: its URL, or a file on this machine that holds it; or exec://PROGRAM on the nodes',
+      'Notify this webhook when backups fail, are overdue, or recover: its URL, or a file on this machine that holds it; or exec://PROGRAM on the nodes',
       splitUrlsOrFiles,
     ),
     '--no-notify': 'Turn off notifications',
@@ -44,7 +44,7 @@ A snapshot stays as long as any of the --keep and --max rules keeps it. Without 
   examples: {
     'Back up every two hours; keep the last three, and daily and weekly ones':
       'kubectl etcd schedule set main --every 2h --store offsite --keep-last 3 --keep-daily 7 --keep-weekly 4',
-    'Tell a Slack channel when backups fail': 'kubectl etcd schedule set main --notify slack-webhook.txt',
+    'Notify a Slack channel when backups fail': 'kubectl etcd schedule set main --notify slack-webhook.txt',
     'Save what has changed every five minutes, and all of it every night':
       'kubectl etcd schedule set main --cron "0 3 * * *" --increments 5m',
     'Change only the time': 'kubectl etcd schedule set main --cron "0 4 * * *"',
@@ -53,7 +53,7 @@ A snapshot stays as long as any of the --keep and --max rules keeps it. Without 
   },
   exits: {
     done: 'set on all nodes',
-    degraded: 'set, but an agent does not know yet; the output names it',
+    degraded: 'set, but an agent is not updated yet; the output names it',
     refused: 'refused; nothing was changed',
   },
   run: async (given: Given<SetFlags & { readonly output?: string }>, name: string) =>

@@ -18,7 +18,7 @@ export const get = defineCommand({
     '-n, --namespace <name>': 'Namespace of the object; default: default',
     '-A, --all-namespaces': 'List the resource in all namespaces',
     '--show-managed-fields': 'Include managedFields',
-    '--via-server': 'Let the API server decode unknown fields, by a dry run that stores nothing',
+    '--via-server': 'Let the API server decode unknown fields, using a dry run that stores nothing',
     ...revisionFlag,
     ...noIndexFlag,
     ...etcdPrefixFlag,

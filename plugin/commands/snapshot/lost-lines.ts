@@ -76,7 +76,7 @@ function itemsOf(difference: Difference, whole?: 'wholeNamespaces'): string[] {
   return [
     ...namespaces,
     ...shown.map(itemOf),
-    ...(more.length === 0 ? [] : [`${moreKeys} of ${counted(more.length, 'more resources')}`]),
+    ...(more.length === 0 ? [] : [counted(moreKeys, 'other objects')]),
     ...(others === 0 ? [] : [`${counted(others, 'keys')} outside Kubernetes`]),
     ...resources.filter(({ resource }) => isNoise(resource)).map(({ keys, resource }) => counted(keys, resource)),
   ];

@@ -10,7 +10,7 @@ export const status = defineCommand({
   arguments: snapshotArgument,
   flags: { ...snapshotFlags, ...outputFlag('json or yaml') },
   examples: {
-    'Show what a file is': 'kubectl etcd snapshot status backup.db',
+    'Inspect a snapshot file': 'kubectl etcd snapshot status backup.db',
     'Read an encrypted file': 'kubectl etcd snapshot status backup.db.zst.age --identity key.txt',
   },
   exits: { done: 'shown' },

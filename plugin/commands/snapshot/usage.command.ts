@@ -11,7 +11,7 @@ export const usage = defineCommand({
   arguments: snapshotArgument,
   flags: {
     ...snapshotFlags,
-    '--html <file>': 'Also write a page with a map of the space',
+    '--html <file>': 'Also write an HTML page that maps the space usage',
     ...etcdPrefixFlag,
     ...outputFlag('json or yaml'),
   },

@@ -16,7 +16,7 @@ export const verify = defineCommand({
   },
   exits: {
     done: 'complete and unaltered',
-    failed: 'not sound; the output says why',
+    failed: 'verification failed; the output says why',
     refused: 'not fetched, because its manifest is forged or not signed, or the disk is full',
   },
   run: async (given: Given<SnapshotFlags & { readonly output?: string }>, snapshot: string) =>

@@ -58,7 +58,10 @@ function checkSources(flags: AddFlags, kind: StoreUrl['kind']): void {
   if (given.length > 0 && kind === 'node')
     throw wrongUsage('a directory on the nodes needs no credentials', 'omit them');
   if (given.length > 0 && kind === 'exec')
-    throw wrongUsage('a program gets no credentials from here', 'let it read them from a file of root on the nodes');
+    throw wrongUsage(
+      'credentials cannot be passed to a program',
+      'let it read them from a root-owned file on the nodes',
+    );
   if (nodeCredentialsFile?.startsWith('/') === false)
     throw wrongUsage('--node-credentials-file needs an absolute path on the nodes', '--node-credentials-file /etc/...');
 }

@@ -35,7 +35,7 @@ export const add = defineCommand({
     ...noEncryptionFlag('Stop encrypting; needs --overwrite'),
     '--compress <method>': 'Compression: zstd, gzip or none; default: zstd',
     '--overwrite': {
-      text: 'Replace an existing store; what you do not pass stays, except for the access to another URL',
+      text: 'Replace an existing store; omitted settings are kept, except access settings if the URL changes',
       aliases: ['--replace'],
       field: 'replace',
     },
@@ -56,7 +56,7 @@ export const add = defineCommand({
   },
   exits: {
     done: 'added on all nodes',
-    degraded: 'added, but an agent does not know yet; the output names it',
+    degraded: 'added, but an agent is not updated yet; the output names it',
     refused: 'refused, because the name is taken or snapshots would no longer be encrypted',
   },
   run: async (given: Given<StoreFlags<AddFlags>>, name: string, url: string) =>

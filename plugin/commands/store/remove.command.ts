@@ -12,7 +12,7 @@ export const remove = defineCommand({
   examples: { 'Remove a store that you no longer use': 'kubectl etcd store remove old-bucket' },
   exits: {
     done: 'removed from all nodes',
-    degraded: 'removed, but an agent does not know yet; the output names it',
+    degraded: 'removed, but an agent is not updated yet; the output names it',
     refused: 'refused, because a schedule uses it or it was not confirmed',
   },
   run: async (given: Given<StoreFlags<ConsentFlags>>, name: string) =>

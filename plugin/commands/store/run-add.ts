@@ -56,7 +56,7 @@ export async function runStoreAdd(options: RunAdd): Promise<ExitCode> {
   if (format === 'json' || format === 'yaml') terminal.print(formatValue(reply, format));
   else terminal.print(`Store ${name} is defined: ${url}, on ${reply.told.join(', ')}\n`);
   for (const note of [...accessNotes, ...notes]) terminal.note(note);
-  noteUnreached(terminal, reply.unreached, 'does not know it yet; it will learn of it when it is back');
+  noteUnreached(terminal, reply.unreached, 'is not updated yet; it catches up when it is back');
   if (after?.inFile !== true && isFromOutside(reach))
     terminal.note(
       'Only the nodes know this store: if you lose them, you cannot restore from it by name. To add it to an access file: kubectl etcd access save',

@@ -40,7 +40,7 @@ export async function runStoreRemove(
   await knownStores({ flags, context, open }).catch(() => undefined);
   if (format === 'json' || format === 'yaml') terminal.print(formatValue({ name, ...reply }, format));
   else terminal.print(`Removed store ${name} on ${reply.told.join(', ')}\n`);
-  noteUnreached(terminal, reply.unreached, 'does not know yet; it will learn of it when it is back');
+  noteUnreached(terminal, reply.unreached, 'is not updated yet; it catches up when it is back');
   return reply.unreached.length === 0 ? exitCode.done : exitCode.degraded;
 }
 

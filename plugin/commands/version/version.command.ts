@@ -10,7 +10,10 @@ export const version = defineCommand({
   },
   examples: { 'Check that all agents have the version of the plugin': 'kubectl etcd version' },
   anyRole: true,
-  exits: { done: 'all have the same version', degraded: 'an agent is missing, silent or of another version' },
+  exits: {
+    done: 'all have the same version',
+    degraded: 'an agent is missing, does not answer, or has a different version',
+  },
   run: async (given: Given<{ readonly client?: boolean; readonly output?: string }>) =>
     (await import('./show-version.ts')).showVersion(given),
 });

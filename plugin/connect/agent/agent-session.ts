@@ -155,7 +155,7 @@ export class AgentSession implements Disposable {
     if (this.#http2.destroyed) return;
     if (this.#unanswered >= silentAfterPings) {
       const seconds = (silentAfterPings * everyMs) / 1000;
-      this.#lost ??= this.#failure(new Error(`no sign of life from the agent for ${seconds} s`));
+      this.#lost ??= this.#failure(new Error(`no response from the agent for ${seconds} s`));
       this.#http2.destroy(this.#lost);
       this.#duplex.destroy();
       return;

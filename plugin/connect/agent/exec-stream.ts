@@ -125,7 +125,7 @@ class ExecStream extends Duplex {
     // While we do not read, the answers wait in the socket like everything else.
     if (!this.#reading) return;
     if (this.#unanswered >= 3)
-      return void this.destroy(linkLost(this.#node, `no sign of life for ${(3 * pingEveryMs) / 1000} s`));
+      return void this.destroy(linkLost(this.#node, `no response for ${(3 * pingEveryMs) / 1000} s`));
     this.#unanswered += 1;
     this.#socket.ping();
   }

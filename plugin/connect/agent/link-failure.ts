@@ -54,7 +54,7 @@ export function linkLost(node: string, stderr: string): Failure {
     reason: 'link-lost',
     what: 'the connection to the agent was lost',
     node,
-    why: stderr.trim() === '' ? 'the API server or the agent went away' : stderr.trim(),
+    why: stderr.trim() === '' ? 'the connection to the API server or the agent was lost' : stderr.trim(),
     next: 'run the command again; kubectl etcd status shows what answers',
   });
 }

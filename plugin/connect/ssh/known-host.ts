@@ -32,7 +32,7 @@ export async function checkHostKey(
       throw refused(`the host key of ${host} was revoked`, 'find out why before you log in');
     case 'changed':
       throw refused(
-        `the host key of ${host} has changed: a different machine, or someone is in between`,
+        `the host key of ${host} has changed: a different machine, or someone is intercepting the connection`,
         `if it was reinstalled: ${shell`ssh-keygen -R ${knownAs}`}, then ${shell`ssh ${destination}`}`,
       );
     case 'unknown': {

@@ -11,7 +11,7 @@ export async function resumable<Result>(work: Promise<Result>, signal: AbortSign
       reason: 'interrupted',
       what: 'interrupted while machines were being set up',
       cause: thrown,
-      next: 'to continue, run the same command again: what is done stays',
+      next: 'to continue, run the same command again: finished steps are kept',
       exit: exitCode.interrupted,
     });
   }

@@ -34,6 +34,6 @@ export async function sendScript(
     node: host,
     cause: thrown,
     why: why.split('\n').slice(-5).join('\n'),
-    next: 'to continue, run the same command again: what is done stays',
+    next: 'to continue, run the same command again: finished steps are kept',
   });
 }

@@ -147,7 +147,7 @@ function forceNewCluster(facts: RecoverFacts): Step {
   const { raft, etcd, etcdVersion } = survivor;
   const { clusterId, members } = oldIdentity(facts);
   const [member] = members;
-  if (member === undefined) throw new Error('a survivor that is no member');
+  if (member === undefined) throw new Error('the survivor is not a member');
   return {
     kind: 'force-new-cluster',
     places: placesFor(id, survivor.places),

@@ -84,7 +84,8 @@ export function recoverable(asked: AskedRecovery, looked: LookedAt): Recoverable
     ...(survivor === undefined ? [] : survivorRefusals(survivor, own)),
   ];
   if (reasons.length > 0) throw combineRefusals('the recovery cannot start', reasons);
-  if (survivor === undefined || own === undefined) throw new Error('no survivor, and no reason why');
+  if (survivor === undefined || own === undefined)
+    throw new Error('no surviving member was chosen, and no reason was given');
   const others = ready.filter(({ name }) => name !== own.name);
   return {
     candidates,

@@ -83,6 +83,6 @@ function warnIfTooLow(
   );
   if (revision + bump > highest) return [];
   return [
-    `the restored revision, ${revision + bump}, is not above the current one, ${highest}: watches may take old objects for new`,
+    `the restored revision, ${revision + bump}, is not above the current one, ${highest}: watches may mistake old objects for new ones`,
   ];
 }

@@ -52,17 +52,17 @@ test.each<[string, ReturnType<typeof planned>, string | undefined]>([
   ['too little', planned([freeing(100, 49)]), undefined],
   ['a large share of nearly nothing', planned([freeing(20, 15)]), undefined],
   ['a learner, which etcd does not defragment', planned([{ ...freeing(100, 90), learner: true }]), undefined],
-  ['a silent member', planned([freeing(100, 90), 'silent']), 'member cp2 is not well'],
+  ['a silent member', planned([freeing(100, 90), 'silent']), 'member cp2 is unhealthy'],
   [
     'one that confirms no reads',
     planned([{ ...freeing(100, 90), readMs: undefined as never }]),
-    'member cp1 is not well',
+    'member cp1 is unhealthy',
   ],
   ['an alarm', planned([freeing(100, 90)], [{ memberId: 'a001', alarm: 'NOSPACE' }]), 'alarm NOSPACE is raised'],
   [
     'an etcd that may apply twice',
     planned([{ ...freeing(100, 90), version: '3.5.3' }]),
-    'etcd 3.5.3 may damage its data if it stops meanwhile',
+    'etcd 3.5.3 may corrupt its data if it stops during the defragmentation',
   ],
 ])('%s: left alone', (_, plan, why) => {
   expect(plan).toBe(why);

@@ -169,7 +169,7 @@ describe('any bytes', () => {
     for (let size = 0; size <= sound.end.offset; size += 1) {
       const facts = await read(bytesOf().subarray(0, size)).catch((thrown: unknown) => thrown);
       if (facts instanceof Failure) {
-        expect(facts.message).toMatch(/it does not say of which member it is/);
+        expect(facts.message).toMatch(/it does not name its member/);
         continue;
       }
       expect((facts as WalFacts).last.index).toBeGreaterThanOrEqual(before);

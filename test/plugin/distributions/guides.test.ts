@@ -99,7 +99,7 @@ describe('k3s and RKE2: what makes their restore fail is said before it begins',
 
   test('another server token', () => {
     expect(withHashes(['bbbb'])[0]).toMatch(
-      /^the server token from when the snapshot was taken: that of cp1 is another/,
+      /^the server token from when the snapshot was taken: the token on cp1 is different/,
     );
     // What was rotated leaves both for a while.
     expect(withHashes(['bbbb', 'aaaa'])).toEqual([]);

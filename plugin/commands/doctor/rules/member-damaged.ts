@@ -28,7 +28,7 @@ export const memberDamaged: Rule = (observation) =>
         ...evidence,
         isSoundLeft
           ? 'backups are taken from the other members'
-          : 'no sound member is left, so no new backup can be taken',
+          : 'no undamaged member is left, so no new backup can be taken',
       ],
       commands: isSoundLeft
         ? [...safety(sound.slice(0, 1)), disk, shell`kubectl etcd member rejoin ${name}`]

@@ -63,7 +63,7 @@ function incomplete(saving: readonly ScheduleRecord[], states: readonly BackupSt
     evidence: best.lacks,
     commands: [
       `once the node has what is missing: kubectl etcd schedule run ${best.name}`,
-      'kubectl etcd drill --rebuild checks the whole',
+      'kubectl etcd drill --rebuild checks the complete backup',
     ],
   };
 }

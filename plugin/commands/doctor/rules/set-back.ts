@@ -12,7 +12,7 @@ const severities: Readonly<Record<SetBack['missing'], Severity>> = {
 };
 const consequences: Readonly<Record<SetBack['missing'], string>> = {
   nothing: 'the others had all of it, and it has caught up',
-  something: 'the cluster has other entries in their place: acknowledged writes are lost',
+  something: 'the cluster has replaced them with other entries: acknowledged writes are lost',
   unknown: "acknowledged writes may be lost: the cluster's log does not go back that far",
 };
 

@@ -63,7 +63,7 @@ export async function findOldObjects(options: PutBackOptions): Promise<OldObject
   if (from === undefined && revision === undefined)
     throw wrongUsage({
       reason: 'wrong-usage',
-      what: 'where to take it from is missing',
+      what: 'no snapshot or revision was given',
       next: 'give a snapshot with --snapshot SNAPSHOT, or an older state of the running etcd with --revision N',
     });
   await using undo = new AsyncDisposableStack();

@@ -50,7 +50,7 @@ function fitStatefulSet(form: ObjectToApply, { now }: States, run: PutBackRun): 
   throw harmful(
     form,
     'it would be scaled down, and with whenScaled: Delete, Kubernetes would delete the claims of the other replicas',
-    shell`if their data may go, scale it yourself first: kubectl edit statefulset ${name} -n ${namespace}`,
+    shell`if their data is not needed, scale it yourself first: kubectl edit statefulset ${name} -n ${namespace}`,
   );
 }
 
@@ -93,7 +93,8 @@ async function fitToken(form: ObjectToApply, { now }: States, run: PutBackRun): 
     );
   const uid = ['metadata', 'annotations', 'kubernetes.io/service-account.uid'];
   if (valueAt(form, uid) === undefined || valueAt(form, uid) === account.metadata.uid) return { form };
-  const notes = now === undefined ? [`it gets a new token: the old one ended with the old ServiceAccount ${name}`] : [];
+  const notes =
+    now === undefined ? [`it gets a new token: the old one was tied to the deleted ServiceAccount ${name}`] : [];
   return { form: withValuesOf(form, now, [uid, ['data', 'token']]), notes };
 }
 

@@ -8,7 +8,7 @@ export const putBack = defineCommand({
   name: 'put-back',
   summary: 'Put an object or a namespace back as it was',
   details:
-    'Applies the old object through the API server. What exists and differs stays as it is unless you add --overwrite. A namespace comes with everything in it, except what controllers recreate. Claims are bound to their old volumes again.',
+    'Applies the old object through the API server. Existing objects are not changed unless you add --overwrite. A namespace is put back with all its objects, except what controllers recreate. Claims are bound to their old volumes again.',
   arguments: {
     '<resource>': 'As for kubectl get: deployment, deployment/cart, namespace/shop',
     '[name]': 'Name of the object',
@@ -21,7 +21,7 @@ export const putBack = defineCommand({
     },
     '--revision <number>': 'Older revision to take it from: of the snapshot, or without --snapshot of the running etcd',
     '-n, --namespace <name>': 'Namespace of the object; default: default',
-    '--overwrite': 'Also set back objects that exist',
+    '--overwrite': 'Also overwrite existing objects',
     ...dryRunFlag,
     ...snapshotFlags,
     ...noIndexFlag,
@@ -31,8 +31,7 @@ export const putBack = defineCommand({
   examples: {
     'Show what would change': 'kubectl etcd snapshot put-back deploy/cart -n shop --snapshot backup.db --dry-run',
     'Bring back a deleted namespace': 'kubectl etcd snapshot put-back namespace/shop --snapshot latest --store offsite',
-    'Undo a change of the last minutes':
-      'kubectl etcd snapshot put-back deploy/cart -n shop --revision 4812 --overwrite',
+    'Undo a recent change': 'kubectl etcd snapshot put-back deploy/cart -n shop --revision 4812 --overwrite',
   },
   exits: {
     done: 'put back, or already as it was',

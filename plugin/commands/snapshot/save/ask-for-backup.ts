@@ -53,7 +53,7 @@ export async function followBackup(options: {
   const { reach, node, target, json, progress, signal } = options;
   using session = await openSession(reach, node, signal);
   const { bytes } = await session.stream(target, signal, { method: 'POST', json });
-  const events = jsonLines(bytes, backupEvent, { what: "the agent's account of a backup", node: node.name });
+  const events = jsonLines(bytes, backupEvent, { what: "the agent's backup report", node: node.name });
   let phase = '';
   let done: SavedToStore | undefined;
   try {

@@ -155,7 +155,7 @@ function requireEncryption({ flags, seal }: SaveIntoStore, { definition }: Found
   throw new Failure({
     reason: 'pki-needs-encryption',
     what: '--with-pki stores private keys, so it requires encryption',
-    next: '--encrypt-to age1...; age-keygen -o key.txt creates a key and prints its public half',
+    next: '--encrypt-to age1...; age-keygen -o key.txt creates a key and prints its public key',
     exit: exitCode.usage,
   });
 }

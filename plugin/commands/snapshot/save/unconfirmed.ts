@@ -15,7 +15,7 @@ export function noteUnconfirmed(terminal: Terminal, manifest: SnapshotManifest):
     terminal.note(
       [
         `warning: it holds far less than ${holdsLess.than}: ${holdsLess.why}`,
-        '  retention keeps that one until a newer one holds as much again',
+        '  retention keeps that one until a newer one has as much data',
       ].join('\n'),
     );
   if (!('unconfirmed' in confirmed)) return;

@@ -22,7 +22,7 @@ export async function fileSource(path: string): Promise<Source> {
     throw wrongUsage({
       reason: 'bad-credentials',
       what: `cannot read the credentials${isContent ? '' : ` in ${path}`}`,
-      why: isContent ? 'the name of a file is needed, not its content' : messageOf(thrown),
+      why: isContent ? "expected a file name, not the file's content" : messageOf(thrown),
       next: 'kubectl etcd store add --help',
     });
   }

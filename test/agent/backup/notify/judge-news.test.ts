@@ -79,6 +79,6 @@ test('a new schedule is no news', () => {
 test('what has failed is said in its own words', () => {
   const seen = states({ cp1: [run('cp1', '11:00', 'done'), run('cp1', '12:01', 'failed')] });
   expect(judgeNews(schedule, seen, Date.parse('2026-11-20T12:02:00Z'))?.text).toBe(
-    'backups of schedule main fail on cp1: eu is full. The newest moment that can be restored is 2026-11-20T11:00:00.000Z. Next: kubectl etcd schedule status main',
+    'backups of schedule main fail on cp1: eu is full. The latest restore point is 2026-11-20T11:00:00.000Z. Next: kubectl etcd schedule status main',
   );
 });

@@ -135,7 +135,7 @@ describeEach(etcdVersions, ['3.4', '3.5'])('etcd %s', (suite) => {
       (sound) => sound.subarray(0, -32),
       {},
       'restore-failed',
-      /it does not end in a checksum: it was cut/,
+      /it does not end in a checksum: it is truncated/,
     ],
     [
       'half of it',

@@ -24,7 +24,7 @@ test.each([
   [
     'no checksum',
     [log35, 'Error: snapshot missing hash but --skip-hash-check=false'],
-    "it does not end in a checksum: it was cut short, or is a member's own database file",
+    "it does not end in a checksum: it is truncated, or is a member's own database file",
   ],
   ['a panic of 3.5', [log35, 'panic: failed to open database', ...stack], 'failed to open database'],
   [

@@ -60,7 +60,7 @@ test('one that was wiped, and serves a cluster of its own at the same address, i
   waiting.length = 0;
   const ended = settleStep.apply(step(), context()).then(() => 'ended');
   expect(await Promise.race([ended, new Promise((resolve) => setTimeout(resolve, 3_000, 'waits'))])).toBe('waits');
-  expect(waiting.at(-1)).toMatch(/n3 has another member list than /);
+  expect(waiting.at(-1)).toMatch(/n3 has a different member list from /);
   await cluster.kill('n3');
   cluster.launch('n3');
   expect(await ended).toBe('ended');

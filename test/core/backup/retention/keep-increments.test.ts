@@ -68,7 +68,7 @@ test('what waits for a full snapshot stays', () => {
       history(3, () => false),
       2,
     ).get('inc-2'),
-  ).toBe('it waits for a full snapshot');
+  ).toBe('it is waiting for a full snapshot');
 });
 
 test('whatever stays can be restored from what stays', () => {
@@ -80,7 +80,7 @@ test('whatever stays can be restored from what stays', () => {
       const stay = all.increments.filter(({ name }) => kept.has(name));
       const chains = new Chains([...all.whole, ...stay]);
       for (const increment of stay)
-        if (kept.get(increment.name) !== 'it waits for a full snapshot')
+        if (kept.get(increment.name) !== 'it is waiting for a full snapshot')
           expect(typeof chains.of(increment)).not.toBe('string');
     }),
     { numRuns: 30 },

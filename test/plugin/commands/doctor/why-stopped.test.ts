@@ -52,7 +52,7 @@ test('where another version starts on the data, that one is named and nothing is
   const node = examination(0, exits('invalid downgrade; server version is lower than determined cluster version'));
   const stopped = whyStopped(node);
   expect(stopped && repairsFor('cp1', stopped, node)).toEqual([
-    'on cp1: run the newer etcd again that ran before; its data is intact',
+    'on cp1: go back to the newer etcd version that ran before; its data is intact',
   ]);
   expect(returnsWithData('version')).toBe(true);
 });

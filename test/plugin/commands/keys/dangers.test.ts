@@ -29,11 +29,11 @@ describe('keys that the cluster needs', () => {
     ['/registry/configmaps/shop/cart', undefined, /^$/],
     ['/other/key', Buffer.from('text'), /^$/],
     ['/registry/namespaces/shop', undefined, /objects in the namespace/],
-    ['/registry/clusterrolebindings/system:node', undefined, /rights/],
+    ['/registry/clusterrolebindings/system:node', undefined, /permissions/],
     ['/registry/clusterrolebindings/anna', undefined, /^$/],
     ['/registry/ranges/serviceips', undefined, /addresses/],
     ['/registry/services/endpoints/default/kubernetes', undefined, /API server/],
-    ['compact_rev_key', Buffer.from('1'), /history/],
+    ['compact_rev_key', Buffer.from('1'), /coordinate compaction/],
     [`${definitions}/widgets.example.com`, undefined, /objects of this definition/],
     [`${definitions}/gadgets.example.com`, undefined, /^$/],
     ['/registry/persistentvolumeclaims/shop/data', undefined, /destroy its data/],
@@ -76,7 +76,7 @@ describe('values that the API server could not read', () => {
 
   test.each<[path: string, value: Buffer, why: RegExp]>([
     ['configmaps', configMap({ data: { a: '1' }, immutable: null, newField: 1 }), /^$/],
-    ['configmaps', Buffer.from('text'), /no Kubernetes object.*no configmaps can be listed/],
+    ['configmaps', Buffer.from('text'), /not a Kubernetes object.*no configmaps can be listed/],
     ['configmaps', secret({}), /is a Secret/],
     ['configmaps', configMap({ apiVersion: 'apps/v1' }), /apiVersion "apps\/v1"/],
     ['configmaps', configMap({ apiVersion: 'v2' }), /cannot check v2 ConfigMap/],

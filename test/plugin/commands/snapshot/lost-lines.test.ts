@@ -64,7 +64,7 @@ describe('what is lost', () => {
     [
       'more than a line has room for',
       ['secrets', 'services/specs', 'daemonsets', 'a', 'b', 'c', 'd', 'e'].map((path) => `${path}/shop/x`),
-      '1 daemonset (shop/x), 1 service (shop/x), 1 secret (shop/x), 1 a (shop/x), 1 b (shop/x), 1 c (shop/x), 2 of 2 more resources',
+      '1 daemonset (shop/x), 1 service (shop/x), 1 secret (shop/x), 1 a (shop/x), 1 b (shop/x), 1 c (shop/x), 2 other objects',
     ],
     ['keys that are no objects', ['.one', '.two', 'pods/shop/a'], '1 pod (shop/a), 2 keys outside Kubernetes'],
     ['a name that would move the cursor', ['pods/shop/\u001b[2Jx'], '1 pod (shop/x)'],

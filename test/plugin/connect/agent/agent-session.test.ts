@@ -188,7 +188,7 @@ describe('requests to an agent', () => {
     await expect(session.stream('/v1/snapshot', never)).rejects.toMatchObject({
       reason: 'link-lost',
       node: 'cp1',
-      why: 'no sign of life from the agent for 0.15 s',
+      why: 'no response from the agent for 0.15 s',
     });
     listener.close();
   });
