@@ -2,6 +2,7 @@
  * One class for everything that can go wrong: what failed, on which node, why, and what to do next, with an exit code. A `reason` is a stable word
  * for scripts.
  */
+import { explainLibraryError } from './library-errors.ts';
 
 /** The documented exit codes of every command. */
 export const exitCode = {
@@ -67,8 +68,11 @@ export function wrongUsage(details: Omit<FailureDetails, 'exit'>): Failure {
 /** The message of anything that was thrown, for the `why` of a Failure: the innermost message says the most. */
 export function messageOf(thrown: unknown): string {
   if (thrown instanceof AggregateError && thrown.message === '') return thrown.errors.map(messageOf).join('; ');
-  if (thrown instanceof Error) return thrown.message;
-  return String(thrown);
+  if (!(thrown instanceof Error)) return String(thrown);
+  const code = systemCode(thrown);
+  // HTTP/2 cancels waiting requests when the connection fails; the cause says why it failed.
+  if (code === 'ERR_HTTP2_STREAM_CANCEL' && thrown.cause !== undefined) return messageOf(thrown.cause);
+  return code === undefined ? thrown.message : (explainLibraryError(code, thrown.message) ?? thrown.message);
 }
 
 /** The `code` of a Node system error (`ENOENT`), where there is one. */

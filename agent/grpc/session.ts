@@ -6,6 +6,7 @@
 import { connect as connectSocket } from 'node:net';
 import { connect, constants, type ClientHttp2Session, type ClientHttp2Stream } from 'node:http2';
 import { defined } from '../../core/defined.ts';
+import { messageOf } from '../../core/failure.ts';
 
 /** What a client shows, and by what it knows the server; everything absent for plain HTTP and unix sockets. PEM. */
 export interface TlsCredentials {
@@ -94,7 +95,7 @@ export function outcomeOf(stream: ClientHttp2Stream): Promise<GrpcError | undefi
       read(headers);
     });
     stream.once('trailers', read);
-    stream.once('error', (error: Error) => resolve(new GrpcError(grpcStatus.unavailable, error.message)));
+    stream.once('error', (error: Error) => resolve(new GrpcError(grpcStatus.unavailable, messageOf(error))));
     stream.once('close', () => {
       const said = httpStatus === undefined || httpStatus === constants.HTTP_STATUS_OK ? '' : ` (HTTP ${httpStatus})`;
       resolve(new GrpcError(grpcStatus.unavailable, `the connection was closed before the call was complete${said}`));

@@ -1,5 +1,6 @@
 import type { ClientHttp2Session, ClientHttp2Stream } from 'node:http2';
 import type { PackageDefinition } from '@grpc/proto-loader';
+import { messageOf } from '../../core/failure.ts';
 import { beginCall, GrpcError, grpcStatus, openSession, outcomeOf, type GrpcTarget } from './session.ts';
 
 const windowBytes = 256 * 1024;
@@ -26,12 +27,12 @@ export class GrpcEndpoint implements Disposable {
     try {
       // eslint-disable-next-line own/no-unobserved-promise -- never rejects
       const outcome = outcomeOf(stream);
-      const [reply, failed] = [await messageOf(stream), await outcome];
+      const [reply, failed] = [await readReply(stream), await outcome];
       if (failed !== undefined) throw failed;
       return definition.responseDeserialize(reply);
     } catch (thrown) {
       if (thrown instanceof GrpcError || !(thrown instanceof Error)) throw thrown;
-      throw new GrpcError(grpcStatus.unavailable, thrown.message);
+      throw new GrpcError(grpcStatus.unavailable, messageOf(thrown));
     } finally {
       clearTimeout(late);
       stream.close();
@@ -58,7 +59,7 @@ export class GrpcEndpoint implements Disposable {
 }
 
 /** The one message of a reply; empty where the server sent none, which its status then explains. */
-async function messageOf(stream: ClientHttp2Stream): Promise<Buffer> {
+async function readReply(stream: ClientHttp2Stream): Promise<Buffer> {
   const chunks: Buffer[] = [];
   let gathered = 0;
   for await (const chunk of stream as AsyncIterable<Buffer>) {

@@ -1,4 +1,4 @@
-import { Failure } from '../../core/failure.ts';
+import { Failure, messageOf } from '../../core/failure.ts';
 import type { Histogram } from '../../core/protocol/inspection.ts';
 import { readPage } from '../etcd/read-page.ts';
 import type { TlsCredentials } from '../grpc/session.ts';
@@ -9,7 +9,7 @@ export async function readMetrics(url: string, credentials: TlsCredentials, sign
     return (await readPage(new URL('/metrics', url), credentials, signal)).text;
   } catch (cause) {
     signal.throwIfAborted();
-    const why = cause instanceof Error ? cause.message : String(cause);
+    const why = messageOf(cause);
     throw new Failure({ reason: 'metrics-silent', what: `etcd's metrics at ${url} cannot be read`, why, cause });
   }
 }

@@ -128,8 +128,7 @@ export async function deleteKept(
 /** Why old data may be the only copy: the operation was abandoned half-way, or rolled back where there was no data before. */
 function whyNeeded(outcome: Outcome | undefined): string | undefined {
   if (outcome === 'abandoned') return 'was abandoned halfway here';
-  if (outcome === 'rolled-back')
-    return 'was rolled back, which starts nothing where there was no data before, or a fence';
+  if (outcome === 'rolled-back') return 'was rolled back, which does not start a node that had no data or was fenced';
   return undefined;
 }
 

@@ -124,7 +124,7 @@ export function isObject(value: Json | undefined): value is JsonObject {
 }
 
 function mapEntry(field: Field, inner: Place): { readonly key: string; readonly value: Json } {
-  if (field.wire !== wire.bytes) throw new NotProtobuf(0, 'a map entry that is no message');
+  if (field.wire !== wire.bytes) throw new NotProtobuf(0, 'a map entry that is not a message');
   let key = '';
   let value: Json | undefined;
   for (const part of readFields(field.bytes)) {

@@ -101,7 +101,7 @@ function decodeMetadata(raw: Uint8Array, unknown: string[]): Json | undefined {
 function decodeJson(value: Buffer): StoredObject {
   try {
     const object: Json = parseExactly(value.toString('utf8')) as Json;
-    if (!isObject(object)) return { form: 'other', why: 'its JSON is no object' };
+    if (!isObject(object)) return { form: 'other', why: 'its JSON is not an object' };
     const { apiVersion, kind } = object;
     return {
       form: 'json',

@@ -100,7 +100,7 @@ export function latestOf(
         : `the newest is ${newest.name}: ${newest.why}`,
     next:
       usable === undefined
-        ? 'kubectl etcd snapshot list STORE --all-clusters shows what there is'
+        ? 'kubectl etcd snapshot list STORE --all-clusters lists all snapshots'
         : `${shell`kubectl etcd snapshot verify ${usable.name} --store STORE`}; to use it anyway, give its name`,
   });
 }

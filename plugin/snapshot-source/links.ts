@@ -37,8 +37,8 @@ export function linked({ entries }: Catalog, name: string): StoredSnapshot {
     why: typeof links === 'string' ? links : undefined,
     next:
       earlier === undefined
-        ? 'kubectl etcd snapshot list STORE shows what there is'
-        : `the newest before it that can: ${shell`${earlier.name}`}, of ${earlier.manifest.time}`,
+        ? 'kubectl etcd snapshot list STORE lists the snapshots'
+        : `the newest earlier one that can be restored: ${shell`${earlier.name}`}, from ${earlier.manifest.time}`,
   });
 }
 

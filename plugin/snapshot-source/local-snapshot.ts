@@ -147,7 +147,7 @@ async function joinedOf(
     onFetched: (doneBytes) => progress.bytes(doneBytes, totalBytes),
   });
   for await (const piece of joined) {
-    if (hash.sizeBytes === 0) progress.state(`joining ${links[0]?.name ?? ''} and what has changed since`);
+    if (hash.sizeBytes === 0) progress.state(`applying the increments to ${links[0]?.name ?? ''}`);
     await part.write(piece);
     hash.update(piece);
     progress.bytes(hash.sizeBytes, totalBytes);

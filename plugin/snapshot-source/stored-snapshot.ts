@@ -109,7 +109,7 @@ export async function findStored(
   throw new Failure({
     reason: 'snapshot-missing',
     what: `${name} is not in ${stores.all[0]?.url ?? 'the store'}`,
-    next: 'kubectl etcd snapshot list STORE shows what there is',
+    next: 'kubectl etcd snapshot list STORE lists the snapshots',
     exit: exitCode.refused,
   });
 }

@@ -28,7 +28,7 @@ export async function writeDatabase(options: {
         what: 'the snapshot is much larger than announced',
         node: place.node,
         why: `received more than ${takenBytes} bytes; ${expectedBytes} were announced`,
-        next: 'kubectl etcd snapshot verify says what it is',
+        next: 'to inspect it: kubectl etcd snapshot verify',
       });
     await written.write(piece);
     tell(takenBytes, Math.max(expectedBytes, takenBytes));

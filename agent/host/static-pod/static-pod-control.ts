@@ -159,7 +159,7 @@ export class StaticPodControl implements WorkloadControl {
         await this.#placeAgain(file, signal);
       } else if (waitedMs > kubeletSlowAfterMs && !restarted && !(await this.#isKubeletNew())) {
         restarted = true;
-        progress(`starting ${this.#pod.component}: the kubelet does not, so it is restarted`);
+        progress(`starting ${this.#pod.component}: restarting the kubelet, which has not started it`);
         await this.#parts.run(['systemctl', 'restart', 'kubelet']);
       }
       await sleep(lookEveryMs, undefined, { signal });

@@ -92,7 +92,8 @@ export class ResumableUpload implements ObjectUpload {
       signal,
     );
     begun.resume();
-    if (begun.headers.location === undefined) throw new Error('the service has begun an upload and not said where');
+    if (begun.headers.location === undefined)
+      throw new Error('the service started an upload but returned no upload URL');
     return begun.headers.location;
   }
 
@@ -102,7 +103,7 @@ export class ResumableUpload implements ObjectUpload {
       return await this.#objects.askOnce(asked, signal);
     } catch (thrown) {
       if (thrown instanceof Refused && [404, 410].includes(thrown.status))
-        throw this.#lost('the upload was ended there');
+        throw this.#lost('the service ended the upload');
       throw thrown;
     }
   }

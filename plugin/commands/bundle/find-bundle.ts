@@ -92,7 +92,7 @@ async function checked(
     name,
     (await trustOf(parts)).of(manifest),
     ['unsigned', 'foreign', 'revoked'],
-    'a CA of somebody else would get into your cluster; to check one of an earlier installation, give its access file: --access FILE',
+    'it could bring a foreign CA into your cluster; to check a bundle from an earlier installation, give its access file: --access FILE',
   );
   if (warning !== undefined) parts.context.terminal.note(`warning: ${warning}`);
   const pieces: Buffer[] = [];

@@ -74,12 +74,15 @@ function lacksOf(machine: Machine, { cluster, old, files, sizeBytes }: Wanted): 
     lacks.push({
       what: 'it has files of a control plane',
       why: `${left[0] ?? ''}${left.length === 1 ? '' : ` and ${left.length - 1} more`}`,
-      next: "if a rebuild was interrupted: kubectl etcd operation list; if they are not needed: kubeadm reset",
+      next: 'if a rebuild was interrupted: kubectl etcd operation list; if they are not needed: kubeadm reset',
     });
   const taken = [old.port, 2379, 2380, 2381, 10257, 10259].filter((port) => ports.has(port));
   // What an earlier run has started may use them.
   if (begun === undefined && left.length === 0 && taken.length > 0)
-    lacks.push({ what: `something listens on port ${taken.join(', ')}`, next: shell"find it with ss -ltnp, and stop it" });
+    lacks.push({
+      what: `something listens on port ${taken.join(', ')}`,
+      next: shell`ss -ltnp shows the process: stop it`,
+    });
   if (swap.length > 0 && !/^failSwapOn: false$/m.test(cluster.kubelet ?? ''))
     lacks.push({ what: `swap is on (${swap.join(', ')})`, next: 'swapoff -a, and take it out of /etc/fstab' });
   lacks.push(...diskLacks(machine, sizeBytes));
@@ -144,6 +147,8 @@ export function doubtsOf(machines: readonly Machine[], { old, endpoint }: Wanted
     }),
     ...(beyond.length === 0
       ? []
-      : [`${endpoint} resolves to ${beyond.join(', ')}: make sure that this load balancer forwards to the new machines`]),
+      : [
+          `${endpoint} resolves to ${beyond.join(', ')}: make sure that this load balancer forwards to the new machines`,
+        ]),
   ];
 }

@@ -105,7 +105,7 @@ export function refuseNewestVerified({ entries }: Catalog, doomed: readonly Entr
     throw new Failure({
       reason: 'newest-verified',
       what: `${entry.name} is the newest verified snapshot of ${cluster.name}`,
-      why: 'no other snapshot here is known to restore',
+      why: 'no other snapshot here is known to be restorable',
       next: 'nothing was deleted; save another first: kubectl etcd snapshot save --store NAME; to delete it anyway: --even-newest-verified',
       exit: exitCode.refused,
     });

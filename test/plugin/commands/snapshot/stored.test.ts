@@ -257,7 +257,7 @@ describe('increments', () => {
     expect(thrown).toMatchObject({
       reason: 'increment-incomplete',
       why: '10:10, which it continues, is missing',
-      next: 'the newest before it that can: 10:05, of 2026-11-20T10:05:00.000Z',
+      next: 'the newest earlier one that can be restored: 10:05, from 2026-11-20T10:05:00.000Z',
     });
   });
 
