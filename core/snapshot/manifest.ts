@@ -122,7 +122,7 @@ const consistent = v.pipe(
   knownFields,
   v.check(
     ({ format, increment }) => (format === incrementFormat) === (increment !== undefined),
-    'it is half an increment',
+    'its increment fields are incomplete',
   ),
 );
 

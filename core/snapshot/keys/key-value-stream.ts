@@ -27,7 +27,7 @@ class KeyValueReader extends RecordReader<LiveKeyValue> {
     const place = this.counted(bytes);
     if (place === undefined || place.end > bytes.length) return undefined;
     const found = keyValueOf(bytes, place, this.#parser);
-    if (found === undefined) throw this.damaged('a key that is no KeyValue');
+    if (found === undefined) throw this.damaged('a key that is not a KeyValue');
     return found;
   }
 }

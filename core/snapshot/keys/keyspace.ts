@@ -103,14 +103,14 @@ export async function readKeyValue(database: Database, record: KeyRecord): Promi
 async function findRevision(database: Database, record: KeyRecord) {
   const keys = await database.bucket('key');
   const found = await keys?.find(revisionKey(record.modRevision, record.sub));
-  if (found === undefined) throw new Error(`revision ${record.modRevision} was there a moment ago`);
+  if (found === undefined) throw new Error(`revision ${record.modRevision} disappeared while it was being read`);
   const { page, first } = found;
   const { bytes } = page;
   const [start, end] = [page.keyEnd(first), page.valueEnd(first)];
   const parser = new KeyValueParser();
-  if (!parser.parse(bytes, start, end)) throw page.damageAt(first, 'its value is no KeyValue');
+  if (!parser.parse(bytes, start, end)) throw page.damageAt(first, 'its value is not a KeyValue');
   if (bytes.toString('latin1', parser.keyStart, parser.keyEnd) !== record.key)
-    throw page.damageAt(first, `holds another key than ${JSON.stringify(record.key)}`);
+    throw page.damageAt(first, `holds a key other than ${JSON.stringify(record.key)}`);
   return { bytes, start, end, parser };
 }
 

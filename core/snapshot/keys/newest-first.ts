@@ -52,7 +52,8 @@ export async function eachNewestFirst(
 
   function meet(page: Page, index: number): void {
     const keyEnd = page.keyEnd(index);
-    if (!record.parse(page.bytes, keyEnd, page.valueEnd(index))) throw page.damageAt(index, 'its value is no KeyValue');
+    if (!record.parse(page.bytes, keyEnd, page.valueEnd(index)))
+      throw page.damageAt(index, 'its value is not a KeyValue');
     const isNewest = seen.add(page.bytes, record.keyStart, record.keyEnd);
     // If the newest revision is a deletion, no revision of the key is live.
     const isLive = isNewest && keyEnd - page.keyStart(index) === plainBytes;

@@ -51,7 +51,7 @@ export class RevisionMatch {
     if (this.surelyAnother(bytes, start)) return undefined;
     if (this.#limit !== Infinity && this.#revision(page, index).main > this.#limit) return undefined;
     const parser = this.#parser;
-    if (!parser.parse(bytes, start, end)) throw page.damageAt(index, 'its value is no KeyValue');
+    if (!parser.parse(bytes, start, end)) throw page.damageAt(index, 'its value is not a KeyValue');
     const { keyStart, keyEnd } = parser;
     // etcd rejects empty keys, so this is the marker left by a revision bump.
     if (
@@ -82,7 +82,8 @@ export class RevisionMatch {
 
   #revision(page: Page, index: number): Revision {
     const revision = parseRevision(page.key(index));
-    if (revision === undefined) throw page.damageAt(index, `the key ${page.key(index).toString('hex')} is no revision`);
+    if (revision === undefined)
+      throw page.damageAt(index, `the key ${page.key(index).toString('hex')} is not a revision`);
     return revision;
   }
 

@@ -77,9 +77,9 @@ test('reports the storage version, and the key counts of both 3.5 and 3.6', asyn
 });
 
 test.each([
-  ['a key that is not a revision', { key: { short: 'x' } }, /no revision/],
+  ['a key that is not a revision', { key: { short: 'x' } }, /is not a revision/],
   ['an invalid storage version', { meta: { ...layout.meta, storageVersion: Buffer.from([0, 1]) } }, /storageVersion/],
-  ['a member that is not JSON', { members: { '1': '{' } }, /"members"|makes no sense/],
+  ['a member that is not JSON', { members: { '1': '{' } }, /"members"|is invalid/],
 ])('reports %s', async (_what, change, text) => {
   const { sound, problems } = await verifySnapshot({ source: inMemory(writeSnapshot({ ...layout, ...change })) });
   expect(sound).toBe(false);
