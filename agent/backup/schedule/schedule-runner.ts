@@ -4,6 +4,7 @@ import { defaultJitterSeconds, defaultLimitSeconds, readSchedules, sinceMsOf } f
 import type { ScheduleRecord } from '../../../core/backup/schedule.ts';
 import { Failure, messageOf } from '../../../core/failure.ts';
 import { failureToRecord } from '../../../core/protocol/failure-record.ts';
+import { SerialQueue } from '../../../core/serial-queue.ts';
 import type { Backups } from '../backups.ts';
 import { ChainKeeper } from '../chain/chain-keeper.ts';
 import { takeIncrement } from '../chain/take-increment.ts';
@@ -43,7 +44,7 @@ export class ScheduleRunner {
     { readonly record: string; readonly stop: AbortController; readonly keeper: ChainKeeper }
   >();
   readonly #pause: typeof pauseUntil;
-  #turn: Promise<unknown> = Promise.resolve();
+  readonly #turns = new SerialQueue();
 
   /** @param pause lets tests speed up time. */
   constructor(backups: Backups, beside: BesideBackups, pause = pauseUntil) {
@@ -99,7 +100,7 @@ export class ScheduleRunner {
   }
 
   async #takeFull(schedule: ScheduleRecord, isWanted: () => Promise<boolean>, signal: AbortSignal): Promise<void> {
-    await this.#inTurn(async () => {
+    await this.#turns.run(async () => {
       if (!(await isWanted())) return;
       const { limitSeconds = defaultLimitSeconds } = schedule;
       const limited = AbortSignal.any([signal, timeLimit(schedule.name, 'backup', limitSeconds * 1000)]);
@@ -137,7 +138,7 @@ export class ScheduleRunner {
             await this.#act(schedule, kind, task, tickMs, signal);
             continue;
           }
-          await this.#inTurn(async () => {
+          await this.#turns.run(async () => {
             if (await this.#isStillDue(schedule, kind, task, tickMs, signal))
               await this.#act(schedule, kind, task, tickMs, signal);
           });
@@ -283,12 +284,6 @@ export class ScheduleRunner {
       signal,
       () => undefined,
     );
-  }
-
-  async #inTurn<Value>(action: () => Promise<Value>): Promise<Value> {
-    const mine = this.#turn.then(action);
-    this.#turn = mine.catch(() => undefined);
-    return await mine;
   }
 }
 

@@ -1,12 +1,11 @@
 import { GoogleAuth, IdentityPoolClient, JWT, UserRefreshClient } from 'google-auth-library';
 import type { AuthClient } from 'google-auth-library';
-import { request as httpRequest } from 'node:http';
 import type { Agent, IncomingMessage } from 'node:http';
-import { request as httpsRequest } from 'node:https';
 import { join } from 'node:path';
 import * as v from 'valibot';
 import { messageOf } from '../../failure.ts';
 import { pathOnHost } from '../../files/host-path.ts';
+import { sendRequest } from '../../http.ts';
 import { credentialsFile } from '../credentials-file.ts';
 import type { OpenableStore } from '../definition.ts';
 import type { StoreUrl } from '../parse-store-url.ts';
@@ -117,12 +116,8 @@ export interface Asked {
 
 /** Sends one request and resolves for any HTTP status. @throws system errors and `AbortError`. */
 export async function send(session: GoogleSession, asked: Asked, signal: AbortSignal): Promise<IncomingMessage> {
-  const { endpoint, agent, hasTls, authorization } = session;
+  const { endpoint, agent, authorization } = session;
   const { method, body = Buffer.alloc(0) } = asked;
   const headers = { ...asked.headers, authorization: await authorization(), 'content-length': body.length };
-  const url = new URL(asked.url, endpoint);
-  return await new Promise((resolve, reject) => {
-    const request = (hasTls ? httpsRequest : httpRequest)(url, { method, headers, agent, signal }, resolve);
-    request.on('error', reject).end(body);
-  });
+  return await sendRequest(new URL(asked.url, endpoint), { method, headers, agent, signal, body });
 }

@@ -1,6 +1,7 @@
-import { request as requestPlain, type IncomingMessage, type OutgoingHttpHeaders } from 'node:http';
-import { request as requestOverTls, type RequestOptions } from 'node:https';
+import type { OutgoingHttpHeaders } from 'node:http';
+import type { RequestOptions } from 'node:https';
 import { text } from 'node:stream/consumers';
+import { sendRequest } from '../../../core/http.ts';
 import { parseExactly } from '../../../core/kubernetes/exact-json.ts';
 import type { KubeConfig } from './client-node.ts';
 
@@ -46,12 +47,7 @@ export async function requestJson(
     ...(send?.body === undefined ? {} : { 'content-type': send.type, 'content-length': send.body.length }),
     accept: 'application/json',
   };
-  const request = server.startsWith('http:') ? requestPlain : requestOverTls;
-  const response = await new Promise<IncomingMessage>((resolve, reject) => {
-    request(`${server.replace(/\/$/, '')}${path}`, options, resolve)
-      .on('error', reject)
-      .end(send?.body);
-  });
+  const response = await sendRequest(`${server.replace(/\/$/, '')}${path}`, { ...options, body: send?.body });
   const body = await text(response);
   const { statusCode = 0 } = response;
   if (statusCode < 200 || statusCode > 299) throw new ApiRefusal(statusCode, body);
