@@ -5,8 +5,9 @@ import type { MemberAnswer, MembersReply } from '../../core/protocol/messages.ts
 import { shell } from '../../core/shell.ts';
 import type { AgentSession } from '../connect/agent/agent-session.ts';
 import { nodeNamed, openSession, preferDirect, type NodeView, type Reach } from '../connect/agent/reach.ts';
+import { membersFrom } from './ask-agent.ts';
 import { firstSession } from './first-answer.ts';
-import { isSettled, lookAtCluster, membersFrom, surveyOf } from './inspect-cluster.ts';
+import { isSettled, lookAtCluster, surveyOf } from './inspect-cluster.ts';
 import { joinMembersToNodes } from './join-nodes.ts';
 
 /** A member that answers is saved, also where the others are slow to say whose it is. */

@@ -1,23 +1,15 @@
 /** Asks as many agents as it takes to know which members are the cluster: one while all is well. */
-import { accessState, type AccessState } from '../../core/access/messages.ts';
-import { accessPath } from '../../core/access/paths.ts';
+import type { AccessState } from '../../core/access/messages.ts';
 import { standingFences } from '../../core/access/register.ts';
 import type { NodeAccount } from '../../core/cluster-view/account.ts';
 import { fromMembers, fromReport } from '../../core/cluster-view/read-account.ts';
 import { hasMajority } from '../../core/cluster-view/sides.ts';
 import { clusterView, type ClusterView } from '../../core/cluster-view/view.ts';
-import { asFailure, Failure } from '../../core/failure.ts';
-import { agentReport, membersReply } from '../../core/protocol/messages.ts';
+import { Failure } from '../../core/failure.ts';
 import type { AgentReport, MemberAnswer, MembersReply } from '../../core/protocol/messages.ts';
-import { path } from '../../core/protocol/paths.ts';
-import { asksForUser, wantsUserDetails } from '../../core/protocol/wants-user.ts';
-import type { AgentSession } from '../connect/agent/agent-session.ts';
 import type { NodeView, Reach } from '../connect/agent/reach.ts';
-import { firstAnswer, inSession } from './first-answer.ts';
-
-/** An agent takes at most 1.5 s to hear from a member that is silent, twice at worst. */
-export const surveyWithinMs = 4_500;
-export const reportWithinMs = 3_000;
+import { accessFrom, askNode, membersFrom, noAnswer, reportFrom } from './ask-agent.ts';
+import { firstAnswer } from './first-answer.ts';
 
 /** What one agent says: of all members, of its node, and of who has been left out. */
 export interface Told {
@@ -103,40 +95,14 @@ function accountsOf({ nodes }: Reach, told: ReadonlyMap<string, Told>): NodeAcco
 }
 
 async function askForEverything(reach: Reach, node: NodeView, signal: AbortSignal): Promise<Told> {
-  const within = AbortSignal.any([signal, AbortSignal.timeout(reportWithinMs)]);
-  const silent = (thrown: unknown) => asFailure(thrown, noAnswerFrom(node.name));
-  try {
-    return await inSession(reach, node, within, async (session, either) => {
-      const [reply, access, report] = await Promise.all([
-        membersFrom(session, either).catch(silent),
-        accessFrom(session, either),
-        reportFrom(session, either).catch(silent),
-      ]);
-      return { reply, access, report };
-    });
-  } catch (thrown) {
-    return { reply: silent(thrown), report: silent(thrown) };
-  }
-}
-
-/** @throws {Failure} also `etcd-wants-user` where etcd lists its members and refuses their status: they would look silent. */
-export async function membersFrom(session: AgentSession, signal: AbortSignal): Promise<MembersReply> {
-  const reply = await session.get(path.members, membersReply, { timeoutMs: surveyWithinMs, signal });
-  const { error = '' } = reply.members.find(({ id }) => id === reply.memberId) ?? {};
-  if (asksForUser(error) && reply.members.every(({ status }) => status === undefined))
-    throw new Failure(wantsUserDetails(error, session.node));
-  return reply;
-}
-
-/** Undefined from an older agent, which does not know the question. */
-export async function accessFrom(session: AgentSession, signal: AbortSignal): Promise<AccessState | undefined> {
-  return session.get(accessPath.state, accessState, { timeoutMs: surveyWithinMs, signal }).catch(() => undefined);
-}
-
-export async function reportFrom(session: AgentSession, signal: AbortSignal): Promise<AgentReport> {
-  return session.get(path.agent, agentReport, { timeoutMs: reportWithinMs, signal });
-}
-
-export function noAnswerFrom(node: string) {
-  return { reason: 'agent-silent', what: `the agent does not answer within ${reportWithinMs / 1000} s`, node };
+  const silent = (thrown: unknown) => noAnswer(thrown, node.name);
+  const told = await askNode(reach, node, signal, async (session, either) => {
+    const [reply, access, report] = await Promise.all([
+      membersFrom(session, either).catch(silent),
+      accessFrom(session, either),
+      reportFrom(session, either).catch(silent),
+    ]);
+    return { reply, access, report };
+  });
+  return told instanceof Failure ? { reply: told, report: told } : told;
 }

@@ -4,7 +4,7 @@ import { accessPath } from '../../core/access/paths.ts';
 import { backupState } from '../../core/backup/node-state.ts';
 import { storePath } from '../../core/backup/paths.ts';
 import { storesReply } from '../../core/backup/store-messages.ts';
-import { Failure, asFailure } from '../../core/failure.ts';
+import { Failure } from '../../core/failure.ts';
 import { failureFrom } from '../../core/protocol/failure-record.ts';
 import { examinationPath, hashPath, keySpaceHash, nodeExamination } from '../../core/protocol/inspection.ts';
 import type { KeySpaceHash, NodeExamination } from '../../core/protocol/inspection.ts';
@@ -14,6 +14,7 @@ import { isMemberDamaged } from '../../core/snapshot/file/member-damaged.ts';
 import { programVersion } from '../../core/version.ts';
 import type { AgentSession } from '../connect/agent/agent-session.ts';
 import { openSession, type NodeView, type Reach } from '../connect/agent/reach.ts';
+import { noAnswer } from './ask-agent.ts';
 import { checkedState } from './backup-states.ts';
 import { examined, factsOf } from './facts.ts';
 import type { ClockOffset, Observation, ObservedNode } from './inspection.ts';
@@ -96,9 +97,7 @@ async function look(reach: Reach, node: NodeView, { sessions, signal, reachWithi
       session
         .get(examinationPath, nodeExamination, ask)
         .then((answer) => ({ examination: answer, clock: offsetOf(answer, sentMs, Date.now()) })),
-      session
-        .get(path.members, membersReply, ask)
-        .catch((thrown: unknown) => asFailure(thrown, silent(name, reachWithinMs))),
+      session.get(path.members, membersReply, ask).catch((thrown: unknown) => noAnswer(thrown, name, reachWithinMs)),
       session.get(accessPath.state, accessState, ask).catch(() => undefined),
       session.get(checkedState, backupState, ask).catch(() => undefined),
       session.get(storePath.stores, storesReply, ask).then(
@@ -117,12 +116,7 @@ async function look(reach: Reach, node: NodeView, { sessions, signal, reachWithi
     return { name, addresses, examination, clock, seen, agentVersion };
   } catch (thrown) {
     signal.throwIfAborted();
-    return {
-      name,
-      addresses,
-      examination: asFailure(thrown, silent(name, reachWithinMs)),
-      agentVersion: node.agent?.version,
-    };
+    return { name, addresses, examination: noAnswer(thrown, name, reachWithinMs), agentVersion: node.agent?.version };
   }
 }
 
@@ -141,10 +135,6 @@ function thoseWith(etcd: string | undefined, nodes: readonly ObservedNode[]): re
 function knowsOneEtcd(node: string): Failure {
   const what = 'this agent is too old for --etcd';
   return new Failure({ reason: 'unknown-request', what, node, next: 'kubectl etcd install' });
-}
-
-function silent(node: string, reachWithinMs: number) {
-  return { reason: 'agent-silent', what: `the agent does not answer within ${reachWithinMs / 1000} s`, node };
 }
 
 /** As NTP does it: what the agent took for its answer is no time on the way. */

@@ -4,7 +4,7 @@ import type { FoundAccess } from '../../connect/agent/access-directory.ts';
 import { reachByAccessFile } from '../../connect/agent/access-file.ts';
 import type { NodeView } from '../../connect/agent/reach.ts';
 import type { CommandContext } from '../../connect/context.ts';
-import { reportsFrom } from '../../inspect/inspect-agents.ts';
+import { reportsFrom } from '../../inspect/ask-agent.ts';
 import { formatValue, parseOutputFormat } from '../../report/output.ts';
 import { Progress } from '../../report/progress.ts';
 import { renderTable } from '../../report/table.ts';

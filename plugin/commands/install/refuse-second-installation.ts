@@ -3,7 +3,7 @@ import { refusal } from '../../../core/failure.ts';
 import { shell } from '../../../core/shell.ts';
 import { accessDirectory, accessFiles } from '../../connect/agent/access-directory.ts';
 import { reachDirectly } from '../../connect/agent/reach-directly.ts';
-import { reportsFrom } from '../../inspect/inspect-agents.ts';
+import { reportsFrom } from '../../inspect/ask-agent.ts';
 import { isAgent } from './wait-for-agents.ts';
 
 /**

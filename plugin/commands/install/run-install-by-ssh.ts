@@ -4,7 +4,7 @@ import type { FoundAccess } from '../../connect/agent/access-directory.ts';
 import { reachDirectly } from '../../connect/agent/reach-directly.ts';
 import type { CommandContext } from '../../connect/context.ts';
 import { Logins } from '../../connect/ssh/logins.ts';
-import { reportsFrom } from '../../inspect/inspect-agents.ts';
+import { reportsFrom } from '../../inspect/ask-agent.ts';
 import { Progress } from '../../report/progress.ts';
 import { lifeFlag } from '../access/life-flag.ts';
 import { bringAgents } from './bring-agents.ts';

@@ -5,7 +5,7 @@ import { programVersion } from '../../../core/version.ts';
 import type { NodeView, Reach } from '../../connect/agent/reach.ts';
 import type { Cluster } from '../../connect/kubeconfig/cluster.ts';
 import { reachOf } from '../../connect/reach-through-api.ts';
-import { reportsFrom } from '../../inspect/inspect-agents.ts';
+import { reportsFrom } from '../../inspect/ask-agent.ts';
 import type { Progress } from '../../report/progress.ts';
 import type { Courier } from './courier.ts';
 

@@ -2,7 +2,7 @@ import { setTimeout as sleep } from 'node:timers/promises';
 import { exitCode, Failure, type ExitCode } from '../../../core/failure.ts';
 import { programVersion } from '../../../core/version.ts';
 import type { CommandContext, CommandInput } from '../../connect/context.ts';
-import { observe } from '../../inspect/inspect-agents.ts';
+import { inspectStatus } from './inspect-status.ts';
 import { forEtcd } from '../../inspect/other-etcd.ts';
 import { parseOutputFormat, type OutputFormat } from '../../report/output.ts';
 import { Progress } from '../../report/progress.ts';
@@ -63,7 +63,7 @@ async function look(
   using progress = options.quiet ? undefined : new Progress(terminal, 'connecting to the cluster');
   const reach = await options.open();
   progress?.wait(`asking ${reach.nodes.length} ${reach.nodes.length === 1 ? 'node' : 'nodes'}`);
-  const { survey, view, differing, access, peers, backups, setBacks, reports } = await observe(reach, signal);
+  const { survey, view, differing, access, peers, backups, setBacks, reports } = await inspectStatus(reach, signal);
   const { document, exit } = assess({
     cluster: { name: reach.cluster.name, uid: reach.cluster.uid ?? null },
     nodes: reach.nodes.map((node) => ({ ...node, controlPlane: true })),

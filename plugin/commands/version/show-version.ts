@@ -3,7 +3,7 @@ import type { MemberAnswer } from '../../../core/protocol/messages.ts';
 import { programVersion } from '../../../core/version.ts';
 import { askable } from '../../connect/agent/reach.ts';
 import type { CommandInput } from '../../connect/context.ts';
-import { reportsFrom } from '../../inspect/inspect-agents.ts';
+import { reportsFrom } from '../../inspect/ask-agent.ts';
 import { lookAtCluster, ownMember, surveyOf } from '../../inspect/inspect-cluster.ts';
 import { joinMembersToNodes } from '../../inspect/join-nodes.ts';
 import { formatValue, parseOutputFormat } from '../../report/output.ts';

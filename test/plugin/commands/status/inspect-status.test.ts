@@ -1,13 +1,13 @@
 import { afterEach, describe, expect, jest, test } from '@jest/globals';
 import { duplexPair } from 'node:stream';
-import { agentServer } from '../../../agent/serve/server.ts';
-import { Failure, wrongUsage } from '../../../core/failure.ts';
-import { path } from '../../../core/protocol/paths.ts';
-import type { Reach } from '../../../plugin/connect/agent/reach.ts';
-import { observe } from '../../../plugin/inspect/inspect-agents.ts';
-import { lookAtCluster } from '../../../plugin/inspect/inspect-cluster.ts';
-import { nodeOfCluster } from '../../../plugin/inspect/node-of-cluster.ts';
-import { listed, member } from '../commands/doctor/observations.ts';
+import { agentServer } from '../../../../agent/serve/server.ts';
+import { Failure, wrongUsage } from '../../../../core/failure.ts';
+import { path } from '../../../../core/protocol/paths.ts';
+import type { Reach } from '../../../../plugin/connect/agent/reach.ts';
+import { inspectStatus } from '../../../../plugin/commands/status/inspect-status.ts';
+import { lookAtCluster } from '../../../../plugin/inspect/inspect-cluster.ts';
+import { nodeOfCluster } from '../../../../plugin/inspect/node-of-cluster.ts';
+import { listed, member } from '../doctor/observations.ts';
 
 const never = new AbortController().signal;
 
@@ -83,12 +83,12 @@ describe('asking any agent', () => {
   });
 
   test('an observation always comes about: failures are part of it', async () => {
-    const { survey, reports } = await observe(reachOf({ cp1: 0, cp2: 'none' }), never);
+    const { survey, reports } = await inspectStatus(reachOf({ cp1: 0, cp2: 'none' }), never);
     expect(survey).toMatchObject({ reason: 'link-lost' });
     expect([...reports]).toMatchObject([['cp1', { reason: 'link-lost', node: 'cp1' }]]);
   });
 
   test('Ctrl-C ends it', async () => {
-    await expect(observe(reachOf({ cp1: 'silent' }), AbortSignal.timeout(100))).rejects.toBeDefined();
+    await expect(inspectStatus(reachOf({ cp1: 'silent' }), AbortSignal.timeout(100))).rejects.toBeDefined();
   });
 });

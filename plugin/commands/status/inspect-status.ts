@@ -1,27 +1,19 @@
 import * as v from 'valibot';
-import { accessState, fanOutReply, type AccessState } from '../../core/access/messages.ts';
-import { accessPath, allPrefix, passedOn } from '../../core/access/paths.ts';
-import { backupState, type BackupState } from '../../core/backup/node-state.ts';
-import { backupPath, checkQuery, runsQuery } from '../../core/backup/paths.ts';
-import { differentRevisions, mayDiffer, type AppliedAlike } from '../../core/cluster-view/same-data.ts';
-import type { ClusterView } from '../../core/cluster-view/view.ts';
-import { Failure, asFailure } from '../../core/failure.ts';
-import type { AgentReport, MembersReply } from '../../core/protocol/messages.ts';
-import type { AgentSession } from '../connect/agent/agent-session.ts';
-import { askable, type NodeView, type Reach } from '../connect/agent/reach.ts';
-import { firstAnswer, inSession, waitAtMost } from './first-answer.ts';
-import {
-  accessFrom,
-  askOthersIfUnclear,
-  membersFrom,
-  reportFrom,
-  reportWithinMs,
-  noAnswerFrom,
-  surveyOf,
-  surveyWithinMs,
-} from './inspect-cluster.ts';
-import { joinMembersToNodes } from './join-nodes.ts';
-import { setBacksOf, type SetBacks } from './set-back.ts';
+import { accessState, fanOutReply, type AccessState } from '../../../core/access/messages.ts';
+import { accessPath, allPrefix, passedOn } from '../../../core/access/paths.ts';
+import { backupState, type BackupState } from '../../../core/backup/node-state.ts';
+import { backupPath, checkQuery, runsQuery } from '../../../core/backup/paths.ts';
+import { differentRevisions, mayDiffer, type AppliedAlike } from '../../../core/cluster-view/same-data.ts';
+import type { ClusterView } from '../../../core/cluster-view/view.ts';
+import { Failure, asFailure } from '../../../core/failure.ts';
+import type { AgentReport, MembersReply } from '../../../core/protocol/messages.ts';
+import type { AgentSession } from '../../connect/agent/agent-session.ts';
+import { askable, type NodeView, type Reach } from '../../connect/agent/reach.ts';
+import { accessFrom, membersFrom, reportsFrom, surveyWithinMs } from '../../inspect/ask-agent.ts';
+import { firstAnswer, inSession, waitAtMost } from '../../inspect/first-answer.ts';
+import { askOthersIfUnclear, surveyOf } from '../../inspect/inspect-cluster.ts';
+import { joinMembersToNodes } from '../../inspect/join-nodes.ts';
+import { setBacksOf, type SetBacks } from '../../inspect/set-back.ts';
 
 /** How the other agents stand is worth a moment, and no more than that: etcd is what is asked about. */
 const standingWithinMs = 1_000;
@@ -31,7 +23,7 @@ const runsForStatus = 50;
 /** Enough for a store nearby. For a slower one the agents answer with their last check. */
 const checkStoresWithinMs = 300;
 
-export interface Observation {
+export interface StatusInspection {
   /** The members as one of the cluster lists them, or why nobody could say; where nobody can tell which is the cluster, as one lists them. */
   readonly survey: MembersReply | Failure;
   /** Which of those that answer are the cluster; undefined where none answers. */
@@ -51,7 +43,7 @@ export interface Observation {
 }
 
 /** Looks at the whole cluster: one agent's survey, where that leaves it open those of all, and from nodes whose member does not answer what the agent there has to say. */
-export async function observe(reach: Reach, signal: AbortSignal): Promise<Observation> {
+export async function inspectStatus(reach: Reach, signal: AbortSignal): Promise<StatusInspection> {
   const looked = await firstAnswer(reach, signal, (session, stop) => surveyAndAccess(session, reach, stop)).catch(
     (thrown: unknown) => {
       signal.throwIfAborted();
@@ -138,24 +130,4 @@ function notAsked(node: string): Failure {
 function memberAnswersOn(node: string, survey: MembersReply, nodes: readonly NodeView[]): boolean {
   const nodeOf = joinMembersToNodes(survey, nodes, new Map());
   return survey.members.some((member) => member.status !== undefined && nodeOf.get(member.id) === node);
-}
-
-/** What the agents of `nodes` found there, each or why not; all at once. */
-export async function reportsFrom(
-  reach: Reach,
-  nodes: readonly NodeView[],
-  signal: AbortSignal,
-): Promise<Map<string, AgentReport | Failure>> {
-  const reports = await Promise.all(nodes.map((node) => reportOn(reach, node, signal)));
-  signal.throwIfAborted();
-  return new Map(nodes.flatMap((node, index) => (reports[index] === undefined ? [] : [[node.name, reports[index]]])));
-}
-
-async function reportOn(reach: Reach, node: NodeView, signal: AbortSignal): Promise<AgentReport | Failure> {
-  try {
-    const within = AbortSignal.any([signal, AbortSignal.timeout(reportWithinMs)]);
-    return await inSession(reach, node, within, reportFrom);
-  } catch (thrown) {
-    return asFailure(thrown, noAnswerFrom(node.name));
-  }
 }

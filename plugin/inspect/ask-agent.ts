@@ -1,0 +1,63 @@
+/** The single requests that inspections are made of, each with its time limit. */
+import { accessState, type AccessState } from '../../core/access/messages.ts';
+import { accessPath } from '../../core/access/paths.ts';
+import { asFailure, Failure } from '../../core/failure.ts';
+import { agentReport, membersReply, type AgentReport, type MembersReply } from '../../core/protocol/messages.ts';
+import { path } from '../../core/protocol/paths.ts';
+import { asksForUser, wantsUserDetails } from '../../core/protocol/wants-user.ts';
+import type { AgentSession } from '../connect/agent/agent-session.ts';
+import type { NodeView, Reach } from '../connect/agent/reach.ts';
+import { inSession } from './first-answer.ts';
+
+/** An agent takes at most 1.5 s to hear from a member that is silent, twice at worst. */
+export const surveyWithinMs = 4_500;
+
+const reportWithinMs = 3_000;
+
+/** @throws {Failure} also `etcd-wants-user` where etcd lists its members and refuses their status: they would look silent. */
+export async function membersFrom(session: AgentSession, signal: AbortSignal): Promise<MembersReply> {
+  const reply = await session.get(path.members, membersReply, { timeoutMs: surveyWithinMs, signal });
+  const { error = '' } = reply.members.find(({ id }) => id === reply.memberId) ?? {};
+  if (asksForUser(error) && reply.members.every(({ status }) => status === undefined))
+    throw new Failure(wantsUserDetails(error, session.node));
+  return reply;
+}
+
+/** Undefined from an older agent, which does not know the question. */
+export async function accessFrom(session: AgentSession, signal: AbortSignal): Promise<AccessState | undefined> {
+  return session.get(accessPath.state, accessState, { timeoutMs: surveyWithinMs, signal }).catch(() => undefined);
+}
+
+export async function reportFrom(session: AgentSession, signal: AbortSignal): Promise<AgentReport> {
+  return session.get(path.agent, agentReport, { timeoutMs: reportWithinMs, signal });
+}
+
+/** What the agents of `nodes` found there, each or why not; all at once. */
+export async function reportsFrom(
+  reach: Reach,
+  nodes: readonly NodeView[],
+  signal: AbortSignal,
+): Promise<Map<string, AgentReport | Failure>> {
+  const reports = await Promise.all(nodes.map((node) => askNode(reach, node, signal, reportFrom)));
+  signal.throwIfAborted();
+  return new Map(nodes.flatMap((node, index) => (reports[index] === undefined ? [] : [[node.name, reports[index]]])));
+}
+
+/** Asks one agent in a session of its own. Returns the failure if it does not answer in time. */
+export async function askNode<Answer>(
+  reach: Reach,
+  node: NodeView,
+  signal: AbortSignal,
+  ask: (session: AgentSession, signal: AbortSignal) => Promise<Answer>,
+): Promise<Answer | Failure> {
+  const within = AbortSignal.any([signal, AbortSignal.timeout(reportWithinMs)]);
+  return await inSession(reach, node, within, ask).catch((thrown: unknown) => noAnswer(thrown, node.name));
+}
+
+export function noAnswer(thrown: unknown, node: string, withinMs = reportWithinMs): Failure {
+  return asFailure(thrown, {
+    reason: 'agent-silent',
+    what: `the agent does not answer within ${withinMs / 1000} s`,
+    node,
+  });
+}
