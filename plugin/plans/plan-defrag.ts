@@ -1,4 +1,4 @@
-/** From what was observed to the plan of a defragmentation, or to the reason why there is none. Pure: the same facts give the same plan. */
+/** Plans a defragmentation from the observation, or explains why it is refused. Pure. */
 import { defined } from '../../core/defined.ts';
 import { refusal, wrongUsage, type Failure } from '../../core/failure.ts';
 import type { Plan } from '../../core/operation/plan.ts';
@@ -16,11 +16,11 @@ export interface DefragFacts {
   readonly now: Date;
   readonly by: string;
   readonly observation: Observation;
-  /** These nodes, whatever they have to give back; where none is named, all whose file is worth it. */
+  /** Nodes to defragment regardless of the gain. If empty, all nodes where it is worthwhile. */
   readonly named: readonly string[];
 }
 
-/** Less than this is not worth an interruption, however short. */
+/** A smaller gain isn't worth even a short interruption. */
 const worthwhileShare = 0.1;
 const worthwhileBytes = 16 * 1024 ** 2;
 
@@ -30,21 +30,24 @@ export interface DefragMember {
   readonly sizeBytes: number;
   readonly inUseBytes: number;
   readonly leads: boolean;
-  /** Of etcd. */
+  /** The etcd version. */
   readonly version: string;
 }
 
 export interface DefragPlan {
   readonly plan: Plan;
-  /** In the order in which it is their turn. */
+  /** In the order in which they are defragmented. */
   readonly members: readonly DefragMember[];
-  /** A database has reached its quota: what was overwritten is forgotten before, and the alarm taken back after. */
+  /** A database has reached its quota, so the plan compacts first and clears the alarm afterwards. */
   readonly alarmed: boolean;
-  /** For people, before they say yes. */
+  /** Shown before the confirmation prompt. */
   readonly warnings: readonly string[];
 }
 
-/** Defragments one member after the other, the leader last. Undefined if there is nothing to gain. @throws {Failure} exit code 2 or 5. */
+/**
+ * Defragments one member at a time, the leader last. Undefined if there is nothing to gain.
+ * @throws {Failure} exit code 2 or 5.
+ */
 export function planDefrag(facts: DefragFacts): DefragPlan | undefined {
   const { id, now, by, observation } = facts;
   const seen = factsOf(observation);
@@ -54,7 +57,7 @@ export function planDefrag(facts: DefragFacts): DefragPlan | undefined {
   const members = membersOf(facts, seen, alarmed);
   const [first] = members;
   if (first === undefined) return undefined;
-  // One of five may be down, and the others can spare another: nobody waits for it.
+  // Wait only for members that answer: with one of five down, the cluster can still spare another.
   const endpoints = seen.members
     .filter(({ learner, status }) => !learner && status !== undefined)
     .flatMap(({ name, clientUrls: [url] }) => (url === undefined ? [] : [{ name, url }]));
@@ -85,14 +88,14 @@ export function planDefrag(facts: DefragFacts): DefragPlan | undefined {
         ...phaseOf(
           `defragment-${at + 1}`,
           'rewrite the file without free space, once all others are healthy',
-          // A cluster at its quota answers reads all the same.
+          // `settle` works at the quota too, because reads still succeed.
           [
             { node, does: { kind: 'settle', endpoints } },
             { node, does: { kind: 'defragment', endpoints: [endpoint] } },
           ],
           touchesNode,
         ),
-        // Also when somebody resumes: another may have gone meanwhile.
+        // Also checked on resume, since another member may have gone down.
         assumes: servingAssumptions(
           node,
           seen.members.filter((each) => !each.learner && each.status !== undefined && each.node !== node),
@@ -106,7 +109,10 @@ export function planDefrag(facts: DefragFacts): DefragPlan | undefined {
   return { plan, members, alarmed, warnings: warningsOf(members, seen) };
 }
 
-/** While a member is at it, it does not vote: the others have to be a quorum without it. A cluster of one or two knows that it pauses. */
+/**
+ * A member doesn't vote while it defragments, so the others must form a quorum. Clusters of one or two are exempt,
+ * since they always pause.
+ */
 function assertMayPause({ quorum, voters, alive, needed, members }: Facts): void {
   if (quorum !== 'kept')
     throw refused(
@@ -136,7 +142,8 @@ function membersOf({ observation, named }: DefragFacts, seen: Facts, alarmed: bo
   if (silent !== undefined)
     throw refused('node-not-reached', `the member on ${silent} does not answer`, shell`kubectl etcd logs ${silent}`);
   const learners = learnersOf(seen);
-  // At the quota all of them: one that is left full raises the alarm again at the next write, and a learner does, too.
+  // At the quota, every member must be defragmented: any that stays full, even a learner, raises the alarm again at the
+  // next write.
   const inTheWay = learners.find((node) => named.includes(node.name) || (alarmed && isFull(node)));
   if (inTheWay !== undefined) throw refusedForLearner(inTheWay.name, alarmed && isFull(inTheWay));
   const members = seen.answering
@@ -157,7 +164,7 @@ function membersOf({ observation, named }: DefragFacts, seen: Facts, alarmed: bo
   return members;
 }
 
-/** etcd answers a learner's clients nothing but its status and reads of its own state, in all versions that have learners (etcd#21740). */
+/** In every etcd version, a learner serves only status requests and local reads (etcd#21740). */
 function learnersOf({ answering }: Facts): ExaminedNode[] {
   return answering.filter(({ examination: { member } }) => member?.status.learner === true);
 }

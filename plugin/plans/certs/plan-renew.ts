@@ -1,4 +1,4 @@
-/** From what was observed to the plan of a renewal, or to the reason why there is none. Pure: the same facts give the same plan. */
+/** Plans a certificate renewal from the observation, or explains why it is refused. Pure. */
 import { defined } from '../../../core/defined.ts';
 import type { Phase, Plan } from '../../../core/operation/plan.ts';
 import type { Step, StepOf } from '../../../core/operation/steps.ts';
@@ -11,12 +11,13 @@ import { isApiServer, isEtcd, phaseOf, withOwnAside, touchesNode } from '../../o
 import { settleFirst } from '../member/settle-first.ts';
 import { assertSpare, renewedNodes, type Renewed, type RenewFacts } from './renewed-nodes.ts';
 
-/** An API server that ends by itself lets go of its clients in good order; it has another to take its place. */
+/** Lets an API server close its client connections cleanly, while another one takes over. */
 const graceSeconds = 5;
 
 /**
- * Renews one node after the other while there is a quorum, the leader last; else all at once, as members with expired certificates refuse each other.
- * @throws {Failure} exit code 5: nothing was touched.
+ * With a quorum, renews one node at a time, the leader last. Without one, renews all at once, because members with
+ * expired certificates reject each other.
+ * @throws {Failure} exit code 5; nothing was touched.
  */
 export function planRenew(facts: RenewFacts): Plan {
   const { id, now, by, observation, only } = facts;
@@ -52,7 +53,10 @@ export function planRenew(facts: RenewFacts): Plan {
   };
 }
 
-/** Before the first voter is stopped; one that does not answer is missed by nobody. Asked from another node, as its own certificates may be what is wrong. */
+/**
+ * Checks the other members before the first voter is stopped, unless that voter is already down. Runs on another node,
+ * since the voter's own certificates may be broken.
+ */
 function stillSpare([first]: readonly Renewed[], { members, answering }: Facts): Phase[] {
   const own = members.find(({ node }) => node === first?.node.name);
   const through = answering.find(({ name }) => name !== own?.node) ?? answering[0];
@@ -64,7 +68,10 @@ function stillSpare([first]: readonly Renewed[], { members, answering }: Facts):
   );
 }
 
-/** Whenever a voter is stopped the others serve; one that does not answer is missed by nobody. Asked from another node, as its own certificates may be what is wrong. */
+/**
+ * Assumes that the other voters keep serving while this one is stopped, unless it is already down. Checked from another
+ * node, since its own certificates may be broken.
+ */
 function othersKeepServing(own: string, { members, answering }: Facts) {
   const stopped = members.find(({ node }) => node === own);
   if (stopped?.status === undefined || stopped.learner) return [];
@@ -78,7 +85,8 @@ function othersKeepServing(own: string, { members, answering }: Facts) {
 function oneByOne({ id }: RenewFacts, nodes: readonly Renewed[], seen: Facts): Phase[] {
   const phases = nodes.map((renewed, at) => {
     const { node } = renewed;
-    // Also after a pause of days, when somebody resumes; and on the way back, when the one before is stopped once more. One that is down cannot ask, and is missed by nobody.
+    // Check the earlier nodes first, which also covers a resume days later and a rollback. Skip this on a node that is
+    // down: it can't ask, and stopping it costs nothing.
     const asks = at > 0 && seen.answering.some(({ name }) => name === node.name);
     const before: Step[] = asks
       ? [{ kind: 'settle', endpoints: endpointsOf(nodes.slice(0, at), seen), whenUndone: true }]
@@ -102,7 +110,7 @@ function oneByOne({ id }: RenewFacts, nodes: readonly Renewed[], seen: Facts): P
 function allAtOnce({ id, observation }: RenewFacts, nodes: readonly Renewed[], seen: Facts): Phase[] {
   const each = (stepsOf: (renewed: Renewed) => readonly Step[]) =>
     nodes.flatMap((renewed) => stepsOf(renewed).map((does) => ({ node: renewed.node.name, does })));
-  // Too few of them: etcd will not serve, and whoever waits for that waits in vain.
+  // With too few nodes etcd won't serve, so don't wait for it.
   const serves = nodes.length >= (seen.main === undefined ? Math.floor(observation.nodes.length / 2) + 1 : seen.needed);
   const endpoints = endpointsOf(nodes, seen);
   return [
@@ -154,7 +162,7 @@ function start(id: string, { survey }: Renewed, which: (workload: Workload) => b
   return [{ kind: 'start', workloads, ...(wait !== undefined && apiServer !== undefined ? { apiServer } : {}) }];
 }
 
-/** Members that serve now, and those that have been renewed by then. */
+/** The members that serve now, plus those already renewed at this point of the plan. */
 function endpointsOf(done: readonly Renewed[], { members }: Facts): StepOf<'settle'>['endpoints'] {
   const listed = members
     .filter(
@@ -162,7 +170,7 @@ function endpointsOf(done: readonly Renewed[], { members }: Facts): StepOf<'sett
     )
     .flatMap(({ name, clientUrls: [url] }) => (url === undefined ? [] : [{ name, url }]));
   if (listed.length > 0) return listed;
-  // Nobody gave a list: what the manifests say.
+  // No member list is available, so use the manifests.
   return done.flatMap(({ survey: { etcd } }) =>
     etcd === undefined ? [] : [{ name: etcd.name, url: etcd.advertisedClientUrls[0] ?? etcd.clientUrl }],
   );

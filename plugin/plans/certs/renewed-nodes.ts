@@ -1,4 +1,4 @@
-/** Which nodes a renewal goes to, in which order, and why it may not. */
+/** Chooses the nodes to renew and their order, or refuses. */
 import { exitCode, Failure, refusal, wrongUsage } from '../../../core/failure.ts';
 import type { NodeSurvey } from '../../../core/operation/messages.ts';
 import { failureFrom } from '../../../core/protocol/failure-record.ts';
@@ -13,7 +13,7 @@ export interface RenewFacts extends SurveyedNodes {
   readonly now: Date;
   readonly by: string;
   readonly observation: Observation;
-  /** The one node that was named; all where undefined. */
+  /** The node named on the command line; undefined means all. */
   readonly only: string | undefined;
 }
 
@@ -22,7 +22,7 @@ export interface Renewed extends RenewedPairs {
   readonly survey: NodeSurvey;
 }
 
-/** In the order in which they are renewed. @throws {Failure} */
+/** Returns the nodes in renewal order. @throws {Failure} */
 export function renewedNodes(facts: RenewFacts, seen: Facts): Renewed[] {
   const { observation, surveys, only } = facts;
   const wanted = observation.nodes.filter(({ name }) => only === undefined || name === only);
@@ -36,7 +36,7 @@ export function renewedNodes(facts: RenewFacts, seen: Facts): Renewed[] {
     const node = examined(observation).find((each) => each.name === name);
     const survey = surveys.find((each) => each.node === name);
     if (node === undefined || survey === undefined) {
-      // Without a quorum those that are there are mended, and the others when they come back.
+      // Without a quorum, renew the reachable nodes now and the others when they come back.
       if (only === undefined && seen.quorum !== 'kept') return [];
       throw notReached(name, facts);
     }
@@ -46,7 +46,9 @@ export function renewedNodes(facts: RenewFacts, seen: Facts): Renewed[] {
   return found.sort((one, other) => rank(one, seen) - rank(other, seen));
 }
 
-/** Members that are down first, as they can only gain; the leader last, as each loss of it is an election. */
+/**
+ * Members that are down go first, since they have nothing to lose. The leader goes last, to avoid repeated elections.
+ */
 function rank({ node }: Renewed, { members }: Facts): number {
   const member = members.find((each) => each.node === node.name);
   if (member?.status === undefined) return 0;
@@ -70,19 +72,19 @@ function renewedNode(node: ExaminedNode, survey: NodeSurvey): Renewed {
       node: name,
       why: noEtcd?.why,
     });
-  // Those that certificates are in the way of are what this is for.
+  // Ignore certificate obstacles, which are what this command fixes.
   const obstacle = survey.obstacles.find(({ reason }) => !reason.startsWith('certificate-'));
   if (obstacle !== undefined) throw failureFrom({ ...obstacle, exit: exitCode.refused }, name);
   return { node, survey, ...renewedPairs(node, etcd) };
 }
 
-/** A node's etcd may be stopped where the others are a quorum without it. With one or two members they never are, and that is known. */
+/** Refuses if stopping a member would lose quorum. Clusters of one or two are exempt, since they always lose it. */
 export function assertSpare(nodes: readonly Renewed[], { voters, needed, members }: Facts): void {
   if (voters < 3) return;
   let alive = members.filter(({ learner, status }) => !learner && status !== undefined).length;
   for (const { node } of nodes) {
     const member = members.find((each) => each.node === node.name);
-    // One that is down is waited for before the next is stopped.
+    // A member that is down counts as alive once renewed, because the plan waits for it before stopping the next.
     if (member === undefined || member.learner) continue;
     if (member.status === undefined) alive += 1;
     else if (alive - 1 < needed)

@@ -1,4 +1,4 @@
-/** Which certificates of a node are renewed, and what signs them. */
+/** Chooses which of a node's certificates to renew, and the CA that signs each. */
 import { refusal } from '../../../core/failure.ts';
 import type { CertificateReport } from '../../../core/protocol/inspection.ts';
 import type { FoundEtcd } from '../../../core/protocol/messages.ts';
@@ -38,7 +38,7 @@ export function renewedPairs(node: ExaminedNode, etcd: FoundEtcd): RenewedPairs 
         node: node.name,
         next: 'give each its own key, or renew them the way they were made',
       });
-    // One pair may serve several purposes: it is renewed once.
+    // A pair that serves several roles is renewed only once.
     if (known === undefined) renewed.push(report);
   }
   return { pairs: renewed.map((report) => pairOf(report, node, etcd)), exchanged: renewed.map(exchangedPair) };

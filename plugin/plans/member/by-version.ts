@@ -1,14 +1,20 @@
-/** What the etcd versions of the members mean for one that joins or leaves. Pure. */
+/** How the members' etcd versions affect joining and leaving. Pure. */
 import { etcdIs } from '../../../core/etcd-versions.ts';
 import { canAddWhileDown } from '../../../core/operation/quorum.ts';
 import type { PlacedMember } from './membership.ts';
 
-/** Whether one joins without a vote at first: where all know of learners, and start again after one was promoted. */
+/**
+ * Whether to join as a learner first: all members must support learners, and none may have the bug that breaks restarts
+ * after a promotion.
+ */
 export function joinsAsLearner(versions: readonly string[]): boolean {
   return versions.every((version) => etcdIs(version, 'learners') && !etcdIs(version, 'failsAfterPromotion'));
 }
 
-/** Whether etcd adds another member beside these. @param through the name of the member that is asked. */
+/**
+ * Whether etcd would accept a new member, given these existing ones.
+ * @param through the name of the member that gets the request.
+ */
 export function canAddBeside(others: readonly PlacedMember[], through: string): boolean {
   const voters = others.filter(({ learner }) => !learner);
   return canAddWhileDown({
@@ -18,7 +24,7 @@ export function canAddBeside(others: readonly PlacedMember[], through: string): 
   });
 }
 
-/** When a member leaves that had joined as a learner: what remains may not start again. */
+/** Warns about versions that may fail to restart after a promoted learner has left. */
 export function restartWarnings(staying: readonly PlacedMember[]): string[] {
   const affected = staying.filter(({ status }) => etcdIs(status?.version ?? '', 'failsAfterPromotion'));
   if (affected.length === 0) return [];

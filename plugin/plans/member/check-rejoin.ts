@@ -1,4 +1,4 @@
-/** Whether a node may be brought back: everything that would go wrong, found out while nothing has been touched. Pure. */
+/** Checks whether a node can join or rejoin, finding every obstacle before anything is touched. Pure. */
 import { exitCode, refusal, type Failure } from '../../../core/failure.ts';
 import type { NodeSurvey } from '../../../core/operation/messages.ts';
 import { quorumOf, staysQuorate } from '../../../core/operation/quorum.ts';
@@ -19,15 +19,18 @@ export interface RejoinCheck {
   readonly warnings: readonly string[];
 }
 
-/** Whose member leaves for the one that is to run on the node. */
+/** Describes which member the new one replaces. */
 export interface Joins {
-  /** `own` where it has one itself; `none` where it is to have none; else that of the node of that name. */
+  /**
+   * `own`: the node's own member. `none`: no member, and the node must not have one. Otherwise, the named node's
+   * member.
+   */
   readonly replaces: 'own' | 'none' | { readonly node: string; readonly whenAdded: boolean };
-  /** What the node lacks, and what an earlier operation has put aside there. */
+  /** What the node lacks, and what an earlier operation set aside there. */
   readonly site?: Pick<Site, 'furnishing' | 'parked'>;
 }
 
-/** @throws {Failure} exit code 5: the one reason, or all of them. */
+/** @throws {Failure} exit code 5, with every reason. */
 export function checkRejoin(
   target: string,
   look: MembersLook,
@@ -40,7 +43,7 @@ export function checkRejoin(
   const leavingNode = typeof replaces === 'string' ? target : replaces.node;
   const membership = readMembership(look, leavingNode);
   const { members, through } = membership;
-  // One that leaves when the new one is there stays for now.
+  // A member that leaves only after the new one has joined still counts for now.
   const leavesLater = typeof replaces !== 'string' && replaces.whenAdded;
   const stale = leavesLater ? [] : membersOf(members, leavingNode);
   const others = members.filter((member) => !stale.includes(member));
@@ -89,7 +92,10 @@ export function checkRejoin(
   };
 }
 
-/** Refuses to join a node to a smaller cluster. A wiped node may run an empty one that looks healthy, and joining it would put real data aside. */
+/**
+ * Refuses to join a node to a smaller cluster. A wiped node may run an empty cluster that looks healthy, and joining
+ * that would set real data aside.
+ */
 function largerCluster({ surveys, dropped = [] }: MembersLook, membership: Membership): Failure[] {
   const { members, through } = membership;
   const mayGo = new Set([...ancestorsOf(membership.clusterId, surveys), ...dropped]);
@@ -111,16 +117,16 @@ function largerCluster({ surveys, dropped = [] }: MembersLook, membership: Membe
   });
 }
 
-/** The cluster itself, and those in whose place operations have put it. */
+/** The IDs of this cluster and of all clusters that it replaced through earlier operations. */
 export function ancestorsOf(clusterId: string, surveys: readonly NodeSurvey[]): ReadonlySet<string> {
   const links = surveys.flatMap(({ succeeded = [] }) => succeeded);
   const found = new Set([clusterId]);
-  // Grows while it is gone through.
+  // The set grows during iteration.
   for (const id of found) for (const { from, to } of links) if (to === id) found.add(from);
   return found;
 }
 
-/** An empty directory and a manifest with itself alone: what its API server has served since is not of this cluster. */
+/** Warns if the node has started its own cluster, because whatever was written there is set aside. */
 function ownCluster(target: string, { views }: MembersLook, { clusterId }: Membership): string[] {
   const own = views.get(target)?.etcdClusterId;
   if (own === undefined || own === clusterId) return [];
@@ -139,7 +145,7 @@ function memberExists(target: string, members: readonly PlacedMember[]): Failure
   );
 }
 
-/** etcd tells members apart by their names in --initial-cluster. */
+/** --initial-cluster identifies members by name, so names must be unique. */
 function nameTaken(rejoining: RejoiningNode, others: readonly PlacedMember[]): Failure[] {
   const { name: node, etcd } = rejoining;
   return others
@@ -155,7 +161,10 @@ function nameTaken(rejoining: RejoiningNode, others: readonly PlacedMember[]): F
     );
 }
 
-/** Two members cannot be reached at one address. @param isDrafted what will run etcd is yet to be written, and says what the command's flags say. */
+/**
+ * Two members can't share a peer URL.
+ * @param isDrafted the node's configuration will be generated, so the command's flags can change the URL.
+ */
 function urlTaken(rejoining: RejoiningNode, others: readonly PlacedMember[], isDrafted: boolean): Failure[] {
   const { name: node, etcd } = rejoining;
   return others
@@ -172,7 +181,7 @@ function urlTaken(rejoining: RejoiningNode, others: readonly PlacedMember[], isD
     );
 }
 
-/** Four may lose no more than three may. */
+/** Warns about an even number of voters: four tolerate no more failures than three. */
 function evenNumber(voters: readonly PlacedMember[], stale: readonly PlacedMember[], leavesLater: boolean): string[] {
   const after = voters.filter(({ id }) => !stale.some((gone) => gone.id === id)).length + (leavesLater ? 0 : 1);
   if (after % 2 === 1 || after === voters.length) return [];
@@ -198,7 +207,7 @@ function quorumReasons(target: string, members: readonly PlacedMember[], stale: 
     });
 }
 
-/** etcd has one learner at a time, and older ones add nobody while a voter is not connected. */
+/** etcd allows one learner at a time, and older versions refuse to add a member while a voter is disconnected. */
 function othersReason(member: PlacedMember, isBothDown: boolean): Failure[] {
   if (member.learner)
     return [
@@ -217,7 +226,7 @@ function othersReason(member: PlacedMember, isBothDown: boolean): Failure[] {
       node: member.node,
       what: `member ${nameOf(member)} is unhealthy too, and etcd refuses to add another now`,
       why: member.error ?? 'it does not confirm reads',
-      // Each would be refused because of the other.
+      // If both are down, each would block the other's rejoin.
       next: isBothDown
         ? `nothing was touched; remove that one first: kubectl etcd member remove ${member.id}; when this one is back: kubectl etcd member add ${member.node ?? 'NODE'}`
         : `nothing was touched; bring that one back first; if it is gone for good: kubectl etcd member remove ${member.id}`,
@@ -225,7 +234,7 @@ function othersReason(member: PlacedMember, isBothDown: boolean): Failure[] {
   ];
 }
 
-/** Flags in the unit's command line are nobody's to rewrite. */
+/** We can't rewrite flags on a systemd unit's command line. */
 export function hasFixedFlags({ workloads }: Pick<RejoiningNode, 'workloads'>): boolean {
   return workloads.some((each) => isEtcd(each) && each.by === 'systemd' && each.configuration === undefined);
 }
@@ -239,7 +248,11 @@ export function notEditable(node: string): Failure {
   });
 }
 
-/** When etcd starts a new log, it replaces its WAL directory. That fails for a mount point, after emptying it (etcd#20218). @param instead what else to do. */
+/**
+ * When etcd starts a new log, it replaces its WAL directory. For a mount point that fails, after emptying it
+ * (etcd#20218).
+ * @param instead an alternative to suggest.
+ */
 export function walDirMounted({ node, etcd, places }: NodeSurvey, instead = ''): Failure[] {
   if (places?.walIsMounted !== true) return [];
   return [

@@ -1,4 +1,4 @@
-/** Whether a member may leave the cluster for good: found out while nothing has been touched. Pure. */
+/** Checks whether a member can be removed for good, before anything is touched. Pure. */
 import { refusal, wrongUsage, type Failure } from '../../../core/failure.ts';
 import type { NodeSurvey } from '../../../core/operation/messages.ts';
 import { quorumOf, staysQuorate } from '../../../core/operation/quorum.ts';
@@ -11,20 +11,20 @@ import { wouldLoseQuorum } from './would-lose-quorum.ts';
 export interface RemoveCheck {
   readonly members: readonly PlacedMember[];
   readonly membership: Membership;
-  /** The node that it runs on, where that one answers: it is stopped there. Never one where a member runs that stays. */
+  /** The node to stop, if it answers. Never a node that also runs a remaining member. */
   readonly survey: NodeSurvey | undefined;
   readonly removeFirst: boolean;
   readonly warnings: readonly string[];
 }
 
-/** @param target a node's name, or a member's id as `member list` has it. @throws {Failure} exit code 2 or 5. */
+/** @param target a node's name, or a member ID from `member list`. @throws {Failure} exit code 2 or 5. */
 export function checkRemove(target: string, look: MembersLook): RemoveCheck {
   const isNode = look.nodes.some(({ name }) => name === target);
   const chosen = ({ members }: Membership) =>
     isNode ? membersOf(members, target) : members.filter(({ id }) => id === target);
   const first = readMembership(look, isNode ? target : undefined);
   const node = nodeOf(chosen(first), first, look);
-  // One that is to leave has no say in who is there.
+  // Don't take the member list from the member that is leaving.
   const membership = node === undefined || isNode ? first : readMembership(look, node);
   const { members } = membership;
   const leaving = chosen(membership);

@@ -1,4 +1,6 @@
-/** What a node has for a member that is to run there: asked of its agent, and of one whose member is well. Changes nothing. */
+/**
+ * Inspects the node that is to get a member, by asking its agent and the agent of a healthy member. Changes nothing.
+ */
 import { defined } from '../../../core/defined.ts';
 import { exitCode, refusal, type Failure } from '../../../core/failure.ts';
 import { memberPath } from '../../../core/operation/member-requests.ts';
@@ -20,24 +22,24 @@ import { configurationFile, notSetUp } from './rejoining-node.ts';
 
 export interface SiteOptions {
   readonly node: string;
-  /** The node whose member leaves for this one; undefined where it is its own. */
+  /** The node whose member is replaced; undefined if it is this node's own. */
   readonly replaces?: string | undefined;
-  /** Where it is to be reached, where a person says so. */
+  /** The new member's URLs, if the user gave any. */
   readonly peerUrls?: readonly string[] | undefined;
   readonly clientUrls?: readonly string[] | undefined;
-  /** Members that will not be there when it joins. */
+  /** Members that will have left by the time the new one joins. */
   readonly leaving: readonly string[];
   readonly signal: AbortSignal;
 }
 
 export interface Site {
-  /** The look with the node as its member would find it. */
+  /** The inspection, updated with the node as it will be once set up. */
   readonly look: MembersLook;
   readonly parked: MemberSite['parked'];
   readonly furnishing: NodeSetup;
 }
 
-/** @throws {Failure} why nothing can be said of it; what furnish throws. */
+/** @throws {Failure} if the node can't be inspected; the errors of `planSetup`. */
 export async function lookAtSite(reach: Reach, look: MembersLook, options: SiteOptions): Promise<Site> {
   const { node, signal } = options;
   const unreached = look.unreached.get(node);
@@ -52,7 +54,7 @@ export async function lookAtSite(reach: Reach, look: MembersLook, options: SiteO
     { target: memberPath.template, schema: memberTemplate, send: { method: 'POST', json } },
     signal,
   );
-  // Where nothing is set up the node is looked at once more, as if what will be brought there were in its place.
+  // If the node has no etcd configuration, inspect it again as if the draft were in place.
   const draft = found.survey.etcd === undefined ? draftFor(found.survey, template, through.node) : undefined;
   const { survey, certificates, parked } = draft === undefined ? found : await askSite(reach, node, { draft }, signal);
   if (survey.etcd === undefined) throw notSetUp(survey);
@@ -70,7 +72,10 @@ export async function lookAtSite(reach: Reach, look: MembersLook, options: SiteO
   };
 }
 
-/** Existing configurations keep their addresses. @throws {Failure} `address-in-manifest` if the command's flags have others. */
+/**
+ * An existing configuration keeps its addresses.
+ * @throws {Failure} `address-in-manifest` if the flags give different ones.
+ */
 export function assertAddressesApply(
   { node, peerUrls = [], clientUrls = [] }: Pick<SiteOptions, 'node' | 'peerUrls' | 'clientUrls'>,
   { survey: { etcd, workloads, fencedBy }, parked }: Pick<MemberSite, 'survey' | 'parked'>,
@@ -92,14 +97,14 @@ export function assertAddressesApply(
   });
 }
 
-/** Who it is to be, and beside whom. */
+/** Describes the new member and its peers, for the template request. */
 function newMember(
   reach: Reach,
   look: MembersLook,
   found: MemberSite,
   { node, replaces, leaving, peerUrls, clientUrls }: SiteOptions,
 ): TemplateRequest {
-  // One that was stopped and is not there any more may be named by its members alone.
+  // If the node's configuration is gone, only the member list still has its name and URLs.
   const own = membersOf(readMembership(look, node).members, node);
   const [listed] = own;
   const { members } = readMembership(look, replaces ?? node);
@@ -113,10 +118,10 @@ function newMember(
   };
 }
 
-/** What a manifest from another node cures. */
+/** Problems that a manifest derived from another node's would fix. */
 const curedByManifest = new Set(['etcd-not-found', 'etcd-external']);
 
-/** @throws {Failure} where nothing that could be brought would help, or the other node has nothing to go by. */
+/** @throws {Failure} if a new configuration wouldn't help, or the other node has none to derive it from. */
 function draftFor(survey: NodeSurvey, { draft, noDraft }: MemberTemplate, from: string): ConfigurationDraft {
   if (!curedByManifest.has(survey.noEtcd?.reason ?? '')) throw notSetUp(survey);
   if (draft !== undefined) return draft;
@@ -138,7 +143,7 @@ function urlsFor(name: 'peerUrls' | 'clientUrls', urls: readonly string[] | unde
   return urls === undefined || urls.length === 0 ? {} : { [name]: [...urls] };
 }
 
-/** Where its API server says that it is reached, else as the cluster knows it. */
+/** The address that the node's API server advertises, or else the node's first known address. */
 function addressOf(reach: Reach, node: string, { survey: { apiServer } }: MemberSite): { readonly address?: string } {
   const advertised = apiServer === undefined || isLoopback(apiServer.url) ? undefined : hostOf(apiServer.url);
   const address = advertised ?? nodeNamed(reach, node).addresses[0];

@@ -1,4 +1,7 @@
-/** The members, as those that are well see them, with the node of each. Pure, but for the look itself. */
+/**
+ * Reads the member list from the healthy members, and maps each member to its node. Pure, except for the requests to
+ * the agents.
+ */
 import { defined } from '../../../core/defined.ts';
 import { Failure, refusal } from '../../../core/failure.ts';
 import type { NodeSurvey } from '../../../core/operation/messages.ts';
@@ -12,30 +15,33 @@ import { refusedByEtcd } from '../../operation/refusals.ts';
 import type { ThroughNode } from './plan-rejoin.ts';
 
 export interface PlacedMember extends MemberAnswer {
-  /** Absent where no node of the installation fits it. */
+  /** Absent if no node of the installation matches the member. */
   readonly node?: string;
-  /** A voter that confirms reads, a learner that answers. */
+  /** True for a voter that confirms reads, or a learner that answers. */
   readonly isWell: boolean;
 }
 
 export interface Membership {
   readonly clusterId: string;
   readonly members: readonly PlacedMember[];
-  /** '0' where there is none just now. */
+  /** '0' if there is currently no leader. */
   readonly leader: string;
-  /** The node whose member gave this view: changes go through it. */
+  /** The node that supplied this member list. Membership changes go through it. */
   readonly through: ThroughNode;
 }
 
 export interface MembersLook extends SurveyedNodes {
   readonly nodes: readonly NodeAddresses[];
-  /** What the members that answer say, by the node whose agent was asked. */
+  /** Each answering member's member list, by node. */
   readonly views: ReadonlyMap<string, MembersReply>;
-  /** Clusters of etcd's whose members may join another one, though they are more: somebody has said so. */
+  /** IDs of larger clusters whose members may join another cluster anyway (`--drop-cluster`). */
   readonly dropped?: readonly string[];
 }
 
-/** Asks every member for its list: they may differ. @param wiped nodes to ignore, because they lost their data and started clusters of their own. */
+/**
+ * Asks every member for its member list, since they may differ.
+ * @param wiped nodes to ignore, because they lost their data and started their own clusters.
+ */
 export async function lookAtMembers(
   reach: Reach,
   signal: AbortSignal,
@@ -56,7 +62,10 @@ export async function viewsOf(reach: Reach, signal: AbortSignal): Promise<Map<st
   return views;
 }
 
-/** The members, as a quorum outside the node `without` lists them. @throws {Failure} `no-quorum`, `only-member`, `two-clusters`; exit code 5. */
+/**
+ * The member list according to a member that has quorum and is not on the node `without`.
+ * @throws {Failure} `no-quorum`, `only-member`, `two-clusters`; exit code 5.
+ */
 export function readMembership(look: MembersLook, without?: string): Membership {
   const candidates = [...look.views]
     .filter(([node, view]) => node !== without && ownOf(view)?.status?.readMs !== undefined)
@@ -87,7 +96,7 @@ export function readMembership(look: MembersLook, without?: string): Membership 
   };
 }
 
-/** The members that are listed for a node: by its peer URLs, as nothing else may have them, or by whatever else leads there. */
+/** The members mapped to a node, by their peer URLs (which are unique) or else by name or address. */
 export function membersOf(members: readonly PlacedMember[], node: string): PlacedMember[] {
   return members.filter((member) => member.node === node);
 }
@@ -120,7 +129,10 @@ function leads(view: MembersReply): boolean {
   return ownOf(view)?.status?.leader === view.memberId;
 }
 
-/** Whether the node has the only member of a healthy cluster. Not if other nodes have data, or do not answer: then it may have been wiped. */
+/**
+ * Refuses if the node has the only member of a healthy cluster. Doesn't apply if other nodes have data or are silent,
+ * since this node may then have been wiped.
+ */
 function onlyMember({ views, surveys, unreached }: MembersLook, node: string | undefined): Failure | undefined {
   const view = node === undefined ? undefined : views.get(node);
   if (node === undefined || view?.members.length !== 1 || ownOf(view)?.status?.readMs === undefined) return undefined;
@@ -134,7 +146,7 @@ function onlyMember({ views, surveys, unreached }: MembersLook, node: string | u
   });
 }
 
-/** How a member that is alone is replaced, or moved. */
+/** Advice on replacing or moving a cluster's only member. */
 export function onlyNext(target: string): string {
   return `nothing was touched; add another first: kubectl etcd member add NEW, then: kubectl etcd member remove ${target}`;
 }
@@ -172,7 +184,10 @@ function twoClusters(one: NodeAndView, other: NodeAndView, without: string | und
   });
 }
 
-/** A member alone, of which the others think that it is theirs: wiped, most likely, but only a person knows. */
+/**
+ * A hint for when one of the two clusters has a single member. That node was probably wiped, but only the user can
+ * confirm it.
+ */
 function startedOverHint(one: NodeAndView, other: NodeAndView, without: string | undefined): string | undefined {
   const [alone, ...more] = [one, other].filter(([, { members }]) => members.length === 1);
   if (alone === undefined || more.length > 0) return undefined;

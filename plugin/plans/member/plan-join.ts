@@ -1,4 +1,4 @@
-/** The plan by which a member comes onto a node: pure, from what may be done. */
+/** Plans how a member joins on a node, from the checked facts. Pure. */
 import type { NodeSurvey } from '../../../core/operation/messages.ts';
 import type { Phase, Plan } from '../../../core/operation/plan.ts';
 import {
@@ -17,7 +17,7 @@ import { listedMember, updateInitialCluster, type InitialClusterUpdate } from '.
 
 export interface Join {
   readonly kind: 'rejoin' | 'member-add' | 'replace';
-  /** Another node's, whose place it takes. */
+  /** The member on another node that is being replaced, if any. */
   readonly leaving: Leaving | undefined;
 }
 
@@ -25,16 +25,16 @@ export interface JoinFacts extends Pick<Plan, 'id' | 'by' | 'cluster'> {
   readonly may: RejoinCheck;
   readonly look: MembersLook;
   readonly now: Date;
-  /** What was written on the node without the others, as sentences. */
+  /** Sentences describing writes that only this node has. */
   readonly apart: readonly string[];
 }
 
-/** Every node that answers takes part, so that none takes up another operation meanwhile. */
+/** Every answering node takes part, so that none can start another operation meanwhile. */
 export function planJoin({ kind, leaving }: Join, { may, look, now, apart, id, by, cluster }: JoinFacts): Plan {
   const target = may.facts.node.name;
   const { told, truth } = updateOthers({ may, look, id, leaving });
   const facts = { ...may.facts, id, by, etcdServers: told.etcdServers };
-  // Those who the members are have not changed by it.
+  // A rejoin doesn't change the set of members, so the other nodes need no update.
   const others = kind === 'rejoin' ? [] : [told, truth];
   return {
     format: 1,
@@ -83,7 +83,10 @@ function withAssumptions(
   return addAssumptions(phases, ({ touches }, index) => (touches !== true ? [] : index < add ? before : after));
 }
 
-/** Where the node's own member is stopped, and votes. One that leaves before that is let go by those that stay, or not at all. */
+/**
+ * Waits for a stable quorum before stopping the node's own voter. Not needed if the member is removed first, since that
+ * itself requires a quorum.
+ */
 function quorumPhases({
   facts: { stale, removeFirst = false, through },
   membership: { members },
@@ -106,7 +109,7 @@ function titleOf({ kind, leaving }: Join, target: string): string {
     : `replace the member on ${leaving.node} with one on ${target}`;
 }
 
-/** By which the API servers, and what starts etcd on the other nodes, say who the members are. */
+/** Plans the updates to the API servers' --etcd-servers and the other nodes' --initial-cluster. */
 function updateOthers({
   may: { facts, membership },
   look,
@@ -125,7 +128,7 @@ function updateOthers({
   return {
     told: updateEtcdServers(
       { before: members, after: [...staying, joined] },
-      // One that leaves is stopped with its API server.
+      // Skip the leaving node, whose API server is stopped along with its member.
       {
         id,
         started: target,

@@ -1,4 +1,6 @@
-/** The phases that bring a node's member back, new and with the data of the others. Pure; also a part of larger plans. */
+/**
+ * The phases that bring a node back as a new member, with data copied from the others. Pure; also used by larger plans.
+ */
 import { posix } from 'node:path';
 import { defined } from '../../../core/defined.ts';
 import { initialClusterOf, type MemberIdentity } from '../../../core/operation/identity.ts';
@@ -17,10 +19,10 @@ import {
 import type { NodeSetup } from './plan-setup.ts';
 import { findSetAside, workloadsOf, type RejoiningNode } from './rejoining-node.ts';
 
-/** The node through which the membership is changed: its own member is well, and part of a quorum. */
+/** The node through which membership changes are made. Its member is healthy and part of a quorum. */
 export interface ThroughNode {
   readonly node: string;
-  /** Its member's name, and where it serves the other nodes. */
+  /** The member's name, and its client URL for other nodes. */
   readonly name: string;
   readonly url: string;
   readonly dbSizeBytes: number;
@@ -31,28 +33,37 @@ export interface RejoinFacts {
   readonly by: string;
   readonly node: RejoiningNode;
   readonly through: ThroughNode;
-  /** Members that are listed for this node: they leave. */
+  /** The node's old members, which are removed. */
   readonly stale: readonly MemberIdentity[];
-  /** The members that stay: with the new one the initial cluster that etcd holds against what the others list. */
+  /**
+   * The remaining members. Together with the new one they form --initial-cluster, which etcd checks against the member
+   * list.
+   */
   readonly others: readonly Pick<MemberIdentity, 'name' | 'peerUrls'>[];
-  /** All members once the operation is done, where more join after this one: what starts etcd is to name them all. Absent: `others` and the new one. */
+  /**
+   * The final members, if more join after this one, so that the configuration can list them all. Default: `others` plus
+   * the new member.
+   */
   readonly atTheEnd?: readonly Pick<MemberIdentity, 'name' | 'peerUrls'>[];
-  /** Without a vote at first: where all members know of learners (3.4 and later). */
+  /** Join without a vote first. Requires that all members support learners (3.4 and later). */
   readonly asLearner: boolean;
-  /** The old member leaves while it still runs: without its vote the others could not decide that. */
+  /** Remove the old member while it is still running, because the others need its vote for that. */
   readonly removeFirst?: boolean;
-  /** Added to the names of the phases, where a plan brings back several nodes: `-cp2`. */
+  /** Suffix for phase names, such as `-cp2`, when a plan rejoins several nodes. */
   readonly suffix?: string;
-  /** What the node lacks, and is brought there before anything is stopped. */
+  /** What the node lacks. It is supplied before anything is stopped. */
   readonly furnishing?: NodeSetup;
-  /** What its API server is told of when it is started; absent where that stays as it is. */
+  /** The new --etcd-servers for the node's API server; absent if unchanged. */
   readonly etcdServers?: EtcdServers | undefined;
 }
 
-/** At 2 MB/s, a slow network, this takes 250 s, after which kubeadm's startup probe ends etcd. */
+/** On a slow network (2 MB/s) this much takes 250 s, after which kubeadm's startup probe kills etcd. */
 const longCopyBytes = 512 * 1024 * 1024;
 
-/** The phases from stopping the old member to starting the control plane. Whatever can fail on the node comes before the old member leaves. */
+/**
+ * The phases from stopping the old member to starting the control plane. Steps that can fail on the node come before
+ * the old member is removed.
+ */
 export function rejoinPhases(facts: RejoinFacts): Phase[] {
   const { node, stale, suffix = '', removeFirst = false } = facts;
   const { name } = node;
@@ -95,7 +106,7 @@ export function rejoinPhases(facts: RejoinFacts): Phase[] {
   return phases.filter(({ steps }) => steps.length > 0);
 }
 
-/** While all still runs: what will be moved and edited can be, and what the node lacks comes there. */
+/** Runs before anything is stopped: checks that files can be moved and edited, and supplies what the node lacks. */
 export function preparePhases(facts: RejoinFacts): Phase[] {
   const { node, furnishing } = facts;
   const on = (...steps: readonly Step[]) => steps.map((does) => ({ node: node.name, does }));
@@ -115,14 +126,14 @@ export function preparePhases(facts: RejoinFacts): Phase[] {
   ].filter(({ steps }) => steps.length > 0);
 }
 
-/** Whether everything that will be moved and edited can be. */
+/** A step that checks that all files can be moved and edited. */
 export function rehearsal({ id, node, ...facts }: RejoinFacts): Step {
   const places = placesFor(id, node.places);
   return {
     kind: 'rehearse',
     places,
     workloads: [...workloadsOf({ id, node })],
-    // A draft says already what it is to say.
+    // A drafted configuration already has the right flags.
     ...(facts.furnishing?.draft === undefined ? { etcdFlags: flagsOf({ node, ...facts }) } : {}),
   };
 }
@@ -146,13 +157,14 @@ function setUpWords({ furnishing, through }: RejoinFacts): string {
 }
 
 function stopSteps({ id, node, furnishing }: RejoinFacts): Step[] {
-  // What a fence has stopped stays so; without data etcd would make a cluster of its own, and a draft is nothing that ran.
+  // A rollback must not start what a fence stopped, an etcd without data (it would form its own cluster), or a draft
+  // that never ran.
   const hadEtcd = node.places.hasMember && furnishing?.draft === undefined;
   const canRun = { etcd: hadEtcd, controlPlane: hadEtcd || furnishing?.draft !== undefined };
   const all = workloadsOf({ id, node });
   const stopped = (workloads: readonly Workload[], startsAgain: boolean): Step[] =>
     workloads.length === 0 ? [] : [{ kind: 'stop', workloads: [...workloads], graceSeconds, startsAgain }];
-  // What put them aside has seen them stop.
+  // Workloads set aside by an earlier operation are already stopped.
   const runs = (which: (each: Workload) => boolean) =>
     all.filter((each) => which(each) && findSetAside(each, node) === undefined);
   const isFenced = node.fencedBy !== undefined;
@@ -175,18 +187,24 @@ function startEtcd(facts: RejoinFacts): Step {
   return {
     kind: 'start',
     workloads,
-    // A draft says it already.
+    // A drafted configuration already has the right flags.
     ...(facts.furnishing?.draft === undefined ? { etcdFlags: flagsOf(facts) } : {}),
     ...(copiesLong(facts) ? { copiesFirst: true } : {}),
   };
 }
 
-/** Whether copying the database may take longer than a startup probe allows. One that votes at once is not started again, which would put the probe back. */
+/**
+ * Whether copying the database may outlast the startup probe. Only for learners: restoring the probe takes a restart,
+ * which a voter doesn't get.
+ */
 function copiesLong({ asLearner, through }: RejoinFacts): boolean {
   return asLearner && through.dbSizeBytes >= longCopyBytes;
 }
 
-/** As a learner it is missed by nobody; one that votes at once is left as it is. */
+/**
+ * Restarts a learner with its final configuration, which doesn't affect quorum. A member that votes at once isn't
+ * restarted.
+ */
 function listAll(facts: RejoinFacts): Step[] {
   const { atTheEnd = [], others, asLearner } = facts;
   const othersCome = atTheEnd.length > others.length + 1;
@@ -208,12 +226,15 @@ function startControlPlane(facts: RejoinFacts): Step[] {
   return workloads.length === 0 ? [] : [{ kind: 'start', workloads, ...ready, ...told }];
 }
 
-/** etcd only joins if these are exactly the members of the cluster. With any other list, or as `new`, an empty node would start its own cluster. */
+/**
+ * etcd joins only if this list matches the cluster's members exactly. With any other list, or as `new`, an empty node
+ * would start its own cluster.
+ */
 function flagsOf({ node: { etcd }, others }: Pick<RejoinFacts, 'node' | 'others'>) {
   return {
     'initial-cluster': initialClusterOf([...others, etcd]),
     'initial-cluster-state': 'existing',
-    // Left over by somebody who has mended a cluster by hand.
+    // May be left over from a manual repair.
     'force-new-cluster': null,
   };
 }

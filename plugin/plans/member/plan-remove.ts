@@ -1,4 +1,4 @@
-/** Taking a member out of the cluster for good: by which phases. Pure. */
+/** Plans the permanent removal of a member. Pure. */
 import type { NodeSurvey } from '../../../core/operation/messages.ts';
 import type { Phase, Plan } from '../../../core/operation/plan.ts';
 import type { Step } from '../../../core/operation/steps.ts';
@@ -24,13 +24,13 @@ export interface RemoveFacts extends Pick<Plan, 'id' | 'by' | 'cluster'> {
   readonly now: Date;
 }
 
-/** @param target as it was named. @throws {Failure} what updateEtcdServers throws. */
+/** @param target the node or member ID as the user gave it. @throws {Failure} the errors of updateEtcdServers. */
 export function planRemove(target: string, { may, look, now, id, by, cluster }: RemoveFacts): Plan {
   const own = may.survey?.node;
   const { members, leader } = may.membership;
   const staying = members.filter((each) => !may.members.some((gone) => gone.id === each.id));
   const there = look.surveys.filter(({ node, fencedBy }) => fencedBy === undefined && node !== own);
-  // Before it goes: none asks one that is not there, and until it has left all of it can be taken back.
+  // Update the API servers first, so that none uses a missing member, and so that this can still be rolled back.
   const told = updateEtcdServers({ before: members, after: staying }, { id, surveys: there, touches: true });
   const truth = updateInitialCluster({
     id,
@@ -47,7 +47,7 @@ export function planRemove(target: string, { may, look, now, id, by, cluster }: 
     title: `remove the member on ${own ?? target}`,
     createdAt: now.toISOString(),
     cluster,
-    // A fenced one takes up nothing: it is stopped already.
+    // Fenced nodes take no part, since they are already stopped.
     nodes: look.surveys
       .filter(({ fencedBy }) => fencedBy === undefined)
       .map(({ node }) => node)
@@ -68,7 +68,7 @@ export function planRemove(target: string, { may, look, now, id, by, cluster }: 
   };
 }
 
-/** Until it has left: the members are those that were looked at, and those that stay go on without it. */
+/** Until the member has left, assumes that the member list is unchanged and the remaining members keep serving. */
 function withAssumptions(phases: readonly Phase[], { members, membership, survey }: RemoveCheck): Phase[] {
   const last = phases.findIndex(({ name }) => name === 'remove');
   const leaving = members.map(({ id }) => id);
@@ -82,7 +82,7 @@ function withAssumptions(phases: readonly Phase[], { members, membership, survey
   );
 }
 
-/** Out of the cluster; on its own node stopped, its data aside, so that nothing there can be taken for a member. */
+/** Removes the member, stops it on its node, and sets its data aside so that nothing there looks like a member. */
 export function removePhases(
   id: string,
   { members, membership, survey, removeFirst }: Omit<RemoveCheck, 'warnings'>,
@@ -95,7 +95,7 @@ export function removePhases(
   return [...(stopsVoter ? settleFirst(membership.through.node, staying) : []), ...apart, remove];
 }
 
-/** @param through the node whose member is asked. */
+/** @param through the node whose member gets the request. */
 export function leavePhase(through: string, members: readonly PlacedMember[]): Phase {
   return phaseOf(
     'remove',
@@ -108,7 +108,7 @@ export function leavePhase(through: string, members: readonly PlacedMember[]): P
   );
 }
 
-/** Stopped, its data aside. @param suffix of the names, in a plan that has others of the kind. */
+/** Stops a node's workloads and sets its data aside. @param suffix keeps phase names unique within the plan. */
 export function stopAndSetAside(id: string, { node, workloads, places }: NodeSurvey, suffix = ''): Phase[] {
   if (places === undefined) return [];
   const own = workloads.map((each) => withOwnAside(id, each));

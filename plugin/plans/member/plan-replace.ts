@@ -1,4 +1,4 @@
-/** Another node's member in place of one: the phases beside those by which it joins. Pure. */
+/** The extra phases for replacing a member with one on another node. Pure. */
 import { refusal } from '../../../core/failure.ts';
 import type { NodeSurvey } from '../../../core/operation/messages.ts';
 import type { Phase } from '../../../core/operation/plan.ts';
@@ -6,17 +6,17 @@ import { membersOf, readMembership, type MembersLook, type PlacedMember } from '
 import { rejoinPhases, type RejoinFacts } from './plan-rejoin.ts';
 import { stopAndSetAside, leavePhase } from './plan-remove.ts';
 
-/** The member that goes, and its node. */
+/** The member being replaced, and its node. */
 export interface Leaving {
   readonly node: string;
   readonly members: readonly PlacedMember[];
-  /** Where its agent answers, and nothing keeps it stopped already. */
+  /** Set if the node must be stopped: its agent answers and it isn't fenced. */
   readonly survey: NodeSurvey | undefined;
-  /** It is well, and stays until the new one votes: at no time are there fewer than before. */
+  /** The member is healthy and stays until the new one votes, so the cluster never shrinks. */
   readonly whenAdded: boolean;
 }
 
-/** @throws {Failure} `no-member-here`; `node-not-reached` where it does not answer and nobody has said that it is dead. */
+/** @throws {Failure} `no-member-here`; `node-not-reached` if the node is silent and not declared dead. */
 export function leavingMember(node: string, look: MembersLook, dead: readonly string[]): Leaving {
   const members = membersOf(readMembership(look, node).members, node);
   if (members.length === 0)
@@ -40,8 +40,9 @@ export function leavingMember(node: string, look: MembersLook, dead: readonly st
 }
 
 /**
- * If the old member is healthy, it leaves after the new one votes; else before, as older etcds refuse to add a member while a voter is down. @param
- * told updates the API servers.
+ * A healthy old member leaves after the new one votes. Otherwise it leaves first, because older etcd versions refuse to
+ * add a member while a voter is down.
+ * @param told the phases that update the API servers.
  */
 export function replacePhases(facts: RejoinFacts, leaving: Leaving, told: readonly Phase[]): Phase[] {
   const { id, through } = facts;

@@ -1,4 +1,4 @@
-/** What a node lacks for a member, and the steps that bring it: certificates, the authority that issues them, a manifest. Pure. */
+/** Plans what a node needs before it can run a member: certificates, their CA, and a manifest. Pure. */
 import { defined } from '../../../core/defined.ts';
 import { refusal, type Failure } from '../../../core/failure.ts';
 import type { MemberSite, MemberTemplate } from '../../../core/operation/member-site.ts';
@@ -14,7 +14,7 @@ import {
 } from '../../operation/new-pair.ts';
 
 export interface NodeSetup {
-  /** The text of what will run etcd, where there is nothing of the kind. */
+  /** The text of a new etcd configuration, if the node has none. */
   readonly draft?: string;
   readonly fetch?: StepOf<'fetch-authority'>;
   readonly pairs: IssuedPair[];
@@ -25,7 +25,7 @@ export interface SetupFacts {
   readonly node: string;
   readonly site: Pick<MemberSite, 'certificates'> & { readonly etcd: FoundEtcd };
   readonly template: Pick<MemberTemplate, 'certificates'>;
-  /** The node that the template is of. */
+  /** The node that supplied the template. */
   readonly from: string;
   readonly draft?: string | undefined;
   readonly now: Date;
@@ -59,10 +59,10 @@ function isAuthority(role: CertificateReport['role']): boolean {
   return authorityRoles.some((each) => each === role);
 }
 
-/** The health check's own pair is kubeadm's: where the other nodes have none, nobody misses it here. */
+/** The health check's pair is specific to kubeadm, and is needed only if the other nodes have one. */
 function isNeeded({ role, keyFile }: CertificateReport, { site, template }: SetupFacts): boolean {
   if (keyFile === undefined || isAuthority(role) || role === 'apiserver-etcd-ca') return false;
-  // Without an authority etcd makes its own certificates (--auto-tls).
+  // Without a CA, etcd generates its own certificates (--auto-tls).
   if (!site.certificates.some((each) => each.role === 'etcd-ca')) return false;
   const elsewhere = template.certificates.find((each) => each.role === role);
   return role !== 'etcd-healthcheck-client' || elsewhere?.facts !== undefined;
@@ -80,7 +80,7 @@ function isFit({ facts }: CertificateReport, { now }: SetupFacts): boolean {
 
 function pairOf({ role, file, keyFile = '', facts: old }: CertificateReport, { node, site }: SetupFacts): IssuedPair {
   const authority = authorityFor(role, site.certificates);
-  // Another node's, or another authority's: nothing of it is to be kept.
+  // If the old certificate is for another node or from another CA, copy nothing from it.
   const anew = old !== undefined && (old.signed !== true || (old.notCovered ?? []).length > 0);
   return {
     certFile: file,
@@ -91,7 +91,7 @@ function pairOf({ role, file, keyFile = '', facts: old }: CertificateReport, { n
   };
 }
 
-/** Nothing where it is there with its key. @throws {Failure} `authority-unusable`. */
+/** Empty if the node already has the CA and its key. @throws {Failure} `authority-unusable`. */
 function authorityToCopy(
   { role, file, keyFile, facts, hasKey }: CertificateReport,
   { node, from, template }: SetupFacts,
@@ -106,7 +106,7 @@ function authorityToCopy(
   return [{ source: { certFile: source.file, keyFile: source.keyFile }, certFile: file, keyFile, fingerprint }];
 }
 
-/** Certificates of another cluster would be refused by every member, and a member that trusts another authority refuses them. */
+/** With another cluster's CA, the node and the existing members would reject each other's certificates. */
 function assertSameAuthority(role: CertificateReport['role'], { site, template, node, from }: SetupFacts): void {
   const own = site.certificates.find((each) => each.role === role)?.facts;
   const theirs = template.certificates.find((each) => each.role === role)?.facts;
@@ -122,7 +122,7 @@ function assertSameAuthority(role: CertificateReport['role'], { site, template, 
   });
 }
 
-/** A new key for one of two certificates would break the other. */
+/** If two certificates share a key, a new key for one would break the other. */
 function assertOwnKey({ file, keyFile }: CertificateReport, { site, node }: SetupFacts): void {
   const other = site.certificates.find((each) => each.keyFile === keyFile && each.file !== file);
   if (other === undefined) return;

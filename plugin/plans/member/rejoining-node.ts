@@ -1,4 +1,4 @@
-/** What has to be known of a node whose member is to be replaced by a new one. Pure. */
+/** Facts about a node whose member is to be replaced by a new one. Pure. */
 import { defined } from '../../../core/defined.ts';
 import { exitCode, type Failure } from '../../../core/failure.ts';
 import type { NodeSurvey } from '../../../core/operation/messages.ts';
@@ -11,36 +11,41 @@ export interface RejoiningNode {
   readonly name: string;
   readonly etcd: FoundEtcd;
   readonly places: NonNullable<NodeSurvey['places']>;
-  /** etcd's first; of a fenced node those that the fence has stopped. */
+  /** etcd comes first. On a fenced node, these are the workloads that the fence stopped. */
   readonly workloads: readonly Workload[];
   readonly apiServer?: NodeSurvey['apiServer'];
-  /** The operation that has left it out, where one has: the fence is lifted when the old data is out of the way. */
+  /** The operation that fenced the node, if any. The fence is lifted once the old data is set aside. */
   readonly fencedBy?: string | undefined;
-  /** Those that an operation which is over has put aside: they are not running, and are started from where they are. */
+  /**
+   * Workloads that a finished operation set aside. They aren't running, and are started from their set-aside location.
+   */
   readonly parked?: readonly Workload[];
 }
 
-/** @throws {Failure} exit code 5, where this node has not what a member needs. */
+/** @throws {Failure} exit code 5, if the node isn't set up to run etcd. */
 export function rejoiningNode(survey: NodeSurvey, parked: readonly Workload[] = []): RejoiningNode {
   const { node: name, etcd, places, workloads, apiServer, fencedBy } = survey;
   if (etcd === undefined || places === undefined) throw notSetUp(survey);
   return { name, etcd, places, workloads, fencedBy, parked, ...defined({ apiServer }) };
 }
 
-/** With the operation's own place for manifests; those that a fence or an earlier operation has put aside are taken from where they are. */
+/**
+ * The node's workloads with this operation's set-aside paths. Those already set aside by a fence or an earlier
+ * operation keep their paths.
+ */
 export function workloadsOf({ id, node }: { readonly id: string; readonly node: RejoiningNode }): Workload[] {
   return node.workloads.map(
     (each) => findSetAside(each, node) ?? (node.fencedBy === undefined ? withOwnAside(id, each) : each),
   );
 }
 
-/** Where an earlier operation has put it. */
+/** The workload as an earlier operation set it aside, if one did. */
 export function findSetAside(workload: Workload, { parked = [] }: Pick<RejoiningNode, 'parked'>): Workload | undefined {
   if (workload.by !== 'static-pod') return undefined;
   return parked.find((each) => each.by === 'static-pod' && each.file === workload.file);
 }
 
-/** The file that says how its etcd is run, where that is now. */
+/** The current path of the file that configures the node's etcd. */
 export function configurationFile(node: Pick<RejoiningNode, 'etcd' | 'workloads' | 'parked' | 'fencedBy'>): string {
   const etcd = node.workloads.find(isEtcd);
   const aside = etcd && (findSetAside(etcd, node) ?? (node.fencedBy === undefined ? undefined : etcd));

@@ -1,9 +1,12 @@
-/** The quorum looked at once more, right before a voter is stopped. Pure. */
+/** Rechecks the quorum just before a voter is stopped. Pure. */
 import type { Phase } from '../../../core/operation/plan.ts';
 import { phaseOf } from '../../operation/plan-parts.ts';
 import type { PlacedMember } from './membership.ts';
 
-/** Waits for an ongoing election before a voter is stopped: the later phases do not wait as long. @param staying the members that keep running. */
+/**
+ * Waits for any election to finish before a voter is stopped, because later phases have shorter timeouts.
+ * @param staying the members that keep running.
+ */
 export function settleFirst(
   throughNode: string,
   staying: readonly Pick<PlacedMember, 'name' | 'clientUrls' | 'learner' | 'isWell'>[],

@@ -1,4 +1,4 @@
-/** Whom the API servers are told of (`--etcd-servers`), brought up to date where they name members one by one. Pure. */
+/** Updates `--etcd-servers` on API servers that list members individually. Pure. */
 import { defined } from '../../../core/defined.ts';
 import { refusal, type Failure } from '../../../core/failure.ts';
 import type { NodeSurvey } from '../../../core/operation/messages.ts';
@@ -11,12 +11,15 @@ import type { PlacedMember } from './membership.ts';
 type Served = Pick<PlacedMember, 'node' | 'clientUrls'>;
 
 export interface Change {
-  /** The members that there are, and those that there will be. */
+  /** The members before and after the change. */
   readonly before: readonly Served[];
   readonly after: readonly Served[];
 }
 
-/** The new --etcd-servers; undefined if unchanged, as for kubeadm's API servers, which only use their own member. Addresses that are no member's stay. */
+/**
+ * The new --etcd-servers; undefined if unchanged, as with kubeadm, whose API servers use only their own member.
+ * Addresses that belong to no member are kept.
+ */
 export function updatedServers({ node, etcdServers }: NodeSurvey, { before, after }: Change): EtcdServers | undefined {
   const from = etcdServers?.list ?? '';
   const urls = from.split(',').filter(Boolean);
@@ -34,14 +37,16 @@ export function updatedServers({ node, etcdServers }: NodeSurvey, { before, afte
 
 export interface ServersUpdate {
   readonly phases: readonly Phase[];
-  /** For that of `started`. */
+  /** The new list for the API server on `started`. */
   readonly etcdServers: EtcdServers | undefined;
   readonly aftermath: NonNullable<Plan['aftermath']>;
 }
 
 /**
- * Restarts one API server after the other with the new list. @param surveys of nodes whose API servers keep running. @param started the node whose
- * API server is started anyway. @throws {Failure} `etcd-servers-not-editable`, exit code 5.
+ * Restarts the API servers one at a time with the new list.
+ * @param surveys the nodes whose API servers keep running.
+ * @param started the node whose API server is started anyway.
+ * @throws {Failure} `etcd-servers-not-editable`, exit code 5.
  */
 export function updateEtcdServers(
   change: Change,

@@ -1,4 +1,4 @@
-/** What the manifests of the other nodes say of the members, brought up to date. Pure. */
+/** Updates the member list in the other nodes' manifests. Pure. */
 import { defined } from '../../../core/defined.ts';
 import { initialClusterOf, type MemberIdentity } from '../../../core/operation/identity.ts';
 import type { NodeSurvey } from '../../../core/operation/messages.ts';
@@ -9,17 +9,17 @@ import type { PlacedMember } from './membership.ts';
 
 export interface InitialClusterFacts {
   readonly id: string;
-  /** All that there will be, and where they serve. */
+  /** The final members, with their client URLs. */
   readonly members: readonly (Pick<MemberIdentity, 'name' | 'peerUrls'> & { readonly url: string | undefined })[];
-  /** Of the nodes of all members but the new one. */
+  /** The nodes of all members except the new one. */
   readonly surveys: readonly NodeSurvey[];
-  /** None of them is away: each can be restarted. */
+  /** All members are healthy, so each can be restarted. */
   readonly allWell: boolean;
-  /** The node of the leader: it comes last, as each loss of it is an election. */
+  /** The leader's node. It goes last, to avoid repeated elections. */
   readonly leader: string | undefined;
 }
 
-/** With so many, one that is restarted is missed by nobody. */
+/** From this size on, restarting one member doesn't lose quorum. */
 const enoughMembers = 3;
 
 export interface InitialClusterUpdate {
@@ -28,8 +28,8 @@ export interface InitialClusterUpdate {
 }
 
 /**
- * Updates --initial-cluster on the other nodes. It only matters if a node loses its data: it would then start a cluster of its own. Restarts one etcd
- * after the other, and only while quorum is safe; else it is reported.
+ * Updates --initial-cluster on the other nodes. It matters only if a node loses its data, when it would otherwise start
+ * its own cluster. Restarts one etcd at a time, and only if quorum is safe; otherwise the stale flag is reported.
  */
 export function updateInitialCluster({
   id,
@@ -48,7 +48,7 @@ export function updateInitialCluster({
     phases: inOrder.map(({ node, etcd: own, workloads, apiServer }) => {
       const movable = workloads.map((each) => withOwnAside(id, each));
       const [etcd, apiServers] = [movable.filter(isEtcd), movable.filter(isApiServer)];
-      // Its own is stopped where somebody resumes in the middle: another one is asked.
+      // Check from another node, because this node's etcd may be stopped when the phase is resumed.
       const through = surveys.find((other) => other.node !== node && other.etcd !== undefined)?.node;
       const others = endpoints.filter(({ name }) => name !== own?.name);
       const phase = phaseOf(
@@ -56,7 +56,8 @@ export function updateInitialCluster({
         `restart etcd with a manifest that lists all ${members.length} members`,
         [
           { node, does: { kind: 'settle', endpoints } },
-          // Before it starts the new etcd, a kubelet asks the API server beside it to delete the old pod, and that would wait for this etcd.
+          // Stop the API server too. Before starting the new etcd, the kubelet asks it to delete the old pod, and that
+          // request would wait for this etcd.
           { node, does: { kind: 'stop', workloads: [...apiServers, ...etcd], graceSeconds, startsAgain: true } },
           { node, does: { kind: 'start', workloads: etcd, etcdFlags: flags } },
           ...(apiServers.length === 0
@@ -66,7 +67,7 @@ export function updateInitialCluster({
         ],
         { touches: true, servesNewData: true },
       );
-      // Also after a pause of days, when somebody resumes: one that went meanwhile is not joined by another.
+      // Also covers a resume days later: if another member has gone down since, don't stop a second one.
       return through === undefined
         ? phase
         : { ...phase, assumes: [{ node: through, assumes: { that: 'serving', endpoints: others } }] };
@@ -87,7 +88,7 @@ export function updateInitialCluster({
   };
 }
 
-/** Found out when its etcd is stopped, that would stay stopped. */
+/** Leaves an uneditable configuration to the user. Discovering this after stopping etcd would leave it stopped. */
 function byHand(node: string, why: string, flags: EtcdFlags): InitialClusterUpdate['aftermath'][number] {
   const told = Object.entries(flags).map(([name, value]) => `--${name}=${value ?? ''}`);
   return {
@@ -100,7 +101,7 @@ function wrongMembersText(nodes: readonly string[]): string {
   return `the etcd configuration on ${nodes.join(', ')} lists the wrong members: harmless while there is data`;
 }
 
-/** What is to be, by what there is: in whatever order. */
+/** Whether the configuration already lists these members, in any order. */
 function isUpToDate(
   initial: NonNullable<NodeSurvey['etcd']>['initial'],
   members: readonly Pick<MemberIdentity, 'name' | 'peerUrls'>[],
@@ -109,7 +110,7 @@ function isUpToDate(
   return initial?.state === 'existing' && sorted(initial.cluster ?? '') === sorted(initialClusterOf(members));
 }
 
-/** A member as it is listed, with the address at which others find it. */
+/** A member's entry for `InitialClusterFacts`. */
 export function listedMember({
   name,
   peerUrls,

@@ -2,7 +2,9 @@ import { refusal, type Failure } from '../../../core/failure.ts';
 import { quorumOf } from '../../../core/operation/quorum.ts';
 import type { PlacedMember } from './membership.ts';
 
-/** The voters that stay are too few that are well. Each that is not is named with the reason: a busy one is not to be given up. */
+/**
+ * The refusal for too few healthy remaining voters. It gives the reason for each unhealthy one, which may only be busy.
+ */
 export function wouldLoseQuorum(
   leaving: string,
   staying: readonly PlacedMember[],

@@ -1,16 +1,19 @@
-/** What a node has written in a cluster that had gone on without it: from its own disk, when it is back and fenced. Pure. */
+/** Finds writes that a fenced node has on disk and the recovered cluster lacks. Pure. */
 import type { NodeSurvey } from '../../../core/operation/messages.ts';
 import { allSteps, type Plan } from '../../../core/operation/plan.ts';
 
 export interface WritesWithoutOthers {
-  /** How many entries its log has beyond what the survivor of the recovery knew to be committed. */
+  /** Log entries beyond what the recovery's survivor knew to be committed. */
   readonly entries: number;
-  /** The revision that its data has, and that which the survivor had. */
+  /** The node's revision, and the survivor's. */
   readonly revision: number;
   readonly recoveredRevision: number;
 }
 
-/** What only the old cluster has: entries written by members that a recovery had left out. Undefined if there are none, or if it is unknown. */
+/**
+ * Finds entries that only the old cluster has, written by members that a recovery left out. Undefined if there are
+ * none, or if that is unknown.
+ */
 export function writesWithoutOthers(survey: Pick<NodeSurvey, 'raft'>, recovery: Plan): WritesWithoutOthers | undefined {
   const { raft } = survey;
   for (const { does } of allSteps(recovery)) {
@@ -21,7 +24,7 @@ export function writesWithoutOthers(survey: Pick<NodeSurvey, 'raft'>, recovery: 
   return undefined;
 }
 
-/** `cp2 has 12 entries of the old cluster that the new one has not (…)`. */
+/** Describes these writes in one sentence. */
 export function writesWithoutOthersLine(
   node: string,
   { entries, revision, recoveredRevision }: WritesWithoutOthers,

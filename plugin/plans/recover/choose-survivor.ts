@@ -1,22 +1,26 @@
-/** From what all nodes hold to the one that the cluster goes on with, or to why there is none. Pure. */
+/** Chooses the member to recover the cluster from, or explains why there is none. Pure. */
 import { refusal, type Failure } from '../../../core/failure.ts';
 import type { NodeSurvey } from '../../../core/operation/messages.ts';
 import { failureFrom } from '../../../core/protocol/failure-record.ts';
 import { byWhatTheyHold, knownCommitted, newestEntry, ranked, type Survivor } from './rank.ts';
 
-/** A node whose member could go on alone. */
+/** A node whose member could continue alone. */
 export interface Candidate extends Survivor {
   readonly survey: NodeSurvey;
 }
 
 export interface Choice {
-  /** The best first, the chosen one among them; all of one cluster. */
+  /** Best first, including the chosen one. All belong to the same cluster. */
   readonly candidates: readonly Candidate[];
   readonly survivor: Candidate | undefined;
   readonly refusals: readonly Failure[];
 }
 
-/** @param surveys of the nodes that may take part; @param from the node that was asked for; @param unreached why the others do not. */
+/**
+ * @param surveys the nodes that may take part.
+ * @param from the node that the user asked for.
+ * @param unreached why the other nodes can't take part.
+ */
 export function chooseSurvivor(
   surveys: readonly NodeSurvey[],
   from: string | undefined,
@@ -36,7 +40,7 @@ export function chooseSurvivor(
   return { candidates, survivor, refusals: isWorse ? [notTheBest(survivor, best)] : [] };
 }
 
-/** One that holds data of a cluster in which it has a vote. A learner may be far behind, and nobody would know. */
+/** A candidate must hold a voter's data. A learner may be far behind without anyone noticing. */
 function candidateOf(survey: NodeSurvey): Candidate | undefined {
   const { node, raft, members = [] } = survey;
   if (raft === undefined) return undefined;
@@ -44,7 +48,7 @@ function candidateOf(survey: NodeSurvey): Candidate | undefined {
   return own === undefined || own.learner === true ? undefined : { node, raft, survey };
 }
 
-/** The cluster with the most known members: a wiped node may have started its own. Undefined if two are equal. */
+/** The cluster with the most known members, since a wiped node may have started its own. Undefined on a tie. */
 function largestCluster(candidates: readonly Candidate[]): string | undefined {
   const sizes = new Map<string, number>();
   for (const { raft, survey } of candidates)

@@ -1,6 +1,6 @@
 import { wrongUsage } from '../../../core/failure.ts';
 
-/** Which way a recovery goes. Pure. */
+/** The recovery methods. */
 
 export const methods = ['force-new-cluster', 'restore'] as const;
 export type Method = (typeof methods)[number];

@@ -19,7 +19,10 @@ export async function holdBackUnready(
   return { ...may, held };
 }
 
-/** The restore that will follow once the survivor's data is saved, as far as it is known before. Only for its needs: it must never run. */
+/**
+ * Approximates the restore that follows once the survivor's data is saved. Used only to compute needs; it must never
+ * run.
+ */
 export function expectedRestore({ survivor, others, held }: Recoverable, cluster: Reach['cluster']): Plan {
   // A stopped member's database has no known size yet; the restore itself checks again.
   const { dbSizeBytes = 0, errors = [] } = survivor.survey.status ?? {};

@@ -1,4 +1,4 @@
-/** Whether a restore would bring back more than the survivor has. Pure. */
+/** Checks whether a snapshot holds newer data than the survivor. Pure. */
 import { refusal, type Failure } from '../../../core/failure.ts';
 import type { NodeSurvey } from '../../../core/operation/messages.ts';
 import { shell } from '../../../core/shell.ts';
@@ -10,17 +10,20 @@ import { newestEntry, type Raft } from './rank.ts';
 export interface KnownSnapshot {
   /** `/var/lib/kubectl-etcd/operations/r-7kq2m/before.db on cp2` */
   readonly called: string;
-  /** The cluster of etcd's that it was taken of: revisions of another one, before a restore say, are of another history. */
+  /**
+   * The etcd cluster that the snapshot came from. Revisions from different clusters (before a restore, say) aren't
+   * comparable.
+   */
   readonly clusterId: string;
   readonly revision: number;
-  /** The last raft entry that it has applied, where that is known. */
+  /** The last raft entry applied in the snapshot, if known. */
   readonly entry?: { readonly term: number; readonly index: number };
   readonly takenAt: string;
-  /** A command. */
+  /** The command that restores it. */
   readonly restore: string;
 }
 
-/** What operations have saved on the nodes before they began, as far as it is still there. */
+/** The safety snapshots that earlier operations left on the nodes. */
 export function safetySnapshots(surveys: readonly NodeSurvey[]): KnownSnapshot[] {
   return surveys.flatMap(({ node, snapshots = [] }) =>
     snapshots.map(({ path, ...snapshot }) => ({
@@ -31,7 +34,7 @@ export function safetySnapshots(surveys: readonly NodeSurvey[]): KnownSnapshot[]
   );
 }
 
-/** @returns why the recovery is refused, by the newest of them. */
+/** @returns a refusal naming the newest snapshot that is ahead of the survivor, if any. */
 export function newerSnapshot(
   { node, raft }: Pick<Candidate, 'node' | 'raft'>,
   known: readonly KnownSnapshot[],
@@ -56,7 +59,10 @@ export function newerSnapshot(
   ];
 }
 
-/** The database of a member that was killed lags behind its log, and a recovery keeps the whole log. Raft's own order decides, as between members. */
+/**
+ * Compares with the log in raft order, because a killed member's database lags behind its log and a recovery keeps the
+ * whole log.
+ */
 function isInLog(entry: NonNullable<KnownSnapshot['entry']>, raft: Raft): boolean {
   const newest = newestEntry(raft);
   return newest.index >= entry.index && newest.term >= entry.term;

@@ -1,19 +1,20 @@
-/** By how much the revisions of a recovered cluster are raised. Pure. */
+/** Chooses how far to raise a recovered cluster's revisions. Pure. */
 import type { NodeSurvey } from '../../../core/operation/messages.ts';
 import { bumpAbove } from '../restore/bump.ts';
 import type { Candidate } from './choose-survivor.ts';
 import { holdsCommittedOf } from './rank.ts';
 
 export interface Raise {
-  /** Undefined where nothing higher can have been seen, or the tools on the node cannot raise them. */
+  /** Undefined if no client can have seen a higher revision, or the node's tools can't raise them. */
   readonly by: number | undefined;
-  /** For people; undefined where revisions stay as they are. */
+  /** The explanation for the user; undefined if no raise is needed. */
   readonly why: string | undefined;
 }
 
 /**
- * Raises the revisions if a lost member may have served higher ones: reused with other content, they would leave every watch and cache wrong
- * (etcd#16028). @param surveys of all remaining nodes.
+ * Raises the revisions if a lost member may have served higher ones. Reusing them for different content would corrupt
+ * every watch and cache (etcd#16028).
+ * @param surveys all remaining nodes.
  */
 export function chooseRaise({ node, raft, survey }: Candidate, surveys: readonly NodeSurvey[]): Raise {
   const voters = (survey.members ?? []).filter(({ id, learner }) => learner !== true && id !== raft.memberId);

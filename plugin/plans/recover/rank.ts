@@ -1,4 +1,4 @@
-/** Which of the members that are left holds most of what was committed. Pure. */
+/** Ranks the remaining members by how much committed data they hold. Pure. */
 import type { NodeSurvey } from '../../../core/operation/messages.ts';
 
 export type Raft = NonNullable<NodeSurvey['raft']>;
@@ -8,12 +8,12 @@ export interface Survivor {
   readonly raft: Raft;
 }
 
-/** The last entry of which it knows that it is committed: by its log, or because it has applied it. */
+/** The last entry that the member knows to be committed, from its log or because it applied it. */
 export function knownCommitted({ commitIndex, appliedIndex }: Pick<Raft, 'commitIndex' | 'appliedIndex'>): number {
   return Math.max(commitIndex, appliedIndex);
 }
 
-/** The end of its log. Where that cannot be read, what was committed is there all the same, of a term that nobody can say. */
+/** The last entry of the log. If the log is unreadable, falls back to the committed index with an unknown term (0). */
 export function newestEntry(raft: Raft): { readonly term: number; readonly index: number } {
   const { term, index } = raft.lastEntry ?? { term: 0, index: 0 };
   return { term, index: Math.max(index, knownCommitted(raft)) };
@@ -27,10 +27,11 @@ export function holdsCommittedOf(raft: Raft, other: Raft): boolean {
 }
 
 /**
- * Raft's own order, by which members vote: whose newest entry is of the latest term, then whose log is longest; before that, who cannot have all that
- * another knows to be committed comes last. The commit index itself says little, as it lags behind what was acknowledged; and the current term nothing: a 3.4
- * member that is cut off raises it with every election that it loses, while its data grows old.
- * @returns for sorting, the best first; 0 where two hold the same.
+ * Compares members as raft does when voting: by the term of the last entry, then by log length. But a member whose log
+ * ends before another's commit index always ranks last. The commit index alone is a poor guide, because it lags behind
+ * acknowledged writes. The current term is useless: an isolated 3.4 member raises it with every lost election while its
+ * data ages.
+ * @returns a comparator that sorts the best first; 0 if two hold the same data.
  */
 export function byWhatTheyHold(candidates: readonly Survivor[]): (one: Survivor, other: Survivor) => number {
   const committed = Math.max(0, ...candidates.map(({ raft }) => knownCommitted(raft)));

@@ -15,15 +15,16 @@ import type { KnownSnapshot } from './newer-snapshot.ts';
 const listsWithinMs = 15_000;
 
 /**
- * For a store that cannot be listed, warns and takes what the agents remember of it. Never fails: a recovery needs no store.
- * @param parts `open` should give only the nodes that answer, or each request waits for the others.
+ * If a store can't be listed, warns and uses the agents' records of it. Never throws, because a recovery needs no
+ * store.
+ * @param parts `open` should return only the nodes that answer, or each request waits for the others.
  */
 export async function storedBackups(parts: StoreParts): Promise<KnownSnapshot[]> {
   const { terminal, signal } = parts.context;
   const warn = (what: string, thrown: unknown) => {
     signal.throwIfAborted();
     if (!(thrown instanceof Failure)) throw thrown;
-    // Agents without an authority have no stores.
+    // Agents without a CA have no stores.
     if (thrown.reason !== 'not-enrolled') terminal.note(`warning: ${what} may have a newer backup: ${thrown.message}`);
   };
   const reach = await parts.open();
@@ -52,7 +53,7 @@ export async function storedBackups(parts: StoreParts): Promise<KnownSnapshot[]>
   return [...[...listed.values()].flat(), ...remembered];
 }
 
-/** What `restore latest` would take; nothing if the store has no backup that restores. */
+/** The backup that `restore latest` would pick; empty if the store has none that can be restored. */
 async function newestIn(store: StoreDefinition, trust: Trust, parts: StoreParts): Promise<KnownSnapshot[]> {
   const late = AbortSignal.timeout(listsWithinMs);
   const signal = AbortSignal.any([parts.context.signal, late]);
@@ -68,7 +69,7 @@ async function newestIn(store: StoreDefinition, trust: Trust, parts: StoreParts)
     const entries = catalog.entries.filter(isOfMember);
     const { name, manifest } = latestOf({ ...catalog, entries }, { ...wanted, terminal: { note: () => undefined } });
     if (manifest === undefined) return [];
-    // The directories of several nodes have different backups under one name.
+    // Different nodes' directories can hold different backups under the same name.
     const isAmbiguous = entries.filter(({ entry }) => entry.name === name).length > 1;
     const command = shell`kubectl etcd restore ${isAmbiguous ? `latest@${manifest.time}` : name} --store ${store.name}`;
     return [
@@ -88,7 +89,7 @@ async function newestIn(store: StoreDefinition, trust: Trust, parts: StoreParts)
   }
 }
 
-/** Not saved from a member that had split off. */
+/** False for a snapshot saved from a member that had split off. */
 function isOfMember({ entry }: Catalog['entries'][number]): boolean {
   return entry.kind !== 'snapshot' || entry.manifest.outside === undefined;
 }

@@ -1,9 +1,11 @@
-/** Members whose data is there and could not be read: who is compared without them may be the older one. Pure. */
+/**
+ * Handles members whose data exists but could not be read. Choosing without them might pick an older survivor. Pure.
+ */
 import { setTimeout as sleep } from 'node:timers/promises';
 import { refusal, type Failure } from '../../../core/failure.ts';
 import type { NodeSurvey } from '../../../core/operation/messages.ts';
 
-/** An etcd that has just been started writes into its data: that passes in seconds, and what it holds may be the newest there is. */
+/** Refuses while a just-started etcd is writing to its data. That passes in seconds, and the data may be the newest. */
 export function unreadYet(survey: NodeSurvey): Failure[] {
   const { node, raft, noRaft, members } = survey;
   const isChanging = raft !== undefined && members === undefined;
@@ -19,7 +21,7 @@ export function unreadYet(survey: NodeSurvey): Failure[] {
   ];
 }
 
-/** For good, by all that can be said: damaged, or gone. Whoever agrees to the plan knows that it was not compared. */
+/** Warnings about data that is damaged or gone, so that the user knows it wasn't compared. */
 export function unreadLines(surveys: readonly NodeSurvey[]): string[] {
   return surveys.flatMap((survey) => {
     const { node, noRaft, places } = survey;
@@ -31,17 +33,19 @@ export function unreadLines(surveys: readonly NodeSurvey[]): string[] {
   });
 }
 
-/** A member's log alone is larger. */
+/** A real member's log alone is larger than this. */
 const emptyBytes = 1024 ** 2;
 
-/** An etcd that could not even become a member leaves no log, and a database that lists nobody: of some kilobytes, in a file of 16 MiB. */
+/**
+ * An etcd that never became a member leaves no log, and a database with no members: a few kilobytes in a 16 MiB file.
+ */
 function neverWasMember({ noRaft, places, members }: NodeSurvey): boolean {
   return noRaft?.reason === 'wal-missing' && ((places?.usedBytes ?? 0) < emptyBytes || members?.length === 0);
 }
 
 const againMs = 1_000;
 
-/** Looks again while a member cannot be read for a moment: an etcd that has just been started is quiet, or gone, after some seconds. */
+/** Retries the inspection while a member is briefly unreadable. A just-started etcd settles or exits within seconds. */
 export async function lookUntilRead<Look extends { readonly surveys: readonly NodeSurvey[] }>(
   look: () => Promise<Look>,
   { withinMs, signal, waiting }: LookAgain,
@@ -58,6 +62,6 @@ export async function lookUntilRead<Look extends { readonly surveys: readonly No
 export interface LookAgain {
   readonly withinMs: number;
   readonly signal: AbortSignal;
-  /** Told of the nodes that it waits for. */
+  /** Called with the nodes being waited for. */
   readonly waiting: (nodes: readonly string[]) => void;
 }

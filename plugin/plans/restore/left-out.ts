@@ -1,4 +1,7 @@
-/** Which nodes a restore is for. The others may only be left out if they cannot form a quorum of the old cluster, or are declared dead by name. Pure. */
+/**
+ * Chooses the nodes to restore. Others may be left out only if they can't form a quorum of the old cluster, or are
+ * declared dead by name. Pure.
+ */
 import { refusal, wrongUsage, type Failure } from '../../../core/failure.ts';
 import type { NodeSurvey } from '../../../core/operation/messages.ts';
 import type { Plan } from '../../../core/operation/plan.ts';
@@ -6,7 +9,7 @@ import type { MemberAnswer } from '../../../core/protocol/messages.ts';
 import { nodeByAddress, type NodeAddresses } from '../../inspect/join-nodes.ts';
 import type { SilentNode } from '../../operation/assumptions.ts';
 
-/** What was asked for: `--nodes`, absent where all are meant that are not dead, and `--dead`. */
+/** The `--nodes` and `--dead` flags. Without `--nodes`, all nodes that aren't dead are restored. */
 export interface AskedPart {
   readonly nodes: readonly string[] | undefined;
   readonly dead: readonly string[];
@@ -15,19 +18,21 @@ export interface AskedPart {
 export type LeftOut = NonNullable<Plan['leftOut']>[number];
 
 export interface Part {
-  /** Those that are restored. */
+  /** The nodes to restore. */
   readonly nodes: ReadonlySet<string>;
-  /** To be fenced: the other nodes of the installation, and whoever is declared dead, as an agent may come to its node later. */
+  /**
+   * Nodes to fence: the installation's other nodes, and any declared dead, since an agent may be installed there later.
+   */
   readonly leftOut: readonly LeftOut[];
-  /** Members of the old cluster that are accounted for although no node is restored for them: left out, or declared dead. By id. */
+  /** IDs of old members that aren't restored but are accounted for, by being left out or declared dead. */
   readonly accounted: ReadonlySet<string>;
-  /** Of those that are left out and silent, where their etcd would answer: they have to stay so. */
+  /** Left-out nodes that are silent and must stay so, with their etcd URLs. */
   readonly silent: readonly SilentNode[];
-  /** Why these may not be left out. */
+  /** Reasons why these nodes can't be left out. */
   readonly refusals: readonly Failure[];
 }
 
-/** A member of the old cluster, with the node that it is on; one that is on none goes by its own name. */
+/** A member of the old cluster. `on` is its node, or its own name if it has none. */
 interface OldMember {
   readonly id: string;
   readonly on: string;
@@ -36,13 +41,13 @@ interface OldMember {
   readonly peerUrls: readonly string[];
 }
 
-/** What was looked at. */
+/** The results of the inspection. */
 export interface KnownCluster {
   /** The nodes of the installation. */
   readonly known: readonly NodeAddresses[];
-  /** Of those whose agents answer. */
+  /** Surveys of the nodes whose agents answer. */
   readonly surveys: readonly NodeSurvey[];
-  /** All members as one of them sees them, each asked for its status; empty where none could. */
+  /** The member list with each member's status; empty if no member answered. */
   readonly live?: readonly MemberAnswer[];
 }
 
@@ -73,7 +78,7 @@ export function choosePart(asked: AskedPart, { known, surveys, live = [] }: Know
   const isAccounted = ({ on, isOnNode }: OldMember) => !nodes.has(on) && (isOnNode || dead.has(on));
   return {
     nodes,
-    // Also those that no agent is on yet: one that comes there later is to keep their etcd stopped.
+    // Include dead nodes without an agent, so that one installed later keeps their etcd stopped.
     leftOut: [...new Set([...left, ...dead])].map((node) => ({ node, declaredDead: dead.has(node) })),
     accounted: new Set(
       views
@@ -110,7 +115,7 @@ function silentNodes(names: readonly string[], members: readonly OldMember[]): S
     }));
 }
 
-/** Whether those of `members` that are on none of `nodes`, and neither dead nor fenced, could go on as a cluster. */
+/** Whether the members that aren't restored, dead or fenced could form a quorum. */
 export function mayFormQuorum(
   members: readonly string[],
   { nodes, silenced }: { readonly nodes: ReadonlySet<string>; readonly silenced: ReadonlySet<string> },
@@ -119,7 +124,7 @@ export function mayFormQuorum(
   return left.length >= Math.floor(members.length / 2) + 1;
 }
 
-/** Finds the node of a member: by what its agent says, by its name, by its address. */
+/** Finds a member's node from the agents' surveys, else by name, else by address. */
 function placing(known: readonly NodeAddresses[], surveys: readonly NodeSurvey[]) {
   const nodeOfName = new Map(
     surveys.flatMap(({ node, etcd }) => (etcd === undefined ? [] : [[etcd.name, node] as const])),
@@ -134,14 +139,17 @@ function placing(known: readonly NodeAddresses[], surveys: readonly NodeSurvey[]
   };
 }
 
-/** The old cluster as each member knows it. These views may differ, and none of them may keep a quorum. If none is known, every node counts as a member. */
+/**
+ * The old cluster as each member sees it. The views may differ, and none may keep a quorum. If no view is available,
+ * every node counts as a member.
+ */
 function viewsOf(
   known: readonly NodeAddresses[],
   surveys: readonly NodeSurvey[],
   placed: ReturnType<typeof placing>,
 ): OldMember[][] {
   const views = surveys
-    // What a fenced node remembers is the cluster before the last one.
+    // A fenced node's member list is from an earlier cluster.
     .filter(({ fencedBy }) => fencedBy === undefined)
     .flatMap(({ members }) => (members === undefined || members.length === 0 ? [] : [members.map(placed)]));
   if (views.length > 0) return views;
@@ -165,7 +173,7 @@ function quorumRefusals(
   ];
 }
 
-/** One whose agent answers is there: it is to be restored with the others, or not to run. */
+/** A node whose agent answers must either be restored or be unable to run etcd. */
 function answeringRefusal(survey: NodeSurvey | undefined, isDeclaredDead: boolean): Failure | undefined {
   if (survey === undefined) return undefined;
   const { node, fencedBy, noEtcd } = survey;
@@ -179,7 +187,7 @@ function answeringRefusal(survey: NodeSurvey | undefined, isDeclaredDead: boolea
           ? 'power it off, or remove it from --dead'
           : `remove it from --dead: it is fenced by ${fencedBy}`,
     });
-  // Nothing that would run etcd is set up there.
+  // The node is fenced, or has no etcd configured.
   if (fencedBy !== undefined || noEtcd?.reason === 'etcd-not-found') return undefined;
   return refusal({
     reason: 'left-out-node-answers',
@@ -193,7 +201,9 @@ function answeringRefusal(survey: NodeSurvey | undefined, isDeclaredDead: boolea
   });
 }
 
-/** Its agent is silent, and its etcd is not: nothing is to be left to a person's word that can be seen. */
+/**
+ * The refusal for a node whose agent is silent but whose etcd answers. What we can observe overrides the user's claim.
+ */
 function etcdAnswersRefusal({ endpoint }: MemberAnswer, node: string, isDeclaredDead: boolean): Failure {
   return refusal({
     reason: isDeclaredDead ? 'dead-node-answers' : 'left-out-node-answers',

@@ -2,7 +2,10 @@ import { isApiServer } from '../../operation/plan-parts.ts';
 import type { SnapshotFacts } from '../../snapshot-source/snapshot-facts.ts';
 import type { ReadyNode } from './ready-node.ts';
 
-/** Nodes without a known API server. One may still run there without its manifest (k8s#112814), and would serve what it remembers of the old state. */
+/**
+ * Warns about nodes without a known API server. One may still be running without its manifest (k8s#112814), and would
+ * serve the old state from its cache.
+ */
 export function withoutApiServer(nodes: readonly ReadyNode[], { clusterUid }: Pick<SnapshotFacts, 'clusterUid'>) {
   const names = nodes
     .filter(

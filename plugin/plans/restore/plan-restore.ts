@@ -1,4 +1,4 @@
-/** From what was looked at to the plan of a restore, or to the reasons why there is none. Pure: the same facts give the same plan. */
+/** Plans a restore from the inspection. Pure. */
 import { posix } from 'node:path';
 import { defined } from '../../../core/defined.ts';
 import type { PlacedAssumption } from '../../../core/operation/assumptions.ts';
@@ -30,17 +30,17 @@ export interface RestoreFacts {
   readonly cluster: { readonly name: string; readonly uid: string | undefined };
   readonly snapshot: SnapshotFacts;
   readonly nodes: readonly ReadyNode[];
-  /** The other nodes of the cluster: they are fenced. */
+  /** The cluster's other nodes, which get fenced. */
   readonly leftOut: readonly LeftOut[];
-  /** Of these, the machines that are off, and have to stay so. */
+  /** Left-out machines that are off, and must stay off. */
   readonly silent?: readonly SilentNode[];
-  /** The node that the snapshot is sent to; the others have it from there. */
+  /** The node that the snapshot is uploaded to; the others copy it from there. */
   readonly first: string;
-  /** Added to the snapshot's revision; undefined where the tools cannot. */
+  /** Added to the snapshot's revision; undefined if the tools can't bump. */
   readonly bump: number | undefined;
-  /** Whether it was chosen to lead above all that watchers have seen. */
+  /** Whether the bump was computed to exceed every revision that watchers have seen. */
   readonly isBumpChosen?: boolean;
-  /** Those of the control-plane nodes; undefined: where they might miss changes, as the revision is not bumped. */
+  /** Whether to restart the control-plane kubelets. Default: only without a bump, when they might miss changes. */
   readonly restartKubelets: boolean | undefined;
   readonly aftermath: NonNullable<Plan['aftermath']>;
 }
@@ -48,7 +48,7 @@ export interface RestoreFacts {
 const snapshotFile = 'snapshot.db';
 const safeguardFile = 'before.db';
 
-/** The plan of a restore. Whether it may be carried out has been found out before: see refusals.ts. */
+/** Assumes that the checks in refusals.ts have passed. */
 export function planRestore(facts: RestoreFacts): Plan {
   const { id, now, by, cluster, snapshot } = facts;
   const nodes = facts.nodes.toSorted((one, other) => (one.name < other.name ? -1 : 1));
@@ -106,7 +106,7 @@ export function planRestore(facts: RestoreFacts): Plan {
   };
 }
 
-/** What is written between the last look and the stop. */
+/** Allows for writes between the last check and the stop. */
 const stillWritten = 50_000;
 
 /** Before anything stops, the nodes must be unchanged. Until the new cluster accepts writes, the nodes left out must be off. */
@@ -115,13 +115,13 @@ function assumedBy(phase: string, facts: RestoreFacts, nodes: readonly ReadyNode
   const silent = silentAssumptions(names, facts.silent ?? []);
   if (['start-etcd', 'start-api-server'].includes(phase)) return silent;
   if (!['stop-control-plane', 'stop-etcd'].includes(phase)) return [];
-  // Without a bump, or with a number of a person's, nobody has promised that revisions do not come again.
+  // Without a bump, or with an explicit one, we make no promise that revisions aren't reused.
   const limits =
     facts.isBumpChosen === true ? { revisionAtMost: Math.max(0, targetRevision(facts) - stillWritten) } : {};
   return [...nodes.flatMap(({ survey }) => ownAssumptions(survey, limits)), ...silent];
 }
 
-/** The revision that the restored members have at least: that of the snapshot, and what is added to it. */
+/** The minimum revision after the restore: the snapshot's plus the bump. */
 export function targetRevision({ snapshot, bump }: Pick<RestoreFacts, 'snapshot' | 'bump'>): number {
   return snapshot.revision + (bump ?? 0);
 }
@@ -157,7 +157,9 @@ function prepare(facts: RestoreFacts, nodes: readonly ReadyNode[], identity: Clu
   });
 }
 
-/** One member that answers, the furthest; where none does, every one that has data. */
+/**
+ * Chooses where to take the safety snapshot: the most up-to-date answering member, or else every node that has data.
+ */
 function nodesToSave(nodes: readonly ReadyNode[]): ReadonlySet<string> {
   const running = nodes
     .filter(({ survey }) => survey.status !== undefined)
@@ -173,7 +175,7 @@ function exchange({ id }: RestoreFacts, nodes: readonly ReadyNode[]): Steps {
   ]);
 }
 
-/** When the old data, for which it was put up, is aside. */
+/** Lifts earlier fences, once the old data that they guarded is set aside. */
 function liftFences({ by }: RestoreFacts, nodes: readonly ReadyNode[]): Steps {
   return onEach(nodes, ({ survey }) => (survey.fencedBy === undefined ? [] : [{ kind: 'lift-fence', by }]));
 }
@@ -185,7 +187,7 @@ function aftermathOfFence({ node }: LeftOut) {
   };
 }
 
-/** Where its own flags name the initial cluster, a unit is left as it is. */
+/** Warns about units that set the initial cluster on their command line, which we don't change. */
 function aftermathOfUnits(nodes: readonly ReadyNode[]) {
   const left = nodes.filter(({ survey }) =>
     survey.workloads.some((each) => isEtcd(each) && each.by === 'systemd' && each.configuration === undefined),
@@ -206,13 +208,16 @@ function startEtcd({ id }: RestoreFacts, nodes: readonly ReadyNode[], identity: 
   });
 }
 
-/** What etcd's static manifest, or its unit's variables, say from now on: an empty directory then fails closed, where kubeadm's own would make a new cluster of one. */
+/**
+ * Flags for etcd's manifest or unit environment that make it fail on an empty directory, where kubeadm's own would
+ * start a new one-member cluster.
+ */
 function flagsOf({ workloads }: NodeSurvey, identity: ClusterIdentity) {
   if (!workloads.some(isConfigurable)) return {};
   return { etcdFlags: { 'initial-cluster': initialClusterOf(identity.members), 'initial-cluster-state': 'existing' } };
 }
 
-/** Of all members, on the first node. */
+/** Checks all members, from the first node. */
 function check(facts: RestoreFacts, nodes: readonly ReadyNode[], identity: ClusterIdentity): Steps {
   const endpoints = nodes.map(({ etcd }) => ({ name: etcd.name, url: etcd.advertisedClientUrls[0] ?? etcd.clientUrl }));
   const { liveKeys } = facts.snapshot;
@@ -223,7 +228,7 @@ function check(facts: RestoreFacts, nodes: readonly ReadyNode[], identity: Clust
     ...(alarms.some(({ alarm }) => alarm === 'NOSPACE')
       ? [{ kind: 'defragment', endpoints, ...defined({ liveBytes }) } as const]
       : []),
-    // Of members that there are no more: nobody else would take them back.
+    // The snapshot's alarms name members that no longer exist, so nothing else would clear them.
     ...(alarms.length > 0 ? [{ kind: 'disarm', all: true } as const] : []),
     { kind: 'write' },
   ];
@@ -266,7 +271,7 @@ function startControlPlane({ id, cluster, snapshot }: RestoreFacts, nodes: reado
   ];
 }
 
-/** The UID that the cluster has from now on, where it is another cluster's snapshot. */
+/** Records the cluster's new UID when restoring another cluster's snapshot. */
 function recordClusterUid({ uid: before }: RestoreFacts['cluster'], { clusterUid: uid }: SnapshotFacts): Step[] {
   if (uid === undefined || uid === before) return [];
   return [{ kind: 'record-cluster', uid, ...defined({ before }) }];

@@ -4,7 +4,7 @@ import type { Workload } from '../../../core/operation/workload.ts';
 import type { FoundEtcd } from '../../../core/protocol/messages.ts';
 import { withOwnAside, type Steps } from '../../operation/plan-parts.ts';
 
-/** A node with everything that a restore needs to know of it. */
+/** A node whose survey has everything that a restore needs. */
 export interface ReadyNode {
   readonly name: string;
   readonly etcd: FoundEtcd;
@@ -19,19 +19,22 @@ export function readyNode(survey: NodeSurvey): ReadyNode | undefined {
   return { name, etcd, etcdVersion, survey, places };
 }
 
-/** With the operation's own place for manifests; those that a fence has put aside are taken from where they are. */
+/** The node's workloads with this operation's set-aside paths. Those already set aside by a fence keep their paths. */
 export function workloadsOf(id: string, { workloads, fencedBy }: NodeSurvey): Workload[] {
   return workloads.map((each) => (fencedBy !== undefined && each.by === 'static-pod' ? each : withOwnAside(id, each)));
 }
 
-/** Members that compare their data first, and start at once, wait for each other in vain: 7 s for each peer. So each is to serve before the next starts. */
+/**
+ * Members that compare their data at startup wait 7 s per peer if they start together, so each must serve before the
+ * next starts.
+ */
 export function startInTurn(nodes: readonly ReadyNode[]): boolean {
   return nodes.length > 1 && nodes.some(({ etcd }) => etcd.comparesFirst);
 }
 
-/** Where such a member says that it serves; undefined where it asks for a certificate. */
+/** The URL at which such a member reports that it is serving; undefined if that requires a certificate. */
 export function servesAt({ etcd: { comparesFirst, metricsUrl } }: ReadyNode): string | undefined {
-  // At its clients' address it answers only when there is a leader.
+  // Use the metrics URL, because the client URL answers only once there is a leader.
   return comparesFirst === true && metricsUrl?.startsWith('http:') === true ? metricsUrl : undefined;
 }
 

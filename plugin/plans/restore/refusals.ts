@@ -1,4 +1,4 @@
-/** Why a restore may not begin: everything that would go wrong later, found out while nothing has been touched. */
+/** Finds every reason to refuse a restore before anything is touched. */
 import { isNewerMinor, minorOf } from '../../../core/etcd-versions.ts';
 import { refusal, type Failure } from '../../../core/failure.ts';
 import type { NodeSurvey } from '../../../core/operation/messages.ts';
@@ -21,13 +21,13 @@ export interface RestoreLook {
   readonly snapshot: SnapshotFacts;
   readonly surveys: readonly NodeSurvey[];
   readonly unreached: ReadonlyMap<string, Failure>;
-  /** Which of them are to be restored. */
+  /** Which nodes to restore. */
   readonly part: Part;
-  /** The cluster whose snapshot this is said to be, where it is meant to be another's. */
+  /** The value of `--different-cluster`: the cluster that the user says the snapshot is from. */
   readonly differentCluster: string | undefined;
 }
 
-/** @throws {Failure} exit code 5: the one reason, or all of them. */
+/** @throws {Failure} exit code 5, with every reason. */
 export function readyNodes(looked: RestoreLook): ReadyNode[] {
   const { snapshot, part } = looked;
   const surveys = looked.surveys.filter(({ node }) => part.nodes.has(node));
@@ -42,7 +42,7 @@ export function readyNodes(looked: RestoreLook): ReadyNode[] {
     ...authenticationRefusals(snapshot),
     ...versionRefusals(nodes, snapshot),
     ...addressRefusals(nodes),
-    // Who is merely silent is named as that.
+    // Silent nodes are already reported above.
     ...(unreached.length === 0 ? memberRefusals(surveys, part) : []),
     ...surveys.flatMap((survey) => encryptionRefusals(survey, snapshot)),
   ];
@@ -62,7 +62,7 @@ function notReached(node: string, failure: Failure): Failure {
   });
 }
 
-/** Whether all nodes of the cluster that fenced these are declared dead: then the fenced ones are all that is left. */
+/** Whether only fenced nodes remain, because every node of the cluster that fenced them is declared dead. */
 function onlyFencedLeft({ surveys, part }: RestoreLook): boolean {
   const fenced = new Set(surveys.flatMap(({ node, fencedBy }) => (fencedBy === undefined ? [] : [node])));
   return (
@@ -95,19 +95,22 @@ function surveyRefusals(survey: NodeSurvey, mayBeFenced: boolean): Failure[] {
 
 type Identities = Pick<RestoreLook, 'cluster' | 'snapshot' | 'differentCluster'>;
 
-/** @throws {Failure} `different-cluster`, exit code 5, where another's snapshot is not said to be meant. */
+/**
+ * @throws {Failure} `different-cluster`, exit code 5, if the snapshot is from another cluster and the user hasn't
+ * allowed that.
+ */
 export function assertSameCluster(identities: Identities): void {
   const reasons = identityRefusals(identities);
   if (reasons.length > 0) throw combineRefusals('the restore cannot start', reasons);
 }
 
-/** Law 7: whose snapshot it is says the kube-system namespace in it. */
+/** Law 7: the kube-system namespace inside the snapshot identifies its cluster. */
 function identityRefusals({ cluster, snapshot, differentCluster }: Identities): Failure[] {
   const { clusterUid, manifest, file } = snapshot;
   const of = manifest?.cluster.name ?? clusterUid;
   const uid = clusterUid ?? manifest?.cluster.uid;
   const taken = manifest === undefined ? '' : `, taken ${manifest.time.slice(0, 10)}`;
-  // Where only one side knows its UID, the names decide; where nothing says whose it is, nothing contradicts.
+  // If either UID is unknown, compare names. A snapshot with no identity at all is accepted.
   const isAnonymous = uid === undefined && manifest === undefined;
   const same =
     uid === undefined || cluster.uid === undefined
@@ -137,7 +140,7 @@ function identityRefusals({ cluster, snapshot, differentCluster }: Identities): 
   ];
 }
 
-/** Nobody here has etcd's passwords: not the API servers, and not the agents that would check what was restored. */
+/** Neither the API servers nor the agents that check the restored data have etcd passwords. */
 function authenticationRefusals({ file, authEnabled }: SnapshotFacts): Failure[] {
   if (!authEnabled) return [];
   return [
@@ -178,7 +181,10 @@ function versionRefusals(nodes: readonly ReadyNode[], { etcdVersion: written }: 
   return found;
 }
 
-/** The members are asked at these before an API server is started: at etcd's own default, localhost, each would find itself, with everything down. */
+/**
+ * The check reaches members at their advertised URLs. With etcd's default, localhost, each would reach only itself, and
+ * fail while everything is down.
+ */
 function addressRefusals(nodes: readonly ReadyNode[]): Failure[] {
   const urls = nodes.map(({ etcd }) => hostAndPort(etcd.advertisedClientUrls[0] ?? etcd.clientUrl));
   const shared = nodes.filter((_, at) => urls.filter((url) => url === urls[at]).length > 1);
@@ -193,10 +199,10 @@ function addressRefusals(nodes: readonly ReadyNode[]): Failure[] {
   ];
 }
 
-/** Law 6: a member on a node that is not restored would go on with the old data, and may have others to go on with. */
+/** Law 6: a member on a node that isn't restored would keep running with the old data, possibly with others. */
 function memberRefusals(surveys: readonly NodeSurvey[], { accounted }: Part): Failure[] {
   const here = new Set(surveys.flatMap(({ etcd }) => (etcd === undefined ? [] : [etcd.name])));
-  // What a fenced node remembers is the cluster before the last one.
+  // A fenced node's member list is from an earlier cluster.
   const present = surveys.filter(({ fencedBy }) => fencedBy === undefined);
   const listed = new Map(present.flatMap(({ members }) => (members ?? []).map(({ id, name }) => [id, name] as const)));
   return [...listed]
@@ -211,7 +217,7 @@ function memberRefusals(surveys: readonly NodeSurvey[], { accounted }: Part): Fa
     );
 }
 
-/** Secrets that no API server can read afterwards are as good as lost. */
+/** Secrets that no API server can decrypt afterwards are as good as lost. */
 function encryptionRefusals({ node, encryption }: NodeSurvey, snapshot: SnapshotFacts): Failure[] {
   if (encryption === undefined) return [];
   const unreadable = unreadableBy(snapshot.encryption, encryption ?? undefined);

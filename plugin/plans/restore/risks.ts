@@ -3,7 +3,7 @@ import { imageRisk } from '../../operation/image-risk.ts';
 import type { SnapshotFacts } from '../../snapshot-source/snapshot-facts.ts';
 import type { ReadyNode } from './ready-node.ts';
 
-/** What may go wrong on a node in the middle of a restore, and is no reason to refuse it on a bad night: said before anybody agrees. */
+/** Warnings shown before confirmation, for risks that don't justify refusing an urgent restore. */
 export function risksOf(nodes: readonly ReadyNode[], { sizeBytes }: Pick<SnapshotFacts, 'sizeBytes'>): string[] {
   return nodes.flatMap(({ name, places, survey }) => [
     ...(survey.inPod === undefined

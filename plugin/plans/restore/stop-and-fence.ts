@@ -1,4 +1,4 @@
-/** How all nodes of a cluster are stopped, and those that are left out kept from starting etcd, before another takes its place. */
+/** Phases that stop all nodes and fence the left-out ones before the cluster is replaced. */
 import { defined } from '../../../core/defined.ts';
 import type { Phase } from '../../../core/operation/plan.ts';
 import type { Workload } from '../../../core/operation/workload.ts';
@@ -12,7 +12,7 @@ export function stopPhases(id: string, nodes: readonly ReadyNode[]): Phase[] {
     onEach(nodes, (node) => {
       const { survey, places } = node;
       const workloads = workloadsOf(id, survey).filter(which);
-      // What a fence has stopped stays so.
+      // A rollback must not start what a fence stopped.
       const startsAgain = places.hasMember && survey.fencedBy === undefined;
       const serves = undoneInTurn && workloads.some(isEtcd) ? defined({ servesAt: servesAt(node) }) : {};
       return workloads.length === 0 ? [] : [{ kind: 'stop', workloads, graceSeconds, startsAgain, ...serves }];
@@ -23,7 +23,7 @@ export function stopPhases(id: string, nodes: readonly ReadyNode[]): Phase[] {
   ];
 }
 
-/** Before the new cluster starts. Every node records it, so that any of them can lift the fence. */
+/** Runs before the new cluster starts. Every node records the fence, so that any of them can lift it. */
 export function fencePhase(
   { leftOut, by }: { readonly leftOut: readonly LeftOut[]; readonly by: string },
   nodes: readonly ReadyNode[],

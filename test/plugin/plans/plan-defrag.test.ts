@@ -1,4 +1,4 @@
-/** Which members, in which order, and when not. */
+/** Which members are defragmented, in what order, and when it is refused. */
 import { describe, expect, test } from '@jest/globals';
 import * as v from 'valibot';
 import { Failure } from '../../../core/failure.ts';
@@ -12,11 +12,11 @@ const names = ['cp1', 'cp2', 'cp3'];
 const sized = (at: number, sizeMib: number, inUseMib: number, errors: string[] = []): Change => ({
   member: member(at, names, { dbSizeBytes: sizeMib * mib, dbInUseBytes: inUseMib * mib, errors }),
 });
-/** That of cp2. The others list it as one, and it lists nobody. */
+/** cp2 as a learner: the others list it as one, and it lists no members. */
 const learner = (sizeMib: number): Change => ({
   member: { ...member(1, names, { dbSizeBytes: sizeMib * mib, dbInUseBytes: 90 * mib, learner: true }), members: [] },
 });
-/** It has noticed that the others are gone. */
+/** cp1 after it has noticed that the others are gone. */
 const leaderless: Change = { member: member(0, names, { leader: '0', readMs: undefined as never }) };
 const planned = (changes: readonly (Change | undefined)[], ...named: string[]) =>
   planDefrag({ id: 'd-7kq2m', now: new Date(0), by: 'anna@laptop', observation: observed(changes), named });
@@ -39,27 +39,32 @@ describe('defragment', () => {
     expected: string | undefined,
   ][] = [
     [
-      'all have much to give back: the leader last',
+      'defragments all fragmented members, the leader last',
       [sized(0, 900, 90), sized(1, 900, 90), sized(2, 900, 90)],
       [],
       'defragment cp2 | defragment cp3 | defragment cp1',
     ],
-    ['one has', [sized(0, 100, 99), sized(1, 900, 90), sized(2, 100, 95)], [], 'defragment cp2'],
-    ['nobody has', [sized(0, 100, 99), sized(1, 100, 99), sized(2, 10, 1)], [], undefined],
     [
-      'one that is named, whatever it has',
+      'defragments only the fragmented member',
+      [sized(0, 100, 99), sized(1, 900, 90), sized(2, 100, 95)],
+      [],
+      'defragment cp2',
+    ],
+    ['does nothing if there is little to gain', [sized(0, 100, 99), sized(1, 100, 99), sized(2, 10, 1)], [], undefined],
+    [
+      'defragments a named member regardless of the gain',
       [sized(0, 100, 99), sized(1, 100, 99), sized(2, 10, 9)],
       ['cp3'],
       'defragment cp3',
     ],
     [
-      'at the quota: all, and all of the cure',
+      'at the quota, compacts, defragments all members and clears the alarm',
       [sized(0, 100, 99, full), sized(1, 100, 99), sized(2, 100, 99)],
       [],
       'compact cp2 | defragment cp2 | defragment cp3 | defragment cp1 | disarm cp2',
     ],
     [
-      'the same, and one is named: it would be raised again for the others',
+      'at the quota, defragments all members even if only one is named',
       [sized(0, 100, 99, full), sized(1, 100, 99), sized(2, 100, 99)],
       ['cp3'],
       'compact cp2 | defragment cp2 | defragment cp3 | defragment cp1 | disarm cp2',
@@ -71,13 +76,13 @@ describe('defragment', () => {
     if (plan !== undefined) expect(v.is(planSchema, plan)).toBe(true);
   });
 
-  test('one is named: all take part, so that no other operation begins there', () => {
+  test('includes all nodes even if only one is named, to block other operations', () => {
     expect(planned([], 'cp2')?.plan).toMatchObject({ title: 'defragment cp2', nodes: names });
     const open = { openOperation: { id: 'c-1', title: 't', by: 'b', undoing: false } };
     expect(() => planned([open], 'cp2')).toThrow(expect.objectContaining({ reason: 'operation-open', exit: 5 }));
   });
 
-  test('a learner takes no part, which is said', () => {
+  test('skips a learner, with a warning', () => {
     const { plan, warnings } = planned([sized(0, 900, 90, full), learner(900), sized(2, 900, 90)]) ?? {};
     expect(plan?.phases.map(({ steps: [first] }) => first?.node)).toEqual(['cp3', 'cp3', 'cp1', 'cp3']);
     expect(warnings).toEqual([expect.stringMatching(/^cp2 is left out.*kubectl etcd member promote cp2$/)]);
@@ -89,13 +94,13 @@ describe('defragment', () => {
     ['3.5.6', 0],
     ['3.5.16', 0],
     ['3.4.5', 0],
-  ])('etcd %s may apply entries twice when it is interrupted: %i warning', (version, count) => {
+  ])('on etcd %s, gives %i warning about applying entries twice', (version, count) => {
     const { warnings = [] } = planned([{ member: member(0, names, { version }) }], 'cp1') ?? {};
     expect(warnings).toHaveLength(count);
     for (const warning of warnings) expect(warning).toMatch(/^etcd 3\.5\.\d on cp1: .*upgrade.*kubectl etcd doctor/);
   });
 
-  test('each waits until all others serve', () => {
+  test('waits for all members to serve before each defragmentation', () => {
     const { plan } = planned([sized(0, 900, 90), sized(1, 900, 90), sized(2, 900, 90)]) ?? {};
     for (const {
       steps: [first],
@@ -106,7 +111,7 @@ describe('defragment', () => {
       });
   });
 
-  test('one of five is down: the others do not wait for it', () => {
+  test("doesn't wait for one member of five that is down", () => {
     const names = ['cp1', 'cp2', 'cp3', 'cp4', 'cp5'];
     const changes = names.map((_, at): Change => (at === 4 ? exits('x') : { member: member(at, names) }));
     const [first] = planned(changes, 'cp2')?.plan.phases[0]?.steps ?? [];
@@ -116,23 +121,23 @@ describe('defragment', () => {
   const refusals: readonly [what: string, changes: readonly (Change | undefined)[], named: string[], reason: string][] =
     [
       [
-        'one is down: another that pauses would cost the quorum',
+        'pausing another member would lose quorum',
         [sized(0, 900, 90), undefined, exits('x')],
         [],
         'no-member-to-spare',
       ],
       ['no quorum', [leaderless, exits('x'), exits('x')], [], 'quorum-lost'],
-      ['a name that is no node', [], ['cp9'], 'unknown-node'],
+      ['an unknown node', [], ['cp9'], 'unknown-node'],
       ['a learner, by its name', [undefined, learner(900)], ['cp2'], 'learner-not-defragmented'],
       [
-        'at the quota, and a learner as full: it would raise the alarm again',
+        'a full learner would raise the alarm again',
         [sized(0, 2048, 90, full), learner(2040), sized(2, 2048, 90)],
         [],
         'learner-not-defragmented',
       ],
       ['nobody answers', [agentSilent, agentSilent, agentSilent], [], 'quorum-lost'],
     ];
-  test.each(refusals)('%s: refused', (_, changes, named, reason) => {
+  test.each(refusals)('refuses: %s', (_, changes, named, reason) => {
     let thrown: unknown;
     try {
       planned(changes, ...named);

@@ -1,4 +1,4 @@
-/** Which nodes, in which order, and when not: the plan of a renewal as a list of phases. */
+/** Which nodes a renewal covers, in what order, and when it is refused. */
 import { describe, expect, test } from '@jest/globals';
 import { Failure } from '../../../../core/failure.ts';
 import type { NodeSurvey } from '../../../../core/operation/messages.ts';
@@ -74,20 +74,20 @@ function plan(
     unreached,
     only,
   });
-  // What agents keep is what was planned.
+  // Round-trip through the schema, as the agents do.
   return v.parse(planSchema, JSON.parse(JSON.stringify(made)));
 }
 
 const shown = ({ phases }: Plan) =>
   phases.map(({ name, steps }) => `${name}: ${steps.map(({ node, does }) => `${node} ${does.kind}`).join(', ')}`);
 const one = (at: number, node: string) => {
-  // All look once more before another one is stopped; before the first that is a phase of its own, which touches nothing.
+  // Each later node begins with a `settle` step. For the first node, that is a separate phase that touches nothing.
   const kinds = [...(at === 1 ? [] : ['settle']), 'stop', 'exchange-certificates', 'start', 'settle', 'start'];
   return `renew-${at}: ${kinds.map((kind) => `${node} ${kind}`).join(', ')}`;
 };
 
-describe('with a quorum, one after the other', () => {
-  test('the leader last', () => {
+describe('with a quorum', () => {
+  test('renews one node at a time, the leader last', () => {
     expect(shown(plan())).toEqual([
       'prepare: cp2 issue-certificates, cp3 issue-certificates, cp1 issue-certificates',
       'settle: cp1 settle',
@@ -97,7 +97,7 @@ describe('with a quorum, one after the other', () => {
     ]);
   });
 
-  test('the others are looked at once more before anything is stopped, from another node: that is still a withdrawal', () => {
+  test('rechecks the other members from another node before stopping anything', () => {
     const { phases } = plan([], 'cp1');
     const at = phases.findIndex(({ touches }) => touches === true);
     expect(phases[at - 1]?.steps).toMatchObject([
@@ -105,14 +105,14 @@ describe('with a quorum, one after the other', () => {
     ]);
   });
 
-  test('every node that answers takes part, so that no other operation begins there', () => {
+  test('includes every answering node, to block other operations', () => {
     expect(plan([], 'cp2').nodes).toEqual(['cp1', 'cp2', 'cp3']);
     const down = exits('x509: certificate has expired');
     for (const last of [agentSilent, exits('x', { fencedBy: 'r-1' })])
       expect(plan([down, down, last], 'cp2').nodes).toEqual(['cp1', 'cp2']);
   });
 
-  test('one that is down first: it can only gain', () => {
+  test('renews a member that is down first', () => {
     expect(shown(plan([undefined, undefined, exits('tls: bad certificate')])).slice(1)).toEqual([
       one(1, 'cp3'),
       one(2, 'cp2'),
@@ -120,11 +120,11 @@ describe('with a quorum, one after the other', () => {
     ]);
   });
 
-  test('one that was named', () => {
+  test('renews only the named node', () => {
     expect(shown(plan([], 'cp2'))).toEqual(['prepare: cp2 issue-certificates', 'settle: cp1 settle', one(1, 'cp2')]);
   });
 
-  test('etcd and API server alone are stopped, and each is waited for: the members that serve, and those that were renewed', () => {
+  test('stops only etcd and the API server, then waits for the serving and renewed members', () => {
     const [, first] = plan([undefined, undefined, exits('x509')]).phases;
     const steps = first?.steps.map(({ does }) => does) ?? [];
     expect(steps[0]).toMatchObject({
@@ -136,9 +136,9 @@ describe('with a quorum, one after the other', () => {
   });
 });
 
-describe('without a quorum, all at once', () => {
+describe('without a quorum', () => {
   const expired = [0, 1, 2].map(() => exits('x509: certificate has expired'));
-  test('all that answer, and the others are named', () => {
+  test('renews all answering nodes at once, and reports the others', () => {
     const made = plan([...expired.slice(0, 2), agentSilent]);
     expect(shown(made)).toEqual([
       'prepare: cp1 issue-certificates, cp2 issue-certificates',
@@ -152,7 +152,7 @@ describe('without a quorum, all at once', () => {
     ]);
   });
 
-  test('too few of them: nothing is waited for that cannot come', () => {
+  test("doesn't wait for etcd if too few nodes are renewed to form a quorum", () => {
     const made = plan(expired, 'cp1');
     expect(shown(made).map((line) => line.split(':')[0])).toEqual([
       'prepare',
@@ -164,7 +164,7 @@ describe('without a quorum, all at once', () => {
   });
 });
 
-test('one pair for all purposes is renewed once', () => {
+test('renews a pair that serves several roles only once', () => {
   const [server, peer, ...others] = withKey();
   const shared = [
     { ...server, file: '/m.pem', keyFile: '/m.key' },
@@ -180,7 +180,7 @@ test('one pair for all purposes is renewed once', () => {
   ]);
 });
 
-test('what is missing is said to be, so that undoing leaves it missing', () => {
+test('records missing files, so that a rollback leaves them missing', () => {
   const missing = { problem: { reason: 'host-file-missing', what: 'no' }, facts: gone, hasKey: false };
   const some = withKey().map((each) => (each.role === 'etcd-peer' ? { ...each, ...missing } : each));
   const { phases } = plan([{ certificates: some }], 'cp1');
@@ -195,13 +195,13 @@ test('what is missing is said to be, so that undoing leaves it missing', () => {
   ]);
 });
 
-describe('refused', () => {
+describe('refusals', () => {
   const shared = () =>
     withKey().map((each) =>
       each.role === 'etcd-peer' ? { ...each, keyFile: '/etc/kubernetes/pki/etcd/server.key' } : each,
     );
   const cases: [string, (Change | undefined)[], string | undefined, string][] = [
-    ['a node that is not there', [], 'cp9', 'unknown-node'],
+    ['an unknown node', [], 'cp9', 'unknown-node'],
     [
       'an agent that does not answer, with a quorum',
       [undefined, undefined, agentSilent],
@@ -209,7 +209,12 @@ describe('refused', () => {
       'node-not-reached',
     ],
     ['the node that was named does not answer', [undefined, undefined, agentSilent], 'cp3', 'node-not-reached'],
-    ['one is down already', [undefined, undefined, exits('walpb: crc mismatch')], 'cp2', 'no-member-to-spare'],
+    [
+      'another member is already down',
+      [undefined, undefined, exits('walpb: crc mismatch')],
+      'cp2',
+      'no-member-to-spare',
+    ],
     [
       'an operation is open',
       [{ openOperation: { id: 'r-1', title: 't', by: 'b', undoing: false } }],
@@ -223,9 +228,9 @@ describe('refused', () => {
       'operation-open',
     ],
     ['a fenced node', [{ fencedBy: 'r-1' }], undefined, 'node-fenced'],
-    ['no key of the authority', [{ certificates: certificates() }], undefined, 'authority-unusable'],
+    ["the CA's key is missing", [{ certificates: certificates() }], undefined, 'authority-unusable'],
     ['etcd without TLS', [{ certificates: [] }], undefined, 'nothing-to-renew'],
-    ['two certificates of one key', [{ certificates: shared() }], undefined, 'certificate-shares-key'],
+    ['two certificates share a key', [{ certificates: shared() }], undefined, 'certificate-shares-key'],
     [
       'no etcd',
       [{ etcd: gone, member: gone, noEtcd: { reason: 'etcd-external', what: 'elsewhere' } }],
@@ -239,7 +244,7 @@ describe('refused', () => {
     );
   });
 
-  test('an agent that does not answer: why, whichever of the two looks it failed', () => {
+  test('reports why an agent is silent, whether the observation or the survey failed', () => {
     const why = agentSilent.message;
     expect(() => plan([agentSilent])).toThrow(expect.objectContaining({ node: 'cp1', why }));
     expect(() => plan([], undefined, new Map([['cp2', agentSilent]]))).toThrow(
@@ -247,7 +252,7 @@ describe('refused', () => {
     );
   });
 
-  test('with two members there is no quorum to keep, and that is no reason', () => {
+  test('allows a two-member cluster, although it loses quorum', () => {
     const two = [0, 1].map((at) => ({ member: member(at, ['cp1', 'cp2']) }));
     expect(shown(plan(two, 'cp1'))).toHaveLength(3);
   });

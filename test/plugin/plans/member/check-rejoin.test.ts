@@ -1,4 +1,4 @@
-/** Whether a node may be brought back, and by which phases: tables of clusters. */
+/** Whether a node can rejoin, and with which phases. */
 import { describe, expect, test } from '@jest/globals';
 import { Failure } from '../../../../core/failure.ts';
 import { checkRejoin } from '../../../../plugin/plans/member/check-rejoin.ts';
@@ -26,26 +26,26 @@ const back = 'start-etcd@cp3 catch-up@cp3 promote@cp1 start-control-plane@cp3';
 const usual = `stop@cp3 set-aside@cp3 remove@cp1 add@cp1 ${back}`;
 const notListed = `stop@cp3 set-aside@cp3 add@cp1 ${back}`;
 
-describe('a node is brought back', () => {
+describe('rejoining a node', () => {
   test.each<[what: string, cluster: Cluster, phases: string]>([
     ['its etcd is down', { standings: { cp3: 'down' } }, usual],
     ['it runs, and its data is not to be trusted', {}, usual],
-    ['it leads: through the first of the others', { leader: 'cp3' }, usual],
+    ['it is the leader, so changes go through another node', { leader: 'cp3' }, usual],
     ['it is not listed', { standings: { cp3: 'unlisted' } }, notListed],
     ['an attempt to join was given up', { standings: { cp3: 'unstarted' } }, usual],
     ['it is a learner', { standings: { cp3: 'learner' } }, usual],
     [
-      'a restore has left it out: the fence is lifted when its data is aside',
+      'it is fenced: lifts the fence once its data is set aside',
       { standings: { cp3: 'unlisted' }, surveys: { cp3: { fencedBy: 'r-7kq2m' } } },
       `stop@cp3 set-aside@cp3 lift-fence@cp3 add@cp1 ${back}`,
     ],
     [
-      'of two that are well: it leaves while its vote still counts',
+      'it is one of two healthy members: removes it before stopping it',
       { nodes: 2 },
       'remove@cp1 stop@cp2 set-aside@cp2 add@cp1 start-etcd@cp2 catch-up@cp2 promote@cp1 start-control-plane@cp2',
     ],
     [
-      'of five another is down, and etcd adds one all the same',
+      'another of five is down, and this etcd version still allows an add',
       { nodes: 5, standings: { cp3: 'down', cp5: 'down' }, version: '3.5.30' },
       usual,
     ],
@@ -59,17 +59,21 @@ describe('a node is brought back', () => {
   });
 
   test.each<[what: string, cluster: Cluster, reason: string]>([
-    ['another is down as well: no quorum', { standings: { cp2: 'down', cp3: 'down' } }, 'no-quorum'],
-    ['of five another is down: etcd would add none', { nodes: 5, standings: { cp5: 'down' } }, 'another-member-down'],
+    ['another member is down too, so there is no quorum', { standings: { cp2: 'down', cp3: 'down' } }, 'no-quorum'],
     [
-      'of four another is down: with the new one there would be no quorum',
+      'another of five is down, and this etcd version would refuse an add',
+      { nodes: 5, standings: { cp5: 'down' } },
+      'another-member-down',
+    ],
+    [
+      'another member is down, and adding one would lose quorum',
       { nodes: 4, standings: { cp3: 'unlisted', cp4: 'down' }, version: '3.7.1' },
       'another-member-down',
     ],
-    ['it is the second of two that is well', { nodes: 2, standings: { cp1: 'down' } }, 'no-quorum'],
+    ['it is the only healthy member of two', { nodes: 2, standings: { cp1: 'down' } }, 'no-quorum'],
     ['its agent is silent', { standings: { cp3: 'off' } }, 'node-not-reached'],
-    ['a learner is there', { more: [memberOf('cp4', 'unstarted')] }, 'learner-left'],
-    ['something is going on', { surveys: { cp2: { openOperation: 'r-23456' } } }, 'operation-open'],
+    ['there is already a learner', { more: [memberOf('cp4', 'unstarted')] }, 'learner-left'],
+    ['another operation is open', { surveys: { cp2: { openOperation: 'r-23456' } } }, 'operation-open'],
     [
       'its certificate has expired',
       { surveys: { cp3: { obstacles: [{ reason: 'certificate-expired', what: 'it has expired' }] } } },
@@ -81,50 +85,50 @@ describe('a node is brought back', () => {
       'wal-dir-mounted',
     ],
     ['the others are two clusters', { views: { cp2: { etcdClusterId: 'dead' } } }, 'two-clusters'],
-  ])('not where %s', (_, cluster, reason) => {
+  ])('is refused when %s', (_, cluster, reason) => {
     expect(outcome(cluster, cluster.nodes === 2 ? 'cp2' : 'cp3')).toBe(reason);
   });
 
   test.each<[what: string, cluster: Cluster, next: string]>([
     [
-      'of five another was wiped, and has begun anew',
+      'another of five was wiped and started its own cluster',
       { nodes: 5, views: { cp5: { etcdClusterId: 'dead', members: [memberOf('cp5')] } } },
       'if cp5 lost its data and started over: try again with --wiped cp5',
     ],
     [
-      'of five two are down: each would be refused because of the other',
+      'two of five are down and block each other',
       { nodes: 5, standings: { cp3: 'down', cp5: 'down' } },
       'remove that one first: kubectl etcd member remove a005; when this one is back: kubectl etcd member add cp5',
     ],
-  ])('says the way out: %s', (_, cluster, next) => {
+  ])('suggests a fix when %s', (_, cluster, next) => {
     expect(() => checkRejoin('cp3', lookOf(cluster))).toThrow(
       expect.objectContaining({ next: expect.stringContaining(next) as unknown }),
     );
   });
 
-  test('warns where the others may not start again when a member has left', () => {
+  test('warns about etcd versions that may fail to restart after a member leaves', () => {
     const { warnings, facts } = checkRejoin('cp3', lookOf({ standings: { cp3: 'down' }, version: '3.6.2' }));
     expect(warnings).toEqual([expect.stringMatching(/^etcd on cp1 \(3\.6\.2\), cp2 .*upgrade it to 3\.6\.4/)]);
     expect(facts.asLearner).toBe(false);
   });
 
-  test('not the only one', () => {
+  test('is refused for the only member', () => {
     expect(outcome({ nodes: 1 }, 'cp1')).toBe('only-member');
   });
 });
 
-describe('its phases', () => {
+describe('the phases of a rejoin', () => {
   const { facts } = checkRejoin('cp3', lookOf({ standings: { cp3: 'down' } }));
   const phases = rejoinPhases({ ...facts, id: 'j-23456', by: 'anna@laptop', suffix: '-cp3' });
   const steps = phases.flatMap((phase) => phase.steps);
 
-  test('have ids of their own, also beside those of another node', () => {
+  test("have unique step IDs, even alongside another node's phases", () => {
     const others = rejoinPhases({ ...facts, id: 'j-23456', by: 'anna@laptop', suffix: '-cp2' });
     const ids = [...phases, ...others].flatMap((phase) => phase.steps.map(({ id }) => id));
     expect(new Set(ids).size).toBe(ids.length);
   });
 
-  test('all touch, and from the leaving of the old member on there is no way back', () => {
+  test("all touch the node, and can't be rolled back once the old member leaves", () => {
     expect(phases.every(({ touches }) => touches === true)).toBe(true);
     expect(phases.filter(({ servesNewData }) => servesNewData !== true).map(({ name }) => name)).toEqual([
       'stop-cp3',
@@ -132,7 +136,7 @@ describe('its phases', () => {
     ]);
   });
 
-  test('etcd is told of exactly the members that there will be, and never to make a cluster of its own', () => {
+  test('give etcd the exact member list, and never let it start its own cluster', () => {
     const start = steps.find(({ id }) => id === 'start-etcd-cp3.cp3.start')?.does;
     expect(start).toMatchObject({
       etcdFlags: {
@@ -143,7 +147,7 @@ describe('its phases', () => {
     });
   });
 
-  test('etcd without data is not started again by a rollback', () => {
+  test("don't let a rollback start an etcd without data", () => {
     const look = lookOf({
       standings: { cp3: 'down' },
       surveys: { cp3: { places: { ...placesWith(20 * gib), hasMember: false } } },

@@ -1,4 +1,4 @@
-/** Flags that say where a new member is reached are not passed over where a manifest says it already. */
+/** URL flags must be refused, not ignored, if an existing manifest sets different addresses. */
 import { expect, test } from '@jest/globals';
 import { Failure } from '../../../../core/failure.ts';
 import { assertAddressesApply } from '../../../../plugin/plans/member/inspect-joining-node.ts';
@@ -14,16 +14,21 @@ test.each<
   [what: string, site: Parameters<typeof assertAddressesApply>[1], urls: [peer?: string, client?: string], says: string]
 >([
   ['no flag', { survey: surveyOf('cp3'), parked: [] }, [], ''],
-  ['the same', { survey: surveyOf('cp3'), parked: [] }, [peer, client], ''],
-  ['another', { survey: surveyOf('cp3'), parked: [] }, [other], '--peer-url: /etc/kubernetes/manifests/etcd.yaml'],
+  ['accepts the same URLs', { survey: surveyOf('cp3'), parked: [] }, [peer, client], ''],
   [
-    'another, and a manifest that was put aside',
+    'refuses a different peer URL',
+    { survey: surveyOf('cp3'), parked: [] },
+    [other],
+    '--peer-url: /etc/kubernetes/manifests/etcd.yaml',
+  ],
+  [
+    'names the set-aside manifest when refusing',
     { survey: surveyOf('cp3'), parked },
     [peer, other],
     `--client-url: ${aside}`,
   ],
   [
-    'another, and what runs etcd is yet to be written',
+    'accepts any URL if the node has no configuration yet',
     { survey: without(surveyOf('cp3'), 'etcd'), parked: [] },
     [other],
     '',

@@ -1,4 +1,4 @@
-/** What is looked at before a member is changed, for the tables of cases: everything is well, but for what a case says. */
+/** Builds the inspection that precedes a membership change. Everything is healthy unless a test says otherwise. */
 import { Failure } from '../../../../core/failure.ts';
 import type { NodeSurvey } from '../../../../core/operation/messages.ts';
 import type { MemberAnswer, MembersReply } from '../../../../core/protocol/messages.ts';
@@ -12,14 +12,14 @@ const addressOf = (name: string) => `10.0.0.${name.slice(2)}`;
 export type Standing = 'well' | 'down' | 'off' | 'learner' | 'unstarted' | 'unlisted';
 
 export interface Cluster {
-  /** By the name of the node; those that are not named are well. */
+  /** By node name. Nodes not listed are healthy. */
   readonly standings?: Readonly<Record<string, Standing>>;
   readonly nodes?: number;
   readonly leader?: string;
-  /** Of all members; 3.5.16 where nothing is said. */
+  /** The etcd version of all members. Default: 3.5.16. */
   readonly version?: string;
   readonly surveys?: Readonly<Record<string, Partial<NodeSurvey>>>;
-  /** Members beside those of the nodes. */
+  /** Extra members that are on none of the nodes. */
   readonly more?: readonly MemberAnswer[];
   readonly views?: Readonly<Record<string, Partial<MembersReply>>>;
 }

@@ -1,4 +1,4 @@
-/** How a member comes onto a node that has none, or takes another's place: tables of clusters, and the phases of their plans. */
+/** Plans for adding a member on a new node, or replacing another node's member. */
 import { describe, expect, test } from '@jest/globals';
 import * as v from 'valibot';
 import { Failure } from '../../../../core/failure.ts';
@@ -29,7 +29,7 @@ interface Case extends Cluster {
   readonly parked?: MemberSite['parked'];
 }
 
-/** All manifests say who is there, unless a case says otherwise. */
+/** An inspection in which every manifest lists `count` members. */
 function truthful(cluster: Cluster, count: number, initial = { state: 'existing' }): MembersLook {
   const look = lookOf(cluster);
   const cluster_ = Array.from({ length: count }, (_, at) => `cp${at + 1}=https://10.0.0.${at + 1}:2380`).join();
@@ -78,16 +78,16 @@ const unlisted: Cluster = { standings: { cp3: 'unlisted' } };
 const on = (node: string, through = 'cp1') =>
   `add@${through} start-etcd@${node} catch-up@${node} promote@${through} start-control-plane@${node}`;
 
-describe('a member is added', () => {
+describe('adding a member', () => {
   test.each<[what: string, cluster: Case, phases: string]>([
-    ['it has all that it needs', unlisted, `prepare@cp3 stop@cp3 set-aside@cp3 ${on('cp3')}`],
+    ['needs no setup on a prepared node', unlisted, `prepare@cp3 stop@cp3 set-aside@cp3 ${on('cp3')}`],
     [
-      'it has nothing: what can fail fails before anything is stopped, and the rest before it joins',
+      'issues certificates for a bare node before stopping anything',
       { ...unlisted, furnishing: bare },
       `prepare@cp3 authority@cp3 certificates@cp3 stop@cp3 set-aside@cp3 set-up@cp3 ${on('cp3')}`,
     ],
     [
-      'what an earlier operation has put aside is not stopped once more',
+      "doesn't stop workloads that are already set aside",
       {
         ...unlisted,
         parked: ['etcd', 'kube-apiserver', 'kube-controller-manager', 'kube-scheduler'].map((each) =>
@@ -96,17 +96,21 @@ describe('a member is added', () => {
       },
       `prepare@cp3 set-aside@cp3 ${on('cp3')}`,
     ],
-    ['it has a member', {}, 'member-exists'],
-    ['another is down', { nodes: 4, standings: { cp3: 'unlisted', cp2: 'down' } }, 'another-member-down'],
-    ['a learner is left', { ...unlisted, more: [memberOf('cp4', 'unstarted')] }, 'learner-left'],
-    ['quorum is lost', { standings: { cp3: 'unlisted', cp2: 'down' } }, 'no-quorum'],
+    ['refuses a node that has a member', {}, 'member-exists'],
     [
-      'its address is another’s',
+      'refuses while another member is down',
+      { nodes: 4, standings: { cp3: 'unlisted', cp2: 'down' } },
+      'another-member-down',
+    ],
+    ['refuses while there is a learner', { ...unlisted, more: [memberOf('cp4', 'unstarted')] }, 'learner-left'],
+    ['refuses without a quorum', { standings: { cp3: 'unlisted', cp2: 'down' } }, 'no-quorum'],
+    [
+      'refuses a peer URL that is taken',
       { ...unlisted, surveys: { cp3: { etcd: { ...etcdOf('cp3'), peerUrls: ['https://10.0.0.1:2380'] } } } },
       'peer-url-taken',
     ],
     [
-      'its name is another’s',
+      'refuses a name that is taken',
       { ...unlisted, surveys: { cp3: { etcd: { ...etcdOf('cp3'), name: 'cp1' } } } },
       'member-name-taken',
     ],
@@ -114,7 +118,7 @@ describe('a member is added', () => {
     expect(shown(() => added(cluster))).toBe(phases);
   });
 
-  test('what was put aside is started from where it is, and a rollback does not start it', () => {
+  test("starts a set-aside manifest from where it is, and doesn't let a rollback start it", () => {
     const parked = [podOf('etcd', 'cp3')].map((each) => ({
       ...each,
       aside: '/etc/kubernetes/kubectl-etcd/m-1/etcd.yaml',
@@ -129,7 +133,7 @@ describe('a member is added', () => {
   test.each([
     [511, false],
     [512, true],
-  ])('with %d MiB to copy, the startup probe is patient: %s, and put back before it votes', (mebibytes, isPatient) => {
+  ])('with %d MiB to copy, relaxes the startup probe until promotion: %s', (mebibytes, isPatient) => {
     const look = truthful(unlisted, 3);
     const dbSizeBytes = mebibytes * 1024 * 1024;
     const views = new Map(
@@ -152,7 +156,7 @@ describe('a member is added', () => {
     expect(order).toEqual(isPatient ? ['catch-up', 'list-members', 'promote'] : ['catch-up', 'promote']);
   });
 
-  test('a draft is started as it is, and etcd that never ran there is not started by a rollback', () => {
+  test("starts a drafted configuration unchanged, and doesn't let a rollback start it", () => {
     const steps = added({ ...unlisted, furnishing: bare }).phases.flatMap((phase) => phase.steps);
     const start = steps.find(({ id }) => id === 'start-etcd.cp3.start')?.does;
     expect(start).not.toHaveProperty('etcdFlags');
@@ -167,13 +171,13 @@ describe('a member is added', () => {
   test.each([
     ['3.4.23', '3.4.23', true],
     ['3.3.25', '3.3.25', false],
-    // The leader may be the one that does not know of them.
+    // The member without learner support may be the leader.
     ['3.4.23', '3.3.25', false],
     ['3.6.4', '3.5.16', true],
-    // They would not start again once a promoted member has left.
+    // This version fails to restart once a promoted member has left.
     ['3.6.3', '3.6.3', false],
     ['4.0.0', '4.0.0', true],
-  ])('beside etcd %s and %s it is a learner first: %s', (one, other, isLearner) => {
+  ])('with etcd %s and %s, joins as a learner: %s', (one, other, isLearner) => {
     const cluster = lookOf(unlisted);
     const versions = new Map([
       ['cp1', one],
@@ -196,11 +200,11 @@ describe('a member is added', () => {
     const plan = planJoin({ kind: 'member-add', leaving: undefined }, { ...common, may, look: cluster });
     const add = plan.phases.flatMap(({ steps }) => steps).find(({ does }) => does.kind === 'member-add')?.does;
     expect(add).toMatchObject({ asLearner: isLearner });
-    // One that votes at once is seen to do so all the same.
+    // The phase also confirms a member that votes at once.
     expect(plan.phases.map(({ name }) => name)).toContain('promote');
   });
 
-  test('an address that is taken: where another is to be said', () => {
+  test('says where to change a peer URL that is already taken', () => {
     const etcd = { ...etcdOf('cp3'), peerUrls: ['https://10.0.0.1:2380'] };
     const at = '/etc/kubernetes/kubectl-etcd/m-1/etcd.yaml';
     const next = (more: Case) => {
@@ -216,7 +220,7 @@ describe('a member is added', () => {
     expect(next({ furnishing: bare })).toContain('--peer-url https://ADDRESS:2380');
   });
 
-  test('the fourth is warned of', () => {
+  test('warns about adding a fourth member', () => {
     const look = truthful({ nodes: 4, standings: { cp4: 'unlisted' } }, 4);
     expect(checkRejoin('cp4', look, { replaces: 'none' }).warnings).toEqual([
       'there will be 4 members: they tolerate no more losses than 3',
@@ -224,7 +228,7 @@ describe('a member is added', () => {
   });
 });
 
-describe('the manifests of the others', () => {
+describe("the other nodes' manifests", () => {
   const say = (count: number, initial?: { state: string }) => truthful(unlisted, count, initial);
   const manifests = (look: MembersLook) => {
     const may = checkRejoin('cp3', look, { replaces: 'none' });
@@ -232,7 +236,7 @@ describe('the manifests of the others', () => {
     return { phases: phases.filter(({ name }) => name.startsWith('manifest-')), aftermath };
   };
 
-  test('those that say something else are written anew, the leader’s last, each when all serve, and until they do again', () => {
+  test("are rewritten if outdated, the leader's last, waiting for all members before and after each", () => {
     const { phases } = manifests(say(2));
     expect(phases.map(({ name }) => name)).toEqual(['manifest-cp2', 'manifest-cp1']);
     expect(phases.map(({ steps }) => steps.map(({ does }) => does.kind))).toEqual(
@@ -241,19 +245,19 @@ describe('the manifests of the others', () => {
     expect(phases.every(({ servesNewData }) => servesNewData === true)).toBe(true);
   });
 
-  test('each is stopped only while the others serve, also when somebody resumes: asked from a node that is not', () => {
+  test('are changed only while the others serve, as checked from another node', () => {
     const [first, second] = manifests(say(2)).phases.map(({ assumes = [] }) => assumes);
     const serving = (...names: string[]) => ({ that: 'serving', endpoints: names.map((name) => ({ name })) });
     expect(first).toMatchObject([{ node: 'cp1', assumes: serving('cp1', 'cp3') }]);
     expect(second).toMatchObject([{ node: 'cp2', assumes: serving('cp2', 'cp3') }]);
   });
 
-  test('also those that would let an empty directory begin a cluster', () => {
+  test('are also rewritten if they would let an empty directory start a cluster', () => {
     expect(manifests(say(3, { state: 'new' })).phases).toHaveLength(2);
     expect(manifests(say(3)).phases).toEqual([]);
   });
 
-  test('one that only a person can change is not stopped for it, and said with what it is to be', () => {
+  test("are left to the user, with the correct flags, if they can't be edited", () => {
     const look = say(2);
     const etcdFlagsFixed = 'etcd reads the configuration file /etc/etcd.yaml';
     const surveys = look.surveys.map((survey) => (survey.node === 'cp1' ? { ...survey, etcdFlagsFixed } : survey));
@@ -269,7 +273,7 @@ describe('the manifests of the others', () => {
     ]);
   });
 
-  test('agents read it, also where nodes are called by their domain names', () => {
+  test('produce a valid plan when nodes have fully qualified names', () => {
     const look = say(2);
     const plan = planJoin(
       { kind: 'member-add', leaving: undefined },
@@ -280,7 +284,7 @@ describe('the manifests of the others', () => {
     expect(v.safeParse(planSchema, JSON.parse(named)).issues).toBeUndefined();
   });
 
-  test('with two members it is left, and said', () => {
+  test('are only reported in a two-member cluster', () => {
     const look = truthful({ nodes: 2, standings: { cp2: 'unlisted' } }, 1);
     const may = checkRejoin('cp2', look, { replaces: 'none' });
     const { phases, aftermath = [] } = planJoin({ kind: 'member-add', leaving: undefined }, { ...common, may, look });
@@ -289,7 +293,7 @@ describe('the manifests of the others', () => {
   });
 });
 
-describe('another node takes the place of one', () => {
+describe('replacing a member with another node', () => {
   const four = (standing: 'well' | 'down' | 'off', more: Cluster = {}): Cluster => ({
     nodes: 4,
     ...more,
@@ -297,48 +301,53 @@ describe('another node takes the place of one', () => {
   });
   const old = 'stop-cp3@cp3 set-aside-cp3@cp3';
   const fresh = 'prepare@cp4 stop@cp4 set-aside@cp4';
-  // cp1 and cp2 have to hear of it.
+  // The manifests on cp1 and cp2 must be updated.
   const heard = 'manifest-cp2@cp2 manifest-cp1@cp1';
 
   test.each<[what: string, cluster: Cluster, dead: string[], phases: string]>([
     [
-      'one that is well stays until the new one votes',
+      'keeps a healthy member until the new one votes',
       four('well'),
       [],
       `${fresh} ${on('cp4')} remove@cp1 ${old} ${heard}`,
     ],
     [
-      'the one that leads: through another',
+      'replaces the leader through another node',
       four('well', { leader: 'cp3' }),
       [],
       `${fresh} ${on('cp4')} remove@cp1 ${old} manifest-cp1@cp1 manifest-cp2@cp2`,
     ],
     [
-      'one that is down goes first',
+      'removes a member that is down first',
       four('down'),
       [],
       `prepare@cp4 settle@cp1 ${old} stop@cp4 set-aside@cp4 remove@cp1 ${on('cp4')} ${heard}`,
     ],
-    ['one that is off, and nobody says that it is dead', four('off'), [], 'node-not-reached'],
+    ['refuses a silent node that is not declared dead', four('off'), [], 'node-not-reached'],
     [
-      'one that is off for good',
+      'replaces a node that is declared dead',
       four('off'),
       ['cp3'],
       `prepare@cp4 settle@cp1 stop@cp4 set-aside@cp4 remove@cp1 ${on('cp4')} ${heard}`,
     ],
     [
-      'there is nothing to replace',
+      'refuses if the old node has no member',
       { nodes: 4, standings: { cp4: 'unlisted', cp3: 'unlisted' } },
       [],
       'no-member-here',
     ],
-    ['the new one has a member', { nodes: 4 }, [], 'member-exists'],
-    ['another is down too', { nodes: 4, standings: { cp4: 'unlisted', cp3: 'down', cp2: 'down' } }, [], 'no-quorum'],
+    ['refuses if the new node has a member', { nodes: 4 }, [], 'member-exists'],
+    [
+      'refuses if another member is down too',
+      { nodes: 4, standings: { cp4: 'unlisted', cp3: 'down', cp2: 'down' } },
+      [],
+      'no-quorum',
+    ],
   ])('%s', (_, cluster, dead, phases) => {
     expect(shown(() => replaced(cluster, dead))).toBe(phases);
   });
 
-  test('it joins with the old one in its list while that is there, and without it else', () => {
+  test('lists the old member in --initial-cluster only if it is still a member', () => {
     const listed = (plan: Plan) => {
       const start = plan.phases.flatMap((phase) => phase.steps).find(({ id }) => id === 'start-etcd.cp4.start')?.does;
       return start?.kind === 'start' ? (start.etcdFlags?.['initial-cluster'] ?? '').split(',').length : 0;
@@ -347,7 +356,7 @@ describe('another node takes the place of one', () => {
   });
 });
 
-describe('a node whose own member is stopped', () => {
+describe("stopping a node's own member", () => {
   const rejoined = (cluster: Cluster, nodes: number) => {
     const look = truthful(cluster, nodes);
     const may = checkRejoin('cp2', look, { replaces: 'own', site: { furnishing: complete, parked: [] } });
@@ -355,7 +364,7 @@ describe('a node whose own member is stopped', () => {
   };
   const begins = (plan: Plan) => plan.phases.slice(0, 4).map(({ name }) => name);
 
-  test('the others are asked for once more, while nothing is stopped', () => {
+  test('rechecks the other members before stopping anything', () => {
     const plan = rejoined({}, 3);
     expect(begins(plan)).toEqual(['prepare', 'settle', 'stop', 'set-aside']);
     const [, settle] = plan.phases;
@@ -371,7 +380,7 @@ describe('a node whose own member is stopped', () => {
     ]);
   });
 
-  test('it is stopped only while the members are the same, and the others serve', () => {
+  test('assumes that the member list is unchanged and the others serve', () => {
     const plan = rejoined({}, 3);
     expect(begins(plan)).toEqual(['prepare', 'settle', 'stop', 'set-aside']);
     const [prepare, , stop] = plan.phases;
@@ -380,7 +389,7 @@ describe('a node whose own member is stopped', () => {
     expect(stop?.assumes).toContainEqual({ node: 'cp1', assumes: { that: 'serving', endpoints } });
   });
 
-  test('it leaves first: whatever comes after that rests on the same cluster', () => {
+  test('when removing first, assumes the same members until the add, and the same cluster afterwards', () => {
     const raft = {
       clusterId: 'c0ffee',
       memberId: 'a001',
@@ -400,7 +409,7 @@ describe('a node whose own member is stopped', () => {
     for (const each of restsOn.slice(before.length + 1)) expect(each.slice(1)).toEqual(['data']);
   });
 
-  test('the only one: neither taken anew nor moved, as nobody has its data', () => {
+  test('refuses to rejoin or replace the only member', () => {
     const { places } = surveyOf('cp2');
     const empty = { ...places, hasMember: false } as NonNullable<typeof places>;
     const look = lookOf({ nodes: 2, standings: { cp2: 'unlisted' }, surveys: { cp2: { places: empty } } });
@@ -409,7 +418,7 @@ describe('a node whose own member is stopped', () => {
     expect(() => leavingMember('cp1', look, [])).toThrow(only);
   });
 
-  test('not where it leaves before it is stopped, or has no vote', () => {
+  test('skips the recheck if the member is removed first or is a learner', () => {
     expect(begins(rejoined({ nodes: 2 }, 2))).toEqual(['prepare', 'remove', 'stop', 'set-aside']);
     expect(begins(rejoined({ standings: { cp2: 'learner' } }, 3))).toEqual(['prepare', 'stop', 'set-aside', 'remove']);
   });

@@ -1,4 +1,4 @@
-/** Whether a member may leave, and by which phases: tables of clusters. */
+/** Whether a member can be removed, and with which phases. */
 import { describe, expect, test } from '@jest/globals';
 import { Failure } from '../../../../core/failure.ts';
 import { checkRemove } from '../../../../plugin/plans/member/check-remove.ts';
@@ -19,14 +19,14 @@ function outcome(cluster: Cluster, target: string): string {
   }
 }
 
-/** One member, and a node that has data, or none. */
+/** A one-member cluster, plus a node that may have data. */
 function alone(hasMember: boolean): Cluster {
   const { places } = surveyOf('cp2');
   if (places === undefined) throw new Error('no places');
   return { nodes: 2, standings: { cp2: 'unlisted' }, surveys: { cp2: { places: { ...places, hasMember } } } };
 }
 
-test('what is to be done with the only one', () => {
+test('explains how to replace the only member', () => {
   expect(() => checkRemove('cp1', lookOf({ nodes: 1 }))).toThrow(
     expect.objectContaining({
       next: expect.stringMatching(/member add NEW, then: kubectl etcd member remove cp1$/) as unknown,
@@ -34,33 +34,48 @@ test('what is to be done with the only one', () => {
   );
 });
 
-describe('a member leaves', () => {
+describe('removing a member', () => {
   test.each<[what: string, target: string, cluster: Cluster, outcome: string]>([
-    ['of three that are well', 'cp3', {}, 'settle@cp1 stop@cp3 set-aside@cp3 remove@cp1'],
-    ['by its id', 'a003', {}, 'settle@cp1 stop@cp3 set-aside@cp3 remove@cp1'],
-    ['the one that leads: through another', 'cp1', {}, 'settle@cp2 stop@cp1 set-aside@cp1 remove@cp2'],
-    ['whose machine is gone', 'cp3', { standings: { cp3: 'off' } }, 'remove@cp1'],
-    ['that was never started', 'a004', { more: [memberOf('cp4', 'unstarted')] }, 'remove@cp1'],
-    ['of two: it is stopped when it has left', 'cp2', { nodes: 2 }, 'remove@cp1 stop@cp2 set-aside@cp2'],
-    ['of five, one of two that are gone', 'cp4', { nodes: 5, standings: { cp4: 'off', cp5: 'off' } }, 'remove@cp1'],
+    ['removes one of three healthy members', 'cp3', {}, 'settle@cp1 stop@cp3 set-aside@cp3 remove@cp1'],
+    ['accepts a member ID', 'a003', {}, 'settle@cp1 stop@cp3 set-aside@cp3 remove@cp1'],
+    ['removes the leader through another node', 'cp1', {}, 'settle@cp2 stop@cp1 set-aside@cp1 remove@cp2'],
+    ['removes a member whose machine is gone', 'cp3', { standings: { cp3: 'off' } }, 'remove@cp1'],
+    ['removes a member that never started', 'a004', { more: [memberOf('cp4', 'unstarted')] }, 'remove@cp1'],
+    ['removes one of two before stopping it', 'cp2', { nodes: 2 }, 'remove@cp1 stop@cp2 set-aside@cp2'],
     [
-      'of five, one that is well, and two are gone: the others would be too few',
+      'removes one of two lost members out of five',
+      'cp4',
+      { nodes: 5, standings: { cp4: 'off', cp5: 'off' } },
+      'remove@cp1',
+    ],
+    [
+      'refuses to remove a healthy member while two of five are gone',
       'cp3',
       { nodes: 5, standings: { cp4: 'off', cp5: 'off' } },
       'would-lose-quorum 5',
     ],
-    ['without a quorum', 'cp3', { standings: { cp2: 'down', cp3: 'down' } }, 'no-quorum 5'],
-    ['a learner is missed by nobody', 'cp3', { standings: { cp3: 'learner' } }, 'stop@cp3 set-aside@cp3 remove@cp1'],
-    ['the only one', 'cp1', { nodes: 1 }, 'only-member 5'],
-    ['the only one, beside a node without a member', 'cp1', alone(false), 'only-member 5'],
-    ['one that was wiped and is alone now, as another has the data', 'cp1', alone(true), 'no-quorum 5'],
-    ['that there is not', 'cp9', {}, 'no-member-here 2'],
-    ['while something goes on', 'cp3', { surveys: { cp1: { openOperation: 'r-23456' } } }, 'operation-open 5'],
+    ['refuses without a quorum', 'cp3', { standings: { cp2: 'down', cp3: 'down' } }, 'no-quorum 5'],
+    [
+      'skips the quorum recheck for a learner',
+      'cp3',
+      { standings: { cp3: 'learner' } },
+      'stop@cp3 set-aside@cp3 remove@cp1',
+    ],
+    ['refuses the only member', 'cp1', { nodes: 1 }, 'only-member 5'],
+    ['refuses the only member, even if there is an empty node', 'cp1', alone(false), 'only-member 5'],
+    ['refuses a lone member while another node has data', 'cp1', alone(true), 'no-quorum 5'],
+    ['refuses an unknown member', 'cp9', {}, 'no-member-here 2'],
+    [
+      'refuses while an operation is open',
+      'cp3',
+      { surveys: { cp1: { openOperation: 'r-23456' } } },
+      'operation-open 5',
+    ],
   ])('%s', (_, target, cluster, expected) => {
     expect(outcome(cluster, target)).toBe(expected);
   });
 
-  test('too few would stay: each that is not well is named with the reason, as it may only be busy', () => {
+  test('gives the reason for each unhealthy member when too few would remain', () => {
     const look = lookOf({ nodes: 5, standings: { cp4: 'off', cp5: 'down' } });
     expect(() => checkRemove('cp3', look)).toThrow(
       expect.objectContaining({
@@ -70,36 +85,41 @@ describe('a member leaves', () => {
     );
   });
 
-  describe('listed for a node where another member runs', () => {
+  describe('that is listed for a node where another member runs', () => {
     const raft = { clusterId: 'c0ffee', memberId: 'a003', revision: 1, source: 'live' as const };
     const runs: Cluster = { surveys: { cp3: { raft: { ...raft, commitIndex: 1, appliedIndex: 1 } } } };
     const byHand = { ...memberOf('cp3', 'unstarted'), id: 'a009', peerUrls: ['http://10.0.0.3:2380'] };
     const before = { ...memberOf('cp3', 'down'), id: 'a009', peerUrls: ['https://10.0.0.33:2380'], clientUrls: [] };
     test.each<[what: string, target: string, cluster: Cluster, outcome: string]>([
-      ['a learner with a wrong address: that one goes on', 'a009', { ...runs, more: [byHand] }, 'remove@cp1'],
-      ['the node’s machine of before: that one goes on', 'a009', { ...runs, more: [before] }, 'remove@cp1'],
-      ['and nobody knows which of them runs there', 'a009', { more: [before] }, 'remove@cp1'],
-      ['it is the one that runs', 'a003', { ...runs, more: [byHand] }, 'settle@cp1 stop@cp3 set-aside@cp3 remove@cp1'],
+      ["doesn't stop the node for a learner with a wrong address", 'a009', { ...runs, more: [byHand] }, 'remove@cp1'],
+      ["doesn't stop the node for its previous machine's member", 'a009', { ...runs, more: [before] }, 'remove@cp1'],
+      ["doesn't stop the node if it is unclear which member runs there", 'a009', { more: [before] }, 'remove@cp1'],
+      [
+        'stops the node for the member that runs there',
+        'a003',
+        { ...runs, more: [byHand] },
+        'settle@cp1 stop@cp3 set-aside@cp3 remove@cp1',
+      ],
     ])('%s', (_, target, cluster, expected) => {
       expect(outcome(cluster, target)).toBe(expected);
     });
 
-    test('and nobody is told to keep that node off', () => {
+    test("doesn't warn the user to keep that node off", () => {
       expect(checkRemove('a009', lookOf({ ...runs, more: [before] })).warnings).toEqual([]);
     });
   });
 
-  test('an even number of members is warned of', () => {
+  test('warns about an even number of members', () => {
     expect(checkRemove('cp3', lookOf()).warnings).toEqual(['2 members remain: they tolerate no more losses than 1']);
     expect(checkRemove('cp4', lookOf({ nodes: 4 })).warnings).toEqual([]);
   });
 
-  test('from its leaving on there is no way back', () => {
+  test('can be rolled back until the member leaves', () => {
     const phases = removePhases('m-23456', checkRemove('cp3', lookOf()));
     expect(phases.filter(({ servesNewData }) => servesNewData === true).map(({ name }) => name)).toEqual(['remove']);
   });
 
-  test('nothing is stopped before the voters that stay were asked for once more, those alone that were well', () => {
+  test('rechecks the healthy remaining voters before stopping anything', () => {
     const five: Cluster = { nodes: 5, standings: { cp5: 'off' } };
     const phases = removePhases('m-23456', checkRemove('cp4', lookOf(five)));
     expect(phases.map(({ name, touches }) => [name, touches])).toEqual([
@@ -110,7 +130,7 @@ describe('a member leaves', () => {
     expect(asked?.kind === 'settle' && asked.endpoints.map(({ name }) => name)).toEqual(['cp1', 'cp2', 'cp3']);
   });
 
-  test('whatever stops or removes it rests on the members being the same, and on the voters that stay, those alone that were well', () => {
+  test('assumes an unchanged member list and healthy remaining voters until the removal', () => {
     const five: Cluster = { nodes: 5, standings: { cp5: 'off' } };
     const look = lookOf(five);
     const facts = { id: 'm-23456', by: 'anna', cluster: { name: 'prod' }, now: new Date(), look };

@@ -1,4 +1,4 @@
-/** What a node lacks for a member, and where it comes from: tables of what lies there. */
+/** Which certificates a joining node needs, and where their CA comes from. */
 import { describe, expect, test } from '@jest/globals';
 import { Failure } from '../../../../core/failure.ts';
 import type { CertificateReport } from '../../../../core/protocol/inspection.ts';
@@ -22,12 +22,12 @@ function report(role: CertificateReport['role'], change: Change = {}): Certifica
   return { ...rest, keyFile, hasKey: true, facts: { ...facts, key: change.key ?? 'matches' } };
 }
 
-/** What a node has, all of it in order but for these. */
+/** A node's certificates, all valid except for `changes`. */
 function lying(changes: Partial<Record<CertificateReport['role'], Change>> = {}): CertificateReport[] {
   return [...roles, 'etcd-ca' as const].map((role) => report(role, changes[role]));
 }
 
-/** The same, server and peer with one key. */
+/** Like `lying`, but the server and peer certificates share a key. */
 function sharing(changes: Parameters<typeof lying>[0]): CertificateReport[] {
   const all = lying(changes);
   const keyFile = all.find(({ role }) => role === 'etcd-server')?.keyFile ?? '';
@@ -49,7 +49,9 @@ function furnished(own: CertificateReport[], theirs = lying(), draft?: string): 
   });
 }
 
-/** The names of what is issued, and whether the authority is fetched; or why not. */
+/**
+ * Lists the certificates to issue (`*` if from scratch) and whether the CA is fetched, or returns the refusal's reason.
+ */
 function outcome(own: CertificateReport[], theirs?: CertificateReport[]): string {
   try {
     const { pairs, fetch } = furnished(own, theirs);
@@ -64,62 +66,67 @@ function outcome(own: CertificateReport[], theirs?: CertificateReport[]): string
   }
 }
 
-describe('a node that is to get a member', () => {
+describe('setting up a joining node', () => {
   test.each<[what: string, own: CertificateReport[], theirs: CertificateReport[] | undefined, outcome: string]>([
-    ['all is there', lying(), undefined, ''],
-    ['nothing is there', lying(nothing), undefined, 'server peer healthcheck-client apiserver-etcd-client + authority'],
-    ['one is missing, and the authority is there', lying({ 'etcd-peer': 'missing' }), undefined, 'peer'],
+    ['issues nothing if all certificates are valid', lying(), undefined, ''],
     [
-      'one is missing, and the key of the authority',
+      'issues everything and fetches the CA on a bare node',
+      lying(nothing),
+      undefined,
+      'server peer healthcheck-client apiserver-etcd-client + authority',
+    ],
+    ['issues a missing certificate from the local CA', lying({ 'etcd-peer': 'missing' }), undefined, 'peer'],
+    [
+      'fetches the CA if its key is missing too',
       lying({ 'etcd-peer': 'missing', 'etcd-ca': { key: 'missing' } }),
       undefined,
       'peer',
     ],
     [
-      'one has expired: made like it',
+      'reissues an expired certificate with the same contents',
       lying({ 'etcd-server': { notAfter: '2026-11-01T00:00:00.000Z' } }),
       undefined,
       'server',
     ],
     [
-      'one does not name the address: not like it',
+      'issues from scratch if the address is not covered',
       lying({ 'etcd-server': { notCovered: ['10.0.0.3'] } }),
       undefined,
       'server*',
     ],
-    ['one is of another authority', lying({ 'etcd-peer': { signed: false } }), undefined, 'peer*'],
-    ['the key of one is lost', lying({ 'etcd-peer': { key: 'missing' } }), undefined, 'peer'],
+    ['issues from scratch if another CA signed it', lying({ 'etcd-peer': { signed: false } }), undefined, 'peer*'],
+    ['reissues a certificate whose key is lost', lying({ 'etcd-peer': { key: 'missing' } }), undefined, 'peer'],
     [
-      'nobody has the health check’s',
+      "skips the health check's pair if no node has one",
       lying({ 'etcd-healthcheck-client': 'missing' }),
       lying({ 'etcd-healthcheck-client': 'missing' }),
       '',
     ],
-    ['no key of an authority is needed', lying({ 'etcd-ca': { key: 'missing' } }), undefined, ''],
-    ['another cluster’s authority', lying({ 'etcd-ca': { fingerprints: ['x'] } }), undefined, 'authority-foreign'],
+    ["doesn't fetch the CA's key if nothing must be issued", lying({ 'etcd-ca': { key: 'missing' } }), undefined, ''],
+    ["refuses another cluster's CA", lying({ 'etcd-ca': { fingerprints: ['x'] } }), undefined, 'authority-foreign'],
     [
-      'the authority has its key nowhere',
+      "refuses if no node has the CA's key",
       lying(nothing),
       lying({ 'etcd-ca': { key: 'missing' } }),
       'authority-unusable',
     ],
     [
-      'its own authority has another key',
+      "refuses if the local CA doesn't match its key",
       lying({ 'etcd-peer': 'missing', 'etcd-ca': { key: 'other' } }),
       undefined,
       'authority-unusable',
     ],
     [
-      'two have one key, and one of them is to be made anew',
+      'refuses to reissue one of two certificates that share a key',
       sharing({ 'etcd-peer': { notAfter: '2026-11-01T00:00:00.000Z' } }),
       undefined,
       'certificate-shares-key',
     ],
-    ['two have one key, and neither is there', sharing(nothing), undefined, 'certificate-shares-key'],
-    ['two have one key, and both are in order', sharing({}), undefined, ''],
+    ['refuses two missing certificates that share a key', sharing(nothing), undefined, 'certificate-shares-key'],
+    ['accepts two valid certificates that share a key', sharing({}), undefined, ''],
     ['etcd makes its own certificates', lying(nothing).filter(({ role }) => role !== 'etcd-ca'), undefined, ''],
   ])('%s', (_, own, theirs, expected) => {
-    // A report of an authority without its key has the place where it belongs.
+    // The report of a CA without its key still gives the key's expected path.
     const asRead = own.map((each) =>
       each.role === 'etcd-ca' && each.facts?.key === 'missing' ? { ...each, hasKey: false } : each,
     );
@@ -127,13 +134,13 @@ describe('a node that is to get a member', () => {
     expect(outcome(asRead, theirs)).toBe(wanted);
   });
 
-  test('the authority is held to the certificate that the other node has', () => {
+  test("pins the fetched CA to the other node's fingerprint", () => {
     const { fetch, exchanged } = furnished(lying(nothing));
     expect(fetch).toMatchObject({ from: 'cp1', authorities: [{ fingerprint: 'etcd-ca' }] });
     expect(exchanged.map(({ hadCert, hadKey }) => [hadCert, hadKey])).toEqual(roles.map(() => [false, false]));
   });
 
-  test('certificates of members name the node and where it is reached, those of clients nobody', () => {
+  test("puts the node's name and addresses in member certificates, but not in client certificates", () => {
     const { pairs } = furnished(lying(nothing));
     expect(pairs[0]?.profile).toMatchObject({
       commonName: 'cp3',

@@ -1,4 +1,4 @@
-/** Whom API servers are told of when the members change: tables of lists, and where it comes in the plans. */
+/** How --etcd-servers changes with the membership, and when plans apply the change. */
 import { describe, expect, test } from '@jest/globals';
 import type { NodeSurvey } from '../../../../core/operation/messages.ts';
 import type { Plan } from '../../../../core/operation/plan.ts';
@@ -21,25 +21,31 @@ const told = (node: string, servers: string, fixed?: string): Partial<NodeSurvey
 const members = (...numbers: number[]) =>
   numbers.map((at) => ({ ...memberOf(`cp${at}`), node: `cp${at}`, isWell: true }));
 
-describe('what the API server of cp1 is told', () => {
+describe('the new --etcd-servers on cp1', () => {
   test.each<[what: string, before: string, from: number[], to: number[], after: string | undefined]>([
-    ['its own member alone, as kubeadm has it', own, [1, 2, 3], [1, 2], undefined],
-    ['its own member by its address', list(1), [1, 2, 3], [1, 2, 3, 4], undefined],
-    ['all, and one leaves', list(1, 2, 3), [1, 2, 3], [1, 2], list(1, 2)],
-    ['all, and one joins', list(1, 2, 3), [1, 2, 3], [1, 2, 3, 4], list(1, 2, 3, 4)],
-    ['all, and one takes the place of another', list(1, 2, 3), [1, 2, 3], [1, 2, 4], list(1, 2, 4)],
-    ['all, and one begins anew where it was', list(1, 2, 3), [1, 2, 3], [1, 2, 3], undefined],
-    ['its own by the loopback address, and others', `${own},${url(2)}`, [1, 2, 3], [1, 3], `${own},${url(3)}`],
-    ['another’s alone, which leaves', list(3), [1, 2, 3], [1, 2], list(1, 2)],
-    ['a name: what it leads to is not known', 'https://etcd.example.com:2379', [1, 2, 3], [1, 2], undefined],
+    ['is unchanged if it lists only its own member, as with kubeadm', own, [1, 2, 3], [1, 2], undefined],
+    ['is unchanged if it lists only its own member, by address', list(1), [1, 2, 3], [1, 2, 3, 4], undefined],
+    ['drops a member that leaves', list(1, 2, 3), [1, 2, 3], [1, 2], list(1, 2)],
+    ['adds a member that joins', list(1, 2, 3), [1, 2, 3], [1, 2, 3, 4], list(1, 2, 3, 4)],
+    ['swaps a replaced member', list(1, 2, 3), [1, 2, 3], [1, 2, 4], list(1, 2, 4)],
+    ['is unchanged by a rejoin', list(1, 2, 3), [1, 2, 3], [1, 2, 3], undefined],
+    ['keeps the loopback address of its own member', `${own},${url(2)}`, [1, 2, 3], [1, 3], `${own},${url(3)}`],
+    ['lists the remaining members if its only member leaves', list(3), [1, 2, 3], [1, 2], list(1, 2)],
     [
-      'a name beside them stays',
+      'is unchanged if it lists only an unknown host name',
+      'https://etcd.example.com:2379',
+      [1, 2, 3],
+      [1, 2],
+      undefined,
+    ],
+    [
+      'keeps an unknown host name',
       `https://etcd:2379,${list(2, 3)}`,
       [1, 2, 3],
       [1, 2],
       `https://etcd:2379,${list(2, 1)}`,
     ],
-    ['nothing', '', [1, 2, 3], [1, 2], undefined],
+    ['is unchanged if empty', '', [1, 2, 3], [1, 2], undefined],
   ])('%s', (_, before, from, to, after) => {
     const survey = surveyOf('cp1', told('cp1', before));
     expect(updatedServers(survey, { before: members(...from), after: members(...to) })?.to).toBe(after);
@@ -49,7 +55,7 @@ describe('what the API server of cp1 is told', () => {
 const common = { id: 'a-23456', by: 'anna', cluster: { name: 'prod' }, now: new Date(0), apart: [] };
 const explicit = (servers: string, nodes: number): Cluster['surveys'] =>
   Object.fromEntries(Array.from({ length: nodes }, (_, at) => [`cp${at + 1}`, told(`cp${at + 1}`, servers)]));
-/** But for those that are there without it. */
+/** The names of the phases whose order matters here. */
 const order = (plan: Plan) =>
   plan.phases
     .map(({ name }) => name)
@@ -61,13 +67,13 @@ const lists = (plan: Plan) =>
     ),
   );
 
-describe('when they hear of it', () => {
+describe('the timing of the update', () => {
   const remove = (surveys: Cluster['surveys']) => {
     const look = lookOf({ surveys: surveys ?? {} });
     return planRemove('cp3', { ...common, look, may: checkRemove('cp3', look) });
   };
 
-  test('a member leaves: before that, one after the other, so that none asks for it, and all of it can be taken back', () => {
+  test('updates API servers one at a time before a member leaves, while rollback is still possible', () => {
     const plan = remove(explicit(list(1, 2, 3), 3));
     expect(order(plan)).toEqual(['api-server-cp1', 'api-server-cp2', 'stop', 'remove']);
     expect(lists(plan)).toEqual(['cp1', 'cp2'].map((node) => [node, list(1, 2)]));
@@ -77,7 +83,7 @@ describe('when they hear of it', () => {
     expect(first).not.toHaveProperty('servesNewData');
   });
 
-  test('a member joins: when it votes; the API server beside it when it is started anyway', () => {
+  test('updates API servers once a new member votes, and its own at startup', () => {
     const look = lookOf({ standings: { cp3: 'unlisted' }, surveys: explicit(list(1, 2), 3) ?? {} });
     const may = checkRejoin('cp3', look, { replaces: 'none' });
     const plan = planJoin({ kind: 'member-add', leaving: undefined }, { ...common, may, look });
@@ -91,7 +97,7 @@ describe('when they hear of it', () => {
     expect(lists(plan)).toEqual(['cp3', 'cp1', 'cp2'].map((node) => [node, list(1, 2, 3)]));
   });
 
-  test('one takes the place of another that is well: between the two', () => {
+  test('updates API servers between adding the new member and removing a healthy old one', () => {
     const look = lookOf({ nodes: 4, standings: { cp4: 'unlisted' }, surveys: explicit(list(1, 2, 3), 4) ?? {} });
     const leaving = leavingMember('cp3', look, []);
     const may = checkRejoin('cp4', look, { replaces: leaving });
@@ -100,7 +106,7 @@ describe('when they hear of it', () => {
     expect(lists(plan)).toEqual(['cp4', 'cp1', 'cp2'].map((node) => [node, list(1, 2, 4)]));
   });
 
-  test('what only a person can change is said; where nothing would be left to ask, nothing is begun', () => {
+  test('reports an uneditable list, and refuses if it would be left with no member', () => {
     const plan = remove({ cp1: told('cp1', list(1, 2, 3), 'a package has it') });
     expect(order(plan)).toEqual(['stop', 'remove']);
     expect(plan.aftermath).toContainEqual({

@@ -6,7 +6,7 @@ import { recoverable } from '../../../../plugin/plans/recover/refusals.ts';
 import { known, leftOver, raftOf } from '../recover/facts.ts';
 import { prod } from '../restore/facts.ts';
 
-/** cp1 went on alone, with 5000 entries that were known to be committed. */
+/** cp1 was recovered alone, with 5000 entries known to be committed. */
 const survivor = leftOver('cp1', raftOf('cp1', '5000/7.5003', { source: 'live' }));
 const may = recoverable(
   { from: undefined, dead: ['cp2', 'cp3'] },
@@ -15,13 +15,13 @@ const may = recoverable(
 const now = new Date('2026-11-21T08:00:00.000Z');
 const recovery = planRecover({ ...may, id: 'v-7kq2m', now, by: 'anna@laptop', cluster: prod });
 
-describe('what cp2 had written when it came back', () => {
+describe('the extra entries on cp2 when it returns', () => {
   test.each<[string, Raft | undefined, number | undefined]>([
     ['it was behind', raftOf('cp2', '4990/7.4990'), undefined],
     ['it had the same', raftOf('cp2', '5000/7.5000'), undefined],
-    ['it and cp3 went on while nobody looked', raftOf('cp2', '5120/8.5123'), 123],
-    ['it had applied what its log no longer has', raftOf('cp2', '5120/8.5110'), 120],
-    ['it is of another cluster', raftOf('cp2', '9000/9.9000', { clusterId: 'dead' }), undefined],
+    ['it kept writing with cp3', raftOf('cp2', '5120/8.5123'), 123],
+    ['it applied entries that its log no longer has', raftOf('cp2', '5120/8.5110'), 120],
+    ['it belongs to another cluster', raftOf('cp2', '9000/9.9000', { clusterId: 'dead' }), undefined],
     ['its data is gone', undefined, undefined],
   ])('%s', (_, raft, entries) => {
     const apart = writesWithoutOthers(raft === undefined ? {} : { raft }, recovery);
@@ -32,7 +32,7 @@ describe('what cp2 had written when it came back', () => {
       );
   });
 
-  test('a restore has fenced it: its snapshot is another history', () => {
+  test('finds none for a node fenced by a restore, whose history is unrelated', () => {
     const phases = recovery.phases.filter(({ name }) => name !== 'force-new-cluster');
     expect(writesWithoutOthers({ raft: raftOf('cp2', '9000/9.9000') }, { ...recovery, phases })).toBeUndefined();
   });

@@ -1,11 +1,11 @@
-/** What a recovery is planned from, for the tables of cases: two of three members are gone, but for what a case says. */
+/** Builds the input for recovery plans. Two of three members are gone unless a test says otherwise. */
 import type { NodeSurvey } from '../../../../core/operation/messages.ts';
 import type { Raft } from '../../../../plugin/plans/recover/rank.ts';
 import { surveyOf, without } from '../restore/facts.ts';
 
 export const known = ['cp1', 'cp2', 'cp3'].map((name) => ({ name, addresses: [`10.0.0.${name.slice(2)}`] }));
 
-/** `5000/7.5010`: committed, then the term and the index of the newest entry. */
+/** Parses `5000/7.5010`: the commit index, then the last entry's term and index. */
 export function raftOf(node: string, text: string, more: Partial<Raft> = {}): Raft {
   const [, committed = '', term = '', index = ''] = /^(\d+)\/(\d+)\.(\d+)$/.exec(text) ?? [];
   return {
@@ -21,7 +21,7 @@ export function raftOf(node: string, text: string, more: Partial<Raft> = {}): Ra
   };
 }
 
-/** One that is there, and whose etcd has no leader, or does not run: `live` or `disk`. */
+/** A surviving node whose etcd has no leader (source `live`) or is stopped (source `disk`). */
 export function leftOver(node: string, raft: Raft | string, more: Partial<NodeSurvey> = {}): NodeSurvey {
   const held = typeof raft === 'string' ? raftOf(node, raft) : raft;
   const survey = surveyOf(node, { raft: held, etcdProgram: { version: '3.5.16', path: '/etcd' }, ...more });
@@ -42,7 +42,7 @@ export function wiped(node: string, more: Partial<NodeSurvey> = {}): NodeSurvey 
   );
 }
 
-/** One whose data is there, and cannot be read. */
+/** A node whose data exists but can't be read. */
 export function unread(node: string, reason: string): NodeSurvey {
   const noRaft = { reason, what: 'it cannot be read', why: 'for a reason', next: 'look there', exit: 1 };
   return without(surveyOf(node, { noRaft }), 'status');

@@ -23,7 +23,9 @@ function planned(dead: readonly string[], surveys: readonly NodeSurvey[]) {
 
 const short = (component: string) => component.replace('kube-', '');
 
-/** `phase!: cp1 stop(etcd)`: a mark where it touches, and another where going back is not free any more. */
+/**
+ * Formats phases as `phase!: cp1 stop(etcd)`. `!` marks a phase that touches nodes, `!!` one that can't be rolled back.
+ */
 function lines({ phases }: Plan): string[] {
   return phases.map(({ name, steps, touches, servesNewData }) => {
     const does = steps.map(({ node, does: step }) => {
@@ -49,7 +51,7 @@ const alone = [
 ];
 
 describe('phases', () => {
-  test('two of three are dead', () => {
+  test('recovers alone when two of three nodes are dead', () => {
     const { plan } = planned(['cp2', 'cp3'], [live('cp1')]);
     expect(lines(plan)).toEqual(alone);
     expect(plan).toMatchObject({ kind: 'recover', title: 'recover from cp1', nodes: ['cp1'] });
@@ -60,7 +62,7 @@ describe('phases', () => {
     ]);
   });
 
-  test('two lost their data: all are stopped first, and they come back one after the other, when the API is served', () => {
+  test('stops all nodes first, and rejoins wiped ones one at a time once the API is served', () => {
     const found = lines(planned([], [live('cp1'), wiped('cp2'), wiped('cp3')]).plan);
     expect(found[1]).toBe(
       `stop-control-plane!: cp1 stop${controlPlane}, cp2 stop${controlPlane}, cp3 stop${controlPlane}`,
@@ -74,7 +76,7 @@ describe('phases', () => {
         `add-${node}!!: cp1 member-add`,
         `start-etcd-${node}!!: ${node} start(etcd)`,
         `catch-up-${node}!!: ${node} catch-up`,
-        // With 1 GiB to copy the last one too, for its startup probe.
+        // With 1 GiB to copy, even the last node restarts to restore its startup probe.
         `list-members-${node}!!: ${node} list-members(etcd)`,
         `promote-${node}!!: cp1 member-promote`,
         `start-control-plane-${node}!!: ${node} start${controlPlane}`,
@@ -82,14 +84,14 @@ describe('phases', () => {
     );
   });
 
-  test('what is told to etcd: no flag, and whom it belongs to', () => {
+  test('gives each etcd the member list for its stage of the recovery', () => {
     const { plan } = planned([], [live('cp1'), wiped('cp2'), wiped('cp3')]);
     const told = allSteps(plan).flatMap(({ node, does }) =>
       (does.kind === 'start' || does.kind === 'list-members') && does.etcdFlags !== undefined
         ? [[node, does.etcdFlags['initial-cluster']]]
         : [],
     );
-    // One that joins is refused unless its list is exactly that of the others; in the end each has all.
+    // A joining member's list must match the cluster's exactly. In the end, every list has all members.
     const all = 'cp1=https://10.0.0.1:2380,cp2=https://10.0.0.2:2380,cp3=https://10.0.0.3:2380';
     expect(told).toEqual([
       ['cp1', all],
@@ -100,7 +102,7 @@ describe('phases', () => {
     ]);
   });
 
-  test('those that are left out are in no list', () => {
+  test('omits left-out nodes from --initial-cluster', () => {
     const { plan } = planned(['cp2', 'cp3'], [live('cp1')]);
     const told = allSteps(plan).flatMap(({ does }) =>
       does.kind === 'start' && does.etcdFlags !== undefined ? [does.etcdFlags['initial-cluster']] : [],
@@ -108,7 +110,7 @@ describe('phases', () => {
     expect(told).toEqual(['cp1=https://10.0.0.1:2380']);
   });
 
-  test('it stays who it is, and is held to what it knew', () => {
+  test("keeps the survivor's identity, and requires its commit index and revision", () => {
     const { plan } = planned(['cp2', 'cp3'], [live('cp1')]);
     const step = allSteps(plan).find(({ does }) => does.kind === 'force-new-cluster');
     expect(step?.does).toMatchObject({
@@ -122,7 +124,7 @@ describe('phases', () => {
   });
 });
 
-test('any two or three nodes, held in any way: a plan that any agent takes, without the flag, served by the survivor first', () => {
+test('builds a valid plan for any mix of node states, which never sets force-new-cluster and serves from the survivor first', () => {
   const held = fc.constantFrom('live', 'disk', 'wiped', 'dead');
   fc.assert(
     fc.property(fc.tuple(held, held, held), (states) => {
@@ -149,7 +151,7 @@ test('any two or three nodes, held in any way: a plan that any agent takes, with
   );
 });
 
-test('what a person reads', () => {
+test('describes the plan for the user', () => {
   const { plan, may } = planned(['cp3'], [live('cp1'), wiped('cp2')]);
   expect(planLines(plan, may)).toMatch(
     new RegExp(
@@ -163,7 +165,7 @@ test('what a person reads', () => {
   );
 });
 
-test('what was not compared is named', () => {
+test("warns about nodes whose data wasn't compared", () => {
   const { plan, may } = planned([], [live('cp1'), wiped('cp2'), unread('cp3', 'wal-damaged')]);
   expect(planLines(plan, may)).toContain(
     [

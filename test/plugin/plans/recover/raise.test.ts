@@ -1,4 +1,4 @@
-/** Whether revisions are raised: wherever a member that is gone may have shown its clients more than the survivor has. */
+/** Revisions are raised whenever a lost member may have served higher ones than the survivor has. */
 import { expect, test } from '@jest/globals';
 import type { NodeSurvey } from '../../../../core/operation/messages.ts';
 import { chooseRaise } from '../../../../plugin/plans/recover/raise.ts';
@@ -11,21 +11,26 @@ const million = 1_000_000;
 
 test.each<[what: string, others: NodeSurvey[], by: number | undefined, why: string | undefined]>([
   [
-    'all were read, and had no more',
+    "doesn't raise if no other member is ahead",
     [leftOver('cp2', '4000/7.4000'), leftOver('cp3', '5000/7.5000')],
     undefined,
     undefined,
   ],
-  ['two machines are gone', [], 1001 * million, 'the data on cp2, cp3 is unknown'],
-  ['two disks are empty', [wiped('cp2'), wiped('cp3')], 1001 * million, 'the data on cp2, cp3 is unknown'],
+  ['raises by a billion if machines are gone', [], 1001 * million, 'the data on cp2, cp3 is unknown'],
   [
-    'one cannot be read',
+    'raises by a billion if disks are empty',
+    [wiped('cp2'), wiped('cp3')],
+    1001 * million,
+    'the data on cp2, cp3 is unknown',
+  ],
+  [
+    'raises by a billion if a member is unreadable',
     [leftOver('cp2', '4000/7.4000'), unread('cp3', 'wal-damaged')],
     1001 * million,
     'the data on cp3',
   ],
   [
-    'one had more',
+    'raises by a million if a readable member is ahead',
     [leftOver('cp2', '9000/8.9000'), leftOver('cp3', '5000/7.5000')],
     million,
     'cp2 had newer data than cp1',
@@ -40,7 +45,7 @@ test.each<[what: string, others: NodeSurvey[], by: number | undefined, why: stri
   else expect(found.why).toContain(why);
 });
 
-test('a tool that cannot raise them keeps nobody from recovering, and is said', () => {
+test("warns instead of refusing if the tool can't raise revisions", () => {
   const survey = { ...survivor, members: all, tool: tool(false) };
   expect(chooseRaise({ node: 'cp1', raft: raftOf('cp1', '5000/7.5005'), survey }, [survey])).toEqual({
     by: undefined,
@@ -48,7 +53,7 @@ test('a tool that cannot raise them keeps nobody from recovering, and is said', 
   });
 });
 
-test('a recovery that was rolled back has shown its revisions: above these, too', () => {
+test('raises above the revisions of an earlier recovery that was rolled back', () => {
   const succeeded = [{ from: 'c2', to: 'c2', revision: 1001 * million }];
   const survey = { ...survivor, members: all, succeeded };
   const { by = 0 } = chooseRaise({ node: 'cp1', raft: raftOf('cp1', '5000/7.5005'), survey }, [survey]);

@@ -4,16 +4,16 @@ import { knownCommitted, newestEntry, ranked } from '../../../../plugin/plans/re
 import { raftOf } from './facts.ts';
 
 test.each([
-  // Committed, then the term and the index of the newest entry: the first is the best.
-  ['whose log is longest', '120/7.120 110/7.110 119/7.119', 'cp1 cp3 cp2'],
-  // Two of five: 121 to 125 were acknowledged by cp2 and two that are gone, and cp2 had not written down yet that they are committed.
-  ['also where another knows more to be committed: that lags behind', '120/7.120 110/7.125', 'cp2 cp1'],
-  ['before that, whose newest entry is of a later term', '120/7.130 120/8.125', 'cp2 cp1'],
-  ['also where another knows more to be committed', '120/7.120 110/9.130', 'cp2 cp1'],
+  // Each member is written as COMMIT/TERM.INDEX. The expected order is best first.
+  ['prefers the longest log', '120/7.120 110/7.110 119/7.119', 'cp1 cp3 cp2'],
+  // Of five members, cp2 and two lost ones acknowledged 121 to 125, but cp2 hadn't yet recorded them as committed.
+  ['prefers a longer log to a higher commit index', '120/7.120 110/7.125', 'cp2 cp1'],
+  ['prefers a later term to a longer log', '120/7.130 120/8.125', 'cp2 cp1'],
+  ['prefers a later term to a higher commit index', '120/7.120 110/9.130', 'cp2 cp1'],
   ['a leader that was cut off has a long log that nobody acknowledged', '100/6.900 120/7.120', 'cp2 cp1'],
-  ['but not one that ends before what another knows to be committed', '120/7.120 110/9.119 100/7.125', 'cp3 cp1 cp2'],
-  ['of equals who knows more to be committed', '119/7.120 120/7.120', 'cp2 cp1'],
-  ['then in the order of their names', '120/7.120 120/7.120 120/7.120', 'cp1 cp2 cp3'],
+  ["ranks a log last if it ends before another's commit index", '120/7.120 110/9.119 100/7.125', 'cp3 cp1 cp2'],
+  ['breaks ties by commit index', '119/7.120 120/7.120', 'cp2 cp1'],
+  ['breaks remaining ties by name', '120/7.120 120/7.120 120/7.120', 'cp1 cp2 cp3'],
   ['a fresh member last', '0/0.0 1/1.1', 'cp2 cp1'],
 ])('%s', (_, held, wanted) => {
   const survivors = held.split(' ').map((text, at) => ({ node: `cp${at + 1}`, raft: raftOf(`cp${at + 1}`, text) }));
@@ -24,17 +24,17 @@ test.each([
   ).toBe(wanted);
 });
 
-test('a 3.4 member that was cut off has the highest term of all, and old data: its term is not looked at', () => {
-  // What Status would say: term 7 and term 412. Of the log itself the newest entry counts, and that is old.
+test('ignores the high current term of an isolated 3.4 member with old data', () => {
+  // Status would report terms 7 and 412. Only the term of the last log entry counts.
   const good = { node: 'cp1', raft: raftOf('cp1', '5000/7.5000') };
   const isolated = { node: 'cp2', raft: raftOf('cp2', '3100/6.3100') };
   expect(ranked([isolated, good]).map(({ node }) => node)).toEqual(['cp1', 'cp2']);
 });
 
 test.each([
-  ['the other, where that has all of it', '7.120', 'cp2 cp1'],
-  ['the one, where the other lacks some', '7.119', 'cp1 cp2'],
-])('of one whose log cannot be read, what was committed counts: %s', (_, end, wanted) => {
+  ['prefers another member that has all of those entries', '7.120', 'cp2 cp1'],
+  ['prefers it to a member that lacks some', '7.119', 'cp1 cp2'],
+])('ranks a member with an unreadable log by its commit index: %s', (_, end, wanted) => {
   const raft = raftOf('cp1', '120/7.120', { source: 'live' });
   delete raft.lastEntry;
   const other = { node: 'cp2', raft: raftOf('cp2', `110/${end}`) };
@@ -45,14 +45,14 @@ test.each([
   ).toBe(wanted);
 });
 
-test('what the database has applied counts, where the log on the disk says less', () => {
+test('counts the applied index if it is ahead of the commit index on disk', () => {
   const killed = { node: 'cp1', raft: raftOf('cp1', '90/7.101', { appliedIndex: 100 }) };
   const orderly = { node: 'cp2', raft: raftOf('cp2', '99/7.99') };
   expect(knownCommitted(killed.raft)).toBe(100);
   expect(ranked([orderly, killed]).map(({ node }) => node)).toEqual(['cp1', 'cp2']);
 });
 
-test('the log of the first reaches all that any other knows to be committed, in whatever order they come', () => {
+test("ranks first a log that covers every member's commit index, in any input order", () => {
   const raft = fc
     .tuple(fc.nat(20), fc.nat(3), fc.nat(20))
     .map(([committed, term, index]) => `${committed}/${term}.${index}`);

@@ -1,4 +1,4 @@
-/** When a recovery may begin, from whom, and what is told where it may not. */
+/** When a recovery is allowed, which survivor it uses, and how it is refused. */
 import { describe, expect, test } from '@jest/globals';
 import { Failure } from '../../../../core/failure.ts';
 import type { NodeSurvey } from '../../../../core/operation/messages.ts';
@@ -72,44 +72,39 @@ function look(asked: AskedRecovery, surveys: readonly NodeSurvey[], seen: readon
   }
 }
 
-describe('who is gone on with', () => {
+describe('choosing the survivor', () => {
   test.each<[string, AskedRecovery, NodeSurvey[], string]>([
-    ['the last one, running without a quorum', dead('cp2', 'cp3'), [live('cp1')], 'from cp1 out cp2+ cp3+'],
-    ['the last one, stopped', dead('cp2', 'cp3'), [leftOver('cp1', '5000/7.5000')], 'from cp1 out cp2+ cp3+'],
-    ['two lost their data', nobody, [live('cp1'), wiped('cp2'), wiped('cp3')], 'from cp1 back cp2 cp3'],
+    ['uses the last member, running without a quorum', dead('cp2', 'cp3'), [live('cp1')], 'from cp1 out cp2+ cp3+'],
+    ['uses the last member, stopped', dead('cp2', 'cp3'), [leftOver('cp1', '5000/7.5000')], 'from cp1 out cp2+ cp3+'],
+    ['rejoins two wiped nodes', nobody, [live('cp1'), wiped('cp2'), wiped('cp3')], 'from cp1 back cp2 cp3'],
     [
-      'all were stopped: the best of them',
+      'picks the best of three stopped members',
       nobody,
       [leftOver('cp1', '90/7.90'), leftOver('cp2', '100/7.100'), leftOver('cp3', '95/7.95')],
       'from cp2 back cp1 cp3',
     ],
     [
-      'one that is asked for, and holds as much',
+      'accepts a named node that is equally up to date',
       from('cp3'),
       [leftOver('cp1', '90/7.95'), leftOver('cp2', '80/7.80'), leftOver('cp3', '85/7.95')],
       'from cp3 back cp1 cp2',
     ],
     [
-      'one that is asked for, and may lack what was acknowledged last',
+      'refuses a named node that may lack acknowledged writes',
       from('cp3'),
       [leftOver('cp1', '90/7.95'), leftOver('cp2', '80/7.80'), leftOver('cp3', '90/7.90')],
       'not-the-best-survivor',
     ],
     [
-      'one that is asked for, and holds less',
+      'refuses a named node that is behind',
       from('cp1'),
       [leftOver('cp1', '90/7.90'), leftOver('cp2', '100/7.100'), wiped('cp3')],
       'not-the-best-survivor',
     ],
+    ['refuses a named node without data', from('cp2'), [live('cp1'), wiped('cp2'), wiped('cp3')], 'not-a-survivor'],
+    ['refuses a named node that is silent', from('cp2', 'cp3'), [live('cp1')], 'not-a-survivor'],
     [
-      'one that is asked for, and holds nothing',
-      from('cp2'),
-      [live('cp1'), wiped('cp2'), wiped('cp3')],
-      'not-a-survivor',
-    ],
-    ['one that is asked for, and is silent', from('cp2', 'cp3'), [live('cp1')], 'not-a-survivor'],
-    [
-      'one is damaged',
+      'skips a damaged member',
       dead('cp3'),
       [
         { ...wiped('cp1'), noRaft: { reason: 'wal-damaged', what: 'it is damaged', next: 'mend it', exit: 1 } },
@@ -117,11 +112,11 @@ describe('who is gone on with', () => {
       ],
       'from cp2 back cp1 out cp3+',
     ],
-    ['none is left', dead('cp3'), [wiped('cp1'), wiped('cp2')], 'no-survivor'],
+    ['refuses if no member has data', dead('cp3'), [wiped('cp1'), wiped('cp2')], 'no-survivor'],
     ['no agent answers', dead('cp1', 'cp2', 'cp3'), [], 'no-survivor'],
     ['a learner is not taken', dead('cp3'), [learner('cp1'), leftOver('cp2', '80/7.80')], 'from cp2 back cp1 out cp3+'],
     [
-      'a wiped node has made a cluster of its own since, and comes further',
+      "ignores a wiped node's own cluster, even with a longer log",
       nobody,
       [
         live('cp1'),
@@ -133,19 +128,19 @@ describe('who is gone on with', () => {
       'from cp1 back cp2 cp3',
     ],
     [
-      'two clusters, and nothing says which is meant',
+      'refuses to choose between two clusters of equal size',
       nobody,
       [live('cp1'), leftOver('cp2', raftOf('cp2', '9000/2.9000', { clusterId: 'bad' })), wiped('cp3')],
       'clusters-differ',
     ],
     [
-      'unless somebody says it',
+      'uses the named node of two equal clusters',
       from('cp1'),
       [live('cp1'), leftOver('cp2', raftOf('cp2', '9000/2.9000', { clusterId: 'bad' })), wiped('cp3')],
       'from cp1 back cp2 cp3',
     ],
     [
-      'one could not be started again: it is left stopped',
+      'leaves a node stopped if it could not be restarted',
       nobody,
       [
         live('cp1'),
@@ -157,13 +152,13 @@ describe('who is gone on with', () => {
       'from cp1 back cp3 held cp2',
     ],
     [
-      'one could not begin a log: it is left stopped, where no restore brings one',
+      'leaves a node stopped if its WAL directory is a mount point',
       nobody,
       [live('cp1'), withMountedLog('cp2'), wiped('cp3')],
       'from cp1 back cp3 held cp2',
     ],
     [
-      'one is fenced already',
+      'leaves out a fenced node',
       dead('cp3'),
       [live('cp1'), { ...live('cp2'), fencedBy: 'r-2345' }],
       'from cp1 out cp2 cp3+',
@@ -173,7 +168,7 @@ describe('who is gone on with', () => {
   });
 });
 
-test('a restore brings a log, and what else keeps a node stopped stays', () => {
+test('with --method restore, rejoins a node with a mounted WAL directory, but not one with other obstacles', () => {
   const obstacles = [{ reason: 'certificate-expired', what: 'it has expired', next: 'mend it', exit: 1 }];
   const surveys = [live('cp1'), withMountedLog('cp2'), { ...withMountedLog('cp3'), obstacles }];
   const may = recoverable(nobody, { known, surveys, unreached: new Map(), live: [], snapshots: [], now: new Date() });
@@ -182,40 +177,55 @@ test('a restore brings a log, and what else keeps a node stopped stays', () => {
   expect([...forRestore(may).held.keys()]).toEqual(['cp3']);
 });
 
-describe('a member that could not be read just now may be the best', () => {
+describe('an unreadable member, which may be the best survivor', () => {
   test.each<[string, AskedRecovery, NodeSurvey[], string]>([
     [
-      'its etcd has just been started',
+      'blocks the recovery while its etcd is starting',
       nobody,
       [live('cp1'), wiped('cp2'), unread('cp3', 'data-in-use')],
       'data-in-use',
     ],
-    ['and another is asked for', from('cp1', 'cp2'), [live('cp1'), unread('cp3', 'data-in-use')], 'data-in-use'],
     [
-      'it is the only one: nobody is sent to a snapshot',
+      'blocks it even if another node is named',
+      from('cp1', 'cp2'),
+      [live('cp1'), unread('cp3', 'data-in-use')],
+      'data-in-use',
+    ],
+    [
+      "isn't reported as no-survivor if it is the only one",
       nobody,
       [wiped('cp1'), wiped('cp2'), unread('cp3', 'data-in-use')],
       'data-in-use',
     ],
     [
-      'its members were not read',
+      'blocks it if only its member list is unreadable',
       nobody,
       [live('cp1'), wiped('cp2'), without(leftOver('cp3', '9000/7.9000'), 'members')],
       'data-in-use',
     ],
-    ['damaged it stays', nobody, [live('cp1'), wiped('cp2'), unread('cp3', 'wal-damaged')], 'from cp1 back cp2 cp3'],
-    ['a quorum goes before', nobody, [healthy('cp1'), healthy('cp2'), unread('cp3', 'data-in-use')], 'quorum-exists'],
+    [
+      "doesn't block it if it is damaged",
+      nobody,
+      [live('cp1'), wiped('cp2'), unread('cp3', 'wal-damaged')],
+      'from cp1 back cp2 cp3',
+    ],
+    [
+      'is reported after an existing quorum',
+      nobody,
+      [healthy('cp1'), healthy('cp2'), unread('cp3', 'data-in-use')],
+      'quorum-exists',
+    ],
   ])('%s', (_, asked, surveys, wanted) => {
     expect(look(asked, surveys)).toBe(wanted);
   });
 });
 
-describe('one cluster, never two', () => {
+describe('preventing two clusters', () => {
   test.each<[string, AskedRecovery, NodeSurvey[], MemberAnswer[], string]>([
-    ['quorum is there', nobody, [wiped('cp1'), healthy('cp2'), healthy('cp3')], [], 'quorum-exists'],
+    ['refuses while a quorum exists', nobody, [wiped('cp1'), healthy('cp2'), healthy('cp3')], [], 'quorum-exists'],
     ['all are well', nobody, [healthy('cp1'), healthy('cp2'), healthy('cp3')], [], 'quorum-exists'],
     [
-      'quorum is there, by members whose agents are silent',
+      'counts members with silent agents towards the quorum',
       dead('cp1'),
       [healthy('cp2')],
       [answering('cp3')],
@@ -223,11 +233,23 @@ describe('one cluster, never two', () => {
     ],
     ['two are silent and not declared dead', nobody, [live('cp1')], [], 'left-out-quorum'],
     ['one of the two is declared dead', dead('cp2'), [live('cp1')], [], 'from cp1 out cp2+ cp3'],
-    ['one is silent, and no quorum by itself', nobody, [live('cp1'), wiped('cp2')], [], 'from cp1 back cp2 out cp3'],
-    ['one that is declared dead answers', dead('cp2', 'cp3'), [live('cp1'), wiped('cp2')], [], 'dead-node-answers'],
-    ['its etcd answers', dead('cp2', 'cp3'), [live('cp1')], [answering('cp2')], 'dead-node-answers'],
     [
-      'an etcd that cannot be made out',
+      "leaves out one silent node that can't form a quorum",
+      nobody,
+      [live('cp1'), wiped('cp2')],
+      [],
+      'from cp1 back cp2 out cp3',
+    ],
+    ['one that is declared dead answers', dead('cp2', 'cp3'), [live('cp1'), wiped('cp2')], [], 'dead-node-answers'],
+    [
+      'the etcd of a node declared dead answers',
+      dead('cp2', 'cp3'),
+      [live('cp1')],
+      [answering('cp2')],
+      'dead-node-answers',
+    ],
+    [
+      'refuses a node whose etcd configuration is unreadable',
       dead('cp3'),
       [
         live('cp1'),
@@ -243,7 +265,7 @@ describe('one cluster, never two', () => {
       'etcd-command-unreadable',
     ],
     [
-      'one that runs none',
+      'leaves out a node without etcd',
       dead('cp3'),
       [
         live('cp1'),
@@ -260,11 +282,11 @@ describe('one cluster, never two', () => {
   });
 });
 
-describe('what would go wrong later', () => {
+describe('obstacles on the survivor', () => {
   test.each<[string, Partial<NodeSurvey>, string]>([
     ['an operation is open', { openOperation: 'r-2345' }, 'operation-open'],
     [
-      'etcd itself is not at hand',
+      'the etcd program is missing',
       { noEtcdProgram: { reason: 'no-etcd-program', what: 'gone', next: 'mend it', exit: 1 } },
       'no-etcd-program',
     ],
@@ -273,12 +295,12 @@ describe('what would go wrong later', () => {
       { obstacles: [{ reason: 'certificate-expired', what: 'old', next: 'mend it', exit: 1 }] },
       'certificate-expired',
     ],
-    ['it cannot tell the others', { enrolled: false }, 'not-enrolled'],
+    ['its agent is not enrolled', { enrolled: false }, 'not-enrolled'],
   ])('%s', (_, more, wanted) => {
     expect(look(dead('cp2', 'cp3'), [live('cp1', more)])).toBe(wanted);
   });
 
-  test('all of it at once', () => {
+  test('reports all reasons together', () => {
     const bad = live('cp1', {
       openOperation: 'r-2345',
       obstacles: [{ reason: 'certificate-expired', what: 'an old certificate', next: 'mend it', exit: 1 }],
@@ -297,7 +319,7 @@ describe('what would go wrong later', () => {
     }
   });
 
-  test('who is healthy is named, and what brings back the others', () => {
+  test('names the healthy members when a quorum exists', () => {
     expect(() =>
       recoverable(nobody, {
         known,
@@ -311,7 +333,7 @@ describe('what would go wrong later', () => {
   });
 });
 
-describe('a snapshot that is newer', () => {
+describe('a snapshot newer than the survivor', () => {
   const snapshot = { path: '/operations/r-7kq2m/before.db', takenAt: '2026-11-21T08:00:00.000Z', clusterId: 'c0ffee' };
   const held = (more: Partial<Raft>, ...revisions: number[]) => [
     leftOver('cp1', raftOf('cp1', '5000/7.5000', { revision: 2000, ...more })),
@@ -319,10 +341,20 @@ describe('a snapshot that is newer', () => {
   ];
 
   test.each<[string, AskedRecovery, NodeSurvey[], string]>([
-    ['of more than the survivor has', dead('cp3'), held({}, 1500, 2001), 'snapshot-newer'],
-    ['of as much', dead('cp3'), held({}, 2000), 'from cp1 back cp2 out cp3+'],
-    ['of another history', dead('cp3'), held({ clusterId: 'dead' }, 9000), 'from cp1 back cp2 out cp3+'],
-    ['not minded', { ...dead('cp3'), ignoreSnapshots: true }, held({}, 9000), 'from cp1 back cp2 out cp3+'],
+    ['blocks the recovery', dead('cp3'), held({}, 1500, 2001), 'snapshot-newer'],
+    ["doesn't include one at the same revision", dead('cp3'), held({}, 2000), 'from cp1 back cp2 out cp3+'],
+    [
+      "doesn't include one from another cluster",
+      dead('cp3'),
+      held({ clusterId: 'dead' }, 9000),
+      'from cp1 back cp2 out cp3+',
+    ],
+    [
+      'is ignored with --ignore-snapshots',
+      { ...dead('cp3'), ignoreSnapshots: true },
+      held({}, 9000),
+      'from cp1 back cp2 out cp3+',
+    ],
   ])('%s', (_, asked, surveys, wanted) => {
     expect(look(asked, surveys)).toBe(wanted);
   });
@@ -339,7 +371,7 @@ describe('a snapshot that is newer', () => {
     expect(newerSnapshot({ node, raft }, known, new Date())).toHaveLength(isNewer ? 1 : 0);
   });
 
-  test('told with both ages, and how it is restored', () => {
+  test('is reported with both ages and the restore command', () => {
     const [survivor] = held({ writtenAt: '2026-11-21T07:00:00.000Z' });
     if (survivor?.raft === undefined) throw new Error('no survivor');
     const { node, raft } = survivor;

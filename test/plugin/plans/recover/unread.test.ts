@@ -1,4 +1,4 @@
-/** A member that cannot be read for a moment is looked at again, and not for ever. */
+/** A briefly unreadable member is inspected again, for a limited time. */
 import { expect, test } from '@jest/globals';
 import type { NodeSurvey } from '../../../../core/operation/messages.ts';
 import { lookUntilRead } from '../../../../plugin/plans/recover/unread.ts';
@@ -23,14 +23,14 @@ async function looks(
 const busy = unread('cp3', 'data-in-use');
 const quiet = leftOver('cp3', '9000/7.9000');
 
-test('until it is read', async () => {
+test('retries until the member is readable, but not if it is damaged', async () => {
   expect(await looks(60_000, busy, quiet)).toEqual({ last: quiet, waits: ['cp3'] });
   expect(await looks(60_000, unread('cp3', 'wal-damaged'))).toMatchObject({ waits: [] });
 });
 
-test('where it stays so: as it is', async () => {
+test('returns the last result when the time is up', async () => {
   const { last, waits } = await looks(10, busy);
   expect(last).toEqual(busy);
-  // A timer may wake a little too early: then it looks once more.
+  // A timer may fire slightly early, causing one more attempt.
   expect([['cp3'], ['cp3', 'cp3']]).toContainEqual(waits);
 });

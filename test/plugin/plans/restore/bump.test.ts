@@ -5,7 +5,7 @@ import { surveyOf, without } from './facts.ts';
 
 const snapshot = { revision: 100_000_000 };
 
-/** Each by the revision that it is at; undefined does not answer. */
+/** One node per revision; undefined means that the node doesn't answer. */
 function nodesAt(...revisions: (number | undefined)[]) {
   return revisions.map((revision, at) => {
     const survey = surveyOf(`cp${at + 1}`);
@@ -30,20 +30,20 @@ function cannot(node: { readonly name: string; readonly survey: NodeSurvey }) {
 
 describe('auto', () => {
   test.each<[what: string, revisions: (number | undefined)[], bump: number]>([
-    ['1.2 times the highest that anybody is at', [200_000_000, 250_000_000, 240_000_000], 200_000_000],
-    ['of those that answer', [undefined, 250_000_000, undefined], 200_000_000],
-    ['a snapshot of just now', [100_000_000, 100_000_000, 100_000_000], 20_000_000],
-    ['nobody answers', [undefined, undefined, undefined], 1_000_000_000],
-    ['there is nobody', [], 1_000_000_000],
-    ['members that were made anew know nothing of what was', [1, 1, 1], 1_000_000_000],
+    ['reaches 1.2 times the highest revision', [200_000_000, 250_000_000, 240_000_000], 200_000_000],
+    ['uses the members that answer', [undefined, 250_000_000, undefined], 200_000_000],
+    ['bumps an up-to-date snapshot too', [100_000_000, 100_000_000, 100_000_000], 20_000_000],
+    ['bumps by a billion if no member answers', [undefined, undefined, undefined], 1_000_000_000],
+    ['bumps by a billion if there are no nodes', [], 1_000_000_000],
+    ['bumps by a billion if the members were recreated', [1, 1, 1], 1_000_000_000],
   ])('%s', (_what, revisions, bump) => {
     expect(chooseBump('auto', snapshot, nodesAt(...revisions))).toEqual({ bump, warnings: [] });
   });
 
   test.each<[what: string, onDisk: number, bump: number]>([
-    ['what an earlier restore has bumped is passed again', 1_500_000_000, 1_700_000_000],
-    ['a disk that is not far ahead may not be the last word', 200_000_000, 1_000_000_000],
-  ])('nobody answers, and the disks are read: %s', (_what, onDisk, bump) => {
+    ["exceeds an earlier restore's bump found on disk", 1_500_000_000, 1_700_000_000],
+    ['bumps by a billion even if the disks are only slightly ahead', 200_000_000, 1_000_000_000],
+  ])('when no member answers: %s', (_what, onDisk, bump) => {
     const nodes = nodesAt(undefined, undefined).map(({ name, survey }) => ({
       name,
       survey: { ...survey, raft: raftAt(onDisk) },
@@ -51,7 +51,7 @@ describe('auto', () => {
     expect(chooseBump('auto', snapshot, nodes)).toEqual({ bump, warnings: [] });
   });
 
-  test('a snapshot that an operation has taken before it began knows of more than all that is there now', () => {
+  test('bumps above a safety snapshot that is ahead of all current data', () => {
     const taken = { path: '/operations/r-2345/before.db', takenAt: '2026-11-21T08:00:00.000Z', clusterId: 'c1' };
     const nodes = nodesAt(250_000_000, 250_000_000).map(({ name, survey }, at) => ({
       name,
@@ -60,22 +60,22 @@ describe('auto', () => {
     expect(chooseBump('auto', snapshot, nodes)).toEqual({ bump: 500_000_000, warnings: [] });
   });
 
-  test('an earlier operation has raised the revisions, and all who had them have lost their disks: above these, too', () => {
+  test('bumps above the revision of an earlier operation whose data is lost', () => {
     const succeeded = [{ from: 'c1', to: 'c2', revision: 1_500_000_000 }];
     const nodes = nodesAt(undefined).map(({ name, survey }) => ({ name, survey: { ...survey, succeeded } }));
     expect(chooseBump('auto', snapshot, nodes)).toEqual({ bump: 1_700_000_000, warnings: [] });
   });
 
-  test('who was fenced has not seen what was bumped since: as much once more', () => {
+  test('adds another billion for a fenced node, which missed later bumps', () => {
     const fenced = nodesAt(undefined).map(({ name, survey }) => ({ name, survey: { ...survey, fencedBy: 'r-2345' } }));
     expect(chooseBump('auto', snapshot, fenced)).toEqual({ bump: 2_000_000_000, warnings: [] });
   });
 
-  test('of a small cluster: more than can be written while somebody reads the plan', () => {
+  test('bumps by at least a million in a small cluster', () => {
     expect(chooseBump('auto', { revision: 10 }, nodesAt(20))).toEqual({ bump: 1_000_000, warnings: [] });
   });
 
-  test('not by a tool that cannot: what will be stale is said, and who', () => {
+  test("warns about stale caches, naming the node, if a tool can't bump", () => {
     const [one, two] = nodesAt(1, 1);
     if (one === undefined || two === undefined) throw new Error('two nodes');
     const { bump, warnings } = chooseBump('auto', snapshot, [one, cannot(two)]);
@@ -86,7 +86,7 @@ describe('auto', () => {
   });
 });
 
-describe('asked for', () => {
+describe('an explicit bump', () => {
   test.each<[flag: string, bump: number | undefined]>([
     ['1', 1],
     ['5000000', 5_000_000],
@@ -96,17 +96,17 @@ describe('asked for', () => {
   ])('%s', (flag, bump) => {
     const chosen = chooseBump(flag, snapshot, nodesAt(250_000_000));
     expect(chosen.bump).toBe(bump);
-    // None, and one that does not reach what is there now, are warned of.
+    // Warns about no bump, or one that doesn't reach the current revision.
     expect(chosen.warnings).toHaveLength((bump ?? 0) < 200_000_000 ? 1 : 0);
   });
 
-  test.each(['', '-1', '1.5', '1e9', 'AUTO', 'none', '1000000000000000', '0x10', ' 1'])('%j is no number', (flag) => {
+  test.each(['', '-1', '1.5', '1e9', 'AUTO', 'none', '1000000000000000', '0x10', ' 1'])('rejects %j', (flag) => {
     expect(() => chooseBump(flag, snapshot, nodesAt(1))).toThrow(
       expect.objectContaining({ reason: 'wrong-usage', exit: 2 }),
     );
   });
 
-  test('of a tool that cannot: refused, unless it is none', () => {
+  test("refuses any bump but 0 if a tool can't bump", () => {
     const nodes = nodesAt(1).map(cannot);
     expect(() => chooseBump('1000', snapshot, nodes)).toThrow(
       expect.objectContaining({ reason: 'revision-bump-impossible', exit: 5 }),

@@ -1,4 +1,4 @@
-/** What a restore is planned from, for the tables of cases: everything is well, but for what a case says. */
+/** Builds the input for restore plans. Everything is healthy unless a test says otherwise. */
 import type { NodeSurvey } from '../../../../core/operation/messages.ts';
 import type { Workload } from '../../../../core/operation/workload.ts';
 import type { SnapshotManifest } from '../../../../core/snapshot/manifest.ts';
@@ -116,7 +116,7 @@ export function surveyOf(node: string, more: Partial<NodeSurvey> = {}): NodeSurv
   };
 }
 
-/** Without the fields that are named: what is optional is absent, not undefined. */
+/** Deletes the named fields, because optional fields must be absent rather than undefined. */
 export function without(survey: NodeSurvey, ...fields: (keyof NodeSurvey)[]): NodeSurvey {
   const copy: Partial<Record<keyof NodeSurvey, unknown>> = { ...survey };
   for (const field of fields) Reflect.deleteProperty(copy, field);

@@ -21,7 +21,7 @@ const knownNodes = (all: readonly string[]) =>
   all.map((name) => ({ name, addresses: [`10.0.0.${name.replace(/\D/g, '')}`] }));
 const words = (text: string) => text.split(' ').filter(Boolean);
 
-/** `up`: their agents answer, and their etcd runs; each lists all as members. */
+/** `up` lists the nodes whose agent and etcd are running. Each lists all nodes as members. */
 function look(count: number, up: readonly string[]) {
   const all = names(count);
   return { known: knownNodes(all), surveys: up.map((name) => surveyOf(name, { members: listOf(all) })) };
@@ -42,14 +42,14 @@ describe('nodes left out', () => {
     [1, 'cp1', '', 'cp1', ''],
     [3, undefined, '', 'cp1 cp2 cp3', ''],
     [3, 'cp1 cp2 cp3', '', 'cp1 cp2 cp3', ''],
-    // One of three is no quorum: that its agent is silent is enough.
+    // One of three can't form a quorum, so a silent agent is enough.
     [3, 'cp1 cp2', '', 'cp1 cp2', ''],
     [3, 'cp1 cp2', 'cp3', 'cp1 cp2', ''],
     [3, undefined, 'cp3', 'cp1 cp2', ''],
-    // Its etcd runs.
+    // cp3's etcd is running.
     [3, 'cp1 cp2', '', 'cp1 cp2 cp3', 'left-out-node-answers'],
     [3, 'cp1 cp2', 'cp3', 'cp1 cp2 cp3', 'dead-node-answers'],
-    // Two of three are.
+    // Two of three can form a quorum.
     [3, 'cp1', '', 'cp1', 'left-out-quorum'],
     [3, 'cp1', 'cp2', 'cp1', ''],
     [3, 'cp1', 'cp2 cp3', 'cp1', ''],
@@ -63,10 +63,10 @@ describe('nodes left out', () => {
     [5, 'cp1', 'cp2', 'cp1', 'left-out-quorum'],
     [5, 'cp1', 'cp2 cp3', 'cp1', ''],
     [5, undefined, 'cp2 cp3 cp4 cp5', 'cp1', ''],
-    // An even number: two of four are not enough for either side, and three are.
+    // With four members, two aren't a quorum but three are.
     [4, 'cp1 cp2', '', 'cp1 cp2', ''],
     [4, 'cp1', '', 'cp1', 'left-out-quorum'],
-  ])('of %i onto %s, dead: %s, answering: %s: %s', (members, nodes, dead, up, refused) => {
+  ])('%i members, restoring %s, dead: %s, answering: %s; refusals: %s', (members, nodes, dead, up, refused) => {
     const asked = { nodes: nodes === undefined ? undefined : words(nodes), dead: words(dead) };
     const part = choosePart(asked, look(members, words(up)));
     expect(part.refusals.map(({ reason }) => reason)).toEqual(words(refused));
@@ -81,25 +81,25 @@ describe('nodes left out', () => {
   const reasons = (asked: AskedPart, surveys: readonly NodeSurvey[], nodes = known) =>
     choosePart(asked, { known: nodes, surveys }).refusals.map(({ reason }) => reason);
 
-  test('where nobody lists the members, each node has one', () => {
+  test('assumes one member per node if no member list is available', () => {
     const silent = without(surveyOf('cp1'), 'status', 'members');
     expect(reasons(onto('cp1'), [silent])).toEqual(['left-out-quorum']);
     expect(reasons(onto('cp1', 'cp3'), [silent])).toEqual([]);
   });
 
-  test('learners have no vote: two voters of three are a quorum, however many learners there are', () => {
+  test('ignores learners when counting the old quorum', () => {
     const members = listOf(['cp1', 'cp2', 'cp3', 'cp4', 'cp5'], ['cp4', 'cp5']);
     expect(reasons(onto('cp1 cp4 cp5'), [surveyOf('cp1', { members })], knownNodes(names(5)))).toEqual([
       'left-out-quorum',
     ]);
   });
 
-  test('two that remember different clusters: neither may be left with a quorum', () => {
+  test("refuses if any member's view of the cluster would keep a quorum", () => {
     const surveys = [surveyOf('cp1', { members: listOf(['cp1']) }), surveyOf('cp2', { members: listOf(names(5)) })];
     expect(reasons(onto('cp1 cp2'), surveys, knownNodes(names(5)))).toEqual(['left-out-quorum']);
   });
 
-  test('a member has another name than its node: it is known by its address', () => {
+  test('matches a member to its node by address if the names differ', () => {
     const members = listOf(names(3)).map((each) => ({ ...each, name: `infra-${each.name}` }));
     const survey = surveyOf('cp1', { members });
     const own = survey.etcd === undefined ? survey : { ...survey, etcd: { ...survey.etcd, name: 'infra-cp1' } };
@@ -107,7 +107,7 @@ describe('nodes left out', () => {
     expect(reasons(onto('cp1'), [own])).toEqual(['left-out-quorum']);
   });
 
-  test('a member on no node of the installation is declared dead by its own name, and only then accounted for; it is fenced', () => {
+  test('accounts for and fences a member on an unknown node only if it is declared dead by name', () => {
     const two = knownNodes(names(2));
     const surveys = ['cp1', 'cp2'].map((name) => surveyOf(name, { members: listOf(names(3)) }));
     expect([...choosePart({ nodes: undefined, dead: [] }, { known: two, surveys }).accounted]).toEqual([]);
@@ -116,14 +116,14 @@ describe('nodes left out', () => {
     expect(part.leftOut).toEqual([{ node: 'cp3', declaredDead: true }]);
   });
 
-  test('one that an earlier restore has fenced is no danger, and need not be declared dead', () => {
+  test("doesn't require an already fenced node to be declared dead", () => {
     const fenced = (name: string) => surveyOf(name, { fencedBy: 'r-2345', members: listOf(names(3)) });
     const own = surveyOf('cp1', { members: listOf(['cp1']) });
     expect(reasons(onto('cp1'), [own, fenced('cp2'), fenced('cp3')])).toEqual([]);
     expect(reasons(onto('cp1', 'cp2'), [own, fenced('cp2'), fenced('cp3')])).toEqual(['dead-node-answers']);
   });
 
-  test('one whose agent is silent, and whose etcd answers the others, is not dead', () => {
+  test('refuses to leave out a node whose agent is silent but whose etcd answers', () => {
     const seen = listOf(names(3)).map((each) => ({ ...each, clientUrls: [] }));
     const status = surveyOf('cp1').status;
     const live = seen.map((each) => (each.name === 'cp2' || status === undefined ? each : { ...each, status }));
@@ -135,7 +135,7 @@ describe('nodes left out', () => {
     expect(refusals(onto('cp1 cp3', 'cp2'))).toEqual([]);
   });
 
-  test('one whose etcd is taken away may be left out while its agent answers', () => {
+  test('allows leaving out an answering node that has no etcd', () => {
     const noEtcd = { reason: 'etcd-not-found', what: 'there is no etcd on this node' };
     const empty = without(surveyOf('cp3', { noEtcd }), 'etcd', 'status', 'members');
     expect(reasons(onto('cp1 cp2'), [surveyOf('cp1'), surveyOf('cp2'), empty])).toEqual([]);
@@ -149,15 +149,15 @@ describe('wrong usage: exit code 2', () => {
   });
 
   test.each<[what: string, asked: AskedPart, reason: string]>([
-    ['a node that there is not', { nodes: ['cp1', 'cp9'], dead: [] }, 'unknown-node'],
-    ['a dead one that there is not', { nodes: ['cp1'], dead: ['cp9'] }, 'unknown-node'],
+    ['an unknown node in --nodes', { nodes: ['cp1', 'cp9'], dead: [] }, 'unknown-node'],
+    ['an unknown node in --dead', { nodes: ['cp1'], dead: ['cp9'] }, 'unknown-node'],
     ['all of them dead', { nodes: undefined, dead: names(3) }, 'wrong-usage'],
   ])('%s', (_what, asked, reason) => {
     expect(thrownBy(() => choosePart(asked, look(3, ['cp1'])))).toMatchObject({ reason, exit: 2 });
   });
 });
 
-test('no plan is ever made where those that are left out and not declared dead are a quorum of the old members', () => {
+test('never plans a restore in which left-out nodes not declared dead could form the old quorum', () => {
   const cluster = fc
     .integer({ min: 1, max: 7 })
     .chain((count) =>
@@ -199,7 +199,7 @@ test('no plan is ever made where those that are left out and not declared dead a
       const left = names(count).filter((name) => !plan.nodes.includes(name));
       const undeclared = left.filter((name) => !asked.dead.includes(name));
       expect(undeclared.length * 2).toBeLessThanOrEqual(count);
-      // Nobody whose etcd runs is left out, and all that are left out are fenced before there is a new cluster.
+      // No running etcd is left out, and every left-out node is fenced before the new cluster starts.
       expect(left.filter((name) => up.includes(name))).toEqual([]);
       expect(plan.leftOut?.map(({ node }) => node) ?? []).toEqual(left);
       const at = (name: string) => plan.phases.findIndex((phase) => phase.name === name);

@@ -13,7 +13,7 @@ import { factsOf, podOf, snapshotWith, surveyOf, without } from './facts.ts';
 const three = ['cp1', 'cp2', 'cp3'].map((node) => surveyOf(node));
 const short = (component: string) => component.replace('kube-', '');
 
-/** `phase!: cp1 receive, build; cp2 build`: what is done to which workload stands behind it. */
+/** Formats phases as `phase!: cp1 receive, build; cp2 build`, with each step's workloads in parentheses. */
 function lines({ phases }: Plan): string[] {
   return phases.map(({ name, steps, touches, servesNewData }) => {
     const nodes = new Map<string, string[]>();
@@ -34,7 +34,7 @@ function stepsOf<Kind extends StepKind>(plan: Plan, kind: Kind): { node: string;
 describe('phases', () => {
   const everything = '(etcd apiserver controller-manager scheduler)';
   const controlPlane = '(apiserver controller-manager scheduler)';
-  test('three nodes of kubeadm', () => {
+  test('restores three kubeadm nodes', () => {
     expect(lines(planRestore(factsOf(three)))).toEqual([
       'stage: cp1 receive',
       `prepare: cp1 safeguard, build, rehearse${everything}; cp2 receive<cp1, build, rehearse${everything}; cp3 receive<cp1, build, rehearse${everything}`,
@@ -48,7 +48,7 @@ describe('phases', () => {
     ]);
   });
 
-  test('members that compare their data before they serve start one after the other', () => {
+  test('starts members one at a time if they compare their data at startup', () => {
     const comparing = three.map((survey) => ({
       ...survey,
       ...(survey.etcd && { etcd: { ...survey.etcd, comparesFirst: true, metricsUrl: 'http://127.0.0.1:2381' } }),
@@ -59,7 +59,7 @@ describe('phases', () => {
     const plan = planRestore(factsOf(comparing));
     const [start, stop] = [phaseIn(plan, 'start-etcd'), phaseIn(plan, 'stop-etcd')];
     expect(start).toMatchObject({ inTurn: true, touches: true });
-    // They stop at once, and are started again in turn.
+    // They stop together, but a rollback restarts them one at a time.
     expect(stop).toMatchObject({ undoneInTurn: true, touches: true });
     expect(stop?.inTurn).toBeUndefined();
     const kinds = [start, stop].flatMap((phase) => phase?.steps ?? []).map(({ does }) => does);
@@ -67,13 +67,13 @@ describe('phases', () => {
     for (const does of kinds) expect(does).toMatchObject({ servesAt: 'http://127.0.0.1:2381' });
   });
 
-  test('kubelets, where that is asked for', () => {
+  test('restarts kubelets on request', () => {
     const phases = lines(planRestore({ ...factsOf(three), restartKubelets: true }));
     expect(phases.at(-1)).toBe('restart-kubelets!!: cp1 restart-kubelet; cp2 restart-kubelet; cp3 restart-kubelet');
     expect(phases).toHaveLength(10);
   });
 
-  test('one node', () => {
+  test('restores a single node', () => {
     expect(lines(planRestore(factsOf([surveyOf('cp1')])))).toEqual([
       'stage: cp1 receive',
       `prepare: cp1 safeguard, build, rehearse${everything}`,
@@ -87,7 +87,7 @@ describe('phases', () => {
     ]);
   });
 
-  test('plain processes, without Kubernetes: no phase that has nothing to do', () => {
+  test('omits empty phases for plain processes without Kubernetes', () => {
     const process: Workload = { by: 'process', component: 'etcd' };
     const plan = planRestore(factsOf(three.map((one) => without({ ...one, workloads: [process] }, 'apiServer'))));
     expect(lines(plan).map((line) => line.split(':')[0])).toEqual([
@@ -100,7 +100,7 @@ describe('phases', () => {
     ]);
   });
 
-  test('two of three: the third is fenced before etcd starts, and is no member of what comes', () => {
+  test('fences a left-out node before etcd starts, and omits it from the new cluster', () => {
     const leftOut = [{ node: 'cp3', declaredDead: true }];
     const plan = planRestore(factsOf(three.slice(0, 2), { leftOut }));
     expect(lines(plan)).toEqual([
@@ -124,7 +124,7 @@ describe('phases', () => {
     expect(plan.aftermath?.[0]?.what).toMatch(/^cp3 was left out, and is fenced/);
   });
 
-  test('those that an earlier restore has fenced, as the others are gone: lifted when the old data is aside, and their manifests are where the fence has put them', () => {
+  test('lifts an earlier fence after the exchange, and uses the manifests that the fence set aside', () => {
     const leftOut = [{ node: 'cp1', declaredDead: true }];
     const plan = planRestore(factsOf([surveyOf('cp2', { fencedBy: 'r-2345' })], { leftOut, first: 'cp2' }));
     const names = plan.phases.map(({ name }) => name);
@@ -140,26 +140,26 @@ describe('phases', () => {
         expect(workload).toMatchObject({ aside: `/etc/kubernetes/kubectl-etcd/${workload.component}.yaml` });
   });
 
-  test('all of them: a plan as it was before there were parts', () => {
+  test('omits `leftOut` when all nodes are restored', () => {
     const plan = planRestore(factsOf(three));
     expect(plan).not.toHaveProperty('leftOut');
     expect(v.is(planSchema, JSON.parse(JSON.stringify(plan)))).toBe(true);
   });
 
-  test('a NOSPACE alarm in the snapshot is cured before any API server starts', () => {
+  test('clears a NOSPACE alarm in the snapshot before any API server starts', () => {
     const snapshot = snapshotWith({ alarms: [{ memberId: 'a001', alarm: 'NOSPACE' }] });
     const phases = lines(planRestore(factsOf(three, { snapshot })));
     expect(phases.find((line) => line.includes('disarm'))).toBe('check!: cp1 check, defragment, disarm, write');
   });
 
-  test('etcd under systemd beside an API server in a static pod: its unit is stopped, and no manifest of it edited', () => {
+  test('stops an etcd under systemd without editing its flags', () => {
     const unit: Workload = { by: 'systemd', component: 'etcd', unit: 'etcd.service' };
     const plan = planRestore(factsOf([surveyOf('cp1', { workloads: [unit, podOf('kube-apiserver', 'cp1')] })]));
     expect(lines(plan)).toContain('stop-etcd!: cp1 stop(etcd)');
     expect(JSON.stringify(plan)).not.toContain('etcdFlags');
   });
 
-  test('the node on which the file is, wherever it stands in the order', () => {
+  test('stages the snapshot on the chosen first node, whatever the node order', () => {
     const plan = planRestore(factsOf(three, { first: 'cp3' }));
     expect(lines(plan)[0]).toBe('stage: cp3 receive');
     expect(stepsOf(plan, 'receive').map(({ node, does }) => `${node}<${does.from ?? ''}`)).toEqual([
@@ -170,14 +170,14 @@ describe('phases', () => {
   });
 });
 
-describe('what the steps carry', () => {
+describe('step contents', () => {
   const plan = planRestore(factsOf(three));
   const identity = identityOf(
     three.map(({ node, etcd }) => ({ name: node, peerUrls: etcd?.peerUrls ?? [] })),
     'r-7kq2m',
   );
 
-  test('all nodes build the same members, and the check accepts these alone', () => {
+  test('builds the same members on all nodes, and checks for exactly those', () => {
     for (const { node, does } of stepsOf(plan, 'build')) {
       expect(does).toMatchObject({ identity, token: 'r-7kq2m', name: node, etcdVersion: '3.5.16', bumpRevision: 1400 });
       expect(does.places.besideData).toBe('/var/lib/etcd-kubectl-etcd/r-7kq2m');
@@ -191,7 +191,7 @@ describe('what the steps carry', () => {
     ]);
   });
 
-  test('manifests name all members, and fail closed on an empty directory', () => {
+  test('lists all members in the manifests, so that etcd fails on an empty directory', () => {
     const flags = {
       'initial-cluster': 'cp1=https://10.0.0.1:2380,cp2=https://10.0.0.2:2380,cp3=https://10.0.0.3:2380',
       'initial-cluster-state': 'existing',
@@ -204,15 +204,15 @@ describe('what the steps carry', () => {
       if (!does.workloads.some(({ component }) => component === 'etcd')) expect(does.etcdFlags).toBeUndefined();
   });
 
-  test('manifests go aside into the operation’s own folder, outside of the kubelet’s', () => {
+  test("sets manifests aside in the operation's own folder, outside the kubelet's", () => {
     for (const { does } of [...stepsOf(plan, 'stop'), ...stepsOf(plan, 'start')])
       for (const workload of does.workloads)
         expect(workload).toMatchObject({ aside: `/etc/kubernetes/kubectl-etcd/r-7kq2m/${workload.component}.yaml` });
   });
 
-  test('without a bump there is none, and the snapshot’s own revision is what is asked for', () => {
+  test("without a bump, restarts kubelets and expects the snapshot's own revision", () => {
     const unbumped = planRestore(factsOf(three, { bump: undefined }));
-    // They would miss what gets a revision that they have seen already.
+    // Kubelets would miss changes that reuse a revision they have already seen.
     expect(lines(planRestore({ ...factsOf(three, { bump: undefined }), restartKubelets: undefined })).at(-1)).toMatch(
       /^restart-kubelets/,
     );
@@ -220,7 +220,7 @@ describe('what the steps carry', () => {
     expect(stepsOf(unbumped, 'check')[0]?.does.revisionAtLeast).toBe(1000);
   });
 
-  test('a WAL directory of its own goes with the data', () => {
+  test('moves a separate WAL directory along with the data', () => {
     const places = surveyOf('cp1').places;
     if (places === undefined) throw new Error('no places');
     const walled = planRestore(
@@ -236,7 +236,7 @@ describe('what the steps carry', () => {
         });
   });
 
-  test('where there was no member, etcd is not started by going back', () => {
+  test("doesn't let a rollback start etcd on a node that had no member", () => {
     const places = surveyOf('cp2').places;
     if (places === undefined) throw new Error('no places');
     const wiped = planRestore(factsOf([surveyOf('cp1'), surveyOf('cp2', { places: { ...places, hasMember: false } })]));
@@ -246,7 +246,7 @@ describe('what the steps carry', () => {
   });
 });
 
-describe('what is saved before', () => {
+describe('the safety snapshot', () => {
   const status = (node: string, raftAppliedIndex: number) => {
     const survey = surveyOf(node);
     return survey.status === undefined ? survey : { ...survey, status: { ...survey.status, raftAppliedIndex } };
@@ -259,18 +259,22 @@ describe('what is saved before', () => {
     ...(places === undefined ? {} : { places: { ...places, hasMember: false } }),
   });
   test.each<[what: string, surveys: NodeSurvey[], saved: string[]]>([
-    ['of those that answer the one that is furthest', [status('cp1', 7), status('cp2', 9), status('cp3', 8)], ['cp2']],
-    ['of a sound member, if the furthest is damaged', [status('cp1', 7), damaged(status('cp2', 9))], ['cp1']],
-    ['of a damaged member, if no other answers', [silent('cp1'), damaged(status('cp2', 9))], ['cp2']],
-    ['of one that answers', [silent('cp1'), status('cp2', 1), silent('cp3')], ['cp2']],
-    ['where none answers, all that have data', [silent('cp1'), empty('cp2'), silent('cp3')], ['cp1', 'cp3']],
-    ['where there is none, nothing', [empty('cp1'), empty('cp2'), empty('cp3')], []],
+    [
+      'comes from the most up-to-date answering member',
+      [status('cp1', 7), status('cp2', 9), status('cp3', 8)],
+      ['cp2'],
+    ],
+    ['comes from an undamaged member if possible', [status('cp1', 7), damaged(status('cp2', 9))], ['cp1']],
+    ['comes from a damaged member if no other answers', [silent('cp1'), damaged(status('cp2', 9))], ['cp2']],
+    ['comes from the only answering member', [silent('cp1'), status('cp2', 1), silent('cp3')], ['cp2']],
+    ['comes from every node with data if none answers', [silent('cp1'), empty('cp2'), silent('cp3')], ['cp1', 'cp3']],
+    ['is skipped if no node has data', [empty('cp1'), empty('cp2'), empty('cp3')], []],
   ])('%s', (_what, surveys, saved) => {
     expect(stepsOf(planRestore(factsOf(surveys)), 'safeguard').map(({ node }) => node)).toEqual(saved);
   });
 });
 
-test('every plan is one that an agent takes, its steps have names of their own, and each is done on a node of the plan', () => {
+test('every plan passes the schema, has unique step IDs, and runs only on its own nodes', () => {
   const anySurvey = fc
     .record({
       number: fc.integer({ min: 1, max: 9 }),
@@ -304,15 +308,15 @@ test('every plan is one that an agent takes, its steps have names of their own, 
       (surveys, bump) => {
         const facts = factsOf(surveys, { bump, first: surveys[0]?.node ?? '' });
         const plan = planRestore(facts);
-        // As it goes over the wire: what is undefined is not there.
+        // Round-trip through JSON, which drops undefined fields.
         expect(v.parse(planSchema, JSON.parse(JSON.stringify(plan)))).toEqual(JSON.parse(JSON.stringify(plan)));
         const steps = allSteps(plan);
         expect(new Set(steps.map(({ id }) => id)).size).toBe(steps.length);
         expect(plan.nodes).toEqual(plan.nodes.toSorted());
         for (const { node } of steps) expect(plan.nodes).toContain(node);
-        // Pure: in whichever order the nodes were looked at.
+        // The order of the nodes doesn't matter.
         expect(planRestore({ ...facts, nodes: facts.nodes.toReversed() })).toEqual(plan);
-        // Nothing is stopped before everything is built, and nothing built after it; who stops is started again.
+        // Everything is built before anything stops, and every stopped workload is started again.
         const at = (kind: string) =>
           plan.phases.flatMap(({ steps: own }, place) => (own.some(({ does }) => does.kind === kind) ? [place] : []));
         expect(Math.max(...at('build'), ...at('receive'), ...at('rehearse'))).toBeLessThan(Math.min(...at('stop')));

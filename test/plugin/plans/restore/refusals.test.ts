@@ -33,7 +33,7 @@ function refusalOf(looked: RestoreLook): Failure {
   throw new Error('it is not refused');
 }
 
-describe('nodes that are fenced', () => {
+describe('fenced nodes', () => {
   const fenced = [2, 3].map((number) => without(cp(number, { fencedBy: 'r-2345' }), 'status'));
   const gone = new Map([['cp1', new Failure({ reason: 'agent-silent', what: 'it is silent', node: 'cp1' })]]);
   const known = ['cp1', 'cp2', 'cp3'].map((name) => ({ name, addresses: [] }));
@@ -44,11 +44,11 @@ describe('nodes that are fenced', () => {
       part: choosePart({ nodes: ['cp2', 'cp3'], dead }, { known, surveys: fenced }),
     });
 
-  test('are restored when all others are declared dead: nobody is left from whom they could take data', () => {
+  test('are restored when all other nodes are declared dead', () => {
     expect(readyNodes(asking(['cp1'])).map(({ name }) => name)).toEqual(['cp2', 'cp3']);
   });
 
-  test('are not while another is merely silent, or is there', () => {
+  test('are refused while another node answers or is merely silent', () => {
     expect(refusalOf(asking([])).message).toMatch(/it is fenced by r-2345/);
     expect(refusalOf(look({ surveys: [cp(1), ...fenced] })).message).toMatch(/it is fenced by r-2345/);
   });
@@ -66,7 +66,7 @@ const expired = {
 };
 const secrets = { resource: 'secrets', provider: 'aescbc', version: 'v1', keyName: 'key1', keys: 40 } as const;
 
-describe('each reason by itself', () => {
+describe('individual refusals', () => {
   test.each<[reason: string, what: string, looked: Partial<RestoreLook>, says: RegExp]>([
     [
       'node-not-reached',
@@ -119,7 +119,7 @@ describe('each reason by itself', () => {
     ],
     [
       'etcd-version-unknown',
-      'nobody knows which etcd',
+      'the etcd version is unknown',
       { surveys: [without(cp(1), 'etcdVersion', 'tool', 'status'), cp(2), cp(3)] },
       /^cp1: /,
     ],
@@ -137,7 +137,7 @@ describe('each reason by itself', () => {
     ],
     [
       'not-a-different-cluster',
-      'one that is said to be another’s',
+      '--different-cluster for a snapshot of this cluster',
       { differentCluster: 'test7' },
       /is from this cluster, not from "test7"/,
     ],
@@ -170,7 +170,7 @@ describe('each reason by itself', () => {
     ],
     [
       'not-enrolled',
-      'who would fence cannot tell the others',
+      'an agent that must fence a node is not enrolled',
       {
         surveys: [cp(1, { enrolled: false }), cp(2, { enrolled: true })],
         part: choosePart(
@@ -188,7 +188,7 @@ describe('each reason by itself', () => {
     ],
     [
       'client-urls-shared',
-      'members that advertise nothing but localhost: the check would find one for the other',
+      'members that advertise only localhost',
       { surveys: [cp(1), ...all.slice(1).map(onLocalhost)] },
       /^the members on cp2, cp3 advertise the same client URL.*localhost:2379/,
     ],
@@ -209,11 +209,11 @@ describe('each reason by itself', () => {
   });
 });
 
-test('all is well: all nodes are ready', () => {
+test('accepts all nodes of a healthy cluster', () => {
   expect(readyNodes(look()).map(({ name }) => name)).toEqual(['cp1', 'cp2', 'cp3']);
 });
 
-test('all of them together, by the first one’s name, each once, and what to do about each', () => {
+test('combines all refusals under the first reason, listing each problem and each fix once', () => {
   const refused = refusalOf(
     look({
       snapshot: snapshotWith({ clusterUid: test7.uid, manifest: manifestOf(test7) }),
@@ -235,7 +235,7 @@ test('all of them together, by the first one’s name, each once, and what to do
   expect(refused.next).toContain('--different-cluster test7');
 });
 
-describe('whose snapshot it is', () => {
+describe("the snapshot's cluster", () => {
   const named = (name: string, uid?: string) => manifestOf({ name, uid });
   const anonymous = { name: 'prod-eu1', uid: undefined };
   test.each<
@@ -250,7 +250,7 @@ describe('whose snapshot it is', () => {
   >([
     ['its UID is this cluster’s', prod, prod.uid, undefined, undefined, undefined],
     [
-      'its UID is, whatever the manifest beside it says',
+      'its UID is this cluster’s, whatever the manifest says',
       prod,
       prod.uid,
       named('test7', test7.uid),
@@ -294,17 +294,17 @@ describe('whose snapshot it is', () => {
       'different-cluster',
     ],
     ['a cluster without a UID, and no name', anonymous, test7.uid, undefined, undefined, 'different-cluster'],
-    ['another’s, and asked for by its name', prod, test7.uid, named('test7', test7.uid), 'test7', undefined],
-    ['another’s, and asked for by its UID', prod, test7.uid, undefined, test7.uid, undefined],
+    ['another cluster, allowed by name', prod, test7.uid, named('test7', test7.uid), 'test7', undefined],
+    ['another cluster, allowed by UID', prod, test7.uid, undefined, test7.uid, undefined],
     [
-      'another’s, and asked for by a third name',
+      'another cluster, with the wrong name given',
       prod,
       test7.uid,
       named('test7', test7.uid),
       'test8',
       'different-cluster',
     ],
-    ['this one’s, and said to be another’s', prod, prod.uid, undefined, 'test7', 'not-a-different-cluster'],
+    ['this cluster, but --different-cluster is given', prod, prod.uid, undefined, 'test7', 'not-a-different-cluster'],
   ])('%s', (_what, cluster, clusterUid, manifest, differentCluster, refused) => {
     const looked = look({ cluster, snapshot: snapshotWith({ clusterUid, manifest }), differentCluster });
     if (refused === undefined) expect(readyNodes(looked)).toHaveLength(3);
@@ -322,7 +322,7 @@ describe('versions', () => {
     ['3.9', '3.10.1', false],
     ['4.0', '3.6.1', true],
     [undefined, '3.4.1', false],
-  ])('written by %s, and %s runs: refused %s', (etcdVersion, runs, refused) => {
+  ])('written by %s, running %s: refused %s', (etcdVersion, runs, refused) => {
     const looked = look({
       snapshot: snapshotWith({ etcdVersion }),
       surveys: all.map((survey) => ({ ...survey, etcdVersion: runs })),
@@ -331,13 +331,13 @@ describe('versions', () => {
     else expect(readyNodes(looked)).toHaveLength(3);
   });
 
-  test('3.6’s data on 3.5: both ways that work are said', () => {
+  test('suggests both fixes for a 3.6 snapshot on 3.5', () => {
     const { message, next } = refusalOf(look({ snapshot: snapshotWith({ etcdVersion: '3.6.0' }) }));
     expect(message).toContain('written by etcd 3.6, but 3.5 runs here');
     expect(next).toMatch(/^upgrade etcd to 3\.6, then restore\nor let etcd 3\.6 rewrite the snapshot for 3\.5: /);
   });
 
-  test('patches may differ', () => {
+  test('allows different patch versions', () => {
     expect(readyNodes(look({ surveys: [cp(1), cp(2, { etcdVersion: '3.5.9' }), cp(3)] }))).toHaveLength(3);
   });
 });
