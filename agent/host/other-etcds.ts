@@ -3,7 +3,10 @@ import { join } from 'node:path';
 import * as v from 'valibot';
 import { writeDurably } from './fs/durable.ts';
 
-/** Remembers which etcds of the node are not the cluster's own, by where they are described: while its API server is stopped nothing else says so. */
+/**
+ * Remembers the source files of the node's etcds that aren't the cluster's. Nothing else tells them apart while the API
+ * server is stopped.
+ */
 export interface OtherEtcds {
   readonly all: () => Promise<readonly string[]>;
   readonly set: (sources: readonly string[]) => Promise<void>;
@@ -14,7 +17,7 @@ export const otherEtcdsFile = 'other-etcds.json';
 
 const sources = v.array(v.string());
 
-/** What cannot be read or written is not remembered, keeps nobody from going on, and is tried again with the next look. */
+/** Read and write errors are ignored; the next detection tries again. */
 export function otherEtcdsIn(stateDirectory: string): OtherEtcds {
   const file = join(stateDirectory, otherEtcdsFile);
   const all = async () => {

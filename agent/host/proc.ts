@@ -1,4 +1,4 @@
-/** What the kernel knows of the processes of the node. Of one that has ended since, or is not ours to look at, nothing is known. */
+/** Reads the node's processes from /proc. A process that has exited or is inaccessible counts as missing. */
 import { posix } from 'node:path';
 import type { HostRoot } from './fs/root.ts';
 
@@ -8,12 +8,14 @@ const ticksPerSecond = 100;
 const cgroupFolders = ['/sys/fs/cgroup', '/sys/fs/cgroup/systemd', '/sys/fs/cgroup/unified'];
 
 export interface ProcessStart {
-  /** Ticks from boot to the process's start: with the pid it names one process, also after the pid has been used again. */
+  /**
+   * Ticks from boot to the process's start. Together with the PID, this identifies a process even if the PID is reused.
+   */
   readonly startTime: number;
   readonly startedAt: string;
 }
 
-/** undefined where there is no such process or it is dead and merely not yet waited for. */
+/** Undefined if there is no such process, or it is a zombie. */
 export async function processStart(root: HostRoot, pid: number): Promise<ProcessStart | undefined> {
   const status = await root.readTextIfThere(`/proc/${pid}/stat`).catch(() => undefined);
   // The second field is the program's name in parentheses and may hold anything: proc_pid_stat(5).
@@ -25,20 +27,20 @@ export async function processStart(root: HostRoot, pid: number): Promise<Process
   return { startTime, startedAt: new Date((bootedSeconds + startTime / ticksPerSecond) * 1000).toISOString() };
 }
 
-/** The words of its command line, or its variables. */
+/** A process's arguments or environment variables. */
 export async function stringsOf(pid: number, what: 'cmdline' | 'environ', root: HostRoot): Promise<readonly string[]> {
   const text = (await root.readTextIfThere(`/proc/${pid}/${what}`).catch(() => undefined)) ?? '';
   // Each ends in a zero byte.
   return text.split('\0').slice(0, -1);
 }
 
-/** Of the whole node, which may have thousands: only for what no unit and no runtime tells. */
+/** All PIDs on the node. There may be thousands, so use this only if no unit or runtime has the answer. */
 export async function allProcesses(root: HostRoot): Promise<readonly number[]> {
   const names = ((await root.namesIn('/proc')) ?? []).filter((name) => /^\d+$/.test(name));
   return names.map(Number).sort((one, other) => one - other);
 }
 
-/** Of a service of systemd. */
+/** The PIDs of a systemd service. */
 export async function processesOf(unit: string, root: HostRoot): Promise<readonly number[]> {
   const template = /^([^@]+)@/.exec(unit)?.[1];
   const slice =
@@ -46,7 +48,7 @@ export async function processesOf(unit: string, root: HostRoot): Promise<readonl
   for (const folder of cgroupFolders) {
     const file = posix.join(folder, slice, unit, 'cgroup.procs');
     const text = await root.readTextIfThere(file).catch(() => undefined);
-    // A pid of 0 is one that our own PID namespace does not see.
+    // A process outside our PID namespace is listed as 0.
     const own = (text ?? '')
       .split('\n')
       .map(Number)
@@ -56,7 +58,7 @@ export async function processesOf(unit: string, root: HostRoot): Promise<readonl
   return [];
 }
 
-/** The first process of a container, found by the name of its cgroup: only for runtimes that do not tell. */
+/** Finds a container's first process by its cgroup name, for runtimes that don't report the PID. */
 export async function processOfContainer(root: HostRoot, containerId: string): Promise<number | undefined> {
   for (const pid of await allProcesses(root)) {
     const cgroups = await root.readTextIfThere(`/proc/${pid}/cgroup`).catch(() => undefined);

@@ -14,7 +14,10 @@ import type { ControlOptions, WorkloadControl } from './workload-control.ts';
 const lookEveryMs = 50;
 const root = new HostRoot('/');
 
-/** The local mode's etcd: ended by a signal, and started by its own command line. Its description says which process it is. */
+/**
+ * Controls local mode's etcd: stops it with a signal, and starts it from the command in etcd.json, which also records
+ * its PID.
+ */
 export class ProcessControl implements WorkloadControl {
   readonly #folder: string;
   readonly #node: string;
@@ -56,7 +59,7 @@ export class ProcessControl implements WorkloadControl {
 
   async deleteDraft(text: string): Promise<void> {
     if ((await readFile(this.#file, 'utf8').catch(() => undefined)) === undefined) return;
-    // With the process that it was, which has been stopped.
+    // Ignore the record of the process, which has been stopped.
     const described = Object.entries(await this.#read()).filter(([field]) => field !== 'process');
     if (isDeepStrictEqual(Object.fromEntries(described), JSON.parse(text))) await rm(this.#file);
   }
@@ -81,7 +84,7 @@ export class ProcessControl implements WorkloadControl {
       throw new Failure({ reason: 'not-started', what: 'etcd exited immediately', node: this.#node });
   }
 
-  /** Told something several times, what it was told before the first time is what counts as before. */
+  /** Applies an edit to the command. After several edits, `commandBefore` still holds the original. */
   async #tell(edit: ((text: string) => string) | undefined): Promise<void> {
     const { commandBefore, ...description } = await this.#read();
     if (edit === undefined) {
@@ -94,13 +97,13 @@ export class ProcessControl implements WorkloadControl {
   }
 
   async #pid(): Promise<number | undefined> {
-    // Without a description nothing says what would be running.
+    // Without a description there is no process to look for.
     if (!(await isThere(this.#file))) return undefined;
     const description = await this.#read();
     const { process: described, command } = description;
     const running = described === undefined ? undefined : await processStart(root, described.pid);
     if (running !== undefined && running.startTime === described?.startTime) return described.pid;
-    // One that was started by an agent that was killed before it could write that down.
+    // An agent may have started etcd, and been killed before recording the PID.
     const orphan = await findByCommand(command);
     return orphan === undefined ? undefined : await this.#record(description, orphan);
   }
@@ -131,7 +134,7 @@ export class ProcessControl implements WorkloadControl {
   }
 }
 
-/** The process with exactly this command line: its directories and ports make it this member's. */
+/** Finds the process with exactly this command line. Its directories and ports make it unique to this member. */
 async function findByCommand(command: readonly string[]): Promise<number | undefined> {
   const wanted = command.map((word) => `${word}\0`).join('');
   for (const name of (await readdir('/proc')).filter((each) => /^\d+$/.test(each)))
@@ -139,7 +142,7 @@ async function findByCommand(command: readonly string[]): Promise<number | undef
   return undefined;
 }
 
-/** One that has gone since we looked is what is wanted. */
+/** Ignores a process that has already exited. */
 function sendSignal(pid: number, signal: NodeJS.Signals): void {
   try {
     process.kill(pid, signal);

@@ -11,26 +11,29 @@ import { recogniseEtcd } from './options/command-line.ts';
 import { readInvocation } from './options/read-invocation.ts';
 import { processStart } from './proc.ts';
 
-/** `etcd.json` describes an etcd that runs as a plain process. Paths are relative to its folder. Replace it with a rename: it is read at any time. */
+/**
+ * `etcd.json` describes an etcd that runs as a plain process. Paths are relative to its directory. Replace it
+ * atomically, since it may be read at any time.
+ */
 export const processDescription = v.object({
-  /** The program and its words: `["/usr/bin/etcd", "--name=a", …]`. */
+  /** The program and its arguments: `["/usr/bin/etcd", "--name=a", …]`. */
   command: v.array(v.string()),
-  /** What it was told before an operation told it something else. */
+  /** The command before an operation changed it. */
   commandBefore: v.optional(v.array(v.string())),
   env: v.optional(v.record(v.string(), v.string()), {}),
-  /** Where etcd was started; its folder where absent. */
+  /** Defaults to the directory of etcd.json. */
   workingDirectory: v.optional(v.string()),
   /** etcd's standard output and error. */
   logFile: v.string(),
   /** Absent when it has not been started. `startTime` is field 22 of /proc/PID/stat. */
   process: v.optional(v.object({ pid: v.pipe(v.number(), v.integer(), v.minValue(1)), startTime: v.number() })),
-  /** Known only to whoever waited for it. */
+  /** Set only if the parent process waited for etcd. */
   exitCode: v.optional(v.number()),
   restarts: v.optional(v.number()),
 });
 export type ProcessDescription = v.InferInput<typeof processDescription>;
 
-/** An etcd that somebody started as a plain process: the local mode. */
+/** An etcd that runs as a plain process, in local mode. */
 export function processEtcd({ root, folder }: { readonly root: HostRoot; readonly folder: string }): EtcdHost {
   const file = join(folder, 'etcd.json');
   const read = async () => {
@@ -68,7 +71,7 @@ export function processEtcd({ root, folder }: { readonly root: HostRoot; readonl
   };
 }
 
-/** What an etcd with this description would be, in this folder. @throws {Failure} `process-description-unreadable`. */
+/** The etcd that this description would run in `folder`. @throws {Failure} `process-description-unreadable`. */
 export async function describedEtcd(
   { command, env, workingDirectory }: v.InferOutput<typeof processDescription>,
   { root, folder }: { readonly root: HostRoot; readonly folder: string },
@@ -106,7 +109,7 @@ function unreadable(file: string, why: string, cause?: unknown): Failure {
   return new Failure({ reason: 'process-description-unreadable', what: `cannot understand ${file}`, why, cause });
 }
 
-/** The words of its command with other flags, each a word of its own; undefined takes one out. */
+/** Sets flags in a command's arguments, each as a single word. An undefined value removes the flag. */
 export function withFlags(words: readonly string[], flags: ReadonlyMap<string, string | undefined>): string[] {
   const kept = words.filter((word) => !flags.has(/^--?([^=]+)/.exec(word)?.[1] ?? ''));
   return [...kept, ...[...flags].flatMap(([name, value]) => (value === undefined ? [] : [`--${name}=${value}`]))];

@@ -10,31 +10,36 @@ import { isThere } from './fs/durable.ts';
 import type { HostNode, HostRoot } from './fs/root.ts';
 import type { TlsFiles } from './options/options.ts';
 
-/** The files with which the API server of a node goes to etcd. */
+/** The TLS files that a node's API server uses to connect to etcd. */
 export interface ApiServerTls {
   readonly certFile: string;
   readonly keyFile: string;
   readonly caFile: string | undefined;
 }
 
-/** Where a certificate is, and what it has to be. */
+/** A certificate's location, and the requirements it must meet. */
 export interface CertificatePlace {
   readonly role: CertificateRole;
   readonly file: string;
   readonly keyFile?: string | undefined;
-  /** The authority that has to have signed it. */
+  /** The CA that must have signed it. */
   readonly caFile?: string | undefined;
-  /** Hosts under which it is asked for. */
+  /** The hosts that it must be valid for. */
   readonly hosts?: readonly string[] | undefined;
 }
 
-/** All certificates that etcd of this node and its clients go by: members first, authorities last. What need not be there is left out where it is not. */
+/**
+ * All certificates that this node's etcd and its clients use, with the CAs last. Optional files are omitted if missing.
+ */
 export async function certificatePlaces(options: {
   readonly root: HostRoot;
   readonly etcd: FoundEtcd;
   readonly tls: TlsFiles | undefined;
   readonly apiServer: ApiServerTls | undefined;
-  /** For a node that is to get them: the health check's client where kubeadm puts it, the key that belongs beside an authority. */
+  /**
+   * For a node that is about to receive certificates: also lists the missing health check client and CA keys, at their
+   * usual paths.
+   */
   readonly missingToo?: boolean;
 }): Promise<CertificatePlace[]> {
   const { root, etcd, tls, apiServer, missingToo = false } = options;
@@ -71,7 +76,7 @@ export async function certificatePlaces(options: {
   return places.filter((place) => place !== undefined);
 }
 
-/** The key of an authority, where it lies beside it, by the names that are usual; it need not be on the node at all. */
+/** Finds a CA's key next to its certificate, under the usual names. The key need not be on the node. */
 async function keyBeside(file: string, root: HostRoot, missingToo: boolean): Promise<string | undefined> {
   const [key, dashed] = [file.replace(/\.(?:crt|pem)$/, '.key'), file.replace(/\.(?:crt|pem)$/, '-key.pem')];
   for (const name of [key, dashed]) if (name !== file && (await isThere(await root.here(name)))) return name;
@@ -79,7 +84,7 @@ async function keyBeside(file: string, root: HostRoot, missingToo: boolean): Pro
   return missingToo && usual !== file ? usual : undefined;
 }
 
-/** What lies there, and how it fits its place. Never fails: what cannot be read is said. */
+/** Reads a certificate and checks it against its requirements. Never fails: read errors go into the report. */
 export async function readCertificateAt(place: CertificatePlace, { root, node }: HostNode): Promise<CertificateReport> {
   const { role, file, keyFile } = place;
   const hasKey = keyFile !== undefined && (await isThere(await root.here(keyFile)));
@@ -121,7 +126,7 @@ export function certificatesIn(pem: Buffer | string, file: string): readonly X50
   }
 }
 
-/** None that can be read is none that signs: that it cannot is said where it stands itself. */
+/** Undefined if the CA file is unreadable, which its own report then shows. */
 async function authoritiesOf(file: string, root: HostRoot): Promise<readonly X509Certificate[] | undefined> {
   const found = await orFailure(root.readText(file).then((text) => certificatesIn(text, file)));
   return found instanceof Failure ? undefined : found;
@@ -133,7 +138,7 @@ async function keyAt(file: string, leaf: X509Certificate, root: HostRoot) {
   try {
     return leaf.checkPrivateKey(createPrivateKey(text)) ? 'matches' : 'other';
   } catch {
-    // The parser's words could hold what it parsed.
+    // The parser's message could contain key material.
     return 'unreadable';
   }
 }
@@ -159,7 +164,7 @@ const usageOf: Readonly<Record<string, 'server' | 'client'>> = {
   '1.3.6.1.5.5.7.3.2': 'client',
 };
 
-/** Typed as always there, and undefined in a certificate that restricts nothing. */
+/** Despite its type, `keyUsage` is undefined if the certificate has no usage restrictions. */
 function usagesOf({ keyUsage }: X509Certificate) {
   const uses: unknown = keyUsage;
   if (!Array.isArray(uses) || uses.includes('2.5.29.37.0')) return undefined;

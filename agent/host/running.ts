@@ -1,4 +1,4 @@
-/** etcd as it runs: what the kernel knows of it is what it was really started with. */
+/** Inspects a running etcd through /proc, which shows the options that it was really started with. */
 import { readlink } from 'node:fs/promises';
 import { posix } from 'node:path';
 import type { EtcdProcess } from '../../core/protocol/messages.ts';
@@ -8,7 +8,7 @@ import { effectiveOptions, type EtcdOptions } from './options/flags.ts';
 import { allProcesses, processesOf, processStart, stringsOf } from './proc.ts';
 import { readVariables } from './systemd/environment-file.ts';
 
-/** From its processes, as systemd itself is not asked: running, or not. */
+/** Derives a service's state from its processes, without asking systemd. */
 export async function stateOfService(unit: string, root: HostRoot): Promise<EtcdProcess> {
   const pids = await processesOf(unit, root);
   const pid = (await findEtcdAmong(pids, root))?.pid ?? pids[0];
@@ -20,7 +20,7 @@ export async function runningState(pid: number, root: HostRoot): Promise<EtcdPro
   return { state: 'running', pid, ...(start === undefined ? {} : { startedAt: start.startedAt }) };
 }
 
-/** The process of an etcd that a container runtime has started: it is no child of whoever asked for that. Reads about every process. */
+/** Finds an etcd that a container runtime started, which isn't a child of the unit. Scans every process. */
 export async function findEtcdWith(options: EtcdOptions, root: HostRoot): Promise<number | undefined> {
   for (const pid of await allProcesses(root)) {
     const found = await findEtcdAmong([pid], root);
@@ -43,7 +43,7 @@ export async function findEtcdAmong(pids: readonly number[], root: HostRoot): Pr
     const [program, ...words] = await stringsOf(pid, 'cmdline', root);
     if (program === undefined || posix.basename(program) !== 'etcd') continue;
     const environment = readVariables(await stringsOf(pid, 'environ', root));
-    // A link that names a folder as the process itself sees it.
+    // The link names the directory as the process itself sees it.
     const cwd = posix.join(await root.here(`/proc/${pid}`), 'cwd');
     const workingDirectory = await readlink(cwd).catch(() => '/');
     return { pid, workingDirectory, invocation: { kind: 'etcd', words, environment } };

@@ -1,15 +1,15 @@
-/** Turns the bytes of a log file into whole lines of what etcd wrote. */
+/** Decodes the bytes of a log file into whole lines of etcd's output. */
 export interface LineDecoder {
-  /** What is complete by now; may be empty. */
+  /** Returns the lines completed so far, if any. */
   push(chunk: Buffer): Buffer;
-  /** What is left when nothing more will come, ended with a line feed. */
+  /** Returns the remaining text, ending in a line feed. */
   end(): Buffer;
 }
 
-/** A line that never ends must not fill the memory: it is cut here. */
+/** Longer lines are split, so that an endless line can't fill the memory. */
 const longestLineBytes = 256 * 1024;
 
-/** For a file that holds etcd's own lines. */
+/** For a file that holds etcd's raw output. */
 export function plainLines(): LineDecoder {
   return new Lines((line) => `${line}\n`);
 }
@@ -34,12 +34,12 @@ function dockerText(line: string): string {
     if (typeof entry === 'object' && entry !== null && 'log' in entry && typeof entry.log === 'string')
       return entry.log;
   } catch {
-    // Cut off in the middle, as by a power failure.
+    // A truncated line, such as after a power failure.
   }
   return `${line}\n`;
 }
 
-/** Works on latin1 text, in which every byte is one character: what goes through comes out as the same bytes, whatever they are. */
+/** Uses latin1, which maps each byte to one character, so that arbitrary bytes pass through unchanged. */
 class Lines implements LineDecoder {
   readonly #decode: (line: string) => string;
   #rest = '';

@@ -7,12 +7,12 @@ const logFolder = '/var/log/pods';
 /** A container of a static pod on this node. */
 export interface NamedContainer {
   readonly namespace: string;
-  /** With the node's name that the kubelet appended. */
+  /** Includes the node name that the kubelet appends. */
   readonly pod: string;
   readonly container: string;
 }
 
-/** By which the kubelet marks the sandboxes of a pod, and with `container` that container. */
+/** The labels that the kubelet puts on a pod's sandboxes or, given `container`, on that container. */
 export function labelsOf({
   namespace,
   pod,
@@ -26,8 +26,8 @@ export function labelsOf({
 }
 
 /**
- * The kubelet's log files of a container, newest first, for when the runtime does not answer. An edited manifest makes a new pod whose restarts begin
- * at 0, so pods are ordered by their last write.
+ * The kubelet's log files for a container, newest first, for when the runtime does not answer. Editing a manifest
+ * creates a new pod whose restart count starts at 0, so pods are ordered by their last write.
  */
 export async function podLogFiles(
   root: HostRoot,

@@ -4,25 +4,25 @@ import { commandsOf, type ScriptGiven } from '../systemd/shell-script.ts';
 import { unknown } from '../systemd/shell-words.ts';
 import { findFlags } from './flags.ts';
 
-/** What a command line turns out to be. */
+/** What a command line runs. */
 export type Invocation =
-  /** `environment` is all that etcd gets. */
+  /** etcd itself, with its complete environment. */
   | { readonly kind: 'etcd'; readonly words: readonly string[]; readonly environment: Readonly<Record<string, string>> }
-  /** A container that etcd runs in. */
+  /** A container that runs etcd. */
   | {
       readonly kind: 'container';
       readonly run: ContainerRun;
-      /** Of whoever runs it: the container gets only what `run` says. */
+      /** The environment of the runtime's client. The container gets only the variables in `run`. */
       readonly environment: Readonly<Record<string, string>>;
     }
-  /** A shell script that mentions etcd, and only the shell could say how it runs it. */
+  /** A shell script that mentions etcd, and that we can't analyse without running it. */
   | { readonly kind: 'script'; readonly script: string }
   | { readonly kind: 'other' };
 
-/** etcd's own subcommands, which run something else than a member. */
+/** Subcommands of etcd that don't run a member. */
 const otherPrograms: ReadonlySet<string> = new Set(['grpc-proxy', 'gateway']);
 export const shells: ReadonlySet<string> = new Set(['sh', 'bash', 'dash', 'ash', 'ksh']);
-/** Programs that run another, whose command line stands behind their own options. */
+/** Programs that run the command that follows their own options. */
 const wrappers: ReadonlySet<string> = new Set(
   (
     'env exec nice ionice nohup chrt taskset numactl setpriv prlimit stdbuf unshare tini dumb-init catatonit ' +
@@ -42,13 +42,15 @@ export function recogniseEtcd(argv: readonly string[], environment: Readonly<Rec
   if (!shells.has(name)) return { kind: 'other' };
   const flag = words.findIndex((word) => /^-[a-z]*c[a-z]*$/.test(word));
   const script = flag === -1 ? undefined : words[flag + 1];
-  // The word behind the script is its name, `$0`.
+  // The argument after the script is `$0`.
   return script === undefined
     ? { kind: 'other' }
     : readScript(script, { environment, parameters: words.slice(flag + 3) });
 }
 
-/** The command begins where a program is named that is known here, and the last of several in a row is it: `sudo -u etcd etcd`. */
+/**
+ * The wrapped command starts at the first known program name. A user named etcd is skipped, as in `sudo -u etcd etcd`.
+ */
 function recogniseWrapped(words: readonly string[], environment: Readonly<Record<string, string>>): Invocation {
   const isKnown = (word: string | undefined) => {
     const name = posix.basename(word ?? '');
@@ -62,7 +64,7 @@ function recogniseWrapped(words: readonly string[], environment: Readonly<Record
   return recogniseEtcd(words.slice(at), { ...environment, ...own });
 }
 
-/** An image of etcd runs etcd, unless it is told another program. */
+/** An etcd image runs etcd unless it is given another command. */
 function runsEtcd({ argv, image }: ContainerRun): boolean {
   const [program = ''] = argv;
   if (program === '' || program.startsWith('-')) return imageName(image) === 'etcd';
@@ -74,7 +76,7 @@ export function imageName(image: string | null | undefined): string | undefined 
   return /([^/:@]+)(?::[^/@]*)?(?:@.*)?$/.exec(image ?? '')?.[1];
 }
 
-/** The one command of a script that runs etcd. */
+/** Finds the single command in a script that runs etcd. */
 export function readScript(script: string, given: ScriptGiven): Invocation {
   const found = new Map(
     commandsOf(script, given)
@@ -88,10 +90,10 @@ export function readScript(script: string, given: ScriptGiven): Invocation {
   return /\betcd\b/.test(script) ? { kind: 'script', script } : { kind: 'other' };
 }
 
-/** Options that say where etcd is and what it has: one that only the shell knows leaves nothing to go by. */
+/** Options that locate etcd and its data. If one of them has an unknown value, we can't describe the member. */
 const essentialOptions = /^(?:name|force-new-cluster)$|-(?:dir|urls|file|auth|tls|bytes)$/;
 
-/** Without what only the shell knows; undefined where that matters. */
+/** Drops options whose values only a shell could compute. Undefined if an essential option is among them. */
 function dropUnknown(invocation: Extract<Invocation, { kind: 'etcd' }>): Invocation | undefined {
   const { words, environment } = invocation;
   const flags = findFlags(words).filter(({ name, value }) => `${name}${value}`.includes(unknown));

@@ -1,4 +1,7 @@
-/** How another node would run etcd: this node's own configuration, with name, addresses and initial cluster exchanged. Pure. */
+/**
+ * Derives another node's etcd configuration from this node's, by replacing the name, addresses and initial cluster.
+ * Pure.
+ */
 import { posix } from 'node:path';
 import { initialClusterOf } from '../../../core/operation/identity.ts';
 import type { TemplateRequest } from '../../../core/operation/member-site.ts';
@@ -11,7 +14,11 @@ import { readFlags, type EtcdOptions } from './flags.ts';
 
 export type Wanted = Pick<TemplateRequest, 'member' | 'others' | 'peerUrls' | 'clientUrls' | 'address'>;
 
-/** The same manifest for another node: its flags, and its host wherever else it stands (kubeadm's annotation, probes). @throws {Failure} `manifest-not-editable`. */
+/**
+ * Adapts a manifest for another node: its flags, and its address wherever else it appears (kubeadm's annotation,
+ * probes).
+ * @throws {Failure} `manifest-not-editable`.
+ */
 export function manifestFor(text: string, wanted: Wanted, file: string): string {
   const before = readManifestText(text, file);
   const { options } = readManifestCommand(before);
@@ -24,7 +31,7 @@ export function manifestFor(text: string, wanted: Wanted, file: string): string 
   return setEtcdFlags(moved, flags, file);
 }
 
-/** The local mode's, with every path below the folder as one relative to it: whoever has it has a folder of his own. */
+/** Adapts local mode's etcd.json. Paths inside `folder` become relative, since the other node has its own directory. */
 export function descriptionFor(text: string, wanted: Wanted, folder: string): string {
   const { command, env, workingDirectory, logFile } = decodeJson(processDescription, text, { what: 'etcd.json' });
   const [program = '', ...words] = command;
@@ -38,7 +45,7 @@ export function descriptionFor(text: string, wanted: Wanted, folder: string): st
   });
 }
 
-/** What the flags are to say; @throws {Failure} where this node's own do not say where it is reached. */
+/** The other node's flag values. @throws {Failure} if this node's flags don't give its addresses. */
 export function flagsFor(options: EtcdOptions, wanted: Wanted, file: string): Map<string, string | undefined> {
   const client = exchange(urlsOf(options, 'advertise-client-urls', file), wanted.clientUrls, wanted);
   const peer = exchange(urlsOf(options, 'initial-advertise-peer-urls', file), wanted.peerUrls, wanted);
@@ -61,9 +68,11 @@ export function flagsFor(options: EtcdOptions, wanted: Wanted, file: string): Ma
 }
 
 interface Exchange {
-  /** The other node's. */
+  /** The other node's URLs. */
   readonly all: readonly string[];
-  /** Of a URL that this node listens on; loopback and wildcard stay what they are, but for a port that is another. */
+  /**
+   * Maps one of this node's listen URLs to the other node's. Loopback and wildcard hosts stay, but the port may change.
+   */
   readonly exchanged: (url: string) => string;
 }
 
@@ -94,7 +103,7 @@ function withHost(url: string, address: string | undefined): string {
   return changed.href;
 }
 
-/** etcd wants a port in every URL, and no path. */
+/** etcd requires a port in every URL, and no path. */
 function withPort(url: URL): string {
   return `${url.protocol}//${url.hostname}:${portOf(url)}`;
 }
@@ -109,13 +118,13 @@ function urlsOf(options: EtcdOptions, flag: string, file: string): string[] {
   throw notEditable(file, `--${flag} does not give this member's address`);
 }
 
-/** Hosts that are another node's from now on, also where they stand outside of etcd's flags. */
+/** Maps this node's hosts to the other node's, for occurrences outside etcd's flags. */
 export function hostsExchanged(
   options: EtcdOptions,
   flags: ReadonlyMap<string, string | undefined>,
 ): Map<string, string> {
   const hosts = new Map<string, string>();
-  // A host that peers and clients share becomes the clients': outside of the flags it is their address.
+  // If peers and clients share a host, the client mapping wins: uses outside the flags are client addresses.
   for (const flag of ['initial-advertise-peer-urls', 'advertise-client-urls']) {
     const [before, after] = [options.get(flag), flags.get(flag)].map(
       (urls) => new URL((urls ?? '').split(',')[0] ?? ''),
@@ -130,7 +139,7 @@ function withoutBrackets(hostname: string): string {
   return hostname.replace(/^\[|\]$/g, '');
 }
 
-/** Not as a part of a longer name or address: `10.0.0.1` does not stand in `10.0.0.11`. */
+/** Matches a whole host only: `10.0.0.1` doesn't match within `10.0.0.11`. */
 export function wholeHost(host: string): RegExp {
   const around = host.includes(':') ? '[\\w:]' : '[\\w.-]';
   return new RegExp(`(?<!${around})${host.replace(/[.[\]]/g, '\\$&')}(?!${around})`, 'g');

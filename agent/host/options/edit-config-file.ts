@@ -7,8 +7,9 @@ import { rewriteWord } from './edit-yaml.ts';
 import { readConfigFile } from './flags.ts';
 
 /**
- * Sets options in etcd's YAML configuration file by the names of their flags, and leaves everything else as it is; undefined removes one. Can be
- * repeated. @throws {Failure} `etcd-config-unreadable`; `config-file-not-editable`.
+ * Sets options, by flag name, in etcd's YAML configuration file, and leaves the rest untouched. An undefined value
+ * removes the option. Idempotent.
+ * @throws {Failure} `etcd-config-unreadable`; `config-file-not-editable`.
  */
 export function setConfigFile(text: string, options: ReadonlyMap<string, string | undefined>, file: string): string {
   const before = readConfigFile(text, file);
@@ -41,7 +42,7 @@ export function setConfigFile(text: string, options: ReadonlyMap<string, string 
     next: `write ${file} in plain style, with one option and its value per line; nothing was touched`,
   });
 
-  /** The lines from the option to the end of its value. */
+  /** An edit that removes the lines from the key to the end of its value. */
   function lineOf({ key, value }: (typeof pairs)[number]): Edit | undefined {
     const start = isScalar(key) ? key.range[0] : undefined;
     const end = isScalar(value) ? value.range[1] : undefined;

@@ -1,18 +1,18 @@
-/** A file of configuration that says something else for a while. */
+/** Edits a configuration file temporarily, keeping the original. */
 import { link, readFile } from 'node:fs/promises';
 import { dirname } from 'node:path';
 import { decodeYaml, encodeLike } from '../../../core/files/yaml-encoding.ts';
 import { isThere, makeFolders, renameDurably, syncPath, writeDurably } from '../fs/durable.ts';
 import type { HostRoot } from '../fs/root.ts';
 
-/** Paths of the host. */
+/** Host paths. */
 export interface EditedFile {
   readonly file: string;
-  /** Where the original waits meanwhile: on the same file system. */
+  /** Where the original is kept; must be on the same file system. */
   readonly aside: string;
 }
 
-/** The original stays aside as it is, by another name of the same file; whoever reads the file has at any time the one or the other. May be done again after a crash. */
+/** Keeps the original as a hard link, then replaces the file atomically. Safe to repeat after a crash. */
 export async function editKeepingOriginal(
   exchanged: EditedFile,
   edit: (text: string) => string,
@@ -28,7 +28,7 @@ export async function editKeepingOriginal(
   await writeDurably(file, encodeLike(original, edit(decodeYaml(original))), { like: aside });
 }
 
-/** The original again, where there is one aside. */
+/** Puts the original back, if one was kept. */
 export async function restoreOriginal(exchanged: EditedFile, root: HostRoot): Promise<void> {
   const { file, aside } = await placesOn(exchanged, root);
   if (await isThere(aside)) await renameDurably(aside, file);

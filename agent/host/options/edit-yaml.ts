@@ -1,14 +1,17 @@
 import { isNode, isScalar, type Scalar, type YAMLSeq } from 'yaml';
 import type { Edit } from '../static-pod/manifest-text.ts';
 
-/** Removes items from a list, including the comments behind them. @returns undefined where the list has an unknown layout. */
+/** Removes items from a list, with their trailing comments. @returns undefined if the list's layout isn't supported. */
 export function removeItems(text: string, list: YAMLSeq, indexes: ReadonlySet<number>): readonly Edit[] | undefined {
   if (indexes.size === 0) return [];
   const edits = list.flow === true ? removeFlow(text, list, indexes) : removeLines(text, list, indexes);
   return edits.every((edit) => edit !== undefined) ? edits : undefined;
 }
 
-/** Adds words behind the last one, in its style. @returns undefined as `removeItems`, and for a list without any item. */
+/**
+ * Appends strings in the style of the last item.
+ * @returns undefined if the list is empty or its layout isn't supported.
+ */
 export function appendWords(text: string, list: YAMLSeq, words: readonly string[]): readonly Edit[] | undefined {
   if (words.length === 0) return [];
   const last = list.items.at(-1);
@@ -46,18 +49,18 @@ function removeFlow(text: string, list: YAMLSeq, indexes: ReadonlySet<number>): 
   return [...indexes].map((index) => {
     const place = places[index];
     if (place === undefined) return undefined;
-    // What leads the list goes with the comma behind it.
+    // A leading item is removed with the comma that follows it.
     if (firstKept === -1 || index < firstKept) {
       const end = places[index + 1]?.start ?? place.end + (/^\s*,/.exec(text.slice(place.end))?.[0].length ?? 0);
       return { start: place.start, end, text: '' };
     }
     const start = places[index - 1]?.end ?? place.start;
-    // Between the two may be a comment, of the other or of nobody.
+    // Give up if there is a comment between the items: it may not belong to the removed one.
     return text.slice(start, place.start).includes('#') ? undefined : { start, end: place.end, text: '' };
   });
 }
 
-/** What stands between the items of a flow list: a comma, and the white space that its author likes. */
+/** The separator that a flow list already uses: a comma and its surrounding white space. */
 function separator(text: string, list: YAMLSeq): string {
   const places = list.items.map((item) => placeOf(text, item));
   const [before, last] = [places.at(-2), places.at(-1)];
@@ -68,7 +71,7 @@ function separator(text: string, list: YAMLSeq): string {
   return ', ';
 }
 
-/** Where the dashes of a block list stand. */
+/** The offsets of a block list's dashes. */
 function dashes(list: YAMLSeq): readonly number[] | undefined {
   const token = list.srcToken;
   if (token?.type !== 'block-seq') return undefined;
@@ -76,7 +79,7 @@ function dashes(list: YAMLSeq): readonly number[] | undefined {
   return found.length === list.items.length ? found.map(({ offset }) => offset) : undefined;
 }
 
-/** Where the line that holds this character ends, its line end not counted. */
+/** The end of the line that contains `at`, before its line break. */
 function lineEnd(text: string, at: number): number {
   const newline = text.indexOf('\n', at);
   return newline === -1 ? text.length : beforeReturn(text, newline);
@@ -86,26 +89,30 @@ function beforeReturn(text: string, newline: number): number {
   return text[newline - 1] === '\r' ? newline - 1 : newline;
 }
 
-/** Spells a string in the style of its neighbour, with quotes where YAML 1.1 or 1.2 would read it differently. `flow`: within `[]` or `{}`, as in JSON. */
+/**
+ * Formats a string in the given style, adding quotes if YAML 1.1 or 1.2 would misread it. `flow` means inside `[]` or
+ * `{}`.
+ */
 export function spellWord(word: string, style: Scalar.Type | undefined, flow: boolean): string {
   if (style === 'QUOTE_SINGLE' && /^[\x20-\x7e]*$/.test(word)) return `'${word.replaceAll("'", "''")}'`;
-  // JSON's strings are strings of YAML.
+  // A JSON string is also a valid YAML string.
   return style !== 'QUOTE_DOUBLE' && isPlain(word, flow) ? word : JSON.stringify(word);
 }
 
 function isPlain(word: string, flow: boolean): boolean {
-  // A comma or a bracket ends a word in flow style, a colon may; without white space no # begins a comment and no colon a map.
+  // In flow style, commas, brackets and sometimes colons end a scalar. Elsewhere, # and : are special only next to
+  // white space.
   const characters = flow ? /^(?:--?)?[A-Za-z][\w./=@%+~-]*$/ : /^(?:--?)?[A-Za-z][\w./=@%+~:,[\]-]*$/;
   return characters.test(word) && !word.endsWith(':') && !/^(?:y|yes|n|no|on|off|true|false|null)$/i.test(word);
 }
 
-/** Another word where this one stands, in its style; its anchor, tag and comment stay. Undefined where it does not know its place. */
+/** Replaces a scalar, keeping its style, anchor, tag and comment. Undefined if the node has no source position. */
 export function rewriteWord(text: string, node: unknown, word: string, flow: boolean): Edit | undefined {
   const place = placeOf(text, node);
   return place && { ...place, text: spellWord(word, isScalar(node) ? node.type : undefined, flow) };
 }
 
-/** From a node's first character to behind its last; a block scalar's ends before the end of its last line. */
+/** A node's range in the text, without trailing white space such as a block scalar's final line break. */
 export function placeOf(text: string, node: unknown): { readonly start: number; readonly end: number } | undefined {
   const [start, end] = (isNode(node) ? node.range : undefined) ?? [];
   if (start === undefined || end === undefined) return undefined;

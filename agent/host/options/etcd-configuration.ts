@@ -10,15 +10,18 @@ import { setEtcdFlags, variableOf } from '../static-pod/edit-manifest.ts';
 import { setEnvironment } from '../systemd/edit-environment.ts';
 import { setConfigFile } from './edit-config-file.ts';
 
-/** The file that says how etcd of a workload is started, as far as an operation changes it. */
+/** The file that an operation edits to change a workload's etcd flags. */
 export interface EtcdConfiguration {
-  /** A path of the host; undefined where only whoever starts it knows it. */
+  /** A host path. Undefined for a plain process, whose driver knows the file. */
   readonly file: string | undefined;
-  /** The same text with other flags, and nothing else that is other. @throws {Failure} `manifest-not-editable`, `environment-not-editable`, `config-file-not-editable`. */
+  /**
+   * Returns the text with these flags set, and nothing else changed.
+   * @throws {Failure} `manifest-not-editable`, `environment-not-editable`, `config-file-not-editable`.
+   */
   readonly withFlags: (text: string, flags: EtcdFlags) => string;
 }
 
-/** Undefined where it is left as it is: of what is not etcd, and of a unit that has the flags in its command line. */
+/** Undefined if there is nothing to edit: the workload isn't etcd, or its unit has the flags on the command line. */
 export function etcdConfigurationOf(workload: Workload): EtcdConfiguration | undefined {
   if (workload.component !== 'etcd') return undefined;
   if (workload.by !== 'process' && workload.configuration?.isConfigFile === true) {
@@ -36,18 +39,21 @@ export function etcdConfigurationOf(workload: Workload): EtcdConfiguration | und
   return { file, withFlags: (text, flags) => setEnvironment(text, variables(flags), file) };
 }
 
-/** Makes the edit of what starts etcd, and writes nothing. @throws {Failure} `manifest-not-editable`, `environment-not-editable`, `managed-elsewhere`. */
+/**
+ * Checks that the flags can be set, without writing anything.
+ * @throws {Failure} `manifest-not-editable`, `environment-not-editable`, `managed-elsewhere`.
+ */
 export async function tryFlags(workload: Workload, flags: EtcdFlags, root: HostRoot): Promise<void> {
   await assertNotManaged(workload, { root });
   const configuration = etcdConfigurationOf(workload);
   if (configuration?.file === undefined) return;
-  // A fence, or an operation that is over, has put it aside already.
+  // A fence or an earlier operation may already have moved the manifest aside.
   const isAside = workload.by === 'static-pod' && !(await isThere(await root.here(workload.file)));
   const file = isAside && configuration.file === workload.file ? workload.aside : configuration.file;
   configuration.withFlags(await root.readYaml(file, yamlLimitBytes), flags);
 }
 
-/** JSON knows no undefined. */
+/** Converts null to undefined, which JSON can't carry. */
 function wanted(flags: EtcdFlags): Map<string, string | undefined> {
   return new Map(Object.entries(flags).map(([name, value]) => [name, value ?? undefined]));
 }

@@ -1,10 +1,13 @@
 import { Failure, messageOf } from '../../../core/failure.ts';
 import { parseBoundedYaml } from '../../../core/files/bounded-yaml.ts';
 
-/** etcd's options as text, by the names of their flags (`data-dir`), whether from the command line, the environment or a configuration file. */
+/**
+ * etcd's options as strings, keyed by flag name (`data-dir`). They may come from the command line, the environment or a
+ * configuration file.
+ */
 export type EtcdOptions = ReadonlyMap<string, string>;
 
-/** A flag and the words that make it up: one, or two where its value is a word of its own. */
+/** A flag on a command line. It takes two words if its value is a separate argument. */
 export interface FoundFlag {
   readonly name: string;
   readonly value: string;
@@ -14,8 +17,9 @@ export interface FoundFlag {
 }
 
 /**
- * Finds flags as Go's flag package does: one dash or two, `=` or the next word; `--` or a word ends them. One that another flag follows, or nothing, is
- * a boolean, for which Go takes no word: no value of etcd's begins with a dash and a letter.
+ * Parses flags like Go's flag package: one or two dashes, and a value after `=` or in the next word. `--` or a
+ * positional argument ends the flags. A flag followed by another flag, or by nothing, is a boolean; no etcd value
+ * starts with a dash and a letter.
  */
 export function findFlags(words: readonly string[]): readonly FoundFlag[] {
   const flags: FoundFlag[] = [];
@@ -31,12 +35,12 @@ export function findFlags(words: readonly string[]): readonly FoundFlag[] {
   return flags;
 }
 
-/** The options that flags make; of several flags of one name the last counts. */
+/** Converts flags to options. For a repeated flag, the last value wins. */
 export function readFlags(words: readonly string[]): EtcdOptions {
   return new Map(findFlags(words).map(({ name, value }) => [name, value]));
 }
 
-/** `ETCD_DATA_DIR` is `data-dir`; one that is empty counts as not there (etcd, pkg/flags/flag.go). */
+/** Maps `ETCD_DATA_DIR` to `data-dir`. An empty variable counts as unset (etcd, pkg/flags/flag.go). */
 export function readEnvironment(environment: Readonly<Record<string, string>>): EtcdOptions {
   return new Map(
     Object.entries(environment)
@@ -45,7 +49,9 @@ export function readEnvironment(environment: Readonly<Record<string, string>>): 
   );
 }
 
-/** What etcd is told on its command line and in its environment; a flag beats a variable. Names the configuration file where one is given. */
+/**
+ * etcd's options from its command line and environment, where flags win. Also returns the configuration file, if any.
+ */
 export function readCommandLine(invocation: {
   readonly words: readonly string[];
   readonly environment: Readonly<Record<string, string>>;
@@ -55,13 +61,13 @@ export function readCommandLine(invocation: {
   return { options, configFile: configFile === '' ? undefined : configFile };
 }
 
-/** What of it etcd goes by: the configuration file alone where there is one. */
+/** The options that take effect: with a configuration file, etcd ignores all others. */
 export function effectiveOptions(invocation: Parameters<typeof readCommandLine>[0]): EtcdOptions {
   const { options, configFile } = readCommandLine(invocation);
   return configFile === undefined ? options : new Map([['config-file', configFile]]);
 }
 
-/** Maps of the configuration file whose fields have other names as flags. */
+/** Nested sections of the configuration file, with the prefix that turns their fields into flag names. */
 const sections = [
   { field: 'client-transport-security', prefix: '' },
   { field: 'peer-transport-security', prefix: 'peer-' },

@@ -4,11 +4,11 @@ import type { FoundEtcd } from '../../../core/protocol/messages.ts';
 import { forOthers, isLoopback } from '../../../core/url.ts';
 import type { EtcdOptions } from './flags.ts';
 
-/** The files of etcd's TLS, as paths of the host. */
+/** etcd's TLS files, as host paths. */
 export interface TlsFiles {
   readonly certFile: string;
   readonly keyFile: string;
-  /** Of the clients' certificates; etcd asks for one as soon as this is set, or `--client-cert-auth`. */
+  /** The CA for client certificates. etcd requires a client certificate if this or `--client-cert-auth` is set. */
   readonly trustedCaFile: string | undefined;
   readonly clientCertAuth: boolean;
   readonly peer:
@@ -17,11 +17,11 @@ export interface TlsFiles {
 
 export interface Member {
   readonly etcd: Omit<FoundEtcd, 'host' | 'source' | 'image' | 'program' | 'environmentFile'>;
-  /** Absent where all clients speak plain HTTP; where some do, the URL that was chosen may still be one of theirs. */
+  /** Absent if all client URLs are plain HTTP. With mixed URLs, `clientUrl` may still be plain. */
   readonly tls: TlsFiles | undefined;
-  /** Sentences about what a person should mend and what does not stop us. */
+  /** Problems for the user to fix, which don't block us. */
   readonly warnings: readonly string[];
-  /** Directories that are in etcd's container alone, by their flags. */
+  /** Directories that exist only inside etcd's container, with their flags. */
   readonly inContainer: readonly string[];
 }
 
@@ -59,7 +59,7 @@ export function readMember(options: EtcdOptions, hostPath: (path: string) => str
       peerUrls: urls(options, 'initial-advertise-peer-urls') ??
         forPeers(urls(options, 'listen-peer-urls')) ?? ['http://localhost:2380'],
       quotaBytes: quotaBytes(options),
-      // With a listener of its own for HTTP, the clients' one speaks gRPC alone (server/embed/serve.go).
+      // With a separate HTTP listener, the client listener serves only gRPC (server/embed/serve.go).
       metricsUrl: reachableUrl(
         urls(options, 'listen-metrics-urls') ?? urls(options, 'listen-client-http-urls') ?? listen,
       ),
@@ -72,7 +72,7 @@ export function readMember(options: EtcdOptions, hostPath: (path: string) => str
   };
 }
 
-/** Of those that it listens on, the ones that other nodes reach. */
+/** Prefers the listen URLs that other nodes can reach. */
 function forPeers(listen: readonly string[] | undefined): string[] | undefined {
   const others = listen?.filter((url) => !isLoopback(url)) ?? [];
   return others.length > 0 ? others : listen?.slice();
@@ -105,7 +105,7 @@ export function reachableUrl(listen: readonly string[]): string {
   const chosen =
     candidates.find(({ hostname }) => /^(?:localhost|127\.[\d.]+|\[::1\])$/.test(hostname)) ?? candidates[0];
   if (chosen === undefined) throw unreadableOption('listen-client-urls', 'it is empty');
-  // etcd wants a port in every URL; the parser leaves out the one that is the scheme's own.
+  // etcd requires a port in every URL, but the URL parser drops the scheme's default port.
   const port = chosen.port === '' ? (chosen.protocol === 'https:' ? '443' : '80') : chosen.port;
   return `${chosen.protocol}//${chosen.hostname}:${port}`;
 }
@@ -122,7 +122,7 @@ function isTrue(text: string | undefined): boolean {
   return text !== undefined && ['1', 't', 'T', 'true', 'TRUE', 'True'].includes(text);
 }
 
-/** A feature gate since 3.6. */
+/** Whether the initial corruption check is on. It has been a feature gate since 3.6. */
 function comparesFirst(options: EtcdOptions): boolean {
   return (
     isTrue(valueOf(options, 'experimental-initial-corrupt-check')) ||

@@ -9,7 +9,7 @@ import { bool, definitionsOf, i64, list, message, service, text, textMap } from 
 export const criVersions = ['v1', 'v1alpha2'] as const;
 export type CriVersion = (typeof criVersions)[number];
 
-/** Both are on the same socket. */
+/** Both services share one socket. */
 export function serviceOf(name: 'RuntimeService' | 'ImageService', version: CriVersion): string {
   return `runtime.${version}.${name}`;
 }
@@ -70,7 +70,10 @@ export const criDefinitions = definitionsOf({
   runtime: { nested: Object.fromEntries(criVersions.map((version) => [version, { nested: definitions }])) },
 });
 
-/** Nanoseconds since 1970 as text; zero if unset. Docker's runtimes and sometimes containerd give Go's year 1, which becomes a time before 1970. */
+/**
+ * Nanoseconds since 1970 as a string; zero if unset. Docker's runtimes, and sometimes containerd, send Go's zero time
+ * instead, which is negative.
+ */
 const nanoseconds = v.pipe(
   v.string(),
   v.regex(/^-?\d+$/, 'it is not a time'),
@@ -132,7 +135,7 @@ export type PodSandbox = v.InferOutput<typeof listPodSandboxReply>['items'][numb
 /** containerd and CRI-O both put the process id into the verbose `info`, as JSON text. */
 export const verboseInfo = v.object({ pid: v.pipe(v.number(), v.integer(), v.minValue(1)) });
 
-/** Without an image where there is none. */
+/** `image` is absent if the runtime doesn't have it. */
 export const imageStatusReply = v.object({ image: v.nullish(v.object({ id: v.string() })) });
 
 export const imageFsInfoReply = v.object({

@@ -18,17 +18,20 @@ import {
 } from './cri-messages.ts';
 import type { ContainerStatus, CriVersion, PodSandbox, RuntimeContainer } from './cri-messages.ts';
 
-/** A runtime that is well answers within milliseconds; one under a disk that is full may take its time. */
+/** A healthy runtime answers within milliseconds, but a full disk can slow it down. */
 const answerWithinMs = 3_000;
 
-/** The container runtime of this node. Every call has a deadline, and is made once. @throws {Failure} `runtime-unavailable`, in the runtime's own words. */
+/**
+ * Client for this node's container runtime. Every call has a deadline and is never retried.
+ * @throws {Failure} `runtime-unavailable`, with the runtime's message.
+ */
 export class ContainerRuntime implements Disposable {
   readonly socketPath: string;
   readonly #endpoint: GrpcEndpoint;
-  /** Which of its interfaces it has; asked with the first call. */
+  /** The CRI version that the runtime supports, detected on the first call. */
   #spoken: Promise<CriVersion> | undefined;
 
-  /** `socketPath` as this process finds it. Connects with the first call. */
+  /** `socketPath` is the path as this process sees it. Connects on the first call. */
   constructor(socketPath: string) {
     this.socketPath = socketPath;
     this.#endpoint = new GrpcEndpoint({ url: `unix:${socketPath}`, credentials: {}, definitions: criDefinitions });
@@ -38,13 +41,13 @@ export class ContainerRuntime implements Disposable {
     return this.#call(versionReply, 'Version', {});
   }
 
-  /** Containers, also dead ones, that have all these labels; the newest first. */
+  /** Containers that have all these labels, including exited ones, newest first. */
   async containers(labelSelector: Readonly<Record<string, string>>): Promise<readonly RuntimeContainer[]> {
     const { containers } = await this.#call(listContainersReply, 'ListContainers', { filter: { labelSelector } });
     return containers.toSorted((one, other) => Number(other.createdAt - one.createdAt));
   }
 
-  /** With its process id while it runs. */
+  /** Includes the PID if the container is running. */
   async containerStatus(id: string): Promise<ContainerStatus> {
     const { status, info } = await this.#call(containerStatusReply, 'ContainerStatus', {
       containerId: id,
@@ -53,12 +56,12 @@ export class ContainerRuntime implements Disposable {
     return { ...status, pid: status.state === 'running' ? readPid(info['info']) : undefined };
   }
 
-  /** Sandboxes, also dead ones, that have all these labels. */
+  /** Sandboxes that have all these labels, including stopped ones. */
   async podSandboxes(labelSelector: Readonly<Record<string, string>>): Promise<readonly PodSandbox[]> {
     return (await this.#call(listPodSandboxReply, 'ListPodSandbox', { filter: { labelSelector } })).items;
   }
 
-  /** SIGTERM, and SIGKILL after the grace; content when it has stopped already. Returns when it is dead. */
+  /** Sends SIGTERM, then SIGKILL after the grace period, and waits for the container to exit. Idempotent. */
   async stopContainer(id: string, graceSeconds: number): Promise<void> {
     await this.#call(
       nothing,
@@ -68,12 +71,12 @@ export class ContainerRuntime implements Disposable {
     );
   }
 
-  /** Forgets a container that has ended; content when there is none. Its log stays where the kubelet keeps it. */
+  /** Removes an exited container; its log stays in the kubelet's directory. Idempotent. */
   async removeContainer(id: string): Promise<void> {
     await this.#call(nothing, 'RemoveContainer', { containerId: id }, 10_000);
   }
 
-  /** Kills what is left in the sandbox; content when it has stopped already. */
+  /** Kills everything left in the sandbox. Idempotent. */
   async stopPodSandbox(id: string): Promise<void> {
     await this.#call(nothing, 'StopPodSandbox', { podSandboxId: id }, 30_000);
   }
@@ -83,7 +86,7 @@ export class ContainerRuntime implements Disposable {
     return (found?.id ?? '') !== '';
   }
 
-  /** The host's folder in which the images are; undefined where the runtime does not say. */
+  /** The host directory that holds the images; undefined if the runtime doesn't report it. */
   async imageFolder(): Promise<string | undefined> {
     const { imageFilesystems } = await this.#call(imageFsInfoReply, 'ImageFsInfo', {});
     return imageFilesystems[0]?.fsId?.mountpoint || undefined;
@@ -105,7 +108,7 @@ export class ContainerRuntime implements Disposable {
       const service = serviceOf(method.startsWith('Image') ? 'ImageService' : 'RuntimeService', version);
       reply = await this.#endpoint.call(service, method, request, timeoutMs);
     } catch (cause) {
-      // It may be another runtime that answers the next time: one that was upgraded meanwhile.
+      // Detect the version again next time: the runtime may have been upgraded.
       this.#spoken = undefined;
       throw new Failure({
         reason: 'runtime-unavailable',
@@ -118,7 +121,7 @@ export class ContainerRuntime implements Disposable {
     return decode(schema, reply, { what: `the container runtime's reply to ${method}` });
   }
 
-  /** As the kubelet finds out (1.23 to 1.25, which speak both): the newest whose Version is not unimplemented. */
+  /** Picks the newest API version that implements Version, as kubelets 1.23 to 1.25 do. */
   async #findVersion(): Promise<CriVersion> {
     for (const version of criVersions) {
       try {
@@ -139,7 +142,7 @@ function readPid(info: string | undefined): number | undefined {
     const result = v.safeParse(verboseInfo, JSON.parse(info ?? 'null'));
     return result.success ? result.output.pid : undefined;
   } catch {
-    // `info` is for people who debug the runtime: no contract says that it is JSON.
+    // `info` is debug output, and isn't guaranteed to be JSON.
     return undefined;
   }
 }

@@ -1,4 +1,4 @@
-/** etcd in a container of Docker that neither the kubelet nor a unit has started: as Docker itself describes it on its disk. */
+/** Finds etcd in a Docker container that neither the kubelet nor a unit started, by reading Docker's state on disk. */
 import { posix } from 'node:path';
 import * as v from 'valibot';
 import { Failure, refusal } from '../../../core/failure.ts';
@@ -14,7 +14,7 @@ import { throughMounts } from '../systemd/container-run.ts';
 import { readVariables } from '../systemd/environment-file.ts';
 
 const strings = v.nullish(v.array(v.string()), []);
-/** A container's config.v2.json, as far as it is wanted. */
+/** The fields that we need from a container's config.v2.json. */
 const description = v.object({
   Path: v.string(),
   Args: strings,
@@ -32,10 +32,10 @@ const description = v.object({
 type Description = v.InferOutput<typeof description>;
 
 const usualFolder = '/var/lib/docker';
-/** Rancher's RKE 1 puts it on what it has made. */
+/** Rancher's RKE 1 puts this label on its containers. */
 const rkeLabel = 'io.rancher.rke.container.name';
 
-/** The containers of Docker that run etcd, those that run first. Containers of the kubelet are not among them. */
+/** The Docker containers that run etcd, running ones first. Excludes the kubelet's containers. */
 export async function dockerEtcds({ root, node }: HostNode): Promise<readonly EtcdSetUp[]> {
   const folder = posix.join(await dataRoot(root), 'containers');
   const files = ((await root.namesIn(folder)) ?? []).map((id) => posix.join(folder, id, 'config.v2.json'));
@@ -60,7 +60,7 @@ async function describe(file: string, root: HostRoot): Promise<Description | und
     const found = v.safeParse(description, JSON.parse(await root.readText(file)));
     return found.success ? found.output : undefined;
   } catch {
-    // Gone meanwhile, or of another Docker.
+    // The container was removed, or this Docker version uses another format.
     return undefined;
   }
 }

@@ -11,7 +11,7 @@ import type { ContainerStatus } from './cri-messages.ts';
 import { ContainerRuntime } from './cri.ts';
 import { findRuntimeSocket } from './socket.ts';
 
-/** What the runtime says of the newest container: `unknown`, with the reason, where it does not answer. */
+/** The state of the newest container. `unknown`, with the reason, if the runtime does not answer. */
 export async function containerState(root: HostRoot, named: NamedContainer): Promise<EtcdProcess> {
   try {
     using runtime = new ContainerRuntime(await findRuntimeSocket(root));
@@ -20,7 +20,7 @@ export async function containerState(root: HostRoot, named: NamedContainer): Pro
     const status = await runtime.containerStatus(newest.id);
     const runs = status.state === 'running';
     const lastError = runs ? undefined : await whyStopped(root, status);
-    // Docker's runtimes do not tell.
+    // Docker's runtimes don't report the PID.
     const pid = runs ? (status.pid ?? (await processOfContainer(root, newest.id))) : undefined;
     return {
       state: status.state,
@@ -37,7 +37,7 @@ export async function containerState(root: HostRoot, named: NamedContainer): Pro
 }
 
 async function whyStopped(root: HostRoot, status: ContainerStatus): Promise<string | undefined> {
-  // The log of a process killed by the kernel ends in the middle of something else.
+  // An OOM-killed process logs no reason.
   if (status.reason === 'OOMKilled') return 'killed: out of memory';
   const lines = await lastLines({ newest: async () => root.here(status.logPath), decoder: containerLines });
   const said = lastErrorOf(lines);
@@ -47,7 +47,11 @@ async function whyStopped(root: HostRoot, status: ContainerStatus): Promise<stri
   return ['', 'Completed', 'Error'].includes(runtimeWords) ? undefined : runtimeWords.slice(0, 200);
 }
 
-/** The log of the newest container, or of the newest that has ended; from the kubelet's folder if the runtime does not answer. @throws {Failure} `no-log`. */
+/**
+ * The log file of the newest container or, with `previous`, of the last one that exited. Falls back to the kubelet's
+ * directory if the runtime does not answer.
+ * @throws {Failure} `no-log`.
+ */
 export async function containerLogFile(root: HostRoot, named: NamedContainer, previous: boolean): Promise<string> {
   const told = await logPathFromRuntime(root, named, previous);
   if (told !== undefined) return root.here(told);

@@ -15,15 +15,16 @@ const wellKnown = [
 ];
 
 /**
- * The socket of the container runtime, as the kubelet was told, even if nothing listens there: any other runtime would report no pods. Else the first
- * usual one that listens. @throws {Failure} `runtime-not-found`.
+ * Finds the container runtime's socket. Uses the kubelet's setting even if nothing listens there, because any other
+ * runtime would report no pods. Without a setting, uses the first well-known socket that accepts connections.
+ * @throws {Failure} `runtime-not-found`.
  */
 export async function findRuntimeSocket(root: HostRoot): Promise<string> {
   const told = (await kubeletSetting(root, endpoint))?.replace(/^unix:(?:\/\/)?/, '');
   if (told !== undefined) return await root.here(told);
   for (const candidate of wellKnown) {
     const here = await root.here(candidate);
-    // What a runtime that is gone has left stays until the next boot.
+    // A removed runtime's socket file stays until the next boot.
     if (await listens(here)) return here;
   }
   throw new Failure({
@@ -34,7 +35,7 @@ export async function findRuntimeSocket(root: HostRoot): Promise<string> {
   });
 }
 
-/** Whether somebody listens on the socket: a file alone may be what a dead process has left. */
+/** Whether the socket accepts connections. The file alone could be left over from a dead process. */
 export async function listens(socketPath: string): Promise<boolean> {
   const socket = connect(socketPath);
   try {

@@ -5,19 +5,20 @@ import type { FoundFlag } from '../options/flags.ts';
 import { readManifestCommand, wordsOf, type ManifestCommand, type Word } from './manifest-command.ts';
 import { editManifest, notEditable, readManifestText, type Edit } from './manifest-text.ts';
 
-/** What etcd's flags shall be, by their names without dashes; undefined takes a flag out. */
+/** The wanted flag values, keyed by name without dashes. An undefined value removes the flag. */
 export type WantedFlags = ReadonlyMap<string, string | undefined>;
 
 /**
- * Sets flags of etcd in a static pod's manifest, YAML or JSON, and leaves every other character as it is. A flag that is there gets its new value
- * where it stands (of several of one name the last, which is the one that counts), a new one comes last, in the style of its neighbour. Where an
- * environment variable holds the value (ETCD_INITIAL_CLUSTER), that is changed: etcd does not start with flag and variable both (pkg/flags/flag.go,
- * verifyEnv). Taking out what this put in gives back the manifest as it was, and doing the same twice changes nothing.
+ * Sets etcd's flags in a static pod manifest, YAML or JSON, and leaves every other character unchanged. An existing
+ * flag is updated in place (its last occurrence, which wins). A new flag is appended in the style of its neighbour. If
+ * an environment variable such as ETCD_INITIAL_CLUSTER holds the value, the variable is changed, because etcd refuses
+ * to start with both (pkg/flags/flag.go, verifyEnv).
  *
- * The edited manifest is read again before it is given out, and says what was wanted and nothing else that is new.
+ * Idempotent, and removing an added flag restores the original text. The result is parsed again to verify that nothing
+ * else changed.
  * @param file for messages.
- * @throws {Failure} `manifest-unreadable`; `manifest-not-editable` where etcd reads a configuration file (its flags then count for nothing), runs
- *   behind a shell, or is laid out in a way that would change more.
+ * @throws {Failure} `manifest-unreadable`; `manifest-not-editable` if etcd uses a configuration file (and so ignores
+ * flags), runs through a shell, or has a layout that can't be edited safely.
  */
 export function setEtcdFlags(text: string, wanted: WantedFlags, file = "etcd's static manifest"): string {
   const before = readManifestCommand(readManifestText(text, file));
@@ -28,7 +29,7 @@ export function setEtcdFlags(text: string, wanted: WantedFlags, file = "etcd's s
   return after.manifest.text;
 }
 
-/** What is to be written, and where among the values that shows. @throws {Failure} `manifest-not-editable`. */
+/** The text edits, and the paths in the manifest that they may change. @throws {Failure} `manifest-not-editable`. */
 function editsFor(
   command: ManifestCommand,
   wanted: WantedFlags,
@@ -54,7 +55,7 @@ function editsFor(
       }
     }
   }
-  // Behind the last word that stays.
+  // Append after the last word that remains.
   const lastList = command.lists.findLast((list) => list.items.length > (removed.get(list)?.size ?? 0));
   const listEdits = [
     ...[...removed].map(([list, indexes]) => removeItems(text, list, indexes)),
@@ -88,7 +89,10 @@ function rewriteItem(text: string, { list, index }: Word, word: string): Edit | 
   return rewriteWord(text, list.items[index], word, list.flow === true);
 }
 
-/** Sets the flag's environment variable, if the container has it. @throws {Failure} `manifest-not-editable` where only the kubelet knows its value. */
+/**
+ * Sets the flag's environment variable, if the container has it.
+ * @throws {Failure} `manifest-not-editable` if the variable has no literal value.
+ */
 function variableEdit(
   { manifest }: ManifestCommand,
   flag: string,
@@ -114,7 +118,7 @@ function variableEdit(
   );
 }
 
-/** What was not wanted otherwise is read as before, and what was wanted is there. */
+/** Verifies that the wanted flags are set, and that all others are unchanged. */
 function assertAsWanted(before: ManifestCommand, after: ManifestCommand, wanted: WantedFlags): void {
   const { file } = before.manifest;
   for (const [name, value] of wanted) {
@@ -134,12 +138,12 @@ function assertAsWanted(before: ManifestCommand, after: ManifestCommand, wanted:
   if (!isDeepStrictEqual(rest(before), rest(after))) throw notEditable(file, 'other flags would change too');
 }
 
-/** The kubelet puts variables in: `$$` is a dollar sign (k8s third_party/forked/golang/expansion). */
+/** Escapes `$` as `$$`, because the kubelet expands variables (k8s third_party/forked/golang/expansion). */
 function forKubelet(value: string): string {
   return value.replaceAll('$', () => '$$');
 }
 
-/** The variable in which etcd looks for a flag that it is not given. */
+/** The environment variable that corresponds to an etcd flag. */
 export function variableOf(flag: string): string {
   return `ETCD_${flag.toUpperCase().replaceAll('-', '_')}`;
 }

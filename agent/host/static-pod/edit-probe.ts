@@ -2,10 +2,13 @@ import { isScalar } from 'yaml';
 import { placeOf } from '../options/edit-yaml.ts';
 import { editManifest, notEditable, readManifestText } from './manifest-text.ts';
 
-/** Once a day at kubeadm's ten seconds, should anything fail to put the old number back. */
+/** One day at kubeadm's ten-second period. Finite in case the original value is never restored. */
 const mostFailures = 8640;
 
-/** Gives the startup probe enough time for copying a large database: kubeadm's would restart etcd after some 250 s, again and again. */
+/**
+ * Gives the startup probe enough time for copying a large database. With kubeadm's default, etcd would be restarted
+ * about every 250 s.
+ */
 export function withPatientProbe(text: string, file: string): string {
   const manifest = readManifestText(text, file);
   const { containerNode, containerPath, valueOf } = manifest;

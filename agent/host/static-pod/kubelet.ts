@@ -5,17 +5,20 @@ import { parseRememberedYaml } from '../../../core/files/bounded-yaml.ts';
 import type { HostRoot } from '../fs/root.ts';
 import { allProcesses, processesOf, stringsOf } from '../proc.ts';
 
-/** Files with variables of its unit; what distributions leave to people comes last on its command line, and so counts. */
+/**
+ * The kubelet unit's environment files, highest precedence first. The administrator's flags come last on the command
+ * line, so they win.
+ */
 const flagFiles = ['/etc/default/kubelet', '/etc/sysconfig/kubelet', '/var/lib/kubelet/kubeadm-flags.env'];
-/** kubeadm's from 1.32 on beats the one that all nodes share. */
+/** kubeadm's per-node file (1.32 and later) overrides the shared one. */
 const configurationFiles = ['/var/lib/kubelet/instance-config.yaml', '/var/lib/kubelet/config.yaml'];
 
-/** The words with which the kubelet was started, by its unit or by whoever else; undefined where none runs. */
+/** The running kubelet's command line, however it was started. Undefined if none is running. */
 export async function findKubelet(root: HostRoot): Promise<readonly string[] | undefined> {
   return (await runningKubelet(root)) ?? (await kubeletAmong(await allProcesses(root), root));
 }
 
-/** The one that its unit runs. */
+/** The command line of the kubelet in kubelet.service. */
 async function runningKubelet(root: HostRoot): Promise<readonly string[] | undefined> {
   return await kubeletAmong(await processesOf('kubelet.service', root), root);
 }
@@ -29,7 +32,8 @@ async function kubeletAmong(pids: readonly number[], root: HostRoot): Promise<re
 }
 
 /**
- * A setting of the kubelet: its flag, else the field in its configuration. Reads the running process, else the files from which kubeadm starts it.
+ * Reads a kubelet setting from its flag, or else its configuration. Uses the running process if there is one, otherwise
+ * kubeadm's files.
  * @throws {Failure} `kubelet-config-unreadable`.
  */
 export async function kubeletSetting(
@@ -41,15 +45,15 @@ export async function kubeletSetting(
   return toldBy(started, flag) ?? (await firstField(root, await configurationOf(root, started), field));
 }
 
-/** The files that the kubelet takes its configuration from, the one that counts most first. */
+/** The kubelet's configuration files, highest precedence first. */
 export async function kubeletConfigurationFiles(root: HostRoot): Promise<readonly string[]> {
   return await configurationOf(root, await startedWith(root));
 }
 
 interface Started {
-  /** Its command line, or else what will be on it: what counts most first. */
+  /** The command line, or the files that it will be built from, highest precedence first. */
   readonly texts: readonly string[];
-  /** Where none of them names a file. */
+  /** The configuration files to use if no flag names one. */
   readonly usualFiles: readonly string[];
 }
 
@@ -70,12 +74,12 @@ async function configurationOf(root: HostRoot, started: Started): Promise<readon
   return [...dropIns.toReversed(), ...(file === undefined ? started.usualFiles : [file])];
 }
 
-/** In the order in which the kubelet reads them: it walks into folders below too. */
+/** Lists drop-ins recursively, in the order that the kubelet reads them. */
 async function dropInsBelow(root: HostRoot, folder: string): Promise<readonly string[]> {
   const found = await Promise.all(
     ((await root.namesIn(folder)) ?? []).map(async (name) => {
       const path = posix.join(folder, name);
-      // A link that leads nowhere is no folder.
+      // A dangling symlink isn't a directory.
       const stats = await stat(await root.here(path)).catch(() => undefined);
       if (stats?.isDirectory() === true) return await dropInsBelow(root, path);
       return name.endsWith('.conf') ? [path] : [];
@@ -84,7 +88,7 @@ async function dropInsBelow(root: HostRoot, folder: string): Promise<readonly st
   return found.flat();
 }
 
-/** Of several the last one counts. */
+/** The last occurrence wins. */
 function lastFlag(text: string, name: string): string | undefined {
   return [...text.matchAll(new RegExp(`--${name}[=\\s]+["']?([^"'\\s]+)`, 'g'))].at(-1)?.[1];
 }

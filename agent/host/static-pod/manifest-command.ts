@@ -5,29 +5,29 @@ import { shells } from '../options/command-line.ts';
 import { findFlags, readCommandLine, type EtcdOptions, type FoundFlag } from '../options/flags.ts';
 import { notEditable, type ManifestText } from './manifest-text.ts';
 
-/** A word of etcd's command line, as etcd sees it, and the list that it stands in. */
+/** One of etcd's arguments after expansion, and its position in the YAML. */
 export interface Word {
   readonly text: string;
   readonly list: YAMLSeq;
   readonly index: number;
 }
 
-/** How a manifest runs etcd, word by word. */
+/** The parsed command of an etcd manifest. */
 export interface ManifestCommand {
   readonly manifest: ManifestText;
-  /** What stands before the flags: `etcd`, `tini -- etcd`. */
+  /** The words before the flags: `etcd`, `tini -- etcd`. */
   readonly program: readonly string[];
   readonly flags: readonly FoundFlag[];
-  /** Words that are no flags, at the end. */
+  /** Trailing words that aren't flags. */
   readonly others: readonly string[];
   readonly options: EtcdOptions;
-  /** The words of the flags and what follows them. */
+  /** All words after the program. */
   readonly words: readonly Word[];
-  /** The lists that they stand in, in the order in which they count. */
+  /** The `command` and `args` lists, in that order. */
   readonly lists: readonly YAMLSeq[];
 }
 
-/** @throws {Failure} `manifest-not-editable` where a flag would not be read, or not be found again. */
+/** @throws {Failure} `manifest-not-editable` if etcd would ignore an edited flag, or we couldn't find it again. */
 export function readManifestCommand(manifest: ManifestText): ManifestCommand {
   const { container, containerNode, file, valueOf } = manifest;
   const { argv, invocation, environment } = container;
@@ -66,7 +66,6 @@ export function readManifestCommand(manifest: ManifestText): ManifestCommand {
   };
 }
 
-/** The words that a flag is made of. */
 export function wordsOf({ words }: ManifestCommand, { at, words: count }: FoundFlag): readonly Word[] {
   return words.slice(at, at + count);
 }

@@ -11,13 +11,13 @@ import { parseManifest, type Pod } from './static-manifest.ts';
 
 const defaultFolder = '/etc/kubernetes/manifests';
 export const staticPodPath = { flag: 'pod-manifest-path', field: 'staticPodPath' } as const;
-/** More are no manifests: somebody has unpacked something here. The kubelet would run them all, and we would be busy all day. */
+/** Limits the work if someone unpacked an archive into the directory. */
 const mostFiles = 500;
 
 export interface Manifests {
   readonly folder: string;
   readonly pods: readonly { readonly file: string; readonly pod: Pod }[];
-  /** Files that the kubelet cannot read either, or that we cannot. */
+  /** Files that we or the kubelet cannot read. */
   readonly unreadable: readonly Failure[];
 }
 
@@ -38,14 +38,14 @@ export async function readManifests(root: HostRoot): Promise<Manifests | undefin
       if (pod !== undefined) pods.push({ file, pod });
     } catch (thrown) {
       if (!(thrown instanceof Failure)) throw thrown;
-      // A folder, a pipe, a file that went away while we looked.
+      // Ignore directories, pipes and files that have just been deleted.
       if (thrown.why !== 'it is not a file' && thrown.reason !== 'host-file-missing') unreadable.push(thrown);
     }
   }
   return { folder, pods, unreadable };
 }
 
-/** The same, with those that were stopped as if they were in their places: where nothing else is there now. */
+/** Adds the manifests of stopped workloads under their original paths, unless another file is there now. */
 export async function withStopped(
   manifests: Manifests | undefined,
   stopped: readonly Workload[],
@@ -64,22 +64,22 @@ export async function withStopped(
   return { ...manifests, pods: [...manifests.pods, ...read.flat()] };
 }
 
-/** Where the kubelet looks for static pods; where it looks nowhere, or does not say, its usual folder. */
+/** The kubelet's static pod directory, or the usual path if none is configured. */
 export async function manifestFolder(root: HostRoot): Promise<string> {
   const told = await kubeletSetting(root, staticPodPath);
-  // Elsewhere others start the kubelet, and what they tell it takes some finding out.
+  // Outside kubeadm, the setting may be in a custom unit or come from a distribution.
   if (told !== undefined || ((await root.namesIn(defaultFolder)) ?? []).length > 0) return told ?? defaultFolder;
   return (await folderOfUnit(root)) ?? (await folderOfRancher(root)) ?? defaultFolder;
 }
 
-/** As the kubelet's own unit says, where somebody has written that. */
+/** Reads the setting from the command in kubelet.service. */
 async function folderOfUnit(root: HostRoot): Promise<string | undefined> {
   const unit = await findUnit(root, 'kubelet.service');
   const service = unit === undefined ? undefined : await readService(unit, { root, node: '' }).catch(() => undefined);
   return service && (await kubeletSetting(root, staticPodPath, service.argv));
 }
 
-/** RKE2 and k3s run the kubelet themselves, and hand it a folder of their own. */
+/** RKE2 and k3s run the kubelet themselves, with their own manifest directory. */
 async function folderOfRancher(root: HostRoot): Promise<string | undefined> {
   for (const product of ['rke2', 'k3s'] as const) {
     const folder = posix.join(await rancherFolder(product, { root, node: '' }), 'agent/pod-manifests');

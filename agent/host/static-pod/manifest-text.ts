@@ -3,36 +3,39 @@ import { messageOf, refusal, type Failure } from '../../../core/failure.ts';
 import { parseBoundedDocument } from '../../../core/files/bounded-yaml.ts';
 import { etcdContainer, parseManifest, type EtcdContainer, type Pod } from './static-manifest.ts';
 
-/** A static manifest of etcd as its text, as what it says, and as nodes that know where in the text they stand. */
+/** An etcd static manifest as text, as parsed values, and as YAML nodes with source positions. */
 export interface ManifestText {
   readonly text: string;
   /** For messages. */
   readonly file: string;
   readonly container: EtcdContainer;
-  /** Where the container stands among the values: `spec/containers/0`. */
+  /** The container's path in `values`: `spec/containers/0`. */
   readonly containerPath: string;
   readonly containerNode: YAMLMap;
-  /** The pod as plain values, fields included that nothing here knows. */
+  /** The whole pod as plain values, including unknown fields. */
   readonly values: unknown;
-  /** Its environment as it is written; positions are those of the nodes. */
+  /** The container's `env` as written, in the same order as the YAML nodes. */
   readonly variables: Pod['spec']['containers'][number]['env'];
-  /** What an alias stands for; any other node is itself. */
+  /** Resolves an alias; returns any other node unchanged. */
   readonly follow: (node: unknown) => Node | undefined;
-  /** The value of a map's key, aliases followed; the last of equal keys, as for the kubelet. Undefined also where a merge (`<<`) supplies it. */
+  /**
+   * Looks up a key in a map, following aliases. The last duplicate wins, as in the kubelet. Undefined if the key comes
+   * from a merge (`<<`).
+   */
   readonly valueOf: (map: unknown, key: string) => Node | undefined;
 }
 
-/** What takes the place of the characters from `start` up to `end`. */
+/** Replaces the characters from `start` up to `end`. */
 export interface Edit {
   readonly start: number;
   readonly end: number;
   readonly text: string;
 }
 
-/** The node's name matters only to variables that stand for it; what is written never uses one. */
+/** A placeholder: the node name only affects variable expansion, and our edits never use it. */
 const anyNode = 'node';
 
-/** @throws {Failure} `manifest-unreadable`; `manifest-not-editable` where the text is no manifest of etcd. */
+/** @throws {Failure} `manifest-unreadable`; `manifest-not-editable` if the manifest doesn't run etcd. */
 export function readManifestText(text: string, file: string): ManifestText {
   const pod = parseManifest(Buffer.from(text), file);
   const container = pod === undefined ? undefined : etcdContainer(pod, anyNode);
@@ -62,7 +65,7 @@ export function readManifestText(text: string, file: string): ManifestText {
   };
 }
 
-/** @throws {RangeError} where two edits overlap. */
+/** @throws {RangeError} if two edits overlap. */
 export function applyEdits(text: string, edits: readonly Edit[]): string {
   let edited = '';
   let at = 0;
@@ -92,7 +95,7 @@ export function editManifest(before: ManifestText, edits: readonly Edit[], mayCh
   return after;
 }
 
-/** Where two values differ: the places of what is in one alone, or is another scalar. */
+/** The paths at which two values differ, including keys that only one of them has. */
 function changedPaths(one: unknown, other: unknown, path = ''): string[] {
   if (Object.is(one, other)) return [];
   const [fields, others] = [fieldsOf(one), fieldsOf(other)];

@@ -53,7 +53,7 @@ const pod = v.object({
 export type Pod = v.InferOutput<typeof pod>;
 type Container = Pod['spec']['containers'][number];
 
-/** A container of a static pod, with what the kubelet would fill in filled in. */
+/** A static pod's container, with variables expanded as the kubelet would. */
 export interface PodContainer {
   readonly podName: string;
   readonly namespace: string;
@@ -61,11 +61,11 @@ export interface PodContainer {
   readonly image: string | undefined;
   readonly argv: readonly string[];
   readonly environment: Readonly<Record<string, string>>;
-  /** Variables that only the kubelet knows (the pod's address), and that `argv` refers to. */
+  /** Variables that `argv` refers to and that only the kubelet knows, such as the pod's address. */
   readonly unknownVariables: readonly string[];
-  /** Where a path inside the container is on the host; undefined where no hostPath volume holds it. */
+  /** Maps a container path to the host. Undefined if it isn't on a hostPath volume. */
   readonly hostPath: (inside: string) => string | undefined;
-  /** What of the host is mounted into it, each a mount point in there: paths of the host. */
+  /** The host paths that are mounted into the container. */
   readonly mounted: readonly string[];
 }
 
@@ -74,8 +74,9 @@ export interface EtcdContainer extends PodContainer {
 }
 
 /**
- * Reads a static manifest. Like for the kubelet, only its first document counts. @returns undefined for empty files and other kinds of objects.
- * @throws {Failure} `manifest-unreadable`, whatever the content.
+ * Parses the first document of a static manifest, as the kubelet does.
+ * @returns undefined for empty files and objects other than pods.
+ * @throws {Failure} only `manifest-unreadable`, whatever the content.
  */
 export function parseManifest(bytes: Buffer, file: string): Pod | undefined {
   const value = parseFirstDocument(bytes, file);
@@ -100,7 +101,7 @@ export function etcdContainer(manifest: Pod, node: string): EtcdContainer | unde
   const labelled = labels['component'] === 'etcd';
   const read = manifest.spec.containers.map((each) => {
     const filled = readContainer(manifest, each, node);
-    // A script that refers to them is one that cannot be read to the end.
+    // Mark these variables as unknown, so that the script analysis doesn't treat them as empty.
     const hidden = Object.fromEntries(filled.unknownVariables.map((name) => [name, unknownValue]));
     return { each, filled, invocation: recogniseEtcd(filled.argv, { ...hidden, ...filled.environment }) };
   });
@@ -112,7 +113,7 @@ export function etcdContainer(manifest: Pod, node: string): EtcdContainer | unde
   }
   for (const { each, filled, invocation } of read) {
     const ofEtcdImage = imageName(each.image) === 'etcd';
-    // Without a command the image's own program runs, and in etcd's images that is etcd.
+    // Without a command, an etcd image runs its entrypoint, which is etcd.
     if (ofEtcdImage && each.command.length === 0)
       return { ...filled, invocation: { kind: 'etcd', words: filled.argv, environment: filled.environment } };
     if (invocation.kind === 'script' && (labelled || ofEtcdImage)) return { ...filled, invocation };
@@ -167,7 +168,10 @@ function readContainer(manifest: Pod, given: Container, node: string): PodContai
   };
 }
 
-/** `$(NAME)` as the kubelet replaces it: names that it does not know stay, `$$` is a dollar sign (k8s third_party/forked/golang/expansion). */
+/**
+ * Expands `$(NAME)` like the kubelet: unknown names stay, and `$$` is a dollar sign (k8s
+ * third_party/forked/golang/expansion).
+ */
 function expand(word: string, environment: Readonly<Record<string, string>>): string {
   return word.replace(/\$\$|\$\(([^)]*)\)/g, (whole: string, name: string | undefined) => {
     if (name === undefined) return '$';

@@ -29,7 +29,7 @@ export function etcdManifests({ pods }: Manifests, node: string): readonly EtcdM
   });
 }
 
-/** @throws {Failure} what readInvocation throws. */
+/** @throws {Failure} errors from readInvocation. */
 export async function readEtcdManifest(
   root: HostRoot,
   { file, container, managedBy }: EtcdManifest,
@@ -76,13 +76,13 @@ function staticPodEtcd(
     state: () => containerState(root, named),
     logs: ({ previous, tailLines, follow, signal }) => {
       const newest = async () => containerLogFile(root, named, previous);
-      // The last one that died says nothing more.
+      // An exited container's log doesn't grow.
       return readLog({ newest, decoder: containerLines, tailLines, follow: follow && !previous, signal });
     },
   };
 }
 
-/** kubeadm's etcd while no manifest says so (moved away, being replaced): its containers and logs are still there. */
+/** kubeadm's etcd while its manifest is missing (moved away or being replaced). Its containers and logs still exist. */
 export function etcdWithoutManifest(on: HostNode): EtcdHost {
   const failure = new Failure({ reason: 'etcd-not-found', what: "etcd's static manifest is gone", node: on.node });
   return staticPodEtcd(on, { namespace: 'kube-system', podName: 'etcd', name: 'etcd' }, () => Promise.reject(failure));

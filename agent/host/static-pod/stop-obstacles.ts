@@ -17,8 +17,9 @@ interface Parts extends HostNode {
 type StaticPod = Extract<Workload, { by: 'static-pod' }>;
 
 /**
- * Why these workloads must not be stopped: what would stop or restart them is missing, or does not answer. Changes nothing. @param forGood they will
- * not be started again.
+ * Finds reasons not to stop these workloads: the kubelet, runtime or systemd is missing or doesn't answer. Changes
+ * nothing.
+ * @param forGood true if the workloads won't be started again.
  */
 export async function findStopObstacles(
   workloads: readonly Workload[],
@@ -35,7 +36,7 @@ export async function findStopObstacles(
   return (await Promise.all(checks.map(orFailure))).filter((found) => found instanceof Failure);
 }
 
-/** Nothing else starts a static pod. */
+/** Only the kubelet can start a static pod. */
 async function checkKubelet(pods: readonly StaticPod[], { root, node }: Parts): Promise<void> {
   const running = await findKubelet(root);
   if (running === undefined)
@@ -58,7 +59,10 @@ async function checkKubelet(pods: readonly StaticPod[], { root, node }: Parts): 
       });
 }
 
-/** One that knows of no pod at all, where the kubelet has been told to run some, is not the one that runs them: a stop would find nothing, and be content. */
+/**
+ * A runtime with no pods at all, although manifests exist, is the wrong runtime. A stop would find nothing and report
+ * success.
+ */
 async function checkRuntime(pods: readonly StaticPod[], { root, node }: Parts): Promise<void> {
   using runtime = new ContainerRuntime(await findRuntimeSocket(root));
   const sandboxes = await runtime.podSandboxes({});
@@ -74,7 +78,7 @@ async function checkRuntime(pods: readonly StaticPod[], { root, node }: Parts): 
   });
 }
 
-/** systemd answers, would start the unit, and has a place for what holds it meanwhile. */
+/** Checks that systemd answers and can control the unit, and that we can write the drop-in that keeps it stopped. */
 async function checkUnit(unit: string, { root, node, run }: Parts): Promise<void> {
   const cannot = (why: string, cause?: unknown) =>
     new Failure({
@@ -96,7 +100,7 @@ async function checkUnit(unit: string, { root, node, run }: Parts): Promise<void
     throw cannot('systemd is configured to refuse that (RefuseManualStart, RefuseManualStop)');
   const folder = await root.here(`/etc/systemd/system/${unit}.d`);
   try {
-    // It stays where it was there before.
+    // Remove the directory only if we just created it.
     if ((await mkdir(folder, { recursive: true, mode: 0o755 })) !== undefined) await rmdir(folder);
   } catch (thrown) {
     throw cannot(`cannot write to /etc/systemd/system: ${messageOf(thrown)}`, thrown);

@@ -1,8 +1,8 @@
-/** `docker run` and its like, read as far as it says what runs with which files. Pure. */
+/** Parses `docker run` and similar commands for the program, environment and mounts. Pure. */
 import { posix } from 'node:path';
 import { readVariables } from './environment-file.ts';
 
-/** A place in a container where a folder or file of the host is. */
+/** A host directory or file that is mounted into a container. */
 export interface HostMount {
   /** In the container. */
   readonly at: string;
@@ -12,10 +12,10 @@ export interface HostMount {
 
 export interface ContainerRun {
   readonly image: string;
-  /** What runs in it; empty where the image says that alone. */
+  /** The container's command; empty if it uses the image's default. */
   readonly argv: readonly string[];
   readonly environment: Readonly<Record<string, string>>;
-  /** Files of variables, in the order in which they count; --env counts more. */
+  /** Later files override earlier ones, and --env overrides them all. */
   readonly environmentFiles: readonly string[];
   readonly mounts: readonly HostMount[];
   readonly name: string | undefined;
@@ -42,7 +42,7 @@ const switches: ReadonlySet<string> = new Set([
   'sig-proxy',
   'quiet',
   'q',
-  // Of podman alone.
+  // Podman only.
   'replace',
   'rmi',
   'env-host',
@@ -53,13 +53,13 @@ const switches: ReadonlySet<string> = new Set([
   'read-only-tmpfs',
 ]);
 
-/** Undefined for any other command. @param passedOn the variables of whoever runs it, for `--env NAME`. */
+/** Undefined for any other command. @param passedOn the caller's environment, for `--env NAME`. */
 export function readContainerRun(
   argv: readonly string[],
   passedOn: Readonly<Record<string, string>> = {},
 ): ContainerRun | undefined {
   const start = argv.indexOf('run');
-  // Options of docker itself may stand before it.
+  // Docker's global options may come before `run`.
   if (!runtimes.has(posix.basename(argv[0] ?? '')) || start === -1) return undefined;
   const options: [name: string, value: string][] = [];
   let at = start + 1;
@@ -68,7 +68,7 @@ export function readContainerRun(
     const isShort = !(argv[at] ?? '').startsWith('--');
     if (value !== undefined) options.push([name, value]);
     else if (switches.has(name) || (isShort && /^[ditPq]+$/.test(name))) continue;
-    // `-v/a:/b` has its value behind the letter.
+    // In `-v/a:/b`, the value follows the letter directly.
     else if (isShort && name.length > 1 && !/^[ditPq]/.test(name)) options.push([name.charAt(0), name.slice(1)]);
     else options.push([name, argv[++at] ?? '']);
   }
@@ -87,7 +87,7 @@ export function readContainerRun(
   };
 }
 
-/** `/on/host:/in/container:ro`; a name in place of a path is a volume that the runtime keeps somewhere. */
+/** Parses `/on/host:/in/container:ro`. Ignores named volumes, which the runtime manages. */
 function volume(text: string): HostMount[] {
   const [from = '', at = ''] = text.split(':');
   return from.startsWith('/') && at.startsWith('/') ? [{ from, at }] : [];
@@ -101,7 +101,10 @@ function bind(text: string): HostMount[] {
   return fields.get('type') === 'bind' && from !== undefined && at !== undefined ? [{ from, at }] : [];
 }
 
-/** Where a path of a container is on the host; undefined where nothing of the host is mounted there (`from` undefined: something else is). */
+/**
+ * Maps a container path to the host. Undefined if the path isn't on a host mount; an undefined `from` marks another
+ * kind of mount.
+ */
 export function throughMounts(
   mounts: readonly { readonly at: string; readonly from: string | undefined }[],
   inside: string,

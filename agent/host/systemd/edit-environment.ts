@@ -2,24 +2,24 @@ import { isDeepStrictEqual } from 'node:util';
 import { refusal } from '../../../core/failure.ts';
 import { readEnvironmentFile } from './environment-file.ts';
 
-/** systemd and shells, which read these files too, agree on what stands for itself between quotes but for these. */
+/** Shells read these files too, and treat these characters inside quotes differently from systemd. */
 const isSpellable = /^[^"'`\\$\p{Cc}]*$/u;
 
-/** A line of an environment file with those that it goes on in. */
+/** A line of an environment file, including its continuation lines. */
 interface Line {
   readonly text: string;
-  /** What it sets; undefined for comments and blank lines. */
+  /** The variable that it sets; undefined for comments and blank lines. */
   readonly name: string | undefined;
 }
 
 /**
- * Sets variables in a unit's EnvironmentFile (`NAME=value` lines) and leaves every other character as it is; undefined takes a variable out. One
- * that is there gets its new value where it stands, in the quotes that it has (of several the last, which counts); a new one comes last.
- * Taking out what this put in gives back the file as it was, and doing the same twice changes nothing. Pure.
+ * Sets variables in a unit's EnvironmentFile, and leaves every other character unchanged. An existing variable is
+ * updated in place (its last occurrence, which wins) and keeps its quotes. A new one is appended, and an undefined
+ * value removes it. Pure and idempotent; removing an added variable restores the original text.
  *
- * It is for the caller to know that no flag in ExecStart sets the same: etcd does not start with flag and variable both.
+ * The caller must ensure that no flag in ExecStart sets the same option, because etcd refuses to start with both.
  * @param file for messages.
- * @throws {Failure} `environment-not-editable` where the file, read again, would not say what was wanted and nothing else that is new.
+ * @throws {Failure} `environment-not-editable` if parsing the result doesn't give exactly the wanted values.
  */
 export function setEnvironment(
   text: string,
@@ -39,7 +39,7 @@ export function setEnvironment(
     } else added.push(`${name}=${quoted(value, '')}`);
   }
   const kept = lines.map((line) => line.text).join('');
-  // The end of the last line stays what it is: there, or not.
+  // Preserve whether the file ends in a line break.
   const edited =
     added.length === 0
       ? kept
@@ -69,7 +69,7 @@ function linesOf(text: string): readonly Line[] {
     .map((line) => ({ text: line, name: Object.keys(readEnvironmentFile(line))[0] }));
 }
 
-/** Where the last line goes and had no line end, the one before gives up its own. */
+/** Removes a variable's lines. A file that had no final line break still has none afterwards. */
 function without(lines: readonly Line[], name: string): readonly Line[] {
   const kept = lines.filter((line) => line.name !== name);
   const [last, end] = [lines.at(-1), kept.at(-1)];
@@ -77,7 +77,7 @@ function without(lines: readonly Line[], name: string): readonly Line[] {
   return [...kept.slice(0, -1), { ...end, text: end.text.replace(/\r?\n$/, '') }];
 }
 
-/** The same line with another value, its quotes and line end kept. */
+/** Replaces a line's value, keeping its quotes and line ending. */
 function withValue(line: string, value: string): string {
   const [, head = '', quote = ''] = /^(\s*[A-Za-z_]\w*\s*=[^\S\r\n]*)(["']?)/.exec(line) ?? [];
   return `${head}${quoted(value, quote)}${/\s*$/.exec(line.slice(head.length))?.[0] ?? ''}`;

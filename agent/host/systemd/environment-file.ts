@@ -1,13 +1,13 @@
-/** `NAME=value` files as they are read by those who start etcd: systemd's EnvironmentFile, and the --env-file of docker and podman. Pure. */
+/** Parses `NAME=value` files: systemd's EnvironmentFile, and the --env-file of docker and podman. Pure. */
 
 const isName = /^[A-Za-z_]\w*$/;
 
-/** The value that is being read: outside of quotes, or in which. */
+/** The currently open quote, if any. */
 type Quote = '' | '"' | "'";
 
 /**
- * Reads variables like systemd (systemd.exec(5), EnvironmentFile=): with quotes and backslashes, and without lines whose name is invalid, such as
- * `export NAME`.
+ * Parses like systemd (systemd.exec(5), EnvironmentFile=): handles quotes and backslashes, and skips lines with an
+ * invalid name, such as `export NAME`.
  */
 export function readEnvironmentFile(text: string): Readonly<Record<string, string>> {
   const found: Record<string, string> = {};
@@ -22,7 +22,7 @@ export function readEnvironmentFile(text: string): Readonly<Record<string, strin
       at = end + 1;
       continue;
     }
-    // A byte order mark is white space to JavaScript, and a part of the name to systemd.
+    // Not trim(): it strips a byte order mark, which systemd treats as part of the name.
     const name = text.slice(at, at + equals).replace(/^[ \t]+|[ \t]+$/g, '');
     const value = readValue(text, at + equals + 1);
     if (isName.test(name)) found[name] = value.text;
@@ -36,13 +36,13 @@ function lineEnd(text: string, from: number): number {
   return length === -1 ? text.length : from + length;
 }
 
-/** Up to the end of its line, which a quote or a backslash may move on to a later one. */
+/** Reads a value up to the end of its line. Quotes and backslashes can continue it on later lines. */
 function readValue(text: string, from: number): { readonly text: string; readonly end: number } {
   let value = '';
-  /** How much of it stays when the white space at its end goes. */
+  /** The value's length without trailing white space. */
   let kept = 0;
   let quote: Quote = '';
-  /** Quotes count at the beginning, and right behind others. */
+  /** A quote opens only at the start of the value, or right after a closing quote. */
   let mayQuote = true;
   let at = from;
   for (; at < text.length; at++) {
@@ -56,7 +56,7 @@ function readValue(text: string, from: number): { readonly text: string; readonl
       at += 1;
       const next = text.charAt(at);
       const isNewline = /[\r\n]/.test(next);
-      // Between quotes a backslash is itself, but before what a shell would take for something else.
+      // Inside double quotes, a backslash is literal unless it precedes a shell metacharacter.
       if (!isNewline) value += quote === '"' && !/["\\`$]/.test(next) ? `\\${next}` : next;
       mayQuote = quote !== '';
     } else if (quote === '' && mayQuote && /\s/.test(character)) continue;
@@ -69,7 +69,7 @@ function readValue(text: string, from: number): { readonly text: string; readonl
   return { text: value.slice(0, kept), end: at };
 }
 
-/** As docker and podman read it. */
+/** Parses like docker and podman. */
 export function readContainerEnvironmentFile(
   text: string,
   passedOn: Readonly<Record<string, string>>,
@@ -84,7 +84,7 @@ export function readContainerEnvironmentFile(
   );
 }
 
-/** `NAME=value`: all behind the first `=` is the value, quotes as well. A name alone is passed on from whoever runs the container. */
+/** Everything after the first `=` is the value, including quotes. A bare name takes its value from `passedOn`. */
 export function readVariables(
   assignments: readonly string[],
   passedOn: Readonly<Record<string, string>> = {},

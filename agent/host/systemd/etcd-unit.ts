@@ -1,4 +1,4 @@
-/** What the files of a unit say of the etcd that it starts: all that there is to go by while it does not run. */
+/** Reads an etcd's configuration from its unit files, the only source while it isn't running. */
 import { posix } from 'node:path';
 import { exitCode, Failure } from '../../../core/failure.ts';
 import type { FoundEtcd } from '../../../core/protocol/messages.ts';
@@ -14,21 +14,24 @@ import { insideContainer, launchOf, type Launch } from './launch.ts';
 import { readService, type Service } from './service.ts';
 
 export interface UnitOnHost extends HostNode {
-  /** Its file: for `etcd@cp1.service` that of the template. */
+  /** The unit file. For `etcd@cp1.service`, this is the template. */
   readonly file: string;
   readonly name: string;
 }
 
 export interface EtcdUnit extends EtcdOnHost {
   readonly obstacles: readonly Failure[];
-  /** What etcd will be told: see effectiveOptions. */
+  /** The options that etcd will start with; see effectiveOptions. */
   readonly options: EtcdOptions;
 }
 
-/** What a restore changes, by the names of its flags. */
+/** The flags that a restore changes. */
 const initialCluster = ['initial-cluster', 'initial-cluster-state'];
 
-/** @throws {Failure} `etcd-command-unreadable`, and those of readInvocation; `host-file-missing` where a file of variables that has to be there is not. */
+/**
+ * @throws {Failure} `etcd-command-unreadable`; errors from readInvocation; `host-file-missing` if a required
+ * environment file is missing.
+ */
 export async function readEtcdUnit(unit: UnitOnHost): Promise<EtcdUnit> {
   const { root, file, name } = unit;
   const service = await readService(file, unit);
@@ -54,12 +57,15 @@ export async function readEtcdUnit(unit: UnitOnHost): Promise<EtcdUnit> {
   };
 }
 
-/** A script runs it with options of its own or handed on, or in a container. One that only names etcd saves it, or talks to it. */
+/**
+ * Matches a script that runs etcd with options, or in a container. A script that merely mentions etcd is a backup job
+ * or a client.
+ */
 const callsEtcd = /(?:^|[\s/"'])etcd["']?\s+(?:-|["']?\$)|\b(?:docker|podman|nerdctl|ctr)\s[^]*\brun\b[^]*\betcd\b/m;
 
-/** Whether the unit starts an etcd, in whatever way. @param pids its processes. */
+/** Whether the unit starts an etcd, directly or not. @param pids the unit's processes. */
 export async function startsEtcd(unit: UnitOnHost, pids: readonly number[]): Promise<boolean> {
-  // One whose files of variables are missing does not start; what it would run is told all the same.
+  // A unit that can't be read, such as one with a missing environment file, can't start either.
   const service = await readService(unit.file, unit).catch(() => undefined);
   if (service === undefined) return false;
   const { invocation } = await launchOf(service, unit.root);
@@ -67,7 +73,7 @@ export async function startsEtcd(unit: UnitOnHost, pids: readonly number[]): Pro
   return callsEtcd.test(invocation.script) || (await findEtcdAmong(pids, unit.root)) !== undefined;
 }
 
-/** etcd itself, or what a container of it is given. */
+/** How etcd is invoked, either directly or inside a container. */
 async function startOf({ invocation, throughWrapper }: Launch, service: Service, unit: UnitOnHost) {
   const { workingDirectory, program } = service;
   if (invocation.kind === 'container') {
@@ -88,7 +94,10 @@ async function startOf({ invocation, throughWrapper }: Launch, service: Service,
   };
 }
 
-/** Those that stand in the command itself; one that only hands on the variable of its name is changed with that. */
+/**
+ * The initial-cluster flags on the command line. Excludes flags that just expand their own variable, since editing the
+ * variable changes them.
+ */
 function initialFlags(words: readonly string[], { files }: Service): readonly string[] {
   const says = (variable: string) =>
     files.some(({ text, isEnvironment }) => !isEnvironment && text.includes(`{${variable}}`));

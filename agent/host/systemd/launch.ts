@@ -1,4 +1,4 @@
-/** How a service starts etcd: itself, through a script on the host, or in a container. */
+/** Works out how a service starts etcd: directly, through a script on the host, or in a container. */
 import { posix } from 'node:path';
 import type { HostRoot } from '../fs/root.ts';
 import { readScript, recogniseEtcd, type Invocation } from '../options/command-line.ts';
@@ -9,11 +9,11 @@ import { unknown } from './shell-words.ts';
 
 export interface Launch {
   readonly invocation: Invocation;
-  /** The program that the unit names is a script, and what it does could not be made out: etcd's options are taken to be those that it is given. */
+  /** Set if the unit runs a script that we couldn't analyse. We then assume that it passes its arguments on to etcd. */
   readonly throughWrapper?: true;
 }
 
-/** What the service's command comes to; else what it runs before that: `docker run -d` there, and only `docker logs` in its place. */
+/** Analyses ExecStart, then ExecStartPre: some units run `docker run -d` there, and only `docker logs` in ExecStart. */
 export async function launchOf(service: Service, root: HostRoot): Promise<Launch> {
   const launches = await Promise.all(
     [service.argv, ...service.before].map((argv) => commandOf(argv, service.environment, root)),
@@ -38,14 +38,14 @@ async function commandOf(
   return isUnclear && plain.kind === 'etcd' ? { invocation: plain, throughWrapper: true } : { invocation };
 }
 
-/** Text that begins with `#!`; undefined for any other program, and for one that is not there. */
+/** The program's text if it starts with `#!`. Undefined for other or missing programs. */
 export async function scriptAt(program: string, root: HostRoot): Promise<string | undefined> {
   const start = await root.firstBytes(program, 2).catch(() => undefined);
   if (start?.toString('latin1') !== '#!') return undefined;
   return await root.readText(program).catch(() => undefined);
 }
 
-/** The files that a script takes its variables from. */
+/** Reads the files that a script sources. */
 async function sourcedFiles(script: string, root: HostRoot): Promise<ReadonlyMap<string, string>> {
   const names = [...script.matchAll(/(?:^|[;&|\s])(?:\.|source)\s+["']?(\/[\w./-]+)/g)].map(([, name]) => name ?? '');
   const texts = await Promise.all(names.map((name) => root.readTextIfThere(name).catch(() => undefined)));
@@ -55,11 +55,11 @@ async function sourcedFiles(script: string, root: HostRoot): Promise<ReadonlyMap
 export interface InContainer {
   readonly invocation: Extract<Invocation, { readonly kind: 'etcd' | 'script' }>;
   readonly hostPath: (path: string) => string | undefined;
-  /** The files of variables that the container gets, with what they say. */
+  /** The container's environment files and their variables. */
   readonly files: readonly { readonly path: string; readonly variables: Readonly<Record<string, string>> }[];
 }
 
-/** etcd as it runs in a container that a service starts. */
+/** Describes the etcd inside a container that a service starts. */
 export async function insideContainer(
   run: ContainerRun,
   environment: Readonly<Record<string, string>>,
@@ -67,7 +67,7 @@ export async function insideContainer(
 ): Promise<InContainer> {
   const files = await Promise.all(
     run.environmentFiles.map(async (path) => {
-      // `<(env; …)`: all that the script itself has.
+      // `<(env; …)` passes the script's whole environment.
       if (path.startsWith(`${unknown}<(env`)) return { path, variables: environment };
       return { path, variables: readContainerEnvironmentFile(await root.readText(path), environment) };
     }),

@@ -1,4 +1,4 @@
-/** How another node's unit would run etcd: this node's own files, with name, addresses and initial cluster exchanged wherever they stand. Pure. */
+/** Derives another node's unit files from this node's, by replacing the name, addresses and initial cluster. Pure. */
 import { wholeHost } from '../options/configuration-for.ts';
 import { setConfigFile } from '../options/edit-config-file.ts';
 import { readConfigFile } from '../options/flags.ts';
@@ -9,13 +9,16 @@ import { readEnvironmentFile } from './environment-file.ts';
 export interface ServiceFile {
   readonly path: string;
   readonly text: string;
-  /** A unit or a drop-in, with flags in its command; a file of variables; etcd's --config-file. */
+  /**
+   * `unit`: a unit or drop-in with flags in its command. `environment`: an environment file. `config-file`: etcd's
+   * --config-file.
+   */
   readonly kind: 'unit' | 'environment' | 'config-file';
 }
 
 export interface Exchanged {
   readonly flags: ReadonlyMap<string, string | undefined>;
-  /** By the old one. */
+  /** Maps each old host to the new one. */
   readonly hosts: ReadonlyMap<string, string>;
 }
 
@@ -27,7 +30,7 @@ export function serviceFileFor({ path, text, kind }: ServiceFile, { flags, hosts
   const isVariables = kind === 'environment';
   const said = isVariables ? new Set(Object.keys(readEnvironmentFile(text))) : readConfigFile(text, path);
   const called = isVariables ? variableOf : (flag: string) => flag;
-  // What is set in another file stays there. The state may be missing, and would be `new`.
+  // Edit only the options that this file sets. Add the state next to the initial cluster, because it defaults to `new`.
   const here = new Map(
     [...flags]
       .filter(([flag]) => said.has(called(flag === 'initial-cluster-state' ? 'initial-cluster' : flag)))
@@ -36,9 +39,9 @@ export function serviceFileFor({ path, text, kind }: ServiceFile, { flags, hosts
   return isVariables ? setEnvironment(moved, here, path) : setConfigFile(moved, here, path);
 }
 
-/** Flags that stand in the command with their values; one that takes its value from a variable is changed with that. */
+/** Replaces literal flag values in a command. A flag that expands a variable changes with that variable. */
 function withWords(text: string, flags: Exchanged['flags']): string {
-  // Without it an empty member would begin a cluster of its own.
+  // Without this flag, an empty member would found its own cluster.
   const isNew = !text.includes('initial-cluster-state');
   let changed = isNew
     ? text.replace(/(--?)(initial-cluster[= ])(?!\$)/, '$1initial-cluster-state=existing $1$2')

@@ -1,10 +1,10 @@
-/** Services of systemd as their files describe them: what one does that does not run, and which file says so. */
+/** Reads systemd services from their files, which works even when they aren't running. */
 import { posix } from 'node:path';
 import type { HostNode, HostRoot } from '../fs/root.ts';
 import { readEnvironmentFile } from './environment-file.ts';
 import { expandWords, readUnit, specifiersOf } from './systemd-unit.ts';
 
-/** The first folder that has a unit hides those after it (systemd.unit(5)). */
+/** A unit in an earlier directory hides those in later ones (systemd.unit(5)). */
 const unitFolders = [
   '/etc/systemd/system',
   '/run/systemd/system',
@@ -14,7 +14,7 @@ const unitFolders = [
   '/lib/systemd/system',
 ];
 
-/** The folders of units that are there, each with the names in it. */
+/** The unit directories that exist, with their contents. */
 async function foldersOn(
   root: HostRoot,
 ): Promise<readonly { readonly folder: string; readonly names: readonly string[] }[]> {
@@ -22,7 +22,10 @@ async function foldersOn(
   return found.flatMap(({ folder, names }) => (names === undefined ? [] : [{ folder, names }]));
 }
 
-/** The unit's file, for `etcd@cp1.service` that of its template; undefined where there is none or it is masked (a link to /dev/null, or empty). */
+/**
+ * Finds a unit's file, or its template for names like `etcd@cp1.service`. Undefined if it is missing or masked (empty,
+ * or a link to /dev/null).
+ */
 export async function findUnit(root: HostRoot, name: string): Promise<string | undefined> {
   const folders = await foldersOn(root);
   for (const each of [name, templateOf(name)]) {
@@ -35,7 +38,7 @@ export async function findUnit(root: HostRoot, name: string): Promise<string | u
   return undefined;
 }
 
-/** The services whose names fit, each by one name; of a template those that something starts. */
+/** The services whose names match, without aliases. For a template, lists its enabled instances. */
 export async function servicesNamed(root: HostRoot, fits: RegExp): Promise<readonly string[]> {
   const found = new Set<string>();
   const folders = await foldersOn(root);
@@ -43,7 +46,7 @@ export async function servicesNamed(root: HostRoot, fits: RegExp): Promise<reado
     names.filter((name) => name.endsWith('.service') && fits.test(name)).map((name) => ({ folder, name })),
   );
   for (const { folder, name } of fitting) {
-    // Another name for a unit is a symbolic link to it.
+    // An alias is a symlink to the unit.
     const file = posix.basename(await root.canonical(posix.join(folder, name)));
     if (!name.endsWith('@.service')) found.add(file.endsWith('.service') && file !== templateOf(name) ? file : name);
   }
@@ -55,27 +58,27 @@ export async function servicesNamed(root: HostRoot, fits: RegExp): Promise<reado
   return [...found].sort();
 }
 
-/** `etcd@.service` of `etcd@cp1.service`. */
+/** Maps `etcd@cp1.service` to `etcd@.service`. */
 function templateOf(name: string): string | undefined {
   return /^[^@]+@(?=.)/.test(name) ? name.replace(/@.*\./, '@.') : undefined;
 }
 
 export interface Service {
-  /** What it runs, variables filled in. */
+  /** The ExecStart command, with variables expanded. */
   readonly argv: readonly string[];
   /** The program as the unit names it. */
   readonly program: string | undefined;
-  /** What it runs before that. */
+  /** The ExecStartPre commands. */
   readonly before: readonly (readonly string[])[];
   readonly environment: Readonly<Record<string, string>>;
   readonly workingDirectory: string;
-  /** The unit, its drop-ins and its files of variables, those that are there, in the order in which they count. */
+  /** The unit, its drop-ins and its existing environment files. Later files override earlier ones. */
   readonly files: readonly { readonly path: string; readonly text: string; readonly isEnvironment: boolean }[];
 }
 
 /**
- * Reads a service; undefined without ExecStart. @param name of the unit, if its file is a template. @throws {Failure} if a required file of variables
- * is missing.
+ * Reads a service; undefined without ExecStart. Pass `name` if the file is a template.
+ * @throws {Failure} if a required environment file is missing.
  */
 export async function readService(
   unitFile: string,
@@ -111,7 +114,7 @@ export async function readService(
   };
 }
 
-/** It may be a pattern: all that fit, in the order of their names. */
+/** Expands a glob pattern, sorted by name. */
 async function filesLike(pattern: string, root: HostRoot): Promise<readonly string[]> {
   if (!/[*?[]/.test(pattern)) return [pattern];
   const folder = posix.dirname(pattern);
@@ -120,7 +123,7 @@ async function filesLike(pattern: string, root: HostRoot): Promise<readonly stri
     .filter((path) => posix.matchesGlob(path, pattern));
 }
 
-/** Those of the unit itself, of its template and of all that share the beginning of its name (`etcd-.service.d`). */
+/** The drop-ins of the unit, of its template and of its name's prefixes (`etcd-.service.d`). */
 async function dropIns(root: HostRoot, unit: string): Promise<Service['files']> {
   const prefixes = [...unit.matchAll(/-(?=[^-])/g)].map(({ index }) => `${unit.slice(0, index + 1)}.service`).reverse();
   const template = templateOf(unit);
@@ -131,7 +134,7 @@ async function dropIns(root: HostRoot, unit: string): Promise<Service['files']> 
   const folders = names.flatMap((name) =>
     there.flatMap(({ folder, names: has }) => (has.includes(name) ? [posix.join(folder, name)] : [])),
   );
-  // One name in several folders counts once, from the first; then all in the order of their names.
+  // For each file name the first directory wins. The files then apply in name order.
   const files = new Map<string, string>();
   for (const folder of folders)
     for (const name of (await root.namesIn(folder)) ?? [])

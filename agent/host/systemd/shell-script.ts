@@ -1,9 +1,9 @@
 import { expandWord, shellTokens, unknown } from './shell-words.ts';
 
-/** A command that a script comes to; what only a shell could tell stands in it as `unknown`. */
+/** A command that a script runs. Values that only a shell could compute appear as `unknown`. */
 export interface ShellCommand {
   readonly words: readonly string[];
-  /** All that it gets. */
+  /** The command's complete environment. */
   readonly environment: Readonly<Record<string, string>>;
 }
 
@@ -11,20 +11,20 @@ export interface ScriptGiven {
   readonly environment: Readonly<Record<string, string>>;
   /** `$1`, `$2` and so on. */
   readonly parameters?: readonly string[];
-  /** The text of files that the script reads its variables from (`. /etc/etcd.env`). */
+  /** The contents of files that the script sources (`. /etc/etcd.env`). */
   readonly files?: ReadonlyMap<string, string>;
 }
 
-/** Scripts that start a program are a screen long. */
+/** Startup scripts are short. */
 const mostCharacters = 8 * 1024;
 const opens: ReadonlySet<string> = new Set(['if', 'while', 'until', 'for', 'select', 'case']);
 const closes: ReadonlySet<string> = new Set(['fi', 'done', 'esac']);
-/** A command follows them. */
+/** Keywords that may be followed by a command. */
 const leads: ReadonlySet<string> = new Set(['then', 'else', 'elif', 'do', '{', '}', '!', 'time', ...opens, ...closes]);
 
 /**
- * The commands of a shell script in their order, with the variables set before. Runs nothing: a variable that is set on a condition is unknown from
- * there on.
+ * Lists a shell script's commands in order, each with the variables set so far. Runs nothing, so a variable that is set
+ * conditionally becomes unknown.
  */
 export function commandsOf(script: string, given: ScriptGiven): readonly ShellCommand[] {
   if (script.length > mostCharacters) return [];
@@ -33,7 +33,7 @@ export function commandsOf(script: string, given: ScriptGiven): readonly ShellCo
     walk.read(script);
     return walk.commands;
   } catch (thrown) {
-    // Nested more deeply than anything that somebody has written.
+    // Stack overflow: no real script is nested this deeply.
     if (thrown instanceof RangeError) return [];
     throw thrown;
   }
@@ -44,7 +44,7 @@ class Walk {
   readonly #variables: Map<string, string>;
   readonly #exported: Set<string>;
   readonly #given: ScriptGiven;
-  /** What a variable is that has not been seen. */
+  /** The value of a variable that we haven't seen set. */
   #unseen = '';
   #exportsAll = false;
   #depth = 0;
@@ -65,7 +65,7 @@ class Walk {
     for (const { isOperator, text } of [...shellTokens(script), { isOperator: true, text: '\n' }]) {
       if (isOperator && /[<>]/.test(text)) isTarget = true;
       else if (isOperator) {
-        // One that closes and none that is open: a pattern of `case`.
+        // An unmatched `)` ends a `case` pattern.
         if (text === ')' && brackets === 0) words = words.slice(0, words.indexOf('in') + 1);
         // An array.
         if (text === '(' && words.at(-1)?.endsWith('=') === true) words.push(`${words.pop() ?? ''}$(array)`);
@@ -83,7 +83,7 @@ class Walk {
     for (let word = written[first]; word !== undefined && leads.has(word); word = written[++first]) {
       if (opens.has(word)) this.#depth += 1;
       if (closes.has(word)) this.#depth -= 1;
-      // Its variable is another each time.
+      // The loop variable changes on each iteration.
       if (word === 'for' || word === 'select') return void this.#variables.set(written[first + 1] ?? '', unknown);
       if (word === 'case') return;
     }
@@ -100,7 +100,7 @@ class Walk {
     this.commands.push({ words, environment: { ...this.#environment(), ...Object.fromEntries(assigned) } });
   }
 
-  /** What changes variables, and runs nothing. */
+  /** Applies a builtin that only changes variables. Returns false for other commands. */
   #builtIn([name, ...words]: readonly string[], isConditional: boolean): boolean {
     switch (name) {
       case 'export':
@@ -116,7 +116,8 @@ class Walk {
         }
         return true;
       case 'unset':
-        // On a condition it is where a flag says the same: etcd does not start with both, and the flag counts.
+        // Ignore a conditional unset. Scripts use it when a flag sets the same option, since etcd refuses both, and the
+        // flag wins anyway.
         if (!isConditional) for (const word of words) this.#variables.delete(word);
         return true;
       case 'set':

@@ -1,12 +1,15 @@
-/** A shell's text in pieces, and what its words come to as far as that can be told without running anything. Pure. */
+/** Tokenizes shell text and expands its words, as far as possible without running anything. Pure. */
 
-/** Stands for what only a shell could tell: no argument and no variable can hold this character. Behind it may stand how it is written. */
+/**
+ * Marks a value that only a shell could compute; no real argument or variable can contain NUL. The source text may
+ * follow the marker.
+ */
 export const unknown = '\0';
 
 export interface ShellToken {
   /** An operator: `;`, a line end, `&&`, `>`. */
   readonly isOperator: boolean;
-  /** As it is written. */
+  /** The source text. */
   readonly text: string;
 }
 
@@ -15,7 +18,7 @@ const blank = /(?:[^\S\n]|\\\n)+/y;
 const variable = /\$(?:[A-Za-z_]\w*|[\d@*#?$!-])/y;
 const operator = /(?:\d*|&)(?:<<<|<<-?|>>|[<>]&|<>|>\||[<>])(?!\()|&&|\|\|?|;;?|&|[()\n]/y;
 
-/** Words and operators; comments and the text of here-documents are left out. */
+/** Yields words and operators, skipping comments and here-document bodies. */
 export function* shellTokens(text: string): Generator<ShellToken, void, undefined> {
   let hereEnds: string | undefined;
   for (let at = 0; at < text.length;) {
@@ -48,7 +51,7 @@ function matchAt(pattern: RegExp, text: string, at: number): string | undefined 
   return pattern.exec(text)?.[0];
 }
 
-/** Behind the character that is here, or the whole of what it opens. */
+/** The offset after the character at `at`, or after the whole quote or expansion that it opens. */
 function pieceEnd(text: string, at: number, inQuotes = false): number {
   const [one, two] = [text.charAt(at), text.slice(at, at + 2)];
   if (one === '\\') return at + 2;
@@ -68,13 +71,13 @@ function closed(text: string, from: number, close: string): number {
 }
 
 export interface ShellVariables {
-  /** `unknown` for what only the shell knows. */
+  /** Returns `unknown` for a value that only a shell could compute. */
   readonly value: (name: string) => string;
   /** `$1`, `$2` and so on. */
   readonly parameters: readonly string[];
 }
 
-/** The words that a written word comes to: none, one or several. The value of an assignment is one, whatever is in it. */
+/** Expands a word into zero or more words. An assignment's value (`isValue`) is never split. */
 export function expandWord(word: string, variables: ShellVariables, isValue = false): string[] {
   const words: string[] = [];
   let isOpen = false;
@@ -107,7 +110,7 @@ export function expandWord(word: string, variables: ShellVariables, isValue = fa
   return words;
 }
 
-/** Text as it stands in double quotes. */
+/** Expands the text inside double quotes. */
 function expandQuoted(text: string, variables: ShellVariables): string {
   let result = '';
   for (let at = 0; at < text.length;) {
@@ -119,7 +122,7 @@ function expandQuoted(text: string, variables: ShellVariables): string {
   return result;
 }
 
-/** What is no variable and no command is itself. */
+/** Expands a variable or a substitution. Other text is unchanged. */
 function expandPiece(piece: string, variables: ShellVariables): string {
   if (piece.startsWith('${')) return braced(piece.slice(2, -1), variables);
   if (/^[<>]\(/.test(piece)) return unknown + piece;
@@ -127,13 +130,13 @@ function expandPiece(piece: string, variables: ShellVariables): string {
   return /^\$./.test(piece) ? valueOf(piece.slice(1), variables) : piece;
 }
 
-/** What stands between `${` and `}`: a name, or one with a word for where it is empty (`:-`), or is not (`:+`). */
+/** Expands the text inside `${…}`: a name, optionally with a default (`:-`) or alternative (`:+`) value. */
 function braced(text: string, variables: ShellVariables): string {
   const [, name, colon, sign, word = ''] = /^([A-Za-z_]\w*|[\d@*])(?:(:?)([-=+?])([\s\S]*))?$/.exec(text) ?? [];
   if (name === undefined) return unknown;
   const value = valueOf(name, variables);
   if (sign === undefined || value.includes(unknown)) return value;
-  // Whether it is there and empty is not told apart from not there at all.
+  // We don't distinguish an empty variable from an unset one.
   if (value === '' && colon === '' && sign !== '?') return unknown;
   const instead = () => expandWord(word, variables, true).join('');
   if (sign === '+') return value === '' ? '' : instead();

@@ -12,14 +12,14 @@ const held = `# Written by kubectl etcd while an operation keeps this stopped, a
 ConditionPathExists=/run/kubectl-etcd/an-operation-keeps-this-stopped
 `;
 
-/** The drop-in by which systemd starts a unit at no boot, until an operation does. */
+/** The drop-in that keeps a unit from starting, even at boot, until an operation starts it. */
 export function holdOf(unit: string): { readonly path: string; readonly text: string } {
   return { path: `/etc/systemd/system/${unit}.d/99-kubectl-etcd-stopped.conf`, text: held };
 }
 
 type SystemdUnit = Extract<Workload, { by: 'systemd' }>;
 
-/** A service of systemd: systemd itself waits until it has stopped, or has started. */
+/** Controls a systemd service through systemctl. */
 export class SystemdControl implements WorkloadControl {
   readonly #unit: string;
   readonly #configuration: SystemdUnit['configuration'];
@@ -32,7 +32,7 @@ export class SystemdControl implements WorkloadControl {
   }
 
   async isRunning(): Promise<boolean> {
-    // is-active ends with another exit code where it does not run.
+    // Not is-active, which exits non-zero for a stopped unit.
     const state = await this.#parts.run(['systemctl', 'show', '--property=ActiveState', '--value', this.#unit]);
     return !['inactive', 'failed'].includes(state.trim());
   }
@@ -69,12 +69,12 @@ export class SystemdControl implements WorkloadControl {
     if (edit !== undefined && this.#configuration !== undefined)
       await editKeepingOriginal(this.#configuration, edit, this.#parts.root);
     await this.#release();
-    // One that failed too often is not started again before this is forgotten.
+    // systemd won't start a unit that hit its start limit until the failure is reset.
     await this.#parts.run(['systemctl', 'reset-failed', this.#unit]).catch(() => undefined);
     await this.#systemctl('start', '--no-block');
   }
 
-  /** Stopped is not enough: a node that reboots now would start it, on data that is being exchanged. */
+  /** Stopping isn't enough: a reboot would start the unit while its data is being replaced. */
   async #hold(): Promise<void> {
     const path = await this.#parts.root.here(this.#dropIn);
     await mkdir(dirname(path), { recursive: true, mode: 0o755 });
@@ -87,7 +87,7 @@ export class SystemdControl implements WorkloadControl {
   async #release(): Promise<void> {
     const path = await this.#parts.root.here(this.#dropIn);
     await rm(path, { force: true });
-    // Ours, where nobody else has put anything into it.
+    // Remove the directory only if it is empty.
     await rmdir(dirname(path)).catch(() => undefined);
     await this.#parts.run(['systemctl', 'daemon-reload']);
   }

@@ -3,15 +3,18 @@ import type { HostRoot } from '../fs/root.ts';
 
 /** Unit files as systemd reads them (systemd.syntax(7), systemd.service(5), systemd.exec(5)). Pure. */
 
-/** What is wanted of a unit and its drop-ins: how the program is started. */
+/** How a unit and its drop-ins start the program. */
 export interface UnitStart {
-  /** The last ExecStart, with references to variables as they are written. Empty where a quote is not closed: systemd leaves such a line out. */
+  /**
+   * The last ExecStart, with variables unexpanded. Empty if it has an unclosed quote, since systemd ignores such a
+   * line.
+   */
   readonly argv: readonly string[];
   /** The commands of ExecStartPre. */
   readonly before: readonly (readonly string[])[];
   readonly environment: Readonly<Record<string, string>>;
   readonly environmentFiles: readonly { readonly path: string; readonly optional: boolean }[];
-  /** Variables that it does not get, whoever sets them. */
+  /** Variables from UnsetEnvironment, which overrides every other source. */
   readonly unset: readonly string[];
   readonly workingDirectory: string;
 }
@@ -42,7 +45,7 @@ export function readUnit(files: readonly string[], fill = (text: string) => text
   };
 }
 
-/** `${NAME}` as part of a word, `$NAME` as a word of its own, which splits at spaces; unknown names are empty. */
+/** Expands `${NAME}` within a word, and a standalone `$NAME` into several words. Unknown variables are empty. */
 export function expandWords(argv: readonly string[], environment: Readonly<Record<string, string>>): readonly string[] {
   const value = (name: string) => (Object.hasOwn(environment, name) ? (environment[name] ?? '') : '');
   return argv.flatMap((word) => {
@@ -54,7 +57,7 @@ export function expandWords(argv: readonly string[], environment: Readonly<Recor
   });
 }
 
-/** A backslash at the end of a line goes on in the next, and comments in between are left out. */
+/** The settings in [Service]. A trailing backslash continues a line, skipping any comment lines in between. */
 function serviceSettings(text: string): [string, string][] {
   const settings: [string, string][] = [];
   let section = '';
@@ -76,14 +79,17 @@ function serviceSettings(text: string): [string, string][] {
   return settings;
 }
 
-/** Without the marks before it (`-`: may fail; `@`: the second word is what it is called, and not an argument), and up to another command behind ` ; `. */
+/**
+ * Splits the first command (up to ` ; `) into words, and handles its prefixes: `-` means it may fail, and `@` makes the
+ * second word argv[0].
+ */
 function commandWords(command: string, fill: (text: string) => string): readonly string[] {
   const [, marks = '', rest = ''] = /^([-@:+!|]*)(.*)$/s.exec(command) ?? [];
   const words = splitWords(rest).map(fill);
   const end = words.indexOf(';');
   const own = (end === -1 ? words : words.slice(0, end)).map((word) => (word === '\\;' ? ';' : word));
   const called = marks.includes('@') ? own.filter((_, index) => index !== 1) : own;
-  // Each dollar sign doubled stands for one, and so for itself.
+  // The `:` prefix turns off expansion, so escape each dollar sign.
   return marks.includes(':') ? called.map((word) => word.replaceAll('$', () => '$$')) : called;
 }
 
@@ -111,7 +117,7 @@ const escapes: Readonly<Record<string, string>> = {
 };
 const escape = /\\(?:x([\da-fA-F]{2})|([0-7]{3})|u([\da-fA-F]{4})|U([\da-fA-F]{8})|(.))/sy;
 
-/** Words with their quotes and escape sequences read; none at all where a quote is not closed. */
+/** Splits text into words, decoding quotes and escapes. Returns no words if a quote is unclosed. */
 function splitWords(text: string): string[] {
   const words: string[] = [];
   let word: string | undefined;
@@ -136,14 +142,14 @@ function splitWords(text: string): string[] {
   return quote === '' ? words : [];
 }
 
-/** What is no escape sequence stays as it is. */
+/** Decodes an escape sequence; an invalid one is unchanged. */
 function unescaped([whole, hex, octal, short, long, letter]: RegExpExecArray): string {
   if (letter !== undefined) return escapes[letter] ?? whole;
   const code = octal === undefined ? parseInt(hex ?? short ?? long ?? '', 16) : parseInt(octal, 8);
   return code > 0x10ffff ? whole : String.fromCodePoint(code);
 }
 
-/** What the system manager puts in, whatever the unit and the machine (systemd.unit(5), SPECIFIERS). */
+/** Specifiers that have a fixed value in system units (systemd.unit(5), SPECIFIERS). */
 const fixed: Readonly<Record<string, string>> = {
   '%': '%',
   t: '/run',

@@ -11,14 +11,14 @@ import { findEtcdAmong, findEtcdWith, runningState, stateOfService, type Running
 import { startsEtcd, readEtcdUnit, type UnitOnHost, type EtcdUnit } from './etcd-unit.ts';
 import { findUnit, servicesNamed } from './service.ts';
 
-/** The unit of etcd, where nobody has given it another name. */
+/** etcd's usual unit name. */
 export const unitName = 'etcd.service';
-/** But no agent of ours, which is looked at in every request otherwise. */
+/** Excludes our own agent's unit, which would otherwise be parsed on every request. */
 const maybeEtcd = /(?<!kubectl-)etcd/;
-/** Options by which a running etcd is found; others may be changed at any time, and count from the next start. */
+/** The options that locate a running etcd. Changes to other options don't affect us before its next start. */
 const finds = /^(?:name|config-file)$|-(?:dir|urls|file)$/;
 
-/** Every unit that starts an etcd, whatever its name; `etcd.service` also where it does not. */
+/** Every unit that starts an etcd, whatever its name. Always includes `etcd.service` if it exists. */
 export async function systemdEtcds({
   root,
   node,
@@ -38,11 +38,11 @@ export async function systemdEtcds({
   return found.flat();
 }
 
-/** etcd as a service of systemd, in a container or not. It is stopped and started by SystemdControl. */
+/** etcd as a systemd service, with or without a container. SystemdControl stops and starts it. */
 function systemdEtcd(unit: UnitOnHost): EtcdHost {
   const { name, root } = unit;
   return {
-    // One that runs is described as it was started; what its next start will be stands in its files, which may have been edited since.
+    // Describe a running etcd as it was started. Its files describe the next start, and may have been edited since.
     find: async () => {
       const [says, running] = await Promise.all([
         orFailure(readEtcdUnit(unit)),
@@ -56,7 +56,7 @@ function systemdEtcd(unit: UnitOnHost): EtcdHost {
       const state = await stateOfService(name, root);
       const says = state.state === 'running' ? await readEtcdUnit(unit).catch(() => undefined) : undefined;
       if (says?.etcd.host !== 'container') return state;
-      // What runs in the unit is whoever waits for the container.
+      // The unit's own process only waits for the container.
       const pid = await findEtcdWith(says.options, root);
       return pid === undefined ? state : await runningState(pid, root);
     },
@@ -100,7 +100,7 @@ function onHost({ etcd, tls, warnings, obstacles }: EtcdUnit): EtcdOnHost {
   return { etcd, tls, warnings, obstacles };
 }
 
-/** The flags of what is another in the one than in the other, among those by which it is found. */
+/** The locating flags whose values differ between two sets of options. */
 function changedFlags(one: EtcdOptions, other: EtcdOptions): readonly string[] {
   const names = [...new Set([...one.keys(), ...other.keys()])].filter((name) => finds.test(name));
   return names.filter((name) => (one.get(name) ?? '') !== (other.get(name) ?? '')).map((name) => `--${name}`);

@@ -11,7 +11,7 @@ import type { TlsFiles } from '../../../agent/host/options/options.ts';
 const run = promisify(execFile);
 let model = '';
 
-/** Real certificates of openssl, laid out as kubeadm does. */
+/** Real certificates from openssl, in kubeadm's layout. */
 beforeAll(async () => {
   model = await mkdtemp(join(tmpdir(), 'certificates-'));
   await mkdir(join(model, 'pki/etcd'), { recursive: true });
@@ -78,7 +78,7 @@ const tls: TlsFiles = {
 };
 const days = (count: number) => new Date(Date.now() + count * 86_400_000);
 
-/** Chooses after `change` has been made to a copy of the model. */
+/** Chooses credentials from a copy of the certificates, after applying `change` to it. */
 async function choose(
   change: (folder: string) => Promise<unknown>,
   options: { readonly tls?: Partial<TlsFiles>; readonly now?: Date; readonly clientUrl?: string } = {},
@@ -107,7 +107,7 @@ const replace = (stem: string, by: string) => async (folder: string) => {
 };
 
 test.each([
-  ['all there', async () => Promise.resolve(), '/pki/etcd/healthcheck-client.crt'],
+  ['all pairs', async () => Promise.resolve(), '/pki/etcd/healthcheck-client.crt'],
   ['no health check pair', remove('etcd/healthcheck-client'), '/pki/apiserver-etcd-client.crt'],
   ['no client pairs', remove('etcd/healthcheck-client', 'apiserver-etcd-client'), '/pki/etcd/peer.crt'],
   [
@@ -121,27 +121,27 @@ test.each([
     '/pki/apiserver-etcd-client.crt',
   ],
   [
-    'a first pair of another authority',
+    'a first pair from another CA',
     replace('etcd/healthcheck-client', 'stranger'),
     '/pki/apiserver-etcd-client.crt',
   ],
   [
-    'a first pair whose key is another',
+    'a first pair with the wrong key',
     async (folder: string) => cp(join(folder, 'stranger.key'), join(folder, 'pki/etcd/healthcheck-client.key')),
     '/pki/apiserver-etcd-client.crt',
   ],
   [
-    'a first pair that is no certificate',
+    'an unparsable first pair',
     async (folder: string) => writeFile(join(folder, 'pki/etcd/healthcheck-client.crt'), 'x'),
     '/pki/apiserver-etcd-client.crt',
   ],
-])('%s', async (_, change, chosen) => {
+])('picks the first usable pair given %s', async (_, change, chosen) => {
   const { certificateFile, certificate, key, ca } = await choose(change);
   expect(certificateFile).toBe(chosen);
   expect([certificate, key, ca].map((pem) => pem?.toString().includes('-----BEGIN'))).toEqual([true, true, true]);
 });
 
-test('expired: names the file and the date', async () => {
+test('names the file and date of an expired certificate', async () => {
   await expect(choose(async () => Promise.resolve(), { now: days(11) })).rejects.toMatchObject({
     reason: 'certificate-expired',
     what: expect.stringContaining('/pki/etcd/server.crt'),
@@ -149,7 +149,7 @@ test('expired: names the file and the date', async () => {
   });
 });
 
-test('not valid yet: a clock that is wrong', async () => {
+test('rejects a certificate that is not valid yet', async () => {
   await expect(choose(async () => Promise.resolve(), { now: days(-1) })).rejects.toMatchObject({
     reason: 'certificate-not-yet-valid',
   });
@@ -158,11 +158,11 @@ test('not valid yet: a clock that is wrong', async () => {
 test.each([
   ['the authority', remove('etcd/ca'), 'certificate-unreadable', '/pki/etcd/ca.crt'],
   ['the server certificate', remove('etcd/server'), 'certificate-unreadable', '/pki/etcd/server.crt'],
-])('%s is missing', async (_, change, reason, file) => {
+])('fails if %s is missing', async (_, change, reason, file) => {
   await expect(choose(change)).rejects.toMatchObject({ reason, what: expect.stringContaining(file) });
 });
 
-test('nothing that can be shown: the reason of the first; nothing is needed where etcd asks for nothing', async () => {
+test('fails if no pair is usable, unless etcd requires no client certificate', async () => {
   const change = async (folder: string) => {
     await remove('etcd/healthcheck-client', 'apiserver-etcd-client', 'etcd/peer')(folder);
     await replace('etcd/server', 'server-only')(folder);
@@ -175,7 +175,7 @@ test('nothing that can be shown: the reason of the first; nothing is needed wher
   expect(plain.certificate).toBeUndefined();
 });
 
-test('a server certificate that is not for 127.0.0.1 is checked against one of its own names', async () => {
+test('verifies a server certificate without 127.0.0.1 against one of its own names', async () => {
   expect((await choose(async () => Promise.resolve())).serverName).toBeUndefined();
   expect((await choose(replace('etcd/server', 'server-only'))).serverName).toBe('cp1');
 });

@@ -48,7 +48,7 @@ describe('static pod', () => {
       },
       '/p/e',
     ],
-  ])('%s', async (_, files, source) => {
+  ])('finds the manifest: %s', async (_, files, source) => {
     const { etcd, warnings } = await find(files);
     expect(etcd).toMatchObject({
       host: 'static-pod',
@@ -60,7 +60,7 @@ describe('static pod', () => {
     expect(warnings).toEqual([]);
   });
 
-  test('a configuration file on a volume', async () => {
+  test('reads a configuration file on a volume', async () => {
     const { etcd } = await find({
       [manifest]: podWith(
         {
@@ -80,12 +80,12 @@ describe('static pod', () => {
     expect(etcd).toMatchObject({ name: 'a', dataDir: '/mnt/d/etcd' });
   });
 
-  test('a data directory on no volume is warned of', async () => {
+  test("warns about a data directory that isn't on a volume", async () => {
     const { warnings } = await find({ [manifest]: podWith({ command: ['etcd', '--data-dir=/data'] }) });
     expect(warnings).toEqual([expect.stringContaining('--data-dir /data')]);
   });
 
-  test('a copy that differs in nothing that matters is a warning, one that does a failure', async () => {
+  test('warns about an equivalent second manifest, and fails on a conflicting one', async () => {
     const copy = `${manifest}.bak`;
     expect((await find({ [manifest]: kubeadm120, [copy]: `# old\n${kubeadm120}` })).warnings).toEqual([
       expect.stringContaining(copy),
@@ -95,7 +95,7 @@ describe('static pod', () => {
     ).rejects.toMatchObject({ reason: 'two-etcd-manifests', why: expect.stringContaining(copy) });
   });
 
-  test('a script is named', async () => {
+  test("quotes a script that it can't analyse", async () => {
     await expect(
       find({ [manifest]: podWith({ command: ['sh', '-c', 'etcd --name=$(hostname)'] }) }),
     ).rejects.toMatchObject({ reason: 'etcd-command-unreadable', why: expect.stringContaining('hostname') });
@@ -117,14 +117,14 @@ test.each([
     'etcd-not-found',
     'expects one at https://127.0.0.1:2379',
   ],
-])('no etcd: %s', async (_, files: Readonly<Record<string, string>>, reason, why) => {
+])('explains why there is no etcd: %s', async (_, files: Readonly<Record<string, string>>, reason, why) => {
   await expect(find(files)).rejects.toMatchObject({ reason, exit: 1, why: expect.stringContaining(why) });
 });
 
 describe('systemd unit', () => {
   const unit =
     '[Service]\nEnvironmentFile=-/etc/etcd/etcd.conf\nExecStart=/usr/bin/etcd --data-dir=${DATA} \\\n  $MORE\n';
-  test('with an environment file and a drop-in', async () => {
+  test('reads an environment file and a drop-in', async () => {
     const { etcd } = await find({
       '/usr/lib/systemd/system/etcd.service': unit,
       '/etc/systemd/system/etcd.service.d/10.conf':
@@ -163,7 +163,7 @@ describe('systemd unit', () => {
       { 'a.env': 'ETCD_INITIAL_CLUSTER=a=http://a:2380\nMORE=--initial-cluster=a=http://a:2380\n', 'b.env': '' },
       undefined,
     ],
-  ])('names its initial cluster %s', async (_, flags, files, expected) => {
+  ])('finds the environment file to edit when the initial cluster is %s', async (_, flags, files, expected) => {
     const { etcd } = await find({
       '/etc/systemd/system/etcd.service': `[Service]\nEnvironmentFile=/etc/a.env\nEnvironmentFile=-/etc/b.env\nExecStart=/usr/bin/etcd${flags}\n`,
       ...Object.fromEntries(Object.entries(files).map(([name, text]) => [`/etc/${name}`, text])),
@@ -182,13 +182,13 @@ describe('systemd unit', () => {
       { '/etc/systemd/system/etcd.service': '[Service]\nExecStart=/usr/bin/docker run redis\n' },
       'etcd-command-unreadable',
     ],
-  ])('%s', async (_, files: Readonly<Record<string, string>>, reason) => {
+  ])('rejects a unit that is %s', async (_, files: Readonly<Record<string, string>>, reason) => {
     await expect(find(files)).rejects.toMatchObject({ reason });
   });
 });
 
 describe('plain process', () => {
-  test('paths are relative to where it was started', async () => {
+  test('resolves paths relative to the working directory', async () => {
     const description = {
       command: ['/opt/etcd', '--name=a', '--data-dir=data', '--listen-client-urls=http://127.0.0.1:1'],
       logFile: 'etcd.log',
@@ -210,7 +210,7 @@ describe('plain process', () => {
       { '/run/a/etcd.json': '{"command":["sleep"],"logFile":"x"}' },
       'process-description-unreadable',
     ],
-  ])('%s', async (_, files: Readonly<Record<string, string>>, reason) => {
+  ])('fails on %s', async (_, files: Readonly<Record<string, string>>, reason) => {
     await expect(find(files, '/run/a')).rejects.toMatchObject({ reason });
   });
 });

@@ -1,4 +1,4 @@
-/** With whose certificate the API server of a node is asked: a server that wants one, and lets one of them do what is asked. */
+/** Tests which client certificate is sent to the API server, using a server that authorizes just one of them. */
 import { afterAll, beforeAll, expect, test } from '@jest/globals';
 import { once } from 'node:events';
 import { createServer } from 'node:https';
@@ -46,10 +46,10 @@ function kubeconfigOf(commonName: string): string {
 }
 
 test.each([
-  ['an administrator', 'admin', ['admin']],
-  ['one by his group alone, where a role is missing', 'super-admin', ['admin', 'super-admin']],
-  ['as before Kubernetes 1.35.5 and 1.36.1', 'kubelet-client', ['admin', 'super-admin', 'kubelet-client']],
-])('%s may write', async (_, who, all) => {
+  ['admin.conf', 'admin', ['admin']],
+  ['super-admin.conf', 'super-admin', ['admin', 'super-admin']],
+  ['the kubelet client', 'kubelet-client', ['admin', 'super-admin', 'kubelet-client']],
+])('tries certificates in order until %s is accepted', async (_, who, all) => {
   const { certificate, key } = pairOf('kubelet-client');
   await using host = await scratchRoot({
     'etc/kubernetes/admin.conf': kubeconfigOf('admin'),
@@ -67,7 +67,7 @@ test.each([
   expect(asked).toEqual(all);
 });
 
-test('with no credentials, or unreadable ones, it is asked as nobody', async () => {
+test('sends no certificate if none is readable', async () => {
   await using host = await scratchRoot({ 'etc/kubernetes/admin.conf': 'users: [' });
   administrator = 'nobody';
   const place = { url: `https://127.0.0.1:${(server.address() as AddressInfo).port}` };

@@ -24,7 +24,7 @@ resources:
   providers: [{identity: {}}, {aesgcm: {keys: [{name: gcm, secret: ${secret}}]}}]
 `;
 
-/** A node whose API server is given these words. */
+/** A node whose API server has these arguments. */
 const nodeWith = (words: readonly string[], files: Readonly<Record<string, string>> = {}) =>
   scratchRoot({
     '/etc/kubernetes/manifests/api.yaml': JSON.stringify({
@@ -54,7 +54,7 @@ const file = '/etc/kubernetes/encryption/enc.yaml';
 const flag = '--encryption-provider-config=/enc/enc.yaml';
 
 describe("the API server's encryption configuration", () => {
-  test('in the order in which it applies, and without the keys', async () => {
+  test('lists providers in order, without secrets', async () => {
     const found = await read([flag], { [file]: configuration });
     expect(found).toEqual({
       file,
@@ -87,33 +87,33 @@ describe("the API server's encryption configuration", () => {
     ['its old name', ['--experimental-encryption-provider-config=/enc/enc.yaml']],
     ['the last of two', ['--encryption-provider-config=/nowhere', flag]],
     ['a variable', ['--encryption-provider-config=/enc/$(FILE)']],
-  ])('the flag as %s', async (_, words) => {
+  ])('accepts the flag as %s', async (_, words) => {
     expect(await read(words, { [file]: configuration })).toHaveProperty('file', file);
   });
 
-  test.each([[[]], [['--encryption-provider-config=']]])('none with %j', async (words) => {
+  test.each([[[]], [['--encryption-provider-config=']]])('returns undefined for the flags %j', async (words) => {
     expect(await read(words)).toBeUndefined();
   });
 
   test.each<[string, readonly string[], Record<string, string>, string, RegExp]>([
-    ['no such file', [flag], {}, 'host-file-missing', /does not exist/],
+    ['a missing file', [flag], {}, 'host-file-missing', /does not exist/],
     [
-      'no volume of the host',
+      "a file that isn't on a host volume",
       ['--encryption-provider-config=/image/enc.yaml'],
       {},
       'encryption-config-unreadable',
       /mounts no host folder/,
     ],
-    ['no YAML', [flag], { [file]: `a: [${secret}` }, 'encryption-config-unreadable', /it is not YAML/],
+    ['invalid YAML', [flag], { [file]: `a: [${secret}` }, 'encryption-config-unreadable', /it is not YAML/],
     [
-      'a key in a place where the parser would quote it',
+      'a parse error without quoting the secret',
       [flag],
       { [file]: `resources: *${secret}` },
       'encryption-config-unreadable',
       /enc\.yaml: it is not YAML$/,
     ],
     [
-      'another shape',
+      'the wrong structure',
       [flag],
       { [file]: `resources: [{resources: ${secret}}]` },
       'encryption-config-unreadable',
@@ -126,11 +126,11 @@ describe("the API server's encryption configuration", () => {
       'encryption-config-unreadable',
       /resources\.0\.providers\.0 is not exactly one known provider/,
     ],
-  ])('%s is said', async (_, words, files, reason, message) => {
+  ])('reports %s', async (_, words, files, reason, message) => {
     await expect(read(words, files)).rejects.toMatchObject({ reason, message: expect.stringMatching(message) });
   });
 
-  test('no API server is said, with manifests that could not be read', async () => {
+  test('reports a missing API server, and lists unreadable manifests', async () => {
     await using node = await scratchRoot({ '/etc/kubernetes/manifests/broken': 'kind: Pod\nspec: [' });
     await expect(readEncryptionConfiguration({ root: node.root, node: 'cp1' })).rejects.toMatchObject({
       reason: 'api-server-not-found',
@@ -138,7 +138,7 @@ describe("the API server's encryption configuration", () => {
     });
   });
 
-  test('however the file is damaged, no part of a secret gets out', async () => {
+  test('never leaks part of a secret, however the file is damaged', async () => {
     const at = fc.nat(configuration.length);
     const damage = fc.constantFrom('', '[', '"', "'", '\t', ': ', '*', '!!int ', '\\x');
     await fc.assert(
@@ -148,7 +148,7 @@ describe("the API server's encryption configuration", () => {
         const found = readEncryptionConfiguration({ root: node.root, node: 'cp1' });
         const thrown = await found.then(
           (value) => {
-            // Names may be any text: the API server itself writes them in front of each value.
+            // Names aren't secret: the API server prefixes each stored value with them.
             expect(JSON.stringify(value).replace(/"(?:resources|keyNames)":\["[^\]]*\]/g, '')).not.toMatch(
               /"secret"|unix/,
             );

@@ -1,4 +1,4 @@
-/** Whom an API server is told of, changed in whatever text tells it, and nothing else: manifests, units, files of variables. */
+/** Tests editing an API server's --etcd-servers in manifests, units and environment files. */
 import { describe, expect, test } from '@jest/globals';
 import { findApiServer } from '../../../../agent/host/api-server/api-server.ts';
 import { withEtcdServers } from '../../../../agent/host/api-server/etcd-servers.ts';
@@ -22,7 +22,7 @@ const pod = {
 } satisfies Workload;
 const unit = { by: 'systemd', component: 'kube-apiserver', unit: 'kube-apiserver.service' } satisfies Workload;
 
-/** As kubeadm writes it, but for its servers; with what people add. */
+/** kubeadm's manifest with a hand-written comment and the given server lines. */
 const manifest = (...servers: string[]) => `apiVersion: v1
 kind: Pod
 metadata:
@@ -38,13 +38,13 @@ ${servers.map((line) => `    ${line}\n`).join('')}    - --allow-privileged=true
     name: kube-apiserver
 `;
 
-describe('another list, and every other character as it is', () => {
+describe('replaces the list and nothing else', () => {
   test.each<[what: string, workload: Workload, text: (servers: string) => string]>([
     ['a flag of a manifest', pod, (servers) => manifest(`- --etcd-servers=${servers}`)],
     ['in quotes', pod, (servers) => manifest(`- "--etcd-servers=${servers}" # all`)],
-    ['a word of its own', pod, (servers) => manifest('- --etcd-servers', `- ${servers}`)],
+    ['as a separate argument', pod, (servers) => manifest('- --etcd-servers', `- ${servers}`)],
     [
-      'beside another flag that has it as well',
+      'next to another flag with the same list',
       pod,
       (servers) => manifest(`- --etcd-servers=${servers}`, `- --etcd-servers-overrides=/events#${from}`),
     ],
@@ -53,7 +53,7 @@ describe('another list, and every other character as it is', () => {
       unit,
       (servers) => `[Service]\nExecStart=/usr/bin/kube-apiserver \\\n  --etcd-servers=${servers} \\\n  --v=2\n`,
     ],
-    ['a file of variables', unit, (servers) => `# ours\r\nSERVERS="${servers}"\r\nV=2`],
+    ['an environment file', unit, (servers) => `# ours\r\nSERVERS="${servers}"\r\nV=2`],
   ])('%s', (_, workload, text) => {
     const after = withEtcdServers(text(from), { from, to }, workload);
     expect(after).toBe(text(to));
@@ -62,15 +62,15 @@ describe('another list, and every other character as it is', () => {
   });
 
   test.each<[what: string, text: string, change: { from: string; to: string }]>([
-    ['the list is longer than that', manifest(`- --etcd-servers=${to}`), { from, to: `${one}` }],
-    ['it is not there', manifest(), { from, to }],
-    ['it is there twice', manifest(`- ${from}`, `- ${from}`), { from, to }],
+    ['the old list is only part of a longer one', manifest(`- --etcd-servers=${to}`), { from, to: `${one}` }],
+    ['the list is missing', manifest(), { from, to }],
+    ['the list appears twice', manifest(`- ${from}`, `- ${from}`), { from, to }],
     [
-      'a list of words would have one more',
+      'the comma would split a YAML flow list item',
       `{kind: Pod, spec: {containers: [{command: [kube-apiserver, --etcd-servers=${one}]}]}}`,
       { from: `${one}`, to },
     ],
-  ])('refused where %s', (_, text, change) => {
+  ])('refuses if %s', (_, text, change) => {
     expect(() => withEtcdServers(text, change, pod)).toThrow(
       expect.objectContaining({
         reason: 'etcd-servers-not-editable',
@@ -80,7 +80,7 @@ describe('another list, and every other character as it is', () => {
   });
 });
 
-describe('what a node says of its API server', () => {
+describe("finding a node's API server", () => {
   const unitFile = '/etc/systemd/system/kube-apiserver.service';
   const started = (...words: string[]) =>
     `[Service]\nEnvironmentFile=-/etc/kubernetes/apiserver\nExecStart=/usr/bin/kube-apiserver --advertise-address=10.0.0.11 ${words.join(' ')}\n`;
@@ -96,11 +96,11 @@ describe('what a node says of its API server', () => {
       `${unitFile}.d/10-etcd.conf`,
     ],
     [
-      'a package’s unit, which is nobody’s to edit',
+      'a packaged unit, which is not editable',
       { '/usr/lib/systemd/system/kube-apiserver.service': started(`--etcd-servers=${from}`) },
       undefined,
     ],
-  ])('%s', async (_, files, source) => {
+  ])('finds the server list in %s', async (_, files, source) => {
     await using host = await scratchRoot(files);
     const parts = { root: host.root, node: 'cp1' };
     const manifests = await readManifests(host.root);
@@ -116,7 +116,7 @@ describe('what a node says of its API server', () => {
   });
 
   test.each<[what: string, flags: string[], url: string]>([
-    ['says where it is bound to', ['--bind-address=10.0.0.11'], 'https://10.0.0.11:6443'],
+    ['has a bind address', ['--bind-address=10.0.0.11'], 'https://10.0.0.11:6443'],
     [
       'is bound to another address than it advertises',
       ['--bind-address=127.0.0.1', '--advertise-address=10.0.0.11', '--secure-port=8443'],
@@ -127,16 +127,16 @@ describe('what a node says of its API server', () => {
       ['--bind-address=0.0.0.0', '--advertise-address=fd00::11'],
       'https://[fd00::11]:6443',
     ],
-    ['says nothing', [], 'https://127.0.0.1:6443'],
+    ['has no address flags', [], 'https://127.0.0.1:6443'],
     ['is bound to all of IPv6', ['--bind-address=::'], 'https://[::1]:6443'],
-  ])('it is asked where it answers itself, and no other in its place: one that %s', async (_, flags, url) => {
+  ])('uses the address of an API server that %s', async (_, flags, url) => {
     const text = `[Service]\nExecStart=/usr/bin/kube-apiserver ${flags.join(' ')} --etcd-servers=${from}\n`;
     await using host = await scratchRoot({ [unitFile]: text });
     const found = await findApiServer(undefined, { root: host.root, node: 'cp1' });
     expect(found?.place.url).toBe(url);
   });
 
-  test('a list in pieces, as extraArgs of kubeadm can make it, is one, and changed by hand', async () => {
+  test('joins repeated --etcd-servers flags, and reports that they need a manual edit', async () => {
     await using host = await scratchRoot({
       [file]: manifest(`- --etcd-servers=${one}`, `- --etcd-servers=${two},${three}`),
     });
@@ -144,7 +144,7 @@ describe('what a node says of its API server', () => {
     expect(told).toMatchObject({ list: to, fixed: expect.stringContaining('cannot change only --etcd-servers') });
   });
 
-  test('nothing, where there is none', async () => {
+  test('returns undefined if the node has no API server', async () => {
     await using host = await scratchRoot({});
     expect(await etcdServersOf(undefined, [], { root: host.root, node: 'cp1' })).toBeUndefined();
   });

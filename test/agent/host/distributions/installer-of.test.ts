@@ -1,4 +1,4 @@
-/** Whatever a plan says: what an installer writes anew is neither stopped nor edited. */
+/** Files that a distribution manages are never stopped or edited, whatever a plan says. */
 import { expect, test } from '@jest/globals';
 import { readdir } from 'node:fs/promises';
 import { join } from 'node:path';
@@ -26,7 +26,7 @@ test.each<[who: string, workload: Workload, etcd: string]>([
   ['RKE2', pod('kube-apiserver'), manifestOf({ name: 'etcd', annotations: { 'etcd.k3s.io/initial': '{}' } }, 'etcd')],
   ['kOps', pod('kube-apiserver'), manifestOf({ name: 'm' }, 'sh', '-c', 'exec /etcd-manager --v=6 > /log 2>&1')],
   ['k3s', { by: 'systemd', component: 'etcd', unit: 'k3s.service' }, kubeadm131],
-])('%s', async (_, workload, etcd) => {
+])('refuses to stop, start or edit a workload managed by %s', async (_, workload, etcd) => {
   const server = manifestOf({ name: 'kube-apiserver' }, 'kube-apiserver');
   await using host = await scratchRoot({ [`${folder}/etcd.yaml`]: etcd, [`${folder}/kube-apiserver.yaml`]: server });
   const run = () => Promise.reject(new Error('nothing is run'));

@@ -1,4 +1,4 @@
-/** Who holds a lock on a file, as the kernel says it: with real locks. */
+/** Tests finding a file's lock holder, with real locks. */
 import { afterAll, expect, test } from '@jest/globals';
 import { spawn } from 'node:child_process';
 import { once } from 'node:events';
@@ -26,7 +26,7 @@ async function held(file: string, ...flags: string[]): Promise<{ pid: number } &
   };
 }
 
-test('the process that holds it, until it has gone', async () => {
+test('finds the holder until it exits', async () => {
   const [file, other] = [join(work, 'db'), join(work, 'other')];
   for (const path of [file, other]) writeFileSync(path, '');
   expect(await lockHolder(file, root)).toBeUndefined();
@@ -38,7 +38,7 @@ test('the process that holds it, until it has gone', async () => {
   expect(await lockHolder(file, root)).toBeUndefined();
 });
 
-test('a reader holds it too; who waits for it does not', async () => {
+test('counts a shared lock, but not a process waiting for the lock', async () => {
   const file = join(work, 'shared');
   writeFileSync(file, '');
   await using reader = await held(file, '--shared');
@@ -50,11 +50,11 @@ test('a reader holds it too; who waits for it does not', async () => {
   }
 });
 
-test.each(['/nowhere/db', '/dev/null/db'])('where there is no file there is no holder: %s', async (path) => {
+test.each(['/nowhere/db', '/dev/null/db'])('finds no holder for the missing file %s', async (path) => {
   expect(await lockHolder(path, root)).toBeUndefined();
 });
 
-/** Device numbers are hexadecimal there, and as large as these only with many disks. */
+/** /proc/locks prints device numbers in hexadecimal. */
 test.each<[line: (device: string, inode: string) => string, holder: number | undefined]>([
   [(device, inode) => `1: FLOCK  ADVISORY  WRITE 4242 ${device}:${inode} 0 EOF`, 4242],
   [(device, inode) => `17: POSIX  ADVISORY  READ  77 ${device}:${inode} 128 128`, 77],
@@ -62,7 +62,7 @@ test.each<[line: (device: string, inode: string) => string, holder: number | und
   [(device, inode) => `1: -> FLOCK  ADVISORY  WRITE 4242 ${device}:${inode} 0 EOF`, undefined],
   [(device, inode) => `1: FLOCK  ADVISORY  WRITE 4242 ${device}:${inode}1 0 EOF`, undefined],
   [(_device, inode) => `1: FLOCK  ADVISORY  WRITE 4242 ff:ffff:${inode} 0 EOF`, undefined],
-])('a line of /proc/locks, %#', async (line, holder) => {
+])('parses a line of /proc/locks, case %#', async (line, holder) => {
   const { dev, ino } = statSync(work);
   const major = ((dev >> 8) & 0xfff).toString(16).padStart(2, '0');
   const minor = ((dev & 0xff) | ((dev >> 12) & 0xfff00)).toString(16).padStart(2, '0');

@@ -8,7 +8,7 @@ let directory: string;
 beforeEach(() => void (directory = mkdtempSync(join(tmpdir(), 'remembered-'))));
 afterEach(() => rmSync(directory, { recursive: true }));
 
-test('is there after the next start, also what was said at the same time', async () => {
+test('keeps values across a restart, including concurrent writes', async () => {
   const path = join(directory, 'state/known.json');
   const first = new Remembered(path);
   await Promise.all(['a', 'b', 'c'].map((name) => first.set(name, name.toUpperCase())));
@@ -17,7 +17,7 @@ test('is there after the next start, also what was said at the same time', async
   expect(await Promise.all(['a', 'b', 'c'].map((name) => next.get(name)))).toEqual(['A', undefined, 'C']);
 });
 
-test('a damaged file is an empty one, and one that cannot be written no error', async () => {
+test('treats a damaged file as empty, and ignores write errors', async () => {
   const path = join(directory, 'known.json');
   writeFileSync(path, '{"a":');
   expect(await new Remembered(path).get('a')).toBeUndefined();

@@ -14,7 +14,7 @@ test.each([
   ['/etc/../../../etc/./plain', '/etc/plain'],
   ['/etc/kubernetes/pki/../x', '/data/x'],
   ['/etc/kubernetes/pki/../admin.conf', '/data/admin.conf'],
-])('%s is %s on the host', async (path, canonical) => {
+])('resolves %s to %s on the host', async (path, canonical) => {
   await using scratch = await scratchRoot({
     '/etc/plain': 'plain',
     '/data/pki/ca.crt': 'ca',
@@ -28,13 +28,13 @@ test.each([
   expect(await scratch.root.canonical(path)).toBe(canonical);
 });
 
-test('a link to itself and one that grows end', async () => {
+test('detects symlink loops, including ones that keep growing', async () => {
   await using scratch = await scratchRoot({ '/loop': '-> /loop', '/grows': '-> grows/more' });
   await expect(scratch.root.readFile('/loop')).rejects.toMatchObject({ reason: 'host-path-loop' });
   await expect(scratch.root.readFile('/grows')).rejects.toMatchObject({ reason: 'host-path-loop' });
 });
 
-test('reads whole files within the limit, and says precisely why not otherwise', async () => {
+test('reads whole files within the limit, and reports the exact reason otherwise', async () => {
   await using scratch = await scratchRoot({ '/full': 'x'.repeat(100), '/folder/file': '' });
   expect((await scratch.root.readFile('/full', 100)).length).toBe(100);
   await expect(scratch.root.readFile('/full', 99)).rejects.toMatchObject({ reason: 'host-file-too-large' });

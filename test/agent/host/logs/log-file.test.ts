@@ -36,12 +36,12 @@ test.each([
   ['a\n', 0, ''],
   ['\n\n\n', 2, '\n\n'],
   ['', 5, ''],
-])('%j, the last %p lines', async (content, lines, expected) => {
+])('tails %j with a limit of %p lines', async (content, lines, expected) => {
   await writeFile(path, content);
   expect(await tail(lines)).toBe(expected);
 });
 
-test('the last lines of a log of many blocks', async () => {
+test('tails a log that spans many blocks', async () => {
   const lines = Array.from({ length: 20_000 }, (_, index) => `line ${index}`);
   await writeFile(path, `${lines.join('\n')}\n`);
   expect(await tail(15_000)).toBe(`${lines.slice(-15_000).join('\n')}\n`);
@@ -49,12 +49,12 @@ test('the last lines of a log of many blocks', async () => {
   expect(await tail(1)).toBe('\n');
 });
 
-test('a log that cannot be read is a failure of its own', async () => {
+test("fails with no-log if the log can't be read", async () => {
   await expect(tail(1)).rejects.toMatchObject({ reason: 'no-log' });
 });
 
 describe('following', () => {
-  test('goes on with what is written, after rotation, after truncation, and in the log of the next container', async () => {
+  test("follows appends, rotation, truncation and the next container's log", async () => {
     await writeFile(path, 'old\none\n');
     let newest = path;
     const end = new AbortController();
@@ -100,12 +100,12 @@ test.each([
   ['an empty line', `${stamp} stderr F \n`, '\n'],
   ["Docker's lines", '{"log":"a\\n","stream":"stderr","time":"x"}\n', 'a\n'],
   [
-    'bytes that are no text',
+    'bytes that are not UTF-8',
     Buffer.concat([Buffer.from(`${stamp} stderr F `), Buffer.from([0xff, 0xc3, 0xa9]), Buffer.from('\n')]),
     Buffer.from([0xff, 0xc3, 0xa9, 10]),
   ],
-  ['what is none of these', 'plain\n', 'plain\n'],
-])('%s', (_, raw, text) => {
+  ['a plain line', 'plain\n', 'plain\n'],
+])('decodes %s', (_, raw, text) => {
   for (const size of [1, 7, 1000]) {
     const decoder = containerLines();
     const bytes = Buffer.from(raw);
@@ -118,7 +118,7 @@ test.each([
 describe('why etcd stopped', () => {
   const zap = (level: string, msg: string, more: object = {}) =>
     JSON.stringify({ level, ts: stamp, caller: 'x.go:1', msg, ...more });
-  /** As --log-format=console has it. */
+  /** A line in the format of --log-format=console. */
   const text = (...fields: string[]) => ['2026-11-21T17:49:35.000112Z', ...fields].join('\t');
   test.each([
     [
@@ -146,7 +146,7 @@ describe('why etcd stopped', () => {
       ],
       'member 1 has already been bootstrapped',
     ],
-    // 3.4 that is being stopped
+    // etcd 3.4 shutting down.
     [
       [
         '2026-12-24 05:16:03.900000 N | pkg/osutil: received terminated signal, shutting down...',
@@ -181,11 +181,11 @@ describe('why etcd stopped', () => {
     [['panic: runtime error: index out of range', 'goroutine 1'], 'runtime error: index out of range'],
     [[zap('info', 'serving')], undefined],
     [[], undefined],
-  ])('%j', (lines, reason) => {
+  ])('finds the reason in %j', (lines, reason) => {
     expect(lastErrorOf(lines)).toBe(reason);
   });
 
-  test('in a few words', () => {
+  test('truncates a long reason', () => {
     expect(lastErrorOf([zap('fatal', 'x'.repeat(1000))])?.length).toBe(160);
   });
 });
