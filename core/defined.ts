@@ -1,4 +1,4 @@
-/** Only the fields that have a value: an object with `undefined` in an optional field is another than one without the field. */
+/** Drops the undefined fields: an optional field set to `undefined` is not the same as a missing one. */
 export function defined<Fields extends object>(
   fields: Fields,
 ): { readonly [Name in keyof Fields]?: Exclude<Fields[Name], undefined> } {

@@ -10,7 +10,7 @@ export interface Field {
   readonly bytes: Uint8Array;
 }
 
-/** Bytes that are no protocol buffer. `offset` counts from the beginning of the message. */
+/** Thrown for invalid protobuf. `offset` is relative to the start of the message. */
 export class NotProtobuf extends Error {
   override readonly name = 'NotProtobuf';
   readonly offset: number;
@@ -21,7 +21,7 @@ export class NotProtobuf extends Error {
   }
 }
 
-/** What `read` gives; undefined where it meets bytes that are no protocol buffer. */
+/** The result of `read`, or undefined if it hits invalid protobuf. */
 export function ifProtobuf<Found>(read: () => Found): Found | undefined {
   try {
     return read();
@@ -79,7 +79,7 @@ export class WireReader {
   varint(): bigint {
     const start = this.#at;
     let low = 0;
-    // Up to 28 bits as a plain number, which is what almost every varint is.
+    // Fast path: almost every varint fits in 28 bits, which needs no bigint arithmetic.
     for (let shift = 0; shift < 28; shift += 7) {
       const byte = this.#byte(start);
       low |= (byte & 0x7f) << shift;

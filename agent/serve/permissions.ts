@@ -8,7 +8,7 @@ import { maintenancePath } from '../../core/protocol/maintenance.ts';
 import { path } from '../../core/protocol/paths.ts';
 import type { Caller } from './asked.ts';
 
-/** What does not change anything, and has no secret in its answer. */
+/** Requests that change nothing and return no secrets. */
 const readOnly: ReadonlySet<string> = new Set(
   [
     path.agent,
@@ -26,7 +26,7 @@ const readOnly: ReadonlySet<string> = new Set(
   ].map((each) => `GET ${each}`),
 );
 
-/** Everything that is in etcd, and what the schedules do anyway. */
+/** Reading all of etcd's data, and starting a backup as the schedules do anyway. */
 const backup: ReadonlySet<string> = new Set([
   ...[path.snapshot, path.snapshotOfStopped, path.keys, path.range, usagePath, writesPath].map((each) => `GET ${each}`),
   `POST ${backupPath.run}`,
@@ -46,12 +46,12 @@ export function assertPermitted(caller: Caller, method: string, target: string):
   });
 }
 
-/** Whether somebody may read credentials of stores and addresses of webhooks: those who may set them, and agents. */
+/** Only agents and callers who may set store credentials and webhook URLs may read them. */
 export function mayReadSecrets(caller: Caller): boolean {
   return caller.by === 'socket' || ['agent', 'plugin'].includes(caller.role);
 }
 
-/** What is asked for where an agent passes it on: it would do so in its own name. */
+/** Unwraps a forwarded request. It must be checked here, because the agent forwards it under its own identity. */
 function forwardedRequest(method: string, target: string): string {
   const { pathname } = new URL(target, 'http://agent');
   if (pathname.startsWith(allPrefix)) return forwardedRequest(method, pathname.slice(allPrefix.length - 1));

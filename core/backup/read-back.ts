@@ -4,13 +4,13 @@ import { DigestHash, type Digest } from '../seal/seal.ts';
 import { shell } from '../shell.ts';
 import type { Store } from '../store/store.ts';
 
-/** What publishing needs of a store, which may be reached through an agent. */
+/** The part of a store that publishing needs. The store may be reached through an agent. */
 export type WritableStore = Pick<Store, 'url' | 'read' | 'write' | 'delete'> & {
-  /** Hashes a file where the store is reached, instead of fetching it. */
+  /** Hashes a file remotely instead of downloading it. */
   readonly digest?: (name: string, signal: AbortSignal) => Promise<{ readonly sha256: string }>;
 };
 
-/** Scripts know this failure by the first reason from agents, and by the second from the plugin. */
+/** Scripts depend on both names: agents report the first, and the plugin the second. */
 export type AlteredReason = 'backup-altered' | 'snapshot-altered-by-store';
 
 export interface ReadingBack {
@@ -22,7 +22,7 @@ export interface ReadingBack {
   readonly onBytes?: (doneBytes: number) => void;
 }
 
-/** Reads a stored file and compares it with what was sent. @throws {Failure} `alteredReason`; what the store throws. */
+/** Reads a stored file and compares it with what was sent. @throws {Failure} `alteredReason`, or the store's error. */
 export async function readBack(reading: ReadingBack): Promise<void> {
   const { store, name, expected, alteredReason, signal } = reading;
   reading.onBytes?.(0);
@@ -43,7 +43,7 @@ async function digestOf({ store, name, signal, onBytes }: ReadingBack): Promise<
     hash.update(piece);
     doneBytes += piece.length;
     onBytes?.(doneBytes);
-    // The store has handed the buffer over. Left to the garbage collector, a hundred of them pile up.
+    // We own this buffer. Free it now, or a hundred pile up before the garbage collector runs.
     if (piece.length === piece.buffer.byteLength) freeBuffer(piece);
   }
   return hash.finish();

@@ -3,22 +3,22 @@ import { bucketHeadBytes, pageHeadBytes, readPageId } from './format.ts';
 import { Page } from './page.ts';
 import type { Pages } from './pages.ts';
 
-/** Deeper than any tree of etcd's: with two children a branch, 2^32 leaves. */
+/** Deeper than any etcd tree: even with only two children per branch, this allows 2^32 leaves. */
 export const deepest = 32;
 
-/** A leaf, and the first of its elements that the caller wants, or the only one. */
+/** A leaf page, and the index of the first (or only) matching element. */
 export interface LeafSpan {
   readonly page: Page;
   readonly first: number;
 }
 
-/** An element of a branch, whose key bounds others. */
+/** A branch element whose key bounds a child's keys. */
 interface Bound {
   readonly page: Page;
   readonly index: number;
 }
 
-/** Keys that a page may hold, from where it hangs in the tree: `from` inclusive, `below` exclusive. */
+/** The key range that a page's position in the tree allows: `from` inclusive, `below` exclusive. */
 export interface Bounds {
   readonly from: Bound | undefined;
   readonly below: Bound | undefined;
@@ -29,14 +29,14 @@ export const unbounded: Bounds = { from: undefined, below: undefined };
 /** A bucket of the database: keys in bytewise order, read page by page. */
 export class Bucket {
   readonly name: string;
-  /** Number of its root page; 0 where the bucket is small and lies inline in its parent's page. */
+  /** The root page's number; 0 for a small bucket that is stored inline in its parent's page. */
   readonly root: number;
   readonly sequence: bigint;
   readonly #pages: Pages;
   readonly #inline: Page | undefined;
   readonly #damage: (why: string) => Damage;
 
-  /** The bucket of buckets. */
+  /** The root bucket, which contains all others. */
   static ofRoot(pages: Pages): Bucket {
     const offset = pages.offsetOf(pages.meta.page) + 32;
     const damage = (why: string) =>
@@ -44,7 +44,7 @@ export class Bucket {
     return new Bucket(pages, '', { root: pages.meta.root, sequence: 0n, inline: undefined, damage });
   }
 
-  /** The bucket whose head is the value of this element. */
+  /** The bucket whose header is this element's value. */
   static ofElement(pages: Pages, page: Page, index: number): Bucket {
     const name = page.key(index).toString();
     const value = page.value(index);
@@ -78,7 +78,7 @@ export class Bucket {
     return this.#inline ?? (await this.#pages.load(this.root, this.#damage));
   }
 
-  /** The element of exactly this key, with its leaf; undefined where there is none. Reads one page a level. */
+  /** Finds the element with exactly this key, and its leaf. Reads one page per level. */
   async find(key: Uint8Array): Promise<LeafSpan | undefined> {
     const page = await this.#leafBy((branch) => branchIndex(branch, key));
     const first = page.lowerBound(key);
@@ -90,7 +90,7 @@ export class Bucket {
     return found?.page.value(found.first);
   }
 
-  /** The element of the greatest key; undefined where the bucket is empty. Reads one page a level. */
+  /** The element with the greatest key; undefined if the bucket is empty. Reads one page per level. */
   async last(): Promise<LeafSpan | undefined> {
     const page = await this.#leafBy(({ count }) => count - 1);
     return page.count === 0 ? undefined : { page, first: page.count - 1 };
@@ -111,7 +111,7 @@ export class Bucket {
         yield* this.#leavesBelow(await this.#child(place, index), from);
   }
 
-  /** The leaf that one comes to by taking this child of each branch. */
+  /** Descends to a leaf, using `childOf` to pick a child in each branch. */
   async #leafBy(childOf: (branch: Page) => number): Promise<Page> {
     let place: Place = { page: await this.rootPage(), bounds: unbounded, depth: 0 };
     while (place.page.kind === 'branch') place = await this.#child(place, childOf(place.page));
@@ -128,14 +128,14 @@ export class Bucket {
   }
 }
 
-/** A page in its tree. */
+/** A page and its position in the tree. */
 interface Place {
   readonly page: Page;
   readonly bounds: Bounds;
   readonly depth: number;
 }
 
-/** The child of a branch in which `from` would be: the last whose first key is not greater. */
+/** The child of a branch that would contain `from`: the last one whose first key isn't greater. */
 export function branchIndex(page: Page, from: Uint8Array | undefined): number {
   if (from === undefined) return 0;
   const index = page.lowerBound(from);
@@ -146,7 +146,10 @@ export function childBounds(page: Page, index: number, bounds: Bounds): Bounds {
   return { from: { page, index }, below: index + 1 < page.count ? { page, index: index + 1 } : bounds.below };
 }
 
-/** A child's keys lie from its own key in the branch up to the next one's, as far as they are in memory: as bbolt's own check has it. */
+/**
+ * Checks, like bbolt, that a child's keys lie between its key in the parent and the next one. Skips keys that aren't in
+ * memory.
+ */
 export function assertWithin(page: Page, bounds: Bounds): void {
   if (page.count === 0) throw page.damage(10, 'an empty page inside a tree');
   const { from, below } = bounds;
@@ -162,7 +165,7 @@ function inlinePage(page: Page, index: number, damage: (why: string) => Damage):
   const value = page.value(index);
   if (value.length < bucketHeadBytes + pageHeadBytes)
     throw damage(`is inline, but its ${value.length} bytes hold no page`);
-  // A copy, as the page's own bytes need not be aligned here.
+  // Copy, because an inline page may be unaligned.
   const bytes = Buffer.from(value.subarray(bucketHeadBytes));
   const id = readPageId(new DataView(bytes.buffer, bytes.byteOffset, bytes.length), 0);
   if (id !== 0) throw damage(`is inline, but claims to be page ${id}`);

@@ -9,15 +9,15 @@ import type { Page } from './page.ts';
 import { scanLeaves } from './scan.ts';
 
 export interface CheckOptions {
-  /** Called with each thing that is wrong; the check goes on. Without it the first is thrown. */
+  /** Called for each problem, after which the check continues. If absent, the first problem is thrown. */
   readonly onDamage?: ((damage: Damage) => void) | undefined;
-  /** Called when a bucket begins, in the order of names. */
+  /** Called at the start of each bucket, in name order. */
   readonly onBucket?: ((bucket: Bucket) => void) | undefined;
-  /** Called with every leaf of a top-level bucket in the order of keys; the page is the caller's until it returns. */
+  /** Called for every leaf of a top-level bucket, in key order. The page is valid only during the call. */
   readonly onLeaf?: ((bucket: Bucket, page: Page) => void) | undefined;
   /** Called with every branch of a top-level bucket. */
   readonly onBranch?: ((bucket: Bucket, page: Page) => void) | undefined;
-  /** Called with the pages met so far, every few hundred. */
+  /** Called every few hundred pages with the number visited so far. */
   readonly onProgress?: ((pages: number) => void) | undefined;
   readonly signal?: AbortSignal | undefined;
 }
@@ -25,21 +25,21 @@ export interface CheckOptions {
 export interface CheckedDatabase {
   /** Branches, leaves with their overflow, freelist and metas. */
   readonly usedPages: number;
-  /** All others: their content is history. */
+  /** All other pages, whose contents are stale. */
   readonly freePages: number;
   readonly buckets: readonly { readonly name: string; readonly keys: number }[];
 }
 
 const zeros = Buffer.alloc(largestPageBytes);
-/** In a page's head. */
+/** The offset in the page header. */
 const freelistCountOffset = 10;
 const progressPages = 256;
-/** etcd has some fifteen buckets. */
+/** etcd has about fifteen buckets. */
 const mostBucketsListed = 1000;
 
 /**
- * Reads every page in use once, and checks everything that bbolt's format says: metas, elements, the order of keys, references, the freelist. Needs
- * one bit per page and some MiB.
+ * Reads every used page once, and validates the whole bbolt format: meta pages, elements, key order, references and the
+ * freelist. Needs one bit per page plus a few MiB.
  */
 export async function checkDatabase(database: Database, options: CheckOptions = {}): Promise<CheckedDatabase> {
   const { pages, meta } = database;
@@ -47,7 +47,7 @@ export async function checkDatabase(database: Database, options: CheckOptions = 
     if (options.onDamage === undefined) throw damage;
     options.onDamage(damage);
   };
-  // A truncated or lying file may promise any number of pages: no more than the file can hold are kept account of.
+  // A truncated or forged file can claim any page count, so track only as many pages as the file can hold.
   const countable = Math.min(meta.pageCount, Math.floor(pages.source.sizeBytes / meta.pageBytes));
   const sets = { used: new PageSet(countable), free: new PageSet(countable) };
   await checkMetas(database, sets.used, onDamage);
@@ -111,11 +111,12 @@ function markUsed(
   account: { readonly used: PageSet; readonly pageBytes: number; readonly onDamage: (damage: Damage) => void },
 ): boolean {
   const { used, pageBytes, onDamage } = account;
-  // bbolt allocates what the elements need; older ones a page more when that is a whole number of pages.
+  // bbolt allocates just enough pages for the elements. Older versions add one if the elements fill their pages
+  // exactly.
   const needed = Math.ceil(page.usedBytes / pageBytes) - 1;
   if (page.overflow !== needed && page.overflow !== Math.floor(page.usedBytes / pageBytes))
     onDamage(page.damage(12, `spans ${page.overflow} pages; its elements need ${needed}`));
-  // So is what follows them: bbolt writes from zeroed buffers. Anything else means that the last element was longer.
+  // bbolt writes from zeroed buffers, so non-zero bytes after the last element mean that it used to be longer.
   const rest = page.bytes.length - page.usedBytes;
   if (rest > 0 && rest <= zeros.length && page.bytes.compare(zeros, 0, rest, page.usedBytes) !== 0)
     onDamage(page.damage(page.usedBytes, 'unexpected data after the last element'));
@@ -127,7 +128,7 @@ function markUsed(
   return true;
 }
 
-/** The metas' heads and what follows them: bbolt writes zeros there. Their content was checked when the database was opened. */
+/** Checks each meta page's header and zero padding. The meta itself was validated when the database was opened. */
 async function checkMetas(database: Database, used: PageSet, onDamage: (damage: Damage) => void): Promise<void> {
   const { pages, meta } = database;
   for (const page of [0, 1]) {
@@ -149,7 +150,7 @@ async function checkMetas(database: Database, used: PageSet, onDamage: (damage: 
   }
 }
 
-/** With a freelist on disk, every page is in use or free. Without one, what is not in use is free. */
+/** With a freelist on disk, every page must be either used or listed. Without one, all unused pages are free. */
 function checkUnreachable(
   database: Database,
   sets: { readonly used: PageSet; readonly free: PageSet },
@@ -158,7 +159,7 @@ function checkUnreachable(
   const { pages, meta } = database;
   const missing = meta.pageCount - sets.used.count - sets.free.count;
   if (meta.freelist === undefined || missing <= 0) return;
-  // Either their count is wrong or what refers to them is gone: both are named.
+  // Either the freelist's count is wrong or a reference to the pages was lost, so report both places.
   const place = { page: meta.freelist, offset: pages.offsetOf(meta.freelist) + freelistCountOffset };
   onDamage(new Damage(pages.source.name, place, `the freelist leaves out ${missing} pages that are not in use`));
   for (let page = 2; page < meta.pageCount; page++) {

@@ -3,7 +3,7 @@ import type { Database } from './database.ts';
 import { pageFlag, pageHeadBytes, readPageId } from './format.ts';
 import type { PageSet } from './page-set.ts';
 
-/** From this count on, the count is the first entry of the list. */
+/** If the header has this count, the real count is the list's first entry. */
 const countInList = 0xffff;
 const entryBytes = 8;
 const readBytes = 1024 * 1024;

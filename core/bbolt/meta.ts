@@ -14,36 +14,36 @@ export interface Meta {
   /** 0 or 1. */
   readonly page: number;
   readonly pageBytes: number;
-  /** The page of the bucket of buckets. */
+  /** The page of the root bucket. */
   readonly root: number;
-  /** Absent where bbolt keeps none on disk. */
+  /** Undefined if no freelist is stored on disk. */
   readonly freelist: number | undefined;
   /** One more than the highest page in use or free: the database's size in pages. */
   readonly pageCount: number;
   readonly transaction: bigint;
 }
 
-/** A meta page that cannot be used: its place and what is wrong with it. */
+/** An unusable meta page: its location and the problem. */
 export interface BadMeta {
   readonly page: number;
   readonly offset: number;
   readonly why: string;
 }
 
-/** The meta itself behind the page's head: 56 bytes and their FNV-64a. */
+/** The meta follows the page header: 56 bytes and their FNV-64a checksum. */
 const metaBytes = 64;
 const checksumOffset = 56;
-/** Head and meta: what must be there for a file to be looked at at all. */
+/** Header plus meta: the minimum needed to examine a file. */
 export const smallestMetaPage = pageHeadBytes + metaBytes;
 
 export interface Metas {
-  /** The one that counts: valid, and of the later transaction. */
+  /** The valid meta with the latest transaction. */
   readonly current: Meta | undefined;
-  /** bbolt writes both; one that is not valid is damage, though the database can be read through the other. */
+  /** bbolt writes both metas, so an invalid one is damage, although the database can be read through the other. */
   readonly bad: readonly BadMeta[];
 }
 
-/** Where the second meta may lie: the size of a page is a power of two. */
+/** The possible offsets of the second meta page: page sizes are powers of two. */
 export const pageSizes: readonly number[] = Array.from(
   { length: Math.log2(largestPageBytes / smallestPageBytes) + 1 },
   (_, power) => smallestPageBytes * 2 ** power,
@@ -69,7 +69,7 @@ async function readMeta(source: RandomAccess, page: number, offset: number): Pro
   return metaOf(await source.read(offset, smallestMetaPage), page, offset);
 }
 
-/** Reads the meta out of the beginning of its page: of page 0 or 1, which lies at `offset`. */
+/** Parses the meta at the start of page 0 or 1. `offset` is the page's position in the file. */
 export function metaOf(bytes: Buffer, page: number, offset: number): Meta | BadMeta {
   if (bytes.length < smallestMetaPage) return { page, offset, why: 'this meta page is truncated' };
   const view = new DataView(bytes.buffer, bytes.byteOffset, bytes.length);
@@ -103,7 +103,7 @@ export function metaOf(bytes: Buffer, page: number, offset: number): Meta | BadM
   };
 }
 
-/** A whole meta page as bbolt writes it, but for the number of the transaction: the first. */
+/** Builds a meta page as bbolt does, with the transaction numbers of a new database. */
 export function metaPage({ page, pageBytes, root, freelist, pageCount }: Required<Omit<Meta, 'transaction'>>): Buffer {
   const bytes = Buffer.alloc(pageBytes);
   bytes.writeBigUInt64LE(BigInt(page), 0);
@@ -120,7 +120,7 @@ export function metaPage({ page, pageBytes, root, freelist, pageCount }: Require
   return bytes;
 }
 
-/** FNV-1a, 64 bits: what bbolt puts behind a meta. */
+/** 64-bit FNV-1a, bbolt's checksum for a meta. */
 export function fnv64a(bytes: Uint8Array): bigint {
   let hash = 0xcbf29ce484222325n;
   for (const byte of bytes) hash = ((hash ^ BigInt(byte)) * 0x100000001b3n) & 0xffff_ffff_ffff_ffffn;

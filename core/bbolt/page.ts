@@ -9,11 +9,11 @@ import {
   readPageId,
 } from './format.ts';
 
-/** Where a page lies, for messages: an inline bucket's page lies inside the value of another. */
+/** A page's location, for messages. An inline bucket's page is inside a value on another page. */
 export interface PagePlace {
   readonly file: string;
   readonly page: number;
-  /** Of its first byte, from the beginning of the file. */
+  /** The file offset of the page's first byte. */
   readonly offset: number;
 }
 
@@ -23,7 +23,7 @@ export class Page {
   readonly kind: 'branch' | 'leaf';
   readonly count: number;
   readonly overflow: number;
-  /** The page as far as it was read: all of it, unless `isWhole` is false. */
+  /** The bytes that were read: the whole page, unless `isWhole` is false. */
   readonly bytes: Buffer;
   readonly isWhole: boolean;
   /** Up to the end of the last element; what follows is unused. */
@@ -65,7 +65,7 @@ export class Page {
     return this.keyStart(index) + this.#keyBytes(index);
   }
 
-  /** Of a leaf. */
+  /** Leaves only. */
   value(index: number): Buffer {
     const start = this.keyEnd(index);
     return this.bytes.subarray(start, start + this.#valueBytes(index));
@@ -80,12 +80,12 @@ export class Page {
     return (this.#view.getUint32(pageHeadBytes + index * elementBytes, true) & bucketElementFlag) !== 0;
   }
 
-  /** Of a branch. */
+  /** Branches only. */
   child(index: number): number {
     return readPageId(this.#view, pageHeadBytes + index * elementBytes + 8);
   }
 
-  /** The first element whose key is not less than `key`; `count` where there is none. */
+  /** The index of the first element whose key is not less than `key`, or `count` if there is none. */
   lowerBound(key: Uint8Array): number {
     let low = 0;
     let high = this.count;
@@ -105,14 +105,14 @@ export class Page {
     );
   }
 
-  /** How this key and one of another page are ordered; negative when this is the lesser. Both are in memory. */
+  /** Compares a key with a key on another page; negative if this one comes first. Both must be in memory. */
   compareKey(index: number, other: Page, otherIndex: number): number {
     const [start, otherStart] = [this.keyStart(index), other.keyStart(otherIndex)];
     const [end, otherEnd] = [start + this.#keyBytes(index), otherStart + other.#keyBytes(otherIndex)];
     return compareRanges(this.bytes, start, end, other.bytes, otherStart, otherEnd);
   }
 
-  /** Whether the key and the first `valueBytes` of the value are in memory: always, where the whole page is. */
+  /** Whether the key and the first `valueBytes` of the value are in memory. Always true for a whole page. */
   holds(index: number, valueBytes: number): boolean {
     return this.isWhole || this.keyEnd(index) + valueBytes <= this.bytes.length;
   }
@@ -136,7 +136,7 @@ export class Page {
     return this.#view.getUint32(pageHeadBytes + index * elementBytes + 12, true);
   }
 
-  /** One pass in the order of the elements; returns where the last one ends. */
+  /** Validates the elements in one pass. @returns the offset where the last one ends. */
   #checkElements(wholeBytes: number): number {
     const { bytes, count } = this;
     const view = this.#view;
@@ -157,7 +157,7 @@ export class Page {
         throw this.damageAt(index, `a key of ${keyBytes} bytes; bbolt allows at most ${largestKeyBytes}`);
       end += keyBytes + valueBytes;
       if (end > wholeBytes) throw this.damageAt(index, `ends at ${end}, past the page's ${wholeBytes} bytes`);
-      // The order of keys that are not in memory is left to who reads the whole page.
+      // The order of keys that aren't in memory is checked only when the whole page is read.
       if (start + keyBytes > bytes.length) continue;
       if (index > 0 && compareRanges(bytes, previousStart, previousEnd, bytes, start, start + keyBytes) >= 0)
         throw this.damageAt(index, 'its key does not follow the one before');

@@ -3,15 +3,15 @@ import { Damage } from './damage.ts';
 import type { Meta } from './meta.ts';
 import { Page, type PagePlace } from './page.ts';
 
-/** What the cache of pages may hold. */
+/** The size of the page cache. */
 const cacheBytes = 8 * 1024 * 1024;
 /**
- * A page is held whole with its overflow. bbolt puts at most four large elements into one, and etcd takes requests of up to some 10 MiB: more is not
- * believed.
+ * A page is loaded together with its overflow. bbolt puts at most four large elements in a page, and etcd accepts
+ * requests of up to about 10 MiB, so anything larger is rejected.
  */
 const largestPageBytes = 64 * 1024 * 1024;
 
-/** Reads pages by their number; trusts nothing that they say. Holds at most some 8 MiB. */
+/** Reads and validates pages by number. Caches at most about 8 MiB. */
 export class Pages {
   readonly source: RandomAccess;
   readonly meta: Meta;
@@ -42,7 +42,7 @@ export class Pages {
     return loaded;
   }
 
-  /** Makes a page of its first `pageBytes` bytes, reading its overflow where it has one. The number is in range. */
+  /** Builds a page from its first `pageBytes` bytes, and reads any overflow. The page number must be in range. */
   async parse(page: number, first: Buffer): Promise<Page> {
     const place = this.placeOf(page);
     const overflow = this.checkedOverflow(page, first, 0);
@@ -54,7 +54,10 @@ export class Pages {
     return { file: this.source.name, page, offset: this.offsetOf(page) };
   }
 
-  /** Over how many further pages the one whose head lies at `start` goes on: it says its own number, and they lie inside the database. */
+  /**
+   * Returns the overflow count from the header at `start`, after checking the page's number and that it fits in the
+   * database.
+   */
   checkedOverflow(page: number, bytes: Buffer, start: number): number {
     const id = bytes.readUInt32LE(start) + bytes.readUInt32LE(start + 4) * 0x1_0000_0000;
     const overflow = bytes.readUInt32LE(start + 12);

@@ -7,23 +7,26 @@ import { Page } from './page.ts';
 import type { Pages } from './pages.ts';
 
 export interface ScanOptions extends WalkOptions {
-  /** Called with what is damaged; the scan then goes on with the next page. Without it the damage is thrown. */
+  /** Called for each problem, after which the scan continues with the next page. If absent, the damage is thrown. */
   readonly onDamage?: ((damage: Damage) => void) | undefined;
-  /** Of large leaves the beginning is enough: values that go on over many pages are not read. Such a leaf says so (`isWhole`). */
+  /** Read only the start of large leaves, skipping values that span many pages. Such leaves have `isWhole` false. */
   readonly heads?: boolean | undefined;
 }
 
 /** Leaves whose first pages are read together. */
 const leavesInWindow = 64;
-/** Two pages no further apart than this are read in one go: copying costs less than asking twice. Overflow most often lies between. */
+/**
+ * Pages at most this far apart are read together, because copying is cheaper than a second read. The gap is usually
+ * overflow.
+ */
 const gapBytes = 32 * 1024;
 const largestRunBytes = 1024 * 1024;
-/** Leaves read by themselves are given out when they make up so much. */
+/** Leaves that are read individually are yielded once they total this size. */
 const batchBytes = 1024 * 1024;
 
 /**
- * Scans all leaves of a bucket in key order, or backwards, in some MiB of memory. Checks every page against its place in the tree. Leaves are valid
- * until the next ones are requested.
+ * Scans all leaves of a bucket in key order, or backwards, in a few MiB of memory. Checks every page against its
+ * position in the tree. Leaves are valid until the next batch is requested.
  */
 export async function* scanLeaves(
   pages: Pages,
@@ -35,7 +38,7 @@ export async function* scanLeaves(
     if (!(thrown instanceof Damage) || onDamage === undefined) throw thrown;
     onDamage(thrown);
   };
-  // Either the page is wrong or the reference to it is: both are named.
+  // Either the page or the reference to it is wrong, so report both.
   const onBelow = (thrown: unknown, { parent, index, id }: Reference): void => {
     tolerate(thrown);
     if (thrown instanceof Damage && thrown.page !== parent.id)
@@ -85,7 +88,7 @@ export async function* scanLeaves(
     single.reset();
   }
 
-  /** The page where all of it was read along: of most there is nothing to wait for. */
+  /** The page, if the run contains all of it. This is the common case and needs no further read. */
   function wholePage(id: number, { bytes, from }: Run): Page | undefined {
     const { pageBytes } = pages.meta;
     const start = (id - from) * pageBytes;
@@ -105,16 +108,16 @@ export async function* scanLeaves(
   }
 }
 
-/** Pages that were read in one piece. */
+/** Consecutive pages from a single read. */
 interface Run {
   readonly bytes: Buffer;
-  /** The first of them. */
+  /** The number of the first page. */
   readonly from: number;
 }
 
 const nowhere: Run = { bytes: Buffer.alloc(0), from: 0 };
 
-/** Reads the first pages of leaves in as few pieces as their places allow, and what lies between them. */
+/** Reads the first page of each leaf in as few reads as possible, including small gaps between them. */
 async function readRuns(pages: Pages, window: readonly Reference[], arena: Arena): Promise<Map<number, Run>> {
   const { pageBytes } = pages.meta;
   const last = Math.floor(pages.source.sizeBytes / pageBytes) - 1;

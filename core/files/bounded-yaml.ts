@@ -1,13 +1,14 @@
 import { Composer, Parser, type Document } from 'yaml';
 
-/** A manifest or a configuration is a few KiB; a parser of YAML given megabytes would keep the agent from all else. */
+/** A manifest or configuration has a few KiB. Parsing megabytes of YAML would block the agent. */
 export const yamlLimitBytes = 256 * 1024;
-/** The parser looks for an alias's anchor from the beginning each time; manifests that people write have none or a handful. */
+/** The parser searches from the start for each alias's anchor. Handwritten manifests have a handful at most. */
 const mostAliases = 500;
 
 /**
- * The first document of YAML or JSON text; undefined if there is none. As for the kubelet, the last of equal keys counts. @throws {Error} with one
- * line, within a second or two.
+ * Parses the first document of YAML or JSON text; undefined if there is none. As in the kubelet, the last duplicate key
+ * wins. Takes a second or two at most.
+ * @throws {Error} with a one-line message.
  */
 export function parseBoundedYaml(text: string): unknown {
   return inOneLine(() => {
@@ -16,32 +17,35 @@ export function parseBoundedYaml(text: string): unknown {
   });
 }
 
-/** A control plane's manifests, the kubelet's configuration, and as many that were there before. */
+/** Enough for a control plane's manifests and the kubelet's configuration, plus their previous versions. */
 const mostRemembered = 10;
 const remembered = new Map<string, unknown>();
 
-/** The same for text that is read often and rarely changes: the result is cached, and must not be modified. Not for text with secrets. */
+/**
+ * A cached `parseBoundedYaml`, for text that is read often and rarely changes. Don't modify the result, or pass text
+ * with secrets.
+ */
 export function parseRememberedYaml(text: string): unknown {
   const value = remembered.has(text) ? remembered.get(text) : parseBoundedYaml(text);
-  // The last to be used are the last to go.
+  // Evict the least recently used entry first.
   remembered.delete(text);
   remembered.set(text, value);
   for (const oldest of remembered.keys()) if (remembered.size > mostRemembered) remembered.delete(oldest);
   return value;
 }
 
-/** The same document as nodes that know their place in the text. @throws as `parseBoundedYaml`. */
+/** Like `parseBoundedYaml`, but returns nodes with their source positions. @throws like `parseBoundedYaml`. */
 export function parseBoundedDocument(text: string): Document.Parsed | undefined {
   return inOneLine(() => firstDocument(text, true));
 }
 
 function firstDocument(text: string, keepSourceTokens: boolean): Document.Parsed | undefined {
   if (text.length > yamlLimitBytes) throw new Error(`it has more than ${yamlLimitBytes} bytes`);
-  // Counted too high where a * stands for itself, which 500 times is no manifest either.
+  // This also counts literal asterisks, but no real manifest has 500 of those either.
   if ((text.match(/(?:^|[\s,[{:-])\*/gm)?.length ?? 0) > mostAliases)
     throw new Error(`it has more than ${mostAliases} aliases`);
   const composer = new Composer({ merge: true, uniqueKeys: false, logLevel: 'silent', keepSourceTokens });
-  // Lazily: what stands after the first document is not even looked at.
+  // Lazy: nothing after the first document is parsed.
   const first = composer.compose(new Parser().parse(text)).next().value ?? undefined;
   const [error] = first?.errors ?? [];
   if (error !== undefined) throw error;
@@ -52,7 +56,7 @@ function inOneLine<Parsed>(parse: () => Parsed): Parsed {
   try {
     return parse();
   } catch (cause) {
-    // The parser recurses: for thousands of nested brackets the stack is what ends it.
+    // The parser is recursive, so thousands of nested brackets overflow the stack.
     if (cause instanceof RangeError) throw new Error('it is nested too deeply', { cause });
     throw new Error((cause instanceof Error ? cause.message : String(cause)).split('\n')[0], { cause });
   }

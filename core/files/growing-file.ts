@@ -1,23 +1,26 @@
 import type { FileHandle } from 'node:fs/promises';
 
-/** Flushed this often while more arrives. Otherwise the system would start late, and someone would wait for the disk after the last byte. */
+/** Sync this often while writing. Otherwise the kernel starts writeback late, and the final sync takes long. */
 const syncedEveryBytes = 32 * 1024 ** 2;
 
-/** A new file, written from its beginning on and synced while more comes. What the system says comes out as it is, for whoever knows what the file is. */
+/**
+ * A new file that is written sequentially and synced in the background. System errors are thrown unchanged, so that the
+ * caller can add context.
+ */
 export class GrowingFile {
   readonly #handle: FileHandle;
   #writtenBytes = 0;
   #syncedBytes = 0;
   #syncing: Promise<void> | undefined;
-  /** Why what was written is not on the disk. The system tells it to one sync alone, and the next would succeed. */
+  /** A failed background sync. The kernel reports the error only once, so a later sync would falsely succeed. */
   #syncFailure: { readonly cause: unknown } | undefined;
 
-  /** @param handle empty; its owner's no more. */
+  /** @param handle an empty file; this object takes ownership of it. */
   constructor(handle: FileHandle) {
     this.#handle = handle;
   }
 
-  /** Waits for the system to take the bytes: this is where back-pressure begins. */
+  /** Resolves once the kernel has accepted the bytes, which provides back-pressure. */
   async write(bytes: Buffer): Promise<void> {
     if (this.#syncFailure !== undefined) throw this.#syncFailure.cause;
     for (let at = 0; at < bytes.length;) at += (await this.#handle.write(bytes, at)).bytesWritten;
@@ -26,7 +29,7 @@ export class GrowingFile {
       this.#syncing = this.#syncBeside();
   }
 
-  /** Resolves when all of the file is on the disk. */
+  /** Resolves when the whole file is on disk. */
   async sync(): Promise<void> {
     await this.#syncing;
     if (this.#syncFailure !== undefined) throw this.#syncFailure.cause;
@@ -38,7 +41,7 @@ export class GrowingFile {
     await this.#handle.close();
   }
 
-  /** Never rejects: a failure is kept for whoever writes next, or syncs. */
+  /** Never rejects: an error is saved for the next `write` or `sync`. */
   async #syncBeside(): Promise<void> {
     const writtenBytes = this.#writtenBytes;
     try {

@@ -2,20 +2,22 @@ import { readlink, realpath } from 'node:fs/promises';
 import { join, posix } from 'node:path';
 import { Failure, messageOf, systemCode } from '../failure.ts';
 
-/** Where hosts have their programs. */
+/** The PATH for host programs. */
 export const hostSearchPath = '/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin';
 
-/** As many as the kernel follows before it says ELOOP (path_resolution(7)). */
+/** The kernel's limit before ELOOP (path_resolution(7)). */
 const mostLinks = 40;
 
 /**
- * A host's path without symbolic links, where the host's root is at `root`. A path that does not exist resolves to itself. Not for /proc's magic
- * links. @throws {Failure} `host-path-loop` after 40 links; `host-file-unreadable`.
+ * Resolves the symlinks in a host path, with the host's root mounted at `root`. A path that doesn't exist resolves to
+ * itself. Not for /proc's magic links.
+ * @throws {Failure} `host-path-loop` after 40 links; `host-file-unreadable`.
  */
 export async function pathOnHost(root: string, hostPath: string): Promise<string> {
   let ahead = hostPath.split('/').reverse();
-  // Few paths have links, and one call tells: where it leads elsewhere, the link may mean something else to the host.
-  // Behind a link, `..` is not the folder that the name shows.
+  // Fast path: most paths have no links, and one realpath call confirms that. A different result can't be used, because
+  // a link may resolve differently on the host. Paths with `..` take the slow path, since `..` after a link isn't the
+  // lexical parent.
   if (!ahead.includes('..')) {
     const asNamed = posix.join('/', hostPath).replace(/(?<=.)\/$/, '');
     const real = await realpath(join(root, asNamed)).catch(() => undefined);
@@ -24,7 +26,7 @@ export async function pathOnHost(root: string, hostPath: string): Promise<string
   }
   let at = '/';
   let links = 0;
-  /** Below what does not exist there are no links. */
+  /** Nothing below a missing directory can be a link. */
   let isGone = false;
   for (let part = ahead.pop(); part !== undefined; part = ahead.pop()) {
     if (part === '' || part === '.') continue;
@@ -49,14 +51,14 @@ export async function pathOnHost(root: string, hostPath: string): Promise<string
   return at;
 }
 
-/** Where it leads; undefined for what is no link, null for what is not there. */
+/** The link's target; undefined if the path isn't a link, null if it doesn't exist. */
 async function linkAt(root: string, hostPath: string): Promise<string | undefined | null> {
   try {
     return await readlink(join(root, hostPath));
   } catch (thrown) {
     const code = systemCode(thrown) ?? '';
     if (code === 'ENOENT') return null;
-    // EINVAL: there, and no link. ENOTDIR is for whoever opens it to tell.
+    // EINVAL: it exists but isn't a link. ENOTDIR is reported later, when the file is opened.
     if (['EINVAL', 'ENOTDIR'].includes(code)) return undefined;
     throw new Failure({
       reason: 'host-file-unreadable',

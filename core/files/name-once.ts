@@ -1,12 +1,14 @@
 import { link, lstat, rename, unlink } from 'node:fs/promises';
 import { systemCode } from '../failure.ts';
 
-/** What file systems without hard links say (CIFS, FAT), and full directories of those that have them. */
+/** The errors from file systems without hard links (CIFS, FAT), and from reaching the link limit. */
 const withoutLinks = ['EPERM', 'ENOTSUP', 'EOPNOTSUPP', 'ENOSYS', 'EMLINK'];
 
 /**
- * Names a complete file only if the name is free: a hard link replaces nothing. Without hard links, it checks first and renames. @returns `taken` if
- * the name was in use. @throws what else the system says.
+ * Renames a finished file only if the name is free, using a hard link, which never overwrites. Without hard links,
+ * checks first and then renames.
+ * @returns `taken` if the name was in use.
+ * @throws other system errors.
  */
 export async function nameOnce(partPath: string, path: string): Promise<'by-link' | 'by-looking' | 'taken'> {
   try {
@@ -23,7 +25,7 @@ export async function nameOnce(partPath: string, path: string): Promise<'by-link
   return 'by-looking';
 }
 
-/** Whether anything has that name, a broken link too. @throws what the system says but that there is nothing. */
+/** Whether the path exists, even as a broken link. @throws any system error except ENOENT. */
 export async function isTaken(path: string): Promise<boolean> {
   try {
     await lstat(path);

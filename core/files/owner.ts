@@ -1,7 +1,10 @@
-/** Whose a file is, on systems where its mode says so. On Windows it does not: there a file is for whom its folder is, and a home directory is its owner's. */
+/**
+ * Checks of file owners and modes. They don't apply on Windows, where a file inherits its directory's permissions and a
+ * home directory is private.
+ */
 const hasModes = process.platform !== 'win32';
 
-/** @param mode as stat has it. */
+/** @param mode from stat. */
 export function othersMayRead(mode: number): boolean {
   return hasModes && (mode & 0o077) !== 0;
 }
@@ -11,7 +14,7 @@ export function isRootsForOurGroup({ uid, mode }: { readonly uid: number; readon
   return hasModes && uid === 0 && process.getuid?.() !== 0 && (mode & 0o037) === 0;
 }
 
-/** @param uid as stat has it. */
+/** @param uid from stat. */
 export function isOurs(uid: number): boolean {
   return !hasModes || uid === process.getuid?.();
 }

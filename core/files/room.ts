@@ -1,9 +1,9 @@
-/** Whether something fits on a disk: the one check for the plugin, the agent and the stores. */
+/** The free-space check shared by the plugin, the agent and the stores. */
 import { statfs } from 'node:fs/promises';
 import type { Failure } from '../failure.ts';
 import { formatSize } from './format-size.ts';
 
-/** What is free on a file system, as `df` shows it. A figure that is missing is unknown, and never too small. */
+/** Free space on a file system, as `df` shows it. A missing figure is unknown and never fails the check. */
 export interface Room {
   readonly freeBytes: number | undefined;
   readonly freeInodes?: number | undefined;
@@ -16,7 +16,7 @@ export interface RoomNeeded {
   readonly leaveFreeBytes?: number;
 }
 
-/** @throws what statfs throws. */
+/** @throws the error of statfs. */
 export async function roomAt(folder: string): Promise<Room & Readonly<Record<'freeBytes' | 'totalBytes', number>>> {
   const { blocks, bavail, bsize, files, ffree } = await statfs(folder);
   // A file system that allocates inodes on demand, such as btrfs, reports a total of 0.
@@ -36,7 +36,7 @@ export function whyNoRoom(
   return `it is out of inodes: ${freeInodes} free, ${inodes} needed`;
 }
 
-/** @throws {Failure} the one that `failure` makes of the figures. */
+/** @throws {Failure} built by `failure`, if there isn't enough room. */
 export function requireRoom(room: Room, needed: RoomNeeded, failure: (why: string) => Failure): void {
   const why = whyNoRoom(room, needed);
   if (why !== undefined) throw failure(why);

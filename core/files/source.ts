@@ -1,4 +1,4 @@
-/** Where a snapshot's bytes come from. Readers ask for ranges, never for a path. */
+/** Random access to a snapshot's bytes. Readers use ranges, never a path. */
 import { readSync, type BigIntStats } from 'node:fs';
 import { open, stat, type FileHandle } from 'node:fs/promises';
 import { dirname } from 'node:path';
@@ -7,13 +7,19 @@ import { asFailure, Failure, systemCode } from '../failure.ts';
 import { shell } from '../shell.ts';
 
 export interface RandomAccess {
-  /** What a person knows it by: a path, an address. */
+  /** A path or address, for messages. */
   readonly name: string;
-  /** As it was when opened. */
+  /** The size when it was opened. */
   readonly sizeBytes: number;
-  /** Changes whenever the content may have changed, for caches between commands. Absent if that cannot be told, or nothing may be cached in plain text. */
+  /**
+   * A cache key that changes whenever the content may have changed. Absent if changes can't be detected, or if nothing
+   * may be cached in plaintext.
+   */
   readonly identity?: string;
-  /** Of a plain file: what another thread of this process may read it by while it is open, from offset 0 on. */
+  /**
+   * For a plain file: the descriptor through which other threads can read it while it is open. The snapshot starts at
+   * offset 0.
+   */
   readonly descriptor?: number;
   /**
    * Exactly `lengthBytes` bytes from `offset`, at the beginning of `into` if given. @throws {Failure} `snapshot-changed`, `snapshot-unreadable`;
@@ -25,12 +31,12 @@ export interface RandomAccess {
   [Symbol.asyncDispose](): Promise<void>;
 }
 
-/** Of bytes that are all there; what is read is a copy. */
+/** Wraps a buffer. Reads return copies. */
 export function inMemory(name: string, all: Buffer): RandomAccess {
   return copiedFrom(name, all.length, (into, offset) => all.copy(into, 0, offset));
 }
 
-/** Of bytes that need not be waited for. @param copy fills `into` with those from `offset` on. */
+/** Wraps a synchronous source. @param copy fills `into` with the bytes from `offset`. */
 export function copiedFrom(
   name: string,
   sizeBytes: number,
@@ -55,7 +61,7 @@ function assertInside({ sizeBytes }: { readonly sizeBytes: number }, offset: num
     throw new RangeError(`${lengthBytes} bytes at offset ${offset} of ${sizeBytes} were requested`);
 }
 
-/** File systems keep times by the second or two at worst. */
+/** The coarsest file system timestamps have a resolution of two seconds. */
 const defaultSettledMs = 2_000;
 
 /**
@@ -68,7 +74,7 @@ export async function openFile(
 ): Promise<RandomAccess> {
   let handle: FileHandle | undefined;
   try {
-    // Looked at first: opening a pipe would wait for a writer.
+    // Check first: opening a pipe would wait for a writer.
     const kind = await stat(path);
     if (!kind.isFile())
       throw notAFile(
@@ -97,7 +103,7 @@ function notAFile(path: string, why: string): Failure {
   return new Failure({ reason: 'not-a-file', what: `${path} is not a snapshot`, why });
 }
 
-/** A long scan lets timers and signals have their turn so often: progress, Ctrl-C. */
+/** How often a long scan yields to the event loop, for progress output and Ctrl-C. */
 const turnMs = 20;
 
 class FileAccess implements RandomAccess {
@@ -114,11 +120,11 @@ class FileAccess implements RandomAccess {
     this.sizeBytes = Number(size);
     this.#handle = handle;
     this.#mtimeNs = mtimeNs;
-    // The time of change cannot be set by anybody: touch(1) and cp -p set the other one.
+    // ctime can't be forged: touch(1) and cp -p set only mtime.
     if (Date.now() - Number(stats.ctimeMs) >= settledMs) this.identity = [dev, ino, size, mtimeNs, ctimeNs].join('-');
   }
 
-  /** Asked for each time: once the file is closed the number may be another's. */
+  /** Not cached, because the number may be reused once the file is closed. */
   get descriptor(): number {
     return this.#handle.fd;
   }

@@ -1,9 +1,13 @@
-/** Small files that people write and save themselves: with a byte-order mark, in UTF-16 as PowerShell's `>` has it, with the line ends of Windows. */
+/**
+ * Reads small files that users write themselves. Accepts byte-order marks, UTF-16 (from PowerShell's `>`) and Windows
+ * line endings.
+ */
 import { createReadStream } from 'node:fs';
 
 /**
- * The text of a file or pipe, with \n as line ends. @param limitBytes nothing beyond it is read. @throws what the system says; an Error for too large
- * files, and for binary ones.
+ * Reads a file or pipe as text, with line endings normalized to LF.
+ * @param limitBytes reading stops there.
+ * @throws system errors, and an Error for a file that is too large or binary.
  */
 export async function readTextFile(path: string, limitBytes: number): Promise<string> {
   const pieces: Buffer[] = [];
@@ -14,7 +18,7 @@ export async function readTextFile(path: string, limitBytes: number): Promise<st
   return textFrom(bytes);
 }
 
-/** @throws {Error} in plain words, for what is no text. */
+/** @throws {Error} with a readable message if the bytes aren't text. */
 export function textFrom(bytes: Uint8Array): string {
   try {
     return new TextDecoder(encodingOf(bytes), { fatal: true }).decode(bytes).replace(/\r\n?/g, '\n');
@@ -23,7 +27,7 @@ export function textFrom(bytes: Uint8Array): string {
   }
 }
 
-/** By its mark; without one it is UTF-8, which has no bytes of zero. */
+/** Detects UTF-16 by its byte-order mark, or by a zero byte, which UTF-8 text never has. */
 function encodingOf(bytes: Uint8Array): string {
   const [first, second] = bytes;
   if ((first === 0xff && second === 0xfe) || (second === 0 && first !== 0)) return 'utf-16le';

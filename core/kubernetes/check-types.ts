@@ -26,7 +26,7 @@ const isBase64 = (value: Json) =>
   value.replaceAll(/[\r\n]/g, '').length % 4 === 0;
 const number: Rule = ['a number', (value, form) => form === 'protobuf' || isNumber(value)];
 
-/** By the type's name in the table of messages. */
+/** Keyed by the type's name in the message table. */
 const rules = new Map<string, Rule>([
   ['string', ['a string', (value) => typeof value === 'string']],
   ['bytes', ['base64', isBase64]],

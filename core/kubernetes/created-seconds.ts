@@ -1,18 +1,18 @@
-/** Begins every object in protobuf (apimachinery's serializer). */
+/** The prefix of every protobuf object (apimachinery's serializer). */
 const magic = [0x6b, 0x38, 0x73, 0x00];
-/** ObjectMeta's creationTimestamp, as a message. */
+/** The tag of ObjectMeta's creationTimestamp, a length-delimited field. */
 const creationTimestamp = (8 << 3) | 2;
 
-/** Where `varint` goes on. */
+/** The read position of `varint`. */
 let at = 0;
 
 /**
- * When the object in protobuf from `start` to `end` was created; undefined where that takes a closer look. Allocates nothing: whoever scans a snapshot asks it of every
- * object, as looking each value up later takes far longer.
+ * The creation time of the protobuf object between `start` and `end`; undefined if it needs a full decode. Doesn't
+ * allocate, because a snapshot scan calls it for every object: looking up each value later is far slower.
  */
 export function createdSecondsOf(bytes: Uint8Array, start: number, end: number): number | undefined {
   for (const [index, byte] of magic.entries()) if (bytes[start + index] !== byte) return undefined;
-  // runtime.Unknown: its type, then the object, which begins with its metadata.
+  // runtime.Unknown holds the type, then the object, which starts with its metadata.
   const object = fieldIn(bytes, start + magic.length, end, (2 << 3) | 2);
   if (object < 0) return undefined;
   const objectEnd = at;
@@ -26,7 +26,10 @@ export function createdSecondsOf(bytes: Uint8Array, start: number, end: number):
   return seconds > 0 && seconds < 2 ** 40 ? seconds : undefined;
 }
 
-/** Where the content of a field begins, whose end is then `at`; -1 where there is none before another kind of field than text and messages. */
+/**
+ * The start of the content of the field with tag `head`; sets `at` to its end. -1 if it isn't found before an
+ * unsupported wire type.
+ */
 function fieldIn(bytes: Uint8Array, start: number, end: number, head: number): number {
   at = start;
   while (at < end) {

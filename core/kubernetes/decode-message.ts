@@ -3,10 +3,14 @@ import { exactInteger, type Json } from './exact-json.ts';
 import { messageShape, type FieldShape, type MessageShape } from './schema.ts';
 import { wellKnown } from './well-known.ts';
 
-/** Kubernetes' deepest objects (schemas of custom resources) are not protobuf; what is nested deeper than this is noise. */
+/** Deeper nesting is garbage: Kubernetes' deepest objects (custom resource schemas) aren't stored as protobuf. */
 const deepest = 64;
 
-/** A message as Kubernetes' JSON. Unknown fields are kept as `unknownField` and listed by path in `unknown`. @throws {NotProtobuf} */
+/**
+ * Decodes a message into Kubernetes' JSON form. Unknown fields are kept as `unknownFieldN`, and their paths are added
+ * to `unknown`.
+ * @throws {NotProtobuf}
+ */
 export function decodeMessage(bytes: Uint8Array, type: string, unknown: string[]): Json {
   return decode(bytes, { type, path: '', unknown, depth: 0 });
 }
@@ -35,7 +39,7 @@ function decode(bytes: Uint8Array, place: Place): Json {
     const known = shape?.fields.get(field.number);
     const listed = place.unknown.length;
     if (known !== undefined && putField(found, field, known, place)) continue;
-    // What was found inside before it turned out not to fit is shown with all of it.
+    // The whole field is now unknown, so drop the unknown paths that were found inside it.
     place.unknown.length = listed;
     keepUnknown(found, field, place);
   }
@@ -44,7 +48,7 @@ function decode(bytes: Uint8Array, place: Place): Json {
   return values.length > 1 ? found : (values[0] ?? []);
 }
 
-/** By protobuf's rule a message that comes in several fields is their content one behind the other. */
+/** Merges a message that is split over several fields by concatenating them, as protobuf specifies. */
 function inOnePiece(fields: readonly Field[], shape: MessageShape | undefined): Field[] {
   const found: Field[] = [];
   const pieces = new Map<number, { readonly at: number; readonly contents: Uint8Array[] }>();
@@ -64,7 +68,7 @@ function inOnePiece(fields: readonly Field[], shape: MessageShape | undefined): 
   return found;
 }
 
-/** Puts a known field in its place; false when its bytes do not fit what the table says. */
+/** Stores a known field. @returns false if its bytes don't match its type in the table. */
 function putField(found: JsonObject, field: Field, known: FieldShape, place: Place): boolean {
   const inner = {
     ...place,
@@ -149,7 +153,7 @@ const scalars: Readonly<Record<string, { readonly wire: number; readonly read: (
     float: { wire: wire.fixed32, read: ({ value }) => float(value, 4) },
   };
 
-/** undefined where the wire type is not the one that the type has. */
+/** Undefined if the wire type doesn't match the field's type. */
 function valueOf(field: Field, inner: Place): Json | undefined {
   const scalar = scalars[inner.type];
   if (scalar !== undefined) return field.wire === scalar.wire ? scalar.read(field) : undefined;
@@ -176,7 +180,7 @@ function float(bits: bigint, sizeBytes: 4 | 8): Json {
   return Number.isFinite(value) ? value : String(value);
 }
 
-/** What Go's omitempty leaves out: zero scalars and empty lists; never a struct. */
+/** The values that Go's omitempty omits: zero scalars and empty lists, but never a struct. */
 function isEmpty(value: Json): boolean {
   return value === '' || value === 0 || value === false || (Array.isArray(value) && value.length === 0);
 }

@@ -6,10 +6,13 @@ import { readFields } from '../protobuf.ts';
 import type { Json } from './exact-json.ts';
 import { protobufMagic, type StoredObject } from './object.ts';
 
-/** An object under another name, as what is there already cannot be created even for a try: what is written last of a field counts. */
+/**
+ * Renames an object, because even a dry run can't create one that exists. Appends the new name, since the last value of
+ * a protobuf field wins.
+ */
 export function renamed(value: Buffer, name: string): Buffer {
   const bytes = Buffer.from(name, 'utf8');
-  // ObjectMeta is field 1 of an object, and the name field 1 of it.
+  // ObjectMeta is field 1 of an object, and the name is field 1 of ObjectMeta.
   const metadata = lengthDelimited(1, lengthDelimited(1, bytes));
   const parts: Buffer[] = [protobufMagic];
   for (const field of readFields(value.subarray(protobufMagic.length))) {
@@ -27,7 +30,7 @@ function lengthDelimited(number: number, bytes: Buffer): Buffer {
   return Buffer.concat([Buffer.from([...head, rest]), bytes]);
 }
 
-/** Parts that only the file knows. */
+/** The parts that must come from the snapshot, not from the server. */
 const ownParts = ['apiVersion', 'kind', 'metadata', 'status'];
 
 /** Completes the object with the server's answer. @returns what remains unknown: parts of metadata and status. */

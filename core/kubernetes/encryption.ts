@@ -3,22 +3,25 @@ export interface Encryption {
   readonly provider: string;
   readonly version: string;
   readonly keyName: string | undefined;
-  /** What follows the prefix. */
+  /** The length after the prefix. */
   readonly sealedBytes: number;
 }
 
 const prefix = Buffer.from('k8s:enc:');
 const longestPrefix = 512;
 
-/** Whether the value at `start` up to `end` is encrypted at rest, without allocating: a scan asks it of every value. */
+/**
+ * Whether the value between `start` and `end` is encrypted at rest. Doesn't allocate, because a scan calls it for every
+ * value.
+ */
 export function isEncrypted(bytes: Uint8Array, start: number, end: number): boolean {
   if (end - start < prefix.length) return false;
-  // What is not most often begins with `k8s` and a zero.
+  // Compare backwards: most unencrypted values also start with `k8s`.
   for (let at = prefix.length - 1; at >= 0; at--) if (bytes[start + at] !== prefix[at]) return false;
   return true;
 }
 
-/** undefined where the value is not encrypted at rest. */
+/** Undefined if the value isn't encrypted at rest. */
 export function encryptionOf(value: Buffer): Encryption | undefined {
   if (!isEncrypted(value, 0, value.length)) return undefined;
   const [provider = 'unknown', version = 'unknown', keyName] = value

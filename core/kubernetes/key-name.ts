@@ -1,6 +1,9 @@
 import { groupResourceOf } from './api-group.ts';
 
-/** How the API server names things in etcd: PREFIX/resource[/namespace]/name, with the group in front for what is not built in. */
+/**
+ * The API server's key layout: PREFIX/resource[/namespace]/name. Resources that aren't built in have their group before
+ * the resource.
+ */
 export interface KeyName {
   /** The plural, as kubectl takes it: `pods`, `widgets.example.com`. */
   readonly resource: string;
@@ -8,7 +11,7 @@ export interface KeyName {
   readonly name: string;
 }
 
-/** Where the path in etcd is not the resource's plural (registry storage's resource prefixes). */
+/** Resources whose path in etcd isn't their plural (the registry storage's resource prefixes). */
 const unusual: readonly (readonly [path: string, resource: string])[] = [
   ['services/specs', 'services'],
   ['services/endpoints', 'endpoints'],
@@ -52,7 +55,7 @@ const shortNames: Readonly<Record<string, string>> = {
 
 export const defaultPrefix = '/registry';
 
-/** What a key is of; undefined where it is no object's. */
+/** The object that a key names; undefined for other keys. */
 export function parseKeyName(key: string, prefix = defaultPrefix): KeyName | undefined {
   if (!key.startsWith(`${prefix}/`)) return undefined;
   const path = key.slice(prefix.length + 1);
@@ -60,7 +63,7 @@ export function parseKeyName(key: string, prefix = defaultPrefix): KeyName | und
     if (path.startsWith(`${begin}/`)) return named(resource, path.slice(begin.length + 1).split('/'));
   const [first = '', second, ...rest] = path.split('/');
   if (second === undefined) return undefined;
-  // A group has a dot; no built-in resource has.
+  // A group contains a dot, and no built-in resource does.
   return first.includes('.') ? named(`${second}.${first}`, rest) : named(first, [second, ...rest]);
 }
 
@@ -72,7 +75,7 @@ function named(resource: string, rest: readonly string[]): KeyName | undefined {
     : { resource, namespace: first, name: others.join('/') };
 }
 
-/** The plurals that a person may mean by what they typed: `po`, `pod`, `pods`, `Pod`, `deployments.apps`. */
+/** The plural resource names that the user's input may mean: `po`, `pod`, `pods`, `Pod`, `deployments.apps`. */
 export function resourcesMeant(typed: string): readonly string[] {
   const word = typed.toLowerCase();
   const known = shortNames[word];
@@ -91,7 +94,7 @@ function mayBeOfGroup(resource: string, typed: readonly string[]): boolean {
   return group === undefined || group.startsWith(wanted) || ['extensions', 'events.k8s.io'].includes(wanted);
 }
 
-/** Every key under which an object that a person names may lie: resources by their possible plurals, with the namespace and without. */
+/** All keys that the named object may have: each possible plural, with and without a namespace. */
 export function keysOf(of: {
   readonly typed: string;
   readonly name: string;
@@ -101,12 +104,12 @@ export function keysOf(of: {
   const { typed, name, namespace, prefix } = of;
   return pathsOf(typed, prefix).flatMap((path) => [
     inBytes(`${path}${namespace ?? 'default'}/${name}`),
-    // What has no namespace has none in its key either.
+    // Cluster-scoped objects have no namespace in their key.
     ...(namespace === undefined ? [inBytes(`${path}${name}`)] : []),
   ]);
 }
 
-/** What the keys of a resource begin with, of one namespace or of all. */
+/** The key prefixes of a resource, in one namespace or in all. */
 export function keyPrefixesOf(of: {
   readonly typed: string;
   readonly namespace: string | undefined;
@@ -116,7 +119,7 @@ export function keyPrefixesOf(of: {
   return pathsOf(typed, prefix).map((path) => inBytes(namespace === undefined ? path : `${path}${namespace}/`));
 }
 
-/** Ending in a slash. */
+/** Each path ends in a slash. */
 function pathsOf(typed: string, prefix: string): readonly string[] {
   return resourcesMeant(typed).map((resource) => {
     const [plural = '', ...group] = resource.split('.');
@@ -127,7 +130,7 @@ function pathsOf(typed: string, prefix: string): readonly string[] {
   });
 }
 
-/** As keys are kept here: a character for each byte. */
+/** Converts to our key representation, with one character per byte. */
 function inBytes(text: string): string {
   return Buffer.from(text, 'utf8').toString('latin1');
 }

@@ -1,4 +1,4 @@
-/** What the API server put into a key: an object in protobuf or JSON, something encrypted, or something else. */
+/** Decodes a value that the API server stored: a protobuf or JSON object, an encrypted value, or something else. */
 import { ifProtobuf, NotProtobuf, readFields, wire } from '../protobuf.ts';
 import { decodeMessage, isObject } from './decode-message.ts';
 import { encryptionOf, type Encryption } from './encryption.ts';
@@ -17,10 +17,10 @@ export type StoredObject =
   | { readonly form: 'encrypted'; readonly encryption: Encryption }
   | { readonly form: 'other'; readonly why: string };
 
-/** runtime.Unknown behind four bytes: apimachinery's protobuf serializer. */
+/** apimachinery's protobuf serializer writes these four bytes, then a runtime.Unknown. */
 export const protobufMagic = Buffer.from('k8s\0');
 
-/** Never throws: what cannot be decoded is `other`, with the reason. */
+/** Never throws: an undecodable value is returned as `other`, with the reason. */
 export function decodeObject(value: Buffer): StoredObject {
   const encryption = encryptionOf(value);
   if (encryption !== undefined) return { form: 'encrypted', encryption };
@@ -29,7 +29,7 @@ export function decodeObject(value: Buffer): StoredObject {
   return { form: 'other', why: value.length === 0 ? 'it is empty' : 'it is neither protobuf nor JSON of Kubernetes' };
 }
 
-/** The metadata alone, which takes much less than decoding all of an object; undefined where there is none. */
+/** Decodes only the metadata, which is much faster than the whole object. Undefined if there is none. */
 export function metadataOf(value: Buffer): Readonly<Record<string, Json>> | undefined {
   const stored = isProtobuf(value) ? undefined : decodeObject(value);
   const metadata =
@@ -45,7 +45,7 @@ function isProtobuf(value: Buffer): boolean {
   return value.subarray(0, protobufMagic.length).equals(protobufMagic);
 }
 
-/** Of which kind an object is, and its own message. @throws {NotProtobuf} */
+/** An object's kind and its inner message. @throws {NotProtobuf} */
 function envelopeOf(value: Buffer): { readonly apiVersion: string; readonly kind: string; readonly raw: Uint8Array } {
   const fieldsOf = (message: Uint8Array) =>
     new Map(
@@ -73,7 +73,7 @@ function decodeProtobuf(value: Buffer): StoredObject {
   }
 }
 
-/** Every field is unknown, and shown by its number, but for the first: it is the metadata in every object of Kubernetes. */
+/** Shows all fields by number except the first, which is the metadata in every Kubernetes object. */
 function ofUnknownKind(raw: Uint8Array, unknown: string[]): Json {
   const paths: string[] = [];
   const content = decodeMessage(raw, 'unknown kind', paths);
@@ -83,14 +83,17 @@ function ofUnknownKind(raw: Uint8Array, unknown: string[]): Json {
     for (const path of paths) unknown.push(path);
     return content;
   }
-  // One by one: a call takes some 120,000 arguments, and a value may have more fields.
+  // No spread: a call takes at most about 120,000 arguments, and a value may have more fields.
   for (const path of inMetadata) unknown.push(`metadata.${path}`);
   for (const path of paths) if (path !== 'unknownField1') unknown.push(path);
   delete content['unknownField1'];
   return { metadata, ...content };
 }
 
-/** undefined where the first field is none. In several pieces it is all of them, by protobuf's rule: so an object is renamed for `--via-server`. */
+/**
+ * Undefined if field 1 is missing or isn't a message. Merges a split field as protobuf specifies; `--via-server`
+ * renames objects that way.
+ */
 function decodeMetadata(raw: Uint8Array, unknown: string[]): Json | undefined {
   const pieces = [...readFields(raw)].filter((field) => field.number === 1);
   if (pieces.length === 0 || pieces.some((field) => field.wire !== wire.bytes)) return undefined;

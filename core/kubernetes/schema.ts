@@ -2,10 +2,10 @@ import { groupText, messageText } from './messages.generated.ts';
 
 export interface FieldShape {
   readonly name: string;
-  /** A scalar's name, or a message's as the table has it. */
+  /** A scalar type, or a message name from the table. */
   readonly type: string;
   readonly repeated: boolean;
-  /** A map by string; `type` is its values'. */
+  /** A map with string keys; `type` is the value type. */
   readonly map: boolean;
   readonly omitEmpty: boolean;
   readonly pointer: boolean;
@@ -13,7 +13,7 @@ export interface FieldShape {
 }
 
 export interface MessageShape {
-  /** JSON spells the message as the value of its only field. */
+  /** In JSON, the message is written as the value of its only field. */
   readonly alias: boolean;
   readonly fields: ReadonlyMap<number, FieldShape>;
 }
@@ -21,7 +21,7 @@ export interface MessageShape {
 let shapes: ReadonlyMap<string, string> | undefined;
 const parsed = new Map<string, MessageShape>();
 
-/** The message of this name in the table; undefined where there is none. Parsed when first asked for: a command needs a few of a thousand. */
+/** Looks up a message in the table. Parsed lazily, because a command needs only a few of about a thousand. */
 export function messageShape(name: string): MessageShape | undefined {
   const known = parsed.get(name);
   if (known !== undefined) return known;
@@ -50,7 +50,7 @@ function fieldShape(line: string): [number, FieldShape] {
   ];
 }
 
-/** The message of a built-in kind (`apps/v1`, `Deployment`); undefined where the table has none. */
+/** The message name of a built-in kind (`apps/v1`, `Deployment`); undefined if it isn't in the table. */
 export function messageOfKind(apiVersion: string, kind: string): string | undefined {
   const [group, version] = apiVersion.includes('/') ? apiVersion.split('/', 2) : ['', apiVersion];
   const line = groupText.split('\n').find((each) => each.startsWith(`${group ?? ''} `));

@@ -1,4 +1,4 @@
-/** The types that Kubernetes spells in JSON by rules of their own (apimachinery's MarshalJSON methods). */
+/** The types that have a custom JSON form in Kubernetes (apimachinery's MarshalJSON methods). */
 import { readFields } from '../protobuf.ts';
 import { parseExactly, type Json } from './exact-json.ts';
 
@@ -19,7 +19,7 @@ function plain(message: Uint8Array): Plain {
 
 const text = (bytes: Uint8Array | undefined) => Buffer.from(bytes ?? []).toString('utf8');
 
-/** By the message's name in the table. @throws {NotProtobuf} */
+/** Keyed by the message's name in the table. @throws {NotProtobuf} */
 export const wellKnown: Readonly<Record<string, ((message: Uint8Array) => Json) | undefined>> = {
   '~apis.meta.v1.Time': (message) => time(plain(message), 0),
   '~apis.meta.v1.MicroTime': (message) => time(plain(message), 6),
@@ -45,7 +45,7 @@ function time({ numbers }: Plain, digits: 0 | 6): Json {
   return `${whole}.${String(Math.floor(Math.abs(micros))).padStart(6, '0')}Z`;
 }
 
-/** As Go's time.Duration prints itself: `1h0m0s`, `1m30s`, `1.5s`, `100ms`. */
+/** Formats like Go's time.Duration: `1h0m0s`, `1m30s`, `1.5s`, `100ms`. */
 function duration(nanos: bigint): string {
   if (nanos === 0n) return '0s';
   const sign = nanos < 0n ? '-' : '';
@@ -67,7 +67,7 @@ function decimal(value: bigint, unit: bigint): string {
   return `${value / unit}${fraction === '' ? '' : `.${fraction}`}`;
 }
 
-/** JSON inside protobuf; what is no JSON is shown in base64. */
+/** Parses JSON embedded in protobuf. Invalid JSON is shown as base64. */
 function embedded(bytes: Uint8Array | undefined): Json {
   if (bytes === undefined || bytes.length === 0) return null;
   try {

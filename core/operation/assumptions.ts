@@ -7,49 +7,52 @@ import { path, count, hexId, shortText } from '../protocol/values.ts';
 
 const urls = v.pipe(v.array(shortText), v.maxLength(16));
 
-/** These machines are off: neither an agent nor an etcd answers there, as seen from the node that checks. */
+/** These machines are off: the checking node gets no response from their agent or etcd. */
 const silent = v.object({ that: v.literal('silent'), nodes: v.array(v.object({ node: shortText, urls })) });
 
-/** The members are these, as a quorum has them. */
+/** A quorum reports exactly these members. */
 const members = v.object({
   that: v.literal('members'),
   clusterId: hexId,
   members: v.array(v.object({ id: hexId, name: v.string(), learner: v.boolean() })),
-  /** May be gone already: the phase removes them. */
+  /** Members that this phase removes, so they may already be gone. */
   leaving: v.optional(v.array(hexId)),
 });
 
-/** These voters serve: with them there is a quorum while others are stopped. */
+/** These voters are serving, so quorum holds while others are stopped. */
 const serving = v.object({
   that: v.literal('serving'),
   endpoints: v.array(v.object({ name: v.string(), url: v.string() })),
 });
 
-/** The cluster of this member has no quorum: else there is nothing to recover from. One that a wiped node has begun for itself does not count. */
+/**
+ * This member's cluster has no quorum; otherwise there is nothing to recover. A new cluster that a wiped node started
+ * doesn't count.
+ */
 const noQuorum = v.object({ that: v.literal('no-quorum'), memberId: hexId });
 
-/** The data on this node is of this member, and no newer than it was. */
+/** The data on this node belongs to this member, and is no newer than when the plan was made. */
 const data = v.object({
   that: v.literal('data'),
   dataDir: path,
   walDir: v.optional(path),
   clusterId: hexId,
   memberId: hexId,
-  /** All members that it knows; one that has joined since would go on with the old data. */
+  /** All members that it knows. A member that joined since would keep running with the old data. */
   members: v.optional(v.array(hexId)),
   /** The new revisions begin above this. */
   revisionAtMost: v.optional(count),
-  /** The newest entry of its log: one that has more now would lose it. */
+  /** The newest entry in its log. Any later entries would be lost. */
   newestAtMost: v.optional(v.object({ term: count, index: count })),
 });
 
-/** The files that the operation will move or edit say what they said. */
+/** The files that the operation will move or edit are unchanged. */
 const configuration = v.object({
   that: v.literal('configuration'),
   files: v.array(v.object({ path, sha256: v.string() })),
 });
 
-/** The operation that keeps this node's etcd stopped; absent where none does. */
+/** This node is fenced by operation `by`, or not fenced if `by` is absent. */
 const fence = v.object({ that: v.literal('fence'), by: v.optional(shortText) });
 
 export const assumption = v.variant('that', [silent, members, serving, noQuorum, data, configuration, fence]);

@@ -1,4 +1,7 @@
-/** What a certificate of etcd says where there is none to be like: as kubeadm makes them (cmd/kubeadm/app/phases/certs/certlist.go). */
+/**
+ * The contents of an etcd certificate when there is no old one to copy. Follows kubeadm
+ * (cmd/kubeadm/app/phases/certs/certlist.go).
+ */
 import * as v from 'valibot';
 import { shortText } from '../protocol/values.ts';
 
@@ -11,7 +14,7 @@ export const certificateProfile = v.object({
 });
 export type CertificateProfile = v.InferOutput<typeof certificateProfile>;
 
-/** For etcd's server and its peers: members are clients of each other, and of themselves. */
+/** For etcd's server and peer certificates. Members are also clients of each other and of themselves. */
 export function memberProfile(node: string, addresses: readonly string[]): CertificateProfile {
   return {
     commonName: node,
@@ -22,7 +25,7 @@ export function memberProfile(node: string, addresses: readonly string[]): Certi
   };
 }
 
-/** etcd knows no users here: whoever shows a certificate of its authority may do everything. */
+/** etcd has no users here: any certificate from its CA grants full access. */
 export function clientProfile(commonName: string): CertificateProfile {
   return { commonName, organizations: [], dnsNames: [], ipAddresses: [], usages: ['client'] };
 }

@@ -5,7 +5,7 @@ import { hexId } from '../protocol/values.ts';
 export const memberIdentity = v.object({ id: hexId, name: v.string(), peerUrls: v.array(v.string()) });
 export type MemberIdentity = v.InferOutput<typeof memberIdentity>;
 
-/** Who the members of the new cluster are: known before there is one. */
+/** The IDs of the new cluster and its members, known before the cluster exists. */
 export const clusterIdentity = v.object({ clusterId: hexId, members: v.array(memberIdentity) });
 export type ClusterIdentity = v.InferOutput<typeof clusterIdentity>;
 
@@ -31,7 +31,7 @@ export function identityOf(
   return { clusterId: firstEight(hash), members: identified };
 }
 
-/** `n1=http://…,n2=http://…`: as --initial-cluster has it, a member of several peer URLs several times. */
+/** Formats `n1=http://…,n2=http://…` for --initial-cluster, with one entry per peer URL. */
 export function initialClusterOf(
   members: readonly { readonly name: string; readonly peerUrls: readonly string[] }[],
 ): string {

@@ -1,4 +1,4 @@
-/** What an agent writes down, one fsynced line at a time: before a step begins, and when it has ended. */
+/** The agent's journal: one fsynced line before each step begins, and one when it ends. */
 import * as v from 'valibot';
 import { failureRecord } from '../protocol/messages.ts';
 
@@ -12,12 +12,14 @@ export const journalRecord = v.variant('event', [
   v.object({ event: v.literal('undoing'), step: v.string(), at }),
   v.object({ event: v.literal('undone'), step: v.string(), at, tookMs }),
   v.object({ event: v.literal('undo-failed'), step: v.string(), at, tookMs, failure: failureRecord }),
-  /** It only goes back from here on, or on again: written on all nodes before the first of them undoes anything. */
+  /**
+   * The operation switches to rolling back, or forward again. Written on all nodes before any of them undoes a step.
+   */
   v.object({ event: v.literal('turned'), way: v.picklist(['back', 'on']), at, by: v.string() }),
   v.object({
     event: v.literal('closed'),
     at,
-    /** `withdrawn`: before anything was touched, when it could not be prepared. */
+    /** `withdrawn`: preparation failed, and nothing was touched. */
     outcome: v.picklist(['done', 'rolled-back', 'abandoned', 'withdrawn']),
     by: v.string(),
   }),
@@ -26,11 +28,12 @@ export type JournalRecord = v.InferOutput<typeof journalRecord>;
 export type Outcome = Extract<JournalRecord, { event: 'closed' }>['outcome'];
 
 /**
- * Reads a journal, without a last line that was cut off by a power failure: the node itself then shows whether the step has begun. @throws {Error} if
- * any other line makes no sense.
+ * Parses a journal, ignoring a last line cut off by a power failure; the node's state then shows whether the step
+ * began.
+ * @throws {Error} if any other line is invalid.
  */
 export function parseJournal(text: string): JournalRecord[] {
-  // A line counts from its line feed on.
+  // A line counts only once its line feed is written.
   return text
     .split('\n')
     .slice(0, -1)

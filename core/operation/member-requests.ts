@@ -1,17 +1,17 @@
-/** The small changes of members that are no operations: asked of an agent whose own member is well. */
+/** Small member requests that need no operation. Changes are sent to an agent whose own member is healthy. */
 import * as v from 'valibot';
 import { hexId, shortText } from '../protocol/values.ts';
 
 export const memberPath = {
-  /** POST with a memberRequest: that member leads from now on. */
+  /** POST with a memberRequest: makes that member the leader. */
   leader: '/v1/member/leader',
-  /** POST with a memberRequest: that learner votes from now on. */
+  /** POST with a memberRequest: promotes that learner to a voter. */
   promote: '/v1/member/promote',
-  /** POST with a siteRequest: what this node has for a member (member-site.ts). */
+  /** POST with a siteRequest: what this node already has for running a member (member-site.ts). */
   site: '/v1/member/site',
-  /** POST with a templateRequest: how its etcd would be run on another node. */
+  /** POST with a templateRequest: this node's etcd configuration, adapted for another node. */
   template: '/v1/member/template',
-  /** POST with a templateRequest: a tar with everything by which systemd runs etcd here, as the other node would have it. */
+  /** POST with a templateRequest: a tar of everything that systemd needs to run etcd here, adapted for another node. */
   service: '/v1/member/service',
 } as const;
 

@@ -1,4 +1,6 @@
-/** What a node has for a member that is to run on it, and what another node has to give: asked before a plan is made. Nothing is changed by asking. */
+/**
+ * Read-only requests made before planning a new member: what its node already has, and what another node can provide.
+ */
 import * as v from 'valibot';
 import { certificateReport } from '../protocol/inspection.ts';
 import { failureRecord } from '../protocol/messages.ts';
@@ -8,10 +10,10 @@ import { workload } from './workload.ts';
 
 const name = v.pipe(v.string(), v.minLength(1), v.maxLength(300));
 const urls = v.pipe(v.array(v.pipe(v.string(), v.maxLength(300), v.url())), v.minLength(1), v.maxLength(16));
-/** A file's name without its folder: whoever is asked knows the folder. */
+/** A file name without a directory; the agent knows the directory. */
 const fileName = v.pipe(v.string(), v.regex(/^[A-Za-z0-9][\w.@-]{0,99}$/));
 
-/** What would run etcd, as text: a static manifest, or the local mode's description. */
+/** A proposed etcd configuration: a static manifest, or the local mode's description. */
 export const configurationDraft = v.object({
   host: v.picklist(['static-pod', 'process']),
   fileName,
@@ -22,39 +24,45 @@ export type ConfigurationDraft = v.InferOutput<typeof configurationDraft>;
 /** POST to memberPath.site. */
 export const siteRequest = v.object({ draft: v.optional(configurationDraft) });
 
-/** The node as a member would find it: with what earlier operations have put aside, and with a draft as if it were in its place. */
+/**
+ * The node as a new member would find it, including files that earlier operations set aside, and treating the draft as
+ * installed.
+ */
 export const memberSite = v.object({
   survey: nodeSurvey,
-  /** Those of its workloads that an earlier operation has put aside; they are not running. */
+  /** The workloads that an earlier operation set aside. They aren't running. */
   parked: v.array(workload),
-  /** Of etcd and of the API server's way to it, those that are missing among them; its obstacles are others. */
+  /**
+   * The certificates of etcd and of the API server's etcd client, including missing ones. They aren't among the
+   * survey's obstacles.
+   */
   certificates: v.array(certificateReport),
 });
 export type MemberSite = v.InferOutput<typeof memberSite>;
 
-/** POST to memberPath.template, of a node whose own member is well. */
+/** POST to memberPath.template, on a node whose own member is healthy. */
 export const templateRequest = v.object({
   member: name,
-  /** Those that the new member has already; else they are made from this node's own. */
+  /** The new member's URLs, if known. Otherwise they are derived from this node's. */
   peerUrls: v.optional(urls),
   clientUrls: v.optional(urls),
-  /** Where the other members reach it: stands in for this node's own host where URLs are not given. */
+  /** The new member's address. Replaces this node's host in derived URLs. */
   address: v.optional(name),
-  /** The members that there will be beside it. */
+  /** The other members of the resulting cluster. */
   others: v.array(v.object({ name: v.string(), peerUrls: v.array(v.string()) })),
 });
 export type TemplateRequest = v.InferOutput<typeof templateRequest>;
 
-/** How this node's etcd would be run for the other one, and the certificates that it has itself. */
+/** This node's etcd configuration adapted for the other node, and this node's certificates. */
 export const memberTemplate = v.object({
-  /** Exactly one of `draft` and `noDraft` is there. */
+  /** Exactly one of `draft` and `noDraft` is set. */
   draft: v.optional(configurationDraft),
   noDraft: v.optional(failureRecord),
   certificates: v.array(certificateReport),
 });
 export type MemberTemplate = v.InferOutput<typeof memberTemplate>;
 
-/** POST to authorityPath(id), by the agent of the node that the plan names. Never shown, never logged. */
+/** The response to POST authorityPath(id), for the agent that the plan names. Never shown or logged. */
 export const authoritiesReply = v.object({
   authorities: v.array(v.object({ certificate: v.string(), key: v.string() })),
 });

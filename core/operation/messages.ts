@@ -1,4 +1,4 @@
-/** Requests and replies about operations: see paths.ts for who asks what. */
+/** Requests and responses for operations. See paths.ts for the routes. */
 import * as v from 'valibot';
 import { failureRecord, foundEtcd, memberDamage, memberStatus } from '../protocol/messages.ts';
 import { nodeName } from '../protocol/names.ts';
@@ -9,23 +9,23 @@ import { apiServerPlace } from './places.ts';
 import { plan } from './plan.ts';
 import { workload } from './workload.ts';
 
-/** What is kept of an operation on one node. */
+/** An operation as stored on one node. */
 export const keptOperation = v.object({ plan, journal: v.array(journalRecord), closed: v.boolean() });
 export type KeptOperation = v.InferOutput<typeof keptOperation>;
 
-/** POST /v1/operations: whether it was taken up now, or had been before. */
+/** POST /v1/operations: `taken` is false if the operation was already open. */
 export const takenReply = v.object({ taken: v.boolean() });
 
-/** GET /v1/operations: all that the node keeps, the newest first; in pieces where `?after=` is given. */
+/** GET /v1/operations: the node's operations, newest first. Paginated if `?after=` is given. */
 export const operationsReply = v.object({
   node: nodeName,
   operations: v.array(keptOperation),
-  /** What to ask for the next piece `after`. */
+  /** The `after` value for the next page. */
   next: v.optional(v.string()),
 });
 export type OperationsReply = v.InferOutput<typeof operationsReply>;
 
-/** What an agent says while a step goes on, a line of JSON each; the last one is `done` or `failed`. */
+/** The events that an agent streams during a step, one JSON line each. The last is `done` or `failed`. */
 export const stepEvent = v.variant('event', [
   v.object({
     event: v.literal('progress'),
@@ -46,59 +46,59 @@ export const closeRequest = v.object({
 export const turnRequest = v.object({
   way: v.picklist(['back', 'on']),
   by: shortText,
-  /** To go back also where the new data may have been served. */
+  /** Roll back even if the new data may have been served. */
   force: v.optional(v.boolean()),
 });
 export type TurnRequest = v.InferOutput<typeof turnRequest>;
 
-/** GET /v1/survey: everything about this node that a plan is made of. Nothing is changed by looking. */
+/** GET /v1/survey: everything that planning needs to know about this node. Read-only. */
 export const nodeSurvey = v.object({
   node: nodeName,
-  /** Exactly one of `etcd` and `noEtcd` is there. */
+  /** Exactly one of `etcd` and `noEtcd` is set. */
   etcd: v.optional(foundEtcd),
   noEtcd: v.optional(failureRecord),
-  /** Of etcd itself, where it answers. */
+  /** etcd's status, if it responds. */
   status: v.optional(memberStatus),
   /** Why etcd does not answer. */
   silent: v.optional(failureRecord),
-  /** All members as this one lists them; where it does not answer, as the database on its disk has them. */
+  /** This member's member list; read from its database on disk if it doesn't respond. */
   members: v.optional(
     v.array(
       v.object({ id: v.string(), name: v.string(), peerUrls: v.array(v.string()), learner: v.optional(v.boolean()) }),
     ),
   ),
-  /** How much of the cluster's log it holds; exactly one of `raft` and `noRaft` is there where there is an etcd. */
+  /** How much of the raft log the member has. If etcd was found, exactly one of `raft` and `noRaft` is set. */
   raft: v.optional(
     v.object({
       clusterId: v.string(),
       memberId: v.string(),
       /** The last entry that it knows to be committed. */
       commitIndex: count,
-      /** The last that it has applied; on a disk that of its database, which may be further than its log says. */
+      /** The last applied entry. When read from disk, it comes from the database, which may be ahead of the log. */
       appliedIndex: count,
-      /** The newest entry in its log, committed or not; absent where the log could not be read. */
+      /** The newest entry in the log, committed or not. Absent if the log is unreadable. */
       lastEntry: v.optional(v.object({ term: count, index: count })),
       entriesAboveCommit: v.optional(count),
       revision: count,
       source: v.picklist(['live', 'disk']),
-      /** When its database was written to last: without a quorum that is the last change that it has seen, or its last start. */
+      /** When the database was last written. Without quorum, that is the member's last change or its last start. */
       writtenAt: v.optional(v.string()),
     }),
   ),
   noRaft: v.optional(failureRecord),
-  /** Of the program that runs, or ran last: `3.5.16`. */
+  /** The version that is running or ran last: `3.5.16`. */
   etcdVersion: v.optional(v.string()),
-  /** etcd first, then what there is of the control plane. */
+  /** etcd first, then any control-plane components. */
   workloads: v.array(workload),
-  /** Why only a person can change the flags by which etcd is told of the members; absent where an operation can. */
+  /** Why etcd's membership flags must be edited by hand. Absent if an operation can edit them. */
   etcdFlagsFixed: v.optional(v.string()),
   apiServer: v.optional(apiServerPlace),
-  /** `--etcd-servers` of that API server, and what runs it: also where there is no etcd. */
+  /** The API server's `--etcd-servers` and its workload. Also set on nodes without etcd. */
   etcdServers: v.optional(
     v.object({
       list: v.string(),
       workload,
-      /** Why only a person can change it. */
+      /** Why the flag must be edited by hand. */
       fixed: v.optional(v.string()),
     }),
   ),
@@ -106,56 +106,71 @@ export const nodeSurvey = v.object({
     v.object({
       dataDir: v.string(),
       walDir: v.optional(v.string()),
-      /** The WAL directory is a mount point, on the host or in etcd's container: etcd goes on with a log that is there, and cannot begin one. */
+      /**
+       * The WAL directory is a mount point, on the host or in etcd's container. etcd can continue an existing log
+       * there, but can't create one.
+       */
       walIsMounted: v.optional(v.boolean()),
       besideData: v.string(),
       besideWal: v.optional(v.string()),
-      /** What the present data takes, and what is free on its file system. */
+      /** The size of the current data, and the free space on its file system. */
       usedBytes: count,
       freeBytes: count,
-      /** The operation's own folder: on the same file system or on another. */
+      /** Free space for the operation's directory, and whether that is on the data's file system. */
       stateFreeBytes: count,
       oneFileSystem: v.boolean(),
-      /** Whether there is a member at all. */
+      /** Whether member data exists. */
       hasMember: v.boolean(),
     }),
   ),
-  /** The file system of the container images, and whether etcd's data and the operation's own folder are on it as well. */
+  /** The file system of the container images, and whether it also holds etcd's data and the operation's directory. */
   imageDisk: v.optional(v.object({ totalBytes: count, freeBytes: count, hasData: v.boolean(), hasState: v.boolean() })),
-  /** Of the tool that would build the data directory. */
+  /** The tool that would build the data directory. */
   tool: v.optional(v.object({ program: v.string(), version: v.string(), path: v.string(), canBump: v.boolean() })),
   noTool: v.optional(failureRecord),
-  /** etcd's own program, as it is at hand while its container is not. */
+  /** The etcd binary that is available while its container isn't running. */
   etcdProgram: v.optional(v.object({ version: v.string(), path: v.string() })),
   noEtcdProgram: v.optional(failureRecord),
-  /** What would keep etcd or the API server from being started again: certificates that are not valid now, a manifest that cannot be edited. */
+  /**
+   * What would prevent etcd or the API server from restarting, such as invalid certificates or a manifest that can't be
+   * edited.
+   */
   obstacles: v.array(failureRecord),
-  /** What the API server of this node can decrypt; null where it is told nothing, absent where there is none or it could not be read. */
+  /**
+   * The API server's encryption configuration. Null if it has none; absent if there is no API server or the file is
+   * unreadable.
+   */
   encryption: v.nullish(encryptionConfiguration),
-  /** The files that say how its etcd and control plane are run, where an operation may move or edit them. */
+  /** The etcd and control-plane configuration files that an operation may move or edit. */
   configuration: v.optional(v.array(v.object({ path: v.string(), sha256: v.string() }))),
-  /** The operation that is not closed here. */
+  /** The operation that is open on this node. */
   openOperation: v.optional(v.string()),
-  /** The operation that has left this node out: its agent keeps etcd and API server stopped. */
+  /** The operation that fenced this node. The agent keeps etcd and the API server stopped. */
   fencedBy: v.optional(v.string()),
   /** Set while the member is known to have a damaged database. */
   damage: v.optional(memberDamage),
-  /** Snapshots that operations have taken here before they began, with the cluster of etcd's that they are of. */
+  /** The safety snapshots that operations took here, each with its etcd cluster ID. */
   snapshots: v.optional(
     v.array(v.object({ path: v.string(), takenAt: v.string(), clusterId: v.string(), revision: count })),
   ),
-  /** By ids of etcd's clusters: which one operations here have put in the place of which, and the revision that it began with. */
+  /**
+   * Which etcd cluster IDs were replaced by which through operations on this node, with the new cluster's first
+   * revision.
+   */
   succeeded: v.optional(v.array(v.object({ from: v.string(), to: v.string(), revision: v.optional(count) }))),
-  /** When `kubectl etcd install` has made the installation that this agent is of, where that is known. */
+  /** When `kubectl etcd install` created this installation, if known. */
   installedAt: v.optional(v.string()),
-  /** Why this agent cannot live on the node itself: it ends with its pod, and no reboot brings it back while the API server is down. */
+  /**
+   * Why this agent can't run on the host. It then ends with its pod, and a reboot won't restart it while the API server
+   * is down.
+   */
   inPod: v.optional(v.string()),
-  /** Whether this agent can tell the others anything: without an authority none knows of another. */
+  /** Whether this agent can reach the others. Without a CA, agents don't know about each other. */
   enrolled: v.optional(v.boolean()),
 });
 export type NodeSurvey = v.InferOutput<typeof nodeSurvey>;
 
-/** GET /v1/kept: what operations have moved aside here; DELETE: what of it was deleted. */
+/** GET /v1/kept: the files that operations moved aside on this node. DELETE: the files that were deleted. */
 export const keptReply = v.object({
   node: nodeName,
   kept: v.array(
@@ -165,13 +180,13 @@ export const keptReply = v.object({
       what: v.string(),
       sizeBytes: count,
       since: v.string(),
-      /** Where it was before. */
+      /** The original path. */
       inPlaceOf: v.optional(v.string()),
-      /** What a fence has moved aside: it is not deleted, as nothing else could be started. */
+      /** Moved aside by a fence. Never deleted, because the component couldn't be started without it. */
       held: v.optional(v.boolean()),
     }),
   ),
-  /** Where it was to be deleted: why some of it was not. */
+  /** DELETE: why some files were kept. */
   needed: v.optional(v.array(failureRecord)),
 });
 export type KeptReply = v.InferOutput<typeof keptReply>;

@@ -12,7 +12,7 @@ const mib = 1024 ** 2;
 const logBytes = 128 * mib;
 /** For the database to grow while the operation runs. */
 const growthBytes = 128 * mib;
-/** What new data takes in addition to its database. */
+/** The space that new data takes in addition to its database. */
 export const besideDatabaseBytes = logBytes + growthBytes;
 const journalBytes = mib / 4;
 
@@ -27,7 +27,7 @@ const purposes: Readonly<Record<Plan['kind'], string>> = {
   defrag: 'the defragmentation',
 };
 
-/** What to ask the agent of `node`. @param pending the steps that are still to be done, on all nodes. */
+/** The request for the agent of `node`. @param pending the remaining steps on all nodes. */
 export function needsRequestFor(
   plan: Plan,
   node: string,

@@ -1,18 +1,18 @@
-/** Where a node has what an operation works on. */
+/** The locations on a node that an operation works on. */
 import * as v from 'valibot';
 import { path } from '../protocol/values.ts';
 
-/** Where a member has its data. */
+/** A member's data directories. */
 export const dataPlaces = v.object({
   dataDir: path,
   walDir: v.optional(path),
-  /** A folder on the file system of the data directory, for what is built and what is moved aside; and one for a WAL directory of its own. */
+  /** Directories for new and set-aside data, on the same file systems as `dataDir` and `walDir`. */
   besideData: path,
   besideWal: v.optional(path),
 });
 export type DataPlaces = v.InferOutput<typeof dataPlaces>;
 
-/** The API server of a node, and what it is shown; absent where no file of that kind is named. */
+/** A node's API server, and the client certificate to present to it, if one is configured. */
 export const apiServerPlace = v.object({
   url: v.pipe(v.string(), v.startsWith('https://')),
   certificateFile: v.optional(path),

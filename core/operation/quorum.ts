@@ -1,11 +1,10 @@
 import { etcdIs } from '../etcd-versions.ts';
 
-/** How many of so many voters decide. */
 export function quorumOf(voters: number): number {
   return Math.floor(voters / 2) + 1;
 }
 
-/** Whether the voters that are well go on deciding when one leaves: those that stay are enough of those that are left to be counted. */
+/** Whether the healthy voters that remain still form a quorum after one voter leaves. */
 export function staysQuorate(
   voters: readonly { readonly id: string; readonly isWell: boolean }[],
   leaving: string,
@@ -14,7 +13,10 @@ export function staysQuorate(
   return staying.filter(({ isWell }) => isWell).length >= quorumOf(staying.length);
 }
 
-/** Whether etcd adds a member while some voters are down. It counts the new one as down too. @param version of the member that is asked. */
+/**
+ * Whether etcd accepts a new member while some voters are down. It counts the new member as down too.
+ * @param version of the member that receives the request.
+ */
 export function canAddWhileDown({
   voters,
   well,

@@ -1,4 +1,4 @@
-/** Where an operation stands: a pure function of its plan and of the journals of its nodes. */
+/** Computes an operation's state from its plan and its nodes' journals. Pure. */
 import type { JournalRecord, Outcome } from './journal.ts';
 import type { Phase, Plan } from './plan.ts';
 
@@ -6,18 +6,18 @@ export type StepState = 'open' | 'begun' | 'done' | 'failed' | 'undoing' | 'undo
 
 export interface OperationState {
   readonly steps: ReadonlyMap<string, StepState>;
-  /** The first phase that is not done; undefined where all are. */
+  /** The first unfinished phase; undefined if all are done. */
   readonly phase: Phase | undefined;
-  /** How it ended on each node that says so. */
+  /** The outcome on each node that has closed the operation. */
   readonly closed: ReadonlyMap<string, Outcome>;
-  /** Whether anything that ran may have been stopped. */
+  /** Whether any running component may have been stopped. */
   readonly touched: boolean;
-  /** Whether the new data may have been served: then the old data comes back only by another restore. */
+  /** Whether the new data may have been served. If so, only another restore can bring back the old data. */
   readonly served: boolean;
   readonly undoing: boolean;
 }
 
-/** @param journals of the nodes that could be asked. What a node that could not be asked has done is not known, and counts as open. */
+/** @param journals from the reachable nodes. The steps of an unreachable node count as open. */
 export function stateOf(plan: Plan, journals: ReadonlyMap<string, readonly JournalRecord[]>): OperationState {
   const steps = new Map<string, StepState>();
   const closed = new Map<string, Outcome>();
@@ -43,6 +43,6 @@ export function stateOf(plan: Plan, journals: ReadonlyMap<string, readonly Journ
 }
 
 function stateAfter(event: Exclude<JournalRecord['event'], 'closed' | 'turned'>): StepState {
-  // What could not be undone is still there.
+  // After a failed undo, the step's effects are still in place.
   return event === 'undo-failed' ? 'undoing' : event;
 }

@@ -1,4 +1,7 @@
-/** All steps. Each carries everything that it needs, so that an agent that has just started can repeat or undo it. Paths are the node's own. */
+/**
+ * The schemas of all steps. Each step is self-contained, so a restarted agent can retry or undo it. Paths are host
+ * paths.
+ */
 import * as v from 'valibot';
 import { certificateProfile } from './certificate-profile.ts';
 import { clusterIdentity, memberIdentity } from './identity.ts';
@@ -6,13 +9,13 @@ import { apiServerPlace, dataPlaces } from './places.ts';
 import { workload } from './workload.ts';
 import { path, count, hexId, sha256 } from '../protocol/values.ts';
 
-/** A file in the operation's own folder. */
+/** A file in the operation's directory. */
 const ownFile = v.pipe(v.string(), v.regex(/^[a-z0-9][a-z0-9.-]{0,60}$/));
 
-/** Of a member, and where it answers. */
+/** A member's name and client URL. */
 const endpoint = v.object({ name: v.string(), url: v.string() });
 
-/** A snapshot comes onto the node: from whoever runs the operation, or from the agent of another node; then every page of it is verified. */
+/** Receives a snapshot from the plugin or from another node's agent, then verifies every page. */
 const receive = v.object({
   kind: v.literal('receive'),
   file: ownFile,
@@ -20,41 +23,41 @@ const receive = v.object({
   sha256,
   from: v.optional(v.string()),
 });
-/** What is there now is saved beside: a snapshot of the member where it answers, else a copy of its files. */
+/** Saves the current data: a snapshot if the member responds, or else a copy of its files. */
 const safeguard = v.object({ kind: v.literal('safeguard'), file: ownFile, places: dataPlaces });
-/** etcd's own tool builds the new data directory beside the old one. */
+/** Builds the new data directory next to the old one, with etcd's own tool. */
 const build = v.object({
   kind: v.literal('build'),
   snapshot: ownFile,
   places: dataPlaces,
-  /** Of etcd as it runs here. */
+  /** The version of etcd on this node. */
   etcdVersion: v.string(),
-  /** Where its program lies, where that is on the host: its tools may be beside it. */
+  /** The directory of the etcd binary, if it is on the host. Its tools may be there too. */
   etcdFolder: v.optional(path),
   name: v.string(),
   token: v.string(),
   identity: clusterIdentity,
-  /** The snapshot's own. */
+  /** The snapshot's revision. */
   revision: count,
-  /** Added to the revision, and what is below marked as compacted; absent where the tool cannot. */
+  /** Added to the revision; lower revisions are marked as compacted. Absent if the tool doesn't support it. */
   bumpRevision: v.optional(count),
-  /** The file ends without etcd's checksum: one that was copied out of a data directory. */
+  /** The file lacks etcd's trailing checksum, because it was copied from a data directory. */
   withoutChecksum: v.boolean(),
 });
-/** A copy of the stopped member becomes the only member of its cluster, beside its place. */
+/** Copies the stopped member's data, and makes the copy the only member of its cluster. */
 const forceNewCluster = v.object({
   kind: v.literal('force-new-cluster'),
   places: dataPlaces,
-  /** Of etcd as it runs here. */
+  /** The version of etcd on this node. */
   etcdVersion: v.string(),
-  /** Where its program lies, where that is on the host. */
+  /** The directory of the etcd binary, if it is on the host. */
   etcdFolder: v.optional(path),
-  /** What stays as it is. */
+  /** The cluster ID and member identity, which the data must match. */
   clusterId: hexId,
   member: memberIdentity,
-  /** Those that it advertises. */
+  /** The advertised client URLs. */
   clientUrls: v.array(v.string()),
-  /** Known to be committed when it was looked at; its log must have that much. */
+  /** The commit index at inspection. The log must reach at least this far. */
   commitAtLeast: count,
   revisionAtLeast: count,
   /** Raises its revisions, as watchers may have seen higher ones from lost members. That also makes it a new cluster. Absent if not needed, or not possible. */
@@ -64,55 +67,59 @@ const stop = v.object({
   kind: v.literal('stop'),
   workloads: v.array(workload),
   graceSeconds: count,
-  /** Whether undoing starts them again; not where there was no data: etcd would make a new, empty cluster. */
+  /**
+   * Whether undo restarts the workloads. False if there was no data, because etcd would create a new, empty cluster.
+   */
   startsAgain: v.boolean(),
-  /** As in `start`, of an etcd that starts again. */
+  /** As in `start`; used when undo restarts etcd. */
   servesAt: v.optional(v.string()),
 });
-/** The old member goes aside and the new one takes its place, by renames. */
+/** Moves the old member data aside and the new data into place, with renames. */
 const exchange = v.object({
   kind: v.literal('exchange'),
   places: dataPlaces,
-  /** Whether there was a member when it was planned. */
+  /** Whether member data existed when the plan was made. */
   hadMember: v.boolean(),
 });
-/** What etcd's static manifest, or its unit's file of variables, is to say from now on, by the names of its flags; null takes one out. */
+/** New flag values for etcd's static manifest or its unit's environment file, by flag name. Null removes a flag. */
 const etcdFlags = v.record(v.string(), v.nullable(v.string()));
-/** `--etcd-servers` of the API server, word for word, and what it is to be from now on. */
+/** The exact current value of the API server's `--etcd-servers`, and its new value. */
 const etcdServers = v.object({ from: v.pipe(v.string(), v.minLength(1)), to: v.pipe(v.string(), v.minLength(1)) });
 const start = v.object({
   kind: v.literal('start'),
   workloads: v.array(workload),
   etcdFlags: v.optional(etcdFlags),
   etcdServers: v.optional(etcdServers),
-  /** etcd copies a large database first, and the kubelet's startup probe is not to end it meanwhile; `list-members` puts the probe back. */
+  /** etcd must first copy a large database, so relax the startup probe. `list-members` restores the probe. */
   copiesFirst: v.optional(v.boolean()),
-  /** Where etcd tells its metrics, which it does as soon as it serves its peers: that is waited for. */
+  /** Wait for this metrics URL, which responds as soon as etcd serves its peers. */
   servesAt: v.optional(v.string()),
-  /** The API server that is to be ready; absent where that is not waited for. */
+  /** Wait until this API server is ready. */
   apiServer: v.optional(apiServerPlace),
 });
-/** etcd of this node is started anew with all members as its initial cluster: some have joined after it. */
+/** Restarts this node's etcd with all members in its initial cluster, since some joined after it. */
 const listMembers = v.object({ kind: v.literal('list-members'), workloads: v.array(workload), etcdFlags });
-/** Exactly the expected members, one cluster, no learner, equal hashes, and every key of the snapshot. */
+/** Checks for exactly the expected members, one cluster, no learners, equal hashes, and the snapshot's key count. */
 const check = v.object({
   kind: v.literal('check'),
   identity: clusterIdentity,
   endpoints: v.array(endpoint),
   revisionAtLeast: count,
-  /** What the snapshot holds; absent where that is not known. */
+  /** The snapshot's key count, if known. */
   liveKeys: v.optional(count),
 });
-/** Everything that will be moved can be moved, and everything that will be edited can be edited: found out while all still runs. */
+/** Tests, while everything still runs, that the planned moves and edits will work. */
 const rehearse = v.object({
   kind: v.literal('rehearse'),
   places: dataPlaces,
   workloads: v.array(workload),
   etcdFlags: v.optional(etcdFlags),
 });
-/** What was overwritten or deleted is forgotten by all members: what a database that has reached its quota is mostly full of. */
+/**
+ * Drops overwritten and deleted revisions on all members. They make up most of a database that has reached its quota.
+ */
 const compact = v.object({ kind: v.literal('compact') });
-/** Members give the free pages of their files back, one after the other: each answers nobody meanwhile. */
+/** Shrinks the members' database files one at a time, because a member doesn't respond while it defragments. */
 const defragment = v.object({
   kind: v.literal('defragment'),
   endpoints: v.array(v.object({ ...endpoint.entries, quotaBytes: v.optional(count) })),
@@ -121,112 +128,120 @@ const defragment = v.object({
 });
 /** Disarms NOSPACE alarms, which block all writes. With `all`, also every alarm of members that are gone. */
 const disarm = v.object({ kind: v.literal('disarm'), all: v.optional(v.boolean()) });
-/** etcd itself takes a write, and gives it back. */
+/** Tests that etcd accepts a write. */
 const write = v.object({ kind: v.literal('write') });
-/** Nodes that are left out are fenced: should they come back, their agents keep etcd and API server stopped. Done by one agent, told to all. */
+/**
+ * Fences the nodes that are left out: if they return, their agents keep etcd and the API server stopped. One agent runs
+ * this and tells the others.
+ */
 const fence = v.object({ kind: v.literal('fence'), nodes: v.array(v.string()), by: v.string() });
-/** After the restore of another cluster's snapshot it is that cluster: the agents' register has the UID of its kube-system from now on. */
+/** Records the new kube-system UID in the register, after a restore from another cluster's snapshot. */
 const recordCluster = v.object({ kind: v.literal('record-cluster'), uid: v.string(), before: v.optional(v.string()) });
-/** The fence of this node is lifted: it is on its way back. Undone, another is put up under this operation's id. */
+/** Lifts this node's fence so that it can rejoin. Undo sets a new fence under this operation's ID. */
 const liftFence = v.object({ kind: v.literal('lift-fence'), by: v.string() });
-/** The member of an etcd that is stopped goes aside by renames, and nothing takes its place. */
+/** Renames a stopped member's data aside without replacing it. */
 const setAside = v.object({
   kind: v.literal('set-aside'),
   places: dataPlaces,
-  /** Whether there was a member when it was planned. */
+  /** Whether member data existed when the plan was made. */
   hadMember: v.boolean(),
 });
-/** A member leaves the cluster, the leadership before it. Done on a node whose own member is well. */
+/** Removes a member, after moving leadership away from it. Runs on a node with a healthy member. */
 const memberRemove = v.object({ kind: v.literal('member-remove'), member: memberIdentity });
-/** A member is added, before its etcd is started. Done on a node whose own member is well. */
+/** Adds a member before its etcd starts. Runs on a node with a healthy member. */
 const memberAdd = v.object({
   kind: v.literal('member-add'),
   name: v.string(),
   peerUrls: v.pipe(v.array(v.string()), v.minLength(1)),
-  /** Without a vote until it is promoted. */
+  /** A learner doesn't vote until it is promoted. */
   asLearner: v.boolean(),
 });
-/** The etcd of this node has joined, and takes what the others have. */
+/** Waits until this node's newly joined etcd has copied the data from the others. */
 const catchUp = v.object({
   kind: v.literal('catch-up'),
   places: dataPlaces,
-  /** Where a member that is well is asked how far it is. */
+  /** A healthy member to compare progress with. */
   ahead: endpoint,
-  /** The size of its database: what there is to take, by and large. */
+  /** That member's database size, which is roughly the amount to copy. */
   sizeBytes: count,
 });
-/** A learner becomes a voter, and is seen to be one. Done on a node whose own member is well. */
+/** Promotes a learner and confirms that it votes. Runs on a node with a healthy member. */
 const memberPromote = v.object({
   kind: v.literal('member-promote'),
   name: v.string(),
   peerUrls: v.pipe(v.array(v.string()), v.minLength(1)),
 });
-/** A manifest, or a description of the local mode: a few KiB. */
+/** A manifest, or the local mode's description: a few KiB. */
 export const configurationText = v.pipe(v.string(), v.minLength(1), v.maxLength(256 * 1024));
-/** What will run etcd on a node that has nothing of the kind any more: where `start` finds it. */
+/** Writes etcd's configuration on a node that has none, in the place where `start` will find it. */
 const draftConfiguration = v.object({ kind: v.literal('draft-configuration'), workload, text: configurationText });
-/** etcd's certificate authority comes from the agent of another node, with its private key: new certificates are issued from it. */
+/** Copies etcd's CA and its private key from another node's agent, so that new certificates can be issued. */
 const fetchAuthority = v.object({
   kind: v.literal('fetch-authority'),
   from: v.string(),
   authorities: v.array(
     v.object({
-      /** On the other node; and where they go on this one. */
+      /** `source` has the paths on the other node; `certFile` and `keyFile` are the paths on this one. */
       source: v.object({ certFile: path, keyFile: path }),
       certFile: path,
       keyFile: path,
-      /** Of the certificate: what comes is held to it, and so is one that is there already. */
+      /** The CA certificate's fingerprint. Both a fetched and an existing certificate must match it. */
       fingerprint: sha256,
     }),
   ),
 });
-/** The kubelet of the node reads everything anew. */
+/** Restarts the kubelet so that it reloads all state. */
 const restartKubelet = v.object({ kind: v.literal('restart-kubelet') });
-/** The first API server takes a write and gives it back. */
+/** Tests a write and a read through the first API server. */
 const canary = v.object({ kind: v.literal('canary'), apiServer: apiServerPlace });
-/** A certificate and its key, in files of their own. */
+/** A certificate and its key, in separate files. */
 const pairFiles = { certFile: path, keyFile: path };
-/** New pairs are issued from the authority on the node, beside the old ones, and tried. */
+/** Issues and checks new key pairs from the node's CA, next to the old ones. */
 const issueCertificates = v.object({
   kind: v.literal('issue-certificates'),
   pairs: v.array(
     v.object({
       ...pairFiles,
       authority: v.object({ certFile: path, keyFile: path }),
-      /** For one that is not there, or cannot be read: the others are made like what is there. */
+      /**
+       * Used if the old certificate is missing or unreadable. Otherwise the new one copies the old one's attributes.
+       */
       profile: certificateProfile,
-      /** By the profile also where there is one: it is another node's, or does not name this one. */
+      /** Use the profile even if a certificate exists, because it belongs to another node or doesn't name this one. */
       anew: v.optional(v.boolean()),
     }),
   ),
 });
-/** The old pairs go aside, and the new ones take their place, by renames. */
+/** Keeps the old pairs and renames the new ones into place. */
 const exchangeCertificates = v.object({
   kind: v.literal('exchange-certificates'),
-  /** With what there was before: what was missing is missing again when it is undone. */
+  /** Records which files existed, so that undo removes the ones that didn't. */
   pairs: v.array(v.object({ ...pairFiles, hadCert: v.boolean(), hadKey: v.boolean() })),
 });
 const text = v.pipe(v.string(), v.maxLength(1000));
-/** The cluster's own records name the machines that it runs on now, and no others. Done through the API server, when all of them run. */
+/**
+ * Updates the cluster's records to name exactly its current machines. Goes through the API server, once all machines
+ * run.
+ */
 const updateRecords = v.object({
   kind: v.literal('update-records'),
   apiServer: apiServerPlace,
-  /** The control plane. */
+  /** The control-plane nodes. */
   nodes: v.pipe(v.array(v.object({ name: text, address: text, port: count })), v.minLength(1)),
-  /** Of these, the ones that the cluster has not known before; and what makes them control-plane nodes. */
+  /** The nodes that are new to the cluster. `labels` and `taints` mark them as control-plane nodes. */
   joined: v.array(text),
   labels: v.record(text, text),
   taints: v.array(v.object({ key: text, value: v.optional(text), effect: text })),
-  /** Nodes that there are no more. */
+  /** Nodes that no longer exist. */
   gone: v.array(text),
-  /** Where workers find the API servers, if that is another place now: `prod.example:6443`. */
+  /** The API server endpoint that workers use, if it has changed: `prod.example:6443`. */
   endpoint: v.optional(v.object({ from: text, to: text })),
 });
-/** Members answer, know one leader, and confirm a read each: nothing else is stopped before. */
+/** Waits until each member responds, knows the leader and confirms a read, before anything else is stopped. */
 const settle = v.object({
   kind: v.literal('settle'),
   endpoints: v.array(endpoint),
-  /** Undoing waits for them as well, though not for ever: where one member after the other is stopped once more to go back. */
+  /** Undo waits too, with a timeout. Set if a rollback stops the members one at a time. */
   whenUndone: v.optional(v.boolean()),
 });
 

@@ -1,15 +1,15 @@
-/** How long things took, from the journals: by the clocks of the nodes, which agree to a second or so. */
+/** Computes durations from the journals. Uses the nodes' clocks, which agree to about a second. */
 import type { JournalRecord } from './journal.ts';
 import type { Phase, Plan } from './plan.ts';
 
 export interface PhaseTime {
   readonly phase: Phase;
   readonly begunMs: number;
-  /** Undefined where it has not ended. */
+  /** Undefined if the phase hasn't ended. */
   readonly endedMs: number | undefined;
 }
 
-/** Phases that have begun, in the plan's order. Of steps that were done more than once the last time counts. */
+/** The phases that have begun, in plan order. A retried step counts from its first start to its last completion. */
 export function phaseTimes(plan: Plan, journals: ReadonlyMap<string, readonly JournalRecord[]>): PhaseTime[] {
   const begun = new Map<string, number>();
   const ended = new Map<string, number>();
@@ -31,7 +31,7 @@ export function phaseTimes(plan: Plan, journals: ReadonlyMap<string, readonly Jo
   });
 }
 
-/** From the beginning of one phase to the end of another; undefined where either is not known. */
+/** The time from the start of one phase to the end of another; undefined if either is unknown. */
 export function spanMs(times: readonly PhaseTime[], from: string, to: string): number | undefined {
   const begunMs = times.find(({ phase }) => phase.name === from)?.begunMs;
   const endedMs = times.find(({ phase }) => phase.name === to)?.endedMs;

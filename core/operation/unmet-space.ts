@@ -9,7 +9,7 @@ export interface SpaceUse {
   readonly folder: string | undefined;
   readonly bytes: number;
   readonly disk: Room & { readonly device: number };
-  /** More for the error: why this space is needed, and how to get it. */
+  /** Extra text for the error: why the space is needed, and how to free it. */
   readonly explain?: { readonly why: string; readonly next?: string | undefined };
 }
 
@@ -40,10 +40,13 @@ export function unmetSpace(
   });
 }
 
-/** What a defragmentation takes. @param dataBytes the pages in use, or the live data if history is removed first. */
+/**
+ * The space that a defragmentation needs.
+ * @param dataBytes the pages in use, or the live data if history is removed first.
+ */
 export function defragmentationUse(dataBytes: number): Pick<SpaceUse, 'bytes' | 'explain'> {
   return {
-    // The member goes on writing its log meanwhile, and the new pages are left a tenth empty.
+    // The member keeps writing its log meanwhile, and a tenth of each new page is left empty.
     bytes: Math.ceil(1.1 * dataBytes) + 1024 ** 2,
     explain: { why: 'etcd writes a new copy of its database beside the old one, and exits if the disk fills up' },
   };

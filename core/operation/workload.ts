@@ -1,11 +1,11 @@
 import * as v from 'valibot';
 import { path } from '../protocol/values.ts';
 
-/** A file that an operation may change, and where it waits while another says something else. */
+/** A file that an operation may edit, and where the original is kept in the meantime. */
 const configuration = v.object({
   file: path,
   aside: path,
-  /** That of etcd's --config-file: its options in YAML. */
+  /** Set if this is etcd's --config-file, which is YAML. */
   isConfigFile: v.optional(v.literal(true)),
 });
 
@@ -14,22 +14,27 @@ export const workload = v.variant('by', [
   v.object({
     by: v.literal('static-pod'),
     component: v.string(),
-    /** Its manifest, where the kubelet reads it. */
+    /** The manifest's path in the kubelet's directory. */
     file: path,
-    /** Where the manifest waits while the pod is not to run: on the same file system, outside the kubelet's folder. */
+    /**
+     * Where the manifest is kept while the pod is stopped: on the same file system, outside the kubelet's directory.
+     */
     aside: path,
     namespace: v.string(),
-    /** With the node's name, as the kubelet calls the mirror pod. */
+    /** The mirror pod's name, which includes the node's name. */
     pod: v.string(),
     container: v.string(),
-    /** Where the manifest is not what says how etcd runs. */
+    /** Set if etcd's options are in a file other than the manifest. */
     configuration: v.optional(configuration),
   }),
   v.object({
     by: v.literal('systemd'),
     component: v.string(),
     unit: v.string(),
-    /** Of the unit: the variables that name etcd's initial cluster, its configuration file, or what tells an API server of the members. */
+    /**
+     * The file with the unit's membership settings: etcd's environment or configuration file, or the file with an API
+     * server's etcd servers.
+     */
     configuration: v.optional(configuration),
   }),
   /** The local mode. */

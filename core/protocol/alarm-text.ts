@@ -1,8 +1,8 @@
-/** An alarm as etcd writes it among the errors of a member's status. */
+/** An alarm, as listed among the errors in a member's status. */
 export interface RaisedAlarm {
-  /** Hexadecimal; '0' where etcd names none. */
+  /** Hexadecimal; '0' if etcd names no member. */
   readonly memberId: string;
-  /** `NOSPACE`, `CORRUPT`, or what a newer etcd knows. */
+  /** `NOSPACE`, `CORRUPT`, or a type from a newer etcd. */
   readonly alarm: string;
 }
 
@@ -15,7 +15,7 @@ export function alarmIn(error: string): RaisedAlarm | undefined {
   return alarm === undefined ? undefined : { memberId: BigInt(decimal).toString(16), alarm };
 }
 
-/** Each once, though every member tells of all. */
+/** The distinct alarms. Every member reports all of them. */
 export function alarmsIn(errors: readonly string[]): RaisedAlarm[] {
   const raised = errors.flatMap((error) => alarmIn(error) ?? []);
   return [...new Map(raised.map((each) => [`${each.memberId} ${each.alarm}`, each])).values()];

@@ -1,6 +1,6 @@
 import type { Readable } from 'node:stream';
 
-/** So much waits here for its reader before the stream is paused; HTTP/2's windows then hold the far side back. */
+/** The stream is paused once this much is buffered. HTTP/2 flow control then slows the sender. */
 const mostHeldBytes = 256 * 1024;
 
 interface Outcome {
@@ -8,14 +8,15 @@ interface Outcome {
 }
 
 /**
- * What comes on a stream, for one reader, from the first moment. How it ended is for the stream's owner to judge, who calls `end` or `fail`;
- * what had come before is read first.
+ * Buffers a stream's chunks for one reader, starting immediately. The stream's owner decides how it ended by calling
+ * `end` or `fail`; chunks that arrived earlier are read first.
  *
- * A gigabyte over TLS and HTTP/2 comes in 130,000 pieces, so it counts what a piece costs: Readable's own iterator copies all that waits into
- * new memory, and every generator between stream and reader takes its turns of the event loop for each. Here a piece that waits is there at once.
+ * A gigabyte over TLS and HTTP/2 arrives in 130,000 chunks, so the cost per chunk matters. Readable's iterator copies
+ * all buffered data, and each generator in between adds event loop turns. This class returns a buffered chunk
+ * immediately.
  */
 export class Arriving implements AsyncIterableIterator<Buffer, undefined, undefined> {
-  /** Rejects when nothing more will come, for whoever waits for something else of the stream meanwhile. */
+  /** Rejects on failure, for callers that are waiting for some other event of the stream. */
   readonly failed: Promise<never>;
   readonly #stream: Readable;
   readonly #leave: () => void;
@@ -25,17 +26,17 @@ export class Arriving implements AsyncIterableIterator<Buffer, undefined, undefi
   #waiting: PromiseWithResolvers<IteratorResult<Buffer, undefined>> | undefined;
   #outcome: Outcome | undefined;
 
-  /** @param leave called when the reader leaves the loop: whoever sends is to stop. */
+  /** @param leave called when the reader exits its loop, to stop the sender. */
   constructor(stream: Readable, leave: () => void) {
     this.#stream = stream;
     this.#leave = leave;
     this.failed = this.#failing.promise;
-    // Raised to whoever reads; nobody need wait for it.
+    // The reader gets the error too, so nobody has to await this promise.
     this.failed.catch(() => undefined);
     stream.on('data', (chunk: Buffer) => this.#arrived(chunk));
   }
 
-  /** Everything has come. Of `end` and `fail` the first call counts. */
+  /** Marks the stream as complete. Only the first call to `end` or `fail` counts. */
   end(): void {
     this.#settle({});
   }

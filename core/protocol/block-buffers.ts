@@ -1,7 +1,10 @@
 import { open } from 'node:fs/promises';
 import { types } from 'node:util';
 
-/** Reusable buffers for streams of gigabytes, without work for the garbage collector. A buffer is valid until `next` was called `count` more times. */
+/**
+ * A ring of reusable buffers that spares the garbage collector on gigabyte streams. A buffer is valid until `next` has
+ * been called `count` more times.
+ */
 export class BlockBuffers {
   readonly #count: number;
   readonly #largestBytes: number;
@@ -13,7 +16,9 @@ export class BlockBuffers {
     this.#largestBytes = largestBytes;
   }
 
-  /** A buffer of that length, with whatever was in it before. What is little is not made to go round: it would cost a whole block. */
+  /**
+   * An uninitialized buffer of that length. Small ones are allocated separately, so that they don't cost a whole block.
+   */
   next(lengthBytes = this.#largestBytes): Buffer {
     if (lengthBytes < this.#largestBytes / 16) return Buffer.allocUnsafe(lengthBytes);
     this.#turn = (this.#turn + 1) % this.#count;
@@ -21,21 +26,22 @@ export class BlockBuffers {
     return buffer.subarray(0, lengthBytes);
   }
 
-  /** When nobody reads or fills any of them any more. */
+  /** Call this only when none of the buffers is in use. */
   free(): void {
-    // Not a loop: that would also meet those that were never made.
+    // forEach skips the slots that were never filled; for...of wouldn't.
     this.#buffers.splice(0).forEach((buffer) => {
       freeBuffer(buffer);
     });
   }
 }
 
-/** Not worth the call. */
+/** Buffers up to this size aren't worth freeing. */
 const littleBytes = 8 * 1024;
 
-/** Frees the memory at once. V8 would keep some 60 blocks of a megabyte before it collects them. */
+/** Frees the memory immediately. V8 would let about 60 one-megabyte blocks pile up first. */
 export function freeBuffer({ buffer, length }: Buffer): void {
-  // What Node shares among many: of that it gives slices of less than half. A chunk off a socket may have the same size, and is not shared.
+  // Node's shared pool hands out slices of less than half its size. A socket chunk may be as large as the pool but
+  // isn't shared.
   const isShared = buffer.byteLength === Buffer.poolSize && length < Buffer.poolSize / 2;
   if (buffer.byteLength > littleBytes && !isShared) detach(buffer);
 }
@@ -44,13 +50,13 @@ function detach(buffer: ArrayBufferLike): void {
   try {
     if (types.isArrayBuffer(buffer)) buffer.transfer(0);
   } catch {
-    // What Node shares among many cannot be detached. A stream's iterator copies small chunks that waited into it.
+    // Node's shared pool can't be detached. A stream's iterator copies small buffered chunks into it.
   }
 }
 
 /**
- * The chunks of an HTTP/2 stream, whose memory is freed: each is valid until the next is requested. Only for a stream that is alone on its
- * connection, as Node cuts chunks from larger reads.
+ * Yields an HTTP/2 stream's chunks, freeing each when the next is requested. The stream must be alone on its
+ * connection, because Node slices chunks from larger reads.
  */
 export async function* givingBack(chunks: AsyncIterable<Buffer>): AsyncGenerator<Buffer, void, undefined> {
   let before: Buffer | undefined;
@@ -63,7 +69,7 @@ export async function* givingBack(chunks: AsyncIterable<Buffer>): AsyncGenerator
 
 const pieceBytes = 1024 * 1024;
 
-/** A file from its beginning to its end, in one buffer that is filled again and again: each piece holds until the next is asked for. */
+/** Reads a whole file through one reused buffer. Each chunk is valid until the next is requested. */
 export async function* piecesOf(path: string): AsyncGenerator<Buffer, void, undefined> {
   await using file = await open(path, 'r');
   const buffer = Buffer.allocUnsafeSlow(pieceBytes);

@@ -1,10 +1,12 @@
 /**
- * How a long body travels: as blocks, each with a head of nine bytes (kind, stored length, plain length; big endian), the last of them
- * saying what was sent in all. A stream is complete when its end has arrived and agrees, never because the connection closed; and an agent
- * that fails half-way says so in a block of its own instead of leaving the plugin with a cut connection.
+ * The format of long bodies: a series of blocks, each with a nine-byte header (kind, stored length, plain length; big
+ * endian). The last block summarizes what was sent. A stream is complete only when that block arrives and matches,
+ * never because the connection closed. An agent that fails halfway sends a failure block instead of cutting the
+ * connection.
  *
- * Compression is chosen block by block: databases of Kubernetes shrink to a tenth, random bytes not at all, and on two cores the time spent
- * on trying is taken from etcd. A way as quick as a local network gets them as they are: there compressing takes longer than sending.
+ * Compression is chosen per block: Kubernetes databases shrink to a tenth but random bytes not at all, and on two cores
+ * any wasted CPU is taken from etcd. Links as fast as a LAN get plain blocks, since compressing would take longer than
+ * sending.
  */
 export const blockKind = { plain: 0, zstd: 1, end: 2, failure: 3 } as const;
 export const headBytes = 9;

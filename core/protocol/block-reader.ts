@@ -16,8 +16,8 @@ interface Block {
 }
 
 /**
- * The plain bytes of a stream of blocks. A piece is valid until the next but one is requested. The caller compares the sha256. @throws {Failure} the
- * sender's own; `stream-cut`; `stream-damaged`.
+ * Decodes a stream of blocks. Each chunk is valid until two more have been requested. The caller checks the sha256.
+ * @throws {Failure} the sender's failure; `stream-cut`; `stream-damaged`.
  */
 export async function* readBlocks(
   chunks: AsyncIterable<Buffer>,
@@ -75,7 +75,7 @@ function storedBytesOf(head: Buffer, from: From): number {
 
 async function unpack(stored: Buffer, plainBytes: number, from: From) {
   try {
-    // Room for all of it at once, and a little more, or zlib asks for another chunk to see that nothing follows.
+    // One output chunk with a little slack. Without the slack, zlib allocates another just to find the end.
     return await decompress(stored, { maxOutputLength: Math.max(1, plainBytes), chunkSize: plainBytes + 64 });
   } catch (cause) {
     throw damaged(from, 'cannot decompress a block', cause);

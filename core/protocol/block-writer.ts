@@ -3,18 +3,20 @@ import { BlockBuffers, freeBuffer } from './block-buffers.ts';
 import { blockBytes, blockKind, headBytes, type Compression } from './block-format.ts';
 import type { FailureRecord, StreamEnd } from './messages.ts';
 
-/** A block that keeps more than this share of itself is sent plain: the reader's time is worth more. */
+/** A block that compresses to more than this share of its size is sent plain, to save the reader's time. */
 const worthwhileShare = 0.9;
-/** After a block that did not shrink, so many are sent untried, twice as many each time, at most this. */
+/**
+ * After an incompressible block, some blocks are sent without trying. That number doubles each time, up to this limit.
+ */
 const longestPause = 32;
-/** A way that takes less than this is worth the time of compressing: less than two thirds of a gigabit network. */
+/** Compression pays off on links slower than this, which is under two thirds of a gigabit network. */
 const slowBytesPerMs = 70_000;
 /** The link's speed is measured over this much data and time: a reader's disk may stall for a second. */
 const judgedAfterBytes = 8 * blockBytes;
 const judgedAfterMs = 2_000;
-/** Compressions in flight; the thread pool does them beside the event loop that reads etcd. */
+/** Concurrent compressions. They run on the thread pool while the event loop reads from etcd. */
 const inFlight = 2;
-/** More than compressing can make of a block: what does not shrink grows by 1/256 (ZSTD_compressBound). */
+/** Exceeds the largest compressed block: incompressible data grows by 1/256 (ZSTD_compressBound). */
 const roomBytes = blockBytes + blockBytes / 128;
 
 /**
@@ -24,7 +26,10 @@ const roomBytes = blockBytes + blockBytes / 128;
 export async function* writeBlocks(
   bytes: AsyncIterable<Buffer>,
   options: {
-    /** `when-slow` compresses where the reader is what is waited for; `none` also sends every piece as it comes, for what someone watches. */
+    /**
+     * `when-slow` compresses only if the reader is the bottleneck. `none` also sends each chunk immediately, for live
+     * output.
+     */
     readonly compression: Compression;
     readonly end: () => StreamEnd;
     readonly failure: (thrown: unknown) => FailureRecord;
@@ -49,7 +54,7 @@ async function* compressed(bytes: AsyncIterable<Buffer>, way: Way): AsyncGenerat
   const pending: Promise<Buffer>[] = [];
   for await (const gathered of joinIntoBlocks(bytes)) {
     const packed = packer.pack(gathered);
-    // Awaited below, in order; until then a rejection is nobody's fault yet.
+    // Awaited in order below. Until then, keep a rejection from counting as unhandled.
     packed.catch(() => undefined);
     pending.push(packed);
     if (pending.length > inFlight) yield* sent(pending.shift(), way);
@@ -66,9 +71,9 @@ async function* sent(packed: Promise<Buffer> | undefined, way: Way): AsyncGenera
   if (bytes[0] === blockKind.zstd) freeBuffer(bytes);
 }
 
-/** Joins what arrives in small pieces into blocks of 1 MiB, with room for the head before them. */
+/** Joins small chunks into 1 MiB blocks, leaving room for the header in front. */
 async function* joinIntoBlocks(bytes: AsyncIterable<Buffer>): AsyncGenerator<Buffer, void, undefined> {
-  // In use at once: those in flight, the one that is being filled, and the one that went out last.
+  // Buffers in use at once: those in flight, the one being filled, and the one sent last.
   const buffers = new BlockBuffers(inFlight + 2, headBytes + blockBytes);
   let buffer = buffers.next();
   let filledBytes = headBytes;
@@ -85,7 +90,10 @@ async function* joinIntoBlocks(bytes: AsyncIterable<Buffer>): AsyncGenerator<Buf
   if (filledBytes > headBytes) yield buffer.subarray(0, filledBytes);
 }
 
-/** Whether compressing is worth the processor's time: where the bytes wait for the way and not for their source. Once slow counts as slow for ever. */
+/**
+ * Decides whether compression is worth the CPU: only if the link, not the source, is the bottleneck. A link judged slow
+ * stays slow.
+ */
 class Way {
   #slow: boolean;
   #bytes = 0;
@@ -119,11 +127,11 @@ class Packer {
     this.#way = way;
   }
 
-  /** Makes a block of what was gathered: in its place, or compressed. */
+  /** Turns the gathered bytes into a block, either in place or compressed. */
   async pack(gathered: Buffer): Promise<Buffer> {
     const bytes = gathered.subarray(headBytes);
     if (!this.#way.isSlow) {
-      // A network that is as quick as etcd: compressing would take longer than sending.
+      // The link keeps up with etcd, so compressing would take longer than sending.
     } else if (this.#untried > 0) {
       this.#untried -= 1;
     } else {
@@ -144,8 +152,8 @@ class Packer {
 }
 
 /**
- * Compresses a block in one call, without copies: zlib's own zstdCompress leaves buffers behind whose collection took a third of the agent's
- * processor time.
+ * Compresses a block in one call, without copies. zlib's zstdCompress leaves garbage that takes a third of the agent's
+ * CPU to collect.
  */
 function compress(bytes: Buffer): Promise<Buffer> {
   return new Promise((resolve, reject) => {

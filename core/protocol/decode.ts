@@ -1,7 +1,7 @@
 import * as v from 'valibot';
 import { Failure } from '../failure.ts';
 
-/** What is read, and from which node: for failures. */
+/** Names the data and its source node in failures. */
 export interface From {
   readonly what: string;
   readonly node?: string | undefined;
@@ -25,7 +25,7 @@ export function decode<Schema extends v.GenericSchema>(
   });
 }
 
-/** The same for JSON text; text that is no JSON is a `protocol-mismatch` too. */
+/** Like `decode`, for JSON text. Invalid JSON is also a `protocol-mismatch`. */
 export function decodeJson<Schema extends v.GenericSchema>(
   schema: Schema,
   text: string,

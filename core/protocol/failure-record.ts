@@ -2,7 +2,7 @@ import { defined } from '../defined.ts';
 import { exitCode, Failure, messageOf, type ExitCode } from '../failure.ts';
 import type { FailureRecord } from './messages.ts';
 
-/** What was thrown, as it travels to the other side. Only a Failure's own words travel: a defect's stack stays in the agent's log. */
+/** Serializes an error for the other side. Only the message is sent; a bug's stack trace stays in the agent's log. */
 export function failureToRecord(thrown: unknown, node: string): FailureRecord {
   if (!(thrown instanceof Failure))
     return { reason: 'agent-defect', what: 'the agent failed', node, why: messageOf(thrown) };
@@ -10,7 +10,7 @@ export function failureToRecord(thrown: unknown, node: string): FailureRecord {
   return { reason, what, node: thrown.node ?? node, exit, ...defined({ why, next }) };
 }
 
-/** The other side's failure, as ours. An exit code that this program does not know is 1. */
+/** Deserializes the other side's failure. An unknown exit code becomes 1. */
 export function failureFrom(record: FailureRecord, node: string | undefined): Failure {
   return new Failure({ ...record, node: record.node ?? node, exit: knownExit(record.exit) });
 }

@@ -2,7 +2,7 @@ import { piecesOf } from './block-buffers.ts';
 import { writeBlocks } from './block-writer.ts';
 import { failureToRecord } from './failure-record.ts';
 
-/** A file of this machine as agents take it in: compressed on the way, its length and its sha256 at the end. */
+/** Encodes a local file for upload to an agent: compressed blocks, followed by its length and sha256. */
 export function fileBlocks({
   path,
   sizeBytes,

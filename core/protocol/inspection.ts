@@ -1,4 +1,4 @@
-/** What an agent says of its node to whoever looks for what is wrong with it. Nothing is changed by looking. */
+/** An agent's read-only report on its node, for diagnosing problems. */
 import * as v from 'valibot';
 import { defragLeftover } from './defrag-leftovers.ts';
 import { etcdProcess, failureRecord, foundEtcd, listedMember, memberStatus, setBack } from './messages.ts';
@@ -22,14 +22,14 @@ export const certificateRole = v.picklist([
 ]);
 export type CertificateRole = v.InferOutput<typeof certificateRole>;
 
-/** A certificate file of etcd's, as it lies on the node; nothing of it is secret. */
+/** Describes one of etcd's certificate files on the node. Contains no secrets. */
 export const certificateReport = v.object({
   role: certificateRole,
   file: v.string(),
   keyFile: v.optional(v.string()),
-  /** Whether there is a file of that name. */
+  /** Whether `keyFile` exists. */
   hasKey: v.optional(v.boolean()),
-  /** Why there is nothing to say of it: missing, or unreadable. Then the rest is absent. */
+  /** Set if the file is missing or unreadable, in which case `facts` is absent. */
   problem: v.optional(failureRecord),
   facts: v.optional(
     v.object({
@@ -41,22 +41,22 @@ export const certificateReport = v.object({
       notAfter: time,
       /** Lower-case hexadecimal sha256. */
       fingerprint: v.string(),
-      /** For what it may be used; absent where it does not say, and so for all. */
+      /** The allowed usages. Absent if the certificate doesn't restrict them. */
       usages: v.optional(v.array(v.picklist(['server', 'client', 'other']))),
-      /** Whether the key file is there, and its key; absent for an authority. */
+      /** Whether the key file exists and matches. Absent for a CA. */
       key: v.optional(v.picklist(['matches', 'other', 'missing', 'unreadable'])),
-      /** Whether the authority that is trusted here has signed it; absent where none is named. */
+      /** Whether the trusted CA signed it. Absent if no CA is configured. */
       signed: v.optional(v.boolean()),
-      /** Hosts of the member's own URLs that it does not name. */
+      /** The hosts in the member's own URLs that the certificate doesn't cover. */
       notCovered: v.optional(v.array(v.string())),
-      /** Of a file with several certificates (authorities): the fingerprints of all. */
+      /** The fingerprints of all certificates in the file; a CA file may hold several. */
       fingerprints: v.array(v.string()),
     }),
   ),
 });
 export type CertificateReport = v.InferOutput<typeof certificateReport>;
 
-/** A histogram of Prometheus: how many took at most so many seconds, cumulative. The last bucket, which holds all, is `total`. */
+/** A Prometheus histogram with cumulative buckets. `total` is the +Inf bucket. */
 export const histogram = v.object({
   total: count,
   sumSeconds: v.number(),
@@ -64,55 +64,58 @@ export const histogram = v.object({
 });
 export type Histogram = v.InferOutput<typeof histogram>;
 
-/** The member of a node in its own words. */
+/** What a node's member reports about itself. */
 export const ownMember = v.object({
   etcdClusterId: hexId,
   memberId: hexId,
   status: memberStatus,
-  /** Empty where it is a learner: these do not tell. */
+  /** Empty for a learner, which returns no member list. */
   members: v.array(listedMember),
 });
 export type OwnMember = v.InferOutput<typeof ownMember>;
 
 export const nodeExamination = v.object({
   node: nodeName,
-  /** What was asked for, where that is another etcd than the API server's; absent from agents that know only that one. */
+  /** The requested etcd, if it isn't the API server's. Absent from agents that support only the API server's. */
   otherEtcd: v.optional(v.string()),
-  /** By the node's clock: when the request came, and when the answer went. */
+  /** When the request arrived and the response was sent, by the node's clock. */
   receivedAt: time,
   answeredAt: time,
-  /** Exactly one of `etcd` and `noEtcd` is there. */
+  /** Exactly one of `etcd` and `noEtcd` is set. */
   etcd: v.optional(foundEtcd),
   noEtcd: v.optional(failureRecord),
-  /** Sentences about what a person should mend on this node. */
+  /** Problems on this node that the user should fix, as sentences. */
   warnings: v.array(v.string()),
   process: v.optional(etcdProcess),
   member: v.optional(ownMember),
   /** Why etcd does not answer. */
   silent: v.optional(failureRecord),
-  /** Another process that has the database of an etcd open that runs and does not answer: it waits until that one has ended. */
+  /** Another process that holds the database lock. etcd runs but doesn't respond until that process exits. */
   lockedBy: v.optional(v.object({ pid: count, command: v.string(), file: v.string() })),
   disk: v.optional(
     v.object({
       dataDir: v.string(),
       totalBytes: count,
-      /** For those who are not root less is free. */
+      /** Less is available to users other than root. */
       freeBytes: count,
       hasMember: v.boolean(),
       leftovers: v.optional(v.array(defragLeftover)),
     }),
   ),
-  /** Since etcd was started; absent where its metrics cannot be had. */
+  /** Since etcd started. Absent if its metrics are unavailable. */
   durations: v.optional(v.object({ walFsync: v.optional(histogram), backendCommit: v.optional(histogram) })),
-  /** The leader is sending it the whole database, as the log no longer goes back to where it is. Absent where that is not known. */
+  /**
+   * Whether the leader is sending this member the whole database, because the member is too far behind for the log.
+   * Absent if unknown.
+   */
   receivesSnapshot: v.optional(v.boolean()),
   certificates: v.array(certificateReport),
-  /** Absent where there is no kubelet that reads manifests. */
+  /** Absent if no kubelet reads static manifests. */
   manifests: v.optional(
     v.object({
       folder: v.string(),
       pods: v.array(v.object({ file: v.string(), namespace: v.string(), name: v.string(), runsEtcd: v.boolean() })),
-      /** Files in the folder that no manifest can be read from. */
+      /** Files in the directory that aren't valid manifests. */
       unreadable: v.array(v.string()),
     }),
   ),
@@ -120,7 +123,7 @@ export const nodeExamination = v.object({
     v.object({
       url: v.string(),
       etcdServers: v.array(v.string()),
-      /** As it says itself; `silent` where it does not answer. */
+      /** The API server's own readiness, or `silent` if it doesn't respond. */
       state: v.picklist(['ready', 'not-ready', 'silent']),
       why: v.optional(v.string()),
     }),
@@ -136,7 +139,7 @@ export const nodeExamination = v.object({
     }),
   ),
   fencedBy: v.optional(v.string()),
-  /** Why the agent itself keeps etcd from starting, where that is no fence's doing. */
+  /** Why the agent keeps etcd from starting, other than a fence. */
   keptStopped: v.optional(failureRecord),
   setBack: v.optional(setBack),
   /** Snapshots that operations have left on this node. */
@@ -147,7 +150,7 @@ export type NodeExamination = v.InferOutput<typeof nodeExamination>;
 export const keySpaceHash = v.object({
   revision: count,
   hash: v.number(),
-  /** -1 where nothing was ever compacted. */
+  /** -1 if etcd has never compacted. */
   compactRevision: v.pipe(v.number(), v.safeInteger(), v.minValue(-1)),
 });
 export type KeySpaceHash = v.InferOutput<typeof keySpaceHash>;

@@ -12,12 +12,12 @@ test.each<[EtcdTrait, yes: string, no: string]>([
   ['etcdctlRestores', '3.3.10 3.5.30', '3.6.0 3.7.0'],
   ['etcdutlRestores', '3.5.0 3.7.0', '3.4.30'],
   ['restoreBumpsRevision', '3.4.27 3.5.10 3.6.0', '3.4.26 3.5.0 3.5.9'],
-])('%s: %s, and not %s', (trait, yes, no) => {
+])('%s holds for %s but not for %s', (trait, yes, no) => {
   const which = (versions: string) => versions.split(' ').filter((version) => etcdIs(version, trait));
   expect(which(`${yes} ${no}`)).toEqual(yes.split(' '));
 });
 
-test('what is no version is nothing of all that', () => {
+test('gives an invalid version no traits', () => {
   expect(etcdIs('', 'learners') || etcdIs('unknown', 'failsAfterPromotion')).toBe(false);
 });
 
@@ -27,6 +27,6 @@ test.each([
   ['3.5.30', '3.5.0', false],
   ['3.4', '3.6.14', false],
   ['unknown', '3.5.0', false],
-])('%s is of a newer minor version than %s: %s', (one, other, newer) => {
+])('%s has a newer minor version than %s: %s', (one, other, newer) => {
   expect(isNewerMinor(one, other)).toBe(newer);
 });

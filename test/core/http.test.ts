@@ -13,7 +13,7 @@ await once(server, 'listening');
 const base = `http://127.0.0.1:${(server.address() as AddressInfo).port}`;
 afterAll(() => server.close().closeAllConnections());
 
-test('sends the body, and returns the answer whatever its status', async () => {
+test('sends the body, and returns the response regardless of its status', async () => {
   const answer = await requestText(`${base}/echo`, { method: 'POST', body: 'größe' });
   expect(answer).toMatchObject({ status: 418, text: 'größe' });
 });

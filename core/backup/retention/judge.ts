@@ -1,4 +1,7 @@
-/** The one place that says what becomes of the snapshots in a store: for the agents after each backup, and for `snapshot prune`. */
+/**
+ * The only code that decides which snapshots a store keeps. Used by the agents after each backup, and by `snapshot
+ * prune`.
+ */
 import { setImmediate } from 'node:timers/promises';
 import { isConfirmed } from '../../snapshot/confirmed.ts';
 import { Chains } from '../../snapshot/increment/chain.ts';
@@ -13,7 +16,7 @@ import type { RetentionRules } from './rules.ts';
 /** A complete snapshot, as a catalog lists it. */
 export interface Listed {
   readonly name: string;
-  /** As it is stored. */
+  /** The size in the store. */
   readonly sizeBytes: number;
   readonly modifiedAt: Date | string;
   readonly manifest: SnapshotManifest;
@@ -26,15 +29,20 @@ export interface JudgedCandidate<Entry extends Listed> extends Candidate {
 export interface Judging {
   readonly rules: RetentionRules;
   readonly own: Own;
-  /** Only those of this schedule, and of several of one tick one; absent: all of the cluster. */
+  /**
+   * Consider only this schedule's snapshots, and keep at most one per tick. If absent, consider all of the cluster's.
+   */
   readonly schedule?: string | undefined;
-  /** What is being read. */
+  /** Whether a snapshot is being read. */
   readonly inUse: (name: string) => boolean;
   readonly nowMs: number;
   readonly signal: AbortSignal;
 }
 
-/** What is not this installation's is neither counted nor deleted, whatever its manifest says. The newest come first. */
+/**
+ * Decides what to keep and remove, newest first. Snapshots from other installations are never counted or deleted,
+ * whatever their manifests claim.
+ */
 export async function judgeSnapshots<Entry extends Listed>(
   entries: readonly Entry[],
   { rules, own, schedule, inUse: isInUse, nowMs, signal }: Judging,
@@ -47,7 +55,7 @@ export async function judgeSnapshots<Entry extends Listed>(
     const why = whyNotOwn(entry, own);
     if (why === undefined) counted.push(candidateOf(entry));
     else others.push({ snapshot: candidateOf(entry), because: [`${why}: neither counted nor deleted`] });
-    // Thousands of signatures are seconds: an agent's thread serves etcd's streams too.
+    // Checking thousands of signatures takes seconds, so yield: the agent serves etcd streams on the same thread.
     await setImmediate(undefined, { signal });
   }
   const inUse = new Set(counted.map(({ name }) => name).filter(isInUse));
@@ -57,11 +65,11 @@ export async function judgeSnapshots<Entry extends Listed>(
   const surplus = new Set(schedule === undefined ? [] : surplusOfTicks(whole, { cluster, inUse }));
   const rest = whole.filter((each) => !surplus.has(each));
   const chains = chainsOf(rest, increments, nowMs);
-  // Somebody who reads an increment needs its full snapshot too.
+  // Reading an increment also requires its full snapshot.
   for (const [base, own] of chains) if (own.some(({ name }) => inUse.has(name))) inUse.add(base);
   const sized = rest.map((each) => withIncrements(each, chains.get(each.name) ?? []));
   const decided = decideWhole(sized, rules, { nowMs, cluster, inUse });
-  // Increments bypass an extra backup, and so they outlive it.
+  // Chains skip over extra backups, so deleting one doesn't delete any increments.
   const gone = new Set(
     decided.remove.flatMap(({ snapshot }) => (isExtra(snapshot) ? [] : (chains.get(snapshot.name) ?? []))),
   );
@@ -99,8 +107,8 @@ function withIncrements<Whole extends Candidate>(whole: Whole, increments: reado
 }
 
 /**
- * The role `backup` can take any number of backups but may not delete any. So the rules ignore its extra backups, and each of these stays as long as
- * it would if it were the only one.
+ * The `backup` role can take any number of backups but may not delete any. So the rules ignore these extra backups, and
+ * each one is judged as if it were the only extra one.
  */
 function decideWhole<Entry extends Listed>(
   whole: readonly JudgedCandidate<Entry>[],
@@ -123,7 +131,7 @@ function decideIncrements<Entry extends Listed>(
   whole: readonly Decided<JudgedCandidate<Entry>>[],
   context: Pick<Judging, 'rules' | 'nowMs'> & {
     readonly inUse: ReadonlySet<string>;
-    /** Those whose full snapshot is deleted. */
+    /** The increments whose full snapshot is being deleted. */
     readonly gone: ReadonlySet<JudgedCandidate<Entry>>;
   },
 ): Retention<JudgedCandidate<Entry>> {

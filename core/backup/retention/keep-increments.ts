@@ -10,9 +10,10 @@ interface Increment {
 }
 
 /**
- * Why increments stay, by name; the others go. Two days of them do, as far as a full snapshot that stays leads there, and whatever these continue. So increments hold on to
- * no full snapshot that the rules would let go, and none is left without its beginning.
- * @param whole the full ones that stay, the newest first.
+ * Maps each increment to keep to the reason. Keeps the last two days of increments whose full snapshot is kept, plus
+ * the earlier increments that they depend on. Increments therefore never pin a full snapshot that the rules would
+ * delete, and no chain loses its start.
+ * @param whole the full snapshots that are kept, newest first.
  */
 export function keepIncrements(
   increments: readonly Increment[],
@@ -28,7 +29,7 @@ export function keepIncrements(
   for (const increment of increments) {
     if (newestMs - increment.timeMs > keptMs) continue;
     const links = chains.of(increment);
-    // A full snapshot that makes it whole may be under way.
+    // The full snapshot that completes the chain may still be in progress.
     if (typeof links === 'string') {
       if (increment.timeMs > (whole[0]?.timeMs ?? 0)) reasons.set(increment.name, 'it is waiting for a full snapshot');
       continue;

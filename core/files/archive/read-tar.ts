@@ -1,27 +1,27 @@
-/** The files of a tar archive, one after the other as they come: the parser is the package's, its streams are ours to bound and to end. */
+/** Streams the entries of a tar archive. The tar package parses it; this file adds limits and cleanup. */
 import { once } from 'node:events';
 import { Parser, type ReadEntry } from 'tar';
 import { Failure, messageOf, systemCode } from '../../failure.ts';
 
 export interface TarEntry {
-  /** As it stands there: nothing in it can be relied on. */
+  /** Exactly as in the archive, and untrusted. */
   readonly path: string;
   readonly kind: 'file' | 'folder' | 'other';
   readonly sizeBytes: number;
   /** The permission bits. */
   readonly mode: number;
-  /** To be read before the next entry is asked for; what is left then is passed over. */
+  /** Read these before requesting the next entry; unread bytes are skipped. */
   readonly bytes: AsyncIterable<Buffer>;
 }
 
-/** An archive of nothing but heads would go on for ever. */
+/** Stops an endless archive of empty entries. */
 export const mostEntries = 100_000;
-/** A head that goes on (long names): what is held at once. */
+/** Limits extended headers (long names), which are held in memory. */
 const mostHeadBytes = 64 * 1024;
 
-/** @throws {Failure} `archive-damaged`; what `archive` throws. */
+/** @throws {Failure} `archive-damaged`, or the error of `archive`. */
 export async function* readTar(archive: AsyncIterable<Buffer>): AsyncGenerator<TarEntry, void, undefined> {
-  // What is compressed was unpacked before: an archive in here that says it is compressed is none.
+  // The caller has already decompressed the input, so we expect plain tar.
   const parser = new Parser({ strict: true, maxMetaEntrySize: mostHeadBytes });
   const arrived: ReadEntry[] = [];
   const state: { over: boolean; failure?: Error } = { over: false };
@@ -50,7 +50,7 @@ export async function* readTar(archive: AsyncIterable<Buffer>): AsyncGenerator<T
       if (current !== undefined) {
         if (++entries > mostEntries) throw archiveDamaged(`it has more than ${mostEntries} entries`);
         yield entryOf(current);
-        // What nobody has read goes by.
+        // Skip any unread content.
         if (!current.emittedEnd) current.resume();
         current = undefined;
         continue;
@@ -68,7 +68,7 @@ export async function* readTar(archive: AsyncIterable<Buffer>): AsyncGenerator<T
 async function feed(parser: Parser, archive: AsyncIterable<Buffer>, signal: AbortSignal): Promise<void> {
   for await (const piece of archive) {
     if (signal.aborted) return;
-    // The parser keeps what it has not passed on: a source may use its buffers again.
+    // Copy, because the parser holds on to chunks and the source may reuse its buffers.
     if (parser.write(Buffer.from(piece))) continue;
     try {
       await once(parser, 'drain', { signal });

@@ -7,7 +7,7 @@ import { fromFdPromise } from 'yauzl';
 import { Failure, messageOf, systemCode } from '../../failure.ts';
 import { archiveDamaged, mostEntries, type TarEntry } from './read-tar.ts';
 
-/** @param beginning four bytes of it. */
+/** @param beginning the file's first four bytes. */
 export function isZip(beginning: Buffer): boolean {
   return beginning.toString('latin1', 0, 4) === 'PK\x03\x04';
 }
@@ -53,7 +53,10 @@ export async function* readZip(
   }
 }
 
-/** It holds every Secret of a cluster: nobody else can open it, and nothing of it is left, whatever ends the process. */
+/**
+ * Copies the archive to an unlinked file. It holds all of a cluster's Secrets, so no one else may open it, and it must
+ * vanish however the process ends.
+ */
 async function onDisk(archive: AsyncIterable<Buffer>, mostBytes: number): Promise<FileHandle> {
   const folder = await mkdtemp(join(tmpdir(), 'kubectl-etcd-zip-'));
   let file: FileHandle | undefined;

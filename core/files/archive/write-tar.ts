@@ -1,4 +1,4 @@
-/** A tar archive as a stream, of files whose size is known: the heads are the package's. */
+/** Streams a tar archive of files with known sizes. The tar package encodes the headers. */
 import { Header, Pax } from 'tar';
 
 export interface FileToArchive {
@@ -7,14 +7,13 @@ export interface FileToArchive {
   /** The permission bits. */
   readonly mode: number;
   readonly bytes: Buffer;
-  /** Root where absent. */
+  /** Defaults to root. */
   readonly uid?: number;
   readonly gid?: number;
 }
 
 const blockBytes = 512;
 
-/** In the order given. */
 export async function* writeTar(
   files: AsyncIterable<FileToArchive>,
   { modifiedAt }: { readonly modifiedAt: Date },
@@ -27,7 +26,7 @@ export async function* writeTar(
   yield Buffer.alloc(2 * blockBytes);
 }
 
-/** What stands before the content of a file. */
+/** The header that precedes a file's content. */
 export function headOf(file: {
   readonly path: string;
   readonly mode: number;
@@ -43,7 +42,7 @@ export function headOf(file: {
   return head.needPax ? Buffer.concat([new Pax({ path, size }).encode(), block]) : block;
 }
 
-/** What stands behind it: files begin at whole blocks. */
+/** The padding after a file's content, up to the next block boundary. */
 export function fillerAfter(sizeBytes: number): Buffer {
   return Buffer.alloc(-sizeBytes & (blockBytes - 1));
 }

@@ -1,4 +1,4 @@
-/** As much of yauzl as read-zip.ts uses. */
+/** The part of yauzl that read-zip.ts uses. */
 declare module 'yauzl' {
   export interface Entry {
     readonly fileName: string;

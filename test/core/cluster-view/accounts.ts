@@ -1,10 +1,11 @@
-/** Clusters for tables of cases, a word a node: cp1, cp2 and so on. */
+/** Builds clusters for test tables, with one word per node: cp1, cp2 and so on. */
 import type { EtcdAccount, KnownMember, NodeAccount } from '../../../core/cluster-view/account.ts';
 import type { MemberStatus } from '../../../core/protocol/messages.ts';
 
 /**
- * `abC:leader` answers, and lists the members a and b and the learner c, of which it is the one of its place; `follower`, `no-leader` and `learner` likewise.
- * `@9` is its revision. Who lists itself alone has a cluster id of its own, but for `a=:leader`. The other words are states in which nothing is said of members.
+ * `abC:leader` is a responding leader that lists voters a and b and learner c. The first node is member a, the second
+ * b, and so on. Other roles are `follower`, `no-leader` and `learner`; `@9` sets the revision. A member that lists only
+ * itself gets its own cluster ID, unless written as `a=:leader`. Other words name states without a member list.
  */
 export function accounts(nodes: string): NodeAccount[] {
   return nodes.split(' ').map((word, at) => ({ node: `cp${at + 1}`, name: letters[at], etcd: etcdOf(word, at) }));
@@ -30,7 +31,7 @@ function etcdOf(word: string, at: number): EtcdAccount {
   const membership = {
     clusterId: list.length === 1 && same === '' ? list : 'main',
     memberId: letters[at] ?? '',
-    // These do not tell.
+    // Learners return no member list.
     members: role === 'learner' ? [] : Array.from(list, memberOf),
   };
   return { ...membership, state: 'answering', status: statusOf(role, Number(revision), membership.memberId) };

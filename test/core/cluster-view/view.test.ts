@@ -1,4 +1,4 @@
-/** Which members are the cluster: one cluster a line. */
+/** Tests which members form the cluster, one cluster per line. */
 import { describe, expect, test } from '@jest/globals';
 import fc from 'fast-check';
 import type { EtcdAccount, NodeAccount } from '../../../core/cluster-view/account.ts';
@@ -16,25 +16,25 @@ function inShort(view: ClusterView): string {
   ].join('; ');
 }
 
-describe('which members are the cluster', () => {
+describe('choosing the cluster', () => {
   const cases: [is: string, nodes: string, then: string][] = [
     ['all is well', 'abc:leader abc:follower abc:follower', 'found cp1,cp2,cp3 kept'],
-    ['one is down', 'abc:leader abc:follower stopped', 'found cp1,cp2 kept'],
-    ['one founded an empty cluster', 'a:leader@3 abc:leader abc:follower', 'found cp2,cp3 kept; apart cp1'],
-    ['the same, with the old ids', 'a=:leader@3 abc:leader abc:follower', 'found cp2,cp3 kept; apart cp1'],
-    ['the same, while the others have no quorum', 'a:leader@3 abc:no-leader stopped', 'found cp2 lost; apart cp1'],
+    ["one member is down", 'abc:leader abc:follower stopped', 'found cp1,cp2 kept'],
+    ["one member started an empty cluster", 'a:leader@3 abc:leader abc:follower', 'found cp2,cp3 kept; apart cp1'],
+    ["an empty cluster reuses the old IDs", 'a=:leader@3 abc:leader abc:follower', 'found cp2,cp3 kept; apart cp1'],
+    ["an empty cluster runs while the others have no quorum", 'a:leader@3 abc:no-leader stopped', 'found cp2 lost; apart cp1'],
     [
-      'it has more data than what is left of the others',
+      "a lone member has more data than the remaining members",
       'a:leader@9999 abc:no-leader stopped',
       'divided; apart cp1 cp2',
     ],
     [
-      'it alone answers, and of the others nothing is known',
+      "a lone member responds and the other nodes are unknown",
       'a:leader silent-agent silent-agent',
       'unknown; apart cp1; unknown cp2,cp3',
     ],
-    ['it alone answers, and the others are stopped', 'a:leader stopped stopped', 'unknown; apart cp1'],
-    ['one member, as it is meant to be', 'a:leader', 'found cp1 kept'],
+    ["a lone member responds and the others are stopped", 'a:leader stopped stopped', 'unknown; apart cp1'],
+    ["a single-node cluster", 'a:leader', 'found cp1 kept'],
     ['one member, and nodes without etcd', 'a:leader not-found left-out', 'found cp1 kept'],
     ['one member, and nodes without data', 'a:leader empty empty', 'found cp1 kept'],
     ['three clusters of one member each', 'a:leader b:leader c:leader', 'divided; apart cp1 cp2 cp3'],
@@ -45,49 +45,49 @@ describe('which members are the cluster', () => {
       'found cp3,cp4,cp5 kept; apart cp1 cp2',
     ],
     [
-      'a member that was removed goes on with its old list',
+      "a removed member still has its old member list",
       'ab:leader ab:follower abc:no-leader',
       'found cp1,cp2 kept; apart cp3',
     ],
     [
-      'one was just added, and one has not heard of it',
+      "a member hasn't yet learned of a new member",
       'abcd:leader abc:follower abcd:follower abcd:follower',
       'found cp1,cp2,cp3,cp4 kept',
     ],
-    ['a learner lists nobody, and is listed', 'abC:leader abC:follower abC:learner', 'found cp1,cp2,cp3 kept'],
-    ['a learner alone answers', 'silent-agent silent-agent abC:learner', 'unknown; apart cp3; unknown cp1,cp2'],
+    ["a learner has no member list, but the others list it", 'abC:leader abC:follower abC:learner', 'found cp1,cp2,cp3 kept'],
+    ["only a learner responds", 'silent-agent silent-agent abC:learner', 'unknown; apart cp3; unknown cp1,cp2'],
     ['nobody answers', 'silent-agent silent-agent silent-agent', 'unknown; unknown cp1,cp2,cp3'],
   ];
   test.each(cases)('%s', (_, nodes, then) => {
     expect(inShort(clusterView(accounts(nodes)))).toBe(then);
   });
 
-  test('a node is of it, is not, or nobody knows', () => {
+  test('classifies a node as inside, outside or unknown', () => {
     const view = clusterView(accounts('a:leader@3 abc:leader abc:follower silent-agent'));
     expect(['cp1', 'cp2', 'cp4'].map((node) => isOfCluster(view, node))).toEqual([false, true, undefined]);
   });
 });
 
-describe('whether it has its quorum', () => {
+describe('quorum', () => {
   const cases: [is: string, nodes: string, then: string][] = [
-    ['two are stopped', 'abc:no-leader stopped stopped', 'lost'],
+    ["is lost if two of three members are stopped", 'abc:no-leader stopped stopped', 'lost'],
     [
-      'two agents are silent: the others may go on without this one',
+      "is uncertain if two agents are silent, since their members may have quorum",
       'abc:no-leader silent-agent silent-agent',
       'unseen',
     ],
-    ['two cannot be read', 'abc:no-leader not-found silent-agent', 'unseen'],
-    ['one is stopped, one is silent: it cannot go on alone', 'abc:no-leader stopped silent-agent', 'lost'],
-    ['two do not answer their agents, and this one has lost its leader', 'abc:no-leader silent silent', 'lost'],
-    ['an election', 'abc:no-leader abc:no-leader abc:no-leader', 'leaderless'],
-    ['one answers, and a quorum stands behind it', 'abc:leader silent-agent silent-agent', 'kept'],
+    ["is uncertain if two nodes can't be read", 'abc:no-leader not-found silent-agent', 'unseen'],
+    ["is lost if one member is stopped, one is leaderless and one is unknown", 'abc:no-leader stopped silent-agent', 'lost'],
+    ["is lost if two members are silent and the third has no leader", 'abc:no-leader silent silent', 'lost'],
+    ["is leaderless during an election", 'abc:no-leader abc:no-leader abc:no-leader', 'leaderless'],
+    ["is kept if the only responding member confirms a read", 'abc:leader silent-agent silent-agent', 'kept'],
   ];
   test.each(cases)('%s', (_, nodes, then) => {
     expect(clusterView(accounts(nodes)).quorum?.state).toBe(then);
   });
 });
 
-test('whatever cannot be read is never a lost quorum, and never more than unknown', () => {
+test("never reports lost quorum because of nodes that can't be read", () => {
   const unreadable = fc.constantFrom<EtcdAccount>(
     { state: 'unknown', why: 'x' },
     { state: 'silent', holds: 'unread' },

@@ -3,14 +3,14 @@ import { parseBoundedYaml, parseRememberedYaml } from '../../../core/files/bound
 
 const manifest = (index: number) => `kind: Pod\nmetadata: { name: pod-${index} }\n`;
 
-test('text that is read again is not parsed again, and text that has changed is', () => {
+test('caches unchanged text, and parses changed text again', () => {
   const first = parseRememberedYaml(manifest(1));
   expect(first).toEqual(parseBoundedYaml(manifest(1)));
   expect(parseRememberedYaml(manifest(1))).toBe(first);
   expect(parseRememberedYaml(manifest(2))).toEqual(parseBoundedYaml(manifest(2)));
 });
 
-test('what was not asked for lately is forgotten', () => {
+test('evicts the least recently used text', () => {
   const [often, once] = [parseRememberedYaml(manifest(1)), parseRememberedYaml(manifest(2))];
   for (let index = 3; index < 20; index += 1) {
     parseRememberedYaml(manifest(index));
@@ -20,6 +20,6 @@ test('what was not asked for lately is forgotten', () => {
   expect(parseRememberedYaml(manifest(2))).not.toBe(once);
 });
 
-test('what cannot be read fails each time', () => {
+test("doesn't cache a parse failure", () => {
   for (let time = 0; time < 2; time += 1) expect(() => parseRememberedYaml('a: [')).toThrow();
 });

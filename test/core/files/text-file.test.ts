@@ -18,16 +18,16 @@ const text = 'schlüssel = 1\nzwei = 2\n';
 
 test.each([
   ['UTF-8', Buffer.from(text)],
-  ['UTF-8 with a mark', Buffer.from(`\uFEFF${text}`)],
+  ["UTF-8 with a BOM", Buffer.from(`\uFEFF${text}`)],
   ["Windows' line ends", Buffer.from(text.replaceAll('\n', '\r\n'))],
   ["PowerShell's UTF-16", Buffer.from(`\uFEFF${text}`, 'utf16le')],
-  ['UTF-16 without a mark', Buffer.from(text, 'utf16le')],
-  ['UTF-16 the other way round', Buffer.from(`\uFEFF${text}`, 'utf16le').swap16()],
-])('%s says the same', async (_how, bytes) => {
+  ["UTF-16 without a BOM", Buffer.from(text, 'utf16le')],
+  ["big-endian UTF-16", Buffer.from(`\uFEFF${text}`, 'utf16le').swap16()],
+])('reads %s', async (_how, bytes) => {
   expect(await readTextFile(written(bytes), 1024)).toBe(text);
 });
 
-test('what is no text, too large or without an end is refused', async () => {
+test("refuses a file that isn't text, is too large or never ends", async () => {
   await expect(readTextFile(written(Buffer.from(text, 'latin1')), 1024)).rejects.toThrow(/UTF-8/);
   await expect(readTextFile(written(Buffer.alloc(1025, 'a')), 1024)).rejects.toThrow(/larger than 1 KiB/);
   await expect(readTextFile('/dev/zero', 1024)).rejects.toThrow(/larger than 1 KiB/);

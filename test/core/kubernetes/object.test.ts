@@ -24,7 +24,7 @@ async function stored(key: string) {
   return decodeObject(await readValue(database, record));
 }
 
-/** Without what the API server makes on the way out (resourceVersion, defaults of a status) and what kubectl hides. */
+/** Drops what the API server adds on output (resourceVersion, status defaults) and what kubectl hides. */
 function comparable(object: unknown): unknown {
   return JSON.parse(
     JSON.stringify(object, (key, value: unknown) =>
@@ -33,7 +33,7 @@ function comparable(object: unknown): unknown {
   );
 }
 
-describe('an object of a real API server', () => {
+describe('objects from a real API server', () => {
   test.each([
     ['/registry/secrets/shop/plain', 'Secret'],
     ['/registry/deployments/shop/cart', 'Deployment'],
@@ -45,7 +45,7 @@ describe('an object of a real API server', () => {
     ['/registry/persistentvolumes/pv1', 'PersistentVolume'],
     ['/registry/namespaces/shop', 'Namespace'],
     ['/registry/apiextensions.k8s.io/customresourcedefinitions/widgets.example.com', 'CustomResourceDefinition'],
-  ])('%s reads as the API server gives it', async (key, kind) => {
+  ])('decodes %s as the API server returns it', async (key, kind) => {
     const object = await stored(key);
     if (object.form !== 'protobuf' && object.form !== 'json') throw new Error(object.form);
     expect(object.unknown).toEqual([]);
@@ -55,7 +55,7 @@ describe('an object of a real API server', () => {
     else expect(comparable(object.object)).toEqual(comparable(expected));
   });
 
-  test('every other object of the file decodes without an unknown field', async () => {
+  test('decodes every other object in the file without unknown fields', async () => {
     for await (const record of readKeys({ database, prefixes: ['/registry/'] })) {
       const object = decodeObject(await readValue(database, record));
       expect([record.key, 'unknown' in object ? object.unknown : object.form]).toEqual([
@@ -65,7 +65,7 @@ describe('an object of a real API server', () => {
     }
   });
 
-  test('an encrypted Secret says by what and with which key, and is left as it is', async () => {
+  test("reports an encrypted Secret's provider and key without decrypting it", async () => {
     expect(await stored('/registry/secrets/shop/sealed')).toEqual({
       form: 'encrypted',
       encryption: { provider: 'aescbc', version: 'v1', keyName: 'key1', sealedBytes: 256 },
@@ -76,7 +76,7 @@ describe('an object of a real API server', () => {
   });
 });
 
-describe('what is not known', () => {
+describe('unknown content', () => {
   const envelope = (kind: string, raw: Buffer) => {
     const typeMeta = Buffer.concat([
       Buffer.from([0x0a, 2]),
@@ -93,14 +93,14 @@ describe('what is not known', () => {
     ]);
   };
   test.each([
-    ['a field of a known kind', 'ConfigMap', [0xf8, 0x07, 5], { unknownField127: 5 }, ['unknownField127']],
-    ['a field of another type', 'ConfigMap', [0x08, 1], { unknownField1: 1 }, ['unknownField1']],
-    ['a kind', 'Gadget', [0x0a, 1, 65], { unknownField1: 'base64:QQ==' }, ['unknownField1']],
-  ])('%s is shown by its number', (_what, kind, raw, object, unknown) => {
+    ["an unknown field of a known kind", 'ConfigMap', [0xf8, 0x07, 5], { unknownField127: 5 }, ['unknownField127']],
+    ["a field with the wrong type", 'ConfigMap', [0x08, 1], { unknownField1: 1 }, ['unknownField1']],
+    ["an unknown kind", 'Gadget', [0x0a, 1, 65], { unknownField1: 'base64:QQ==' }, ['unknownField1']],
+  ])('shows %s by field number', (_what, kind, raw, object, unknown) => {
     expect(decodeObject(envelope(kind, Buffer.from(raw)))).toMatchObject({ form: 'protobuf', kind, object, unknown });
   });
 
-  test('more fields than a call takes arguments', () => {
+  test('handles more fields than a function call accepts as arguments', () => {
     const kind = new ProtobufWriter().text(1, 'v1').text(2, 'Gadget').take();
     const gadget = new ProtobufWriter();
     for (let field = 1; field <= 150_000; field += 1) gadget.number(field, 1);
@@ -110,16 +110,16 @@ describe('what is not known', () => {
   });
 
   test.each([
-    ['nothing', '', 'it is empty'],
+    ["an empty value", '', 'it is empty'],
     ['text', 'hello', 'it is neither protobuf nor JSON of Kubernetes'],
     ['damaged protobuf', 'k8s\0\x0a\xff', 'its protobuf is damaged: at byte 1: ends inside a varint'],
     ['damaged JSON', '{"a":', 'its JSON is damaged'],
-  ])('%s is other: %s', (_what, text, why) =>
+  ])('classifies %s as other: %s', (_what, text, why) =>
     expect(decodeObject(Buffer.from(text, 'latin1'))).toEqual({ form: 'other', why }),
   );
 });
 
-test('the object decoder takes any bytes, and any real object with bytes changed', async () => {
+test('never throws on random bytes or corrupted real objects', async () => {
   const values: Buffer[] = [];
   for await (const record of readKeys({ database, prefixes: ['/registry/'] }))
     values.push(Buffer.from(await readValue(database, record)));
@@ -153,7 +153,7 @@ test.each([
   ['/registry/clusterroles/shop:reader', { resource: 'clusterroles', namespace: undefined, name: 'shop:reader' }],
   ['/other/pods/a/b', undefined],
   ['compact_rev_key', undefined],
-])('%s', (key, name) => expect(parseKeyName(key)).toEqual(name));
+])('parses the key %s', (key, name) => expect(parseKeyName(key)).toEqual(name));
 
 test.each([
   ['po', 'pods'],
@@ -175,9 +175,9 @@ test.each([
   ['k8s:enc:kms:v2:vault:sealed', { provider: 'kms', version: 'v2', keyName: 'vault', sealedBytes: 6 }],
   ['k8s:enc:', { provider: '', version: 'unknown', keyName: undefined, sealedBytes: 0 }],
   ['k8s\0', undefined],
-])('%j', (value, encryption) => expect(encryptionOf(Buffer.from(value))).toEqual(encryption));
+])('parses the encryption prefix of %j', (value, encryption) => expect(encryptionOf(Buffer.from(value))).toEqual(encryption));
 
-test('a message that comes in pieces is all of them, by the rule of protobuf', () => {
+test('merges a message that is split over several fields', () => {
   const metadata = (number: number, text: string) => (piece: ProtobufWriter) => piece.text(number, text);
   const pod = new ProtobufWriter().message(1, metadata(3, 'shop')).message(1, metadata(1, 'cart')).take();
   const kind = new ProtobufWriter().text(1, 'v1').text(2, 'Pod').take();

@@ -1,4 +1,4 @@
-/** Who the members of a restored cluster are, said before there is one: held to the ids that etcd's own tools give, as etcd itself then lists them. */
+/** Compares the predicted IDs of a restored cluster with those that etcd's tools assign and a real etcd lists. */
 import { afterAll, describe, expect, test } from '@jest/globals';
 import { execFileSync, spawn } from 'node:child_process';
 import type { ChildProcess } from 'node:child_process';
@@ -41,7 +41,7 @@ async function freePorts(count: number): Promise<number[]> {
   return ports;
 }
 
-/** Restores a snapshot for each, starts them all, and has one list them: `NAME ID URL,URL`, after the cluster's id. */
+/** Restores and starts each member. @returns the cluster ID, then `NAME ID URL,URL` for each member that etcd lists. */
 async function listedByEtcd(
   version: (typeof etcdVersions)[number],
   members: readonly { readonly name: string; readonly peerUrls: readonly string[] }[],
@@ -76,7 +76,7 @@ async function listedByEtcd(
   for (;;) {
     try {
       const listed = readFieldsOf(ask());
-      // Each makes its name known by itself, a moment after it has started.
+      // Each member publishes its name shortly after it starts.
       if (listed.every((line) => !line.startsWith(' '))) return listed;
       if (Date.now() > endMs) return listed;
       await sleep(200);
@@ -102,12 +102,12 @@ function readFieldsOf(text: string): string[] {
 }
 
 describe.each(etcdVersions)('etcd %s', (version) => {
-  test('three members, one of them with several peer URLs', async () => {
+  test('predicts the IDs of three members, one with several peer URLs', async () => {
     const ports = await freePorts(8);
     const url = (at: number) => `http://127.0.0.1:${ports[at] ?? 0}`;
     const members = [
       { name: 'n1', peerUrls: [url(0)] },
-      // The later one first: etcd sorts them.
+      // Reverse the URLs to check that we sort them as etcd does.
       { name: 'n2', peerUrls: [url(1), url(2), url(3)].sort().reverse() },
       { name: 'n3', peerUrls: [url(4)] },
     ];
@@ -130,7 +130,7 @@ const members = fc.uniqueArray(
   { minLength: 1, maxLength: 5, selector: ({ name }) => name },
 );
 
-test('neither the order of the members nor that of their URLs counts; the token does', () => {
+test('depends on the token, but not on the order of members or URLs', () => {
   fc.assert(
     fc.property(members, fc.string(), (some, token) => {
       const said = identityOf(some, token);
@@ -148,7 +148,7 @@ test('neither the order of the members nor that of their URLs counts; the token 
   );
 });
 
-test('an initial cluster names a member once for each of its URLs', () => {
+test('lists a member once per URL in the initial cluster', () => {
   const identity = identityOf(
     [
       { name: 'a', peerUrls: ['https://1:1', 'https://2:1'] },

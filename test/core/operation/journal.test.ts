@@ -26,7 +26,7 @@ const record: fc.Arbitrary<JournalRecord> = fc.oneof(
 );
 const plain = (value: unknown): unknown => JSON.parse(JSON.stringify(value));
 
-test('torn at any byte, a journal is what was whole before', () => {
+test('returns the complete records of a journal truncated at any byte', () => {
   fc.assert(
     fc.property(fc.array(record, { maxLength: 5 }), (records) => {
       const lines = records.map((each) => Buffer.from(`${JSON.stringify(each)}\n`));
@@ -42,16 +42,16 @@ test('torn at any byte, a journal is what was whole before', () => {
   );
 });
 
-test('zeros at the end, as a file system leaves them after a power cut, are no line', () => {
+test('ignores trailing zeros left by a power failure', () => {
   const line = '{"event":"begun","step":"a","at":"t"}\n';
   expect(parseJournal(`${line}${'\0'.repeat(40)}`)).toHaveLength(1);
 });
 
 test.each([
-  ['a line that is not the last is damaged', '{"event":"beg\n{"event":"begun","step":"a","at":"t"}\n'],
-  ['an event that nobody knows', '{"event":"lost","step":"a","at":"t"}\n'],
+  ["a damaged line before the last", '{"event":"beg\n{"event":"begun","step":"a","at":"t"}\n'],
+  ["an unknown event", '{"event":"lost","step":"a","at":"t"}\n'],
   ['a step without a name', '{"event":"begun","at":"t"}\n'],
-  ['an outcome that there is not', '{"event":"closed","at":"t","outcome":"fine","by":"anna"}\n'],
-])('%s: not guessed at', (_what, text) => {
+  ["an unknown outcome", '{"event":"closed","at":"t","outcome":"fine","by":"anna"}\n'],
+])('rejects %s', (_what, text) => {
   expect(() => parseJournal(text)).toThrow();
 });

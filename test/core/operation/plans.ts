@@ -1,9 +1,12 @@
-/** Plans and journals for the tables of cases, each in a few words. */
+/** A compact notation for plans and journals in test tables. */
 import { parseJournal } from '../../../core/operation/journal.ts';
 import type { JournalRecord } from '../../../core/operation/journal.ts';
 import type { Phase, Plan } from '../../../core/operation/plan.ts';
 
-/** `stage: n1`, `stop! : n1 n2` touches, `serve!!: n1` serves new data as well; a step's id is `stage.n1`. */
+/**
+ * One line per phase, as in `stage: n1`. `stop!: n1 n2` sets `touches`; `serve!!: n1` also sets `servesNewData`. Step
+ * IDs look like `stage.n1`.
+ */
 export function planOf(...lines: string[]): Plan {
   const phases = lines.map((line): Phase => {
     const [, name = '', marks = '', nodes = ''] = /^([a-z-]+)(!*): (.*)$/.exec(line) ?? [];
@@ -36,7 +39,7 @@ export function planOf(...lines: string[]): Plan {
 
 const failure = { reason: 'no-room', what: 'there is no room', exit: 1 } as const;
 
-/** `stage begun, stage done, closed rolled-back`, each a second after the one before; those of node `n1` are about its own steps. */
+/** Parses `stage begun, stage done, closed rolled-back` into records one second apart, for the steps of `node`. */
 export function journalOf(node: string, words: string): JournalRecord[] {
   if (words === '') return [];
   return words.split(', ').map((word, second): JournalRecord => {
@@ -46,7 +49,7 @@ export function journalOf(node: string, words: string): JournalRecord[] {
       phase === 'closed'
         ? { event: phase, at, outcome: event, by: 'anna@laptop' }
         : { event, step: `${phase}.${node}`, at, tookMs: 10, failure };
-    // What the event does not have falls away, and what makes no sense is an error of the table.
+    // Parsing drops the fields that the event doesn't have, and rejects mistakes in the table.
     return parseJournal(`${JSON.stringify(record)}\n`)[0] ?? missing(word);
   });
 }

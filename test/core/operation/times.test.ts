@@ -3,7 +3,7 @@ import { phaseTimes, spanMs } from '../../../core/operation/times.ts';
 import { journalsOf, planOf } from './plans.ts';
 
 const plan = planOf('stage: n1', 'stop!: n1 n2', 'serve!!: n2');
-/** Each record of a journal is a second after the one before; a journal begins with second 0. */
+/** A journal starts at second 0, and its records are one second apart. */
 const secondsOf = (n1: string, n2: string) => {
   const times = phaseTimes(plan, journalsOf({ n1, n2 }));
   const begin = Date.UTC(2026, 10, 21, 8);
@@ -15,16 +15,16 @@ const secondsOf = (n1: string, n2: string) => {
 
 test.each<[what: string, n1: string, n2: string, times: string[]]>([
   ['nothing has begun', '', '', []],
-  ['one goes on', 'stage begun', '', ['stage 0-']],
+  ["a running phase has no end", 'stage begun', '', ['stage 0-']],
   [
-    'from the first to begin to the last to end',
+    "a phase lasts from the first node's start to the last node's end",
     'stage begun, stage done, stop begun, stop done',
     'stop begun, stop done',
     ['stage 0-1', 'stop 0-3'],
   ],
   ['done on one node only', 'stage begun, stage done, stop begun, stop done', 'stop begun', ['stage 0-1', 'stop 0-']],
   [
-    'done at the second try: from the first beginning to the last end',
+    "a retried step counts from its first start",
     'stage begun, stage failed, stage begun, stage done',
     '',
     ['stage 0-3'],
@@ -33,7 +33,7 @@ test.each<[what: string, n1: string, n2: string, times: string[]]>([
   expect(secondsOf(n1, n2)).toEqual(times);
 });
 
-test('a span is from the beginning of one phase to the end of another, or not known', () => {
+test('measures from the start of one phase to the end of another, if both are known', () => {
   const times = phaseTimes(
     plan,
     journalsOf({

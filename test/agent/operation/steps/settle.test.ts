@@ -1,4 +1,4 @@
-/** Whoever stops a member waits for the others first, forwards and on the way back: three real etcds. */
+/** Before a member is stopped, both apply and rollback wait for the other members. Uses three real etcd members. */
 import { afterAll, beforeAll, expect, test } from '@jest/globals';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { settleStep } from '../../../../agent/operation/steps/settle.ts';
@@ -27,13 +27,13 @@ const step = (more: Partial<StepOf<'settle'>> = {}): StepOf<'settle'> => ({
 });
 
 test.each([
-  ['done', () => settleStep.apply(step(), context()), true],
+  ["apply waits for a member that is down", () => settleStep.apply(step(), context()), true],
   [
-    'undone, where one after the other is stopped again',
+    "undo waits too if the rollback stops members one by one",
     () => settleStep.undo(step({ whenUndone: true }), context()),
     true,
   ],
-  ['undone elsewhere', () => settleStep.undo(step(), context()), false],
+  ["undo doesn't wait otherwise", () => settleStep.undo(step(), context()), false],
 ])(
   '%s',
   async (_, run, waits) => {
@@ -42,7 +42,7 @@ test.each([
     const ended = run().then(() => 'ended');
     const first = await Promise.race([ended, new Promise((resolve) => setTimeout(resolve, 1_500, 'waits'))]);
     expect(first).toBe(waits ? 'waits' : 'ended');
-    // Those that are left may be electing first.
+    // The remaining members may hold an election first.
     while (waits && !/^waiting for the members: n3 does not answer/.test(waiting.at(-1) ?? '')) await sleep(50);
     cluster.launch('n3');
     await ended;
@@ -51,10 +51,10 @@ test.each([
   60_000,
 );
 
-test('one that was wiped, and serves a cluster of its own at the same address, is not one that serves', async () => {
+test('keeps waiting for a wiped member that serves its own cluster at the same address', async () => {
   await cluster.kill('n3');
   const { peerUrl } = cluster.place('n3');
-  // As kubeadm's manifest says it, on an empty disk.
+  // Start it with the flags of kubeadm's manifest, on an empty disk.
   cluster.launch('n3', [`--data-dir=${cluster.work}/empty`, `--initial-cluster=n3=${peerUrl}`]);
   await cluster.untilHealthy('n3');
   waiting.length = 0;

@@ -34,19 +34,19 @@ function history(hours: number, wholeAt: (hour: number) => boolean) {
 const keptOf = ({ increments, whole }: ReturnType<typeof history>, nowHour: number) =>
   keepIncrements(increments, whole, beginMs + nowHour * hourMs);
 
-test('two days of them, where full snapshots lead there', () => {
+test('keeps two days of increments that build on a full snapshot', () => {
   const kept = keptOf(
     history(100, (hour) => hour % 24 === 0),
     99,
   );
   expect(kept.get('inc-99')).toBe('less than two days old');
   expect(kept.has('inc-51')).toBe(true);
-  // What the full one of that morning leads on with.
+  // Older, but it links that morning's full snapshot to the kept increments.
   expect(kept.get('inc-49')).toMatch(/needs it$/);
   expect(kept.has('inc-47')).toBe(false);
 });
 
-test('older ones stay where the only full snapshot is older still', () => {
+test('keeps older increments if the only full snapshot is older still', () => {
   const kept = keptOf(
     history(100, (hour) => hour === 0),
     99,
@@ -54,7 +54,7 @@ test('older ones stay where the only full snapshot is older still', () => {
   expect(kept.size).toBe(99 + 1);
 });
 
-test('the rules decide about full snapshots: what begins with none of them goes', () => {
+test("drops increments that don't build on a kept full snapshot", () => {
   const kept = keptOf(
     history(40, (hour) => hour === 30),
     39,
@@ -62,7 +62,7 @@ test('the rules decide about full snapshots: what begins with none of them goes'
   expect([...kept.keys()].filter((name) => name.startsWith('inc'))).toHaveLength(10);
 });
 
-test('what waits for a full snapshot stays', () => {
+test('keeps increments that are waiting for a full snapshot', () => {
   expect(
     keptOf(
       history(3, () => false),
@@ -71,7 +71,7 @@ test('what waits for a full snapshot stays', () => {
   ).toBe('it is waiting for a full snapshot');
 });
 
-test('whatever stays can be restored from what stays', () => {
+test('keeps everything that a kept increment needs for a restore', () => {
   const hours = fc.uniqueArray(fc.nat(60), { minLength: 1, maxLength: 6 });
   fc.assert(
     fc.property(hours, fc.nat(120), (wholeAt, nowHour) => {

@@ -1,4 +1,7 @@
-/** Zip archives as Go's archive/zip writes them, which is what k3s and RKE2 use: sizes behind the data, in 64 bits where that is asked for (APPNOTE 4.3). */
+/**
+ * Builds zip archives like Go's archive/zip, which k3s and RKE2 use: sizes follow the data, optionally in 64 bits
+ * (APPNOTE 4.3).
+ */
 import { crc32, deflateRawSync } from 'node:zlib';
 
 /** Little-endian numbers, each with its width in bytes. */
@@ -22,7 +25,7 @@ export function zipOf(files: Readonly<Record<string, Buffer | string>>, { isLarg
   for (const [path, text] of Object.entries(files)) {
     const [name, data] = [Buffer.from(path), Buffer.from(text)];
     const packed = deflateRawSync(data);
-    // Version, flags (sizes come behind, names in UTF-8), deflate, time and date.
+    // Version, flags (sizes follow the data, UTF-8 names), deflate, time and date.
     const common = numbers([45, 2], [0x808, 2], [8, 2], [0, 2], [0x21, 2]);
     const descriptor = numbers([0x0807_4b50, 4], [crc32(data), 4], [packed.length, width], [data.length, width]);
     const head = numbers([0, 4], [0, 4], [0, 4], [name.length, 2], [0, 2]);
