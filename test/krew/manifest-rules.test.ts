@@ -7,12 +7,12 @@ import { programVersion } from '../../core/version.ts';
 
 const text = await readFile(join(import.meta.dirname, '../../krew/etcd.yaml'), 'utf8');
 
-test("the project's own manifest keeps every rule and is of this version", () => {
+test("the project's manifest follows every rule and has the current version", () => {
   expect(manifestProblems('etcd.yaml', parse(text))).toEqual([]);
   expect(parseDocument(text).getIn(['spec', 'version'])).toBe(`v${programVersion}`);
 });
 
-describe('what krew would refuse is refused here', () => {
+describe('rejects what krew would reject', () => {
   const long = 'word '.repeat(17).trim();
   const amd64 = { matchLabels: { os: 'linux', arch: 'amd64' } };
   test.each<[path: (string | number)[], value: unknown, problem: string]>([

@@ -1,6 +1,6 @@
 /**
- * The agent's image as the lab builds it: the same files in the same places as the Dockerfile's, which needs a base image from a registry.
- * The Dockerfile's author checks against `agentFiles`.
+ * Builds the agent's image for the lab, with the same files and paths as the Dockerfile but without a base image from a
+ * registry. hack/image-check compares the two.
  */
 import { readFile } from 'node:fs/promises';
 import { join } from 'node:path';
@@ -16,13 +16,13 @@ import { checkout } from './where.ts';
 export const entrypoint = ['/usr/local/bin/node', '/usr/local/lib/kubectl-etcd/kubectl-etcd-agent.cjs'] as const;
 export const env = ['PATH=/usr/local/bin'] as const;
 
-/** Node is in the image under this name, with the shared libraries that `ldd` lists for it at their own paths; there is no shell. */
+/** Path of Node in the image. The libraries that `ldd` lists keep their original paths, and there is no shell. */
 export const nodePath = '/usr/local/bin/node';
-/** How the agent's pod runs the host's own commands. */
+/** The agent's pod uses nsenter to run host commands. */
 const nsenterPath = '/usr/bin/nsenter';
 
 /**
- * Where the image's own files are, and what of the checkout they are copies of; `npm run build` makes dist/.
+ * Maps the image's own files to their sources in dist/, which `npm run build` creates.
  * @throws {Failure} `not-built` without dist/
  */
 export async function agentFiles(): Promise<readonly ImageEntry[]> {
@@ -36,7 +36,7 @@ export async function agentFiles(): Promise<readonly ImageEntry[]> {
   ];
 }
 
-/** The reference that the manifests name: of the version in package.json. */
+/** Returns the image reference that the manifests use, with the version from package.json. */
 export async function agentImageReference(): Promise<string> {
   const path = join(checkout, 'package.json');
   const { version } = decodeJson(object({ version: string() }), await readFile(path, 'utf8'), { what: path });
@@ -51,7 +51,7 @@ export async function writeAgentImage(file: string): Promise<string> {
   return reference;
 }
 
-/** The lowest layer: Node (this process runs on the very one of the lock file), nsenter, and the libraries that they need. */
+/** The bottom layer: Node (the lock file's version, which runs this process), nsenter and their libraries. */
 export async function runtimeLayer(): Promise<readonly ImageEntry[]> {
   const libraries = await Promise.all([process.execPath, nsenterPath].map(sharedLibraries));
   const byPath = new Map(libraries.flat().map((entry) => [entry.path, entry]));

@@ -1,4 +1,4 @@
-/** The nodes' operating system: Debian with systemd, containerd and what a kubelet calls, the lowest layer of every node's disk. */
+/** Builds the bottom layer of every node's disk: Debian with systemd, containerd and the tools that a kubelet needs. */
 import { rm } from 'node:fs/promises';
 import { join } from 'node:path';
 import { cached, fingerprint } from './cache.ts';
@@ -22,7 +22,7 @@ const packages = [
   'openssl',
 ];
 
-/** Chores of an installed machine that a node of ten minutes' life need not spend two cores' time on. */
+/** Maintenance units that would only waste CPU on a short-lived node. */
 const unwanted = ['multi-user.target.wants/e2scrub_reap.service', 'getty.target.wants', 'timers.target.wants'];
 
 export async function baseSystem(): Promise<string> {

@@ -1,4 +1,4 @@
-/** What is made once a machine. A name in the cache exists only when its content is complete. */
+/** A per-machine cache of directories that are slow to build. An entry appears only when it is complete. */
 import { createHash } from 'node:crypto';
 import { existsSync } from 'node:fs';
 import { mkdir, readdir, readFile, rename } from 'node:fs/promises';
@@ -10,21 +10,21 @@ import { removeTree } from './mounts.ts';
 import { elapsedSeconds, say } from './progress.ts';
 import { cacheDirectory, mark } from './where.ts';
 
-/** Where the content of a cached directory is being made. */
+/** The place where a cache entry is built. */
 export interface Workshop {
-  /** Empty at first; what is in it at the end is kept. */
+  /** Starts empty, and its final content becomes the entry. */
   readonly directory: string;
-  /** For the programs that take long: those that a killed predecessor left behind are ended before a new one begins. */
+  /** Run slow programs in this cgroup, so that the next attempt can kill any that a killed build left behind. */
   readonly cgroup: string;
 }
 
 /**
- * The cached directory of that name, made first where it does not exist. Two processes that want it at once make it once;
- * when `make` throws, or the machine stops, nothing appears under the name.
+ * Returns the named cache entry, building it first if needed. Concurrent callers build it only once. If `make` throws
+ * or the machine stops, no entry appears.
  */
 export async function cached(options: {
   readonly name: string;
-  /** What it is, for the line that says that it is being made. */
+  /** Description for the progress message. */
   readonly what: string;
   readonly make: (workshop: Workshop) => Promise<void>;
 }): Promise<string> {
@@ -48,14 +48,19 @@ export async function cached(options: {
   return path;
 }
 
-/** Removes the cached directories whose names begin like this, except one; what still runs on them must not be named. */
+/**
+ * Removes all cache entries with this prefix except `keep`. The prefix must not match entries that are still in use.
+ */
 export async function forgetOthers(options: { readonly prefix: string; readonly keep: string }): Promise<void> {
   for (const name of await readdir(cacheDirectory)) {
     if (name.startsWith(options.prefix) && name !== options.keep) await removeTree(join(cacheDirectory, name));
   }
 }
 
-/** Eight hexadecimal digits over the given words and the content of the given files: a changed input is another name in the cache. */
+/**
+ * Returns eight hex digits derived from the words and the files' content, so that a changed input gives a new cache
+ * name.
+ */
 export async function fingerprint(words: readonly string[], files: readonly string[] = []): Promise<string> {
   const hash = createHash('sha256');
   for (const word of words) hash.update(`${word}\0`);

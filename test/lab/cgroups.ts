@@ -1,4 +1,4 @@
-/** The nodes' cgroups on the host: what runs in them is the lab's, and nothing else is. */
+/** The nodes' cgroups on the host. A process belongs to the lab exactly if it runs in one of them. */
 import { existsSync } from 'node:fs';
 import { readFile, readdir, rmdir } from 'node:fs/promises';
 import { dirname, join } from 'node:path';
@@ -6,20 +6,20 @@ import { until } from './command.ts';
 
 const top = '/sys/fs/cgroup';
 
-/** One directory on a machine with cgroup v2, one for each controller with v1. */
+/** Returns one directory with cgroup v2, and one per controller with v1. */
 async function directoriesOf(cgroup: string): Promise<readonly string[]> {
   const hierarchies = existsSync(join(top, 'cgroup.controllers')) ? [''] : await readdir(top);
   return hierarchies.map((hierarchy) => join(top, hierarchy, cgroup)).filter((directory) => existsSync(directory));
 }
 
-/** The directory and all below it, innermost first. */
+/** Returns the directory and all its subdirectories, innermost first. */
 async function withChildren(directory: string): Promise<readonly string[]> {
   const entries = await readdir(directory, { recursive: true, withFileTypes: true }).catch(() => []);
   const below = entries.filter((entry) => entry.isDirectory()).map((entry) => join(entry.parentPath, entry.name));
   return [...below.sort((a, b) => b.length - a.length), directory];
 }
 
-/** Every process in the cgroup or below it, in any hierarchy, as the host numbers them. */
+/** Returns the host PIDs of all processes in or below the cgroup, in any hierarchy. */
 export async function processesIn(cgroup: string): Promise<ReadonlySet<number>> {
   const pids = new Set<number>();
   for (const directory of await directoriesOf(cgroup)) {
@@ -32,8 +32,8 @@ export async function processesIn(cgroup: string): Promise<ReadonlySet<number>> 
 }
 
 /**
- * Kills everything in the cgroup and below it, and returns when nothing is left.
- * @throws {Failure} `timed-out` after 20 s: a process that sits in the kernel cannot be killed.
+ * Kills every process in or below the cgroup and waits until none is left.
+ * @throws {Failure} `timed-out` after 20 s, because a process stuck in the kernel can't be killed.
  */
 export async function endCgroup(cgroup: string): Promise<void> {
   await until(
@@ -52,11 +52,14 @@ export function killProcess(pid: number): void {
   try {
     process.kill(pid, 'SIGKILL');
   } catch {
-    // it ended by itself
+    // The process has already exited.
   }
 }
 
-/** Removes the cgroup and all below it, in every hierarchy, and the one above where it is empty; one that still has a process stays. */
+/**
+ * Removes the cgroup and its children in every hierarchy, and its parent if that is empty. Skips cgroups that still
+ * have processes.
+ */
 export async function removeCgroup(cgroup: string): Promise<void> {
   for (const directory of await directoriesOf(cgroup)) {
     for (const child of await withChildren(directory)) await rmdir(child).catch(() => undefined);

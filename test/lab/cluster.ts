@@ -15,30 +15,36 @@ import type { Node } from './where.ts';
 
 export interface Lab {
   readonly nodes: readonly Node[];
-  /** The administrator's, at the address of cp1. */
+  /** Path of the administrator's kubeconfig, which points to cp1. */
   readonly kubeconfig: string;
-  /** What it was asked to be, for another of its kind. */
+  /** The options that the lab was created with, for recreating it. */
   readonly shape: LabShape;
   /** `3.5.16` */
   readonly etcdVersion: string;
-  /** With its etcd, etcdctl and, from 3.5 on, etcdutl. */
+  /** Contains etcd, etcdctl and, from 3.5 on, etcdutl. */
   readonly etcdDirectory: string;
   readonly kubernetesVersion: string;
-  /** Path of the kubectl of the lab's Kubernetes. */
+  /** Path of the kubectl that matches the lab's Kubernetes. */
   readonly kubectlPath: string;
-  /** Runs kubectl on this machine as the administrator; the exit code is the caller's to judge. */
+  /** Runs kubectl on the host as the administrator. The caller must check the exit code. */
   readonly kubectl: (argv: readonly string[], options?: CommandOptions) => Promise<CommandResult>;
   /** Runs a command inside a node as root. @throws {Failure} `node-off`, `no-such-node` */
   readonly on: (node: string, argv: readonly string[], options?: CommandOptions) => Promise<CommandResult>;
-  /** Runs etcdctl inside a node, against its own member unless an `--endpoints` says otherwise: the second opinion of tests. */
+  /** Runs etcdctl inside a node as an independent check. Talks to the local member unless `--endpoints` is given. */
   readonly etcdctl: (node: string, argv: readonly string[], options?: CommandOptions) => Promise<CommandResult>;
-  /** What happens on a bad day, to these nodes at once. @throws {Failure} `usage` for a name that is no node's */
+  /** Applies a verb such as `power-cut` to these nodes simultaneously. @throws {Failure} `usage` for an unknown node */
   readonly happens: (what: NodeVerbName, ...nodes: readonly string[]) => Promise<void>;
-  /** Waits until all API servers and all members are healthy again. @throws {Failure} `timed-out` saying what is not. */
+  /**
+   * Waits until all API servers and members are healthy.
+   * @throws {Failure} `timed-out`, listing what is still unhealthy.
+   */
   readonly untilHealthy: (options: { readonly timeoutMs: number }) => Promise<void>;
 }
 
-/** The lab that is up. @throws {Failure} `no-lab` or `lab-not-healthy`: a test must not begin on what another one left behind. */
+/**
+ * Returns the running lab.
+ * @throws {Failure} `no-lab`, or `lab-not-healthy` so that no test starts on a lab that another one broke.
+ */
 export async function useLab(): Promise<Lab> {
   const state = await readState();
   if (state?.phase !== 'ready')

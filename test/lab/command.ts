@@ -1,4 +1,4 @@
-/** Runs programs: output gathered, failures as sentences that carry what the program said. */
+/** Runs programs, collects their output, and includes it in failures. */
 import { spawn } from 'node:child_process';
 import { open } from 'node:fs/promises';
 import { constants } from 'node:os';
@@ -12,28 +12,29 @@ export interface CommandOptions {
   readonly cwd?: string;
   /** Added to this process's environment. */
   readonly env?: Readonly<Record<string, string>>;
-  /** A file whose content the program reads as its standard input; without it the input is empty. */
+  /** A file to use as stdin. By default stdin is empty. */
   readonly stdinFile?: string;
-  /** A file that both outputs are appended to instead of being gathered: for the long-winded. */
+  /** Append stdout and stderr to this file instead of collecting them. Meant for verbose programs. */
   readonly logFile?: string;
-  /** Killed (SIGKILL) after this long; no limit unless given. */
+  /** Send SIGKILL after this time. There is no default limit. */
   readonly timeoutMs?: number;
-  /** A cgroup of its own, in which whatever it leaves behind can be found again. */
+  /** Run the program in this cgroup, so that any processes it leaves behind can be found. */
   readonly cgroup?: string;
-  /** The node that the program runs on, for the sentence. */
+  /** The node that the program runs on, for error messages. */
   readonly node?: string;
 }
 
 export interface CommandResult {
   readonly stdout: string;
   readonly stderr: string;
-  /** The exit code; 128 + n where signal n ended the program, as in a shell. */
+  /** The exit code, or 128 + n after signal n, as in a shell. */
   readonly code: number;
 }
 
 /**
- * Runs a program to its end and returns what it said, whatever its exit code. Outputs are held in memory: not for streams.
- * @throws {Failure} `command-not-started` where the program cannot be run at all.
+ * Runs a program to completion and returns its output, whatever the exit code. Buffers the output in memory, so it is
+ * unsuitable for streams.
+ * @throws {Failure} `command-not-started` if the program can't be started.
  */
 export async function attempt(argv: readonly string[], options: CommandOptions = {}): Promise<CommandResult> {
   const [program = '', ...rest] = options.cgroup === undefined ? argv : [inCgroup, '-', options.cgroup, ...argv];
@@ -70,8 +71,8 @@ export async function attempt(argv: readonly string[], options: CommandOptions =
 }
 
 /**
- * The same where anything but exit code 0 is a failure; returns standard output.
- * @throws {Failure} `command-failed` with the last lines of what the program said.
+ * Like `attempt`, but requires exit code 0 and returns stdout.
+ * @throws {Failure} `command-failed` with the last lines of output.
  */
 export async function run(argv: readonly string[], options: CommandOptions = {}): Promise<string> {
   const { stdout, stderr, code } = await attempt(argv, options);
@@ -86,8 +87,8 @@ export async function run(argv: readonly string[], options: CommandOptions = {})
 }
 
 /**
- * Asks again and again until the answer is true.
- * @throws {Failure} `timed-out` naming what was waited for and, where the question says it, what was still missing.
+ * Polls `question` until it returns true. Otherwise it returns a string that says what is still missing.
+ * @throws {Failure} `timed-out` with `what` and the last such string.
  */
 export async function until(
   what: string,

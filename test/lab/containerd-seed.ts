@@ -1,6 +1,6 @@
 /**
- * containerd's state with the control plane's images in it, imported and unpacked once; every node starts from a copy that shares the
- * big files. Importing them on three nodes at each `up` would take a third of its time.
+ * Prepares containerd's state with the control plane's images imported and unpacked. Every node starts from a copy that
+ * shares the large files. Importing the images on three nodes would take a third of the time of each `up`.
  */
 import { mkdir, readdir, rm } from 'node:fs/promises';
 import { basename, join } from 'node:path';
@@ -18,7 +18,7 @@ const registry = 'k8s.gcr.io';
 export const etcdImageTag = 'lab';
 const env = ['PATH=/usr/local/bin:/usr/bin:/bin'];
 
-/** A cached directory that is a /var/lib/containerd. */
+/** Returns a cached directory to use as /var/lib/containerd. */
 export async function containerdSeed(parts: {
   readonly base: string;
   readonly kubernetes: KubernetesBinaries;
@@ -41,7 +41,7 @@ export async function containerdSeed(parts: {
       await rm(archives, { recursive: true });
     },
   });
-  await forgetOthers({ prefix, keep: name }); // running nodes share files with it, which stay theirs
+  await forgetOthers({ prefix, keep: name }); // safe for running nodes, which have their own hard links
   return path;
 }
 
@@ -65,13 +65,13 @@ async function writeImages(
       layers: [[...(await sharedLibraries(from)), { path: `/usr/local/bin/${name}`, from }]],
     });
   }
-  // not for running: the agent's image then has only its programs to unpack, instead of 130 MB on every node
+  // This image never runs. It preloads the agent's bottom layer, so that nodes don't each unpack 130 MB.
   await writeImageArchive(join(directory, 'runtime.tar'), {
     reference: `${registry}/${mark}/runtime:lab`,
     env,
     layers: [await runtimeLayer()],
   });
-  // upstream's etcd is static, Debian's is linked against the C library: the image carries it
+  // Upstream's etcd is static, but Debian's needs the C library in the image.
   const libraries = await Promise.all(parts.etcd.binaries.map(sharedLibraries));
   const unique = new Map(libraries.flat().map((entry) => [entry.path, entry]));
   await writeImageArchive(join(directory, 'etcd.tar'), {
@@ -87,7 +87,7 @@ async function writeImages(
   });
 }
 
-/** Runs containerd alone, in a throw-away container of the nodes' system, on the directory that becomes the seed. */
+/** Runs containerd in a throwaway container of the nodes' base system, with the future seed as its state directory. */
 async function importImages(options: {
   readonly base: string;
   readonly archives: string;
@@ -123,18 +123,18 @@ async function importImages(options: {
 }
 
 /**
- * A copy of the seed for one node. Layers and blobs are hard links: containerd and overlayfs never write to them in place, they only
- * add and remove. Its databases are written in place, so they are copied.
+ * Copies the seed for one node. Layers and blobs are hard-linked, because containerd and overlayfs never modify them in
+ * place. containerd's databases are modified in place, so they are really copied.
  */
 export async function copySeed(seed: string, to: string): Promise<void> {
   if ((await attempt(['cp', '-a', '--link', seed, to])).code !== 0) {
-    // the cache on another file system than the lab
+    // The cache is on a different file system than the lab.
     await rm(to, { recursive: true, force: true });
     await run(['cp', '-a', seed, to]);
     return;
   }
   for (const name of await readdir(to, { recursive: true })) {
-    // only containerd's own databases: never those that an image might carry
+    // Copy only containerd's own databases, not any inside an image.
     if (!name.endsWith('.db') || name.includes('/snapshots/')) continue;
     await rm(join(to, name));
     await run(['cp', '-a', join(seed, name), join(to, name)]);

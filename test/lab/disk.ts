@@ -1,6 +1,7 @@
 /**
- * A node's disk: an overlay of the cached layers and of one directory that holds everything the node has written. That directory is what a
- * ready cluster's copy keeps and what a wipe removes. containerd's state is beside it, because an overlay does not stack on an overlay.
+ * A node's disk is an overlay of the cached layers and one upper directory that holds everything the node writes. A
+ * ready cluster saves that directory, and a wipe deletes it. containerd's state is kept separately, because overlays
+ * can't be stacked.
  */
 import { chmod, cp, mkdir, rm, writeFile } from 'node:fs/promises';
 import { existsSync } from 'node:fs';
@@ -12,14 +13,14 @@ import { mountsBelow } from './mounts.ts';
 import type { Parts } from './parts.ts';
 import type { Node } from './where.ts';
 
-/** What lies on every node, at the same paths as in the directory `node` here. */
+/** Files that are copied to the root of every node. */
 export const nodeFiles = join(import.meta.dirname, 'node');
 
 export function upperOf(node: Node): string {
   return join(node.directory, 'upper');
 }
 
-/** A new node's disk: the system, and what is the node's own. Not mounted yet. */
+/** Creates a new node's disk with its node-specific files, without mounting it. */
 export async function makeDisk(node: Node, nodes: readonly Node[], parts: Parts): Promise<void> {
   const upper = upperOf(node);
   await mkdir(upper, { recursive: true });
@@ -28,9 +29,9 @@ export async function makeDisk(node: Node, nodes: readonly Node[], parts: Parts)
   const hosts = nodes.map(({ address, name }) => `${address} ${name}\n`);
   await writeFile(join(upper, 'etc/hostname'), `${node.name}\n`);
   await writeFile(join(upper, 'etc/hosts'), `127.0.0.1 localhost\n${hosts.join('')}`);
-  // nobody serves names: refused at once, instead of 5 s of silence in the kubelet's start
+  // With no DNS server here, lookups fail immediately instead of delaying the kubelet's start by 5 s.
   await writeFile(join(upper, 'etc/resolv.conf'), 'nameserver 127.0.0.1\n');
-  // needed until 1.23, unknown from 1.27 on
+  // The flag is required up to 1.23 and rejected from 1.27 on.
   const runtime = minorOf(parts.kubernetes) < 24 ? '--container-runtime=remote' : '';
   const variables = { NODE_NAME: node.name, NODE_ADDRESS: node.address, RUNTIME_FLAG: runtime };
   const lines = Object.entries(variables).map(([name, value]) => `${name}=${value}\n`);
@@ -38,7 +39,7 @@ export async function makeDisk(node: Node, nodes: readonly Node[], parts: Parts)
   await makeContainerdState(node, parts);
 }
 
-/** A disk with the content of a kept one. `cp -a` keeps overlayfs' own marks (extended attributes, character devices for what was removed). */
+/** Creates a disk from a saved one. `cp -a` preserves overlayfs metadata: extended attributes and whiteout devices. */
 export async function copyDisk(node: Node, keptUpper: string, parts: Parts): Promise<void> {
   await mkdir(node.directory, { recursive: true });
   await run(['cp', '-a', '--sparse=always', keptUpper, upperOf(node)], { node: node.name });
@@ -55,7 +56,7 @@ export function containerdStateOf(node: Node): string {
   return join(node.directory, 'containerd');
 }
 
-/** Mounts the disk at `node.root` where it is not mounted yet. */
+/** Mounts the disk at `node.root` unless it is already mounted. */
 export async function mountDisk(node: Node, parts: Parts): Promise<void> {
   if ((await mountsBelow(node.root)).includes(node.root)) return;
   const work = join(node.directory, 'work');
@@ -63,7 +64,7 @@ export async function mountDisk(node: Node, parts: Parts): Promise<void> {
   await mkdir(work);
   await mkdir(node.root, { recursive: true });
   const layers = [parts.etcd.nodeLayer, parts.kubernetes.nodeLayer, parts.base].join(':');
-  // `index` would tie the upper directory to the inodes of the one it was copied from
+  // `index` would tie the upper directory to the inodes of the original it was copied from.
   const options = `lowerdir=${layers},upperdir=${upperOf(node)},workdir=${work},index=off,redirect_dir=off,metacopy=off`;
   await run(['mount', '-t', 'overlay', 'overlay', '-o', options, node.root], { node: node.name });
 }

@@ -1,4 +1,4 @@
-/** `hack/lab down`: ends what `up` started, and takes everything away but the cache. */
+/** `hack/lab down`: stops the lab and removes everything except the cache. */
 import { readdir } from 'node:fs/promises';
 import { join } from 'node:path';
 import { removeCgroup } from './cgroups.ts';
@@ -9,7 +9,7 @@ import { disconnectNode, lowerBridge, refuseAnotherLab } from './network.ts';
 import { say } from './progress.ts';
 import { labDirectory, machineLock, mark, nodeNumber } from './where.ts';
 
-/** Takes the lab down, also one that is half up or half down. @throws {Failure} `another-lab` where what runs is not ours. */
+/** Takes the lab down, even if it is only partly up. @throws {Failure} `another-lab` if the running lab is not ours. */
 export async function down(): Promise<void> {
   await withLock({ path: machineLock, protects: 'the lab' }, async () => {
     await refuseAnotherLab();
@@ -18,7 +18,10 @@ export async function down(): Promise<void> {
   });
 }
 
-/** The same for who holds the lock. What is there is asked of the disk, not of the state: a crash may have left more than the state knows. */
+/**
+ * Like `down`, for callers that hold the lock. Lists the nodes from the disk, because after a crash the state file may
+ * not have them all.
+ */
 export async function takeDown(): Promise<void> {
   const names = await readdir(join(labDirectory, 'nodes')).catch(() => []);
   const nodes = names.flatMap((name) => /^cp([1-9])$/.exec(name)?.[1] ?? []).map((digit) => nodeNumber(Number(digit)));

@@ -1,4 +1,4 @@
-/** Prints the folder that holds etcd's own binaries, of the version given (3.5): for scripts. */
+/** Prints the directory with the etcd binaries of the given version (default 3.5), for scripts. */
 import { directoryOfEtcd } from './etcd-packages.ts';
 import { etcdVersions } from './where.ts';
 

@@ -1,4 +1,4 @@
-/** etcd and its tools from Debian's packages: for the image of the static pod, and for the lab's own use on the nodes. */
+/** Unpacks etcd and its tools from Debian's packages, for the static pod's image and for tests on the nodes. */
 import { copyFile, mkdir, readdir } from 'node:fs/promises';
 import { join, resolve } from 'node:path';
 import { cached } from './cache.ts';
@@ -10,7 +10,7 @@ export interface EtcdBinaries {
   readonly path: string;
   /** etcd, etcdctl and (from 3.5 on) etcdutl. */
   readonly binaries: readonly string[];
-  /** A layer of the nodes' disks: the tools in /opt/lab, off the PATH, because a node of kubeadm's has none. */
+  /** A disk layer with the tools in /opt/lab. They are not on the PATH, because a kubeadm node doesn't have them. */
   readonly nodeLayer: string;
 }
 
@@ -34,8 +34,8 @@ export async function etcdBinaries(version: EtcdVersion): Promise<EtcdBinaries> 
 }
 
 /**
- * The folder with etcd and its tools, for tests that run them as plain processes. The one in KUBECTL_ETCD_TEST_ETCD takes the place of every version
- * from 3.5 on, as Debian packages none that is newer.
+ * Returns the directory with etcd and its tools, for tests that run them as plain processes. KUBECTL_ETCD_TEST_ETCD
+ * overrides every version from 3.5 on, because Debian packages nothing newer than 3.5.
  */
 export async function directoryOfEtcd(version: EtcdVersion = '3.5'): Promise<string> {
   const given = process.env['KUBECTL_ETCD_TEST_ETCD'] ?? '';

@@ -2,7 +2,7 @@ import { expect, test } from '@jest/globals';
 import { parse } from 'yaml';
 import { withProbes } from './etcd-probes.ts';
 
-/** What kubeadm 1.20 writes, of the parts that matter here. */
+/** The relevant parts of the manifest that kubeadm 1.20 writes. */
 const manifest = `apiVersion: v1
 kind: Pod
 spec:
@@ -34,7 +34,7 @@ spec:
   hostNetwork: true
 `;
 
-test('health leaves every byte', () => {
+test('health leaves the manifest unchanged', () => {
   expect(withProbes(manifest, 'health')).toBe(manifest);
 });
 
@@ -75,7 +75,7 @@ test('livez gives the three probes of kubeadm 1.31, and changes nothing else', (
   });
 });
 
-test('it can be done twice', () => {
+test('livez is idempotent', () => {
   const once = withProbes(manifest, 'livez');
   expect(withProbes(once, 'livez')).toBe(once);
 });

@@ -6,13 +6,15 @@ import { upperOf } from './disk.ts';
 import type { Node } from './where.ts';
 
 /**
- * `health`: liveness and start-up by `/health`, which a member without a leader fails: a lost quorum restarts etcd again and again.
- * `livez`: liveness by `/livez`, which such a member passes; readiness and start-up by `/readyz`. etcd has these paths since 3.5.11.
+ * `health`: liveness and start-up use `/health`, which fails without a leader, so etcd keeps restarting after quorum is
+ * lost.
+ * `livez`: liveness uses `/livez`, which passes without a leader. Readiness and start-up use `/readyz`. Needs etcd
+ * 3.5.11 or later.
  */
 export const probeStyles = ['health', 'livez'] as const;
 export type ProbeStyle = (typeof probeStyles)[number];
 
-/** The three probes with the numbers that kubeadm gives them (1.31, `cmd/kubeadm/app/util/staticpod`): seconds. */
+/** kubeadm's probe settings (1.31, `cmd/kubeadm/app/util/staticpod`). */
 const livezProbes = {
   livenessProbe: { path: '/livez', initialDelaySeconds: 10, periodSeconds: 10, failureThreshold: 8 },
   readinessProbe: { path: '/readyz', initialDelaySeconds: undefined, periodSeconds: 1, failureThreshold: 3 },
@@ -30,11 +32,11 @@ export function withProbes(manifest: string, style: ProbeStyle): string {
   return document.toString();
 }
 
-/** Gives the etcd of a node that is off its probes. */
+/** Rewrites the etcd probes of a node that is powered off. */
 export async function setProbes(node: Node, style: ProbeStyle): Promise<void> {
   const manifest = join(upperOf(node), 'etc/kubernetes/manifests/etcd.yaml');
   const content = withProbes(await readFile(manifest, 'utf8'), style);
-  // beside the folder: the kubelet would run a second file in it
+  // Write outside the manifest directory, or the kubelet would run the temporary file too.
   const part = join(upperOf(node), 'etc/kubernetes/etcd.yaml.part');
   await writeFile(part, content, { mode: 0o600 });
   await rename(part, manifest);

@@ -1,4 +1,4 @@
-/** Programs of any version from a folder: those of Kubernetes, and of etcd and containerd where it has them. */
+/** Takes the lab's binaries from a directory: Kubernetes of any version, and optionally etcd and containerd. */
 import { existsSync } from 'node:fs';
 import { copyFile, mkdir, stat } from 'node:fs/promises';
 import { join } from 'node:path';
@@ -37,7 +37,7 @@ export async function givenKubernetes(folder: string): Promise<KubernetesBinarie
   return kubernetesAt(path, version);
 }
 
-/** Undefined where the folder has no etcd. */
+/** Returns undefined if the directory has no etcd. */
 export async function givenEtcd(folder: string): Promise<EtcdBinaries | undefined> {
   const programs = thereOf(folder, etcdPrograms);
   if (!programs.includes('etcd')) return undefined;
@@ -65,7 +65,7 @@ async function copyAll(from: string, names: readonly string[], to: string): Prom
   for (const name of names) await copyFile(join(from, name), join(to, name));
 }
 
-/** Another build is another name in the cache; reading gigabytes to know that would take longer than copying them. */
+/** Identifies a build by file sizes and times, because hashing gigabytes would take longer than copying them. */
 async function identityOf(folder: string, names: readonly string[]): Promise<string> {
   const facts = names.map(async (name) => {
     const { size, mtimeMs } = await stat(join(folder, name));

@@ -1,4 +1,4 @@
-/** What "the lab is up" means: asked of the cluster itself, never concluded from what was started. */
+/** Checks the lab's health by querying the cluster, rather than trusting that everything started. */
 import { request } from 'node:https';
 import { array, boolean, looseObject, optional, string } from 'valibot';
 import { decodeJson } from '../../core/protocol/decode.ts';
@@ -7,7 +7,10 @@ import { onNode } from './machine.ts';
 import { apiServerPort } from './where.ts';
 import type { Node } from './where.ts';
 
-/** What is wrong with the cluster, as clauses; empty when all is well. Answers within about 3 s, also on a cluster that does not. */
+/**
+ * Lists what is wrong with the cluster, or nothing if it is healthy. Returns within about 3 s even if the cluster
+ * doesn't respond.
+ */
 export async function ailments(nodes: readonly Node[]): Promise<readonly string[]> {
   const servers = await Promise.all(nodes.map((node) => apiServerAilment(node)));
   const found = servers.filter((ailment) => ailment !== undefined);
@@ -26,7 +29,10 @@ export async function untilHealthy(nodes: readonly Node[], options: { readonly t
   );
 }
 
-/** Waits until the controllers and the scheduler of this cluster's current life have their leaders: before that no pod is scheduled. */
+/**
+ * Waits until the controller manager and the scheduler have elected leaders since boot. No pod is scheduled before
+ * that.
+ */
 export async function untilScheduling(nodes: readonly Node[], options: { readonly timeoutMs: number }): Promise<void> {
   const [first] = nodes;
   if (first === undefined) return;
@@ -45,7 +51,7 @@ export async function untilScheduling(nodes: readonly Node[], options: { readonl
   );
 }
 
-/** The leases by which the control plane elects; a frozen cluster keeps none, see ready-cluster.ts. */
+/** The control plane's leader election leases. A frozen cluster has none; see ready-cluster.ts. */
 export const leaders = ['kube-controller-manager', 'kube-scheduler'] as const;
 
 export const kubectlOnNode = ['kubectl', '--kubeconfig=/etc/kubernetes/admin.conf', '--request-timeout=4s'] as const;
@@ -60,11 +66,14 @@ export const etcdctlOnNode = [
   '--key=/etc/kubernetes/pki/etcd/server.key',
 ] as const;
 
-/** What is wrong with the API server of a node, as a clause; undefined where it is ready. Waits at most `timeoutMs` for a byte. */
+/**
+ * Describes what is wrong with a node's API server, or returns undefined if it is ready. `timeoutMs` is an idle
+ * timeout.
+ */
 export async function apiServerAilment(node: Node, timeoutMs = 3000): Promise<string | undefined> {
   return await new Promise((resolve) => {
     const broken = (why: string): void => resolve(`${node.name}: API server ${why}`);
-    // readiness is no secret and proves no identity: the certificate is not checked
+    // Skip certificate verification: this only reads readiness, which is public.
     const options = {
       host: node.address,
       port: apiServerPort,

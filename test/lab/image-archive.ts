@@ -1,6 +1,6 @@
 /**
- * Container images as docker-archive tars, which `ctr images import` takes: no registry can be reached from here, and no Docker is needed.
- * The same content gives the same digest: owners, times and order are fixed.
+ * Writes container images as docker-archive tars for `ctr images import`, so that neither a registry nor Docker is
+ * needed. Owners, times and order are fixed, so the same content gives the same digest.
  */
 import { createHash } from 'node:crypto';
 import { createReadStream } from 'node:fs';
@@ -8,7 +8,7 @@ import { open, rename, stat } from 'node:fs/promises';
 import type { FileHandle } from 'node:fs/promises';
 import { Failure } from '../../core/failure.ts';
 
-/** A file of the image, copied from this machine (symbolic links followed), or an empty directory. Paths in the image are absolute. */
+/** A file copied from this machine (following symlinks), or an empty directory. Paths in the image are absolute. */
 export type ImageEntry =
   { readonly path: string; readonly from: string } | { readonly path: string; readonly directoryMode: number };
 
@@ -16,11 +16,11 @@ export interface Image {
   readonly reference: string;
   readonly entrypoint?: readonly string[];
   readonly env: readonly string[];
-  /** Lowest first. What rarely changes in a layer of its own is not unpacked anew each time. */
+  /** Bottom layer first. Put rarely changing files in their own layer, so that they aren't unpacked every time. */
   readonly layers: readonly (readonly ImageEntry[])[];
 }
 
-/** Writes the image to a file, which appears under its name when complete. Streams: no file of the image is held in memory. */
+/** Streams the image to a file, which gets its final name only when complete. */
 export async function writeImageArchive(file: string, image: Image): Promise<void> {
   const part = `${file}.part`;
   await using archive = await open(part, 'w');
@@ -58,7 +58,7 @@ interface Member {
   readonly from?: string;
 }
 
-/** The members of a layer in their order, parents first, and the size of the whole: tar wants it before the first byte. */
+/** Lists a layer's members, parents first, and computes its total size, which the tar header needs up front. */
 async function planLayer(
   entries: readonly ImageEntry[],
 ): Promise<{ readonly members: readonly Member[]; readonly sizeBytes: number }> {
@@ -88,7 +88,7 @@ async function planLayer(
   return { members, sizeBytes: contentBytes + endOfArchive.length };
 }
 
-/** Returns the layer's sha256, as hexadecimal digits. */
+/** Returns the layer's sha256 in hex. */
 async function writeLayer(archive: FileHandle, members: readonly Member[]): Promise<string> {
   const hash = createHash('sha256');
   const write = async (bytes: Buffer): Promise<void> => {
@@ -146,7 +146,7 @@ function header(member: { readonly name: string; readonly mode: number; readonly
   block.write(octal(0, 7), 116); // group
   block.write(octal(member.sizeBytes, 11), 124);
   block.write(octal(0, 11), 136); // time
-  block.write(' '.repeat(8), 148); // the checksum counts itself as blanks
+  block.write(' '.repeat(8), 148); // the checksum field counts as spaces
   block.write(member.name.endsWith('/') ? '5' : '0', 156);
   block.write('ustar\x0000', 257);
   const checksum = block.reduce((sum, byte) => sum + byte, 0);

@@ -1,4 +1,7 @@
-/** Makes the cluster as an administrator would: kubeadm init on the first node, kubeadm join --control-plane on the others. */
+/**
+ * Creates the cluster as an administrator would: kubeadm init on the first node, kubeadm join --control-plane on the
+ * others.
+ */
 import { createHash, randomBytes, X509Certificate } from 'node:crypto';
 import { readFile, rm, writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
@@ -11,10 +14,11 @@ import { apiServerPort } from './where.ts';
 import type { Node } from './where.ts';
 
 const criSocket = '/run/containerd/containerd.sock';
-// its checks are for machines: swap, kernel modules, memory; add-ons (DNS, kube-proxy) have images of their own and need a pod network
+// Preflight checks are meant for real machines (swap, kernel modules, memory). Add-ons (DNS, kube-proxy) need more
+// images and a pod network.
 const skipped = ['--ignore-preflight-errors=all', '--skip-phases=addon,preflight'];
 
-/** Returns when kubeadm is content on every node. One after the other: etcd takes one new member at a time. */
+/** Returns when kubeadm has succeeded on every node. Nodes join in sequence, because etcd adds one member at a time. */
 export async function makeCluster(nodes: readonly Node[], kubernetes: KubernetesBinaries): Promise<void> {
   const [first, ...others] = nodes;
   if (first === undefined) return;
@@ -61,7 +65,7 @@ export async function makeCluster(nodes: readonly Node[], kubernetes: Kubernetes
   }
 }
 
-/** kubeadm's pin of the cluster's authority: the hash of its public key. */
+/** Returns kubeadm's CA pin: the hash of the CA's public key. */
 async function authorityPin(node: Node): Promise<string> {
   const certificate = new X509Certificate(await readFile(join(node.root, 'etc/kubernetes/pki/ca.crt')));
   const key = certificate.publicKey.export({ type: 'spki', format: 'der' });
@@ -77,8 +81,8 @@ function initConfiguration(options: {
   const { first, token, certificateKey, kubernetes } = options;
   const minor = minorOf(kubernetes);
   const api = `kubeadm.k8s.io/${minor >= 31 ? 'v1beta4' : minor >= 22 ? 'v1beta3' : 'v1beta2'}`;
-  // The nodes share the host's disk, whose fullness is not theirs to act on: no image is removed, no pod evicted. kubeadm leaves an empty
-  // evictionHard out, and the kubelet would have its defaults; one limit that is none takes the place of all of them.
+  // The nodes share the host's disk, so they must not remove images or evict pods when it fills up. kubeadm drops an
+  // empty evictionHard, which would restore the kubelet's defaults, so set a single threshold of 0%.
   return `apiVersion: ${api}
 kind: InitConfiguration
 localAPIEndpoint: {advertiseAddress: ${first.address}, bindPort: ${apiServerPort}}

@@ -28,13 +28,13 @@ const buildPackages = [
   'golang-github-modern-go-reflect2-dev',
 ];
 
-/** They run in containers, from images of one file each. */
+/** These run in containers, each from its own image. */
 export const controlPlaneBinaries = ['kube-apiserver', 'kube-controller-manager', 'kube-scheduler'] as const;
-/** They lie on the node, in /usr/local/bin. */
+/** These are installed on the node, in /usr/local/bin. */
 export const nodeBinaries = ['kubelet', 'kubeadm', 'kubectl'] as const;
 
 export interface KubernetesBinaries {
-  /** With its `v`, as image tags and kubeadm have it. */
+  /** Includes the leading `v`, as image tags and kubeadm do. */
   readonly version: string;
   readonly path: string;
   /** A layer of the nodes' disks. */
@@ -42,12 +42,12 @@ export interface KubernetesBinaries {
   readonly kubectl: string;
 }
 
-/** `v1.34.3` is 34: what kubeadm and the kubelet understand differs between minor versions. */
+/** Returns 34 for `v1.34.3`. kubeadm's and the kubelet's settings differ between minor versions. */
 export function minorOf({ version }: Pick<KubernetesBinaries, 'version'>): number {
   return Number(/^v1\.(\d+)\./.exec(version)?.[1]);
 }
 
-/** The binary of that name of the control plane, for its image. */
+/** Returns the path of a control-plane binary. */
 export function controlPlaneBinary(kubernetes: KubernetesBinaries, name: string): string {
   return join(kubernetes.path, 'control-plane', name);
 }
@@ -70,7 +70,7 @@ export async function kubernetesBinaries(release?: KubernetesRelease): Promise<K
   return kubernetesAt(path, version);
 }
 
-/** What `collectAll` has put there. */
+/** Describes a directory filled by `collectAll`. */
 export function kubernetesAt(path: string, version: string): KubernetesBinaries {
   return { version, path, nodeLayer: join(path, 'node'), kubectl: join(path, 'node/usr/local/bin/kubectl') };
 }
@@ -98,7 +98,7 @@ async function build({ directory, cgroup }: Workshop): Promise<void> {
   await mkdir(source);
   await run(['tar', '-xzf', join(work, archive), '-C', source, '--strip-components=1']);
 
-  // json-iterator with the vendored reflect2 1.0.1 panics when built with Go >= 1.18; Debian packages 1.0.2, which does not
+  // json-iterator panics with the vendored reflect2 1.0.1 under Go >= 1.18. Debian's 1.0.2 fixes that.
   const reflect2 = 'github.com/modern-go/reflect2';
   await rm(join(source, 'vendor', reflect2), { recursive: true });
   await cp(join('/usr/share/gocode/src', reflect2), join(source, 'vendor', reflect2), {
@@ -106,7 +106,7 @@ async function build({ directory, cgroup }: Workshop): Promise<void> {
     dereference: true,
   });
 
-  // kubeadm and the API server want to know their version, which a source tree without git does not tell
+  // kubeadm and the API server need their version, which the build can't find without git.
   const [major = '', minor = ''] = debianVersion.slice(1).split('.');
   const version = { COMMIT: 'faecb196815e248d3ecfb03c680a4507229c2a56', TREE_STATE: 'clean', VERSION: debianVersion };
   const lines = Object.entries({ ...version, MAJOR: major, MINOR: minor }).map(
@@ -126,7 +126,7 @@ async function build({ directory, cgroup }: Workshop): Promise<void> {
       GO111MODULE: 'off',
       CGO_ENABLED: '0',
       GOFLAGS: '',
-      GOCACHE: join(work, 'go-cache'), // removed with the rest: it is bigger than what it makes
+      GOCACHE: join(work, 'go-cache'), // deleted afterwards, because it is larger than the binaries
     },
   });
 
@@ -136,7 +136,7 @@ async function build({ directory, cgroup }: Workshop): Promise<void> {
   await rm(work, { recursive: true });
 }
 
-/** Into the places where the images and the nodes' disks take them from. */
+/** Copies the binaries to where the images and the nodes' disks expect them. */
 export async function collectAll(from: string, directory: string): Promise<void> {
   await collect({ from, names: controlPlaneBinaries, to: join(directory, 'control-plane') });
   await collect({ from, names: nodeBinaries, to: join(directory, 'node/usr/local/bin') });

@@ -1,4 +1,4 @@
-/** What a lab is asked to be: the arguments of `hack/lab up`. */
+/** Parses the arguments of `hack/lab up`, which describe the lab. */
 import { existsSync } from 'node:fs';
 import { resolve } from 'node:path';
 import { parseArgs } from 'node:util';
@@ -16,7 +16,7 @@ export interface LabShape {
   readonly probes: ProbeStyle;
   /** Undefined means the newest release that this machine can get. */
   readonly kubernetes?: KubernetesRelease | undefined;
-  /** A folder with programs of other versions: see given-binaries.ts. */
+  /** A directory with binaries of other versions; see given-binaries.ts. */
   readonly binaries?: string | undefined;
 }
 

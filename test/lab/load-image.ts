@@ -1,4 +1,6 @@
-/** `hack/lab image`: the agent's image in the containerd of every node that is on, where the manifests' imagePullPolicy finds it. */
+/**
+ * `hack/lab image`: loads the agent's image into containerd on every running node, so that pods don't need to pull it.
+ */
 import { rm } from 'node:fs/promises';
 import { join } from 'node:path';
 import { Failure } from '../../core/failure.ts';
@@ -11,9 +13,10 @@ import { labDirectory, machineLock, nodesOf } from './where.ts';
 import type { Node } from './where.ts';
 
 /**
- * Loads a docker-archive into every node that is on, or the agent's image as dist/ has it now, and names the others; returns its reference, or
- * the archive's path. Pods that run keep the image they began with: delete them.
- * @throws {Failure} `node-off` where none is on
+ * Loads a docker-archive, or an image built from dist/, into every running node and names the skipped ones. Running
+ * pods keep their old image until they are deleted.
+ * @returns the image reference, or the archive's path.
+ * @throws {Failure} `node-off` if no node is running
  */
 export async function loadAgentImage(archive: string | undefined): Promise<string> {
   return await withLock({ path: machineLock, protects: 'the lab' }, () => load(archive));

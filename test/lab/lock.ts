@@ -1,4 +1,4 @@
-/** Exclusive locks that the kernel gives back when their holder dies, however it dies. */
+/** Exclusive locks that the kernel releases when their holder dies for any reason. */
 import { spawn } from 'node:child_process';
 import { once } from 'node:events';
 import { mkdir } from 'node:fs/promises';
@@ -8,15 +8,15 @@ import { say } from './progress.ts';
 
 export interface LockOptions {
   readonly path: string;
-  /** For the line that says what is waited for. */
+  /** Description for the message that is printed while waiting. */
   readonly protects: string;
 }
 
 /**
- * Does something while holding the lock on a file, waiting for as long as another process holds it, and saying so when it has to wait.
+ * Runs `work` while holding a file lock. If another process has the lock, prints a message and waits indefinitely.
  *
- * Node has no flock(2), so a child holds it: its `cat` ends when our end of its standard input closes, which the kernel sees to even
- * after SIGKILL. The child has its own process group, so that Ctrl-C does not release the lock before we are done.
+ * Node has no flock(2), so a child process holds the lock. Its `cat` exits when our end of its stdin closes, which
+ * happens even after SIGKILL. The child has its own process group, so that Ctrl-C doesn't release the lock early.
  */
 export async function withLock<Result>(options: LockOptions, work: () => Promise<Result>): Promise<Result> {
   await mkdir(dirname(options.path), { recursive: true });

@@ -1,4 +1,4 @@
-/** A node as a running machine: booted, entered, and its power cut. */
+/** Boots a node, runs commands in it, and cuts its power. */
 import { spawn } from 'node:child_process';
 import { once } from 'node:events';
 import { existsSync } from 'node:fs';
@@ -19,15 +19,16 @@ export const searchPath = '/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sb
 const machineName = (node: Node): string => `${mark}-${node.name}`;
 const record = (node: Node): string => join(node.directory, 'process');
 
-/** The id of the node's init on this machine, or undefined while it is off. */
+/** Returns the host PID of the node's init, or undefined if the node is off. */
 export async function initOf(node: Node): Promise<number | undefined> {
   const supervisor = await recordedProcess(record(node));
   return supervisor === undefined ? undefined : await firstChild(supervisor);
 }
 
 /**
- * Boots a node whose disk is mounted and whose network exists; returns when its processes can be entered. It outlives this process.
- * There is no machine manager on the bus here (`--register=no --keep-unit`), and the kubelet needs every capability, keyrings and bpf.
+ * Boots a node whose disk is mounted and whose network exists, and returns once commands can run in it. The node
+ * outlives this process. There is no systemd-machined here (`--register=no --keep-unit`), and the kubelet needs all
+ * capabilities, keyrings and bpf.
  */
 export async function boot(node: Node): Promise<void> {
   await using console = await open(join(node.directory, 'console.log'), 'a');
@@ -57,7 +58,7 @@ export async function boot(node: Node): Promise<void> {
       detached: true,
       cwd: '/',
       stdio: ['ignore', console.fd, console.fd],
-      // on a machine of cgroup v1 nspawn would still give its guest v2
+      // Otherwise nspawn gives its guest cgroup v2 even on a v1 host.
       env: { ...process.env, ...(usesCgroupV2 ? {} : { SYSTEMD_NSPAWN_UNIFIED_HIERARCHY: '0' }) },
     },
   );
@@ -85,7 +86,7 @@ function bootFailure(node: Node): Failure {
   });
 }
 
-/** The words that run a command inside a running node, for whoever spawns it. @throws {Failure} `node-off` */
+/** Returns the argv that runs a command inside a running node. @throws {Failure} `node-off` */
 export async function entering(node: Node, argv: readonly string[]): Promise<readonly string[]> {
   const init = await initOf(node);
   if (init === undefined) {
@@ -100,7 +101,7 @@ export async function entering(node: Node, argv: readonly string[]): Promise<rea
   return ['nsenter', '--target', String(init), '--all', 'env', '-i', path, 'HOME=/root', 'TERM=dumb', ...argv];
 }
 
-/** Runs a command inside a node to its end, as root. @throws {Failure} `node-off` */
+/** Runs a command inside a node as root, and waits for it to finish. @throws {Failure} `node-off` */
 export async function onNode(
   node: Node,
   argv: readonly string[],
@@ -109,17 +110,17 @@ export async function onNode(
   return await attempt(await entering(node, argv), { ...options, node: node.name });
 }
 
-/** The same where anything but exit code 0 is a failure; returns standard output. */
+/** Like `onNode`, but requires exit code 0 and returns stdout. */
 export async function runOnNode(node: Node, argv: readonly string[], options: CommandOptions = {}): Promise<string> {
   return await run(await entering(node, argv), { ...options, node: node.name });
 }
 
-/** Cuts the node's power: everything in it ends at once, nothing is asked first. Its disk stays. Does nothing to a node that is off. */
+/** Kills everything in the node at once, without warning, and keeps its disk. Does nothing if the node is off. */
 export async function cutPower(node: Node): Promise<void> {
-  // first of all, or the kernel would end the dying processes' connections in good order
+  // Drop packets first, or the kernel would close the dying processes' connections cleanly.
   await silence(node);
   const init = await initOf(node);
-  if (init !== undefined) killProcess(init); // with it the kernel ends its whole process namespace
+  if (init !== undefined) killProcess(init); // the kernel then kills the whole PID namespace
   await until(
     'its processes to end',
     async () => {
@@ -132,7 +133,7 @@ export async function cutPower(node: Node): Promise<void> {
   );
   await rm(record(node), { force: true });
   await removeCgroup(node.cgroup);
-  // what nspawn leaves when it is killed; its lock is named after the device and inode of the root directory
+  // Remove what a killed nspawn leaves behind. Its lock is named after the root directory's device and inode.
   const root = await stat(node.root).catch(() => undefined);
   if (root !== undefined) await rm(`/run/systemd/nspawn/locks/inode-${root.dev}:${root.ino}`, { force: true });
   await rm(join('/run/systemd/nspawn/propagate', machineName(node)), { recursive: true, force: true });

@@ -1,4 +1,4 @@
-/** hack/lab: the verbs of the lab. Results on standard output, what happens on standard error. */
+/** hack/lab: the lab's command line. Results go to stdout, progress to stderr. */
 import { spawn } from 'node:child_process';
 import { once } from 'node:events';
 import { constants } from 'node:os';
@@ -73,7 +73,7 @@ async function main(argv: readonly string[]): Promise<number> {
   }
 }
 
-/** Runs the command with this process's own standard streams; its exit code is ours, 128 + n after signal n. */
+/** Runs the command with inherited stdio and returns its exit code, or 128 + n after signal n. */
 async function on(argv: readonly string[]): Promise<number> {
   const [name, ...command] = argv;
   if (name === undefined || command.length === 0) throw usage('on takes a node and a command');
@@ -84,7 +84,7 @@ async function on(argv: readonly string[]): Promise<number> {
   return code ?? 128 + (signal === null ? 0 : constants.signals[signal]);
 }
 
-// `hack/lab status | head -1` is no error.
+// Ignore a closed pipe, as in `hack/lab status | head -1`.
 process.stdout.on('error', () => undefined);
 
 try {

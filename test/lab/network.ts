@@ -1,4 +1,6 @@
-/** The lab's network: a bridge on the host, and for each node a network namespace with one cable to it. */
+/**
+ * The lab's network: a bridge on the host, and one network namespace per node, connected by a veth pair (its "cable").
+ */
 import { existsSync } from 'node:fs';
 import { rm, writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
@@ -13,7 +15,7 @@ const ours = `${mark} ${labDirectory}`;
 const unmarked = `${bridge.name}-new`;
 const links = array(looseObject({ ifname: string(), ifalias: optional(string()) }));
 
-/** Whose bridge is on this machine: the alias says which lab's, by its directory. */
+/** Returns which lab owns the bridge. The bridge's alias contains the lab's directory. */
 export async function bridgeOwner(): Promise<'nobody' | 'us' | { readonly other: string }> {
   const { stdout, code } = await attempt(['ip', '-j', 'link', 'show', 'dev', bridge.name]);
   if (code !== 0) return 'nobody';
@@ -21,7 +23,10 @@ export async function bridgeOwner(): Promise<'nobody' | 'us' | { readonly other:
   return link?.ifalias === ours ? 'us' : { other: link?.ifalias ?? 'a bridge of the same name, not of a lab' };
 }
 
-/** @throws {Failure} `another-lab` where the bridge is not ours: its addresses are the machine's, so there is one lab a machine. */
+/**
+ * @throws {Failure} `another-lab` if the bridge is not ours. Its addresses are fixed, so a machine can have only one
+ * lab.
+ */
 export async function refuseAnotherLab(): Promise<void> {
   const owner = await bridgeOwner();
   if (typeof owner === 'string') return;
@@ -34,18 +39,20 @@ export async function refuseAnotherLab(): Promise<void> {
   });
 }
 
-/** Makes the bridge where it is missing. */
+/** Creates the bridge if it is missing. */
 export async function raiseBridge(): Promise<void> {
   await refuseAnotherLab();
   if ((await bridgeOwner()) === 'nobody') {
-    // made under a name of ours and renamed when marked: an `up` that dies in between must not leave a bridge that nobody may remove
+    // Create the bridge under a temporary name and rename it once it is marked as ours. Otherwise a crashed `up` could
+    // leave an unmarked bridge that we refuse to remove.
     await attempt(['ip', 'link', 'delete', unmarked]);
     await run(['ip', 'link', 'add', unmarked, 'type', 'bridge']);
     await run(['ip', 'link', 'set', unmarked, 'alias', ours]);
     await run(['ip', 'link', 'set', unmarked, 'name', bridge.name]);
   }
   await run(['ip', 'addr', 'replace', `${bridge.address}/${bridge.prefixLength}`, 'dev', bridge.name]);
-  // Else the kernel opens a new port after 30 s, also one that was shut meanwhile: a node that boots unplugged would be plugged in.
+  // Otherwise the kernel opens a new port after 30 s even if we closed it, which would plug in a node that booted
+  // unplugged.
   await run(['ip', 'link', 'set', bridge.name, 'type', 'bridge', 'forward_delay', '0']);
   await run(['ip', 'link', 'set', bridge.name, 'up']);
 }
@@ -55,7 +62,7 @@ export async function lowerBridge(): Promise<void> {
   if ((await bridgeOwner()) === 'us') await run(['ip', 'link', 'delete', bridge.name]);
 }
 
-/** Makes the node's namespace and cable anew, unplugged if it was. */
+/** Recreates the node's namespace and cable. An unplugged node stays unplugged. */
 export async function connectNode(node: Node): Promise<void> {
   await disconnectNode(node);
   const inside = ['ip', '-n', node.networkNamespace];
@@ -66,7 +73,7 @@ export async function connectNode(node: Node): Promise<void> {
   await run([...inside, 'link', 'set', 'eth0', 'up']);
   await run([...inside, 'link', 'set', 'lo', 'up']);
   await run([...inside, 'route', 'add', 'default', 'via', bridge.address]);
-  // where clouds answer for their metadata: an unanswered question holds the kubelet's start up for 6 s
+  // Make the cloud metadata range unreachable, because an unanswered request delays the kubelet's start by 6 s.
   await run([...inside, 'route', 'add', 'unreachable', '169.254.0.0/16']);
   if (await isUnplugged(node)) await shutPort(node);
 }
@@ -76,7 +83,10 @@ export async function disconnectNode(node: Node): Promise<void> {
   if (existsSync(`/run/netns/${node.networkNamespace}`)) await run(['ip', 'netns', 'delete', node.networkNamespace]);
 }
 
-/** Whether the cable is pulled, by hand or by a power cut that died half-way. What was pulled by hand stays so through a boot. */
+/**
+ * Whether the node is unplugged, either deliberately or by an interrupted power cut. A deliberate unplug survives a
+ * boot.
+ */
 export async function isUnplugged(node: Node): Promise<boolean> {
   if (existsSync(pulledMark(node))) return true;
   const { stdout, code } = await attempt(['ip', '-j', '-d', 'link', 'show', 'dev', node.link]);
@@ -92,7 +102,7 @@ const ports = array(
   }),
 );
 
-/** Loses every packet from and to the node from now on. Nobody is told: the node's own link stays up, no connection is reset. */
+/** Silently drops all packets to and from the node. Its own link stays up, and no connection is reset. */
 export async function unplug(node: Node): Promise<void> {
   await shutPort(node);
   await writeFile(pulledMark(node), '');
@@ -104,26 +114,26 @@ export async function plugIn(node: Node): Promise<void> {
 }
 
 /**
- * A bridge port that listens forwards nothing, neither way, and its carrier stays. Not `disabled` and not `blocking`: without a spanning
- * tree the kernel opens such ports by itself when a carrier comes or another port does.
+ * A bridge port in the listening state forwards nothing in either direction but keeps its carrier. `disabled` and
+ * `blocking` don't work: without a spanning tree, the kernel reopens such ports when a carrier or another port appears.
  */
 const portState = {
   listening: ['type', 'bridge_slave', 'state', '1'],
   forwarding: ['type', 'bridge_slave', 'state', '3'],
 } as const;
 
-/** Loses the node's packets from now on where it has a working cable; says nothing where not: for who cuts its power next. */
+/** Drops the node's packets before a power cut. Ignores errors, such as a missing cable. */
 export async function silence(node: Node): Promise<void> {
   await attempt(['ip', 'link', 'set', 'dev', node.link, ...portState.listening]);
 }
 
-/** Shuts the node's port of the bridge; does nothing where the node has no cable, being off. */
+/** Closes the node's bridge port. Does nothing if the node is off and has no cable. */
 async function shutPort(node: Node): Promise<void> {
   if (!(await hasCable(node))) return;
   await until(
     'the port of the bridge to shut',
     async () => {
-      // refused for the moment between the making of a cable and its carrier
+      // This fails briefly between creating the cable and getting a carrier.
       const { code, stderr } = await attempt(['ip', 'link', 'set', 'dev', node.link, ...portState.listening]);
       return code === 0 ? true : stderr.trim();
     },

@@ -1,4 +1,4 @@
-/** How a node is, asked of the machine: its power, its cable, its disk. What it does in the cluster is health.ts's to say. */
+/** Reads a node's power, cable and disk state from the host. health.ts covers its state in the cluster. */
 import { existsSync } from 'node:fs';
 import { join } from 'node:path';
 import { upperOf } from './disk.ts';
@@ -7,10 +7,10 @@ import { isUnplugged } from './network.ts';
 import type { Node } from './where.ts';
 
 export interface NodeCondition {
-  /** The id of its init on this machine; undefined while it is off. */
+  /** Host PID of the node's init, or undefined if the node is off. */
   readonly init: number | undefined;
   readonly unplugged: boolean;
-  /** `fresh`: kubeadm has not been here. `half-wiped`: a wipe died; `missing`: an `up` did. */
+  /** `fresh`: kubeadm has not run. `half-wiped`: a wipe was interrupted. `missing`: an `up` was interrupted. */
   readonly disk: 'joined' | 'fresh' | 'half-wiped' | 'missing';
 }
 
@@ -18,7 +18,7 @@ export async function conditionOf(node: Node): Promise<NodeCondition> {
   return { init: await initOf(node), unplugged: await isUnplugged(node), disk: diskOf(node) };
 }
 
-/** There while a node's disk is being made anew, so that nobody boots half of one. */
+/** This file exists while a node's disk is being recreated, so that a partial disk is never booted. */
 export const wipeMark = (node: Node): string => join(node.directory, 'wiping');
 
 export function diskOf(node: Node): NodeCondition['disk'] {
@@ -27,7 +27,7 @@ export function diskOf(node: Node): NodeCondition['disk'] {
   return existsSync(join(upperOf(node), 'etc/kubernetes/kubelet.conf')) ? 'joined' : 'fresh';
 }
 
-/** What is wrong with a node, as clauses that end in the verb that puts it right. */
+/** Lists what is wrong with a node, each with the command that fixes it. */
 export function conditionAilments(name: string, { init, unplugged, disk }: NodeCondition): readonly string[] {
   if (disk === 'missing') return [`${name} has no disk: hack/lab up`];
   if (disk === 'half-wiped') return [`${name} is half wiped: hack/lab wipe ${name}`];

@@ -1,4 +1,4 @@
-/** What happens to machines on bad days. Each verb can be said again, also after a crash of its own, and does nothing where nothing is left to do. */
+/** The verbs that inject faults into nodes and undo them. Each is safe to repeat, even after it crashed. */
 import { rm, writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
 import { makeDisk, upperOf } from './disk.ts';
@@ -16,14 +16,17 @@ import type { LabState } from './state.ts';
 import { machineLock, nodesOf } from './where.ts';
 import type { Node } from './where.ts';
 
-/** Does it and returns what it did, as a clause about the node. Bounded: at most 20 s for processes to end, 60 s for a boot. */
+/** Applies the verb and describes what it did. Waits at most 20 s for processes to exit and 60 s for a boot. */
 type NodeVerb = (node: Node, lab: LabState) => Promise<string>;
 
 export const nodeVerbs: Readonly<Record<'power-cut' | 'boot' | 'wipe' | 'unplug' | 'plug', NodeVerb>> = {
-  /** Nobody is told: its packets stop before its processes do. What they wrote stays on the disk, synced or not (see README.md). */
+  /**
+   * Drops the node's packets before killing its processes. Written data stays on the disk, synced or not (see
+   * README.md).
+   */
   'power-cut': async (node) => {
     const wasOn = (await initOf(node)) !== undefined;
-    // also for a node that is off: a verb that died may have left a supervisor, a cgroup or a namespace
+    // Do this even if the node is off: a crashed verb may have left a supervisor, cgroup or namespace.
     await cutPower(node);
     await disconnectNode(node);
     return wasOn ? 'its power is cut' : 'was off already';
@@ -38,7 +41,7 @@ export const nodeVerbs: Readonly<Record<'power-cut' | 'boot' | 'wipe' | 'unplug'
     return (await isUnplugged(node)) ? 'booted, unplugged as it was' : 'booted';
   },
 
-  /** Its cable stays as it is. The other members still know the one that it was. */
+  /** Leaves the cable as it is. The old member stays in etcd's member list. */
   wipe: async (node, lab) => {
     const made = await parts(lab);
     await cutPower(node);
@@ -71,8 +74,9 @@ export function isNodeVerb(word: string): word is NodeVerbName {
 }
 
 /**
- * Does it to all the nodes named, at once, and says one line for each.
- * @throws {Failure} `usage` for a name that is no node's, before anything is done; what failed on one node, when it is done on the others.
+ * Applies the verb to all named nodes simultaneously and prints one line for each.
+ * @throws {Failure} `usage` for an unknown node, before doing anything. A node's failure is thrown after the others
+ * have finished.
  */
 export async function doToNodes(verb: NodeVerbName, names: readonly string[]): Promise<void> {
   if (names.length === 0) throw usage(`${verb} takes a node, or several`);

@@ -1,4 +1,4 @@
-/** Debian packages: installed on this machine, or unpacked beside it from another release. The mirror is the machine's own. */
+/** Installs Debian packages on this machine, or unpacks them from another release, using the machine's own mirror. */
 import { mkdir, mkdtemp, readFile, readdir, rm, writeFile } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
@@ -6,7 +6,7 @@ import { Failure } from '../../core/failure.ts';
 import { attempt, run } from './command.ts';
 import { say } from './progress.ts';
 
-/** What every verb that makes nodes needs of this machine. */
+/** Host packages that are needed to create nodes. */
 export const labPackages = [
   'systemd-container',
   'debootstrap',
@@ -18,7 +18,7 @@ export const labPackages = [
   'procps',
 ];
 
-/** Installs what is missing; does not ask apt at all where nothing is. */
+/** Installs the missing packages. Doesn't run apt if all are installed. */
 export async function installPackages(packages: readonly string[]): Promise<void> {
   const listed = await attempt(['dpkg-query', '-W', '-f', '${Package} ${db:Status-Status}\n', ...packages]);
   const installed = new Set(
@@ -41,12 +41,12 @@ export async function installPackages(packages: readonly string[]): Promise<void
   ];
   const env = { DEBIAN_FRONTEND: 'noninteractive' };
   if ((await attempt(install, { env })).code === 0) return;
-  // a new machine has no lists of packages, an old one lists what the mirror has no more
+  // The package lists may be missing or outdated.
   await run(['apt-get', '-q', '-oDPkg::Lock::Timeout=300', 'update']);
   await run(install, { env });
 }
 
-/** The mirror that this machine's apt takes the given release from, as `http://HOST/debian/`. */
+/** Returns the mirror that this machine's apt uses for a release, as `http://HOST/debian/`. */
 export async function mirrorOf(suite: string): Promise<string> {
   const sources = await run(['apt-get', 'indextargets', '--format', '$(RELEASE) $(REPO_URI)', 'Created-By: Packages']);
   const [line] = sources.split('\n').filter((source) => source.startsWith(`${suite} `));
@@ -59,7 +59,9 @@ export async function mirrorOf(suite: string): Promise<string> {
   });
 }
 
-/** Unpacks packages of any release into a directory, without their dependencies; the system's own apt state stays as it is. */
+/**
+ * Unpacks packages of any release into a directory, without dependencies and without changing the system's apt state.
+ */
 export async function unpackPackages(options: {
   readonly suite: string;
   readonly packages: readonly string[];
@@ -86,7 +88,10 @@ export async function downloadSource(options: {
   );
 }
 
-/** An apt of our own, that knows one release and has its state in a temporary directory; the machine's proxies and mirrors apply. */
+/**
+ * Provides a private apt for one release, with its state in a temporary directory. The machine's proxies and mirrors
+ * still apply.
+ */
 async function withApt(
   source: { readonly suite: string; readonly type: 'deb' | 'deb-src' },
   use: (apt: readonly string[], directory: string) => Promise<unknown>,

@@ -1,4 +1,4 @@
-/** What labs are made of, from the cache; made first where this machine has not made it yet. */
+/** Gets the lab's building blocks from the cache, building any that are missing. */
 import { baseSystem } from './base-system.ts';
 import { containerdSeed } from './containerd-seed.ts';
 import { etcdBinaries } from './etcd-packages.ts';
@@ -16,10 +16,10 @@ export interface Parts {
   readonly containerdSeed: string;
 }
 
-/** All parts of such a lab. Minutes on a new machine, nothing on one that has them. */
+/** Returns all parts for a lab of this shape. Takes minutes on a new machine, and no time once cached. */
 export async function parts(shape: Pick<LabShape, 'etcd' | 'kubernetes' | 'binaries'>): Promise<Parts> {
   await installPackages(labPackages);
-  // etcd first: seconds, and a machine that cannot fetch packages says so before ten minutes of work
+  // Get etcd first: it takes seconds, so a machine that can't download packages fails early.
   const etcd = await etcdOf(shape);
   const base = await baseSystem();
   const kubernetes = await kubernetesOf(shape);

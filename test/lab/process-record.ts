@@ -1,11 +1,11 @@
 /**
- * Which process a node is. A process id alone names whoever got the number next; with the start time and the machine's boot id it names
- * one process for ever. The record is written by in-cgroup.sh, by the process itself, before it becomes systemd-nspawn: a verb that dies
- * in between leaves no process that nobody knows of.
+ * Identifies a node's process. PIDs get reused, so the record also has the start time and the host's boot ID.
+ * in-cgroup.sh writes its own record before it execs systemd-nspawn, so a crashed verb can't leave an unrecorded
+ * process.
  */
 import { readFile } from 'node:fs/promises';
 
-/** The recorded process's id, or undefined where it does not run any more (or never did). */
+/** Returns the recorded PID, or undefined if that process is not running. */
 export async function recordedProcess(record: string): Promise<number | undefined> {
   const [pid, startTicks, boot] = (await read(record)).trim().split(' ');
   if (pid === undefined || startTicks === undefined || boot === undefined) return undefined;
@@ -19,7 +19,10 @@ export async function firstChild(pid: number): Promise<number | undefined> {
   return child === undefined || child === '' ? undefined : Number(child);
 }
 
-/** Field 22 of /proc/PID/stat; undefined for a process that is gone or a zombie. The name in field 2 may hold spaces and parentheses. */
+/**
+ * Returns field 22 of /proc/PID/stat, or undefined for a dead or zombie process. The name in field 2 may contain spaces
+ * and parentheses.
+ */
 async function startTimeTicks(pid: number): Promise<string | undefined> {
   const stat = await read(`/proc/${pid}/stat`);
   const fields = stat.slice(stat.lastIndexOf(')') + 2).split(' ');
@@ -30,6 +33,6 @@ async function read(path: string): Promise<string> {
   try {
     return await readFile(path, 'utf8');
   } catch {
-    return ''; // the file of a process that has just gone, or no record yet
+    return ''; // the process has just exited, or there is no record yet
   }
 }

@@ -1,4 +1,4 @@
-/** Lines on standard error, one a state change, with the seconds since the verb began. */
+/** Prints progress to stderr: one line per state change, with the elapsed seconds. */
 const startedMs = performance.now();
 
 /** Seconds since this program started. */

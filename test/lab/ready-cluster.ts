@@ -1,6 +1,6 @@
 /**
- * Copies of the disks of a ready cluster. kubeadm takes a minute and a half for three nodes; booting from copies takes a third of that.
- * Every lab from the same copies is the same cluster: the same certificates, the same kube-system UID, the same etcd ids.
+ * Caches the disks of a ready cluster. kubeadm takes 90 s for three nodes, and booting from copies takes a third of
+ * that. Labs from the same copies have the same certificates, kube-system UID and etcd IDs.
  */
 import { existsSync } from 'node:fs';
 import { mkdir, readdir, rm, stat } from 'node:fs/promises';
@@ -16,17 +16,17 @@ import type { Parts } from './parts.ts';
 import { cacheDirectory } from './where.ts';
 import type { Node } from './where.ts';
 
-/** kubeadm's certificates last a year: older copies are not used any more. */
+/** Maximum age of the copies, because kubeadm's certificates expire after a year. */
 const useForDays = 180;
 
 export interface ReadyCluster {
   readonly name: string;
-  /** Of those that it takes the place of. */
+  /** Name prefix of the older cache entries that this one replaces. */
   readonly prefix: string;
   readonly path: string;
 }
 
-/** Where the copies of such a lab are or will be: another name for anything that makes another cluster. */
+/** Returns the cache entry for this kind of lab. Any input that changes the cluster changes the name. */
 export async function readyCluster(shape: Pick<LabShape, 'count'>, parts: Parts): Promise<ReadyCluster> {
   const inputs = [parts.base, parts.kubernetes.path, parts.etcd.path].map((path) => basename(path));
   const entries = await readdir(nodeFiles, { recursive: true, withFileTypes: true });
@@ -39,7 +39,7 @@ export async function readyCluster(shape: Pick<LabShape, 'count'>, parts: Parts)
   return { name, prefix, path: join(cacheDirectory, name) };
 }
 
-/** Whether there are copies, and young enough. */
+/** Whether the copies exist and are recent enough. Deletes them if they are too old. */
 export async function isKept(ready: ReadyCluster): Promise<boolean> {
   if (!existsSync(ready.path)) return false;
   const ageDays = (Date.now() - (await stat(ready.path)).mtimeMs) / 86_400_000;
@@ -54,11 +54,12 @@ export async function thawDisk(ready: ReadyCluster, node: Node, parts: Parts): P
 }
 
 /**
- * Stops a healthy cluster in good order, ends its nodes and keeps their disks under the ready cluster's name.
+ * Stops a healthy cluster cleanly, powers off its nodes, and caches their disks.
  *
- * The order matters for how fast the copies come up: controllers go first so that their leases can be deleted (a lease that nobody renews
- * must be watched for 15 s before another may lead); the API servers before etcd, because one that loses its etcd takes half a minute to give up;
- * and no container is left, because a kubelet would look after the dead ones first.
+ * The order determines how fast the copies boot:
+ * - Controllers stop first, so that their leases can be deleted. A stale lease delays the next leader by 15 s.
+ * - API servers stop before etcd, because one that loses etcd takes half a minute to exit.
+ * - No container is left, because the kubelet would clean up dead ones first.
  */
 export async function freeze(ready: ReadyCluster, nodes: readonly Node[]): Promise<void> {
   const everywhere = async (...argv: readonly string[]): Promise<void> => {

@@ -1,4 +1,3 @@
-/** From a disk to a running node. */
 import { Failure } from '../../core/failure.ts';
 import { mountDisk } from './disk.ts';
 import { boot } from './machine.ts';
@@ -7,7 +6,10 @@ import { diskOf } from './node-condition.ts';
 import type { Parts } from './parts.ts';
 import type { Node } from './where.ts';
 
-/** Mounts the node's disk, gives it a network, with its cable as it was, and boots it. @throws {Failure} `no-disk` */
+/**
+ * Mounts the node's disk, sets up its network, and boots it. An unplugged node stays unplugged.
+ * @throws {Failure} `no-disk`
+ */
 export async function startNode(node: Node, made: Parts): Promise<void> {
   const disk = diskOf(node);
   if (disk === 'missing' || disk === 'half-wiped') {

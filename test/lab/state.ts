@@ -1,4 +1,4 @@
-/** What the lab's directory says about the running lab; the machine itself is asked for everything else. */
+/** The lab's state file. Everything else is read from the host. */
 import { mkdir, readFile, rename, writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
 import { number, object, optional, picklist, string } from 'valibot';
@@ -15,14 +15,14 @@ const schema = object({
   probes: optional(picklist(probeStyles), 'health'),
   kubernetes: optional(picklist(kubernetesReleases)),
   binaries: optional(string()),
-  /** `starting` until everything was healthy once: a lab that is still `starting` when a verb begins was left so by a crash. */
+  /** `starting` until the lab is first healthy. A verb that finds `starting` knows that `up` crashed. */
   phase: picklist(['starting', 'ready']),
 });
 export type LabState = InferOutput<typeof schema>;
 
 const path = join(labDirectory, 'lab.json');
 
-/** Undefined where there is no lab. @throws {Failure} `protocol-mismatch` where the file is not ours. */
+/** Returns undefined if there is no lab. @throws {Failure} `protocol-mismatch` if the file is invalid. */
 export async function readState(): Promise<LabState | undefined> {
   try {
     return decodeJson(schema, await readFile(path, 'utf8'), { what: path });
@@ -32,7 +32,7 @@ export async function readState(): Promise<LabState | undefined> {
   }
 }
 
-/** The lab that there is. @throws {Failure} `no-lab` */
+/** Returns the state of the existing lab. @throws {Failure} `no-lab` */
 export async function currentState(): Promise<LabState> {
   const state = await readState();
   if (state !== undefined) return state;

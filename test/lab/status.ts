@@ -1,4 +1,4 @@
-/** `hack/lab status`: the lab as it is at this moment, asked of the machine and of the cluster. */
+/** `hack/lab status`: shows the current state of the nodes and the cluster. */
 import { exitCode } from '../../core/failure.ts';
 import type { ExitCode } from '../../core/failure.ts';
 import { ailments } from './health.ts';
@@ -7,7 +7,10 @@ import { conditionAilments, conditionOf } from './node-condition.ts';
 import { readState } from './state.ts';
 import { kubeconfigPath, nodesOf } from './where.ts';
 
-/** Prints it; 0 when the lab is up and healthy, 3 when something is wrong, 1 when there is none. Takes 3 s where a node is silent. */
+/**
+ * Returns 0 if the lab is healthy, 3 if something is wrong, and 1 if there is no lab. Takes 3 s if a node doesn't
+ * respond.
+ */
 export async function printStatus(): Promise<ExitCode> {
   const state = await readState();
   if (state === undefined) {
@@ -18,7 +21,7 @@ export async function printStatus(): Promise<ExitCode> {
     nodesOf(state.count).map(async (node) => ({ node, condition: await conditionOf(node) })),
   );
   const hurt = nodes.flatMap(({ node, condition }) => conditionAilments(node.name, condition));
-  // of a node that is off, one need not hear that it does not answer
+  // Don't also report that a powered-off node is not responding.
   const sound = nodes.filter(({ node, condition }) => conditionAilments(node.name, condition).length === 0);
   const wrong = [...hurt, ...(sound.length === 0 ? [] : await ailments(sound.map(({ node }) => node)))];
   if (state.phase === 'starting') wrong.push('`up` has not finished');

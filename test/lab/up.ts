@@ -1,4 +1,4 @@
-/** `hack/lab up`: whatever state the lab is in, afterwards it is up, or there is a sentence that says why not. */
+/** `hack/lab up`: brings the lab up from any state, or explains why it can't. */
 import { readFile, rename, writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
 import { Failure, exitCode, messageOf } from '../../core/failure.ts';
@@ -22,7 +22,7 @@ import type { LabState } from './state.ts';
 import { apiServerPort, kubeconfigPath, machineLock, nodesOf } from './where.ts';
 import type { Node } from './where.ts';
 
-/** Brings the lab up. @throws {Failure} `other-lab-up` (refused) where a lab of another shape runs. */
+/** Brings the lab up. @throws {Failure} `other-lab-up` (refused) if a lab of a different shape is running. */
 export async function up(shape: LabShape): Promise<void> {
   await withLock({ path: machineLock, protects: 'the lab' }, () => bringUp(shape));
 }
@@ -69,8 +69,8 @@ function refuseAnotherShape(state: LabState, shape: LabShape): void {
 }
 
 /**
- * Whether the lab that is there serves now, after booting what is off (a power cut, the machine's restart).
- * One that never was ready, or does not come back, is not worth saving: its data is a test's.
+ * Boots any nodes that are off, and returns whether the existing lab is then healthy. A lab that was never ready or
+ * doesn't recover holds only test data, so the caller recreates it.
  */
 async function isRepaired(state: LabState): Promise<boolean> {
   if (state.phase === 'starting') {
@@ -125,7 +125,10 @@ async function start(node: Node, made: Parts): Promise<void> {
   say(`${node.name} booted`);
 }
 
-/** kubeadm's file names the first node, which this machine cannot resolve; its address is in the certificate. Full power: 0600. */
+/**
+ * Copies kubeadm's kubeconfig, replacing the first node's name, which the host can't resolve, with its address, which
+ * the certificate also covers. The file grants full access, hence mode 0600.
+ */
 async function writeKubeconfig(nodes: readonly Node[]): Promise<void> {
   const [first] = nodes;
   if (first === undefined) return;

@@ -1,4 +1,4 @@
-/** Requests to agents about backups, and what they tell while they work. */
+/** Sends backup requests to agents and reads their event streams. */
 import type * as v from 'valibot';
 import { drillEvent } from '../../core/backup/drill-messages.ts';
 import { backupEvent } from '../../core/backup/messages.ts';
@@ -9,7 +9,7 @@ import type { Reach } from '../../plugin/connect/agent/reach.ts';
 
 const within = () => AbortSignal.timeout(30_000);
 
-/** @param reach asked for with each request: tests begin before there is one. */
+/** @param reach called for each request, because it doesn't exist yet when the tests are declared. */
 export function asking(reach: () => Reach) {
   async function ask<Schema extends v.GenericSchema>(
     node: string,

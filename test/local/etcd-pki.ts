@@ -1,4 +1,4 @@
-/** The certificates of the local mode's etcds: one authority, and for each member what kubeadm would make. */
+/** etcd certificates for local mode: one CA, and for each member the certificates that kubeadm would create. */
 import { mkdirSync, readFileSync, writeFileSync } from 'node:fs';
 import { get } from 'node:https';
 import { join } from 'node:path';
@@ -8,7 +8,7 @@ import { clientNames, clientProfile, memberProfile } from '../../core/operation/
 
 const yearMs = 365 * 24 * 3_600_000;
 
-/** @param folders one for each member. The authority is three years old, so that it can have issued what has expired. */
+/** Backdates the CA by three years, so that it can issue expired certificates. @param folders one per member. */
 export function makeEtcdPki(folders: readonly string[]): void {
   const authority = makeAuthority({ clusterName: 'etcd', nowMs: Date.now() - 3 * yearMs });
   for (const folder of folders) {
@@ -19,7 +19,7 @@ export function makeEtcdPki(folders: readonly string[]): void {
   }
 }
 
-/** All of a member's certificates anew, by the authority beside them, as if it were another time. */
+/** Reissues all of a member's certificates with the CA in the same directory, as of `nowMs`. */
 export function renewIn(folder: string, nowMs?: number): void {
   const read = (name: string) => readFileSync(join(folder, name), 'utf8');
   const authority = { certificate: read('ca.crt'), key: read('ca.key') };
@@ -32,7 +32,7 @@ export function renewIn(folder: string, nowMs?: number): void {
   }
 }
 
-/** What the member's health endpoint says; undefined while it says nothing. */
+/** Returns the response of the member's health endpoint, or undefined if there is none. */
 export function healthOverTls(clientUrl: string, pki: string): Promise<{ health?: string } | undefined> {
   const read = (name: string) => readFileSync(join(pki, name));
   const credentials = { ca: read('ca.crt'), cert: read('healthcheck-client.crt'), key: read('healthcheck-client.key') };

@@ -1,4 +1,4 @@
-/** What a command ended with. Where that is not what was expected, what it has said is the reason. */
+/** Checks a command's exit code, and shows its output on a mismatch. */
 interface Ended {
   readonly code: number | null;
   readonly stdout: string;

@@ -1,6 +1,6 @@
 /**
- * The local mode: real etcd processes and real agents as plain processes on loopback, in one directory. No Kubernetes, no root, seconds to
- * start: for trying it out, for the integration tests, and for killing things at every step.
+ * Local mode: real etcd and real agents as plain processes on loopback, in one directory. It needs neither Kubernetes
+ * nor root and starts in seconds. Used for trying things out, integration tests and crash tests.
  */
 import { spawn } from 'node:child_process';
 import type { ChildProcess } from 'node:child_process';
@@ -22,15 +22,15 @@ export const pluginProgram = join(root, 'dist/kubectl-etcd');
 export const agentProgram = join(root, 'dist/program/kubectl-etcd-agent');
 
 export interface LocalOptions {
-  /** Everything is kept in here. Unix sockets are: keep it short. */
+  /** Holds all files. Keep the path short, because it contains Unix sockets. */
   readonly directory: string;
   /** The folder that holds etcd, etcdctl and (3.5 and later) etcdutl. */
   readonly etcdDirectory: string;
   readonly members?: number;
   readonly quotaBytes?: number;
-  /** Over mutual TLS on loopback, as to the nodes of a real cluster; else over unix sockets. */
+  /** Reach the agents over mutual TLS on loopback, as in a real cluster, instead of over Unix sockets. */
   readonly tls?: boolean;
-  /** etcd itself speaks TLS to clients and peers, with certificates as kubeadm makes them, in each member's folder `pki`. */
+  /** Make etcd use TLS for clients and peers, with kubeadm-style certificates in each member's `pki` directory. */
   readonly etcdTls?: boolean;
 }
 
@@ -39,13 +39,13 @@ export interface LocalMember {
   readonly clientUrl: string;
   readonly directory: string;
   readonly socketPath: string;
-  /** Where its agent listens for other machines. */
+  /** The agent's TCP port. */
   readonly agentPort: number;
   etcd: ChildProcess;
   agent: ChildProcess;
 }
 
-/** Starts one etcd and one agent a member, and waits until all of them answer. Stop it in a `finally`. */
+/** Starts one etcd and one agent per member, and waits until all respond. Stop the cluster in a `finally`. */
 export async function startLocalCluster(options: LocalOptions): Promise<LocalCluster> {
   const { directory, members = 3 } = options;
   await mkdir(directory, { recursive: true });
@@ -62,9 +62,9 @@ export async function startLocalCluster(options: LocalOptions): Promise<LocalClu
 
 export class LocalCluster implements AsyncDisposable {
   readonly directory: string;
-  /** The way to the agents that was asked for. */
+  /** The access file: for mutual TLS if `tls` is set, otherwise for the sockets. */
   readonly accessFile: string;
-  /** Over their unix sockets: root's on a node. */
+  /** An access file for the agents' Unix sockets, with the rights of root on a node. */
   readonly socketAccessFile: string;
   readonly members: LocalMember[] = [];
   readonly #options: LocalOptions;
@@ -107,7 +107,7 @@ export class LocalCluster implements AsyncDisposable {
     if (this.#options.tls === true) await this.#enrol();
   }
 
-  /** What `install` does to the nodes of a cluster. */
+  /** Enrols the agents, as `install` does. */
   async #enrol(): Promise<void> {
     const signal = AbortSignal.timeout(20_000);
     const reach = await reachByAccessFile(this.socketAccessFile, signal);
@@ -123,7 +123,7 @@ export class LocalCluster implements AsyncDisposable {
     await writeAccessFile(this.accessFile, access, 'always');
   }
 
-  /** Environment for the plugin: it reaches these agents and no Kubernetes. */
+  /** An environment in which the plugin reaches these agents without Kubernetes. */
   get environment(): NodeJS.ProcessEnv {
     return { ...process.env, KUBECTL_ETCD_ACCESS: this.accessFile };
   }
@@ -134,14 +134,14 @@ export class LocalCluster implements AsyncDisposable {
     return found;
   }
 
-  /** Really kills it, also one that an agent has started, and waits until it is gone. */
+  /** Sends SIGKILL to the member's etcd, even if an agent started it, and waits for it to exit. */
   async killEtcd(name: string): Promise<void> {
     const { etcd, directory } = this.member(name);
     await killed(etcd);
     await killDescribed(join(directory, 'etcd.json'));
   }
 
-  /** Its disk is lost: nobody notices before etcd is started again. */
+  /** Kills etcd and deletes its data directory. */
   async loseData(name: string): Promise<void> {
     await this.killEtcd(name);
     await rm(join(this.member(name).directory, 'data'), { recursive: true, force: true });
@@ -153,7 +153,7 @@ export class LocalCluster implements AsyncDisposable {
     await this.#untilHealthy(member);
   }
 
-  /** As its description says, which an operation may have changed; does not wait. */
+  /** Starts etcd as described in etcd.json, which an operation may have changed. Doesn't wait. */
   async launchDescribed(name: string): Promise<void> {
     const member = this.member(name);
     const file = join(member.directory, 'etcd.json');
@@ -164,13 +164,13 @@ export class LocalCluster implements AsyncDisposable {
     await writeFile(file, JSON.stringify({ ...description, ...described }, null, 2));
   }
 
-  /** Starts it, and does not wait for what may never come: a member whose cluster is gone is not healthy. */
+  /** Starts etcd without waiting for health, which a member without its cluster never reaches. */
   async launchEtcd(name: string): Promise<void> {
     const member = this.member(name);
     member.etcd = await this.#startEtcd(name, member.directory);
   }
 
-  /** Waits until these serve: they have a leader, and a read goes through it. */
+  /** Waits until these members have a leader and can serve a read. */
   async untilHealthy(...names: readonly string[]): Promise<void> {
     await Promise.all(names.map((name) => this.#untilHealthy(this.member(name))));
   }
@@ -179,14 +179,14 @@ export class LocalCluster implements AsyncDisposable {
     await killed(this.member(name).agent);
   }
 
-  /** Agent and etcd are gone at once, also an etcd that an agent has started. */
+  /** Kills the agent and etcd, including an etcd that the agent started. */
   async powerOff(name: string): Promise<void> {
     await this.killAgent(name);
     await this.killEtcd(name);
     await killDescribed(join(this.member(name).directory, 'etcd.json'));
   }
 
-  /** @param environment on top of what it had. */
+  /** @param environment added to the agent's default environment. */
   async restartAgent(name: string, environment: NodeJS.ProcessEnv = {}): Promise<void> {
     const member = this.member(name);
     member.agent = await this.#startAgent(name, member.directory, environment);
@@ -195,7 +195,7 @@ export class LocalCluster implements AsyncDisposable {
 
   async stop(): Promise<void> {
     await Promise.all(this.members.flatMap(({ etcd, agent }) => [killed(agent), killed(etcd)]));
-    // A restore has put others in their place, which agents have started.
+    // After a restore, the running etcd processes are the ones that the agents started.
     await Promise.all(this.members.map(({ directory }) => killDescribed(join(directory, 'etcd.json'))));
   }
 
@@ -290,18 +290,18 @@ export class LocalCluster implements AsyncDisposable {
     return `${this.#scheme}://127.0.0.1:${this.#port(name, 1)}`;
   }
 
-  /** Each member has three: etcd's two, and its agent's. */
+  /** Each member has three ports: two for etcd and one for its agent. */
   #port(name: string, which: 0 | 1 | 2): number {
     return this.#ports[(Number(name.slice(1)) - 1) * 3 + which] ?? 0;
   }
 }
 
-/** What agent/host/process.ts reads: how this etcd was started, and which process it is. */
+/** Builds the description that the agent reads: etcd's command line and process identity. */
 async function describeProcess(command: string[], logFile: string, { pid }: ChildProcess): Promise<ProcessDescription> {
   return { command, logFile, process: { pid: pid ?? 0, startTime: await startTimeTicks(pid ?? 0) } };
 }
 
-/** Field 22 of /proc/PID/stat: with it a process id names one process for as long as the machine runs. */
+/** Field 22 of /proc/PID/stat. Together with the PID, it identifies a process until the next reboot. */
 async function startTimeTicks(pid: number): Promise<number> {
   const stat = await readFile(`/proc/${pid}/stat`, 'utf8');
   return Number(stat.slice(stat.lastIndexOf(')') + 2).split(' ')[19]);
@@ -331,7 +331,7 @@ async function killed(child: ChildProcess): Promise<void> {
 }
 
 async function killDescribed(file: string): Promise<void> {
-  // A test may have taken it away.
+  // A test may have deleted the file.
   const text = await readFile(file, 'utf8').catch(() => '{}');
   const { process: described } = JSON.parse(text) as Partial<ProcessDescription>;
   if (described === undefined) return;
@@ -339,7 +339,7 @@ async function killDescribed(file: string): Promise<void> {
   if (started !== described.startTime) return;
   process.kill(described.pid, 'SIGKILL');
   while ((await startTimeTicks(described.pid).catch(() => undefined)) === described.startTime) {
-    // Its parent, which may be this process, has not heard of it yet.
+    // A zombie counts as dead. Its parent, possibly this process, has not reaped it yet.
     if (/^\d+ \(.*\) Z/.test(await readFile(`/proc/${described.pid}/stat`, 'utf8').catch(() => ''))) return;
     await sleep(10);
   }
@@ -353,7 +353,7 @@ async function untilSocket(socketPath: string): Promise<void> {
   }
 }
 
-/** Ports that nobody uses right now. They are let go before etcd takes them, which is as near as one gets. */
+/** Finds free ports. They are released before etcd binds them, so a small race is unavoidable. */
 async function freePorts(count: number): Promise<number[]> {
   const servers = await Promise.all(
     Array.from({ length: count }, async () => {

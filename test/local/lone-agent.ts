@@ -1,4 +1,4 @@
-/** One real agent as a process, enrolled, with no etcd beside it: for what others do to its port. */
+/** One real agent process without etcd, for testing enrolment and its network port. */
 import { spawn } from 'node:child_process';
 import type { ChildProcess } from 'node:child_process';
 import { once } from 'node:events';
@@ -40,7 +40,7 @@ export class LoneAgent implements AsyncDisposable {
     } = options);
   }
 
-  /** @param environment what is undefined is taken out of it. */
+  /** @param environment overrides the defaults. An undefined value removes the variable. */
   static async start(environment: Record<string, string | undefined> = {}, node = 'cp1'): Promise<LoneAgent> {
     const directory = mkdtempSync('/tmp/kea-');
     const port = await freePort();
@@ -72,7 +72,7 @@ export class LoneAgent implements AsyncDisposable {
     return new LoneAgent({ node, directory, port, process: process_, reach });
   }
 
-  /** As `install` does it. */
+  /** Enrols the agent, as `install` does. */
   async enrol(): Promise<this> {
     const signal = AbortSignal.timeout(10_000);
     const { failures } = await enrol({ reach: this.reach, clusterName: 'local', apiServer: undefined, signal });
@@ -89,7 +89,7 @@ export class LoneAgent implements AsyncDisposable {
     return { certificate: reply.certificate, key, authority: reply.authority, serial: reply.record.serial };
   }
 
-  /** The most resident memory that the process ever had, its program's pages among them, in bytes. */
+  /** The process's peak resident memory, including the pages of its binary. */
   get peakBytes(): number {
     const status = readFileSync(`/proc/${this.process.pid ?? 0}/status`, 'utf8');
     return Number(/^VmHWM:\s+(\d+) kB/m.exec(status)?.[1]) * 1024;

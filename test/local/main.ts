@@ -1,6 +1,6 @@
 /**
- * hack/local [--tls] DIRECTORY [MEMBERS]: the local mode in the foreground, until Ctrl-C, SIGTERM or the end of standard input's other side.
- * Prints the access file when everything answers; with --tls it is one as for the nodes of a cluster, else it names unix sockets.
+ * hack/local [--tls] DIRECTORY [MEMBERS]: runs local mode in the foreground until Ctrl-C or SIGTERM. Prints the access
+ * file's path once everything responds. The file uses mutual TLS with --tls, and Unix sockets otherwise.
  */
 import { once } from 'node:events';
 import { directoryOfEtcd } from '../lab/etcd-packages.ts';

@@ -3,16 +3,16 @@ import { once } from 'node:events';
 import { pluginProgram } from './local-cluster.ts';
 
 export interface Typed {
-  /** What is on the screen when the next is typed. */
+  /** Type once the screen matches this. */
   readonly when: RegExp;
   readonly type: string;
-  /** What happens while he thinks. */
+  /** Runs between seeing the prompt and typing. */
   readonly meanwhile?: () => Promise<void>;
 }
 
 /**
- * Runs the built plugin at a real terminal, that of util-linux' `script`, with a person who reads before he types.
- * @returns all that was on the screen, standard output and standard error in one.
+ * Runs the built plugin on a real terminal, using util-linux' `script`, and types an answer when each prompt appears.
+ * @returns everything on the screen, with stdout and stderr combined.
  */
 export async function runAtTerminal(
   argv: readonly string[],
@@ -46,7 +46,7 @@ export async function runAtTerminal(
       () => child.stdin.write(next.type),
       (thrown: unknown) => {
         failed = thrown instanceof Error ? thrown : new Error(String(thrown));
-        // The end of the input: nobody answers.
+        // Close the input, so that the prompt gets no answer.
         child.stdin.end();
       },
     );

@@ -14,13 +14,13 @@ export interface Ran {
 export interface RunOptions {
   readonly environment?: NodeJS.ProcessEnv;
   readonly cwd?: string;
-  /** A command that starts it: as somebody else, say. */
+  /** A wrapper command, for example to run the plugin as another user. */
   readonly through?: readonly string[];
-  /** Called with the running plugin, to do things to it or to its context meanwhile. */
+  /** Called with the running plugin, so that a test can signal it or change its surroundings. */
   readonly meanwhile?: (child: ChildProcess, output: { stdout: string; stderr: string }) => void;
 }
 
-/** Runs the built plugin as a person would, without a terminal, and gathers what it says. */
+/** Runs the built plugin without a terminal and collects its output. */
 export async function runPlugin(argv: readonly string[], options: RunOptions = {}): Promise<Ran> {
   const begunMs = performance.now();
   const [program = '', ...rest] = [...(options.through ?? []), pluginProgram, ...argv];

@@ -1,6 +1,6 @@
 import { expect } from '@jest/globals';
 
-/** The limits were written for a faster machine than some that run them. */
+/** Margin for machines that are slower than the one the limits were written for. */
 const spare = 1.5;
 
 /**

@@ -24,12 +24,12 @@ const { resources } = v.parse(
 const texts = await Promise.all(resources.map(read));
 const objects = texts.flatMap((text) => parseAllDocuments(text).map((document) => v.parse(head, document.toJS())));
 
-test('kustomization.yaml names every file that lies there', async () => {
+test('kustomization.yaml lists every manifest in the directory', async () => {
   const present = (await readdir(directory)).filter((name) => name.endsWith('.yaml') && name !== 'kustomization.yaml');
   expect([...resources].sort()).toEqual(present.sort());
 });
 
-test('they are what an installation consists of', () => {
+test('the manifests contain exactly the objects of an installation', () => {
   expect(objects.map(({ kind, metadata }) => `${kind} ${metadata.namespace ?? '-'} ${metadata.name}`)).toEqual([
     'Namespace - kubectl-etcd',
     'ServiceAccount kubectl-etcd kubectl-etcd-agent',
@@ -46,13 +46,13 @@ describe.each(objects.map((object) => [object.kind, object] as const))('%s', (_k
     expect(known).toEqual(object);
   });
 
-  test('is where the plugin looks, under its label', () => {
+  test('has the namespace and label that the plugin looks for', () => {
     const [label = '', value] = agentSelector.split('=');
     expect(object.metadata.labels[label]).toBe(value);
     expect(object.metadata.namespace ?? agentNamespace).toBe(agentNamespace);
   });
 });
 
-test("the DaemonSet's image is of this version", () => {
+test("the DaemonSet's image has the current version", () => {
   expect(JSON.stringify(objects)).toContain(`"image":"ghcr.io/kubectl-etcd/kubectl-etcd-agent:v${programVersion}"`);
 });

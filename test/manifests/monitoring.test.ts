@@ -1,4 +1,4 @@
-/** Alerts and dashboard ask for what the agents tell: a metric of another name is an alert that never comes. */
+/** Alerts and the dashboard must use metrics that the agents export. An alert on a misspelled metric never fires. */
 import { expect, test } from '@jest/globals';
 import { readFile } from 'node:fs/promises';
 import { join } from 'node:path';
@@ -11,7 +11,7 @@ const namesIn = (text: string) => new Set([...text.matchAll(/kubectl_etcd_\w+/g)
 const told = namesIn(await registryOf('cp1', everySignal).metrics());
 
 test.each(['manifests/monitoring/prometheusrule.yaml', 'manifests/monitoring/kubectl-etcd.json'])(
-  '%s asks for nothing that is not told',
+  '%s uses only exported metrics',
   async (file) => {
     const asked = namesIn(await readFile(join(root, file), 'utf8'));
     expect(asked.size).toBeGreaterThan(5);
@@ -19,7 +19,7 @@ test.each(['manifests/monitoring/prometheusrule.yaml', 'manifests/monitoring/kub
   },
 );
 
-test('docs/metrics.md names all that is told', async () => {
+test('docs/metrics.md lists every exported metric', async () => {
   const page = await readFile(join(root, 'docs/metrics.md'), 'utf8');
   const written = [...page.matchAll(/`(\w+)`/g)].map(([, name]) => `kubectl_etcd_${name ?? ''}`);
   expect([...told].filter((name) => !written.includes(name))).toEqual([]);

@@ -1,4 +1,4 @@
-/** Debian's buildah, with storage of its own below one directory, so that nothing of the machine's images is seen or touched. */
+/** Runs Debian's buildah with private storage in one directory, so that the machine's own images are untouched. */
 import { mkdir, writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
 import { run } from '../lab/command.ts';
@@ -23,7 +23,7 @@ export class Buildah {
 
   static async in(directory: string): Promise<Buildah> {
     await mkdir(directory, { recursive: true });
-    // No registry to search: a name that is not in the storage is an error, not a question to somebody's server.
+    // Configure no search registries, so that an unknown name fails instead of causing a network request.
     await writeFile(
       join(directory, 'registries.conf'),
       'unqualified-search-registries = []\nshort-name-mode = "disabled"\n',
@@ -39,7 +39,7 @@ export class Buildah {
     return (await run(['buildah', ...this.#options, verb, ...policy, ...rest])).trim();
   }
 
-  /** An image whose one layer is a directory of this machine. */
+  /** Creates a single-layer image from a local directory. */
   async imageOf(directory: string, name: string): Promise<void> {
     const container = await this.do('from', 'scratch');
     await this.do('copy', container, directory, '/');
@@ -47,9 +47,9 @@ export class Buildah {
     await this.do('commit', '--rm', container, name);
   }
 
-  /** @param base in place of the Dockerfile's own, which would come from a registry. */
+  /** @param base replaces the Dockerfile's base image, which would come from a registry. */
   async build(options: { readonly context: string; readonly name: string; readonly base: string }): Promise<void> {
-    // chroot: neither runc nor a network namespace is needed, and it works inside containers and virtual machines alike.
+    // chroot isolation needs neither runc nor a network namespace, and works inside containers and VMs.
     await this.do(
       'bud',
       '--isolation',

@@ -7,7 +7,7 @@ const atExit = `process.on('exit', () => console.log('at exit:', process.env.NOD
 test.each([
   ['plugin/main.ts', ['--help']],
   ['agent/main.ts', ['nonsense']],
-])('%s checks certificates, whatever its environment says', (program, words) => {
+])('%s verifies certificates even with NODE_TLS_REJECT_UNAUTHORIZED=0', (program, words) => {
   const probe = `data:text/javascript,${encodeURIComponent(atExit)}`;
   const { stdout } = spawnSync(
     process.execPath,

@@ -1,6 +1,6 @@
 /**
- * hack/image-check: proves that the Dockerfile builds, on a stand-in for its base image, and that what comes out is what the lab's nodes
- * get: the same files in the same places. Takes one argument, the build context; the checkout unless given.
+ * hack/image-check: builds the Dockerfile on a stand-in for its base image, and checks that the result has the same
+ * files and paths as the lab's image. The optional argument is the build context, by default the checkout.
  */
 import { mkdtemp, readdir, stat } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
@@ -61,7 +61,7 @@ async function compareFiles(image: string): Promise<void> {
   say(`the image has the lab's ${found.length} files`);
 }
 
-/** Everything in a tree that is no directory, and the directories with nothing in them. */
+/** Lists all files and empty directories in a tree. */
 async function leavesOf(root: string): Promise<string[]> {
   const entries = await readdir(root, { recursive: true, withFileTypes: true });
   const parents = new Set(entries.map((entry) => entry.parentPath));
@@ -80,7 +80,7 @@ async function compareConfiguration(buildah: Buildah): Promise<void> {
     throw failure(`it runs as ${JSON.stringify(config)}, not as ${JSON.stringify(expected)}`);
 }
 
-/** With nothing of this machine in sight: it starts only when every shared library is there. */
+/** Uses chroot, so that the program starts only if the image has every shared library. */
 async function startProgram(image: string): Promise<void> {
   const program = '/usr/local/lib/kubectl-etcd/kubectl-etcd.cjs';
   const help = await run(['chroot', image, nodePath, program, '--help'], {

@@ -1,4 +1,7 @@
-/** What can be known of a release before there is a tag: the scripts that make it run here, and the workflow calls them and nothing that may change under it. */
+/**
+ * Checks what can be checked before tagging a release: the release scripts run, and the workflows use only pinned
+ * dependencies.
+ */
 import { execFile } from 'node:child_process';
 import { readdir, readFile } from 'node:fs/promises';
 import { join } from 'node:path';
@@ -30,32 +33,32 @@ function release(
   });
 }
 
-test('everything names the version of package.json', async () => {
+test('all files have the version of package.json', async () => {
   expect(await release('check', `v${programVersion}`)).toEqual({ code: 0, stdout: '', stderr: '' });
   expect(await release('check', 'v99.0.0')).toMatchObject({ code: 1, stderr: expect.stringContaining('package.json') });
 });
 
-test("the notes are that version's part of the change log", async () => {
+test("the release notes are that version's section of the changelog", async () => {
   const { stdout } = await release('notes', `v${programVersion}`);
   expect(stdout).toMatch(/^### Added$/m);
   expect(stdout).not.toMatch(/^## /m);
   expect(await release('notes', 'v99.0.0')).toMatchObject({ code: 1 });
 });
 
-test('actions of others are those that somebody has looked at: by commit, not by a name that can move', () => {
+test('third-party actions are pinned by commit', () => {
   const used = steps.flatMap(({ uses }) => uses ?? []);
   expect(used.length).toBeGreaterThan(0);
   expect(used.filter((name) => !/^[\w-]+\/[\w-]+@[0-9a-f]{40}$/.test(name))).toEqual([]);
 });
 
-test('the image is built on one that somebody has looked at: by its digest', async () => {
+test('the base image is pinned by digest', async () => {
   const dockerfile = await readFile(join(root, 'Dockerfile'), 'utf8');
   const bases = dockerfile.match(/(?<=^(?:FROM |ARG BASE=))\S+/gm) ?? [];
   expect(bases).toHaveLength(3);
   for (const base of bases) expect(base).toMatch(/^(?:\S+@sha256:[0-9a-f]{64}|\$\{BASE\}|scratch)$/);
 });
 
-test('a job may do what it needs and no more, and no step is made of what somebody else may write', () => {
+test('workflows are read-only by default, and no script interpolates the github context', () => {
   for (const { permissions } of workflows) expect(permissions).toEqual({ contents: 'read' });
   for (const { run = '' } of steps) expect(run).not.toMatch(/\$\{\{ *github\./);
 });

@@ -1,4 +1,4 @@
-/** hack/setup.sh in a checkout of its own, with an `npm` that answers as a registry does on a bad day. */
+/** Runs hack/setup.sh in a temporary checkout, with a fake `npm` that simulates an unreliable registry. */
 import { execFile } from 'node:child_process';
 import { copyFile, mkdir, mkdtemp, readFile, rm, writeFile } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
@@ -14,7 +14,7 @@ beforeEach(async () => {
 });
 afterEach(() => rm(work, { recursive: true }));
 
-/** @param failures so often the registry does not answer. */
+/** @param failures how many times the registry fails. */
 async function setUp(failures: number) {
   const npm = `#!/bin/sh
     [ "$1" = config ] && { echo https://registry.example; exit; }
@@ -32,19 +32,19 @@ async function setUp(failures: number) {
   return { ...ran, calls };
 }
 
-test('a registry that answers the third time is asked three times, and named', async () => {
+test('retries until the registry responds, and names it', async () => {
   const { code, stderr, calls } = await setUp(2);
   expect({ code, calls }).toEqual({ code: 0, calls: 3 });
   expect(stderr).toContain("the download from npm's registry https://registry.example failed; trying again in 0 s");
 });
 
-test('one that never answers is an error, and not for ever', async () => {
+test('gives up after three attempts', async () => {
   const { code, stderr, calls } = await setUp(99);
   expect({ code, calls }).toEqual({ code: 1, calls: 3 });
   expect(stderr).toMatch(/^error: .*registry\.example does not answer/m);
 });
 
-test('where all is there nothing is asked', async () => {
+test('downloads nothing when everything is installed', async () => {
   await setUp(0);
   expect(await setUp(0)).toEqual({ code: 0, stderr: '', calls: 1 });
 });

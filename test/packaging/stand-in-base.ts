@@ -1,6 +1,6 @@
 /**
- * A stand-in for the Dockerfile's base image, which only a registry could deliver: what matters of it here is Debian bookworm, Node.js 24
- * in /usr/local/bin, and npm.
+ * Builds a stand-in for the Dockerfile's base image without a registry. It has the parts that matter: Debian bookworm,
+ * Node.js 24 in /usr/local/bin, and npm.
  */
 import { copyFile, cp, mkdir, readFile, rm, symlink, writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
@@ -12,7 +12,7 @@ const suite = 'bookworm';
 const npm = 'npm@11.6.2';
 const authorities = '/etc/ssl/certs/ca-certificates.crt';
 
-/** The directory with the stand-in's files; made once a machine. */
+/** Returns the directory with the stand-in's files, which is cached per machine. */
 export async function standInBase(): Promise<string> {
   return await cached({
     name: `node-base-${suite}-${await fingerprint([suite, npm, process.version])}`,
@@ -24,12 +24,12 @@ export async function standInBase(): Promise<string> {
         { logFile, cgroup },
       );
       await rm(join(directory, 'var/cache/apt/archives'), { recursive: true, force: true });
-      // Device nodes are made by whoever starts a container.
+      // The container runtime creates the device nodes.
       await rm(join(directory, 'dev'), { recursive: true, force: true });
       await mkdir(join(directory, 'dev'));
       await copyFile(process.execPath, join(directory, 'usr/local/bin/node'));
       await addNpm(directory);
-      // The stand-in reaches what this machine reaches, and trusts whom it trusts.
+      // Use this machine's CAs, npm registry and DNS settings.
       await copyFile(authorities, join(directory, authorities));
       const registry = (await run(['npm', 'config', 'get', 'registry'])).trim();
       await mkdir(join(directory, 'usr/local/etc'), { recursive: true });

@@ -1,4 +1,4 @@
-/** Commands that a person may paste: what is put into one is quoted, unless it can only be a name that was checked when it was decoded. */
+/** Values in commands that a user may paste must be quoted, unless they are names that were validated when decoded. */
 import { readFileSync, globSync } from 'node:fs';
 import { join } from 'node:path';
 import { expect, test } from '@jest/globals';
@@ -9,8 +9,9 @@ const root = join(import.meta.dirname, '../..');
 const files = ['core', 'plugin', 'agent'].flatMap((room) => globSync(`${room}/**/*.ts`, { cwd: root }));
 
 /**
- * The text before a value that is a word of a command: of a program that takes files, or of one of ours that takes files, people, snapshots or addresses. Others take nodes, members,
- * schedules and operations. A command ends with a semicolon, or where a sentence goes on.
+ * Matches the text before a value that is a command argument: for a program that takes files, or for one of our
+ * commands that takes files, people, snapshots or addresses. Our other commands take only nodes, members, schedules and
+ * operations. A command ends at a semicolon or where the sentence continues.
  */
 const inCommand = new RegExp(
   [
@@ -39,7 +40,7 @@ function unquoted(file: string): string[] {
   return found;
 }
 
-test('what is put into a command is quoted', () => {
+test('every value in a suggested command is quoted', () => {
   expect(files.length).toBeGreaterThan(500);
   expect(files.flatMap(unquoted)).toEqual([]);
 });

@@ -34,7 +34,7 @@ const onlyIn: Readonly<Record<string, readonly string[]>> = {
   tar: ['core/files/archive'],
 };
 
-/** A loose file, such as agent/main.ts, stands for itself. */
+/** A loose file, such as agent/main.ts, counts as its own room. */
 const roomOf = (path: string): string => path.split('/').slice(0, 2).join('/');
 const arrow = ({ from, to }: Import): string => `${from} -> ${to}`;
 const isOurs = (path: string): boolean => sides.some((side) => within(path, side));
@@ -89,7 +89,7 @@ describe('rooms', () => {
   test.each([
     ['ab ac bd cd', []],
     ['ab bc cd db', ['b -> c -> d -> b']],
-  ])('the cycle search finds in the imports %s: %j', (pairs, cycles) => {
+  ])('the cycle search for the imports %s finds %j', (pairs, cycles) => {
     expect(cyclesIn(pairs.split(' ').map(([from = '', to = '']) => ({ from, to })))).toEqual(cycles);
   });
 

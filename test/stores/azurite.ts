@@ -1,6 +1,6 @@
 /**
- * A real server for Azure's blobs: Azurite, Microsoft's own, of which the blob service alone is started, in memory. The packages for its databases and its reports to
- * Microsoft are left out: they are four fifths of what npm would install.
+ * Runs the blob service of Azurite, Microsoft's Azure Storage emulator, in memory. Skips its database and telemetry
+ * packages, which make up four fifths of the install.
  */
 import { ContainerClient, StorageSharedKeyCredential } from '@azure/storage-blob';
 import { spawn } from 'node:child_process';
@@ -13,7 +13,7 @@ import { freePorts } from './free-ports.ts';
 import { end } from './service.ts';
 
 const version = '3.37.0';
-/** Something small that is there anyway, in the place of what is not needed. */
+/** A small package that is installed anyway, used in place of the unneeded ones. */
 const nothing = 'npm:tslib@2.8.1';
 const account = 'backups';
 
@@ -47,7 +47,7 @@ export async function startAzurite(): Promise<Azurite> {
     cwd: directory,
     env: { ...process.env, AZURITE_ACCOUNTS: `${account}:${accountKey}`, NODE_OPTIONS: '' },
     stdio: ['ignore', 'pipe', 'inherit'],
-    // Its own group: a Ctrl-C is for the test, which still needs it while it tidies up.
+    // Use a separate process group, so that the server survives Ctrl-C while the test cleans up.
     detached: true,
   });
   const stop = async () => {

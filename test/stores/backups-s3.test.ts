@@ -1,4 +1,4 @@
-/** Snapshots to a real S3 server and back, as a person has it: real etcd, real agents, the real plugin. */
+/** Saves to and restores from a real S3 server, with real etcd, real agents and the real plugin. */
 import { afterAll, beforeAll, expect, test } from '@jest/globals';
 import { generateIdentity, identityToRecipient } from 'age-encryption';
 import { execFileSync } from 'node:child_process';
@@ -19,7 +19,7 @@ let swift: SwiftServer;
 let cluster: LocalCluster;
 let recipient: string;
 
-/** With the credentials of this shell, as AWS' own tools have them. */
+/** Runs the plugin with the standard AWS environment variables. */
 const plugin = (...argv: string[]) =>
   runPlugin(argv, {
     environment: {
@@ -57,7 +57,7 @@ afterAll(async () => {
   rmSync(work, { recursive: true, force: true });
 });
 
-test('saved sealed to the bucket, listed, verified, copied, and everything wiped taken back from there', async () => {
+test('saves an encrypted snapshot to a bucket, lists, verifies and copies it, and restores it after a full wipe', async () => {
   const saved = await plugin('snapshot', 'save', bucket, '--encrypt-to', recipient, '-o', 'name');
   expect(saved).toMatchObject({ code: 0 });
   const name = saved.stdout.trim().replace('snapshot/', '');
@@ -85,6 +85,6 @@ test('saved sealed to the bucket, listed, verified, copied, and everything wiped
   expect(readdirSync(join(work, 'tmp'))).toEqual([]);
 }, 180_000);
 
-test('a bucket that is not there, a key that is wrong: said, and nothing is left', async () => {
+test('fails for a bucket that does not exist', async () => {
   expect(await plugin('snapshot', 'list', 's3://nothing-here/x')).toMatchObject({ code: 1, stdout: '' });
 });

@@ -1,4 +1,4 @@
-/** A store on an SSH server, defined as a person does it at a terminal, and used by the nodes, which have nobody to ask. */
+/** Defines an SFTP store interactively, then uses it from the nodes, which can't prompt. */
 import { afterAll, beforeAll, expect, test } from '@jest/globals';
 import { mkdirSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
@@ -33,7 +33,7 @@ afterAll(async () => {
 const options = () => ({ environment: { ...cluster.environment, HOME: work }, cwd: work });
 const add = () => ['store', 'add', 'vault', server.url('backups'), '--credentials-file', 'locked'];
 
-test('a key with a passphrase is asked for it, and refused where there is nobody to ask', async () => {
+test("prompts for a key's passphrase, and refuses the key without a terminal", async () => {
   const alone = await runPlugin(add(), options());
   expect(alone).toMatchObject({ code: 2, stderr: expect.stringContaining('run it in a terminal') as unknown });
   const asked = /0600\): $/;
@@ -47,7 +47,7 @@ test('a key with a passphrase is asked for it, and refused where there is nobody
   expect(wrong.screen + right.screen).not.toMatch(/hunter2|sesame/);
 }, 60_000);
 
-test('every node gets in by it, believes the server that this machine knows, and saves there', async () => {
+test('every node logs in with that key, trusts the host key from this machine, and can save', async () => {
   const tried = await runPlugin(['store', 'test', 'vault', '-o', 'json'], options());
   expectCode(tried, 0);
   const { tried: rows } = JSON.parse(tried.stdout) as { tried: { from: string; works: boolean }[] };
@@ -57,7 +57,7 @@ test('every node gets in by it, believes the server that this machine knows, and
   expect(JSON.parse(drill.stdout)).toMatchObject({ from: 'stored' });
 }, 120_000);
 
-test('a url alone is enough where this machine has the key: the nodes are not given it', async () => {
+test("saves to a URL with this machine's key, without giving the key to the nodes", async () => {
   writeFileSync(join(work, '.ssh/id_ed25519'), server.privateKey, { mode: 0o600 });
   const saved = await runPlugin(['snapshot', 'save', server.url('mine')], options());
   expect(saved).toMatchObject({ code: 0, stderr: expect.stringContaining('saving via this machine') as unknown });

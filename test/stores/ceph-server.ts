@@ -1,6 +1,6 @@
 /**
- * Another real S3 server for tests, and the one of Debian's packages that has versions and object lock: Ceph's gateway, with a monitor, and one disk in memory.
- * Everything lies in a directory of its own; nothing of it is left when it has stopped.
+ * A second real S3 server, the only one in Debian with versioning and object lock: Ceph's gateway, with a monitor and
+ * one in-memory disk. All its files are in a temporary directory that is deleted when it stops.
  */
 import { spawn } from 'node:child_process';
 import type { ChildProcess } from 'node:child_process';
@@ -25,7 +25,7 @@ export interface CephServer {
   /** `http://127.0.0.1:PORT` */
   readonly endpoint: string;
   readonly credentials: CephKeys;
-  /** Somebody who may do nothing yet; a bucket's policy calls him `arn:aws:iam:::user/NAME`. */
+  /** Adds a user without permissions. Bucket policies refer to it as `arn:aws:iam:::user/NAME`. */
   addUser(name: string): Promise<CephKeys>;
   stop(): Promise<void>;
 }
@@ -42,7 +42,7 @@ export async function startCeph(): Promise<CephServer> {
   const children: ChildProcess[] = [];
   const serve = (program: string, ...argv: string[]) => {
     const whole = [...argv, '--conf', at('ceph.conf'), '-f'];
-    // Its own group: a Ctrl-C is for the test, which still needs it while it tidies up.
+    // Use a separate process group, so that the server survives Ctrl-C while the test cleans up.
     children.push(spawn(program, whole, { stdio: 'ignore', detached: true }));
   };
   const stop = async () => {

@@ -1,4 +1,7 @@
-/** A process that writes to a store and never comes to an end, for killing: the definition comes on its standard input; says `writing` when much was sent. */
+/**
+ * Writes to a store forever, for tests to kill. Reads the store's definition from stdin, and prints `writing` once
+ * enough has been sent.
+ */
 import { text } from 'node:stream/consumers';
 import { openStore } from '../../core/store/open-store.ts';
 import type { OpenableStore } from '../../core/store/definition.ts';
@@ -10,9 +13,9 @@ const store = await openStore(definition, { signal, onNode: definition.url.start
 async function* endless() {
   const piece = Buffer.alloc(1024 * 1024, 7);
   for (let sent = 0; ; sent += 1) {
-    // More than three parts of S3's were taken, so that one at least has come there.
+    // This is more than three S3 parts, so at least one has arrived.
     if (sent === 70) process.stdout.write('writing\n');
-    // Slow enough to fill no disk before it is killed.
+    // Slow down so that the disk doesn't fill up before the kill.
     if (sent > 70) await new Promise((resolve) => setTimeout(resolve, 100));
     yield piece;
   }

@@ -1,4 +1,4 @@
-/** Stands between a store and its server, and does what networks and servers do on bad days. */
+/** A proxy between a store and its server that injects network and server faults. */
 import { once } from 'node:events';
 import { createServer, request } from 'node:http';
 import type { IncomingMessage, ServerResponse } from 'node:http';
@@ -8,28 +8,31 @@ import type { AddressInfo, Socket } from 'node:net';
 import { pipeline } from 'node:stream';
 
 export type Fault =
-  /** The server never hears of it. */
+  /** Respond with this error without forwarding the request. */
   | { readonly answer: number; readonly code: string }
-  /** The connection is cut when so much of the request's body has passed. */
+  /** Cut the connection after this many bytes of the request body. */
   | { readonly cutRequestAfter: number }
-  /** The same for the answer's; with 0 the server has done it, and nobody hears of that. */
+  /**
+   * Cut the connection after this many bytes of the response. With 0, the request succeeds but the client never finds
+   * out.
+   */
   | { readonly cutAnswerAfter: number }
   | { readonly delayMs: number }
-  /** The server never hears of it, and it is acknowledged all the same. */
+  /** Report success without forwarding the request. */
   | { readonly acknowledged: true };
 
 export interface HttpProxy {
   readonly endpoint: string;
-  /** `PUT /bucket/key?partNumber=1`, in the order in which they came, repeated ones too. */
+  /** Every request line in order of arrival, including retries, such as `PUT /bucket/key?partNumber=1`. */
   readonly asked: string[];
-  /** Asked for every request; undefined lets it pass. */
+  /** Called for every request. Return undefined to forward it unchanged. */
   fault: ((line: string, headers: IncomingMessage['headers']) => Fault | undefined) | undefined;
-  /** Cuts all connections that there are. */
+  /** Cuts all open connections. */
   cut(): void;
   stop(): Promise<void>;
 }
 
-/** @param tls its certificate and key, in PEM, where it is to speak TLS to whoever asks. */
+/** @param tls a PEM certificate and key, to serve HTTPS. */
 export async function startHttpProxy(
   target: string,
   tls?: { readonly cert: string; readonly key: string },
@@ -39,7 +42,7 @@ export async function startHttpProxy(
     const line = `${from.method ?? ''} ${from.url ?? ''}`;
     proxy.asked.push(line);
     const fault = proxy.fault?.(line, from.headers);
-    // A client that expects 100 Continue gets it from Node.
+    // Node sends 100 Continue itself if the client expects it.
     if (fault !== undefined && 'answer' in fault) refuse(from, to, fault);
     else if (fault !== undefined && 'acknowledged' in fault)
       from.resume().on('end', () => to.writeHead(200, { etag: '"1"' }).end());
@@ -65,7 +68,7 @@ export async function startHttpProxy(
       pipeline(reply, to, () => undefined);
     });
     onward.on('error', () => {
-      // Swift sends a few bytes behind its answer to a HEAD: that has been passed on by then.
+      // Swift sends a few stray bytes after a HEAD response, which has been forwarded by then.
       if (!answered) from.socket.destroy();
     });
     if (fault !== undefined && 'cutRequestAfter' in fault) cutAfter(from, fault.cutRequestAfter, from.socket);
@@ -106,7 +109,7 @@ function cutAfter(stream: IncomingMessage, bytes: number, socket: Socket) {
 
 export interface TcpProxy {
   readonly port: number;
-  /** Cuts all connections that there are. */
+  /** Cuts all open connections. */
   cut(): void;
   readonly bytesToServer: () => number;
   stop(): Promise<void>;

@@ -2,7 +2,10 @@ import { once } from 'node:events';
 import { createServer } from 'node:net';
 import type { AddressInfo } from 'node:net';
 
-/** Ports that nobody has just now, for programs that cannot choose one themselves. All are held until all are known: they differ. */
+/**
+ * Finds free ports for programs that can't choose their own. Holds all of them until the last is found, so that they
+ * differ.
+ */
 export async function freePorts(count: number, address = '127.0.0.1'): Promise<number[]> {
   const servers = Array.from({ length: count }, () => createServer().listen(0, address));
   await Promise.all(servers.map((server) => once(server, 'listening')));

@@ -1,6 +1,7 @@
 /**
- * Answers as Google Cloud Storage documents it, in memory: there is no server of Google's to be had. It follows https://cloud.google.com/storage/docs/json_api/v1
- * and, for uploads, https://cloud.google.com/storage/docs/performing-resumable-uploads.
+ * An in-memory fake of Google Cloud Storage, because Google provides no server to test against. It follows
+ * https://cloud.google.com/storage/docs/json_api/v1 and, for uploads,
+ * https://cloud.google.com/storage/docs/performing-resumable-uploads.
  */
 import { createHash, randomUUID } from 'node:crypto';
 import { once } from 'node:events';
@@ -27,9 +28,9 @@ interface Session {
 
 export interface GoogleServer {
   readonly endpoint: string;
-  /** What came with each request. */
+  /** The headers of every request. */
   readonly asked: IncomingHttpHeaders[];
-  /** Where uploads are to go on, for a proxy before it. */
+  /** The base URL for upload sessions. Set it when a proxy is in front of the server. */
   seenAs: string;
   stop(): Promise<void>;
 }
@@ -44,7 +45,7 @@ class Refusal extends Error {
   }
 }
 
-/** @param isLetIn of an Authorization header. */
+/** @param isLetIn validates the Authorization header. */
 export async function startGoogleServer(
   bucket: string,
   isLetIn: (authorization: string) => boolean,
@@ -68,7 +69,9 @@ export async function startGoogleServer(
       throw new Refusal(412, 'At least one of the pre-conditions you specified did not hold.');
   };
 
-  /** More of an upload: `bytes FROM-TO/TOTAL`, or `bytes *\/TOTAL` for how much has come. */
+  /**
+   * Continues an upload. `range` is `bytes FROM-TO/TOTAL`, or has `*` instead of FROM-TO to ask how much has arrived.
+   */
   const upload = (id: string, range: string, body: Buffer, answer: ServerResponse) => {
     const session = sessions.get(id);
     if (session === undefined) throw new Refusal(404, 'Not Found');

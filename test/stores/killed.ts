@@ -3,7 +3,7 @@ import { once } from 'node:events';
 import { join } from 'node:path';
 import type { OpenableStore } from '../../core/store/definition.ts';
 
-/** A writer in a process of its own, killed in the middle of it. */
+/** Starts a writer in a separate process and kills it mid-write. */
 export async function killInMidWrite(definition: OpenableStore): Promise<void> {
   const child = spawn(process.execPath, ['--no-warnings', join(import.meta.dirname, 'endless-write.ts')], {
     stdio: ['pipe', 'pipe', 'inherit'],

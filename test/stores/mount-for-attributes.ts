@@ -15,9 +15,9 @@ finally:
 `;
 
 /**
- * Swift keeps what it knows of a file in its extended attributes. Where the file system has none (tmpfs, some overlays), `devices` below the directory
- * becomes a small file system of its own, in a file beside it.
- * @returns what undoes it.
+ * Swift stores metadata in extended attributes. If the file system lacks them (tmpfs, some overlays), this mounts a
+ * loopback ext4 image on `devices` in the directory.
+ * @returns a function that undoes this.
  */
 export async function mountForAttributes(directory: string, sizeBytes = 8 * 1024 ** 3): Promise<() => Promise<void>> {
   if ((await attempt(['/usr/bin/python3', '-c', lacksAttributes, directory])).code === 0)

@@ -1,4 +1,6 @@
-/** A bucket in which nothing can be deleted for a day, of a server that means it: all that a store promises holds there as well. */
+/**
+ * Checks that the store's guarantees also hold in a bucket with a one-day object lock, on a server that enforces it.
+ */
 import './one-realm.ts';
 import { afterAll, beforeAll, expect } from '@jest/globals';
 import {
@@ -41,7 +43,7 @@ const open = (prefix: string, checksums: 'required' | 'supported', credentials =
 };
 
 // Installing and starting Ceph takes too long for CI.
-describeEach(['required', 'supported'], [])('with the checksums that are %s', (checksums) => {
+describeEach(['required', 'supported'], [])('with %s checksums', (checksums) => {
   let prefixes = 0;
   storeSuite({
     make: async () => {
@@ -51,7 +53,7 @@ describeEach(['required', 'supported'], [])('with the checksums that are %s', (c
   });
 });
 
-testAll('whoever deletes a snapshot hides it: what it was is still there, and can be deleted by nobody', async () => {
+testAll('delete only hides a snapshot, and its locked version cannot be deleted', async () => {
   const store = await open('deleted', 'required');
   await store.write('one', inPieces(Buffer.from('a snapshot')), {}, signal);
   await store.delete('one', signal);
@@ -68,7 +70,7 @@ testAll('whoever deletes a snapshot hides it: what it was is still there, and ca
   await store.close();
 });
 
-testAll('whoever may list one prefix alone can save there', async () => {
+testAll('a user who may list only one prefix can save there', async () => {
   const credentials = await ceph.addUser('limited');
   const allow = (Action: readonly string[], Resource: string, Condition?: object) => ({
     Effect: 'Allow',

@@ -1,6 +1,6 @@
 /**
- * Jest runs tests in a realm of their own, where an error of Node's own modules is no `instanceof Error`; the S3 client tells by that which requests it
- * may repeat. Here it is one, as it is in the programs.
+ * Jest runs tests in a separate realm, where errors from Node's own modules fail `instanceof Error`. The S3 client
+ * relies on that check to decide what to retry, so make it pass as it does in the real programs.
  */
 
 export {};

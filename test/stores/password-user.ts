@@ -11,8 +11,8 @@ export interface PasswordUser {
 const userId = 64_777;
 
 /**
- * A command before a program for which there is one user more. The machine's own files of users stay as they are: the program sees others in their
- * place, by mounts that nobody else has.
+ * Returns a wrapper command under which a program sees one extra user. It bind-mounts copies of the user files in a
+ * private namespace, so the machine's own files are unchanged.
  */
 export async function knowing(
   { name, password }: PasswordUser,
@@ -28,7 +28,7 @@ export async function knowing(
     await copyFile(join('/etc', file), join(directory, file));
     await appendFile(join(directory, file), line);
   }
-  // It is nobody's else: the way to its files leads through the server's own directory.
+  // The user must be able to traverse the server's directory to reach its files.
   await chmod(directory, 0o711);
   await chown(files, userId, userId);
   const mounts = Object.keys(lines).map((file) => `mount --bind '${join(directory, file)}' '${join('/etc', file)}'`);

@@ -1,6 +1,6 @@
 /**
- * Gives credentials as Amazon's services inside a machine or a pod do, which cannot be had here. Their documentation is what it follows:
- * instance metadata (IMDSv2), the endpoint for containers (ECS, EKS Pod Identity), and STS' AssumeRoleWithWebIdentity (IAM roles for service accounts).
+ * Fakes the AWS credential services, following their documentation: instance metadata (IMDSv2), the container endpoint
+ * (ECS, EKS Pod Identity), and STS AssumeRoleWithWebIdentity (IAM roles for service accounts).
  */
 import { once } from 'node:events';
 import { createServer } from 'node:http';
@@ -19,7 +19,7 @@ interface Keys {
   readonly sessionToken: string;
 }
 
-/** @param proof what a pod has to show for them: the content of its token's file. */
+/** @param proof the token that a pod must present to get the keys. */
 export async function startRoleServer(keys: Keys, proof: string): Promise<RoleServer> {
   const expiration = new Date(Date.now() + 3_600_000).toISOString();
   const { accessKeyId: AccessKeyId, secretAccessKey: SecretAccessKey, sessionToken: Token } = keys;

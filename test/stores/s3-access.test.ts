@@ -1,4 +1,6 @@
-/** How one gets in to S3, as people and machines do: the built plugin, with nothing but what is in its environment, against a real server. */
+/**
+ * Tests the ways to authenticate to S3, using the built plugin with only environment settings against a real server.
+ */
 import { afterAll, afterEach, beforeAll, beforeEach, describe, expect, test } from '@jest/globals';
 import { CreateBucketCommand, S3Client } from '@aws-sdk/client-s3';
 import { mkdirSync, mkdtempSync, rmSync, writeFileSync } from 'node:fs';
@@ -33,7 +35,7 @@ afterAll(async () => {
   rmSync(home, { recursive: true });
 });
 
-/** A machine on which nothing is but this: no cluster, no instance metadata. */
+/** Runs the plugin with only this environment: no cluster and no instance metadata. */
 const list = (environment: NodeJS.ProcessEnv) =>
   runPlugin(['snapshot', 'list', 's3://bucket/here'], {
     environment: { HOME: home, PATH: '/usr/bin:/bin', AWS_EC2_METADATA_DISABLED: 'true', ...environment },
@@ -44,7 +46,7 @@ const keys = () => ({
 });
 const listedNothing = { code: 0, stderr: expect.stringContaining('s3://bucket/here has no snapshots') as unknown };
 
-describe('a server whose certificate is from an authority of its own', () => {
+describe('a server with a private CA', () => {
   let proxy: HttpProxy;
   const authority = makeAuthority({ clusterName: 'storage' });
   const caFile = () => join(home, 'ca.pem');
@@ -55,13 +57,13 @@ describe('a server whose certificate is from an authority of its own', () => {
   });
   afterAll(() => proxy.stop());
 
-  test('is believed with that authority, named or among those of the system', async () => {
+  test('is trusted if the CA is given explicitly or is a system CA', async () => {
     const environment = { ...keys(), AWS_ENDPOINT_URL_S3: proxy.endpoint };
     expect(await list({ ...environment, AWS_CA_BUNDLE: caFile() })).toMatchObject(listedNothing);
     expect(await list({ ...environment, SSL_CERT_FILE: caFile() })).toMatchObject(listedNothing);
   });
 
-  test('is sent nothing without it, and how to name it is said', async () => {
+  test('gets no requests without the CA, and the error explains how to give it', async () => {
     proxy.asked.length = 0;
     const other = join(home, 'other.pem');
     writeFileSync(other, makeAuthority({ clusterName: 'somebody' }).certificate);
@@ -73,20 +75,20 @@ describe('a server whose certificate is from an authority of its own', () => {
     expect(proxy.asked).toEqual([]);
   });
 
-  test('is not mistaken for one without TLS', async () => {
+  test('is distinguished from a server without TLS', async () => {
     const { stderr } = await list({ ...keys(), AWS_ENDPOINT_URL_S3: swift.endpoint.replace('http:', 'https:') });
     expect(stderr).toMatch(/does not use TLS(.|\n)*http:\/\//);
   });
 });
 
-describe('credentials for a while', () => {
+describe('temporary credentials', () => {
   let roles: RoleServer;
   let proxy: HttpProxy;
   beforeEach(async () => {
     roles = await startRoleServer({ ...swift.credentials, sessionToken }, proof);
     writeFileSync(join(home, 'token'), proof);
     proxy = await startHttpProxy(swift.endpoint);
-    // Swift knows the keys; that they are good with their token alone is what Amazon adds.
+    // Swift checks the keys. The proxy adds the session token check that AWS performs.
     proxy.fault = (_line, headers) =>
       headers['x-amz-security-token'] === sessionToken ? undefined : { answer: 403, code: 'InvalidToken' };
   });
@@ -118,7 +120,7 @@ describe('credentials for a while', () => {
         AWS_REGION: 'us-east-1',
       }),
     ],
-  ])('%s', async (_whose, environment) => {
+  ])('accepts the credentials %s', async (_whose, environment) => {
     const { accessKeyId, secretAccessKey } = swift.credentials;
     const profile = [`aws_access_key_id=${accessKeyId}`, `aws_secret_access_key=${secretAccessKey}`];
     writeFileSync(
@@ -132,7 +134,7 @@ describe('credentials for a while', () => {
     expect(await list({ ...environment(), AWS_ENDPOINT_URL_S3: proxy.endpoint })).toMatchObject(listedNothing);
   });
 
-  test('without their token they are refused, and no secret is in what is said', async () => {
+  test('are rejected without their token, and the error contains no secret', async () => {
     const { code, stderr } = await list({ ...keys(), AWS_ENDPOINT_URL_S3: proxy.endpoint });
     expect(code).toBe(1);
     expect(stderr).toContain('rejects these credentials');
@@ -145,7 +147,7 @@ test.each<[string, NodeJS.ProcessEnv, number, RegExp]>([
   ['half a key', { AWS_ACCESS_KEY_ID: 'x' }, 2, /AWS_SECRET_ACCESS_KEY/],
   ['a profile that is not there', { AWS_PROFILE: 'nobody' }, 2, /the AWS profile nobody/],
   ['a file that is no authority', { AWS_CA_BUNDLE: '/etc/passwd' }, 2, /\/etc\/passwd has no CA certificates/],
-])('%s: said, with what to do', async (_what, environment, code, said) => {
+])('explains what to do given %s', async (_what, environment, code, said) => {
   const ran = await list({ ...environment, AWS_ENDPOINT_URL_S3: swift.endpoint });
   expect(ran).toMatchObject({ code, stderr: expect.stringMatching(said) as unknown });
 });

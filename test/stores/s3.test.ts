@@ -43,7 +43,7 @@ describe('S3', () => {
   });
 });
 
-describe('on a bad day', () => {
+describe('under faults', () => {
   let proxy: HttpProxy;
   let store: Store;
   let behind: Store;
@@ -61,7 +61,7 @@ describe('on a bad day', () => {
   });
   const put = (name: string, bytes = large) =>
     store.write(name, inPieces(bytes), { expectedBytes: bytes.length }, never);
-  /** That fault for the first so many requests that match. */
+  /** Injects the fault into the first `times` matching requests. */
   const fails = (matching: RegExp, times: number, fault: Fault) => {
     let left = times;
     proxy.fault = (line) => (matching.test(line) && left-- > 0 ? fault : undefined);
@@ -76,7 +76,7 @@ describe('on a bad day', () => {
     ['the last request is answered with 500', /POST.*uploadId/, { answer: 500, code: 'InternalError' }],
     ['the last request was carried out and nobody heard of it', /POST.*uploadId/, { cutAnswerAfter: 0 }],
     ['every answer takes its time', /./, { delayMs: 300 }],
-  ])('a write comes to its end when %s', async (_what, matching, fault) => {
+  ])('a write succeeds when %s', async (_what, matching, fault) => {
     fails(matching, 2, fault);
     await put('one');
     expect((await readAll(behind, 'one')).equals(large)).toBe(true);
@@ -84,7 +84,7 @@ describe('on a bad day', () => {
     expect(askedFor(matching)).toBeGreaterThan(1);
   });
 
-  test('a bucket that takes nothing without an MD5 gets one, and is asked without it at first alone', async () => {
+  test('sends MD5 checksums after the bucket first rejects a request without one', async () => {
     let refused = 0;
     proxy.fault = (line, headers) => {
       if (!line.startsWith('PUT') || headers['content-md5'] !== undefined) return undefined;
@@ -100,18 +100,18 @@ describe('on a bad day', () => {
   test.each<[string, RegExp, Fault]>([
     ['cut in the middle, again and again', /^GET/, { cutAnswerAfter: 5_000_000 }],
     ['answered with 503', /^GET/, { answer: 503, code: 'SlowDown' }],
-  ])('a read comes to its end when it is %s', async (_what, matching, fault) => {
+  ])('a read succeeds when it is %s', async (_what, matching, fault) => {
     await put('one');
     fails(matching, 3, fault);
     expect((await readAll(store, 'one')).equals(large)).toBe(true);
     expect(askedFor(/^GET/)).toBe(4);
   });
 
-  test('a server that refuses a wrong sha256 has what was sent, and one that takes it is not believed', async () => {
+  test("relies on the server's sha256 check only if the server rejects a wrong hash", async () => {
     let md5s = 0;
     proxy.fault = (_line, headers) => void (md5s += headers['content-md5'] === undefined ? 0 : 1);
     expect(await put('sound')).toMatchObject({ checkedByStore: true });
-    // They would cost more than all else.
+    // MD5 checksums would be the most expensive part of the upload.
     expect(md5s).toBe(0);
     proxy.fault = (_line, headers) =>
       headers['x-amz-content-sha256'] === '0'.repeat(64) ? { acknowledged: true } : undefined;
@@ -119,7 +119,7 @@ describe('on a bad day', () => {
     expect((await readAll(behind, 'other')).equals(large)).toBe(true);
   });
 
-  test('whoever looks for the newest of many snapshots has few manifests read, and none twice', async () => {
+  test('finds the newest snapshot by reading few manifests, and caches them', async () => {
     const save = async (age: number) => {
       const name = `prod-202611${String(30 - age).padStart(2, '0')}T100000Z.db`;
       const text = manifestText({
@@ -140,7 +140,7 @@ describe('on a bad day', () => {
     };
     expect(await newest()).toBe('prod-20261130T100000Z.db');
     const manifests = () => askedFor(/^GET .*json/);
-    // It reads ahead by some.
+    // The listing reads a few manifests ahead.
     expect(manifests()).toBeLessThanOrEqual(8);
     await listSnapshots(store, { signal: never });
     expect(manifests()).toBeLessThanOrEqual(26 + 8);
@@ -149,7 +149,7 @@ describe('on a bad day', () => {
     expect(manifests()).toBe(0);
   });
 
-  test('a read never joins two files', async () => {
+  test('a read never mixes two versions of a file', async () => {
     await put('one');
     const reading = (async () => {
       for await (const bytes of store.read('one', undefined, never)) {
@@ -157,7 +157,7 @@ describe('on a bad day', () => {
         proxy.fault = () => undefined;
         expect(bytes.length).toBeGreaterThan(0);
         await behind.write('one', inPieces(randomBytes(17 * 1024 ** 2)), { replace: true }, never);
-        // What is on its way of the old one is cut.
+        // Cut the transfer of the old version.
         proxy.cut();
       }
     })();
@@ -169,7 +169,7 @@ describe('on a bad day', () => {
     ['the token has expired', 400, 'ExpiredToken', 'store-credentials-expired'],
     ['the key is not known', 403, 'InvalidAccessKeyId', 'store-credentials-refused'],
     ['there is no room', 507, 'InsufficientStorage', 'store-full'],
-  ])('it is said at once, and asked once, when %s', async (_what, answer, code, reason) => {
+  ])('fails immediately, without a retry, when %s', async (_what, answer, code, reason) => {
     fails(/partNumber=2/, 100, { answer, code });
     await expect(put('one')).rejects.toMatchObject({ reason, message: withUrl(store) });
     expect(askedFor(/partNumber=2/)).toBe(1);
@@ -177,7 +177,7 @@ describe('on a bad day', () => {
     expect(await behind.sweep(0, never)).toBe(0);
   });
 
-  test('what cannot be taken away is there for the next sweep', async () => {
+  test('a later sweep removes an upload that could not be aborted', async () => {
     proxy.fault = (line) => (/partNumber=2|^DELETE/.test(line) ? { answer: 403, code: 'AccessDenied' } : undefined);
     await expect(put('one')).rejects.toMatchObject({ reason: 'store-forbidden' });
     expect(await listed(behind)).toEqual([]);
@@ -188,21 +188,21 @@ describe('on a bad day', () => {
     expect(await behind.sweep(0, never)).toBe(0);
   });
 
-  test('a name that the server says is taken is not written over', async () => {
+  test('does not overwrite a name that the server reports as taken', async () => {
     fails(/POST.*uploadId/, 100, { answer: 412, code: 'PreconditionFailed' });
     await expect(put('one')).rejects.toMatchObject({ reason: 'store-interrupted' });
     expect(await listed(behind)).toEqual([]);
     expect(await behind.sweep(0, never)).toBe(0);
   });
 
-  test('one that never stops saying SlowDown is given up', async () => {
+  test('gives up on a server that keeps responding with SlowDown', async () => {
     proxy.fault = () => ({ answer: 503, code: 'SlowDown' });
     await expect(store.stat('one', never)).rejects.toMatchObject({ reason: 'store-busy', message: withUrl(store) });
     expect(proxy.asked.length).toBe(8);
   }, 60_000);
 });
 
-describe('what is wrong is told apart', () => {
+describe('gives a specific reason for', () => {
   test.each([
     ['a bucket that is not there', { url: 's3://no-such-bucket/x' }, 'store-bucket-missing'],
     [
@@ -243,7 +243,7 @@ describe('what is wrong is told apart', () => {
     60_000,
   );
 
-  test('credentials in a file of the node are read as Amazon’s tools do', async () => {
+  test('reads a credentials file on the node as the AWS tools do', async () => {
     const file = join(swift.directory, 'credentials');
     const { accessKeyId, secretAccessKey } = swift.credentials;
     await writeFile(
@@ -262,7 +262,7 @@ describe('what is wrong is told apart', () => {
   });
 });
 
-test('of a writer that is killed nothing is listed, and a sweep takes away what it has left', async () => {
+test('lists nothing from a killed writer, and a sweep removes its leftovers', async () => {
   const { endpoint, region, credentials } = swift;
   await killInMidWrite({ url: 's3://bucket/killed', credentials, options: { endpoint, region } });
   const store = await open('killed');
@@ -274,7 +274,7 @@ test('of a writer that is killed nothing is listed, and a sweep takes away what 
   await store.close();
 });
 
-/** Swift gives the time at which an upload began in whole seconds, rounded up: until then it has not begun. */
+/** Swift rounds an upload's start time up to a whole second, so a new upload appears to start in the future. */
 async function pastTheSecond(): Promise<void> {
   await sleep(1_100);
 }

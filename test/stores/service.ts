@@ -2,7 +2,7 @@ import type { ChildProcess } from 'node:child_process';
 import { once } from 'node:events';
 import { setTimeout as sleep } from 'node:timers/promises';
 
-/** Until that address answers, or one of them has ended. */
+/** Waits until the URL responds successfully. Throws if one of the children exits first. */
 export async function answers(url: string, children: readonly ChildProcess[]): Promise<void> {
   for (const endMs = Date.now() + 120_000; ;) {
     const answer = await fetch(url).catch(() => undefined);
@@ -15,7 +15,7 @@ export async function answers(url: string, children: readonly ChildProcess[]): P
   }
 }
 
-/** Nothing is left of it. */
+/** Kills the process and waits for it to exit. */
 export async function end(child: ChildProcess): Promise<void> {
   if (child.pid === undefined || child.exitCode !== null || child.signalCode !== null) return;
   const ended = once(child, 'exit');

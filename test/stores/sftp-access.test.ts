@@ -1,4 +1,7 @@
-/** How one gets in to an SSH server, as people do: the built plugin with a home directory of its own, against a real sshd and a real ssh-agent. */
+/**
+ * Tests the ways to authenticate to an SSH server, using the built plugin with its own home directory, a real sshd and
+ * a real ssh-agent.
+ */
 import { afterAll, beforeAll, beforeEach, describe, expect, test } from '@jest/globals';
 import { execFileSync, spawn } from 'node:child_process';
 import { once } from 'node:events';
@@ -24,7 +27,7 @@ afterAll(async () => {
   await server.stop();
   rmSync(home, { recursive: true });
 });
-/** As on a machine that has never spoken SSH. */
+/** Start each test with an empty ~/.ssh. */
 beforeEach(() => {
   rmSync(join(home, '.ssh'), { recursive: true, force: true });
   mkdirSync(join(home, '.ssh'), { mode: 0o700 });
@@ -39,7 +42,7 @@ const list = (environment: NodeJS.ProcessEnv = {}) =>
   });
 const listedNothing = { code: 0, stderr: expect.stringContaining('has no snapshots') as unknown };
 
-describe('by known_hosts a server is', () => {
+describe('known_hosts', () => {
   beforeEach(() => inSsh('id_ed25519', server.privateKey));
   const rsa = () => readFileSync(join(server.directory, 'host_rsa.pub'), 'utf8');
 
@@ -48,12 +51,12 @@ describe('by known_hosts a server is', () => {
     ['by a pattern, beside others', () => `other,[127.0.0.*]:* ${server.hostKey}`],
     ['by another of its keys alone', () => `${host()} ${rsa()}`],
     ['without a port, as ssh does', () => `${server.address} ${server.hostKey}`],
-  ])('believed when it is there %s', async (_how, line) => {
+  ])('trusts a server that is listed %s', async (_how, line) => {
     inSsh('known_hosts', `# a comment\nelsewhere ssh-ed25519 AAAA\n${line()}\n`);
     expect(await list()).toMatchObject(listedNothing);
   });
 
-  test('believed when it is there as ssh-keyscan -H writes it', async () => {
+  test('trusts a server that is listed in the hashed form of ssh-keyscan -H', async () => {
     const text = execFileSync('ssh-keyscan', ['-H', '-p', String(server.port), server.address], { stdio: 'pipe' });
     expect(text.toString()).toMatch(/^\|1\|/m);
     inSsh('known_hosts', text.toString());
@@ -65,14 +68,14 @@ describe('by known_hosts a server is', () => {
     ['its key was revoked', () => `@revoked ${host()} ${server.hostKey}`, /was revoked/],
     ['it is not there', (other) => `elsewhere ${other}`, /cannot tell whether(.|\n)*--host-key SHA256:/],
     ['it is there with another port', () => `[${server.address}]:2 ${server.hostKey}`, /cannot tell whether/],
-  ])('refused when %s', async (_what, line, said) => {
+  ])('refuses a server when %s', async (_what, line, said) => {
     await makeKey(join(home, '.ssh/other'), 'ed25519');
     inSsh('known_hosts', `${line(readFileSync(join(home, '.ssh/other.pub'), 'utf8').trim())}\n`);
     expect(await list()).toMatchObject({ code: 5, stderr: expect.stringMatching(said) as unknown });
   });
 });
 
-test('a fingerprint is enough, also that of a key which the server does not show first', async () => {
+test("accepts a pinned fingerprint of any of the server's keys", async () => {
   const of = (name: string) => execFileSync('ssh-keygen', ['-lf', join(server.directory, name)], { encoding: 'utf8' });
   const open = async (fingerprint: string) => {
     const credentials = { kind: 'sftp', privateKey: server.privateKey } as const;
@@ -84,10 +87,10 @@ test('a fingerprint is enough, also that of a key which the server does not show
   await expect(open(of('user.pub').split(' ')[1] ?? '')).rejects.toMatchObject({ reason: 'store-host-key' });
 });
 
-describe('one gets in', () => {
+describe('login', () => {
   beforeEach(knowTheServer);
 
-  test('by the ssh-agent, which alone can use a key with a passphrase', async () => {
+  test('uses ssh-agent for a key with a passphrase', async () => {
     const locked = await makeKey(join(home, '.ssh/id_ed25519'), 'ed25519', 'open sesame');
     expect(locked).toContain('OPENSSH PRIVATE KEY');
     await server.authorize(readFileSync(join(home, '.ssh/id_ed25519.pub'), 'utf8'));
@@ -99,7 +102,7 @@ describe('one gets in', () => {
     try {
       await once(agent.stdout, 'data');
       const environment = { HOME: home, PATH: '/usr/bin:/bin', SSH_AUTH_SOCK: socket };
-      // It has no terminal to ask at, and asks this program.
+      // ssh-add has no terminal, so it asks this program.
       writeFileSync(join(home, 'ask'), "#!/bin/sh\necho 'open sesame'\n", { mode: 0o700 });
       execFileSync('ssh-add', ['-q', join(home, '.ssh/id_ed25519')], {
         env: { ...environment, SSH_ASKPASS: join(home, 'ask'), SSH_ASKPASS_REQUIRE: 'force' },
@@ -111,12 +114,12 @@ describe('one gets in', () => {
     }
   });
 
-  test('by a key in a file although the ssh-agent has gone', async () => {
+  test('uses a key file when ssh-agent is gone', async () => {
     inSsh('id_ed25519', server.privateKey);
     expect(await list({ SSH_AUTH_SOCK: '/nowhere' })).toMatchObject(listedNothing);
   });
 
-  test('by nothing: what was tried is said', async () => {
+  test('reports what was tried when nothing works', async () => {
     expect(await list()).toMatchObject({ code: 1, stderr: expect.stringMatching(/no credentials/) as unknown });
     await makeKey(join(home, '.ssh/id_rsa'), 'rsa');
     const { code, stderr } = await list({ SSH_AUTH_SOCK: '/nowhere' });
@@ -124,7 +127,7 @@ describe('one gets in', () => {
     expect(stderr).toMatch(/ssh-agent at SSH_AUTH_SOCK/);
   });
 
-  test('by a password from a file, which is never said', async () => {
+  test('uses a password from a file, and never prints it', async () => {
     const open = async (text: string) => {
       const path = join(home, 'password');
       writeFileSync(path, text, { mode: 0o600 });

@@ -1,4 +1,4 @@
-/** A real SFTP server for tests: Debian's sshd, in its own process, with its own configuration and keys; nothing is left when it has stopped. */
+/** A real SFTP server for tests: Debian's sshd with its own configuration and keys, which are deleted when it stops. */
 import { spawn } from 'node:child_process';
 import type { ChildProcess } from 'node:child_process';
 import { once } from 'node:events';
@@ -18,24 +18,24 @@ export interface SftpServer {
   readonly address: string;
   readonly port: number;
   readonly user: string;
-  /** Lets that user in. */
+  /** The user's private key. */
   readonly privateKey: string;
-  /** The line `ssh-ed25519 AAAA...` of its host key. */
+  /** The host key, as `ssh-ed25519 AAAA...`. */
   readonly hostKey: string;
-  /** Empty, and its user's: for files. */
+  /** An empty directory that the user owns. */
   readonly files: string;
-  /** Where its keys and configuration lie. */
+  /** Holds the keys and configuration. */
   readonly directory: string;
   /** `sftp://USER@ADDRESS:PORT/FILES/folder` */
   url(folder: string): string;
-  /** Lets another public key in. */
+  /** Authorizes another public key. */
   authorize(publicKey: string): Promise<void>;
   stop(): Promise<void>;
 }
 
 /**
- * @param options.address where it listens: loopback, or the lab's bridge for nodes to reach it.
- * @param options.passwordUser somebody who gets in by a password, and whom this machine does not know.
+ * @param options.address the listen address: loopback, or the lab's bridge so that nodes can reach it.
+ * @param options.passwordUser a user who logs in with a password and exists only for this server.
  */
 export async function startSftp(
   options: {
@@ -43,7 +43,7 @@ export async function startSftp(
     readonly port?: number;
     readonly directory?: string;
     readonly passwordUser?: PasswordUser;
-    /** What runs in place of every command, which is in SSH_ORIGINAL_COMMAND. */
+    /** Runs instead of every command, with the original in SSH_ORIGINAL_COMMAND. */
     readonly forceCommand?: string;
   } = {},
 ): Promise<SftpServer> {
@@ -71,7 +71,7 @@ export async function startSftp(
       'UsePAM no',
       `PasswordAuthentication ${options.passwordUser === undefined ? 'no' : 'yes'}`,
       'KbdInteractiveAuthentication no',
-      // The directory lies below /tmp, which belongs to all.
+      // The directory is under the world-writable /tmp.
       'StrictModes no',
       'PermitRootLogin yes',
       'MaxStartups 100',
@@ -80,7 +80,7 @@ export async function startSftp(
       '',
     ].join('\n'),
   );
-  // sshd wants its directory of no rights, which a service would have made.
+  // sshd needs its privilege separation directory, which the service would normally create.
   await mkdir('/run/sshd', { recursive: true });
   await chmod('/run/sshd', 0o755);
   const sshd = ['/usr/sbin/sshd', '-D', '-e', '-f', join(directory, 'sshd_config')];
@@ -92,7 +92,7 @@ export async function startSftp(
   let said = '';
   child.stderr.on('data', (bytes: Buffer) => (said = (said + bytes.toString()).slice(-4_000)));
   const stop = async () => {
-    // The whole group: a process of its own serves each connection.
+    // Kill the whole group, because each connection has its own process.
     await endGroup(child);
     await rm(directory, { recursive: true, force: true });
   };

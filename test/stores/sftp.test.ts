@@ -46,7 +46,7 @@ describe('SFTP', () => {
     },
   });
 
-  test('its files are for nobody else', async () => {
+  test('creates files that only their owner can access', async () => {
     const store = await open('modes');
     expect(await store.isThere?.(signal)).toBe(false);
     await store.write('secret', inPieces(Buffer.from('x')), {}, signal);
@@ -57,7 +57,7 @@ describe('SFTP', () => {
     expect(await readdir(join(server.files, 'modes'))).toEqual(['secret']);
   });
 
-  test('the server says what it has, where it runs commands; one that does not keeps it all the same', async () => {
+  test('gets a checksum from a server that runs commands, and still writes to one that does not', async () => {
     const bytes = randomBytes(17 * 1024 ** 2);
     const whole = { sizeBytes: bytes.length, exclusive: 'by-store' };
     const sha256 = createHash('sha256').update(bytes).digest('hex');
@@ -78,7 +78,7 @@ describe('SFTP', () => {
     }
   });
 
-  test('folders above the last are not made', async () => {
+  test('does not create missing parent directories', async () => {
     const store = await open('above/below');
     const missing = { reason: 'store-directory-missing' };
     await expect(store.write('one', inPieces(Buffer.from('x')), {}, signal)).rejects.toMatchObject(missing);
@@ -86,7 +86,7 @@ describe('SFTP', () => {
     await store.close();
   });
 
-  test('files alone are listed and read, and old leavings alone swept', async () => {
+  test('lists and reads only regular files, and sweeps only old partial files', async () => {
     const folder = join(server.files, 'mixed');
     await mkdir(join(folder, 'folder'), { recursive: true });
     await symlink('/etc/passwd', join(folder, 'link'));
@@ -106,7 +106,7 @@ describe('SFTP', () => {
     await store.close();
   });
 
-  test('a disk that is full is said to be, before and in the middle', async () => {
+  test('reports a full disk, both before and during a write', async () => {
     const folder = join(server.files, 'small');
     await mkdir(folder);
     execFileSync('mount', ['-t', 'tmpfs', '-o', 'size=4m', 'tmpfs', folder]);
@@ -124,8 +124,11 @@ describe('SFTP', () => {
   });
 });
 
-/** By its fields, as the time that it takes says nothing on a busy machine. ssh2 of another version may call them otherwise: then look at ssh-transport.ts. */
-test('the keys of a connection are made once and not with every packet, and what is written goes out together', async () => {
+/**
+ * Checks private fields, because timing is unreliable on a busy machine. If an ssh2 update renames them, check
+ * ssh-transport.ts too.
+ */
+test("creates a connection's key objects once rather than per packet, and batches socket writes", async () => {
   const place = parseStoreUrl(server.url('keys'));
   if (place.kind !== 'sftp') throw new Error(place.kind);
   const credentials = { kind: 'sftp', privateKey: server.privateKey } as const;
@@ -142,7 +145,7 @@ test('the keys of a connection are made once and not with every packet, and what
   }
 });
 
-describe('a server is believed', () => {
+describe('host keys', () => {
   const use = async (hostKeys: string[]) => {
     const store = await open('hosts', { options: { hostKeys } });
     try {
@@ -152,14 +155,14 @@ describe('a server is believed', () => {
     }
   };
 
-  test('when its key is pinned, as a line or as a fingerprint, also the second of its keys', async () => {
+  test("trusts any of the server's keys when pinned as a line or a fingerprint", async () => {
     const rsa = await readFile(join(server.directory, 'host_rsa.pub'), 'utf8');
     const fingerprint = execFileSync('ssh-keygen', ['-lf', join(server.directory, 'host.pub')], { encoding: 'utf8' });
     for (const pinned of [server.hostKey, rsa, fingerprint.split(' ')[1] ?? ''])
       expect(await use([pinned])).toEqual([]);
   });
 
-  test('never when another key is, and nothing was sent', async () => {
+  test('refuses the server when a different key is pinned', async () => {
     await makeKey(join(server.directory, 'other'), 'ed25519');
     const other = await readFile(join(server.directory, 'other.pub'), 'utf8');
     await expect(use([other])).rejects.toMatchObject({
@@ -168,7 +171,7 @@ describe('a server is believed', () => {
     });
   });
 
-  test('never when nothing is known: its fingerprint is shown, and how to pin it', async () => {
+  test('refuses an unknown server, showing its fingerprint and how to pin it', async () => {
     const fingerprint = execFileSync('ssh-keygen', ['-lf', join(server.directory, 'host.pub')], { encoding: 'utf8' });
     const store = await open('hosts', { options: {} });
     const shown = { reason: 'store-host-key', exit: 5, why: expect.stringContaining(fingerprint.split(' ')[1] ?? '?') };
@@ -178,8 +181,8 @@ describe('a server is believed', () => {
   });
 });
 
-describe('one gets in', () => {
-  test('by a key with a passphrase, or in a file on the node', async () => {
+describe('login', () => {
+  test('accepts a key with a passphrase, and a key file on the node', async () => {
     const locked = await makeKey(join(server.directory, 'locked'), 'ed25519', 'open sesame');
     await server.authorize(await readFile(join(server.directory, 'locked.pub'), 'utf8'));
     for (const credentials of [
@@ -195,7 +198,7 @@ describe('one gets in', () => {
     });
   });
 
-  test('by no other key, and none of it is in what is said', async () => {
+  test('fails with a wrong key and password, without printing either', async () => {
     const stranger = await makeKey(join(server.directory, 'stranger'), 'ed25519');
     const store = await open('keys', { credentials: { kind: 'sftp', privateKey: stranger, password: 'hunter2' } });
     const refused = await listed(store).then(
@@ -208,7 +211,7 @@ describe('one gets in', () => {
   });
 });
 
-describe('on a bad day', () => {
+describe('under faults', () => {
   let proxy: TcpProxy;
   const through = (folder: string) =>
     open(folder, { url: server.url(folder).replace(`:${server.port}/`, `:${proxy.port}/`) });
@@ -219,7 +222,7 @@ describe('on a bad day', () => {
     await proxy.stop();
   });
 
-  test('a write that is cut off lists nothing, and the next one gets through', async () => {
+  test('lists nothing from an interrupted write, and the next write succeeds', async () => {
     const store = await through('cut');
     async function* cut() {
       yield* inPieces(Buffer.alloc(4 * 1024 ** 2));
@@ -228,7 +231,7 @@ describe('on a bad day', () => {
     }
     await expect(store.write('one', cut(), {}, signal)).rejects.toMatchObject({ reason: 'store-interrupted' });
     expect(await listed(store)).toEqual([]);
-    // The server notices a moment later that nobody is there any more; the part stays for a sweep.
+    // The server notices the disconnect a moment later. The partial file stays until a sweep.
     expect(await store.sweep(3_600_000, signal)).toBe(0);
     expect(await store.sweep(0, signal)).toBe(1);
     await store.write('one', inPieces(Buffer.from('x')), {}, signal);
@@ -236,7 +239,7 @@ describe('on a bad day', () => {
     await store.close();
   });
 
-  test('a read that is cut off is said to be', async () => {
+  test('reports an interrupted read', async () => {
     const store = await through('cut-read');
     await store.write('one', inPieces(Buffer.alloc(20 * 1024 ** 2)), {}, signal);
     const reading = (async () => {
@@ -250,7 +253,7 @@ describe('on a bad day', () => {
     await store.close();
   });
 
-  test('a server that is not there is unreachable', async () => {
+  test('reports an unreachable server', async () => {
     const store = await through('nowhere');
     await proxy.stop();
     await expect(listed(store)).rejects.toMatchObject({ reason: 'store-unreachable' });
@@ -258,7 +261,7 @@ describe('on a bad day', () => {
   });
 });
 
-test('of a writer that is killed nothing is listed, and a sweep takes away what it has left', async () => {
+test('lists nothing from a killed writer, and a sweep removes its leftovers', async () => {
   await killInMidWrite({
     url: server.url('killed'),
     credentials: { kind: 'sftp', privateKey: server.privateKey },
@@ -272,7 +275,7 @@ test('of a writer that is killed nothing is listed, and a sweep takes away what 
   await store.close();
 });
 
-test('the same in a directory of a node', async () => {
+test("a sweep also removes a killed writer's leftovers from a node directory", async () => {
   const directory = join(server.directory, 'directory');
   await killInMidWrite({ url: `node://${directory}` });
   const store = await openStore({ url: `node://${directory}` }, { signal, onNode: true });

@@ -1,7 +1,7 @@
 /**
- * A real S3 server for tests: OpenStack's Swift of Debian's packages, its four services, the S3 interface and the
- * memcached without which it lets nobody in; one device, one replica. Everything
- * lies in a directory of its own; nothing of it is left when it has stopped.
+ * A real S3 server for tests: OpenStack Swift from Debian, with its four services, the S3 API and the memcached that it
+ * needs for authentication. It has one device and one replica. All its files are in a temporary directory that is
+ * deleted when it stops.
  */
 import { CreateBucketCommand, S3Client } from '@aws-sdk/client-s3';
 import { spawn } from 'node:child_process';
@@ -23,7 +23,7 @@ export interface SwiftServer {
   readonly port: number;
   readonly region: string;
   readonly credentials: { readonly kind: 's3'; readonly accessKeyId: string; readonly secretAccessKey: string };
-  /** Where its files lie. */
+  /** Holds the server's files. */
   readonly directory: string;
   stop(): Promise<void>;
 }
@@ -36,7 +36,7 @@ export async function makeBucket({ endpoint, region, credentials }: SwiftServer,
 
 const services = ['account', 'container', 'object'] as const;
 
-/** @param options.address where it listens: loopback, or the lab's bridge for nodes to reach it. */
+/** @param options.address the listen address: loopback, or the lab's bridge so that nodes can reach it. */
 export async function startSwift(
   options: { readonly address?: string; readonly port?: number; readonly directory?: string } = {},
 ): Promise<SwiftServer> {
@@ -63,7 +63,7 @@ export async function startSwift(
       ]),
     ];
     for (const [program = '', ...parameters] of programs) {
-      // Its own group: a Ctrl-C is for the test, which still needs it while it tidies up.
+      // Use a separate process group, so that the server survives Ctrl-C while the test cleans up.
       const child = spawn(program, parameters, { stdio: 'ignore', detached: true });
       child.on('error', () => undefined);
       children.push(child);
@@ -104,10 +104,10 @@ async function writeConfiguration(options: {
       'mount_check = false',
       'user = root',
       'workers = 0',
-      // There is no syslog to speak of.
+      // There is no syslog here.
       `log_address = ${join(directory, 'no-log')}`,
       'log_level = ERROR',
-      // Slow is not dead: these machines have two cores, and tests beside.
+      // Use long timeouts, because test machines have two cores and run other tests too.
       'conn_timeout = 10',
       'node_timeout = 60',
       'client_timeout = 60',
@@ -154,7 +154,7 @@ use = egg:swift#healthcheck
   await run(['/usr/bin/python3', '-c', makeRings, directory, ...ports.map(String)]);
 }
 
-/** What swift-ring-builder does, in one process instead of nine. */
+/** Does the work of swift-ring-builder in one process instead of nine. */
 const makeRings = `
 import sys
 from swift.common.ring import RingBuilder

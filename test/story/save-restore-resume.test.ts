@@ -1,4 +1,4 @@
-/** The first tier's one story on the built program, with three real etcds and agents. It needs no root. */
+/** The first tier's only test of the built program, with three real etcd members and agents. It doesn't need root. */
 import { afterAll, beforeAll, expect, test } from '@jest/globals';
 import { consent, Scene } from '../crash/scene.ts';
 import { expectCode } from '../local/expect-code.ts';

@@ -1,4 +1,4 @@
-/** Backups of the schedule `main`, as a catalog lists them. */
+/** Builds catalog entries for backups of the schedule `main`. */
 import type { CatalogEntry } from '../../core/snapshot/catalog.ts';
 import { incrementFormat } from '../../core/snapshot/manifest.ts';
 import { storedName } from '../../core/snapshot/store-names.ts';
@@ -7,7 +7,7 @@ import { manifestOf } from '../agent/backup/stored-backups.ts';
 export type Backup = Extract<CatalogEntry, { kind: 'snapshot' }>;
 
 interface BackupOptions {
-  /** With one of these two it is an increment. */
+  /** Setting `after` or `anew` makes the backup an increment. */
   readonly after?: Backup;
   readonly anew?: string;
   readonly revision?: number;
@@ -16,7 +16,7 @@ interface BackupOptions {
   readonly extra?: true;
 }
 
-/** Taken so many minutes after a midnight. It has 100 bytes, and ten revisions for each minute. */
+/** Returns a 100-byte backup taken `minute` minutes after midnight. The revision grows by ten per minute. */
 export function backupAt(minute: number, options: BackupOptions = {}): Backup {
   const { after, anew, revision = minute * 10, lastRecord, encryptTo = [], extra } = options;
   const modifiedAt = new Date(Date.UTC(2026, 10, 21) + minute * 60_000);

@@ -3,7 +3,7 @@ import { fileExists, fileMissing } from '../../core/store/store-failure.ts';
 import type { ReadRange, Store, StoredFile, WriteOptions, Written } from '../../core/store/store.ts';
 import { untilAborted } from '../../core/store/until-aborted.ts';
 
-/** The shortest thing that keeps what the interface promises. Forgets everything with the process. */
+/** The simplest implementation of the Store interface, in memory. */
 export class MemoryStore implements Store {
   readonly url: string;
   readonly locality: 'shared' | 'node';
@@ -78,7 +78,7 @@ export class MemoryStore implements Store {
   }
 
   async close(): Promise<void> {
-    // What is kept stays for whoever opens nothing: there is no other way to it.
+    // Keep the files: tests have no way to reopen this store.
   }
 
   #fileOf(name: string) {

@@ -1,7 +1,7 @@
 import { readdirSync } from 'node:fs';
 import { readmeName } from '../../core/snapshot/store-names.ts';
 
-/** Snapshots and manifests of a store that is a directory, without the README that it gets. */
+/** Lists the snapshots and manifests in a directory store, without its README. */
 export function snapshotFilesIn(directory: string): string[] {
   return readdirSync(directory)
     .filter((name) => name !== readmeName)

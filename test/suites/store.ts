@@ -1,13 +1,16 @@
-/** What core/store/store.ts promises, sentence by sentence: every driver goes through the same. */
+/** Tests every guarantee in core/store/store.ts. All drivers run this same suite. */
 import { afterAll, afterEach, beforeAll, beforeEach, describe, expect, test } from '@jest/globals';
 import { createHash, randomBytes } from 'node:crypto';
 import type { Store } from '../../core/store/store.ts';
 
-/** More than one part of any driver, and no multiple of anything. */
+/** Larger than any driver's part size, and not a multiple of any block size. */
 const largeBytes = 17 * 1024 ** 2 + 12_345;
 const never = new AbortController().signal;
 
-/** Each test has a store in which nothing is. `elsewhere` is what another process would open: the same place, nothing in common. */
+/**
+ * Each test gets an empty store. `elsewhere` is an independent handle on the same location, as another process would
+ * have.
+ */
 export interface StoreUnderTest {
   readonly store: Store;
   readonly elsewhere: Store;
@@ -32,13 +35,13 @@ export function storeSuite(options: {
     await elsewhere.close();
   });
 
-  describe('what was written', () => {
+  describe('a written file', () => {
     test.each([
       ['nothing at all', 0],
       ['one byte', 1],
       ['some', 100_000],
       ['more than a part', largeBytes],
-    ])('is read, listed and has its size: %s', async (_what, sizeBytes) => {
+    ])('can be read and listed with the right size: %s', async (_what, sizeBytes) => {
       const bytes = randomBytes(sizeBytes);
       const startedMs = Date.now();
       const written = await store.write('one.db', inPieces(bytes), { expectedBytes: sizeBytes }, never);
@@ -46,13 +49,13 @@ export function storeSuite(options: {
       expect(sha256(await readAll(elsewhere, 'one.db'))).toBe(sha256(bytes));
       const stat = await elsewhere.stat('one.db', never);
       expect(stat).toMatchObject({ name: 'one.db', sizeBytes });
-      // A second of grace: some stores count in whole ones.
+      // Allow some slack, because some stores keep only whole seconds.
       expect(stat.modifiedAt.getTime()).toBeGreaterThan(startedMs - 2_000);
       expect(stat.modifiedAt.getTime()).toBeLessThan(Date.now() + 2_000);
       expect(await listed(elsewhere)).toEqual([['one.db', sizeBytes]]);
     });
 
-    test('is what came, though nobody said how much it would be, and every buffer was used again', async () => {
+    test('is intact when the size is unknown and the source reuses its buffer', async () => {
       const hash = createHash('sha256');
       async function* reusing() {
         const buffer = Buffer.alloc(300_000);
@@ -67,7 +70,7 @@ export function storeSuite(options: {
       expect(sha256(await readAll(store, 'reused'))).toBe(hash.digest('hex'));
     });
 
-    test('comes without what is unusual about its name', async () => {
+    test('can have an unusual name', async () => {
       const names = [
         'a',
         'prod eu1+%41&=.db',
@@ -91,13 +94,13 @@ export function storeSuite(options: {
       ['past its end', { offsetBytes: 2_000_000, lengthBytes: 5 }, [0, 0]],
       ['nothing of it', { offsetBytes: 5, lengthBytes: 0 }, [0, 0]],
       ['over several buffers', { offsetBytes: 100_001, lengthBytes: 777_777 }, [100_001, 877_778]],
-    ])('is read in part: %s', async (_what, range, [from = 0, to = 0]) => {
+    ])('can be read by range: %s', async (_what, range, [from = 0, to = 0]) => {
       const bytes = randomBytes(1_000_000);
       await store.write('ranged', inPieces(bytes), {}, never);
       expect((await readAll(store, 'ranged', range)).equals(bytes.subarray(from, to))).toBe(true);
     });
 
-    test('is read by several at once, and by one who stops early', async () => {
+    test('supports concurrent readers and a reader that stops early', async () => {
       const bytes = randomBytes(3_000_000);
       await store.write('shared', inPieces(bytes), {}, never);
       for await (const first of store.read('shared', undefined, never)) {
@@ -108,7 +111,7 @@ export function storeSuite(options: {
       expect(all.map(sha256)).toEqual(Array(3).fill(sha256(bytes)));
     });
 
-    test('is gone when it was deleted, and may be deleted again', async () => {
+    test('can be deleted, even twice', async () => {
       await store.write('one', inPieces(Buffer.from('1')), {}, never);
       await store.write('other', inPieces(Buffer.from('2')), {}, never);
       await store.delete('one', never);
@@ -118,24 +121,24 @@ export function storeSuite(options: {
     });
   });
 
-  describe('a name that is taken', () => {
+  describe('an existing file', () => {
     const old = Buffer.from('the old one');
 
-    test('keeps what it has', async () => {
+    test('is not overwritten', async () => {
       await store.write('taken', inPieces(old), {}, never);
       const again = elsewhere.write('taken', inPieces(randomBytes(100)), {}, never);
       await expect(again).rejects.toMatchObject({ reason: 'store-file-exists', message: withUrl(store) });
       expect(await readAll(store, 'taken')).toEqual(old);
     });
 
-    test('keeps it also when it was taken while the other was written', async () => {
+    test('is not overwritten by a write that began before it existed', async () => {
       const slow = interrupted(randomBytes(largeBytes), () => store.write('taken', inPieces(old), {}, never));
       await expect(elsewhere.write('taken', slow, {}, never)).rejects.toMatchObject({ reason: 'store-file-exists' });
       expect(await readAll(store, 'taken')).toEqual(old);
       expect(await store.sweep(0, never)).toBe(0);
     });
 
-    test('goes to the new one where that is asked for', async () => {
+    test('is replaced atomically on request', async () => {
       await store.write('taken', inPieces(old), {}, never);
       const seen: Buffer[] = [];
       const replacing = interrupted(Buffer.from('the new one'), async () =>
@@ -148,19 +151,19 @@ export function storeSuite(options: {
     });
   });
 
-  describe('a write that does not come to its end', () => {
+  describe('an unfinished write', () => {
     test.each([
       ['at once', 0],
       ['after some', 100_000],
       ['after parts were sent', largeBytes],
-    ])('leaves nothing, and says what the source said: %s', async (_when, sizeBytes) => {
+    ])("leaves nothing and rethrows the source's error: %s", async (_when, sizeBytes) => {
       const broken = new Error('the source broke');
       const breaking = interrupted(randomBytes(sizeBytes), () => Promise.reject(broken));
       await expect(store.write('broken', breaking, {}, never)).rejects.toBe(broken);
       await expectNothingOf('broken');
     });
 
-    test('leaves nothing when it is aborted while it waits for a source that says nothing more', async () => {
+    test('leaves nothing when aborted while the source is stalled', async () => {
       const aborting = new AbortController();
       const reason = new Error('that is enough');
       const silent = interrupted(randomBytes(largeBytes), () => {
@@ -171,7 +174,7 @@ export function storeSuite(options: {
       await expectNothingOf('silent');
     });
 
-    test('is not seen by anybody before that', async () => {
+    test('is invisible to other readers', async () => {
       const seen: unknown[] = [];
       const looking = interrupted(randomBytes(largeBytes), async () => {
         seen.push(await listed(elsewhere));
@@ -182,7 +185,7 @@ export function storeSuite(options: {
       expect(await listed(elsewhere)).toEqual([['slow', largeBytes]]);
     });
 
-    test('is swept away when nobody has touched it for long, and not before', async () => {
+    test('is not swept while it is recent', async () => {
       const left: number[] = [];
       const swept = interrupted(randomBytes(largeBytes), async () => {
         left.push(await elsewhere.sweep(3_600_000, never));
@@ -193,7 +196,7 @@ export function storeSuite(options: {
       expect(await listed(elsewhere)).toEqual([['young', largeBytes]]);
     });
 
-    test('is left alone by whoever sweeps other names, however old', async () => {
+    test('is not swept when the filter excludes its name, however old it is', async () => {
       const seen: string[] = [];
       const swept: number[] = [];
       const slow = interrupted(randomBytes(largeBytes), async () => {
@@ -211,8 +214,8 @@ export function storeSuite(options: {
     }
   });
 
-  describe('what is not there', () => {
-    test('is missing, by name and url', async () => {
+  describe('a missing file', () => {
+    test("is reported with the store's URL, and deleting it succeeds", async () => {
       const missing = { reason: 'store-file-missing', message: withUrl(store) };
       await expect(store.stat('nowhere', never)).rejects.toMatchObject(missing);
       await expect(readAll(store, 'nowhere')).rejects.toMatchObject(missing);
@@ -222,7 +225,7 @@ export function storeSuite(options: {
     });
 
     test.each(['', '.hidden', 'a/b', '../a', 'a\0b', 'a\nb', 'half.part', 'x'.repeat(201)])(
-      'cannot be asked for: %j',
+      'is rejected if its name is invalid: %j',
       async (name) => {
         const bad = { reason: 'bad-file-name' };
         await expect(store.write(name, inPieces(Buffer.from('x')), {}, never)).rejects.toMatchObject(bad);
@@ -233,7 +236,7 @@ export function storeSuite(options: {
     );
   });
 
-  test('nothing is begun for a signal that is aborted, and the source is not asked', async () => {
+  test('does nothing with an already aborted signal, and does not read the source', async () => {
     const reason = new Error('too late');
     const aborted = AbortSignal.abort(reason);
     await store.write('there', inPieces(Buffer.from('x')), {}, never);
@@ -253,7 +256,7 @@ export function storeSuite(options: {
     expect(await listed(store)).toEqual([['there', 1]]);
   });
 
-  test('a reader that is aborted ends with the reason', async () => {
+  test('an aborted read throws the abort reason', async () => {
     await store.write('long', inPieces(randomBytes(largeBytes)), {}, never);
     const aborting = new AbortController();
     const reading = (async () => {
@@ -265,13 +268,13 @@ export function storeSuite(options: {
     await expect(reading).rejects.toThrow('enough');
   });
 
-  test('it is closed as often as one likes', async () => {
+  test('can be closed more than once', async () => {
     await store.close();
     await store.close();
   });
 }
 
-/** In pieces of different sizes, as they come from a network. */
+/** Yields the bytes in pieces of varying size, like a network. */
 export async function* inPieces(bytes: Buffer): AsyncGenerator<Buffer> {
   let at = 0;
   for (let piece = 1; at < bytes.length; piece = (piece * 7) % 1_000_003) {
@@ -281,7 +284,7 @@ export async function* inPieces(bytes: Buffer): AsyncGenerator<Buffer> {
   }
 }
 
-/** All of it, and then something happens before the end. */
+/** Yields all the bytes, then runs `then` before ending. */
 async function* interrupted(bytes: Buffer, then: () => Promise<unknown>): AsyncGenerator<Buffer> {
   yield* inPieces(bytes);
   await then();
