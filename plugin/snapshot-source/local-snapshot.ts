@@ -13,7 +13,7 @@ import { findInput } from './input/find-input.ts';
 import { openInput } from './input/open-input.ts';
 import type { PlainSnapshot } from './input/plain-snapshot.ts';
 import { unpack } from './input/unpack.ts';
-import { PartFile } from './part-file.ts';
+import { createPartFile } from './create-part-file.ts';
 import { parseSnapshotPlace } from './store/place.ts';
 import { PrivateFolder } from './store/private-folder.ts';
 import { findStore, reachStore, type StoreParts } from './store/reach-store.ts';
@@ -138,7 +138,7 @@ async function joinedOf(
   // What is fetched, and what becomes of it.
   const folder = undo.use(await PrivateFolder.create(2 * totalBytes));
   const file = folder.file('snapshot.db');
-  await using part = await PartFile.create(file, { expectedBytes: totalBytes, replace: false });
+  await using part = await createPartFile(file, { expectedBytes: totalBytes, replace: false });
   const hash = new SnapshotHash();
   const joined = joinLinks(links, {
     ...options,

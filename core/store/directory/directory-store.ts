@@ -5,14 +5,15 @@ import { dirname, join } from 'node:path';
 import { Failure, systemCode } from '../../failure.ts';
 import { pathOnHost } from '../../files/host-path.ts';
 import { isTaken } from '../../files/name-once.ts';
+import { PartFile } from '../../files/part-file.ts';
+import { requireRoom, roomAt } from '../../files/room.ts';
 import { syncDirectory } from '../../files/sync-directory.ts';
-import { nameOfPart, isStoreName, requireStoreName } from '../names.ts';
-import { fileExists, fileMissing, storeInterrupted } from '../store-failure.ts';
+import { isStoreName, nameOfPart, partNameFor, requireStoreName } from '../names.ts';
+import { fileExists, fileMissing, storeFull, storeInterrupted } from '../store-failure.ts';
 import type { ReadRange, Store, StoredFile, WriteOptions, Written } from '../store.ts';
 import { untilAborted } from '../until-aborted.ts';
 import { directoryFailure, directoryMissing } from './directory-failure.ts';
 import { FileCalls } from './file-calls.ts';
-import { PartFile } from './part-file.ts';
 
 /** Below 128 KiB, which the C library takes anew from the system each time: of a gigabyte that costs two seconds. */
 const readBytes = 120 * 1024;
@@ -163,18 +164,32 @@ export class DirectoryStore implements Store {
     await this.#make();
     // Said at once, not after gigabytes; the name is taken by a link in the end, which replaces nothing.
     if (!replace && (await this.#isTaken(name))) throw fileExists(this.url, name);
-    await using part = await PartFile.create({
-      url: this.url,
-      directory: this.#directory,
-      name,
-      expectedBytes: options.expectedBytes,
-      leaveFreeBytes,
-    });
+    const { expectedBytes } = options;
+    // A file of unknown size is small, such as the manifest of a snapshot that is already stored.
+    if (expectedBytes !== undefined) {
+      const room = await roomAt(this.#directory).catch((thrown: unknown) => {
+        throw directoryFailure(this.url, 'write to', thrown);
+      });
+      requireRoom(room, { bytes: expectedBytes, leaveFreeBytes }, (why) => storeFull(this.url, why));
+    }
+    await using part = await this.#createPart(name);
     for await (const chunk of untilAborted(bytes, signal)) {
       await part.write(chunk);
     }
-    const exclusive = await part.commit({ replace, signal });
-    return { sizeBytes: part.writtenBytes, exclusive };
+    const how = await part.commit({ replace, signal });
+    return { sizeBytes: part.writtenBytes, exclusive: how === 'by-looking' ? how : 'by-store' };
+  }
+
+  async #createPart(name: string): Promise<PartFile> {
+    return await PartFile.create({
+      path: join(this.#directory, name),
+      partPath: join(this.#directory, partNameFor(name)),
+      taken: () => fileExists(this.url, name),
+      explain: (thrown, during) =>
+        during === 'commit' && systemCode(thrown) === 'ENOENT'
+          ? storeInterrupted(this.url, `writing ${name} to`, 'the partial file was deleted in the meantime', thrown)
+          : directoryFailure(this.url, 'write to', thrown),
+    });
   }
 
   async #delete(name: string): Promise<void> {

@@ -7,7 +7,7 @@ import { openFile } from '../../../core/files/source.ts';
 import { readSummary } from '../../../core/snapshot/file/summary.ts';
 import { readWal } from '../../../core/wal/read-wal.ts';
 import { segmentsAmong } from '../../../core/wal/segments.ts';
-import { PartFile } from '../part-file.ts';
+import { createPartFile } from '../create-part-file.ts';
 
 /** A segment has 64 MB, and may run over by one large request. */
 const largestSegmentBytes = 256 * 1024 ** 2;
@@ -59,7 +59,7 @@ export class ArchivedLog {
     if (this.#newest !== undefined) await rm(join(this.folder, this.#newest), { force: true });
     this.#newest = segment.file;
     if (sizeBytes > largestSegmentBytes) return;
-    await using part = await PartFile.create(join(this.folder, segment.file), { expectedBytes: 0, replace: false });
+    await using part = await createPartFile(join(this.folder, segment.file), { expectedBytes: 0, replace: false });
     for await (const piece of bytes) await part.write(piece);
     await part.commit({ replace: false });
   }

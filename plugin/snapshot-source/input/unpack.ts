@@ -5,7 +5,7 @@ import { SnapshotHash } from '../../../core/snapshot/file/checksum.ts';
 import { writeManifest, type SnapshotManifest } from '../../../core/snapshot/manifest.ts';
 import type { Progress } from '../../report/progress.ts';
 import type { Terminal } from '../../report/terminal.ts';
-import { PartFile } from '../part-file.ts';
+import { createPartFile } from '../create-part-file.ts';
 import { PrivateFolder } from '../store/private-folder.ts';
 import { ArchivedLog, ignoredLogWarning } from './ignored-log.ts';
 import type { PlainSnapshot } from './plain-snapshot.ts';
@@ -31,7 +31,7 @@ export async function unpack(options: {
   await using undo = new AsyncDisposableStack();
   const folder = undo.use(await PrivateFolder.create(expectedBytes));
   const file = folder.file('snapshot.db');
-  await using part = await PartFile.create(file, { expectedBytes, replace: false });
+  await using part = await createPartFile(file, { expectedBytes, replace: false });
   const hash = new SnapshotHash();
   const log = new ArchivedLog(folder.path);
   const unsealed = readForeign(bytes, { identities, onLogFile: (entry) => log.keep(entry) });

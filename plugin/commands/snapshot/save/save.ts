@@ -1,6 +1,7 @@
 import { rm } from 'node:fs/promises';
 import { exitCode, Failure } from '../../../../core/failure.ts';
 import { isTaken } from '../../../../core/files/name-once.ts';
+import type { PartFile } from '../../../../core/files/part-file.ts';
 import { openFile } from '../../../../core/files/source.ts';
 import { readBlocks } from '../../../../core/protocol/block-reader.ts';
 import { decodeJson } from '../../../../core/protocol/decode.ts';
@@ -20,7 +21,7 @@ import {
 import { assertConfirmed, assertWhole, manifestOf } from '../../../../core/snapshot/taken.ts';
 import { openWideSession, type NodeView, type Reach } from '../../../connect/agent/reach.ts';
 import type { Progress } from '../../../report/progress.ts';
-import { PartFile } from '../../../snapshot-source/part-file.ts';
+import { createPartFile } from '../../../snapshot-source/create-part-file.ts';
 
 export interface SaveOptions {
   readonly reach: Reach;
@@ -63,7 +64,7 @@ export async function saveSnapshot(options: SaveOptions): Promise<Saved> {
   const source = decodeJson(snapshotSource, String(headers[snapshotSourceHeader]), from);
   progress.state(savingText(reach, node, source));
 
-  await using part = await PartFile.create(file, { expectedBytes: source.dbSizeBytes, replace });
+  await using part = await createPartFile(file, { expectedBytes: source.dbSizeBytes, replace });
   const { hashes, end } = await receive(readBlocks(bytes, from), part, (savedBytes) =>
     progress.bytes(savedBytes, source.dbSizeBytes),
   );
@@ -109,7 +110,7 @@ export function savingText({ cluster }: Reach, node: NodeView, { role, confirmed
 /** Before anything is fetched for it. @throws {Failure} as a plain one does when it is made; exit code 5. */
 export async function requireFree(file: string, replace: boolean): Promise<void> {
   if (!replace) await refuseForeign(file);
-  const part = await PartFile.create(file, { expectedBytes: 0, replace });
+  const part = await createPartFile(file, { expectedBytes: 0, replace });
   await part[Symbol.asyncDispose]();
 }
 

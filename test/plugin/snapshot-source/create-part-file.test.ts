@@ -2,7 +2,7 @@ import { afterEach, beforeEach, describe, expect, test } from '@jest/globals';
 import { execFileSync } from 'node:child_process';
 import { mkdirSync, mkdtempSync, readFileSync, readdirSync, rmSync, statSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
-import { PartFile } from '../../../plugin/snapshot-source/part-file.ts';
+import { createPartFile } from '../../../plugin/snapshot-source/create-part-file.ts';
 
 let directory: string;
 beforeEach(() => {
@@ -16,7 +16,7 @@ const path = () => join(directory, 'x.db');
 describe('a file that appears only when it is complete', () => {
   test('under its name after commit alone, mode 0600, no part left', async () => {
     {
-      await using part = await PartFile.create(path(), once);
+      await using part = await createPartFile(path(), once);
       await part.write(Buffer.from('one '));
       await part.write(Buffer.from('two'));
       expect(readdirSync(directory)).toEqual(['x.db.part']);
@@ -31,7 +31,7 @@ describe('a file that appears only when it is complete', () => {
   test('given up before commit: nothing is left', async () => {
     await expect(
       (async () => {
-        await using part = await PartFile.create(path(), once);
+        await using part = await createPartFile(path(), once);
         await part.write(Buffer.from('half'));
         throw new Error('the stream was cut');
       })(),
@@ -41,10 +41,10 @@ describe('a file that appears only when it is complete', () => {
 
   test('an existing file is refused, and left alone even when it comes up meanwhile', async () => {
     writeFileSync(path(), 'theirs');
-    await expect(PartFile.create(path(), once)).rejects.toMatchObject({ reason: 'file-exists', exit: 5 });
+    await expect(createPartFile(path(), once)).rejects.toMatchObject({ reason: 'file-exists', exit: 5 });
     rmSync(path());
     {
-      await using part = await PartFile.create(path(), once);
+      await using part = await createPartFile(path(), once);
       writeFileSync(path(), 'theirs');
       await expect(part.commit({ replace: false })).rejects.toMatchObject({ reason: 'file-exists' });
     }
@@ -54,7 +54,7 @@ describe('a file that appears only when it is complete', () => {
 
   test('with replace the old file stays until the new one is complete', async () => {
     writeFileSync(path(), 'old');
-    await using part = await PartFile.create(path(), { expectedBytes: 10, replace: true });
+    await using part = await createPartFile(path(), { expectedBytes: 10, replace: true });
     await part.write(Buffer.from('new'));
     expect(readFileSync(path(), 'utf8')).toBe('old');
     await part.commit({ replace: true });
@@ -62,31 +62,31 @@ describe('a file that appears only when it is complete', () => {
   });
 
   test('two at once: the second is refused, and the first is not disturbed by that', async () => {
-    await using first = await PartFile.create(path(), once);
-    await expect(PartFile.create(path(), once)).rejects.toMatchObject({ reason: 'part-exists', exit: 5 });
+    await using first = await createPartFile(path(), once);
+    await expect(createPartFile(path(), once)).rejects.toMatchObject({ reason: 'part-exists', exit: 5 });
     await first.write(Buffer.from('mine'));
     await first.commit({ replace: false });
     expect(readFileSync(path(), 'utf8')).toBe('mine');
   });
 
   test('a missing directory, and a name that is a directory', async () => {
-    await expect(PartFile.create(join(directory, 'no/x.db'), once)).rejects.toMatchObject({
+    await expect(createPartFile(join(directory, 'no/x.db'), once)).rejects.toMatchObject({
       reason: 'directory-missing',
       exit: 5,
     });
     mkdirSync(path());
-    await expect(PartFile.create(path(), once)).rejects.toMatchObject({ reason: 'file-exists' });
+    await expect(createPartFile(path(), once)).rejects.toMatchObject({ reason: 'file-exists' });
   });
 
   test('no room is refused before anything is written; a disk that fills up meanwhile is said, and given back', async () => {
     execFileSync('mount', ['-t', 'tmpfs', '-o', 'size=64k', 'tmpfs', directory]);
     try {
-      await expect(PartFile.create(path(), { expectedBytes: 1 << 20, replace: false })).rejects.toMatchObject({
+      await expect(createPartFile(path(), { expectedBytes: 1 << 20, replace: false })).rejects.toMatchObject({
         reason: 'disk-full',
         exit: 5,
       });
       {
-        await using part = await PartFile.create(path(), once);
+        await using part = await createPartFile(path(), once);
         await expect(part.write(Buffer.alloc(1 << 20))).rejects.toMatchObject({ reason: 'disk-full', exit: 1 });
       }
       expect(readdirSync(directory)).toEqual([]);
@@ -105,7 +105,7 @@ describe('a file that appears only when it is complete', () => {
       mkdirSync(mounted);
       execFileSync('mount', ['-o', 'loop', disk, mounted]);
       const saved = async () => {
-        await using part = await PartFile.create(join(mounted, 'x.db'), once);
+        await using part = await createPartFile(join(mounted, 'x.db'), once);
         for (let piece = 1; piece <= 120; piece += 1) await part.write(Buffer.alloc(1 << 20, piece));
         await part.commit({ replace: false });
       };

@@ -1,0 +1,92 @@
+import { constants } from 'node:fs';
+import { open, rename, unlink } from 'node:fs/promises';
+import { dirname } from 'node:path';
+import type { Failure } from '../failure.ts';
+import { GrowingFile } from './growing-file.ts';
+import { nameOnce } from './name-once.ts';
+import { syncDirectory } from './sync-directory.ts';
+
+export interface PartOptions {
+  readonly path: string;
+  /** The temporary name, in the same directory. */
+  readonly partPath: string;
+  /** The failure for a `path` that somebody else has created in the meantime. */
+  readonly taken: () => Failure;
+  /** Turns an error of the system into a failure. */
+  readonly explain: (thrown: unknown, during: 'create' | 'write' | 'commit', writtenBytes: number) => Failure;
+}
+
+/**
+ * A file that is written under a temporary name (mode 0600, by this writer alone), and gets its real name only when it is complete and on disk.
+ * Disposing of it before `commit` deletes it.
+ */
+export class PartFile implements AsyncDisposable {
+  writtenBytes = 0;
+  readonly partPath: string;
+  readonly #options: PartOptions;
+  readonly #file: GrowingFile;
+  #committed = false;
+
+  private constructor(options: PartOptions, file: GrowingFile) {
+    this.partPath = options.partPath;
+    this.#options = options;
+    this.#file = file;
+  }
+
+  static async create(options: PartOptions): Promise<PartFile> {
+    try {
+      const handle = await open(options.partPath, constants.O_WRONLY | constants.O_CREAT | constants.O_EXCL, 0o600);
+      return new PartFile(options, new GrowingFile(handle));
+    } catch (thrown) {
+      throw options.explain(thrown, 'create', 0);
+    }
+  }
+
+  /** Waits for the system to take the bytes: this is where back-pressure begins. */
+  async write(bytes: Buffer): Promise<void> {
+    try {
+      await this.#file.write(bytes);
+    } catch (thrown) {
+      throw this.#options.explain(thrown, 'write', this.writtenBytes);
+    }
+    this.writtenBytes += bytes.length;
+  }
+
+  /**
+   * Syncs the data, names the file, and syncs the directory. Without `replace`, an existing file is left alone.
+   * @returns `by-looking` if the file system has no hard links, so that a concurrent writer could not be ruled out.
+   */
+  async commit({
+    replace,
+    signal,
+  }: {
+    readonly replace: boolean;
+    readonly signal?: AbortSignal;
+  }): Promise<'by-link' | 'by-looking'> {
+    const { path, partPath, taken, explain } = this.#options;
+    try {
+      await this.#file.sync();
+      await this.#file.close();
+      // The sync may have taken so long that the caller gave up. Then the file must not appear.
+      signal?.throwIfAborted();
+      if (replace) await rename(partPath, path);
+      const how = replace ? 'by-link' : await nameOnce(partPath, path);
+      if (how !== 'taken') {
+        this.#committed = true;
+        await syncDirectory(dirname(path));
+        return how;
+      }
+    } catch (thrown) {
+      signal?.throwIfAborted();
+      throw explain(thrown, 'commit', this.writtenBytes);
+    }
+    signal?.throwIfAborted();
+    throw taken();
+  }
+
+  async [Symbol.asyncDispose](): Promise<void> {
+    if (this.#committed) return;
+    await this.#file.close().catch(() => undefined);
+    await unlink(this.partPath).catch(() => undefined);
+  }
+}

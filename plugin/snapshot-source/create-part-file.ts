@@ -1,0 +1,84 @@
+import { dirname } from 'node:path';
+import { exitCode, Failure, messageOf, systemCode } from '../../core/failure.ts';
+import { isTaken } from '../../core/files/name-once.ts';
+import { PartFile } from '../../core/files/part-file.ts';
+import { requireRoom, roomAt, type Room } from '../../core/files/room.ts';
+import { shell } from '../../core/shell.ts';
+
+const overwrite = 'name another file, or overwrite it with --overwrite';
+
+/**
+ * Begins a file on the user's machine, as FILE.part.
+ * @param options.expectedBytes refused at once if the disk has no room for so much.
+ * @throws {Failure} `file-exists`, `part-exists`, `directory-missing`, `disk-full`, `file-unwritable`; exit code 5, nothing was touched.
+ */
+export async function createPartFile(
+  path: string,
+  options: { readonly expectedBytes: number; readonly replace: boolean },
+): Promise<PartFile> {
+  if (!options.replace && (await exists(path))) throw refused('file-exists', `${path} exists`, overwrite);
+  const directory = dirname(path);
+  requireRoom(await roomIn(directory), { bytes: options.expectedBytes }, (why) => diskFull(directory, why));
+  const partPath = `${path}.part`;
+  return await PartFile.create({
+    path,
+    partPath,
+    taken: () => refused('file-exists', `${path} has appeared in the meantime`, overwrite),
+    explain: (cause, during, writtenBytes) => {
+      if (during !== 'create')
+        return unwritable(during === 'write' ? partPath : path, cause, exitCode.failed, writtenBytes);
+      if (systemCode(cause) !== 'EEXIST') return unwritable(partPath, cause, exitCode.refused);
+      return refused(
+        'part-exists',
+        `${path}.part exists: another save is writing it, or one was killed`,
+        `if none is running: ${shell`rm ${path}.part`}`,
+      );
+    },
+  });
+}
+
+async function exists(path: string): Promise<boolean> {
+  try {
+    // roomIn reports a missing directory.
+    return await isTaken(path);
+  } catch (cause) {
+    throw unwritable(path, cause, exitCode.refused);
+  }
+}
+
+async function roomIn(directory: string): Promise<Room> {
+  return await roomAt(directory).catch((cause: unknown) => {
+    if (systemCode(cause) === 'ENOENT')
+      throw refused(
+        'directory-missing',
+        `no such directory: ${directory}`,
+        `${shell`mkdir -p ${directory}`}, or name another file`,
+      );
+    throw unwritable(directory, cause, exitCode.refused);
+  });
+}
+
+function diskFull(directory: string, why: string): Failure {
+  const what = `not enough space for the snapshot in ${directory}`;
+  return refused('disk-full', what, 'free some space, or name a file on another disk', why);
+}
+
+function unwritable(path: string, cause: unknown, exit: 1 | 5, writtenBytes = 0): Failure {
+  const full = systemCode(cause) === 'ENOSPC' || systemCode(cause) === 'EDQUOT';
+  return new Failure({
+    reason: full ? 'disk-full' : 'file-unwritable',
+    what: full ? `the disk is full after ${mebibytes(writtenBytes)} of ${path}` : `cannot write ${path}`,
+    why: messageOf(cause),
+    next: full ? 'the partial file was removed; name a file on another disk' : 'name a file that you can write to',
+    exit,
+    cause,
+  });
+}
+
+function refused(reason: string, what: string, next: string, why?: string): Failure {
+  return new Failure({ reason, what, why, next, exit: exitCode.refused });
+}
+
+function mebibytes(bytes: number): string {
+  return `${Math.ceil(bytes / 1024 / 1024)} MiB`;
+}
