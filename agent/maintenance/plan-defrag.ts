@@ -1,11 +1,9 @@
 /** Which members a schedule defragments, and when it leaves them alone. Pure. */
 import type { ScheduleRecord } from '../../core/backup/schedule.ts';
 import { etcdIs } from '../../core/etcd-versions.ts';
-import type { Phase, Plan } from '../../core/operation/plan.ts';
+import { defragPhases, isWorthDefragmenting, leaderLast } from '../../core/operation/defrag.ts';
+import type { Plan } from '../../core/operation/plan.ts';
 import type { MembersReply } from '../../core/protocol/messages.ts';
-
-/** Less than this is not worth an interruption, however large its share is. */
-const worthwhileBytes = 16 * 1024 ** 2;
 
 export interface DefragWish {
   readonly id: string;
@@ -30,34 +28,25 @@ export function planScheduledDefrag(wish: DefragWish): Plan | string | undefined
   if (ailing !== undefined) return `member ${ailing.name || ailing.id} is unhealthy`;
   if (alarms[0] !== undefined) return `alarm ${alarms[0].alarm} is raised`;
   const known = members.flatMap(({ id: memberId, name, learner, clientUrls: [url], status }) =>
-    learner || url === undefined || status === undefined ? [] : [{ memberId, name, url, status }],
+    learner || url === undefined || status === undefined
+      ? []
+      : [{ name, url, status, leads: status.leader === memberId }],
   );
   const least = (schedule.defrag?.freePercent ?? 100) / 100;
-  const worthwhile = known
-    .filter(({ status: { dbSizeBytes, dbInUseBytes } }) => {
-      const freeBytes = dbSizeBytes - dbInUseBytes;
-      return freeBytes >= worthwhileBytes && freeBytes >= least * dbSizeBytes;
-    })
-    .sort((one, other) => Number(one.status.leader === one.memberId) - Number(other.status.leader === other.memberId));
+  const worthwhile = leaderLast(
+    known.filter(({ status }) => isWorthDefragmenting(status.dbSizeBytes, status.dbInUseBytes, least)),
+  );
   if (worthwhile.length === 0) return undefined;
   const risky = worthwhile.find(({ status }) => etcdIs(status.version, 'appliesTwiceAfterDefrag'));
   if (risky !== undefined)
     return `etcd ${risky.status.version} may corrupt its data if it stops during the defragmentation`;
   const endpoints = known.map(({ name, url }) => ({ name, url }));
-  const phases = worthwhile.map(({ name, url }, at): Phase => {
-    const others = endpoints.filter((each) => each.url !== url);
-    const step = { id: `defragment-${at + 1}.${node}`, node };
-    return {
-      name: `defragment-${at + 1}`,
-      what: `rewrite the file of ${name} without free space, once all others are healthy`.slice(0, 300),
-      touches: true,
-      steps: [
-        { ...step, id: `${step.id}.settle`, does: { kind: 'settle', endpoints } },
-        { ...step, id: `${step.id}.defragment`, does: { kind: 'defragment', endpoints: [{ name, url }] } },
-      ],
-      assumes: others.length === 0 ? [] : [{ node, assumes: { that: 'serving', endpoints: others } }],
-    };
-  });
+  const turns = worthwhile.map(({ name, url }) => ({
+    node,
+    member: { name, url },
+    what: `rewrite the file of ${name} without free space, once all others are healthy`.slice(0, 300),
+    others: endpoints.filter((each) => each.url !== url),
+  }));
   return {
     format: 1,
     id,
@@ -67,6 +56,6 @@ export function planScheduledDefrag(wish: DefragWish): Plan | string | undefined
     cluster,
     title: `defragment ${worthwhile.map(({ name }) => name).join(', ')}`.slice(0, 300),
     nodes: [...nodes].sort(),
-    phases,
+    phases: defragPhases(turns, endpoints),
   };
 }

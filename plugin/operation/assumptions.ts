@@ -54,9 +54,16 @@ export function servingAssumptions(
   through: string | undefined,
   voters: readonly { readonly name: string; readonly clientUrls: readonly string[] }[],
 ): PlacedAssumption[] {
-  const endpoints = voters.flatMap(({ name, clientUrls: [url] }) => (url === undefined ? [] : [{ name, url }]));
+  const endpoints = endpointsOf(voters);
   if (through === undefined || endpoints.length === 0) return [];
   return [{ node: through, assumes: { that: 'serving', endpoints } }];
+}
+
+/** The first client URL of each member that has one. */
+export function endpointsOf(
+  members: readonly { readonly name: string; readonly clientUrls: readonly string[] }[],
+): { readonly name: string; readonly url: string }[] {
+  return members.flatMap(({ name, clientUrls: [url] }) => (url === undefined ? [] : [{ name, url }]));
 }
 
 type Listed = Pick<MemberAnswer, 'id' | 'name' | 'learner' | 'clientUrls'> & { readonly isWell: boolean };

@@ -1,13 +1,14 @@
 /** Plans a defragmentation from the observation, or explains why it is refused. Pure. */
 import { defined } from '../../core/defined.ts';
 import { refusal, wrongUsage, type Failure } from '../../core/failure.ts';
+import { defragPhases, isWorthDefragmenting, leaderLast } from '../../core/operation/defrag.ts';
 import type { Plan } from '../../core/operation/plan.ts';
 import type { StepOf } from '../../core/operation/steps.ts';
 import { shell } from '../../core/shell.ts';
 import { appliedTwice } from '../inspect/applied-twice.ts';
 import { factsOf, isFull, nameOf, type ExaminedNode, type Facts } from '../inspect/facts.ts';
 import type { Observation } from '../inspect/inspection.ts';
-import { servingAssumptions } from '../operation/assumptions.ts';
+import { endpointsOf } from '../operation/assumptions.ts';
 import { participatingNodes } from '../operation/participating-nodes.ts';
 import { phaseOf, touchesNode } from '../operation/plan-parts.ts';
 
@@ -22,7 +23,6 @@ export interface DefragFacts {
 
 /** A smaller gain isn't worth even a short interruption. */
 const worthwhileShare = 0.1;
-const worthwhileBytes = 16 * 1024 ** 2;
 
 export interface DefragMember {
   readonly node: string;
@@ -58,9 +58,13 @@ export function planDefrag(facts: DefragFacts): DefragPlan | undefined {
   const [first] = members;
   if (first === undefined) return undefined;
   // Wait only for members that answer: with one of five down, the cluster can still spare another.
-  const endpoints = seen.members
-    .filter(({ learner, status }) => !learner && status !== undefined)
-    .flatMap(({ name, clientUrls: [url] }) => (url === undefined ? [] : [{ name, url }]));
+  const voters = seen.members.filter(({ learner, status }) => !learner && status !== undefined);
+  const turns = members.map(({ node, endpoint }) => ({
+    node,
+    member: endpoint,
+    what: 'rewrite the file without free space, once all others are healthy',
+    others: endpointsOf(voters.filter((each) => each.node !== node)),
+  }));
   const { name, uid } = observation.cluster;
   const names = members.map(({ node }) => node).sort();
   const plan: Plan = {
@@ -84,23 +88,7 @@ export function planDefrag(facts: DefragFacts): DefragPlan | undefined {
             ),
           ]
         : []),
-      ...members.map(({ node, endpoint }, at) => ({
-        ...phaseOf(
-          `defragment-${at + 1}`,
-          'rewrite the file without free space, once all others are healthy',
-          // `settle` works at the quota too, because reads still succeed.
-          [
-            { node, does: { kind: 'settle', endpoints } },
-            { node, does: { kind: 'defragment', endpoints: [endpoint] } },
-          ],
-          touchesNode,
-        ),
-        // Also checked on resume, since another member may have gone down.
-        assumes: servingAssumptions(
-          node,
-          seen.members.filter((each) => !each.learner && each.status !== undefined && each.node !== node),
-        ),
-      })),
+      ...defragPhases(turns, endpointsOf(voters)),
       ...(alarmed
         ? [phaseOf('disarm', 'clear the NOSPACE alarm', [{ node: first.node, does: { kind: 'disarm' } }])]
         : []),
@@ -150,8 +138,10 @@ function membersOf({ observation, named }: DefragFacts, seen: Facts, alarmed: bo
     .filter((node) => !learners.includes(node))
     .filter(({ name }) => named.length === 0 || alarmed || named.includes(name))
     .flatMap(memberOn)
-    .filter((member) => named.length > 0 || alarmed || isWorthwhile(member))
-    .sort((one, other) => Number(one.leads) - Number(other.leads));
+    .filter(
+      ({ sizeBytes, inUseBytes }) =>
+        named.length > 0 || alarmed || isWorthDefragmenting(sizeBytes, inUseBytes, worthwhileShare),
+    );
   const damaged = observation.nodes.find(
     ({ name, backups }) => backups?.damage !== undefined && members.some(({ node }) => node === name),
   );
@@ -161,7 +151,7 @@ function membersOf({ observation, named }: DefragFacts, seen: Facts, alarmed: bo
       `the database on ${damaged.name} is damaged: etcd would crash while it rewrites it`,
       'kubectl etcd doctor',
     );
-  return members;
+  return leaderLast(members);
 }
 
 /** In every etcd version, a learner serves only status requests and local reads (etcd#21740). */
@@ -193,11 +183,6 @@ function memberOn({ name: node, examination: { etcd, member } }: ExaminedNode): 
   const url = etcd.advertisedClientUrls[0] ?? etcd.clientUrl;
   const endpoint = { name: etcd.name, url, quotaBytes: etcd.quotaBytes };
   return [{ node, endpoint, sizeBytes, inUseBytes, leads: leader === member.memberId, version }];
-}
-
-function isWorthwhile({ sizeBytes, inUseBytes }: DefragMember): boolean {
-  const freeBytes = sizeBytes - inUseBytes;
-  return freeBytes >= worthwhileBytes && freeBytes >= worthwhileShare * sizeBytes;
 }
 
 function refused(reason: string, what: string, next: string): Failure {

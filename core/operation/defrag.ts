@@ -1,0 +1,44 @@
+/** What the plans of `kubectl etcd defrag` and of a scheduled defragmentation have in common. Pure. */
+import type { Phase } from './plan.ts';
+import type { StepOf } from './steps.ts';
+
+type Endpoint = StepOf<'defragment'>['endpoints'][number];
+
+/** Freeing less than this is not worth an interruption, however large its share of the file. */
+const worthwhileBytes = 16 * 1024 ** 2;
+
+/** @param leastShare of the file that must be free, from 0 to 1. */
+export function isWorthDefragmenting(sizeBytes: number, inUseBytes: number, leastShare: number): boolean {
+  const freeBytes = sizeBytes - inUseBytes;
+  return freeBytes >= worthwhileBytes && freeBytes >= leastShare * sizeBytes;
+}
+
+export interface DefragTurn {
+  /** The node whose agent runs the steps. */
+  readonly node: string;
+  readonly member: Endpoint;
+  readonly what: string;
+  /** The voters that must keep serving. A resumed operation checks them again. */
+  readonly others: readonly Endpoint[];
+}
+
+export function leaderLast<Member extends { readonly leads: boolean }>(members: readonly Member[]): Member[] {
+  return members.toSorted((one, other) => Number(one.leads) - Number(other.leads));
+}
+
+/** One phase for each turn: wait until all `voters` have settled, then defragment the member. */
+export function defragPhases(turns: readonly DefragTurn[], voters: readonly Endpoint[]): Phase[] {
+  return turns.map(({ node, member, what, others }, at) => {
+    const name = `defragment-${at + 1}`;
+    return {
+      name,
+      what,
+      steps: [
+        { id: `${name}.${node}.settle`, node, does: { kind: 'settle', endpoints: [...voters] } },
+        { id: `${name}.${node}.defragment`, node, does: { kind: 'defragment', endpoints: [member] } },
+      ],
+      touches: true,
+      assumes: others.length === 0 ? [] : [{ node, assumes: { that: 'serving', endpoints: [...others] } }],
+    };
+  });
+}
