@@ -60,19 +60,19 @@ export interface HandoverLook {
 }
 
 /**
- * @throws {Failure} `managed-by-installer`, exit code 5, after printing the installer's commands and delivering any
- * snapshot.
+ * If an installer manages etcd, prints the installer's own procedure and delivers the snapshot to where the installer expects it.
+ * @returns the refusal that the command must end with (`managed-by-installer`, exit code 5), or undefined if no installer manages etcd.
  */
-export async function handOver(wanted: Wanted, looked: HandoverLook): Promise<void> {
+export async function handOver(wanted: Wanted, looked: HandoverLook): Promise<Failure | undefined> {
   const { reach, surveys, flags, context } = looked;
   const { terminal, signal } = context;
   const installer = installerOf(surveys.map(({ etcd }) => etcd));
-  if (installer === undefined) return;
+  if (installer === undefined) return undefined;
   const guide = guides[installer];
   const sites = await sitesOf(reach, signal);
   const servers = reach.nodes.map((node) => serverOf(node, surveys, sites));
   const first = servers.find(({ name }) => wanted.does === 'recover' && name === wanted.from) ?? firstOf(servers);
-  if (first === undefined) throw noServer(guide, reach);
+  if (first === undefined) return noServer(guide, reach);
   const others = servers.filter((server) => server !== first);
   const situation = { cluster: reach.cluster.name, stamp: formatStamp(new Date()), first, others };
   const handed =
@@ -96,7 +96,7 @@ export async function handOver(wanted: Wanted, looked: HandoverLook): Promise<vo
   };
   const { output } = flags;
   terminal.print(output === 'json' || output === 'yaml' ? formatValue(document, output) : renderHandover(document));
-  throw refusal({
+  return refusal({
     reason: 'managed-by-installer',
     what: `${guide.name} manages this etcd itself: nothing was stopped or changed`,
     next: `the ${steps.length === 1 ? 'step' : `${steps.length} steps`} above, in this order; its own manual: ${guide.manual}`,

@@ -2,7 +2,6 @@ import type { StepEvent } from '../../core/operation/messages.ts';
 import type { Phase, PlacedStep, Plan } from '../../core/operation/plan.ts';
 import type { Terminal } from '../report/terminal.ts';
 import { formatDuration, formatShare, formatSize, formatTime } from '../report/units.ts';
-import type { Watcher } from './execute.ts';
 
 const redrawMs = 100;
 const toldAfterMs = 5_000;
@@ -10,7 +9,7 @@ const toldAfterMs = 5_000;
 /**
  * Shows an operation's progress: a live list of nodes on a terminal, otherwise a line when each phase begins and ends.
  */
-export class OperationView implements Watcher, Disposable {
+export class OperationView implements Disposable {
   readonly #terminal: Terminal;
   readonly #columns: number;
   readonly #timer: NodeJS.Timeout;

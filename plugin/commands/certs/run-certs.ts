@@ -4,7 +4,7 @@ import type { Reach } from '../../connect/agent/reach.ts';
 import type { CommandInput } from '../../connect/context.ts';
 import { handOver } from '../../distributions/hand-over.ts';
 import { observeAll, patientMs } from '../../inspect/inspect-nodes.ts';
-import { agreeAndCarryOut, type PlanFlags } from '../../operation/agree-and-carry-out.ts';
+import { confirmAndRun, type PlanFlags } from '../../operation/confirm-and-run.ts';
 import { surveyNodes } from '../../operation/inspect-for-operation.ts';
 import { newOperationId } from '../../operation/kinds.ts';
 import { planRenew } from '../../plans/certs/plan-renew.ts';
@@ -52,11 +52,12 @@ export async function runRenew({
     ]);
     return { observation: seen, surveyed: looked, reach: at };
   });
-  await handOver({ does: 'renew', node }, { reach, surveys: surveyed.surveys, flags, context });
+  const handedOver = await handOver({ does: 'renew', node }, { reach, surveys: surveyed.surveys, flags, context });
+  if (handedOver !== undefined) throw handedOver;
   const id = newOperationId('certs-renew');
   const plan = planRenew({ id, now: new Date(), by: usualHolder(), observation, ...surveyed, only: node });
   const lines = renewLines(plan, certificatesOf(observation));
-  return await agreeAndCarryOut({ reach, plan, context, format, flags, lines });
+  return await confirmAndRun({ reach, plan, context, format, flags, lines });
 }
 
 async function withReach<Found>({ context, open }: Parts, look: (reach: Reach) => Promise<Found>): Promise<Found> {

@@ -2,7 +2,7 @@ import { exitCode, type ExitCode } from '../../../core/failure.ts';
 import { usualHolder } from '../../connect/agent/access-directory.ts';
 import type { CommandInput } from '../../connect/context.ts';
 import { observeAll, patientMs } from '../../inspect/inspect-nodes.ts';
-import { agreeAndCarryOut, type PlanFlags } from '../../operation/agree-and-carry-out.ts';
+import { confirmAndRun, type PlanFlags } from '../../operation/confirm-and-run.ts';
 import { newOperationId } from '../../operation/kinds.ts';
 import { phaseTable } from '../../operation/phase-table.ts';
 import { planDefrag, type DefragMember, type DefragPlan } from '../../plans/plan-defrag.ts';
@@ -43,7 +43,7 @@ export async function runDefrag({
     return exitCode.done;
   }
   const { plan } = planned;
-  return await agreeAndCarryOut({ reach, plan, context, format, flags, lines: planLines(planned) });
+  return await confirmAndRun({ reach, plan, context, format, flags, lines: planLines(planned) });
 }
 
 function planLines({ plan, members, alarmed, warnings }: DefragPlan): string {

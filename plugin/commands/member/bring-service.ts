@@ -9,7 +9,7 @@ import { reach as reachCluster } from '../../connect/reach.ts';
 import { Logins, type LoggedIn } from '../../connect/ssh/logins.ts';
 import { resumable } from '../../connect/ssh/resumable.ts';
 import { sendScript } from '../../connect/ssh/send-script.ts';
-import type { PlanFlags } from '../../operation/agree-and-carry-out.ts';
+import type { PlanFlags } from '../../operation/confirm-and-run.ts';
 import { openOperation } from '../../operation/refusals.ts';
 import { lookAtMembers, membersOf, readMembership } from '../../plans/member/membership.ts';
 import { checkCanConsent } from '../../report/ask.ts';

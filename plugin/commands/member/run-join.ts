@@ -6,7 +6,7 @@ import { usualHolder } from '../../connect/agent/access-directory.ts';
 import { nodeNamed, type Reach } from '../../connect/agent/reach.ts';
 import type { CommandContext, CommandInput, ReachFlags } from '../../connect/context.ts';
 import { handOver, type Wanted } from '../../distributions/hand-over.ts';
-import { agreeAndCarryOut, type PlanFlags } from '../../operation/agree-and-carry-out.ts';
+import { confirmAndRun, type PlanFlags } from '../../operation/confirm-and-run.ts';
 import { newOperationId } from '../../operation/kinds.ts';
 import { operationOnNodes } from '../../operation/session.ts';
 import { checkRejoin, type RejoinCheck } from '../../plans/member/check-rejoin.ts';
@@ -82,7 +82,7 @@ async function join(
   const asked = { node, flags, context, open };
   const { reach, plan, lines, mind } = await planned(asked, wanted, joinOf);
   const planAgain = async () => (await planned(asked, wanted, joinOf)).lines;
-  return await agreeAndCarryOut({ reach, plan, context, format, flags, lines, mind, planAgain });
+  return await confirmAndRun({ reach, plan, context, format, flags, lines, mind, planAgain });
 }
 
 async function planned(
@@ -124,7 +124,8 @@ async function lookAtNodes(
   const reach = await open();
   progress.wait(`checking ${reach.nodes.length} nodes`);
   const look = { ...(await lookAtMembers(reach, signal, flags.wiped)), dropped: flags.dropCluster ?? [] };
-  await handOver(wanted, { reach, surveys: look.surveys, flags, context });
+  const handedOver = await handOver(wanted, { reach, surveys: look.surveys, flags, context });
+  if (handedOver !== undefined) throw handedOver;
   nodeNamed(reach, node);
   const joins = joinOf(look, reach);
   const { leaving } = joins;

@@ -6,7 +6,7 @@ import type { Reach } from '../../connect/agent/reach.ts';
 import type { CommandInput } from '../../connect/context.ts';
 import { handOver } from '../../distributions/hand-over.ts';
 import { nodeOfMember } from '../../distributions/servers.ts';
-import { agreeAndCarryOut } from '../../operation/agree-and-carry-out.ts';
+import { confirmAndRun } from '../../operation/confirm-and-run.ts';
 import { newOperationId } from '../../operation/kinds.ts';
 import { phaseTable } from '../../operation/phase-table.ts';
 import { checkRemove, type RemoveCheck } from '../../plans/member/check-remove.ts';
@@ -24,7 +24,7 @@ export async function runRemove({
   const format = parseOutputFormat(flags.output, ['json', 'yaml']);
   const { reach, plan, lines } = await planned(target, { flags, context, open });
   const planAgain = async () => (await planned(target, { flags, context, open })).lines;
-  return await agreeAndCarryOut({ reach, plan, context, format, flags, lines, planAgain });
+  return await confirmAndRun({ reach, plan, context, format, flags, lines, planAgain });
 }
 
 async function planned(
@@ -33,7 +33,8 @@ async function planned(
 ): Promise<{ readonly reach: Reach; readonly plan: Plan; readonly lines: string }> {
   const { reach, look } = await lookAtAllMembers(open, context, { wiped: flags.wiped ?? [] });
   const node = nodeOfMember(target, look.surveys) ?? target;
-  await handOver({ does: 'remove', node }, { reach, surveys: look.surveys, flags, context });
+  const handedOver = await handOver({ does: 'remove', node }, { reach, surveys: look.surveys, flags, context });
+  if (handedOver !== undefined) throw handedOver;
   const may = checkRemove(target, look);
   const { name, uid } = reach.cluster;
   const plan = planRemove(target, {

@@ -1,6 +1,6 @@
 import { refusal, type ExitCode, type Failure } from '../../../core/failure.ts';
 import { allSteps, type Plan } from '../../../core/operation/plan.ts';
-import { carryOut } from '../../operation/carry-out.ts';
+import { runOperation } from '../../operation/run-operation.ts';
 import { assertOpen, assertReached, hasBegun, findOperation, type OfOne } from '../../operation/find-operation.ts';
 import type { Gathered } from '../../operation/gather.ts';
 import { unneededSilentNodes, neededToResume } from '../../operation/needed-nodes.ts';
@@ -52,7 +52,7 @@ export async function runResume(
   for (const node of silent)
     terminal.note(`warning: ${node} cannot be reached; it has nothing left to do, but may keep ${id} open afterwards`);
   await putPlan(reach, plan, holdersOfOlder(found, plan), signal);
-  return await carryOut({
+  return await runOperation({
     reach,
     plan,
     context,

@@ -1,7 +1,7 @@
 import { exitCode, refusal, type ExitCode, type Failure } from '../../../core/failure.ts';
 import { allSteps, type Plan } from '../../../core/operation/plan.ts';
 import { usualHolder } from '../../connect/agent/access-directory.ts';
-import { undoAndClose } from '../../operation/carry-out.ts';
+import { undoAndClose } from '../../operation/run-operation.ts';
 import { assertOpen, assertReached, hasBegun, findOperation, type OfOne } from '../../operation/find-operation.ts';
 import type { Gathered } from '../../operation/gather.ts';
 import { wordsOf } from '../../operation/kinds.ts';

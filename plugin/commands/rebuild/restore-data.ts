@@ -1,7 +1,7 @@
 import { usualHolder } from '../../connect/agent/access-directory.ts';
 import type { Reach } from '../../connect/agent/reach.ts';
 import type { CommandContext } from '../../connect/context.ts';
-import { carryOut } from '../../operation/carry-out.ts';
+import { runOperation } from '../../operation/run-operation.ts';
 import { newOperationId } from '../../operation/kinds.ts';
 import { checkAndWarn, needsOfPlan } from '../../operation/needs.ts';
 import type { OutputFormat } from '../../report/output.ts';
@@ -23,7 +23,7 @@ export async function restoreData(
   const plan = await planData(reach, { ...facts, signal });
   waiting.end();
   await checkAndWarn(reach, needsOfPlan(plan), context);
-  await carryOut({
+  await runOperation({
     reach,
     plan,
     context,

@@ -34,5 +34,7 @@ export async function recoverByInstaller(
     ...(survivor === undefined || ignoreSnapshots ? [] : newerSnapshot(survivor, snapshots, now, dead)),
   ];
   if (reasons.length > 0) throw combineRefusals('the recovery cannot start', reasons);
-  if (survivor !== undefined) await handOver({ does: 'recover', from: survivor.node }, { ...parts, surveys });
+  if (survivor === undefined) return;
+  const handedOver = await handOver({ does: 'recover', from: survivor.node }, { ...parts, surveys });
+  if (handedOver !== undefined) throw handedOver;
 }

@@ -3,7 +3,7 @@ import { exitCode, type ExitCode } from '../../../core/failure.ts';
 import { usualHolder } from '../../connect/agent/access-directory.ts';
 import { nodeNamed, type Reach } from '../../connect/agent/reach.ts';
 import type { CommandContext, CommandInput, ReachFlags } from '../../connect/context.ts';
-import { agreeAndCarryOut, type PlanFlags } from '../../operation/agree-and-carry-out.ts';
+import { confirmAndRun, type PlanFlags } from '../../operation/confirm-and-run.ts';
 import { newOperationId } from '../../operation/kinds.ts';
 import { needsOfPlan, requireNeeds } from '../../operation/needs.ts';
 import { lookAtMembers } from '../../plans/member/membership.ts';
@@ -37,7 +37,7 @@ export async function runRecover({ flags, context, open }: CommandInput<RecoverF
   const { reach, may, backups } = await lookAtNodes({ flags, context, open });
   if (method === 'restore') return await byRestore({ flags, context, reach, may: forRestore(may), format });
   const { plan, lines } = await planned(reach, may, context.signal);
-  return await agreeAndCarryOut({
+  return await confirmAndRun({
     reach,
     plan,
     context,

@@ -4,7 +4,7 @@ import { usualHolder } from '../../connect/agent/access-directory.ts';
 import { nodeNamed, openSession, type Reach } from '../../connect/agent/reach.ts';
 import type { CommandContext, CommandInput, ReachFlags } from '../../connect/context.ts';
 import { handOver } from '../../distributions/hand-over.ts';
-import { agreeAndCarryOut, type PlanFlags } from '../../operation/agree-and-carry-out.ts';
+import { confirmAndRun, type PlanFlags } from '../../operation/confirm-and-run.ts';
 import { surveyNodes } from '../../operation/inspect-for-operation.ts';
 import { newOperationId } from '../../operation/kinds.ts';
 import { listSeenMembers } from '../../operation/silent.ts';
@@ -45,7 +45,7 @@ export async function runRestore(
   options: CommandInput<RestoreFlags & ReachFlags> & {
     /** A file, one in a store by its URL, or with --store a name there or `latest`. */
     readonly given: string;
-    /** Of what it is a part of: see agreeAndCarryOut. */
+    /** Of what it is a part of: see confirmAndRun. */
     readonly lookAgain?: (() => Promise<unknown>) | undefined;
   },
 ): Promise<ExitCode> {
@@ -71,7 +71,7 @@ export async function runRestore(
     if (does.kind !== 'receive' || does.from !== undefined) return;
     await sendSnapshot({ reach, plan, node, snapshot, path: local.file, file: does.file, onBytes, signal });
   };
-  return await agreeAndCarryOut({
+  return await confirmAndRun({
     reach,
     plan,
     before,
@@ -107,7 +107,8 @@ async function lookAndPlan({
   const { cluster } = reach;
   const assertOurs = () => assertSameCluster({ cluster, snapshot, differentCluster: flags.differentCluster });
   const handed = { ...snapshot, path: local.file, takenAt: snapshot.manifest?.time, assertOurs, progress };
-  await handOver({ does: 'restore', snapshot: handed }, { reach, surveys, flags, context });
+  const handedOver = await handOver({ does: 'restore', snapshot: handed }, { reach, surveys, flags, context });
+  if (handedOver !== undefined) throw handedOver;
   const isPartial = asked.nodes !== undefined || asked.dead.length > 0;
   const live = isPartial && unreached.size > 0 ? await listSeenMembers(reach, [...unreached.keys()], signal) : [];
   const part = choosePart(asked, { known: reach.nodes, surveys, live });

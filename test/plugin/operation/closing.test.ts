@@ -4,8 +4,8 @@ import { readdirSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { Failure } from '../../../core/failure.ts';
 import type { Phase } from '../../../core/operation/plan.ts';
-import { carryOut } from '../../../plugin/operation/carry-out.ts';
-import { explainInterruption, StoppedInPhase } from '../../../plugin/operation/execute.ts';
+import { runOperation } from '../../../plugin/operation/run-operation.ts';
+import { explainInterruption, StoppedInPhase } from '../../../plugin/operation/run-phase.ts';
 import { close, takeUp } from '../../../plugin/operation/session.ts';
 import { confirmed, runAgainst } from '../commands/operation/run-against.ts';
 import { Agents } from './agents.ts';
@@ -31,7 +31,7 @@ async function run(silentAfter: string) {
       throw new Failure({ reason: 'agent-unreachable', what: 'the agent does not answer', node: 'n2' });
     return await reach.open(node, stop);
   };
-  return await carryOut({ reach: { ...reach, open }, plan, context: agents.context(), format: 'table' });
+  return await runOperation({ reach: { ...reach, open }, plan, context: agents.context(), format: 'table' });
 }
 
 const endings = async () =>
@@ -66,7 +66,7 @@ test('withdraws from the other nodes when one goes silent during preparation, an
   agents.gates.set('n2 a', new Promise(() => undefined));
   const interrupted = new AbortController();
   const context = agents.context(interrupted.signal);
-  const ended = carryOut({ reach: await agents.reach(), plan, context, format: 'table' });
+  const ended = runOperation({ reach: await agents.reach(), plan, context, format: 'table' });
   ended.catch(() => undefined);
   await agents.until(() => agents.fetched.includes('n2 a'));
   await agents.stopOne('n2');

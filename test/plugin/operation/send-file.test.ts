@@ -8,7 +8,7 @@ import type { Plan } from '../../../core/operation/plan.ts';
 import { writeBlocks } from '../../../core/protocol/block-writer.ts';
 import { failureToRecord } from '../../../core/protocol/failure-record.ts';
 import { nodeNamed, openSession } from '../../../plugin/connect/agent/reach.ts';
-import { carryOut } from '../../../plugin/operation/carry-out.ts';
+import { runOperation } from '../../../plugin/operation/run-operation.ts';
 import { close, runStep, sendFile, takeUp } from '../../../plugin/operation/session.ts';
 import { planOf } from '../../core/operation/plans.ts';
 import { Agents } from './agents.ts';
@@ -61,7 +61,7 @@ const takeUpHere = async (of = plan) => takeUp(await agents.reach(), of, { nodes
 
 test('stores the sent file, and deletes it when the operation closes', async () => {
   let held: string[] = [];
-  const code = await carryOut({
+  const code = await runOperation({
     reach: await agents.reach(),
     plan,
     context: agents.context(),

@@ -1,22 +1,15 @@
-import { defined } from '../../core/defined.ts';
 import { exitCode, Failure, messageOf, type ExitCode } from '../../core/failure.ts';
 import type { Plan, PlacedStep } from '../../core/operation/plan.ts';
 import { stateOf, type StepState } from '../../core/operation/state.ts';
 import type { Reach } from '../connect/agent/reach.ts';
 import type { CommandContext } from '../connect/context.ts';
 import type { OutputFormat } from '../report/output.ts';
-import { execute, rollBack, StoppedInPhase, explainInterruption, type Execution } from './execute.ts';
+import { explainInterruption, runPhase, StoppedInPhase, type PhaseRun } from './run-phase.ts';
 import { printReport } from './report.ts';
 import { close, isUnreachable, operationOnNodes, takeUp } from './session.ts';
 import { OperationView } from './view.ts';
 
-export interface CarryOut {
-  readonly reach: Reach;
-  readonly plan: Plan;
-  /** Sends any data that a step needs. */
-  readonly before?: (step: PlacedStep, onBytes: (doneBytes: number) => void) => Promise<void>;
-  /** Runs just before the first phase that stops something. Throw to abort. */
-  readonly beforeStopping?: () => Promise<void>;
+export interface OperationRun extends Pick<PhaseRun, 'reach' | 'plan' | 'before' | 'beforeStopping'> {
   readonly context: CommandContext;
   readonly format: OutputFormat;
   /** Nodes on which the operation must still be opened. Default: all. */
@@ -27,18 +20,16 @@ export interface CarryOut {
   readonly states?: ReadonlyMap<string, StepState>;
 }
 
-/** `everywhere` includes the nodes that take no part in the plan. */
-type CarryingOut = CarryOut & { readonly everywhere?: Reach };
-
 /** Opens the operation on all nodes, runs it, closes it, and prints the report. */
-export async function carryOut(all: CarryOut): Promise<ExitCode> {
-  const parts = { ...all, everywhere: all.reach, reach: onlyNodesOf(all) };
-  const { reach, plan, context, states = new Map(), format } = parts;
+export async function runOperation(all: OperationRun): Promise<ExitCode> {
+  const parts = { ...all, reach: onlyNodesOf(all) };
+  const { reach, plan, context, states = new Map<string, StepState>(), format } = parts;
   const { terminal, signal } = context;
   await takeUp(reach, plan, { nodes: parts.takenUpOn ?? plan.nodes, by: plan.by, signal });
   try {
     using view = new OperationView(terminal, plan, signal);
-    await execute(executionOf(parts, view), states);
+    const run = { ...parts, everywhere: all.reach, view, signal };
+    for (const phase of plan.phases) await runPhase(run, phase, 'do', ({ id }) => states.get(id) !== 'done');
   } catch (thrown) {
     if (!(thrown instanceof StoppedInPhase)) throw thrown;
     throw await withdrawOrExplain(parts, thrown);
@@ -53,11 +44,13 @@ export async function carryOut(all: CarryOut): Promise<ExitCode> {
  * Rolls back the steps that were begun and closes the operation.
  * @throws {Failure} exit code 6 if the rollback stops half-way.
  */
-export async function undoAndClose(parts: CarryOut, outcome: 'rolled-back' | 'withdrawn'): Promise<void> {
-  const { reach, plan, context, states = new Map() } = parts;
+export async function undoAndClose(parts: OperationRun, outcome: 'rolled-back' | 'withdrawn'): Promise<void> {
+  const { reach, plan, context, states = new Map<string, StepState>() } = parts;
   try {
     using view = new OperationView(context.terminal, plan, context.signal);
-    await rollBack(executionOf(parts, view), states);
+    const run = { ...parts, everywhere: reach, view, signal: context.signal };
+    const isBegun = ({ id }: PlacedStep) => !['open', 'undone'].includes(states.get(id) ?? 'open');
+    for (const phase of plan.phases.toReversed()) await runPhase(run, phase, 'undo', isBegun);
   } catch (thrown) {
     if (!(thrown instanceof StoppedInPhase)) throw thrown;
     throw explainInterruption(plan, thrown, { served: false, undoing: true });
@@ -81,31 +74,12 @@ function notClosed({ id }: Plan, failure: Failure, by: 'resume' | 'rollback'): F
 }
 
 /** Drops nodes that the plan leaves out. They may be dead, so don't wait for them. */
-function onlyNodesOf({ reach, plan }: CarryOut): Reach {
+function onlyNodesOf({ reach, plan }: OperationRun): Reach {
   return { ...reach, nodes: reach.nodes.filter(({ name }) => plan.nodes.includes(name)) };
 }
 
-function executionOf(
-  { reach, everywhere = reach, plan, before, beforeStopping, context }: CarryingOut,
-  view: OperationView,
-): Execution {
-  return {
-    reach,
-    everywhere,
-    plan,
-    beforeStopping,
-    watcher: view,
-    signal: context.signal,
-    before: async (step) =>
-      before?.(step, (doneBytes) => {
-        const totalBytes = step.does.kind === 'receive' ? step.does.sizeBytes : undefined;
-        view.step(step, { event: 'progress', text: 'sending the snapshot', doneBytes, ...defined({ totalBytes }) });
-      }),
-  };
-}
-
 /** If nothing was touched, removes the preparations and withdraws the operation. Otherwise explains how to continue. */
-async function withdrawOrExplain(parts: CarryOut, stopped: StoppedInPhase): Promise<Failure> {
+async function withdrawOrExplain(parts: OperationRun, stopped: StoppedInPhase): Promise<Failure> {
   const { reach, plan } = parts;
   // A fresh signal, so that this also runs after Ctrl-C. Each request still has its own timeout.
   const { kept } = await operationOnNodes(reach, plan.id, new AbortController().signal);

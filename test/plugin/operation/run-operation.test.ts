@@ -9,7 +9,7 @@ import type { Phase, Plan } from '../../../core/operation/plan.ts';
 import { runAbandon } from '../../../plugin/commands/operation/run-abandon.ts';
 import { runResume } from '../../../plugin/commands/operation/run-resume.ts';
 import { runRollback } from '../../../plugin/commands/operation/run-rollback.ts';
-import { carryOut, undoAndClose } from '../../../plugin/operation/carry-out.ts';
+import { runOperation, undoAndClose } from '../../../plugin/operation/run-operation.ts';
 import { gatherOperation } from '../../../plugin/operation/gather.ts';
 import { close, takeUp, startRollback } from '../../../plugin/operation/session.ts';
 import type { ConsentFlags } from '../../../plugin/report/ask.ts';
@@ -50,7 +50,7 @@ const mend = (gate: string) => agents.gates.set(gate, Promise.resolve(snapshot))
 const until = (condition: () => boolean | Promise<boolean>) => agents.until(condition);
 const journals = async (of: Plan = plan) => Promise.all(agents.nodes.map((node) => agents.journal(node, of)));
 const run = async (of: Plan = plan, on = signal) =>
-  carryOut({ reach: await agents.reach(), plan: of, context: agents.context(on), format: 'table' });
+  runOperation({ reach: await agents.reach(), plan: of, context: agents.context(on), format: 'table' });
 const parts = (id: string) => ({
   id,
   context: agents.context(),

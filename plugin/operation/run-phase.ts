@@ -1,29 +1,23 @@
+import { defined } from '../../core/defined.ts';
 import { exitCode, Failure } from '../../core/failure.ts';
-import type { StepEvent } from '../../core/operation/messages.ts';
 import { stepsOn, type Phase, type PlacedStep, type Plan } from '../../core/operation/plan.ts';
-import type { StepState } from '../../core/operation/state.ts';
 import type { Reach } from '../connect/agent/reach.ts';
 import { wordsOf } from './kinds.ts';
 import { needsOfPlan, requireNeeds } from './needs.ts';
 import { isUnreachable, runStep } from './session.ts';
 import { verifyPhase } from './verify.ts';
+import type { OperationView } from './view.ts';
 
-export interface Watcher {
-  readonly phase: (phase: Phase, way: 'do' | 'undo') => void;
-  readonly step: (step: PlacedStep, event: Extract<StepEvent, { event: 'progress' }>) => void;
-  readonly done: (step: PlacedStep, tookMs: number, result: unknown) => void;
-  readonly phaseDone: (phase: Phase, tookMs: number) => void;
-}
-
-export interface Execution {
+export interface PhaseRun {
+  /** The nodes of the plan. */
   readonly reach: Reach;
-  /** All nodes of the installation, since one that was left out may have come back. */
+  /** All nodes of the installation: one that is left out may be back. */
   readonly everywhere: Reach;
   readonly plan: Plan;
-  readonly watcher: Watcher;
-  /** Sends any data that a step needs, before the step runs. */
-  readonly before: (step: PlacedStep) => Promise<void>;
-  /** Runs just before the first phase that stops something. */
+  readonly view: OperationView;
+  /** Sends what a step needs, before the step is requested. */
+  readonly before?: ((step: PlacedStep, onBytes: (doneBytes: number) => void) => Promise<void>) | undefined;
+  /** Called right before the first phase that stops something. Throws to end the operation there. */
   readonly beforeStopping?: (() => Promise<void>) | undefined;
   readonly signal: AbortSignal;
 }
@@ -43,56 +37,43 @@ export class StoppedInPhase extends Error {
 }
 
 /**
- * Runs the remaining steps phase by phase, with the nodes of a phase in parallel. Ctrl-C stops before the next step.
+ * Does or undoes the `wanted` steps of a phase, if there are any, on all nodes at once. Ctrl-C stops before the next step.
  * @throws {StoppedInPhase}
  */
-export async function execute(execution: Execution, states: ReadonlyMap<string, StepState>): Promise<void> {
-  for (const phase of execution.plan.phases) {
-    if (phase.steps.every(({ id }) => states.get(id) === 'done')) continue;
-    await runPhase(execution, phase, 'do', (step) => states.get(step.id) !== 'done');
-  }
-}
-
-/** Undoes the steps that were begun, last phase first. @throws {StoppedInPhase} */
-export async function rollBack(execution: Execution, states: ReadonlyMap<string, StepState>): Promise<void> {
-  const begun = ({ id }: PlacedStep) => !['open', 'undone'].includes(states.get(id) ?? 'open');
-  for (const phase of execution.plan.phases.toReversed())
-    if (phase.steps.some(begun)) await runPhase(execution, phase, 'undo', begun);
-}
-
-async function runPhase(
-  execution: Execution,
+export async function runPhase(
+  run: PhaseRun,
   phase: Phase,
   way: 'do' | 'undo',
   wanted: (step: PlacedStep) => boolean,
 ): Promise<void> {
-  const { plan, watcher } = execution;
+  if (!phase.steps.some(wanted)) return;
+  const { plan, view } = run;
   const begunMs = performance.now();
-  watcher.phase(phase, way);
-  if (way === 'do') await assertVerified(execution, phase, wanted);
+  view.phase(phase, way);
+  if (way === 'do') await assertVerified(run, phase, wanted);
   const inTurn = way === 'do' ? phase.inTurn : phase.undoneInTurn;
   let before = Promise.resolve();
   const outcomes = await Promise.allSettled(
     plan.nodes.map((node) => {
-      const run = async () => {
+      const runOnNode = async () => {
         const steps = stepsOn(phase, node).filter(wanted);
-        for (const step of way === 'do' ? steps : steps.reverse()) await runOneStep(execution, step, way);
+        for (const step of way === 'do' ? steps : steps.reverse()) await runOneStep(run, step, way);
       };
-      if (inTurn !== true) return run();
+      if (inTurn !== true) return runOnNode();
       // When rolling back, continue after a failed node, because every node that can be restarted helps.
-      return (before = way === 'do' ? before.then(run) : before.then(run, run));
+      return (before = way === 'do' ? before.then(runOnNode) : before.then(runOnNode, runOnNode));
     }),
   );
   const failed = outcomes.find((outcome) => outcome.status === 'rejected');
   if (failed !== undefined) throw new StoppedInPhase(phase, failed.reason);
-  watcher.phaseDone(phase, performance.now() - begunMs);
+  view.phaseDone(phase, performance.now() - begunMs);
 }
 
 /**
  * Verifies a phase before any of its steps, so that no node is stopped if one node sees a change or lacks something.
  */
 async function assertVerified(
-  { reach, everywhere, plan, beforeStopping, signal }: Execution,
+  { reach, everywhere, plan, beforeStopping, signal }: PhaseRun,
   phase: Phase,
   isPending: (step: PlacedStep) => boolean,
 ): Promise<void> {
@@ -111,19 +92,16 @@ async function assertVerified(
   }
 }
 
-async function runOneStep(execution: Execution, step: PlacedStep, way: 'do' | 'undo'): Promise<void> {
-  const { reach, plan, watcher, signal } = execution;
+async function runOneStep(run: PhaseRun, step: PlacedStep, way: 'do' | 'undo'): Promise<void> {
+  const { reach, plan, view, signal } = run;
   signal.throwIfAborted();
-  if (way === 'do') await execution.before(step);
-  const { tookMs, result } = await runStep({
-    reach,
-    plan,
-    step,
-    way,
-    interrupted: signal,
-    onProgress: (event) => watcher.step(step, event),
-  });
-  watcher.done(step, tookMs, result);
+  if (way === 'do')
+    await run.before?.(step, (doneBytes) => {
+      const totalBytes = step.does.kind === 'receive' ? step.does.sizeBytes : undefined;
+      view.step(step, { event: 'progress', text: 'sending the snapshot', doneBytes, ...defined({ totalBytes }) });
+    });
+  await runStep({ reach, plan, step, way, interrupted: signal, onProgress: (event) => view.step(step, event) });
+  view.done(step);
 }
 
 /** These failures advise running the command again, which the open operation would block. */

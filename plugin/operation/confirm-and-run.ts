@@ -2,7 +2,7 @@ import { exitCode, Failure, type ExitCode } from '../../core/failure.ts';
 import { consent, type ConsentFlags } from '../report/ask.ts';
 import { formatValue } from '../report/output.ts';
 import type { Terminal } from '../report/terminal.ts';
-import { carryOut, type CarryOut } from './carry-out.ts';
+import { runOperation, type OperationRun } from './run-operation.ts';
 import { checkAndWarn, needsOfPlan } from './needs.ts';
 
 export interface PlanFlags extends ConsentFlags {
@@ -14,7 +14,7 @@ export interface PlanFlags extends ConsentFlags {
  * @param lines the plan as text.
  * @param document the JSON output, if it has more than the plan.
  */
-export async function agreeAndCarryOut({
+export async function confirmAndRun({
   flags,
   lines,
   document,
@@ -22,7 +22,7 @@ export async function agreeAndCarryOut({
   lookAgain,
   planAgain,
   ...parts
-}: CarryOut & {
+}: OperationRun & {
   readonly flags: PlanFlags;
   readonly lines: string;
   readonly document?: object;
@@ -44,7 +44,7 @@ export async function agreeAndCarryOut({
   await consent(flags, { terminal, cluster: reach.cluster.name, mind, signal });
   await lookAgain?.();
   try {
-    return await carryOut(parts);
+    return await runOperation(parts);
   } catch (thrown) {
     if (thrown instanceof Failure && thrown.reason === 'cluster-changed' && thrown.exit === exitCode.refused)
       await showNewPlan(terminal, planAgain);
