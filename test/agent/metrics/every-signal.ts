@@ -32,6 +32,7 @@ export const everySignal: NodeSignals = {
       lastDoneMs: 1_700_000_000_000,
       lastBackup: { atMs: 1_700_000_010_000, tookMs: 8_400, sizeBytes: 1_000_000, storedBytes: 300_000, revision: 7 },
       lastVerifiedMs: 1_700_000_010_000,
+      isBroken: false,
       lastDrill: { atMs: 1_700_000_500_000, tookMs: 20_000 },
       lastDrillFailureMs: 1_699_000_000_000,
       failures: new Map([['store-unreachable', 2]]),
