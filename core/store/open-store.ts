@@ -5,9 +5,10 @@ import { parseStoreUrl } from './parse-store-url.ts';
 import type { Store } from './store.ts';
 
 /**
- * The one place that knows the drivers. Each is loaded when it is needed: the S3 client alone takes longer than most commands.
- * It is not tried whether the store answers: that is for the first thing that is asked of it.
- * @throws {Failure} `bad-store-url`, `store-elsewhere`; `store-credentials-missing` and its like where those it names cannot be read.
+ * The only place that knows the drivers. They load lazily, because the S3 client alone takes longer to load than most
+ * commands take to run. Doesn't contact the store.
+ * @throws {Failure} `bad-store-url`, `store-elsewhere`; `store-credentials-missing` or similar if the credentials are
+ * unreadable.
  */
 export async function openStore(definition: OpenableStore, options: OpenOptions): Promise<Store> {
   options.signal.throwIfAborted();

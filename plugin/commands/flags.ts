@@ -58,13 +58,13 @@ export const connectionFlags: Texts = asInKubectl({
   '--as-group <group>': { ...list('Group to impersonate', (group) => [group]), hidden: true },
 });
 
-/** The same, and the flag that bypasses the API server. */
+/** kubectl's connection flags, plus `--access` to bypass the API server. */
 export const reachFlags: Texts = {
   ...connectionFlags,
   '--access <file>': { text: 'Bypass the API server with this access file', variable: 'KUBECTL_ETCD_ACCESS' },
 };
 
-/** For commands that leave members and files as they are. Others always use the API server's etcd. */
+/** For commands that don't change members or files. The others always use the API server's etcd. */
 export const etcdFlag: Texts = {
   '--etcd <which>': 'Use another etcd on the nodes, such as one for events: its address, unit or manifest',
 };

@@ -12,7 +12,7 @@ export async function openProgram(
 ): Promise<ProgramStore> {
   const path = await findProgram(place, { hostRoot });
   const argv = onHost === undefined ? [path] : await onHost([path]);
-  // restic and rclone have their settings at home; an agent's service has none, and its pod another.
+  // restic and rclone read their settings from HOME, which is unset in the agent's service and differs in its pod.
   const HOME = (hostRoot ?? '/') === '/' ? homedir() : '/root';
   const environment = { ...process.env, HOME, ...(onNode ? { PATH: hostSearchPath } : {}) };
   return new ProgramStore({ url: place.url, argv, environment });

@@ -28,7 +28,7 @@ const objectReply = v.object({
 const listReply = v.object({ items: v.optional(v.array(objectReply), []), nextPageToken: v.optional(v.string()) });
 const errorReply = v.object({ error: v.object({ message: v.string() }) });
 
-/** Objects below a prefix of a bucket, by the JSON API: https://cloud.google.com/storage/docs/json_api/v1. */
+/** Objects under a prefix of a bucket, through the JSON API: https://cloud.google.com/storage/docs/json_api/v1. */
 export class GoogleObjects implements ObjectService, GoogleApi {
   readonly url: string;
   readonly #session: GoogleSession;
@@ -86,7 +86,7 @@ export class GoogleObjects implements ObjectService, GoogleApi {
       if (length === undefined) throw new Error('the answer has no length');
       return { version: String(found), sizeBytes: Number(length), body };
     } catch (thrown) {
-      // 416: the file ends before that.
+      // 416: the range starts past the end of the file.
       if (this.statusOf(thrown) === 416) return 'nothing';
       throw thrown;
     }
@@ -128,7 +128,7 @@ export class GoogleObjects implements ObjectService, GoogleApi {
     return `/storage/v1/b/${encodeURIComponent(this.#session.bucket)}`;
   }
 
-  /** Asks again while Google is away. @throws {Refused} for every answer from 400 on. */
+  /** Sends a request, retrying transient failures. @throws {Refused} for status 400 and above. */
   async ask(asked: Asked, signal: AbortSignal): Promise<IncomingMessage> {
     return await this.persistently(() => this.askOnce(asked, signal), signal);
   }
@@ -158,7 +158,7 @@ function messageIn(body: string): string {
   }
 }
 
-/** The object, and not the whole bucket. */
+/** True if the object is missing, rather than the bucket. */
 function isMissing(thrown: unknown): boolean {
   return thrown instanceof Refused && thrown.status === 404 && !/bucket does not exist/i.test(thrown.message);
 }

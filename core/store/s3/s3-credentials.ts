@@ -9,12 +9,15 @@ import { keysAmong, keysOf, s3Section, type KeysNow, type S3Keys } from './s3-ke
 import { besideKeys, endpointBeside, regionBeside } from './s3-server.ts';
 import { webIdentityIn } from './web-identity.ts';
 
-/** Amazon's client asks again 5 minutes before keys expire. */
+/** The SDK refreshes keys 5 minutes before they expire. */
 const rereadAfterMs = 6 * 60_000;
 
-/** The keys that Amazon's tools find here. Where nobody says how long they are good, as of ~/.aws/credentials, they are looked for again after a minute. */
+/**
+ * The keys that Amazon's tools find here. Keys without an expiry, such as those in ~/.aws/credentials, are reread after
+ * a minute.
+ */
 export function ownKeysNow(config: S3ClientConfig): KeysNow {
-  // Its client would read no file twice.
+  // Otherwise the SDK caches the files.
   const anew = { ...config, ignoreCache: true };
   return async () => {
     const { expiration = new Date(Date.now() + rereadAfterMs), ...keys } = await new S3Client(
@@ -25,7 +28,7 @@ export function ownKeysNow(config: S3ClientConfig): KeysNow {
 }
 
 export interface S3Access extends Pick<StoreOptions, 'endpoint' | 'region'> {
-  /** Left out if the store has none: they are then looked for where Amazon's tools do. */
+  /** Absent if the store has none. Amazon's default chain is then used. */
   readonly keys?: S3Keys | KeysNow;
 }
 
@@ -59,7 +62,7 @@ export async function readS3Credentials(
         if (identity !== undefined) return { keys: identity };
         let named = keysAmong(settings);
         const keys = async () => {
-          // A file that is just being written is complete the next time.
+          // Keep the old keys if the file is half written.
           named = await read()
             .then(keysAmong)
             .catch(() => named);

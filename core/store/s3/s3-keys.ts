@@ -9,7 +9,7 @@ export interface S3Keys {
 
 /** The settings that hold one set of keys. */
 export interface NamedKeys {
-  /** What the keys of these settings begin with: `aws`, `etcds3`, or nothing. */
+  /** The prefix that these settings share: `aws`, `etcds3`, or empty. */
   readonly prefix: string;
   readonly id: Setting;
   readonly secret: Setting;
@@ -96,5 +96,5 @@ export function needsAmazonsTools({ name }: Setting): Error {
   );
 }
 
-/** Asked for before a request, once the last answer has expired: what a file says may be renewed while an upload is on its way. */
+/** Called before a request if the previous keys have expired. The file may be renewed during an upload. */
 export type KeysNow = () => Promise<S3Keys & { readonly expiration: Date }>;

@@ -5,14 +5,14 @@ import type { Setting } from '../settings/setting.ts';
 import type { KeysNow } from './s3-keys.ts';
 
 const nowhere = '/dev/null';
-/** Amazon's client would speak to standard error. */
+/** Otherwise the SDK logs to stderr. */
 const silent = () => undefined;
 const logger = { debug: silent, info: silent, warn: silent, error: silent };
 
 /**
- * The keys of a role that a file in the format of ~/.aws/config names, with `role_arn` and `web_identity_token_file`: the token is read and exchanged for keys each time that the
- * last ones expire. At Amazon, or at the file's `endpoint_url`.
- * @returns undefined where it names none.
+ * Provides keys for the role in an ~/.aws/config-style file with `role_arn` and `web_identity_token_file`. Whenever the
+ * keys expire, the token is reread and exchanged at Amazon, or at the file's `endpoint_url`.
+ * @returns undefined if the file names no such role.
  */
 export function webIdentityIn(settings: readonly Setting[], hostRoot: string): KeysNow | undefined {
   const {
@@ -26,9 +26,9 @@ export function webIdentityIn(settings: readonly Setting[], hostRoot: string): K
   const clientConfig = { region, ...(endpoint === undefined ? {} : { endpoint }) };
   return async () => {
     const webIdentityTokenFile = join(hostRoot, await pathOnHost(hostRoot, tokenFile));
-    // A profile of no file: whatever else this machine has for Amazon's tools is passed over.
+    // Empty config files, so that other AWS settings on this machine are ignored.
     const only = { profile: 'default', filepath: nowhere, configFilepath: nowhere, ignoreCache: true };
-    // The same in a package of its own would be in the program twice.
+    // Importing the provider's own package would bundle it twice.
     // eslint-disable-next-line @typescript-eslint/no-deprecated
     const provider = new S3Client({ region }).config.credentialDefaultProvider({
       ...only,

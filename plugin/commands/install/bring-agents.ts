@@ -23,19 +23,19 @@ import type { InstallFlags } from './run-install.ts';
 import { Sending } from './sending.ts';
 
 export interface BroughtAgents {
-  /** Through the SSH connections, so only while they are open. */
+  /** Uses the SSH connections, so it is valid only while they are open. */
   readonly reach: Reach;
   readonly access: EnrolledAndSaved;
   readonly refused: readonly { readonly destination: string; readonly failure: Failure }[];
   readonly apiServer: ReturnType<typeof apiServerFrom>;
-  /** The first machine that has an agent now. */
+  /** The first machine on which an agent was installed. */
   readonly first: string;
 }
 
 const programs = '/var/lib/kubectl-etcd/program';
-/** It has just been started, and a busy machine takes its time. */
+/** A freshly started agent may be slow on a busy machine. */
 const answersWithinMs = 60_000;
-/** What a kubelet knows of its API server: of kubeadm and OpenShift, of RKE2, of k3s. Without the kubelet's own key, which old ones have in there. */
+/** Prints the kubelet's kubeconfig (kubeadm, OpenShift, RKE2 or k3s), without the client key that old ones embed. */
 const readKubeletConfig = `for file in \
   /etc/kubernetes/kubelet.conf /var/lib/kubelet/kubeconfig \
   /var/lib/rancher/rke2/agent/kubelet.kubeconfig /var/lib/rancher/k3s/agent/kubelet.kubeconfig
@@ -47,24 +47,25 @@ interface Settled {
   readonly open: () => Promise<Duplex>;
   readonly apiServer: ApiServer | undefined;
   readonly isEnrolled: boolean;
-  /** As an earlier installation has called it. */
+  /** The cluster as recorded by an earlier installation. */
   readonly cluster: Register['cluster'];
 }
 
 /**
- * Copies the program to the machines, starts an agent on each, gives all of them one CA, and writes the access file. One that refuses does not keep the others from it.
- * @throws {Failure} why the first refuses, where all do.
+ * Copies the program to the machines, starts an agent on each, gives them one CA, and writes the access file. A failing
+ * machine doesn't stop the others.
+ * @throws {Failure} the first machine's failure, if all fail.
  */
 export async function bringAgents(options: {
   readonly destinations: readonly string[];
   readonly logIn: (destination: string) => Promise<LoggedIn>;
   readonly flags: InstallFlags;
   readonly lifeSeconds: number;
-  /** Of the cluster's kube-system, where none of the machines knows it. */
+  /** The UID of kube-system, used if no machine knows it. */
   readonly clusterUid?: string | undefined;
-  /** What else each machine needs before its agent starts; done while the program is on its way. */
+  /** Extra setup for each machine before its agent starts. Runs while the program is being copied. */
   readonly prepare?: (destination: string) => Promise<void>;
-  /** The installation that the machines join, where none of them has an agent of it yet. */
+  /** An existing installation to join, if none of the machines is enrolled yet. */
   readonly others?: () => Promise<Reach>;
   readonly progress: Progress;
   readonly context: CommandContext;
@@ -154,13 +155,13 @@ export async function bringAgents(options: {
   return { reach, access, refused, apiServer, first: first.destination };
 }
 
-/** For whoever needs an agent on each of these nodes. @throws {Failure} why one was not installed, or not enrolled. */
+/** @throws {Failure} if an agent was not installed, or one of these nodes was not enrolled. */
 export function checkBrought({ refused, access }: BroughtAgents, nodes: readonly string[]): void {
   const failure = refused[0]?.failure ?? nodes.flatMap((node) => access.failures.get(node) ?? [])[0];
   if (failure !== undefined) throw failure;
 }
 
-/** What the agent's pod would be told by manifests/daemonset.yaml. */
+/** The environment that manifests/daemonset.yaml would give the agent's pod. */
 function agentVariables(flags: InstallFlags): string[] {
   const port = flags.port === undefined ? [] : [`KUBECTL_ETCD_PORT=${portFlag(flags.port)}`];
   const metrics = flags.metrics === undefined ? '127.0.0.1:2382' : metricsFlag(flags.metrics);
@@ -172,7 +173,7 @@ async function stateOf(stream: Duplex, host: string, signal: AbortSignal) {
   return await session.get(accessPath.state, accessState, { timeoutMs: answersWithinMs, signal });
 }
 
-/** The API server that a kubelet goes to: its authority is the cluster's, though its address may be good on that node alone. */
+/** The API server in a kubelet's kubeconfig. Its CA is the cluster's, but its address may work only on that node. */
 function apiServerIn(text: string): ApiServer | undefined {
   const config = new KubeConfig();
   try {

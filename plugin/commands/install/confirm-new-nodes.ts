@@ -3,7 +3,10 @@ import { shell } from '../../../core/shell.ts';
 import type { CommandContext } from '../../connect/context.ts';
 import { consent, type ConsentFlags } from '../../report/ask.ts';
 
-/** Asks before new nodes get the CA's key: anyone who may label nodes could add a machine. @returns the question for `enrol`; throws if refused. */
+/**
+ * Asks before new nodes get the CA's key: anyone who can label nodes could add a machine.
+ * @returns the callback for `enrol`, which throws if the user declines.
+ */
 export function confirmNewNodes(
   flags: ConsentFlags,
   { terminal, signal }: Pick<CommandContext, 'terminal' | 'signal'>,

@@ -8,7 +8,9 @@ import { arriveCommand, deliver } from './deliver.ts';
 import type { ProgramStock } from './program-stock.ts';
 
 const attempts = 3;
-/** A kubelet that has just been started lets nobody into its pods yet, or does not know them: 1.36 says that they do not exist. */
+/**
+ * A kubelet that has just started refuses exec for a while. Kubernetes 1.36 then reports that the pod doesn't exist.
+ */
 const letInWithinMs = 60_000;
 const pauseMs = 1_000;
 const showEveryMs = 200;
@@ -21,7 +23,7 @@ interface Errand {
   totalBytes: number;
 }
 
-/** Brings the program to the nodes whose pods wait for it, to all at the same time, and to each pod once. */
+/** Copies the program to the nodes whose pods are waiting for it, in parallel and once per pod. */
 export class Courier implements AsyncDisposable {
   readonly #cluster: Cluster;
   readonly #stock: ProgramStock;
@@ -35,7 +37,7 @@ export class Courier implements AsyncDisposable {
     this.#signal = signal;
   }
 
-  /** Sets out to those of the nodes that can be entered and to whose pod nobody has gone yet. */
+  /** Starts a delivery to each ready pod that hasn't had one. */
   setOut(nodes: readonly NodeView[]): void {
     for (const { name, agent } of nodes) {
       if (agent?.program === undefined || !agent.ready || this.#errands.get(name)?.pod === agent.pod) continue;
@@ -50,13 +52,13 @@ export class Courier implements AsyncDisposable {
     }
   }
 
-  /** Of the pod that `node` has now; undefined where there was nothing to bring. */
+  /** The state of the delivery to the node's current pod; undefined if none was started. */
   stateOf({ name, agent }: NodeView): Errand['state'] | undefined {
     const errand = this.#errands.get(name);
     return errand?.pod === agent?.pod ? errand?.state : undefined;
   }
 
-  /** Shows what is on its way. @returns false where nothing is. */
+  /** Shows the progress of running deliveries. @returns false if there are none. */
   showOn(progress: Progress): boolean {
     const underWay = [...this.#errands].filter(([, { state, totalBytes }]) => state === 'under way' && totalBytes > 0);
     const sum = (of: (errand: Errand) => number) => underWay.reduce((all, [, errand]) => all + of(errand), 0);
@@ -71,7 +73,7 @@ export class Courier implements AsyncDisposable {
     return true;
   }
 
-  /** Until everybody has come back, whatever has become of the errands. */
+  /** Waits until all deliveries have succeeded or failed. */
   async allBack(progress: Progress): Promise<void> {
     const showing = setInterval(() => this.showOn(progress), showEveryMs);
     await Promise.all([...this.#errands.values()].map(({ end }) => end));
@@ -83,7 +85,7 @@ export class Courier implements AsyncDisposable {
     await Promise.all([...this.#errands.values()].map(({ end }) => end));
   }
 
-  /** Never fails: what went wrong is in the errand's state. */
+  /** Never rejects: a failure is stored in the errand's state. */
   async #run(node: string, errand: Errand): Promise<void> {
     const letInByMs = performance.now() + letInWithinMs;
     for (let attempt = 1; ; attempt += 1) {

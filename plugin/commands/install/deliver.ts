@@ -5,7 +5,7 @@ import type { PackedProgram } from './packed-program.ts';
 
 const programs = '/var/lib/kubectl-etcd/program';
 
-/** What is to run on the node, as root, joined to the stream that `deliver` is given. */
+/** The command to run as root on the node. Pass its stdio to `deliver`. */
 export function arriveCommand(name: string, folder = programs): string[] {
   return ['/bin/sh', '-c', script.replace(/^ *#.*\n/gm, ''), 'kubectl-etcd', folder, name];
 }
@@ -14,14 +14,15 @@ export interface Delivery {
   readonly node: string;
   /** The standard streams of `arriveCommand` on the node. */
   readonly stream: Duplex;
-  /** For a kind of machine as `uname -m` names it. */
+  /** @param machine the architecture, from `uname -m`. */
   readonly programFor: (machine: string) => Promise<PackedProgram>;
   readonly onProgress?: (sentBytes: number, totalBytes: number) => void;
 }
 
 /**
- * Sends a node what it lacks of the program, checks it, and cleans up after a failure. @returns whether anything was sent. @throws {Failure}
- * `program-not-delivered`, with what the node said.
+ * Sends a node the parts of the program that it lacks. The node verifies them, and cleans up after a failure.
+ * @returns whether anything was sent.
+ * @throws {Failure} `program-not-delivered`, with the node's error.
  */
 export async function deliver({ node, stream, programFor, onProgress }: Delivery): Promise<boolean> {
   const lines = linesOf(stream);
@@ -52,13 +53,13 @@ export async function deliver({ node, stream, programFor, onProgress }: Delivery
       cause: thrown,
     });
   } finally {
-    // Its end is no news any more.
+    // Ignore errors caused by closing the stream.
     stream.on('error', () => undefined);
     stream.destroy();
   }
 }
 
-/** Resolves when it has left this process; a stream that closes says so to nobody who waits for room in it. */
+/** Resolves once the bytes are flushed. Listens for 'close', because a pending write's callback may never fire then. */
 function write(stream: Duplex, bytes: Buffer | string): Promise<void> {
   return new Promise((resolve, reject) => {
     const closed = () => reject(stream.errored ?? new Error('the connection was closed'));

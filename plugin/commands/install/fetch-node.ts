@@ -8,7 +8,7 @@ import { Failure, messageOf } from '../../../core/failure.ts';
 import { readTar } from '../../../core/files/archive/read-tar.ts';
 import { gunzippedBytes } from '../../../core/files/file-bytes.ts';
 
-/** A package of npm's registry that is nothing but a Node.js, as the lock file names it. */
+/** An npm package that contains only a Node.js binary, as pinned in the lock file. */
 export interface NodePackage {
   readonly name: string;
   readonly version: string;
@@ -17,8 +17,8 @@ export interface NodePackage {
 }
 
 /**
- * Fetches the Node.js package for another kind of machine, through npm's cache. @param directory where to put it. @throws {Failure}
- * `node-unavailable`, `node-altered`
+ * Fetches Node.js for another architecture into `directory`, through npm's cache.
+ * @throws {Failure} `node-unavailable`, `node-altered`
  */
 export async function fetchNode(wanted: NodePackage, directory: string): Promise<string> {
   const archive = await fetchPackage(`${wanted.name}@${wanted.version}`, directory);
@@ -39,7 +39,7 @@ export async function fetchNode(wanted: NodePackage, directory: string): Promise
 async function fetchPackage(specifier: string, directory: string): Promise<string> {
   const argv = ['pack', specifier, '--silent', '--prefer-offline', '--pack-destination', directory];
   try {
-    // On Windows npm is a script, which only a shell starts.
+    // On Windows, npm is a script and needs a shell.
     const { stdout } = await promisify(execFile)('npm', argv, { shell: process.platform === 'win32' });
     return join(directory, stdout.trim());
   } catch (thrown) {

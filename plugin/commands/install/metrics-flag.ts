@@ -1,7 +1,7 @@
 import { wrongUsage } from '../../../core/failure.ts';
 import { metricsPlace } from '../../../core/protocol/metrics-place.ts';
 
-/** `--metrics`: the address as the agents take it; empty for none. @throws {Failure} `bad-metrics-address`. */
+/** Parses `--metrics` into the agents' listen address; empty for `none`. @throws {Failure} `bad-metrics-address`. */
 export function metricsFlag(text: string): string {
   if (text === 'none') return '';
   if (metricsPlace(text) !== undefined) return text;

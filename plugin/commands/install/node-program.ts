@@ -1,4 +1,4 @@
-/** The program that a control-plane node gets: everything that lies beside the plugin, and a Node.js for that node. */
+/** The program for control-plane nodes: the files next to the plugin, plus Node.js for the node's architecture. */
 import { createHash } from 'node:crypto';
 import { access, readFile, realpath } from 'node:fs/promises';
 import { dirname, join } from 'node:path';
@@ -9,7 +9,7 @@ import { programVersion } from '../../../core/version.ts';
 import { fetchNode } from './fetch-node.ts';
 import packages from './node-packages.json' with { type: 'json' };
 
-/** As Node and npm call them. */
+/** Named as in Node and npm. */
 export type Architecture = 'x64' | 'arm64';
 const byMachine: Readonly<Record<string, Architecture>> = {
   x86_64: 'x64',
@@ -23,9 +23,9 @@ export interface ProgramFile {
   readonly bytes: Buffer;
 }
 
-/** Without Node.js: the same for every node. */
+/** The architecture-independent files, without Node.js. */
 export interface NodeProgram {
-  /** Of its folder on the nodes: another build has another. */
+  /** The folder name on the nodes, unique to each build. */
   readonly name: string;
   readonly files: readonly ProgramFile[];
 }
@@ -37,12 +37,12 @@ export interface NodeBinary {
   readonly sizeBytes: number;
 }
 
-/** Where the plugin itself lies. */
+/** The folder that contains the plugin. */
 export async function ownFolder(): Promise<string> {
   return dirname(await realpath(process.argv[1] ?? ''));
 }
 
-/** @param folder that of the plugin itself. @throws {Failure} `no-node-program` where the agent does not lie there. */
+/** @param folder the plugin's folder. @throws {Failure} `no-node-program` if the agent isn't in it. */
 export async function nodeProgramIn(folder: string): Promise<NodeProgram> {
   const names = await programFiles(folder);
   if (!names.includes('kubectl-etcd-agent.cjs'))
@@ -60,7 +60,8 @@ export async function nodeProgramIn(folder: string): Promise<NodeProgram> {
 }
 
 /**
- * The Node.js for a kind of machine: the packed one, else the plugin's own, else from npm. @param machine as `uname -m` and Kubernetes call it.
+ * Finds Node.js for an architecture: bundled, else the plugin's own, else from npm.
+ * @param machine as `uname -m` or Kubernetes names it.
  * @throws {Failure} `no-node-for-machine`.
  */
 export async function nodeBinaryFor(

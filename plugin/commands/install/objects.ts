@@ -50,27 +50,27 @@ const daemonSet = v.looseObject({
 
 export interface InstallationChoices {
   readonly clusterName: string;
-  /** One of ours, with the program in it. */
+  /** An image that contains the program. */
   readonly image?: string | undefined;
-  /** Instead: any image that the nodes have, and the program that is brought to their disks. */
+  /** The alternative to `image`: any image that the nodes have, with the program copied to their disks. */
   readonly onNodes?: ProgramOnNodes | undefined;
-  /** Of the agents, for other machines; what stands in the manifest where undefined. */
+  /** The agents' network port. Default: the manifest's. */
   readonly port?: number | undefined;
-  /** Where the agents tell their metrics; what stands in the manifest where undefined. */
+  /** The agents' metrics address. Default: the manifest's. */
   readonly metrics?: string | undefined;
   readonly isOpenShift?: boolean | undefined;
-  /** ISO 8601: an older installation does not take the place of a newer one by itself. */
+  /** ISO 8601. Stops an older installation from replacing a newer one. */
   readonly installedAt?: string | undefined;
 }
 
 export interface ProgramOnNodes {
   readonly image: string;
   readonly program: string;
-  /** What kinds of machine the nodes are, as Go names them. */
+  /** The nodes' architectures, as Go names them. */
   readonly machines: readonly string[];
 }
 
-/** Everything that an installation consists of, in the order in which it is created: manifests/, with the choices made at install. */
+/** The objects in manifests/ with the install choices applied, in creation order. */
 export function installationObjects(options: InstallationChoices): KubernetesObject[] {
   const more = options.isOpenShift === true ? documents(openShiftText) : [];
   return [...documents(namespaceText), ...documents(rbacText), ...more, agentDaemonSetWith(options)];
@@ -101,7 +101,7 @@ function useProgramOnNodes(set: v.InferOutput<typeof daemonSet>, { program, mach
   const { metadata, spec } = set.spec.template;
   const [container] = spec.containers;
   const { command, args, volumeMounts, volumes } = v.parse(changes, parse(withoutImageText));
-  // A folder that is not there is one that a container runtime makes.
+  // Mount /lib64 only for amd64: the container runtime would create it where it is missing.
   const has = ({ name }: { readonly name: string }) => name !== 'lib64' || machines.includes('amd64');
   metadata.labels[programLabel] = program;
   container.env.push({ name: 'PROGRAM', value: program });
@@ -109,12 +109,12 @@ function useProgramOnNodes(set: v.InferOutput<typeof daemonSet>, { program, mach
   spec.volumes.push(...volumes.filter(has));
 }
 
-/** The same for the same choices, so that installing again replaces nothing. */
+/** A hash of the pod template. It is stable for equal choices, so reinstalling replaces no pods. */
 function templateOf(set: v.InferOutput<typeof daemonSet>): string {
   return createHash('sha256').update(JSON.stringify(set.spec.template)).digest('hex').slice(0, 10);
 }
 
-/** What pods of the DaemonSet among `objects` carry as `templateLabel`. */
+/** The `templateLabel` value of the DaemonSet's pods. */
 export function templateIn(objects: readonly KubernetesObject[]): string | undefined {
   const set = objects.find(({ kind }) => kind === 'DaemonSet');
   return v.parse(daemonSet, set).spec.template.metadata.labels[templateLabel];

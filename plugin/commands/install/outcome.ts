@@ -1,4 +1,4 @@
-/** What an installation says in the end, whichever way it went. */
+/** The final report of `install`, through the API server or over SSH. */
 import type { Failure } from '../../../core/failure.ts';
 import type { AgentReport } from '../../../core/protocol/messages.ts';
 import type { NodeView, Reach } from '../../connect/agent/reach.ts';
@@ -7,7 +7,7 @@ import type { Terminal } from '../../report/terminal.ts';
 import type { EnrolledAndSaved } from '../access/enrol-and-save.ts';
 import { isAgent, type Agents } from './wait-for-agents.ts';
 
-/** @returns whether every agent answers, and can be reached past the API server. */
+/** @returns whether every agent responds and is reachable without the API server. */
 export function showOutcome(
   terminal: Terminal,
   outcome: { readonly clusterName: string; readonly agents: Agents; readonly access: EnrolledAndSaved },
@@ -45,7 +45,7 @@ function agentCell(node: NodeView, report: AgentReport | Failure | undefined): s
   if (isAgent(report)) return report.version;
   const { agent } = node;
   if (agent === undefined) return 'no pod';
-  // What Kubernetes says of the pod explains more than that nobody answers in it.
+  // The pod's status explains more than a connection error does.
   if (agent.reason !== undefined) return agent.reason;
   return report === undefined
     ? 'still from an earlier installation'

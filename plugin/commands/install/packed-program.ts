@@ -10,10 +10,10 @@ import type { NodeBinary, NodeProgram } from './node-program.ts';
 
 const modifiedAt = new Date(0);
 const pieceBytes = 4 * 1024 * 1024;
-/** zlib works in the threads that Node has for it, of which there are four. */
+/** zlib runs in Node's thread pool, which has four threads. */
 const piecesAtOnce = 4;
 const executables = new Set(['kubectl-etcd', 'kubectl-etcd-agent']);
-/** Every node has gzip. What gzip unpacks may be packed in parts that follow each other. */
+/** Every node has gzip, and it accepts concatenated streams. */
 const pack = promisify(gzip);
 
 export interface Packed {
@@ -21,11 +21,11 @@ export interface Packed {
   readonly read: () => AsyncIterable<Buffer>;
 }
 
-/** The program for one kind of machine: a compressed tar with checksums. Packed once, when the first node needs it. */
+/** The program for one architecture: a compressed tar with checksums. Packed once, when the first node needs it. */
 export class PackedProgram {
   readonly name: string;
   readonly nodeSha256: string;
-  /** Of the list of checksums, and so of everything. */
+  /** Hash of the checksum list, which covers every file. */
   readonly listSha256: string;
   readonly #node: NodeBinary;
   readonly #files: readonly { readonly path: string; readonly mode: number; readonly bytes: Buffer }[];
@@ -33,7 +33,7 @@ export class PackedProgram {
   #packedNode: Promise<string> | undefined;
   #packedRest: Promise<Buffer> | undefined;
 
-  /** @param scratch a directory for what is packed here. */
+  /** @param scratch provides a temporary directory. */
   constructor(program: NodeProgram, node: NodeBinary, scratch: () => Promise<string>) {
     this.#scratch = scratch;
     const list = [...program.files.map(({ name, bytes }) => [sha256(bytes), name]), [node.sha256, 'node']];
@@ -49,7 +49,7 @@ export class PackedProgram {
     }));
   }
 
-  /** All but Node.js: for a node that has it already. */
+  /** Everything except Node.js, for a node that already has it. */
   async rest(): Promise<Packed> {
     const rest = await (this.#packedRest ??= this.#packRest());
     return { sizeBytes: rest.length, read: () => inPieces(rest) };
@@ -72,7 +72,7 @@ export class PackedProgram {
     return { sizeBytes: head.length + (await stat(node)).size + filler.length + rest.sizeBytes, read };
   }
 
-  /** When nothing is written any more, also after an interruption. */
+  /** Waits until no temporary file is being written, even after an interruption. */
   async quiet(): Promise<void> {
     await this.#packedNode?.catch(() => undefined);
   }
@@ -97,7 +97,7 @@ export class PackedProgram {
   }
 }
 
-/** Quickly rather than well: it is read once by each node, and waited for. */
+/** Favours speed over size: the user is waiting, and each node reads it only once. */
 async function* packEach(pieces: AsyncIterable<Buffer>): AsyncGenerator<Buffer> {
   const underWay: Promise<Buffer>[] = [];
   for await (const piece of pieces) {

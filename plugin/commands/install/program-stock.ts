@@ -4,7 +4,7 @@ import { join } from 'node:path';
 import { nodeBinaryFor, nodeProgramIn, ownFolder, type NodeProgram } from './node-program.ts';
 import { PackedProgram } from './packed-program.ts';
 
-/** The program, packed for whatever kinds of machine the nodes turn out to be: each once, however many there are. */
+/** Packs the program on demand, once per architecture. */
 export class ProgramStock implements AsyncDisposable {
   readonly program: NodeProgram;
   readonly #folder: string;
@@ -22,7 +22,7 @@ export class ProgramStock implements AsyncDisposable {
     return new ProgramStock(await nodeProgramIn(from), from);
   }
 
-  /** @param machine as `uname -m` names it. @throws {Failure} what nodeBinaryFor throws. */
+  /** @param machine from `uname -m`. @throws {Failure} as `nodeBinaryFor`. */
   readonly for = (machine: string): Promise<PackedProgram> => {
     const known = this.#packed.get(machine) ?? this.#pack(machine);
     this.#packed.set(machine, known);

@@ -73,7 +73,7 @@ export async function runInstall(options: {
   progress.state(`installing the agents of ${clusterName} ${programVersion} on ${nodes.length} control-plane nodes`);
   await using stock = flags.image === undefined ? await ProgramStock.open() : undefined;
   await using courier = stock && new Courier(cluster, stock, signal);
-  // Where pods of an earlier version can take it: then it is at hand on all nodes before the first agent is replaced.
+  // Deliver through the old pods first, so that every node has the program before any agent is replaced.
   courier?.setOut(nodes);
   await courier?.allBack(progress);
   const onNodes = stock && {
@@ -90,12 +90,12 @@ export async function runInstall(options: {
   };
   const installedAt = dateOf(choices, present);
   let agents = await install(installedAt);
-  // After a restore they may be newer than the DaemonSet, and would stay as they are.
+  // After a restore, the running agents may be newer than the DaemonSet and would refuse to be replaced.
   const newest = newestOf(agents.reports);
   if (newest > installedAt) agents = await install(laterThan(newest));
   const { reach, reports } = agents;
   const failures = [...reports.values()].filter((report) => report instanceof Failure);
-  // On a new cluster: there is nothing that could be enrolled.
+  // On a first install, fail if no agent is up: there is nothing to enrol.
   const undelivered = failures.find(({ reason }) => reason !== 'agent-not-answering');
   if (undelivered !== undefined && failures.length === reach.nodes.length && present === undefined) throw undelivered;
   progress.wait('enrolling the nodes');
@@ -121,7 +121,7 @@ export async function runInstall(options: {
       ? exitCode.done
       : await setUpBackups({ url: flags.backupTo, flags, clusterName, reach: known, context });
   if (flags.backupTo !== undefined) terminal.print('\n');
-  // How etcd is has its own exit code, that of status: here it is that of the installation.
+  // Ignore the exit code of status: ours describes the installation, not etcd's health.
   await showStatus({ flags: {}, context, open: () => Promise.resolve(known) });
   if (newestVerifiedOf((await backupStates(known, signal)).states) === undefined)
     terminal.note(
@@ -130,14 +130,14 @@ export async function runInstall(options: {
   return backups;
 }
 
-/** What the cluster was called when its agents were installed over SSH: an access file of that day does not know the cluster's UID. */
+/** The cluster's name from an earlier install over SSH, whose access file has no cluster UID. */
 async function nameBySsh(apiServer: ApiServer): Promise<string | undefined> {
   const { found } = await accessFiles();
   const cluster = accessFor(apiServer, found)?.access.cluster;
   return cluster?.uid === undefined ? cluster?.name : undefined;
 }
 
-/** When the newest of them was installed; empty where none says it. */
+/** The newest installation time that any agent reports, or empty. */
 function newestOf(reports: Agents['reports']): string {
   return [...reports.values()].reduce((newest, report) => {
     const at = isAgent(report) ? (report.installedAt ?? '') : '';

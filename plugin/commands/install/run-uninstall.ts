@@ -41,7 +41,8 @@ export async function runUninstall(options: {
   for (const object of objects) {
     if (!(await cluster.remove(object))) continue;
     deleted.push(object);
-    // A namespace that is deleted with pods in it is looked at again only after half their grace period, and again after that.
+    // Wait for the pods first. Kubernetes rechecks a namespace deleted with pods in it only after half their grace
+    // period.
     if (object.kind === 'DaemonSet')
       await untilGone('the agents are', async () => (await cluster.agentPods()).length > 0);
   }
@@ -51,7 +52,7 @@ export async function runUninstall(options: {
   terminal.print(
     deleted.length === 0 ? 'nothing is installed\n' : 'the agents are gone; etcd and its snapshots were not touched\n',
   );
-  // Deleted by kubectl, or restored to a state of before: then nothing leads to them any more.
+  // The objects may have been deleted with kubectl or lost in a restore, leaving agents that we can't reach.
   if (deleted.length === 0)
     terminal.note('to remove agents that still run on their nodes: kubectl etcd install, then kubectl etcd uninstall');
   for (const [node, names] of kept)

@@ -1,6 +1,6 @@
 import type { Progress } from '../../report/progress.ts';
 
-/** How far the program is on its way to several machines, as one transfer. */
+/** Shows transfers to several machines as one progress line. */
 export class Sending {
   readonly #progress: Progress;
   readonly #under = new Map<string, readonly [sentBytes: number, totalBytes: number]>();
@@ -23,7 +23,7 @@ export class Sending {
     this.tell();
   }
 
-  /** Once more, where something else was said meanwhile. */
+  /** Redraws the progress line, for example after other output. */
   tell(): void {
     const left = [...this.#left].join(', ');
     this.#progress.wait(left === '' ? 'starting the agents' : `sending the program to ${left}`);

@@ -18,10 +18,10 @@ import { runScheduleRun } from '../schedule/run-run.ts';
 import { runScheduleSet } from '../schedule/run-set.ts';
 import { runStoreAdd } from '../store/run-add.ts';
 
-/** Of the store and of the schedule: whoever wants more than one gives names. */
+/** The name of both the store and the schedule that `install` creates. */
 const name = 'main';
 const usualTime = '2h';
-/** A day in hours, a week in days, a month in weeks. */
+/** Hourly backups for a day, daily for a week, weekly for a month. */
 const keep = { keepLast: '3', keepHourly: '24', keepDaily: '7', keepWeekly: '4' };
 
 export interface BackupFlags {
@@ -30,11 +30,11 @@ export interface BackupFlags {
   readonly credentialsFile?: string;
   readonly credentialsSecret?: string;
   readonly encryptTo?: readonly string[];
-  /** False where --no-encryption was given. */
+  /** False with --no-encryption. */
   readonly encryption?: boolean;
 }
 
-/** Before anything is installed. @throws {Failure} exit code 2 */
+/** Call before installing anything. @throws {Failure} exit code 2 */
 export function checkBackupFlags({ backupTo, every, ...others }: BackupFlags): void {
   if (backupTo !== undefined) {
     if (parseStoreUrl(backupTo).kind === 'file') throw onThisMachine(backupTo);
@@ -65,7 +65,7 @@ export async function setUpBackups(options: {
   readonly clusterName: string;
   readonly reach: Reach;
   readonly context: CommandContext;
-  /** Where the key lies. */
+  /** The directory for the key file. */
   readonly directory?: string;
 }): Promise<ExitCode> {
   const { url, flags, clusterName, reach, context, directory = accessDirectory() } = options;
@@ -95,7 +95,7 @@ export async function setUpBackups(options: {
     ...(isThere ? { replace: true } : {}),
     ...(isThere && flags.encryption === false ? { encryption: false } : {}),
   };
-  // Without credentials of its own the one that is there keeps those that it has.
+  // Without new credentials or encryption flags, leave an existing store unchanged.
   const stored =
     isThere && Object.keys(access).length === 0 && flags.encryptTo === undefined && flags.encryption !== false
       ? exitCode.done
@@ -103,7 +103,7 @@ export async function setUpBackups(options: {
   const known = { target: backupPath.schedules, schema: schedulesReply };
   const { schedules } = await askAny(reach, known, signal);
   const isScheduled = schedules.some((schedule) => schedule.name === name);
-  // What somebody has changed since stays: with the rules from here his older backups would be deleted.
+  // Keep an existing schedule's retention: our defaults could delete the user's older backups.
   const rules = isScheduled ? {} : keep;
   const time = isScheduled && flags.every === undefined ? {} : { cron: cronEvery(flags.every ?? usualTime) };
   const scheduled = await runScheduleSet({ name, flags: { ...time, store: name, ...rules }, ...common });
@@ -130,7 +130,7 @@ async function firstBackup(input: CommandInput): Promise<ExitCode> {
   }
 }
 
-/** As age-keygen writes it. One that is there is taken: older backups are encrypted to it. */
+/** Creates a key file in age-keygen's format. An existing key is reused, because older backups are encrypted to it. */
 async function keyIn(directory: string, clusterName: string) {
   const path = join(directory, `${clusterName}${keyFileEnding}`);
   try {

@@ -2,8 +2,10 @@ import { refusal } from '../../../core/failure.ts';
 import type { NodeKind } from '../../connect/kubeconfig/cluster.ts';
 
 /**
- * An image that the nodes already have: its content does not matter. Prefers one on all nodes, then the pause image, which is never deleted, then the
- * API server's. @param present is kept while it is as good. @throws {Failure} `no-shared-image`
+ * Picks an image that the nodes already have; its content doesn't matter. Prefers one on all nodes, then the pause
+ * image, which is never deleted, then the API server's.
+ * @param present the current image, kept unless another is on more nodes.
+ * @throws {Failure} `no-shared-image`
  */
 export function sharedImage(
   nodes: readonly Pick<NodeKind, 'images' | 'ofStaticPods'>[],
@@ -15,9 +17,10 @@ export function sharedImage(
   const fromStaticPods = new Set(nodes.flatMap(({ ofStaticPods }) => ofStaticPods));
   const rank = (image: string) => {
     const name = /([^/]+?)(?:@.*|:[^:/]*)?$/.exec(image)?.[1] ?? '';
-    // Those of static pods need no Secret, as these can refer to none. From Kubernetes 1.35 on an image that was pulled with one is not given to a pod without it.
+    // Static pods can't use pull secrets, so their images need none. Since Kubernetes 1.35, an image pulled with a
+    // secret is denied to pods without it.
     const kind = /(?:^|-)pause$/.test(name) ? 0 : fromStaticPods.has(image) ? (/apiserver/.test(name) ? 1 : 2) : 3;
-    // A name with a digest is gone when the image was loaded from a file.
+    // Digest references are lost when an image is loaded from a file.
     return [-(counts.get(image) ?? 0), image === present ? 0 : 1, kind, image.includes('@') ? 1 : 0];
   };
   const [best] = [...counts.keys()].sort((one, other) => compare(rank(one), rank(other)) || newestFirst(one, other));

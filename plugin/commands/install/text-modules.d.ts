@@ -1,4 +1,4 @@
-/** Manifests, the script and the page travel inside the program: esbuild and Jest both read such a file as its text. */
+/** esbuild and Jest both import these files as strings, so they are bundled into the program. */
 declare module '*.yaml' {
   const text: string;
   export default text;

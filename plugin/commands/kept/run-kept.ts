@@ -17,16 +17,16 @@ import { renderTable } from '../../report/table.ts';
 import { asText } from '../../report/text.ts';
 import { formatAge, formatSize } from '../../report/units.ts';
 
-/** Every operation that ever was is looked through. */
+/** The agent scans all past operations. */
 const withinMs = 60_000;
 
 type Kept = KeptReply['kept'][number] & { readonly node: string };
 
 interface Served {
-  /** 0 where nobody has a quorum. */
+  /** 0 without quorum. */
   readonly revision: number;
   readonly members: number;
-  /** By etcd's ids: its own, and those of the clusters in whose place operations have put it. */
+  /** The etcd cluster's id, and the ids of the clusters that it replaced through operations. */
   readonly clusters: readonly string[];
 }
 
@@ -71,7 +71,7 @@ export async function runKeptDelete(
   const served = await servedNow(reach, signal);
   const deleted = await ask(context, () => Promise.resolve(reach), { ids, served });
   const [needed] = deleted.needed;
-  // All that was to go, and nothing has.
+  // The agents refused every deletion.
   if (needed !== undefined && deleted.needed.length === doomed.length)
     throw combineRefusals('nothing was deleted', deleted.needed);
   terminal.print(`Deleted ${sum(deleted.kept)}.\n`);
@@ -81,7 +81,7 @@ export async function runKeptDelete(
   return needed === undefined ? exitCode.done : exitCode.degraded;
 }
 
-/** What a quorum stands behind right now: while a person thinks, others may lose their disks. 0 where there is none. */
+/** What a quorum serves right now. Read after confirmation, because disks may fail while the user decides. */
 async function servedNow(reach: Reach, signal: AbortSignal): Promise<Served> {
   const [answers, { surveys }] = await Promise.all([
     askEach(reach, { target: path.members, schema: membersReply }, signal),
@@ -98,7 +98,7 @@ async function servedNow(reach: Reach, signal: AbortSignal): Promise<Served> {
   return first ?? { revision: 0, members: 0, clusters: [] };
 }
 
-/** @param doomed deletes what these operations keep, and tells what that was. */
+/** Lists the kept data. @param doomed if set, deletes these operations' data and lists what was deleted. */
 async function ask(
   { terminal, signal }: CommandContext,
   open: () => Promise<Reach>,

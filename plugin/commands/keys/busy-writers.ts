@@ -4,13 +4,13 @@ import { keyText } from './reader.ts';
 
 export interface BusyWriter {
   readonly resource: string;
-  /** As far as the object's managedFields tell; deletions name nobody. */
+  /** From the object's managedFields. Deletions have no known writer. */
   readonly writer: string | null;
   readonly writes: number;
   readonly bytes: number;
   readonly writesPerSecond: number;
   readonly bytesPerSecond: number;
-  /** What was written most. */
+  /** The object written most often. */
   readonly busiest: string;
 }
 
@@ -22,7 +22,7 @@ interface Sum {
   readonly objects: Map<string, number>;
 }
 
-/** Of one writer; of more than this, the busiest is most often among the first. */
+/** Objects tracked per writer. The busiest is usually among the first seen. */
 const mostObjects = 2_000;
 
 /** Adds up writes by resource and writer. */

@@ -4,7 +4,10 @@ import { keyPrefixesOf, keysOf, resourcesMeant } from '../../../core/kubernetes/
 import { decodeObject } from '../../../core/kubernetes/object.ts';
 import { keyBytes, type KeyReader, type KeyWithValue } from './reader.ts';
 
-/** The object that a person names, as `reader.find` chooses it; of a custom resource also by its singular or short name, and without its group. */
+/**
+ * Finds the object that the user named. A custom resource may be given by its singular or short name, and without its
+ * group.
+ */
 export async function findObject(
   reader: KeyReader,
   named: Parameters<typeof keysOf>[0],
@@ -27,7 +30,10 @@ export async function knownResource(reader: KeyReader, typed: string, prefix: st
     : await customResourceMeant(reader, typed, prefix);
 }
 
-/** As `widgets.example.com`, by the definitions that lie among the same keys; undefined where none has that name, or it is that already. */
+/**
+ * Resolves a name to `widgets.example.com` using the stored CRDs. Undefined if none matches, or if it is already the
+ * full name.
+ */
 export async function customResourceMeant(
   reader: KeyReader,
   typed: string,

@@ -12,9 +12,9 @@ import { isConflict, tryCreation } from '../../connect/kubeconfig/try-creation.t
 type Decoded = Extract<StoredObject, { form: 'protobuf' | 'json' }>;
 
 /**
- * What this program does not know of an object, decoded by the API server: by the dry run of a creation, which keeps nothing and needs the right to create.
- * An object that is known wholly is left as it is, and no server is asked.
- * @throws {Failure} `server-cannot-decode` with what the API server says: admission refuses it, or it does not know the kind either.
+ * Has the API server decode fields that we don't know, through a dry-run create. That stores nothing, but needs create
+ * permission. Fully known objects need no request.
+ * @throws {Failure} `server-cannot-decode` if admission rejects the object or the server doesn't know its kind.
  */
 export async function decodeViaServer(
   stored: Decoded,
@@ -24,7 +24,7 @@ export async function decodeViaServer(
     readonly flags: ConnectionFlags;
     readonly environment: NodeJS.ProcessEnv;
     readonly signal: AbortSignal;
-    /** What to do where it can't. */
+    /** The hint to show if decoding fails. */
     readonly next: string;
   },
 ): Promise<Pick<Decoded, 'object' | 'unknown'>> {
@@ -43,7 +43,7 @@ export async function decodeViaServer(
       if (!isConflict(thrown)) throw asDecodingFailure(thrown);
     }
     try {
-      // It is there: beside it, then.
+      // The object still exists, so retry under another name.
       return await tryCreation(config, path, renamed(value, `${name.name}-of-snapshot`.slice(-63)), signal);
     } catch (thrown) {
       throw asDecodingFailure(thrown);

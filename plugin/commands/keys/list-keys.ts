@@ -8,7 +8,7 @@ import { keyBytes, keyText, type KeyReader, type KeyWithValue, type ListedKey } 
 
 const linesAtOnce = 500;
 
-/** `snapshot keys`, and `ls` and `get` of raw keys: a line a key, as they are found. */
+/** Streams one line per key, for `snapshot keys` and for `ls` and `get` of raw keys. */
 export async function listKeys(options: {
   readonly reader: KeyReader;
   readonly prefix: string;
@@ -58,16 +58,16 @@ function line(key: ListedKey, value: string | undefined): string {
   return value === undefined ? oneLine(keyText(key)) : `${oneLine(keyText(key))}\t${oneLine(value)}`;
 }
 
-/** What etcd has of a key, for `-o json`. */
+/** A key and its metadata, for `-o json`. */
 export function keyDocument(key: ListedKey, value: string | undefined): object {
   const { createRevision, modRevision, version, lease, valueBytes } = key;
-  // What `put --hex` and `del --hex` take.
+  // Binary keys also get the form that `put --hex` and `del --hex` accept.
   const bytes = Buffer.from(key.key, 'latin1');
   const keyHex = isUtf8(bytes) && !bytes.includes(0) ? undefined : bytes.toString('hex');
   return { key: keyText(key), keyHex, createRevision, modRevision, version, lease, valueBytes, value };
 }
 
-/** Text where it is text; what is not, in base64 and marked so. */
+/** Text as is; binary data as `base64:...`. */
 export function shownValue(value: Buffer): string {
   const text = value.toString('utf8');
   return /^[^\p{Cc}\ufffd]*$/u.test(text.replaceAll(/[\t\n\r]/g, '')) ? text : `base64:${value.toString('base64')}`;

@@ -12,7 +12,7 @@ import { keyBytes, keyText, type KeyReader, type ListedKey } from './reader.ts';
 
 interface Row extends KeyName {
   readonly revision: number;
-  /** RFC 3339; for what is encrypted or no object, why it cannot be told. Absent where no values are read. */
+  /** RFC 3339, or the reason why it is unknown. Absent if values aren't read. */
   readonly created?: string;
 }
 
@@ -28,16 +28,16 @@ export function namespaceOf({ namespace, allNamespaces }: Scope): string | undef
 
 export interface ObjectsToList {
   readonly reader: KeyReader;
-  /** Without it: how many there are of each. */
+  /** If undefined, counts the objects of each resource. */
   readonly resource: string | undefined;
   readonly flags: Scope & { readonly etcdPrefix: string };
   readonly format: OutputFormat;
-  /** Whether to say when an object was created. */
+  /** Whether to show creation times. */
   readonly withTimes: boolean;
   readonly terminal: Terminal;
 }
 
-/** `ls` and `snapshot objects`: a row an object, as they are found. */
+/** `ls` and `snapshot objects`: streams one row per object. */
 export async function listObjects(options: ObjectsToList): Promise<ExitCode> {
   const { format, terminal, resource } = options;
   const text =
@@ -53,7 +53,7 @@ export async function listObjects(options: ObjectsToList): Promise<ExitCode> {
   return exitCode.done;
 }
 
-/** Where the keys are that are looked through. */
+/** The key prefixes to scan. */
 export function prefixesOf(resource: string | undefined, flags: ObjectsToList['flags']): readonly string[] {
   const prefix = flags.etcdPrefix;
   return resource === undefined
@@ -125,7 +125,7 @@ async function* resources({ reader, flags }: ObjectsToList): AsyncGenerator<Coun
       what: `${reader.title} has no Kubernetes objects under ${flags.etcdPrefix}/`,
       next: `${reader.command('keys', [])}; if your API servers use another prefix: --etcd-prefix`,
     });
-  // Custom resources lie among the others by their group.
+  // Sort by name, because keys order custom resources by group.
   for (const [resource, objects] of [...counts].sort(([one], [other]) => (one < other ? -1 : 1)))
     yield { resource, objects };
 }

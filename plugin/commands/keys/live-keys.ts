@@ -12,17 +12,17 @@ import { Progress } from '../../report/progress.ts';
 import type { Terminal } from '../../report/terminal.ts';
 import { createdText, type KeyReader, type KeyWithValue, type ListedKey } from './reader.ts';
 
-/** As many names as a request may well have. */
+/** Keeps each request a reasonable size. */
 const keysAtOnce = 40;
 
-/** What was asked for when the session was opened. */
+/** The request that was sent while opening the session. */
 interface Begun {
   readonly session: AgentSession;
   readonly target: string;
   readonly reply: ByteReply;
 }
 
-/** The keys of the running etcd, as one member has them. */
+/** Reads keys from one member of the running etcd. */
 export class LiveKeys implements KeyReader, Disposable {
   readonly title = 'etcd';
   readonly session: AgentSession;
@@ -30,8 +30,9 @@ export class LiveKeys implements KeyReader, Disposable {
   #begun: Begun | undefined;
 
   /**
-   * @param options.revision the state right after it; the newest without it. @param options.first what will be read first: it is asked for at once. @throws {Failure} as
-   * `openMember`.
+   * @param options.revision read the state right after this revision; default: the newest.
+   * @param options.first the first query, sent right away to save a round trip.
+   * @throws {Failure} as `openMember`.
    */
   static async open(
     options: CommandInput<{ readonly from?: string }> & {
@@ -108,7 +109,7 @@ export class LiveKeys implements KeyReader, Disposable {
     const reply = begun ?? (await this.session.stream(target, signal));
     const source = sourceOf(reply, node);
     for await (const key of read(counted(reply.bytes, progress), from)) {
-      // It would be drawn between the results.
+      // The progress line would get mixed into the results.
       if (terminal.isTerminal) progress.end();
       yield key;
     }
@@ -117,7 +118,10 @@ export class LiveKeys implements KeyReader, Disposable {
   }
 }
 
-/** The first agent that answers, if its member is one of the cluster: a member that has split off knows of too few. Undefined where that takes a closer look. */
+/**
+ * Fast path: uses the first agent that responds, unless its member lists so few members that it may have split off.
+ * Returns undefined if a full check is needed.
+ */
 async function beginAnywhere(reach: Reach, target: string, signal: AbortSignal): Promise<Begun | undefined> {
   try {
     const { open, isLetIn } = reach.ahead ?? { open: reach.open, isLetIn: true };
@@ -128,7 +132,7 @@ async function beginAnywhere(reach: Reach, target: string, signal: AbortSignal):
       return { session, target, reply: answer };
     session[Symbol.dispose]();
   } catch {
-    // Whoever looks closer says why.
+    // The slow path reports the error.
     signal.throwIfAborted();
   }
   return undefined;
@@ -147,7 +151,7 @@ async function* counted(chunks: AsyncIterable<Buffer>, progress: Progress): Asyn
   }
 }
 
-/** Says it where a member may lack what others have acknowledged. */
+/** Warns if the member may be missing acknowledged writes. */
 export function warnUnlessConfirmed({ node, revision, unconfirmed }: KeysSource, terminal: Terminal): void {
   if (unconfirmed === undefined) return;
   terminal.note(

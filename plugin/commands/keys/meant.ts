@@ -2,7 +2,7 @@ import { keysOf } from '../../../core/kubernetes/key-name.ts';
 import { findObject } from './custom-resources.ts';
 import { keyBytes, type KeyReader, type KeyWithValue } from './reader.ts';
 
-/** How a person names one key of the running etcd. */
+/** A key of the running etcd, as named on the command line. */
 export interface NamedKey {
   /** `deployment`, `deployment/cart`, `/registry/...` */
   readonly what: string;
@@ -10,13 +10,16 @@ export interface NamedKey {
   readonly flags: { readonly namespace?: string; readonly etcdPrefix: string };
 }
 
-/** `deployment cart` and `deployment/cart` are objects; what has no such form, or is there by just this name, is a key. */
+/**
+ * The candidate keys. `deployment cart` and `deployment/cart` name objects, and a single argument may also be a literal
+ * key.
+ */
 export function keysMeant(named: NamedKey): string[] {
   const object = objectMeant(named);
   return [...(object === undefined ? [] : keysOf(object)), ...(named.name === undefined ? [keyBytes(named.what)] : [])];
 }
 
-/** The key that a person names, with its value; undefined where there is none. */
+/** Finds the key that the user named, with its value; undefined if it doesn't exist. */
 export async function findMeant(reader: KeyReader, named: NamedKey): Promise<KeyWithValue | undefined> {
   const found = await reader.find(keysMeant(named));
   const object = objectMeant(named);

@@ -14,8 +14,10 @@ export interface ObjectFlags extends ConnectionFlags {
 }
 
 /**
- * An object as kubectl prints it. @param options.title as it was asked for, `deployment/cart`. @param options.asStored a command that prints the bytes as they
- * are. @throws {Failure} `value-encrypted`, `value-undecodable`.
+ * Formats an object as kubectl does.
+ * @param options.title the name as typed, such as `deployment/cart`.
+ * @param options.asStored a command that prints the raw bytes.
+ * @throws {Failure} `value-encrypted`, `value-undecodable`.
  */
 export async function objectText(
   key: KeyWithValue,
@@ -55,7 +57,7 @@ export async function objectText(
   async function viaServer(decoded: Exclude<typeof stored, { form: 'encrypted' | 'other' }>) {
     const name = parseKeyName(keyText(key), flags.etcdPrefix);
     if (name === undefined) return decoded;
-    // It loads client-node, which nobody else here needs.
+    // Imported lazily, because only this path needs client-node.
     const { decodeViaServer } = await import('./decode-via-server.ts');
     const { environment, signal } = context;
     const next = 'omit --via-server: unknown fields are then shown by number';
@@ -63,7 +65,7 @@ export async function objectText(
   }
 }
 
-/** With the resource version, which etcd keeps beside the value; in the order of names, as kubectl prints YAML; without managedFields, as kubectl. */
+/** Matches kubectl's output: adds resourceVersion from etcd's revision, sorts fields, and hides managedFields. */
 function asServed(object: Readonly<Record<string, Json>>, key: KeyWithValue, showManagedFields: boolean): object {
   const metadata = isObject(object['metadata'])
     ? { ...object['metadata'], resourceVersion: String(key.modRevision) }

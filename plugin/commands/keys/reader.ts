@@ -3,7 +3,7 @@ import { isObject } from '../../../core/kubernetes/decode-message.ts';
 import { decodeObject } from '../../../core/kubernetes/object.ts';
 import type { LiveKey } from '../../../core/protocol/key-records.ts';
 
-/** A key as it is listed. A running etcd tells only name and revisions of what nobody wants the value of. */
+/** A listed key. Without values, a running etcd reports only the name and revisions. */
 export interface ListedKey extends LiveKey {
   readonly version?: number;
   /** Hexadecimal, as etcdctl prints it. */
@@ -15,20 +15,23 @@ export interface KeyWithValue extends ListedKey {
   readonly value: Buffer;
 }
 
-/** The keys of a snapshot or of the running etcd, as of one revision. The same commands read both. Names are latin1, a character for each byte. */
+/**
+ * Reads the keys of a snapshot or of the running etcd at one revision, so that commands work on both. Keys are latin1:
+ * one character per byte.
+ */
 export interface KeyReader {
-  /** As people know it: `backup.db`, `etcd on cp1`. */
+  /** For messages: `backup.db`, `etcd on cp1`. */
   readonly title: string;
   /** Keys that begin with one of the prefixes, ascending. */
   keys(prefixes: readonly string[]): AsyncIterable<ListedKey>;
   keysWithValues(prefixes: readonly string[]): AsyncIterable<KeyWithValue>;
-  /** The same, with the time of creation, RFC 3339, or why it cannot be told. */
+  /** Like `keys`, with each creation time in RFC 3339, or the reason why it is unknown. */
   keysWithTimes(prefixes: readonly string[]): AsyncIterable<ListedKey & { readonly created: string }>;
-  /** The same keys with their values, of what `keys` has listed. */
+  /** Adds the values to keys returned by `keys`. */
   withValues(listed: readonly ListedKey[]): AsyncIterable<KeyWithValue>;
-  /** Of these keys the one that was changed last. */
+  /** Returns whichever of these keys was changed last. */
   find(keys: readonly string[]): Promise<KeyWithValue | undefined>;
-  /** A command to paste that looks into the same keys. */
+  /** Builds a command line that reads from the same source. */
   command(verb: 'ls' | 'get' | 'keys', words: readonly string[]): string;
 }
 
@@ -36,14 +39,14 @@ export function keyText({ key }: Pick<LiveKey, 'key'>): string {
   return Buffer.from(key, 'latin1').toString('utf8');
 }
 
-/** As keys are kept: a character for each byte. */
+/** Encodes text as a key: one character per UTF-8 byte. */
 export function keyBytes(text: string): string {
   return Buffer.from(text, 'utf8').toString('latin1');
 }
 
-/** When an object was created, RFC 3339; for what is encrypted or no object, why it cannot be told. */
+/** An object's creation time in RFC 3339, or the reason why it is unknown. */
 export function createdText(value: Buffer): string {
-  // Of most objects that is all there is to read.
+  // Fast path: most objects needn't be decoded in full.
   const seconds = createdSecondsOf(value, 0, value.length);
   if (seconds !== undefined) return createdAt(seconds);
   const stored = decodeObject(value);

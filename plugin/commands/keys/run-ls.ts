@@ -16,7 +16,9 @@ export type LiveLsFlags = ReachFlags & {
   readonly etcdPrefix: string;
 };
 
-/** `ls`: the objects of a resource, the keys below a prefix that begins with a slash, or how much there is of each resource. */
+/**
+ * `ls`: lists a resource's objects, the keys under a prefix that starts with a slash, or the count of each resource.
+ */
 export async function runLs(
   options: CommandInput<LiveLsFlags> & { readonly what: string | undefined },
 ): Promise<ExitCode> {

@@ -23,11 +23,11 @@ export interface WatchFlags extends Scope {
   readonly etcdPrefix: string;
 }
 
-/** More rows than this say nothing to a person. */
+/** More rows would be unreadable. */
 const mostRows = 20;
 const redrawMs = 1_000;
 
-/** `watch`: who writes how much, until Ctrl-C or for some time; with --events each write. */
+/** `watch`: shows write rates by writer until Ctrl-C or a time limit, or each write with --events. */
 export async function runWatch(
   options: CommandInput<WatchFlags> & { readonly what: string | undefined },
 ): Promise<ExitCode> {

@@ -14,10 +14,10 @@ export interface UsageFlags {
 }
 
 const barColumns = 20;
-/** More rows than this say nothing to a person; JSON has them all. */
+/** Keeps tables readable. JSON output has all rows. */
 const mostRows = 10;
 
-/** Prints what fills a database, and writes the page that `--html` names. @param of what it is the database. */
+/** Prints a database's usage, and writes the `--html` page. @param of the cluster or snapshot. */
 export async function showUsage(
   usage: Usage,
   { of, flags, terminal }: { readonly of: UsageSubject; readonly flags: UsageFlags; readonly terminal: Terminal },
@@ -30,7 +30,7 @@ export async function showUsage(
   terminal.print(format === 'table' ? text(usage, terminal) : formatValue(usage, format));
 }
 
-/** Names of objects are no secrets, yet nobody else's business: 0600, as the snapshot. */
+/** Mode 0600, like snapshots, because the page lists object names. */
 async function writePage(file: string, html: string): Promise<void> {
   try {
     await using handle = await open(file, 'w', 0o600);

@@ -3,24 +3,23 @@ import type { Usage, UsageEntry } from '../../../core/snapshot/keys/usage.ts';
 import { formatShare, formatTime } from '../../report/units.ts';
 import template from './usage-page.html';
 
-/** What a page is about. */
 export interface UsageSubject {
-  /** The cluster's name; of a snapshot without a manifest the file's. */
+  /** The cluster's name, or the file name of a snapshot without a manifest. */
   readonly title: string;
   /** The snapshot; absent for a running etcd. */
   readonly snapshot?: string | undefined;
-  /** Undefined where nobody knows when a snapshot was taken. */
+  /** Undefined if the snapshot's time is unknown. */
   readonly at: Date | undefined;
 }
 
-/** A page with more is slow to load, and shows no more: the rest is added up by type. */
+/** More rows would only slow the page down. The rest are summed by type. */
 const mostRows = 5_000;
-/** Less cannot be seen in the bar. */
+/** Smaller shares are invisible in the bar. */
 const smallestPart = 0.005;
-/** From then on it is history, or free space, that one should do something about. */
+/** From this share of history or free space, the page advises action. */
 const largeShare = 0.4;
 
-/** One page that loads nothing: a map of what fills the database, by type, namespace and object. */
+/** A self-contained HTML page that maps the database by type, namespace and object. */
 export function usagePage(subject: UsageSubject, usage: Usage): string {
   const { databaseBytes, freeBytes, overheadBytes, objects } = usage;
   const [live, old] = [sum(usage, ({ liveBytes }) => liveBytes), sum(usage, ({ oldBytes }) => oldBytes)];
@@ -55,7 +54,7 @@ export function usagePage(subject: UsageSubject, usage: Usage): string {
       revisions: oldRevisions,
     })),
   };
-  // No name can end the element that it is in; and if one could, its script would not be the one that may run.
+  // Escape `<` so that no name can close the script element. The CSP hash is a second defence.
   const json = JSON.stringify(shown).replaceAll('<', String.raw`\u003c`);
   const script = /<script>([^]*)<\/script>/.exec(template)?.[1] ?? '';
   const hash = createHash('sha256').update(script).digest('base64');

@@ -5,7 +5,7 @@ import { nodeNamed, openSession } from '../../connect/agent/reach.ts';
 import type { CommandInput } from '../../connect/context.ts';
 import { Progress } from '../../report/progress.ts';
 
-/** Prints etcd's log of a node as it comes; `--follow` ends with Ctrl-C or when nobody reads any more. */
+/** Streams a node's etcd log. `--follow` ends on Ctrl-C or when stdout is closed. */
 export async function printLogs(
   options: CommandInput<{ readonly previous?: boolean; readonly follow?: boolean; readonly tail?: string }> & {
     readonly node: string;
@@ -27,7 +27,7 @@ export async function printLogs(
   try {
     await terminal.printAll(readBlocks(bytes, { what: "etcd's log", node: node.name }));
   } catch (thrown) {
-    // The way to end a log that is followed.
+    // Aborting is the normal way to end --follow.
     if (!(flags.follow === true && end.aborted)) throw thrown;
   }
   return exitCode.done;

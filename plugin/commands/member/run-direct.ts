@@ -1,4 +1,4 @@
-/** What is done at once, with one request: it destroys nothing, and is no operation. */
+/** Member commands that take one request and destroy nothing, so they need no operation. */
 import { exitCode, refusal, type ExitCode, type Failure } from '../../../core/failure.ts';
 import { memberChanged, memberPath } from '../../../core/operation/member-requests.ts';
 import { askAgent } from '../../connect/agent/ask-agents.ts';

@@ -5,7 +5,7 @@ import type { RejoinCheck } from '../../plans/member/check-rejoin.ts';
 import type { RejoinFacts } from '../../plans/member/plan-rejoin.ts';
 import { formatSize } from '../../report/units.ts';
 
-/** What a person reads before saying yes. */
+/** The plan as shown before confirmation. */
 export function planLines(plan: Plan, { says, may }: { readonly says: string; readonly may: RejoinCheck }): string {
   const { facts, membership, warnings } = may;
   const { node, through, stale } = facts;
@@ -37,7 +37,7 @@ export function planLines(plan: Plan, { says, may }: { readonly says: string; re
     .join('');
 }
 
-/** What the node lacks; a private key is named as what it is. */
+/** Lists the files that the node will receive, calling out any private key. */
 function furnishingLines({
   node,
   through,

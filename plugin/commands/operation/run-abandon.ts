@@ -5,7 +5,7 @@ import { stateText } from '../../operation/gather.ts';
 import { close, startRollback } from '../../operation/session.ts';
 import { consent, type ConsentFlags } from '../../report/ask.ts';
 
-/** `operation abandon`: closes it as it stands. */
+/** `operation abandon`: closes an operation without undoing anything. */
 export async function runAbandon(options: OfOne<ConsentFlags>): Promise<ExitCode> {
   const { id, context, flags } = options;
   const { terminal, signal } = context;
@@ -17,7 +17,8 @@ export async function runAbandon(options: OfOne<ConsentFlags>): Promise<ExitCode
   );
   await consent(flags, { terminal, cluster: plan.cluster.name, signal });
   const known = plan.nodes.filter((node) => found.journals.has(node));
-  // A step that runs keeps its node from closing it, and closed on some nodes alone nobody could go on or back.
+  // Stop running steps first. They would block closing, and a partly closed operation can be neither resumed nor rolled
+  // back.
   const open = known.filter((node) => !found.state.closed.has(node));
   await startRollback(reach, plan, { nodes: open, by: usualHolder(), force: true, signal });
   const failures = await close(reach, plan, known, 'abandoned', usualHolder());

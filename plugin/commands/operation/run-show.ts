@@ -30,7 +30,7 @@ export async function runShow(options: OfOne): Promise<ExitCode> {
 function showLines(operation: Gathered): string {
   const { plan, journals, state, open } = operation;
   const times = phaseTimes(plan, journals);
-  // What is over for good is not open.
+  // In a closed operation, show pending steps as "not started".
   const inWords = (step: StepState) => (step === 'open' && !open ? 'not started' : step);
   const rows = plan.phases.map((phase) => {
     const time = times.find((each) => each.phase === phase);

@@ -36,7 +36,7 @@ export async function runOverview(context: CommandContext, help: () => string): 
   return exit;
 }
 
-/** @param schedule one that is there already, and has not had its turn. */
+/** @param schedule an existing schedule that hasn't run yet. */
 function firstBackup(schedule: string | undefined): string {
   const next =
     schedule === undefined

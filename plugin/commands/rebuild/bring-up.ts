@@ -11,8 +11,9 @@ import type { Rebuild } from './rebuild.ts';
 import { setUp } from './set-up.ts';
 
 /**
- * Makes control-plane nodes of bare machines, with an agent each. etcd and the API servers wait for the data.
- * @param isUnderWay the machines were set up by an earlier run.
+ * Turns bare machines into control-plane nodes with agents. etcd and the API servers stay stopped until the data is
+ * restored.
+ * @param isUnderWay an earlier run has already set up the machines.
  */
 export async function bringUp(
   { name, backup, machines, ...rest }: Rebuild,

@@ -8,12 +8,12 @@ import { inOrder } from '../../../plugin/commands/word-order.ts';
 import { knowEtcd } from '../../../plugin/inspect/other-etcd.ts';
 import { Terminal } from '../../../plugin/report/terminal.ts';
 
-/** What a command line that reaches no action says, and on which stream. */
+/** Captures the output of a command line that runs no action. */
 async function said(...argv: string[]) {
   return await saidBy(undefined, argv);
 }
 
-/** The same by a program that was told of `named` before. */
+/** Like `said`, with only the commands in `named` fully built. */
 async function saidBy(named: readonly string[] | undefined, argv: readonly string[]) {
   const [stdout, stderr] = [new PassThrough(), new PassThrough()];
   const program = kubectlEtcd(
@@ -40,15 +40,15 @@ function isGroup(path: readonly string[]): boolean {
   return commands.some((other) => other.length > path.length && path.every((name, at) => other[at] === name));
 }
 
-describe('told of the arguments, it makes only the commands that are among them', () => {
-  test.each([[[]], [['--help']], [['--version']], [['stauts']]])('%j: the same without any', async (argv) => {
+describe('building only the commands named in the arguments', () => {
+  test.each([[[]], [['--help']], [['--version']], [['stauts']]])('%j builds none and prints the same output', async (argv) => {
     const { program, stdout, stderr, thrown } = await saidBy(argv, argv);
     expect(program.commands.flatMap((command) => command.options)).toEqual([]);
     const { stdout: whole, thrown: other } = await said(...argv);
     expect([stdout, stderr, String(thrown)]).toEqual([whole, '', String(other)]);
   });
 
-  test.each(commands.filter((path) => path.length > 0))('%s %s: the same help', async (...path) => {
+  test.each(commands.filter((path) => path.length > 0))('%s %s prints the same help', async (...path) => {
     const argv = ['--verbose', ...path, '--help'];
     const { program, stdout } = await saidBy(argv, argv);
     expect(stdout).toBe((await said(...argv)).stdout);
@@ -59,14 +59,14 @@ describe('told of the arguments, it makes only the commands that are among them'
   });
 });
 
-test.each([[[]], [['snapshot']]])('a group without a command %j: its help, as a result', async (argv) => {
+test.each([[[]], [['snapshot']]])('the group %j without a command prints its help to stdout', async (argv) => {
   const { thrown, stdout, stderr } = await said(...argv);
   expect(thrown).toBeInstanceOf(CommanderError);
   expect(stdout).toContain(`Usage:\n  ${['kubectl etcd', ...argv].join(' ')} COMMAND [flags]\n`);
   expect(stderr).toBe('');
 });
 
-test('advice for another etcd names it wherever that is possible', async () => {
+test('knowEtcd lists exactly the commands that accept --etcd', async () => {
   const { program } = await said('--version');
   const knowing = commands.filter((path) => {
     const command = path.reduce<Command | undefined>(
@@ -79,7 +79,7 @@ test('advice for another etcd names it wherever that is possible', async () => {
 });
 
 describe.each(commands)('kubectl etcd %s %s', (...path) => {
-  test('--help: as kubectl writes it, exit codes in their order', async () => {
+  test("--help follows kubectl's format and lists exit codes in order", async () => {
     const { thrown, stdout } = await said(...path, '--help');
     expect(thrown).toBeInstanceOf(CommanderError);
     expect(stdout).toMatch(/^[A-Z][^.]*\.\n\n/);
@@ -117,7 +117,7 @@ test.each([
   ],
   [['snapshot', 'verify'], "missing required argument 'snapshot'", 'kubectl etcd snapshot verify --help'],
   [['status', '-o'], "option '-o, --output <format>' argument missing", 'kubectl etcd status --help'],
-])('wrong usage %j: a failure that says where the right one is', async (argv, what, next) => {
+])('reports wrong usage for %j and points to the help', async (argv, what, next) => {
   const { thrown, stdout } = await said(...argv);
   expect(thrown).toBeInstanceOf(Failure);
   expect(thrown).toMatchObject({ what, next, exit: exitCode.usage });
@@ -125,7 +125,7 @@ test.each([
 });
 
 describe.each(commands.filter((path) => path.length > 0))('the examples of kubectl etcd %s %s', (...path) => {
-  test('are of this command, and correct', async () => {
+  test('use this command and parse correctly', async () => {
     const help = (await said(...path, '--help')).stdout.replaceAll(/ \\\n +/g, ' ');
     const examples = [
       ...(/\nExamples:\n([^]*?)\n\n\w/.exec(help)?.[1]?.matchAll(/^ {2}[^#\n]*?kubectl etcd ([^|;)\n]*)/gm) ?? []),

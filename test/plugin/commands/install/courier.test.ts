@@ -15,10 +15,10 @@ afterEach(() => {
   server.closeAllConnections();
 });
 
-test('a kubelet that is being restarted is waited for, until somebody interrupts', async () => {
+test('retries while a kubelet restarts, until interrupted', async () => {
   server.on('upgrade', (_, socket) => {
     refused += 1;
-    // Whoever was refused may have gone before it has heard all.
+    // The client may disconnect before reading the whole response.
     socket.on('error', () => undefined);
     // Kubernetes 1.36 says that the pod does not exist.
     const status = refused % 2 === 0 ? '404 Not Found' : '500 Refused';

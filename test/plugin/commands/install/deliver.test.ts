@@ -1,4 +1,4 @@
-/** The program's way to a node, with the shell and the tools that are there: only the node's disk is a folder here. */
+/** Delivers the program through a real shell. A temporary folder stands in for the node's disk. */
 import { afterEach, beforeEach, describe, expect, test } from '@jest/globals';
 import { spawn } from 'node:child_process';
 import type { ChildProcess } from 'node:child_process';
@@ -43,7 +43,7 @@ beforeEach(async () => {
 });
 afterEach(() => rm(work, { recursive: true, force: true }));
 
-/** Somewhat large, and hard to pack: it travels in several pieces. */
+/** Large and hard to compress, so that it is sent in several chunks. */
 const ballast = Array.from({ length: 200_000 }, (_, index) => Math.sin(index).toString(36)).join('\n');
 function nodeSays(line: string): void {
   writeFileSync(join(built, 'node'), `#!/bin/sh\n${line}\nexit\n${ballast}`, { mode: 0o755 });
@@ -86,7 +86,7 @@ async function send(
 }
 const programs = () => readdirSync(disk).sort();
 
-test('it arrives whole, with Node.js, and able to run', async () => {
+test('delivers all files and Node.js with the right modes', async () => {
   const { name, sentAny } = await send();
   expect(sentAny).toBe(true);
   expect(programs()).toEqual([name]);
@@ -106,12 +106,12 @@ test('it arrives whole, with Node.js, and able to run', async () => {
   expect([modeOf('node'), modeOf('kubectl-etcd-agent'), modeOf('package.json')]).toEqual([0o755, 0o755, 0o644]);
 });
 
-test('again: nothing is sent', async () => {
+test('sends nothing the second time', async () => {
   await send();
   expect(await send()).toMatchObject({ sentAny: false, sentBytes: 0 });
 });
 
-test('a Node.js that was packed beforehand is sent as it is', async () => {
+test('sends a precompressed Node.js unchanged', async () => {
   const node = readFileSync(join(built, 'node'));
   const architecture = process.arch === 'arm64' ? 'arm64' : 'x64';
   writeFileSync(join(built, `node-linux-${architecture}.gz`), gzipSync(node));
@@ -120,7 +120,7 @@ test('a Node.js that was packed beforehand is sent as it is', async () => {
   expect(readFileSync(join(disk, name, 'node')).equals(node)).toBe(true);
 });
 
-test('another version with the same Node.js: that one is not sent again, nor kept twice', async () => {
+test('hard-links an unchanged Node.js instead of resending it', async () => {
   const first = await send();
   appendFileSync(join(built, 'kubectl-etcd.cjs'), 'newer');
   const second = await send();
@@ -130,14 +130,14 @@ test('another version with the same Node.js: that one is not sent again, nor kep
   expect(statSync(join(disk, second.name, 'node')).ino).toBe(statSync(join(disk, first.name, 'node')).ino);
 });
 
-test('one that the disk has damaged is replaced', async () => {
+test('replaces a damaged program', async () => {
   const { name } = await send();
   truncateSync(join(disk, name, 'kubectl-etcd.cjs'), 3);
   expect((await send()).sentAny).toBe(true);
   expect(readFileSync(join(disk, name, 'kubectl-etcd.cjs'), 'utf8')).toBe('kubectl-etcd.cjs');
 });
 
-describe('nothing is left of one that did not arrive', () => {
+describe('leaves nothing behind when', () => {
   test('the connection broke', async () => {
     const broken = send((child, bytes) => {
       if (bytes > 200_000) child.stdin?.destroy();
@@ -146,7 +146,7 @@ describe('nothing is left of one that did not arrive', () => {
     expect(programs()).toEqual([]);
   });
 
-  test('the shell was killed: the next one clears up', async () => {
+  test('the shell was killed and the next delivery has cleaned up', async () => {
     const broken = send((child, bytes) => {
       if (bytes > 200_000) child.kill('SIGKILL');
     });
@@ -156,7 +156,7 @@ describe('nothing is left of one that did not arrive', () => {
     expect(programs()).toEqual([name]);
   });
 
-  test('another program came than the one that was announced', async () => {
+  test('the program differs from the announced checksums', async () => {
     const elsewhere = join(work, 'elsewhere');
     await cp(built, elsewhere, { recursive: true });
     appendFileSync(join(elsewhere, 'kubectl-etcd.cjs'), 'altered');
@@ -167,19 +167,19 @@ describe('nothing is left of one that did not arrive', () => {
     expect(programs()).toEqual([]);
   });
 
-  test('it cannot run there', async () => {
+  test('Node.js cannot run on the node', async () => {
     nodeSays('exit 1');
     await expect(send()).rejects.toMatchObject({ reason: 'program-not-delivered' });
     expect(programs()).toEqual([]);
   });
 });
 
-test('a kind of machine for which there is no Node.js is named', async () => {
+test('rejects an architecture without a Node.js build', async () => {
   await using stock = await ProgramStock.open(built);
   await expect(stock.for('riscv64')).rejects.toMatchObject({ reason: 'no-node-for-machine', exit: 5 });
 });
 
-test('a plugin without the agent beside it says so', async () => {
+test('reports that the agent is missing next to the plugin', async () => {
   await rm(join(built, 'kubectl-etcd-agent.cjs'));
   await expect(ProgramStock.open(built)).rejects.toMatchObject({ reason: 'no-node-program', exit: 5 });
   expect(existsSync(disk)).toBe(false);

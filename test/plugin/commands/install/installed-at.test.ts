@@ -10,12 +10,12 @@ const present = (installedAt: string) => ({
   template: templateIn(installationObjects({ ...choices, installedAt })),
 });
 
-test('installing the same again is the same installation: no pod is replaced', () => {
+test('keeps the timestamp if the choices are unchanged', () => {
   expect(dateOf(choices, present(at))).toBe(at);
   expect(dateOf(choices, present(''))).toBe('');
 });
 
-test('another choice is a newer one, by whatever clock', () => {
+test('advances the timestamp for new choices, even if the clock is behind', () => {
   expect(dateOf({ ...choices, port: 2378 }, present(at)) > at).toBe(true);
   expect(dateOf(choices, undefined) > at).toBe(true);
   const ahead = '2999-01-01T00:00:00.000Z';

@@ -3,8 +3,8 @@ import { loadYaml } from '@kubernetes/client-node';
 import { programVersion } from '../../../../core/version.ts';
 import { checkedClusterName, installationObjects, templateIn } from '../../../../plugin/commands/install/objects.ts';
 
-describe('what install applies', () => {
-  test('the manifests, with the name, the image and the version of the plugin', () => {
+describe('installationObjects', () => {
+  test('fills in the cluster name, image and version', () => {
     const objects = installationObjects({ clusterName: 'prod-eu1', image: 'registry.example.com/agent:v9' });
     expect(objects.map(({ kind }) => kind)).toEqual([
       'Namespace',
@@ -20,12 +20,12 @@ describe('what install applies', () => {
     expect(text).toContain(`"app.kubernetes.io/version":"${programVersion}"`);
   });
 
-  test('on OpenShift the right to be privileged too, before there is a pod that needs it', () => {
+  test('on OpenShift, grants privileges before creating the DaemonSet', () => {
     const kinds = installationObjects({ clusterName: 'a', isOpenShift: true }).map(({ kind }) => kind);
     expect(kinds.slice(-2)).toEqual(['RoleBinding', 'DaemonSet']);
   });
 
-  test("without --image the plugin's own version", () => {
+  test("defaults to the image of the plugin's version", () => {
     expect(JSON.stringify(installationObjects({ clusterName: 'a' }))).toContain(
       `kubectl-etcd-agent:v${programVersion}"`,
     );
@@ -36,17 +36,17 @@ describe('what install applies', () => {
     const setFor = (machines: readonly string[]) =>
       installationObjects({ clusterName: 'a', onNodes: { ...onNodes, machines } }).at(-1);
 
-    test('the pod runs what is on the node, and no field is unknown to Kubernetes', () => {
+    test('runs the program from the node, using only fields that Kubernetes knows', () => {
       const set = setFor(['amd64']);
       const text = JSON.stringify(set);
       expect(text).toContain('"image":"registry.k8s.io/pause:3.10"');
       expect(text).toContain('{"name":"PROGRAM","value":"0.1.0-abc"}');
-      // It is not an image from which a static pod could run the agent.
+      // The agent isn't in this image, so a static pod couldn't run it from there.
       expect(text).toContain('{"name":"KUBECTL_ETCD_IMAGE","value":""}');
       expect(JSON.parse(JSON.stringify(loadYaml(JSON.stringify(set))))).toEqual(JSON.parse(text));
     });
 
-    test('nodes without a /lib64 get none', () => {
+    test('mounts /lib64 only if there is an amd64 node', () => {
       expect(JSON.stringify(setFor(['amd64', 'arm64']))).toContain('"/lib64"');
       expect(JSON.stringify(setFor(['arm64']))).not.toContain('lib64');
     });
@@ -56,23 +56,23 @@ describe('what install applies', () => {
     [undefined, '127.0.0.1:2382'],
     [':9100', ':9100'],
     ['', ''],
-  ])('metrics asked for at %j are told at %j', (metrics, told) => {
+  ])('passes the metrics address %j as %j', (metrics, told) => {
     const text = JSON.stringify(installationObjects({ clusterName: 'a', metrics }));
     expect(text).toContain(`{"name":"KUBECTL_ETCD_METRICS","value":"${told}"}`);
   });
 
-  test('the same choices give the same template, others another: install knows the pods that it waits for', () => {
+  test('changes the template hash only when the choices change', () => {
     const template = (clusterName: string, image?: string) => templateIn(installationObjects({ clusterName, image }));
     expect(template('a')).toMatch(/^[0-9a-f]{10}$/);
     expect(template('a')).toBe(template('a'));
     expect(new Set([template('a'), template('b'), template('a', 'registry.example.com/agent:v9')]).size).toBe(3);
   });
 
-  test.each(['a', 'prod-eu1', 'Prod.EU-1', 'a'.repeat(63)])('%s can be the name of a cluster', (name) => {
+  test.each(['a', 'prod-eu1', 'Prod.EU-1', 'a'.repeat(63)])('accepts the cluster name %s', (name) => {
     expect(checkedClusterName(name)).toBe(name);
   });
   test.each(['', '-a', 'a-', '.', '..', 'a/b', 'a b', 'ä', 'a'.repeat(64)])(
-    '"%s" cannot: it becomes part of a file name',
+    'rejects the cluster name "%s"',
     (name) => {
       expect(() => checkedClusterName(name)).toThrow(expect.objectContaining({ reason: 'bad-cluster-name', exit: 2 }));
     },

@@ -28,7 +28,7 @@ const withoutPod = (name: string): NodeView => ({ name, addresses: [] });
 
 test.each<[string, NodeView[], string[]]>([
   [
-    'a node without a pod, where another has one, may have an agent all the same',
+    'reports a node without a pod if other nodes have one',
     [withPod('cp1'), withoutPod('cp2')],
     ['cp1', 'cp2'],
   ],
@@ -42,7 +42,7 @@ test.each<[string, NodeView[], string[]]>([
   expect([...failed.keys()]).toEqual(named);
 });
 
-test('by hand nothing stays of the agent, and what operations keep does', () => {
+test("the manual commands remove the agent but keep operations' data", () => {
   const state = '/var/lib/kubectl-etcd';
   const folders = [programFolder, accessFolder, backupFolder, toolsFolder].map((folder) => `${state}/${folder}/x`);
   const files = [environmentFile, installedFile, versionFile].map((file) => `${state}/${file}`);

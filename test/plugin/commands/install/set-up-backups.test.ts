@@ -3,14 +3,14 @@ import { checkBackupFlags } from '../../../../plugin/commands/install/set-up-bac
 
 test.each([
   ['a directory on this machine', { backupTo: '/var/backups' }, /--backup-to node:\/\/\/var\/backups$/],
-  ['a time, and nowhere to go', { every: '2h' }, /--backup-to/],
+  ['--every without a destination', { every: '2h' }, /--backup-to/],
 ])('%s is refused before anything is installed', (_, flags, next) => {
   expect(() => {
     checkBackupFlags(flags);
   }).toThrow(expect.objectContaining({ exit: 2, next: expect.stringMatching(next) }));
 });
 
-test('a directory on the nodes, and nothing at all', () => {
+test('accepts a node directory, or no backup flags', () => {
   checkBackupFlags({ backupTo: 'node:///var/backups', every: '2h' });
   checkBackupFlags({});
 });

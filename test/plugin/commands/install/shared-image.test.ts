@@ -6,7 +6,7 @@ const kubeadm = (version: string, pause = '3.10') => ({
   images: [`registry.k8s.io/kube-apiserver@sha256:${'a'.repeat(64)}`, api(version), `registry.k8s.io/pause:${pause}`],
   ofStaticPods: [api(version), 'registry.k8s.io/etcd:3.5.16-0'],
 });
-/** More than fifty images: the small ones are not told. */
+/** A node lists only its fifty largest images, so the small ones are missing. */
 const crowded = (version: string) => ({ images: [], ofStaticPods: kubeadm(version).ofStaticPods });
 const openshift = `quay.io/openshift-release-dev/ocp-v4.0-art-dev@sha256:${'b'.repeat(64)}`;
 
@@ -62,7 +62,7 @@ test.each<[setup: string, nodes: Parameters<typeof sharedImage>[0], present: str
   expect(sharedImage(nodes, present)).toBe(image);
 });
 
-test('nodes that tell of none', () => {
+test('fails if no node lists any image', () => {
   expect(() => sharedImage([{ images: [], ofStaticPods: [] }], undefined)).toThrow(
     expect.objectContaining({ reason: 'no-shared-image' }),
   );

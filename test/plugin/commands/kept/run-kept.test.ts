@@ -1,4 +1,4 @@
-/** What stays on one node does not keep the others' from being deleted, and is named. */
+/** Data that must stay on one node is reported, and doesn't block deletion on the others. */
 import { afterEach, beforeEach, describe, expect, test } from '@jest/globals';
 import { existsSync, mkdirSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
@@ -22,7 +22,7 @@ describe('kept delete', () => {
   });
   afterEach(() => agents[Symbol.asyncDispose]());
 
-  /** Ended so on each node, with its old data aside and nothing in its place. */
+  /** Records an operation with these outcomes, leaving old data set aside and no new data. */
   async function left(outcomes: Record<(typeof nodes)[number], Outcome>): Promise<void> {
     const plan: Plan = {
       ...planOf('all: n1 n2'),
@@ -49,13 +49,13 @@ describe('kept delete', () => {
 
   const run = () => runAgainst(agents, 'kept', 'delete', '--all', ...confirmed);
 
-  test('of a member that was taken out', async () => {
+  test('deletes the data of a removed member', async () => {
     await left({ n1: 'done', n2: 'done' });
     expect(await run()).toMatchObject({ code: 0 });
     expect(nodes.map((node) => existsSync(old(node)))).toEqual([false, false]);
   });
 
-  test('but for what was abandoned: the rest goes, that is named, and the exit code tells', async () => {
+  test("keeps an abandoned operation's data, deletes the rest, and exits with 3", async () => {
     await left({ n1: 'abandoned', n2: 'done' });
     const { code, stdout, stderr } = await run();
     expect(code).toBe(3);
@@ -65,7 +65,7 @@ describe('kept delete', () => {
     expect(stderr).toContain(`rm -r ${old('n1')}`);
   });
 
-  test('refused where nothing else was to go', async () => {
+  test('refuses if nothing can be deleted', async () => {
     await left({ n1: 'abandoned', n2: 'abandoned' });
     expect(await run()).toMatchObject({ code: 5, stderr: expect.stringContaining(`${old('n1')} is kept`) as unknown });
     expect(nodes.map((node) => existsSync(old(node)))).toEqual([true, true]);

@@ -1,6 +1,6 @@
 /**
- * Decoding through an API server. What it is asked and what it answers was recorded with Kubernetes 1.20 (fixtures/unknown-kind.json): the stored bytes of a
- * PodSecurityPolicy, which this program's table does not have, and the object as that API server gave it.
+ * Uses a recording from Kubernetes 1.20 (fixtures/unknown-kind.json): the stored bytes of a PodSecurityPolicy, a kind
+ * that we don't know, and the object that the API server returned.
  */
 import { once } from 'node:events';
 import { createServer } from 'node:http';
@@ -22,7 +22,7 @@ const value = Buffer.from(stored, 'base64');
 const name = { resource: 'podsecuritypolicies', namespace: undefined, name: 'strict' };
 const statusOf = (code: number, message: string) => ({ kind: 'Status', code, message });
 
-/** Answers in turn; keeps what it was asked. */
+/** A server that sends these responses in order and records the requests. */
 async function serverOf(answers: readonly { readonly code: number; readonly body: unknown }[]) {
   const asked: { method: string; url: string; type: string; name: unknown }[] = [];
   const server = createServer((request, response) => {
@@ -62,10 +62,10 @@ async function decodedBy(flags: ConnectionFlags, bytes = value) {
   });
 }
 
-/** As it would be created: with another name, id and time than what was stored. */
+/** A dry-run result, whose name, UID and time differ from the stored ones. */
 const created = { ...served, metadata: { name: 'other', uid: 'new', creationTimestamp: '2030-01-01T00:00:00Z' } };
 
-test('an unknown kind shows its metadata and keeps all else by number', () => {
+test("decodes an unknown kind's metadata and keeps other fields by number", () => {
   const object = decodeObject(value);
   expect(object).toMatchObject({ form: 'protobuf', kind: 'PodSecurityPolicy', unknown: ['unknownField2'] });
   const { name: servedName, uid, labels, annotations, creationTimestamp } = served.metadata;
@@ -74,7 +74,7 @@ test('an unknown kind shows its metadata and keeps all else by number', () => {
   });
 });
 
-test('what is unknown comes from the server, metadata from the file', async () => {
+test('takes unknown fields from the server and metadata from the stored value', async () => {
   await using server = await serverOf([{ code: 201, body: created }]);
   const { object, unknown } = await decodedBy(server.flags);
   expect(unknown).toEqual([]);
@@ -90,7 +90,7 @@ test('what is unknown comes from the server, metadata from the file', async () =
   ]);
 });
 
-test('beside one that is still there it is tried under another name', async () => {
+test('retries under another name if the object exists', async () => {
   const conflict = { code: 409, body: statusOf(409, 'podsecuritypolicies.policy "strict" already exists') };
   await using server = await serverOf([conflict, { code: 201, body: created }]);
   const { object } = await decodedBy(server.flags);
@@ -104,12 +104,12 @@ test.each([
   [422, 'spec.volumes: Invalid value', 'server-cannot-decode'],
   [403, 'podsecuritypolicies.policy is forbidden', 'forbidden'],
   [401, 'Unauthorized', 'unauthorized'],
-])('an answer %i is told: %s', async (code, message, reason) => {
+])('reports status %i: %s', async (code, message, reason) => {
   await using server = await serverOf([{ code, body: statusOf(code, message) }]);
   await expect(decodedBy(server.flags)).rejects.toMatchObject({ reason, why: message });
 });
 
-test('what this program knows wholly needs no server', async () => {
+test('makes no request for a fully known object', async () => {
   const configMap = Buffer.from('azhzAAoPCgJ2MRIJQ29uZmlnTWFwEgMKAQo=', 'base64');
   const object = decodeObject(configMap);
   if (object.form !== 'protobuf') throw new Error(object.form);

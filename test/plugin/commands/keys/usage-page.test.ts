@@ -29,7 +29,7 @@ interface Shown {
 const shownIn = (page: string) =>
   JSON.parse(/<script id="usage" type="application\/json">\s*(.*?)\s*<\/script>/.exec(page)?.[1] ?? '') as Shown;
 
-test('names that are HTML stay text, and bring no script with them', () => {
+test('escapes HTML in names', () => {
   const name = '</script><script>alert(1)</script><!--{{script}}$&';
   const object = { ...entry(name, name, 1), name };
   const page = usagePage({ ...subject, title: name }, usageOf([entry(name, name, 1)], { objects: [object] }));
@@ -39,7 +39,7 @@ test('names that are HTML stay text, and bring no script with them', () => {
   expect(shownIn(page)).toMatchObject({ rows: [{ type: name, namespace: name }], objects: [{ name }] });
 });
 
-test('with a hundred thousand namespaces the page stays small, and nothing of the sizes is lost', () => {
+test('stays small with 100,000 namespaces and keeps the totals', () => {
   const page = usagePage(
     subject,
     usageOf(Array.from({ length: 100_000 }, (_, at) => entry('pods', `team-${at}`, 10, 1))),

@@ -4,7 +4,7 @@ import { PassThrough } from 'node:stream';
 import { printLogs } from '../../../../plugin/commands/logs/print-logs.ts';
 import { Terminal } from '../../../../plugin/report/terminal.ts';
 
-test('while the cluster is being reached, that is shown', async () => {
+test('shows progress while connecting', async () => {
   const stderr = Object.assign(new PassThrough(), { isTTY: true, columns: 80 });
   const terminal = new Terminal({ stdin: new PassThrough(), stdout: new PassThrough(), stderr, env: {} });
   const { signal } = new AbortController();
