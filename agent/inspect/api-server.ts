@@ -4,7 +4,7 @@ import type { ApiServerOnHost } from '../host/api-server/api-server.ts';
 import { askIfReady, failedChecks } from '../host/api-server/ask-api-server.ts';
 import type { HostRoot } from '../host/fs/root.ts';
 
-/** Whether the API server of this node serves, in its own words. Never fails, and never takes longer than the signal. */
+/** Asks this node's API server whether it is ready. Never fails, and returns as soon as the signal aborts. */
 export async function examineApiServer(
   found: Pick<ApiServerOnHost, 'place' | 'etcdServers'>,
   { root, signal }: { readonly root: HostRoot; readonly signal: AbortSignal },
@@ -13,7 +13,7 @@ export async function examineApiServer(
   const etcdServers = found.etcdServers.split(',').filter(Boolean);
   try {
     const { status, body } = await askIfReady(found.place, { root, signal });
-    // One that lets nobody in whom it does not know is up.
+    // An API server that rejects our credentials is up.
     if ([200, 401, 403].includes(status)) return { url, etcdServers, state: 'ready' };
     return { url, etcdServers, state: 'not-ready', why: failedChecks(body) || `HTTP ${status}` };
   } catch (thrown) {

@@ -4,7 +4,10 @@ import { failureToRecord } from '../../core/protocol/failure-record.ts';
 import type { FailureRecord } from '../../core/protocol/messages.ts';
 import type { HostNode, HostRoot } from '../host/fs/root.ts';
 
-/** Certificates that are unreadable or not valid now: a program that uses them runs on, but could not be started again. */
+/**
+ * Finds certificates that are unreadable or not currently valid. A program that uses them keeps running, but couldn't
+ * be restarted.
+ */
 export async function invalidCertificates(
   files: readonly string[],
   { root, node, now = new Date() }: HostNode & { readonly now?: Date },

@@ -5,7 +5,10 @@ import type { HostRoot } from '../host/fs/root.ts';
 import { ContainerRuntime } from '../host/runtime/cri.ts';
 import { findRuntimeSocket } from '../host/runtime/socket.ts';
 
-/** The file system of the container images, and what an operation writes there; undefined where it cannot be found out, as only a warning hangs on it. */
+/**
+ * The file system of the container images, and whether the data and state directories share it. Undefined on any error,
+ * since only a warning depends on it.
+ */
 export async function imageDiskOf(
   { dataDir }: Pick<FoundEtcd, 'dataDir'>,
   { root, stateDirectory }: { readonly root: HostRoot; readonly stateDirectory: string },

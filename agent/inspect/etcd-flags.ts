@@ -4,13 +4,16 @@ import type { Workload } from '../../core/operation/workload.ts';
 import type { HostRoot } from '../host/fs/root.ts';
 import { etcdConfigurationOf, tryFlags } from '../host/options/etcd-configuration.ts';
 
-/** What can be put there can be any other list of members. */
+/** A sample member list: if this one can be set, any can. */
 const anyMembers: EtcdFlags = {
   'initial-cluster': 'cp1=https://10.0.0.1:2380,cp2=https://10.0.0.2:2380',
   'initial-cluster-state': 'existing',
 };
 
-/** Why no operation could tell the etcd of this node who the members are; undefined where it can: tried here, while nothing is stopped for it. */
+/**
+ * Why an operation couldn't set this etcd's member list, or undefined if it could. Tries the edit before anything is
+ * stopped.
+ */
 export async function whyFlagsNotEditable(workloads: readonly Workload[], root: HostRoot): Promise<string | undefined> {
   for (const workload of workloads.filter(({ component }) => component === 'etcd')) {
     if (etcdConfigurationOf(workload) === undefined) return `${unitOf(workload)} has its flags on its command line`;

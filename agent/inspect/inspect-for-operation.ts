@@ -43,18 +43,19 @@ export interface SurveyParts extends HostNode {
   readonly stateDirectory: string;
   readonly find: () => Promise<Pick<EtcdOnHost, 'etcd' | 'tls' | 'obstacles'>>;
   readonly endpoint: () => Promise<MemberEndpoint>;
-  /** Commands of the host. */
   readonly run: HostCommand;
   readonly openOperation: () => Promise<string | undefined>;
-  /** The version of an etcd that does not answer, where it is known. */
+  /** The last known version, for an etcd that does not answer. */
   readonly lastVersion: () => Promise<string | undefined>;
-  /** What a fence has stopped: seen as it is set up, though its manifests are aside. */
+  /**
+   * Workloads that a fence has stopped. They are inspected as configured, although their manifests were moved aside.
+   */
   readonly stopped: () => Promise<readonly Workload[]>;
-  /** A manifest that is not there yet, seen as if it were. */
+  /** A manifest that isn't written yet, to inspect as if it were. */
   readonly drafted?: Manifests['pods'][number] | undefined;
 }
 
-/** Everything about this node that a plan is made of. Looks, and changes nothing. */
+/** Collects everything about this node that planning needs. Changes nothing. */
 export async function surveyNode(parts: SurveyParts): Promise<NodeSurvey> {
   const { node } = parts;
   const stopped = await parts.stopped();
@@ -87,7 +88,7 @@ export async function surveyNode(parts: SurveyParts): Promise<NodeSurvey> {
       invalidCertificates([...etcdCertificates(tls), ...(apiServer?.certificates ?? [])], parts),
     ]);
     const whereTheyAre = workloads.map((each) => stopped.find((other) => isSamePod(each, other)) ?? each);
-    // A draft is in no file yet, and says what it is to say.
+    // These checks don't apply to a draft: it has no file yet, and already has the right flags.
     const hindered = await Promise.all([findStopObstacles(whereTheyAre, parts), findFullDisks(places, parts)]);
     const etcdFlagsFixed =
       parts.drafted === undefined ? await whyFlagsNotEditable(whereTheyAre, parts.root) : undefined;
@@ -114,7 +115,7 @@ export async function surveyNode(parts: SurveyParts): Promise<NodeSurvey> {
   }
 }
 
-/** What an operation that was planned with them is held to. */
+/** Hashes the workloads' configuration files, so that an operation can detect later edits. */
 async function configurationOf(
   workloads: readonly Workload[],
   parts: Pick<SurveyParts, 'root'>,
@@ -127,11 +128,11 @@ async function configurationOf(
   const hashed = await Promise.all(
     [...new Set(files)].map(async (path) => ({ path, sha256: await fileHash(path, parts) })),
   );
-  // One that is aside is not edited by anybody else.
+  // Skip files that were moved aside, since nobody else edits those.
   return hashed.flatMap(({ path, sha256 }) => (sha256 === undefined ? [] : [{ path, sha256 }]));
 }
 
-/** Those in their places, those that were stopped, and a draft; not those of etcds that are another's. */
+/** The current manifests, plus stopped ones and any draft. Excludes etcds that aren't the cluster's. */
 export async function manifestsOf(
   { root, drafted, stateDirectory }: Pick<SurveyParts, 'root' | 'drafted' | 'stateDirectory'>,
   stopped: readonly Workload[],
@@ -144,7 +145,7 @@ export async function manifestsOf(
   return { folder, pods: [...pods, drafted], unreadable };
 }
 
-/** A fence's manifests are aside: the etcd of one of them is the one of this node all the same. */
+/** Finds this node's etcd, even if a fence has moved its manifest aside. */
 export async function findEtcdOrStopped(
   manifests: Manifests | undefined,
   { find, root, node }: Pick<SurveyParts, 'find' | 'root' | 'node'>,
@@ -186,12 +187,12 @@ async function membersOnDisk({ dataDir }: FoundEtcd, { root }: SurveyParts): Pro
     });
     return summary?.members.map(({ id, name, peerUrls, learner }) => ({ id, name, learner, peerUrls: [...peerUrls] }));
   } catch {
-    // None there, or damaged: that is what the restore is for.
+    // The database is missing or damaged, which a restore will fix.
     return undefined;
   }
 }
 
-/** What the program on the host says of itself: a container's is gone with it. */
+/** Asks the etcd binary on the host for its version. Undefined for a container, whose binary disappears with it. */
 async function versionOf({ program }: FoundEtcd, { root }: SurveyParts): Promise<string | undefined> {
   if (program === undefined) return undefined;
   const answer = await askVersion([await root.here(program), '--version']);
@@ -213,7 +214,7 @@ function etcdCertificates(tls: TlsFiles | undefined): string[] {
   ];
 }
 
-/** What builds data, and what runs on it: both are looked for where etcd's own program may be gone with its container. */
+/** Finds the restore tool and the etcd binary that remain available once etcd's container is gone. */
 async function toolsFor(
   version: string | undefined,
   { program }: FoundEtcd,
@@ -223,7 +224,7 @@ async function toolsFor(
   const etcdFolder = program === undefined ? undefined : posix.dirname(program);
   const wanted = { version, stateDirectory, root, etcdFolder };
   const [tool, etcd] = await Promise.all([
-    // As the step that builds does: a newer one on the host before the kept one, where that cannot bump the revision.
+    // Choose like the build step: prefer a newer tool on the host if the kept one cannot bump the revision.
     orFailure(findTool({ ...wanted, needsBump: true }).catch(() => findTool(wanted))),
     orFailure(findEtcd(wanted)),
   ]);
@@ -271,7 +272,10 @@ async function placesOf(
   };
 }
 
-/** A folder to which a rename leads: beside the directory, or in it where it is a mount point of its own. etcd only warns of what it does not know there. */
+/**
+ * A directory on the same file system, reachable by a rename: a sibling or, for a mount point, a subdirectory. etcd
+ * only warns about unknown entries there.
+ */
 async function folderBeside(directory: string, mounts: ReadonlySet<string>, root: HostRoot): Promise<string> {
   const real = await root.canonical(directory);
   return mounts.has(real) ? posix.join(real, `.${asideName}`) : `${real}-${asideName}`;

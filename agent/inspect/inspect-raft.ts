@@ -32,7 +32,7 @@ type Raft = NonNullable<NodeSurvey['raft']>;
 
 async function fromRunningMember(files: MemberFiles, status: StatusReply): Promise<Raft> {
   const { header, raftIndex: commitIndex, raftAppliedIndex: appliedIndex } = status;
-  // Status does not tell the newest entry. Entries are flushed before they count, so that the file has them.
+  // Status doesn't include the last entry. The file has it, because entries are flushed before they are acknowledged.
   const last = await readLog(files).then(
     (log) => log.last,
     () => undefined,
@@ -50,7 +50,7 @@ async function fromRunningMember(files: MemberFiles, status: StatusReply): Promi
   };
 }
 
-/** Also where nobody holds the lock: an etcd that crashes again and again may begin and write in between. */
+/** Checks for concurrent writes even without a lock holder: a crash-looping etcd may start and write at any time. */
 async function onDisk(files: MemberFiles, root: HostRoot): Promise<Raft> {
   const holder = await lockHolder(posix.join(files.member, 'snap/db'), root);
   const held = await readUnchanged(posix.join(files.member, 'snap'), { isOpen: holder !== undefined }, () =>
@@ -84,12 +84,15 @@ async function onDisk(files: MemberFiles, root: HostRoot): Promise<Raft> {
   };
 }
 
-/** An etcd that does not get as far as to be a member, and is started again and again, has an empty database open and no log: it holds nothing, also later. */
+/**
+ * Throws if there is no log. An etcd that keeps restarting without ever joining has an empty database open, but no data
+ * worth waiting for.
+ */
 async function assertLog(files: MemberFiles): Promise<void> {
   try {
     await readLog(files);
   } catch (thrown) {
-    // Whatever else is wrong with a log that is written to may be right a moment later.
+    // Other errors may be transient while the log is being written.
     if (thrown instanceof Failure && thrown.reason === 'wal-missing') throw thrown;
   }
 }

@@ -15,13 +15,13 @@ import { isSamePod } from './workloads.ts';
 
 export interface SiteParts extends SurveyParts {
   readonly parked: () => Promise<readonly Workload[]>;
-  /** The local mode's folder. */
+  /** Set in local mode. */
   readonly processDirectory: string | undefined;
 }
 
 /**
- * Surveys the node for a member that is to run there, as if a draft and manifests that were set aside were in place. Lists missing certificates.
- * Changes nothing.
+ * Inspects the node for a member that is about to run there, as if the draft and any parked manifests were in place.
+ * Lists missing certificates. Changes nothing.
  */
 export async function lookAtSite(parts: SiteParts, draft: ConfigurationDraft | undefined): Promise<MemberSite> {
   const { root, node } = parts;
@@ -51,7 +51,7 @@ export async function lookAtSite(parts: SiteParts, draft: ConfigurationDraft | u
   } satisfies MemberSite;
 }
 
-/** Also those that are not there: they are to be issued. */
+/** Includes missing certificates, which need to be issued. */
 export async function certificatesFor(
   { etcd, tls }: Pick<EtcdOnHost, 'etcd' | 'tls'>,
   manifests: Manifests | undefined,
@@ -62,7 +62,7 @@ export async function certificatesFor(
   return await Promise.all(places.map((place) => readCertificateAt(place, { root, node })));
 }
 
-/** What it would be, if it were in its place. @throws {Failure} where that makes no sense on this node. */
+/** Reads a draft as if it were in place. @throws {Failure} if it can't run on this node. */
 async function readDraft(
   { host, fileName, text }: ConfigurationDraft,
   { root, node, processDirectory }: SiteParts,

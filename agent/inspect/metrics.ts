@@ -14,7 +14,7 @@ export async function readMetrics(url: string, credentials: TlsCredentials, sign
   }
 }
 
-/** A histogram without labels out of Prometheus' text; undefined where there is none of that name, or it makes no sense. */
+/** Parses an unlabelled histogram from Prometheus text. Undefined if it is missing or invalid. */
 export function histogramIn(text: string, name: string): Histogram | undefined {
   const buckets: { upToSeconds: number; count: number }[] = [];
   let total: number | undefined;
@@ -23,7 +23,7 @@ export function histogramIn(text: string, name: string): Histogram | undefined {
     if (!line.startsWith(name)) continue;
     const bucket = /^_bucket\{le="([^"]+)"\} (\S+)$/.exec(line.slice(name.length));
     if (bucket !== null) {
-      // The last bound is infinity, which JSON does not have; it holds all, which `total` says.
+      // Skip the +Inf bucket: JSON has no infinity, and its count equals `total`.
       if (bucket[1] !== '+Inf') buckets.push({ upToSeconds: Number(bucket[1]), count: Number(bucket[2]) });
       continue;
     }
@@ -36,7 +36,7 @@ export function histogramIn(text: string, name: string): Histogram | undefined {
   return [...numbers, total, sumSeconds].every(Number.isFinite) ? { total, sumSeconds, buckets } : undefined;
 }
 
-/** The sum of a metric over all of its labels; 0 where there is none of that name. */
+/** The sum of a metric over all of its labels; 0 if the metric is missing. */
 export function sumIn(text: string, name: string): number {
   return text
     .split('\n')

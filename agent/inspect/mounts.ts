@@ -33,12 +33,12 @@ function cannotMove(dataDir: string, why: string): Failure {
   });
 }
 
-/** Where file systems are mounted on the host, from the mountinfo of its first process (proc_pid_mountinfo(5)). */
+/** The host's mount points, from the mountinfo of PID 1 (proc_pid_mountinfo(5)). */
 export async function mountPoints(root: HostRoot): Promise<ReadonlySet<string>> {
   return parseMountPoints((await root.readTextIfThere('/proc/1/mountinfo')) ?? '');
 }
 
-/** The fifth field of each line, with its octal escapes read. */
+/** Takes the fifth field of each line, and decodes its octal escapes. */
 export function parseMountPoints(mountinfo: string): ReadonlySet<string> {
   return new Set(
     mountinfo

@@ -4,7 +4,10 @@ import type { EtcdProcess, FoundEtcd } from '../../core/protocol/messages.ts';
 import { lockHolder } from '../host/fs/lock-holder.ts';
 import type { HostRoot } from '../host/fs/root.ts';
 
-/** Another process that has this etcd's database open. etcd waits for it forever, and says so only in its log. */
+/**
+ * Finds another process that has locked this etcd's database. etcd would wait for it forever, and report that only in
+ * its log.
+ */
 export async function otherLockHolder(
   { dataDir }: Pick<FoundEtcd, 'dataDir'>,
   { pid: own }: Pick<EtcdProcess, 'pid'>,

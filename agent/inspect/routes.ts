@@ -9,10 +9,10 @@ import { etcdMeant } from '../serve/routes.ts';
 import type { Routes } from '../serve/server.ts';
 import { examineNode, examineOtherEtcd, type Examined } from './inspect-node.ts';
 
-/** Hashing takes etcd about a second for 200 MB; whoever asks decides whether that is worth it. */
+/** etcd hashes about 200 MB per second. The caller decides whether that is worth the wait. */
 const hashWithinMs = 10 * 60_000;
 
-/** What an agent answers to whoever looks for what is wrong. */
+/** Routes for diagnosing this node. */
 export function examinationRoutes(examined: Examined): Routes {
   const { node } = examined.operations;
   return {
@@ -27,7 +27,8 @@ export function examinationRoutes(examined: Examined): Routes {
       if (!Number.isSafeInteger(revision) || revision < 1)
         throw new Failure({ reason: 'unknown-request', what: `there is not a revision ${revision}`, node });
       const own = await etcdMeant(examined.etcd, query).endpoint();
-      // To hash its data etcd reads every page, and it crashes on a bad one. If it is silent, the call below says so.
+      // Hashing reads every page, and etcd crashes on a bad one, so check first. If etcd doesn't answer, the call below
+      // reports it.
       const verdict = await checkMember(own, node, signal).catch(() => undefined);
       signal.throwIfAborted();
       if (verdict !== undefined && 'damage' in verdict) throw memberDamaged(node, verdict.damage);

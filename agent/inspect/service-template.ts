@@ -12,14 +12,14 @@ import { serviceFileFor, type ServiceFile } from '../host/systemd/service-for.ts
 import { findUnit, readService } from '../host/systemd/service.ts';
 import { holdOf } from '../host/systemd/systemd-control.ts';
 
-/** etcd's own programs have 20 to 30 MB. */
+/** etcd's binaries are 20 to 30 MB. */
 const mostProgramBytes = 128 * 1024 * 1024;
 const programs = ['etcd', 'etcdctl', 'etcdutl'];
 
 /**
- * Programs, unit, drop-ins, configuration and certificates of an etcd that is a service here, for a machine that has nothing of the kind. What the
- * files cannot say comes first: `accounts`, `folders` and `contexts`, a line each, and the `unit`.
- * @throws {Failure} `host-not-supported` where it is no plain service.
+ * Archives this node's etcd service for a bare machine: programs, unit, drop-ins, configuration and certificates. The
+ * archive starts with metadata: `accounts`, `folders` and `contexts` (one entry per line), and `unit`.
+ * @throws {Failure} `host-not-supported` if etcd isn't a plain systemd service.
  */
 export async function serviceFor(
   wanted: TemplateRequest,
@@ -72,7 +72,7 @@ export async function serviceFor(
     yield said('folders', folders.sort().join(''));
     yield said('contexts', contexts);
     yield said('unit', `${name}\n`);
-    // It is enabled at once, and must not start at a boot before it is a member.
+    // The unit is enabled immediately, but must not start at boot until the node is a member.
     const hold = holdOf(name);
     yield { path: `root${hold.path}`, mode: 0o644, bytes: Buffer.from(hold.text) };
     for (const [path, text] of changed) yield { ...(await factsOf(path, root)), bytes: Buffer.from(text) };
@@ -101,11 +101,11 @@ async function contextsOf(
 ): Promise<string> {
   if ((await root.readTextIfThere('/sys/fs/selinux/enforce')) === undefined) return '';
   const known = paths.filter((path) => path !== undefined);
-  // Not all of them need be there.
+  // Some paths may not exist.
   return await run(['/bin/sh', '-c', 'stat -L -c "%C %n" "$@" 2> /dev/null || :', 'stat', ...known]);
 }
 
-/** `etcd 998 etcd 998`: whom these files belong to. */
+/** The files' owners, one per line: `etcd 998 etcd 998`. */
 async function accountsOf(uids: ReadonlySet<string>, root: HostRoot): Promise<string> {
   const [users, groups] = await Promise.all(
     ['/etc/passwd', '/etc/group'].map(async (file) =>

@@ -21,15 +21,15 @@ export interface StoppedSnapshotParts extends HostNode {
   readonly survey: () => Promise<NodeSurvey>;
 }
 
-/** What etcd writes beside the database while it starts. */
+/** Extra space that etcd needs at startup. */
 const besideDataBytes = 256 * 1024 ** 2;
 
-/** An etcd that has lost its quorum just now ends what it was writing, and counts as quiet some seconds later. */
+/** An etcd that has just lost its quorum finishes its writes, and counts as idle a few seconds later. */
 const quietWithinMs = 15_000;
 
 /**
- * Snapshots of a member that is stopped, or has no quorum. Its database lacks what is only in its write-ahead log, so a private etcd applies the log
- * to a copy. The copy is deleted afterwards, also after a crash.
+ * Takes snapshots of a member that is stopped or has no quorum. Its database lacks the entries that are only in its
+ * write-ahead log, so a private etcd replays the log on a copy. The copy is deleted afterwards, even after a crash.
  */
 export class StoppedSnapshots {
   readonly #parts: StoppedSnapshotParts;
@@ -64,7 +64,7 @@ export class StoppedSnapshots {
     return { source, bytes: untilEnd(bytes, () => read.resolve(undefined)), end };
   }
 
-  /** What an agent that was killed in the middle has left. */
+  /** Deletes the copy left by an agent that was killed. */
   async sweep(): Promise<void> {
     const { root, survey } = this.#parts;
     const { places } = await survey();
@@ -77,7 +77,7 @@ export class StoppedSnapshots {
     if (!(await isThere(beside))) return;
     await endLoneMember(join(beside, 'data'), root);
     for (const path of [beside, socketsIn(stateDirectory)]) await rm(path, { recursive: true, force: true });
-    // The folder around it goes unless something is kept in it.
+    // Remove the parent directory if it is empty.
     await rmdir(posix.dirname(beside)).catch(() => undefined);
   }
 
@@ -95,7 +95,7 @@ export class StoppedSnapshots {
     try {
       await copyWhole(from, copy, { node, root, signal });
       const { wal } = await readHeld(filesOfCopy(copy));
-      // As recover does it: the commit index on a disk lags behind what was acknowledged.
+      // As in recover: the commit index on disk lags behind acknowledged writes.
       await raiseCommit(filesOfCopy(copy).wal, wal, wal.last.index);
       await makeFolders(folder);
       const next = `the data itself is unchanged: kubectl etcd logs ${node}; save a snapshot from another member`;
@@ -108,17 +108,17 @@ export class StoppedSnapshots {
   }
 }
 
-/** On the file system of the data: a copy may share its blocks. */
+/** On the data's file system, so that the copy can use reflinks. */
 function copyFolder({ besideData }: Pick<NonNullable<NodeSurvey['places']>, 'besideData'>): string {
   return posix.join(besideData, 'snapshot-of-stopped');
 }
 
-/** Short: the path of a socket has a limit of about a hundred letters. */
+/** Kept short, because a socket path is limited to about 100 bytes. */
 function socketsIn(stateDirectory: string): string {
   return join(stateDirectory, 'snapshot-of-stopped');
 }
 
-/** @throws {Failure} where there is nothing that could be started. */
+/** @throws {Failure} if there is no member that could be started. */
 function stoppedMember(survey: NodeSurvey) {
   const { node, etcd, noEtcd, etcdVersion, raft, noRaft, places, members = [] } = survey;
   for (const record of [noEtcd, noRaft]) if (record !== undefined) throw failureFrom(record, node);
@@ -155,7 +155,10 @@ function stoppedMember(survey: NodeSurvey) {
   };
 }
 
-/** A kubelet may start it at any moment, and an etcd that crashes at once has written all the same: a copy counts where nothing has changed meanwhile. */
+/**
+ * Retries until nothing changed during the copy. The kubelet may start etcd at any moment, and even one that crashes
+ * immediately writes.
+ */
 async function copyWhole(
   from: MemberFiles,
   copy: CopyPlaces,

@@ -13,7 +13,7 @@ interface TemplateParts extends HostNode {
   readonly find: () => Promise<EtcdOnHost>;
 }
 
-/** How etcd would be run on another node: as it is on this one, with name, addresses and initial cluster exchanged. */
+/** Derives another node's etcd configuration from this node's, by replacing the name, addresses and initial cluster. */
 export async function templateFor(
   wanted: TemplateRequest,
   { find, root, node }: TemplateParts,
@@ -24,7 +24,7 @@ export async function templateFor(
     return { draft: await draftFor(wanted, found, { root, node }), certificates };
   } catch (thrown) {
     if (!(thrown instanceof Failure)) throw thrown;
-    // The other node may have its own.
+    // Not fatal: the other node may already have a configuration.
     return { noDraft: failureToRecord(thrown, node), certificates };
   }
 }

@@ -10,10 +10,10 @@ import { findUnit } from '../host/systemd/service.ts';
 import { systemdEtcds } from '../host/systemd/systemd.ts';
 
 const controlPlane = ['kube-apiserver', 'kube-controller-manager', 'kube-scheduler'];
-/** Beside what it belongs to, so that a rename leads there. */
+/** Names the directory for files that are moved aside. It is next to the originals, so that a rename works. */
 export const asideName = 'kubectl-etcd';
 
-/** etcd first, then what there is of the control plane: static pods, else units of systemd. */
+/** etcd first, then the control-plane components on this node: static pods, or else systemd units. */
 export async function workloadsOf(
   etcd: FoundEtcd,
   manifests: Manifests | undefined,
@@ -23,7 +23,7 @@ export async function workloadsOf(
   return [...etcdWorkloads(etcd, manifests, node), ...(await controlPlaneOf(manifests, { root, node }))];
 }
 
-/** None where another program starts it, or a container runtime: what these do is not ours to take up. */
+/** Empty if another program or a bare container runtime starts etcd, since we can't control those. */
 function etcdWorkloads(etcd: FoundEtcd, manifests: Manifests | undefined, node: string): Workload[] {
   if (etcd.host === 'embedded-process' || !(etcd.host === 'static-pod' || etcd.source.endsWith('.service'))) return [];
   if (etcd.host !== 'static-pod' || manifests === undefined) return [etcdUnit(etcd)];
@@ -52,7 +52,7 @@ function etcdUnit({ source, environmentFile, configFile }: FoundEtcd): Workload 
   return { by: 'systemd', component: 'etcd', unit: posix.basename(source), ...configured };
 }
 
-/** @param isConfigFile etcd's own, in place of flags and variables. */
+/** @param isConfigFile true for etcd's --config-file, which replaces flags and variables. */
 function configuredBy(file: string | undefined, isConfigFile = false) {
   if (file === undefined) return {};
   const aside = posix.join(posix.dirname(file), asideName, posix.basename(file));
@@ -63,7 +63,7 @@ function etcdPods(manifests: Manifests, node: string): Workload[] {
   return etcdManifests(manifests, node).map(({ file, container }) => podWorkload('etcd', file, container, node));
 }
 
-/** Whether they are run by one and the same manifest, wherever that is aside. */
+/** Whether both workloads have the same manifest, wherever it was moved aside to. */
 export function isSamePod(one: Workload, other: Workload): boolean {
   return one.by === 'static-pod' && other.by === 'static-pod' && one.file === other.file;
 }
@@ -78,7 +78,7 @@ function podWorkload(
     by: 'static-pod',
     component,
     file,
-    // Beside the kubelet's folder, not in it.
+    // Next to the kubelet's directory, not in it.
     aside: posix.join(posix.dirname(posix.dirname(file)), asideName, posix.basename(file)),
     namespace,
     pod: `${podName}-${node}`,

@@ -27,7 +27,7 @@ export interface Listener {
   readonly port: number;
 }
 
-/** @returns refusals, and warnings as text. Nothing if etcd has a network of its own. */
+/** @returns refusals, and warnings as text. Empty if etcd has its own network namespace. */
 export async function checkListeners(start: NextStart, on: On): Promise<(Failure | string)[]> {
   if (!start.sharesNetwork) return [];
   const listeners = listenersOf(start.options);

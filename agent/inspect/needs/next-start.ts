@@ -1,4 +1,7 @@
-/** How etcd will run when it is started next. That may differ from the etcd that runs now, and its manifest may be aside or not written yet. */
+/**
+ * Reads how etcd will run at its next start. That may differ from the running etcd, and its manifest may have been
+ * moved aside or not be written yet.
+ */
 import { posix } from 'node:path';
 import type { NextEtcd } from '../../../core/operation/needs.ts';
 import type { Workload } from '../../../core/operation/workload.ts';
@@ -28,7 +31,7 @@ export interface NextStart {
 
 type By<Kind extends Workload['by']> = Extract<Workload, { by: Kind }>;
 
-/** @throws where the configuration cannot be read. */
+/** @throws if the configuration cannot be read. */
 export async function readNextStart({ workload, draft }: NextEtcd, on: CheckedNode): Promise<NextStart> {
   const start = await (workload.by === 'static-pod'
     ? ofStaticPod(workload, draft, on)
@@ -88,7 +91,7 @@ async function ofUnit({ unit: name }: By<'systemd'>, on: CheckedNode): Promise<N
   };
 }
 
-/** The local mode: the agent starts etcd itself. */
+/** Local mode: the agent starts etcd itself. */
 async function ofProcess(draft: string | undefined, on: CheckedNode): Promise<NextStart> {
   const { root, processDirectory: folder } = on;
   if (folder === undefined) throw new Error('this agent does not run in local mode');

@@ -6,7 +6,7 @@ import type { EtcdOnHost } from '../../host/host.ts';
 /** The node whose needs are checked. */
 export interface CheckedNode extends HostNode {
   readonly stateDirectory: string;
-  /** Set in the local mode. */
+  /** Set in local mode. */
   readonly processDirectory: string | undefined;
   readonly run: HostCommand;
   /** The etcd that the operation is about, as it is set up now. */

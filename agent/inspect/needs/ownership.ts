@@ -9,7 +9,10 @@ import type { CheckedNode } from './node.ts';
 
 type On = Pick<CheckedNode, 'root' | 'node'>;
 
-/** New data gets the owner of the old (copy-ownership.ts), and a missing folder that of its parent. That owner must suit an etcd that isn't root. */
+/**
+ * New data inherits the old data's owner (copy-ownership.ts), and a missing directory its parent's. Checks that a
+ * non-root etcd could write there.
+ */
 export async function checkOwnership(
   data: NeedOf<'ownership'>['data'],
   { etcd: { dataDir, walDir }, uid }: Pick<NextStart, 'etcd' | 'uid'>,

@@ -1,11 +1,14 @@
-/** Who listens on a TCP port in this agent's network, from /proc (proc_net(5)). Nothing is bound or connected, so a starting etcd is not disturbed. */
+/**
+ * Finds the processes that listen on a TCP port in this agent's network, from /proc (proc_net(5)). Doesn't bind or
+ * connect, so it can't disturb a starting etcd.
+ */
 import { readdir, readFile, readlink } from 'node:fs/promises';
 import { SocketAddress } from 'node:net';
 import { endianness } from 'node:os';
 
 const listening = '0A';
 
-/** The processes that would keep etcd from listening there. A process that we may not look at is left out. */
+/** The processes that would keep etcd from listening there. Omits processes that we aren't allowed to inspect. */
 export async function findListeningProcesses(address: string, port: number): Promise<number[]> {
   const tables = await Promise.all(
     ['tcp', 'tcp6'].map((name) => readFile(`/proc/self/net/${name}`, 'utf8').catch(() => '')),
@@ -40,7 +43,10 @@ export function conflictingSockets(table: string, address: string, port: number)
   });
 }
 
-/** Go listens on both families for either wildcard. Whether another's `::` covers IPv4 is not shown; it does unless it sets IPV6_V6ONLY. */
+/**
+ * Go listens on both families for either wildcard. Assume that another process's `::` covers IPv4, since /proc doesn't
+ * show IPV6_V6ONLY.
+ */
 function conflicts(held: string, wanted: string): boolean {
   if (held === wanted || wanted === '0.0.0.0' || wanted === '::' || held === '::') return true;
   return held === '0.0.0.0' && !wanted.includes(':');

@@ -1,4 +1,4 @@
-/** The local mode's etcd, stopped and started, with a real one; and what is saved of it while it answers. */
+/** Tests stopping and starting a real etcd in local mode, and the safeguard snapshot. */
 import { afterAll, beforeAll, expect, test } from '@jest/globals';
 import { execFileSync } from 'node:child_process';
 import { mkdirSync, mkdtempSync, readdirSync, readFileSync, rmSync, statSync, writeFileSync } from 'node:fs';
@@ -71,7 +71,7 @@ afterAll(async () => {
   rmSync(work, { recursive: true, force: true });
 });
 
-test('started, saved while it answers, stopped, and started again with what it held', async () => {
+test('starts etcd, saves a snapshot, stops it, and restarts it with its data', async () => {
   expect(await control.isRunning()).toBe(false);
   await control.stop(5, options);
   await control.start(options);
@@ -114,7 +114,7 @@ test('started, saved while it answers, stopped, and started again with what it h
   expect(said).toEqual(expect.arrayContaining(['starting etcd', 'stopping etcd']));
 });
 
-test('one that does not end by itself is killed when its time is over', async () => {
+test('kills a process that ignores SIGTERM after the grace period', async () => {
   const ready = join(work, 'ready');
   describeEtcd('/bin/sh', '-c', `trap "" TERM; echo > ${ready}; while :; do sleep 1; done`);
   await control.start(options);
@@ -125,19 +125,19 @@ test('one that does not end by itself is killed when its time is over', async ()
   expect(await control.isRunning()).toBe(false);
 });
 
-test('one that ends at once has not been started', async () => {
+test("doesn't report a process that exits immediately as running", async () => {
   describeEtcd('/bin/false');
   const started = await control.start(options).then(
     () => 'started',
     (thrown: unknown) => thrown,
   );
-  // Whether its end was seen in time or not, nobody takes it for one that runs.
+  // `start` may miss the exit, but `isRunning` must not.
   if (started !== 'started') expect(started).toMatchObject({ reason: 'not-started', node: 'n1' });
   await sleep(100);
   expect(await control.isRunning()).toBe(false);
 });
 
-test('told otherwise from now on, and what it was told before when that is taken back', async () => {
+test('applies new flags on start, and restores the old ones on undo', async () => {
   const before = ['sh', '-c', 'exec sleep 60', '--name=n2', '--quota-backend-bytes=9', '--initial-cluster=n1=x'];
   describeEtcd(...before);
   const etcdFlags = { 'initial-cluster-state': 'existing', name: 'n1', 'initial-cluster': null };
@@ -147,7 +147,7 @@ test('told otherwise from now on, and what it was told before when that is taken
   await control.start({ ...options, edit });
   await control.stop(0, options);
   expect(described().command).toEqual(told);
-  // An agent that was killed tells it again.
+  // Repeat the step, as after an agent crash.
   await control.start({ ...options, edit });
   await control.undoStart(0, options);
   expect(described().command).toEqual(before);

@@ -9,7 +9,7 @@ import { processEtcd } from '../../../agent/host/process.ts';
 import type { ProcessDescription } from '../../../agent/host/process.ts';
 import { scratchRoot } from './fs/scratch-root.ts';
 
-test('a process is known by its pid and its start, so that a pid used again is not taken for it', async () => {
+test("identifies a process by PID and start time, so that a reused PID doesn't match", async () => {
   await using scratch = await scratchRoot({ '/etcd.log': '{"level":"fatal","msg":"no space","error":"ENOSPC"}\n' });
   const host = processEtcd({ root: new HostRoot('/'), folder: scratch.folder });
   const describe = async (more: Partial<ProcessDescription>) => {

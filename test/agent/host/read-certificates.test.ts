@@ -1,4 +1,4 @@
-/** What lies on a node's disk, read as it is: each way in which a certificate does not fit its place. */
+/** Tests reading a node's certificates, and each kind of problem that they can have. */
 import { afterAll, beforeAll, describe, expect, test } from '@jest/globals';
 import { cpSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
@@ -20,7 +20,7 @@ beforeAll(() => {
 });
 afterAll(() => rmSync(work, { recursive: true, force: true }));
 
-/** A node with these files, after `change`. */
+/** Reports on a node's certificates after applying `change` to them. */
 async function look(change: (folder: string) => void, peerUrl = 'https://127.0.0.1:2380') {
   const at = mkdtempSync(join(work, 'node-'));
   const folder = join(at, pki);
@@ -47,7 +47,7 @@ async function look(change: (folder: string) => void, peerUrl = 'https://127.0.0
 
 const copy = (from: string, name: string) => (folder: string) => cpSync(join(work, from, name), join(folder, name));
 
-test('all is well: no trouble, each in its place, and the authority once', async () => {
+test('finds no problems in a healthy PKI, and lists the CA once', async () => {
   const reports = await look(() => undefined);
   expect([...reports.keys()]).toEqual(['etcd-server', 'etcd-peer', 'etcd-healthcheck-client', 'etcd-ca']);
   for (const report of reports.values()) expect(judge(report, Date.now())).toEqual([]);
@@ -63,30 +63,30 @@ test('all is well: no trouble, each in its place, and the authority once', async
 });
 
 const cases: [string, (folder: string) => void, CertificateRole, string[]][] = [
-  ['the key of another', copy('same', 'server.key'), 'etcd-server', ['key']],
-  ['a key that is gone', (folder) => rmSync(join(folder, 'peer.key')), 'etcd-peer', ['key']],
-  ['a key that is none', (folder) => writeFileSync(join(folder, 'peer.key'), 'x'), 'etcd-peer', ['key']],
-  ['a certificate that is gone', (folder) => rmSync(join(folder, 'server.crt')), 'etcd-server', ['missing']],
+  ['a mismatched key', copy('same', 'server.key'), 'etcd-server', ['key']],
+  ['a missing key', (folder) => rmSync(join(folder, 'peer.key')), 'etcd-peer', ['key']],
+  ['an unparsable key', (folder) => writeFileSync(join(folder, 'peer.key'), 'x'), 'etcd-peer', ['key']],
+  ['a missing certificate', (folder) => rmSync(join(folder, 'server.crt')), 'etcd-server', ['missing']],
   [
-    'a certificate that is none',
+    'an unparsable certificate',
     (folder) => writeFileSync(join(folder, 'server.crt'), 'x'),
     'etcd-server',
     ['unreadable'],
   ],
   [
-    'of another authority with the same name',
+    'a different CA with the same name',
     (folder) => cpSync(join(work, 'other', 'ca.crt'), join(folder, 'ca.crt')),
     'etcd-peer',
     ['authority'],
   ],
 ];
-describe('what does not fit', () => {
-  test.each(cases)('%s', async (_, change, role, troubles) => {
+describe('certificate problems', () => {
+  test.each(cases)('reports %s', async (_, change, role, troubles) => {
     const report = (await look(change)).get(role);
     expect(report && judge(report, Date.now()).map(({ trouble }) => trouble)).toEqual(troubles);
   });
 
-  test('a year later', async () => {
+  test('reports a certificate that expires soon, has expired or is not valid yet', async () => {
     const report = (await look(() => undefined)).get('etcd-server');
     const troublesAt = (nowMs: number) => report && judge(report, nowMs).map(({ trouble }) => trouble);
     expect(troublesAt(Date.now() + yearMs - 40 * 86_400_000)).toEqual([]);
@@ -95,12 +95,12 @@ describe('what does not fit', () => {
     expect(troublesAt(Date.now() - yearMs)).toEqual(['not-yet-valid']);
   });
 
-  test('an address that it does not name', async () => {
+  test("reports an address that the certificate doesn't cover", async () => {
     const report = (await look(() => undefined, 'https://10.0.0.11:2380')).get('etcd-peer');
     expect(report?.facts?.notCovered).toEqual(['10.0.0.11']);
   });
 
-  test('an authority that is being rotated: either of its two has signed', async () => {
+  test('accepts either CA during a rotation', async () => {
     const reports = await look((folder) => {
       const both = [join(work, 'other', 'ca.crt'), join(work, 'well', 'ca.crt')].map((file) =>
         readFileSync(file, 'utf8'),

@@ -1,4 +1,4 @@
-/** An etcd that runs says itself how it was started; the files of its unit say how it would be started next. */
+/** A running etcd's process shows how it was started; its unit files show how it will start next. */
 import { expect, test } from '@jest/globals';
 import { detectEtcd } from '../../../agent/host/detect.ts';
 import { scratchRoot } from './fs/scratch-root.ts';
@@ -18,12 +18,12 @@ const find = async (files: Readonly<Record<string, string>>) => {
   return await (await detectEtcd({ root: scratch.root, node: 'n1' })).find();
 };
 
-test('as the unit says', async () => {
+test('reports no problems if the process matches the unit', async () => {
   const files = { ...unit('/bin/etcd --name=a'), ...running(['/bin/etcd', '--name=a']) };
   expect(await find(files)).toMatchObject({ etcd: { name: 'a', program: '/bin/etcd' }, warnings: [], obstacles: [] });
 });
 
-test('a unit that nobody could read is no obstacle to reading, and one to operations', async () => {
+test("reads the process if the unit can't be analysed, but blocks operations", async () => {
   const files = { ...unit('/opt/start-etcd'), '/opt/start-etcd': '#!/bin/sh\nexec etcd $(cat /flags)\n' };
   await expect(find(files)).rejects.toMatchObject({ reason: 'etcd-command-unreadable' });
   const { etcd, obstacles } = await find({ ...files, ...running(['etcd', '--data-dir=d'], ['ETCD_NAME=b']) });
@@ -31,7 +31,7 @@ test('a unit that nobody could read is no obstacle to reading, and one to operat
   expect(obstacles).toMatchObject([{ reason: 'etcd-command-unreadable', exit: 5 }]);
 });
 
-test('of a container that a unit waits for it is etcd itself that counts', async () => {
+test("reports etcd's own PID if the unit runs a container", async () => {
   await using scratch = await scratchRoot({
     ...unit('/bin/docker run --name x -v /d:/d x/etcd:v3 etcd --name=a --data-dir=/d'),
     '/sys/fs/cgroup/system.slice/etcd.service/cgroup.procs': '41\n',
@@ -45,7 +45,7 @@ test('of a container that a unit waits for it is etcd itself that counts', async
   expect(await host.state()).toEqual({ state: 'running', pid: 44, startedAt: '2023-11-14T22:13:25.000Z' });
 });
 
-test('one that was edited since is warned of, and no operation builds on either', async () => {
+test('warns and blocks operations if the unit was edited after the start', async () => {
   const files = {
     ...unit('/bin/etcd --name=a --data-dir=/new'),
     ...running(['/bin/etcd', '--name=a', '--data-dir=/old']),

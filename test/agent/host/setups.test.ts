@@ -3,7 +3,7 @@ import { detectEtcd } from '../../../agent/host/detect.ts';
 import { scratchRoot } from './fs/scratch-root.ts';
 import { setUps } from './setups.ts';
 
-test.each(Object.entries(setUps))('%s', async (_, { files, etcd, certFile, obstacles = [] }) => {
+test.each(Object.entries(setUps))('detects etcd in this setup: %s', async (_, { files, etcd, certFile, obstacles = [] }) => {
   await using scratch = await scratchRoot(files);
   const found = await (await detectEtcd({ root: scratch.root, node: 'n7' })).find();
   const absent = Object.fromEntries(Object.keys(etcd).map((field) => [field, undefined]));

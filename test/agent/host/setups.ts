@@ -1,6 +1,6 @@
-/** Nodes as installers and people set them up: files of a host, as far as they say how etcd runs. */
+/** The host files with which various installers and administrators set up etcd. */
 
-/** Variables of a member with TLS on the node's address and the loopback, as most roles write them. */
+/** A member with TLS on the node's address and on loopback, as most Ansible roles configure it. */
 const variables = (more = '') => `ETCD_NAME=m7
 ETCD_DATA_DIR=/srv/etcd
 ETCD_LISTEN_CLIENT_URLS=https://10.3.0.7:2379,https://127.0.0.1:2379
@@ -11,7 +11,7 @@ ETCD_CERT_FILE=/srv/pki/m7.pem
 ETCD_KEY_FILE=/srv/pki/m7-key.pem
 ETCD_TRUSTED_CA_FILE=/srv/pki/ca.pem
 ${more}`;
-/** What these come to. */
+/** The member that those variables describe. */
 export const member = {
   name: 'm7',
   dataDir: '/srv/etcd',
@@ -20,7 +20,7 @@ export const member = {
 };
 export const service = (...lines: string[]) => `[Unit]\nDescription=x\n\n[Service]\n${lines.join('\n')}\n`;
 const unit = '/etc/systemd/system/etcd.service';
-/** Of k3s and RKE2, as they write it. */
+/** The etcd configuration that k3s and RKE2 write. */
 const rancherConfig = (folder: string) => `advertise-client-urls: https://10.3.0.7:2379
 client-transport-security:
   cert-file: ${folder}/server/tls/etcd/server-client.crt
@@ -35,15 +35,15 @@ const rancherMember = (folder: string) => ({ ...member, name: 'n7-5f3e', dataDir
 
 interface SetUp {
   readonly files: Readonly<Record<string, string>>;
-  /** Of FoundEtcd. */
+  /** The expected fields of FoundEtcd. */
   readonly etcd: Readonly<Record<string, unknown>>;
   readonly certFile?: string;
-  /** The reasons for which operations leave it alone. */
+  /** The expected reasons for refusing operations. */
   readonly obstacles?: readonly string[];
 }
 
 export const setUps: Readonly<Record<string, SetUp>> = {
-  'a file of variables': {
+  'an environment file': {
     files: {
       [unit]: service('EnvironmentFile=/etc/etcd.env', 'ExecStart=/opt/bin/etcd'),
       '/etc/etcd.env': variables(),
@@ -109,7 +109,7 @@ exec docker run --name etcd-member --network=host -u $(id -u etcd) -v \${data}:/
     etcd: { ...member, host: 'container', dataDir: '/disks/a', environmentFile: '/etc/etcd/etcd.env' },
     certFile: '/disks/pki/m7.pem',
   },
-  'a container that is started before, and only watched': {
+  'a container that ExecStartPre starts': {
     files: {
       [unit]: service(
         'ExecStartPre=/usr/bin/docker run -d --name etcd --env-file=/e -v /srv:/srv quay.io/coreos/etcd:v3.5.9',
@@ -119,7 +119,7 @@ exec docker run --name etcd-member --network=host -u $(id -u etcd) -v \${data}:/
     },
     etcd: { ...member, host: 'container', environmentFile: '/e' },
   },
-  'a configuration file, and variables that an earlier set-up has left': {
+  'a configuration file and stale variables': {
     files: {
       [unit]: service('EnvironmentFile=/etc/default/etcd', 'ExecStart=/usr/bin/etcd'),
       '/etc/default/etcd': `ETCD_CONFIG_FILE=/etc/etcd.yml\nETCD_NAME=old\nETCD_INITIAL_CLUSTER=old=http://x:2380\n`,
@@ -135,7 +135,7 @@ exec docker run --name etcd-member --network=host -u $(id -u etcd) -v \${data}:/
     etcd: { ...member, clientUrl: 'http://127.0.0.1:2379' },
     certFile: '/srv/pki/m7.pem',
   },
-  'kube-up: a manifest whose shell takes the log': {
+  'kube-up: a shell that redirects the log': {
     files: {
       '/etc/kubernetes/manifests/etcd.manifest': JSON.stringify({
         kind: 'Pod',
@@ -271,7 +271,7 @@ exec docker run --name etcd-member --network=host -u $(id -u etcd) -v \${data}:/
     etcd: { dataDir: '/restored' },
     obstacles: ['data-in-container'],
   },
-  'a script called etcd that nobody understands': {
+  'an opaque script named etcd': {
     files: {
       [unit]: service('EnvironmentFile=/e', 'ExecStart=/usr/local/bin/etcd'),
       '/e': variables(),

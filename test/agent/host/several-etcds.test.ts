@@ -1,4 +1,4 @@
-/** Nodes with more than one etcd: which is the cluster's own, and that it is not another while it is stopped. */
+/** Tests picking the cluster's etcd on a node that has several, even while it is stopped. */
 import { describe, expect, test } from '@jest/globals';
 import { readFileSync } from 'node:fs';
 import { rename, rm } from 'node:fs/promises';
@@ -39,13 +39,13 @@ const find = async (files: Readonly<Record<string, string>>, wanted?: string) =>
   return { dataDir: etcd.dataDir, others: etcd.others?.map(({ source }) => source), warnings };
 };
 
-describe('the one of the API server', () => {
+describe('picks the etcd that the API server uses', () => {
   const pods = { [`${folder}/a.yaml`]: pod('a', 1001), [`${folder}/b.yaml`]: pod('b', 1002) };
   test.each<[what: string, files: Readonly<Record<string, string>>, dataDir: string]>([
     ['by its address', { ...pods, [`${folder}/s`]: apiServer('http://127.0.0.1:1002') }, '/d/b'],
-    ['by its port, where it has another name', { ...pods, [`${folder}/s`]: apiServer('https://db.x:1001') }, '/d/a'],
+    ['by its port if the host name differs', { ...pods, [`${folder}/s`]: apiServer('https://db.x:1001') }, '/d/a'],
     [
-      'a unit beside another',
+      'among two units',
       {
         '/etc/systemd/system/one-etcd.service': unit(1001),
         '/etc/systemd/system/two-etcd.service': unit(1002),
@@ -67,12 +67,12 @@ test.each([
   ['etcd.service', 'etcd-events.service', '/d/1001'],
   ['main-etcd.service', 'etcd-events.service', '/d/1001'],
   ['etcd.service', 'patroni-etcd.service', '/d/1001'],
-])('without an API server: %s before %s', async (own, other, expected) => {
+])('without an API server, prefers %s to %s', async (own, other, expected) => {
   const files = { [`/etc/systemd/system/${own}`]: unit(1001), [`/etc/systemd/system/${other}`]: unit(1002) };
   expect((await find(files)).dataDir).toBe(expected);
 });
 
-test('what nothing tells apart is left to a person, and no manifest is to go', async () => {
+test('asks for --etcd if the choice is ambiguous, without suggesting to move a manifest', async () => {
   const files = { [`${folder}/a.yaml`]: pod('a', 1001), [`${folder}/b.yaml`]: pod('b', 1002) };
   await expect(find(files)).rejects.toMatchObject({
     reason: 'two-etcd-manifests',
@@ -83,7 +83,7 @@ test('what nothing tells apart is left to a person, and no manifest is to go', a
   await expect(find(files, 'c')).rejects.toMatchObject({ reason: 'unknown-etcd', exit: 2 });
 });
 
-test('while the one is stopped, the other is not taken for it', async () => {
+test("doesn't mistake another etcd for the cluster's while that is stopped", async () => {
   await using scratch = await scratchRoot({
     [`${folder}/etcd.yaml`]: pod('etcd', 1001),
     [`${folder}/second.yaml`]: pod('second', 1002),
@@ -92,14 +92,14 @@ test('while the one is stopped, the other is not taken for it', async () => {
   const otherEtcds = otherEtcdsIn(join(scratch.folder, 'state'));
   const look = async () => (await detectEtcd({ root: scratch.root, node: 'n1', otherEtcds })).find();
   expect((await look()).etcd.dataDir).toBe('/d/etcd');
-  // As an operation does it: the API server first, then etcd.
+  // Stop them as an operation does: the API server first, then etcd.
   await rm(join(scratch.folder, folder, 's.yaml'));
   expect((await look()).etcd.dataDir).toBe('/d/etcd');
   await rename(join(scratch.folder, folder, 'etcd.yaml'), join(scratch.folder, 'aside'));
   await expect(look()).rejects.toMatchObject({ reason: 'etcd-not-found' });
 });
 
-test('a unit that comes with the system is of no interest beside a static pod', async () => {
+test('ignores an unused system unit if there is a static pod', async () => {
   const files = {
     [`${folder}/etcd.yaml`]: pod('etcd', 1001),
     '/usr/lib/systemd/system/etcd-member.service': unit(1002),
@@ -111,7 +111,7 @@ test.each([
   ['our own agent', readFileSync('packaging/launcher.sh', 'utf8')],
   ['a backup', '#!/bin/sh\nexport ETCDCTL_API=3\netcdctl snapshot save /b/etcd.db && tar czf /b/d.tgz /var/lib/etcd\n'],
   ['a check', '#!/bin/bash\nif ! systemctl is-active --quiet etcd; then logger "etcd is down"; fi\n'],
-])('a service whose script only names etcd is none: %s', async (_, script) => {
+])('ignores a service whose script only mentions etcd: %s', async (_, script) => {
   const files = {
     '/etc/systemd/system/etcd.service': unit(1001),
     '/etc/systemd/system/with-etcd.service': service('ExecStart=/opt/with-etcd serve'),

@@ -1,4 +1,7 @@
-/** Whether an API server serves, and its etcd with it: /readyz says so of most, /livez of all since 1.16. In the words of 1.36. */
+/**
+ * Tests the check of an API server and its etcd. /readyz covers etcd on most, and /livez on all since 1.16. The
+ * responses are those of 1.36.
+ */
 import { afterAll, beforeAll, expect, test } from '@jest/globals';
 import { once } from 'node:events';
 import { createServer } from 'node:http';
@@ -11,7 +14,7 @@ const failing = (path: string) =>
   `[+]ping ok\n[+]log ok\n[-]etcd failed: reason withheld\n[+]poststarthook/storage-readiness ok\n${path} check failed\n`;
 const withheld = '[-]etcd failed: reason withheld';
 
-/** Paths that fail, and how: everything else is `ok`. */
+/** The failing paths and their responses; all others return `ok`. */
 let answers: Readonly<Record<string, readonly [status: number, body: string]>> = {};
 const asked: string[] = [];
 const server = createServer(({ url = '' }, response) => {
@@ -29,20 +32,20 @@ test.each<[string, typeof answers, object]>([
   ['all is well', {}, { state: 'ready' }],
   ['etcd is silent', { '/readyz': [500, failing('readyz')] }, { state: 'not-ready', why: withheld }],
   [
-    'etcd is silent, and /readyz leaves it out, as OpenShift has it',
+    'etcd is down but /readyz omits it, as on OpenShift',
     { '/livez': [500, failing('livez')] },
     { state: 'not-ready', why: withheld },
   ],
-  ['it lets nobody in whom it does not know', { '/readyz': [401, 'Unauthorized'] }, { state: 'ready' }],
-  ['it answers without a word', { '/readyz': [503, ''] }, { state: 'not-ready', why: 'HTTP 503' }],
-])('%s', async (_, said, expected) => {
+  ['it rejects our credentials', { '/readyz': [401, 'Unauthorized'] }, { state: 'ready' }],
+  ['it returns an empty error', { '/readyz': [503, ''] }, { state: 'not-ready', why: 'HTTP 503' }],
+])('reports the state when %s', async (_, said, expected) => {
   answers = said;
   const found = { place: place(), etcdServers: 'https://127.0.0.1:2379' };
   const examined = await examineApiServer(found, { root, signal: AbortSignal.timeout(20_000) });
   expect(examined).toMatchObject({ ...expected, etcdServers: ['https://127.0.0.1:2379'] });
 });
 
-test('a start is over when etcd answers too', async () => {
+test('waitUntilReady also waits for the etcd check', async () => {
   answers = { '/livez': [500, failing('livez')] };
   asked.length = 0;
   const signal = AbortSignal.timeout(20_000);

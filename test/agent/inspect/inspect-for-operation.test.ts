@@ -1,5 +1,5 @@
 /**
- * Where things go is found out on the node: what is a mount point, where the write-ahead log is, what is free.
+ * Tests finding a node's mount points, write-ahead log and free space.
  * @integration because the survey asks etcd's tools for their versions.
  */
 import { afterEach, beforeEach, describe, expect, test } from '@jest/globals';
@@ -56,8 +56,8 @@ async function look(more: Partial<FoundEtcd> = {}, lastVersion?: string) {
   return survey;
 }
 
-describe('beside the data', () => {
-  test('on the same file system, so that a rename leads there', async () => {
+describe('the directory for old and new data', () => {
+  test('is a sibling of the data directory, so that a rename works', async () => {
     put('/proc/1/mountinfo', mounted('/', '/var'));
     put('/var/lib/etcd/member/snap/db', 'x'.repeat(100));
     expect((await look()).places).toMatchObject({
@@ -69,12 +69,12 @@ describe('beside the data', () => {
     });
   });
 
-  test('in it, where it is a mount point itself', async () => {
+  test('is inside the data directory if that is a mount point', async () => {
     put('/proc/1/mountinfo', mounted('/', '/var/lib/etcd'));
     expect((await look()).places).toMatchObject({ besideData: '/var/lib/etcd/.kubectl-etcd', hasMember: false });
   });
 
-  test('where it leads, where it is a symbolic link', async () => {
+  test('is next to the target if the data directory is a symlink', async () => {
     put('/proc/1/mountinfo', mounted('/', '/data'));
     mkdirSync(join(root, 'data/etcd'), { recursive: true });
     mkdirSync(join(root, 'var/lib'), { recursive: true });
@@ -82,7 +82,7 @@ describe('beside the data', () => {
     expect((await look()).places).toMatchObject({ besideData: '/data/etcd-kubectl-etcd' });
   });
 
-  test('a WAL directory of its own has a place of its own', async () => {
+  test('has a counterpart for a separate WAL directory', async () => {
     put('/proc/1/mountinfo', mounted('/', '/wal'));
     put('/wal/0.wal', '');
     expect((await look({ walDir: '/wal' })).places).toMatchObject({ walDir: '/wal', besideWal: '/wal/.kubectl-etcd' });
@@ -90,10 +90,10 @@ describe('beside the data', () => {
 
   test.each<[what: string, walDir: string, points: string[], isMounted: true | undefined]>([
     ['a mount point of the host', '/wal', ['/wal'], true],
-    ['a directory in one', '/wal/log', ['/wal'], undefined],
+    ['inside a host mount', '/wal/log', ['/wal'], undefined],
     ['mounted into etcd’s container', '/ssd/log', [], true],
-    ['a directory in what is mounted there', '/ssd/log/wal', [], undefined],
-  ])('a WAL directory that is %s: whether etcd could begin a log there', async (_what, walDir, points, isMounted) => {
+    ['inside a container mount', '/ssd/log/wal', [], undefined],
+  ])('sets walIsMounted correctly for a WAL directory that is %s', async (_what, walDir, points, isMounted) => {
     put('/proc/1/mountinfo', mounted('/', ...points));
     put(`${walDir}/0.wal`, '');
     const container = { name: 'etcd', command: ['etcd'], volumeMounts: [{ name: 'log', mountPath: '/log' }] };
@@ -104,10 +104,10 @@ describe('beside the data', () => {
   });
 
   test.each([
-    ['named as what it is anyway', '/var/lib/etcd/member/wal', undefined],
+    ['at the default path', '/var/lib/etcd/member/wal', undefined],
     ['named by way of a symbolic link', '/link/member/wal', undefined],
     ['beside the member', '/var/lib/etcd/wal', '/var/lib/etcd/wal'],
-  ])('a WAL directory %s: it goes with the member, or by itself', async (_what, walDir, own) => {
+  ])('decides whether a WAL directory %s is moved separately', async (_what, walDir, own) => {
     put('/proc/1/mountinfo', mounted('/'));
     put('/var/lib/etcd/member/wal/0.wal', '');
     put(walDir === '/var/lib/etcd/wal' ? '/var/lib/etcd/wal/0.wal' : '/other', '');
@@ -120,7 +120,7 @@ describe('beside the data', () => {
     ['a log elsewhere in the member', [], '/var/lib/etcd/member/log', /^--wal-dir is .*, inside it/],
     ['a member that is a mount point', ['/var/lib/etcd/member'], undefined, /member is a mount point/],
     ['a log that is mounted into the member', ['/var/lib/etcd/member/wal'], undefined, /member\/wal is a mount point/],
-  ])('%s cannot be exchanged, and that is said before anything is stopped', async (_what, points, walDir, why) => {
+  ])('refuses %s before anything is stopped', async (_what, points, walDir, why) => {
     put('/proc/1/mountinfo', mounted('/', ...points));
     put('/var/lib/etcd/member/wal/0.wal', '');
     const { noEtcd, places } = await look(walDir === undefined ? {} : { walDir });
@@ -129,7 +129,7 @@ describe('beside the data', () => {
     expect(noEtcd?.why).toMatch(why);
   });
 
-  test('nor a member that is a symbolic link', async () => {
+  test('refuses a member directory that is a symlink', async () => {
     put('/proc/1/mountinfo', mounted('/'));
     mkdirSync(join(root, 'fast/member'), { recursive: true });
     mkdirSync(join(root, 'var/lib/etcd'), { recursive: true });
@@ -137,7 +137,7 @@ describe('beside the data', () => {
     expect((await look()).noEtcd).toMatchObject({ reason: 'cannot-move', why: 'it is a symbolic link' });
   });
 
-  test('one beside it with a longer name is another', async () => {
+  test("doesn't confuse the member directory with a longer name", async () => {
     put('/proc/1/mountinfo', mounted('/', '/var/lib/etcd/member2'));
     put('/var/lib/etcd/member/snap/db', '');
     expect((await look({ walDir: '/var/lib/etcd/members-wal' })).places?.walDir).toBe('/var/lib/etcd/members-wal');
@@ -145,9 +145,9 @@ describe('beside the data', () => {
 });
 
 test.each([
-  ['the kept one where no other can bump the revision', '3.5.8', { version: '3.5.9', canBump: false }],
-  ['one on the host that can, before the kept one that cannot', '3.5.21', { version: '3.5.21', canBump: true }],
-])('the tool of the plan is the one that builds: %s', async (_what, onHost, tool) => {
+  ['the kept tool if none can bump the revision', '3.5.8', { version: '3.5.9', canBump: false }],
+  ["the host's tool if only it can bump the revision", '3.5.21', { version: '3.5.21', canBump: true }],
+])('reports the tool that the build will use: %s', async (_what, onHost, tool) => {
   put('/proc/1/mountinfo', mounted('/'));
   for (const [path, version] of [
     ['state/tools/3.5.9/etcdctl', '3.5.9'],
@@ -159,7 +159,7 @@ test.each([
   expect((await look({}, '3.5.9')).tool).toMatchObject(tool);
 });
 
-describe('whether etcd can be told of other members', () => {
+describe('checking that the member list can be edited', () => {
   const manifest = (...command: string[]) =>
     JSON.stringify({
       kind: 'Pod',
@@ -170,19 +170,19 @@ describe('whether etcd can be told of other members', () => {
     ['plain flags', ['etcd', '--name=n1'], undefined],
     ['a shell', ['sh', '-c', 'exec etcd --name=n1'], /etcd\.yaml .*shell/],
     ['a configuration file', ['etcd', '--config-file=/etc/etcd.yaml'], /configuration file \/etc\/etcd\.yaml/],
-  ])('%s: tried while nothing is stopped', async (_what, command, why) => {
+  ])('tries the edit on a manifest with %s', async (_what, command, why) => {
     put('/etc/kubernetes/manifests/etcd.yaml', manifest(...command));
     const { etcdFlagsFixed } = await look({ host: 'static-pod', source: '/etc/kubernetes/manifests/etcd.yaml' });
     expect(etcdFlagsFixed).toEqual(why && expect.stringMatching(why));
   });
 
-  test('a unit with flags in its command line', async () => {
+  test('reports a unit that has flags on its command line', async () => {
     const { etcdFlagsFixed } = await look({ host: 'systemd', source: '/etc/systemd/system/etcd.service' });
     expect(etcdFlagsFixed).toBe('etcd.service has its flags on its command line');
   });
 });
 
-test('mount points with blanks and other odd names', () => {
+test('parses mount points with spaces and other escapes', () => {
   expect([...parseMountPoints(mounted('/', '/mnt/a\\040b', '/mnt/\\134x'))]).toEqual(['/', '/mnt/a b', '/mnt/\\x']);
   expect([...parseMountPoints('')]).toEqual([]);
 });

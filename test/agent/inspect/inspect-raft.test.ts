@@ -1,4 +1,4 @@
-/** How much of the log a member holds, asked of it while it answers, and of its files when it does not. */
+/** Tests reading a member's log position, from etcd if it answers and otherwise from its files. */
 import { expect, test } from '@jest/globals';
 import { mkdtempSync, renameSync, rmSync, utimesSync } from 'node:fs';
 import { join } from 'node:path';
@@ -14,7 +14,7 @@ import { freePort, realEtcd, startEtcd } from '../etcd/tools/real-etcd.ts';
 
 const look = { root: new HostRoot('/'), node: 'n1' };
 
-test('of a member that runs, that hangs, and that was killed', async () => {
+test('reads the log position of a running, a hung and a killed member', async () => {
   const work = mkdtempSync('/tmp/raft-survey-');
   try {
     const { folder } = await realEtcd('3.5');
@@ -41,20 +41,20 @@ test('of a member that runs, that hangs, and that was killed', async () => {
       },
     });
 
-    // It writes: what is read meanwhile may make no sense.
+    // While etcd is writing, a read could be inconsistent.
     const writes = setInterval(() => utimesSync(join(dataDirectory, 'member/snap/db'), new Date(), new Date()), 100);
     process.kill(etcd.pid, 'SIGSTOP');
     expect(await raftOf({ dataDir: dataDirectory }, undefined, look)).toMatchObject({
       noRaft: { reason: 'data-in-use', node: 'n1' },
     });
-    // One that never became a member has a database and no log: there is nothing to wait for.
+    // An etcd that never joined has a database but no log, so there is nothing to wait for.
     renameSync(join(dataDirectory, 'member/wal'), join(work, 'wal'));
     expect(await raftOf({ dataDir: dataDirectory }, undefined, look)).toMatchObject({
       noRaft: { reason: 'wal-missing' },
     });
     renameSync(join(work, 'wal'), join(dataDirectory, 'member/wal'));
     clearInterval(writes);
-    // It has it open, and does nothing: so does one that was started without a quorum.
+    // etcd has the database open but is idle, like one that started without a quorum.
     await sleep(3_500);
     const hanging = await raftOf({ dataDir: dataDirectory }, undefined, look);
     expect(hanging.raft).toMatchObject({ source: 'disk', lastEntry: { term: status.raftTerm, index } });
@@ -65,7 +65,7 @@ test('of a member that runs, that hangs, and that was killed', async () => {
     expect(raft?.commitIndex).toBeLessThanOrEqual(index);
     expect((raft?.commitIndex ?? 0) + (raft?.entriesAboveCommit ?? 0)).toBe(index);
 
-    // Nobody has it open, and it changes while it is read: so it does under an etcd that crashes again and again.
+    // The database is unlocked but changes during the read, as with a crash-looping etcd.
     expect((await surveyOfSilent(dataDirectory)).members).toBeDefined();
     const writing = writingInto(join(dataDirectory, 'member/snap/db'));
     try {
@@ -81,7 +81,7 @@ test('of a member that runs, that hangs, and that was killed', async () => {
   }
 }, 60_000);
 
-/** Between any two things that the reader waits for. */
+/** Touches the file on every turn of the event loop. */
 function writingInto(file: string): { readonly end: () => void } {
   let seconds = 1;
   const write = (): void => {
@@ -116,7 +116,7 @@ async function surveyOfSilent(dataDir: string): Promise<NodeSurvey> {
   });
 }
 
-test('of none at all: that there is none', async () => {
+test('reports missing data', async () => {
   expect(await raftOf({ dataDir: '/nonexistent' }, undefined, look)).toMatchObject({
     noRaft: { reason: 'snapshot-not-found' },
   });

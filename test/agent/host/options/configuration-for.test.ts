@@ -1,4 +1,4 @@
-/** What another node's manifest becomes of this one's: everything that is the node's own is exchanged, and nothing else. */
+/** Tests deriving another node's manifest: only node-specific values may change. */
 import { describe, expect, test } from '@jest/globals';
 import { descriptionFor, manifestFor } from '../../../../agent/host/options/configuration-for.ts';
 import { Failure } from '../../../../core/failure.ts';
@@ -16,7 +16,7 @@ describe('a manifest for another node', () => {
     ['kubeadm 1.20', kubeadm120],
     ['kubeadm 1.31', kubeadm131],
     ['kubeadm 1.36', kubeadm136],
-  ])('%s: name and addresses are the other one’s, all else is as it was', (_, text) => {
+  ])('%s: replaces the name and addresses, and nothing else', (_, text) => {
     const made = manifestFor(text, wanted, file);
     const initial = 'cp1=https://10.0.0.11:2380,cp2=https://10.0.0.12:2380,cp3=https://10.0.0.13:2380';
     const expected = text
@@ -28,7 +28,7 @@ describe('a manifest for another node', () => {
     expect(made).toContain('--initial-cluster-state=existing');
   });
 
-  test('an address that begins like the node’s own is another one', () => {
+  test("leaves a longer address that contains the node's address unchanged", () => {
     const text = kubeadm120
       .replace('image:', 'env: [{name: NEIGHBOUR, value: "10.0.0.112 x10.0.0.11"}]\n    image:')
       .replace('  name: etcd\n', '  name: etcd\n');
@@ -36,7 +36,7 @@ describe('a manifest for another node', () => {
     expect(made).toContain('value: "10.0.0.112 x10.0.0.11"');
   });
 
-  test('peers in a network of their own, and another port', () => {
+  test('supports a separate peer network and port', () => {
     const made = manifestFor(
       kubeadm120,
       { ...wanted, peerUrls: ['https://192.168.7.13:2381'], clientUrls: ['https://10.0.0.13:2379'] },
@@ -52,14 +52,14 @@ describe('a manifest for another node', () => {
       expect(made).toContain(line);
   });
 
-  test('addresses of version 6', () => {
+  test('supports IPv6 addresses', () => {
     const six = kubeadm120.replaceAll('10.0.0.11', '[fd00::11]');
     const made = manifestFor(six, { ...wanted, address: 'fd00::13' }, file);
     expect(made).toContain('--listen-client-urls=https://127.0.0.1:2379,https://[fd00::13]:2379');
     expect(made).toContain('etcd.advertise-client-urls: https://[fd00::13]:2379');
   });
 
-  test('a port of its own for HTTP', () => {
+  test('updates a separate HTTP listener', () => {
     const text = kubeadm120.replace(
       '    - --name=cp1',
       '    - --listen-client-http-urls=https://127.0.0.1:2382,https://10.0.0.11:2382\n    - --name=cp1',
@@ -69,18 +69,18 @@ describe('a manifest for another node', () => {
     );
   });
 
-  test('what somebody has left in it to force a new cluster does not go along', () => {
+  test('drops a leftover --force-new-cluster', () => {
     const text = kubeadm120.replace('    - --name=cp1', '    - --force-new-cluster=true\n    - --name=cp1');
     expect(manifestFor(text, wanted, file)).not.toContain('force-new-cluster');
   });
 
-  test('where it does not say where it is reached: refused', () => {
+  test('refuses a manifest without advertised client URLs', () => {
     const text = kubeadm120.replace('    - --advertise-client-urls=https://10.0.0.11:2379\n', '');
     expect(() => manifestFor(text, wanted, file)).toThrow(Failure);
   });
 });
 
-test('the local mode: paths below the folder are the other folder’s', () => {
+test('makes paths relative in local mode', () => {
   const own = {
     command: ['/usr/bin/etcd', '--name=n1', '--data-dir=/tmp/c/n1/data', '--listen-client-urls=http://127.0.0.1:1001']
       .concat(['--advertise-client-urls=http://127.0.0.1:1001', '--listen-peer-urls=http://127.0.0.1:1002'])

@@ -10,35 +10,35 @@ const members = 'a=https://10.0.0.1:2380,b=https://10.0.0.2:2380';
 describe("etcd's configuration file", () => {
   test.each<[string, string, Options, string]>([
     [
-      'a new value in its place, with its quotes and its comment',
+      'updates a value in place, keeping its quotes and comment',
       "# ours\nname: 'a'   # the first\ninitial-cluster: 'a=x' # all\nlog-level: info\n",
       { 'initial-cluster': members },
       `# ours\nname: 'a'   # the first\ninitial-cluster: '${members}' # all\nlog-level: info\n`,
     ],
     [
-      'a new option at the end',
+      'appends a new option',
       'name: a\nclient-transport-security:\n  cert-file: /c',
       { 'initial-cluster-state': 'existing' },
       'name: a\nclient-transport-security:\n  cert-file: /c\ninitial-cluster-state: existing\n',
     ],
     [
-      'Windows line ends',
+      'keeps CRLF line endings',
       'name: a\r\n',
       { 'initial-cluster-state': 'new' },
       'name: a\r\ninitial-cluster-state: new\r\n',
     ],
-    ['one out', 'force-new-cluster: true # once\nname: a\n', { 'force-new-cluster': undefined }, 'name: a\n'],
-    ['an empty file', '', { name: 'a' }, 'name: a\n'],
-    ['nothing to do', 'name: "a"', { name: 'a', 'wal-dir': undefined }, 'name: "a"'],
+    ['removes an option', 'force-new-cluster: true # once\nname: a\n', { 'force-new-cluster': undefined }, 'name: a\n'],
+    ['adds to an empty file', '', { name: 'a' }, 'name: a\n'],
+    ['changes nothing if the values already match', 'name: "a"', { name: 'a', 'wal-dir': undefined }, 'name: "a"'],
   ])('%s', (_, text, options, expected) => {
     expect(set(text, options)).toBe(expected);
     expect(set(expected, options)).toBe(expected);
   });
 
   test.each<[string, string]>([
-    ['all of it in brackets', '{name: a}\n'],
+    ['a flow-style map', '{name: a}\n'],
     ['a second document', 'name: a\n---\nname: b\n'],
-  ])('%s is refused', (_, text) => {
+  ])('refuses %s', (_, text) => {
     expect(() => set(text, { 'initial-cluster-state': 'existing', 'initial-cluster': members })).toThrow(
       expect.objectContaining({ reason: 'config-file-not-editable', exit: 5 }),
     );
@@ -51,13 +51,13 @@ describe("etcd's configuration file", () => {
     fc.tuple(name, value, fc.constantFrom('', ' # why')).map((parts) => `${parts[0]}: ${parts[1]}${parts[2]}`),
   );
   test.each(['initial-cluster: |\n  text\nname: cp1\n', 'initial-cluster: |\n  text\ninitial-cluster: a\nname: cp1\n'])(
-    'loses an option that is written as a block, and not the line after it: %j',
+    'removes a block scalar option but keeps the next line: %j',
     (text) => {
       expect(set(text, { 'initial-cluster': undefined })).toBe('name: cp1\n');
     },
   );
 
-  test('of any layout says what was wanted and nothing else that is new, or is refused', () => {
+  test('either makes exactly the wanted change or refuses, for any layout', () => {
     fc.assert(
       fc.property(
         fc.array(line, { maxLength: 6 }),

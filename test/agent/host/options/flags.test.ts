@@ -25,13 +25,13 @@ describe('flags', () => {
     expect(Object.fromEntries(readFlags(line.split(' ').filter((word) => word !== '')))).toEqual(options);
   });
 
-  test('variables, of which empty ones do not count', () => {
+  test('reads variables and ignores empty ones', () => {
     expect(readEnvironment({ ETCD_DATA_DIR: '/d', ETCD_NAME: '', PATH: '/bin' })).toEqual(
       new Map([['data-dir', '/d']]),
     );
   });
 
-  test('a flag beats a variable; the configuration file is named by either', () => {
+  test('prefers a flag to a variable, and finds the configuration file in either', () => {
     const both = readCommandLine({
       words: ['--name=flag'],
       environment: { ETCD_NAME: 'variable', ETCD_CONFIG_FILE: '/e.yaml' },
@@ -79,7 +79,7 @@ peer-transport-security:
   cert-file: /c/peer.crt
   key-file: /c/peer.key
 `;
-  test('has the TLS options of clients and peers in maps of their own', () => {
+  test('reads the client and peer TLS sections', () => {
     const { etcd, tls } = readMember(readConfigFile(text, '/e.yaml'), onHost);
     expect(etcd).toMatchObject({
       name: 'a',
@@ -96,17 +96,17 @@ peer-transport-security:
     });
   });
 
-  test.each(['- a list', 'name: [unclosed', '*nowhere'])('%s is said to be unreadable', (wrong) => {
+  test.each(['- a list', 'name: [unclosed', '*nowhere'])('reports %s as unreadable', (wrong) => {
     expect(() => readConfigFile(wrong, '/e.yaml')).toThrow(
       expect.objectContaining({ reason: 'etcd-config-unreadable' }),
     );
   });
 });
 
-describe("etcd's defaults and what its options mean", () => {
+describe('readMember', () => {
   const member = (line: string) => readMember(readFlags(line.split(' ')), onHost);
 
-  test('without any option', () => {
+  test("applies etcd's defaults", () => {
     expect(member('').etcd).toEqual({
       name: 'default',
       dataDir: 'default.etcd',
@@ -123,11 +123,11 @@ describe("etcd's defaults and what its options mean", () => {
     ['--experimental-initial-corrupt-check=true', true],
     ['--feature-gates=StopGRPCServiceOnDefrag=true,InitialCorruptCheck=true', true],
     ['--feature-gates=InitialCorruptCheck=false', undefined],
-  ])('%s: whether it compares its data before it serves', (line, expected) => {
+  ])('detects the initial corruption check from %s', (line, expected) => {
     expect(member(line).etcd.comparesFirst).toBe(expected);
   });
 
-  test('where others find it comes first, however etcd is told of it', () => {
+  test('sorts non-loopback advertised URLs first', () => {
     const { etcd } = member('--advertise-client-urls=https://127.0.0.1:2379,https://192.168.0.1:2379');
     expect(etcd.advertisedClientUrls).toEqual(['https://192.168.0.1:2379', 'https://127.0.0.1:2379']);
   });
@@ -139,7 +139,7 @@ describe("etcd's defaults and what its options mean", () => {
     ['https://[::]:2379', 'https://[::1]:2379'],
     ['https://10.0.0.1:2379,https://localhost:12379', 'https://localhost:12379'],
     ['https://10.0.0.1:443', 'https://10.0.0.1:443'],
-  ])('listening on %s it is reached at %s', (listen, url) => {
+  ])('for the listen URLs %s, connects to %s', (listen, url) => {
     expect(reachableUrl(listen.split(','))).toBe(url);
   });
 
@@ -150,7 +150,7 @@ describe("etcd's defaults and what its options mean", () => {
       '--listen-client-http-urls=https://10.0.0.1:2382 --listen-metrics-urls=http://0.0.0.0:2381',
       'http://127.0.0.1:2381',
     ],
-  ])('metrics with "%s" are at %s, and the API where it was', (flags, url) => {
+  ])('with "%s", finds metrics at %s and keeps the client URL', (flags, url) => {
     const { etcd } = member(`--listen-client-urls=https://10.0.0.1:2379,https://127.0.0.1:2379 ${flags}`.trim());
     expect(etcd).toMatchObject({ metricsUrl: url, clientUrl: 'https://127.0.0.1:2379' });
   });
@@ -159,15 +159,15 @@ describe("etcd's defaults and what its options mean", () => {
     ['0', 2_147_483_648],
     ['8589934592', 8_589_934_592],
     ['-1', Number.MAX_SAFE_INTEGER],
-  ])('a quota of %s', (quota, bytes) => {
+  ])('reads a quota of %s', (quota, bytes) => {
     expect(member(`--quota-backend-bytes=${quota}`).etcd.quotaBytes).toBe(bytes);
   });
 
-  test('a separate WAL directory', () => {
+  test('reads a separate WAL directory', () => {
     expect(member('--data-dir=/d --wal-dir=/w').etcd).toMatchObject({ dataDir: '/d', walDir: '/w' });
   });
 
-  test('a trusted CA alone already makes etcd ask for a certificate; --auto-tls leaves its own in the data directory', () => {
+  test('requires a client certificate with a trusted CA, and finds the --auto-tls certificate', () => {
     expect(
       member('--listen-client-urls=https://127.0.0.1:1 --trusted-ca-file=/ca --cert-file=/c --key-file=/k').tls,
     ).toMatchObject({ clientCertAuth: true });
@@ -177,7 +177,7 @@ describe("etcd's defaults and what its options mean", () => {
     });
   });
 
-  test.each(['--listen-client-urls=nonsense', '--quota-backend-bytes=2GiB'])('%s is named', (line) => {
+  test.each(['--listen-client-urls=nonsense', '--quota-backend-bytes=2GiB'])('rejects %s', (line) => {
     expect(() => member(line)).toThrow(expect.objectContaining({ reason: 'etcd-options-unreadable' }));
   });
 });

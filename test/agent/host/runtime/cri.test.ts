@@ -1,4 +1,7 @@
-/** Both interfaces, and what runtimes say that are not at hand: containerd before 1.6, dockershim, cri-dockerd. */
+/**
+ * Tests both CRI versions, and the replies of runtimes that we can't run here: containerd before 1.6, dockershim,
+ * cri-dockerd.
+ */
 import { mkdtemp, rm } from 'node:fs/promises';
 import { join } from 'node:path';
 import { afterEach, beforeEach, expect, test } from '@jest/globals';
@@ -11,7 +14,7 @@ afterEach(async () => rm(folder, { recursive: true, force: true }));
 
 const etcd = { id: 'abc', metadata: { attempt: 2 }, state: 'CONTAINER_RUNNING', createdAt: '1610357338883465351' };
 
-test.each(['v1', 'v1alpha2'] as const)('a runtime that speaks %s alone lists and stops', async (version) => {
+test.each(['v1', 'v1alpha2'] as const)('lists and stops containers on a runtime that supports only %s', async (version) => {
   await using server = await fakeRuntime(join(folder, 's'), version, { ListContainers: { containers: [etcd] } });
   using runtime = new ContainerRuntime(join(folder, 's'));
   expect(await runtime.containers({ 'io.kubernetes.pod.name': 'etcd-cp1' })).toMatchObject([
@@ -20,7 +23,7 @@ test.each(['v1', 'v1alpha2'] as const)('a runtime that speaks %s alone lists and
   await runtime.stopContainer('abc', 1);
   await runtime.stopPodSandbox('def');
   expect(await runtime.hasImage('x')).toBe(false);
-  // It is asked once which it speaks.
+  // The version is detected only once.
   expect(server.calls).toEqual([
     ...['Version', 'ListContainers', 'StopContainer', 'StopPodSandbox'].map(
       (method) => `runtime.${version}.RuntimeService/${method}`,
@@ -29,7 +32,7 @@ test.each(['v1', 'v1alpha2'] as const)('a runtime that speaks %s alone lists and
   ]);
 });
 
-test('a runtime that was upgraded under an open connection is asked anew', async () => {
+test('detects the version again after the runtime is upgraded', async () => {
   using runtime = new ContainerRuntime(join(folder, 's'));
   {
     await using _old = await fakeRuntime(join(folder, 's'), 'v1alpha2');
@@ -40,7 +43,7 @@ test('a runtime that was upgraded under an open connection is asked anew', async
   expect(await runtime.podSandboxes({})).toEqual([]);
 });
 
-test("Docker's own containerd speaks neither, and says so", async () => {
+test("reports that Docker's own containerd supports neither version", async () => {
   await using _server = await fakeRuntime(join(folder, 's'), undefined);
   using runtime = new ContainerRuntime(join(folder, 's'));
   await expect(runtime.podSandboxes({})).rejects.toMatchObject({
@@ -49,14 +52,14 @@ test("Docker's own containerd speaks neither, and says so", async () => {
   });
 });
 
-test('a container that was not started yet has started in the year 1, says cri-dockerd: it has not', async () => {
+test("treats cri-dockerd's start time in the year 1 as not started", async () => {
   const status = { state: 'CONTAINER_CREATED', startedAt: '-6795364578871345152' };
   await using _server = await fakeRuntime(join(folder, 's'), 'v1', { ContainerStatus: { status } });
   using runtime = new ContainerRuntime(join(folder, 's'));
   expect(await runtime.containerStatus('abc')).toMatchObject({ state: 'created', startedAt: 0n, pid: undefined });
 });
 
-test('the process of a container that runs', async () => {
+test("reads a running container's PID", async () => {
   const status = { state: 'CONTAINER_RUNNING', startedAt: '1610357344017956703' };
   await using _server = await fakeRuntime(join(folder, 's'), 'v1', {
     ContainerStatus: { status, info: { info: '{"pid": 42}' } },

@@ -1,6 +1,6 @@
 /**
- * A container runtime's socket, served by gRPC's own library: for what no runtime at hand would say. What it does not have it refuses as grpc-go does, in
- * which containerd and CRI-O are written.
+ * A fake container runtime on @grpc/grpc-js, for replies that no available runtime gives. It rejects unknown methods
+ * like grpc-go, which containerd and CRI-O use.
  */
 import { mkdir, rm } from 'node:fs/promises';
 import { dirname } from 'node:path';
@@ -16,7 +16,10 @@ export interface FakeRuntime extends AsyncDisposable {
   readonly calls: readonly string[];
 }
 
-/** Listens on `socketPath`, and speaks `version` alone; none at all where it is undefined. A method without a reply answers with an empty message. */
+/**
+ * Listens on `socketPath` and supports only `version`, or no CRI if that is undefined. Methods missing from `replies`
+ * return an empty message.
+ */
 export async function fakeRuntime(
   socketPath: string,
   version: CriVersion | undefined,

@@ -1,4 +1,7 @@
-/** What a runtime says of its images, over its own protocol: the real one would have to lose an image that a cluster needs. */
+/**
+ * Tests image queries over CRI. Uses a fake runtime, since a real one would have to lose an image that the cluster
+ * needs.
+ */
 import { join } from 'node:path';
 import { expect, test } from '@jest/globals';
 import { missingImage } from '../../../../agent/host/static-pod/static-pod-control.ts';
@@ -23,7 +26,7 @@ async function host(replies: Replies) {
   };
 }
 
-test('an image that the kubelet has deleted is named, one that is there is not', async () => {
+test('reports an image only if it is missing', async () => {
   const etcd = { file, container: 'etcd' };
   {
     await using without = await host({});
@@ -33,14 +36,14 @@ test('an image that the kubelet has deleted is named, one that is there is not',
   expect(await missingImage(etcd, having.root)).toBeUndefined();
 });
 
-test('the disk of the images, and what else is on it', async () => {
+test('finds the image disk, and whether the data and state share it', async () => {
   await using one = await host({ ImageFsInfo: { imageFilesystems: [{ fsId: { mountpoint: '/var/lib/images' } }] } });
   const disk = await imageDiskOf({ dataDir: '/var/lib/etcd' }, { root: one.root, stateDirectory: '/proc' });
   expect(disk).toMatchObject({ hasData: true, hasState: false });
   expect(disk?.totalBytes).toBeGreaterThan(disk?.freeBytes ?? Infinity);
 });
 
-test('a host without a runtime has no such disk, and can be looked at all the same', async () => {
+test('returns no image disk, without failing, on a host without a runtime', async () => {
   await using scratch = await scratchRoot({});
   expect(await imageDiskOf({ dataDir: '/' }, { root: scratch.root, stateDirectory: '/' })).toBeUndefined();
 });

@@ -61,9 +61,9 @@ test.each([
       '/etc/k.d/20-b/README': 'containerRuntimeEndpoint: unix:///run/d.sock',
     },
   ],
-  // What its unit would say the next time is nothing that it goes by.
+  // The running kubelet's flags win over those in its files.
   ['/var/run/dockershim.sock', { ...running('--network-plugin=cni'), [flags]: told }],
-])('%s is found by %j', async (expected, files: Readonly<Record<string, string>>) => {
+])('finds %s given %j', async (expected, files: Readonly<Record<string, string>>) => {
   await using scratch = await scratchRoot(files);
   const here = join(scratch.folder, expected);
   await mkdir(dirname(here), { recursive: true });
@@ -73,18 +73,18 @@ test.each([
   server.close();
 });
 
-test('the one that the kubelet was told of counts, also while it does not listen: another would say that nothing runs', async () => {
+test("uses the kubelet's configured socket even if only another one is listening", async () => {
   await using scratch = await scratchRoot({ [config]: 'containerRuntimeEndpoint: unix:///run/crio/crio.sock' });
   await using _docker = await fakeRuntime(join(scratch.folder, 'run/containerd/containerd.sock'), 'v1');
   expect(await findRuntimeSocket(scratch.root)).toBe(join(scratch.folder, 'run/crio/crio.sock'));
 });
 
-test('no socket at all', async () => {
+test('fails if there is no socket', async () => {
   await using scratch = await scratchRoot({ '/run/containerd/containerd.sock': 'a file' });
   await expect(findRuntimeSocket(scratch.root)).rejects.toMatchObject({ reason: 'runtime-not-found' });
 });
 
-test('a runtime that accepts and says nothing is given up on; one that is gone at once', async () => {
+test('times out on a silent runtime, and fails on a missing one', async () => {
   await using scratch = await scratchRoot({});
   const accepted: Socket[] = [];
   const server = createServer((socket) => accepted.push(socket.on('error', () => undefined).resume()));

@@ -15,7 +15,7 @@ const change = fc
 const changes = fc.array(change, { maxLength: 5 }).map((entries) => new Map(entries));
 const variableOf = (name: string) => `ETCD_${name.toUpperCase().replaceAll('-', '_')}`;
 
-/** The options that a manifest was made with. */
+/** The options that a manifest was generated with. */
 function optionsOf({ flags, variables }: OddManifest): Map<string, string> {
   const named = Object.entries(variables).map(([name, value]): [string, string] => [
     name.slice('ETCD_'.length).toLowerCase().replaceAll('_', '-'),
@@ -31,7 +31,7 @@ function read(text: string): ReadonlyMap<string, string> {
   return readCommandLine({ words: container.invocation.words, environment: container.environment }).options;
 }
 
-/** All documents without the words of etcd and the values of its variables. */
+/** All documents, without etcd's arguments and variable values. */
 function context(text: string): unknown {
   return parseAllDocuments(text, { logLevel: 'silent' }).map((document, index) => {
     const value = document.toJS() as { spec: { containers: { name: string; env?: { value?: string }[] }[] } };
@@ -42,7 +42,7 @@ function context(text: string): unknown {
   });
 }
 
-/** The lines in which no changed flag stands, nor its value. */
+/** The lines that contain neither a changed flag nor its value. */
 function untouched(text: string, names: readonly string[]): string[] {
   const lines = text.split('\n').filter((line) => !/^(?:# a line|\s*args:)/.test(line));
   const mentions = (line: string | undefined) =>
@@ -56,11 +56,11 @@ function isWithin(part: readonly string[], whole: readonly string[]): boolean {
   return at === part.length;
 }
 
-describe('a manifest of any layout', () => {
-  test('says what was wanted and nothing else that is new; doing it again changes nothing', () => {
+describe('editing a manifest of any layout', () => {
+  test('makes exactly the wanted changes, and is idempotent', () => {
     fc.assert(
       fc.property(oddManifest, changes, (manifest, drawn) => {
-        // What a variable sets no flag can take out.
+        // Removing a flag can't unset a variable.
         const wanted = new Map(
           [...drawn].filter(([name, value]) => value !== undefined || !(variableOf(name) in manifest.variables)),
         );
@@ -80,7 +80,7 @@ describe('a manifest of any layout', () => {
     );
   });
 
-  test('is as it was once what was added is taken out again', () => {
+  test('restores the original text when added flags are removed', () => {
     fc.assert(
       fc.property(oddManifest, changes, (manifest, drawn) => {
         const known = optionsOf(manifest);
@@ -92,13 +92,13 @@ describe('a manifest of any layout', () => {
     );
   });
 
-  test('keeps every comment, the mark at its beginning and its line ends', () => {
+  test('keeps comments, the byte order mark and line endings', () => {
     fc.assert(
       fc.property(oddManifest, changes, ({ text }, drawn) => {
         const wanted = new Map([...drawn].filter(([, value]) => value !== undefined));
         const after = setEtcdFlags(text, wanted);
         const comments = (given: string) => [...given.matchAll(/# .*$/gm)].map(([found]) => found.trimEnd()).join('\n');
-        // A value that was replaced may have held a # itself.
+        // A replaced value may itself contain a #.
         const odd = 'it\'s "odd": #1';
         expect(comments(after.replaceAll(odd, ''))).toBe(comments(text.replaceAll(odd, '')));
         expect(after.startsWith('\ufeff')).toBe(text.startsWith('\ufeff'));
@@ -111,7 +111,7 @@ describe('a manifest of any layout', () => {
   });
 });
 
-test('whatever the text is, it is edited as wanted or refused', () => {
+test('either succeeds or refuses cleanly, for any text', () => {
   const at = fc.nat(kubeadm131.length);
   fc.assert(
     fc.property(at, at, fc.string({ maxLength: 10 }), changes, (one, other, insert, wanted) => {

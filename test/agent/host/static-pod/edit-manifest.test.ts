@@ -7,7 +7,7 @@ const restored = { 'initial-cluster': three, 'initial-cluster-state': 'existing'
 const set = (text: string, flags: Readonly<Record<string, string | undefined>>) =>
   setEtcdFlags(text, new Map(Object.entries(flags)), '/m/etcd.yaml');
 
-/** The lines that went and those that came, in their order. */
+/** The removed and added lines, as in a diff. */
 function difference(before: string, after: string): readonly string[] {
   const [one, other] = [before.split('\n'), after.split('\n')];
   let [same, end] = [0, 0];
@@ -19,16 +19,16 @@ function difference(before: string, after: string): readonly string[] {
   ];
 }
 
-/** A pod of etcd around the lines of its container. */
+/** An etcd pod whose container has these lines. */
 const around = (...lines: string[]) =>
   ['kind: Pod', 'metadata: {name: etcd}', 'spec:', '  containers:', '  - name: etcd', ...lines, ''].join('\n');
 
-describe("a restore's flags", () => {
+describe('setting the flags for a restore', () => {
   test.each([
     ["kubeadm 1.20's", kubeadm120],
     ["kubeadm 1.31's", kubeadm131],
     ["kubeadm 1.36's", kubeadm136],
-  ])('%s: the list in its place, the state behind the last flag', (_, text) => {
+  ])('%s manifest: updates the member list in place and appends the state', (_, text) => {
     const after = set(text, restored);
     expect(after.replace(`=${three}\n`, '=cp1=https://10.0.0.11:2380\n')).not.toBe(after);
     expect(
@@ -40,14 +40,14 @@ describe("a restore's flags", () => {
     expect(set(after, restored)).toBe(after);
   });
 
-  test('force-new-cluster in and out again leaves no trace', () => {
+  test('adding and removing force-new-cluster leaves no trace', () => {
     const after = set(kubeadm131, { 'force-new-cluster': 'true' });
     expect(difference(kubeadm131, after)).toEqual(['+    - --force-new-cluster=true']);
     expect(set(after, { 'force-new-cluster': undefined })).toBe(kubeadm131);
   });
 });
 
-describe('what changes, and nothing else', () => {
+describe('makes a minimal edit', () => {
   test.each<[string, string, Record<string, string | undefined>, string[]]>([
     [
       'a flag and its value as two words',
@@ -63,19 +63,19 @@ describe('what changes, and nothing else', () => {
       ['-    - a=http://x:1 # mine', '+    - a=http://y:1 # mine'],
     ],
     [
-      'one dash stays one',
+      'keeps a single dash',
       around('    command: ', '      - etcd', '      - -initial-cluster=a=http://x:1', '      - -name=a'),
       { 'initial-cluster': 'b=http://y:1' },
       ['-      - -initial-cluster=a=http://x:1', '+      - -initial-cluster=b=http://y:1'],
     ],
     [
-      'the last of two, which counts',
+      'updates the last of two occurrences',
       around('    command:', '    - etcd', '    - --name=a', '    - --name=b', '    - --data-dir=/d'),
       { name: 'c' },
       ['-    - --name=b', '+    - --name=c'],
     ],
     [
-      'taking out takes all of that name, the words of values with them',
+      'removes every occurrence, with its value',
       around(
         '    command:',
         '    - etcd',
@@ -89,19 +89,19 @@ describe('what changes, and nothing else', () => {
       ['-    - --name=a', '-    - --name', '-    # mine', '-    - b', '+    # mine'],
     ],
     [
-      "a new one in the list's style: indent, gap and quotes, behind a comment",
+      "appends in the list's style, after a trailing comment",
       around('    args:', '        -   "--name=a"', "        -   '--data-dir=/d'   # ours", '    command: [etcd]'),
       { 'initial-cluster-state': 'existing' },
       ["+        -   '--initial-cluster-state=existing'"],
     ],
     [
-      'the last line of a file without an end',
+      'appends to a file without a final line break',
       around('    command:', '    - etcd', '    - --name=a').slice(0, -1),
       { 'force-new-cluster': 'true' },
       ['+    - --force-new-cluster=true'],
     ],
     [
-      'a flow list: a comma needs quotes there, and new words the white space of the others',
+      'quotes commas and copies the spacing in a flow list',
       around('    command: [ etcd,', '      --name=a,', '      --initial-cluster=a=x ]'),
       { 'initial-cluster': 'a=x,b=y', 'initial-cluster-state': 'existing' },
       [
@@ -111,13 +111,13 @@ describe('what changes, and nothing else', () => {
       ],
     ],
     [
-      'a block scalar becomes a word',
+      'replaces a block scalar with a plain one',
       around('    command:', '    - etcd', '    - >-', '      --name=a', '    - --data-dir=/d'),
       { name: 'b' },
       ['-    - >-', '-      --name=a', '+    - --name=b'],
     ],
     [
-      'a value that no plain word can hold',
+      'quotes a value that YAML would misread',
       around('    command:', '    - etcd', '    - --name=a', '    - --initial-cluster-token', '    - t'),
       { name: 'a # b: c', 'initial-cluster-token': 'true' },
       [
@@ -130,25 +130,25 @@ describe('what changes, and nothing else', () => {
       ],
     ],
     [
-      'a word that would be the key of a map',
+      'quotes a value that ends in a colon',
       around('    command:', '    - etcd', '    - --name=a'),
       { name: 'a:' },
       ['-    - --name=a', '+    - "--name=a:"'],
     ],
     [
-      "dollars, which are the kubelet's",
+      'escapes dollar signs for the kubelet',
       around('    command:', '    - etcd', '    - --name=$(NODE)', '    env:', '    - {name: NODE, value: a}'),
       { name: '$(NODE)$' },
       ['-    - --name=$(NODE)', '+    - "--name=$$(NODE)$$"'],
     ],
     [
-      'a boolean that stands alone',
+      'adds a value to a bare boolean flag',
       around('    command:', '    - etcd', '    - --pre-vote', '    - --name=a'),
       { 'pre-vote': 'false' },
       ['-    - --pre-vote', '+    - --pre-vote=false'],
     ],
     [
-      'the variable, where one holds the value: flag and variable both keep etcd from starting',
+      'edits the variable instead of adding a conflicting flag',
       around(
         '    command:',
         '    - etcd',
@@ -160,7 +160,7 @@ describe('what changes, and nothing else', () => {
       ['-      value: "a=http://x:1" # mine', '+      value: "b=http://y:1" # mine'],
     ],
     [
-      'an empty variable, which keeps it from starting, too',
+      'edits an empty variable too',
       around('    command:', '    - etcd', "    env: [{name: ETCD_INITIAL_CLUSTER_STATE, value: ''}]"),
       { 'initial-cluster-state': 'existing' },
       [
@@ -169,7 +169,7 @@ describe('what changes, and nothing else', () => {
       ],
     ],
     [
-      'an alias gives way to a word of its own',
+      'replaces an alias with a literal',
       around('    command:', '    - etcd', '    - *n', '  volumes:', '  - {name: v}').replace(
         '{name: etcd}',
         '{name: &n --name=a}',
@@ -178,7 +178,7 @@ describe('what changes, and nothing else', () => {
       ['-    - *n', '+    - --name=b'],
     ],
     [
-      "tini's dashes are not etcd's",
+      "skips tini's --",
       around('    command: [tini, --, etcd, --name=a]'),
       { name: 'b' },
       ['-    command: [tini, --, etcd, --name=a]', '+    command: [tini, --, etcd, --name=b]'],
@@ -190,7 +190,7 @@ describe('what changes, and nothing else', () => {
       ['-    - --name=a', '+    - --name=b'],
     ],
     [
-      'the last argument out: null, which is none',
+      'removes the last item of args',
       around('    command:', '    - etcd', '    args:', '    - --force-new-cluster', '    image: x'),
       { 'force-new-cluster': undefined },
       ['-    - --force-new-cluster'],
@@ -201,7 +201,7 @@ describe('what changes, and nothing else', () => {
     expect(set(after, flags)).toBe(after);
   });
 
-  test('JSON, compact and spread out', () => {
+  test('edits compact and indented JSON', () => {
     const container = {
       command: ['etcd', '--name=a', '--initial-cluster=a=x'],
       livenessProbe: { exec: { command: ['x'] } },
@@ -220,13 +220,13 @@ describe('what changes, and nothing else', () => {
     ]);
   });
 
-  test('nothing at all where all is as wanted, be it by a variable', () => {
+  test('changes nothing if flags or variables already have the wanted values', () => {
     const text = around('    command: [etcd, --name, a]', '    env: [{name: ETCD_INITIAL_CLUSTER, value: "a=x"}]');
     expect(set(text, { name: 'a', 'initial-cluster': 'a=x', 'force-new-cluster': undefined })).toBe(text);
   });
 });
 
-describe('is refused, and nothing touched', () => {
+describe('refuses to edit', () => {
   test.each<[string, string, Record<string, string | undefined>, RegExp]>([
     ['a shell', podWith({ command: ['sh', '-c', 'exec etcd --name=a'] }), { name: 'b' }, /through a shell/],
     ['a shell without flags', podWith({ command: ['sh', '-c', 'etcd'] }), { name: 'b' }, /through a shell/],
@@ -264,7 +264,7 @@ describe('is refused, and nothing touched', () => {
       /ETCD_FORCE_NEW_CLUSTER in its environment/,
     ],
     [
-      'words that end the flags',
+      'a command with a positional argument',
       podWith({ command: ['etcd', '--name=a', 'word'] }),
       { 'data-dir': '/d' },
       /would have no effect/,
@@ -277,7 +277,7 @@ describe('is refused, and nothing touched', () => {
       /spec\/containers\/1\/command\/1 would change/,
     ],
     [
-      'an anchor that others follow',
+      'an anchor that is used elsewhere',
       around('    command: [etcd, &n --name=a]', '  - name: other', '    command: [x, *n]'),
       { name: 'b' },
       /spec\/containers\/1\/command\/1 would change/,
@@ -294,7 +294,7 @@ describe('is refused, and nothing touched', () => {
     );
   });
 
-  test('what is no manifest', () => {
+  test("text that isn't a manifest", () => {
     expect(() => set('kind: Pod\nspec: [', { name: 'a' })).toThrow(
       expect.objectContaining({ reason: 'manifest-unreadable' }),
     );

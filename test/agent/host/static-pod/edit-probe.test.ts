@@ -13,18 +13,18 @@ const probed = kubeadm120.replace(
   ].join('\n'),
 );
 
-test('a startup probe waits for a learner to copy a large database, and nothing else changes', () => {
+test("raises the startup probe's threshold, and changes nothing else", () => {
   const patient = withPatientProbe(probed, '/m/etcd.yaml');
   expect(patient).toBe(probed.replace('failureThreshold: 24 #', 'failureThreshold: 8640 #'));
   expect(withPatientProbe(patient, '/m/etcd.yaml')).toBe(patient);
 });
 
-test('of the three probes of kubeadm 1.36 the one that ends a learner', () => {
+test("changes only the startup probe among kubeadm 1.36's three probes", () => {
   const patient = withPatientProbe(kubeadm136, '/m/etcd.yaml');
   expect(patient).toBe(kubeadm136.replace('failureThreshold: 24\n', 'failureThreshold: 8640\n'));
 });
 
-test('without such a probe the manifest stays as it is; one that cannot be edited is refused', () => {
+test('leaves a manifest without a startup probe unchanged, and refuses a non-numeric threshold', () => {
   expect(withPatientProbe(kubeadm120, '/m/etcd.yaml')).toBe(kubeadm120);
   expect(() => withPatientProbe(probed.replace('24 #', '"24" #'), '/m/etcd.yaml')).toThrow(
     expect.objectContaining({ reason: 'manifest-not-editable' }),

@@ -48,7 +48,7 @@ spec:
 status: {}
 `;
 
-/** From 1.31 on: other probes, a feature gate, no more annotations of null. */
+/** kubeadm 1.31 and later: different probes, experimental flags, and no null creationTimestamp. */
 export const kubeadm131 = kubeadm120
   .replace('  creationTimestamp: null\n', '')
   .replace('k8s.gcr.io/etcd:3.4.13-0', 'registry.k8s.io/etcd:3.5.15-0')
@@ -62,7 +62,10 @@ export const kubeadm131 = kubeadm120
     '    name: etcd\n    ports: [{containerPort: 2381, name: probe-port, protocol: TCP}]\n    volumeMounts',
   );
 
-/** From 1.36 on with etcd 3.6 and 3.7: flags without "experimental", three probes; and in a user namespace, where somebody has patched that in. */
+/**
+ * kubeadm 1.36 and later, with etcd 3.6 or 3.7: no "experimental" flags, and three probes. Patched to run in a user
+ * namespace.
+ */
 export const kubeadm136 = kubeadm131
   .replace('etcd:3.5.15-0', 'etcd:3.6.14-0')
   .replace('--experimental-initial-corrupt-check=true', '--feature-gates=InitialCorruptCheck=true')
@@ -80,7 +83,7 @@ export const kubeadm136 = kubeadm131
   )
   .replace('  hostNetwork: true\n', '  hostNetwork: true\n  hostUsers: false\n');
 
-/** One etcd pod as JSON with what a case changes. */
+/** An etcd pod as JSON, with a test case's overrides. */
 export function podWith(container: object, volumes: readonly object[] = [], labels: object = {}): string {
   return JSON.stringify({
     apiVersion: 'v1',

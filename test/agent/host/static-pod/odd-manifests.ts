@@ -1,6 +1,6 @@
 import fc from 'fast-check';
 
-/** A flag as somebody may have written it. */
+/** A flag and the way it is written. */
 export interface OddFlag {
   readonly name: string;
   readonly value: string;
@@ -15,7 +15,7 @@ export interface OddManifest {
   readonly variables: Readonly<Record<string, string>>;
 }
 
-/** Options of etcd with values as they are and as nobody writes them. */
+/** etcd options with both typical and awkward values. */
 export const values: Readonly<Record<string, readonly string[]>> = {
   name: ['cp1', 'true', 'it\'s "odd": #1', 'null'],
   'data-dir': ['/var/lib/etcd', '/mnt/a b'],
@@ -49,7 +49,7 @@ const flag: fc.Arbitrary<OddFlag> = fc.oneof(
 const layout = fc.record({
   style: fc.constantFrom('block', 'flow', 'flow-lines', 'json', 'json-spread'),
   newline: fc.constantFrom('\n', '\r\n'),
-  /** Of the lists, relative to their key. */
+  /** Indentation of lists, relative to their key. */
   indent: fc.constantFrom(0, 2, 4),
   gap: fc.constantFrom(' ', '   '),
   quotes: fc.array(fc.constantFrom('plain', 'plain', 'single', 'double', 'folded'), { minLength: 1, maxLength: 5 }),
@@ -66,11 +66,11 @@ const layout = fc.record({
 });
 type Layout = typeof layout extends fc.Arbitrary<infer Value> ? Value : never;
 
-/** Manifests of etcd as hands, generators and converters leave them; every one of them is one that the kubelet runs. */
+/** Generates valid etcd manifests in the many layouts that people and tools produce. */
 export const oddManifest: fc.Arbitrary<OddManifest> = fc
   .tuple(fc.array(flag, { maxLength: 7 }), fc.array(flag, { maxLength: 2 }), layout)
   .map(([flags, candidates, how]) => {
-    // etcd starts with flag and variable both no more than with neither.
+    // etcd refuses an option that is set as both a flag and a variable.
     const variables = Object.fromEntries(
       candidates
         .filter(({ name }) => !flags.some((each) => each.name === name))

@@ -1,11 +1,11 @@
-/** A host on a disk of its own, whose kubelet runs, and whose container runtime knows of a pod. */
+/** A host in a temporary directory, with a running kubelet and a container runtime that has one pod. */
 import { join } from 'node:path';
 import type { CriVersion } from '../../../../agent/host/runtime/cri-messages.ts';
 import { scratchRoot } from '../fs/scratch-root.ts';
 import { fakeRuntime } from '../runtime/fake-runtime.ts';
 
 export const manifests = '/etc/kubernetes/manifests';
-/** As the kernel and systemd show it. */
+/** The /proc and cgroup files of a running kubelet. */
 export const kubelet = (...flags: string[]) => ({
   '/sys/fs/cgroup/system.slice/kubelet.service/cgroup.procs': '42\n',
   '/proc/42/cmdline': ['/usr/bin/kubelet', ...flags, ''].join('\0'),

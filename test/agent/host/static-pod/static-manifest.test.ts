@@ -56,16 +56,16 @@ describe('recognises etcd', () => {
         tier: 'control-plane',
       }),
     ],
-  ])('and not %s', (_, text) => {
+  ])('ignores %s', (_, text) => {
     expect(read(text)).toBeUndefined();
   });
 
-  test('names a script that it cannot read', () => {
+  test('returns a script that it cannot analyse', () => {
     const script = 'etcd --name=$(hostname) | tee log';
     expect(read(podWith({ command: ['sh', '-c', script] }))?.invocation).toEqual({ kind: 'script', script });
   });
 
-  test('environment', () => {
+  test('expands environment variables', () => {
     expect(
       read(
         podWith({
@@ -79,7 +79,7 @@ describe('recognises etcd', () => {
     ).toEqual({ ETCD_NAME: 'a', E: 'ab' });
   });
 
-  test('names variables that only the kubelet knows', () => {
+  test('lists variables that only the kubelet knows', () => {
     const env = [{ name: 'IP', valueFrom: { fieldRef: { fieldPath: 'status.podIP' } } }];
     expect(read(podWith({ command: ['etcd', '--name=$(IP)'], env }))?.unknownVariables).toEqual(['IP']);
   });
@@ -114,12 +114,12 @@ describe('maps paths of the container to the host', () => {
     ['/database', undefined],
     ['/scratch/x', undefined],
     ['default.etcd', undefined],
-  ])('%s is %s', (inside, outside) => {
+  ])('maps %s to %s', (inside, outside) => {
     expect(container?.hostPath(inside)).toBe(outside);
   });
 });
 
-describe('whatever the bytes are, nothing but a Failure is thrown, and soon', () => {
+describe('parses quickly and throws only a Failure, given', () => {
   const quiet = (bytes: Buffer) => {
     try {
       const pod = parseManifest(bytes, '/m/x');

@@ -1,4 +1,4 @@
-/** A manifest that somebody has put back between two steps is not taken for the one that an operation has placed. */
+/** Tests that a manifest that someone put back between two steps isn't mistaken for the operation's own. */
 import { expect, test } from '@jest/globals';
 import { mkdirSync, mkdtempSync, rmSync, writeFileSync } from 'node:fs';
 import { dirname, join } from 'node:path';
@@ -10,11 +10,11 @@ const aside = '/etc/kubernetes/kubectl-etcd/r-23456/etcd.yaml';
 const edit = (text: string) => text.replace('state=new', 'state=existing');
 
 test.each<[what: string, placed: string, reason: RegExp]>([
-  // Then the container runtime is asked, and there is none.
-  ['as the operation has placed it', 'state=existing', /^runtime-/],
-  ['as kubeadm has written it anew', 'state=new', /^manifest-came-back$/],
-  ['another one', 'flags of somebody', /^manifest-came-back$/],
-])('%s', async (_, placed, reason) => {
+  // Passes the manifest check, then fails because there is no runtime.
+  ['accepts the manifest that the operation wrote', 'state=existing', /^runtime-/],
+  ['refuses a manifest that kubeadm rewrote', 'state=new', /^manifest-came-back$/],
+  ['refuses any other manifest', 'flags of somebody', /^manifest-came-back$/],
+])('start %s', async (_, placed, reason) => {
   const root = mkdtempSync('/tmp/kespc-');
   try {
     for (const [path, text] of [

@@ -1,4 +1,4 @@
-/** What is looked at before anything is stopped: each of these has left a control plane down. */
+/** Tests the checks that run before anything is stopped. Each of these problems could leave a control plane down. */
 import { expect, test } from '@jest/globals';
 import { readdir } from 'node:fs/promises';
 import { join } from 'node:path';
@@ -25,12 +25,12 @@ const byFlag = `--pod-manifest-path=${manifests}`;
 
 test.each<[what: string, files: Record<string, string>, options: Parameters<typeof podHost>[1], reasons: string[]]>([
   ['all is well', placed, {}, []],
-  ['a runtime that speaks v1alpha2 alone', placed, { version: 'v1alpha2' }, []],
-  ['the kubelet has ended', { ...placed, '/proc/42/cmdline': 'sleep\0' }, {}, ['kubelet-not-running']],
-  ['a kubelet that is no unit', { ...placed, '/sys/fs/cgroup/system.slice/kubelet.service/cgroup.procs': '' }, {}, []],
-  ['it reads other manifests', { ...placed, ...kubelet('--pod-manifest-path=/etc/k') }, {}, ['manifests-not-read']],
-  ['it reads none', { ...placed, ...kubelet() }, {}, ['manifests-not-read']],
-  ['by a link', { ...placed, '/k': `-> ${manifests}`, ...kubelet('--pod-manifest-path=/k') }, {}, []],
+  ['the runtime supports only v1alpha2', placed, { version: 'v1alpha2' }, []],
+  ['the kubelet has exited', { ...placed, '/proc/42/cmdline': 'sleep\0' }, {}, ['kubelet-not-running']],
+  ['the kubelet runs outside systemd', { ...placed, '/sys/fs/cgroup/system.slice/kubelet.service/cgroup.procs': '' }, {}, []],
+  ['the kubelet reads another directory', { ...placed, ...kubelet('--pod-manifest-path=/etc/k') }, {}, ['manifests-not-read']],
+  ['the kubelet has no manifest directory', { ...placed, ...kubelet() }, {}, ['manifests-not-read']],
+  ['the manifest directory is a symlink', { ...placed, '/k': `-> ${manifests}`, ...kubelet('--pod-manifest-path=/k') }, {}, []],
   [
     'the runtime is gone',
     { ...placed, ...kubelet(byFlag, '--container-runtime-endpoint=/run/gone.sock') },
@@ -38,14 +38,14 @@ test.each<[what: string, files: Record<string, string>, options: Parameters<type
     ['runtime-unavailable'],
   ],
   ['another runtime runs the pods', placed, { pods: [] }, ['runtime-without-pods']],
-  ['a manifest that is aside already runs nothing', {}, { pods: [] }, []],
-])('static pods, %s: %j', async (_what, files, options, reasons) => {
+  ['the manifest was already moved aside', {}, { pods: [] }, []],
+])('checks static pods when %s: %j', async (_what, files, options, reasons) => {
   await using host = await podHost(files, options);
   const found = await findStopObstacles([etcd], { node: 'n1', root: host.root, run: noSystemd });
   expect(found.map(({ reason }) => reason)).toEqual(reasons);
 });
 
-test('what is stopped for good needs no kubelet', async () => {
+test("needs no kubelet for a workload that won't be restarted", async () => {
   await using host = await podHost({ ...placed, '/proc/42/cmdline': 'sleep\0' });
   expect(await findStopObstacles([etcd], { node: 'n1', root: host.root, run: noSystemd }, { forGood: true })).toEqual(
     [],
@@ -55,21 +55,21 @@ test('what is stopped for good needs no kubelet', async () => {
 const failed = new Failure({ reason: 'host-command-failed', what: 'systemctl show failed on the host' });
 test.each<[what: string, shown: string | Failure, reasons: string[]]>([
   ['all is well', 'LoadState=loaded\nCanStart=yes\nCanStop=yes\n', []],
-  ['an older systemd that tells less', 'LoadState=loaded\n', []],
-  ['masked', 'LoadState=masked\nCanStart=no\nCanStop=yes\n', ['unit-not-controlled']],
-  ['not to be started by hand', 'LoadState=loaded\nCanStart=no\nCanStop=yes\n', ['unit-not-controlled']],
+  ['an older systemd reports fewer properties', 'LoadState=loaded\n', []],
+  ['it is masked', 'LoadState=masked\nCanStart=no\nCanStop=yes\n', ['unit-not-controlled']],
+  ['it refuses manual starts', 'LoadState=loaded\nCanStart=no\nCanStop=yes\n', ['unit-not-controlled']],
   ['systemd does not answer', failed, ['host-command-failed']],
-])('a unit, %s', async (_what, shown, reasons) => {
+])('checks a unit when %s', async (_what, shown, reasons) => {
   await using host = await podHost({ '/etc/systemd/system/etcd.service': '[Service]\n' });
   const run = () => (shown instanceof Failure ? Promise.reject(shown) : Promise.resolve(shown));
   const unit: Workload = { by: 'systemd', component: 'etcd', unit: 'etcd.service' };
   const found = await findStopObstacles([unit], { node: 'n1', root: host.root, run });
   expect(found.map(({ reason }) => reason)).toEqual(reasons);
-  // Nothing is left of the look.
+  // The check leaves nothing behind.
   expect(await readdir(join(host.folder, 'etc/systemd/system'))).toEqual(['etcd.service']);
 });
 
-test('a full file system is said once; /proc has no room for anything', async () => {
+test('reports a full file system once (/proc has no free space)', async () => {
   const parts = { root: new HostRoot('/'), node: 'n1', stateDirectory: '/proc' };
   expect(await findFullDisks({ dataDir: '/proc/fs' }, parts)).toMatchObject([
     { reason: 'no-room', why: /only 0 B is free/ },

@@ -8,31 +8,31 @@ const set = (text: string, variables: Readonly<Record<string, string | undefined
 
 describe('an environment file', () => {
   test.each<[string, string, Record<string, string | undefined>, string]>([
-    ['a new value in its place', 'A=1\nETCD_NAME=a\nB=2\n', { ETCD_NAME: 'b' }, 'A=1\nETCD_NAME=b\nB=2\n'],
-    ['its quotes stay', `ETCD_NAME="a"\nX='1'\n`, { ETCD_NAME: 'b', X: '2' }, `ETCD_NAME="b"\nX='2'\n`],
-    ['quotes where they are wanted', 'ETCD_NAME=a\n', { ETCD_NAME: 'a b', X: '' }, 'ETCD_NAME="a b"\nX=\n'],
-    ['the last of two', 'N=a\nN=b\n', { N: 'c' }, 'N=a\nN=c\n'],
-    ['a new one at the end', '# ours\nA=1\n', { N: 'a=https://[::1]:1,b=x' }, '# ours\nA=1\nN=a=https://[::1]:1,b=x\n'],
-    ['what is only a comment is not set', '#N=a\n;N=b\n', { N: 'c' }, '#N=a\n;N=b\nN=c\n'],
-    ['Windows line ends', 'A=1\r\nN=\r\n', { N: 'b', M: 'c' }, 'A=1\r\nN=b\r\nM=c\r\n'],
-    ['no end of the last line', 'A=1', { N: 'b' }, 'A=1\nN=b'],
+    ['updates a value in place', 'A=1\nETCD_NAME=a\nB=2\n', { ETCD_NAME: 'b' }, 'A=1\nETCD_NAME=b\nB=2\n'],
+    ['keeps existing quotes', `ETCD_NAME="a"\nX='1'\n`, { ETCD_NAME: 'b', X: '2' }, `ETCD_NAME="b"\nX='2'\n`],
+    ['adds quotes where needed', 'ETCD_NAME=a\n', { ETCD_NAME: 'a b', X: '' }, 'ETCD_NAME="a b"\nX=\n'],
+    ['updates the last of two assignments', 'N=a\nN=b\n', { N: 'c' }, 'N=a\nN=c\n'],
+    ['appends a new variable', '# ours\nA=1\n', { N: 'a=https://[::1]:1,b=x' }, '# ours\nA=1\nN=a=https://[::1]:1,b=x\n'],
+    ['ignores commented-out assignments', '#N=a\n;N=b\n', { N: 'c' }, '#N=a\n;N=b\nN=c\n'],
+    ['keeps CRLF line endings', 'A=1\r\nN=\r\n', { N: 'b', M: 'c' }, 'A=1\r\nN=b\r\nM=c\r\n'],
+    ['keeps a missing final line break', 'A=1', { N: 'b' }, 'A=1\nN=b'],
     ['an empty file', '', { N: 'b' }, 'N=b\n'],
     ['a value over two lines', 'N=a,\\\n b\nA=1\n', { N: 'c' }, 'N=c\nA=1\n'],
-    ['spaces, as somebody likes them', '  N = a  \nA=1\n', { N: 'c' }, '  N = c  \nA=1\n'],
-    ['what a shell alone would export is not set', 'export N=a\n', { N: 'c' }, 'export N=a\nN=c\n'],
-    ['out with all of a name', 'N=a\nA=1\nN=b\n', { N: undefined }, 'A=1\n'],
-    ['nothing at all', 'N="a"\nA=1', { N: 'a', M: undefined }, 'N="a"\nA=1'],
+    ['keeps white space', '  N = a  \nA=1\n', { N: 'c' }, '  N = c  \nA=1\n'],
+    ['ignores export lines', 'export N=a\n', { N: 'c' }, 'export N=a\nN=c\n'],
+    ['removes every assignment of a variable', 'N=a\nA=1\nN=b\n', { N: undefined }, 'A=1\n'],
+    ['changes nothing if the values already match', 'N="a"\nA=1', { N: 'a', M: undefined }, 'N="a"\nA=1'],
   ])('%s', (_, text, variables, expected) => {
     expect(set(text, variables)).toBe(expected);
     expect(set(expected, variables)).toBe(expected);
   });
 
   test.each<[string, string, Record<string, string>]>([
-    ['a comment that goes on', '# odd \\\n', { N: 'a' }],
+    ['a comment that ends in a backslash', '# odd \\\n', { N: 'a' }],
     ['a value with a line end', 'A=1\n', { N: 'a\nB=2' }],
     ['a value with quotes', 'A=1\n', { N: 'a"b' }],
     ['a value with a backslash', 'A=1\n', { A: 'a\\' }],
-  ])('%s is refused', (_, text, variables) => {
+  ])('refuses %s', (_, text, variables) => {
     expect(() => set(text, variables)).toThrow(
       expect.objectContaining({ reason: 'environment-not-editable', exit: 5 }),
     );
@@ -53,7 +53,7 @@ describe('an environment file', () => {
     );
   const wanted = fc.dictionary(name, fc.option(value, { nil: undefined }));
 
-  test('of any layout says what was wanted, keeps every other line, and is the same when done again', () => {
+  test('makes exactly the wanted changes in any layout, and is idempotent', () => {
     fc.assert(
       fc.property(file, wanted, (text, variables) => {
         const after = set(text, variables);
@@ -74,7 +74,7 @@ describe('an environment file', () => {
     );
   });
 
-  test('is as it was once what was added is taken out again', () => {
+  test('restores the original text when added variables are removed', () => {
     fc.assert(
       fc.property(file, value, (text, to) => {
         expect(set(set(text, { NEW: to, NEWER: to }), { NEW: undefined, NEWER: undefined })).toBe(text);

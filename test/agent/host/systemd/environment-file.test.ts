@@ -13,15 +13,15 @@ C='\e'
 `,
     { A: 'b c', B: String.raw`\d"$`, C: String.raw`\e` },
   ],
-  ['a value that goes on', 'A=b,\\\nc\nB=1', { A: 'b,c', B: '1' }],
+  ['a continuation line', 'A=b,\\\nc\nB=1', { A: 'b,c', B: '1' }],
   ['the last of two', 'A=1\nA=2\n', { A: '2' }],
   ['Windows line ends', 'A=1\r\nB=2\r\n', { A: '1', B: '2' }],
-  ['what is no name to systemd', '\uFEFFA=1\nexport B=2\nC D=3\n4E=5\n', {}],
-])('systemd: %s', (_, text, variables) => {
+  ['invalid names', '\uFEFFA=1\nexport B=2\nC D=3\n4E=5\n', {}],
+])('parses like systemd: %s', (_, text, variables) => {
   expect(readEnvironmentFile(text)).toEqual(variables);
 });
 
-test('docker takes a value as it stands, and passes on what has none', () => {
+test('parses like docker: values are literal, and bare names are inherited', () => {
   expect(readContainerEnvironmentFile('\uFEFF# no\n A="b c"\nB=\nC\nD\n', { C: 'its own' })).toEqual({
     A: '"b c"',
     B: '',

@@ -23,12 +23,12 @@ const all = 'cp1=https://10.0.0.1:2380,cp3=https://10.0.0.3:2380';
 
 test.each<[what: string, kind: ServiceFile['kind'], text: string, changed: string]>([
   [
-    'variables, with what else names the node',
+    'variables, including other uses of the address,',
     'environment',
     '# etcd\nETCD_NAME="cp1"\nETCD_INITIAL_CLUSTER="cp1=https://10.0.0.1:2380"\nETCD_LISTEN_PEER_URLS=https://10.0.0.1:2380\nETCDCTL_ENDPOINTS=https://10.0.0.1:2379\n',
     `# etcd\nETCD_NAME="cp3"\nETCD_INITIAL_CLUSTER="${all}"\nETCD_LISTEN_PEER_URLS=https://10.0.0.3:2380\nETCDCTL_ENDPOINTS=https://10.0.0.3:2379\nETCD_INITIAL_CLUSTER_STATE=existing\n`,
   ],
-  ['variables that say nothing of it', 'environment', 'GOMAXPROCS=2\n', 'GOMAXPROCS=2\n'],
+  ['unrelated variables', 'environment', 'GOMAXPROCS=2\n', 'GOMAXPROCS=2\n'],
   [
     'a configuration file',
     'config-file',
@@ -48,11 +48,11 @@ test.each<[what: string, kind: ServiceFile['kind'], text: string, changed: strin
     `ExecStart=/usr/bin/etcd --initial-cluster-state=existing --initial-cluster=${all}\n`,
   ],
   [
-    'flags that hand on a variable',
+    'flags that expand a variable',
     'unit',
     'ExecStart=/usr/bin/etcd --name=${ETCD_NAME} --initial-cluster=${ETCD_INITIAL_CLUSTER}\n',
     'ExecStart=/usr/bin/etcd --name=${ETCD_NAME} --initial-cluster=${ETCD_INITIAL_CLUSTER}\n',
   ],
-])('%s', (_what, kind, text, changed) => {
+])('adapts %s for another node', (_what, kind, text, changed) => {
   expect(serviceFileFor({ path: '/etc/etcd', text, kind }, exchanged)).toBe(changed);
 });

@@ -1,4 +1,4 @@
-/** What a script comes to is what a real shell makes of it, or unknown. */
+/** The script analysis must either agree with a real shell or report the value as unknown. */
 import { describe, expect, test } from '@jest/globals';
 import fc from 'fast-check';
 import { execFileSync } from 'node:child_process';
@@ -9,7 +9,7 @@ import { cpuMsOf } from '../../../local/time-limits.ts';
 
 const environment = { A: 'x y', NAME: 'm7', EMPTY: '' };
 
-describe('as a real shell does', () => {
+describe('expands words like bash', () => {
   test.each([
     'show --name=$NAME --a="$A" $A "${A}z" \'$A\'',
     'show a\\ b "c\\"d\\$e" f"g h"i ""',
@@ -46,28 +46,28 @@ test.each<[script: string, word: string]>([
   ['for A in 1 2; do :; done; run $A', unknown],
   ['. /not/known; run $LATER', unknown],
   ['list=(a b); run $list', unknown],
-])('what only a shell could tell is unknown: %s', (script, word) => {
+])('marks a value that only a shell could compute as unknown: %s', (script, word) => {
   expect(commandsOf(script, { environment }).at(-1)?.words.slice(0, 2)).toEqual(['run', word]);
 });
 
 test.each<[what: string, argv: readonly string[], expected: unknown]>([
-  ['the user before the program', ['sudo', '-u', 'etcd', 'etcd', '--name=a'], { kind: 'etcd', words: ['--name=a'] }],
-  ['one behind the other', ['nice', '-n', '-5', 'env', 'ETCD_NAME=a', '/x/etcd'], { environment: { ETCD_NAME: 'a' } }],
+  ['a user named etcd', ['sudo', '-u', 'etcd', 'etcd', '--name=a'], { kind: 'etcd', words: ['--name=a'] }],
+  ['nested wrappers', ['nice', '-n', '-5', 'env', 'ETCD_NAME=a', '/x/etcd'], { environment: { ETCD_NAME: 'a' } }],
   [
-    'what does not matter may be unknown',
+    'an unknown value in a minor flag',
     ['sh', '-c', 'etcd --name=a --initial-cluster=$(x) --b'],
     { words: ['--name=a', '--b'] },
   ],
-  ['what matters may not', ['sh', '-c', 'etcd --data-dir=$(x)'], { kind: 'script' }],
-  ['words that may be any flag', ['sh', '-c', 'etcd $(cat /flags)'], { kind: 'script' }],
-  ['two that differ', ['sh', '-c', 'if a; then etcd --name=a; else etcd --name=b; fi'], { kind: 'script' }],
+  ['an unknown value in an essential flag', ['sh', '-c', 'etcd --data-dir=$(x)'], { kind: 'script' }],
+  ['unknown arguments', ['sh', '-c', 'etcd $(cat /flags)'], { kind: 'script' }],
+  ['two different etcd commands', ['sh', '-c', 'if a; then etcd --name=a; else etcd --name=b; fi'], { kind: 'script' }],
   ['a container', ['docker', 'run', '--rm', '-it', '-v', '/d:/d', 'x/etcd:v3', '--name=a'], { kind: 'container' }],
-  ['a container of another', ['docker', 'run', 'redis', '--name=a'], { kind: 'other' }],
-])('recognises etcd: %s', (_, argv, expected) => {
+  ['a container of another program', ['docker', 'run', 'redis', '--name=a'], { kind: 'other' }],
+])('classifies a command with %s', (_, argv, expected) => {
   expect(recogniseEtcd(argv)).toMatchObject(expected as object);
 });
 
-test('whatever stands there, it is read, and soon', () => {
+test('parses any input quickly, without throwing', () => {
   const piece = fc.constantFrom(
     '"',
     "'",

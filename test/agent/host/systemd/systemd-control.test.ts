@@ -1,4 +1,7 @@
-/** A unit's files on a disk of its own: what is held, what is edited, and what is brought back. systemd itself answers on the lab (test/e2e/systemd.test.ts). */
+/**
+ * Tests how a unit's files are held, edited and restored, in a temporary directory. test/e2e/systemd.test.ts uses the
+ * real systemd.
+ */
 import { expect, test } from '@jest/globals';
 import { chmod, readFile, stat } from 'node:fs/promises';
 import { join } from 'node:path';
@@ -25,7 +28,7 @@ const flags = {
   'initial-cluster-state': 'existing',
 };
 
-test('stopped, started with other variables, taken back, started: as it was, whatever is done twice', async () => {
+test('stops, starts with new variables, and undoes that, with every step idempotent', async () => {
   await using host = await scratchRoot({ [file]: before, '/etc/systemd/system/etcd.service': '[Service]\n' });
   await chmod(join(host.folder, file), 0o640);
   const asked: string[] = [];
@@ -51,9 +54,9 @@ test('stopped, started with other variables, taken back, started: as it was, wha
   expect([await read(file), await read(hold)]).toEqual([before, undefined]);
 });
 
-test('only etcd is configured, and only where its variables stand in a file', () => {
+test("edits only etcd's configuration, and only if its variables are in a file", () => {
   expect(etcdConfigurationOf({ ...unit, component: 'kube-apiserver' })).toBeUndefined();
   expect(etcdConfigurationOf({ by: 'systemd', component: 'etcd', unit: 'etcd.service' })).toBeUndefined();
-  // The local mode's description is what it is started with.
+  // In local mode, the driver edits etcd.json itself.
   expect(etcdConfigurationOf({ by: 'process', component: 'etcd' })?.file).toBeUndefined();
 });

@@ -1,4 +1,4 @@
-/** What systemd makes of a unit, by its manual: systemd.syntax(7), systemd.service(5). */
+/** Tests unit parsing against the manual: systemd.syntax(7), systemd.service(5). */
 import { describe, expect, test } from '@jest/globals';
 import fc from 'fast-check';
 import { expandWords, readUnit } from '../../../../agent/host/systemd/systemd-unit.ts';
@@ -9,7 +9,7 @@ const run = (lines: string, environment: Readonly<Record<string, string>> = {}) 
   return unit && expandWords(unit.argv, { ...unit.environment, ...environment });
 };
 
-describe('a command', () => {
+describe('parsing ExecStart', () => {
   test.each<[what: string, lines: string, argv: readonly string[]]>([
     ['plain words', 'ExecStart=/bin/etcd  --name a', ['/bin/etcd', '--name', 'a']],
     [
@@ -19,8 +19,8 @@ describe('a command', () => {
     ],
     ['an empty line ends it', 'ExecStart=/bin/etcd \\\n\n--a', ['/bin/etcd']],
     ['written on Windows', 'ExecStart=/bin/etcd \\\r\n  --a\r\nRestart=no\r', ['/bin/etcd', '--a']],
-    ['marks before it', 'ExecStart=-+:/bin/etcd ${A} $B', ['/bin/etcd', '${A}', '$B']],
-    ['another name for itself', 'ExecStart=@/bin/etcd member --a', ['/bin/etcd', '--a']],
+    ['prefix characters', 'ExecStart=-+:/bin/etcd ${A} $B', ['/bin/etcd', '${A}', '$B']],
+    ['the @ prefix', 'ExecStart=@/bin/etcd member --a', ['/bin/etcd', '--a']],
     [
       'quotes in a word',
       `ExecStart=/bin/etcd --a="b c" 'd "e"' "f \\"g\\""`,
@@ -32,31 +32,31 @@ describe('a command', () => {
       ['/bin/etcd', 'a-b', 'AA', 'c d', String.raw`\q`],
     ],
     ['a quote that is not closed', 'ExecStart=/bin/etcd "a', []],
-    ['another command behind it', 'ExecStart=/bin/etcd a\\;b ; /bin/true', ['/bin/etcd', 'a\\;b']],
+    ['a second command', 'ExecStart=/bin/etcd a\\;b ; /bin/true', ['/bin/etcd', 'a\\;b']],
     ['the last of several', 'ExecStart=/bin/a\nExecStart=/bin/b', ['/bin/b']],
-    ['one that was taken back', 'ExecStart=/bin/a\nExecStart=\nExecStart=/bin/b', ['/bin/b']],
+    ['a reset by an empty assignment', 'ExecStart=/bin/a\nExecStart=\nExecStart=/bin/b', ['/bin/b']],
   ])('%s', (_, lines, argv) => {
     expect(run(lines)).toEqual(argv);
   });
 
   test.each<[what: string, word: string, words: readonly string[]]>([
-    ['in braces it is one word', '${LIST}', ['a "b c"']],
-    ['alone it is as many as it has', '$LIST', ['a', 'b c']],
-    ['in braces also in a word', '--x=${ONE},${ONE}', ['--x=1,1']],
-    ['without braces in a word it is itself', '--x=$ONE', ['--x=$ONE']],
-    ['one that is not set', '${NONE} $NONE', ['']],
-    ['a dollar sign', '$$ONE', ['$ONE']],
-    ['what a shell would run', '"x=$(nproc) ${ONE}"', ['x=$(nproc) 1']],
-  ])('variables: %s', (_, word, words) => {
+    ['a braced variable into one word', '${LIST}', ['a "b c"']],
+    ['a standalone variable into several words', '$LIST', ['a', 'b c']],
+    ['a braced variable inside a word', '--x=${ONE},${ONE}', ['--x=1,1']],
+    ['an unbraced variable inside a word literally', '--x=$ONE', ['--x=$ONE']],
+    ['an unset variable to nothing', '${NONE} $NONE', ['']],
+    ['a doubled dollar sign', '$$ONE', ['$ONE']],
+    ['a command substitution literally', '"x=$(nproc) ${ONE}"', ['x=$(nproc) 1']],
+  ])('expands %s', (_, word, words) => {
     expect(run(`ExecStart=/bin/etcd ${word}`, { LIST: 'a "b c"', ONE: '1' })?.slice(1)).toEqual(words);
   });
 
-  test('there is none without ExecStart, and other sections are another matter', () => {
+  test('returns undefined without ExecStart in [Service]', () => {
     expect(readUnit(['[Service]\nType=notify\n', '[Unit]\nExecStart=/bin/etcd\n'])).toBeUndefined();
   });
 });
 
-test('variables, and where they stand', () => {
+test('merges environment settings from drop-ins', () => {
   const unit = readUnit([
     '\uFEFF[Service]\nExecStart=/bin/etcd\nEnvironment=A=1 "B=2 3" no-variable C=%i\nEnvironmentFile=/a\n',
     '[Service]\nEnvironment=A=4\nEnvironmentFile=\nEnvironmentFile=-/%i\nUnsetEnvironment=B\nWorkingDirectory=-/w\n',
@@ -69,7 +69,7 @@ test('variables, and where they stand', () => {
   });
 });
 
-test('whatever stands there, it is read, and soon', () => {
+test('parses any input quickly, without throwing', () => {
   const piece = fc.constantFrom(
     'ExecStart=',
     '[Service]',
