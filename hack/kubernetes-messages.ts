@@ -1,8 +1,8 @@
 /**
- * Makes core/kubernetes/messages.generated.ts: the numbers, names and types of the fields of Kubernetes' built-in objects, as facts.
+ * Generates core/kubernetes/messages.generated.ts: the field numbers, names and types of Kubernetes' built-in objects.
  * Usage: node hack/kubernetes-messages.ts DIRECTORY VERSION
- * where DIRECTORY is src/k8s.io of Debian's golang-k8s-api-dev and golang-k8s-apimachinery-dev, unpacked. Field numbers and types come from
- * the generated.proto files; how a field is spelt in JSON, and whether it is left out when empty, from the tags beside them in the Go types.
+ * DIRECTORY is src/k8s.io from Debian's unpacked golang-k8s-api-dev and golang-k8s-apimachinery-dev. Numbers and types
+ * come from the generated.proto files; JSON names and omitempty come from the Go struct tags.
  */
 import { globSync, readFileSync, writeFileSync } from 'node:fs';
 import * as path from 'node:path';
@@ -14,7 +14,7 @@ interface GoField {
   readonly pointer: boolean;
 }
 
-/** Fields that older releases wrote and this one no longer names; their numbers are never given to others. */
+/** Fields that older releases wrote and this one has removed. Their numbers are never reused. */
 const former: Readonly<Record<string, readonly string[]>> = { '~apis.meta.v1.ObjectMeta': ['15 clusterName string o'] };
 
 const [, , directory, version] = process.argv;
@@ -70,7 +70,7 @@ function goSources(folder: string): string {
     .join('\n');
 }
 
-/** By `Struct.number`. */
+/** Keyed by `Struct.number`. */
 function goFields(source: string): Map<string, GoField> {
   const found = new Map<string, GoField>();
   for (const [, struct = '', body = ''] of source.matchAll(/^type (\w+) struct \{\n([\s\S]*?)^\}/gm))
@@ -108,7 +108,7 @@ function protoFields(packageName: string, message: string, body: string, go: Rea
   return found;
 }
 
-/** Scalars as they are; messages with their package. */
+/** Returns scalar types unchanged, and message types with their package. */
 function typeName(packageName: string, type: string): string {
   if (/^(string|bytes|bool|u?int(32|64)|double|float|s?fixed(32|64)|sint(32|64))$/.test(type)) return type;
   return shortName(type.includes('.') ? type.replace(/^\./, '') : `${packageName}.${type}`);

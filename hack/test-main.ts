@@ -58,7 +58,7 @@ async function integration(run: TestRun): Promise<void> {
     files.filter((file) => !runsHere(file)),
     'they need Kubernetes 1.34, and so micromamba',
   );
-  // These wait for elections more than they compute.
+  // These spend more time waiting for elections than using the CPU.
   await run.tests('integration tests', files.filter(runsHere), cores * 2);
   await run.check('compatible with the last release', ['test/released/check']);
 }

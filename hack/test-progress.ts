@@ -1,4 +1,7 @@
-/** A Jest reporter for hack/test.sh: how far the tests are and how long they will take, twice a minute, as one file alone may take minutes. */
+/**
+ * A Jest reporter for hack/test.sh. Prints progress and the estimated time left every 30 s, since one file can take
+ * minutes.
+ */
 import { basename } from 'node:path';
 
 const everyMs = 30_000;

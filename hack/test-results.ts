@@ -1,4 +1,4 @@
-/** Turns Jest's reports into the counts that hack/test.sh ends with. Pure. */
+/** Turns Jest's reports into the final counts of hack/test.sh. Pure. */
 import { relative } from 'node:path';
 
 /** The part of Jest's `--json` report that is used here. */

@@ -7,20 +7,21 @@ import { create } from 'tar';
 import { programFiles } from '../core/files/program-files.ts';
 import type { Platform } from './platforms.ts';
 
-/** What an archive holds, by path, and where each comes from. */
+/** Maps each path in the archive to its source file. */
 export type ArchiveContent = Readonly<Record<string, string>>;
 
 /**
- * What the plugin needs where there is neither a checkout nor a Node, and what `install` brings to the nodes; krew/etcd.yaml names the same. The command lies alone, and
- * everything else in a folder: a PATH with the unpacked archive has no other file of ours.
+ * The files that the plugin needs without a checkout or Node.js, plus those that `install` copies to the nodes.
+ * krew/etcd.yaml lists the same files. Only the commands are at the top level, so putting the unpacked archive on PATH
+ * exposes nothing else.
  */
 export async function pluginContent(from: {
   readonly root: string;
   readonly dist: string;
   readonly os: Platform['os'];
-  /** For the machine that the plugin runs on. */
+  /** The Node.js binary for the plugin's own platform. */
   readonly node: string;
-  /** For nodes of other kinds, by the names that they have in the archive. */
+  /** Node.js binaries for other node architectures, keyed by their names in the archive. */
   readonly nodesOfOthers: Readonly<Record<string, string>>;
 }): Promise<ArchiveContent> {
   const program = join(from.dist, 'program');
@@ -40,13 +41,13 @@ export async function pluginContent(from: {
 const executable = /(?:^|\/)(?:kubectl-etcd|kubectl_complete-etcd|kubectl-etcd-agent|node)$/;
 
 /**
- * Writes a gzipped tar and returns its sha256 in hexadecimal. The same content gives the same bytes wherever and whenever it is made: names
- * in order, no owners, no times, modes set here and not by the umask of whoever built it.
+ * Writes a gzipped tar and returns its SHA-256 in hex. The output is reproducible: sorted names, no owners, no times,
+ * and fixed modes that ignore the umask.
  */
 export async function writeArchive(options: {
   readonly file: string;
   readonly content: ArchiveContent;
-  /** An empty directory to gather the content in. */
+  /** An empty directory for staging the content. */
   readonly scratch: string;
 }): Promise<string> {
   const names = Object.keys(options.content).sort();

@@ -1,14 +1,14 @@
 /**
- * krew's rules for a plugin's manifest: those its client refuses to install without (internal/index/validation), those of its
- * validate-krew-manifest, which guards the index (line lengths, selectors), and of its guides what a program can see. Written down here so
- * that a manifest that breaks one never leaves the house. Stricter where this project is: https only, labels only, every file named.
+ * Checks a manifest against krew's rules before we publish it: those of its client (internal/index/validation), of
+ * validate-krew-manifest (line lengths, selectors), and the checkable parts of its guides. We are stricter in three
+ * ways: only https, only labels, and every file listed.
  */
 import * as v from 'valibot';
 
 const set = v.pipe(v.string(), v.nonEmpty('has to be set'));
-/** krew gives these names to the files of the plugin, on Windows too. */
+/** krew names the plugin's files after the plugin, on Windows too. */
 const forbiddenOnWindows = /^(?:con|prn|aux|nul|com[1-9]|lpt[1-9])$/;
-/** Longer lines are cut or wrapped in krew's listings; a single long word may stay. */
+/** krew's listings cut or wrap longer lines. A single long word is allowed. */
 const lines = (longest: number) =>
   v.pipe(
     set,
@@ -62,7 +62,7 @@ const manifest = v.strictObject({
   }),
 });
 
-/** Everything that is wrong with a manifest that was read from a file of that name; nothing wrong is an empty list. */
+/** Lists the problems of a manifest read from `fileName`; empty if it is valid. */
 export function manifestProblems(fileName: string, value: unknown): readonly string[] {
   const result = v.safeParse(manifest, value);
   if (!result.success) return result.issues.map((issue) => `${v.getDotPath(issue) ?? 'the whole'}: ${issue.message}`);
@@ -77,7 +77,7 @@ export function manifestProblems(fileName: string, value: unknown): readonly str
     seen.add(`${os}/${arch}`);
     if (!uri.includes(spec.version)) problems.push(`${at}.uri: is not of ${spec.version}`);
     if (!files.some(({ from }) => from === bin)) problems.push(`${at}.bin: ${bin} is not among the files`);
-    // The index takes no plugin whose licence does not come with it.
+    // The krew index requires the license to be included.
     if (!files.some(({ from }) => from === 'LICENSE')) problems.push(`${at}.files: LICENSE is missing`);
   }
   return problems;

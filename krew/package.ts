@@ -1,7 +1,8 @@
 /**
  * npm run package [-- --only linux-amd64] [--official-node]
- * Builds from dist/ (`npm run build`) the archives of a release, for every system on which people type `kubectl etcd`, their checksums, and krew's manifest, into dist/krew.
- * A release takes Node.js from nodejs.org (`--official-node`); local builds use the copies from the lock file.
+ * Builds the release archives for all platforms, their checksums and the krew manifest, from dist/ (`npm run build`)
+ * into dist/krew. A release takes Node.js from nodejs.org (`--official-node`); local builds use the copies from the
+ * lock file.
  */
 import { mkdir, mkdtemp, readFile, rm, stat, writeFile } from 'node:fs/promises';
 import { basename, join } from 'node:path';
@@ -59,7 +60,7 @@ async function packageAll(only: string | undefined, isOfficial: boolean): Promis
       written.push(one);
       process.stdout.write(`${one.sha256}  ${one.file}  ${((await stat(one.file)).size / 1024 ** 2).toFixed(1)} MiB\n`);
     }
-    // A manifest with a checksum of zeros must not look like one that can be published.
+    // Remove stale files, so that a partial build leaves nothing that looks publishable.
     for (const name of ['etcd.yaml', 'SHA256SUMS']) await rm(join(output, name), { force: true });
     if (chosen.length < platforms.length) return;
     const sums = written.map(({ sha256, file }) => `${sha256}  ${basename(file)}\n`);
@@ -89,7 +90,7 @@ async function write(platform: Platform, scratch: string, isOfficial: boolean): 
   return { platform, file, sha256 };
 }
 
-/** krew/etcd.yaml with the checksums in it. @throws {Failure} `manifest-invalid` */
+/** krew/etcd.yaml with the checksums filled in. @throws {Failure} `manifest-invalid` */
 async function manifestOf(written: readonly Written[]): Promise<string> {
   const manifest: Document = parseDocument(await readFile(join(root, 'krew/etcd.yaml'), 'utf8'));
   for (const [index, { selector }] of v.parse(krewPlatforms, manifest.toJS()).spec.platforms.entries()) {
@@ -104,7 +105,7 @@ async function manifestOf(written: readonly Written[]): Promise<string> {
       what: 'krew would refuse krew/etcd.yaml',
       why: problems.join('; '),
     });
-  // The comment at the head is about the file in the repository.
+  // Drop the header comment, which applies only to the file in the repository.
   return manifest.toString({ lineWidth: 0 }).replace(/^(?:#.*\n)+/, '');
 }
 

@@ -53,7 +53,7 @@ export async function bundlePrograms(root: string, entries: Readonly<Record<stri
     // Node 24 supports `using`. esbuild's replacement keeps an error in a `var`, and throws it again in the next round of a loop.
     supported: { using: true },
     minify: true,
-    // Stack traces and error names show them.
+    // Keep names for stack traces and error names.
     keepNames: true,
     legalComments: 'external',
     loader: { '.yaml': 'text', '.sh': 'text', '.html': 'text' },

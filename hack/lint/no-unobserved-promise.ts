@@ -42,7 +42,10 @@ export const noUnobservedPromise: Rule.RuleModule = {
     const pauses: Node[] = [];
     const calls: Node[] = [];
 
-    /** From the start of the promise to the place where somebody can attach a handler; undefined if that is at once, or can't be told here. */
+    /**
+     * The source range from a promise's creation to its first use. Undefined if it is used immediately, or if that
+     * can't be determined.
+     */
     function unobservedRange(call: Node): Range | undefined {
       let value = call;
       while (value.parent?.type === 'ConditionalExpression' || value.parent?.type === 'LogicalExpression')

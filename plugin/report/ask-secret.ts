@@ -4,9 +4,9 @@ import { exitCode, Failure } from '../../core/failure.ts';
 import type { Terminal } from './terminal.ts';
 
 /**
- * Has a person type, or paste, what nobody is to see: nothing of it appears. The display of work that goes on is away meanwhile.
- * @returns undefined where there is nobody to ask, and for an empty answer.
- * @throws {Failure} `interrupted`, exit code 130, for Ctrl-C, which a terminal hands over as a letter while it is read like this.
+ * Prompts for a secret without echoing it. The progress display is paused meanwhile.
+ * @returns undefined without a terminal, or for an empty answer.
+ * @throws {Failure} `interrupted`, exit code 130, on Ctrl-C, which arrives as a character in raw mode.
  */
 export async function askSecret(
   question: string,
@@ -16,7 +16,7 @@ export async function askSecret(
   signal.throwIfAborted();
   using _still = terminal.holdLive();
   const gone = new AbortController();
-  // What is typed is edited, and written nowhere.
+  // Allow line editing, but discard the echo.
   const nowhere = new Writable({ write: (_chunk, _encoding, done) => done() });
   const lines = createInterface({ input: terminal.input, output: nowhere, terminal: true, historySize: 0 });
   lines.once('SIGINT', () => gone.abort(interrupted()));
@@ -28,12 +28,12 @@ export async function askSecret(
   } catch (thrown) {
     signal.throwIfAborted();
     if (gone.signal.reason instanceof Failure) throw gone.signal.reason;
-    // The end of the input: nobody has answered.
+    // The input ended without an answer.
     if (gone.signal.aborted) return undefined;
     throw thrown;
   } finally {
     lines.close();
-    // The cursor still stands behind the question.
+    // The cursor is still on the prompt's line.
     terminal.note('');
   }
 }

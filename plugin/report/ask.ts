@@ -3,13 +3,16 @@ import { exitCode, Failure } from '../../core/failure.ts';
 import { shell } from '../../core/shell.ts';
 import type { Terminal } from './terminal.ts';
 
-/** What a command that destroys something is told on its command line, in place of an answer. */
+/** Flags that confirm a destructive command instead of the prompt. */
 export interface ConsentFlags {
   readonly yes?: boolean;
   readonly clusterName?: string;
 }
 
-/** Before anything is done, where it may take long until somebody is asked. @throws {Failure} exit code 2 where one flag stands without the other. */
+/**
+ * Validates the flags early, before any slow work that precedes the prompt.
+ * @throws {Failure} exit code 2 if only one of the two flags is given.
+ */
 export function checkConsentFlags({ yes, clusterName }: ConsentFlags, cluster = 'NAME'): void {
   if ((yes === true) === (clusterName !== undefined)) return;
   throw new Failure({
@@ -21,8 +24,8 @@ export function checkConsentFlags({ yes, clusterName }: ConsentFlags, cluster = 
 }
 
 /**
- * Destruction is asked for by name: a person types the cluster's, a script gives it with `--yes`.
- * @throws {Failure} exit code 5 where it is not given, or is another's; 2 where one flag stands without the other.
+ * Confirms a destructive action: the user types the cluster's name, or a script passes it with `--yes`.
+ * @throws {Failure} exit code 5 if the name is missing or wrong; 2 if only one of the two flags is given.
  */
 export async function consent(
   flags: ConsentFlags,
@@ -34,7 +37,7 @@ export async function consent(
   }: {
     readonly terminal: Terminal;
     readonly cluster: string;
-    /** What is said once more, so that nobody agrees to it who has not read the plan. */
+    /** A warning repeated at the prompt, for users who skipped the plan. */
     readonly mind?: string | undefined;
     readonly signal: AbortSignal;
   },
@@ -63,7 +66,10 @@ async function typed(terminal: Terminal, question: string, cluster: string, sign
   return answer;
 }
 
-/** Where something is prepared before the question comes. @throws {Failure} exit code 5 where nobody could answer it; what checkConsentFlags throws. */
+/**
+ * Fails early if confirmation will be impossible, for commands that prepare before prompting.
+ * @throws {Failure} exit code 5 without a terminal or `--yes`; the errors of checkConsentFlags.
+ */
 export function checkCanConsent(flags: ConsentFlags, terminal: Terminal, cluster: string): void {
   checkConsentFlags(flags, cluster);
   if (flags.yes !== true && !terminal.canAsk) throw nobodyToAsk(cluster);
@@ -79,8 +85,9 @@ function nobodyToAsk(cluster: string): Failure {
 }
 
 /**
- * What a person types in answer; empty where the input ends.
- * @returns undefined where there is nobody to ask. @throws {Failure} `interrupted`.
+ * Prompts for a line.
+ * @returns the answer; empty if the input ends; undefined without a terminal.
+ * @throws {Failure} `interrupted`.
  */
 export async function askLine(
   question: string,
@@ -95,7 +102,7 @@ export async function askLine(
     terminal.ask(question);
     return (await lines.question('', { signal: AbortSignal.any([signal, gone.signal]) })).trim();
   } catch (thrown) {
-    // The cursor still stands behind the question.
+    // The cursor is still on the prompt's line.
     terminal.note('');
     if (signal.aborted)
       throw new Failure({
@@ -105,7 +112,7 @@ export async function askLine(
         cause: signal.reason,
         exit: exitCode.interrupted,
       });
-    // The end of the input: nobody has answered.
+    // The input ended without an answer.
     if (gone.signal.aborted) return '';
     throw thrown;
   } finally {

@@ -1,16 +1,19 @@
-/** What a person reads when something went wrong. Text also with `-o json`, as kubectl does it: standard output holds results alone. */
+/**
+ * Renders errors for the user. As in kubectl, they are text even with `-o json`, and standard output holds only
+ * results.
+ */
 import { Failure, messageOf, systemCode } from '../../core/failure.ts';
 import { oneLine, paintNothing, type Paint, asText } from './text.ts';
 
 export interface FailureView {
-  /** `-v`: the reason's word, the chain of causes, and a defect's stack. */
+  /** `-v`: also show the reason code, the chain of causes, and a bug's stack trace. */
   readonly verbose: boolean;
   readonly paint?: Paint;
 }
 
 type Detail = readonly [label: string, text: string | undefined];
 
-/** Lines for standard error, each ended by a newline. Whatever was thrown: what is no Failure is a defect of ours, and says so. */
+/** Renders anything thrown as lines for standard error. Anything other than a Failure is reported as a bug. */
 export function renderFailure(thrown: unknown, view: FailureView): string {
   const { verbose, paint = paintNothing } = view;
   const { what, details } = thrown instanceof Failure ? ofFailure(thrown, verbose) : ofDefect(thrown, verbose);
@@ -46,7 +49,7 @@ function ofDefect(thrown: unknown, verbose: boolean): Parts {
   return { what, details: [...(stack === undefined ? [] : [['stack', stack] as const]), ...causes(thrown)] };
 }
 
-/** From the nearest cause to the innermost. A chain that bites its own tail ends there. */
+/** Lists causes from the outermost to the innermost, stopping at a cycle. */
 function causes(thrown: unknown): Detail[] {
   const seen = new Set([thrown]);
   const found: Detail[] = [];

@@ -1,9 +1,10 @@
 /**
- * The few characters beyond ASCII that this program writes by itself, and what stands for them where the locale says that there are none (LC_ALL=C): there they would
- * show as three others each. Names and values from elsewhere stay as they are: a cron job, which has such a locale, may well save them.
+ * The few non-ASCII characters that we print, with ASCII replacements for locales such as LC_ALL=C, where each would
+ * show as three garbage characters. Names and values from elsewhere are left unchanged, because a cron job in such a
+ * locale may save them.
  */
 
-/** The first that says anything counts, as setlocale(3) has it; where none does the terminal is a new one, and knows them. */
+/** The first variable that is set wins, as in setlocale(3). If none is set, assume UTF-8. */
 function knowsAsciiAlone({ LC_ALL, LC_CTYPE, LANG }: NodeJS.ProcessEnv): boolean {
   const locale = LC_ALL || LC_CTYPE || LANG || 'C.UTF-8';
   return !/utf-?8/i.test(locale);
@@ -17,7 +18,7 @@ export const glyphs = inAscii
 
 const asciiFor: Readonly<Record<string, string>> = { '…': '...', '’': "'", '‘': "'", '“': '"', '”': '"' };
 
-/** The same for whole sentences, an agent's among them; not for what somebody keeps. */
+/** Replaces typographic characters in messages, including an agent's. Not for data that may be saved. */
 export function inLocale(text: string): string {
   return inAscii ? text.replace(/[…’‘“”]/g, (found) => asciiFor[found] ?? found) : text;
 }

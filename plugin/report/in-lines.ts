@@ -1,4 +1,7 @@
-/** As few lines as take these words, none longer than `columns` unless one word is; all but the last close with `end`. */
+/**
+ * Wraps words into lines of at most `columns`, unless a single word is longer. Appends `end` to every line but the
+ * last.
+ */
 export function inLines(words: readonly string[], columns: number, end = ''): string[] {
   const lines: string[] = [];
   for (const word of words) {

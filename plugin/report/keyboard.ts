@@ -1,8 +1,8 @@
 import type { InputStream } from './terminal.ts';
 
-/** The terminal of this process, whatever its standard input is. @returns undefined if it has none. */
+/** Opens the process's terminal, even if standard input is redirected. @returns undefined if there is none. */
 export function openKeyboard(): InputStream | undefined {
-  // Loaded only now: every command imports this file at its start.
+  // Loaded lazily, because every command imports this file at startup.
   const [{ openSync }, { ReadStream }] = [process.getBuiltinModule('node:fs'), process.getBuiltinModule('node:tty')];
   try {
     return new ReadStream(openSync(process.platform === 'win32' ? '\\\\.\\CONIN$' : '/dev/tty', 'r+'));

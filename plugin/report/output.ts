@@ -1,15 +1,15 @@
-/** `-o`: how a result is printed for the program that reads it. */
+/** The output formats of `-o`. */
 import { Document, visit } from 'yaml';
 import { exitCode, Failure } from '../../core/failure.ts';
 import { escapeForYaml, stringifyExactly } from '../../core/kubernetes/exact-json.ts';
 import { escapeUnseen, hasUnseen } from './text.ts';
 
 const outputFormats = ['wide', 'json', 'yaml', 'name'] as const;
-/** `table` is what a person gets who asks for nothing else. */
+/** `table` is the default. */
 export type OutputFormat = 'table' | (typeof outputFormats)[number];
 
 /**
- * @param taken the formats that the command has: what it would print as something else is refused, not ignored.
+ * @param taken the formats that the command supports. Any other is rejected rather than ignored.
  * @throws {Failure} `unknown-output-format`, exit code 2.
  */
 export function parseOutputFormat(given: string | undefined): OutputFormat;
@@ -30,10 +30,9 @@ export function parseOutputFormat(given: string | undefined, taken: readonly str
 }
 
 /**
- * The value as JSON (two spaces) or YAML, with a newline at its end. Fields stand in the order in which the value was built, which is the
- * documented one; what is undefined is left out.
- * In YAML, strings that a reader of YAML 1.1 (kubectl's and Python's, among others) would take for a number, a time or a boolean are quoted:
- * a member's id may well be `5e10`.
+ * Formats a value as JSON (indented by two spaces) or YAML, ending in a newline. Fields keep their insertion order,
+ * which is the documented one, and undefined fields are omitted. In YAML, strings are quoted if a YAML 1.1 parser (such
+ * as kubectl's or Python's) would read them as a number, time or boolean: a member ID can be `5e10`.
  */
 export function formatValue(value: object, format: 'json' | 'yaml'): string {
   if (format === 'json') return `${jsonText(value, 2)}\n`;
@@ -47,8 +46,9 @@ export function formatValue(value: object, format: 'json' | 'yaml'): string {
 }
 
 /**
- * Only double quotes allow escapes, which control characters need. In a block, the library loses text that is all white space, and kubectl
- * takes a leading tab for indentation. An unquoted key `<<` would merge its value into the map.
+ * Only double quotes allow the escapes that control characters need. In a block scalar, the library loses
+ * whitespace-only text, and kubectl reads a leading tab as indentation. An unquoted key `<<` would merge its value into
+ * the map.
  */
 function needsQuotes(text: string): boolean {
   const isNumberInGo = /^[-+]?0[box][-+]?[\da-f]+$/i.test(text.replaceAll('_', ''));
@@ -60,7 +60,7 @@ export function jsonText(value: object, indent?: number): string {
   return escapeUnseen(stringifyExactly(value, indent));
 }
 
-/** `-o name`: `member/cp1`, one a line, as kubectl prints names. */
+/** `-o name`: one `member/cp1` per line, as in kubectl. */
 export function formatNames(kind: string, names: readonly string[]): string {
   return names.map((name) => `${kind}/${name}\n`).join('');
 }

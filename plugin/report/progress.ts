@@ -1,8 +1,8 @@
 /**
- * What a person sees while something takes its time. On a terminal: a spinner with words, or a bar, redrawn at most ten times a second below
- * everything else. Without one: a line with its time when the state changes, and one every ten seconds while bytes move.
- * Own code, as the libraries (ora, cli-progress, log-update) each bring one half of this, all write to the stream by themselves past the
- * terminal's owner, and say nothing useful without a terminal.
+ * Shows progress during slow work. On a terminal: a spinner or a bar below all other output, redrawn at most ten times
+ * a second. Otherwise: a timestamped line when the state changes, and every ten seconds during a transfer.
+ * We don't use ora, cli-progress or log-update: each covers only half of this, they write to the stream directly
+ * instead of through `Terminal`, and they print nothing useful without a terminal.
  */
 import { glyphs } from './glyphs.ts';
 import { SmoothedRate } from './smoothed-rate.ts';
@@ -10,12 +10,12 @@ import type { Terminal } from './terminal.ts';
 import { oneLine } from './text.ts';
 import { formatRate, formatShare, formatSize, formatTime, formatTimeLeft } from './units.ts';
 
-/** What ends within this shows nothing: a flash helps nobody. */
+/** Work that ends within this time shows nothing, to avoid flicker. */
 const quietMs = 500;
 const redrawMs = 100;
-/** Without a terminal: between two lines about the same transfer. */
+/** Without a terminal, the interval between lines about one transfer. */
 const lineEveryMs = 10_000;
-/** Without a terminal, a wait becomes a line when it lasts this long. */
+/** Without a terminal, a wait is printed once it has lasted this long. */
 const longWaitMs = 2_000;
 const barColumns = 36;
 
@@ -26,8 +26,8 @@ interface Transfer {
 }
 
 /**
- * One piece of long work. To be held with `using`, or ended in a `finally`: then the display is gone however the work ends, by a failure and
- * by Ctrl-C too.
+ * The progress display for one slow task. Hold it with `using`, or end it in a `finally`, so that it also disappears
+ * after a failure or Ctrl-C.
  */
 export class Progress implements Disposable {
   readonly #terminal: Terminal;
@@ -40,29 +40,29 @@ export class Progress implements Disposable {
   #lastLineMs = performance.now();
   #frame = 0;
 
-  /** @param text what goes on, as `asking 3 nodes`. It shows when half a second has passed. */
+  /** @param text the activity, such as `asking 3 nodes`. It appears after half a second. */
   constructor(terminal: Terminal, text: string) {
     this.#terminal = terminal;
     this.#text = oneLine(text);
     this.#timer = setInterval(() => this.#tick(), redrawMs);
-    // The work keeps the process alive, not its display.
+    // The display must not keep the process alive.
     this.#timer.unref();
   }
 
-  /** Says what is waited for now. A short wait leaves no trace. */
+  /** Sets the text for the current wait. A short wait prints nothing. */
   wait(text: string): void {
     this.#change(text, false);
   }
 
-  /** Says that a state was reached: with no terminal this is a line, however quickly the next one follows. */
+  /** Announces a new state. Without a terminal it is always printed, however brief. */
   state(text: string): void {
     this.#change(text, true);
     if (!this.#terminal.isLive) this.#writeLine(this.#text);
   }
 
   /**
-   * Tells how many bytes are done; as cheap as an assignment, to be called with every chunk.
-   * @param totalBytes an estimate may do: where more arrives than it said, the bar stays at 100 %.
+   * Reports the bytes done so far. Cheap enough to call for every chunk.
+   * @param totalBytes may be an estimate; if more arrives, the bar stays at 100 %.
    */
   bytes(doneBytes: number, totalBytes?: number): void {
     this.#transfer ??= { doneBytes: 0, totalBytes, rate: new SmoothedRate(performance.now()) };
@@ -70,7 +70,7 @@ export class Progress implements Disposable {
     this.#transfer.totalBytes = totalBytes;
   }
 
-  /** Takes the display away. May be called twice. */
+  /** Removes the display. Safe to call twice. */
   end(): void {
     clearInterval(this.#timer);
     this.#terminal.showLive([]);
@@ -117,14 +117,14 @@ export class Progress implements Disposable {
   }
 }
 
-/** Empty where nobody knows how much there is. */
+/** Empty if the total is unknown. */
 function bar({ doneBytes, totalBytes }: Transfer): string {
   if (totalBytes === undefined || totalBytes <= 0) return '';
   const full = Math.min(barColumns, Math.floor((barColumns * doneBytes) / totalBytes));
   return `${glyphs.full.repeat(full)}${glyphs.empty.repeat(barColumns - full)}  `;
 }
 
-/** Percentage, done of total, rate, time left; what is not known is left out. */
+/** Percentage, bytes done, rate and time left, omitting any that are unknown. */
 function figures({ doneBytes, totalBytes, rate }: Transfer): string[] {
   const known = totalBytes !== undefined && totalBytes > 0;
   const leftBytes = known ? totalBytes - doneBytes : 0;

@@ -2,17 +2,19 @@ import { formatValue, jsonText, type OutputFormat } from './output.ts';
 import { GrowingTable, type Column, type TableOptions } from './table.ts';
 import { asText } from './text.ts';
 
-/** So many are put into words at a time. */
+/** Rows are formatted in batches of this size. */
 const rowsAtOnce = 500;
 
-/** How a list is printed that may have a million rows: as it comes, in constant memory. The text is the one of `formatValue` or `renderTable`. */
+/**
+ * Streams a list that may have a million rows, in constant memory. The output matches `formatValue` or `renderTable`.
+ */
 export async function* rowsText<Row extends object>(
   rows: AsyncIterable<Row>,
   options: {
     readonly format: OutputFormat;
     /** May depend on the first rows. */
     readonly columns: (first: readonly Row[]) => readonly Column<Row>[];
-    /** What `-o name` prints of a row. */
+    /** A row's text for `-o name`. */
     readonly name: (row: Row) => string;
     readonly terminal: TableOptions;
   },
@@ -45,12 +47,15 @@ async function* inParts<Row>(rows: AsyncIterable<Row>): AsyncGenerator<Row[], vo
   if (part.length > 0) yield part;
 }
 
-/** Nothing that a reader of YAML could take for something else than text. */
+/** Matches strings that no YAML parser could read as another type. */
 const surelyText = /^[a-z][a-z0-9]{3,}(?:[-./][a-z0-9]+)*$/;
 const words = new Set(['true', 'false', 'null']);
 const time = /^\d{4}-\d\d-\d\dT[\d:]+Z$/;
 
-/** As `formatValue([row], 'yaml')`, which takes a hundred times as long: most rows have only names, numbers and times. */
+/**
+ * A fast path for `formatValue([row], 'yaml')`, which is a hundred times slower. Most rows hold only names, numbers and
+ * times.
+ */
 function yamlOf(row: object): string {
   const lines: string[] = [];
   for (const [name, value] of Object.entries(row) as [string, unknown][]) {

@@ -4,20 +4,20 @@ import { cutToWidth, harmless } from './text.ts';
 type Output = Writable & { readonly columns?: number; readonly rows?: number };
 type Input = NodeJS.ReadableStream & { readonly setRawMode?: (isRaw: boolean) => unknown };
 
-/** The other screen of terminals, without a cursor; and back. */
+/** Switch to the alternate screen and hide the cursor, and back. */
 const enter = '\u001b[?1049h\u001b[?25l';
 const leave = '\u001b[?25h\u001b[?1049l';
-/** All of it appears at once, where the terminal can do that. */
+/** Synchronized output: terminals that support it show the whole frame at once. */
 const [begin, end] = ['\u001b[?2026h\u001b[H', '\u001b[J\u001b[?2026l'];
 
-/** The whole terminal. To be held with `using`: then what was there comes back however the work ends. */
+/** A full-screen display. Hold it with `using`, so that the terminal is restored however the work ends. */
 export class Screen implements Disposable {
   readonly #output: Output;
   readonly #input: Input;
   readonly #onKey: (key: string) => void;
   #lines: readonly string[] = [];
 
-  /** @param onKey hears each key; Ctrl-C is one of them, `\u0003`. */
+  /** @param onKey called for each key, including Ctrl-C (`\u0003`). */
   constructor(output: Output, input: Input, onKey: (key: string) => void) {
     this.#output = output;
     this.#input = input;
@@ -29,7 +29,7 @@ export class Screen implements Disposable {
     process.once('exit', this.#restore);
   }
 
-  /** Line over line, so that nothing flickers. What does not fit is cut. */
+  /** Overwrites line by line to avoid flicker, and clips to the screen. */
   draw(lines: readonly string[]): void {
     this.#lines = lines;
     const { rows = 24, columns = 80 } = this.#output;

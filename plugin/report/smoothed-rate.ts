@@ -1,11 +1,12 @@
 /**
- * How old a measurement is when it counts a third: long enough for a rate that can be read, short enough that a stall shows in seconds.
+ * The age at which a measurement's weight falls to about a third: long enough for a steady rate, short enough to show a
+ * stall within seconds.
  */
 const memoryMs = 3_000;
-/** A first chunk arrives at once, and would make gigabytes a second. */
+/** The first chunk arrives instantly, and would suggest gigabytes per second. */
 const soonestMs = 500;
 
-/** A rate out of running totals, smoothed by time: how often it is fed makes no difference. */
+/** Computes a rate from running totals. Smoothing is by time, so the update frequency doesn't matter. */
 export class SmoothedRate {
   readonly #startedMs: number;
   #atMs: number;
@@ -18,7 +19,7 @@ export class SmoothedRate {
     this.#atMs = startedMs;
   }
 
-  /** Takes the total so far. Totals that do not grow are measurements too: the rate sinks. */
+  /** Records the total so far. An unchanged total lowers the rate. */
   add(nowMs: number, totalBytes: number): void {
     const elapsedMs = nowMs - this.#atMs;
     if (elapsedMs <= 0 || nowMs - this.#startedMs < soonestMs) return;
@@ -30,7 +31,7 @@ export class SmoothedRate {
     this.#totalBytes = totalBytes;
   }
 
-  /** Undefined before the first measurement. The weight corrects the start, which would otherwise read too slow. */
+  /** Undefined before the first measurement. Dividing by the weight keeps early values from being too low. */
   get bytesPerSecond(): number | undefined {
     return this.#weight === 0 ? undefined : Math.max(0, this.#weighted / this.#weight);
   }

@@ -1,29 +1,30 @@
-/**
- * Tables as kubectl prints them: headers in capitals, columns three spaces apart, no borders.
- */
+/** Tables as kubectl prints them: headers in capitals, columns three spaces apart, no borders. */
 import { inLocale } from './glyphs.ts';
 import { cutToWidth, oneLine, paintNothing, widthOf, type Paint, type Style } from './text.ts';
 
-/** A cell's style only repeats what its words say: colour is never the only sign. */
+/** A cell's style must only reinforce its text; never convey meaning by color alone. */
 export type Cell = string | { readonly text: string; readonly style?: Style | undefined };
 
 export interface Column<Row> {
   readonly header: string;
   readonly cell: (row: Row) => Cell;
-  /** Where the table is too wide for the terminal, this column gives way first. */
+  /** If the table is too wide for the terminal, this column is shortened first. */
   readonly givesWay?: boolean;
-  /** Where it is too wide all the same, this column leaves, the last one first: else what stands at the right would be cut off. */
+  /**
+   * If the table is still too wide, this column is dropped (rightmost first), so that the columns to its right stay
+   * visible.
+   */
   readonly leaves?: boolean;
 }
 
 export interface TableOptions {
-  /** The terminal's width; undefined where the table goes into a pipe or a file, and nothing is ever cut. */
+  /** The terminal's width. Undefined for a pipe or file, where nothing is cut. */
   readonly widthColumns?: number | undefined;
   readonly paint?: Paint;
 }
 
 const gap = '   ';
-/** What remains of a column that gives way: less says nothing. */
+/** The minimum useful width of a shortened column. */
 const leastColumns = 16;
 
 /** The table's lines, without trailing spaces. Empty cells read `-`. */
@@ -35,7 +36,7 @@ export function renderTable<Row>(
   return new GrowingTable(columns, options).lines(rows);
 }
 
-/** A table whose rows come in parts. A column stays as wide as it was; a later part may make it wider. */
+/** A table whose rows arrive in batches. A later batch may widen a column, but never narrows one. */
 export class GrowingTable<Row> {
   readonly #columns: readonly Column<Row>[];
   readonly #options: TableOptions;
@@ -46,7 +47,7 @@ export class GrowingTable<Row> {
     this.#options = options;
   }
 
-  /** Of the next rows; the first time, with headers before them. */
+  /** Renders the next rows. The first call also renders the headers. */
   lines(rows: readonly Row[]): string[] {
     const columns = this.#columns;
     const { widthColumns, paint = paintNothing } = this.#options;
@@ -81,18 +82,18 @@ function styledText(cell: Cell): StyledText {
   return { text: text === '' ? '-' : text, style: typeof cell === 'string' ? undefined : cell.style };
 }
 
-/** Not Math.max(...lines): a call takes some 120,000 arguments. */
+/** Not Math.max(...lines), because a call takes at most about 120,000 arguments. */
 function widestAt(at: number, lines: readonly (readonly StyledText[])[]): number {
   return lines.reduce((widest, line) => Math.max(widest, widthOf(line[at]?.text ?? '')), 0);
 }
 
 interface Fitted {
-  /** Which column it is. */
+  /** The column's index. */
   readonly at: number;
   readonly width: number;
 }
 
-/** The columns that stay, and how wide each may be. */
+/** Chooses the columns to keep, and their widths. */
 function fitted(columns: readonly Column<never>[], widths: readonly number[], widthColumns: number): Fitted[] {
   let staying = [...columns.entries()];
   for (;;) {
@@ -110,7 +111,7 @@ function fitted(columns: readonly Column<never>[], widths: readonly number[], wi
   }
 }
 
-/** The widest is cut: a long name must not push a verdict off the screen. */
+/** Shortens the widest column, so that a long name can't push a status off the screen. */
 function withoutOverflow(fitting: readonly Fitted[], overflow: number): Fitted[] {
   const widest = fitting.reduce((most, { width }) => Math.max(most, width), leastColumns);
   const cut = fitting.findIndex(({ width }) => width === widest);

@@ -1,6 +1,6 @@
 /**
- * The one way to the person: results go to standard output, everything else to standard error, and nothing else in the program writes to
- * either. The live region (a spinner, a bar) belongs here too, because whoever writes a line must first take it away.
+ * All user output goes through here: results to standard output, everything else to standard error. The live region
+ * (spinner or bar) is here too, because it must be erased before any line is written.
  */
 import { once } from 'node:events';
 import type { Readable, Writable } from 'node:stream';
@@ -9,22 +9,22 @@ import { inLocale } from './glyphs.ts';
 import { Screen } from './screen.ts';
 import { cutToWidth, harmless, paintColours, paintNothing, widthOf, type Paint } from './text.ts';
 
-/** A standard stream; the two properties are there where it is a terminal. */
+/** A standard stream. The two properties are present on a terminal. */
 export type OutputStream = Writable & { readonly isTTY?: boolean; readonly columns?: number };
 export type InputStream = Readable & { readonly isTTY?: boolean };
 
 export interface TerminalOptions {
-  /** Looked at when something is to be read. */
+  /** Accessed only when input is needed. */
   readonly stdin: InputStream;
   /** Opens the keyboard when standard input carries data. Undefined if the process has no terminal. */
   readonly openKeyboard?: () => InputStream | undefined;
   readonly stdout: OutputStream;
   readonly stderr: OutputStream;
-  /** NO_COLOR, FORCE_COLOR and TERM are looked at. */
+  /** Used for NO_COLOR, FORCE_COLOR and TERM. */
   readonly env: Readonly<Record<string, string | undefined>>;
 }
 
-/** For a terminal that does not know its width: a serial console says 0 columns. */
+/** The fallback when a terminal doesn't know its width: a serial console reports 0 columns. */
 const usualColumns = 80;
 
 function columnsOf({ columns = 0 }: OutputStream): number {
@@ -32,9 +32,9 @@ function columnsOf({ columns = 0 }: OutputStream): number {
 }
 
 export class Terminal {
-  /** Colours for results. */
+  /** Colors for standard output. */
   readonly paint: Paint;
-  /** Colours for what goes to standard error. */
+  /** Colors for standard error. */
   readonly notePaint: Paint;
   /** Whether standard output is a terminal. */
   readonly isTerminal: boolean;
@@ -63,7 +63,7 @@ export class Terminal {
     this.paint = colourAllowed(stdout, env) ? paintColours : paintNothing;
     this.notePaint = colourAllowed(stderr, env) ? paintColours : paintNothing;
     stdout.on('error', (error) => this.#onResultsError(error));
-    // Nobody is left to be told: what the command does goes on all the same.
+    // There is nowhere left to report this, so the command just continues.
     stderr.on('error', () => (this.#stderrGone = true));
   }
 
@@ -71,38 +71,38 @@ export class Terminal {
     return this.#keyboard ?? this.#stdin();
   }
 
-  /** Standard input, to read data from. From then on, questions are answered at the keyboard, as with ssh and sudo. */
+  /** Returns standard input for reading data. After this, prompts read from the keyboard, as with ssh and sudo. */
   takeInput(): InputStream {
     if (this.#stderr.isTTY === true) this.#keyboard ??= this.#openKeyboard?.();
     return this.#stdin();
   }
 
-  /** Whether a person can be asked: the input and standard error are terminals. */
+  /** Whether prompting is possible: the input and standard error are both terminals. */
   get canAsk(): boolean {
     return this.input.isTTY === true && this.#stderr.isTTY === true;
   }
 
-  /** Whether `takeScreen` makes sense: a person sees the results, and can press keys. */
+  /** Whether `takeScreen` is usable: the input and standard output are both terminals. */
   get canTakeScreen(): boolean {
     return this.isTerminal && this.input.isTTY === true;
   }
 
-  /** The whole terminal for as long as it is held. @param onKey hears each key, Ctrl-C too. */
+  /** Takes over the whole terminal until disposed of. @param onKey called for each key, including Ctrl-C. */
   takeScreen(onKey: (key: string) => void): Screen {
     return new Screen(this.#stdout, this.input, onKey);
   }
 
-  /** The width to cut results to; undefined where they go into a pipe or a file, and must be whole. */
+  /** The width to cut results to. Undefined for a pipe or file, where results must be complete. */
   get widthColumns(): number | undefined {
     return this.isTerminal ? columnsOf(this.#stdout) : undefined;
   }
 
-  /** Aborts when whoever reads the results has gone (`| head`): reason enough for `--watch` and `logs` to end, in silence. */
+  /** Aborts when the reader of standard output has gone (`| head`), so that `--watch` and `logs` can end quietly. */
   get resultsClosed(): AbortSignal {
     return this.#closed.signal;
   }
 
-  /** Writes a result: text without what a terminal would act on, bytes as they are unless they go to one. */
+  /** Writes a result. Control sequences are stripped from text, and from bytes only if they go to a terminal. */
   print(result: string | Uint8Array): void {
     if (this.#closed.signal.aborted) return;
     const isText = typeof result === 'string';
@@ -110,7 +110,7 @@ export class Terminal {
     this.#aroundLive(this.isTerminal, () => this.#stdout.write(shown));
   }
 
-  /** Writes results as they come, no faster than they are read: logs may be long. Ends early when the reader has gone. */
+  /** Streams results with back-pressure, since logs may be long. Stops early if the reader has gone. */
   async printAll(chunks: AsyncIterable<Uint8Array | string>): Promise<void> {
     const decoder = new TextDecoder();
     for await (const chunk of chunks) {
@@ -122,18 +122,18 @@ export class Terminal {
     }
   }
 
-  /** Writes lines for the person to standard error; a newline at the end is added where there is none. */
+  /** Writes a message to standard error, adding a final newline if it is missing. */
   note(text: string): void {
     if (this.#stderrGone) return;
     this.#aroundLive(true, () => this.#stderr.write(harmless(inLocale(text.endsWith('\n') ? text : `${text}\n`))));
   }
 
-  /** Writes a question to standard error; the answer is typed behind it. */
+  /** Writes a prompt to standard error, without a newline. */
   ask(question: string): void {
     if (!this.#stderrGone) this.#aroundLive(true, () => this.#stderr.write(harmless(inLocale(question))));
   }
 
-  /** While a person is asked the live region is away: it would be drawn behind what is typed. */
+  /** Hides the live region during a prompt, where it would be drawn over the user's typing. */
   holdLive(): Disposable {
     const live = this.#live;
     this.showLive([]);
@@ -148,8 +148,9 @@ export class Terminal {
   }
 
   /**
-   * Replaces the live region at the end of standard error; no lines take it away. Does nothing where standard error is no terminal.
-   * Lines are cut to the width. The cursor waits below them and is not hidden, so that a process that is killed leaves nothing to repair.
+   * Replaces the live region at the end of standard error; an empty list removes it. Does nothing unless standard error
+   * is a terminal. Lines are cut to the width. The cursor stays visible below them, so a killed process leaves the
+   * terminal usable.
    */
   showLive(lines: readonly string[]): void {
     if (!this.isLive || this.#stderrGone) return;
@@ -162,8 +163,8 @@ export class Terminal {
   }
 
   /**
-   * Waits until all results are with the system; to be awaited before the process ends.
-   * @throws {Failure} `results-not-written` when they could not be written (a full disk); a reader that has gone is no failure.
+   * Waits until all results are written. Await this before the process ends.
+   * @throws {Failure} `results-not-written` if writing failed (a full disk, say), but not if the reader has gone.
    */
   async flush(): Promise<void> {
     this.showLive([]);
@@ -183,7 +184,7 @@ export class Terminal {
     if (hide) this.showLive(live);
   }
 
-  /** Up over the drawn lines (more rows where the terminal has become narrower since), then erase to the end of the screen. */
+  /** Moves up over the drawn lines (which wrap if the terminal has narrowed), then erases to the end of the screen. */
   #erasure(): string {
     const rows = this.#drawn.reduce((sum, line) => sum + Math.max(1, Math.ceil(widthOf(line) / this.#noteColumns)), 0);
     return rows === 0 ? '' : `\u001b[${rows}A\r\u001b[J`;
@@ -205,7 +206,7 @@ export class Terminal {
   }
 
   #onResultsError(error: Error): void {
-    // EPIPE is `| head`, and so is a terminal that was closed (EIO): no failure of ours.
+    // EPIPE (`| head`) and EIO (a closed terminal) mean that the reader has gone, which isn't a failure.
     const readerGone = systemCode(error) === 'EPIPE' || (this.isTerminal && systemCode(error) === 'EIO');
     if (!readerGone) {
       this.#broken ??= new Failure({

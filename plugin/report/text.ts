@@ -1,42 +1,45 @@
-/** Text on its way to a terminal: made harmless, measured in columns, cut. */
+/** Sanitizes, measures and truncates text for the terminal. */
 import { inspect, stripVTControlCharacters } from 'node:util';
 import { eastAsianWidth } from 'get-east-asian-width';
 import { glyphs } from './glyphs.ts';
 
 export type Style = 'bold' | 'dim' | 'red' | 'yellow' | 'green';
-/** Colours a text, or returns it as it is where colour is not allowed. */
+/** Colors a text, or returns it unchanged if color is disabled. */
 export type Paint = (style: Style, text: string) => string;
 
 export const paintNothing: Paint = (_style, text) => text;
-/** Marked as ours: the terminal lets no other colours through. */
+/** Tags our color codes with a marker, because `harmless` strips all others. */
 export const paintColours: Paint = (style, text) => {
   const [on, off] = inspect.colors[style] ?? [0, 0];
   return `\u001b[${on};${ours}m${text}\u001b[${off};${ours}m`;
 };
 
-/** Nobody who writes a name, a value or an error beforehand can know it. */
+/** The marker is random, so that no name, value or error from outside can contain it. */
 const ours = [0, 0].map(() => 1000 + Math.floor(Math.random() * 9000)).join(';');
 const ourColour = new RegExp(String.raw`\u001b\[(\d+);${ours}m`);
 
 const plainAscii = /^[\x20-\x7e]*$/;
-/** What moves the cursor, changes colours or turns the reading direction around: all control characters but tab and newline. */
+/**
+ * Characters that can move the cursor, change colors or reverse the text direction: all control characters except tab
+ * and newline.
+ */
 const unseen = String.raw`[\0-\x08\x0b-\x1f\x7f-\x9f\u2028-\u202e\u2066-\u2069]`;
 const anyUnseen = new RegExp(unseen);
 const allUnseen = new RegExp(unseen, 'g');
 
 /**
- * What may be written to a terminal as it is. Names, errors and values come from other machines: what one of them says must not change what a person reads of
- * the others. Only colours painted here are left.
+ * Strips control characters and escape sequences, except our own colors. Names, errors and values come from other
+ * machines, and must not be able to alter the rest of the output.
  */
 export function harmless(text: string): string {
   if (!anyUnseen.test(text)) return text;
-  // Between the texts stand the numbers of the colours.
+  // After the split, the odd elements are color codes.
   const colourOr = (part: string, at: number) =>
     at % 2 === 1 ? `\u001b[${part}m` : stripVTControlCharacters(part).replaceAll(allUnseen, '');
   return text.split(ourColour).map(colourOr).join('');
 }
 
-/** The same for JSON, and for strings of YAML in double quotes: nothing of the value is lost. */
+/** Like `harmless`, but escapes instead of stripping, for JSON and double-quoted YAML strings. */
 export function escapeUnseen(text: string): string {
   return text.replaceAll(allUnseen, (found) => `\\u${found.charCodeAt(0).toString(16).padStart(4, '0')}`);
 }
@@ -45,14 +48,14 @@ export function hasUnseen(text: string): boolean {
   return anyUnseen.test(text);
 }
 
-/** Lines as they are printed, each with a newline at its end. */
+/** Joins lines, ending each with a newline. */
 export function asText(lines: readonly string[]): string {
   return lines.map((line) => `${line}\n`).join('');
 }
 
 /**
- * One line without control characters. Errors come from other machines, and what they say must not move the cursor, change the
- * colour, or break a table's row.
+ * Reduces text to one line without control characters. Errors come from other machines, and must not move the cursor,
+ * change colors or break a table's row.
  */
 export function oneLine(text: string): string {
   if (plainAscii.test(text)) return text.trim();
@@ -62,15 +65,15 @@ export function oneLine(text: string): string {
 }
 
 let segmenter: Intl.Segmenter | undefined;
-/** Made when the first text wants it: ICU reads its rules then, a sixth of the time that `--help` takes. */
+/** Creates the segmenter lazily, because loading ICU's rules would add a sixth to the time of `--help`. */
 function graphemesOf(text: string): Intl.Segments {
   return (segmenter ??= new Intl.Segmenter(undefined, { granularity: 'grapheme' })).segment(text);
 }
 
 /**
- * The columns that a text takes on a terminal: wide characters count two, combining ones none, colours none.
- * Which characters are wide is a table of Unicode's that changes every year: a library's work. string-width, built on the same table, would
- * cost every start of the plugin 20 ms and more for its regular expressions.
+ * A text's width in terminal columns: wide characters count two, combining characters and colors none. A library
+ * supplies Unicode's width table, which changes yearly. string-width uses the same table, but its regular expressions
+ * would add 20 ms or more to every start.
  */
 export function widthOf(text: string): number {
   if (plainAscii.test(text)) return text.length;
@@ -81,12 +84,12 @@ export function widthOf(text: string): number {
 
 function widthOfGrapheme(grapheme: string): number {
   if (/^[\p{Default_Ignorable_Code_Point}\p{Cc}\p{Cf}\p{Mn}\p{Me}]+$/u.test(grapheme)) return 0;
-  // U+FE0F asks for a picture where the character alone would be text.
+  // U+FE0F selects the emoji form of a character.
   if (/\p{Emoji_Presentation}|\u{fe0f}/u.test(grapheme)) return 2;
   return eastAsianWidth(grapheme.codePointAt(0) ?? 0);
 }
 
-/** The text, cut to so many columns, its end then marked by `…`, or by `...` where the locale has none. Never cuts through a character. */
+/** Truncates text to `columns`, ending it with `…` (or `...` in an ASCII locale). Never splits a character. */
 export function cutToWidth(text: string, columns: number): string {
   if (widthOf(text) <= columns) return text;
   let kept = '';

@@ -30,7 +30,7 @@ export function timeFlag(flag: string, text: string): number {
   });
 }
 
-/** `90s`, `2h`, `15d`: in the largest unit that fits. */
+/** Formats a duration in the largest unit that divides it: `90s`, `2h`, `15d`. */
 export function timeText(seconds: number): string {
   const unit = ['d', 'h', 'm'].find((each) => seconds > 0 && seconds % (secondsOf[each] ?? 1) === 0) ?? 's';
   return `${seconds / (secondsOf[unit] ?? 1)}${unit}`;
@@ -38,7 +38,7 @@ export function timeText(seconds: number): string {
 
 const bytesOf: Readonly<Record<string, number>> = { '': 1, K: 1024, M: 1024 ** 2, G: 1024 ** 3, T: 1024 ** 4 };
 
-/** `50GiB`, `50Gi`, `50G`: binary, as everything here is. @throws {Failure} `bad-size`, exit code 2. */
+/** Parses `50GiB`, `50Gi` or `50G`. All units are binary. @throws {Failure} `bad-size`, exit code 2. */
 export function sizeFlag(flag: string, text: string): number {
   const [, count = '', unit = ''] = /^(\d{1,15})([KMGT]?)(?:i?B?)$/.exec(text) ?? [];
   const bytes = Number(count) * (bytesOf[unit] ?? NaN);
@@ -51,7 +51,7 @@ export function sizeFlag(flag: string, text: string): number {
   });
 }
 
-/** A number from 1 on. @throws {Failure} `bad-count`, exit code 2. */
+/** Parses a positive integer. @throws {Failure} `bad-count`, exit code 2. */
 export function countFlag(flag: string, text: string): number {
   const count = Number(text);
   if (/^\d{1,6}$/.test(text) && count > 0) return count;

@@ -1,4 +1,4 @@
-/** How sizes, rates, durations and times read. Pure; everything takes plain numbers, with the unit in the parameter's name. */
+/** Formats sizes, rates, durations and times. Pure. */
 import { formatSize, oneDecimalBelow100 } from '../../core/files/format-size.ts';
 
 export { formatSize };
@@ -10,16 +10,15 @@ export function formatRate(bytesPerSecond: number): string {
   return `${formatSize(bytesPerSecond)}/s`;
 }
 
-/** `68 %` of a whole, rounded down: 100 % means all of it. Never above 100, and 0 of an empty whole. */
+/** Formats a share as `68 %`, rounded down so that 100 % means complete. Capped at 100; 0 if the whole is empty. */
 export function formatShare(part: number, whole: number): string {
   const share = whole <= 0 ? 0 : Math.floor((100 * part) / whole);
   return `${Math.min(100, Math.max(0, share))} %`;
 }
 
 /**
- * An age as kubectl prints it: `41m`, `3d4h`, `211d`; two units while the number is small, one after that.
- * Unlike kubectl's `132m`, two hours and twelve minutes are `2h12m`: nobody should have to divide at night.
- * A time in the future, by clocks that differ, is `0s`.
+ * Formats an age like kubectl: `41m`, `3d4h`, `211d`, with two units while the number is small. Unlike kubectl, prints
+ * `2h12m` instead of `132m`, which is easier to read. A time in the future (clock skew) gives `0s`.
  */
 export function formatAge(ageMs: number): string {
   const seconds = Math.max(0, Math.floor(ageMs / 1_000));
@@ -35,13 +34,13 @@ export function formatAge(ageMs: number): string {
   return `${Math.floor(seconds / year)}y`;
 }
 
-/** How long something took: `8.4 s`, `120 s`, from two minutes on `2m5s`. */
+/** Formats elapsed time: `8.4 s`, or from two minutes on, `2m5s`. */
 export function formatDuration(durationMs: number): string {
   const seconds = Math.max(0, durationMs) / 1_000;
   return seconds < 2 * secondsPer.minute ? `${oneDecimalBelow100(seconds)} s` : formatAge(durationMs);
 }
 
-/** How long something will still take: whole seconds, rounded up, so that it is never `0 s` while it lasts. */
+/** Formats remaining time in whole seconds, rounded up so that it never shows `0 s`. */
 export function formatTimeLeft(leftMs: number): string {
   const seconds = Math.max(1, Math.ceil(Math.round(leftMs) / 1_000));
   return seconds < 2 * secondsPer.minute ? `${seconds} s` : formatAge(seconds * 1_000);
@@ -52,7 +51,7 @@ export function formatTime(time: Date): string {
   return `${time.toISOString().slice(0, 19)}Z`;
 }
 
-/** A time for the names of files: `20261121T101502Z`. */
+/** A timestamp for file names: `20261121T101502Z`. */
 export function formatStamp(time: Date): string {
   return formatTime(time).replaceAll(/[-:]/g, '');
 }

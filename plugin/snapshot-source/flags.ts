@@ -15,7 +15,7 @@ export interface DeleteFlags extends ConsentFlags {
   readonly dryRun?: boolean;
 }
 
-/** Where it is, and what opens it. */
+/** Flags that locate and decrypt a snapshot. */
 export type SnapshotFlags = ReachFlags & IdentityFlags & { readonly store?: string; readonly allowUnsigned?: boolean };
 
 export type ReadFlags = SnapshotFlags & {

@@ -7,13 +7,13 @@ import type { CommandContext } from '../connect/context.ts';
 import { askSecret } from '../report/ask-secret.ts';
 
 type Asking = Pick<CommandContext, 'terminal' | 'signal'>;
-/** Typed blindly, at three in the morning. */
+/** The input isn't echoed, so allow for typos. */
 const mostTries = 3;
 
 /**
- * The keys that decrypt a snapshot or bundle. Reads the files of `--identity` now. Without any, waits until something turns out to be encrypted,
- * then tries the keys that `install` saved, and asks at the terminal, once, if none fits.
- * @throws {Failure} what readIdentityFile throws.
+ * The keys that decrypt a snapshot or bundle. `--identity` files are read immediately. Without any, waits until
+ * encrypted data is found, then tries the keys that `install` saved, and prompts once if none fits.
+ * @throws {Failure} the errors of readIdentityFile.
  */
 export async function identitiesFrom(files: readonly string[] = [], asking: Asking): Promise<Identities> {
   if (files.length > 0) return (await Promise.all(files.map((file) => readFile(file, asking)))).flat();

@@ -1,4 +1,4 @@
-/** What an increment is restored with. */
+/** Finds the chain needed to restore an increment. */
 import { refusal } from '../../core/failure.ts';
 import { shell } from '../../core/shell.ts';
 import { Chains } from '../../core/snapshot/increment/chain.ts';
@@ -7,7 +7,10 @@ import type { Catalog, StoredLink, StoredSnapshot } from './catalog.ts';
 
 export type LinksOf = (one: StoredLink) => readonly StoredLink[] | string;
 
-/** Links come from the same store: each node's directory has its own. @returns a function that gives the links of a backup, or why it cannot be restored. */
+/**
+ * Chains never span stores, and each node's directory is its own store.
+ * @returns a function that gives a backup's links, or the reason it cannot be restored.
+ */
 export function linksIn(entries: Catalog['entries']): LinksOf {
   const chains = new Map(
     [...Map.groupBy(entries, ({ store }) => store)].map(([store, own]) => {
@@ -18,7 +21,10 @@ export function linksIn(entries: Catalog['entries']): LinksOf {
   return (one) => chains.get(one.store)?.of(one) ?? [one];
 }
 
-/** An increment of that name with its links. @throws {Failure} `increment-incomplete`, which names the newest one before it that is whole; exit code 5. */
+/**
+ * The named increment with its links.
+ * @throws {Failure} `increment-incomplete`, suggesting the newest earlier backup with a complete chain; exit code 5.
+ */
 export function linked({ entries }: Catalog, name: string): StoredSnapshot {
   const snapshots = linksAmong(entries);
   const linksOf = linksIn(entries);
@@ -42,7 +48,7 @@ export function linked({ entries }: Catalog, name: string): StoredSnapshot {
   });
 }
 
-/** How many increments could be restored until these are deleted. */
+/** How many remaining increments would become unrestorable if these entries were deleted. */
 export function lostWithout({ entries }: Catalog, doomed: Catalog['entries']): number {
   const stay = entries.filter((each) => !doomed.includes(each));
   const [before, after] = [entries, stay].map(linksIn);

@@ -1,21 +1,28 @@
-/** What `snapshot list` knows of each snapshot, and how it reads. */
+/** The data and rendering of `snapshot list`. */
 import { formatNames, formatValue, type OutputFormat } from '../report/output.ts';
 import { renderTable, type Cell, type Column, type TableOptions } from '../report/table.ts';
 import { asText } from '../report/text.ts';
 import { formatAge, formatSize } from '../report/units.ts';
 
-/** A contract with scripts, as all of -o json: fields are only ever added, and what is not known is null. */
+/** A contract with scripts, like all `-o json` output: fields are only added, and unknown values are null. */
 export interface ListedSnapshot {
   readonly name: string;
-  /** The node whose directory it is in, or the nodes that see it there; null in a store that is no directory of theirs. */
+  /**
+   * The node whose directory holds the snapshot, or all nodes that see it. Null if the store isn't a directory on the
+   * nodes.
+   */
   readonly node: string | null;
-  /** `unfinished`: bytes without a manifest; `broken`: a manifest without its bytes or with others, or an increment that needs such a file; `foreign`: what another program has left. */
+  /**
+   * - `unfinished`: a file without a manifest.
+   * - `broken`: a manifest whose file is missing or different, or an increment that needs such a file.
+   * - `foreign`: written by another program.
+   */
   readonly state: 'complete' | 'unfinished' | 'broken' | 'foreign';
-  /** What is wrong with one that is not complete. */
+  /** Why the snapshot isn't complete. */
   readonly problem: string | null;
-  /** When it was taken; of an unfinished one when it was written. */
+  /** When the snapshot was taken; for an unfinished one, when it was written. */
   readonly time: string | null;
-  /** As it lies in the store. */
+  /** The stored size. */
   readonly sizeBytes: number | null;
   readonly plainBytes: number | null;
   readonly revision: number | null;
@@ -29,12 +36,14 @@ export interface ListedSnapshot {
   readonly schedule: string | null;
   /** The backup that an increment continues, and the full snapshot that a restore begins with. Null for a full snapshot. */
   readonly increment: { readonly after: string | null; readonly base: string | null } | null;
-  /** Null also for an increment that cannot be restored. */
+  /** Also null for an increment that cannot be restored. */
   readonly verified: { readonly at: string; readonly how: string } | null;
-  /** Why its member could not say that it had every acknowledged write: it may have been cut off. Null where it could. */
+  /**
+   * Why the member could not confirm that it had every acknowledged write (it may have been cut off). Null if it could.
+   */
   readonly unconfirmed: string | null;
   readonly signature: {
-    /** `unchecked`: no authority of this cluster was at hand. */
+    /** `unchecked`: the cluster's CA wasn't available. */
     readonly verdict: 'good' | 'unsigned' | 'foreign' | 'revoked' | 'forged' | 'unchecked';
     readonly by: string | null;
     readonly why: string | null;

@@ -6,17 +6,17 @@ import { localSnapshot, plainFile } from './local-snapshot.ts';
 import { parseSnapshotPlace } from './store/place.ts';
 import { once } from './store/reach-store.ts';
 
-/** What the commands that look into a snapshot have in common. For one in a store alone they connect to the cluster. */
+/** Input of the commands that read a snapshot. They connect to the cluster only if it is in a store. */
 export interface SnapshotToRead extends CommandInput<SnapshotFlags> {
-  /** A file or folder of this machine, `-` for standard input, one in a store by its URL, or with --store a name there or `latest`. */
+  /** A local file or folder, `-` for standard input, a snapshot's URL, or (with --store) its name or `latest`. */
   readonly file: string;
 }
 
 /**
- * Opens a snapshot for reading anywhere in it: a plain one as it is; a compressed or encrypted one, one in an archive, and one out of a store, unsealed into
- * a private folder that is gone when this is disposed of. Nothing of those is kept in an index.
- * @returns also the file that is read: its manifest lies beside it.
- * @throws {Failure} what the store, unsealing and opening throw.
+ * Opens a snapshot for random access. A plain file is read in place. A compressed, encrypted, archived or stored one is
+ * unpacked into a private folder that is deleted on disposal, and is never cached in an index.
+ * @returns the source, and the path of the plain file, whose manifest is next to it.
+ * @throws {Failure} the errors of the store, unsealing and opening.
  */
 export async function openSnapshot({
   file,

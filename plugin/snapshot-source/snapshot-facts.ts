@@ -13,39 +13,39 @@ import { readStoredEncryption, type StoredEncryption } from '../../core/snapshot
 import { readManifest, type SnapshotManifest } from '../../core/snapshot/manifest.ts';
 import type { Progress } from '../report/progress.ts';
 
-/** What a plan has to know of a snapshot. All of it has been read, and every page was checked. */
+/** What a plan needs to know about a snapshot, read after every page was verified. */
 export interface SnapshotFacts {
-  /** As people know it; where it was fetched and unsealed, its name in the store. */
+  /** The name shown to the user. For a fetched snapshot, its name in the store. */
   readonly file: string;
   readonly sizeBytes: number;
   readonly sha256: string;
-  /** It was copied out of a data directory, and carries no checksum of etcd. */
+  /** Copied from a data directory, so it lacks etcd's checksum. */
   readonly withoutChecksum: boolean;
   readonly revision: number;
   readonly liveKeys: number;
   /** Measured only under a NOSPACE alarm, where the restore defragments. */
   readonly liveBytes?: number;
-  /** `3.5`, or with a patch where that is known; undefined where nothing says it. */
+  /** `3.5`, with the patch version if known; undefined if not recorded. */
   readonly etcdVersion: string | undefined;
   readonly alarms: SnapshotStatus['summary']['alarms'];
-  /** Whether etcd itself wants a user and a password. */
+  /** Whether etcd's own authentication is enabled. */
   readonly authEnabled: boolean;
-  /** By resource, with the provider and the name of the key. */
+  /** Encryption at rest per resource, with the provider and key name. */
   readonly encryption: readonly StoredEncryption[];
   readonly manifest: SnapshotManifest | undefined;
-  /** Whether the agents' DaemonSet is in it. */
+  /** Whether the snapshot contains the agents' DaemonSet. */
   readonly hasAgents: boolean;
-  /** The names of its configurations of webhooks. */
+  /** The names of the webhook configurations. */
   readonly webhooks: readonly string[];
-  /** Under which k3s and RKE2 keep what their servers start with: each says of which server token it wants to be opened. */
+  /** Hashes of the server tokens that encrypt the bootstrap data of K3s and RKE2. */
   readonly tokenHashes: readonly string[];
-  /** Of the namespace kube-system in it: whose it is. */
+  /** The UID of the kube-system namespace, which identifies the cluster. */
   readonly clusterUid: string | undefined;
 }
 
 /**
  * Verifies a snapshot and reads what a plan needs.
- * @throws {Failure} `snapshot-not-sound`, exit code 5: nothing was touched; and what opening a file throws.
+ * @throws {Failure} `snapshot-not-sound`, exit code 5: nothing was touched; errors from opening the file.
  */
 export async function readSnapshotFacts(
   file: string,
@@ -95,7 +95,7 @@ export async function readSnapshotFacts(
   };
 }
 
-/** Under the prefix that the API server uses unless told otherwise. */
+/** Assumes the API server's default key prefix. */
 async function kubeSystemUid(database: Database): Promise<string | undefined> {
   const record = await readKey({ database, keys: ['/registry/namespaces/kube-system'] });
   if (record === undefined) return undefined;

@@ -9,7 +9,9 @@ import type { ReachedStores, StoreParts } from './store/reach-store.ts';
 import type { ReachedStore } from './store/reached-store.ts';
 import type { Trust } from './trust.ts';
 
-/** A store that is looked at from a laptop must not wait for a cluster that is gone; one that answers says which it is. */
+/**
+ * The cluster's identity, or undefined if it is unreachable. Reading a store must work even when the cluster is gone.
+ */
 export async function clusterIfKnown({ open, context }: StoreParts): Promise<WantedCluster> {
   try {
     return (await open()).cluster;
@@ -20,9 +22,10 @@ export async function clusterIfKnown({ open, context }: StoreParts): Promise<Wan
 }
 
 /**
- * Everything in a store, on all nodes where it is a directory of theirs.
- * @param enough made for each store: whether no more is needed than was found.
- * @throws {Failure} the first reason, where none could be listed; `store-directory-missing`, exit code 2: a slip, and no empty store.
+ * Lists a store, on every node if it is a directory on the nodes.
+ * @param enough creates, for each store, a predicate that ends the listing early.
+ * @throws {Failure} the first error, if nothing could be listed; `store-directory-missing`, exit code 2, since a
+ * missing directory is probably a typo.
  */
 export async function readCatalog(
   stores: ReachedStores,
@@ -61,7 +64,7 @@ export async function readCatalog(
   return { entries: seenOnce(lists.flat()), unreached };
 }
 
-/** One volume that is mounted on all nodes holds each snapshot once, however many nodes see it. */
+/** Merges duplicates, which appear when one volume is mounted on several nodes. */
 function seenOnce(entries: Catalog['entries']): Catalog['entries'] {
   const sameAs = ({ entry }: Catalog['entries'][number]) =>
     JSON.stringify([entry.name, entry.sizeBytes, entry.modifiedAt, entry.kind]);
@@ -74,7 +77,7 @@ function seenOnce(entries: Catalog['entries']): Catalog['entries'] {
 }
 
 /**
- * The snapshot of that name, or the newest verified one of the cluster.
+ * Finds the named snapshot, or for `latest` the cluster's newest verified one.
  * @throws {Failure} `snapshot-missing`, `no-verified-snapshot`, `whose-latest`; exit code 5.
  */
 export async function findStored(
@@ -102,7 +105,7 @@ export async function findStored(
     if (manifest?.increment !== undefined) return linked(await readCatalog(stores, signal), name);
     if (manifest !== undefined) return { store, name, manifest };
   }
-  // What other tools have left has no manifest.
+  // Files written by other tools have no manifest.
   for (const store of stores.all)
     for await (const entry of store.list(signal))
       if (entry.name === name) return { store, name, manifest: undefined, storedAt: entry.modifiedAt };
@@ -137,7 +140,7 @@ async function textOf(bytes: AsyncIterable<Buffer>): Promise<string> {
     sizeBytes += piece.length;
     if (sizeBytes > largestManifestBytes)
       throw new Failure({ reason: 'manifest-unreadable', what: 'the manifest is incomplete' });
-    // Its memory may go round.
+    // Copy, because the buffer may be reused.
     pieces.push(Buffer.from(piece));
   }
   return Buffer.concat(pieces).toString('utf8');

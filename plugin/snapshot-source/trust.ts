@@ -11,28 +11,28 @@ import type { StoreParts } from './store/reach-store.ts';
 
 export type Verdict = ListedSnapshot['signature'];
 
-/** Who has signed a snapshot, as this machine can tell. */
+/** Checks who signed a snapshot, as far as this machine can tell. */
 export interface Trust {
   of(manifest: SnapshotManifest): Verdict;
-  /** Whether this installation's authority is: then what is not signed is not its own. */
+  /** Whether this installation's CA is known. If so, an unsigned snapshot isn't one of ours. */
   readonly isKnown: boolean;
 }
 
 type Doubt = 'unsigned' | 'foreign' | 'revoked';
-/** What is not taken; a forged one never is. */
+/** The verdicts to reject. A forged snapshot is always rejected. */
 export type Refused = readonly Doubt[];
 
-/** By what a signature is judged. */
+/** The inputs for checking a signature. */
 export interface Grounds {
-  /** Of this installation; undefined where nobody here knows it. */
+  /** This installation's CA; undefined if unknown. */
   readonly authority: string | undefined;
-  /** Serial numbers of certificates that were withdrawn. */
+  /** Serial numbers of revoked certificates. */
   readonly revoked: ReadonlySet<string>;
 }
 
 /**
- * By the authority of this installation: that of the access file, which was here before the store was looked at; else as the agents say. Without either
- * nothing can be said, and the listing says that. What was revoked only the agents know.
+ * Trusts this installation's CA, taken from the access file (which predates reading the store) or else from the agents.
+ * Without either, signatures are `unchecked`. Only the agents know about revocations.
  */
 export async function trustOf(parts: StoreParts): Promise<Trust> {
   const grounds = await groundsOf(parts);
@@ -49,7 +49,8 @@ export async function groundsOf({ flags, context, open }: StoreParts): Promise<G
       revoked: new Set(state.register.revocations.map(({ serial }) => serial)),
     };
   } catch {
-    // No cluster: the access file has to do. Without one either, what is restored is checked by its own sums alone, and that is said.
+    // The cluster is unreachable, so use the access file. Without one, a restore relies on checksums alone and prints a
+    // warning.
     signal.throwIfAborted();
     return { authority: found?.access.authority, revoked: new Set() };
   }
@@ -77,8 +78,9 @@ const verdictOfReason: Readonly<Record<string, 'unsigned' | 'foreign' | 'forged'
 };
 
 /**
- * The manifest beside a file of this machine: one that is signed is held to its signature, wherever it lies. So is one that was made for a store, where all are signed. That a plain
- * file is not signed is nothing to warn of: it never is, and who may write to this machine's files is for its owner to know.
+ * Checks the manifest next to a local file. A signature is always verified, and a manifest made for a store must have
+ * one. A plain unsigned file gets no warning: those are never signed, and local file permissions are the user's
+ * concern.
  * @throws {Failure} as `judge`.
  */
 export async function judgeFile(
@@ -91,7 +93,7 @@ export async function judgeFile(
   return admit(file, manifest, { trust: await trustOf(parts), refused, terminal: parts.context.terminal });
 }
 
-/** Says what is doubtful of a snapshot that is taken all the same. @throws {Failure} as `judge`. */
+/** Accepts or rejects a snapshot, with a warning if it is doubtful but allowed. @throws {Failure} as `judge`. */
 export function admit(
   name: string,
   manifest: SnapshotManifest,
@@ -104,8 +106,9 @@ export function admit(
 }
 
 /**
- * @returns what there is to know of one that is taken.
- * @throws {Failure} `manifest-forged`; `manifest-unsigned`, `manifest-foreign-authority` and `manifest-signer-revoked` where these are refused; exit code 5.
+ * @returns a warning for an accepted snapshot, if any.
+ * @throws {Failure} `manifest-forged`; `manifest-unsigned`, `manifest-foreign-authority` and `manifest-signer-revoked`
+ * if `refused` includes them; exit code 5.
  */
 export function judge(
   name: string,

@@ -1,4 +1,4 @@
-/** What the user means by a path: a file, the database in a folder, or a stream. */
+/** Resolves a path argument to a file, the database inside a folder, or a stream. */
 import { fstatSync } from 'node:fs';
 import { readdir, stat } from 'node:fs/promises';
 import { join } from 'node:path';
@@ -20,13 +20,16 @@ export type Input =
 
 export const standardInput = '-';
 
-/** Seen from a data directory, its `member` and `snap` folders, the `db` folder of k3s and RKE2, and a backup folder of kOps. */
+/**
+ * Database paths relative to: a data directory, its `member` and `snap` folders, the `db` folder of K3s and RKE2, and a
+ * kOps backup folder.
+ */
 const databasePaths = ['member/snap/db', 'snap/db', 'db', 'etcd/member/snap/db', 'etcd.backup.gz'];
 /** What OpenShift's cluster-backup.sh writes beside static_kuberesources_TIME.tar.gz. */
 const openShiftSnapshot = /^snapshot_.*\.db(\.(gz|zst|xz|bz2|age))*$/;
 
 /**
- * A path that leads to no snapshot is returned as a file: whoever opens it says what is wrong.
+ * A path without a snapshot is returned as a file, so that opening it reports the problem.
  * @throws {Failure} `import-ambiguous`, `snapshot-unreadable`; `wrong-usage` if standard input is a terminal.
  */
 export async function findInput(

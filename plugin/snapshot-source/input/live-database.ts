@@ -1,4 +1,4 @@
-/** The database of a member whose etcd may still be running. A read that overlaps its writes would see damage that is not there. */
+/** Reads the database of an etcd that may still be running. A read that overlaps its writes would see false damage. */
 import { constants } from 'node:fs';
 import { copyFile, readFile, stat } from 'node:fs/promises';
 import { readMetas } from '../../../core/bbolt/meta.ts';
@@ -9,13 +9,13 @@ import { openFile } from '../../../core/files/source.ts';
 const quietMs = 60_000;
 const mostTries = 5;
 
-/** Whether a process holds bbolt's lock on the file. Only Linux tells, and only about processes that we can see. */
+/** Whether a process holds bbolt's lock on the file. Works only on Linux, and only for processes that we can see. */
 export async function isLocked(file: string): Promise<boolean> {
   const [{ dev, ino }, locks] = await Promise.all([
     stat(file, { bigint: true }),
     readFile('/proc/locks', 'utf8').catch(() => ''),
   ]);
-  // On overlayfs and btrfs, stat shows another device than the lock has. They have major number 0.
+  // On overlayfs and btrfs (major number 0), stat reports a different device than /proc/locks.
   const device = (dev >> 8n) & 0xfffn;
   const major = device === 0n ? '[0-9a-f]+' : device.toString(16).padStart(2, '0');
   return new RegExp(`FLOCK +ADVISORY +WRITE +\\S+ ${major}:[0-9a-f]+:${ino} `).test(locks);
@@ -44,7 +44,7 @@ export async function copyBetweenCommits(file: string, copy: string, signal: Abo
   });
 }
 
-/** With the inode, because a defragmentation replaces the file. */
+/** Includes the inode, because a defragmentation replaces the file. */
 async function lastCommit(file: string): Promise<string> {
   await using source = await openFile(file);
   return `${(await stat(file)).ino}-${(await readMetas(source)).current?.transaction}`;

@@ -23,7 +23,7 @@ interface Parts {
   readonly signal: AbortSignal;
 }
 
-/** @throws {Failure} `snapshot-changed` for the data of a busy etcd; what `unpack` throws. */
+/** @throws {Failure} `snapshot-changed` for the data of a busy etcd; the errors of `unpack`. */
 export async function openInput(input: Input, parts: Parts): Promise<PlainSnapshot> {
   if (input.kind === 'stream') {
     const { bytes, title, writtenAt } = input;
@@ -66,7 +66,7 @@ async function memberDatabase(file: string, logFolder: string, parts: Parts): Pr
   return { file: database, title: file, writtenAs: file, [Symbol.asyncDispose]: () => kept.disposeAsync() };
 }
 
-/** @returns undefined if it cannot be read: whoever opens it says why. */
+/** @returns undefined if the file is unreadable; opening it later reports why. */
 async function beginningOf(file: string): Promise<Buffer | undefined> {
   try {
     await using handle = await open(file, 'r');

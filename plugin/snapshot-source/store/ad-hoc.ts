@@ -5,8 +5,8 @@ import { readCaBundle } from './ca-bundle.ts';
 import type { PlaceWithCredentials } from './credentials/read-credentials.ts';
 
 /**
- * A store that is named by its URL alone, with what this machine knows of it: variables and files as AWS' tools have them. The credentials are left to whoever opens it
- * here: they may have to be renewed while it is open.
+ * Describes a store given only by URL, using this machine's AWS variables and files. Credentials are resolved when the
+ * store is opened, because they may need renewing while it is open.
  * @throws {Failure} `bad-store-url`, `wrong-usage`; exit code 2.
  */
 export async function openableFromHere(given: string, environment: NodeJS.ProcessEnv): Promise<OpenableStore> {
@@ -26,14 +26,15 @@ export async function openableFromHere(given: string, environment: NodeJS.Proces
 }
 
 /**
- * The same for an agent, with the credentials of this machine. They go there over the link, and are kept nowhere. Where this machine has none, the node may have: a
- * role of its own.
- * @throws {Failure} `bad-credentials` where some are named and not there; exit code 2.
+ * Adds this machine's credentials, so that an agent can open the store. They are sent to the agent but never saved. If
+ * this machine has none, the node may have its own role.
+ * @throws {Failure} `bad-credentials` if the configured credentials don't exist; exit code 2.
  */
 export async function openableByAgent(store: OpenableStore, environment: NodeJS.ProcessEnv): Promise<OpenableStore> {
   const place = parseStoreUrl(store.url);
   if (place.kind === 'sftp') {
-    // Whom to believe, and no key: a person's own stays here. A node without one of its own lets this machine do it.
+    // Send the host keys, but never the user's private key. If the node has no key of its own, this machine does the
+    // transfer.
     const { pinnedHere } = await import('../../../core/store/sftp/sftp-credentials.ts');
     const hostKeys = await pinnedHere(place);
     return hostKeys.length === 0 ? store : { ...store, options: { hostKeys } };

@@ -2,12 +2,13 @@ import { X509Certificate } from 'node:crypto';
 import { exitCode, Failure, messageOf } from '../../../core/failure.ts';
 import { readTextFile } from '../../../core/files/text-file.ts';
 
-/** All authorities that a system believes are 250 KiB. */
+/** A system's whole CA bundle is about 250 KiB. */
 const largestBytes = 1024 * 1024;
 
 /**
- * Certificates of authorities, as PEM. @param from the flag or the variable that named the file.
- * @throws {Failure} `wrong-usage`, exit code 2: in the store's definition, something else would first be found out by the next backup.
+ * Reads CA certificates as PEM.
+ * @param from the flag or variable that named the file.
+ * @throws {Failure} `wrong-usage`, exit code 2; otherwise a bad file would only be noticed at the next backup.
  */
 export async function readCaBundle(file: string, from: string): Promise<string> {
   try {
@@ -17,7 +18,7 @@ export async function readCaBundle(file: string, from: string): Promise<string> 
   }
 }
 
-/** The certificates in a text, without anything else that it holds. @throws {Error} if there is none, or one is damaged. */
+/** Extracts the certificates from a text. @throws {Error} if there is none, or one is damaged. */
 export function certificatesIn(text: string): string {
   const certificates = text.match(/-----BEGIN CERTIFICATE-----[^-]+-----END CERTIFICATE-----/g) ?? [];
   if (certificates.length === 0) throw new Error('it has no -----BEGIN CERTIFICATE-----');

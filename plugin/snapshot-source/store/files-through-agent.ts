@@ -18,7 +18,9 @@ interface Parts {
   readonly choice: StoreChoice;
 }
 
-/** The files of a store that an agent reaches, over the link. However long the store takes: the link notices when nobody is there any more. */
+/**
+ * Accesses a store's files through an agent. There is no timeout, because the session detects a dead agent by itself.
+ */
 export class FilesThroughAgent implements StoreFiles {
   readonly url: string;
   readonly #parts: Parts;
@@ -44,7 +46,7 @@ export class FilesThroughAgent implements StoreFiles {
   ): Promise<Written> {
     const { choice: store } = this.#parts;
     const hash = new DigestHash();
-    // What comes here is sealed as a rule, and does not shrink.
+    // The data is usually already compressed or encrypted.
     const blocks = writeBlocks(
       observeChunks(bytes, (piece) => hash.update(piece)),
       {
@@ -87,7 +89,7 @@ export class FilesThroughAgent implements StoreFiles {
   }
 }
 
-/** What is sent stays, and what is read goes on to whoever asked for it: neither before the API server has let us in. */
+/** Waits for the API server's authorization first, because writes are permanent and reads go straight to the caller. */
 async function openAllowed(reach: Reach, agent: NodeView, signal: AbortSignal): Promise<AgentSession> {
   const { session, letIn } = await openWideSession(reach, agent, signal);
   try {

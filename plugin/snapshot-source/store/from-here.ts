@@ -3,7 +3,7 @@ import { filesOf } from '../../../core/snapshot/store-names.ts';
 import type { Store } from '../../../core/store/store.ts';
 import type { CatalogEntry, ReachedStore } from './reached-store.ts';
 
-/** A store that this machine itself has open. */
+/** A store opened directly from this machine. */
 export class StoreFromHere implements ReachedStore {
   readonly url: string;
   readonly node = undefined;

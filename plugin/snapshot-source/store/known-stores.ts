@@ -13,16 +13,16 @@ import { findAccess } from '../../connect/find-access.ts';
 
 export interface KnownStores {
   readonly stores: readonly StoreDefinition[];
-  /** Where they are from, where no agent answers; and why none does. */
+  /** Set if no agent answered: the access file used instead, and the agents' failure. */
   readonly without: { readonly file: string; readonly why: Failure } | undefined;
-  /** Whether an access file here has them as well, for the day on which no agent answers. */
+  /** Whether a local access file also has these stores, in case no agent answers later. */
   readonly inFile: boolean;
 }
 
 /**
- * The stores that are defined, with all that is needed to open them: as an agent knows them, and where none answers as the access file does. What an agent says is
- * put into that file.
- * @throws {Failure} why no agent was reached, where there is no such file either.
+ * Lists the store definitions with their credentials, from an agent or else from the access file. An agent's answer is
+ * saved to that file.
+ * @throws {Failure} the connection error, if there is no access file with stores either.
  */
 export async function knownStores(options: {
   readonly open: () => Promise<Reach>;
@@ -46,7 +46,7 @@ export async function knownStores(options: {
   }
 }
 
-/** One that this version does not understand was made by a newer one: the others are as good as ever. */
+/** Skips definitions written by a newer version that this one can't parse. */
 function definitionsIn(records: readonly unknown[]): StoreDefinition[] {
   return records.flatMap((record): v.InferOutput<typeof storeDefinition>[] => {
     const result = valibot.safeParse(storeDefinition, record);

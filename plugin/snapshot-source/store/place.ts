@@ -1,29 +1,31 @@
-/** What a person may write where a store or a snapshot is wanted. Pure: nothing is opened here. */
+/** Parses STORE and SNAPSHOT arguments. Pure. */
 import { exitCode, Failure } from '../../../core/failure.ts';
 import { parseDuration } from '../../report/time-flag.ts';
 
-/** A store: the name under which it was defined, or where it lies; `only` where nobody has said which: there may be one alone. */
+/** A store, given by name or URL. `only` means that none was given, so exactly one must be defined. */
 export type Place =
   | { readonly kind: 'name'; readonly name: string }
   | { readonly kind: 'url'; readonly url: string }
   | { readonly kind: 'only' };
 
-/** A snapshot: a file of this machine, or one in a store; `latest` is the newest verified one of this cluster. */
+/** A local snapshot file, or a snapshot in a store. The name `latest` means this cluster's newest verified one. */
 export type SnapshotPlace =
   | { readonly kind: 'file'; readonly file: string }
   | { readonly kind: 'stored'; readonly place: Place; readonly name: string };
 
-/** As nodes and namespaces are called: it stands in file names, metrics and sentences. */
+/**
+ * Store names follow the rules for node and namespace names, because they appear in file names, metrics and messages.
+ */
 export const storeName = /^[a-z0-9](?:[-a-z0-9]{0,61}[a-z0-9])?$/;
 const scheme = /^[a-z0-9]+:\/\//;
 
-/** Whether it is the URL of a store, and no path of this machine. */
+/** Whether the argument is a URL rather than a local path. */
 export function isUrl(given: string): boolean {
   return scheme.test(given);
 }
 
 /**
- * STORE. A word is a name; what has a slash or begins with a dot is a place, so that a typing mistake in a name never makes a directory.
+ * Parses STORE. A path needs a slash or a leading dot, so that a mistyped name never creates a directory.
  * @throws {Failure} `bad-store-name`, exit code 2.
  */
 export function parsePlace(given: string | undefined): Place {
@@ -46,7 +48,8 @@ export function checkedStoreName(given: string): string {
 }
 
 /**
- * SNAPSHOT: with `--store` a name in that store, or `latest`; without it a URL whose last part is that, or a file of this machine.
+ * Parses SNAPSHOT. With `--store`, it is a name in that store or `latest`. Otherwise it is a URL ending in one of
+ * those, or a local file.
  * @throws {Failure} `bad-snapshot-name`, exit code 2.
  */
 export function parseSnapshotPlace(given: string, store: string | undefined): SnapshotPlace {
@@ -62,14 +65,15 @@ export function parseSnapshotPlace(given: string, store: string | undefined): Sn
       throw badSnapshot(given, 'its last part must be a snapshot name, or latest');
     return { kind: 'stored', place: { kind: 'url', url }, name: checkedName(name) };
   }
-  // A file of that name is written ./latest.
+  // For a file with that name, write ./latest.
   if (given === 'latest' || timeOfLatest(given) !== undefined)
     return { kind: 'stored', place: { kind: 'only' }, name: given };
   return { kind: 'file', file: given };
 }
 
 /**
- * `latest`, or `latest@TIME`: the newest of that moment, which is a time of RFC 3339 or how long ago it was. @returns undefined for any other name.
+ * Parses `latest` or `latest@TIME`, where TIME is an RFC 3339 time or a duration ago.
+ * @returns undefined for any other name.
  * @throws {Failure} `bad-time`, exit code 2.
  */
 export function timeOfLatest(name: string): { readonly beforeMs?: number } | undefined {

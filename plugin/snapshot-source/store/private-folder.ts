@@ -6,12 +6,12 @@ import { isOurs } from '../../../core/files/owner.ts';
 import { requireRoom, roomAt } from '../../../core/files/room.ts';
 
 const prefix = 'kubectl-etcd-';
-/** A process that seems to be gone may be one of a container that shares this directory: its restore is not to lose its file. */
+/** Wait a day, because a process that seems gone may be running a restore in a container that shares this directory. */
 const leftAfterMs = 24 * 3_600_000;
 
 /**
- * A folder that is nobody else's (0700), for the plain form of a snapshot: every Secret of a cluster. It is gone when it is disposed of, also after a
- * failure and a Ctrl-C; what a kill has left is found by the next command that makes one.
+ * A temporary folder with mode 0700 for unpacked snapshots, which hold all of a cluster's Secrets. It is deleted on
+ * disposal, even after a failure or Ctrl-C. A later command cleans up after a killed process.
  */
 export class PrivateFolder implements AsyncDisposable {
   readonly path: string;
@@ -21,7 +21,7 @@ export class PrivateFolder implements AsyncDisposable {
   }
 
   /**
-   * @param neededBytes what will be written; 0 where nobody knows.
+   * @param neededBytes the space needed; 0 if unknown.
    * @throws {Failure} `disk-full`, exit code 5, before anything is written.
    */
   static async create(neededBytes: number, directory = tmpdir()): Promise<PrivateFolder> {
@@ -49,7 +49,7 @@ function diskFull(directory: string, why: string): Failure {
   });
 }
 
-/** Folders of ours whose process is gone, since long. */
+/** Deletes our old folders whose process no longer exists. */
 async function removeLeftBehind(directory: string): Promise<void> {
   const names = await readdir(directory).catch(() => []);
   for (const name of names) {
@@ -68,7 +68,7 @@ function isRunning(pid: number): boolean {
     process.kill(pid, 0);
     return true;
   } catch (thrown) {
-    // EPERM: it runs, as somebody else.
+    // EPERM means that the process belongs to another user.
     return (thrown as NodeJS.ErrnoException).code !== 'ESRCH';
   }
 }

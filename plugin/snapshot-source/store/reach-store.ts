@@ -16,27 +16,30 @@ import type { Place } from './place.ts';
 import type { ReachedStore } from './reached-store.ts';
 import { StoreThroughAgent } from './through-agent.ts';
 
-/** After this long without an answer the way through an agent is tried. */
+/** If the store doesn't answer within this time, try through an agent. */
 const answersWithinMs = 6_000;
 
 export interface StoreParts {
   readonly context: CommandContext;
   readonly flags: ReachFlags;
-  /** Reaches the cluster, however often it is called, once. */
+  /** Connects to the cluster; repeated calls share one connection. */
   readonly open: () => Promise<Reach>;
 }
 
-/** A store that is known, and not yet reached. */
+/** A store that has been identified but not yet opened. */
 export interface FoundStore {
-  /** As people call it. */
+  /** The name shown to the user. */
   readonly title: string;
   readonly definition: StoreDefinition | undefined;
   readonly openable: OpenableStore;
-  /** As an agent is told of it. */
+  /** How the store is identified to an agent. */
   readonly choice: StoreChoice;
 }
 
-/** The store that a person names. @throws {Failure} `unknown-store`; what knownStores and parseStoreUrl throw. */
+/**
+ * Looks up the store that the user named.
+ * @throws {Failure} `unknown-store`; the errors of knownStores and parseStoreUrl.
+ */
 export async function findStore(place: Place, parts: StoreParts): Promise<FoundStore> {
   if (place.kind === 'url') {
     const openable = await openableFromHere(place.url, parts.context.environment);
@@ -67,7 +70,7 @@ export function foundByName(definition: StoreDefinition): FoundStore {
   return { title: name, definition, openable: definition, choice: { name } };
 }
 
-/** Where there is one store it is meant by every command that names none. */
+/** If exactly one store is defined, it is the default. */
 function onlyStore(stores: readonly StoreDefinition[]): StoreDefinition {
   const [only, ...more] = stores;
   if (only !== undefined && more.length === 0) return only;
@@ -81,9 +84,9 @@ function onlyStore(stores: readonly StoreDefinition[]): StoreDefinition {
 }
 
 /**
- * Reaches a store: from here where that goes, else through an agent, and says which on standard error. A directory on the nodes is one store for each node
- * whose agent answers.
- * @throws {Failure} why it is not reached from here, where no agent reaches it either.
+ * Opens a store directly if possible, else through an agent (with a note on standard error). A directory on the nodes
+ * yields one store per node whose agent answers.
+ * @throws {Failure} this machine's error, if no agent can reach the store either.
  */
 export async function reachStore(found: FoundStore, parts: StoreParts): Promise<ReachedStores> {
   const { url, kind } = parseStoreUrl(found.openable.url);
@@ -97,7 +100,7 @@ export async function reachStore(found: FoundStore, parts: StoreParts): Promise<
 /** One store, or the same directory on several nodes. */
 export class ReachedStores implements AsyncDisposable {
   readonly all: readonly ReachedStore[];
-  /** It has a name: its directory may wait for the first backup. */
+  /** True for a named store, whose directory may not exist until the first backup. */
   readonly isDefined: boolean;
 
   constructor(all: readonly ReachedStore[], { definition }: Pick<FoundStore, 'definition'>) {
@@ -111,7 +114,7 @@ export class ReachedStores implements AsyncDisposable {
 }
 
 /**
- * Where a snapshot is put: of the directories of several nodes that of the one which is named, else the first.
+ * Picks the store to write to. Among several nodes' directories, uses the named node's or else the first.
  * @throws {Failure} `unknown-node`, exit code 2.
  */
 export function storeToWrite({ all }: ReachedStores, node: string | undefined): ReachedStore {
@@ -126,7 +129,7 @@ export function storeToWrite({ all }: ReachedStores, node: string | undefined): 
   });
 }
 
-/** Opened and asked for something small, or why not. */
+/** Opens the store from this machine and checks that it answers, or returns the failure. */
 export async function fromHere(openable: OpenableStore, signal: AbortSignal): Promise<Store | Failure> {
   if (openable.credentials?.kind === 'node-file')
     return new Failure({
@@ -138,7 +141,7 @@ export async function fromHere(openable: OpenableStore, signal: AbortSignal): Pr
   let store: Store | undefined;
   try {
     store = await openStore(openable, { signal, onNode: false });
-    // The first of whatever there is: that it answers is all that is wanted.
+    // One entry is enough to show that the store answers.
     for await (const file of store.list(AbortSignal.any([signal, late]))) if (file.name !== '') break;
     return store;
   } catch (thrown) {
@@ -189,7 +192,7 @@ async function throughOne(
     } catch (thrown) {
       signal.throwIfAborted();
       if (isForbidden(thrown)) throw withHint(here, thrown);
-      // Try the next agent. If none reaches the store, report why this machine does not.
+      // Try the next agent. If none reaches the store, this machine's error is reported.
     }
   }
   throw withHint(here, undefined);
@@ -210,7 +213,7 @@ function noAgent(url: string): Failure {
   });
 }
 
-/** A cluster is reached once, by whoever needs it first. */
+/** Runs `begin` on first use and caches the promise. */
 export function once<Value>(begin: () => Promise<Value>): () => Promise<Value> {
   let begun: Promise<Value> | undefined;
   return () => (begun ??= begin());

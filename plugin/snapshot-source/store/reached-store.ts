@@ -1,18 +1,18 @@
 import type { SnapshotManifest } from '../../../core/snapshot/manifest.ts';
 import type { Store } from '../../../core/store/store.ts';
 
-/** A snapshot with its manifest, or what is there of one. */
+/** A snapshot with its manifest, or an incomplete or foreign file. */
 export type CatalogEntry =
   | {
       readonly kind: 'snapshot';
       readonly name: string;
-      /** As it is stored. */
+      /** The stored size. */
       readonly sizeBytes: number;
       readonly modifiedAt: string;
       readonly manifest: SnapshotManifest;
     }
   | {
-      /** `foreign`: what another program has left; it may be imported. */
+      /** `foreign`: written by another program; it can be imported. */
       readonly kind: 'incomplete' | 'foreign';
       readonly name: string;
       readonly sizeBytes?: number | undefined;
@@ -20,26 +20,26 @@ export type CatalogEntry =
       readonly why: string;
     };
 
-/** As core's store says, and what an agent can do better. */
+/** The file operations of core's `Store`, plus one that is faster through an agent. */
 export type StoreFiles = Pick<Store, 'url' | 'read' | 'write' | 'delete'> & {
-  /** Reads all of a file where the store is reached, and says its sum; absent where that is here. */
+  /** Hashes a file on the agent, without transferring it. Absent if the store is opened from this machine. */
   readonly digest?: (name: string, signal: AbortSignal) => Promise<{ readonly sha256: string }>;
 };
 
-/** The snapshots of one store, as this command has reached it: from this machine, or through an agent. */
+/** One store's snapshots, accessed from this machine or through an agent. */
 export interface ReachedStore extends AsyncDisposable {
   readonly url: string;
-  /** Whose directory it is; undefined in a store that all share. */
+  /** The node whose directory this is; undefined for a shared store. */
   readonly node: string | undefined;
-  /** The node whose agent stands between; undefined from this machine. */
+  /** The node whose agent relays requests; undefined for direct access. */
   readonly via: string | undefined;
-  /** Its files one by one, for whoever puts a snapshot there. */
+  /** Access to individual files, for writing snapshots. */
   readonly files: StoreFiles;
-  /** What the store got last comes first, or what was taken last: whoever stops early has nothing of the rest read. */
+  /** Lists the newest first (by time stored or taken). Stopping early avoids reading the rest. */
   list(signal: AbortSignal): AsyncIterable<CatalogEntry>;
-  /** False of a directory that nobody has made yet. Known once `list` has come to its end. */
+  /** False for a directory that doesn't exist yet. Valid only after `list` has finished. */
   isThere(signal: AbortSignal): Promise<boolean>;
   read(name: string, signal: AbortSignal): AsyncIterable<Buffer>;
-  /** Snapshots, each with its manifest. @returns the names of those that are gone. */
+  /** Deletes snapshots with their manifests. @returns the deleted names. */
   delete(names: readonly string[], signal: AbortSignal): Promise<readonly string[]>;
 }

@@ -7,7 +7,7 @@ import type { NodeView, Reach } from '../../connect/agent/reach.ts';
 import { FilesThroughAgent } from './files-through-agent.ts';
 import type { CatalogEntry, ReachedStore, StoreFiles } from './reached-store.ts';
 
-/** A store by way of an agent: one that this machine does not reach, or the directory of that agent's node. */
+/** A store accessed through an agent: either this machine can't reach it, or it is a directory on that agent's node. */
 export class StoreThroughAgent implements ReachedStore {
   readonly url: string;
   readonly node: string | undefined;
@@ -78,6 +78,6 @@ export class StoreThroughAgent implements ReachedStore {
   }
 }
 
-/** An agent takes 1000 at most, and a store that is far away takes its time for each. */
+/** An agent accepts at most 1000 names, and each deletion is slow in a distant store. */
 const namesInARequest = 100;
 const deleteWithinMs = 120_000;

@@ -3,7 +3,7 @@ import { PassThrough } from 'node:stream';
 import { askSecret } from '../../../plugin/report/ask-secret.ts';
 import { Terminal } from '../../../plugin/report/terminal.ts';
 
-/** What readline expects of a terminal's input. */
+/** An input stream that readline accepts as a terminal. */
 const typing = (isTTY = true) => Object.assign(new PassThrough(), { isTTY, setRawMode: () => undefined });
 
 function context(stdin = typing()) {
@@ -14,7 +14,7 @@ function context(stdin = typing()) {
   return { stdin, screen, asking: { terminal, signal: new AbortController().signal } };
 }
 
-test('what is typed is taken, and never shown', async () => {
+test('returns the edited input without echoing it', async () => {
   const { stdin, screen, asking } = context();
   const asked = askSecret('Passphrase: ', asking);
   stdin.write('open sesamf\u007fe\r');
@@ -22,7 +22,7 @@ test('what is typed is taken, and never shown', async () => {
   expect(screen.text).toBe('Passphrase: \n');
 });
 
-test('the display of what goes on is away meanwhile, and comes back', async () => {
+test('hides the progress display during the prompt, then restores it', async () => {
   const { stdin, screen, asking } = context();
   asking.terminal.showLive(['fetching']);
   const asked = askSecret('Passphrase: ', asking);
@@ -36,14 +36,14 @@ test('the display of what goes on is away meanwhile, and comes back', async () =
 test.each([
   ['an empty line', '\r'],
   ['the end of the input', '\u0004'],
-])('nobody has answered: %s', async (_what, typed) => {
+])('returns undefined for %s', async (_what, typed) => {
   const { stdin, asking } = context();
   const asked = askSecret('Passphrase: ', asking);
   stdin.write(typed);
   expect(await asked).toBeUndefined();
 });
 
-test('Ctrl-C, which comes as a letter, interrupts; without a terminal nothing is asked', async () => {
+test("fails on Ctrl-C, and doesn't prompt without a terminal", async () => {
   const { stdin, asking } = context();
   const asked = askSecret('Passphrase: ', asking);
   stdin.write('half\u0003');

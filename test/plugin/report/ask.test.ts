@@ -1,4 +1,4 @@
-/** Law 8: destruction is asked for by name. */
+/** Law 8: destructive actions require the cluster's name. */
 import { describe, expect, test } from '@jest/globals';
 import { PassThrough } from 'node:stream';
 import { setTimeout as sleep } from 'node:timers/promises';
@@ -9,10 +9,10 @@ import { Terminal } from '../../../plugin/report/terminal.ts';
 
 interface Asked {
   readonly flags?: ConsentFlags;
-  /** What is typed, with its line feeds; the end of the input comes behind it, unless `open`. */
+  /** The typed text, including newlines. The input then ends, unless `open` is set. */
   readonly typed?: string;
   readonly open?: boolean;
-  /** Which of the two are terminals; both, unless said otherwise. */
+  /** Which streams are terminals. Default: both. */
   readonly terminals?: readonly ('stdin' | 'stderr')[];
   readonly signal?: AbortSignal;
   readonly cluster?: string;
@@ -48,8 +48,8 @@ async function ask({
 describe('a person', () => {
   test.each<[what: string, typed: string]>([
     ['types the name', 'prod-eu1\n'],
-    ['types it on a terminal that ends lines otherwise', 'prod-eu1\r\n'],
-    ['types it with a blank', '  prod-eu1 \n'],
+    ['types the name followed by CRLF', 'prod-eu1\r\n'],
+    ['types the name with surrounding spaces', '  prod-eu1 \n'],
   ])('%s', async (_what, typed) => {
     const { outcome, said } = await ask({ typed });
     expect(outcome).toBe('given');
@@ -64,7 +64,7 @@ describe('a person', () => {
     ['types the right one after a wrong one', 'no\nprod-eu1\n', 'the cluster is "prod-eu1", not "no"'],
     ['ends the input (Ctrl-D)', '', 'not confirmed'],
     ['ends the input before the line', 'prod-eu1', 'not confirmed'],
-  ])('%s: refused, and told that nothing was touched', async (_what, typed, says) => {
+  ])('%s, and is refused with a note that nothing was touched', async (_what, typed, says) => {
     const { outcome } = await ask({ typed });
     expect(outcome).toMatchObject({ reason: 'not-confirmed', exit: 5, what: says, next: 'nothing was touched' });
   });
@@ -79,7 +79,7 @@ describe('a person', () => {
 });
 
 describe('a script', () => {
-  test('gives it with --yes, and is not asked', async () => {
+  test('confirms with --yes and --cluster-name, without a prompt', async () => {
     const { outcome, said } = await ask({ flags: { yes: true, clusterName: 'prod-eu1' }, terminals: [] });
     expect(outcome).toBe('given');
     expect(said()).toBe('');
@@ -88,13 +88,13 @@ describe('a script', () => {
   test.each<[what: string, flags: ConsentFlags, refused: object]>([
     ['--yes alone', { yes: true }, { reason: 'wrong-usage', exit: 2 }],
     ['--cluster-name alone', { clusterName: 'prod-eu1' }, { reason: 'wrong-usage', exit: 2 }],
-    ["another's name", { yes: true, clusterName: 'prod-eu2' }, { reason: 'not-confirmed', exit: 5 }],
+    ["another cluster's name", { yes: true, clusterName: 'prod-eu2' }, { reason: 'not-confirmed', exit: 5 }],
     [
-      'an empty name: a variable that was not set',
+      'an empty name, as from an unset variable',
       { yes: true, clusterName: '' },
       { reason: 'not-confirmed', exit: 5 },
     ],
-  ])('%s: refused, on a terminal as well', async (_what, flags, refused) => {
+  ])('is refused with %s, even on a terminal', async (_what, flags, refused) => {
     for (const terminals of [[], ['stdin', 'stderr']] as const)
       expect((await ask({ flags, typed: 'prod-eu1\n', terminals })).outcome).toMatchObject(refused);
   });
@@ -103,14 +103,14 @@ describe('a script', () => {
     ['nothing is a terminal', []],
     ['a name comes through a pipe', ['stderr']],
     ['the question would go into a file', ['stdin']],
-  ])('%s: nobody is asked, and the flags are named', async (_what, terminals) => {
+  ])('is told to use the flags when %s', async (_what, terminals) => {
     const { outcome, said } = await ask({ typed: 'prod-eu1\n', terminals });
     expect(outcome).toMatchObject({ reason: 'not-confirmed', exit: 5 });
     expect((outcome as Failure).next).toContain('--yes --cluster-name prod-eu1');
     expect(said()).toBe('');
   });
 
-  test('a cluster without a name is confirmed by nobody', async () => {
+  test('can never confirm an empty cluster name', async () => {
     for (const asked of [{ typed: '\n' }, { typed: '' }, { flags: { yes: true, clusterName: '' } }])
       expect((await ask({ ...asked, cluster: '' })).outcome).toMatchObject({ reason: 'not-confirmed' });
   });

@@ -13,19 +13,19 @@ const failure = new Failure({
   cause: new Error('the call failed', { cause: refused }),
 });
 
-test('what, where, why, and what to do', () => {
+test('prints what failed, on which node, why, and what to do next', () => {
   expect(renderFailure(failure, { verbose: false })).toBe(
     'error: cannot reach etcd\n  node  cp2\n  why   nobody listens\n        on 10.0.0.12:2379\n  next  kubectl etcd logs cp2\n',
   );
 });
 
-test('what is not known is left out', () => {
+test('omits missing details', () => {
   expect(renderFailure(new Failure({ reason: 'x', what: 'cannot go on' }), { verbose: false })).toBe(
     'error: cannot go on\n',
   );
 });
 
-test('-v: the reason and the causes down to the innermost', () => {
+test('adds the reason and all causes with -v', () => {
   expect(renderFailure(failure, { verbose: true }).split('\n').slice(4)).toEqual([
     '  next    kubectl etcd logs cp2',
     '  reason  etcd-silent',
@@ -35,13 +35,13 @@ test('-v: the reason and the causes down to the innermost', () => {
   ]);
 });
 
-test('a defect says that it is one, and how to learn more', () => {
+test('reports other errors as bugs, and suggests -v', () => {
   expect(renderFailure(new TypeError('x is not a function'), { verbose: false })).toBe(
     'error: a bug in kubectl etcd: x is not a function\n  next  run it again with -v to see where it happened, and please report it\n',
   );
 });
 
-test('a defect with -v shows where', () => {
+test("prints a bug's stack trace with -v", () => {
   const text = renderFailure(new TypeError('x is not a function', { cause: refused }), { verbose: true });
   expect(text).toContain('stack  TypeError: x is not a function');
   expect(text).toContain('failure.test.ts');
@@ -53,7 +53,7 @@ test.each([
   [undefined, 'error: a bug in kubectl etcd: undefined\n'],
 ])('thrown %p', (thrown, start) => expect(renderFailure(thrown, { verbose: false })).toMatch(start));
 
-test('causes that go in a circle end', () => {
+test('stops at a cycle of causes', () => {
   const first = new Error('first');
   first.cause = new Error('second', { cause: first });
   expect(
@@ -61,14 +61,14 @@ test('causes that go in a circle end', () => {
   ).toHaveLength(2);
 });
 
-test('words from outside stay words', () => {
+test('strips escape sequences from messages', () => {
   const text = renderFailure(new Failure({ reason: 'x', what: 'y\u001b[2J', why: 'a\u001b[31mb\r\nc' }), {
     verbose: false,
   });
   expect(text).toBe('error: y\n  why  ab\n       c\n');
 });
 
-test('colour is added to the word error', () => {
+test('colors the word "error"', () => {
   const text = renderFailure(new Failure({ reason: 'x', what: 'y' }), { verbose: false, paint: paintColours });
   expect(harmless(text)).toBe('\u001b[31merror:\u001b[39m y\n');
 });

@@ -1,4 +1,4 @@
-/** What the locale says is heard when the program starts: so each of these is a process. */
+/** The locale is read at startup, so each test runs its own process. */
 import { execFile } from 'node:child_process';
 import { promisify } from 'node:util';
 import { expect, test } from '@jest/globals';
@@ -31,7 +31,7 @@ async function shown(locale: Readonly<Record<string, string>>): Promise<string> 
 }
 
 test.each([{ LC_ALL: 'POSIX', LANG: 'C.UTF-8' }, { LC_CTYPE: 'de_DE.ISO-8859-1' }])(
-  'under %j all is plain ASCII but what somebody else has written',
+  'prints only ASCII under %j, except in data',
   async (locale) => {
     const text = await shown(locale);
     expect(text).toContain('größe…');
@@ -41,6 +41,6 @@ test.each([{ LC_ALL: 'POSIX', LANG: 'C.UTF-8' }, { LC_CTYPE: 'de_DE.ISO-8859-1' 
   },
 );
 
-test('under UTF-8 it is not', async () => {
+test('prints non-ASCII glyphs under UTF-8', async () => {
   expect(await shown({ LC_ALL: 'C.utf8', LANG: 'C' })).toMatch(/fit a…[^]*█░/);
 });

@@ -14,11 +14,11 @@ const value = {
   list: [1, { a: true }],
 };
 
-test('JSON: two spaces, the order of the value, a newline', () => {
+test('indents JSON by two spaces, keeps the field order, and ends with a newline', () => {
   expect(formatValue({ b: 1, a: [], left: undefined }, 'json')).toBe('{\n  "b": 1,\n  "a": []\n}\n');
 });
 
-test('YAML: what a reader of YAML 1.1 would misread is quoted', () => {
+test('quotes strings that a YAML 1.1 parser would misread', () => {
   expect(formatValue(value, 'yaml')).toBe(
     [
       'name: cp1',
@@ -37,7 +37,7 @@ test('YAML: what a reader of YAML 1.1 would misread is quoted', () => {
   );
 });
 
-test('YAML says the same as JSON, to readers of both versions', () => {
+test('writes YAML that parses to the same value as 1.1 and as 1.2', () => {
   fc.assert(
     fc.property(fc.array(fc.record({ id: fc.stringMatching(/^[0-9a-f]{1,16}$/), text: fc.string() })), (members) => {
       const text = formatValue({ members }, 'yaml');
@@ -46,7 +46,7 @@ test('YAML says the same as JSON, to readers of both versions', () => {
   );
 });
 
-test.each(['json', 'yaml'] as const)('%s has nothing that a terminal acts on, and all of the value', (format) => {
+test.each(['json', 'yaml'] as const)('escapes control characters in %s without losing data', (format) => {
   const text = fc.string({
     unit: fc.constantFrom('a', ' ', '\n', '\u001b', '\u007f', '\u009b', '\u2028', '\u202e', '"', ':'),
   });
@@ -59,22 +59,22 @@ test.each(['json', 'yaml'] as const)('%s has nothing that a terminal acts on, an
   );
 });
 
-test('the same value twice is printed twice, without an anchor', () => {
+test('repeats a shared value instead of using a YAML anchor', () => {
   const twice = { pod: 'x' };
   expect(formatValue({ a: twice, b: twice }, 'yaml')).toBe('a:\n  pod: x\nb:\n  pod: x\n');
 });
 
-test('names are kubectl’s', () => expect(formatNames('member', ['cp1', 'cp2'])).toBe('member/cp1\nmember/cp2\n'));
+test('prints names as kubectl does', () => expect(formatNames('member', ['cp1', 'cp2'])).toBe('member/cp1\nmember/cp2\n'));
 
 test.each(['wide', 'json', 'yaml', 'name'])('-o %s', (format) => expect(parseOutputFormat(format)).toBe(format));
-test('without -o', () => expect(parseOutputFormat(undefined)).toBe('table'));
-test('an unknown format is wrong usage', () => {
+test('defaults to a table', () => expect(parseOutputFormat(undefined)).toBe('table'));
+test('rejects an unknown format', () => {
   expect(() => parseOutputFormat('xml')).toThrow(
     expect.objectContaining({ exit: 2, next: '-o takes wide, json, yaml, name' }),
   );
 });
 
-test('a format that the command does not have is refused, and those that it has are named', () => {
+test("rejects a format that the command doesn't support, and lists the supported ones", () => {
   expect(parseOutputFormat('wide')).toBe('wide');
   expect(parseOutputFormat('json', ['json', 'yaml'])).toBe('json');
   expect(() => parseOutputFormat('wide', ['json', 'yaml'])).toThrow(

@@ -12,7 +12,7 @@ afterEach(() => {
   jest.useRealTimers();
 });
 
-/** Bytes as they come, ten times a second. */
+/** Simulates a transfer that reports ten times a second. */
 function transfer(progress: Progress, { fromMs = 0, toMs, bytesPerSecond, totalBytes }: Transfer): void {
   for (let atMs = fromMs + 100; atMs <= toMs; atMs += 100) {
     progress.bytes((atMs / 1_000) * bytesPerSecond, totalBytes);
@@ -26,7 +26,7 @@ interface Transfer {
   readonly totalBytes?: number;
 }
 
-test('what is quick shows nothing at all', () => {
+test('shows nothing for quick work', () => {
   const { terminal, written } = openScreen({ terminals: ['stderr'] });
   using progress = new Progress(terminal, 'asking 3 nodes');
   jest.advanceTimersByTime(400);
@@ -35,7 +35,7 @@ test('what is quick shows nothing at all', () => {
   expect(written.stderr).toBe('');
 });
 
-test('a wait over half a second shows that something goes on, and leaves no trace', () => {
+test('shows a spinner after half a second, and erases it at the end', () => {
   const { terminal, written } = openScreen({ terminals: ['stderr'] });
   const progress = new Progress(terminal, 'asking 3 nodes');
   jest.advanceTimersByTime(600);
@@ -47,7 +47,7 @@ test('a wait over half a second shows that something goes on, and leaves no trac
   expect(visibleLines(written.stderr)).toEqual([]);
 });
 
-test('bytes show percentage, done of total, rate and time left', () => {
+test('shows percentage, bytes, rate and time left for a transfer', () => {
   const { terminal, written } = openScreen({ terminals: ['stderr'], columns: 100 });
   using progress = new Progress(terminal, 'saving from cp2 (follower)');
   transfer(progress, { toMs: 4_000, bytesPerSecond: 100 * mib, totalBytes: 1_000 * mib });
@@ -57,21 +57,21 @@ test('bytes show percentage, done of total, rate and time left', () => {
   ]);
 });
 
-test('more bytes than the estimate said: full, and no more than that', () => {
+test('caps the bar at 100 percent when the estimate was too low', () => {
   const { terminal, written } = openScreen({ terminals: ['stderr'], columns: 100 });
   using progress = new Progress(terminal, 'saving');
   transfer(progress, { toMs: 4_000, bytesPerSecond: 100 * mib, totalBytes: 300 * mib });
   expect(visibleLines(written.stderr, 100)[1]).toBe(` ${'█'.repeat(36)}  100 %   400 MiB   100 MiB/s`);
 });
 
-test('without a total: what is done, and how fast', () => {
+test('shows only bytes and rate without a total', () => {
   const { terminal, written } = openScreen({ terminals: ['stderr'] });
   using progress = new Progress(terminal, 'saving');
   transfer(progress, { toMs: 2_000, bytesPerSecond: 100 * mib });
   expect(visibleLines(written.stderr)[1]).toBe(' 200 MiB   100 MiB/s');
 });
 
-test('draws at most ten times a second, however often bytes come', () => {
+test('draws at most ten times a second, however often bytes are reported', () => {
   const { terminal, written } = openScreen({ terminals: ['stderr'] });
   using progress = new Progress(terminal, 'saving');
   for (let at = 0; at < 3_000; at++) {
@@ -83,7 +83,7 @@ test('draws at most ten times a second, however often bytes come', () => {
   expect(drawn).toBeLessThanOrEqual(26);
 });
 
-test('the display is gone when the work throws', () => {
+test('removes the display when the work throws', () => {
   const { terminal, written } = openScreen({ terminals: ['stderr'] });
   expect(() => {
     using progress = new Progress(terminal, 'saving');
@@ -95,7 +95,7 @@ test('the display is gone when the work throws', () => {
   expect(jest.getTimerCount()).toBe(0);
 });
 
-test('without a terminal: a line a state with its time, and one every ten seconds while bytes move', () => {
+test('without a terminal, prints a timestamped line per state, and one every ten seconds during a transfer', () => {
   const { terminal, written } = openScreen();
   using progress = new Progress(terminal, 'asking 3 nodes');
   jest.advanceTimersByTime(1_000);
@@ -114,7 +114,7 @@ test('without a terminal: a line a state with its time, and one every ten second
   );
 });
 
-test('without a terminal: a wait becomes a line when it is long, and only once', () => {
+test('without a terminal, prints a long wait once', () => {
   const { terminal, written } = openScreen();
   using progress = new Progress(terminal, 'asking 3 nodes');
   jest.advanceTimersByTime(1_900);
@@ -124,7 +124,7 @@ test('without a terminal: a wait becomes a line when it is long, and only once',
   progress.end();
 });
 
-test('a rate follows a stall within seconds and does not depend on how often it is fed', () => {
+test("the rate reflects a stall within seconds, and doesn't depend on the update frequency", () => {
   const [often, seldom] = [new SmoothedRate(0), new SmoothedRate(0)];
   often.add(1, 1_000_000);
   expect(often.bytesPerSecond).toBeUndefined();

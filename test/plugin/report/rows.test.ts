@@ -38,7 +38,7 @@ const rows = fc.array(
   { minLength: 1, maxLength: 20 },
 );
 
-test('the text is that of the whole list at once', async () => {
+test('produces the same text as formatting the whole list at once', async () => {
   await fc.assert(
     fc.asyncProperty(rows, async (list) => {
       expect(await text(list, 'json')).toBe(formatValue(list, 'json'));
@@ -53,7 +53,7 @@ test('the text is that of the whole list at once', async () => {
   );
 });
 
-test('of many, later parts go on with the table and the list', async () => {
+test('continues the table or list across batches', async () => {
   const many = Array.from({ length: 1_234 }, (_, at): Row => ({
     name: `object-${String(at).padStart(4, '0')}`,
     revision: at,

@@ -1,4 +1,4 @@
-/** Streams as a process has them, and what a person sees on the terminal behind one. */
+/** Fake standard streams, and a minimal terminal emulator. */
 import { PassThrough } from 'node:stream';
 import { Terminal } from '../../../plugin/report/terminal.ts';
 
@@ -6,12 +6,12 @@ export interface Screen {
   readonly terminal: Terminal;
   readonly stdout: PassThrough;
   readonly stderr: PassThrough;
-  /** All that was written so far to each. */
+  /** Everything written to each stream so far. */
   readonly written: { stdout: string; stderr: string };
 }
 
 export interface ScreenOptions {
-  /** Which of the streams are terminals, of this width. */
+  /** Which streams are terminals. */
   readonly terminals?: readonly ('stdin' | 'stdout' | 'stderr')[];
   readonly columns?: number;
   readonly env?: Readonly<Record<string, string>>;
@@ -27,7 +27,10 @@ export function openScreen({ terminals = [], columns = 80, env = {} }: ScreenOpt
   return { terminal: new Terminal({ stdin, stdout, stderr, env }), stdout, stderr, written };
 }
 
-/** The lines that remain visible when a terminal of this width has shown the text. Knows the sequences that are written, and no others. */
+/**
+ * The lines left visible after a terminal of this width has shown the text. Supports only the escape sequences that we
+ * write.
+ */
 export function visibleLines(text: string, columns = 80): string[] {
   const rows: string[][] = [[]];
   let [row, column] = [0, 0];

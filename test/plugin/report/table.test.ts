@@ -15,7 +15,7 @@ const columns: readonly Column<Row>[] = [
   { header: 'size', cell: ([, , size]) => size },
 ];
 
-test('headers in capitals, three spaces, nothing behind the last column, a dash for what is empty', () => {
+test('prints capital headers, three-space gaps, no trailing spaces, and a dash for empty cells', () => {
   expect(
     renderTable(columns, [
       ['cp1', 'healthy', '1.1 GiB'],
@@ -24,7 +24,7 @@ test('headers in capitals, three spaces, nothing behind the last column, a dash 
   ).toEqual(['NODE   STATUS    SIZE', 'cp1    healthy   1.1 GiB', 'cp10   -         -']);
 });
 
-test('wide, combining and joined characters take the columns that they take on a terminal', () => {
+test('aligns wide, combining and joined characters by their terminal width', () => {
   expect(
     renderTable(columns, [
       ['节点一', 'e\u0301t\u00e9', 'x'],
@@ -33,7 +33,7 @@ test('wide, combining and joined characters take the columns that they take on a
   ).toEqual(['NODE     STATUS   SIZE', '节点一   e\u0301té      x', 'cp1      👩‍🚀       y']);
 });
 
-test('colour changes no column and follows the cut', () => {
+test('keeps columns aligned when a cell is colored', () => {
   const row: Row = ['cp1', 'bad', 'x'];
   const [, line = ''] = renderTable(columns, [row], { paint: paintColours });
   expect(harmless(line)).toBe('cp1    \u001b[31mbad\u001b[39m      x');
@@ -51,7 +51,7 @@ test.each([
   );
 });
 
-test('what may leave does so from the right, and only when the others do not fit; then the widest is cut', () => {
+test('drops optional columns from the right as needed, then shortens the widest', () => {
   const most = (widthColumns: number) =>
     renderTable(
       [
@@ -69,13 +69,13 @@ test('what may leave does so from the right, and only when the others do not fit
   expect(most(30)).toBe('a-name-of-twenty-fou…   broken');
 });
 
-test('a table of 300,000 rows', () => {
+test('renders 300,000 rows', () => {
   const rows = Array.from({ length: 300_000 }, (_, at) => at);
   const lines = renderTable([{ header: 'n', cell: (at: number) => String(at) }], rows, { widthColumns: 80 });
   expect(lines.at(-1)).toBe('299999');
 });
 
-test('no line is ever wider than the terminal, and none is cut in a pipe', () => {
+test("never exceeds the terminal's width, and never truncates for a pipe", () => {
   const cell = fc.string({ unit: 'grapheme', maxLength: 30 });
   fc.assert(
     fc.property(fc.array(fc.tuple(cell, cell, cell)), fc.integer({ min: 1, max: 60 }), (rows, widthColumns) => {

@@ -31,7 +31,7 @@ test.each([
   expect(terminal.paint('red', 'x') !== 'x').toBe(colours);
 });
 
-test('each stream is judged by itself', () => {
+test('detects a terminal separately for each stream', () => {
   const { terminal } = openScreen({ terminals: ['stderr'], columns: 50 });
   expect(terminal).toMatchObject({ isTerminal: false, isLive: true, canAsk: false, widthColumns: undefined });
   expect(terminal.paint('red', 'x')).toBe('x');
@@ -41,7 +41,7 @@ test('each stream is judged by itself', () => {
   expect(openScreen({ terminals: ['stderr'], env: { TERM: 'dumb' } }).terminal.isLive).toBe(false);
 });
 
-/** What somebody else has written may hold anything: whole sequences, halves of them, and those of one character. */
+/** Arbitrary outside text, with complete, partial and single-character control sequences. */
 const foreign = fc.array(
   fc.oneof(
     fc.string(),
@@ -61,7 +61,7 @@ const foreign = fc.array(
 );
 const acts = /(?!\n|\t)[\p{Cc}\u2028-\u202e\u2066-\u2069]/u;
 
-test('nothing that a terminal acts on comes from elsewhere: only colours painted here', async () => {
+test('strips all control sequences except our own colors', async () => {
   await fc.assert(
     fc.asyncProperty(foreign, async (pieces) => {
       const { terminal, written } = openScreen({ terminals: ['stdout'] });
@@ -80,14 +80,14 @@ test('nothing that a terminal acts on comes from elsewhere: only colours painted
   );
 });
 
-test('bytes that go into a file are all there', async () => {
+test('writes bytes unchanged to a file', async () => {
   const { terminal, written } = openScreen();
   terminal.print(Buffer.from('\u001b[31m'));
   await terminal.printAll(Readable.from([Buffer.from('\u001b[32m')]));
   expect(written.stdout).toBe('\u001b[31m\u001b[32m');
 });
 
-test('what is written while a live region is shown stands above it, and nothing of it remains', () => {
+test('prints notes above the live region, which leaves no trace', () => {
   const { terminal, written } = openScreen({ terminals: ['stderr'], columns: 20 });
   terminal.showLive(['first', 'a line that is much wider than the screen']);
   expect(visibleLines(written.stderr, 20)).toEqual(['first', 'a line that is muc…']);
@@ -99,7 +99,7 @@ test('what is written while a live region is shown stands above it, and nothing 
   expect(visibleLines(written.stderr, 20)).toEqual(['a note']);
 });
 
-test('a terminal that says 0 columns, as a serial console does, has 80', () => {
+test('assumes 80 columns if the terminal reports 0, as a serial console does', () => {
   const { terminal, written } = openScreen({ terminals: ['stdout', 'stderr'], columns: 0 });
   expect(terminal.widthColumns).toBe(80);
   terminal.showLive(['working']);
@@ -107,7 +107,7 @@ test('a terminal that says 0 columns, as a serial console does, has 80', () => {
   expect(visibleLines(written.stderr)).toEqual(['a note', 'working']);
 });
 
-test('when nobody hears the notes any more, the work goes on', async () => {
+test('keeps working after standard error is closed', async () => {
   const { terminal, stderr, written } = openScreen({ terminals: ['stderr'] });
   stderr.destroy(Object.assign(new Error('write EIO'), { code: 'EIO' }));
   await setImmediate();
@@ -118,7 +118,7 @@ test('when nobody hears the notes any more, the work goes on', async () => {
   expect(written).toEqual({ stdout: 'result\n', stderr: '' });
 });
 
-test('a result on the same terminal stands above the live region too', async () => {
+test('prints results above the live region on the same terminal', async () => {
   const shown = Object.assign(new PassThrough(), { isTTY: true, columns: 40 });
   let text = '';
   shown.on('data', (chunk: Buffer) => (text += chunk.toString()));
@@ -130,14 +130,14 @@ test('a result on the same terminal stands above the live region too', async () 
   expect(visibleLines(text)).toEqual(['result']);
 });
 
-test('without a terminal nothing is drawn', () => {
+test('draws no live region without a terminal', () => {
   const { terminal, written } = openScreen();
   terminal.showLive(['working']);
   expect(written.stderr).toBe('');
 });
 
-test('long results are taken no faster than they are read', async () => {
-  // A reader that takes one chunk at a time, and each only when it is told to.
+test('applies back-pressure to streamed results', async () => {
+  // A reader that accepts one chunk at a time, under the test's control.
   const waiting: (() => void)[] = [];
   const writes = new EventEmitter();
   const stdout = new Writable({
@@ -168,7 +168,7 @@ test('long results are taken no faster than they are read', async () => {
   await whole;
 });
 
-test('a full disk is a failure', async () => {
+test('fails when the disk is full', async () => {
   const stdout = new Writable({
     write: (_chunk, _encoding, done) => done(Object.assign(new Error('no space left on device'), { code: 'ENOSPC' })),
   });
@@ -180,7 +180,7 @@ test('a full disk is a failure', async () => {
   });
 });
 
-/** A real process whose reader leaves: it prints for ever until it is told that nobody reads. */
+/** A real process that prints until its reader goes away. */
 const endless = `
   import { Terminal } from ${JSON.stringify(source)};
   const terminal = new Terminal({ stdin: process.stdin, stdout: process.stdout, stderr: process.stderr, env: process.env });
@@ -191,10 +191,10 @@ const endless = `
   process.exitCode = terminal.resultsClosed.aborted ? 7 : 8;
 `;
 
-test('| head: ends in silence, with the exit code that the program chose', async () => {
+test('ends quietly with its own exit code when the pipe is closed (| head)', async () => {
   const child = spawn(process.execPath, ['--no-warnings', '--input-type=module', '-e', endless], {
     stdio: ['ignore', 'pipe', 'pipe'],
-    // When the test fails the program does not end by itself.
+    // If the test fails, the program never ends by itself.
     timeout: 4_000,
     killSignal: 'SIGKILL',
   });
@@ -206,7 +206,7 @@ test('| head: ends in silence, with the exit code that the program chose', async
   expect({ code, complaints }).toEqual({ code: 7, complaints: '' });
 });
 
-test('everything printed arrives before a process ends', async () => {
+test('flushes all output before the process exits', async () => {
   const program = `
     import { Terminal } from ${JSON.stringify(source)};
     const terminal = new Terminal({ stdin: process.stdin, stdout: process.stdout, stderr: process.stderr, env: process.env });

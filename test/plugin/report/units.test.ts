@@ -34,7 +34,7 @@ test.each([
   [-1, '0 B'],
 ])('size %d is %s', (sizeBytes, text) => expect(formatSize(sizeBytes)).toBe(text));
 
-test('a rate is a size a second', () => expect(formatRate(131 * mib)).toBe('131 MiB/s'));
+test('formats a rate as a size per second', () => expect(formatRate(131 * mib)).toBe('131 MiB/s'));
 
 test.each([
   [0, 100, '0 %'],
@@ -71,16 +71,16 @@ test.each([
   [41_000, '41.0 s'],
   [119_000, '119 s'],
   [125_000, '2m5s'],
-])('%d ms took %s', (durationMs, text) => expect(formatDuration(durationMs)).toBe(text));
+])('a duration of %d ms is %s', (durationMs, text) => expect(formatDuration(durationMs)).toBe(text));
 
 test.each([
   [1, '1 s'],
   [2_001, '3 s'],
   [119_500, '2m'],
   [3 * hour + minute, '3h1m'],
-])('%d ms left are %s', (leftMs, text) => expect(formatTimeLeft(leftMs)).toBe(text));
+])('a remaining time of %d ms is %s', (leftMs, text) => expect(formatTimeLeft(leftMs)).toBe(text));
 
-test('times are UTC to the second', () => {
+test('formats times in UTC, to the second', () => {
   const time = new Date('2026-11-21T11:15:02.999+01:00');
   expect(formatTime(time)).toBe('2026-11-21T10:15:02Z');
   expect(formatStamp(time)).toBe('20261121T101502Z');

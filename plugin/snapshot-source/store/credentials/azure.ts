@@ -56,7 +56,7 @@ async function foundIn({ source, environment }: Reading): Promise<AzureFound> {
   return found;
 }
 
-/** A key or SAS opens one account, and often one container. An application may open any. */
+/** A key or SAS is valid for one account, and often one container. An application may be valid for any. */
 function checkPlace({ credentials, settings }: AzureFound, { account, bucket }: Container): void {
   if (credentials.application !== undefined) return;
   const named = single(settings, azureName('account(name)?'));
@@ -69,7 +69,7 @@ function checkPlace({ credentials, settings }: AzureFound, { account, bucket }: 
     throw badCredentials(`the SAS URL is for the container ${container}, not ${bucket}`, "correct the store's URL");
 }
 
-/** @returns when it expires, if it says so. */
+/** @returns the token's expiry, if it has one. */
 function checkSas(token: string): Date | undefined {
   const fields = new URLSearchParams(token);
   const another = 'create a SAS for the container, with the permissions rwdlc';

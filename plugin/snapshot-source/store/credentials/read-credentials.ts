@@ -1,4 +1,4 @@
-/** A store's credentials, from where people keep them: another tool's file, a Secret, or the environment. */
+/** Reads a store's credentials from another tool's file, a Secret, or the environment. */
 import { Failure, messageOf, wrongUsage } from '../../../../core/failure.ts';
 import { readTextFile } from '../../../../core/files/text-file.ts';
 import { credentialsFileBytes } from '../../../../core/store/definition.ts';
@@ -29,7 +29,7 @@ export async function fileSource(path: string): Promise<Source> {
 }
 
 /**
- * Every setting that says where the store is or how to get in is taken, refused or named in a note.
+ * Every setting about the store's location or login is either used, rejected, or mentioned in a note.
  * @throws {Failure} `bad-credentials`, exit code 2. It names settings, and never shows a secret.
  */
 export async function readCredentials(place: PlaceWithCredentials, reading: Reading): Promise<Taken> {

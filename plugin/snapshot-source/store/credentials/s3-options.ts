@@ -1,4 +1,4 @@
-/** What other tools write beside S3 keys, as the options of a store. */
+/** Converts the settings that other tools keep next to S3 keys into store options. */
 import { homedir } from 'node:os';
 import { dirname, resolve } from 'node:path';
 import * as v from 'valibot';
@@ -28,7 +28,7 @@ interface Found {
   readonly keys: NamedKeys;
 }
 
-/** A setting that a flag overrides is not read, so the flag is also the way around a value that is refused. */
+/** A setting that a flag overrides isn't read, so the flag also works around a rejected value. */
 export async function s3Options(found: Found, reading: Reading): Promise<Omit<Taken, 'credentials'>> {
   const { given, source } = reading;
   const beside = besideKeys(found.settings, found.keys);
@@ -50,7 +50,7 @@ export async function s3Options(found: Found, reading: Reading): Promise<Omit<Ta
   return { options, notes: [...notesOn(options, source), ...unused(found, beside, reading)] };
 }
 
-/** PEM, PEM in base64 as Rancher keeps it, or the name of a file. */
+/** Accepts PEM, base64-encoded PEM (as Rancher stores it), or a file name. */
 async function caBeside(beside: Beside, source: Source): Promise<string | undefined> {
   const setting = beside('endpointca|cacert|awscert|cabundle|cacertsfile|cafile');
   if (setting === undefined) return undefined;
@@ -64,7 +64,7 @@ async function caBeside(beside: Beside, source: Source): Promise<string | undefi
       return await readCaBundle(resolve(folder, value.replace(/^~(?=\/)/, homedir())), name);
     }
   } catch {
-    // Refused below, without the value.
+    // Rejected below, without showing the value.
   }
   throw badCredentials(`${name} is neither a CA certificate nor a readable file with one`, 'add --ca-bundle FILE');
 }
@@ -85,7 +85,7 @@ function encryptionBeside(beside: Beside): string | undefined {
   return isTrue(kind) ? 'AES256' : /^(false|no|off|0)$/i.test(kind?.value ?? '') ? undefined : kind?.value;
 }
 
-/** Names the settings that the other tool obeys and the store does not. */
+/** Warns about settings that the other tool uses but the store ignores. */
 function unused({ bucket, settings }: Found, beside: Beside, { source, given, environment }: Reading): string[] {
   const notes: string[] = [];
   const warn = (setting: Pick<Setting, 'name'> | undefined, why: string) => {

@@ -13,7 +13,7 @@ import { titleOf, type Reading, type Taken } from './source.ts';
 export async function s3From(bucket: Bucket, reading: Reading): Promise<Taken> {
   const { name, settings } = await sectionOf(reading);
   const keys = keysAmong(settings);
-  // The keys would only be a step on the way to the role. In the environment, Amazon's tools prefer the keys.
+  // With a role, the keys only serve to assume it. (In the environment, Amazon's tools prefer the keys.)
   const [role] = matching(settings, /^rolearn$/);
   if (role !== undefined) throw needsAmazonsTools(role);
   checkKeys(keys);

@@ -1,7 +1,7 @@
 import type { StoreCredentials, StoreOptions } from '../../../../core/store/definition.ts';
 import type { Values } from '../../../../core/store/settings/setting.ts';
 
-/** Where the user keeps a store's credentials, and what is in there. */
+/** Where a store's credentials come from, with the contents. */
 export type Source =
   | { readonly kind: 'file'; readonly path: string; readonly text: string }
   | { readonly kind: 'secret'; readonly name: string; readonly data: Values }
@@ -16,9 +16,9 @@ export interface Reading {
 
 export interface Taken {
   readonly credentials: StoreCredentials;
-  /** What the source says about the server, except for options that were given. */
+  /** The source's server options, except those overridden by flags. */
   readonly options: StoreOptions;
-  /** What was chosen, taken or left unused. They never contain a secret. */
+  /** Notes on which settings were used or ignored. They never contain a secret. */
   readonly notes: readonly string[];
 }
 

@@ -2,7 +2,7 @@ import { describe, expect, test } from '@jest/globals';
 import { Failure } from '../../../../core/failure.ts';
 import { parsePlace, parseSnapshotPlace } from '../../../../plugin/snapshot-source/store/place.ts';
 
-/** What it is taken for, in a few words; or why it is refused. */
+/** The parsed result as short text, or the failure's reason and exit code. */
 function told(read: () => unknown): string {
   try {
     return JSON.stringify(read()).replaceAll('"', '');
@@ -22,7 +22,7 @@ test.each([
   ['/backups', '{kind:url,url:/backups}'],
   ['.', '{kind:url,url:.}'],
   ['backups/etcd', '{kind:url,url:./backups/etcd}'],
-  // A typing mistake is no directory.
+  // A mistyped name must not become a directory.
   ['Offsite', 'bad-store-name, 2'],
   ['off_site', 'bad-store-name, 2'],
   ['-', 'bad-store-name, 2'],

@@ -4,7 +4,7 @@ import { existsSync, mkdirSync, mkdtempSync, readdirSync, rmSync, statSync, utim
 import { join } from 'node:path';
 import { PrivateFolder } from '../../../../plugin/snapshot-source/store/private-folder.ts';
 
-test('nobody else gets in, and it is gone with everything in it, whatever happens', async () => {
+test('has mode 0700, and is deleted with its contents even after a failure', async () => {
   const base = mkdtempSync('/tmp/kepf-');
   let path = '';
   await expect(
@@ -20,14 +20,14 @@ test('nobody else gets in, and it is gone with everything in it, whatever happen
   rmSync(base, { recursive: true });
 });
 
-test('no room is said before anything is written', async () => {
+test('reports lack of space before writing', async () => {
   const base = mkdtempSync('/tmp/kepf-');
   await expect(PrivateFolder.create(2 ** 60, base)).rejects.toMatchObject({ reason: 'disk-full', exit: 5 });
   expect(readdirSync(base)).toEqual([]);
   rmSync(base, { recursive: true });
 });
 
-test('what a kill has left is taken away a day later; what is in use, or not ours, never', async () => {
+test("deletes a killed process's folder after a day, but never one that is in use or isn't ours", async () => {
   const base = mkdtempSync('/tmp/kepf-');
   const gone = spawnSync('true').pid;
   const left = (name: string, old: boolean) => {

@@ -1,4 +1,4 @@
-/** Snapshots in a directory of a node, by way of its agent: the agent's own routes in this process, on a real disk. */
+/** Accesses a node's directory through the agent's real routes, in this process and on a real disk. */
 import { expect, test } from '@jest/globals';
 import { mkdirSync, mkdtempSync, readdirSync, rmSync, writeFileSync } from 'node:fs';
 import { duplexPair } from 'node:stream';
@@ -43,7 +43,7 @@ function reachAgent(stateDirectory: string): Reach {
   };
 }
 
-test('more snapshots are deleted than an agent takes names at a time', async () => {
+test('deletes more snapshots than an agent accepts in one request', async () => {
   const work = mkdtempSync('/tmp/kst-');
   try {
     const directory = join(work, 'backups');

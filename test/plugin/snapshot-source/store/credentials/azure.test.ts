@@ -14,17 +14,17 @@ const china = 'https://acct.blob.core.chinacloudapi.cn';
 test.each<[string, Input, object, string?]>([
   ['a key', `# prod\n${key}\n`, byKey],
   ['a connection string', `${connection};EndpointSuffix=core.windows.net`, byKey],
-  ['one that begins with the key', `AccountKey=${key};AccountName=acct`, byKey],
-  ['its BlobEndpoint', `${connection};BlobEndpoint=${azurite}/acct;`, byKey, azurite],
+  ['a connection string that begins with the key', `AccountKey=${key};AccountName=acct`, byKey],
+  ["a connection string's BlobEndpoint", `${connection};BlobEndpoint=${azurite}/acct;`, byKey, azurite],
   [
-    'its suffix, on several lines',
+    'the suffix of a multi-line connection string',
     `${connection};EndpointSuffix=core.chinacloudapi.cn`.replaceAll(';', ';\n'),
     byKey,
     china,
   ],
-  ['one in a variable', `AZURE_STORAGE_CONNECTION_STRING="${connection};BlobEndpoint=${azurite}/acct"`, byKey, azurite],
-  ['one in JSON', JSON.stringify({ connectionString: connection }), byKey],
-  ['one with a SAS', `BlobEndpoint=${china}/;SharedAccessSignature=${sasToken}`, bySas, china],
+  ['a connection string in a variable', `AZURE_STORAGE_CONNECTION_STRING="${connection};BlobEndpoint=${azurite}/acct"`, byKey, azurite],
+  ['a connection string in JSON', JSON.stringify({ connectionString: connection }), byKey],
+  ['a connection string with a SAS', `BlobEndpoint=${china}/;SharedAccessSignature=${sasToken}`, bySas, china],
   [
     'az storage account keys list',
     JSON.stringify([

@@ -10,7 +10,7 @@ import {
 } from '../../../../../plugin/snapshot-source/store/credentials/read-credentials.ts';
 import type { Source, Taken } from '../../../../../plugin/snapshot-source/store/credentials/source.ts';
 
-/** The text of a file, or a file with its path, a Secret, variables and flags. */
+/** A file's text, or any combination of file, Secret, environment and flags. */
 export type Input =
   | string
   | {

@@ -112,7 +112,7 @@ test.each<[string, Input, StoreOptions]>([
   ],
   ['a CA in base64', `${k3s}etcd-s3-endpoint-ca: ${base64(ca)}\n`, { caBundle: ca }],
   ['a CA on several lines', `${variables}CA_CERT="${ca}"\n`, { caBundle: ca }],
-])('takes %s, and says so', async (_what, input, expected) => {
+])('picks up %s, with a note', async (_what, input, expected) => {
   const { options, notes } = await taken(url, input);
   expect(options).toEqual(expected);
   expect(notes.filter((note) => /^From .*: (?!the keys)/.test(note))).toHaveLength(Object.keys(expected).length);
@@ -137,7 +137,7 @@ test.each<[Input, string]>([
   [{ text: `${rclone}endpoint = http://minio/path`, given: minio }, '--endpoint overrides it'],
   [`${k3s}etcd-s3-skip-ssl-verify: true`, 'always checked'],
   [`${k3s}etcd-s3-bucket: another`, 'etcd-s3-bucket in given is not used'],
-])('has a note on %j', async (input, note) => {
+])('adds a note for %j', async (input, note) => {
   expect((await taken(url, input)).notes.join('\n')).toContain(note);
 });
 
