@@ -1,6 +1,6 @@
 /**
- * The formats of a running etcd's keys within a stream of blocks, in ascending order of the keys. Without values: length, key, creation revision and last
- * revision, as LEB128 numbers. With values: length, and etcd's own KeyValue message.
+ * The encodings of a running etcd's keys in a block stream, in ascending key order. Without values: length, key, create
+ * revision and mod revision, with the numbers in LEB128. With values: length, then etcd's KeyValue message.
  */
 import { createHash } from 'node:crypto';
 import { Failure } from '../failure.ts';
@@ -8,18 +8,18 @@ import { readBlocks } from './block-reader.ts';
 import type { From } from './decode.ts';
 
 export interface LiveKey {
-  /** The key's bytes, one character each (latin1): keys are bytes, and only Kubernetes' are text. */
+  /** One character per byte (latin1), because etcd keys are arbitrary bytes. Only Kubernetes' keys are text. */
   readonly key: string;
   readonly createRevision: number;
   readonly modRevision: number;
 }
 
-/** etcd takes requests of 1.5 MiB unless told otherwise; who claims more than this is not believed. */
+/** Longer records are rejected. By default, etcd accepts requests of up to 1.5 MiB. */
 export const longestKeyBytes = 16 * 1024 * 1024;
-/** Of a number up to 2^53. */
+/** Enough for numbers up to 2^53. */
 const longestNumberBytes = 8;
 
-/** Gathers records in memory that is used again. */
+/** Collects records in a reused buffer. */
 export class KeyRecordWriter {
   #bytes = Buffer.allocUnsafeSlow(64 * 1024);
   #filledBytes = 0;
@@ -44,7 +44,7 @@ export class KeyRecordWriter {
     this.#filledBytes += keyValue.length;
   }
 
-  /** What was added since the last time; holds until something is added. */
+  /** The bytes added since the last call. Valid until the next add. */
   take(): Buffer {
     const taken = this.#bytes.subarray(0, this.#filledBytes);
     this.#filledBytes = 0;
@@ -71,7 +71,7 @@ export function readKeyStream(chunks: AsyncIterable<Buffer>, from: From): AsyncG
   return readRecords(chunks, new KeyRecordReader(from), from);
 }
 
-/** As `readKeyStream`, for records of any kind. */
+/** Like `readKeyStream`, for any record type. */
 export async function* readRecords<Key extends LiveKey>(
   chunks: AsyncIterable<Buffer>,
   records: RecordReader<Key>,
@@ -95,10 +95,10 @@ export async function* readRecords<Key extends LiveKey>(
   }
 }
 
-/** Takes records apart, wherever the pieces were cut. Believes nothing: what comes is in order, and in bounds. */
+/** Parses records that may be split across chunks. Validates their order and bounds. */
 export abstract class RecordReader<Key extends LiveKey> {
   readonly #from: From;
-  /** The beginning of a record whose end is yet to come. */
+  /** The start of an incomplete record. */
   #begun: Buffer = Buffer.alloc(0);
   #last: string | undefined;
   protected at = 0;
@@ -107,10 +107,10 @@ export abstract class RecordReader<Key extends LiveKey> {
     this.#from = from;
   }
 
-  /** Reads the record at `at`, and moves that behind it; undefined where the bytes end before it does. */
+  /** Reads the record at `at` and advances `at` past it. Undefined if the record is incomplete. */
   protected abstract record(bytes: Buffer): Key | undefined;
 
-  /** The piece must hold until all of it has been asked for. @throws {Failure} `stream-damaged`. */
+  /** `piece` must stay valid until the generator finishes. @throws {Failure} `stream-damaged`. */
   *push(piece: Buffer): Generator<Key, void, undefined> {
     const bytes = this.#begun.length === 0 ? piece : Buffer.concat([this.#begun, piece]);
     let start = 0;
@@ -122,16 +122,16 @@ export abstract class RecordReader<Key extends LiveKey> {
       this.#check(record);
       yield record;
     }
-    // A copy: the piece's memory is used again.
+    // Copy, because the chunk's buffer is reused.
     this.#begun = Buffer.from(bytes.subarray(start));
   }
 
-  /** @throws {Failure} `stream-damaged` inside a record. */
+  /** @throws {Failure} `stream-damaged` if the stream ended inside a record. */
   end(): void {
     if (this.#begun.length > 0) throw this.damaged('it ends inside a key');
   }
 
-  /** A length, and what is that long. */
+  /** Reads a length prefix, and returns the range that it covers. */
   protected counted(bytes: Buffer): { readonly start: number; readonly end: number } | undefined {
     const lengthBytes = this.number(bytes);
     if (lengthBytes === undefined) return undefined;

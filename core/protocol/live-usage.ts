@@ -1,9 +1,9 @@
-/** GET /v1/usage: what fills the database of a member, a line of JSON each; complete when the last line has come. */
+/** GET /v1/usage: what takes up space in a member's database, as JSON lines. Complete once the `end` line arrives. */
 import * as v from 'valibot';
 import { count } from './values.ts';
 
 export const usagePath = '/v1/usage';
-/** Query: the API server's prefix in etcd, where it is not the usual one. */
+/** Query: the API server's key prefix, if it isn't the default. */
 export const etcdPrefixQuery = 'prefix';
 
 const taken = {
@@ -15,9 +15,9 @@ const taken = {
 };
 
 export const usageLine = v.union([
-  /** While the database is read. */
+  /** Progress while the database is read. */
   v.object({ doneBytes: count, totalBytes: count }),
-  /** The largest first, both. */
+  /** Entries and objects are each sorted largest first. */
   v.object({ entry: v.object({ ...taken, liveKeys: count }) }),
   v.object({ object: v.object({ ...taken, name: v.string() }) }),
   /** The last line. */

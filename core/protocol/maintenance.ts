@@ -1,4 +1,4 @@
-/** Requests about one member: its history, its alarms, how quick it is. All take etcdQuery. */
+/** Requests about one member's history, alarms and performance. All accept `etcdQuery`. */
 import * as v from 'valibot';
 import { histogram } from './inspection.ts';
 import { memberStatus } from './messages.ts';
@@ -7,11 +7,11 @@ import { count, hexId, time } from './values.ts';
 export const maintenancePath = {
   /** GET: history. */
   history: '/v1/history',
-  /** POST compactRequest: the history that is left. */
+  /** POST compactRequest: returns the remaining history. */
   compact: '/v1/compact',
-  /** POST disarmRequest: alarmsReply, those that are still raised. */
+  /** POST disarmRequest: returns an alarmsReply with the alarms that are still raised. */
   disarm: '/v1/alarms/disarm',
-  /** POST: writeTest, after some seconds. Whoever hangs up ends it. */
+  /** POST: returns a writeTest after a few seconds. Disconnecting cancels the test. */
   writeTest: '/v1/write-test',
   /** GET: memberLoad. */
   load: '/v1/load',
@@ -20,11 +20,11 @@ export const maintenancePath = {
 const amount = v.pipe(v.number(), v.minValue(0));
 
 export const history = v.object({
-  /** The newest. */
+  /** The newest revision. */
   revision: count,
-  /** The oldest that can still be read. */
+  /** The oldest revision that can still be read. */
   oldestRevision: count,
-  /** Up to which the API servers compact next; absent where none has ever done so. */
+  /** The revision that the API servers will compact to next. Absent if they have never compacted. */
   nextRevision: v.optional(count),
   dbSizeBytes: count,
   dbInUseBytes: count,
@@ -34,7 +34,7 @@ export type History = v.InferOutput<typeof history>;
 export const compactRequest = v.object({ revision: v.pipe(count, v.minValue(1)) });
 
 export const raisedAlarm = v.object({
-  /** Hexadecimal; '0' where etcd named none. */
+  /** Hexadecimal; '0' if etcd named no member. */
   memberId: hexId,
   alarm: v.picklist(['NOSPACE', 'CORRUPT']),
 });
@@ -49,13 +49,13 @@ export const writeTest = v.object({
 });
 export type WriteTest = v.InferOutput<typeof writeTest>;
 
-/** What a member has done since it was started, and how it is now. */
+/** A member's activity since it started, and its current status. */
 export const memberLoad = v.object({
   /** By the node's clock. */
   at: time,
   memberId: v.string(),
   status: memberStatus,
-  /** Absent where its metrics cannot be had. */
+  /** Absent if its metrics are unavailable. */
   metrics: v.optional(
     v.object({
       puts: amount,

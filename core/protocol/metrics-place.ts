@@ -1,10 +1,10 @@
-/** Where an agent tells its metrics, as `install --metrics` takes it and the agent's environment has it. */
+/** The address of an agent's metrics endpoint, from `install --metrics` or the agent's environment. */
 export interface MetricsPlace {
   readonly host: string;
   readonly port: number;
 }
 
-/** `127.0.0.1:2382`, `[::1]:2382`, `:2382` (all addresses). Undefined where the text is none. */
+/** Parses `127.0.0.1:2382`, `[::1]:2382` or `:2382` (all addresses). Undefined if the text is invalid. */
 export function metricsPlace(text: string): MetricsPlace | undefined {
   const [, host, port] = /^(\[[0-9a-f:.]+\]|[^:\s]*):(\d{1,5})$/i.exec(text) ?? [];
   if (host === undefined || port === undefined || Number(port) < 1 || Number(port) > 65_535) return undefined;

@@ -1,4 +1,7 @@
-/** Names as other machines say them. They become parts of paths and of commands, and stand on terminals: what could be anything else than a name there is refused. */
+/**
+ * Validates names that come from other machines. They end up in paths, commands and terminal output, so anything with a
+ * special meaning there is rejected.
+ */
 import * as v from 'valibot';
 
 export const nodeName = v.pipe(v.string(), v.regex(/^[a-z0-9]([-a-z0-9.]{0,251}[a-z0-9])?$/i, 'it is not a node name'));
@@ -11,5 +14,5 @@ export const clusterUid = v.pipe(v.string(), v.regex(/^[-\w]{1,100}$/, 'it is no
 /** `r-7kq2m`: short enough to be typed at three in the morning. */
 export const operationId = v.pipe(v.string(), v.regex(/^[a-z]-[0-9a-z]{4,16}$/, 'it is not an operation ID'));
 
-/** Of a file beside another one. */
+/** A file name without a directory. */
 export const fileName = v.pipe(v.string(), v.regex(/^[^/\\.\p{Cc}][^/\\\p{Cc}]{0,254}$/u, 'it is not a file name'));

@@ -1,50 +1,50 @@
-/** The requests that an agent answers. Paths begin with the protocol's version: an agent of another major version answers 404. */
+/** The agent's requests. Paths start with the protocol version, so an agent of another major version returns 404. */
 export const protocolVersion = 1;
 
 export const path = {
   agent: '/v1/agent',
   members: '/v1/members',
   snapshot: '/v1/snapshot',
-  /** The same of a member whose etcd is stopped, through an etcd of its own that runs on a copy of its data. */
+  /** A snapshot of a stopped member, taken from a temporary etcd that runs on a copy of its data. */
   snapshotOfStopped: '/v1/snapshot-of-stopped',
   logs: '/v1/logs',
   /** Names and revisions of all keys. */
   keys: '/v1/keys',
-  /** Those that are asked for, with or without their values. */
+  /** Selected keys, with or without their values. */
   range: '/v1/range',
   setBack: '/v1/set-back',
 } as const;
 
-/** Header of a snapshot's reply: JSON of SnapshotSource. */
+/** Response header of a snapshot: a SnapshotSource as JSON. */
 export const snapshotSourceHeader = 'x-snapshot-source';
-/** Header of the reply that lists keys: JSON of KeysSource. */
+/** Response header of a key listing: a KeysSource as JSON. */
 export const keysSourceHeader = 'x-keys-source';
-/** Query of both requests for a snapshot: `zstd`, `when-slow` or `none`. */
+/** Query of both snapshot requests: `zstd`, `when-slow` or `none`. */
 export const compressionQuery = 'compression';
 /** Query of a snapshot: `true` asks for a damaged database too. The end of the stream then reports the damage. */
 export const allowDamagedQuery = 'allow-damaged';
 
-/** Query of what is read of etcd: an address, a unit or a manifest, where the node has several and another is meant than the API server's. */
+/** Query that selects an etcd other than the API server's, by address, unit or manifest. */
 export const etcdQuery = 'etcd';
 
 /** Where the agent listens on its node, and where `bridge` finds it. */
 export const defaultSocketPath = '/run/kubectl-etcd/agent.sock';
 
 export interface LogsQuery {
-  /** Of the last container that died, instead of the newest one. */
+  /** Read the log of the last container that exited, instead of the newest one. */
   readonly previous: boolean;
   readonly follow: boolean;
-  /** All lines where absent. */
+  /** Undefined means all lines. */
   readonly tailLines: number | undefined;
 }
 
-/** Which keys are read. Names are bytes, a character each (latin1). */
+/** Selects the keys to read. Names have one character per byte (latin1). */
 export interface KeysQuery {
   /** Keys that begin with one of these. */
   readonly prefixes?: readonly string[];
-  /** Exactly these. */
+  /** Exactly these keys. */
   readonly keys?: readonly string[];
-  /** As they were right after this revision; else as they are. */
+  /** Read as of this revision; defaults to the latest. */
   readonly revision?: number | undefined;
   readonly values?: boolean;
 }
@@ -74,7 +74,7 @@ export function logsPath({ previous, follow, tailLines }: LogsQuery): string {
   return `${path.logs}?${query.toString()}`;
 }
 
-/** The agent's side of logsPath. What makes no sense counts as absent: more is shown rather than less. */
+/** The agent's side of logsPath. Invalid values are ignored, so more is shown rather than less. */
 export function readLogsQuery(query: URLSearchParams): LogsQuery {
   const tail = query.get('tail');
   return {

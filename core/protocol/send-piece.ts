@@ -1,9 +1,15 @@
 import type { Http2Stream } from 'node:http2';
 
-/** Sent to HTTP/2 at once. Node copies and encrypts each piece: larger ones took two thirds of the sender's processor time, as they do not fit its cache. */
+/**
+ * The size of each HTTP/2 write. Node copies and encrypts every write; larger ones miss the CPU cache, which costs two
+ * thirds of the sender's CPU time.
+ */
 const atOnceBytes = 64 * 1024;
 
-/** Resolves when the piece has left this process, so that its memory can be used again, or when nobody is there any more: `stream.destroyed`. */
+/**
+ * Resolves when the chunk has left this process and its buffer can be reused, or when the stream closes; check
+ * `stream.destroyed`.
+ */
 export async function sendPiece(piece: Buffer | string, stream: Http2Stream): Promise<void> {
   if (typeof piece === 'string') {
     await sent(piece, stream);
@@ -13,7 +19,7 @@ export async function sendPiece(piece: Buffer | string, stream: Http2Stream): Pr
     await sent(piece.subarray(at, at + atOnceBytes), stream);
 }
 
-/** One promise each, which holds on to nothing afterwards: a log may be followed for weeks. */
+/** Uses one promise per write and removes its listener, so that following a log for weeks leaks nothing. */
 function sent(slice: Buffer | string, stream: Http2Stream): Promise<void> {
   return new Promise((resolve) => {
     const done = () => {

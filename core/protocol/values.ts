@@ -1,9 +1,9 @@
-/** What the fields of many messages and records are. */
+/** Field schemas shared by many messages and records. */
 import * as v from 'valibot';
 
 export const count = v.pipe(v.number(), v.safeInteger(), v.minValue(0));
 
-/** ID of a member or of a cluster of etcd's: hexadecimal, as it passes 2^53. */
+/** An etcd member or cluster ID. Hexadecimal, because it exceeds 2^53. */
 export const hexId = v.pipe(v.string(), v.regex(/^[0-9a-f]{1,16}$/));
 
 /** Lower-case hexadecimal. */
@@ -16,5 +16,5 @@ export const port = v.pipe(v.number(), v.integer(), v.minValue(1), v.maxValue(65
 
 export const shortText = v.pipe(v.string(), v.maxLength(300));
 
-/** On a node. */
+/** An absolute path on a node. */
 export const path = v.pipe(v.string(), v.startsWith('/'), v.maxLength(4096));

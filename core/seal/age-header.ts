@@ -3,7 +3,7 @@ import { Failure, messageOf, wrongUsage } from '../failure.ts';
 import type { ByteReader } from './byte-reader.ts';
 import { sealDamaged } from './damage.ts';
 
-/** Loaded when it is needed: elliptic curves cost every other command their start. */
+/** Loaded lazily, because its elliptic curve code would slow the startup of every command. */
 const age = async () => await import('age-encryption');
 
 /** Checks public keys (`age1…`). @throws {Failure} `bad-recipient`, which never shows a possible private key. */
@@ -20,7 +20,7 @@ export async function checkRecipients(recipients: readonly string[]): Promise<vo
   }
   const [first] = recipients;
   const other = recipients.find((recipient) => isPostQuantum(recipient) !== isPostQuantum(first ?? recipient));
-  // As age does: whoever breaks the classic one some day has the file.
+  // Like age, refuse the mix: anyone who eventually breaks the classic key could decrypt the file.
   if (other !== undefined)
     throw wrongUsage({
       reason: 'bad-recipient',
@@ -57,17 +57,17 @@ export interface AgeKey {
   readonly fileKey: Uint8Array;
 }
 
-/** Behind the header of a package's file without content: the nonce, and the tag of a chunk of nothing. */
+/** The payload of an empty age file: the nonce, and the tag of an empty chunk. */
 const emptyPayloadBytes = 16 + 16;
 
-/** A new file's key and the header by which each of these can have it. @throws {Failure} `bad-recipient`. */
+/** Generates a file key, and the header that wraps it for each recipient. @throws {Failure} `bad-recipient`. */
 export async function newAgeKey(recipients: readonly string[]): Promise<AgeKey> {
   await checkRecipients(recipients);
   const { Encrypter } = await age();
   const encrypter = new Encrypter();
   for (const recipient of recipients) encrypter.addRecipient(recipient);
   let fileKey: Uint8Array | undefined;
-  // One more recipient, who hears the key and leaves nothing in the header.
+  // A fake recipient that captures the key and adds nothing to the header.
   encrypter.addRecipient({
     wrapFileKey: (key) => {
       fileKey = Uint8Array.from(key);
@@ -79,15 +79,15 @@ export async function newAgeKey(recipients: readonly string[]): Promise<AgeKey> 
   return { header: Buffer.from(file.subarray(0, file.length - emptyPayloadBytes)), fileKey };
 }
 
-/** Thousands of recipients. What calls itself a header and does not end is not held for ever. */
+/** Enough for thousands of recipients. Bounds the memory that an endless header can take. */
 const mostHeaderBytes = 1024 * 1024;
 const headerPieceBytes = 4096;
 
-/** Reads the header, and leaves the reader behind it. @throws {Failure} `seal-damaged`. */
+/** Reads the header, and leaves the reader at the payload. @throws {Failure} `seal-damaged`. */
 export async function readAgeHeader(reader: ByteReader): Promise<Buffer> {
   let read = Buffer.alloc(0);
   for (;;) {
-    // The line of the MAC: `---`, a space, 43 characters.
+    // The MAC line: `---`, a space and 43 characters.
     const last = read.indexOf('\n--- ');
     const end = last < 0 ? -1 : read.indexOf('\n', last + 1);
     if (end >= 0) {
@@ -101,7 +101,10 @@ export async function readAgeHeader(reader: ByteReader): Promise<Buffer> {
   }
 }
 
-/** The key of a file, by the first identity that fits. @throws {Failure} `seal-identity-needed`, `seal-wrong-identity`, `seal-damaged`. */
+/**
+ * Unwraps the file key with the first matching identity.
+ * @throws {Failure} `seal-identity-needed`, `seal-wrong-identity`, `seal-damaged`.
+ */
 export async function openAgeHeader(header: Buffer, identities: readonly string[]): Promise<Uint8Array> {
   if (identities.length === 0)
     throw wrongUsage({

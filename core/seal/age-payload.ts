@@ -12,7 +12,7 @@ const nonceBytes = 16;
 const tagBytes = 16;
 const chunkBytes = 64 * 1024;
 
-/** The whole payload. What is yielded holds until the next is asked for. */
+/** Encrypts the payload. Each yielded buffer is valid until the next is requested. */
 export async function* encryptPayload(
   plain: AsyncIterable<Buffer>,
   fileKey: Uint8Array,
@@ -24,7 +24,7 @@ export async function* encryptPayload(
   let filledBytes = 0;
   for await (const piece of plain)
     for (let at = 0; at < piece.length;) {
-      // Only now is it known that it was not the last.
+      // Only now do we know that this chunk isn't the last.
       if (filledBytes === chunkBytes) {
         const encrypted = chunks.encrypt(chunk, false);
         yield encrypted;
@@ -38,7 +38,7 @@ export async function* encryptPayload(
   yield chunks.encrypt(chunk.subarray(0, filledBytes), true);
 }
 
-/** What was encrypted. @throws {Failure} `seal-damaged`, behind what was still whole. */
+/** Decrypts the payload. @throws {Failure} `seal-damaged`, after yielding the intact chunks before the damage. */
 export async function* decryptPayload(
   reader: ByteReader,
   fileKey: Uint8Array,
@@ -52,7 +52,7 @@ export async function* decryptPayload(
     const next = chunk.length < chunkBytes + tagBytes ? undefined : await reader.take(chunkBytes + tagBytes);
     const last = next === undefined || next.length === 0;
     const plain = chunks.decrypt(chunk, last);
-    // Else a file could be followed by any number of bytes that say nothing.
+    // Otherwise a file could be extended with bytes that decrypt to nothing.
     if (plain.length === 0 && !first) throw sealDamaged('an empty chunk follows the last age chunk');
     if (plain.length > 0) yield plain;
     if (last) return;
@@ -62,9 +62,9 @@ export async function* decryptPayload(
 }
 
 class Chunks {
-  /** An object: bytes cost node:crypto an error that it throws and catches, for each chunk. */
+  /** A KeyObject, because with raw bytes node:crypto throws and catches an error for every chunk. */
   readonly #key: KeyObject;
-  /** Eleven bytes count, the last says whether it is the last chunk. */
+  /** An eleven-byte counter, then one byte that marks the last chunk. */
   readonly #nonce = Buffer.alloc(12);
   #count = 0;
 
@@ -99,7 +99,7 @@ class Chunks {
     return plain;
   }
 
-  /** No file has 2^53 chunks: of the eleven bytes the last eight do. */
+  /** Writes only the counter's low eight bytes, since no file has 2^53 chunks. */
   #next(last: boolean): Buffer {
     this.#nonce.writeBigUInt64BE(BigInt(this.#count), 3);
     this.#nonce[11] = last ? 1 : 0;

@@ -1,5 +1,5 @@
 /**
- * Lets a reader look at the first bytes before it decides what to do with the rest. A source may reuse its buffers once the next piece but one is
+ * A reader that can peek at bytes and push them back. The source may reuse a buffer once two more chunks have been
  * requested.
  */
 export class ByteReader implements AsyncDisposable {
@@ -10,7 +10,7 @@ export class ByteReader implements AsyncDisposable {
     this.#source = source[Symbol.asyncIterator]();
   }
 
-  /** The next piece, of whatever size but never empty; undefined at the end. */
+  /** The next non-empty chunk; undefined at the end. */
   async next(): Promise<Buffer | undefined> {
     const waiting = this.#waiting.shift();
     if (waiting !== undefined) return waiting;
@@ -21,19 +21,19 @@ export class ByteReader implements AsyncDisposable {
     }
   }
 
-  /** Puts pieces back, to be given again in this order. */
+  /** Pushes chunks back, to be read again in this order. */
   unread(...pieces: readonly Buffer[]): void {
     this.#waiting.unshift(...pieces.filter(({ length }) => length > 0));
   }
 
-  /** The next `lengthBytes`, which are given again afterwards; fewer where the bytes end before. */
+  /** Returns the next `lengthBytes` without consuming them; fewer at the end of the stream. */
   async peek(lengthBytes: number): Promise<Buffer> {
     const bytes = await this.take(lengthBytes);
     this.unread(bytes);
     return bytes;
   }
 
-  /** The next `lengthBytes`, as a copy; fewer where the bytes end before. */
+  /** Consumes and copies the next `lengthBytes`; fewer at the end of the stream. */
   async take(lengthBytes: number): Promise<Buffer> {
     const taken = Buffer.allocUnsafe(lengthBytes);
     let filledBytes = 0;
@@ -47,7 +47,7 @@ export class ByteReader implements AsyncDisposable {
     return taken.subarray(0, filledBytes);
   }
 
-  /** Tells the source that nobody reads on. */
+  /** Closes the source. */
   async [Symbol.asyncDispose](): Promise<void> {
     this.#waiting.length = 0;
     await this.#source.return?.();

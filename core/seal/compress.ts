@@ -1,4 +1,7 @@
-/** zstd and gzip: blocks that are compressed at once, and node:zlib's streams to read them, driven by hand: what reuses its buffers must know when a piece has been taken. */
+/**
+ * zstd and gzip. Compression works on whole blocks. Decompression drives node:zlib's streams manually, because a source
+ * that reuses its buffers must know when a chunk has been consumed.
+ */
 import type { Transform } from 'node:stream';
 import { promisify } from 'node:util';
 import { constants, createGunzip, createZstdCompress, createZstdDecompress, gzip } from 'node:zlib';
@@ -9,15 +12,24 @@ import type { ByteReader } from './byte-reader.ts';
 import { sealDamaged } from './damage.ts';
 import { isZstd } from './magic.ts';
 
-/** What zlib hands over at once: its default of 16 KiB takes a turn of the event loop and another thread for each. */
+/**
+ * zlib's output chunk size. Each chunk costs a thread handoff and an event loop turn, so the default of 16 KiB is too
+ * small.
+ */
 const pieceBytes = 256 * 1024;
 
-/** Each block is a frame or a member of its own, so that two are compressed at once. Smaller ones would take more room: DESIGN.md. */
+/**
+ * Each block is its own zstd frame or gzip member, so two can be compressed in parallel. Smaller blocks compress worse;
+ * see DESIGN.md.
+ */
 const blockBytes = 4 * 1024 * 1024;
-/** One is filled while the others are compressed. */
+/** One block is filled while the others are compressed. */
 const blocks = 3;
 
-/** Compresses the bytes, on other threads. `meanwhile` has each piece before the next is asked for; what is yielded holds until then, too. */
+/**
+ * Compresses on other threads. `meanwhile` sees each input chunk before the next is requested. Each yielded buffer is
+ * valid until the next is requested.
+ */
 export async function* compress(
   plain: AsyncIterable<Buffer>,
   { kind, meanwhile }: { readonly kind: 'zstd' | 'gzip'; readonly meanwhile: (piece: Buffer) => void },
@@ -27,7 +39,7 @@ export async function* compress(
   const underWay: Promise<readonly Buffer[]>[] = [];
   const begin = (block: Buffer) => {
     const compressing = kind === 'zstd' ? zstds.compress(block) : gzipMember(block);
-    // Raised where it is waited for, or not at all where the source has failed.
+    // The error is thrown when this is awaited, or dropped if the source fails first.
     compressing.catch(() => undefined);
     underWay.push(compressing);
   };
@@ -46,13 +58,16 @@ export async function* compress(
       filledBytes = 0;
     }
   }
-  // Of nothing a frame as well: a file without any would be no file of zstd's.
+  // Write a frame even for empty input, because a zstd file needs at least one.
   begin(block.subarray(0, filledBytes));
   for (const compressing of underWay) yield* givingBack(await compressing);
   buffers.free();
 }
 
-/** zlib fills one buffer after the other, and gives out what it has: with what ends in one all of it has been read. Left to V8, sixty megabytes of them would wait. */
+/**
+ * zlib slices its output from larger buffers, so free each buffer after its last slice. Otherwise V8 lets 60 MB pile
+ * up.
+ */
 function* givingBack(pieces: readonly Buffer[]): Generator<Buffer, void, undefined> {
   for (const piece of pieces) {
     yield piece;
@@ -60,7 +75,10 @@ function* givingBack(pieces: readonly Buffer[]): Generator<Buffer, void, undefin
   }
 }
 
-/** Two contexts in turns, used again for each block: made anew they would cost as much as to compress it, most of it for V8, which sees memory come and go. */
+/**
+ * Alternates between two reused zstd contexts. Creating one per block would cost as much as compressing it, mostly in
+ * V8's memory management.
+ */
 class ZstdFrames implements Disposable {
   readonly #contexts: { readonly transform: Transform; pieces: Buffer[] }[] = [];
   #turn = 0;
@@ -74,15 +92,15 @@ class ZstdFrames implements Disposable {
   #begin() {
     const params = {
       [constants.ZSTD_c_compressionLevel]: 3,
-      // `zstd -t` alone finds damage then.
+      // Lets `zstd -t` detect damage on its own.
       [constants.ZSTD_c_checksumFlag]: 1,
-      // All of a block lies in it.
+      // The window covers a whole block.
       [constants.ZSTD_c_windowLog]: Math.log2(blockBytes),
     };
     // Each write is a frame.
     const transform = createZstdCompress({ chunkSize: pieceBytes, flush: constants.ZSTD_e_end, params });
     const pieces: Buffer[] = [];
-    // Whoever writes is told of an error.
+    // Errors are reported through the write callback.
     transform.on('data', (piece: Buffer) => pieces.push(piece)).on('error', () => undefined);
     return { transform, pieces };
   }
@@ -96,7 +114,7 @@ async function gzipMember(block: Buffer): Promise<readonly Buffer[]> {
   return [await promisify<Buffer, ZlibOptions, Buffer>(gzip)(block, { chunkSize: pieceBytes })];
 }
 
-/** pzstd and seekable files have a frame for each MiB or so; one that is all frames and no content would take for ever. */
+/** pzstd and seekable files have about one frame per MiB. The limit stops a file of endless empty frames. */
 const mostFrames = 100_000;
 
 /** Decompresses all frames or members, like zstd and gzip. @throws {Failure} `seal-damaged`, also for trailing data; `seal-window-too-large`. */
@@ -111,14 +129,14 @@ export async function* decompress(reader: ByteReader, kind: 'zstd' | 'gzip'): As
     }
     const behind = await reader.peek(4);
     if (behind.length === 0) return;
-    // node:zlib stops without a word behind the first frame of a piece. gzip's further members it does read by itself.
+    // node:zlib silently stops after the first zstd frame in a chunk. It does read further gzip members by itself.
     if (kind === 'gzip' || !isZstd(behind))
       throw sealDamaged(`there is extra data after the end of the ${kind} stream`);
   }
   throw sealDamaged(`it has more than ${mostFrames} frames`);
 }
 
-/** Ends with the bytes, or where zlib takes no more of them: it has ended its side then, and what it left is put back. */
+/** Feeds zlib until the input ends or zlib stops consuming it. Unconsumed bytes are pushed back into the reader. */
 async function feedUntilEnd(reader: ByteReader, transform: Gunzip | ZstdDecompress): Promise<void> {
   let fedBytes = 0;
   let piece = await reader.next();
@@ -138,7 +156,7 @@ async function feedUntilEnd(reader: ByteReader, transform: Gunzip | ZstdDecompre
   transform.end();
 }
 
-/** What comes out while `feed` puts in; a failure of either ends both, and so does a reader who leaves. */
+/** Yields the transform's output while `feed` writes its input. Both stop if either fails or the reader leaves. */
 async function* throughTransform(
   transform: Transform,
   feed: () => Promise<void>,
@@ -154,7 +172,7 @@ async function* throughTransform(
   }
 }
 
-/** Rejects as well when the stream is destroyed meanwhile: then nobody calls back. */
+/** Also rejects if the stream is destroyed, in which case the write callback never fires. */
 function written(transform: Transform, piece: Buffer): Promise<void> {
   return new Promise((resolve, reject) => {
     const onClose = () => reject(new Error('the output is no longer being read'));

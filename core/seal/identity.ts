@@ -1,4 +1,4 @@
-/** Identities: the private keys of age. They are read from a file, and nobody prints them. */
+/** Reads age identities (private keys) from a file. They are never printed. */
 import { open } from 'node:fs/promises';
 import { asFailure, exitCode, messageOf, refusal, wrongUsage, type Failure } from '../failure.ts';
 import { othersMayRead } from '../files/owner.ts';
@@ -20,7 +20,7 @@ export async function readIdentityFile(
   try {
     await using handle = await open(path, 'r');
     const stats = await handle.stat();
-    // A pipe, as of `--identity <(…)`, is nobody else's either way.
+    // A pipe, as with `--identity <(…)`, is private regardless of its mode.
     if (stats.isFile() && othersMayRead(stats.mode)) throw exposed(path, stats.mode);
     bytes = await readBounded(handle.createReadStream({ autoClose: false, end: mostBytes }), path);
   } catch (thrown) {
@@ -42,7 +42,7 @@ export async function readIdentityFile(
 const binaryBeginning = 'age-encryption.org/';
 const armoredBeginning = '-----BEGIN AGE ENCRYPTED FILE-----';
 
-/** As people save it; what age has encrypted itself is no text. */
+/** Decodes the file as text in any common encoding, unless it is a binary age file. */
 function textOf(bytes: Buffer, path: string): string {
   if (bytes.toString('latin1', 0, binaryBeginning.length) === binaryBeginning) return bytes.toString('latin1');
   try {
@@ -52,7 +52,7 @@ function textOf(bytes: Buffer, path: string): string {
   }
 }
 
-/** By `age -p`; an armored one, which does not show for whom it is, is taken for that. */
+/** Whether the file was encrypted with `age -p`. An armored file hides its recipients, so assume that it was. */
 function isLocked(text: string): boolean {
   return (
     (text.startsWith(binaryBeginning) && /^-> scrypt /m.test(text)) || text.trimStart().startsWith(armoredBeginning)
@@ -90,7 +90,7 @@ export async function parseIdentities(text: string, from: string): Promise<reado
     try {
       new Decrypter().addIdentity(line);
     } catch {
-      // Not as the cause: its message may hold the line.
+      // Don't attach the error as the cause: its message may quote the key.
       throw badIdentity(from, `line ${number}: ${invalidIdentity(line)}`);
     }
   return identities.map(({ line }) => line);

@@ -1,16 +1,16 @@
-/** What stored bytes are, told by how they begin: names lie, and are changed by people. */
+/** Detects the format of stored bytes from their start, because file names can be wrong or changed. */
 export type Layer = 'age' | 'zstd' | 'gzip';
 
 export const ageLine = 'age-encryption.org/v1\n';
 const armorLine = '-----BEGIN AGE ENCRYPTED FILE-----';
-/** As much as is needed to tell any of them. */
+/** Enough bytes to detect any of the formats. */
 export const magicBytes = armorLine.length;
 
 const zstdFrame = 0xfd2f_b528;
-/** RFC 8878, 3.1.2: sixteen magic numbers of frames that hold no data. */
+/** RFC 8878, 3.1.2: the first of the sixteen magic numbers of skippable frames. */
 const skippableFrame = 0x184d_2a50;
 
-/** undefined: neither encrypted nor compressed, as far as we know. */
+/** Undefined if the bytes aren't in a known encrypted or compressed format. */
 export function layerOf(beginning: Buffer): Layer | 'armored age' | undefined {
   if (startsWith(beginning, ageLine)) return 'age';
   if (startsWith(beginning, armorLine)) return 'armored age';

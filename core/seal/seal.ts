@@ -9,7 +9,7 @@ export type Compression = 'zstd' | 'gzip' | 'none';
 
 export interface SealOptions {
   readonly compress: Compression;
-  /** Public keys of age; none: not encrypted. */
+  /** age public keys. Empty means no encryption. */
   readonly encryptTo: readonly string[];
 }
 
@@ -20,21 +20,21 @@ export interface Digest {
 }
 
 export interface SealedEnd {
-  /** With what etcd's trailing checksum says of it. */
+  /** Includes the result of checking etcd's trailing checksum. */
   readonly plain: FileHashes;
   readonly stored: Digest;
 }
 
 export interface Sealed {
-  /** To be read once. A piece holds until the next is asked for. */
+  /** Can be read only once. Each chunk is valid until the next is requested. */
   readonly bytes: AsyncIterable<Buffer>;
   /** Valid once the bytes have ended. */
   end(): SealedEnd;
 }
 
 /**
- * Bounded memory, with back-pressure. What `plain` throws is passed on; to abort, use its signal.
- * @param plainHash has each piece of `plain` before the next is asked for.
+ * Uses bounded memory and back-pressure. Errors from `plain` are passed on; to abort, use its signal.
+ * @param plainHash receives each chunk of `plain` before the next is requested.
  * @throws {Failure} `bad-recipient` when the bytes are requested.
  */
 export function seal(plain: AsyncIterable<Buffer>, options: SealOptions, plainHash = new SnapshotHash()): Sealed {
@@ -43,7 +43,7 @@ export function seal(plain: AsyncIterable<Buffer>, options: SealOptions, plainHa
   let ended = false;
 
   async function* sealed(): AsyncGenerator<Buffer, void, undefined> {
-    // Before the first byte is asked for: a bad recipient begins nothing.
+    // Do this before reading any input, so that a bad recipient fails early.
     const key = options.encryptTo.length === 0 ? undefined : await newAgeKey(options.encryptTo);
     const hashPlain = (piece: Buffer) => plainHash.update(piece);
     const compressed =
@@ -74,12 +74,12 @@ async function* encryptWith(
   yield* encryptPayload(plain, fileKey);
 }
 
-/** What a name ends in that was sealed so: `.zst.age`. */
+/** The file name suffix for these options: `.zst.age`. */
 export function sealedSuffix({ compress: kind, encryptTo }: SealOptions): string {
   return `${{ zstd: '.zst', gzip: '.gz', none: '' }[kind]}${encryptTo.length === 0 ? '' : '.age'}`;
 }
 
-/** Passes the pieces on after they were looked at. */
+/** Calls `look` on each chunk before passing it on. */
 export async function* observeChunks(
   bytes: AsyncIterable<Buffer>,
   look: (piece: Buffer) => void,
@@ -99,7 +99,7 @@ export class DigestHash {
     this.#hash.update(piece);
   }
 
-  /** May be called while more is to come, too. */
+  /** Can also be called before the input has ended. */
   finish(): Digest {
     return { sizeBytes: this.#sizeBytes, sha256: this.#hash.copy().digest('hex') };
   }

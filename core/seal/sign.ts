@@ -1,6 +1,6 @@
 /**
- * Signs manifests, so that access to the store is not enough to change or forge a snapshot: with the agent's or the access file's key. DESIGN.md says
- * what this does not protect from.
+ * Signs manifests with the key of the agent or access file, so that write access to the store isn't enough to alter or
+ * forge a snapshot. DESIGN.md lists the limits of this protection.
  */
 import { createPrivateKey, sign, verify, X509Certificate } from 'node:crypto';
 import type { Credentials } from '../access/certificates.ts';
@@ -9,7 +9,7 @@ import { messageOf, refusal, type Failure } from '../failure.ts';
 import type { SnapshotManifest } from '../snapshot/manifest.ts';
 import { canonicalJson } from './canonical-json.ts';
 
-/** The certificate and the time are signed as well; a signature that was there is replaced. */
+/** The signature also covers the certificate and the time. Replaces any existing signature. */
 export function signManifest(manifest: SnapshotManifest, by: Credentials, nowMs = Date.now()): SnapshotManifest {
   const signature = { certificate: by.certificate, at: new Date(nowMs).toISOString() };
   const value = sign('sha256', signedBytes(manifest, signature), createPrivateKey(by.key)).toString('base64');
@@ -20,14 +20,17 @@ export interface Signer {
   /** The node's name, or that of the access file's holder. */
   readonly by: string;
   readonly kind: 'node' | 'access file';
-  /** Of its certificate, lower-case hexadecimal: whether it was revoked is in the register, and for the caller to say. */
+  /**
+   * The certificate's serial in lower-case hexadecimal. The caller must check it against the register's revocations.
+   */
   readonly serial: string;
   readonly at: Date;
 }
 
 /**
- * Checks who signed the manifest. The certificate must have been valid then, not now. @param authorities PEM, from the installation, not from the
- * store. @throws {Failure} `manifest-unsigned`; `manifest-foreign-authority`; `manifest-forged`.
+ * Verifies the signature and returns the signer. The certificate must have been valid at signing time, not now.
+ * @param authorities PEM, from the installation and never from the store.
+ * @throws {Failure} `manifest-unsigned`; `manifest-foreign-authority`; `manifest-forged`.
  */
 export function checkSignature(manifest: SnapshotManifest, authorities: readonly string[]): Signer {
   const { signature } = manifest;
@@ -56,14 +59,14 @@ export function checkSignature(manifest: SnapshotManifest, authorities: readonly
     throw forged('the certificate belongs to neither a node nor an administrator');
   const { value, ...rest } = signature;
   const bytes = Buffer.from(value, 'base64');
-  // Base64 has letters whose last bits mean nothing: what is not written as we write it was changed.
+  // The last base64 character can have unused bits, so treat any non-canonical encoding as tampering.
   const isAsWritten = bytes.toString('base64') === value;
   if (!isAsWritten || !verify('sha256', signedBytes(manifest, rest), certificate.publicKey, bytes))
     throw forged('it was changed after it was signed');
   return { by: name, kind: role === 'agent' ? 'node' : 'access file', serial, at };
 }
 
-/** The first line keeps a signature from being good for anything else that is ever signed with these keys. */
+/** The first line keeps the signature from being valid for anything else that these keys sign. */
 function signedBytes(
   manifest: SnapshotManifest,
   signature: Omit<NonNullable<SnapshotManifest['signature']>, 'value'>,

@@ -1,4 +1,4 @@
-/** Stored bytes to plain ones: what they are is told by how they begin, never by a name. */
+/** Decrypts and decompresses stored bytes. Formats are detected from the content, never from the name. */
 import { Failure } from '../failure.ts';
 import { openAgeHeader, readAgeHeader } from './age-header.ts';
 import { decryptPayload } from './age-payload.ts';
@@ -11,18 +11,18 @@ import { DigestHash, observeChunks, type Digest } from './seal.ts';
 export type { Layer } from './magic.ts';
 
 export interface Unsealed {
-  /** To be read once. Nobody may rely on them before they have ended without a failure. */
+  /** Can be read only once. Don't trust the bytes until the stream ends without an error. */
   readonly bytes: AsyncIterable<Buffer>;
-  /** What was taken off, from the outside in: valid once the first bytes have come. */
+  /** The layers that were removed, outermost first. Valid once the first bytes have been read. */
   layers(): readonly Layer[];
-  /** Of what was stored: valid once the bytes have ended. */
+  /** The digest of the stored bytes. Valid after `bytes` has ended. */
   stored(): Digest;
 }
 
-/** Private keys of age; or who is asked for them when something turns out to be encrypted. */
+/** age private keys, or a callback that provides them when the data turns out to be encrypted. */
 export type Identities = readonly string[] | ((header?: Buffer) => Promise<readonly string[]>);
 
-/** Nobody wraps a snapshot more often; what goes on for ever is made to. */
+/** No real snapshot has more layers. The limit stops a crafted file that unpacks forever. */
 const mostLayers = 3;
 
 /**
@@ -34,7 +34,7 @@ export function unseal(stored: AsyncIterable<Buffer>, { identities }: { readonly
   const layers: Layer[] = [];
 
   async function* unsealed(): AsyncGenerator<Buffer, void, undefined> {
-    // Each reads from the one before; the last is told first that nobody reads on.
+    // Each reader reads from the previous one, so they are closed in reverse order.
     await using readers = new AsyncDisposableStack();
     let bytes: AsyncIterable<Buffer> = observeChunks(stored, (piece) => hash.update(piece));
     for (;;) {

@@ -10,7 +10,7 @@ interface ListedFile {
   readonly modifiedAt: Date;
 }
 
-/** As much of a store (core/store/store.ts) as a catalog needs. */
+/** The part of a store (core/store/store.ts) that a catalog needs. */
 export interface ListableStore {
   readonly url: string;
   list(signal: AbortSignal): AsyncIterable<ListedFile>;
@@ -21,11 +21,11 @@ export type CatalogEntry =
   | {
       readonly kind: 'snapshot';
       readonly name: string;
-      /** As it is stored. */
+      /** The size in the store. */
       readonly sizeBytes: number;
       readonly modifiedAt: Date;
       readonly manifest: SnapshotManifest;
-      /** The file is younger than its manifest, which was written last: it was copied, or changed. */
+      /** The file is newer than its manifest, which is written last, so it was copied or modified. */
       readonly isTouched?: true;
     }
   | (Incomplete & {
@@ -33,7 +33,7 @@ export type CatalogEntry =
       /** `both`: the file is damaged, or this version cannot read the manifest. A newer one may have written it, so the file must not be deleted. */
       readonly there: 'file' | 'manifest' | 'both' | 'bundle';
     })
-  /** A file that was never one of ours; it may be imported. */
+  /** A file that we didn't write. It can be imported. */
   | (Incomplete & { readonly kind: 'foreign' });
 
 interface Incomplete {
@@ -43,13 +43,16 @@ interface Incomplete {
   readonly why: string;
 }
 
-/** A manifest of a cluster of a thousand members has less. */
+/** Even a cluster of a thousand members has a smaller manifest. */
 const mostManifestBytes = 1024 * 1024;
-/** Read at the same time: a store far away answers each in tenths of a second. */
+/** Concurrent reads, since a remote store takes tenths of a second for each. */
 const readAtOnce = 8;
 const manifestEnd = manifestPath('');
 
-/** Lists snapshots, newest first. An unreadable manifest becomes an entry that says so. @throws {Failure} what the store throws. */
+/**
+ * Lists snapshots, newest first. An unreadable manifest becomes an `incomplete` entry.
+ * @throws {Failure} from the store.
+ */
 export async function listSnapshots(
   store: ListableStore,
   options: { readonly signal: AbortSignal },
@@ -60,8 +63,8 @@ export async function listSnapshots(
 }
 
 /**
- * The same one by one, what the store got last first. Nothing is newer than the store's time for it (`takenAtMs`), so whoever looks for the newest of thousands
- * can stop after a few, and no other manifests are read but some ahead.
+ * Yields the entries lazily, most recently stored first. No snapshot is newer than its time in the store (see
+ * `takenAtMs`), so a search for the newest can stop early. Only a few manifests are read ahead.
  */
 export async function* eachSnapshot(
   store: ListableStore,
@@ -81,18 +84,18 @@ export async function* eachSnapshot(
   };
   for (const name of [...names].sort((one, other) => storedMs(other) - storedMs(one) || (one < other ? 1 : -1))) {
     const entry = entryOf({ store, name, files, signal });
-    // Told when its turn comes, if anybody still asks.
+    // The error is thrown when this entry is awaited, if the caller gets that far.
     entry.catch(() => undefined);
     reading.push(entry);
     if (reading.length === readAtOnce) yield* await next();
   }
   while (reading.length > 0) yield* await next();
-  // Of a snapshot that was cut off, or deleted without it.
+  // These bundles belong to snapshots that were interrupted, or deleted without them.
   for (const name of bundles)
     yield { kind: 'incomplete', there: 'bundle', why: 'a recovery bundle without a snapshot', ...factsOf(files, name) };
 }
 
-/** FILE.json is one where FILE is there, or has the name of a snapshot: other people keep JSON too. */
+/** FILE.json is a manifest only if FILE exists or is named like a snapshot. The store may hold other JSON files. */
 function isManifest(name: string, files: ReadonlyMap<string, ListedFile>): boolean {
   if (!name.endsWith(manifestEnd)) return false;
   const of = name.slice(0, -manifestEnd.length);
@@ -156,13 +159,14 @@ export async function entryOf({
 
 export const whyDamaged = 'it is damaged: its content has changed since it was saved';
 
-/** Some 3 KB each. */
+/** Each manifest takes about 3 KB. */
 const mostKnown = 5_000;
 const known = new Map<string, SnapshotManifest>();
 
 /**
- * Manifests are written once. An agent lists its stores with each backup: of thousands it reads only those that are new to it, or that somebody has changed since.
- * @throws {Failure} as readStoredManifest.
+ * Reads a manifest through a cache. An agent lists its stores at every backup, and manifests are written once, so only
+ * new or modified ones are read.
+ * @throws {Failure} like `readStoredManifest`.
  */
 async function knownManifest(
   store: Pick<ListableStore, 'url' | 'read'>,
@@ -171,14 +175,14 @@ async function knownManifest(
 ): Promise<SnapshotManifest> {
   const key = `${store.url} ${name} ${listed.sizeBytes} ${listed.modifiedAt.getTime()}`;
   const manifest = known.get(key) ?? (await readStoredManifest(store, name, signal));
-  // The last to be used are the last to go.
+  // Evict the least recently used entry first.
   known.delete(key);
   known.set(key, manifest);
   for (const oldest of known.keys()) if (known.size > mostKnown) known.delete(oldest);
   return manifest;
 }
 
-/** @throws {Failure} `manifest-unreadable`, and what the store throws (`store-file-missing`). */
+/** @throws {Failure} `manifest-unreadable`, or the store's error (`store-file-missing`). */
 export async function readStoredManifest(
   store: Pick<ListableStore, 'url' | 'read'>,
   name: string,
@@ -199,7 +203,7 @@ export async function readStoredManifest(
   return parseManifest(Buffer.concat(pieces).toString('utf8'), manifestPath(name));
 }
 
-/** A manifest of another file, put here with its file or without: what it says would be believed of this one. */
+/** Detects a manifest that belongs to another file, whose claims would otherwise be trusted for this one. */
 function contradiction({ stored, sizeBytes }: SnapshotManifest, file: ListedFile): string | undefined {
   if (stored !== undefined && stored.name !== file.name) return `its manifest belongs to ${stored.name}`;
   const expected = stored?.sizeBytes ?? sizeBytes;

@@ -2,15 +2,21 @@ import type { SnapshotManifest } from './manifest.ts';
 
 type Taken = Pick<SnapshotManifest, 'confirmed' | 'cluster' | 'revision'>;
 
-/** Whether it holds every write that was acknowledged before it. A member that is cut off gives what it had when it lost the others, however long ago. */
+/**
+ * Whether the snapshot holds every write acknowledged before it was taken. A partitioned member returns its old data,
+ * however stale.
+ */
 export function isConfirmed({ confirmed }: Pick<Taken, 'confirmed'>): boolean {
   return 'revision' in confirmed;
 }
 
-/** `etcdClusterId` of what another tool has saved: a database does not say it. */
+/** The `etcdClusterId` of a snapshot from another tool, since the database doesn't record it. */
 export const unknownEtcd = '0';
 
-/** Whether `other` holds more of the same etcd, whichever was taken later: then `one` came from a member that lagged behind. Unknown for imported snapshots. */
+/**
+ * Whether `one` came from a lagging member: `other` has newer data from the same cluster, regardless of which was taken
+ * later. An imported snapshot's cluster is unknown, so it matches any.
+ */
 export function isSupersededBy(one: Taken, other: Taken): boolean {
   return (
     !isConfirmed(one) &&

@@ -1,9 +1,9 @@
 import type { SnapshotManifest } from './manifest.ts';
 
-/** How much a snapshot holds, as far as its manifest says. */
+/** How much data a snapshot holds, according to its manifest. */
 export type Holding = Pick<SnapshotManifest, 'revision' | 'sizeBytes' | 'keys' | 'inUseBytes' | 'unleased'>;
 
-/** Below these shares of the earlier snapshot, somebody has to look. */
+/** A snapshot below these shares of the earlier one needs a human's attention. */
 const keysShare = 1 / 2;
 const bytesShare = 1 / 4;
 const mebibyte = 1024 * 1024;

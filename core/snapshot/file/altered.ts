@@ -1,6 +1,6 @@
 import { exitCode, Failure } from '../../failure.ts';
 
-/** What a store, or the way from it, gives is not what its manifest stands for. */
+/** The failure for downloaded data that doesn't match its manifest. */
 export function snapshotAltered(name: string, why: string): Failure {
   return new Failure({
     reason: 'snapshot-altered',

@@ -16,9 +16,9 @@ export interface SoundDatabase {
 export type PagesVerdict = SoundDatabase | { /** The first problem, with its page. */ readonly damage: string };
 
 /**
- * Applies the page and record rules of `verifySnapshot`, and stops at the first problem. It hashes nothing: callers have just hashed the same bytes.
- * Needs one bit per page and a few MiB.
- * @throws what the source throws; the signal's reason.
+ * Applies the page and record rules of `verifySnapshot`, and stops at the first problem. Doesn't hash, because callers
+ * have just hashed the same bytes. Needs one bit per page and a few MiB.
+ * @throws the source's error, or the signal's reason.
  */
 export async function checkPages(source: RandomAccess, signal?: AbortSignal): Promise<PagesVerdict> {
   const keys = new UnleasedKeys();
@@ -38,7 +38,7 @@ export async function checkPages(source: RandomAccess, signal?: AbortSignal): Pr
   }
 }
 
-/** What is wrong with the database, if that is why reading it failed. */
+/** Describes the damage if the error means a damaged database; otherwise undefined. */
 export function damageIn(thrown: unknown): string | undefined {
   const isDamage = thrown instanceof Failure && ['snapshot-damaged', 'not-a-database'].includes(thrown.reason);
   return isDamage ? (thrown.why ?? thrown.what) : undefined;

@@ -14,13 +14,16 @@ export interface FileHashes {
   readonly sizeBytes: number;
   /** Hexadecimal, of the whole file, trailing checksum included. */
   readonly sha256: string;
-  /** Hexadecimal, of all but the last 32 bytes: what etcd appended, if all is well. */
+  /** Hexadecimal, of all but the last 32 bytes. In an intact snapshot it equals etcd's trailing checksum. */
   readonly contentSha256: string;
-  /** `absent`: the size says that etcd appended none (a member's own database file, or a truncated snapshot). */
+  /** `absent`: judging by the size, the file has no checksum (a member's own database, or a truncated snapshot). */
   readonly trailer: 'matches' | 'differs' | 'absent';
 }
 
-/** What a file is, from the hash of all but its last 32 bytes, that of everything, and these bytes. */
+/**
+ * Builds the result from the hash without the last 32 bytes (`content`), the hash of everything (`all`), and those
+ * bytes (`held`).
+ */
 export function fileHashes(found: {
   readonly sizeBytes: number;
   readonly content: Uint8Array;
@@ -47,7 +50,7 @@ export class SnapshotHash {
     return this.#sizeBytes;
   }
 
-  /** Takes the next bytes; the chunk may be reused by the caller afterwards. */
+  /** The caller may reuse the chunk afterwards. */
   update(chunk: Buffer): void {
     this.#sizeBytes += chunk.length;
     if (chunk.length >= trailerBytes) {
@@ -62,7 +65,7 @@ export class SnapshotHash {
     this.#held = joined.subarray(surplus);
   }
 
-  /** What the file was, once its last byte has been given. May be called once more bytes arrive, too: nothing is used up. */
+  /** The hashes of the bytes so far. Doesn't consume the state, so `update` can still be called. */
   finish(): FileHashes {
     const content = this.#hash.copy().digest();
     const all = this.#hash.copy().update(this.#held).digest();

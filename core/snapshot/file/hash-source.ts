@@ -1,10 +1,12 @@
-/** A snapshot's sha256: here, or by a thread of its own while this one looks into the pages, as hashing takes longer than all else that verify does. */
+/**
+ * Computes a snapshot's sha256, either inline or in a worker thread while the pages are checked. Hashing is the slowest
+ * part of verification.
+ */
 import { on } from 'node:events';
 import { Worker } from 'node:worker_threads';
 import type { RandomAccess } from '../../files/source.ts';
 import { fileHashes, SnapshotHash, trailerBytes, type FileHashes } from './checksum.ts';
 
-/** Read and hashed at once. */
 const chunkBytes = 1024 * 1024;
 
 /** Hashes a source from end to end, reading ahead by one chunk. @throws as `source.read`; the signal's reason. */
@@ -15,7 +17,7 @@ export async function hashSource(options: {
 }): Promise<FileHashes> {
   const { source, onProgress, signal } = options;
   const hash = new SnapshotHash();
-  // Two buffers in turns: one is hashed while the other is filled.
+  // Double buffering: one buffer is hashed while the other is filled.
   const buffers = [Buffer.allocUnsafeSlow(chunkBytes), Buffer.allocUnsafeSlow(chunkBytes)];
   const readAt = (offset: number) => {
     buffers.reverse();
@@ -26,7 +28,7 @@ export async function hashSource(options: {
     const chunk = await next;
     signal?.throwIfAborted();
     next = readAt(hash.sizeBytes + chunk.length);
-    // It is awaited in the next round, or not at all when hashing fails.
+    // Awaited in the next iteration, or never if hashing fails.
     next.catch(() => undefined);
     hash.update(chunk);
     onProgress?.(hash.sizeBytes, source.sizeBytes);
@@ -35,14 +37,14 @@ export async function hashSource(options: {
   return hash.finish();
 }
 
-/** A thread costs some 30 ms and 15 MB: what is smaller is hashed before it would have begun. */
+/** A thread costs about 30 ms and 15 MB. Smaller files are hashed before it would have started. */
 export const worthAThreadBytes = 64 * 1024 * 1024;
-/** Of every so many bytes a message tells. */
+/** The thread reports progress after this many bytes. */
 const toldBytes = 4 * 1024 * 1024;
 
 /**
- * The thread's code, as text, so that it needs no file. Reports its progress in numbers, then the hashes and the last 32 bytes; nothing if it could
- * not read them.
+ * The thread's code, as a string so that it needs no file. Posts progress as numbers, then the hashes and the last 32
+ * bytes. Posts no result if a read fails.
  */
 const script = `
 const { createHash } = require('node:crypto');
@@ -71,12 +73,13 @@ for (const bytes of held) hash.update(bytes);
 parentPort.postMessage({ content, all: hash.digest(), held: Buffer.concat(held) });
 `;
 
-/** A message of the script. */
+/** A message from the thread. */
 type Said = number | { readonly content: Uint8Array; readonly all: Uint8Array; readonly held: Uint8Array };
 
 /**
- * Hashes an open file in a thread; keep it open until this has settled. @returns undefined if the thread failed: reading it again shows why. @throws
- * the signal's reason.
+ * Hashes an open file in a thread. Keep the file open until this settles.
+ * @returns undefined if the thread failed; reading the file again reveals why.
+ * @throws the signal's reason.
  */
 export async function hashInThread(options: {
   readonly descriptor: number;
@@ -95,7 +98,7 @@ export async function hashInThread(options: {
       else return fileHashes({ sizeBytes, ...said });
     }
   } catch {
-    // Told by what is missing.
+    // The undefined result reports the failure.
   } finally {
     await worker?.terminate();
   }
@@ -108,7 +111,7 @@ function startThread(workerData: Readonly<Record<string, number>>): Worker {
     eval: true,
     workerData,
     name: 'sha256',
-    // What this process was started with is not for it: flags of V8's would be refused, and preloaded modules run twice.
+    // Don't inherit this process's options: V8 flags would be rejected, and preloaded modules would run twice.
     execArgv: [],
     env: {},
     resourceLimits: { maxOldGenerationSizeMb: 16, maxYoungGenerationSizeMb: 2, codeRangeSizeMb: 8, stackSizeMb: 1 },

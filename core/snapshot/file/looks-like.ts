@@ -1,4 +1,4 @@
-/** What a file that is no bbolt database seems to be instead, from its first bytes. */
+/** Guesses from its first bytes what a file is, if it isn't a bbolt database. */
 const signatures: readonly (readonly [at: number, bytes: string, what: string])[] = [
   [0, '\x1f\x8b', 'gzip: decompress it first, with gunzip'],
   [0, '\x28\xb5\x2f\xfd', 'zstd: decompress it first, with zstd -d'],
@@ -16,10 +16,10 @@ const signatures: readonly (readonly [at: number, bytes: string, what: string])[
   [0, '\x7fELF', 'a program'],
 ];
 
-/** How much of the beginning `looksLike` wants to see. */
+/** How many leading bytes `looksLike` needs. */
 export const telltaleBytes = 512;
 
-/** undefined where nothing is recognised. */
+/** Undefined if the format isn't recognized. */
 export function looksLike(beginning: Buffer): string | undefined {
   const latin = beginning.toString('latin1');
   const known = signatures.find(([at, bytes]) => latin.startsWith(bytes, at));

@@ -6,9 +6,11 @@ import { KeyValueParser } from '../keys/key-value.ts';
 import { mainRevision, parseRevision, plainBytes } from '../revision.ts';
 
 export interface RecordListeners {
-  /** Called with each bad record; the check goes on. Without it the first is thrown. */
+  /** Called for each bad record, after which the check continues. If absent, the first problem is thrown. */
   readonly onDamage?: (damage: Damage) => void;
-  /** Called with each sound record of the `key` bucket. `record` points into `bytes`, and is valid until it returns. */
+  /**
+   * Called for each valid record of the `key` bucket. `record` points into `bytes`, and is valid only during the call.
+   */
   readonly onRevision?: (bytes: Buffer, record: KeyValueParser, isDeletion: boolean) => void;
 }
 
@@ -21,7 +23,7 @@ export class RecordCheck {
     this.#listeners = listeners;
   }
 
-  /** A page of a bucket, branch or leaf. Unknown buckets may hold anything. */
+  /** Checks a branch or leaf page. Unknown buckets may hold anything. */
   page(bucket: Bucket, page: Page): void {
     const { name } = bucket;
     for (let index = 0; index < page.count; index++) {
@@ -37,12 +39,12 @@ export class RecordCheck {
     const main = mainRevision(page.bytes, keyStart, keyEnd);
     if (main < 0) return `the key ${page.key(index).toString('hex')} is not a revision`;
     if (page.kind === 'branch') return undefined;
-    // `snapshot restore --bump-revision` marks the revision that it goes up to by a record of nothing.
+    // `snapshot restore --bump-revision` marks the new revision with an empty record.
     if (page.valueEnd(index) === keyEnd) return undefined;
     const parser = this.#parser;
     if (!parser.parse(page.bytes, keyEnd, page.valueEnd(index)))
       return `the value of revision ${main} is not a KeyValue`;
-    // A deletion's record holds the key alone.
+    // A deletion's record holds only the key.
     const isDeletion = keyEnd - keyStart !== plainBytes;
     if (!isDeletion && parser.modRevision !== main)
       return `revision ${main} holds a value of revision ${parser.modRevision}`;

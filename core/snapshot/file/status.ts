@@ -1,4 +1,4 @@
-/** What `etcdutl snapshot status` says of a database, to the digit, and what it does not: one scan over all pages in use. */
+/** Computes the exact figures of `etcdutl snapshot status`, and some more, in one scan of all used pages. */
 import { checkDatabase, type CheckedDatabase } from '../../bbolt/check.ts';
 import type { Page } from '../../bbolt/page.ts';
 import { crc32c } from '../../crc32c.ts';
@@ -22,7 +22,7 @@ export interface SnapshotStatus {
   readonly leases: number;
   readonly usedPages: number;
   readonly freePages: number;
-  /** Values, also of old revisions, by the provider and the key that encrypted them; those that are not encrypted are left out. */
+  /** Counts the encrypted values, including old revisions, by provider and key. */
   readonly encryption: readonly {
     readonly provider: string;
     readonly keyName: string | undefined;
@@ -36,7 +36,8 @@ export interface StatusOptions {
 }
 
 /**
- * Scans the database. @throws {Failure} `not-a-database`, `snapshot-damaged` at the first page that makes no sense, `snapshot-changed`.
+ * Scans the database.
+ * @throws {Failure} `not-a-database`, `snapshot-damaged` at the first invalid page, `snapshot-changed`.
  */
 export async function readStatus(source: RandomAccess, options: StatusOptions = {}): Promise<SnapshotStatus> {
   const database = await openDatabase(source);
@@ -62,7 +63,10 @@ export async function readStatus(source: RandomAccess, options: StatusOptions = 
   };
 }
 
-/** What is the same in a snapshot and in whatever was restored from it, whole: the bucket `key`, with every revision of every key. */
+/**
+ * Summarizes the `key` bucket, with every revision of every key. It is identical in a snapshot and in a complete
+ * restore of it.
+ */
 export interface KeyContent extends Pick<SnapshotStatus, 'revisions' | 'liveKeys'> {
   /** CRC-32C over all keys and values of the bucket, in order. */
   readonly hash: number;
@@ -96,7 +100,7 @@ class Tally {
 
   leaf(bucket: string, page: Page): void {
     if (page.count === 0) return;
-    // Keys and values lie one after the other without gaps: the page's check made sure of it.
+    // Keys and values are contiguous, as the page's validation has confirmed.
     this.hash = crc32c(page.bytes.subarray(page.keyStart(0), page.usedBytes), this.hash);
     if (bucket !== 'key') return;
     for (let index = 0; index < page.count; index++) this.#revision(page, index);
@@ -112,7 +116,7 @@ class Tally {
       this.live.delete(page.bytes, parser.keyStart, parser.keyEnd);
       return;
     }
-    // `snapshot restore --bump-revision` leaves a key of no bytes, which no client can read.
+    // `snapshot restore --bump-revision` leaves an empty key, which no client can read.
     if (parser.keyEnd > parser.keyStart) this.live.add(page.bytes, parser.keyStart, parser.keyEnd);
     if (isEncrypted(page.bytes, parser.valueStart, parser.valueEnd))
       this.#provider(page.bytes.subarray(parser.valueStart, parser.valueEnd));
@@ -129,5 +133,5 @@ class Tally {
   }
 }
 
-/** A file may claim any names; no cluster has this many. */
+/** Bounds memory for a crafted file. No real cluster has this many. */
 const mostProviders = 1000;

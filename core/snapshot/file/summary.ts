@@ -1,4 +1,4 @@
-/** What a database says about itself in a few pages: no scan, a few milliseconds whatever its size. */
+/** Reads a database's basic facts from a few pages. Takes a few milliseconds regardless of its size. */
 import * as v from 'valibot';
 import type { Bucket } from '../../bbolt/bucket.ts';
 import { Database } from '../../bbolt/database.ts';
@@ -20,7 +20,6 @@ export interface StoredMember {
   /** Hexadecimal, as etcdctl prints it. */
   readonly id: string;
   readonly name: string;
-  /** Without a vote. */
   readonly learner: boolean;
   readonly peerUrls: readonly string[];
   readonly clientUrls: readonly string[];
@@ -28,14 +27,17 @@ export interface StoredMember {
 
 export interface StoredAlarm {
   readonly memberId: string;
-  /** `NOSPACE`, `CORRUPT`, or the number of one that we do not know. */
+  /** `NOSPACE`, `CORRUPT`, or the number of an unknown alarm. */
   readonly alarm: string;
 }
 
 export interface SnapshotSummary {
-  /** The last revision in the `key` bucket; 0 where it is empty. etcd itself goes on from this or from the compaction, whichever is higher. */
+  /**
+   * The last revision in the `key` bucket; 0 if it is empty. etcd continues from this or the compacted revision,
+   * whichever is higher.
+   */
   readonly revision: number;
-  /** Everything up to it was compacted; absent where nothing ever was. */
+  /** Undefined if the database was never compacted. */
   readonly compactedRevision: number | undefined;
   /** Above `compactedRevision` while a compaction is under way. */
   readonly scheduledCompactRevision: number | undefined;
@@ -53,7 +55,7 @@ export interface SnapshotSummary {
   readonly removedMembers: readonly string[];
   readonly alarms: readonly StoredAlarm[];
   readonly authEnabled: boolean;
-  /** bbolt's own facts. */
+  /** bbolt's page size. */
   readonly pageBytes: number;
   /** bbolt's tx.Size(): what `etcdutl snapshot status` calls the total size. */
   readonly databaseBytes: number;
@@ -64,7 +66,7 @@ export async function readSummary(source: RandomAccess): Promise<SnapshotSummary
   return await summarize(await Database.open(source));
 }
 
-/** @param lastRevision the last revision of the `key` bucket: by its right edge, unless somebody knows it otherwise. */
+/** @param lastRevision finds the last revision of the `key` bucket; by default from the tree's last key. */
 export async function summarize(
   database: Database,
   lastRevision: (keys: Bucket | undefined) => Promise<number> = lastRevisionOf,
@@ -90,7 +92,7 @@ export async function summarize(
   };
 }
 
-/** The main revision of the last key; 0 where there is none. @throws {Damage} */
+/** The main revision of the last key; 0 if there is none. @throws {Damage} */
 export async function lastRevisionOf(keys: Bucket | undefined): Promise<number> {
   const last = await keys?.last();
   if (last === undefined) return 0;
@@ -131,7 +133,10 @@ async function all<T>(bucket: Bucket | undefined, decode: (page: Page, index: nu
   return found;
 }
 
-/** Members, removed members and alarms are held in memory: etcd has a handful, a bucket that claims millions is damage. */
+/**
+ * Members, removed members and alarms are loaded into memory. etcd has a handful, so a bucket with this many is
+ * damaged.
+ */
 const mostRecords = 100_000;
 
 function bigEndian(value: Buffer): number | undefined {
@@ -205,12 +210,12 @@ function memberOf(page: Page, index: number): StoredMember | undefined {
   };
 }
 
-/** etcd 3.5.1 to 3.5.19 do not record a promotion in the member's own record (etcd#19557): raft's configuration counts. */
+/** etcd 3.5.1 to 3.5.19 don't record a promotion in the member's record (etcd#19557), so trust raft's configuration. */
 function withVote(member: StoredMember, confState: ConfState | undefined): StoredMember {
   return confState?.voters.includes(member.id) === true ? { ...member, learner: false } : member;
 }
 
-/** etcd keeps an alarm as a key alone: the marshalled AlarmMember. */
+/** etcd stores an alarm as a key without a value: the marshalled AlarmMember. */
 function alarmOf(page: Page, index: number): StoredAlarm | undefined {
   const fields = ifProtobuf(
     () => new Map([...readFields(page.key(index))].map(({ number, value }) => [number, value])),

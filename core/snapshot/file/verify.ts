@@ -1,4 +1,4 @@
-/** Is this file the snapshot it claims to be? Every answer names what is wrong, where, and what was expected. */
+/** Verifies a snapshot file. Each problem says what is wrong, where, and what was expected. */
 import { checkDatabase, type CheckedDatabase } from '../../bbolt/check.ts';
 import { Damage } from '../../bbolt/damage.ts';
 import type { Database } from '../../bbolt/database.ts';
@@ -24,24 +24,24 @@ export interface SnapshotProblem {
 
 export interface SnapshotVerdict {
   readonly name: string;
-  /** No problem was found. A file without etcd's checksum can be sound: `trailer` says so. */
+  /** No problem was found. A file without etcd's checksum can still be sound; see `trailer`. */
   readonly sound: boolean;
-  /** In the order of their finding; at most `mostProblems`. */
+  /** In the order found; at most `mostProblems`. */
   readonly problems: readonly SnapshotProblem[];
-  /** How many more there were. */
+  /** How many more problems were found. */
   readonly problemsNotListed: number;
-  /** Whether etcd's checksum was there and agrees; absent from a member's own database file. */
+  /** Whether etcd's checksum is present and matches. A member's own database file has none. */
   readonly trailer: FileHashes['trailer'];
   readonly sizeBytes: number;
   readonly sha256: string;
   readonly manifest: 'agrees' | 'differs' | 'absent';
-  /** Where the database could be read at all. */
+  /** Undefined if the database is unreadable. */
   readonly summary: SnapshotSummary | undefined;
-  /** What the walk over all pages counted; absent where there was no walk (no database, truncated). */
+  /** The counts from the page check. Undefined if it didn't run, because the file is truncated or not a database. */
   readonly checked: CheckedDatabase | undefined;
 }
 
-/** A file full of noise is described well enough by these. */
+/** Enough to describe even a file full of garbage. */
 const mostProblems = 100;
 
 export interface VerifyOptions {
@@ -49,9 +49,9 @@ export interface VerifyOptions {
   readonly manifest?: SnapshotManifest | undefined;
   /** Called as bytes are hashed, a few times a mebibyte at most. */
   readonly onProgress?: ((doneBytes: number, totalBytes: number) => void) | undefined;
-  /** Called once all is hashed, where the walk over the pages is still to do; `onProgress` then tells of pages met. */
+  /** Called if pages remain to be checked after hashing. From then on, `onProgress` reports the page check. */
   readonly onPages?: (() => void) | undefined;
-  /** What is smaller is hashed first, not beside the walk. Tests lower it. */
+  /** Smaller files are hashed before the page check instead of in parallel. Tests lower it. */
   readonly leastBytesBeside?: number | undefined;
   readonly signal?: AbortSignal | undefined;
 }
@@ -67,7 +67,7 @@ export async function verifySnapshot(options: VerifyOptions): Promise<SnapshotVe
     database &&
     (await summarize(database).catch((thrown: unknown) => {
       if (!(thrown instanceof Damage)) throw thrown;
-      // Most often the walk has met it already; of a truncated file it is expected.
+      // Usually the page check has already reported this, and in a truncated file it is expected.
       if (found.length === 0) found.push(damageProblem(thrown));
       return undefined;
     }));
@@ -88,7 +88,7 @@ export async function verifySnapshot(options: VerifyOptions): Promise<SnapshotVe
   };
 }
 
-/** Both need every byte: beside each other where that is worth a thread, else one after the other. */
+/** Hashes the file and checks its pages: in parallel if the file is worth a thread, otherwise in sequence. */
 async function hashAndWalk(options: VerifyOptions): Promise<{ readonly hashes: FileHashes; readonly walk: Walk }> {
   const { source, onProgress, onPages, leastBytesBeside = worthAThreadBytes } = options;
   const { descriptor, sizeBytes } = source;
@@ -116,22 +116,22 @@ async function hashAndWalk(options: VerifyOptions): Promise<{ readonly hashes: F
       onProgress: (done, total) => isHashed && onProgress?.(done, total),
     });
     isWalked = true;
-    // What kept the thread from reading is met here again, and said.
+    // If the thread failed, hashing again here hits the same error and reports it.
     return { hashes: (await hashing) ?? (await hashSource(options)), walk };
   } finally {
     stop.abort();
-    // The file is its owner's to close only when nobody reads it any more.
+    // Wait for the thread, so that the caller can safely close the file.
     await hashing.catch(() => undefined);
   }
 }
 
-/** What the pages alone tell. */
+/** The result of the page check. */
 interface Walk {
-  /** Where there is one. */
+  /** Absent if the file isn't a database. */
   readonly database?: Database;
-  /** Of the file as a whole. */
+  /** Problems with the file as a whole. */
   readonly problems: readonly SnapshotProblem[];
-  /** Of pages and records, at most `mostProblems`. */
+  /** Problems with pages and records; at most `mostProblems`. */
   readonly damages: readonly SnapshotProblem[];
   readonly damagesNotListed: number;
   readonly checked?: CheckedDatabase;
@@ -151,7 +151,7 @@ async function walkDatabase({ source, signal, onPages, onProgress }: VerifyOptio
     };
   }
   const problems = sizeProblems(database, source);
-  // Of a truncated file nothing else is expected than that pages are missing.
+  // Checking a truncated file would only report missing pages.
   if (problems.some(({ reason }) => reason === 'truncated')) return { ...unwalked, database, problems };
   const damages: SnapshotProblem[] = [];
   let damagesNotListed = 0;
@@ -215,7 +215,7 @@ function sizeProblems(database: Database, source: RandomAccess): SnapshotProblem
   ];
 }
 
-/** Only what the file itself can contradict: cluster, node and time are the manifest's word alone. */
+/** Compares only what the file itself records. Cluster, node and time appear only in the manifest. */
 function compareWithManifest(
   manifest: SnapshotManifest,
   hashes: FileHashes,

@@ -1,4 +1,4 @@
-/** What a restore of an increment needs: a full snapshot, and the increments that lead from it to this one. */
+/** Finds the chain needed to restore an increment: a full snapshot, and the increments that lead from it. */
 import { isConfirmed } from '../confirmed.ts';
 import type { FileHashes } from '../file/checksum.ts';
 import { manifestFormat, type SnapshotManifest } from '../manifest.ts';
@@ -8,7 +8,7 @@ interface Link {
   readonly manifest: SnapshotManifest;
 }
 
-/** How far the clocks of two nodes may be apart. */
+/** The allowed clock skew between two nodes. */
 const clocksDifferMs = 60_000;
 
 export const lacksBase = 'there is no full snapshot to begin with';
@@ -20,7 +20,10 @@ export interface Break {
   readonly why: string;
 }
 
-/** Increments go on while full snapshots are taken: each continues the one before, and any full snapshot of its schedule that was taken on the way can be its base. */
+/**
+ * Increments continue while full snapshots are taken. Each follows the previous increment, and any full snapshot that
+ * its schedule took along the way can serve as the base.
+ */
 export class Chains<Entry extends Link> {
   readonly #named: ReadonlyMap<string, Entry>;
   readonly #whole: readonly Entry[];
@@ -41,7 +44,10 @@ export class Chains<Entry extends Link> {
       .toSorted(({ manifest: one }, { manifest: other }) => other.revision - one.revision || msOf(other) - msOf(one));
   }
 
-  /** The links in the order in which they are joined, as few as will do; or why it cannot be restored. A full snapshot is its only link. */
+  /**
+   * The shortest chain, in join order, or the reason why the entry can't be restored. A full snapshot is a chain of
+   * one.
+   */
   of(entry: Entry): readonly Entry[] | string {
     const links = this.follow(entry);
     return 'why' in links ? links.why : links;
@@ -112,7 +118,10 @@ function msOf({ time }: SnapshotManifest): number {
   return Date.parse(time);
 }
 
-/** Whether the increment has every write since that snapshot. What was taken before it began may be of another history, though the revisions fit. */
+/**
+ * Whether the increment has every write since that snapshot. A snapshot taken before the increment's start may belong
+ * to another history, even if the revisions fit.
+ */
 function isBeginningOf({ increment, ...it }: SnapshotManifest, whole: SnapshotManifest): boolean {
   if (increment === undefined || whole.schedule?.name !== it.schedule?.name) return false;
   const sinceMs = Date.parse(increment.after?.time ?? it.time) - clocksDifferMs;
@@ -124,7 +133,7 @@ function isBeginningOf({ increment, ...it }: SnapshotManifest, whole: SnapshotMa
   );
 }
 
-/** Of the snapshot that an increment is with what it continues: nobody has stored it, or signed it. */
+/** The manifest of the snapshot that results from joining a chain. That snapshot is neither stored nor signed. */
 export function joinedManifest(
   last: SnapshotManifest,
   { sha256, sizeBytes }: Pick<FileHashes, 'sha256' | 'sizeBytes'>,

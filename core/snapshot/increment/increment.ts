@@ -1,4 +1,6 @@
-/** What has changed in an etcd database since an earlier backup: DESIGN.md says why that is complete. */
+/**
+ * An increment holds the changes to an etcd database since an earlier backup. DESIGN.md explains why none are missed.
+ */
 import { createHash } from 'node:crypto';
 import type { Bucket } from '../../bbolt/bucket.ts';
 import type { Database } from '../../bbolt/database.ts';
@@ -9,7 +11,9 @@ import { trailerBytes } from '../file/checksum.ts';
 import { RecordCheck } from '../file/record-check.ts';
 import { mainRevision, plainBytes, revisionKey } from '../revision.ts';
 
-/** What an increment begins with: neither etcd nor an earlier version may take it for a whole database. */
+/**
+ * An increment's header. It keeps etcd and older versions of this program from mistaking the file for a full database.
+ */
 const heading = Buffer.alloc(512, ' ');
 heading.write(
   'kubectl-etcd increment: what changed in etcd since the backup that its manifest names. It cannot be restored alone.\n',
@@ -18,7 +22,10 @@ export const incrementHeadBytes = heading.length;
 
 export interface WrittenDatabase {
   readonly sizeBytes: number;
-  /** With the sha256 of all before it at the end, as etcd's snapshots. To be read once, while what it is made of stays as it is. */
+  /**
+   * Ends with a sha256 trailer, like etcd's snapshots. Can be read only once, and the sources must not change
+   * meanwhile.
+   */
   readonly bytes: AsyncIterable<Buffer>;
 }
 
@@ -40,8 +47,10 @@ export async function readIncrement(database: Database, since: number): Promise<
 }
 
 /**
- * Writes a database twice, the first time to nowhere: what stands at its beginning is known only at its end.
- * @param newest has every bucket as it is to be, but for the revisions. @param revisions what is to be there instead of its own. @param head comes before all.
+ * Writes a database in two passes and discards the first, because the leading meta pages are known only at the end.
+ * @param newest provides every bucket except `key`.
+ * @param revisions provides the contents of `key`.
+ * @param head is written before the database.
  */
 export async function writeTwice(
   newest: Database,
@@ -73,8 +82,8 @@ export async function writeTwice(
 }
 
 /**
- * What tells that a database still has the history of a backup: some bits of the hash of the last value that was written at its revision. A deletion may have been
- * compacted away by then; where there was nothing else, undefined.
+ * A short hash of the last value written at `revision`, used to check that a database still has a backup's history.
+ * Ignores deletions, which compaction may remove; undefined if the revision has nothing else.
  */
 export async function lastRecordAt(database: Database, revision: number): Promise<string | undefined> {
   let last: Buffer | undefined;

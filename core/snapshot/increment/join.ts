@@ -1,4 +1,4 @@
-/** A snapshot and the increments after it, as the one snapshot that they are together: DESIGN.md says how. */
+/** Joins a snapshot and its increments into one snapshot. See DESIGN.md. */
 import type { Bucket } from '../../bbolt/bucket.ts';
 import type { Database } from '../../bbolt/database.ts';
 import type { Page } from '../../bbolt/page.ts';
@@ -12,7 +12,8 @@ import { mainRevision, plainBytes, revisionKey } from '../revision.ts';
 import { incrementHeadBytes, writeTwice, type WrittenDatabase } from './increment.ts';
 
 /**
- * Opens plain files as one snapshot; dispose of it when it was read. @param files the snapshot first, then the increments as they follow each other.
+ * Opens unsealed files as one snapshot; dispose of it after reading.
+ * @param files the snapshot, then its increments in order.
  * @throws {Failure} `not-a-database`, `snapshot-damaged`, `increment-of-another-history`.
  */
 export async function joinFiles(files: readonly [string, ...string[]]): Promise<WrittenDatabase & AsyncDisposable> {
@@ -25,7 +26,7 @@ export async function joinFiles(files: readonly [string, ...string[]]): Promise<
   return { ...joined, [Symbol.asyncDispose]: () => kept.disposeAsync() };
 }
 
-/** The database in an increment. */
+/** The database that follows an increment's header. */
 function behindHead(source: RandomAccess): RandomAccess {
   return {
     name: source.name,
@@ -37,8 +38,8 @@ function behindHead(source: RandomAccess): RandomAccess {
 }
 
 /**
- * Leaves out what etcd's own compaction has removed by then: the whole is as large as the member's database was. Holds the keys that have changed since the snapshot's
- * own compaction.
+ * Omits the revisions that etcd had compacted by then, so the result is as large as the member's database was. Keeps in
+ * memory the keys that changed since the snapshot's own compaction.
  */
 async function joinLinks(links: readonly [Database, ...Database[]]): Promise<WrittenDatabase> {
   const last = links.at(-1) ?? links[0];
@@ -49,7 +50,7 @@ async function joinLinks(links: readonly [Database, ...Database[]]): Promise<Wri
   const isWanted = (page: Page, index: number) => {
     const revision = revisions.newAt(page, index);
     if (revision === undefined) return false;
-    // Newer etcds keep a deletion at that very revision; older ones pass over it.
+    // Newer etcd versions keep a deletion at exactly the compacted revision, and older ones ignore it.
     if (revision >= to) return true;
     const isDeletion = page.keyEnd(index) - page.keyStart(index) > plainBytes;
     return !isDeletion && (newest.get(revisions.keyAt(page, index)) ?? revision) === revision;
@@ -57,7 +58,7 @@ async function joinLinks(links: readonly [Database, ...Database[]]): Promise<Wri
   return await writeTwice(last, () => ({ leaves: revisions.leaves(), isWanted }));
 }
 
-/** What etcd's own compaction asks: of each key that was written behind `from`, the last revision up to `to`. */
+/** For each key written after `from`, its last revision up to `to`, which is what etcd's compaction keeps. */
 async function newestOfEach(
   revisions: Revisions,
   { from, to }: { readonly from: number; readonly to: number },
@@ -73,18 +74,21 @@ async function newestOfEach(
   return newest;
 }
 
-/** What is to be written of the links: each in turn, from the revision on that the ones before do not have. */
+/** The revisions of all links in order. Each link contributes only those that the earlier links lack. */
 class Revisions {
   readonly #links: readonly Database[];
   readonly #record = new KeyValueParser();
-  /** Of the links before the one that is read. */
+  /** The last revision of the links before the current one. */
   #reached = 0;
 
   constructor(links: readonly Database[]) {
     this.#links = links;
   }
 
-  /** @param from the first revision of interest; pages may have some from before it. @throws {Failure} `increment-of-another-history`. */
+  /**
+   * @param from the first revision needed; pages may also hold earlier ones.
+   * @throws {Failure} `increment-of-another-history`.
+   */
   async *leaves(from = 0): AsyncGenerator<readonly Page[], void, undefined> {
     this.#reached = from - 1;
     let before: { readonly key: Buffer; readonly value: Buffer } | undefined;
@@ -100,7 +104,7 @@ class Revisions {
     }
   }
 
-  /** Of an element of the page that was yielded last: its revision; undefined where a link before had it. */
+  /** The revision of an element on the last yielded page; undefined if an earlier link already had it. */
   newAt(page: Page, index: number): number | undefined {
     const revision = mainRevision(page.bytes, page.keyStart(index), page.keyEnd(index));
     if (revision < 0) throw page.damageAt(index, 'its key is not a revision');
@@ -120,7 +124,10 @@ class Revisions {
   }
 }
 
-/** An increment that has revisions of the snapshot's has its very last one too: else etcd was restored between them, and has written others in their place. */
+/**
+ * An increment that overlaps the previous link must contain that link's last record. Otherwise etcd was restored in
+ * between and reused those revisions.
+ */
 async function assertContinues(
   bucket: Bucket,
   before: { readonly key: Buffer; readonly value: Buffer },

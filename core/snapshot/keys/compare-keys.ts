@@ -2,7 +2,7 @@ import { defined } from '../../defined.ts';
 import { DifferenceCounter, type Difference } from './difference.ts';
 import { OneHistory, type Written } from './one-history.ts';
 
-/** A key's state, as both sides tell it: one character a byte. */
+/** A key's state in etcd or in a snapshot. `key` has one character per byte. */
 export interface KeyState extends Written {
   readonly key: string;
 }
@@ -11,19 +11,23 @@ export interface KeyComparison {
   readonly liveKeys: number;
   readonly snapshotKeys: number;
   readonly inBoth: number;
-  /** There now, and not in the snapshot: a restore would lose them. */
+  /** Keys that exist now but not in the snapshot. A restore would lose them. */
   readonly onlyLive: Difference;
-  /** In the snapshot, and not there now: a restore would bring them back. */
+  /** Keys that are in the snapshot but don't exist now. A restore would bring them back. */
   readonly onlySnapshot: Difference;
-  /** In both, last written at different revisions: a restore would set them back. What that is worth is for `whyUnknown` to say. */
+  /**
+   * Keys in both, with different mod revisions. A restore would revert them. Valid only if `whyUnknown` returns
+   * undefined.
+   */
   readonly changed: Difference;
-  /** Why `changed` says nothing, given the revision of the running etcd; undefined where it holds. */
+  /** Why `changed` is meaningless, given the running etcd's revision; undefined if it is valid. */
   readonly whyUnknown: (liveRevision: number) => string | undefined;
 }
 
 /**
- * Joins the keys of a running etcd with those of a snapshot, both in ascending order, one of each in memory. Asks for the snapshot's first, which may
- * begin with a long scan. @throws what the two throw.
+ * Merge-joins the sorted keys of a running etcd and a snapshot, holding one of each in memory. Reads from the snapshot
+ * first, since that may start with a long scan.
+ * @throws either source's error.
  */
 export async function compareKeys(options: {
   readonly live: AsyncIterable<KeyState>;
@@ -70,7 +74,7 @@ export async function compareKeys(options: {
   };
 }
 
-/** The key of no bytes is nobody's: etcdutl writes it when it restores with a bumped revision, and no request can name it. */
+/** Skips the empty key, which etcdutl writes when it restores with a bumped revision, and which no request can name. */
 async function* ofSomebody(keys: AsyncIterable<KeyState>): AsyncGenerator<KeyState, undefined, undefined> {
   for await (const state of keys) if (state.key !== '') yield state;
 }

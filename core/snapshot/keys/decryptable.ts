@@ -1,13 +1,13 @@
-/** Whether an API server could read what a snapshot holds: the rules of its encryption configuration, without any key. */
+/** Checks whether an API server could read a snapshot's values, using only its encryption rules and key names. */
 import * as v from 'valibot';
 import { groupResourceOf } from '../../kubernetes/api-group.ts';
 import type { StoredEncryption } from './stored-encryption.ts';
 
 const encryptionProvider = v.object({
   provider: v.picklist(['identity', 'aescbc', 'aesgcm', 'secretbox', 'kms']),
-  /** Of kms alone. */
+  /** Only for kms. */
   version: v.optional(v.picklist(['v1', 'v2'])),
-  /** The names of its keys; of kms the plugin's; none of `identity`. */
+  /** The key names. For kms, the plugin's name; empty for `identity`. */
   keyNames: v.array(v.string()),
 });
 export type EncryptionProvider = v.InferOutput<typeof encryptionProvider>;
@@ -27,13 +27,14 @@ export const encryptionConfiguration = v.object({
 export type EncryptionConfiguration = v.InferOutput<typeof encryptionConfiguration>;
 
 /**
- * What of a snapshot an API server with this configuration could not read, empty when all is well; `identity` stands for values that are not
- * encrypted. Undefined is an API server without a configuration. As the API server does it (apiserver's server/options/encryptionconfig/config.go
- * and storage/value): the rules that name a resource apply together, without one the group's, without that `*.*`; a resource that no rule is for is
- * read as it is. Whoever has a rule reads plain values only where it lists `identity`. Of several providers and keys the first whose name fits is
- * not the only one that is tried.
+ * The stored encryption forms that an API server with this configuration couldn't read. `identity` stands for
+ * unencrypted values, and an undefined configuration for an API server without one. Follows the API server (apiserver's
+ * server/options/encryptionconfig/config.go and storage/value):
+ * - All rules that name a resource apply together; failing that, the group's rules; failing that, `*.*`.
+ * - A resource without a rule is read as plaintext. With a rule, plaintext is readable only if it lists `identity`.
+ * - Every provider and key with a matching name is tried, not just the first.
  *
- * That a key of the right name is the right key only the API server can know.
+ * Only the API server can tell whether a key with the right name is the right key.
  */
 export function unreadableBy(
   stored: readonly StoredEncryption[],
@@ -56,7 +57,7 @@ export function encryptingProvider(
 
 const plain: readonly EncryptionProvider[] = [{ provider: 'identity', keyNames: [] }];
 
-/** The providers for a resource; of a resource whose group is not known those of every group that it may be of. */
+/** The providers for a resource. If its group is unknown, returns one list for each possible group. */
 function providersFor(
   name: string,
   configuration: EncryptionConfiguration | undefined,
@@ -69,7 +70,7 @@ function providersFor(
   };
   const everything = providersOf((rule) => rule === '*.*') ?? plain;
   if (group !== undefined) {
-    // The core group's resources are named without a group, with `*.` for all of them.
+    // Core resources are named without a group, and `*.` matches all of them.
     const exact = providersOf((rule) => rule === (group === '' ? resource : `${resource}.${group}`));
     return [exact ?? providersOf((rule) => rule === `*.${group}`) ?? everything];
   }
@@ -86,7 +87,7 @@ function canRead(providers: readonly EncryptionProvider[], { provider, version, 
     if (each.provider !== provider) return false;
     if (provider === 'identity') return true;
     if (version !== (each.version ?? 'v1')) return false;
-    // A name with a colon in it goes on where the prefix seems to end.
+    // A key name that contains a colon is cut short when the value's prefix is parsed.
     return keyName === undefined || each.keyNames.some((name) => `${name}:`.startsWith(`${keyName}:`));
   });
 }

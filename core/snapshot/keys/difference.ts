@@ -1,10 +1,10 @@
-/** Keys that differ in some way, counted by resource and namespace, in bounded memory whatever their number. */
+/** Counts differing keys by resource and namespace, in bounded memory. */
 import { defaultPrefix, parseKeyName } from '../../kubernetes/key-name.ts';
 
 export interface DifferenceGroup {
   /** The plural, as kubectl takes it: `pods`, `widgets.example.com`. */
   readonly resource: string;
-  /** Absent for what has none, and for what is beyond the number of groups that are kept. */
+  /** Absent for cluster-scoped objects, and for namespaces beyond the group limit. */
   readonly namespace?: string;
   readonly keys: number;
   /** Names of the first few. */
@@ -13,13 +13,13 @@ export interface DifferenceGroup {
 
 export interface Difference {
   readonly keys: number;
-  /** In the order of keys. */
+  /** In key order. */
   readonly groups: readonly DifferenceGroup[];
-  /** Those that are no objects of Kubernetes. */
+  /** Keys that aren't Kubernetes objects. */
   readonly others: { readonly keys: number; readonly examples: readonly string[] };
-  /** Names of the namespaces among them that differ themselves; the first thousand. */
+  /** The names of the Namespace objects among the keys; at most a thousand. */
   readonly namespaces: readonly string[];
-  /** Roles and bindings among them, as `rolebindings/shop/viewers`; the first thousand. */
+  /** The roles and bindings among the keys, such as `rolebindings/shop/viewers`; at most a thousand. */
   readonly permissions: readonly string[];
 }
 
@@ -27,7 +27,7 @@ const mostExamples = 3;
 const mostNamespaces = 1_000;
 const mostPermissions = 1_000;
 const permissionKinds: ReadonlySet<string> = new Set(['clusterrolebindings', 'clusterroles', 'rolebindings', 'roles']);
-/** More pairs of resource and namespace than this are counted by resource. */
+/** Limits the groups. Once there are too many, further keys are counted by resource only. */
 const usualMostGroups = 10_000;
 
 interface Count {
@@ -51,7 +51,7 @@ export class DifferenceCounter {
     this.#mostGroups = mostGroups;
   }
 
-  /** @param key one character a byte. */
+  /** @param key one character per byte. */
   add(key: string): void {
     this.#keys += 1;
     const name = parseKeyName(key, this.#etcdPrefix);
@@ -81,7 +81,7 @@ export class DifferenceCounter {
     const id = `${resource}\0${namespace ?? ''}`;
     const known = this.#groups.get(id);
     if (known !== undefined) return known;
-    // Half of what there is room for is for the resources alone.
+    // Reserve half of the groups for counts without a namespace.
     const isRoom = this.#groups.size < (namespace === undefined ? this.#mostGroups : this.#mostGroups / 2);
     if (!isRoom) return namespace === undefined ? undefined : this.#groupOf(resource, undefined);
     const made: Group = {
@@ -100,7 +100,7 @@ function count(counted: Count, name: string): void {
   if (counted.examples.length < mostExamples) counted.examples.push(asText(name));
 }
 
-/** Names are ASCII; what is not is shown as the text that it may be. */
+/** Names are normally ASCII; other bytes are shown as UTF-8. */
 function asText(bytes: string): string {
   return Buffer.from(bytes, 'latin1').toString('utf8');
 }

@@ -2,7 +2,7 @@ import * as v from 'valibot';
 import { parseBoundedYaml } from '../../files/bounded-yaml.ts';
 import type { EncryptionConfiguration, EncryptionProvider } from './decryptable.ts';
 
-// The keys' secrets are no part of this: what is not named here is dropped.
+// The schema omits the keys' secrets, so parsing drops them.
 const keys = v.nullish(v.object({ keys: v.array(v.object({ name: v.string() })) }));
 const provider = v.object({
   aescbc: keys,
@@ -15,18 +15,18 @@ const configuration = v.object({
   resources: v.array(v.object({ resources: v.array(v.string()), providers: v.array(provider) })),
 });
 
-/** The names of its keys, but no secrets. @throws {Error} what is wrong with it, without quoting any of it. */
+/** Returns the key names but no secrets. @throws {Error} that never quotes the text. */
 export function parseEncryptionConfiguration(text: string): EncryptionConfiguration['resources'] {
   let value: unknown;
   try {
     value = parseBoundedYaml(text);
   } catch {
-    // The parser's own words may quote the line, and with it a secret.
+    // The parser's message may quote the line, including a secret.
     throw new Error('it is not YAML');
   }
   const result = v.safeParse(configuration, value, { abortEarly: true });
   if (!result.success) {
-    // What was found there instead stays unsaid, too.
+    // Don't quote the invalid value either.
     throw new Error(`${v.getDotPath(result.issues[0]) ?? 'the whole'} is invalid`);
   }
   return result.output.resources.map(({ resources, providers }, index) => ({

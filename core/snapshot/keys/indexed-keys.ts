@@ -1,19 +1,22 @@
-/** The keyspace's last state by its index, where there is or can be one; older states, small files and everything else by a scan. */
+/**
+ * Reads the latest state of the key space through an index if possible. Older revisions, small files and all other
+ * cases use a scan.
+ */
 import { Failure } from '../../failure.ts';
 import { KeyIndex, writeKeyIndex } from './key-index.ts';
 import { readKey, readKeys, readRuns, type KeyRecord, type KeyspaceOptions } from './keyspace.ts';
 
 export interface IndexOptions {
-  /** Where indexes are kept; none without it. */
+  /** Where indexes are kept; undefined disables them. */
   readonly indexDirectory: string | undefined;
-  /** What is smaller is scanned. Tests lower it. */
+  /** Smaller databases are scanned. Tests lower it. */
   readonly leastBytes?: number | undefined;
 }
 
-/** Scanned in some tenths of a second. */
+/** A database of this size is scanned in a few tenths of a second. */
 const defaultLeastBytes = 256 * 1024 * 1024;
 
-/** As `readKeys`; leaves an index behind for those who come after. */
+/** Like `readKeys`, and saves an index for later commands. */
 export async function* indexedKeys(
   options: KeyspaceOptions & IndexOptions,
 ): AsyncGenerator<KeyRecord, void, undefined> {
@@ -30,11 +33,11 @@ export async function* indexedKeys(
     } catch (thrown) {
       await giveUp(index, thrown);
     }
-  // Both go in the order of keys: what was given is not given again.
+  // The index and the scan are both sorted, so skip the keys already yielded.
   for await (const record of readKeys(options)) if (last === undefined || record.key > last) yield record;
 }
 
-/** As `readKey`. Uses an index that is there and makes none: it ends where the key is found. */
+/** Like `readKey`. Uses an existing index but doesn't build one, since a scan stops as soon as it finds the key. */
 export async function indexedKey(
   options: Parameters<typeof readKey>[0] & IndexOptions,
 ): Promise<KeyRecord | undefined> {
@@ -53,13 +56,16 @@ export async function indexedKey(
   }
 }
 
-/** An index that cannot be read is no reason to fail: the snapshot itself is there. @throws what has nothing to do with the index. */
+/**
+ * Deletes an unreadable index so that the caller can fall back to the snapshot.
+ * @throws any error that isn't a Failure.
+ */
 async function giveUp(index: KeyIndex, thrown: unknown): Promise<void> {
   if (!(thrown instanceof Failure)) throw thrown;
   await index.remove();
 }
 
-/** Ascending; what begins with a longer one begins with the shorter. */
+/** Sorts the prefixes, and drops those that a shorter one already covers. */
 function shortest(prefixes: readonly string[]): string[] {
   const kept: string[] = [];
   for (const prefix of [...prefixes].sort()) {

@@ -20,7 +20,7 @@ export type KeyQuestion = v.InferOutput<typeof keyQuestion>;
 export const keyFacts = v.object({
   /** The key's value exactly as etcd has it; absent if there is no such key. */
   stored: v.optional(v.object({ value: v.string(), modRevision: count })),
-  /** Of this node's API server: null if it encrypts nothing, absent if unknown. */
+  /** The configuration of this node's API server: null if it encrypts nothing, absent if unknown. */
   encryption: v.nullish(encryptionConfiguration),
   /** The plain form of an encrypted new value, if this node has the key. */
   decrypted: v.optional(v.string()),

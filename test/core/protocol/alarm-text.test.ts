@@ -4,18 +4,18 @@ import { alarmIn, alarmsIn } from '../../../core/protocol/alarm-text.ts';
 test.each([
   ['etcd 3.4 and 3.5', 'memberID:10 alarm:NOSPACE ', { memberId: 'a', alarm: 'NOSPACE' }],
   ['with two spaces', 'memberID:10  alarm:NOSPACE', { memberId: 'a', alarm: 'NOSPACE' }],
-  ['of no member', 'alarm:CORRUPT ', { memberId: '0', alarm: 'CORRUPT' }],
+  ["without a member ID", 'alarm:CORRUPT ', { memberId: '0', alarm: 'CORRUPT' }],
   [
-    'a member whose id passes 2^53',
+    "a member ID above 2^53",
     'memberID:16556637586104675093 alarm:CORRUPT ',
     { memberId: 'e5c4fe29eaa66b15', alarm: 'CORRUPT' },
   ],
   ['another error', 'etcdserver: no leader', undefined],
-])('an alarm: %s', (_, text, alarm) => {
+])('parses a status error: %s', (_, text, alarm) => {
   expect(alarmIn(text)).toEqual(alarm);
 });
 
-test('each alarm is told once, though every member tells of it', () => {
+test('lists each alarm once, although every member reports it', () => {
   expect(alarmsIn(['memberID:1 alarm:NOSPACE ', 'memberID:1  alarm:NOSPACE ', 'etcdserver: no leader'])).toHaveLength(
     1,
   );

@@ -4,7 +4,7 @@ import { setImmediate as turn } from 'node:timers/promises';
 import fc from 'fast-check';
 import { Arriving } from '../../../core/protocol/arriving.ts';
 
-/** A stream whose owner takes its end for the end, and its closing before that for a failure. */
+/** Wires a stream to an Arriving: `end` completes it, and `error` fails it. */
 function arrivingOn(stream: PassThrough): { readonly arriving: Arriving; readonly left: () => number } {
   let left = 0;
   const arriving = new Arriving(stream, () => {
@@ -25,8 +25,8 @@ async function bytesOf(arriving: Arriving, pause: () => Promise<void> = turn): P
   return Buffer.concat(pieces);
 }
 
-describe('what arrives on a stream', () => {
-  test('is read in order and whole, however writer and reader take turns', async () => {
+describe('Arriving', () => {
+  test('delivers all chunks in order, however writes and reads interleave', async () => {
     await fc.assert(
       fc.asyncProperty(
         fc.array(fc.record({ bytes: fc.uint8Array({ minLength: 1, maxLength: 300 }), waits: fc.boolean() })),
@@ -50,7 +50,7 @@ describe('what arrives on a stream', () => {
     );
   });
 
-  test('a reader that is slow holds the stream back, and gets everything all the same', async () => {
+  test('applies back-pressure for a slow reader, without losing data', async () => {
     const stream = new PassThrough({ highWaterMark: 16 * 1024 });
     const { arriving } = arrivingOn(stream);
     const piece = Buffer.alloc(8 * 1024, 'a');
@@ -66,7 +66,7 @@ describe('what arrives on a stream', () => {
     expect((await bytesOf(arriving)).length).toBe(writtenBytes);
   });
 
-  test('what had come before a failure is read first; the failure is also told to who waits for something else', async () => {
+  test('delivers buffered chunks before a failure, and rejects the failed promise', async () => {
     const stream = new PassThrough();
     const { arriving } = arrivingOn(stream);
     const failed = expect(arriving.failed).rejects.toThrow('cut');
@@ -78,7 +78,7 @@ describe('what arrives on a stream', () => {
     await expect(arriving.next()).rejects.toThrow('cut');
   });
 
-  test('a reader that waits hears of the failure, and the first outcome counts', async () => {
+  test('passes a failure to a waiting reader, and ignores a later end', async () => {
     const stream = new PassThrough();
     const { arriving } = arrivingOn(stream);
     const reading = bytesOf(arriving);
@@ -88,7 +88,7 @@ describe('what arrives on a stream', () => {
     await expect(reading).rejects.toThrow('cut');
   });
 
-  test('leaving the loop tells the sender to stop, once, and keeps nothing', async () => {
+  test('stops the sender once and drops buffered chunks when the reader leaves the loop', async () => {
     const stream = new PassThrough();
     const { arriving, left } = arrivingOn(stream);
     stream.write('one');

@@ -4,14 +4,14 @@ import { join } from 'node:path';
 import { afterAll, beforeAll, describe, expect, test } from '@jest/globals';
 import { givingBack, freeBuffer, piecesOf } from '../../../core/protocol/block-buffers.ts';
 
-test('memory is given back also where it is as large as what Node shares among many, which stays', () => {
+test("frees a buffer the size of Node's shared pool, but not the pool itself", () => {
   const [own, slice, few] = [Buffer.allocUnsafeSlow(Buffer.poolSize), Buffer.alloc(33_000), Buffer.from('few')];
   for (const buffer of [own, slice.subarray(1), few]) freeBuffer(buffer);
   expect([own.length, slice.length, few.toString()]).toEqual([0, 0, 'few']);
 });
 
-describe('the chunks of a stream', () => {
-  test('each is whole when it is given; the memory of a read goes back when a chunk of the next one comes', async () => {
+describe('givingBack', () => {
+  test("yields intact chunks, and frees a read's memory when a chunk of the next read arrives", async () => {
     const reads = ['first', 'second', 'third'].map((word) => Buffer.from(word.repeat(40_960)));
     const chunks = reads.flatMap((read) => [read.subarray(0, 5), read.subarray(5)]);
     const wanted = chunks.map((chunk) => chunk.toString());
@@ -38,12 +38,12 @@ describe('the chunks of a stream', () => {
   });
 });
 
-describe('a file in pieces', () => {
+describe('piecesOf', () => {
   let directory: string;
   beforeAll(async () => (directory = await mkdtemp(join(tmpdir(), 'pieces-'))));
   afterAll(() => rm(directory, { recursive: true }));
 
-  test.each([0, 1, 1_048_576, 1_048_577, 2_500_000])('%i bytes', async (sizeBytes) => {
+  test.each([0, 1, 1_048_576, 1_048_577, 2_500_000])('reads a file of %i bytes', async (sizeBytes) => {
     const content = Buffer.from(Uint8Array.from({ length: sizeBytes }, (_, at) => (at * 31) % 251));
     const path = join(directory, `${sizeBytes}`);
     await writeFile(path, content);

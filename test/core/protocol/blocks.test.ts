@@ -30,7 +30,7 @@ async function written(
   return blocks;
 }
 
-/** Looks at each piece as late as the reader allows: when the next has come. */
+/** Reads each chunk as late as allowed: after the next one has arrived. */
 async function read(chunks: readonly Buffer[]): Promise<Buffer> {
   const plain: Buffer[] = [];
   let before: Buffer = Buffer.alloc(0);
@@ -45,7 +45,7 @@ async function* feed(chunks: readonly Buffer[]): AsyncGenerator<Buffer, void, un
   for (const chunk of chunks) yield await Promise.resolve(chunk);
 }
 
-/** The same bytes in chunks of other sizes, as a network delivers them. */
+/** Splits the bytes into chunks of different sizes, as a network would. */
 function recut(bytes: Buffer, sizes: readonly number[]): Buffer[] {
   const chunks: Buffer[] = [];
   for (let at = 0, index = 0; at < bytes.length; index += 1) {
@@ -57,7 +57,7 @@ function recut(bytes: Buffer, sizes: readonly number[]): Buffer[] {
 }
 
 describe('blocks', () => {
-  test('what is written is read again, however it was cut on either side', async () => {
+  test('round-trips data, however it is chunked on either side', async () => {
     await fc.assert(
       fc.asyncProperty(
         fc.array(fc.uint8Array({ maxLength: 2000 }), { maxLength: 20 }),
@@ -73,7 +73,7 @@ describe('blocks', () => {
     );
   });
 
-  test('what shrinks is compressed; what does not is sent as it is, and soon no longer tried', async () => {
+  test('compresses compressible data, and sends random data plain', async () => {
     const repetitive = Buffer.alloc(8 << 20, 'kubernetes.io/registry/pods/');
     const random = randomBytes(8 << 20);
     expect(Buffer.concat(await written(feed([repetitive]), 'zstd', [repetitive])).length).toBeLessThan(
@@ -84,7 +84,7 @@ describe('blocks', () => {
     expect((await read([sent])).equals(random)).toBe(true);
   });
 
-  test('where it is the way that is slow, what shrinks is compressed from then on; where it is the source, nothing is', async () => {
+  test('starts compressing if the link is slow, but not if the source is', async () => {
     const piece = Buffer.alloc(1 << 20, 'kubernetes.io/registry/pods/');
     const kindsWhere = async (slow: 'reader' | 'source') => {
       async function* source(): AsyncGenerator<Buffer, void, undefined> {
@@ -105,7 +105,7 @@ describe('blocks', () => {
     expect(new Set(await kindsWhere('source'))).toEqual(new Set([blockKind.plain]));
   });
 
-  test('a source that fails half-way makes the reader fail with the same words', async () => {
+  test("passes the source's failure on to the reader", async () => {
     async function* failing(): AsyncGenerator<Buffer, void, undefined> {
       yield await Promise.resolve(Buffer.alloc(100));
       throw new Failure({
@@ -125,7 +125,7 @@ describe('blocks', () => {
     });
   });
 
-  test('a stream cut anywhere before its last byte is never taken for a whole one', async () => {
+  test('rejects a stream that is cut off at any byte', async () => {
     const pieces = [Buffer.alloc(300, 'a'), randomBytes(200)];
     for (const compression of ['zstd', 'none'] as const) {
       const sent = Buffer.concat(await written(feed(pieces), compression, pieces));
@@ -134,7 +134,7 @@ describe('blocks', () => {
     }
   });
 
-  test('an end that does not agree is refused', async () => {
+  test('rejects an end block with the wrong length', async () => {
     const piece = Buffer.alloc(50);
     await expect(read(await written(feed([piece]), 'none', [piece, piece]))).rejects.toMatchObject({
       reason: 'stream-damaged',
@@ -142,7 +142,7 @@ describe('blocks', () => {
     });
   });
 
-  test('any bytes at all: a Failure, never a hang, never memory for what a head claims', async () => {
+  test('rejects random bytes with a Failure, without hanging or allocating a claimed size', async () => {
     await fc.assert(
       fc.asyncProperty(fc.uint8Array({ maxLength: 400 }), async (bytes) => {
         await expect(read([Buffer.from(bytes)])).rejects.toBeInstanceOf(Failure);

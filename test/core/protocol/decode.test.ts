@@ -31,12 +31,12 @@ const reply = {
   alarms: [],
 };
 
-describe('decoding what an agent says', () => {
-  test('unknown fields of a newer agent are dropped, known ones kept', () => {
+describe("decoding an agent's response", () => {
+  test('drops unknown fields from a newer agent, and keeps known ones', () => {
     expect(decode(messages.membersReply, { ...reply, novelty: 1 }, { what: 'the reply' })).toEqual(reply);
   });
 
-  test('a missing, a mistyped and a nonsensical field are named', () => {
+  test('names a field that is missing, mistyped or invalid', () => {
     const cases: [unknown, string][] = [
       [{ ...reply, node: undefined }, 'node'],
       [{ ...reply, alarms: 'none' }, 'alarms'],
@@ -54,7 +54,7 @@ describe('decoding what an agent says', () => {
     );
   });
 
-  test.each(Object.keys(schemas) as (keyof typeof schemas)[])('%s: any JSON is a message or a Failure', (name) => {
+  test.each(Object.keys(schemas) as (keyof typeof schemas)[])('%s: any input either decodes or throws a Failure', (name) => {
     fc.assert(
       fc.property(fc.oneof(fc.json(), fc.string()), (text) => {
         try {
@@ -67,7 +67,7 @@ describe('decoding what an agent says', () => {
     );
   });
 
-  test('a failure arrives as it was sent; a defect only with its message; an unknown exit code is 1', () => {
+  test('round-trips a Failure, sends only the message of a bug, and maps unknown exit codes to 1', () => {
     const sent = new Failure({ reason: 'a-b', what: 'w', node: 'cp2', why: 'y', next: 'n', exit: 5 });
     expect(failureFrom(failureToRecord(sent, 'cp1'), 'cp1')).toMatchObject({
       reason: 'a-b',
@@ -86,7 +86,7 @@ describe('decoding what an agent says', () => {
     expect(failureFrom({ reason: 'r', what: 'w', exit: 77 }, 'cp3')).toMatchObject({ exit: 1, node: 'cp3' });
   });
 
-  test('the query for logs is read as it was written', () => {
+  test('round-trips the logs query', () => {
     for (const query of [
       { previous: true, follow: false, tailLines: 50 },
       { previous: false, follow: true, tailLines: undefined },

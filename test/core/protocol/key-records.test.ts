@@ -8,7 +8,7 @@ import type { LiveKey } from '../../../core/protocol/key-records.ts';
 
 const from = { what: 'the list of keys', node: 'cp1' };
 
-/** Some in each piece, as a page of etcd's makes one; the pieces are copies, since the writer's memory goes round. */
+/** Writes a few keys per chunk, like a page from etcd. Copies the chunks, because the writer reuses its buffer. */
 function written(keys: readonly LiveKey[], inPiece = 3): Buffer[] {
   const writer = new KeyRecordWriter();
   const pieces: Buffer[] = [];
@@ -36,7 +36,7 @@ function recut(bytes: Buffer, sizes: readonly number[]): Buffer[] {
   return pieces;
 }
 
-/** Any bytes, in order; revisions up to the largest that the program knows. */
+/** Sorted keys of arbitrary bytes, with revisions up to the largest safe integer. */
 const liveKeys = fc
   .uniqueArray(
     fc.record({
@@ -55,8 +55,8 @@ const liveKeys = fc
       })),
   );
 
-describe('records of keys', () => {
-  test('what is written is read again, however it was cut', () => {
+describe('key records', () => {
+  test('round-trips keys, however they are chunked', () => {
     fc.assert(
       fc.property(
         liveKeys,
@@ -70,23 +70,23 @@ describe('records of keys', () => {
     );
   });
 
-  test('a long key makes room for itself', () => {
+  test('grows the buffer for a long key', () => {
     const keys = [{ key: 'k'.repeat(300_000), createRevision: 1, modRevision: 2 }];
     expect(read(written(keys))).toEqual(keys);
   });
 
   test.each([
-    ['an end inside a key', '05 61 62', 'it ends inside a key'],
-    ['an end before the last number', '01 61 01', 'it ends inside a key'],
-    ['a key of no bytes', '00 01 01', 'a key of 0 bytes'],
-    ['a key that is longer than any', '81 80 80 08 61', 'a key of 16777217 bytes'],
+    ["data that ends inside a key", '05 61 62', 'it ends inside a key'],
+    ["data that ends before the last number", '01 61 01', 'it ends inside a key'],
+    ["an empty key", '00 01 01', 'a key of 0 bytes'],
+    ["an oversized key", '81 80 80 08 61', 'a key of 16777217 bytes'],
     ['a number past 2^53', '01 61 ff ff ff ff ff ff ff ff 7f 01', 'a number in it is too large'],
-    ['a number that has no end', '80 80 80 80 80 80 80 80 80 80', 'a number in it is too large'],
+    ["an unterminated number", '80 80 80 80 80 80 80 80 80 80', 'a number in it is too large'],
     ['a key that was never created', '01 61 00 01', 'a key created at revision 0 and changed at 1'],
     ['a key changed before it was created', '01 61 05 04', 'a key created at revision 5 and changed at 4'],
     ['the same key twice', '01 61 01 01 01 61 01 01', 'its keys are not in order'],
-    ['a lesser key behind a greater', '01 62 01 01 01 61 01 01', 'its keys are not in order'],
-  ])('%s is refused', (_what, hex, why) => {
+    ["keys out of order", '01 62 01 01 01 61 01 01', 'its keys are not in order'],
+  ])('rejects %s', (_what, hex, why) => {
     const bytes = Buffer.from(hex.replaceAll(' ', ''), 'hex');
     for (const sizes of [[1], [1000]])
       expect(() => read(recut(bytes, sizes))).toThrow(
@@ -94,7 +94,7 @@ describe('records of keys', () => {
       );
   });
 
-  test('any bytes: refused, or keys in order; never more than was given', () => {
+  test('either rejects random bytes or yields sorted keys no longer than the input', () => {
     fc.assert(
       fc.property(fc.uint8Array({ maxLength: 200 }), (bytes) => {
         try {
@@ -117,7 +117,7 @@ describe('a stream of keys', () => {
     modRevision: 2 * at + 1,
   }));
 
-  /** As an agent sends it; `tampered` on the way to the blocks, whose end speaks of what there was before. */
+  /** Encodes the keys like an agent. `tampered` changes the bytes, but the end block still describes the original. */
   async function sent(tampered = (bytes: Buffer) => bytes): Promise<Buffer[]> {
     const bytes = Buffer.concat(written(keys, 100));
     const end = () => ({ lengthBytes: bytes.length, sha256: createHash('sha256').update(bytes).digest('hex') });
@@ -138,18 +138,18 @@ describe('a stream of keys', () => {
     for (const piece of pieces) yield await Promise.resolve(piece);
   }
 
-  test('arrives whole', async () => {
+  test('arrives complete', async () => {
     expect(await received(await sent())).toEqual(keys);
   });
 
-  test('cut anywhere it is never taken for a whole one', async () => {
+  test('is rejected if cut off at any point', async () => {
     const bytes = Buffer.concat(await sent());
     for (let length = 0; length < bytes.length; length += 97)
       await expect(received([bytes.subarray(0, length)])).rejects.toMatchObject({ reason: 'stream-cut' });
   });
 
-  test('a revision that is another than was sent is noticed at its end', async () => {
-    // The last byte of the last number: still a key in its order.
+  test('is rejected at its end if a revision was altered', async () => {
+    // Changing the last byte of the last number keeps the record valid and in order.
     const bytes = await sent((sound) => {
       const copy = Buffer.from(sound);
       copy.writeUInt8(copy.readUInt8(copy.length - 1) ^ 0x10, copy.length - 1);

@@ -6,7 +6,7 @@ import { clusterName, clusterUid, fileName, nodeName } from '../../../core/proto
 import { manifestText, parseManifest } from '../../../core/snapshot/manifest.ts';
 import { manifestOf, prod } from '../../plugin/plans/restore/facts.ts';
 
-/** What would leave its folder, act on a terminal, or make another command. */
+/** Names that would escape a directory, control a terminal or inject a command. */
 const harmful = ['../../etc/cron.d/x', '/etc/x', '..', '.ssh', '', 'a/b', 'a\nb', 'a\u001b[2Jb', 'a\u009b2Jb'];
 
 describe.each([
@@ -15,20 +15,20 @@ describe.each([
   ['a node', nodeName, ['cp1', 'ip-10-0-0-1.eu-west-1.compute.internal']],
   ['a file', fileName, ['prod-eu1-20261121T101502Z.db.zst.age', 'backup of Monday.db', 'резерв.db']],
 ])('the name of %s', (_what, schema, good) => {
-  test.each(good)('%j is one', (name) => expect(v.parse(schema, name)).toBe(name));
-  test.each(harmful)('%j is none', (name) => expect(v.is(schema, name)).toBe(false));
+  test.each(good)('accepts %j', (name) => expect(v.parse(schema, name)).toBe(name));
+  test.each(harmful)('rejects %j', (name) => expect(v.is(schema, name)).toBe(false));
 });
 
-test('a command cannot hide in the name of a cluster or a node', () => {
+test('rejects shell syntax in cluster and node names', () => {
   for (const name of ['x;reboot', '$(reboot)', 'a b', "a'b", '-rf', 'a`b`'])
     expect([name, v.is(clusterName, name), v.is(nodeName, name)]).toEqual([name, false, false]);
 });
 
-test('are refused where an agent, a file or a store says them', () => {
+test('rejects unsafe names in registers, access files and manifests', () => {
   const record = { version: 1, name: 'prod', apiServers: [] };
   expect(v.is(clusterRecord, record)).toBe(true);
   expect(v.is(clusterRecord, { ...record, name: '../../x' })).toBe(false);
-  // Its first characters are part of a path where two clusters are called alike.
+  // The start of the UID becomes part of a path if two clusters have the same name.
   expect(v.is(clusterRecord, { ...record, uid: '../../x' })).toBe(false);
   const pem = '-----BEGIN X';
   const file = {

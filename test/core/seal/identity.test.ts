@@ -17,19 +17,19 @@ afterEach(() => rm(directory, { recursive: true, force: true }));
 const write = (text: string, mode = 0o600) => writeFile(path, text, { mode });
 
 describe('an identity file', () => {
-  test('as age-keygen writes it, with several keys, comments and empty lines', async () => {
+  test("is read in age-keygen's format, with several keys, comments and empty lines", async () => {
     const [one, other] = [await generateX25519Identity(), await generateX25519Identity()];
     await write(`# created: 2026-11-27T21:00:00Z\n# public key: age1…\n${one}\n\n  ${other}\r\n`);
     expect(await readIdentityFile(path)).toEqual([one, other]);
   });
 
-  test("as PowerShell's > saves it", async () => {
+  test("is read in the UTF-16 that PowerShell's > writes", async () => {
     const key = await generateX25519Identity();
     await writeFile(path, Buffer.from(`\uFEFF# mine\r\n${key}\r\n`, 'utf16le'), { mode: 0o600 });
     expect(await readIdentityFile(path)).toEqual([key]);
   });
 
-  test.each([0o640, 0o604, 0o620])('refused when others may read or write it: %o', async (mode) => {
+  test.each([0o640, 0o604, 0o620])('is refused if others can read or write it: %o', async (mode) => {
     await write(await generateX25519Identity());
     await chmod(path, mode);
     await expect(readIdentityFile(path)).rejects.toMatchObject({ reason: 'identity-exposed', exit: 5 });
@@ -45,20 +45,20 @@ describe('an identity file', () => {
     ['AGE-SECRET-KEY-1QQQQQQQQ', 'it is incomplete'],
     ['hunter2hunter2', 'does not start'],
     [`#${'x'.repeat(70_000)}`, 'larger'],
-  ])('refused: %.40s', async (text, why) => {
+  ])('is refused if it contains: %.40s', async (text, why) => {
     await write(text);
     const failure: unknown = await readIdentityFile(path).catch((thrown: unknown) => thrown);
     expect(failure).toMatchObject({ reason: 'bad-identity', why: expect.stringContaining(why) as unknown });
   });
 
-  test('nothing of a key that is not whole comes out again', async () => {
+  test("doesn't leak a truncated key into the error", async () => {
     const key = await generateX25519Identity();
     await write(`${key.slice(0, -2)}\n`);
     const failure: unknown = await readIdentityFile(path).catch((thrown: unknown) => thrown);
     expect(inspect(failure, { depth: 9 })).not.toContain(key.slice(18, 40));
   });
 
-  test.each(['binary', 'armored'])('one that age -p has locked is opened with its passphrase: %s', async (form) => {
+  test.each(['binary', 'armored'])('is decrypted with its age -p passphrase: %s', async (form) => {
     const key = await generateX25519Identity();
     const encrypter = new Encrypter();
     encrypter.setPassphrase('open sesame');
@@ -74,7 +74,7 @@ describe('an identity file', () => {
     await expect(read(undefined)).rejects.toMatchObject({ why: expect.stringContaining('no terminal') as unknown });
   });
 
-  test('what was encrypted for an identity is none, and no passphrase is asked for', async () => {
+  test('is refused without a passphrase prompt if it is encrypted to a recipient', async () => {
     const encrypter = new Encrypter();
     encrypter.addRecipient(await identityToRecipient(await generateX25519Identity()));
     await writeFile(path, await encrypter.encrypt('a snapshot'), { mode: 0o600 });
@@ -84,7 +84,7 @@ describe('an identity file', () => {
     });
   });
 
-  test('missing', async () => {
+  test('is reported as unreadable if it is missing', async () => {
     await expect(readIdentityFile(path)).rejects.toMatchObject({ reason: 'identity-unreadable' });
   });
 });

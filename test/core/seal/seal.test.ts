@@ -45,7 +45,7 @@ async function reasonOf(work: Promise<unknown>): Promise<string> {
 }
 
 const compressions = ['zstd', 'gzip', 'none'] as const;
-/** Compresses, and is several chunks of age long all the same. */
+/** Compressible, but still several age chunks long after compression. */
 const half = Buffer.concat([Buffer.alloc(200_000, 'etcd '), randomBytes(200_000), Buffer.alloc(16)]);
 
 describe('sealing', () => {
@@ -54,7 +54,7 @@ describe('sealing', () => {
       { compress, encrypt: false },
       { compress, encrypt: true },
     ]),
-  )('$compress, encrypted $encrypt: what comes back is what went in, and both hashes are true', async (each) => {
+  )('round-trips with correct hashes: $compress, encrypted $encrypt', async (each) => {
     const options = { compress: each.compress, encryptTo: each.encrypt ? [recipient] : [] };
     for (const sizeBytes of [1, 31, 65_535, 65_536, 65_537, 131_072, half.length]) {
       const plain = half.subarray(half.length - sizeBytes);
@@ -74,7 +74,7 @@ describe('sealing', () => {
     }
   });
 
-  test('what is compressed in several blocks comes back, also where the last one is full', async () => {
+  test('round-trips data of several compression blocks, even if the last block is full', async () => {
     const mebibyte = 1024 ** 2;
     const plain = Buffer.concat(
       Array.from({ length: 28 }, (_, number) =>
@@ -89,7 +89,7 @@ describe('sealing', () => {
       }
   });
 
-  test('any bytes in any pieces', async () => {
+  test('round-trips arbitrary bytes in arbitrary chunks', async () => {
     const options = fc.record({
       compress: fc.constantFrom(...compressions),
       encryptTo: fc.constantFrom<readonly string[]>([], [recipient]),
@@ -105,7 +105,7 @@ describe('sealing', () => {
     );
   });
 
-  test('a source may use its buffers again when the next piece but one is asked for', async () => {
+  test('lets the source reuse a buffer after two more chunks', async () => {
     async function* reusing(): AsyncGenerator<Buffer, void, undefined> {
       const buffers = [Buffer.alloc(10_000), Buffer.alloc(10_000)] as const;
       for (let at = 0, turn = 0; at < half.length; at += 10_000, turn ^= 1) {
@@ -123,7 +123,7 @@ describe('sealing', () => {
     }
   });
 
-  test('what the source throws comes out, however it is sealed', async () => {
+  test("passes on the source's error with any options", async () => {
     async function* failing(): AsyncGenerator<Buffer, void, undefined> {
       yield half;
       await Promise.resolve();
@@ -138,7 +138,7 @@ describe('sealing', () => {
       }
   });
 
-  test('whoever leaves early ends the source, and it was not read ahead far', async () => {
+  test("closes the source when the reader stops early, and doesn't read far ahead", async () => {
     for (const compress of compressions) {
       let pieces = 0;
       let left = false;
@@ -158,27 +158,27 @@ describe('sealing', () => {
           await new Promise((resolve) => setTimeout(resolve, 50));
           break;
         }
-      // Three blocks of 4 MiB where it is compressed.
+      // Compression reads ahead by three blocks of 4 MiB.
       const few = pieces < (compress === 'none' ? 30 : 160);
       expect({ compress, left, few }).toEqual({ compress, left: true, few: true });
     }
   });
 
-  test('every recipient can open it alone', async () => {
+  test('lets each recipient decrypt on their own', async () => {
     const other = await identityToRecipient(stranger);
     const stored = await sealed(half, { compress: 'zstd', encryptTo: [recipient, other] });
     expect((await unsealed(stored, [identity])).equals(half)).toBe(true);
     expect((await unsealed(stored, [stranger])).equals(half)).toBe(true);
   });
 
-  test('names', () => {
+  test('derives the file suffix from the options', () => {
     expect(sealedSuffix({ compress: 'zstd', encryptTo: ['age1'] })).toBe('.zst.age');
     expect(sealedSuffix({ compress: 'gzip', encryptTo: [] })).toBe('.gz');
     expect(sealedSuffix({ compress: 'none', encryptTo: [] })).toBe('');
   });
 });
 
-describe('what does not open', () => {
+describe('unsealing bad input', () => {
   let stored: Record<(typeof compressions)[number], Buffer>;
   let clear: Record<'zstd' | 'gzip', Buffer>;
   beforeAll(async () => {
@@ -189,18 +189,18 @@ describe('what does not open', () => {
     clear = { zstd: await under('zstd', []), gzip: await under('gzip', []) };
   });
 
-  test('without an identity, and with another', async () => {
+  test('fails without an identity, or with the wrong one', async () => {
     expect(await reasonOf(unsealed(stored.zstd, []))).toBe('seal-identity-needed');
     expect(await reasonOf(unsealed(stored.zstd, [stranger]))).toBe('seal-wrong-identity');
   });
 
-  test('any bit that is flipped in what is encrypted', async () => {
+  test('detects any flipped bit in an encrypted file', async () => {
     const sample = stored.zstd;
     await fc.assert(
       fc.asyncProperty(fc.nat(sample.length * 8 - 1), async (bit) => {
         const damaged = Buffer.from(sample);
         damaged[bit >> 3] = (damaged[bit >> 3] ?? 0) ^ (1 << (bit & 7));
-        // In the first line it is no file of age any more: the caller's database or hash says so.
+        // Damage to the first line makes it look unencrypted. The caller's database check or hash catches that.
         const expected = bit >> 3 < 22 ? ['none'] : ['seal-damaged', 'seal-wrong-identity'];
         expect(expected).toContain(await reasonOf(unsealed(damaged)));
       }),
@@ -208,14 +208,15 @@ describe('what does not open', () => {
     );
   });
 
-  test('any bit that is flipped in what is compressed: an error, or the plain bytes all the same', async () => {
+  test('either fails or returns the original bytes if a bit flips in a compressed file', async () => {
     for (const sample of [clear.zstd, clear.gzip])
       await fc.assert(
         fc.asyncProperty(fc.nat(sample.length * 8 - 1), async (bit) => {
           const damaged = Buffer.from(sample);
           damaged[bit >> 3] = (damaged[bit >> 3] ?? 0) ^ (1 << (bit & 7));
           if (bit >> 3 < 4) return;
-          // Bits that nobody reads there are: times and names in gzip's head. The hash of the stored bytes sees them.
+          // Some bits are never read, such as the time and name in gzip's header. The hash of the stored bytes covers
+          // them.
           const reason = await reasonOf(
             unsealed(damaged).then((plain) => {
               if (!plain.equals(half)) throw new Error('other bytes');
@@ -227,7 +228,7 @@ describe('what does not open', () => {
       );
   });
 
-  test('cut off anywhere, or with anything behind it', async () => {
+  test('rejects a file that is truncated or has trailing data', async () => {
     const samples = [...Object.values(stored), ...Object.values(clear)];
     await fc.assert(
       fc.asyncProperty(
@@ -243,13 +244,13 @@ describe('what does not open', () => {
     const tails = [Buffer.alloc(1), Buffer.from('x'), Buffer.alloc(70_000), randomBytes(100)];
     for (const sample of samples)
       for (const tail of tails) {
-        // In one piece and in two.
+        // With the trailing data in the same chunk, and in its own.
         expect(await reasonOf(unsealed(Buffer.concat([sample, tail]), [identity], 10_000_000))).toBe('seal-damaged');
         expect(await reasonOf(unsealed(Buffer.concat([sample, tail]), [identity], sample.length))).toBe('seal-damaged');
       }
   });
 
-  test('two chunks of age exchanged, one left out, one twice', async () => {
+  test('rejects age chunks that are swapped, missing or duplicated', async () => {
     const sample = stored.none;
     const header = sample.indexOf('\n', sample.indexOf('\n--- ') + 1) + 1 + 16;
     const chunk = (number: number) => sample.subarray(header + number * 65_552, header + (number + 1) * 65_552);
@@ -266,27 +267,27 @@ describe('what does not open', () => {
     expect((await unsealed(Buffer.concat([head, chunk(0), chunk(1), rest]))).equals(half)).toBe(true);
   });
 
-  test('text, endless headers, more layers than anybody makes', async () => {
+  test('rejects armored files, endless headers and too many layers', async () => {
     expect(await reasonOf(unsealed(Buffer.from('-----BEGIN AGE ENCRYPTED FILE-----\nYWdl')))).toBe('seal-armored');
     const endless = Buffer.concat([Buffer.from('age-encryption.org/v1\n'), Buffer.alloc(3_000_000, 'a')]);
     expect(await reasonOf(unsealed(endless))).toBe('seal-damaged');
     expect(await reasonOf(unsealed([1, 2, 3, 4].reduce((bytes) => gzipSync(bytes), half)))).toBe('seal-damaged');
   });
 
-  test('what is neither compressed nor encrypted passes as it is, also when it is empty', async () => {
+  test('passes plain data through unchanged, even if it is empty', async () => {
     expect((await unsealed(half)).equals(half)).toBe(true);
     expect(await unsealed(Buffer.alloc(0))).toHaveLength(0);
   });
 });
 
-describe('what other programs may write', () => {
+describe('files from other programs', () => {
   const skippable = Buffer.from([0x5a, 0x2a, 0x4d, 0x18, 3, 0, 0, 0, 1, 2, 3]);
   const frame = zstdCompressSync(half, { params: { [constants.ZSTD_c_checksumFlag]: 1 } });
   test.each([
     ['two frames of zstd', Buffer.concat([frame, frame]), 2],
-    ['frames that hold nothing', Buffer.concat([skippable, frame, skippable, frame, skippable]), 2],
+    ["skippable frames", Buffer.concat([skippable, frame, skippable, frame, skippable]), 2],
     ['two members of gzip', Buffer.concat([gzipSync(half), gzipSync(half)]), 2],
-  ])('%s, in pieces of every kind', async (_, stored, times) => {
+  ])('reads %s in chunks of any size', async (_, stored, times) => {
     const expected = Buffer.concat(Array.from({ length: times }, () => half));
     for (const pieceBytes of [1009, frame.length, frame.length + 1, 10_000_000])
       expect((await unsealed(stored, [], pieceBytes)).equals(expected)).toBe(true);
@@ -295,10 +296,10 @@ describe('what other programs may write', () => {
 
 describe('recipients', () => {
   test.each([
-    ['not one at all', 'hello'],
-    ['cut off', 'age1ql3z7hjy54pw3hyww5ayyfg7zqgvc7w3j2elw8zmrj2kg5sfn9aqmcac'],
+    ["arbitrary text", 'hello'],
+    ["a truncated key", 'age1ql3z7hjy54pw3hyww5ayyfg7zqgvc7w3j2elw8zmrj2kg5sfn9aqmcac'],
     ['an SSH key', 'ssh-ed25519 AAAAC3NzaC1lZDI1NTE5AAAAIHsKLqeplhpW+uObz5dvMgjz1OxfM/XXUB+VHtZ6isGN'],
-  ])('%s is refused before anything is read', async (_, bad) => {
+  ])('refuses %s before reading any input', async (_, bad) => {
     let read = false;
     // eslint-disable-next-line @typescript-eslint/require-await -- it must not be asked
     async function* source(): AsyncGenerator<Buffer, void, undefined> {
@@ -311,7 +312,7 @@ describe('recipients', () => {
     expect(read).toBe(false);
   });
 
-  test('a private key in its place is refused and not repeated', async () => {
+  test('refuses a private key without quoting it', async () => {
     const work = all(seal(inPieces(half, 1000), { compress: 'none', encryptTo: [identity] }).bytes);
     const failure = await work.catch((thrown: unknown) => thrown);
     expect(failure).toMatchObject({ reason: 'bad-recipient' });

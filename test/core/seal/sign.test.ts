@@ -66,13 +66,13 @@ const check = (written: SnapshotManifest, authorities = [authority.certificate])
 
 describe('a signed manifest', () => {
   test.each(['backup', 'read-only'] as const)(
-    'is not believed if an access file with the role %s signed it',
+    'is rejected if an access file with the role %s signed it',
     (role) => {
       expect(check(signManifest(manifest, issued(role, 'job'), nowMs))).toBe('manifest-forged');
     },
   );
 
-  test('says who signed it: a node, or the holder of an access file', () => {
+  test('identifies its signer as a node or an access file holder', () => {
     expect(checkSignature(throughStore(signed), [other.certificate, authority.certificate])).toEqual({
       by: 'cp1',
       kind: 'node',
@@ -86,12 +86,12 @@ describe('a signed manifest', () => {
     });
   });
 
-  test('stays good when its certificate has expired, in whatever order its fields stand', () => {
+  test('stays valid after its certificate expires, and in any field order', () => {
     const shuffled = Object.fromEntries(Object.entries(signed).reverse()) as SnapshotManifest;
     expect(check(shuffled)).toBe('good');
   });
 
-  test('a field that a newer version has added, anywhere, is signed too and does not make it look forged', () => {
+  test('includes unknown fields from a newer version in the signature, and still verifies', () => {
     const newer = { ...manifest, cluster: { ...manifest.cluster, flavour: 'blue' }, later: [1, { x: null }] };
     const text = manifestText(signManifest(newer, node, nowMs));
     expect(reasonOf(() => checkSignature(parseManifest(text, 'x'), [authority.certificate]))).toBe('good');
@@ -101,7 +101,7 @@ describe('a signed manifest', () => {
     );
   });
 
-  test('any change of any value is found', () => {
+  test('is rejected if any value changes', () => {
     const text = canonicalJson(signed);
     fc.assert(
       fc.property(fc.nat(text.length - 1), fc.constantFrom('0', '1', 'a', 'b', 'Z', '-'), (at, character) => {
@@ -116,8 +116,8 @@ describe('a signed manifest', () => {
     );
   });
 
-  test('also a change of the signature that decodes to the same bytes', () => {
-    // Signatures are of 70 to 72 bytes: only before padding has the last letter bits to spare.
+  test('is rejected if the signature is re-encoded to the same bytes', () => {
+    // Signatures have 70 to 72 bytes, and the last character has unused bits only if padding follows.
     let { signature } = signed;
     while (signature?.value.endsWith('=') !== true) ({ signature } = signManifest(manifest, node, nowMs));
     const letters = 'ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789+/';
@@ -128,40 +128,40 @@ describe('a signed manifest', () => {
   });
 
   test.each<[string, () => SnapshotManifest, string]>([
-    ['no signature', () => manifest, 'manifest-unsigned'],
+    ["is rejected without a signature", () => manifest, 'manifest-unsigned'],
     [
-      'another authority of the same name',
+      "is rejected if it comes from another CA with the same name",
       () => signManifest(manifest, issued('agent', 'cp1', other), nowMs),
       'manifest-foreign-authority',
     ],
-    ['the authority itself', () => signManifest(manifest, authority, nowMs), 'manifest-forged'],
+    ["is rejected if the CA itself signed it", () => signManifest(manifest, authority, nowMs), 'manifest-forged'],
     [
-      'a certificate that came later',
+      "is rejected if it predates its certificate",
       () => signManifest(manifest, issued('agent', 'cp1', authority, nowMs + 9 * dayMs), nowMs),
       'manifest-forged',
     ],
-    ['a certificate that had expired', () => signManifest(manifest, node, nowMs + 31 * dayMs), 'manifest-forged'],
+    ["is rejected if its certificate had already expired", () => signManifest(manifest, node, nowMs + 31 * dayMs), 'manifest-forged'],
     [
-      'a key that is not the certificate’s',
+      "is rejected if the key doesn't match the certificate",
       () => signManifest(manifest, { ...node, key: newKeys().key }, nowMs),
       'manifest-forged',
     ],
     [
-      'no certificate',
+      "is rejected with an invalid certificate",
       () => ({ ...signed, signature: { certificate: 'x', at: manifest.time, value: '' } }),
       'manifest-forged',
     ],
     [
-      'the signature of another manifest',
+      "is rejected with another manifest's signature",
       () => ({ ...manifest, revision: 8, ...(signed.signature && { signature: signed.signature }) }),
       'manifest-forged',
     ],
-    ['signed twice', () => signManifest(signed, node, nowMs + 1000), 'good'],
+    ["can be signed again", () => signManifest(signed, node, nowMs + 1000), 'good'],
   ])('%s', (_, made, expected) => {
     expect(check(made())).toBe(expected);
   });
 
-  test('without an authority that is known nothing is', () => {
+  test('is rejected if no CA is trusted', () => {
     expect(check(signed, [])).toBe('manifest-foreign-authority');
   });
 });
