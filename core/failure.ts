@@ -68,11 +68,13 @@ export function wrongUsage(details: Omit<FailureDetails, 'exit'>): Failure {
 /** The message of anything that was thrown, for the `why` of a Failure: the innermost message says the most. */
 export function messageOf(thrown: unknown): string {
   if (thrown instanceof AggregateError && thrown.message === '') return thrown.errors.map(messageOf).join('; ');
-  if (!(thrown instanceof Error)) return String(thrown);
+  const message = thrown instanceof Error ? thrown.message : String(thrown);
   const code = systemCode(thrown);
+  if (code === undefined) return message;
   // HTTP/2 cancels waiting requests when the connection fails; the cause says why it failed.
-  if (code === 'ERR_HTTP2_STREAM_CANCEL' && thrown.cause !== undefined) return messageOf(thrown.cause);
-  return code === undefined ? thrown.message : (explainLibraryError(code, thrown.message) ?? thrown.message);
+  const { cause } = thrown as Error;
+  if (code === 'ERR_HTTP2_STREAM_CANCEL' && cause !== undefined) return messageOf(cause);
+  return explainLibraryError(code, message) ?? message;
 }
 
 /** The `code` of a Node system error (`ENOENT`), where there is one. */
