@@ -62,7 +62,7 @@ describe('a unary call', () => {
       (stream) => stream.respond({ ':status': 200, 'grpc-status': '2', 'grpc-message': '100%' }, { endStream: true }),
       '100%',
     ],
-    ['a malformed reply', (stream) => (stream.respond(), stream.end('garbage')), 'no single gRPC message'],
+    ['a malformed reply', (stream) => (stream.respond(), stream.end('garbage')), 'not a single gRPC message'],
     [
       'a connection that closes half-way',
       (stream) => (stream.respond(), stream.write(Buffer.alloc(3)), setTimeout(() => stream.session?.destroy(), 20)),
