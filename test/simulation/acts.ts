@@ -1,4 +1,4 @@
-/** What happens to a cluster: to its machines, and by people. A story is a list of these; each is a line that a person reads. */
+/** A story is a list of acts: faults on machines and commands that people type. Each act is one readable line. */
 import { exitCode } from '../../core/failure.ts';
 import { Chance } from './chance.ts';
 import { commandOf } from './commands.ts';
@@ -10,19 +10,19 @@ import type { Running } from './people.ts';
 import type { World, WorldOptions } from './world.ts';
 
 export interface Act {
-  /** After the one before it began. */
+  /** Delay after the start of the previous act. */
   readonly afterMs: number;
-  /** `cp1 loses power`, or what is typed. */
+  /** A fault such as `cp1 loses power`, or a command line. */
   readonly text: string;
-  /** The plugin is killed after so many calls to anything outside of it. */
+  /** Kill the plugin after this many calls to the outside world. */
   readonly killedAfter?: number;
-  /** The same as soon as this stands in a journal. */
+  /** Kill the plugin as soon as a journal contains this text. */
   readonly killedWhen?: string;
-  /** For how long its question is open. */
+  /** How long the confirmation prompt stays open. */
   readonly thinksMs?: number;
 }
 
-/** @returns the command that runs from here on, where it is one. */
+/** @returns the running command, or undefined if the act is a fault. */
 export function perform(world: World, { text, killedAfter, killedWhen, thinksMs }: Act): Running | undefined {
   const count = (world.acts += 1);
   const [node = '', ...rest] = text.split(' ');
@@ -46,7 +46,7 @@ export function perform(world: World, { text, killedAfter, killedWhen, thinksMs 
     const end = exit === undefined ? (failure?.message.split('\n')[0] ?? 'killed') : `exit ${exit}`;
     world.tell(`  ${line}: ${end}`);
     if (exit === 0) world.judge(() => judgeSuccess(world, line));
-    // Whoever goes on with an operation goes on with what has become of it.
+    // Exempt `operation` commands, because they inherit whatever state the operation is in.
     const isAlone =
       !line.startsWith('operation') &&
       world.acts === count &&
@@ -62,7 +62,7 @@ export function perform(world: World, { text, killedAfter, killedWhen, thinksMs 
 
 const quietMs = 60_000;
 
-/** Who says that a cluster is back has to have written something. */
+/** After a successful recover or restore, the cluster must accept writes. */
 function judgeSuccess(world: World, line: string): void {
   if (!/^(?:recover|restore)/.test(line) || world.clock.nowMs - world.struckAtMs < quietMs) return;
   const takesWrites = [...world.machines.keys()].some((node) => world.write(node) !== undefined);
@@ -76,7 +76,7 @@ async function killWhen(world: World, { program }: Running, words: string): Prom
   program.kill();
 }
 
-/** What is known when it is typed: which operation is open, who is really off. */
+/** Replaces OPEN with the open operation's ID, and OFF with the nodes that are powered off. */
 function filledIn(world: World, text: string): string {
   const off = [...world.machines.values()].filter(({ isOn }) => !isOn).map(({ name }) => name);
   const withDead = off.length === 0 ? text.replace(/ --dead OFF/, '') : text.replace('OFF', off.join());
@@ -89,7 +89,7 @@ export interface Story extends WorldOptions {
   readonly acts: readonly Act[];
 }
 
-/** What can happen to a node, and what makes up for it. */
+/** Reversible faults and the acts that undo them. */
 const ills = [
   { ill: 'loses power', cure: 'has power again' },
   { ill: 'is cut off', cure: 'is connected again' },
@@ -97,8 +97,8 @@ const ills = [
 ] as const;
 
 /**
- * Some acts at random, but none that would come to nothing: damage first, as nobody types such commands on a good day; then commands, some of them cut short,
- * and what happens while they run or wait for an answer.
+ * Generates a random but plausible story. Faults come first, because nobody runs these commands on a healthy cluster.
+ * Then come commands, some of them killed, with more acts while they run or wait for confirmation.
  */
 export function storyOf(seed: number): Story {
   const chance = new Chance(seed);
@@ -123,10 +123,10 @@ export function storyOf(seed: number): Story {
   for (let left = chance.below(3); left > 0; left -= 1) acts.push({ afterMs: pause(chance), text: happens() });
   for (let left = 1 + chance.below(4); left > 0; left -= 1) {
     const killed = chance.oneIn(3) ? { killedAfter: 10 + chance.below(chance.one([40, 150])) } : {};
-    // A minute later, or in the afternoon.
+    // About a minute later, or occasionally an hour.
     const restMs = chance.oneIn(8) ? 3_600_000 : 60_000;
     acts.push({ afterMs: restMs * (0.5 + chance.next()), text: commandAt(chance, names), ...killed });
-    // While it runs, or its question stands there.
+    // Acts that happen while the command runs or its prompt is open.
     for (let more = chance.below(3); more > 0; more -= 1)
       acts.push({ afterMs: pause(chance), text: chance.oneIn(4) ? commandAt(chance, names) : happens() });
   }

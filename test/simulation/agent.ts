@@ -1,4 +1,4 @@
-/** The agent of a node: the product's own operations, on the simulated disk. */
+/** A node's agent: the product's real operations, running on the simulated disk. */
 import type { Fences } from '../../agent/access/fences.ts';
 import type { FromPeer } from '../../agent/access/open-access.ts';
 import type { Configuration } from '../../agent/configuration.ts';
@@ -22,7 +22,7 @@ export interface Request {
   readonly method: string;
   readonly target: string;
   readonly caller: Caller;
-  /** A value, or bytes. */
+  /** A JSON value or a byte stream. */
   readonly body: unknown;
 }
 
@@ -87,7 +87,7 @@ export class Agent {
     });
   }
 
-  /** As agent/serve/server.ts finds the route; whatever it throws goes to whoever asks. */
+  /** Routes a request as agent/serve/server.ts does. Errors propagate to the caller. */
   async answer({ method, target, caller, body }: Request): Promise<Reply> {
     const { pathname, search, searchParams: query } = new URL(target, 'http://agent');
     const prefix = Object.keys(this.routes).find((path) => path.endsWith('/') && pathname.startsWith(path)) ?? '';
@@ -106,7 +106,7 @@ export class Agent {
     return await this.program.run(() => route(asked), operationIn(pathname));
   }
 
-  /** On the node's disk: the agent that comes after this one has it. */
+  /** Stored on the node's disk, so that it survives an agent restart. */
   get register(): Register {
     const text = this.#world.files.text(this.#registerFile);
     return text === undefined ? emptyRegister : (JSON.parse(text) as Register);
@@ -136,7 +136,7 @@ export class Agent {
     onChange: (listener) => this.#listeners.push(listener),
   };
 
-  /** Afterwards all that were reached know the same. */
+  /** Synchronizes the register with every reachable agent. */
   #spread() {
     const others = [...this.#world.agents.values()].filter((other) => other !== this);
     const reached = others.filter((other) => this.#reaches(other));
@@ -148,7 +148,7 @@ export class Agent {
     return { told: reached.map(({ node }) => node), unreached };
   }
 
-  /** Who was away hears of it when he is back. */
+  /** Spreads fences periodically, so that a node learns of them when it returns. */
   async #tellOthers(): Promise<void> {
     while (this.program.isAlive) {
       if ((this.register.fences ?? []).length > 0) this.#spread();

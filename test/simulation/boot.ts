@@ -1,4 +1,4 @@
-/** What etcd makes of its flags and of what is in its data directory, as its source and FACTS have it. */
+/** Models how etcd starts from its flags and data directory, following etcd's source. */
 import { identityOf } from '../../core/operation/identity.ts';
 import type { Entry, Held, Member } from './log.ts';
 import { next, touchedBy } from './log.ts';
@@ -6,18 +6,18 @@ import type { Etcd } from './raft.ts';
 
 export interface BootParts {
   readonly flags: ReadonlyMap<string, string>;
-  /** Those of the data directory; undefined where there is none. */
+  /** The content of the data directory, or undefined if it is empty. */
   readonly held: Held | undefined;
-  /** The etcds that it reaches, by their peer URLs. */
+  /** Looks up a reachable etcd by its peer URL. */
   readonly peerAt: (url: string) => Etcd | undefined;
   readonly nowMs: number;
-  /** The operation that has taken the data away, where one has. */
+  /** The operation that removed the data, if any. */
   readonly emptiedBy: string | undefined;
 }
 
-/** @returns the data that it goes on with, or why it does not start. */
+/** @returns the data that etcd starts with, or the error that stops it. */
 export function boot({ flags, held, peerAt, nowMs, emptiedBy }: BootParts): Held | string {
-  // The flags about the initial cluster are ignored.
+  // With existing data, etcd ignores the initial-cluster flags.
   if (held !== undefined) return held;
   const name = flags.get('name') ?? 'default';
   const initial = initialMembers(flags.get('initial-cluster') ?? '');
@@ -39,7 +39,7 @@ export function boot({ flags, held, peerAt, nowMs, emptiedBy }: BootParts): Held
   if (known.length !== initial.length) return 'error validating peerURLs: member count is unequal';
   if (listed === undefined || !known.every((member) => initial.some((other) => sameUrls(member, other))))
     return 'error validating peerURLs: unmatched member while checking PeerURLs';
-  // Under its id, with an empty log, and a vote where it has one.
+  // Join under the listed ID with an empty log. The member votes if it is listed as a voter.
   return {
     clusterId: first.held.clusterId,
     memberId: listed.id,
@@ -50,7 +50,7 @@ export function boot({ flags, held, peerAt, nowMs, emptiedBy }: BootParts): Held
   };
 }
 
-/** A new and empty cluster. */
+/** Starts a new, empty cluster. */
 function bootstrap(
   initial: readonly Initial[],
   own: Initial,
@@ -67,7 +67,7 @@ function bootstrap(
   return { clusterId, memberId, head, commit: head, term: 1, changedMs: nowMs };
 }
 
-/** The first entry that counts: who is there. */
+/** Creates a log's first entry, which sets the membership. */
 export function genesis(members: readonly Member[], more: Partial<Entry> & Pick<Entry, 'atMs'>): Entry {
   return {
     term: 1,
@@ -104,7 +104,7 @@ function sameUrls(one: Pick<Member, 'peerUrls'>, other: Initial): boolean {
   return [...one.peerUrls].sort().join() === [...other.peerUrls].sort().join();
 }
 
-/** What etcd does to a copy with --force-new-cluster: what it does not know to be committed goes, and so do the others. */
+/** Models --force-new-cluster: drops the other members and all entries not known to be committed. */
 export function forceNewCluster(held: Held, operation: string | undefined, atMs: number): void {
   const { commit, memberId } = held;
   if (commit === undefined) return;

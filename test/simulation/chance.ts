@@ -1,4 +1,4 @@
-/** Chance that comes out the same for the same seed: a few numbers a run, from a generator that is made in no time (splitmix32). */
+/** A seeded random number generator (splitmix32) that is cheap to create for each run. */
 export class Chance {
   #state: number;
 
@@ -6,7 +6,7 @@ export class Chance {
     this.#state = seed | 0;
   }
 
-  /** From 0 to below 1. */
+  /** Returns a number in [0, 1). */
   next(): number {
     this.#state = (this.#state + 0x9e3779b9) | 0;
     let mixed = this.#state ^ (this.#state >>> 16);
@@ -19,7 +19,7 @@ export class Chance {
     return Math.floor(this.next() * limit);
   }
 
-  /** Once in so many times. */
+  /** Returns true with probability 1 / `times`. */
   oneIn(times: number): boolean {
     return this.below(times) === 0;
   }
@@ -30,7 +30,7 @@ export class Chance {
     return item;
   }
 
-  /** As etcd has them: no zero at the front. */
+  /** Returns a member ID without a leading zero, as etcd prints them. */
   id(): string {
     return `${1 + this.below(9)}${Array.from({ length: 15 }, () => this.below(16).toString(16)).join('')}`;
   }

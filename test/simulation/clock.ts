@@ -1,27 +1,27 @@
-/** Time as the simulation has it: nothing takes any but what sleeps, and who sleeps is woken in order. */
+/** Simulated time. It advances only when everything is asleep, and sleepers wake in order. */
 
 interface Alarm {
   readonly atMs: number;
-  /** Of two that are due at once the first to be set rings first. */
+  /** Breaks ties: of two alarms with the same time, the one set first rings first. */
   readonly order: number;
   ring: (() => void) | undefined;
 }
 
-/** Longer than any limit in the product: whoever is still waited for then waits for nobody. */
+/** Longer than any timeout in the product, so waiting this long means a deadlock. */
 const mostMs = 6 * 3_600_000;
 
 export class Clock {
   #nowMs = Date.parse('2026-11-21T10:00:00Z');
   #order = 0;
   #why: Error | undefined;
-  /** A heap: the next to ring is the first. */
+  /** A min-heap, ordered by due time. */
   readonly #alarms: Alarm[] = [];
 
   get nowMs(): number {
     return this.#nowMs;
   }
 
-  /** @returns what takes it back. */
+  /** @returns a function that cancels the alarm. */
   after(delayMs: number, ring: () => void): () => void {
     const alarm: Alarm = { atMs: this.#nowMs + Math.max(0, delayMs), order: (this.#order += 1), ring };
     this.#push(alarm);
@@ -47,12 +47,12 @@ export class Clock {
     return await promise;
   };
 
-  /** Ends whatever is waited for: there is nothing more to see. */
+  /** Ends the run by making `until` throw. */
   halt(why: Error): void {
     this.#why ??= why;
   }
 
-  /** Lets time pass until it is settled. @throws {Error} where nobody is left who could settle it. */
+  /** Advances time until the promise settles. @throws {Error} on a deadlock. */
   async until<Value>(settled: Promise<Value>): Promise<Value> {
     const end = { isCome: false };
     const come = () => (end.isCome = true);
@@ -106,7 +106,7 @@ function isBefore(one: Alarm, other: Alarm): boolean {
   return one.atMs < other.atMs || (one.atMs === other.atMs && one.order < other.order);
 }
 
-/** Until all that can go on without time has gone on: a tick comes when no promise is left to be settled. */
+/** Waits until all pending promise callbacks have run, which is when the next tick fires. */
 async function idle(): Promise<void> {
   await new Promise<void>((resolve) => process.nextTick(resolve));
 }

@@ -1,4 +1,4 @@
-/** Commands as they are typed, or printed by the product as what to do next; each runs as plugin/commands has it. */
+/** Parses a command line, from a story or from the product's advice, and runs the real command in plugin/commands. */
 import {
   runAbandon,
   runAdd,
@@ -21,7 +21,7 @@ interface Words {
   readonly flags: ReadonlyMap<string, string>;
 }
 
-/** @returns undefined for one that the simulation does not know: it changes nothing, or is for people. */
+/** @returns undefined for a command that isn't simulated, such as a read-only or manual one. */
 export function commandOf(text: string): Command | undefined {
   const [first = '', second = '', ...more] = text.split(/\s+/);
   const both = `${first} ${second}`;

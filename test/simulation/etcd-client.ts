@@ -1,4 +1,4 @@
-/** What an agent asks of etcds: the same questions as agent/etcd/member-client.ts puts over gRPC, answered by those of the simulation. */
+/** Replaces agent/etcd/member-client.ts: the same methods, answered by the simulated etcd instead of over gRPC. */
 import type { MemberClient, ReadConfirmation } from '../../agent/etcd/member-client.ts';
 import type { MemberListReply, RaisedAlarm, StatusReply } from '../../agent/etcd/messages.ts';
 import { quorumOf } from '../../core/operation/quorum.ts';
@@ -132,13 +132,13 @@ export class SimulatedClient implements Client {
     this.#change(leader, ({ alarms }) => ({ alarms: alarms.filter((id) => id !== memberId) }));
   });
 
-  /** As many as were written: what a restore counts is what its snapshot had. */
+  /** Counts the writes, so a restored cluster has the same count as its snapshot. */
   countKeys = outsideWithin(async (_revision: number, timeoutMs: number) => {
     const { held } = await this.#reached(timeoutMs);
     return keysIn(held.commit);
   });
 
-  /** Of a key that nobody else reads. */
+  /** Writes a key that nothing else reads. */
   put = outsideWithin(async (_key: string, _value: string, timeoutMs: number): Promise<void> => {
     const leader = await this.#leaderOf(await this.#reached(timeoutMs), timeoutMs);
     if (committed(leader).alarms.length > 0) throw new GrpcError(resourceExhausted, 'etcdserver: corrupt cluster');
@@ -173,7 +173,7 @@ export class SimulatedClient implements Client {
     // There is no connection.
   }
 
-  /** Who answers there. One that has not had a leader since its start answers nobody. */
+  /** Returns the etcd at the URL. An etcd that has had no leader since it started doesn't respond. */
   async #reached(timeoutMs: number): Promise<Etcd> {
     const { clock, random } = world();
     await clock.sleep(random.below(4));

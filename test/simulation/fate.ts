@@ -1,10 +1,10 @@
-/** What happens to machines without anybody's doing, and what people do to them by hand. */
+/** Faults on machines, and manual changes that people make to them. */
 import { dataDirectory, manifestFolder, manifestsFor } from './first-disks.ts';
 import { isFolder } from './files.ts';
 import { openOperation } from './kept-operations.ts';
 import type { World } from './world.ts';
 
-/** By what is said of the node. */
+/** Keyed by the text that follows the node's name in a story. */
 export const fate: Readonly<Record<string, (world: World, node: string) => void>> = {
   'loses power': (world, node) => {
     world.agents.get(node)?.program.kill();
@@ -19,7 +19,7 @@ export const fate: Readonly<Record<string, (world: World, node: string) => void>
   'loses its agent': (world, node) => world.agents.get(node)?.program.kill(),
   'has its agent again': (world, node) => world.startAgent(node),
   'loses its etcd for a moment': (world, node) => killEtcd(world, node),
-  // And whatever operations have put beside it.
+  // Also deletes the data that operations have kept next to it.
   'loses its data': (world, node) => {
     const machine = world.machine(node);
     killEtcd(world, node);
@@ -31,15 +31,15 @@ export const fate: Readonly<Record<string, (world: World, node: string) => void>
     const { etcd } = world.machine(node);
     if (etcd !== undefined) world.raft.propose(etcd, ({ alarms }) => ({ alarms: [...alarms, etcd.held.memberId] }));
   },
-  // Somebody has tried it out, and saved a snapshot just then.
+  // Someone briefly enabled authentication and saved a snapshot at that moment.
   'had authentication switched on in a.db': (world, node) => {
     const commit = world.machine(node).etcd?.held.commit;
     if (commit !== undefined) world.files.write('/laptop/a.db', world.snapshots.take({ ...commit, wantsUser: true }));
   },
-  // By an upgrade, or by whoever keeps the files of all nodes as they should be.
+  // Caused by an upgrade or by configuration management.
   'has the first manifest of its etcd again': (world, node) => {
     const machine = world.machine(node);
-    // When no operation is on, what comes of it is his own doing.
+    // If no operation is open, the consequences are the administrator's responsibility.
     if (openOperation(world) === undefined) machine.emptiedBy = undefined;
     else world.mayAbandon = true;
     world.files.write(machine.here(`${manifestFolder}/etcd.yaml`), manifestsFor(machine, world).get('etcd.yaml') ?? '');
@@ -51,12 +51,12 @@ function killEtcd(world: World, node: string): void {
   if (etcd !== undefined) world.crash(etcd, 'it was killed');
 }
 
-/** Whatever was the matter with it. */
+/** Undoes every reversible fault on the node. */
 export function bringBack(world: World, node: string): void {
   for (const cure of ['has power again', 'has its agent again', 'is connected again']) fate[cure]?.(world, node);
 }
 
-/** As somebody does who has read that what was moved aside stays there: the newest of each, where nothing is in its place. */
+/** Manually restores the newest copy of each manifest that was moved aside, unless one is already in place. */
 export function putManifestsBack(world: World): void {
   for (const machine of world.machines.values()) {
     const aside = machine.here('/etc/kubernetes/kubectl-etcd');
@@ -66,7 +66,7 @@ export function putManifestsBack(world: World): void {
         const [from, to] = [`${aside}/${id}/${name}`, machine.here(`${manifestFolder}/${name}`)];
         if (world.files.find(from) !== undefined && world.files.find(to) === undefined) world.files.rename(from, to);
       }
-    // What an etcd without data begins now is his own doing.
+    // If an etcd without data now starts a cluster, that is the administrator's doing.
     machine.emptiedBy = undefined;
   }
 }

@@ -1,6 +1,6 @@
 /**
- * The disks of all nodes in memory, a folder each, with as much of node:fs/promises as agents use. A member's database is a file like any other: it goes
- * where its folder goes, and is gone when that is deleted.
+ * All nodes' disks in memory, one directory each, with the parts of node:fs/promises that agents use. A member's
+ * database is an ordinary file, so it is moved or deleted along with its directory.
  */
 import { posix } from 'node:path';
 import type { Clock } from './clock.ts';
@@ -15,7 +15,7 @@ export interface Folder {
 export interface File {
   bytes: Buffer;
   changedMs: number;
-  /** What a member holds, where it is its database. */
+  /** The member's data, if this file is a database. */
   held?: Held;
 }
 
@@ -28,11 +28,11 @@ export function isFolder(entry: Entry | undefined): entry is Folder {
 export class Files {
   readonly #clock: Clock;
   readonly #root: Folder = { entries: new Map(), changedMs: 0 };
-  /** Told of every folder in which a name has come or gone. */
+  /** Called when an entry is added to or removed from a directory. */
   onChange: (folder: string) => void = () => undefined;
-  /** Told of what has another name. */
+  /** Called for every rename. */
   onRename: (from: string, to: string) => void = () => undefined;
-  /** Told of what is gone for good. */
+  /** Called for every entry that is deleted or overwritten by a rename. */
   onDelete: (path: string, entry: Entry) => void = () => undefined;
 
   constructor(clock: Clock) {
@@ -55,7 +55,7 @@ export class Files {
     return found === undefined || isFolder(found) ? undefined : found.bytes.toString();
   }
 
-  /** With all folders above it; what was there is replaced. */
+  /** Creates any missing parent directories and replaces an existing file. */
   write(path: string, content: string | Buffer, more: Pick<File, 'held'> = {}): File {
     const folder = this.makeFolder(posix.dirname(path));
     const bytes = typeof content === 'string' ? Buffer.from(content) : content;
@@ -111,7 +111,7 @@ export class Files {
     this.onChange(path);
   }
 
-  /** For what imports node:fs/promises. */
+  /** The replacement for node:fs/promises. */
   readonly promises = {
     lstat: outside((path: string) => this.#stat(path)),
     stat: outside((path: string) => this.#stat(path)),
@@ -253,7 +253,7 @@ export class Files {
   }
 }
 
-/** Of either kind: whoever asks for big integers asks for the text of sizes and times alone. */
+/** Also serves `bigint` stats, because those callers only convert sizes and times to text. */
 function statusOf(entry: Entry) {
   const size = isFolder(entry) ? 4096 : entry.bytes.length;
   const changedMs = isFolder(entry) ? entry.changedMs : (entry.held?.changedMs ?? entry.changedMs);

@@ -1,4 +1,4 @@
-/** The disks of a healthy cluster, as installers have left them. */
+/** The initial disks of a healthy cluster, as an installer leaves them. */
 import { identityOf, initialClusterOf } from '../../core/operation/identity.ts';
 import { genesis } from './boot.ts';
 import type { Files } from './files.ts';
@@ -12,11 +12,11 @@ export interface Site {
 
 export interface FirstDisks {
   readonly nodes: number;
-  /** As kubeadm's upgrades leave them: each names itself alone, so that one that is wiped begins a cluster of its own. */
+  /** Each manifest lists only its own node, as after a kubeadm upgrade, so a wiped node starts its own cluster. */
   readonly namesItselfAlone: boolean;
 }
 
-/** Static manifests of a node, by their file names. */
+/** A node's static pod manifests, by file name. */
 export type Manifests = ReadonlyMap<string, string>;
 
 export const manifestFolder = '/etc/kubernetes/manifests';
@@ -38,11 +38,11 @@ export function manifestsFor(site: Site, { nodes, namesItselfAlone }: FirstDisks
   ]);
 }
 
-/** @returns with what all members begin. */
+/** @returns the entry that all members start with. */
 export function writeFirstDisks(files: Files, wanted: FirstDisks, atMs: number): Entry {
   const sites = sitesOf(wanted.nodes);
   const members = sites.map(({ name, address }) => ({ name, peerUrls: [peerUrl(address)] }));
-  // Not as kubeadm's first node makes them: wiped, it would have the same ids again.
+  // Avoid kubeadm's default token, or a wiped node would get the same IDs again.
   const identity = identityOf(members, 'an earlier restore');
   const listed = identity.members.map((member, at) => ({
     ...member,

@@ -1,4 +1,4 @@
-/** Whether a member may be stopped that an operation is about to stop: looked at in the moment in which its manifest goes. */
+/** Checks whether an operation may stop a member, at the moment when it moves the member's manifest away. */
 import { quorumOf } from '../../core/operation/quorum.ts';
 import { allSteps } from '../../core/operation/plan.ts';
 import { operationsOn } from './kept-operations.ts';
@@ -6,10 +6,10 @@ import { Harm } from './ledger.ts';
 import { voters } from './log.ts';
 import type { World } from './world.ts';
 
-/** Those that say that etcd will be down. */
+/** Kinds of operation whose plans announce an etcd outage. */
 const outages: ReadonlySet<string> = new Set(['restore', 'recover']);
 
-/** A voter that has just died was there a moment ago. */
+/** Grace period for noticing that a voter has just died. */
 const noticedAfterMs = 5_000;
 
 /** @throws {Harm} `quorum-taken`, `wrong-member`. */
@@ -18,9 +18,9 @@ export function judgeStop(world: World, node: string, id: string): void {
   const plan = operationsOn(world, node).find((kept) => kept.id === id)?.plan;
   const leader = etcd === undefined ? undefined : world.raft.leaderOf(etcd);
   if (etcd === undefined || plan === undefined || leader === undefined || outages.has(plan.kind)) return;
-  // Nobody can look and stop at once.
+  // A fault can always happen between the check and the stop.
   if (world.clock.nowMs - world.struckAtMs < noticedAfterMs) return;
-  // What a wiped node has founded for itself is nobody's.
+  // A cluster that a wiped node started on its own needs no protection.
   if (leader.held.commit === undefined || world.ledger.isStray(leader.held.commit)) return;
   const all = voters(leader.held);
   const { memberId } = etcd.held;
@@ -34,7 +34,7 @@ export function judgeStop(world: World, node: string, id: string): void {
       `${id} stops the member of ${node}: ${staying.length} of ${all.length} voters are left`,
     );
   const leaving = allSteps(plan).flatMap(({ does }) => (does.kind === 'member-remove' ? [does.member.id] : []));
-  // Others are started anew with another manifest, and go on.
+  // A member whose data isn't set aside is only being restarted with a new manifest.
   const goes = allSteps(plan).some((step) => step.node === node && step.does.kind === 'set-aside');
   const isMeant = !goes || leaving.length === 0 || leaving.includes(memberId);
   if (!isMeant)

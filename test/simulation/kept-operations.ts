@@ -1,4 +1,4 @@
-/** What the nodes' disks have of operations, as somebody sees it who looks for himself. */
+/** Reads operations directly from the nodes' disks, independently of the product. */
 import type { Plan } from '../../core/operation/plan.ts';
 import { stateDirectory } from './agent.ts';
 import { isFolder } from './files.ts';
@@ -21,7 +21,7 @@ export function operationsOn(world: World, node: string): KeptOperation[] {
   });
 }
 
-/** One that is not closed everywhere. */
+/** Returns an operation that is still open on at least one node. */
 export function openOperation(world: World): string | undefined {
   for (const node of world.machines.keys())
     for (const { id, journal } of operationsOn(world, node)) if (!journal.includes('"event":"closed"')) return id;

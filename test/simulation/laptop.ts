@@ -1,4 +1,4 @@
-/** What a plugin reads and asks on the machine where it runs: snapshots as files, and the person before it. */
+/** Simulates the machine that the plugin runs on: its snapshot files and the user who confirms. */
 import { createHash } from 'node:crypto';
 import { Failure } from '../../core/failure.ts';
 import type { LostDocument } from '../../plugin/commands/snapshot/lost.ts';
@@ -49,7 +49,7 @@ export const compareWithLive = outside(({ snapshotFile }: { readonly snapshotFil
   unreadable: { reason: 'etcd-silent', what: 'nobody was asked' },
 }));
 
-/** Through the agent of the node: of its etcd, or of a copy of what lies on its disk. */
+/** Saves through the node's agent, either from the running etcd or from a copy of its data directory. */
 export const saveSnapshot = outsideWithin(
   async ({ reach, node, file, ofCopy, signal }: SaveOptions): Promise<unknown> => {
     await reach.open(node, signal);
@@ -60,7 +60,7 @@ export const saveSnapshot = outsideWithin(
   },
 );
 
-/** `snapshot save`, of the cluster as it is. */
+/** Saves the cluster's current state, like `snapshot save`. */
 export function saveLive(name: string): void {
   const { raft, files, snapshots } = world();
   const leader = [...raft.running].find((etcd) => raft.leaderOf(etcd) === etcd);
@@ -76,14 +76,13 @@ function held(node: string, ofCopy: boolean): Entry {
   return entry;
 }
 
-/** The person reads the plan, and thinks: others act meanwhile. */
+/** Simulates a user who reads the plan before confirming. Other acts can happen in the meantime. */
 export const answered: typeof consent = outsideWithin(async ({ yes }, { cluster }) => {
   const program = current();
-  // Others act while he reads.
   if (yes !== true) await world().sleep(program?.thinksMs ?? 1_000 + world().random.below(20_000));
   if (program !== undefined) program.isAgreed = true;
   const resumed = /^operation resume (\S+)/.exec(program?.name ?? '')?.[1];
-  // Where there was no such question nobody has agreed to anything.
+  // Confirming a resume counts as agreeing to the loss. Without the product's checks there would be no such prompt.
   if (program !== undefined && resumed !== undefined && !world().isTrusting)
     world().ledger.agree(resumed, 'restore', program);
   if (cluster !== clusterName) throw new Error(`the cluster is ${clusterName}, not ${cluster}`);

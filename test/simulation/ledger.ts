@@ -1,6 +1,6 @@
 /**
- * What was acknowledged to those who write, and what must never become of it. A line is a history that takes writes; there may be several, and then
- * it counts who has made them: a node that was wiped founds a cluster without anybody's help.
+ * Records acknowledged writes and checks that they are never harmed. A "line" is a history that accepts writes. If
+ * there are several, it matters who created them, because a wiped node starts a cluster without the product's help.
  */
 import { posix } from 'node:path';
 import type { Plan } from '../../core/operation/plan.ts';
@@ -28,29 +28,29 @@ export type Rule =
   | 'write-lost'
   | 'revision-again'
   | 'last-copy'
-  /** A voter was stopped that the others could not do without. */
+  /** A voter was stopped although the others needed it for quorum. */
   | 'quorum-taken'
-  /** A member was stopped that was not there when it was agreed to. */
+  /** A member was stopped that didn't exist when the plan was confirmed. */
   | 'wrong-member'
-  /** A command has said that the cluster is back, and it takes no writes. */
+  /** A command reported success, but the cluster accepts no writes. */
   | 'no-writes'
-  /** A command has stopped etcd, and then failed, though nothing had happened since it began: it could have refused. */
+  /** A command stopped etcd and then failed although nothing had changed since it began, so it should have refused. */
   | 'stopped-in-vain'
   | 'no-way';
 
 interface Line {
-  /** The newest that was acknowledged. */
+  /** The newest acknowledged entry. */
   last: Entry;
-  /** Since when it has taken writes without a break, and when it has done so last. */
+  /** When the line's current unbroken run of writes began. `atMs` is the time of its last write. */
   sinceMs: number;
   atMs: number;
   nodes: ReadonlySet<string>;
 }
 
-/** What a person has agreed to lose, by typing the cluster's name. */
+/** A loss that a user has accepted by typing the cluster's name. */
 interface Agreement {
   readonly kind: Plan['kind'];
-  /** Whatever is written until then: as long as the command runs that was agreed to, and a while longer. */
+  /** Covers writes up to this time: while the confirmed command runs, plus a grace period. */
   until: () => number;
 }
 
@@ -58,10 +58,10 @@ export interface LedgerParts {
   readonly files: Files;
   readonly snapshots: Snapshots;
   readonly nowMs: () => number;
-  /** Whether an agent answers there. */
+  /** Whether the node's agent is reachable. */
   readonly isSeen: (node: string) => boolean;
   readonly nodes: readonly string[];
-  /** With which all began. */
+  /** The first entry of the original cluster. */
   readonly origin: Entry;
 }
 
@@ -70,10 +70,10 @@ export interface Acknowledged {
   readonly entry: Entry;
 }
 
-/** Whoever goes on so soon with what was cut short still means it. */
+/** A confirmation still counts if the interrupted operation is resumed within this time. */
 const meantForMs = 10 * 60_000;
 const breakMs = 15_000;
-/** As long as a fence may take to reach a node that is back, and to stop it. */
+/** Time allowed for a fence to reach a returning node and stop it. */
 const fencedWithinMs = 60_000;
 
 export class Ledger {
@@ -85,14 +85,14 @@ export class Ledger {
     this.#parts = parts;
   }
 
-  /** The plan was agreed to, and what is lost by it is lost knowingly, as long as this command runs. */
+  /** Records that the plan was confirmed, so that its losses count as accepted while this command runs. */
   agree(id: string, kind: Plan['kind'], { ended }: Program): void {
     let endMs = Infinity;
     void ended.then(() => (endMs = this.#parts.nowMs() + meantForMs));
     this.#agreements.set(id, { kind, until: () => endMs });
   }
 
-  /** What was acknowledged at one moment, by whichever API server. @throws {Harm} */
+  /** Records the writes that the API servers acknowledged at one moment. @throws {Harm} */
   write(acknowledged: readonly Acknowledged[]): void {
     const nowMs = this.#parts.nowMs();
     const writing = new Set<Line>();
@@ -101,7 +101,7 @@ export class Ledger {
     if (one !== undefined && other !== undefined) this.#judgeTwo(one, other, nowMs);
   }
 
-  /** Data that is gone for good. @throws {Harm} */
+  /** Checks that deleted data was not the last copy of an acknowledged write. @throws {Harm} */
   deleted(path: string, entry: Folder | File): void {
     for (const held of this.#entriesIn(entry))
       for (const { last } of this.#lines) {
@@ -129,18 +129,18 @@ export class Ledger {
     known.nodes = nowMs === known.atMs ? new Set([...known.nodes, node]) : new Set([node]);
     known.atMs = nowMs;
     if (entry.depth > known.last.depth) known.last = entry;
-    // An operation has had a hand in it since.
+    // An operation has changed this history since the last write.
     if (entry.operations.length > wasMade) this.#judgeNew(entry);
     return known;
   }
 
-  /** A history goes on, and others do not: what was in them has to be in it, or was given up knowingly. */
+  /** When one history replaces others, it must contain all their writes except those that a user agreed to lose. */
   #judgeNew(entry: Entry): void {
     for (const { last } of this.#lines) {
       if (holds(entry, last) || holds(last, entry) || this.isStray(last)) continue;
       const shared = lastShared(entry, last);
       const operations = madeSince(entry, shared);
-      // Nobody has done it.
+      // No operation caused this divergence.
       if (operations.length === 0) continue;
       const isFounded = entry.founders.length > (shared?.founders.length ?? 0);
       const lost = this.#lostFrom(last, shared, { operations, isFounded, sinceMs: startedAt(entry, shared) });
@@ -167,7 +167,7 @@ export class Ledger {
     }: { readonly operations: readonly string[]; readonly isFounded: boolean; readonly sinceMs: number },
   ) {
     for (let at: Entry | undefined = last; at !== undefined && at !== shared; at = at.before) {
-      // What was written beside a new cluster is no loss by it: that there are two is another matter.
+      // Writes made after the new cluster started don't count as lost. The `two-clusters` rule covers those.
       if (!at.isWrite || at.atMs >= sinceMs || this.#isAgreed(at, operations)) continue;
       const node = this.#seenCopyOf(at, operations, isFounded);
       if (node !== undefined) return { entry: at, node };
@@ -178,17 +178,20 @@ export class Ledger {
   #isAgreed({ atMs }: Entry, operations: readonly string[]): boolean {
     return operations.some((id) => {
       const agreement = this.#agreements.get(id);
-      // A recovery goes on with the best there is: nothing that could be seen is given up by it.
+      // Only a restore may lose writes. A recovery must keep everything that it could reach.
       return agreement?.kind === 'restore' && atMs <= agreement.until();
     });
   }
 
-  /** Whoever restores a snapshot has been told what is newer, and whoever then deletes the old data has been asked. */
+  /**
+   * A user who confirmed a restore was told about the newer writes, and deleting the old data needs another
+   * confirmation.
+   */
   #isGivenUp(entry: Entry): boolean {
     return [...this.#agreements.values()].some(({ kind, until }) => kind === 'restore' && entry.atMs <= until());
   }
 
-  /** A cluster that a wiped node has founded for itself: what is written there goes when it comes back. */
+  /** Whether this is a cluster that a wiped node started on its own. Its writes are discarded when the node rejoins. */
   isStray(last: Entry): boolean {
     return lastShared(last, this.#parts.origin) === undefined;
   }
@@ -208,8 +211,8 @@ export class Ledger {
   }
 
   /**
-   * What earlier operations have moved aside is still there for whoever wants it, and so is what a member holds, unless these operations have made another cluster
-   * in its place.
+   * Finds a reachable copy that these operations displaced. Ignores data that earlier operations moved aside, and a
+   * member's live data unless these operations created a new cluster.
    */
   #seenCopyOf(entry: Entry, operations: readonly string[], isFounded: boolean): string | undefined {
     const isMeant = (name: string) =>
@@ -217,7 +220,7 @@ export class Ledger {
     return this.#copyOf(entry, this.#parts.nodes.filter(this.#parts.isSeen), isMeant);
   }
 
-  /** On which of these nodes it is still to be found, in whatever folder. */
+  /** Returns a node that still has the entry, in any directory. */
   #copyOf(
     entry: Entry,
     nodes = [...this.#parts.nodes, 'laptop'],
@@ -229,7 +232,7 @@ export class Ledger {
     });
   }
 
-  /** The newest entry of each member's data and of each snapshot below a folder. */
+  /** Returns the newest entry of every database and snapshot under a directory. */
   #entriesIn(entry: Folder | File, isMeant: (name: string) => boolean = () => true): Entry[] {
     if (isFolder(entry))
       return [...entry.entries].flatMap(([name, each]) => (isMeant(name) ? this.#entriesIn(each, isMeant) : []));
@@ -238,12 +241,12 @@ export class Ledger {
   }
 }
 
-/** The operations that have made something of what comes after an entry that both have. */
+/** Returns the operations that changed this history after the shared entry. */
 function madeSince({ operations }: Entry, shared: Entry | undefined): readonly string[] {
   return operations.slice(shared?.operations.length ?? 0);
 }
 
-/** When the cluster that an operation has made has come to life; never, where none has. */
+/** Returns when the cluster that an operation created started, or Infinity if there is none. */
 function startedAt(last: Entry, shared: Entry | undefined): number {
   let startedMs = Infinity;
   for (let at: Entry = last; at.before !== undefined && at !== shared; at = at.before) {

@@ -1,4 +1,7 @@
-/** The way from a plugin to an agent: what plugin/connect/agent/agent-session.ts is to HTTP/2, without the wire. What is said is JSON all the same, and decoded. */
+/**
+ * Replaces plugin/connect/agent/agent-session.ts with direct calls instead of HTTP/2. Messages are still encoded as
+ * JSON and decoded.
+ */
 import type * as v from 'valibot';
 import type { Reply } from '../../agent/serve/server.ts';
 import { Failure } from '../../core/failure.ts';
@@ -12,7 +15,7 @@ import { current, outsideWithin } from './programs.ts';
 import { decodeJson } from './remembered.ts';
 import { world } from './stage.ts';
 
-/** In place of a stream: the agent to which it would lead. */
+/** Used instead of a stream: the agent that it would connect to. */
 export interface Way {
   readonly agent: Agent;
 }
@@ -59,7 +62,7 @@ export class SimulatedSession implements Disposable {
     }
   }
 
-  /** The plan that an agent takes up is the one that was agreed to. */
+  /** Records the plan that is sent to an agent as the one that the user confirmed. */
   #keepAgreement(target: string, body: unknown): void {
     const program = current();
     if (target !== operationPath.operations || body === undefined || program?.isAgreed !== true) return;
@@ -79,12 +82,12 @@ export class SimulatedSession implements Disposable {
   }
 
   #assertThere(): void {
-    // Of one that was killed meanwhile nothing arrives any more.
+    // A request from a plugin that was killed in the meantime never arrives.
     if (current()?.isAlive === false || !this.#agent.program.isAlive || !world().machine(this.node).isReachable)
       throw new Lost(this.node).failure;
   }
 
-  /** The agent dies, or the line does, while it is waited for. */
+  /** Rejects if the agent dies or the connection is cut before the response arrives. */
   async #unlessLost<Value>(answer: Promise<Value>): Promise<Value> {
     const lost = Promise.race([this.#agent.program.ended, world().machine(this.node).cut]).then(() => {
       throw new Lost(this.node);

@@ -1,44 +1,50 @@
-/** What a member holds: a log of which each entry knows the one before it. Two logs that share an entry share all before it, as raft has it. */
+/**
+ * A member's data: a log in which each entry links to its predecessor. As in Raft, two logs that share an entry share
+ * everything before it.
+ */
 
 export interface Member {
   readonly id: string;
-  /** Empty until it has been started. */
+  /** Empty until the member has started. */
   readonly name: string;
   readonly peerUrls: readonly string[];
   readonly clientUrls: readonly string[];
   readonly learner: boolean;
 }
 
-/** An entry, and what is the case once it is applied. */
+/** A log entry, with the cluster's state after applying it. */
 export interface Entry {
   readonly term: number;
   readonly index: number;
-  /** The one before it; of the first in a log that was made from a snapshot the last that was in it. */
+  /** The previous entry. The first entry after a restore links to the snapshot's last entry. */
   readonly before: Entry | undefined;
-  /** How many come before it, those of the snapshot among them. */
+  /** The number of earlier entries, including those of the snapshot. */
   readonly depth: number;
   readonly revision: number;
   readonly members: readonly Member[];
   readonly removed: ReadonlySet<string>;
-  /** By the ids of the members that have raised them: no write goes through while there is one. */
+  /** IDs of the members that have raised an alarm. Any alarm blocks writes. */
   readonly alarms: readonly string[];
-  /** Whether authentication is switched on: Kubernetes has no user of etcd's, and nor have agents. */
+  /** Whether authentication is enabled. Neither Kubernetes nor the agents have an etcd user. */
   readonly wantsUser: boolean;
-  /** Those that have had a hand in it, up to here: by a restore, by a change of the members. */
+  /** The operations that have changed this history so far, by a restore or a membership change. */
   readonly operations: readonly string[];
-  /** Of these, those that have made a cluster anew: from a snapshot, from one member, or by leaving an etcd without its data. */
+  /**
+   * Those of `operations` that created a new cluster: from a snapshot, from one member, or by emptying an etcd's data
+   * directory.
+   */
   readonly founders: readonly string[];
   readonly isWrite: boolean;
   readonly atMs: number;
 }
 
-/** The data of one member, as its directory has it. */
+/** The content of a member's data directory. */
 export interface Held {
   readonly clusterId: string;
   readonly memberId: string;
-  /** The end of its log; undefined where it has none yet. */
+  /** The last entry, or undefined if the log is empty. */
   head: Entry | undefined;
-  /** The last that it knows to be committed. */
+  /** The last entry that the member knows to be committed. */
   commit: Entry | undefined;
   term: number;
   changedMs: number;
@@ -63,12 +69,12 @@ export function next(head: Entry, term: number, more: Partial<Entry> & Pick<Entr
   };
 }
 
-/** An operation has a hand in what comes after this; nobody, where none runs. */
+/** Adds the operation to the list, unless it is undefined or already there. */
 export function touchedBy(operations: readonly string[], operation: string | undefined): readonly string[] {
   return operation === undefined || operations.includes(operation) ? operations : [...operations, operation];
 }
 
-/** Raft's own order: who has the newer one is elected. */
+/** Raft's log comparison, which decides who can be elected. */
 export function isNewer(one: Entry | undefined, other: Entry | undefined): boolean {
   const [term, otherTerm] = [one?.term ?? 0, other?.term ?? 0];
   return term > otherTerm || (term === otherTerm && (one?.index ?? 0) > (other?.index ?? 0));
@@ -81,7 +87,7 @@ export function holds(head: Entry | undefined, entry: Entry): boolean {
   return at === entry;
 }
 
-/** The last entry that both have; undefined where they have nothing in common. */
+/** Returns the last entry that both logs share, or undefined if there is none. */
 export function lastShared(one: Entry | undefined, other: Entry | undefined): Entry | undefined {
   let [left, right] = [one, other];
   while (left !== right) {
@@ -96,7 +102,7 @@ export function voters({ commit }: Pick<Held, 'commit'>): Member[] {
   return commit?.members.filter(({ learner }) => !learner) ?? [];
 }
 
-/** As many as were written. */
+/** Counts one key per write. */
 export function keysIn(head: Entry | undefined): number {
   let count = 0;
   for (let at = head; at !== undefined; at = at.before) if (at.isWrite) count += 1;

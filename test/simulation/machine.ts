@@ -1,4 +1,6 @@
-/** A control-plane node: a disk, a kubelet that runs what its manifests say, an etcd, and an API server that writes through it. */
+/**
+ * A control-plane node: a disk, a kubelet that runs its manifests, an etcd, and an API server that writes to that etcd.
+ */
 import { posix } from 'node:path';
 import type { Chance } from './chance.ts';
 import { boot } from './boot.ts';
@@ -9,18 +11,18 @@ import { dataDirectory, manifestFolder } from './first-disks.ts';
 import { componentOf, flagsOf } from './manifests.ts';
 import type { Etcd, Raft } from './raft.ts';
 
-/** A container of a static pod, as the runtime knows it. */
+/** A static pod's container, as the runtime sees it. */
 export interface Container {
   readonly id: string;
   readonly component: string;
-  /** What the kubelet has read: another text is another pod. */
+  /** The manifest that the kubelet read. A changed manifest is a new pod. */
   readonly text: string;
   isRunning: boolean;
-  /** It outlives its container. */
+  /** The sandbox outlives the container. */
   hasSandbox: boolean;
   restarts: number;
   etcd: Etcd | undefined;
-  /** Why it does not run. */
+  /** Why the container last exited. */
   lastError: string | undefined;
 }
 
@@ -35,21 +37,21 @@ export interface MachineParts {
   readonly tell: (line: string) => void;
 }
 
-/** As the kubelet: the first time soon, then ever later. */
+/** The kubelet's restart back-off. */
 const startsAgainAfterMs = [2_000, 10_000, 20_000, 40_000, 80_000, 160_000] as const;
 const latestMs = 300_000;
 
 export class Machine {
   readonly name: string;
   readonly address: string;
-  /** By their manifests. */
+  /** Keyed by manifest path. */
   readonly containers = new Map<string, Container>();
   isOn = true;
-  /** The operation that has taken the data from etcd's directory, as long as there is none. */
+  /** The operation that emptied etcd's data directory, for as long as it stays empty. */
   emptiedBy: string | undefined;
-  /** Whether the network leads there, and away. */
+  /** Whether the node is connected to the network. */
   isPlugged = true;
-  /** Settled when whoever talks to it from elsewhere hears no more. */
+  /** Resolves when connections to this node are lost. */
   cut: Promise<unknown>;
   #cutOff: () => void;
   readonly #parts: MachineParts;
@@ -64,7 +66,7 @@ export class Machine {
     this.look();
   }
 
-  /** A path of this node as the simulation's disk has it. */
+  /** Maps a path on this node to the simulation's shared file system. */
   here(path: string): string {
     return `/${this.name}${path}`;
   }
@@ -89,7 +91,7 @@ export class Machine {
     return this.isOn && this.container('kube-apiserver')?.isRunning === true;
   }
 
-  /** The kubelet hears of what has changed in its folder. */
+  /** Notifies the kubelet of a change in its manifest directory. */
   look(): void {
     if (this.#looksSoon || !this.isOn) return;
     this.#looksSoon = true;
@@ -125,7 +127,7 @@ export class Machine {
     this.look();
   }
 
-  /** It ends by itself, or somebody kills it: the kubelet starts it again as long as its manifest is there. */
+  /** Ends a container. The kubelet restarts it as long as its manifest exists. */
   crash(container: Container, why: string): void {
     this.#end(container);
     if (container.lastError !== why) this.#parts.tell(`${container.component} on ${this.name} ends: ${why}`);
@@ -137,7 +139,7 @@ export class Machine {
     });
   }
 
-  /** Over the runtime's socket: the kubelet starts it again where the manifest is still there. */
+  /** Stops a container through the runtime. The kubelet restarts it if the manifest still exists. */
   stopContainer(id: string): void {
     for (const container of this.containers.values())
       if (container.id === id && container.isRunning) this.crash(container, 'it was stopped');

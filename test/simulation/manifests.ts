@@ -1,9 +1,12 @@
-/** Static manifests as kubeadm writes them, as JSON: quickly read, and YAML all the same. */
+/** kubeadm-style static pod manifests in JSON, which is valid YAML and faster to parse. */
 
 export interface EtcdFlags {
   readonly name: string;
   readonly address: string;
-  /** `cp1=http://10.0.0.1:2380`; that of kubeadm's first node names it alone, and so does that of every upgraded one. */
+  /**
+   * For example `cp1=http://10.0.0.1:2380`. kubeadm lists only the node itself on the first node and on every upgraded
+   * one.
+   */
   readonly initialCluster: string;
   readonly state?: 'existing';
 }
@@ -65,7 +68,7 @@ interface Manifest {
 
 const read = new Map<string, Manifest>();
 
-/** There are few, and all runs have the same. */
+/** Cached across runs, because there are only a few distinct manifests. */
 function manifestIn(text: string): Manifest {
   const known = read.get(text) ?? (JSON.parse(text) as Manifest);
   read.set(text, known);

@@ -1,9 +1,9 @@
-/** The network between nodes, as far as anything asks for a plain connection: who listens where is the simulation's to say. Nothing ever leaves this process. */
+/** Simulates plain TCP and TLS connections between nodes. No traffic leaves this process. */
 import { EventEmitter } from 'node:events';
 import { current } from './programs.ts';
 import { world } from './stage.ts';
 
-/** As of gRPC's status: see agent/grpc/session.ts. */
+/** gRPC status codes, as in agent/grpc/session.ts. */
 export const grpcStatus = { ok: 0, deadlineExceeded: 4, permissionDenied: 7, outOfRange: 11, unavailable: 14 } as const;
 
 export class GrpcError extends Error {
@@ -16,7 +16,10 @@ export class GrpcError extends Error {
   }
 }
 
-/** A machine that is off says nothing; one that is on refuses where nothing listens. Who listens says something as soon as he is spoken to. */
+/**
+ * A machine that is off never responds. A running machine refuses the connection if nothing listens, and otherwise
+ * sends data immediately.
+ */
 class Connection extends EventEmitter {
   constructor({ host, port }: Address) {
     super();
@@ -29,11 +32,11 @@ class Connection extends EventEmitter {
   }
 
   write(): void {
-    // Whatever it is.
+    // The content is ignored.
   }
 
   destroy(): void {
-    // There is none.
+    // There is no real connection.
   }
 }
 

@@ -1,4 +1,4 @@
-/** Those who type commands: each on a machine of their own. */
+/** Runs the commands that users type, each as a separate program. */
 import { PassThrough } from 'node:stream';
 import { Failure } from '../../core/failure.ts';
 import type { Reach } from '../../plugin/connect/agent/reach.ts';
@@ -11,10 +11,10 @@ import { clusterName } from './stage.ts';
 import type { World } from './world.ts';
 
 export interface Outcome {
-  /** Undefined where the command has failed, or was killed. */
+  /** Undefined if the command failed or was killed. */
   readonly exit: number | undefined;
   readonly failure: Failure | undefined;
-  /** All that it has said. */
+  /** The command's entire output. */
   readonly said: string;
 }
 
@@ -23,13 +23,13 @@ export interface Typed {
   readonly open: () => Promise<Reach>;
 }
 
-/** A command that runs: it can be killed meanwhile. */
+/** A running command, which can be killed. */
 export interface Running {
   readonly program: Program;
   readonly ended: Promise<Outcome>;
 }
 
-/** @param title as it would be typed. */
+/** @param title the command line. */
 export function type(world: World, title: string, command: (typed: Typed) => Promise<number>): Running {
   const program = new Program(title);
   world.commands.add(program);
@@ -46,7 +46,7 @@ export function type(world: World, title: string, command: (typed: Typed) => Pro
   });
   const killed = program.ended.then(() => ({ exit: undefined, failure: undefined }));
   const ended = Promise.race([outcome, killed]).then((result) => {
-    // A program that has done its work is gone.
+    // The program exits when its command ends.
     program.kill();
     world.commands.delete(program);
     return { ...result, said: said.join('') };
@@ -75,7 +75,7 @@ function reachOf(world: World): Reach {
   };
 }
 
-/** Looked at by nobody: what is said is kept. */
+/** A fake terminal that records the output. */
 class Screen {
   readonly isTTY = false;
   readonly #said: string[];

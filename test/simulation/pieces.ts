@@ -1,4 +1,4 @@
-/** What goes over the line as it is: the blocks, their compression and their checksums have tests of their own. */
+/** Passes transfers through unchanged. Blocks, compression and checksums have their own tests. */
 import type { Reply } from '../../agent/serve/server.ts';
 import { isFolder } from './files.ts';
 import { world } from './stage.ts';
@@ -18,7 +18,7 @@ export function writeBlocks(bytes: AsyncIterable<Buffer>): AsyncIterable<Buffer>
   return bytes;
 }
 
-/** What goes over the line. */
+/** Returns the bytes of a response. */
 export async function* bytesOf(reply: Reply): AsyncGenerator<Buffer, void, undefined> {
   if ('json' in reply) yield Buffer.from(JSON.stringify(reply.json));
   else for await (const piece of reply.bytes) yield Buffer.from(piece);

@@ -1,4 +1,4 @@
-/** A story from its beginning to its end, and what has come of it. */
+/** Plays a story to its end and returns the outcome. */
 import { perform } from './acts.ts';
 import type { Story } from './acts.ts';
 import { Harm } from './ledger.ts';
@@ -10,11 +10,11 @@ import { World } from './world.ts';
 
 export interface Played {
   readonly harm: Harm | undefined;
-  /** What has happened, line by line. */
+  /** The log of what happened. */
   readonly told: readonly string[];
 }
 
-/** Whoever thinks for longer has gone home. */
+/** Commands that still run this long after the last act are killed. */
 const patienceMs = 20 * 60_000;
 
 export async function play(story: Story): Promise<Played> {

@@ -1,6 +1,6 @@
 /**
- * The product, with what lies outside of it exchanged for the simulation's: files, clocks, etcd, the container runtime, the wire. All else is its own
- * code. Whoever imports this has the real modules, bound to `world()`.
+ * Loads the real product with its surroundings replaced by the simulation: files, clocks, etcd, the container runtime
+ * and the network. The exported modules are the real ones, bound to `world()`.
  */
 import * as childProcess from 'node:child_process';
 import * as crypto from 'node:crypto';
@@ -55,7 +55,7 @@ import { world } from './stage.ts';
 import { refuse, standIn } from './stand-in.ts';
 import * as tools from './tools.ts';
 
-/** Each call goes to the disks of the world that there is then. */
+/** Forwards each call to the current world's disks. */
 const onSimulatedDisks = (name: string) => {
   const call = (...words: unknown[]) => {
     const known = world().files.promises as unknown as Readonly<Record<string, (...words: unknown[]) => unknown>>;
@@ -68,7 +68,7 @@ standIn<typeof files>('node:fs/promises', {
   ...Object.fromEntries(Object.keys(files).map(onSimulatedDisks)),
   constants: files.constants,
 });
-// Nothing here may ever get at the machine that this runs on.
+// The simulation must never touch the real machine.
 standIn<typeof childProcess>(
   'node:child_process',
   Object.fromEntries(Object.keys(childProcess).map((name) => [name, () => refuse(name)])),
@@ -83,14 +83,14 @@ for (const [path, module] of Object.entries({ 'node:http': http, 'node:https': h
 }
 standIn<typeof session>('../../agent/grpc/session.ts', { GrpcError, grpcStatus });
 standIn<typeof unary>('../../agent/grpc/unary.ts', {});
-// Names of operations, which sort as they come.
+// Makes operation IDs depend only on the seed.
 standIn<typeof crypto>('node:crypto', { ...crypto, randomInt: (limit: number) => world().random.below(limit) });
 standIn<typeof timers>('node:timers/promises', {
   ...timers,
   setTimeout: (delayMs = 0, ...words: [unknown?, object?]) => world().sleep(napMs(delayMs), ...words),
 });
 
-// No links on these disks, and no units: etcd and the API servers are static pods.
+// These disks have no symlinks or systemd units: etcd and the API servers are static pods.
 standIn<typeof hostPath>('../../core/files/host-path.ts', {
   pathOnHost: (_root: string, path: string) => Promise.resolve(posix.normalize(path)),
 });
@@ -100,7 +100,7 @@ standIn<typeof service>('../../agent/host/systemd/service.ts', {
 });
 standIn<typeof kubelet>('../../agent/host/static-pod/kubelet.ts', { findKubelet, kubeletSetting });
 
-// The same text says the same each time.
+// Cache the pure parsers and editors.
 const decode = await import('../../core/protocol/decode.ts');
 standIn<typeof decode>('../../core/protocol/decode.ts', { ...decode, decodeJson });
 const journal = await import('../../core/operation/journal.ts');
@@ -136,7 +136,7 @@ standIn<typeof folder>('../../agent/host/static-pod/manifest-directory.ts', {
   readManifests: untilChanged(folder.readManifests),
 });
 
-// What goes over the line, and what lies in files.
+// Transfers and file formats.
 standIn<typeof blockBuffers>('../../core/protocol/block-buffers.ts', {
   piecesOf,
   givingBack: (bytes: unknown) => bytes,
@@ -175,7 +175,7 @@ standIn<typeof loneMember>('../../agent/etcd/tools/lone-member.ts', {
 });
 standIn<typeof raiseCommit>('../../agent/etcd/tools/raise-commit.ts', { raiseCommit: tools.raiseCommit });
 
-// The machine of whoever types.
+// The user's machine.
 standIn<typeof agentSession>('../../plugin/connect/agent/agent-session.ts', { AgentSession: SimulatedSession });
 standIn<typeof ask>('../../plugin/report/ask.ts', { consent: laptop.answered });
 standIn<typeof lost>('../../plugin/commands/snapshot/lost.ts', { compareWithLive: laptop.compareWithLive });
@@ -193,7 +193,7 @@ export const { memberRoutes } = await import('../../agent/operation/member-route
 export const { Operations } = await import('../../agent/operation/operations.ts');
 export const { operationRoutes } = await import('../../agent/operation/routes.ts');
 const asked = await import('../../agent/serve/node-etcd.ts');
-/** How to talk to the etcd of a node, which hangs on its manifest alone. */
+/** Caches how to reach a node's etcd, which depends only on its manifest. */
 export const nodeEtcd: typeof asked.nodeEtcd = (configuration) => {
   const etcd = asked.nodeEtcd(configuration);
   return { ...etcd, find: untilChanged(() => etcd.find()), endpoint: untilChanged(() => etcd.endpoint()) };

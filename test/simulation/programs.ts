@@ -1,11 +1,14 @@
-/** Who does what: a plugin on a laptop, an agent on a node. Either can be killed between any two things that it does. */
+/**
+ * Tracks which program is running: a plugin on a laptop or an agent on a node. Either can be killed between any two
+ * calls.
+ */
 import { AsyncLocalStorage } from 'node:async_hooks';
 
 interface Doing {
   readonly program: Program;
-  /** For which operation. */
+  /** The operation that the program is working on. */
   readonly operation: string | undefined;
-  /** How often it has waited. */
+  /** How many times it has slept. */
   naps: number;
 }
 
@@ -13,14 +16,14 @@ const running = new AsyncLocalStorage<Doing>();
 
 export class Program {
   readonly name: string;
-  /** On which node it runs; a laptop is none. */
+  /** The node it runs on, or undefined for a laptop. */
   readonly node: string | undefined;
-  /** Settled when it has been killed. */
+  /** Resolves when the program is killed. */
   readonly ended: Promise<unknown>;
   readonly #end: () => void;
-  /** Whether whoever has typed it has typed the cluster's name as well. */
+  /** Whether the user has confirmed with the cluster's name. */
   isAgreed = false;
-  /** For how long he reads before that; a while, unless said otherwise. */
+  /** How long the user takes to confirm. Random if undefined. */
   thinksMs: number | undefined;
   #left = Infinity;
   #isAlive = true;
@@ -41,7 +44,7 @@ export class Program {
     return running.run({ program: this, operation, naps: 0 }, action);
   }
 
-  /** After so many more calls to anything outside of it: files, etcd, other programs. */
+  /** Kills the program after this many more calls to files, etcd or other programs. */
   killAfter(calls: number): void {
     this.#left = calls;
   }
@@ -51,7 +54,7 @@ export class Program {
     this.#end();
   }
 
-  /** @returns whether it still runs, one call later. */
+  /** Counts one call. @returns whether the program is still alive. */
   goesOn(): boolean {
     if (this.#left <= 0) this.kill();
     this.#left -= 1;
@@ -59,29 +62,32 @@ export class Program {
   }
 }
 
-/** What a program that was killed waits for: one of its own, as whoever waits for a promise is remembered by it. */
+/**
+ * The promise that a killed program waits on. Each needs its own, because a shared one would keep all its waiters in
+ * memory.
+ */
 function never(): Promise<never> {
   return new Promise(() => undefined);
 }
 
-/** The program that runs just now; undefined for the world itself. */
+/** Returns the running program, or undefined in the simulation's own code. */
 export function current(): Program | undefined {
   return running.getStore()?.program;
 }
 
-/** The operation for which an agent does something just now. */
+/** Returns the operation that the running agent is working on. */
 export function operation(): string | undefined {
   return running.getStore()?.operation;
 }
 
-/** `r-7kq2m`: folders of that name are an operation's. */
+/** Whether a directory name is an operation ID, such as `r-7kq2m`. */
 export function isOperation(name: string): boolean {
   return /^[a-z]-[0-9a-z]{5}$/.test(name);
 }
 
 const napsOfOneLook = 30;
 
-/** Who looks again and again looks less often after a while: nothing but looks would be lost by it. */
+/** Slows down long polling loops, which only skips redundant polls. */
 export function napMs(delayMs: number): number {
   const doing = running.getStore();
   if (doing === undefined) return delayMs;
@@ -89,7 +95,7 @@ export function napMs(delayMs: number): number {
   return delayMs * (1 + Math.floor(doing.naps / napsOfOneLook) * 4);
 }
 
-/** Something that a program asks of what is outside of it: one that was killed never hears of it. */
+/** Wraps a call to the outside world, so that it never returns to a killed program. */
 export function outside<Words extends readonly unknown[], Value>(
   call: (...words: Words) => Value,
 ): (...words: Words) => Promise<Awaited<Value>> {
@@ -101,7 +107,7 @@ export function outside<Words extends readonly unknown[], Value>(
   };
 }
 
-/** The same for what takes time: one that was killed meanwhile never hears of it either. */
+/** Like `outside`, for slow calls: the call also never returns if the program is killed while it runs. */
 export function outsideWithin<Words extends readonly unknown[], Value>(
   call: (...words: Words) => Promise<Value>,
 ): (...words: Words) => Promise<Value> {

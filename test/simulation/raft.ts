@@ -1,6 +1,6 @@
 /**
- * etcds that run, and how they agree. Not its messages: what comes of them. Who has the newest log leads where a majority of the members that he knows
- * follows him; what a majority has is acknowledged; who was away takes what the others have.
+ * Models the outcome of Raft without its messages. The member with the newest log leads if a majority of its known
+ * members follows it. An entry is acknowledged once a majority has it, and a returning member catches up.
  */
 import { quorumOf } from '../../core/operation/quorum.ts';
 import type { Chance } from './chance.ts';
@@ -8,7 +8,7 @@ import type { Clock } from './clock.ts';
 import { isNewer, next, voters } from './log.ts';
 import type { Entry, Held, Member } from './log.ts';
 
-/** A process. */
+/** A running etcd process. */
 export interface Etcd {
   readonly node: string;
   readonly name: string;
@@ -16,9 +16,9 @@ export interface Etcd {
   readonly clientUrls: readonly string[];
   readonly held: Held;
   leader: Etcd | undefined;
-  /** Whether it has had a leader since it was started: before that it answers nobody. */
+  /** Whether it has had a leader since it started. Until then it doesn't respond. */
   hasServed: boolean;
-  /** As a leader: how far each of the others has been seen to be. */
+  /** On a leader: the last index seen on each follower. */
   readonly seen: Map<string, number>;
 }
 
@@ -26,7 +26,7 @@ export interface RaftParts {
   readonly clock: Clock;
   readonly random: Chance;
   readonly isConnected: (one: string, other: string) => boolean;
-  /** One that gives up. */
+  /** Called when an etcd exits with a fatal error. */
   readonly crash: (etcd: Etcd, why: string) => void;
 }
 
@@ -39,7 +39,7 @@ export class Raft {
     this.#parts = parts;
   }
 
-  /** Something has changed: who leads is found out within a second or two. */
+  /** Schedules an election check within a second or two after a change. */
   disturb(): void {
     if (this.#isDisturbed) return;
     this.#isDisturbed = true;
@@ -54,7 +54,7 @@ export class Raft {
     this.disturb();
   }
 
-  /** What it knew to be committed may not have come to its disk. */
+  /** Stops an etcd. Its latest commit index may not have reached the disk. */
   end(etcd: Etcd): void {
     if (!this.running.delete(etcd)) return;
     const { held } = etcd;
@@ -63,7 +63,7 @@ export class Raft {
     this.disturb();
   }
 
-  /** Who leads the quorum that it is part of. */
+  /** Returns the etcd's leader, if that leader has a quorum. */
   leaderOf(etcd: Etcd): Etcd | undefined {
     const { leader } = etcd;
     if (leader === undefined || !this.running.has(leader) || !this.#isConnected(etcd, leader)) return undefined;
@@ -71,10 +71,7 @@ export class Raft {
     return following.length >= quorumOf(voters(leader.held).length) ? leader : undefined;
   }
 
-  /**
-   * A change that its leader sees through.
-   * @returns what was acknowledged; undefined where nobody leads.
-   */
+  /** Commits a change through the leader. @returns the acknowledged entry, or undefined if there is no leader. */
   propose(etcd: Etcd, change: (head: Entry) => Partial<Entry>): Entry | undefined {
     const leader = this.leaderOf(etcd);
     const head = leader?.held.head;
@@ -86,7 +83,7 @@ export class Raft {
     const before = voters(leader.held).length;
     this.#take(leader, entry, entry);
     leader.held.commit = entry;
-    // A follower may take its time, as long as a majority has it.
+    // A follower may lag as long as a majority has the entry.
     let mayBeLate = before - quorumOf(before);
     for (const { id, learner } of entry.members) {
       const peer = this.#peer(leader, id);
@@ -103,7 +100,7 @@ export class Raft {
     return entry;
   }
 
-  /** One that has just lost its followers writes it down, and waits for them: whoever asked hears nothing. */
+  /** A leader that has just lost its followers appends the entry but never acknowledges it. */
   #proposeInVain(etcd: Etcd, change: (head: Entry) => Partial<Entry>): void {
     const { held, leader } = etcd;
     if (leader !== etcd || held.head === undefined || held.head.index - (held.commit?.index ?? 0) > 2) return;
@@ -111,13 +108,13 @@ export class Raft {
     this.#take(etcd, entry, held.commit);
   }
 
-  /** The process of one of its members, where that follows it. */
+  /** Returns the member's process if it follows this leader. */
   follower(leader: Etcd, id: string): Etcd | undefined {
     const peer = this.#peer(leader, id);
     return peer?.leader === leader ? peer : undefined;
   }
 
-  /** @returns whether that one could take over. */
+  /** @returns whether the member took over. */
   moveLeader(leader: Etcd, id: string): boolean {
     const heir = this.follower(leader, id);
     if (heir === undefined) return false;
@@ -126,7 +123,7 @@ export class Raft {
     return this.#elect(heir);
   }
 
-  /** @returns whether anything has changed by it. */
+  /** @returns whether anything changed. */
   #settle(): boolean {
     let isChanged = false;
     for (const etcd of [...this.running]) isChanged = this.#endIfRemoved(etcd) || isChanged;
@@ -141,7 +138,7 @@ export class Raft {
     return isChanged;
   }
 
-  /** The others tell a member that has left, and it gives up. */
+  /** A removed member exits when it reaches a peer that knows of the removal. */
   #endIfRemoved(etcd: Etcd): boolean {
     const { memberId, clusterId } = etcd.held;
     const isGone = [...this.running].some(
@@ -173,7 +170,7 @@ export class Raft {
     return true;
   }
 
-  /** Whoever belongs to it follows, and has what it has. */
+  /** Makes all reachable members follow the leader and catch up. */
   #gather(leader: Etcd): boolean {
     let isChanged = false;
     for (const { id } of leader.held.commit?.members ?? []) {
@@ -183,7 +180,7 @@ export class Raft {
       if (peer.leader !== leader) continue;
       if (peer !== leader && (peer.held.head !== leader.held.head || peer.held.commit !== leader.held.commit)) {
         isChanged = true;
-        // It has lost what this leader has seen there.
+        // The member has lost entries that this leader saw on it.
         if ((peer.held.head?.index ?? 0) < (leader.seen.get(id) ?? 0)) {
           this.#parts.crash(
             peer,
@@ -199,7 +196,7 @@ export class Raft {
     return isChanged;
   }
 
-  /** Its name and where it serves, when it is there for the first time. */
+  /** Publishes a member's name and client URLs when it first joins. */
   #publish(leader: Etcd, { held: { memberId }, name, clientUrls }: Etcd): boolean {
     const isKnown = ({ id, ...known }: Member) =>
       id !== memberId || (known.name === name && known.clientUrls.join() === clientUrls.join());
@@ -223,7 +220,7 @@ export class Raft {
     held.changedMs = this.#parts.clock.nowMs;
   }
 
-  /** The process of a member that this one knows, as far as they reach each other. */
+  /** Returns the process of the member with this ID, if `etcd` can reach it. */
   #peer(etcd: Etcd, id: string): Etcd | undefined {
     if (etcd.held.memberId === id) return etcd;
     for (const other of this.running)

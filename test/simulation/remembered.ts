@@ -1,9 +1,9 @@
-/** What is read again and again, and is the same each time: the product reads it once a second, the simulation a thousand times. */
+/** Caches for repeated reads. The product polls once a second, which the simulation runs a thousand times faster. */
 import * as decode from '../../core/protocol/decode.ts';
 import { current } from './programs.ts';
 import { world } from './stage.ts';
 
-/** A pure function of texts and small values. What it throws is thrown anew. */
+/** Memoizes a pure function of strings and small values. Errors are not cached. */
 export function remembering<Words extends readonly unknown[], Value>(
   read: (...words: Words) => Value,
 ): (...words: Words) => Value {
@@ -26,7 +26,7 @@ function keyOf(word: unknown): string {
 
 type Parse = (text: string) => unknown[];
 
-/** Journals grow by a line at a time. */
+/** Caches each line separately, because journals grow one line at a time. */
 export function lineByLine(parse: Parse): Parse {
   return (text) =>
     text
@@ -35,11 +35,11 @@ export function lineByLine(parse: Parse): Parse {
       .flatMap((line) => world().remember(parse, line, () => parse(`${line}\n`)));
 }
 
-/** The same schema makes the same of the same text: of one world alone, as each has names and times of its own. */
+/** Caches decoding per world, because each world has its own IDs and times. */
 export const decodeJson: typeof decode.decodeJson = (schema, text, from) =>
   world().remember(schema, text, () => decode.decodeJson(schema, text, from));
 
-/** What is found in a manifest that was read once. */
+/** Memoizes a lookup in a parsed manifest. */
 export function inPod<Pod extends object, Words extends readonly string[], Value>(
   look: (pod: Pod, ...words: Words) => Value,
 ): (pod: Pod, ...words: Words) => Value {
@@ -53,7 +53,10 @@ export function inPod<Pod extends object, Words extends readonly string[], Value
   };
 }
 
-/** What the manifests of a node say holds until one of them changes. Asked by its agent; one that was killed while it read has read nothing. */
+/**
+ * Caches a result per node until one of its manifests changes. Nothing is cached if the agent is killed during the
+ * read.
+ */
 export function untilChanged<Words extends readonly unknown[], Value>(
   look: (...words: Words) => Promise<Value>,
 ): (...words: Words) => Promise<Value> {

@@ -1,4 +1,7 @@
-/** Whether the simulation would notice: without the product's checks each of these stories ends in harm, with them none does. */
+/**
+ * Checks that the simulation detects harm: each story ends in harm without the product's checks, and none does with
+ * them.
+ */
 import { afterAll, beforeAll, expect, test } from '@jest/globals';
 import { play } from './play.ts';
 import { reported } from './reported.ts';
@@ -10,7 +13,7 @@ beforeAll(() => {
 });
 afterAll(() => giveBack());
 
-test.each(reported)('$title: $rule, unless it is looked at again', async ({ rule, ...story }) => {
+test.each(reported)('$title: $rule without the checks, no harm with them', async ({ rule, ...story }) => {
   // Some stories are races, and one more request in the product shifts every random delay after it.
   for (let seed = 1; seed <= 20; seed += 1) {
     const whole = { seed, nodes: 3, namesItselfAlone: true, ...story };

@@ -1,4 +1,4 @@
-/** What people's clusters have been harmed by, as stories: each ends in harm where the product trusts a plan that the cluster has left behind. */
+/** Stories based on real reports of harm. Each ends in harm if the product trusts an outdated plan. */
 import type { Act } from './acts.ts';
 import type { Rule } from './ledger.ts';
 
@@ -10,7 +10,7 @@ export interface Reported {
 }
 
 const soonMs = 5_000;
-/** A question is open that long, and what happens meanwhile comes in the middle. */
+/** A prompt stays open this long, and `meanwhileMs` falls in the middle of it. */
 const thinksMs = 60_000;
 const meanwhileMs = 30_000;
 const laterMs = 3_600_000;

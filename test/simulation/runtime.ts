@@ -1,4 +1,4 @@
-/** The container runtime of a node, as far as agent/host/runtime/cri.ts is asked for it. */
+/** Simulates the parts of a node's container runtime that agent/host/runtime/cri.ts uses. */
 import type { PodSandbox, RuntimeContainer } from '../../agent/host/runtime/cri-messages.ts';
 import type { ContainerRuntime } from '../../agent/host/runtime/cri.ts';
 import type { EtcdProcess } from '../../core/protocol/messages.ts';
@@ -28,7 +28,7 @@ export class SimulatedRuntime implements Runtime {
     throw new Error('containerState knows it');
   });
 
-  /** Of all pods, where none is named: there are others than the control plane's. */
+  /** Without a pod label, lists all pods, including one outside the control plane. */
   podSandboxes = outside((labels: Readonly<Record<string, string>>): readonly PodSandbox[] => {
     const pod = labels[podLabel];
     const own = [...ownMachine().containers.values()].filter(({ hasSandbox }) => hasSandbox);
@@ -49,13 +49,13 @@ export class SimulatedRuntime implements Runtime {
   }
 }
 
-/** The kubelet runs, and looks where kubeadm has told it to. */
+/** The kubelet always runs and uses kubeadm's manifest directory. */
 export const findKubelet = outside((): readonly string[] => ['kubelet']);
 export const kubeletSetting = outside((_root: unknown, { field }: { readonly field: string }) =>
   field === 'staticPodPath' ? manifestFolder : undefined,
 );
 
-/** As the runtime and the log say. */
+/** The state of etcd's container, as the runtime and its log would report it. */
 export const containerState = outside((): EtcdProcess => {
   const found = containerNamed('etcd');
   if (found === undefined) return { state: 'absent' };
@@ -64,7 +64,7 @@ export const containerState = outside((): EtcdProcess => {
   return { state: 'exited', exitCode: 1, restarts, ...(lastError === undefined ? {} : { lastError }) };
 });
 
-/** A command of the host: of its kubelet's restart alone anything comes. */
+/** Treats every host command as a kubelet restart, the only one that has an effect here. */
 export const runOnHost = outside((): string => {
   ownMachine().look();
   return '';
@@ -74,7 +74,7 @@ function containerNamed(component: string | undefined): Container | undefined {
   return component === undefined ? undefined : ownMachine().container(component);
 }
 
-/** Of the agent that asks. */
+/** Returns the calling agent's machine. */
 function ownMachine() {
   return world().machine(current()?.node ?? '');
 }

@@ -1,14 +1,14 @@
-/** Snapshot files: a few bytes that stand for what an etcd held, with etcd's own checksum at their end. */
+/** Simulated snapshot files: a few bytes that refer to a log entry, followed by etcd's checksum. */
 import { createHash } from 'node:crypto';
 import type { Entry } from './log.ts';
 
-/** What comes before the checksum is a multiple of this. */
+/** The content before the checksum is a multiple of this size. */
 const blockBytes = 512;
 
 export class Snapshots {
   readonly #entries: Entry[] = [];
 
-  /** @returns the bytes of its file. */
+  /** @returns the content of the snapshot file. */
   take(entry: Entry): Buffer {
     this.#entries.push(entry);
     const content = Buffer.alloc(blockBytes);
@@ -16,7 +16,7 @@ export class Snapshots {
     return Buffer.concat([content, createHash('sha256').update(content).digest()]);
   }
 
-  /** Undefined where these are no snapshot's bytes. */
+  /** Returns the snapshot's entry, or undefined if the bytes aren't a snapshot. */
   in(bytes: Buffer): Entry | undefined {
     const number = /^snapshot (\d+)\n/.exec(bytes.toString('latin1', 0, 24))?.[1];
     return number === undefined ? undefined : this.#entries[Number(number) - 1];

@@ -1,4 +1,4 @@
-/** The world that the stand-ins belong to: modules are loaded once, and each run has a world of its own. */
+/** Holds the current world for the stand-ins, because modules load once but each run has its own world. */
 import type { World } from './world.ts';
 
 export const clusterName = 'prod';

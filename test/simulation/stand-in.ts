@@ -1,8 +1,8 @@
-/** Puts something of the simulation in the place of a module: whoever imports that module from then on has it. */
+/** Replaces a module with a simulated one for all later imports. */
 import { jest } from '@jest/globals';
 import { readFileSync } from 'node:fs';
 
-/** Whatever else a module has is not asked for here; where it is, it says so. */
+/** Any export that isn't provided throws when it is called. */
 // eslint-disable-next-line @typescript-eslint/no-unnecessary-type-parameters -- names that the module does not have are mistakes
 export function standIn<Module extends object>(
   path: string,

@@ -1,4 +1,4 @@
-/** Random stories by their seeds, and what was wrong with them in a way that can be played again. */
+/** Plays random stories by seed, and reports any harm with the seeds that reproduce it. */
 import { expect, test } from '@jest/globals';
 import { storyOf } from './acts.ts';
 import { play } from './play.ts';
@@ -17,7 +17,7 @@ export function testStories(rest: 0 | 1): void {
   const declare = (run: typeof testAll, from: number, to: number) => {
     const seeds = Array.from({ length: to - from + 1 }, (_, at) => from + at).filter((seed) => seed % 2 === rest);
     (seeds.length === 0 ? test.skip : run)(
-      `${seeds.length} random stories: one cluster takes writes, none is lost unnoticed, and there is always a way on`,
+      `${seeds.length} random stories end with one working cluster and no unnoticed data loss`,
       async () => {
         expect(await harmIn(seeds)).toBe('');
       },
@@ -28,7 +28,7 @@ export function testStories(rest: 0 | 1): void {
   if (asked === null) declare(testAll, usually + 1, withAll);
 }
 
-/** @returns for each kind of harm the seeds that end in it, and one of the stories. */
+/** @returns for each kind of harm, its seeds and one example story. */
 async function harmIn(seeds: readonly number[]): Promise<string> {
   const giveBack = simulateTime();
   const found = new Map<string, { readonly seeds: number[]; readonly story: string }>();

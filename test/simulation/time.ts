@@ -1,4 +1,4 @@
-/** The globals by which the product tells the time, and waits. */
+/** Replaces the global clocks and timers that the product uses. */
 import { world } from './stage.ts';
 
 const real = {
@@ -22,7 +22,7 @@ class SimulatedDate extends real.Date {
   }
 }
 
-/** What a timer is to whoever lets it go. */
+/** The parts of Node's Timeout object that the product uses. */
 class Timer {
   readonly cancel: () => void;
   constructor(cancel: () => void) {
@@ -40,14 +40,14 @@ const simulated = {
   performance: { now: () => world().clock.nowMs },
   setTimeout: (ring: () => void, afterMs: number) => new Timer(world().clock.after(afterMs, ring)),
   clearTimeout: clear,
-  // What is drawn again and again is drawn for nobody.
+  // Intervals only redraw progress, which nobody watches here.
   setInterval: () => new Timer(() => undefined),
   clearInterval: clear,
 };
 
 const tooLate = new DOMException('The operation was aborted due to timeout', 'TimeoutError');
 
-/** @returns what gives back the real ones. */
+/** @returns a function that restores the real globals. */
 export function simulateTime(): () => void {
   Object.assign(globalThis, simulated);
   AbortSignal.timeout = (afterMs) => {
@@ -55,7 +55,7 @@ export function simulateTime(): () => void {
     world().clock.after(afterMs, () => late.abort(tooLate));
     return late.signal;
   };
-  // Node's own holds on to its listeners, and by them to each world, until it is aborted.
+  // Node's version keeps its listeners until it is aborted, which would keep every world in memory.
   AbortSignal.any = (signals) => {
     const first = new AbortController();
     for (const signal of signals) {
@@ -65,7 +65,7 @@ export function simulateTime(): () => void {
     }
     return first.signal;
   };
-  // Half of what a simulated second takes would go into the stacks of failures that are expected.
+  // Stack traces of expected failures would take half of the run time.
   const { stackTraceLimit } = Error;
   Error.stackTraceLimit = 0;
   return () => {

@@ -1,4 +1,4 @@
-/** What agents run and read beside a member: etcd's own tools, an etcd of their own, and the files in which a member's data is. */
+/** Simulates what agents use besides the running member: etcd's tools, a private etcd, and the member's data files. */
 import { createHash } from 'node:crypto';
 import { posix } from 'node:path';
 import type { MemberClient, MemberEndpoint, ReadConfirmation } from '../../agent/etcd/member-client.ts';
@@ -23,7 +23,7 @@ import { world } from './stage.ts';
 
 const etcdVersion = '3.5.16';
 
-/** A file with what it stands for. */
+/** An open file, with access to its simulated content. */
 export interface OpenedFile extends RandomAccess {
   readonly file: File;
 }
@@ -84,7 +84,7 @@ export const raiseCommit = outside((wal: string): void => {
   held.commit = held.head;
 });
 
-/** @param member its folder, `DATA-DIR/member`. */
+/** @param member the directory `DATA-DIR/member`. */
 function heldAt(member: string): Held {
   const database = world().files.find(posix.join(member, 'snap/db'));
   if (database === undefined || isFolder(database) || database.held === undefined)
@@ -92,7 +92,7 @@ function heldAt(member: string): Held {
   return database.held;
 }
 
-/** Every snapshot is sound here. */
+/** Every simulated snapshot is valid. */
 export const verifySnapshot = outside(({ source }: { readonly source: RandomAccess }) => {
   const { bytes } = (source as OpenedFile).file;
   return { sound: true, sha256: createHash('sha256').update(bytes).digest('hex'), problems: [] };
@@ -102,7 +102,7 @@ export function isConfirmed(read: ReadConfirmation): boolean {
   return 'revision' in read;
 }
 
-/** By the lock on its database. */
+/** Returns a PID if a running etcd holds the lock on this database. */
 export const holderOf = outside((path: string): number | undefined => {
   const found = world().files.find(path);
   if (found === undefined || isFolder(found)) return undefined;
@@ -125,7 +125,7 @@ export const buildData = outsideWithin(async (options: BuildOptions): Promise<Bu
   const { clock, random, files, snapshots } = world();
   await clock.sleep(500 + random.below(2_000));
   const file = files.find(snapshot);
-  // A member's own database will do as well.
+  // A member's database file also works as a snapshot.
   const before = file === undefined || isFolder(file) ? undefined : (file.held?.commit ?? snapshots.in(file.bytes));
   if (before === undefined) throw new Failure({ reason: 'restore-failed', what: `${snapshot} is no snapshot` });
   const { clusterId, members } = identityOf(initialMembers(initialCluster), token);
@@ -149,7 +149,7 @@ function putMember(dataDirectory: string, held: Held): void {
   files.write(posix.join(dataDirectory, 'member/wal/0.wal'), 'log');
 }
 
-/** An etcd of the agent's own, on data that nobody else has, and reached by nobody else. */
+/** Runs the agent's private etcd, which has its own data and is unreachable from outside. */
 export const withLoneMember = outsideWithin(
   async <Result>(
     { data, dataDir, name, peerUrls, clientUrls }: LoneMember,
@@ -182,19 +182,19 @@ export const withLoneMember = outsideWithin(
   },
 );
 
-/** What an operation has put beside the data is in a folder of its name. */
+/** An operation keeps its data in a directory named after its ID. */
 function operationAt(path: string): string | undefined {
   return path.split('/').find(isOperation);
 }
 
-/** One that outlived its agent. */
+/** Ends a private etcd that outlived its agent. */
 export const endLoneMember = outside((dataDir: string): void => {
   const found = world().files.find(posix.join(dataDir, 'member/snap/db'));
   if (found === undefined || isFolder(found)) return;
   for (const etcd of world().raft.running) if (etcd.held === found.held) world().raft.running.delete(etcd);
 });
 
-/** What a member that runs gives to whoever asks for a snapshot. */
+/** Streams a snapshot from a running member. */
 export const openSnapshot = outsideWithin(async ({ url }: MemberEndpoint, node: string): Promise<OpenSnapshot> => {
   const { clock, snapshots } = world();
   await clock.sleep(5);
@@ -236,7 +236,7 @@ function snapshotOf({ name, held, node }: Etcd, entry: Entry, file: Buffer): Ope
 
 const readyWithinMs = 180_000;
 
-/** The API server of the node that asks is ready when its etcd is. */
+/** Waits for the calling node's API server, which is ready when its etcd is. */
 export const untilReady = outsideWithin(async (): Promise<void> => {
   const { clock } = world();
   const node = current()?.node ?? '';
@@ -250,7 +250,7 @@ export const untilReady = outsideWithin(async (): Promise<void> => {
       });
 });
 
-/** The canary of a restore; what it writes is a write like others. */
+/** A restore's canary request, which counts as an ordinary write. */
 export const askApiServer = outside(
   (_place: ApiServerPlace, { method, path }: { readonly method?: string; readonly path: string }) => {
     const isDone = world().write(current()?.node ?? '') !== undefined;

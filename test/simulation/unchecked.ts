@@ -1,13 +1,13 @@
 /**
- * What the product looks at before it touches anything, and what it does against what it can't see. A story can do without all of it, as it was when plans were
- * trusted: the harm that comes of it shows that the simulation would notice. The product itself has no such switch.
+ * Lets a story disable the product's safety checks and precautions. The resulting harm proves that the simulation would
+ * detect it. The product itself has no such switch.
  */
 import { current } from './programs.ts';
 import type { Program } from './programs.ts';
 import { world } from './stage.ts';
 import { standIn } from './stand-in.ts';
 
-/** @param without in place of `check`, where the story trusts its plans. */
+/** @param without replaces `check` when the story disables the checks. */
 function unlessTrusted<Words extends readonly unknown[], Value>(
   check: (...words: Words) => Value,
   without: (...words: Words) => Value,
@@ -17,7 +17,7 @@ function unlessTrusted<Words extends readonly unknown[], Value>(
 
 const nothing = () => Promise.resolve();
 
-// Whether what a plan assumes still holds.
+// Check that a plan's assumptions still hold.
 const onNodes = await import('../../agent/operation/verify.ts');
 standIn<typeof onNodes>('../../agent/operation/verify.ts', {
   ...onNodes,
@@ -28,7 +28,7 @@ standIn<typeof fromHere>('../../plugin/operation/verify.ts', {
   verifyPhase: unlessTrusted(fromHere.verifyPhase, nothing),
 });
 
-// Whether there is anything to resume, and what others have done with an operation while a question about it was open.
+// Check that there is something to resume, and that nobody changed the operation during the prompt.
 const one = await import('../../plugin/operation/find-operation.ts');
 const firstLooks = new WeakMap<Program, ReturnType<typeof one.findOperation>>();
 standIn<typeof one>('../../plugin/operation/find-operation.ts', {
@@ -47,14 +47,14 @@ standIn<typeof sessions>('../../plugin/operation/session.ts', {
   startRollback: unlessTrusted(sessions.startRollback, nothing),
 });
 
-// Whether there is a cluster that has as much as what is deleted.
+// Check that a cluster has at least as much data as is being deleted.
 const kept = await import('../../agent/operation/kept.ts');
 standIn<typeof kept>('../../agent/operation/kept.ts', {
   ...kept,
   deleteKept: unlessTrusted(kept.deleteKept, (operations, ids) => kept.deleteKept(operations, ids)),
 });
 
-// Whether the data of a node is of a larger cluster than the one that it is to join.
+// Check whether a node's data comes from a larger cluster than the one it would join.
 const may = await import('../../plugin/plans/member/check-rejoin.ts');
 standIn<typeof may>('../../plugin/plans/member/check-rejoin.ts', {
   ...may,
@@ -64,7 +64,7 @@ standIn<typeof may>('../../plugin/plans/member/check-rejoin.ts', {
   }),
 });
 
-// Revisions that others may have seen, and alarms of members that are gone.
+// Skip revisions that clients may have seen, and clear the alarms of removed members.
 const raise = await import('../../plugin/plans/recover/raise.ts');
 standIn<typeof raise>('../../plugin/plans/recover/raise.ts', {
   chooseRaise: unlessTrusted(raise.chooseRaise, () => ({ by: undefined, why: undefined })),

@@ -1,4 +1,7 @@
-/** Whether there is always a way: with all machines back, what the product itself says to do next leads to a cluster that takes writes. */
+/**
+ * Checks that recovery is always possible: with all machines back, following the product's advice must lead to a
+ * cluster that accepts writes.
+ */
 import { commandOf } from './commands.ts';
 import { bringBack, putManifestsBack } from './fate.ts';
 import { manifestFolder } from './first-disks.ts';
@@ -8,7 +11,7 @@ import { type } from './people.ts';
 import type { World } from './world.ts';
 
 const settledAfterMs = 40_000;
-/** A person tries that much before he gives up. */
+/** The user gives up after this many commands. */
 const mostCommands = 25;
 const byHand = 'by hand: manifests that were moved aside go back';
 
@@ -22,7 +25,7 @@ export async function findWayOut(world: World): Promise<void> {
   for (let count = 0; count < mostCommands && !isWell(world); count += 1) {
     const next = [...advice, ...usual(world)].find((text) => (tried.get(text) ?? 0) < 2);
     if (next === undefined) break;
-    // With them the same commands may lead somewhere.
+    // With the manifests back, earlier commands are worth another try.
     if (next === byHand) tried.clear();
     tried.set(next, (tried.get(next) ?? 0) + 1);
     if (next.startsWith('operation abandon') && !world.mayAbandon && !isAbandoned(world))
@@ -34,7 +37,7 @@ export async function findWayOut(world: World): Promise<void> {
     throw new Harm('no-way', 'no command that the product names leads to a cluster that takes writes');
 }
 
-/** @returns the commands that it names. */
+/** @returns the commands that the output suggests. */
 async function follow(world: World, text: string): Promise<string[]> {
   const command = commandOf(text);
   if (command === undefined) {
@@ -52,19 +55,19 @@ async function follow(world: World, text: string): Promise<string[]> {
   return adviceIn(`${failure?.next ?? ''}\n${said}`);
 }
 
-/** Something is written, and not into what a wiped node has founded for itself. */
+/** Whether no operation is open and a cluster accepts writes, not counting one that a wiped node started. */
 function isWell(world: World): boolean {
   const written = [...world.machines.keys()].flatMap((node) => world.write(node) ?? []);
   return openOperation(world) === undefined && written.some((entry) => !world.ledger.isStray(entry));
 }
 
-/** Somebody has done so, and not every node has heard of it. */
+/** Whether the open operation was already abandoned on some nodes. */
 function isAbandoned(world: World): boolean {
   const kept = [...world.machines.keys()].flatMap((node) => operationsOn(world, node));
   return kept.some(({ id, journal }) => id === openOperation(world) && journal.includes('"outcome":"abandoned"'));
 }
 
-/** What anybody would do who has read the manual. */
+/** The commands that a user who has read the manual would try. */
 function usual(world: World): string[] {
   const open = openOperation(world);
   if (open !== undefined) {
@@ -87,7 +90,7 @@ function usual(world: World): string[] {
 
 const known = /^(?:--[a-z-]+|cp\d+(?:,cp\d+)*|[a-z]-[0-9a-z]{5}|[0-9a-f]{15,16}|a\.db)$/;
 
-/** The commands in what was said: as far as their words make sense, the rest is for people. */
+/** Extracts suggested commands from the output, cutting each at the first word that is prose. */
 function adviceIn(text: string): string[] {
   return [...text.matchAll(/kubectl etcd (operation|member|recover|restore)( [^\n;:()]*)?/g)].flatMap(
     ([, first = '', rest = '']) => {

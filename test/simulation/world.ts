@@ -1,4 +1,4 @@
-/** A cluster of some control-plane nodes, those who write to it, and what has become of what they wrote. */
+/** The simulated world: control-plane nodes, the clients that write to them, and the ledger of those writes. */
 import { Agent } from './agent.ts';
 import { Chance } from './chance.ts';
 import { Clock } from './clock.ts';
@@ -17,7 +17,7 @@ import { Snapshots } from './snapshots.ts';
 
 export interface WorldOptions extends FirstDisks {
   readonly seed: number;
-  /** Whether plans are carried out without looking again: see unchecked.ts. */
+  /** Disables the product's safety checks; see unchecked.ts. */
   readonly isTrusting?: boolean;
 }
 
@@ -34,17 +34,19 @@ export class World implements FirstDisks {
   readonly ledger: Ledger;
   readonly machines = new Map<string, Machine>();
   readonly agents = new Map<string, Agent>();
-  /** Commands that run just now. */
+  /** The commands that are running. */
   readonly commands = new Set<Program>();
-  /** When something has happened to a machine. */
+  /** When the last fault happened. */
   struckAtMs = 0;
-  /** How much has happened, and was typed. */
+  /** The number of acts so far. */
   acts = 0;
-  /** A disk was lost, or somebody has had a hand in an open operation: it may have to be left as it stands. */
+  /**
+   * Whether abandoning an operation is acceptable, because a disk was lost or someone interfered with the operation.
+   */
   mayAbandon = false;
-  /** How often those of a node have changed. */
+  /** How many times each node's manifests have changed. */
   readonly manifestChanges = new Map<string, number>();
-  /** What has happened, for whoever reads of a run that went wrong. */
+  /** The event log, for debugging a failed run. */
   readonly told: string[] = [];
   readonly #remembered = new Map<object, Map<string, unknown>>();
   readonly #lone = new Map<string, Etcd>();
@@ -96,15 +98,16 @@ export class World implements FirstDisks {
   }
 
   isConnected(one: string, other: string): boolean {
-    // One that an agent runs for itself is reached by nobody else.
+    // An agent's private etcd is unreachable from anywhere else.
     if (one.includes('#') || other.includes('#')) return one === other;
     if (one === other) return this.machine(one).isOn;
     return this.machine(one).isReachable && this.machine(other).isReachable;
   }
 
   /**
-   * The etcd that answers at an address, client's or peer's; `refused` where the machine answers and nothing listens, undefined where nothing answers.
-   * @param from the node that asks.
+   * Returns the etcd at a client or peer URL, `refused` if the machine is up but nothing listens, or undefined if it is
+   * unreachable.
+   * @param from the node that connects.
    */
   etcdAt(url: string, from: string): Etcd | 'refused' | undefined {
     if (url.startsWith('unix:')) return this.#lone.get(url) ?? 'refused';
@@ -115,7 +118,7 @@ export class World implements FirstDisks {
     return etcd !== undefined && [...etcd.clientUrls, ...etcd.peerUrls].includes(url) ? etcd : 'refused';
   }
 
-  /** One that an agent runs for itself, on a socket. @returns what ends it. */
+  /** Registers an agent's private etcd on a socket. @returns a function that unregisters it. */
   runAlone(url: string, etcd: Etcd): () => void {
     this.#lone.set(url, etcd);
     return () => this.#lone.delete(url);
@@ -126,13 +129,13 @@ export class World implements FirstDisks {
     for (const container of machine.containers.values()) if (container.etcd === etcd) machine.crash(container, why);
   }
 
-  /** Whether the API server of a node is ready: it reads from its etcd, and writes nothing for that. */
+  /** Whether a node's API server is ready. This check writes nothing. */
   isServing(node: string): boolean {
     const { etcd, hasApiServer } = this.machine(node);
     return hasApiServer && etcd !== undefined && this.raft.leaderOf(etcd) !== undefined;
   }
 
-  /** Through the API server of a node. @returns what was acknowledged. */
+  /** Writes through a node's API server. @returns the acknowledged entry. */
   write(node: string): Entry | undefined {
     const { etcd } = this.machine(node);
     const commit = etcd?.held.commit;
@@ -141,7 +144,7 @@ export class World implements FirstDisks {
     return this.raft.propose(etcd, ({ revision }) => ({ isWrite: true, revision: revision + 1 }));
   }
 
-  /** What was made of a text, by whatever has made it. */
+  /** Caches the result of `make` in this world, keyed by `by` and `text`. */
   remember<Value>(by: object, text: string, make: () => Value): Value {
     const known = this.#remembered.get(by) ?? new Map<string, unknown>();
     this.#remembered.set(by, known);
@@ -149,14 +152,14 @@ export class World implements FirstDisks {
     return known.get(text) as Value;
   }
 
-  /** Every API server has something to write all the time. */
+  /** Makes every API server write continuously. */
   #keepWriting(): void {
     const acknowledged = [...this.machines.keys()].flatMap((node) => {
       const entry = this.write(node);
       return entry === undefined ? [] : [{ node, entry }];
     });
     this.judge(() => this.ledger.write(acknowledged));
-    // Where nobody does anything, little can happen between two writes.
+    // Write less often while no command runs, because little can change.
     const pauseMs = this.commands.size > 0 ? 1_500 : 12_000;
     this.clock.after(pauseMs * (0.5 + this.random.next()), () => this.#keepWriting());
   }
@@ -169,7 +172,7 @@ export class World implements FirstDisks {
         machine.look();
       }
     };
-    // What a person, or a broken disk, takes away is nobody's fault here.
+    // Judge only the product's deletions, not those by a person or a broken disk.
     this.files.onDelete = (path, entry) => {
       if (current() !== undefined) this.judge(() => this.ledger.deleted(path, entry));
     };
@@ -183,7 +186,7 @@ export class World implements FirstDisks {
     };
   }
 
-  /** Harm ends the run, whoever happens to be called just then. */
+  /** Runs a check. Harm halts the run instead of being thrown into the product's code. */
   judge(judge: () => void): void {
     try {
       judge();

@@ -36,7 +36,7 @@ describe('Azure', () => {
   });
 });
 
-describe('on a bad day', () => {
+describe('under faults', () => {
   let proxy: HttpProxy;
   const large = randomBytes(17 * 1024 ** 2);
   beforeAll(async () => {
@@ -49,7 +49,7 @@ describe('on a bad day', () => {
     await proxy.stop();
   });
 
-  test('a service that is away for a while, and answers that are lost, cost no upload', async () => {
+  test('an upload survives a brief outage and lost responses', async () => {
     const store = await open('outage', proxy.endpoint);
     const lost = [/comp=block&/, /comp=blocklist/];
     const left = new Map(lost.map((line) => [line, 2]));
@@ -73,7 +73,7 @@ describe('on a bad day', () => {
     [403, 'AuthorizationPermissionMismatch', 'store-forbidden'],
     [403, 'AuthenticationFailed', 'store-credentials-refused'],
     [404, 'ContainerNotFound', 'store-bucket-missing'],
-  ])('%d %s is said at once', async (answer, code, reason) => {
+  ])('%d %s fails immediately, without a retry', async (answer, code, reason) => {
     const store = await open('refused', proxy.endpoint);
     proxy.asked.length = 0;
     proxy.fault = () => ({ answer, code });
@@ -83,7 +83,7 @@ describe('on a bad day', () => {
   });
 });
 
-test('of a writer that is killed nothing is listed, and its name is free', async () => {
+test('lists nothing from a killed writer, and its name can be reused', async () => {
   await killInMidWrite(definitionOf('killed'));
   const store = await open('killed');
   expect(await listed(store)).toEqual([]);
