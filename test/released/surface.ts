@@ -91,7 +91,7 @@ function itemsOf(command: Command, path: string, help: string): string[] {
 
 function defaultOf(value: unknown): string {
   if (value === undefined || value === false || (Array.isArray(value) && value.length === 0)) return '';
-  return `, by default ${[value].flat().join(',')}`;
+  return `, by default ${Array.isArray(value) ? value.join(',') : (value as string | number | boolean)}`;
 }
 
 /** Finds route keys such as `POST ${storePath.test}`, and resolves the constants through the file's imports. */

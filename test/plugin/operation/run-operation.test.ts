@@ -1,7 +1,7 @@
 /**
  * Runs operations against the agent's real routes over HTTP/2: locking, barriers, interruption, resume and rollback.
  */
-import { afterEach, beforeEach, describe, expect, test } from '@jest/globals';
+import { describe, expect, test } from '@jest/globals';
 import { renameSync } from 'node:fs';
 import { join } from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
@@ -9,55 +9,24 @@ import type { Phase, Plan } from '../../../core/operation/plan.ts';
 import { runAbandon } from '../../../plugin/commands/operation/run-abandon.ts';
 import { runResume } from '../../../plugin/commands/operation/run-resume.ts';
 import { runRollback } from '../../../plugin/commands/operation/run-rollback.ts';
-import { runOperation, undoAndClose } from '../../../plugin/operation/run-operation.ts';
+import { undoAndClose } from '../../../plugin/operation/run-operation.ts';
 import { gatherOperation } from '../../../plugin/operation/gather.ts';
 import { close, takeUp, startRollback } from '../../../plugin/operation/session.ts';
-import type { ConsentFlags } from '../../../plugin/report/ask.ts';
-import { Agents } from './agents.ts';
 import { planWith, snapshot, step } from './harmless-plans.ts';
-
-const signal = new AbortController().signal;
-
-const plan = planWith('r-2222', 'a: n1 n2 n3', 'b!: n1 n2', 'c!: n3 n1', 'd!!: n1');
-const other = planWith('r-3333', 'a: n1 n2 n3');
-
-let agents: Agents;
-/** The closed gates, keyed like `n1 a`. */
-let shut: Map<string, PromiseWithResolvers<Buffer>>;
-
-beforeEach(async () => {
-  agents = await Agents.start('n1', 'n2', 'n3');
-  shut = new Map();
-  for (const name of ['a', 'b', 'c', 'd'])
-    for (const node of agents.nodes) agents.gates.set(`${node} ${name}`, Promise.resolve(snapshot));
-});
-afterEach(() => agents[Symbol.asyncDispose]());
-
-function shutGate(gate: string): PromiseWithResolvers<Buffer> {
-  const made = Promise.withResolvers<Buffer>();
-  shut.set(gate, made);
-  agents.gates.set(gate, made.promise);
-  return made;
-}
-
-/** Makes the step fail by delivering the wrong file. */
-function spoil(gate: string): void {
-  agents.gates.set(gate, Promise.resolve(Buffer.from('another file')));
-}
-
-const mend = (gate: string) => agents.gates.set(gate, Promise.resolve(snapshot));
-
-const until = (condition: () => boolean | Promise<boolean>) => agents.until(condition);
-const journals = async (of: Plan = plan) => Promise.all(agents.nodes.map((node) => agents.journal(node, of)));
-const run = async (of: Plan = plan, on = signal) =>
-  runOperation({ reach: await agents.reach(), plan: of, context: agents.context(on), format: 'table' });
-const parts = (id: string) => ({
-  id,
-  context: agents.context(),
-  open: () => agents.reach(),
-  flags: { yes: true, clusterName: 'demo' } as ConsentFlags & { readonly output?: string },
-});
-const takeUpAll = async (of: Plan) => takeUp(await agents.reach(), of, { nodes: of.nodes, by: 'anna', signal });
+import {
+  signal,
+  plan,
+  other,
+  agents,
+  shutGate,
+  spoil,
+  mend,
+  until,
+  journals,
+  run,
+  parts,
+  takeUpAll,
+} from './gated-agents.ts';
 
 describe('running an operation', () => {
   test('finishes each phase on all nodes before starting the next', async () => {

@@ -20,78 +20,9 @@ import { ReachedStores } from '../../../../plugin/snapshot-source/store/reach-st
 import type { CatalogEntry, ReachedStore } from '../../../../plugin/snapshot-source/store/reached-store.ts';
 import { findStored } from '../../../../plugin/snapshot-source/stored-snapshot.ts';
 import { admit, judge, verdictOf } from '../../../../plugin/snapshot-source/trust.ts';
-import type { Refused, Trust, Verdict } from '../../../../plugin/snapshot-source/trust.ts';
-import { MemoryStore } from '../../../suites/memory-store.ts';
+import type { Refused, Verdict } from '../../../../plugin/snapshot-source/trust.ts';
 import { manifestOf, prod, test7 } from '../../plans/restore/facts.ts';
-
-const store: ReachedStore = {
-  url: 's3://b',
-  node: undefined,
-  via: undefined,
-  files: new MemoryStore(),
-  list: () => (async function* () {})(),
-  isThere: () => Promise.resolve(true),
-  read: () => (async function* () {})(),
-  delete: (names) => Promise.resolve(names),
-  [Symbol.asyncDispose]: () => Promise.resolve(),
-};
-
-interface Made {
-  readonly of?: typeof prod;
-  readonly verified?: boolean;
-  readonly signed?: Verdict['verdict'];
-  /** Its member was cut off; it holds what there was at this revision. */
-  readonly cutOffAt?: number;
-  /** Another tool has saved it, and it was imported. */
-  readonly imported?: boolean;
-  /** When the store got it, where that is not when the node says that it took it. */
-  readonly storedAt?: string;
-}
-
-/** `10:00` names it, and is when it was taken. */
-function snapshot(
-  time: string,
-  { of = prod, verified = true, signed = 'good', cutOffAt, imported = false, storedAt = time }: Made = {},
-): Catalog['entries'][number] {
-  const manifest: SnapshotManifest = {
-    ...manifestOf(of),
-    time: `2026-11-20T${time}:00.000Z`,
-    ...(verified ? { verified: { at: '2026-11-20T12:00:00.000Z', how: 'read-back' } } : {}),
-    ...(cutOffAt === undefined ? {} : { revision: cutOffAt, confirmed: { unconfirmed: 'deadline exceeded' } }),
-    ...(imported ? { cluster: { ...of, etcdClusterId: '0' } } : {}),
-    // What `trust` goes by.
-    schedule: { name: signed, tick: '2026-11-20T08:00:00.000Z' },
-  };
-  const entry: CatalogEntry = {
-    kind: 'snapshot',
-    name: time,
-    sizeBytes: 7,
-    modifiedAt: `2026-11-20T${storedAt}:00.000Z`,
-    manifest,
-  };
-  return { store, entry };
-}
-
-const trust: Trust = {
-  isKnown: true,
-  of: ({ schedule }) => ({ verdict: schedule?.name as Verdict['verdict'], by: 'cp1', why: null }),
-};
-const { signal } = new AbortController();
-const of = (cluster: typeof prod) => () => Promise.resolve(cluster);
-async function* each(entries: readonly CatalogEntry[]): AsyncGenerator<CatalogEntry> {
-  for (const entry of entries) yield await Promise.resolve(entry);
-}
-const catalogOf = (...entries: Catalog['entries'][number][]): Catalog => ({ entries, unreached: new Map() });
-
-type Named = { readonly name: string };
-async function told(work: () => Promise<Named> | Named): Promise<string> {
-  try {
-    return (await work()).name;
-  } catch (thrown) {
-    if (!(thrown instanceof Failure)) throw thrown;
-    return thrown.reason;
-  }
-}
+import { store, snapshot, trust, signal, of, each, catalogOf, told } from './catalogs.ts';
 
 describe('latest', () => {
   test.each<[what: string, catalog: Catalog, cluster: typeof prod | undefined, expected: string]>([

@@ -1,0 +1,51 @@
+/** Starts three agents for each test, with gates that let the test hold or fail a step. */
+import { afterEach, beforeEach } from '@jest/globals';
+import type { Plan } from '../../../core/operation/plan.ts';
+import { runOperation } from '../../../plugin/operation/run-operation.ts';
+import { takeUp } from '../../../plugin/operation/session.ts';
+import type { ConsentFlags } from '../../../plugin/report/ask.ts';
+import { Agents } from './agents.ts';
+import { planWith, snapshot } from './harmless-plans.ts';
+
+export const signal = new AbortController().signal;
+
+export const plan = planWith('r-2222', 'a: n1 n2 n3', 'b!: n1 n2', 'c!: n3 n1', 'd!!: n1');
+export const other = planWith('r-3333', 'a: n1 n2 n3');
+
+export let agents: Agents;
+/** The closed gates, keyed like `n1 a`. */
+let shut: Map<string, PromiseWithResolvers<Buffer>>;
+
+beforeEach(async () => {
+  agents = await Agents.start('n1', 'n2', 'n3');
+  shut = new Map();
+  for (const name of ['a', 'b', 'c', 'd'])
+    for (const node of agents.nodes) agents.gates.set(`${node} ${name}`, Promise.resolve(snapshot));
+});
+afterEach(() => agents[Symbol.asyncDispose]());
+
+export function shutGate(gate: string): PromiseWithResolvers<Buffer> {
+  const made = Promise.withResolvers<Buffer>();
+  shut.set(gate, made);
+  agents.gates.set(gate, made.promise);
+  return made;
+}
+
+/** Makes the step fail by delivering the wrong file. */
+export function spoil(gate: string): void {
+  agents.gates.set(gate, Promise.resolve(Buffer.from('another file')));
+}
+
+export const mend = (gate: string) => agents.gates.set(gate, Promise.resolve(snapshot));
+
+export const until = (condition: () => boolean | Promise<boolean>) => agents.until(condition);
+export const journals = async (of: Plan = plan) => Promise.all(agents.nodes.map((node) => agents.journal(node, of)));
+export const run = async (of: Plan = plan, on = signal) =>
+  runOperation({ reach: await agents.reach(), plan: of, context: agents.context(on), format: 'table' });
+export const parts = (id: string) => ({
+  id,
+  context: agents.context(),
+  open: () => agents.reach(),
+  flags: { yes: true, clusterName: 'demo' } as ConsentFlags & { readonly output?: string },
+});
+export const takeUpAll = async (of: Plan) => takeUp(await agents.reach(), of, { nodes: of.nodes, by: 'anna', signal });
