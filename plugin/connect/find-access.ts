@@ -19,7 +19,7 @@ export async function findAccess(
       next: 'kubectl etcd access save writes a file for access over the network',
     });
   }
-  // Few get here, and it brings the Kubernetes client.
+  // Imported lazily: this path is rare, and it loads the Kubernetes client.
   const { kubeConfigOrNone, onlyAccess } = await import('./kubeconfig/without-kubeconfig.ts');
   const config = kubeConfigOrNone(flags, { environment });
   if (config instanceof Failure) return await onlyAccess(config);

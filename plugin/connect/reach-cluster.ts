@@ -19,15 +19,15 @@ import { hintOf, kubeConfigOrNone, onlyAccess } from './kubeconfig/without-kubec
 import { isOfThisCluster, lookForOwnNode, type OwnNodeLookup } from './own-node.ts';
 import { reachOf } from './reach-through-api.ts';
 
-/** With another way at hand nobody waits longer for the API server; without one there is nothing else to do. */
+/** How long to wait for the API server when a fallback exists. Without a fallback, the normal timeout applies. */
 const apiWithinMs = 2_000;
-/** After this long the other way is begun beside it: to find out that nodes are down takes time as well. */
+/** After this long, start the fallback in parallel, since detecting dead nodes takes time too. */
 const doubtAfterMs = 800;
 
 /**
- * The cluster of the kubeconfig: its agents reached through the API server, and where that does not answer, or has lost its etcd, straight over
- * the network by the access file that stands in for it; on a node of that very cluster also through the node's own agent, which is the way
- * where there is no kubeconfig at all. Never where the API server has answered that we may not, or is not the right one.
+ * Connects to the agents of the kubeconfig's cluster through the API server. If the server doesn't answer or has lost
+ * its etcd, falls back to the matching access file or, on a node of that cluster, to the local agent. The same
+ * fallbacks apply without a kubeconfig. Never falls back if the API server denies access or has the wrong certificate.
  */
 export async function reachCluster(flags: ConnectionFlags, context: CommandContext): Promise<Reach> {
   const { environment, signal, terminal } = context;
@@ -52,7 +52,7 @@ export async function reachCluster(flags: ConnectionFlags, context: CommandConte
     if (access === undefined) return { ...through, apiServer };
     const direct = lazily(() => reachDirectly({ ...access, signal }));
     const openDirect: Reach['open'] = async (node, signal) => (await abortable(direct(), signal)).open(node, signal);
-    // The agents would refuse a holder with another role what the API server allows.
+    // With a non-admin access file, the agents would refuse requests that the API server allows.
     const mayEverything = holderRoleOf(readCertificate(access.access.certificate).role) === 'admin';
     return {
       ...through,
@@ -77,7 +77,7 @@ export async function reachCluster(flags: ConnectionFlags, context: CommandConte
   }
 }
 
-/** The agents reject the access file. On a control-plane node, its own agent still works, and can issue a new file. */
+/** Falls back to the local agent when the agents reject the access file. The local agent can also issue a new file. */
 async function reachDespiteRefusal(
   refused: unknown,
   { path }: FoundAccess,
@@ -97,7 +97,7 @@ async function ownOfThisCluster({ own }: OwnNodeLookup, apiServer: ApiServer): P
 
 const notLookedFor: OwnNodeLookup = { own: undefined, problem: undefined };
 
-/** On a node its own cluster is meant, elsewhere the only one to which an access file leads. */
+/** On a node, uses that node's cluster. Elsewhere, uses the only cluster that has an access file. */
 async function withoutKubeconfig(none: Failure, context: CommandContext): Promise<Reach> {
   const { environment, signal, terminal } = context;
   const { own, problem } = await lookForOwnNode(environment, signal);
@@ -120,7 +120,7 @@ async function throughOwn(own: OwnNode, because: string, { terminal, signal }: C
   return reach;
 }
 
-/** @param otherwise begins the other way; called when the API server has been silent for a while, and may be called again. */
+/** @param otherwise starts the fallback. Called once the API server has been silent for a while; must be idempotent. */
 async function discoverSoon(cluster: Cluster, otherwise: (() => Promise<unknown>) | undefined): Promise<Discovered> {
   const settled = new AbortController();
   const { signal } = settled;
@@ -135,7 +135,7 @@ async function discoverSoon(cluster: Cluster, otherwise: (() => Promise<unknown>
       why: `no answer within ${apiWithinMs / 1000} s`,
     });
   })();
-  // Where it is not waited for any more.
+  // Avoid an unhandled rejection once the race is over.
   late.catch(() => undefined);
   try {
     return await Promise.race([cluster.discover(), late]);
@@ -144,13 +144,13 @@ async function discoverSoon(cluster: Cluster, otherwise: (() => Promise<unknown>
   }
 }
 
-/** Begun by whoever asks first, and only once. */
+/** Runs `begin` on first use and caches the promise. */
 function lazily<Value>(begin: () => Promise<Value>): () => Promise<Value> {
   let begun: Promise<Value> | undefined;
   return () => (begun ??= begin());
 }
 
-/** A node whose kubelet does not run lets nobody in by exec, and its agent may be well. */
+/** Falls back to a direct connection when exec fails: a node's kubelet may be down while its agent is healthy. */
 function openOrBypassKubelet(
   through: Reach,
   { access }: FoundAccess,
@@ -168,7 +168,7 @@ function openOrBypassKubelet(
         noteOnce(terminal, `${node.name}: not reachable through the API server; reaching the agent directly`);
         return stream;
       } catch {
-        // What was wrong with the usual way is the news.
+        // Report the exec's failure, not the fallback's.
         throw thrown;
       }
     }
@@ -204,7 +204,7 @@ function counted(nodes: number): string {
 
 const noted = new WeakMap<Terminal, Set<string>>();
 
-/** `--watch` reaches the cluster again and again; once is enough. */
+/** Prints each note only once, because `--watch` reconnects on every poll. */
 function noteOnce(terminal: Terminal, text: string): void {
   const before = noted.get(terminal) ?? new Set();
   noted.set(terminal, before);

@@ -36,7 +36,7 @@ export const k0s: Guide = {
 const dataOf = ({ site }: Server) => site?.dataDir ?? '/var/lib/k0s';
 const dataFlag = (server: Server) => (dataOf(server) === '/var/lib/k0s' ? '' : shell` --data-dir=${dataOf(server)}`);
 
-/** It restores archives of its own alone; what else is in them is on the disk of every controller. */
+/** k0s restores only its own archives. Everything else such an archive needs is on each controller's disk. */
 function missingFor({ takenAt }: HandedSnapshot, situation: Situation): string[] {
   const own = allOf(situation).flatMap(({ name, site }) => (site?.backups ?? []).map((each) => ({ name, ...each })));
   const [newest] = own.toSorted((one, other) => (one.writtenAt < other.writtenAt ? 1 : -1));
@@ -88,7 +88,7 @@ function restored({ path }: HandedSnapshot, situation: Situation): Instruction[]
   ];
 }
 
-/** A controller without data and without a token that is still good begins an empty cluster of its own. */
+/** A controller with no data and no valid token would start its own empty cluster. */
 function joining(nodes: readonly Server[], through: Server, { stamp }: Situation, isNew = false): Instruction[] {
   const [node = through] = nodes;
   const data = dataOf(node);

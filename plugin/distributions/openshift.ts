@@ -26,7 +26,7 @@ const guardOff = guard(
 );
 const guardOn = guard('Turn the quorum guard on again', 'null');
 
-/** From 4.18 on: the releases before have no script for the other nodes. */
+/** Written for 4.18 and later; earlier releases have no script for the other nodes. */
 export const openshift: Guide = {
   name: 'OpenShift',
   manual:
@@ -104,7 +104,7 @@ export const openshift: Guide = {
     ),
 };
 
-/** cluster-restore.sh unpacks the pods' resources of the time of the backup before it starts etcd. */
+/** cluster-restore.sh unpacks the backup's static pod resources before it starts etcd, so it needs that archive too. */
 function missingFor({ takenAt }: HandedSnapshot, situation: Situation): string[] {
   const own = allOf(situation).flatMap(({ name, site }) => (site?.backups ?? []).map((each) => ({ name, ...each })));
   const [newest] = own.toSorted((one, other) => (one.writtenAt < other.writtenAt ? 1 : -1));

@@ -1,4 +1,4 @@
-/** What k3s and RKE2 have in common: RKE2 is built on the server of k3s. */
+/** The guide shared by K3s and RKE2, which is built on the K3s server. */
 import { shell } from '../../core/shell.ts';
 import { allOf, namesOf, serverToJoin, steps } from './guide.ts';
 import type { Guide, HandedSnapshot, Instruction, Server, Situation } from './guide.ts';
@@ -8,7 +8,7 @@ export interface Rancher {
   readonly program: 'k3s' | 'rke2';
   readonly unit: string;
   readonly port: number;
-  /** Ends etcd as well; RKE2's unit leaves its containers running. */
+  /** A command that also stops etcd. Stopping RKE2's unit would leave its containers running. */
   readonly stop: string;
   readonly stopped: string;
   readonly manual: string;
@@ -55,13 +55,17 @@ export function rancherGuide(rancher: Rancher): Guide {
 
 const dataOf = ({ site }: Server, { program }: Rancher) => site?.dataDir ?? `/var/lib/rancher/${program}`;
 
-/** A command that is typed knows the configuration's files, and nothing of what the unit says. */
+/**
+ * A command run by hand reads the configuration files but not the unit's flags, so pass the data directory explicitly.
+ */
 function dataFlag(server: Server, rancher: Rancher): string {
   const dataDir = dataOf(server, rancher);
   return dataDir === `/var/lib/rancher/${rancher.program}` ? '' : shell` --data-dir=${dataDir}`;
 }
 
-/** Their authorities and keys are in etcd, encrypted with the server token: without that token the data is of no use. */
+/**
+ * The cluster's CAs and keys are in etcd, encrypted with the server token. Without that token the snapshot is useless.
+ */
 function missingFor({ tokenHashes }: HandedSnapshot, { name, site }: Server, rancher: Rancher): string[] {
   if (tokenHashes.length === 0)
     return [
@@ -73,13 +77,13 @@ function missingFor({ tokenHashes }: HandedSnapshot, { name, site }: Server, ran
   ];
 }
 
-/** All servers stop, the first becomes a cluster of one, the others join it with nothing of their own. */
+/** Stops all servers, resets the first to a one-member cluster, then has the others join without their data. */
 function reset(situation: Situation, rancher: Rancher, path: string): Instruction[] {
   const { first, others } = situation;
   const { name, program, unit } = rancher;
   const dataDir = dataOf(first, rancher);
   const joins = first.site?.joins;
-  // It refuses to begin while the configuration names a server to join.
+  // --cluster-reset refuses to run while the configuration names a server to join.
   const file = joins?.file.endsWith('.yaml') === true ? joins.file : undefined;
   const all = namesOf(allOf(situation));
   return [
@@ -121,7 +125,7 @@ function reset(situation: Situation, rancher: Rancher, path: string): Instructio
   ];
 }
 
-/** Its whole folder goes aside and not away: its own snapshots are in there too. */
+/** Moves the whole db folder aside instead of deleting it, because it also holds the server's own snapshots. */
 function joinAgain(servers: readonly Server[], to: Server, situation: Situation, rancher: Rancher): Instruction[] {
   const { name, unit, stop } = rancher;
   const [server = to] = servers;
@@ -139,12 +143,15 @@ function joinAgain(servers: readonly Server[], to: Server, situation: Situation,
   ];
 }
 
-/** Without data, a server whose configuration names nobody begins a cluster of its own, and one that names a server without data finds nobody. */
+/**
+ * Points a server at the one to join. Without data, it would start its own cluster if it names no server, or fail if it
+ * names another empty one.
+ */
 function joinThrough(to: Server, { name, site }: Server, situation: Situation, rancher: Rancher): Instruction[] {
   if (site === undefined) return [];
   const { joins, dataDir } = site;
   const host = joins !== undefined && URL.canParse(joins.url) ? new URL(joins.url).hostname : undefined;
-  // What is the address of no server is a load balancer's.
+  // An address that belongs to no server is assumed to be a load balancer.
   const owner = allOf(situation).find((each) => host !== undefined && [each.name, ...each.addresses].includes(host));
   if (joins !== undefined && (owner === undefined || owner.name === to.name)) return [];
   const url = joinUrl(to, rancher);

@@ -6,13 +6,13 @@ import type { Instruction, Instructions } from './guide.ts';
 export interface HandoverDocument extends Instructions {
   readonly cluster: string;
   readonly installer: string;
-  /** `restore`, `member rejoin`: what was asked for. */
+  /** The requested command, such as `restore` or `member rejoin`. */
   readonly request: string;
   readonly manual: string;
   readonly snapshot: {
     readonly name: string;
     readonly sizeBytes: number;
-    /** Where it lies now: on this node; null is this machine. */
+    /** The node that holds the snapshot; null means this machine. */
     readonly node: string | null;
     readonly path: string;
     /** False with --dry-run. */
@@ -20,7 +20,7 @@ export interface HandoverDocument extends Instructions {
   } | null;
 }
 
-/** For people: what is missing, then the steps, each with its place, its commands, and how it ought to come out. */
+/** Renders the prerequisites, then each step with its location, commands and expected result. */
 export function renderHandover({ cluster, installer, request, snapshot, missing, steps }: HandoverDocument): string {
   return asText([
     `${installer} manages the etcd of ${cluster} itself: kubectl etcd ${request} changes nothing there. Follow these steps instead:`,

@@ -11,7 +11,7 @@ const up: Instruction = {
 
 const edit = (what: string): Instruction => ({ does: what, on: [], run: ['${EDITOR:-vi} cluster.yml'] });
 
-/** Everything is done from the machine that has cluster.yml and cluster.rkestate. */
+/** All steps run on the machine that has cluster.yml and cluster.rkestate. */
 export const rke1: Guide = {
   name: 'RKE',
   manual: 'https://rke.docs.rancher.com/etcd-snapshots',

@@ -10,13 +10,13 @@ import { firstSession } from './first-answer.ts';
 import { isSettled, lookAtCluster, surveyOf } from './inspect-cluster.ts';
 import { joinMembersToNodes } from './join-nodes.ts';
 
-/** A member that answers is saved, also where the others are slow to say whose it is. */
+/** Don't hold up the save just because the other members are slow to confirm the cluster. */
 const outsideWithinMs = 5_000;
 
 /**
- * The node that `--node` names, or the best of the cluster: never one that has split off, unless it is named.
+ * The node named by `--node`, or else the best node to save from. A member that has split off is used only if named.
  * @param without nodes that must not be chosen.
- * @throws {Failure} `unknown-node`; `cluster-unclear`, exit code 5; what `chooseMember` and `lookAtCluster` throw.
+ * @throws {Failure} `unknown-node`; `cluster-unclear`, exit code 5; the errors of `chooseMember` and `lookAtCluster`.
  */
 export async function memberFrom(
   reach: Reach,
@@ -32,8 +32,9 @@ export async function memberFrom(
 }
 
 /**
- * A session with the agent beside the member that `memberFrom` would choose; while all is well, beside the first that answers, as it costs one exec less.
- * Dispose of it when done. @throws as `memberFrom`.
+ * Opens a session with the agent of the node that `memberFrom` would choose. In a healthy cluster it uses the first
+ * agent to answer, which saves an exec. Dispose of the session when done.
+ * @throws as `memberFrom`.
  */
 export async function openMember(reach: Reach, from: string | undefined, signal: AbortSignal): Promise<AgentSession> {
   if (from === undefined) {
@@ -45,7 +46,10 @@ export async function openMember(reach: Reach, from: string | undefined, signal:
   return await openSession(reach, await memberFrom(reach, from, signal), signal);
 }
 
-/** Why a member that was named is not known to be of the cluster; undefined where it is. Never fails: it is saved whatever the others say. */
+/**
+ * Explains why a named member may not belong to the cluster; undefined if it does. Never throws, because the member is
+ * saved either way.
+ */
 export async function findOutside(reach: Reach, node: NodeView, signal: AbortSignal): Promise<string | undefined> {
   const within = AbortSignal.any([signal, AbortSignal.timeout(outsideWithinMs)]);
   try {
@@ -55,7 +59,7 @@ export async function findOutside(reach: Reach, node: NodeView, signal: AbortSig
   }
 }
 
-/** Nobody but a person knows which is meant: an empty cluster that is saved as a good one pushes out the good ones. */
+/** Only the user can decide. Saving an empty cluster by mistake would make retention delete the good backups. */
 function unclear(view: ClusterView): Failure {
   const nodes = view.others.flatMap((side) => side.nodes);
   return new Failure({
@@ -68,9 +72,9 @@ function unclear(view: ClusterView): Failure {
 }
 
 /**
- * The node to save from: a follower in step with the leader, so that the leader is left alone; else the leader; and where there is no
- * quorum the member that has applied the most. Learners last: they may be far behind.
- * @throws {Failure} `no-member-answers`, naming each member and why.
+ * Picks the node to save from: an up-to-date follower, to spare the leader; else the leader; without quorum, the member
+ * with the highest applied index. Learners come last, because they may be far behind.
+ * @throws {Failure} `no-member-answers`, with the reason for each member.
  */
 export function chooseMember(
   survey: MembersReply,

@@ -1,4 +1,4 @@
-/** Asks as many agents as it takes to know which members are the cluster: one while all is well. */
+/** Asks as many agents as needed to tell which members form the cluster. In a healthy cluster, one is enough. */
 import type { AccessState } from '../../core/access/messages.ts';
 import { standingFences } from '../../core/access/register.ts';
 import type { NodeAccount } from '../../core/cluster-view/account.ts';
@@ -11,7 +11,7 @@ import type { NodeView, Reach } from '../connect/agent/reach.ts';
 import { accessFrom, askNode, membersFrom, noAnswer, reportFrom } from './ask-agent.ts';
 import { firstAnswer } from './first-answer.ts';
 
-/** What one agent says: of all members, of its node, and of who has been left out. */
+/** One agent's answers: the member list, the access state (which has the fences), and the report on its node. */
 export interface Told {
   readonly reply: MembersReply | Failure;
   readonly access?: AccessState | undefined;
@@ -20,11 +20,15 @@ export interface Told {
 
 export interface ClusterLook {
   readonly view: ClusterView;
-  /** By node, of those that were asked; the first that answered comes first. */
+  /** Answers by node, starting with the first to answer. */
   readonly told: ReadonlyMap<string, Told>;
 }
 
-/** Asks the agents about the cluster. @param about a node to ask in any case. @throws {Failure} if no agent can list the members; `no-agents`. */
+/**
+ * Asks the agents about the cluster.
+ * @param about a node that is always asked.
+ * @throws {Failure} if no agent can list the members; `no-agents`.
+ */
 export async function lookAtCluster(reach: Reach, signal: AbortSignal, about?: NodeView): Promise<ClusterLook> {
   const { node, ...first } = await firstAnswer(reach, signal, async (session, either) => {
     const reply = await membersFrom(session, either);
@@ -34,7 +38,10 @@ export async function lookAtCluster(reach: Reach, signal: AbortSignal, about?: N
   return await askOthersIfUnclear(reach, [node, first], signal, about);
 }
 
-/** The others are asked where the first answer leaves it open: a node that was wiped is well, and knows of nobody else. */
+/**
+ * Asks the other agents if the first answer is inconclusive. A wiped node, for example, looks healthy but lists only
+ * itself.
+ */
 export async function askOthersIfUnclear(
   reach: Reach,
   [first, told]: readonly [node: string, Told & { readonly reply: MembersReply }],
@@ -51,7 +58,10 @@ export async function askOthersIfUnclear(
   return { view: clusterView(accountsOf(reach, all)), told: all };
 }
 
-/** All members as one of the cluster has them, by one that confirms reads where there is one; undefined where nobody can tell which is the cluster. */
+/**
+ * The member list from a member of the cluster, preferably one that confirms reads. Undefined if the cluster is
+ * unclear.
+ */
 export function surveyOf({ view, told }: ClusterLook): MembersReply | undefined {
   const ofCluster = [...told].flatMap(([node, each]) => (view.cluster?.nodes.includes(node) === true ? [each] : []));
   const first = ofCluster.find((each) => ownMember(each)?.status?.readMs !== undefined) ?? ofCluster[0];
@@ -65,7 +75,7 @@ export function ownMember(told: Told | undefined): MemberAnswer | undefined {
   return members.find(({ id }) => id === memberId);
 }
 
-/** Whether what is left could not outweigh it, whatever it said. */
+/** Whether this reply is conclusive, so that no answers from the remaining nodes could outweigh it. */
 export function isSettled(reply: MembersReply, { nodes }: Reach): boolean {
   const { cluster } = clusterView([fromMembers(reply.node, reply)]);
   if (cluster === undefined || !hasMajority(cluster)) return false;
@@ -73,7 +83,7 @@ export function isSettled(reply: MembersReply, { nodes }: Reach): boolean {
   return answering > nodes.length - answering;
 }
 
-/** With `--etcd`: that one runs on other nodes. */
+/** With `--etcd`: whether the node reported that it doesn't run that etcd. */
 export function hasNoSuchEtcd(answer: unknown): boolean {
   return answer instanceof Failure && answer.reason === 'unknown-etcd';
 }
@@ -83,7 +93,7 @@ function accountsOf({ nodes }: Reach, told: ReadonlyMap<string, Told>): NodeAcco
   const fenced = new Set(registers.flatMap(standingFences).map(({ node }) => node));
   return nodes.flatMap(({ name: node, addresses }): NodeAccount[] => {
     const { reply, report } = told.get(node) ?? {};
-    // Those that were not asked could not change anything.
+    // Nodes that weren't asked could not have changed the result.
     if (reply === undefined || hasNoSuchEtcd(reply)) return [];
     const account =
       reply instanceof Failure && report !== undefined && !(report instanceof Failure)

@@ -20,19 +20,22 @@ import { examined, factsOf } from './facts.ts';
 import type { ClockOffset, Observation, ObservedNode } from './inspection.ts';
 import { farBehindIn } from './lag.ts';
 
-/** Nobody is waited for longer: a node whose agent cannot be reached by then is a finding. */
+/** An agent that can't be reached within this time is reported as a finding. */
 const usuallyReachedMs = 3_000;
-/** An agent that has been reached needs this long on a busy machine. Also for reaching one, where something is changed or judged by what it says. */
+/**
+ * Response timeout for a connected agent on a busy machine. Also the connect timeout when a change or a verdict depends
+ * on the answer.
+ */
 export const patientMs = 15_000;
-/** etcd hashes about 200 MB a second and cannot be stopped: larger databases are not hashed just for a check. */
+/** etcd hashes about 200 MB per second and can't be interrupted, so routine checks skip larger databases. */
 const hashSmall: Hashing = { upToBytes: 256 * 1024 * 1024, withinMs: 2_500 };
-/** A member that is catching up has come nearer by then. */
+/** A member that is catching up will have made progress by then. */
 const lookAgainAfterMs = 3_000;
 
-/** For whoever wants to know whether all data is the same, however long that takes. */
+/** For a full comparison of the members' data, however long it takes. */
 const hashEverything: Hashing = { upToBytes: Infinity, withinMs: 10 * 60_000 };
 
-/** Looks at every node at once, over one session each. Changes nothing, and does not fail for want of an answer. */
+/** Inspects all nodes in parallel, with one session each. Changes nothing, and doesn't fail when nodes are silent. */
 export async function observeAll(
   reach: Reach,
   signal: AbortSignal,
@@ -67,7 +70,10 @@ export async function observeAll(
   }
 }
 
-/** Nobody answers: nothing can be said of alarms or data. @throws {Failure} `etcd-silent`, `etcd-wants-user`. */
+/**
+ * Fails if no member answers, since nothing can then be said about alarms or data.
+ * @throws {Failure} `etcd-silent`, `etcd-wants-user`.
+ */
 export function assertSeen(observation: Observation): void {
   if (factsOf(observation).answering.some(({ examination }) => examination.member !== undefined)) return;
   for (const { name, examination } of examined(observation))
@@ -120,7 +126,10 @@ async function look(reach: Reach, node: NodeView, { sessions, signal, reachWithi
   }
 }
 
-/** Without the nodes that know of no such etcd. @throws {Failure} `unknown-etcd`, with those that there are, where no node has it. */
+/**
+ * Drops nodes that don't run the requested etcd.
+ * @throws {Failure} `unknown-etcd`, listing the available ones, if no node runs it.
+ */
 function thoseWith(etcd: string | undefined, nodes: readonly ObservedNode[]): readonly ObservedNode[] {
   if (etcd === undefined) return nodes;
   const missing = nodes.flatMap(({ examination }) =>
@@ -131,13 +140,13 @@ function thoseWith(etcd: string | undefined, nodes: readonly ObservedNode[]): re
   return nodes.filter(({ name }) => !missing.some(({ node }) => node === name));
 }
 
-/** An agent of before would answer for the API server's etcd. */
+/** An older agent ignores --etcd and would answer for the API server's etcd. */
 function knowsOneEtcd(node: string): Failure {
   const what = 'this agent is too old for --etcd';
   return new Failure({ reason: 'unknown-request', what, node, next: 'kubectl etcd install' });
 }
 
-/** As NTP does it: what the agent took for its answer is no time on the way. */
+/** Estimates the clock offset as NTP does, excluding the agent's processing time from the round trip. */
 export function offsetOf(
   { receivedAt, answeredAt }: Pick<NodeExamination, 'receivedAt' | 'answeredAt'>,
   sentMs: number,
@@ -149,7 +158,7 @@ export function offsetOf(
   return { aheadMs: (receivedMs - sentMs + (answeredMs - gotMs)) / 2, withinMs: onTheWayMs / 2 };
 }
 
-/** The members once more, from the first node that has seen one far behind; undefined where none has. */
+/** Fetches the member list again from the first node that saw a member far behind; undefined if none did. */
 async function askMembersAgain(
   nodes: readonly ObservedNode[],
   sessions: ReadonlyMap<string, AgentSession>,
@@ -164,7 +173,7 @@ async function askMembersAgain(
   return await session.get(path.members, membersReply, { timeoutMs: patientMs, signal }).catch(() => undefined);
 }
 
-/** An agent checks the pages before it lets etcd hash them, so its answer is newer than what it said about damage before. */
+/** An agent checks the database's pages before hashing, so this answer supersedes its earlier damage report. */
 function withHash(node: ObservedNode, answer: KeySpaceHash | Failure | undefined): ObservedNode {
   const { backups } = node;
   if (answer === undefined) return node;
@@ -174,7 +183,7 @@ function withHash(node: ObservedNode, answer: KeySpaceHash | Failure | undefined
   return { ...node, backups: backups && { ...backups, damage } };
 }
 
-/** At the lowest revision that any of them has, of members of one cluster. */
+/** Hashes the members of each cluster at the lowest revision among them. */
 async function hashesOf(
   nodes: readonly ObservedNode[],
   sessions: ReadonlyMap<string, AgentSession>,
@@ -195,7 +204,7 @@ async function hashesOf(
       const hash = await sessions
         .get(name)
         ?.get(target, keySpaceHash, { timeoutMs: withinMs, signal: within })
-        // Compacted meanwhile, or busy: nothing to compare, and nothing wrong.
+        // Compacted in the meantime, or busy. That isn't a fault; there is just nothing to compare.
         .catch((thrown: unknown) => (isMemberDamaged(thrown) ? thrown : undefined));
       return hash === undefined ? [] : [[name, hash]];
     });

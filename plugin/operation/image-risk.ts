@@ -1,14 +1,14 @@
 import type { NodeSurvey } from '../../core/operation/messages.ts';
 import { formatSize } from '../report/units.ts';
 
-/** The kubelet's own, unless it is told otherwise (--eviction-hard, imagefs.available). */
+/** The kubelet's default (--eviction-hard, imagefs.available). */
 const evictsBelow = 0.15;
-/** What everybody else writes meanwhile. */
+/** Allows for what other processes write in the meantime. */
 const margin = 0.02;
 
 /**
- * Warns if the kubelet may delete the images of the stopped control plane because the disk is nearly full. @param taken what the operation writes on
- * this node.
+ * Warns if the kubelet may delete the stopped control plane's images because the disk is nearly full.
+ * @param taken the bytes that the operation writes on this node.
  */
 export function imageRisk(
   { node, imageDisk, workloads }: Pick<NodeSurvey, 'node' | 'imageDisk' | 'workloads'>,

@@ -21,11 +21,11 @@ import { askAgent, askEachNode } from '../connect/agent/ask-agents.ts';
 import { jsonLines } from '../connect/agent/json-lines.ts';
 import { nodeNamed, openSession, type Reach } from '../connect/agent/reach.ts';
 
-/** An agent that has been started anew answers within seconds; a node that reboots takes longer, and then `resume` goes on. */
+/** A restarted agent answers within seconds. A reboot takes longer, and is left to `resume`. */
 const lostForMs = 40_000;
 const againAfterMs = 500;
 
-/** An agent of an earlier version does not know the request, and holds to what it knows. */
+/** Ignores the error of an older agent that doesn't support the request. */
 export async function ignoreUnknownRequest(asking: Promise<unknown>): Promise<void> {
   try {
     await asking;
@@ -34,7 +34,10 @@ export async function ignoreUnknownRequest(asking: Promise<unknown>): Promise<vo
   }
 }
 
-/** Asks again while an agent is away: one that was just started anew is there in a moment. @throws {Failure} why it was not reached for 40 s. */
+/**
+ * Retries while an agent is unreachable, since it may just be restarting.
+ * @throws {Failure} the connection error, after 40 s.
+ */
 export async function retryWhileUnreachable<Value>(ask: () => Promise<Value>, signal: AbortSignal): Promise<Value> {
   for (const endMs = performance.now() + lostForMs; ;)
     try {
@@ -45,7 +48,7 @@ export async function retryWhileUnreachable<Value>(ask: () => Promise<Value>, si
     }
 }
 
-/** Opens the operation on all nodes, in the order of their names. If one refuses, closes it again on the others. */
+/** Opens the operation on all nodes, in name order. If one refuses, closes it again on the others. */
 export async function takeUp(
   reach: Reach,
   plan: Plan,
@@ -56,7 +59,8 @@ export async function takeUp(
     for (const node of nodes.toSorted()) {
       const send = { method: 'POST', json: plan } as const;
       const request = { target: operationPath.operations, schema: takenReply, send };
-      // Counts as taken until it says otherwise: by Ctrl-C the answer is lost, and not what was asked.
+      // Assume the node opened it until it says otherwise, because Ctrl-C may lose the response to a request that
+      // succeeded.
       taken.add(node);
       if (!(await askAgent(reach, nodeNamed(reach, node), request, signal)).taken) taken.delete(node);
     }
@@ -66,20 +70,20 @@ export async function takeUp(
   }
 }
 
-/** Tells nodes of the plan that an operation goes on with: those that have an older one of the same id. */
+/** Sends the updated plan to nodes that have an older version of it. */
 export async function putPlan(reach: Reach, plan: Plan, nodes: readonly string[], signal: AbortSignal): Promise<void> {
   const request = { target: planPath(plan.id), schema: keptOperation, send: { method: 'PUT', json: plan } as const };
   for (const node of nodes.toSorted()) await askAgent(reach, nodeNamed(reach, node), request, signal);
 }
 
-/** What all nodes that answer keep of operations, by node; and why the others do not. */
+/** Each node's recorded operations, or why it didn't answer. */
 export async function allOperations(
   reach: Reach,
   signal: AbortSignal,
 ): Promise<Map<string, readonly KeptOperation[] | Failure>> {
   return await askEachNode(reach, signal, async (node) => {
     const all: KeptOperation[] = [];
-    // An agent that has thousands takes seconds to read them.
+    // Fetch in pages, because reading thousands of operations takes an agent seconds.
     for (let after: string | undefined = ''; after !== undefined;) {
       const request = { target: piecePath(after), schema: operationsReply };
       const piece: v.InferOutput<typeof operationsReply> = await askAgent(reach, node, request, signal);
@@ -90,7 +94,7 @@ export async function allOperations(
   });
 }
 
-/** The same of one operation; nothing of a node that does not know it. */
+/** Like `allOperations`, for one operation. The list is empty for a node that doesn't know it. */
 export async function oneOperation(
   reach: Reach,
   id: string,
@@ -106,10 +110,14 @@ export async function oneOperation(
   });
 }
 
-/** A step that runs goes on to its end before. */
+/** Allows time for a running step to finish first. */
 const turnedWithinMs = 120_000;
 
-/** Makes all nodes refuse to resume the operation, before anything is undone. If one refuses, the others may resume again. @throws {Failure} */
+/**
+ * Makes all nodes refuse to resume the operation, before anything is undone. If one node objects, the others are
+ * switched back.
+ * @throws {Failure}
+ */
 export async function startRollback(
   reach: Reach,
   plan: Plan,
@@ -126,7 +134,7 @@ export async function startRollback(
     try {
       await ignoreUnknownRequest(askAgent(reach, nodeNamed(reach, node), request, until));
     } catch (thrown) {
-      // Where it is over nobody goes on with it.
+      // A closed operation can't be resumed anyway.
       if (!(thrown instanceof Failure) || thrown.reason !== 'operation-closed') throw thrown;
     }
   };
@@ -148,7 +156,7 @@ export async function close(
   by: string,
 ): Promise<Map<string, Failure>> {
   const failures = new Map<string, Failure>();
-  // Also after a Ctrl-C: what was locked is unlocked. Each agent is given its time, and no more.
+  // A fresh signal, so that locks are released even after Ctrl-C. Each request still has its own timeout.
   const signal = new AbortController().signal;
   await Promise.all(
     nodes.map(async (node) => {
@@ -169,14 +177,18 @@ export async function close(
   return failures;
 }
 
-/** Runs or undoes a step, and reports its progress. Reconnects if the connection breaks: the step continues by itself. @throws {Failure} */
+/**
+ * Runs or undoes a step, and reports its progress. Reconnects if the connection breaks, since the step keeps running on
+ * the node.
+ * @throws {Failure}
+ */
 export async function runStep(options: {
   readonly reach: Reach;
   readonly plan: Plan;
   readonly step: PlacedStep;
   readonly way: 'do' | 'undo';
   readonly onProgress: (event: Extract<StepEvent, { event: 'progress' }>) => void;
-  /** Of Ctrl-C: a step that runs is waited for all the same, and an agent that does not answer no longer. */
+  /** Ctrl-C. It ends the wait for an unreachable agent, but not for a running step. */
   readonly interrupted: AbortSignal;
 }): Promise<Extract<StepEvent, { event: 'done' }>> {
   const { reach, plan, step, way, interrupted } = options;
@@ -209,7 +221,7 @@ export async function runStep(options: {
   }
 }
 
-/** What the step says of itself is not to be taken for what became of the connection. */
+/** Wraps a step's own failure so that it isn't mistaken for a connection failure. */
 class StepFailed extends Error {
   readonly failure: Failure;
   constructor(failure: Failure) {
@@ -220,7 +232,7 @@ class StepFailed extends Error {
 
 const unreachable = new Set(['link-lost', 'agent-unreachable', 'agent-silent', 'agent-gone', 'agent-not-answering']);
 
-/** Whether it says that a node, or its agent, was not there; what it would have said nobody knows. */
+/** Whether the error means that a node or its agent could not be reached, so the outcome is unknown. */
 export function isUnreachable(thrown: unknown): thrown is Failure {
   return thrown instanceof Failure && unreachable.has(thrown.reason);
 }
@@ -237,12 +249,12 @@ export async function sendFile(options: {
   const { reach, plan, node, file, bytes, signal } = options;
   using session = await openSession(reach, nodeNamed(reach, node), signal);
   const reply = await session.stream(filePath(plan.id, file), signal, { method: 'PUT', bytes });
-  // The answer comes when the agent has stored all of it; there is nothing in it.
+  // The empty response ends once the agent has stored the whole file.
   const rest = reply.bytes[Symbol.asyncIterator]();
   while ((await rest.next()).done !== true);
 }
 
-/** The same operation as each of its nodes keeps it. */
+/** Each node's record of one operation. */
 export async function operationOnNodes(
   reach: Reach,
   id: string,

@@ -1,15 +1,19 @@
-/** Up to which revision history goes. Pure. */
+/** Chooses the revision to compact to. Pure. */
 import { wrongUsage } from '../../core/failure.ts';
 import type { History } from '../../core/protocol/maintenance.ts';
 
 export interface CompactPlan {
-  /** What is older goes; the state at this revision can still be read. */
+  /** Older history is removed; this revision stays readable. */
   readonly revision: number;
-  /** More than the API servers would remove, so that some of their clients have to begin again. */
+  /** Removes more than the API servers would, so some of their clients must restart their watches. */
   readonly isMore: boolean;
 }
 
-/** @param wanted `latest`, a revision, or nothing: what the API servers would do next. @returns undefined where that much is gone already. @throws {Failure} exit code 2. */
+/**
+ * @param wanted `latest`, a revision, or undefined for the API servers' next compaction.
+ * @returns undefined if that history is already compacted.
+ * @throws {Failure} exit code 2.
+ */
 export function planCompact(history: History, wanted: string | undefined): CompactPlan | undefined {
   const { oldestRevision, nextRevision } = history;
   const revision = wanted === undefined ? nextRevision : revisionOf(wanted, history);

@@ -21,22 +21,23 @@ import { clusterIfKnown, findStored } from './stored-snapshot.ts';
 import { admit, judge, judgeFile, trustOf, type Refused, type Verdict } from './trust.ts';
 
 export interface LocalSnapshot extends PlainSnapshot {
-  /** Of the manifest beside it; undefined where there is none, and where nobody has looked. */
+  /** The verdict on the manifest's signature; undefined if there is no manifest or it wasn't checked. */
   readonly verdict?: Verdict['verdict'] | undefined;
 }
 
 export interface LocalFlags {
   readonly store?: string;
   readonly identity?: readonly string[];
-  /** Also what this installation has not signed. */
+  /** Also accept snapshots that this installation hasn't signed. */
   readonly allowUnsigned?: boolean;
 }
 
 /**
- * The snapshot that the user names, as a plain file. Anything but a plain file on this machine is unpacked into a private folder, which is deleted on
- * disposal. The key is used here, and goes nowhere.
- * @param options.refused what is not taken unless the person allows it; what is not signed, if nothing else is said.
- * @throws {Failure} `disk-full` before a byte was fetched; `snapshot-altered`; what `judge`, unsealing and the store throw.
+ * Provides the named snapshot as a plain local file. Anything else is unpacked into a private folder, which is deleted
+ * on disposal. The decryption key never leaves this machine.
+ * @param options.refused the verdicts to reject unless the user allows them. Default: `unsigned`.
+ * @throws {Failure} `disk-full` before anything is fetched; `snapshot-altered`; the errors of `judge`, unsealing and
+ * the store.
  */
 export async function localSnapshot(
   given: string,
@@ -45,7 +46,7 @@ export async function localSnapshot(
     readonly parts: StoreParts;
     readonly progress: Progress;
     readonly refused?: Refused;
-    /** Where they open something else as well; else those of the flags. */
+    /** Pass these to share keys with another decryption. Default: from the flags. */
     readonly identities?: Identities;
   },
 ): Promise<LocalSnapshot> {
@@ -74,7 +75,7 @@ export async function localSnapshot(
   const verdict = manifest === undefined ? undefined : admit(name, manifest, { trust, refused, terminal });
   if (verdict === undefined)
     terminal.note(`warning: ${name} has no manifest: nothing shows its origin or whether it was changed`);
-  // Asked for before anything is fetched: a store does not wait for a person who looks for his key.
+  // Prompt before fetching, because the store's connection would time out while the user looks for the key.
   if (typeof identities === 'function' && (manifest?.stored?.encryptTo ?? []).length > 0) await identities();
   progress.state(
     `fetching ${name} from ${store.url}${store.via === undefined ? '' : ` through the agent of ${store.via}`}`,
@@ -96,7 +97,7 @@ export async function localSnapshot(
 }
 
 /**
- * A file, folder or stream on this machine, as a plain snapshot: for the commands that look into one and need no store.
+ * Provides a local file, folder or stream as a plain snapshot, for commands that need no store.
  * @throws {Failure} as `localSnapshot`.
  */
 export async function plainFile(
@@ -121,7 +122,7 @@ async function verdictOn(
   return beside === undefined ? undefined : await judgeFile(file, beside, { parts, refused });
 }
 
-/** An increment, as the snapshot that it is with what it continues. */
+/** Builds a full snapshot from an increment's chain. */
 async function joinedOf(
   links: readonly StoredLink[],
   options: {
@@ -135,7 +136,7 @@ async function joinedOf(
   const { manifest, title, progress } = options;
   const totalBytes = links.reduce((sum, link) => sum + link.manifest.sizeBytes, 0);
   await using undo = new AsyncDisposableStack();
-  // What is fetched, and what becomes of it.
+  // Room for both the fetched links and the result.
   const folder = undo.use(await PrivateFolder.create(2 * totalBytes));
   const file = folder.file('snapshot.db');
   await using part = await createPartFile(file, { expectedBytes: totalBytes, replace: false });

@@ -11,10 +11,13 @@ import { failureRecord } from '../../../core/protocol/messages.ts';
 import { etcdQuery } from '../../../core/protocol/paths.ts';
 import { sendPiece } from '../../../core/protocol/send-piece.ts';
 
-/** What the plugin lets an agent send ahead of its reading, per stream and in all. */
+/** The HTTP/2 flow-control window, both per stream and for the whole session. */
 const windowBytes = 4 * 1024 * 1024;
 const largestJsonBytes = 8 * 1024 * 1024;
-/** The agent itself is pinged: the API server keeps its WebSocket open even if the node is unplugged. Received data counts as a sign of life too. */
+/**
+ * Ping the agent itself, because the API server keeps its WebSocket open even if the node is unplugged. Received data
+ * also counts as a sign of life.
+ */
 const usualPingEveryMs = 3_000;
 const silentAfterPings = 3;
 
@@ -23,19 +26,19 @@ export interface ByteReply {
   readonly bytes: AsyncIterable<Buffer>;
 }
 
-/** What a request carries that is not a plain GET: a value, or bytes as fast as the agent takes them. */
+/** Method and body of a request other than GET: a JSON value, or bytes streamed with back-pressure. */
 export type Sent = {
   readonly method: 'PUT' | 'POST' | 'DELETE';
   readonly headers?: Readonly<Record<string, string>>;
 } & ({ readonly json: unknown } | { readonly bytes: AsyncIterable<Buffer> });
 
-/** Requests to one agent over one Duplex, whichever way that came about. */
+/** An HTTP/2 session with one agent, over any kind of Duplex. */
 export class AgentSession implements Disposable {
   readonly node: string;
   readonly #duplex: Duplex;
   readonly #http2: ClientHttp2Session;
   readonly #pings: NodeJS.Timeout;
-  /** Which etcd of the node is meant. */
+  /** Which etcd on the node to address (`--etcd`). */
   readonly #etcd: string | undefined;
   #lost: Failure | undefined;
   #unanswered = 0;
@@ -56,10 +59,10 @@ export class AgentSession implements Disposable {
       createConnection: () => duplex,
       settings: { initialWindowSize: windowBytes, enablePush: false },
     });
-    // HTTP/2 over a stream that is no socket hears of its errors and its end, not of its being destroyed.
+    // On a stream that isn't a socket, HTTP/2 notices errors and the end of the stream, but not `destroy()`.
     duplex.once('close', () => this.#http2.destroy());
     this.#http2.on('error', (error: Error) => (this.#lost ??= this.#failure(error)));
-    // It may have been ended in the same moment.
+    // The session may already have been destroyed.
     this.#http2.once('connect', () => this.#http2.destroyed || this.#http2.setLocalWindowSize(windowBytes));
     this.#pings = setInterval(() => this.#ping(pingEveryMs), pingEveryMs).unref();
     this.#http2.once('close', () => clearInterval(this.#pings));
@@ -78,7 +81,7 @@ export class AgentSession implements Disposable {
       const decoder = new TextDecoder();
       let text = '';
       for await (const chunk of bytes) {
-        // A letter may be in two pieces.
+        // A multi-byte character may span two chunks.
         text += decoder.decode(chunk, { stream: true });
         if (text.length > largestJsonBytes)
           throw new Failure({ reason: 'protocol-mismatch', what: 'the reply is incomplete', node: this.node });
@@ -90,7 +93,10 @@ export class AgentSession implements Disposable {
     }
   }
 
-  /** GETs bytes: resolves when the agent has accepted the request. The signal cancels it at any time; so does leaving the loop. */
+  /**
+   * Sends a request and resolves with the streamed response once the agent accepts it. Aborting the signal or breaking
+   * out of the loop cancels the request.
+   */
   async stream(target: string, signal: AbortSignal, send?: Sent): Promise<ByteReply> {
     signal.throwIfAborted();
     const stream = this.#http2.request(
@@ -121,7 +127,10 @@ export class AgentSession implements Disposable {
     this.#duplex.destroy();
   }
 
-  /** The reply's body, read at once: Node drops unread data when a stream closes. Complete only if the agent has ended it. */
+  /**
+   * Starts reading the response body immediately, because Node drops unread data when a stream closes. The body is
+   * complete only if the agent ended it.
+   */
   #bodyOf(stream: ClientHttp2Stream, signal: AbortSignal): Arriving {
     const body = new Arriving(stream, () => stream.close(constants.NGHTTP2_CANCEL));
     stream.on('data', () => (this.#unanswered = 0));
@@ -133,7 +142,7 @@ export class AgentSession implements Disposable {
     return body;
   }
 
-  /** The first cause: what the person did, then what became of the connection, then what HTTP/2 says of it. */
+  /** Picks the root cause: the caller's abort, else the lost connection, else the HTTP/2 error. */
   #reasonOf(thrown: unknown, signal: AbortSignal): unknown {
     if (signal.aborted) return signal.reason;
     return thrown instanceof Failure ? thrown : (this.#lost ?? this.#failure(thrown));
@@ -189,7 +198,7 @@ async function sendBody(send: Sent, stream: ClientHttp2Stream): Promise<void> {
     }
     stream.end();
   } catch {
-    // Whoever reads the reply hears what became of the request.
+    // The reader of the response gets the error.
     stream.close(constants.NGHTTP2_CANCEL);
   }
 }

@@ -1,9 +1,10 @@
 /**
- * One process in a pod, as a Duplex: its standard input and output over the API server's exec WebSocket.
+ * Exposes the standard input and output of a process in a pod as a Duplex, over the API server's exec WebSocket.
  *
- * Ours, on `ws`: client-node's Exec has no back-pressure (300 MiB through it cost 554 MB of memory), never settles when the socket dies and
- * loses errors. The protocol is Kubernetes' channel protocol: the first byte of a message names its channel. v5 adds a half-close of standard
- * input; we speak v4's subset of it and never need one, as HTTP/2 inside says in band when it is done.
+ * Built on `ws` because client-node's Exec has no back-pressure (300 MiB through it cost 554 MB of memory), never
+ * settles when the socket dies, and loses errors. In Kubernetes' channel protocol, the first byte of each message names
+ * its channel. We use only the v4 subset: v5's half-close of standard input is unnecessary, because the HTTP/2 inside
+ * signals its own end.
  */
 import type { ClientRequest, IncomingMessage, RequestOptions } from 'node:http';
 import { Duplex } from 'node:stream';
@@ -14,14 +15,16 @@ import { execRefused, exitedWith, linkLost } from './link-failure.ts';
 export interface ExecTarget {
   /** The exec subresource with its query, as a wss URL. */
   readonly url: string;
-  /** TLS, headers and agent, as the kubeconfig wants them. */
+  /** TLS options, headers and HTTP agent from the kubeconfig. */
   readonly options: RequestOptions;
   readonly node: string;
 }
 
 const protocols = ['v5.channel.k8s.io', 'v4.channel.k8s.io'];
 const channel = { stdin: 0, stdout: 1, stderr: 2, status: 3 } as const;
-/** Proxies and load balancers cut what is idle; a peer that is gone without a word is noticed after three of these. */
+/**
+ * Pings stop proxies and load balancers from closing an idle connection. Three unanswered pings mean the peer is gone.
+ */
 const pingEveryMs = 4_000;
 const largestStderrBytes = 4_096;
 
@@ -39,9 +42,10 @@ export async function openExecStream(target: ExecTarget, signal: AbortSignal): P
       socket.terminate();
     };
     signal.addEventListener('abort', abort, { once: true });
-    // The signal is for opening alone, and often a time limit: a stream that is open outlives it.
+    // The signal (often a timeout) covers only the opening; it must not abort the open stream.
     socket.once('open', () => signal.removeEventListener('abort', abort));
-    // What comes in one piece with the acceptance, as an exit status may, would be told before anybody listens.
+    // Pause until listeners are attached, or a message that arrives with the handshake (such as an exit status) is
+    // lost.
     socket.once('open', () => socket.pause());
     socket.once('open', resolve);
     socket.on('error', (cause) =>
@@ -101,7 +105,7 @@ class ExecStream extends Duplex {
 
   override _destroy(error: Error | null, done: (error?: Error | null) => void): void {
     clearInterval(this.#pings);
-    // A peer that does not answer the closing handshake must not keep the process alive; there is nothing more to say to it.
+    // Skip the closing handshake, so that an unresponsive peer can't keep the process alive.
     this.#socket.terminate();
     done(error);
   }
@@ -122,7 +126,7 @@ class ExecStream extends Duplex {
   }
 
   #ping(): void {
-    // While we do not read, the answers wait in the socket like everything else.
+    // While reading is paused, pongs stay unread in the socket too.
     if (!this.#reading) return;
     if (this.#unanswered >= 3)
       return void this.destroy(linkLost(this.#node, `no response for ${(3 * pingEveryMs) / 1000} s`));

@@ -3,7 +3,7 @@ import * as v from 'valibot';
 import { Failure } from '../../../core/failure.ts';
 import { howToAllow } from './permission.ts';
 
-/** What a pod answers that waits for the agent's program (plugin/commands/install/without-image.yaml). */
+/** Printed by a pod that is still waiting for the agent's program (plugin/commands/install/without-image.yaml). */
 const programMissing = 'the program is not yet on this node';
 
 const statusObject = v.object({
@@ -12,7 +12,7 @@ const statusObject = v.object({
   reason: v.optional(v.string()),
 });
 
-/** Why the API server did not accept an exec: its own Status object says it best. */
+/** Turns a rejected exec into a Failure, using the message in the API server's Status object. */
 export async function execRefused(response: IncomingMessage, node: string): Promise<Failure> {
   const why = statusMessage(await bodyOf(response)) ?? `HTTP ${response.statusCode ?? 'without a status'}`;
   if (response.statusCode === 401)
@@ -27,7 +27,7 @@ export async function execRefused(response: IncomingMessage, node: string): Prom
       reason: 'forbidden',
       what: 'you may not exec into the agent (verbs create and get on pods/exec in its namespace)',
       node,
-      // Whoever may only `get` is refused without a reason from 1.35 on: `pods "agent" is forbidden: `.
+      // Since 1.35, a user with only `get` is refused without a reason: `pods "agent" is forbidden: `.
       why: why.replace(/is forbidden:\s*$/, 'is forbidden: since Kubernetes 1.35 the verb get is not enough'),
       next: howToAllow(why) ?? howToAllow('User "USER" cannot create resource "pods/exec"'),
     });
@@ -48,7 +48,7 @@ export async function execRefused(response: IncomingMessage, node: string): Prom
   });
 }
 
-/** The stream ended without our doing. */
+/** The stream ended unexpectedly. */
 export function linkLost(node: string, stderr: string): Failure {
   return new Failure({
     reason: 'link-lost',
@@ -59,7 +59,7 @@ export function linkLost(node: string, stderr: string): Failure {
   });
 }
 
-/** The far process has exited, which it only does on its own when something is wrong: `bridge` waits for us. */
+/** The remote process exited. That is always an error, because `bridge` runs until we disconnect. */
 export function exitedWith(statusText: string, stderr: string, node: string): Failure {
   if (stderr.includes(programMissing))
     return new Failure({

@@ -13,7 +13,10 @@ export async function knownKeysOf({ knownHostsFiles, knownAs }: SshSettings): Pr
   return texts.flatMap((text) => parseKnownHosts(text, host, Number(port)));
 }
 
-/** Checks the host's key in known_hosts. Asks about an unknown one, like ssh, and adds it. @throws {Failure} `ssh-host-key`, exit code 5: nothing was sent. */
+/**
+ * Checks the host key against known_hosts. Like ssh, prompts for an unknown key and adds it.
+ * @throws {Failure} `ssh-host-key`, exit code 5, before anything is sent.
+ */
 export async function checkHostKey(
   settings: SshSettings,
   known: readonly KnownHostKey[],

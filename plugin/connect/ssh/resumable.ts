@@ -1,7 +1,7 @@
 import { exitCode, Failure } from '../../../core/failure.ts';
 import { raced } from '../../../core/store/until-aborted.ts';
 
-/** For work on machines that can be done again at any point: Ctrl-C does not wait for it, and says how it continues. */
+/** Wraps remote work that is safe to repeat: Ctrl-C returns immediately and tells the user how to resume. */
 export async function resumable<Result>(work: Promise<Result>, signal: AbortSignal): Promise<Result> {
   try {
     return await raced(work, signal);

@@ -5,7 +5,7 @@ import type { LoggedIn } from './logins.ts';
 
 /**
  * Runs a script as root on a machine, with `input` on its standard input.
- * @throws {Failure} `machine-not-set-up`, with its last words.
+ * @throws {Failure} `machine-not-set-up`, with the last lines of the script's error output.
  */
 export async function sendScript(
   { host, root }: LoggedIn,
@@ -23,7 +23,7 @@ export async function sendScript(
 ): Promise<void> {
   const stream = await root.open(['/bin/sh', '-c', script.replace(/^ *#.*\n/gm, ''), 'kubectl-etcd', ...argv]);
   const [said, sent] = await Promise.allSettled([text(stream), pipeline(input, stream)]);
-  // What the script says explains more than that it no longer listened.
+  // Prefer the script's own error to the broken pipe that follows from it.
   const failed = [said, sent].find((each) => each.status === 'rejected');
   if (failed === undefined) return;
   const thrown: unknown = failed.reason;

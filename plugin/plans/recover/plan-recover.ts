@@ -1,4 +1,4 @@
-/** From what was looked at to the plan of a recovery. Pure: the same facts give the same plan. */
+/** Plans a recovery from the inspection. Pure. */
 import { posix } from 'node:path';
 import { defined } from '../../../core/defined.ts';
 import type { PlacedAssumption } from '../../../core/operation/assumptions.ts';
@@ -33,7 +33,7 @@ export interface RecoverFacts extends Recoverable {
   readonly cluster: { readonly name: string; readonly uid: string | undefined };
 }
 
-/** The plan of a recovery. Whether it may be carried out has been found out before: see refusals.ts. */
+/** Assumes that the checks in refusals.ts have passed. */
 export function planRecover(facts: RecoverFacts): Plan {
   const { id, now, by, cluster, survivor, leftOut } = facts;
   const nodes = [survivor, ...facts.others].sort((one, other) => (one.name < other.name ? -1 : 1));
@@ -111,7 +111,10 @@ function assumedBy(phase: string, facts: RecoverFacts, nodes: readonly ReadyNode
   }
 }
 
-/** One of the same cluster that is not known to have had more: a person has agreed to lose that. */
+/**
+ * Whether the node is in the same cluster and isn't known to be ahead. If it is ahead, the user has already agreed to
+ * that loss.
+ */
 function isBehind({ raft }: NodeSurvey, survivor: RecoverFacts['survivor']): boolean {
   return raft !== undefined && raft.clusterId === survivor.raft.clusterId && holdsCommittedOf(survivor.raft, raft);
 }
@@ -130,7 +133,7 @@ function rehearse(facts: RecoverFacts): Steps {
   ];
 }
 
-/** Who it is from now on: where its revisions are raised, etcd's tool makes a new cluster of it. */
+/** The recovered cluster's identity. Raising revisions uses etcd's restore tool, which creates a new cluster. */
 function newIdentity(facts: RecoverFacts): ClusterIdentity {
   const { members } = oldIdentity(facts);
   return facts.raise.by === undefined ? oldIdentity(facts) : identityOf(members, facts.id);
@@ -162,17 +165,18 @@ function forceNewCluster(facts: RecoverFacts): Step {
   };
 }
 
-/** Fails closed on an empty directory from now on, where kubeadm's own manifest would make a new cluster. */
+/** Flags that make etcd fail on an empty directory, where kubeadm's own manifest would start a new cluster. */
 function flagsOf(facts: RecoverFacts) {
   const { survey } = facts.survivor;
   if (!survey.workloads.some(isConfigurable)) return {};
   const [member] = oldIdentity(facts).members;
-  // Those that will be brought back as well: a member that has data does not look at it, and one that has lost it finds all who know it.
+  // Include the members that will rejoin. etcd ignores this list while it has data, and needs the full list if it loses
+  // its data.
   const initialCluster = initialClusterOf([
     ...(member === undefined ? [] : [member]),
     ...broughtBack(facts).map(({ etcd }) => etcd),
   ]);
-  // The last one takes out what somebody has left there by hand.
+  // Also remove any force-new-cluster flag left from a manual repair.
   const flags = { 'initial-cluster': initialCluster, 'initial-cluster-state': 'existing', 'force-new-cluster': null };
   return { etcdFlags: flags };
 }
@@ -190,7 +194,7 @@ function check(facts: RecoverFacts): Step {
   return { kind: 'check', identity: newIdentity(facts), endpoints, revisionAtLeast };
 }
 
-/** The API server first, until it is ready: the cluster is back from there on, with one member. */
+/** Starts the API server first and waits until it is ready. From then on the cluster is back, with one member. */
 function startControlPlane(id: string, node: ReadyNode): Phase[] {
   const { survey } = node;
   const started = (which: (workload: Workload) => boolean, apiServer?: NodeSurvey['apiServer']): Step[] => {
@@ -223,7 +227,7 @@ function broughtBack({ others, held }: RecoverFacts): ReadyNode[] {
   return others.filter((node) => !held.has(node.name));
 }
 
-/** One at a time, each a full member before the next: every one that joins adds to the quorum that has to agree. */
+/** Rejoins one node at a time, each voting before the next, because every new member raises the quorum. */
 function rejoins(facts: RecoverFacts): RejoinFacts[] {
   const { id, by, survivor } = facts;
   const { name, etcd, places } = survivor;
@@ -240,7 +244,7 @@ function rejoins(facts: RecoverFacts): RejoinFacts[] {
     asLearner,
     node: rejoiningNode(node.survey),
     suffix: `-${node.name}`,
-    // Their old members have left with the old cluster.
+    // force-new-cluster has already removed their old members.
     stale: [],
     others: members.slice(0, at + 1).map((member) => member.etcd),
     atTheEnd: members.map((member) => member.etcd),

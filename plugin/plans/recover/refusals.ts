@@ -1,4 +1,4 @@
-/** Why a recovery may not begin: found out while nothing has been touched, and told all at once. Pure. */
+/** Finds every reason to refuse a recovery before anything is touched, and reports them together. Pure. */
 import { exitCode, refusal, type Failure } from '../../../core/failure.ts';
 import type { NodeSurvey } from '../../../core/operation/messages.ts';
 import { failureFrom } from '../../../core/protocol/failure-record.ts';
@@ -24,10 +24,10 @@ import { unreadYet } from './unread.ts';
 export interface LookedAt {
   /** The nodes of the installation. */
   readonly known: readonly NodeAddresses[];
-  /** Of those whose agents answer. */
+  /** Surveys of the nodes whose agents answer. */
   readonly surveys: readonly NodeSurvey[];
   readonly unreached: ReadonlyMap<string, Failure>;
-  /** All members as one that answers sees them; empty where none does. */
+  /** The member list from an answering member; empty if none answers. */
   readonly live: readonly MemberAnswer[];
   readonly snapshots: readonly KnownSnapshot[];
   readonly now: Date;
@@ -36,28 +36,28 @@ export interface LookedAt {
 export interface AskedRecovery {
   readonly from: string | undefined;
   readonly dead: readonly string[];
-  /** To go on with what the members have although a snapshot has more. */
+  /** Recover from a member even if a snapshot is newer. */
   readonly ignoreSnapshots?: boolean;
 }
 
-/** Everything that a plan needs. */
+/** The input to `planRecover`. */
 export interface Recoverable {
   readonly survivor: ReadyNode & { readonly raft: Candidate['raft'] };
   /** The best first. */
   readonly candidates: readonly Candidate[];
-  /** The other nodes that are there: stopped, and brought back one by one. */
+  /** The other reachable nodes. They are stopped, then rejoined one by one. */
   readonly others: readonly ReadyNode[];
-  /** All nodes that are there, as they were looked at. */
+  /** Surveys of all nodes that take part. */
   readonly here: readonly NodeSurvey[];
-  /** Of these, why they cannot be brought back yet. */
+  /** Nodes that can't be rejoined yet, with the reasons. */
   readonly held: ReadonlyMap<string, readonly Failure[]>;
   readonly leftOut: readonly LeftOut[];
-  /** Machines that are off, and have to stay so. */
+  /** Machines that are off, and must stay off. */
   readonly silent: readonly SilentNode[];
   readonly raise: Raise;
 }
 
-/** @throws {Failure} exit code 5: the one reason, or all of them; `unknown-node`, exit code 2. */
+/** @throws {Failure} exit code 5, with every reason; `unknown-node`, exit code 2. */
 export function recoverable(asked: AskedRecovery, looked: LookedAt): Recoverable {
   const { known, surveys, live, unreached } = looked;
   const here = surveys.filter((survey) => isThere(survey) && !asked.dead.includes(survey.node));
@@ -74,7 +74,8 @@ export function recoverable(asked: AskedRecovery, looked: LookedAt): Recoverable
     ...part.refusals.filter(({ node, reason }) => reason !== 'left-out-node-answers' || !notMadeOut.has(node ?? '')),
     ...notMadeOut.values(),
     ...unread,
-    // Chosen without them it is no choice: that there is none, say, would send a person to a snapshot.
+    // The choice means nothing while members are unread. "No survivor", for example, would wrongly send the user to a
+    // snapshot.
     ...(unread.length === 0 ? choice : []),
     ...(survivor === undefined || unread.length > 0 || asked.ignoreSnapshots === true
       ? []
@@ -99,7 +100,7 @@ export function recoverable(asked: AskedRecovery, looked: LookedAt): Recoverable
   };
 }
 
-/** A node that takes part: its agent answers, it has an etcd, and no earlier operation has left it out. */
+/** A node takes part if its agent answers, it has an etcd, and it isn't fenced. */
 function isThere({ noEtcd, fencedBy }: NodeSurvey): boolean {
   return fencedBy === undefined && noEtcd === undefined;
 }
@@ -109,7 +110,7 @@ function leftOutOf(leftOut: readonly LeftOut[], here: readonly NodeSurvey[], rea
   return [...leftOut, ...lacking.map(({ node }) => ({ node, declaredDead: false }))];
 }
 
-/** Where the others go on by themselves there is nothing to recover, and much to lose. */
+/** Refuses while a quorum exists, since a recovery would gain nothing and could lose data. */
 export function quorumRefusals(
   survivor: Candidate | undefined,
   surveys: readonly NodeSurvey[],
@@ -146,14 +147,16 @@ export function quorumRefusals(
   ];
 }
 
-/** What would go wrong on the one node that has to go well. */
+/** Obstacles on the survivor, the one node where nothing may fail. */
 function survivorRefusals({ survey }: Candidate, ready: ReadyNode | undefined): Failure[] {
   const { node, noEtcdProgram, obstacles } = survey;
   const found = foundInTheWay(node, [noEtcdProgram, ...obstacles]);
   return ready === undefined ? [...found, unknownVersion(node)] : found;
 }
 
-/** Nodes whose etcd may run although it cannot be made out how; where nothing is set up that would run one, a node is left out as it is. */
+/**
+ * Nodes that may run an etcd whose configuration we can't understand. A node with no etcd at all is simply left out.
+ */
 function notUnderstood(surveys: readonly NodeSurvey[], { dead }: AskedRecovery): ReadonlyMap<string, Failure> {
   return new Map(
     surveys.flatMap(({ node, noEtcd, fencedBy }) =>
@@ -164,7 +167,7 @@ function notUnderstood(surveys: readonly NodeSurvey[], { dead }: AskedRecovery):
   );
 }
 
-/** The same where it goes on by a restore, which brings a log to where etcd could not begin one. */
+/** Adjusts for `--method restore`, which supplies a log and so works with a mounted WAL directory. */
 export function forRestore(may: Recoverable): Recoverable {
   const held = [...may.held].map(([node, reasons]) => [node, reasons.filter(needsMending)] as const);
   return { ...may, held: new Map(held.filter(([, reasons]) => reasons.length > 0)) };
@@ -174,7 +177,7 @@ function needsMending({ reason }: Failure): boolean {
   return reason !== 'wal-dir-mounted';
 }
 
-/** A node that could not be started again is left stopped, and does not keep the others from coming back. */
+/** Nodes that could not be restarted stay stopped, so that they don't block the others. */
 function heldBack(others: readonly ReadyNode[]): Recoverable['held'] {
   return new Map(
     others.flatMap(({ name, survey }) => {

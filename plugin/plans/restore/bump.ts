@@ -2,14 +2,14 @@ import { refusal, wrongUsage } from '../../../core/failure.ts';
 import type { SnapshotFacts } from '../../snapshot-source/snapshot-facts.ts';
 import type { ReadyNode } from './ready-node.ts';
 
-/** Where nobody can say how far the cluster had come. */
+/** Used when the cluster's last revision is unknown. */
 const unknownBump = 1_000_000_000;
-/** Above what the caches of informers can have seen, also of what was written since we looked. */
+/** Stays above what informer caches can have seen, including writes since the inspection. */
 const margin = 1.2;
-/** What may be written while somebody reads the plan. */
+/** Allows for writes while the user reads the plan. */
 const leastBump = 1_000_000;
 
-/** What is added to a revision so that it leads above `highest`, and above whatever else was seen where that is not known. */
+/** The bump that takes `revision` safely above `highest`, with extra room if some revisions are unknown. */
 export function bumpAbove(known: {
   readonly revision: number;
   readonly highest: number;
@@ -20,8 +20,9 @@ export function bumpAbove(known: {
 }
 
 /**
- * How much to add to the snapshot's revision, so that no cached revision returns with other content (etcd#16028). `auto` reaches 1.2 times the
- * highest known one. @throws {Failure} `wrong-usage`; `revision-bump-impossible`.
+ * Chooses how much to add to the snapshot's revision, so that no cached revision is reused for different content
+ * (etcd#16028). `auto` reaches 1.2 times the highest known revision.
+ * @throws {Failure} `wrong-usage`; `revision-bump-impossible`.
  */
 export function chooseBump(
   flag: string,
@@ -52,26 +53,27 @@ export function chooseBump(
   }
   if (flag !== 'auto') return { bump: Number(flag), warnings: warnIfTooLow(Number(flag), snapshot, nodes) };
   const highest = Math.max(0, ...nodes.flatMap(({ survey }) => survey.status?.revision ?? []));
-  // Members that are behind the snapshot have been made anew, and do not know how far the cluster had come.
+  // Members behind the snapshot must have been recreated, so they don't know the cluster's last revision.
   const least = highest < snapshot.revision ? unknownBump : leastBump;
-  // One that is stopped may have been ahead of those that run; and an earlier restore has bumped the revision, perhaps by more than what is added now.
+  // A stopped member may be ahead of the running ones, and an earlier restore may have bumped by more than this one
+  // would.
   const onDisk = Math.max(
     0,
     ...nodes.flatMap(({ survey }) => [
       ...(survey.raft === undefined ? [] : [survey.raft.revision]),
-      // What was there when an operation began may have been ahead of all that is there now.
+      // A safety snapshot may be ahead of all current data.
       ...(survey.snapshots ?? []).map(({ revision }) => revision),
-      // How high earlier operations have raised it: their members may have lost their disks since.
+      // Revisions reached by earlier operations, whose members may since have lost their disks.
       ...(survey.succeeded ?? []).map(({ revision = 0 }) => revision),
     ]),
   );
   const above = Math.ceil(Math.max(highest, onDisk) * margin);
-  // Who was fenced has not seen by how much the restore has bumped that had left him out.
+  // A fenced node never saw the bump of the restore that left it out.
   const unseen = nodes.some(({ survey }) => survey.fencedBy !== undefined) ? unknownBump : 0;
   return { bump: Math.max(above - snapshot.revision, least) + unseen, warnings: [] };
 }
 
-/** A number is taken as it is; that it does not reach what the cluster has now is said. */
+/** An explicit bump is used as given, with a warning if it doesn't reach the cluster's current revision. */
 function warnIfTooLow(
   bump: number,
   { revision }: Pick<SnapshotFacts, 'revision'>,

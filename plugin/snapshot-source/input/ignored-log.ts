@@ -9,7 +9,7 @@ import { readWal } from '../../../core/wal/read-wal.ts';
 import { segmentsAmong } from '../../../core/wal/segments.ts';
 import { createPartFile } from '../create-part-file.ts';
 
-/** A segment has 64 MB, and may run over by one large request. */
+/** A segment is 64 MB, and may exceed that by one large request. */
 const largestSegmentBytes = 256 * 1024 ** 2;
 
 /** @param options.logFolder needs to hold only the newest segment. */
@@ -28,18 +28,18 @@ export async function ignoredLogWarning(options: {
   return `${warning}\n  ${lost}\n  to keep them, use kubectl etcd snapshot save while etcd runs, or kubectl etcd recover if quorum is lost`;
 }
 
-/** @returns undefined if the log or the database does not tell. */
+/** @returns undefined if the count can't be determined. */
 async function entriesBeyond(database: string, folder: string): Promise<number | undefined> {
   const files = await readdir(folder).catch(() => []);
   const { last } = await readWal({ name: folder, files, open: (file) => openFile(join(folder, file)) }, { newest: 1 });
-  // A segment that was just begun has no entry yet, but its name says where the one before it ended.
+  // A new segment has no entries yet, but its name shows where the previous one ended.
   const lastIndex = Math.max(last.index, (segmentsAmong(files).at(-1)?.firstIndex ?? 0) - 1);
   await using source = await openFile(database);
   const { consistentIndex } = await readSummary(source);
   return consistentIndex === undefined || lastIndex < consistentIndex ? undefined : lastIndex - consistentIndex;
 }
 
-/** Keeps the newest segment of the log while an archive passes by. */
+/** Keeps the newest log segment while an archive is streamed. */
 export class ArchivedLog {
   readonly folder: string;
   #newest: string | undefined;

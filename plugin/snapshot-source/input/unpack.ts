@@ -12,7 +12,7 @@ import type { PlainSnapshot } from './plain-snapshot.ts';
 
 /**
  * Decrypts, decompresses and unpacks a stream into a private folder, and checks it against its manifest.
- * @throws {Failure} `disk-full`, `snapshot-altered`; what `readForeign` throws.
+ * @throws {Failure} `disk-full`, `snapshot-altered`; the errors of `readForeign`.
  */
 export async function unpack(options: {
   readonly bytes: AsyncIterable<Buffer>;

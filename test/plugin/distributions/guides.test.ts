@@ -4,7 +4,7 @@ import type { Instructions } from '../../../plugin/distributions/guide.ts';
 import { guides } from '../../../plugin/distributions/guides.ts';
 import { serverOfTest, situationOf, snapshotFor } from './servers.ts';
 
-/** As somebody would do it: where, and what is typed. */
+/** Flattens instructions into `WHERE: COMMAND` lines. */
 const typed = ({ steps }: Instructions) =>
   steps.flatMap(({ on, run }) => run.map((command) => `${on.join(' ') || 'here'}: ${command}`));
 
@@ -12,7 +12,7 @@ const restore = (installer: Installer, count?: number) =>
   guides[installer].restore({ ...situationOf(installer, count), snapshot: snapshotFor(installer) });
 
 describe('restore', () => {
-  test('RKE2: all stop with their containers, one is reset, the others join it without data', () => {
+  test('RKE2: stops all servers and their containers, resets one, and rejoins the others without data', () => {
     const { missing } = restore('rke2');
     expect(missing).toEqual([]);
     expect(typed(restore('rke2'))).toEqual([
@@ -26,7 +26,7 @@ describe('restore', () => {
     ]);
   });
 
-  test('K3s: the same with its own names; one server has nobody to join it', () => {
+  test('K3s: uses its own command names, and has no join steps for a single server', () => {
     expect(typed(restore('k3s', 1))).toEqual([
       'cp1: systemctl stop k3s',
       'cp1: k3s server --cluster-reset --etcd-s3=false --cluster-reset-restore-path=/var/lib/rancher/k3s/server/db/snapshots/prod.db',
@@ -35,7 +35,7 @@ describe('restore', () => {
     ]);
   });
 
-  test('OpenShift: says first that the archive of the pods is missing', () => {
+  test('OpenShift: first says that the static pod archive is missing', () => {
     const { missing, steps } = restore('openshift');
     expect(missing[0]).toMatch(/^static_kuberesources_\*\.tar\.gz/);
     expect(typed({ missing, steps })).toEqual([
@@ -49,7 +49,7 @@ describe('restore', () => {
     expect(typed(restore('openshift', 1))).toHaveLength(3);
   });
 
-  test.each(['openshift', 'k0s'] as const)('%s: a backup of its own that is there is told of', (installer) => {
+  test.each(['openshift', 'k0s'] as const)('%s: mentions an existing native backup', (installer) => {
     const backups = [{ path: '/backups/own', writtenAt: '2026-11-20T00:00:00.000Z' }];
     const situation = { ...situationOf(installer), first: serverOfTest(installer, 1, { backups }) };
     const { missing } = guides[installer].restore({ ...situation, snapshot: snapshotFor(installer) });
@@ -58,7 +58,7 @@ describe('restore', () => {
     );
   });
 
-  test('k0s: an archive of its own is made around the snapshot', () => {
+  test('k0s: wraps the snapshot in a k0s archive', () => {
     expect(typed(restore('k0s', 1))).toEqual([
       'cp1: (umask 077; tar -czf /var/lib/k0s-restore/prod/k0s_backup_20261121T101502Z.tar.gz -C /var/lib/k0s-restore/prod etcd-snapshot.db -C /etc/k0s k0s.yaml -C /var/lib/k0s pki manifests)',
       'cp1: k0s stop',
@@ -78,7 +78,7 @@ describe('restore', () => {
     ]);
   });
 
-  test("kOps: into etcd-manager's store, under a name as it gives them", () => {
+  test("kOps: copies the snapshot into etcd-manager's store, using its naming scheme", () => {
     const store = 's3://backups/k8s.example.com/backups/etcd/main';
     expect(typed(restore('kops')).slice(0, 3)).toEqual([
       `here: aws s3 cp --recursive /home/anna/prod-etcd-manager/ ${store}/2026-11-21T10:15:02Z-000000/`,
@@ -87,29 +87,29 @@ describe('restore', () => {
     ]);
   });
 
-  test('RKE 1: one command, where cluster.yml is', () => {
+  test('RKE 1: runs one command on the machine with cluster.yml', () => {
     expect(typed(restore('rke1'))).toEqual(['here: rke etcd snapshot-restore --config cluster.yml --name prod.db']);
   });
 });
 
-describe('k3s and RKE2: what makes their restore fail is said before it begins', () => {
+describe('K3s and RKE2: known causes of a failed restore', () => {
   const { first, others, ...situation } = situationOf('rke2');
   const withHashes = (tokenHashes: readonly string[]) =>
     guides.rke2.restore({ ...situation, first, others, snapshot: { ...snapshotFor('rke2'), tokenHashes } }).missing;
 
-  test('another server token', () => {
+  test('warns about a different server token', () => {
     expect(withHashes(['bbbb'])[0]).toMatch(
       /^the server token from when the snapshot was taken: the token on cp1 is different/,
     );
-    // What was rotated leaves both for a while.
+    // After a token rotation, the snapshot holds both for a while.
     expect(withHashes(['bbbb', 'aaaa'])).toEqual([]);
   });
 
-  test('a snapshot of another kind of cluster', () => {
+  test('warns about a snapshot from another kind of cluster', () => {
     expect(withHashes([])[0]).toMatch(/^the snapshot has no RKE2 bootstrap data/);
   });
 
-  test('a server that joins another when it starts: the reset refuses that, and cp1 would begin a cluster of its own', () => {
+  test('disables the join setting for the reset, and points the other servers at the reset one', () => {
     const [second = first, third = first] = others;
     expect(typed(guides.rke2.recover({ ...situation, first: second, others: [first, third] }))).toEqual([
       'cp2 cp1 cp3: rke2-killall.sh',
@@ -126,7 +126,7 @@ describe('k3s and RKE2: what makes their restore fail is said before it begins',
     ]);
   });
 
-  test('a load balancer leads to whoever is there; a data directory elsewhere is told to the command that is typed', () => {
+  test("keeps a load balancer's address, and passes a custom data directory to the reset command", () => {
     const dataDir = '/data/rke2';
     const joins = { url: 'https://rke2.example.com:9345', file: '/etc/rancher/rke2/config.yaml.d/50-join.yaml' };
     const servers = [1, 2].map((number) => serverOfTest('rke2', number, { dataDir, joins }));
@@ -193,7 +193,7 @@ describe('members and certificates', () => {
   });
 });
 
-test('nothing is deleted that could be set aside, nothing is left out of a sentence, and each step that can fail says what then', () => {
+test('no guide deletes data, prints a missing value, or stops the cluster without a way back', () => {
   for (const installer of Object.keys(guides) as Installer[])
     for (const count of [1, 2, 3, 5]) {
       const { first, ...situation } = situationOf(installer, count);
@@ -210,7 +210,7 @@ test('nothing is deleted that could be set aside, nothing is left out of a sente
       expect(text).not.toMatch(/undefined|\[object|NaN/);
       expect(all.flatMap(typed).filter((line) => /rm -r/.test(line))).toEqual([]);
       expect(all.every(({ steps }) => steps.length > 0 && steps.every(({ run }) => run.length > 0))).toBe(true);
-      // Whoever stops a cluster is told how to start it again.
+      // Every step that stops the cluster says how to start it again.
       for (const { steps } of all)
         for (const { run, otherwise } of steps)
           if (run.length === 1 && /killall|^k0s stop|systemctl stop|disable-etcd/.test(run[0] ?? ''))

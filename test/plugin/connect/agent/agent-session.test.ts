@@ -10,7 +10,7 @@ import type { Routes } from '../../../../agent/serve/server.ts';
 import { Failure } from '../../../../core/failure.ts';
 import { AgentSession } from '../../../../plugin/connect/agent/agent-session.ts';
 
-/** The agent's real server and the plugin's real session, on the two ends of one stream. */
+/** The tests connect the plugin's real session to the agent's real server. */
 const opened: Duplex[] = [];
 afterEach(() => opened.splice(0).forEach((end) => end.destroy()));
 
@@ -38,7 +38,7 @@ const anything = v.object({ n: v.number() });
 const never = new AbortController().signal;
 
 describe('requests to an agent', () => {
-  test('a JSON reply is decoded, many at once', async () => {
+  test('decodes the JSON responses of concurrent requests', async () => {
     using session = (await joined({ '/v1/n': ({ query }) => Promise.resolve({ json: { n: Number(query.get('n')) } }) }))
       .session;
     const replies = await Promise.all(
@@ -47,14 +47,14 @@ describe('requests to an agent', () => {
     expect(replies.map(({ n }) => n)).toEqual([1, 2, 3, 4, 5]);
   });
 
-  test('letters of several bytes arrive whole, wherever the pieces end', async () => {
+  test('decodes multi-byte characters that span chunks', async () => {
     const text = v.object({ text: v.string() });
     const letters = 'é€😀'.repeat(20_000);
     using session = (await joined({ '/v1/text': () => Promise.resolve({ json: { text: letters } }) })).session;
     expect((await session.get('/v1/text', text, { timeoutMs: 5000 })).text).toBe(letters);
   });
 
-  test("a route's failure arrives as it is; a defect as one of the agent", async () => {
+  test("passes on a route's Failure unchanged, and reports other errors as agent defects", async () => {
     using session = (
       await joined({
         '/v1/failure': () =>
@@ -77,7 +77,7 @@ describe('requests to an agent', () => {
     });
   });
 
-  test('a reply of another shape is named', async () => {
+  test("rejects a response that doesn't match the schema", async () => {
     using session = (await joined({ '/v1/n': () => Promise.resolve({ json: { n: 'one' } }) })).session;
     await expect(session.get('/v1/n', anything, { timeoutMs: 1000 })).rejects.toMatchObject({
       reason: 'protocol-mismatch',
@@ -85,7 +85,7 @@ describe('requests to an agent', () => {
     });
   });
 
-  test('an agent that does not answer is given up in time, and its route is told', async () => {
+  test('times out on a silent agent and aborts its handler', async () => {
     let told = false;
     using session = (
       await joined({
@@ -107,7 +107,7 @@ describe('requests to an agent', () => {
     expect(told).toBe(true);
   });
 
-  test('bytes stream with back-pressure: a reader that stops stops the route', async () => {
+  test('applies back-pressure to the handler when the reader stops', async () => {
     let produced = 0;
     async function* endless(): AsyncGenerator<Buffer, void, undefined> {
       for (;;) {
@@ -124,7 +124,7 @@ describe('requests to an agent', () => {
     await reader.return?.();
   });
 
-  test('a route that dies in mid-stream, and a connection that does, are failures and no end', async () => {
+  test('reports a handler or connection that dies mid-stream as a failure, not as the end of the data', async () => {
     async function* dying(): AsyncGenerator<Buffer, void, undefined> {
       yield await Promise.resolve(Buffer.alloc(1000));
       throw new Error('boom');
@@ -149,12 +149,12 @@ describe('requests to an agent', () => {
     }
   });
 
-  test("a stream that breaks before its first piece is nobody's unhandled rejection: that would end the agent", async () => {
+  test('causes no unhandled rejection in the agent when a stream breaks before its first chunk', async () => {
     const unhandled: unknown[] = [];
     const note = (reason: unknown) => unhandled.push(reason);
     process.on('unhandledRejection', note);
     try {
-      // The first piece never comes.
+      // The first chunk never arrives.
       const bytes = { [Symbol.asyncIterator]: () => ({ next: () => new Promise<never>(() => undefined) }) };
       const { session, server } = await joined({ '/v1/waiting': () => Promise.resolve({ headers: {}, bytes }) });
       server.on('stream', (stream) => setTimeout(() => stream.destroy(new Error('reset')), 50));
@@ -166,7 +166,7 @@ describe('requests to an agent', () => {
     }
   });
 
-  test('Ctrl-C ends a stream with its own reason', async () => {
+  test('rejects with the abort reason on Ctrl-C', async () => {
     async function* waiting(): AsyncGenerator<Buffer, void, undefined> {
       yield await Promise.resolve(Buffer.alloc(1000));
       await new Promise(() => undefined);
@@ -179,7 +179,7 @@ describe('requests to an agent', () => {
     await expect(collect(bytes)).rejects.toBe(interrupted);
   });
 
-  test('a far end that has fallen silent without closing is noticed, in the middle of a stream too', async () => {
+  test('detects a peer that goes silent without closing, even during a request', async () => {
     const listener = createServer().listen(0, '127.0.0.1');
     await once(listener, 'listening');
     const near = connect((listener.address() as AddressInfo).port, '127.0.0.1');
