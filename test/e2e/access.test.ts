@@ -20,7 +20,7 @@ describe('access files', () => {
   afterAll(() => stage.close());
   const straight = (file: string) => stage.plugin(['status', '--access', file, '-v']);
 
-  test('install has written one: 0600, of this cluster, for its API server; straight, status is as ever', async () => {
+  test('install writes an access file for this cluster with mode 0600, and status works with it', async () => {
     expect(statSync(stage.accessFile).mode & 0o777).toBe(0o600);
     const uid = await stage.kubectl('get', 'namespace', 'kube-system', '-o', 'jsonpath={.metadata.uid}');
     expect(good.cluster).toMatchObject({ name: 'demo', uid });
@@ -33,7 +33,7 @@ describe('access files', () => {
     expectCode(await straight(stage.accessFile), 0);
   });
 
-  test("a laptop's is revoked on all nodes, and of no use from then on", async () => {
+  test('revoking an access file takes effect on all nodes', async () => {
     const file = join(stage.work, 'ben.json');
     expect(await stage.plugin(['access', 'save', file, '--name', 'ben@laptop'])).toMatchObject({ code: 0 });
     expectCode(await straight(file), 0);
@@ -57,7 +57,7 @@ describe('access files', () => {
     ['truncated', 'access-file-unreadable', () => ({ text: JSON.stringify(good).slice(0, 1_000) })],
     ['expired', 'access-file-expired', () => ({ text: JSON.stringify({ ...good, ...alien({ lifeMs: -1_000 }) }) })],
     ['of another cluster', 'agent-untrusted', () => ({ text: JSON.stringify({ ...good, ...alien() }) })],
-  ])('%s: %s, and what to do', async (_, reason, make) => {
+  ])('rejects a file that is %s with reason %s and a next step', async (_, reason, make) => {
     const { text, mode = 0o600 } = make();
     const file = join(stage.work, 'bad.json');
     writeFileSync(file, text, { mode: 0o600 });
@@ -69,7 +69,7 @@ describe('access files', () => {
   });
 
   testAll(
-    'a node that is away when one is revoked is named, exit 3, and knows it when it is back',
+    'revoke names an unreachable node and exits 3; the node learns of the revocation when it returns',
     async () => {
       const file = join(stage.work, 'carl.json');
       await stage.plugin(['access', 'save', file, '--name', 'carl']);
@@ -97,7 +97,7 @@ describe('access files', () => {
   );
 
   testAll(
-    'expires by itself, and the agents do not accept it whatever the clock of the laptop says',
+    'rejects an access file after it expires',
     async () => {
       const file = join(stage.work, 'brief.json');
       await stage.plugin(['access', 'save', file, '--name', 'brief', '--life', '1m']);
@@ -108,7 +108,7 @@ describe('access files', () => {
     caseTimeoutMs,
   );
 
-  test('with none at hand: what only reads goes through the API server, and what to do is said of the rest', async () => {
+  test('without an access file, read-only commands use the API server and the others suggest access save', async () => {
     const home = join(stage.work, 'empty');
     mkdirSync(home);
     const run = (...argv: string[]) => stage.plugin(argv, { environment: { HOME: home } });

@@ -17,7 +17,7 @@ afterAll(async () => {
 
 const around = /^API server https:\S+ does not answer; reaching the agents directly \(access file demo, 3 nodes\)$/m;
 
-describe('the API servers are stopped on all nodes', () => {
+describe('with all API servers stopped', () => {
   let injury: Injury;
   beforeAll(async () => (injury = await withoutApiServers(stage)), caseTimeoutMs);
   afterAll(async () => {
@@ -25,7 +25,7 @@ describe('the API servers are stopped on all nodes', () => {
     await stage.lab.untilHealthy({ timeoutMs: 150_000 });
   }, caseTimeoutMs);
 
-  test('every command goes around them, and says so', async () => {
+  test('commands connect to the agents directly and say so', async () => {
     const status = await stage.status();
     expectCode(status, 0);
     expect(status.stderr).toMatch(around);
@@ -49,8 +49,8 @@ describe('the API servers are stopped on all nodes', () => {
     expectCode(await stage.plugin(['access', 'show']), 0);
   }, 60_000);
 
-  test('all pods of the agents are gone: the agents are not', async () => {
-    // Containers that ended before have no task any more.
+  test('the agents keep running when all their pods are killed', async () => {
+    // Containers that have already exited have no task.
     const kill =
       'for id in $(ctr -n k8s.io containers ls -q "labels.\\"io.kubernetes.pod.namespace\\"==kubectl-etcd"); do ' +
       'ctr -n k8s.io tasks kill -s 9 $id && echo killed; done; true';
@@ -60,7 +60,7 @@ describe('the API servers are stopped on all nodes', () => {
     expect(await stage.plugin(['snapshot', 'save', 'no-pods.db'])).toMatchObject({ code: 0 });
   }, 60_000);
 
-  test('root on a node, with nothing else at hand; all laptops are gone', async () => {
+  test('root on a node can run commands and issue a new access file', async () => {
     const status = await stage.there('cp2', ['status', '-o', 'json']);
     expect(status).toMatchObject({ code: 0 });
     expect(status.stderr).toBe('No kubeconfig here; reaching the agents from this node, cp2 (3 nodes)\n');
@@ -79,7 +79,7 @@ describe('the API servers are stopped on all nodes', () => {
     const file = join(stage.work, 'anna.json');
     writeFileSync(file, await stage.shell('cp2', 'cat /run/anna.json && rm /run/anna.json'), { mode: 0o600 });
     expectCode(await stage.plugin(['status', '--access', file]), 0);
-    // It stands in for the API server that install went through: found by itself where access files lie.
+    // The new file covers the same API server as the original, so the plugin finds it in the default directory.
     const home = join(stage.work, 'anna');
     mkdirSync(join(home, '.kube/kubectl-etcd'), { recursive: true });
     copyFileSync(file, join(home, '.kube/kubectl-etcd/demo.json'));
@@ -91,7 +91,7 @@ describe('the API servers are stopped on all nodes', () => {
   }, 60_000);
 
   test(
-    'a node is rebooted: its agent answers, and no pod of its is there',
+    'the agent responds after a reboot, without its pod',
     async () => {
       await (await poweredOff(stage, 'cp3')).undo();
       const begunMs = performance.now();
@@ -106,10 +106,10 @@ describe('the API servers are stopped on all nodes', () => {
   );
 });
 
-describe('the quorum is lost', () => {
+describe('with quorum lost', () => {
   afterEach(() => stage.untilWell(), caseTimeoutMs);
 
-  /** What is true whatever took the others away. */
+  /** Expectations that hold however the other nodes were lost. */
   const lost = async () => {
     const { document, code, tookMs, stderr } = await stage.status();
     expect(code).toBe(4);
@@ -127,7 +127,7 @@ describe('the quorum is lost', () => {
   };
 
   test(
-    'two of three are powered off: said within 5 s, and saved from the survivor, from afar and on it',
+    'reports two powered-off nodes within 5 s and saves from the survivor, remotely and locally',
     async () => {
       await using _ = await poweredOff(stage, 'cp2', 'cp3');
       await lost();
@@ -141,7 +141,7 @@ describe('the quorum is lost', () => {
   );
 
   testAll(
-    'two of three are unplugged: the same',
+    'reports two unplugged nodes and saves from the survivor',
     async () => {
       await using _two = await unplugged(stage, 'cp2');
       await using _three = await unplugged(stage, 'cp3');
@@ -151,7 +151,7 @@ describe('the quorum is lost', () => {
   );
 
   testAll(
-    'etcd of two of three is paused: the same',
+    'reports two paused members and saves from the survivor',
     async () => {
       await using _two = await pausedEtcd(stage, 'cp2');
       await using _three = await pausedEtcd(stage, 'cp3');
@@ -161,11 +161,11 @@ describe('the quorum is lost', () => {
   );
 });
 
-describe('one node', () => {
+describe('with one faulty node', () => {
   afterEach(() => stage.untilWell(), caseTimeoutMs);
 
   test(
-    'its kubelet is stopped: nobody gets in by exec, and its agent is reached all the same',
+    'reaches the agent directly when a stopped kubelet prevents exec',
     async () => {
       await using _ = await withoutKubelet(stage, 'cp2');
       const saved = await stage.plugin(['snapshot', 'save', 'no-kubelet.db', '--from', 'cp2']);
@@ -177,7 +177,7 @@ describe('one node', () => {
   );
 
   testAll(
-    'is unplugged: straight, status names it within 3.5 s',
+    'status with an access file names an unplugged node within 3.5 s',
     async () => {
       await using _ = await unplugged(stage, 'cp3');
       const { document, code, tookMs } = await stage.status(['--access', stage.accessFile]);

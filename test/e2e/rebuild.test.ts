@@ -1,4 +1,4 @@
-/** The day on which nothing is left but a bucket: three bare machines become the cluster that was lost. */
+/** Rebuilds a lost cluster on three bare machines, from nothing but a bucket. */
 import { afterAll, beforeAll, describe, expect, test } from '@jest/globals';
 import { generateIdentity, identityToRecipient } from 'age-encryption';
 import { writeFileSync } from 'node:fs';
@@ -16,7 +16,7 @@ import type { Stage } from './stage.ts';
 import { done } from '../local/expect-code.ts';
 
 const bucket = 's3://etcd-backups/demo';
-/** As people write it by hand, in the manifest: kubeadm knows nothing of it. */
+/** Enables encryption at rest by editing the manifest, as administrators do, without kubeadm's knowledge. */
 const encrypts = (secret: string) =>
   [
     'mkdir -p /etc/kubernetes/enc',
@@ -28,7 +28,7 @@ const encrypts = (secret: string) =>
     'mv /root/changed.yaml /etc/kubernetes/manifests/kube-apiserver.yaml',
   ].join(' && ');
 
-/** What users have on their cluster: a program that nobody may miss, and a machine beyond the control plane, which the lab has none of. */
+/** A workload that must survive the rebuild, and a Node object for a worker, since the lab has no workers. */
 const workload = {
   apiVersion: 'apps/v1',
   kind: 'Deployment',
@@ -48,13 +48,13 @@ const workload = {
 };
 const worker = { apiVersion: 'v1', kind: 'Node', metadata: { name: 'worker-9' } };
 
-/** A machine of the lab is another one from now on: called new1, at 10.99.0.21. */
+/** Gives a lab machine a new identity, such as new1 at 10.99.0.21. */
 const becomesAnother = (number: number) =>
   [
     `hostname new${number} && echo new${number} > /etc/hostname`,
     `for n in 1 2 3; do echo 10.99.0.2$n new$n; done >> /etc/hosts`,
     `link=$(ip -o address show scope global | awk '{ print $2; exit }')`,
-    // The route goes with the address.
+    // Deleting the address also deletes the route.
     `gateway=$(ip route | awk '$1 == "default" { print $3 }')`,
     `ip address del 10.99.0.1${number}/24 dev $link && ip address add 10.99.0.2${number}/24 dev $link`,
     'ip route replace default via $gateway',
@@ -139,7 +139,7 @@ describe('rebuild', () => {
     'key.txt',
   ];
   const rebuild = (...more: string[]) => plugin(...rebuildArguments, ...more);
-  /** Killed as soon as it says something. */
+  /** Runs rebuild and kills it as soon as it prints `words`. */
   const killedAt = async (words: string, ...more: string[]) => {
     const ran = await stage.plugin([...rebuildArguments, ...more], {
       environment: environment(),
@@ -151,7 +151,7 @@ describe('rebuild', () => {
     });
     expect({ signal: ran.signal, said: ran.stderr }).toEqual({ signal: 'SIGKILL', said: ran.stderr });
   };
-  /** @param address of its first API server. */
+  /** @param address the address of the first API server. */
   const expectServed = async (address: string) => {
     const kubectl = (...argv: string[]) => stage.kubectl('--server', `https://${address}:6443`, ...argv);
     expect(await kubectl('get', 'secret', 'sealed', '-o', 'jsonpath={.data.word}')).toBe('c3dvcmRmaXNo');
@@ -166,7 +166,7 @@ describe('rebuild', () => {
   };
 
   test(
-    'three wiped machines with the old names and addresses',
+    'rebuilds on three wiped machines with the old names and addresses',
     async () => {
       expect(await plugin('drill', `${bucket}/latest`, '--rebuild', '--identity', 'key.txt')).toMatchObject({
         code: 0,
@@ -188,7 +188,7 @@ describe('rebuild', () => {
   );
 
   testAll(
-    'machines with new names and addresses; killed while they are set up, and once more amid the restore',
+    'rebuilds on machines with new names and addresses, after being killed during setup and again during the restore',
     async () => {
       await stage.lab.happens('wipe', 'cp1', 'cp2', 'cp3');
       await Promise.all([1, 2, 3].map((number) => stage.shell(`cp${number}`, becomesAnother(number))));

@@ -1,4 +1,7 @@
-/** How a static pod is stopped and started, with the very kubelet and containerd of a node: what the kubelet remembers of a pod that was stopped. */
+/**
+ * Stops and starts a static pod with a node's real kubelet and containerd, to test what the kubelet remembers about a
+ * stopped pod.
+ */
 import { afterAll, beforeAll, describe, expect, test } from '@jest/globals';
 import { watch } from 'node:fs';
 import { rename } from 'node:fs/promises';
@@ -14,7 +17,7 @@ import type { Stage } from './stage.ts';
 const node = 'cp3';
 const graceSeconds = 2;
 const caseMs = 300_000;
-/** The first back-off of a kubelet. */
+/** The kubelet's initial restart back-off. */
 const backOffMs = 10_000;
 const file = '/etc/kubernetes/manifests/kube-scheduler.yaml';
 const pod = {
@@ -40,7 +43,7 @@ describe('a static pod', () => {
     stage = await openStage();
     const found = stage.lab.nodes.find(({ name }) => name === node);
     if (found === undefined) throw new Error(`no ${node}`);
-    // As the agent on the node sees it, sockets included.
+    // The root as the node's agent sees it, including sockets.
     root = new HostRoot(`/proc/${(await initOf(found)) ?? ''}/root`);
     control = new StaticPodControl(pod, {
       node,
@@ -60,8 +63,8 @@ describe('a static pod', () => {
   }, caseMs);
 
   /**
-   * Without those that were created and never ran: a kubelet that is in the middle of it makes one more in a sandbox that has been stopped, where it
-   * cannot run, and which it does not take for a crash.
+   * Ignores containers that were created but never ran. The kubelet may create one more in the stopped sandbox, where
+   * it can't run and doesn't count as a crash.
    */
   const left = async () => (await containers()).filter(({ state }) => state !== 'created');
   const containers = async () => {
@@ -75,7 +78,7 @@ describe('a static pod', () => {
   };
 
   test(
-    'stopped and started again and again: no container is left that the kubelet would take for a crash, and it backs off from none',
+    'can be stopped and started repeatedly without leaving containers that trigger a back-off',
     async () => {
       const tookMs: number[] = [];
       for (let round = 1; round <= 4; round += 1) {
@@ -84,7 +87,7 @@ describe('a static pod', () => {
         tookMs.push(await startedAfterMs());
       }
       process.stderr.write(`    started after ${tookMs.map((ms) => (ms / 1000).toFixed(1)).join(', ')} s\n`);
-      // One that has to be placed once more takes five seconds longer; a back-off is ten at first, twenty and forty later.
+      // Placing the manifest a second time adds 5 s. A back-off would add 10, then 20, then 40.
       expect(Math.max(...tookMs)).toBeLessThan(backOffMs);
       expect(ranOnHost).toEqual([]);
     },
@@ -92,7 +95,7 @@ describe('a static pod', () => {
   );
 
   test(
-    'nothing comes of a manifest: it is placed once more, and then the kubelet is started anew, each once',
+    'places an ignored manifest once more, then restarts the kubelet once',
     async () => {
       await control.stop(graceSeconds, options);
       await stage.shell(node, 'systemctl stop kubelet');
@@ -102,7 +105,7 @@ describe('a static pod', () => {
       const tookMs = await startedAfterMs();
       watcher.close();
       process.stderr.write(`    with the kubelet stopped: started after ${(tookMs / 1000).toFixed(1)} s\n`);
-      // Away and back are two events of that name.
+      // Renaming away and back gives two events with this name.
       expect(seen.filter((name) => name === '.kube-scheduler.yaml.again')).toHaveLength(2);
       expect(ranOnHost).toEqual(['systemctl restart kubelet']);
       expect(said).toContain('starting kube-scheduler: restarting the kubelet, which has not started it');
@@ -115,7 +118,7 @@ describe('a static pod', () => {
   );
 
   test(
-    'killed between away and back: the manifest is found again, by whoever starts it and by whoever stops it',
+    'start and stop both find a manifest that a kill left under its temporary name',
     async () => {
       const folder = await root.here('/etc/kubernetes/manifests');
       const away = () => rename(join(folder, 'kube-scheduler.yaml'), join(folder, '.kube-scheduler.yaml.again'));

@@ -37,7 +37,7 @@ import { onlyWaits } from '../local/only-waits.ts';
 import { runPlugin } from '../local/run-plugin.ts';
 import { expectInTime } from '../local/time-limits.ts';
 
-/** For starting the plugin and talking to the nodes that do answer. */
+/** Allowance for starting the plugin and querying the healthy nodes. */
 const slackMs = 1_000;
 
 /** Three real members and their agents, reached over mutual TLS by the real plugin. */
@@ -60,8 +60,8 @@ afterAll(async () => {
   rmSync(work, { recursive: true, force: true });
 });
 
-describe('straight to the nodes', () => {
-  test('status and a snapshot, as ever', async () => {
+describe('direct access to the nodes', () => {
+  test('runs status, snapshot save and logs', async () => {
     const status = await plugin(['status']);
     expect(status).toMatchObject({ code: 0, stderr: onlyWaits });
     expect(status.stdout.split('\n')[0]).toBe('CLUSTER local   MEMBERS 3 of 3 healthy   QUORUM 2, may lose 1');
@@ -73,7 +73,7 @@ describe('straight to the nodes', () => {
   }, 20_000);
 
   test.each(['SIGKILL', 'SIGSTOP'] as const)(
-    'an agent that is gone (%s): named within 3.5 s, the others shown',
+    'names an unresponsive agent (%s) within 3.5 s and shows the others',
     async (how) => {
       const { agent } = cluster.member('n1');
       agent.kill(how);
@@ -97,11 +97,11 @@ describe('straight to the nodes', () => {
   );
 });
 
-test('a save that goes past the API server keeps nothing when that refuses the exec in the end', async () => {
+test('discards a direct save if the API server ends up refusing the exec', async () => {
   const straight = await reachByAccessFile(cluster.accessFile, signal());
   const forbidden = new Failure({ reason: 'forbidden', what: 'you may not exec into the agent' });
   const considered = Promise.withResolvers<never>();
-  // On a busy machine the way past it may not be open in time, and there is nobody then who gets bytes.
+  // On a busy machine the direct connection may not open in time, and then `bytes` is never called.
   setTimeout(() => considered.reject(forbidden), 5_000).unref();
   const directory = mkdtempSync(join(work, 'refused-'));
   const saved = saveSnapshot({
@@ -116,19 +116,19 @@ test('a save that goes past the API server keeps nothing when that refuses the e
   expect(readdirSync(directory)).toEqual([]);
 }, 60_000);
 
-test('a node that swallows every packet costs status at most 3.5 s', async () => {
+test('a node that never responds delays status by at most 3.5 s', async () => {
   const access = JSON.parse(readFileSync(cluster.accessFile, 'utf8')) as NetworkAccess;
   const file = join(work, 'unplugged.json');
   await cluster.killAgent('n1');
   await cluster.killEtcd('n1');
-  // Connections that the kernel takes and nobody ever serves: what the other agents say of n1 is where this one is.
+  // Accept connections on n1's port, where the other agents expect it too, but never serve them.
   const taken: Socket[] = [];
   const swallowing = createServer({ pauseOnConnect: true }, (socket) => taken.push(socket));
   swallowing.listen(cluster.member('n1').agentPort, '127.0.0.1');
   await once(swallowing, 'listening');
   try {
     await writeAccessFile(file, access, 'always');
-    // Where n1 was the leader, they first have to choose another: until then they are without quorum.
+    // If n1 was the leader, the others have no quorum until they elect a new one.
     await cluster.untilHealthy('n2', 'n3');
     const status = await plugin(['status', '--access', file]);
     expect(status.stdout).toContain('MEMBERS 2 of 3 healthy');
@@ -143,7 +143,7 @@ test('a node that swallows every packet costs status at most 3.5 s', async () =>
 }, 60_000);
 
 describe('access files', () => {
-  test('saved 0600 for a person, shown, listed, revoked on all nodes: from then on of no use', async () => {
+  test('saves a file with mode 0600, shows and lists it, and revokes it on all nodes', async () => {
     const file = join(work, 'anna.json');
     const saved = await plugin(['access', 'save', file, '--name', 'anna@laptop', '--life', '90d']);
     expect(saved).toMatchObject({
@@ -173,7 +173,7 @@ describe('access files', () => {
     expectCode(await plugin(['access', 'revoke', 'nobody']), 2);
   }, 60_000);
 
-  test('whoever revokes his own hears that all agents know it', async () => {
+  test('revoking your own access file succeeds on all nodes', async () => {
     const file = join(work, 'own.json');
     await plugin(['access', 'save', file, '--name', 'own']);
     const revoked = await plugin(['access', 'revoke', 'own', '--access', file]);
@@ -182,7 +182,7 @@ describe('access files', () => {
     expect((await plugin(['status', '--access', file, '-v'])).stderr).toContain('access-refused');
   }, 60_000);
 
-  test('a node that is down when one is revoked is named, exit code 3; it knows when it is back', async () => {
+  test('revoke names a stopped agent and exits 3; the agent learns of the revocation when it restarts', async () => {
     const file = join(work, 'ben.json');
     await plugin(['access', 'save', file, '--name', 'ben@laptop']);
     await cluster.killAgent('n3');
@@ -196,7 +196,7 @@ describe('access files', () => {
     expectCode(await plugin(['access', 'revoke', 'ben@laptop']), 0);
   }, 30_000);
 
-  test('one that was only out of reach hears of it from the others, too, without being started again', async () => {
+  test('an unreachable agent learns of a revocation from the others without a restart', async () => {
     await plugin(['access', 'save', join(work, 'eve.json'), '--name', 'eve']);
     const { agent } = cluster.member('n3');
     agent.kill('SIGSTOP');
@@ -210,7 +210,7 @@ describe('access files', () => {
     await until(async () => (await revoked()).includes((await known()) ?? 'none'), 25_000);
   }, 45_000);
 
-  test('what was issued with a file is valid no longer than it, and revoked with it; stores to secure are named', async () => {
+  test('a file issued with another file expires and is revoked with it; revoke lists the exposed stores', async () => {
     const file = join(work, 'carl.json');
     const issued = join(work, 'dora.json');
     await plugin(['access', 'save', file, '--name', 'carl', '--life', '30d']);
@@ -229,7 +229,7 @@ describe('access files', () => {
     await plugin(['store', 'remove', 'offsite', '--yes', '--cluster-name', 'local']);
   }, 40_000);
 
-  test('roles: each may do what it is for, also through another agent, and nothing else', async () => {
+  test('each role is limited to its own commands, also through another agent', async () => {
     const save = async (role: string) => {
       const file = join(work, `${role}.json`);
       const saved = await plugin(['access', 'save', file, '--name', role, '--role', role]);
@@ -247,9 +247,9 @@ describe('access files', () => {
       expect([0, 3]).toContain((await reads(...argv)).code);
     const refused = { code: 5, stderr: expect.stringContaining('reason  role-forbids') as unknown };
     expect(await reads('snapshot', 'save', 'no.db')).toMatchObject(refused);
-    // What manifests/examples/cronjob-to-pvc.yaml does.
+    // This is what manifests/examples/cronjob-to-pvc.yaml does.
     expect(await backsUp('snapshot', 'save', 'volume/')).toMatchObject({ code: 0 });
-    // A word that no store has for a name.
+    // Not the name of a store, so it is taken as a file.
     expect(await backsUp('snapshot', 'save', 'before-upgrade')).toMatchObject({ code: 0 });
     const prune = ['snapshot', 'prune', './volume', '--keep-last=1', '--yes', '--cluster-name=local'];
     expect(await backsUp(...prune)).toMatchObject({ code: 0 });
@@ -272,7 +272,7 @@ describe('access files', () => {
     ['of a later format', 'access-file-version', (good) => ({ text: JSON.stringify({ ...good, formatVersion: 2 }) })],
     ['expired', 'access-file-expired', (good) => ({ text: JSON.stringify({ ...good, ...expired }) })],
     ['of another installation', 'agent-untrusted', (good) => ({ text: JSON.stringify({ ...good, ...foreign }) })],
-  ])('%s: refused as %s, with what to do', async (_, reason, make) => {
+  ])('rejects a file that is %s with reason %s and a next step', async (_, reason, make) => {
     const file = join(work, 'bad.json');
     const { text, mode = 0o600 } = make(JSON.parse(readFileSync(cluster.accessFile, 'utf8')) as NetworkAccess);
     writeFileSync(file, text, { mode: 0o600 });
@@ -285,8 +285,8 @@ describe('access files', () => {
   });
 });
 
-describe('agents among themselves', () => {
-  test('a request passed on to another node, and a snapshot whole', async () => {
+describe('requests between agents', () => {
+  test('forwards a request and a complete snapshot to another node', async () => {
     const reach = await reachByAccessFile(cluster.accessFile, signal());
     const n1 = nodeNamed(reach, 'n1');
     const report = await askAgent(reach, n1, { target: passedOn('n3', path.agent), schema: agentReport }, signal());
@@ -301,7 +301,7 @@ describe('agents among themselves', () => {
   });
 
   test.each(['SIGKILL', 'SIGSTOP'] as const)(
-    'one is asked for all; who is gone (%s) is named within 3 s',
+    'a request to all nodes names an unresponsive agent (%s) within 3 s',
     async (how) => {
       const { agent } = cluster.member('n2');
       agent.kill(how);
@@ -325,7 +325,7 @@ describe('agents among themselves', () => {
     20_000,
   );
 
-  test('a node that has moved is found where it is now, by an access file that does not know, and learns it', async () => {
+  test('finds a node that has moved, and updates the outdated access file', async () => {
     const elsewhere = await freePort();
     await cluster.killAgent('n2');
     await cluster.restartAgent('n2', { KUBECTL_ETCD_PORT: String(elsewhere), KUBECTL_ETCD_LISTEN: '127.0.0.2' });
@@ -344,7 +344,7 @@ describe('agents among themselves', () => {
 });
 
 describe('enrolling', () => {
-  test('again: nothing changes', async () => {
+  test('changes nothing when repeated', async () => {
     const reach = await reachByAccessFile(cluster.socketAccessFile, signal());
     const before = await register('n1');
     const { added, failures } = await enrol({ reach, clusterName: 'local', apiServer: undefined, signal: signal() });
@@ -353,7 +353,7 @@ describe('enrolling', () => {
     expect(await register('n1')).toEqual(before);
   });
 
-  test('an agent that is started again is what it was; one whose register is damaged opens no port, and says so', async () => {
+  test('an agent with a damaged register opens no port and reports why, until it is enrolled again', async () => {
     const state = join(cluster.member('n2').directory, 'state/access');
     const before = readFileSync(join(state, 'register.json'), 'utf8');
     cpSync(state, join(work, 'kept'), { recursive: true });
@@ -376,7 +376,7 @@ describe('enrolling', () => {
 const expired = lone({ lifeMs: -60_000 });
 const foreign = lone({});
 
-/** Certificate, key and authority of an installation that these agents know nothing of. */
+/** Returns the certificate, key and CA of an unrelated installation. */
 function lone(options: { lifeMs?: number }) {
   const authority = makeAuthority({ clusterName: 'other' });
   const { key, publicKey } = newKeys();

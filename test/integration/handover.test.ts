@@ -1,4 +1,7 @@
-/** A real etcd on a node that is set up as RKE2 leaves one: what reads works, and what would edit its files hands over. */
+/**
+ * A real etcd on a node laid out like RKE2's. Read-only commands work, and commands that would edit RKE2's files print
+ * instructions instead.
+ */
 import { afterAll, beforeAll, expect, test } from '@jest/globals';
 import { spawn, spawnSync } from 'node:child_process';
 import type { ChildProcess } from 'node:child_process';
@@ -38,10 +41,10 @@ beforeAll(async () => {
     ],
     { stdio: 'ignore' },
   );
-  // What a server starts with is encrypted with its token, and named by it.
+  // RKE2's bootstrap data is encrypted with the server token, and its key is derived from the token.
   const hash = createHash('sha256').update('secret').digest('hex').slice(0, 12);
   for (const key of [`/bootstrap/${hash}`, '/registry/configmaps/default/colour'])
-    // It may just be starting.
+    // etcd may still be starting.
     while (spawnSync(join(bin, 'etcdctl'), [`--endpoints=${clientUrl}`, 'put', key, 'x']).status !== 0)
       if (etcd.exitCode !== null) throw new Error('etcd has ended');
   agent = await LoneAgent.start({ KUBECTL_ETCD_PROCESS_DIR: undefined, KUBECTL_ETCD_HOST_ROOT: root });
@@ -54,7 +57,7 @@ afterAll(async () => {
 
 function writeNode({ clientUrl, peerUrl }: { readonly clientUrl: string; readonly peerUrl: string }): void {
   const files = {
-    // Whoever has a file open is looked up there.
+    // The agent reads this to find processes that lock a file.
     '/proc/locks': '',
     '/var/lib/rancher/rke2/server/token': 'K10abc::server:secret\n',
     '/var/lib/rancher/rke2/agent/etc/kubelet.conf.d/00-rke2-defaults.conf': `apiVersion: kubelet.config.k8s.io/v1beta1
@@ -101,7 +104,7 @@ const plugin = (...argv: string[]) =>
     environment: { ...process.env, KUBECONFIG: '', KUBECTL_ETCD_ACCESS: join(agent.directory, 'sockets.json') },
   });
 
-/** Every file that is the installer's, with its content. */
+/** Returns the content of every file that belongs to RKE2. */
 function itsFiles(): Record<string, string> {
   const all = readdirSync(root, { recursive: true, withFileTypes: true });
   const own = all.filter(
@@ -112,13 +115,13 @@ function itsFiles(): Record<string, string> {
   );
 }
 
-test('status, doctor and a snapshot, as anywhere; no advice that is for kubeadm', async () => {
+test('status, doctor and snapshot save work, without kubeadm-specific advice', async () => {
   expect((await plugin('status')).stdout).toContain('MEMBERS 1 of 1 healthy');
   expect((await plugin('doctor')).stdout).not.toMatch(/kubeadm|manifest/);
   expect(await plugin('snapshot', 'save', 'prod.db')).toMatchObject({ code: 0 });
 });
 
-test('restore stops nothing: the snapshot lies where RKE2 wants it, and its commands are printed', async () => {
+test("restore stops nothing, uploads the snapshot for RKE2, and prints RKE2's commands", async () => {
   const before = itsFiles();
   const path = `${snapshots}/prod.db`;
   const dry = await plugin('restore', 'prod.db', '--dry-run');
@@ -149,7 +152,7 @@ test('restore stops nothing: the snapshot lies where RKE2 wants it, and its comm
   });
 });
 
-test('a snapshot that needs another server token says so first', async () => {
+test('warns first if the snapshot needs a different server token', async () => {
   const token = join(root, 'var/lib/rancher/rke2/server/token');
   const before = readFileSync(token);
   writeFileSync(token, 'K10abc::server:rotated\n');
@@ -160,7 +163,7 @@ test('a snapshot that needs another server token says so first', async () => {
   );
 });
 
-test('members and certificates: the commands of RKE2 as well', async () => {
+test("member and certs commands print RKE2's commands", async () => {
   const commands: readonly (readonly [string[], string])[] = [
     [['certs', 'renew'], 'rke2 certificate rotate --service etcd'],
     [['member', 'rejoin', 'cp1'], 'kubectl delete node cp1'],
@@ -173,7 +176,7 @@ test('members and certificates: the commands of RKE2 as well', async () => {
     expect({ code, stdout }).toEqual({ code: 5, stdout: expect.stringContaining(command) });
 });
 
-test('recover is not told while there is a quorum; a node that there is not has no instructions', async () => {
+test('prints no instructions for recover while quorum exists, or for an unknown node', async () => {
   const recover = await plugin('recover');
   expect({ code: recover.code, stdout: recover.stdout }).toEqual({ code: 5, stdout: '' });
   expect(recover.stderr).toContain('quorum is not lost');

@@ -1,4 +1,4 @@
-/** A snapshot and its increments, joined, beside the real etcd that they come from. */
+/** Joins a snapshot with its increments and compares the result with the real etcd they came from. */
 import { afterAll, beforeAll, expect, test } from '@jest/globals';
 import { mkdtempSync, rmSync } from 'node:fs';
 import { readFile, writeFile } from 'node:fs/promises';
@@ -30,7 +30,10 @@ async function call(etcd: RunningEtcd, path: string, body: object): Promise<{ he
   return (await reply.json()) as { header: { revision: string } };
 }
 
-/** Puts and deletions of keys that are written again and again, several to a transaction, some with a lease. @returns the last revision. */
+/**
+ * Repeatedly puts and deletes the same keys, several per transaction and some with a lease.
+ * @returns the last revision.
+ */
 async function write(etcd: RunningEtcd, seed: string): Promise<number> {
   const random = new SeededRandom(seed);
   const lease = String(1 + random.below(2 ** 32));
@@ -67,7 +70,7 @@ describeEach(['3.4', 'testing'], ['testing'])('etcd %s', (suite) => {
   });
   afterAll(() => rmSync(work, { recursive: true, force: true }));
 
-  test('each increment brings back what the member had, to the hash', async () => {
+  test("each increment restores the member's data with the same hash", async () => {
     const { folder, version } = await realEtcd(suite);
     const start = async (dataDirectory: string, peerUrl: string) =>
       startEtcd({ argv: [join(folder, 'etcd')], folder, dataDirectory, name: 'a', peerUrl });
@@ -78,7 +81,7 @@ describeEach(['3.4', 'testing'], ['testing'])('etcd %s', (suite) => {
     for (let count = 0; count < 3; count += 1) {
       const revision = await write(live, `${count}`);
       const before = links.at(-1);
-      // What the last backup has may be compacted, and no more: half-way, and to its very end.
+      // Compaction may reach the last backup's revision but not pass it. Try both below and exactly at that revision.
       if (before !== undefined) await compact(live, before.manifest.revision - (count === 2 ? 0 : 20));
       const taken = await take(live, 'live', before);
       expect(taken.manifest).toMatchObject({
@@ -107,7 +110,7 @@ describeEach(['3.4', 'testing'], ['testing'])('etcd %s', (suite) => {
       expect(await hashOf(restored, revision)).toEqual(await hashOf(live, revision));
       if (count < 2) continue;
 
-      // Also the versions that keys have had come from what was restored.
+      // The restored etcd must also continue each key's version count.
       for (const etcd of [live, restored]) {
         await write(etcd, 'afterwards');
         await compact(etcd, revision + 10);
@@ -122,14 +125,14 @@ describeEach(['3.4', 'testing'], ['testing'])('etcd %s', (suite) => {
       await write(restored, 'there as well');
       const elsewhere = await take(restored, `kubectl-etcd-${count}`, { name, manifest });
       expect(elsewhere.manifest.increment?.anew).toMatch(/another cluster/);
-      // As where somebody restores with the same token twice.
+      // Simulate two restores with the same token, which give the same cluster ID.
       const { etcdClusterId } = elsewhere.manifest.cluster;
       const sameId = { ...manifest, cluster: { ...manifest.cluster, etcdClusterId } };
       const other = await take(restored, `kubectl-etcd-${count}`, { name, manifest: sameId });
       expect(other.manifest.increment?.anew).toMatch(/has a different history/);
     }
 
-    /** As an agent does it: into a file, with what its manifest would say. */
+    /** Takes a backup as an agent does, into a file, and returns its manifest. */
     async function take(etcd: RunningEtcd, data: string, before: Taken | undefined): Promise<Taken> {
       const findDatabase = () => Promise.resolve(join(work, data, 'member/snap/db'));
       const endpoint = { url: etcd.clientUrl, credentials: {}, findDatabase };
