@@ -1,4 +1,4 @@
-/** The files that make a bare machine a node of the old control plane, but for what kubeadm issues. Pure. */
+/** The files that turn a bare machine into a node of the old control plane, except those that kubeadm issues. Pure. */
 import { createHash } from 'node:crypto';
 import { posix } from 'node:path';
 import * as v from 'valibot';
@@ -19,19 +19,19 @@ export interface Target {
   readonly cluster: RecordedCluster;
   readonly old: OldNode;
   readonly machines: readonly Pick<Machine, 'name' | 'address'>[];
-  /** Of the API servers from now on. */
+  /** The API servers' address after the rebuild. */
   readonly endpoint: string;
 }
 
-/** @returns what is to be written, and what stands for it: the same for the same input. */
+/** @returns the files to write, and a digest that is stable for the same input. */
 export function filesFor(machine: Pick<Machine, 'name' | 'address'>, target: Target) {
   const { files, old } = target;
   const file = (path: string, text: string): BundleFile => ({ path, mode: 0o600, bytes: Buffer.from(text) });
   const manifests = [...files].flatMap(([path, bytes]) => {
     const name = posix.basename(path, '.yaml');
-    // The agent comes by another way.
+    // The agent is installed separately.
     if (posix.dirname(path) !== manifestFolder || name.startsWith('kubectl-etcd')) return [];
-    // Its manifest is the last thing that an API server waits for: without it the kubelet starts none on an empty etcd.
+    // Park the control plane's manifests, so that the kubelet starts no API server on an empty etcd.
     const isParked = controlPlane.some((each) => each === name);
     const folder = isParked ? parkedFolder : manifestFolder;
     return [file(posix.join(folder, posix.basename(path)), manifestFor(name, bytes.toString('utf8'), machine, target))];
@@ -40,10 +40,11 @@ export function filesFor(machine: Pick<Machine, 'name' | 'address'>, target: Tar
   const own = new Set(issuedByKubeadm(old.pki));
   const shared = [...files]
     .filter(([path]) => !ownFiles.test(path) && !own.has(path))
-    // The agents' authority without its register would be damage.
+    // Copy the agents' CA only with its register. An agent would treat a CA alone as damage.
     .filter(([path]) => posix.dirname(path) !== accessFolder || (registered.length > 0 && path.includes('/ca.')))
     .map(([path, bytes]) => ({ path, mode: /\.(crt|pub)$/.test(path) ? 0o644 : 0o600, bytes }));
-  // The API server's first: it says that the machine is being rebuilt, whatever else has arrived.
+  // Write the API server's parked manifest first: it marks the machine as being rebuilt, even if the rest never
+  // arrives.
   const isFirst = ({ path }: BundleFile) => Number(path === `${parkedFolder}/kube-apiserver.yaml`);
   manifests.sort((one, other) => isFirst(other) - isFirst(one));
   const made = [...manifests, ...shared, file(`${parkedFolder}/kubeadm.yaml`, kubeadmConfiguration(machine, target))];
@@ -52,11 +53,11 @@ export function filesFor(machine: Pick<Machine, 'name' | 'address'>, target: Tar
   return { files: [...made, ...registered], digest: hash.digest('hex') };
 }
 
-/** What belongs to one node alone, its packages bring or kubeadm writes. */
+/** Files that are specific to one node, installed by packages, or written by kubeadm. */
 const ownFiles =
   /^\/(?:kubectl-etcd-bundle\.json$|etc\/kubernetes\/(?:manifests\/|[^/]+\.conf$)|var\/lib\/kubelet\/|(?:etc|usr\/lib)\/systemd\/|etc\/(?:default|sysconfig)\/|etc\/etcd\/)/;
 
-/** The old manifest, with what people have changed in it, under another name and address. */
+/** The old manifest, including manual changes, with the new node's name and address. */
 export function manifestFor(
   component: string,
   text: string,
@@ -72,7 +73,7 @@ export function manifestFor(
     return set(moved, 'etcd-servers', machines.map((each) => `https://${inUrl(each.address)}:2379`).join());
   }
   if (component !== 'etcd') return moved;
-  // Alone and new until the snapshot is restored: that names all members. It starts so that the node has its tools.
+  // etcd first starts alone and empty, so that the agent can get its tools. The restore then configures all members.
   const alone = set(moved, 'initial-cluster', `${name}=https://${inUrl(address)}:2380`);
   return set(set(alone, 'initial-cluster-state', 'new'), 'name', name);
 }
@@ -81,7 +82,7 @@ function inUrl(address: string): string {
   return address.includes(':') ? `[${address}]` : address;
 }
 
-/** As `kubeadm init` would have been given it, from what it has recorded in the cluster. */
+/** Reconstructs the input of `kubeadm init` from kubeadm's records in the cluster. */
 function kubeadmConfiguration({ name, address }: Pick<Machine, 'name' | 'address'>, target: Target): string {
   const { cluster, old, endpoint } = target;
   const text = cluster.kubeadm?.text ?? '';
@@ -96,14 +97,17 @@ function kubeadmConfiguration({ name, address }: Pick<Machine, 'name' | 'address
   return [`${init.join('\n')}\n`, changed, cluster.kubelet ?? ''].filter(Boolean).join('---\n');
 }
 
-/** kubeadm's ClusterConfiguration with another address of the API servers. */
+/** Sets controlPlaneEndpoint in kubeadm's ClusterConfiguration. */
 export function withEndpoint(text: string, endpoint: string): string {
   const line = `controlPlaneEndpoint: ${endpoint}`;
   const changed = text.replace(/^controlPlaneEndpoint:.*$/m, line);
   return changed.includes(line) ? changed : `${text.trimEnd()}\n${line}\n`;
 }
 
-/** Stores, schedules and access files go on; the old machines are nobody's concern any more. */
+/**
+ * The agents' register for the new machines. Stores, schedules and access files stay valid, and old machines are marked
+ * as removed.
+ */
 function registerFile({ files, machines }: Target): BundleFile[] {
   const text = files.get(`${accessFolder}/register.json`)?.toString('utf8');
   if (text === undefined || !['ca.key', 'ca.crt'].every((name) => files.has(`${accessFolder}/${name}`))) return [];
@@ -121,7 +125,7 @@ export function registerFor(known: Register, machines: Target['machines']): Regi
   const left = before
     .filter(({ name }) => !names.has(name))
     .reduce((all, { name, addresses, port }) => withNode(all, { name, addresses, port, removed: true }), whole);
-  // Without a default route an agent learns its own address only from where the others are.
+  // Record the addresses: without a default route, an agent finds its own only through those of the others.
   const port = before[0]?.port ?? defaultAgentPort;
   return machines.reduce((all, { name, address }) => withNode(all, { name, addresses: [address], port }), left);
 }

@@ -11,15 +11,18 @@ import { followBackup } from '../snapshot/save/ask-for-backup.ts';
 import { fromSoundMember } from '../snapshot/save/from-sound-member.ts';
 import type { RecordedCluster } from './recorded-cluster.ts';
 
-/** The cluster serves: a first backup of it, and what is left for people. @returns 3 where there is no backup yet. */
+/**
+ * Takes a first backup of the rebuilt cluster and prints the remaining manual steps.
+ * @returns 3 if there is no backup yet.
+ */
 export async function finish(done: {
   readonly reach: Reach;
   readonly context: CommandContext;
   readonly recorded: RecordedCluster;
-  /** Of the API servers; `before` where it has changed. */
+  /** The API servers' address. `before` is the old one, if it changed. */
   readonly endpoint: string;
   readonly before: string | undefined;
-  /** Whether their DaemonSet is in the snapshot. */
+  /** Whether the snapshot contains the agents' DaemonSet. */
   readonly hasAgents: boolean;
 }): Promise<ExitCode> {
   const { context, recorded, endpoint, before, hasAgents } = done;
@@ -37,7 +40,7 @@ export async function finish(done: {
   return isSaved ? exitCode.done : exitCode.degraded;
 }
 
-/** By a schedule of the old cluster: it goes on by itself from here. */
+/** Runs one of the old cluster's schedules, which then continues by itself. */
 async function backUp({ reach, context }: Parameters<typeof finish>[0]): Promise<boolean> {
   const { terminal, signal } = context;
   using progress = new Progress(terminal, 'saving a first backup');

@@ -3,7 +3,9 @@ import { wrongUsage } from '../../../core/failure.ts';
 import { parseStoredName } from '../../../core/snapshot/store-names.ts';
 import { isUrl, storeName } from '../../snapshot-source/store/place.ts';
 
-/** `--snapshot`: a snapshot by its URL or as a file; of a store, by its name, URL or directory, the newest. */
+/**
+ * Parses `--snapshot`: a snapshot's URL or file, or a store's name, URL or directory, which means its newest snapshot.
+ */
 export function parseFrom(from: string): { readonly given: string; readonly store?: string } {
   const last = from.slice(from.lastIndexOf('/') + 1);
   const found = isUrl(from) ? undefined : statSync(from, { throwIfNoEntry: false });
@@ -18,7 +20,7 @@ export function parseFrom(from: string): { readonly given: string; readonly stor
   return { given: 'latest', store: from.replace(/(?<=[^/])\/+$/, '') };
 }
 
-/** `--endpoint`, with the usual port where it has none. */
+/** Parses `--endpoint`. The port defaults to 6443. */
 export function endpointFrom(given: string): string {
   const [, host, port = '6443'] = /^(\[[\da-f:]+\]|[\w.-]+)(?::(\d{1,5}))?$/i.exec(given) ?? [];
   if (host !== undefined && Number(port) > 0 && Number(port) < 65_536) return `${host}:${port}`;

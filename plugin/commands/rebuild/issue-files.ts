@@ -1,4 +1,7 @@
-/** What kubeadm would write on a machine that does not have it: the same as on the old node, from the same CAs, for another name and address. */
+/**
+ * Issues the files that kubeadm would, for machines without it. They copy the old node's, with the same CAs but a new
+ * name and address.
+ */
 import { X509Certificate } from 'node:crypto';
 import { isIP } from 'node:net';
 import { posix } from 'node:path';
@@ -12,26 +15,26 @@ import type { Machine } from './machine.ts';
 import { wholeAddress, type OldNode } from './old-node.ts';
 import type { RecordedCluster } from './recorded-cluster.ts';
 
-/** One of another minor version would write other files. */
+/** A kubeadm of another minor version doesn't count, because it would write different files. */
 export function hasKubeadm({ kubeadm }: Pick<Machine, 'kubeadm'>, cluster: RecordedCluster): boolean {
   const version = cluster.kubeadm?.kubernetesVersion ?? '';
   return kubeadm !== undefined && minorOf(kubeadm) === minorOf(version);
 }
 
-/** Whose names and groups are in the certificate that they hold. */
+/** The user names and groups for these kubeconfigs come from their embedded certificates. */
 const administrators = ['/etc/kubernetes/admin.conf', '/etc/kubernetes/super-admin.conf'];
 const controllers = ['/etc/kubernetes/controller-manager.conf', '/etc/kubernetes/scheduler.conf'];
-/** As good on any machine, but for its name and address. */
+/** Kubelet files, which work on any machine once the name and address are replaced. */
 const ofKubelet = /^\/var\/lib\/kubelet\/|\/kubelet\.service\.d\/10-kubeadm\.conf$/;
 
-/** The first file without which only kubeadm can set a machine up. */
+/** The first file that `issueFiles` needs but the bundle lacks. Only kubeadm can set up the machine then. */
 export function missingForIssue(files: BundleFiles, { pki }: OldNode): string | undefined {
   const certificates = issuedByKubeadm(pki).filter((path) => path.endsWith('.crt'));
   const needed = [...certificates, ...administrators.slice(0, 1), ...controllers, '/var/lib/kubelet/config.yaml'];
   return needed.find((path) => !files.has(path));
 }
 
-/** With new keys each time. */
+/** Generates new keys on every call. */
 export function issueFiles(
   { name, address }: Pick<Machine, 'name' | 'address'>,
   { files, old, endpoint }: Pick<Target, 'files' | 'old' | 'endpoint'>,
@@ -84,7 +87,7 @@ function authorityOf(path: string): string {
   return path.includes('front-proxy') ? 'front-proxy-ca' : path.includes('etcd') ? 'etcd/ca' : 'ca';
 }
 
-/** What a certificate says of its owner, who is called otherwise now. */
+/** The subject, names and usages of a certificate, with the node renamed. */
 function profileOf(
   pem: string,
   { renamed, names }: { readonly renamed: (text: string) => string; readonly names: readonly string[] },

@@ -1,4 +1,4 @@
-/** What keeps machines from becoming the old control plane, all of it at once. Pure. */
+/** Finds every reason why machines can't become the control plane. Pure. */
 import type { BundleFiles } from '../../../core/backup/bundle/lacks.ts';
 import { isNewerMinor } from '../../../core/etcd-versions.ts';
 import { refusal, type Failure } from '../../../core/failure.ts';
@@ -14,9 +14,9 @@ export interface Wanted {
   readonly cluster: RecordedCluster;
   readonly old: OldNode;
   readonly files: BundleFiles;
-  /** Of the API servers from now on. */
+  /** The API servers' address after the rebuild. */
   readonly endpoint: string;
-  /** Of the snapshot. */
+  /** The snapshot's size. */
   readonly sizeBytes: number;
 }
 
@@ -26,11 +26,11 @@ interface Lack {
   readonly next: string;
 }
 
-/** Beside the snapshot, what is built from it and the agent's program. */
+/** Space needed in addition to the snapshot and the data built from it, such as for the agent's program. */
 const besideBytes = 1024 ** 3;
 const mostAheadMs = 60_000;
 
-/** Every reason why it cannot begin; empty where all are ready. */
+/** Returns all blockers; empty if every machine is ready. */
 export function lacksOfMachines(machines: readonly Machine[], wanted: Wanted): Failure[] {
   const shared = machines.filter(({ name, address }) =>
     machines.some((other) => other.name === name && other.address !== address),
@@ -77,7 +77,7 @@ function lacksOf(machine: Machine, { cluster, old, files, sizeBytes }: Wanted): 
       next: 'if a rebuild was interrupted: kubectl etcd operation list; if they are not needed: kubeadm reset',
     });
   const taken = [old.port, 2379, 2380, 2381, 10257, 10259].filter((port) => ports.has(port));
-  // What an earlier run has started may use them.
+  // Processes started by an earlier run may be using these ports.
   if (begun === undefined && left.length === 0 && taken.length > 0)
     lacks.push({
       what: `something listens on port ${taken.join(', ')}`,
@@ -116,7 +116,7 @@ function diskLacks({ freeBytes, freeInodes, dataFreeBytes, readOnly = [] }: Mach
   ];
 }
 
-/** Where workers and kubelets look for the API servers. */
+/** Checks that the API servers' address resolves, and not to a lost machine. */
 function endpointLacks(machines: readonly Machine[], { cluster, old, endpoint }: Wanted): Failure[] {
   const own = new Set(machines.flatMap(({ addresses }) => addresses));
   const gone = new Set(
@@ -136,7 +136,7 @@ function endpointLacks(machines: readonly Machine[], { cluster, old, endpoint }:
   });
 }
 
-/** What may be all right, and is for a person to know before it begins. */
+/** Warnings that may be harmless, but that the user should see before confirming. */
 export function doubtsOf(machines: readonly Machine[], { old, endpoint }: Wanted): string[] {
   const own = new Set(machines.flatMap(({ addresses }) => addresses));
   const beyond = [...new Set(machines.flatMap((machine) => machine.endpoint))].filter((address) => !own.has(address));

@@ -1,50 +1,53 @@
-/** A machine that is to become a control-plane node, as look.sh found it. */
+/** A future control-plane node, as reported by look.sh. */
 import * as v from 'valibot';
 import script from './look.sh';
 import type { RecordedNode } from './recorded-cluster.ts';
 
 export interface Machine {
-  /** As it was typed: `root@new1`. */
+  /** As typed: `root@new1`. */
   readonly destination: string;
-  /** What its kubelet will call it. */
+  /** The node name that its kubelet will use. */
   readonly name: string;
-  /** Where the others will find it. */
+  /** The address that the other nodes will use. */
   readonly address: string;
   readonly addresses: readonly string[];
-  /** `v1.30.1`; undefined where the program is missing. */
+  /** Such as `v1.30.1`; undefined if not installed. */
   readonly kubelet: string | undefined;
   readonly kubeadm: string | undefined;
   readonly runtimes: readonly string[];
-  /** Undefined where nothing could be asked for them. */
+  /** Undefined if the images couldn't be listed. */
   readonly images: ReadonlySet<string> | undefined;
-  /** Those on which something listens. */
+  /** Ports in use. */
   readonly ports: ReadonlySet<number>;
   readonly swap: readonly string[];
-  /** Of /var/lib. */
+  /** Free space in /var/lib. */
   readonly freeBytes: number;
   readonly freeInodes?: number | undefined;
-  /** Of /var/lib/etcd if that exists: it may be a disk of its own. */
+  /** Free space in /var/lib/etcd if that exists: it may be a separate disk. */
   readonly dataFreeBytes?: number | undefined;
-  /** Folders that the rebuild would write to, and cannot. */
+  /** Read-only folders that the rebuild needs to write to. */
   readonly readOnly?: readonly string[];
-  /** Files of another control plane. */
+  /** Leftover files of another control plane. */
   readonly left: readonly string[];
-  /** An earlier run has begun to set it up: `half`, or what it was set up with. */
+  /** Set if an earlier run began setup: `half`, or the digest of the completed setup. */
   readonly begun: string | undefined;
-  /** The rebuild that was interrupted when the machines already had the data, or were about to. */
+  /** The id of a rebuild that was interrupted in its restore phase. */
   readonly operation: string | undefined;
-  /** What the name of the API servers leads to from there. */
+  /** What the API servers' host name resolves to on the machine. */
   readonly endpoint: readonly string[];
   /** How far its clock is ahead of ours. */
   readonly aheadMs: number;
 }
 
-/** For a shell on the machine. @param endpoint host name or address */
+/** The command that inspects a machine. @param endpoint the API servers' host name or address */
 export function lookCommand(endpoint: string): string[] {
   return ['/bin/sh', '-c', script.replace(/^ *#.*\n/gm, ''), 'kubectl-etcd', endpoint];
 }
 
-/** @param host where it was logged in to; @param nodes the cluster's old ones: an address that one of them had is the machine's own. */
+/**
+ * Parses the output of look.sh. Of several addresses, prefers `host` (the SSH target), then one that an old node in
+ * `nodes` had.
+ */
 export function machineFrom(
   text: string,
   {
@@ -87,7 +90,7 @@ export function machineFrom(
     left: all('left'),
     begun: all('begun')[0],
     operation: openRebuild(all('operations')[0]),
-    // Some distributions give a machine's own name an address of the loopback.
+    // Some distributions resolve a machine's own name to a loopback address.
     endpoint: all('endpoint').map((each) => (/^(127\.|::1$)/.test(each) ? address : each)),
     aheadMs: Number(all('time')[0] ?? 0) * 1000 - nowMs,
   };
@@ -95,7 +98,7 @@ export function machineFrom(
 
 const listed = v.object({ operations: v.array(v.object({ id: v.string(), title: v.string(), open: v.boolean() })) });
 
-/** @param text as `operation list -o json` prints it on the machine; nothing where its agent does not answer. */
+/** @param text the output of `operation list -o json` on the machine; undefined if its agent didn't respond. */
 function openRebuild(text: string | undefined): string | undefined {
   const read = v.safeParse(listed, text === undefined ? undefined : JSON.parse(text));
   return read.success

@@ -1,4 +1,4 @@
-/** The node that a bundle is from: what its files say of it. Pure. */
+/** Reads facts about the node that a bundle came from. Pure. */
 import { posix } from 'node:path';
 import { filesNamedBy, manifestOf, type BundleFiles } from '../../../core/backup/bundle/lacks.ts';
 import { refusal } from '../../../core/failure.ts';
@@ -7,7 +7,7 @@ import type { RecordedCluster } from './recorded-cluster.ts';
 export interface OldNode {
   readonly name: string;
   readonly address: string;
-  /** Of its API server. */
+  /** The API server's port. */
   readonly port: number;
   /** Where kubeadm keeps the PKI. */
   readonly pki: string;
@@ -16,12 +16,12 @@ export interface OldNode {
   readonly endpoint: string;
 }
 
-/** A flag as a manifest of kubeadm's writes it. */
+/** Reads a flag's value from a kubeadm-style manifest. */
 export function flagIn(text: string, flag: string): string | undefined {
   return new RegExp(`^\\s*- ["']?--${flag}=([^"'\\s]+)`, 'm').exec(text)?.[1];
 }
 
-/** @throws {Failure} `bundle-incomplete` where the manifests do not say who the node was. */
+/** @throws {Failure} `bundle-incomplete` if the manifests lack the node's name or address. */
 export function oldNodeOf(files: BundleFiles, cluster: RecordedCluster): OldNode {
   const [apiServer, etcd] = [manifestOf('kube-apiserver', files) ?? '', manifestOf('etcd', files) ?? ''];
   const [name, address] = [flagIn(etcd, 'name'), flagIn(apiServer, 'advertise-address')];
@@ -47,7 +47,7 @@ export function oldNodeOf(files: BundleFiles, cluster: RecordedCluster): OldNode
   };
 }
 
-/** Wherever it stands in a text, and not as a part of another one. */
+/** Matches every occurrence of an address, except as part of a longer one. */
 export function wholeAddress(address: string): RegExp {
   return new RegExp(`(?<![\\w.:])${address.replaceAll('.', '\\.')}(?![\\w.]|:[\\da-f]*:)`, 'g');
 }

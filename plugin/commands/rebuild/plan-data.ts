@@ -8,11 +8,11 @@ import { choosePart } from '../../plans/restore/left-out.ts';
 import { readyNodes } from '../../plans/restore/refusals.ts';
 import { planRebuild, type RebuildFacts } from './plan-rebuild.ts';
 
-/** The kubelet starts etcd within seconds; an image may have to be pulled. */
+/** Allows time to pull etcd's image. */
 const readyWithinMs = 300_000;
 const lookEveryMs = 1_000;
 
-/** The plan by which the machines get the snapshot's data, as soon as each has etcd's tools. @throws {Failure} why there is none. */
+/** Waits until every machine has etcd's tools, then plans the restore. @throws {Failure} if it can't be planned. */
 export async function planData(
   reach: Reach,
   {
@@ -42,14 +42,16 @@ export async function planData(
   });
 }
 
-/** An etcd without data runs on each machine until then: only a running one shows which version it is, and gives its tools away. */
+/**
+ * Waits for the temporary empty etcd on each machine. Only a running etcd reveals its version and provides its tools.
+ */
 async function whenReady(reach: Reach, signal: AbortSignal): Promise<SurveyedNodes> {
   const endMs = performance.now() + readyWithinMs;
   for (;;) {
     const looked = await surveyNodes(reach, signal);
     const isReady = ({ status, tool }: SurveyedNodes['surveys'][number]) => status !== undefined && tool !== undefined;
     const late = looked.surveys.find((survey) => !isReady(survey) && survey.openOperation === undefined);
-    // Its agent has just been started.
+    // An agent that has just started may not respond yet.
     const [silent] = looked.unreached.values();
     if (late === undefined && silent === undefined) return looked;
     if (performance.now() > endMs)

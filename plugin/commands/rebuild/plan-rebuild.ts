@@ -1,4 +1,4 @@
-/** The restore that gives new machines the old cluster's data, and what an API server needs after it. Pure. */
+/** Plans a restore onto new machines, followed by the start of the control plane. Pure. */
 import { posix } from 'node:path';
 import { parkedFolder } from '../../../core/operation/paths.ts';
 import type { ApiServerPlace } from '../../../core/operation/places.ts';
@@ -33,7 +33,10 @@ export function planRebuild(facts: RebuildFacts): Plan {
   };
 }
 
-/** One that has never reached an API server does not start again what it has stopped: waiting for that takes half a minute. */
+/**
+ * A kubelet that has never reached an API server is slow to restart a pod that it stopped (k8s#105543). Restarting it
+ * saves half a minute.
+ */
 function restartKubelets(machines: RebuildFacts['machines']): Phase {
   const steps = machines.map(({ name: node }) => ({ node, does: { kind: 'restart-kubelet' } as const }));
   return phaseOf('restart-kubelets', 'so that they start etcd again', steps, { touches: true });
@@ -79,7 +82,7 @@ function controlPlanePhases(machines: RebuildFacts['machines'], facts: RebuildFa
   ];
 }
 
-/** Where set-up.sh has left its manifest. */
+/** A static pod whose manifest set-up.sh has parked. */
 function parkedPod(component: string, node: string): Workload {
   return {
     by: 'static-pod',

@@ -2,10 +2,10 @@ import { reachDirectly } from '../../connect/agent/reach-directly.ts';
 import type { Reach } from '../../connect/agent/reach.ts';
 import type { BroughtAgents } from '../install/bring-agents.ts';
 
-/** A firewall may say nothing at all. */
+/** A firewall may drop packets silently. */
 const openWithinMs = 2_000;
 
-/** Straight to the agents where that goes, as it is quicker; else by the SSH connections that are there. */
+/** Connects to the agents directly if possible, which is faster, and otherwise through the open SSH connections. */
 export async function reachMachines({ reach, access }: BroughtAgents, signal: AbortSignal): Promise<Reach> {
   const direct = await reachDirectly({ ...access.file, signal }).catch(() => undefined);
   signal.throwIfAborted();

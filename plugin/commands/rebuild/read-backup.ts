@@ -1,4 +1,4 @@
-/** A snapshot with its recovery bundle, from the store alone: no cluster is asked. */
+/** Reads a snapshot and its recovery bundle from the store, without a cluster. */
 import { basename, dirname, join } from 'node:path';
 import { readBundle } from '../../../core/backup/bundle/bundle.ts';
 import { lacksOf, filesNamedBy, type BundleFiles } from '../../../core/backup/bundle/lacks.ts';
@@ -23,11 +23,11 @@ export interface Backup extends AsyncDisposable {
   /** Empty where there is no bundle. */
   readonly files: BundleFiles;
   readonly cluster: RecordedCluster;
-  /** What a rebuild would miss, as sentences. */
+  /** What is missing for a rebuild, as sentences. */
   readonly lacks: readonly string[];
 }
 
-/** @throws {Failure} what finding, opening and verifying a snapshot throw; that there is no bundle is one of the things that it lacks. */
+/** A missing bundle is reported in `lacks`. @throws {Failure} if the snapshot can't be found, opened or verified. */
 export async function readBackup(
   given: string,
   {
@@ -42,7 +42,7 @@ export async function readBackup(
   const { signal } = context;
   const parts = { flags, context, open };
   await using undo = new AsyncDisposableStack();
-  // Asked for once, whatever it opens.
+  // Ask for the key once, for both snapshot and bundle.
   const identities = await identitiesFrom(flags.identity, context);
   const local = undo.use(await localSnapshot(given, { flags, parts, progress, identities }));
   const snapshot = await readSnapshotFacts(local.file, { title: local.title, progress, signal });
@@ -64,14 +64,16 @@ export async function readBackup(
   return { local, snapshot, files, cluster, lacks, [Symbol.asyncDispose]: () => kept.disposeAsync() };
 }
 
-/** That of the snapshot, or the newest that its store has; of a file what lies beside it. */
+/** The snapshot's own bundle, or else the newest in its store. For a file, the bundle next to it. */
 function bundleOf(given: string, store: string | undefined, hasBundle: boolean): string {
   const place = parseSnapshotPlace(given, store);
   if (place.kind === 'file') return join(dirname(place.file), bundleNameOf(basename(place.file)));
   return hasBundle ? given : given.replace(/[^/]+$/, 'latest');
 }
 
-/** What the snapshot has to say for it, and whether what is encrypted in it could be read. */
+/**
+ * Checks that the snapshot has the records that a rebuild needs, and that the bundle's keys can decrypt its objects.
+ */
 function recordLacks(snapshot: SnapshotFacts, files: BundleFiles, cluster: RecordedCluster): readonly string[] {
   const lacks: string[] = [];
   if (cluster.kubeadm === undefined)
@@ -81,7 +83,7 @@ function recordLacks(snapshot: SnapshotFacts, files: BundleFiles, cluster: Recor
   if (snapshot.clusterUid === undefined) lacks.push('the snapshot does not say which cluster it is from');
   const path = filesNamedBy('kube-apiserver', files)?.get('encryption-provider-config');
   const file = path === undefined ? undefined : files.get(path);
-  // Without a bundle, or without that file, it has been said.
+  // A missing bundle or file has already been reported.
   if (files.size === 0 || (path !== undefined && file === undefined)) return lacks;
   try {
     const resources = file === undefined ? undefined : parseEncryptionConfiguration(file.toString('utf8'));

@@ -2,13 +2,13 @@ import type { Machine } from './machine.ts';
 import type { OldNode } from './old-node.ts';
 import type { Backup } from './read-backup.ts';
 
-/** What becomes the control plane again, from what. */
+/** The inputs of a rebuild: the backup and the new machines. */
 export interface Rebuild {
-  /** Of the cluster. */
+  /** The cluster's name. */
   readonly name: string;
   readonly backup: Backup;
   readonly old: OldNode;
   readonly machines: readonly Machine[];
-  /** Where workers find the API servers from now on. */
+  /** The API servers' address after the rebuild. */
   readonly endpoint: string;
 }

@@ -1,4 +1,4 @@
-/** What a snapshot says of how its cluster was set up: kubeadm's own records, and the nodes. */
+/** Reads a cluster's setup from a snapshot: kubeadm's ConfigMaps and the nodes. */
 import * as v from 'valibot';
 import type { Database } from '../../../core/bbolt/database.ts';
 import { parseBoundedYaml } from '../../../core/files/bounded-yaml.ts';
@@ -11,13 +11,13 @@ export interface RecordedNode {
   readonly name: string;
   readonly addresses: readonly string[];
   readonly isControlPlane: boolean;
-  /** Those that say what the node is for. */
+  /** The node-role labels. */
   readonly roles: Readonly<Record<string, string>>;
   readonly taints: readonly v.InferOutput<typeof taint>[];
 }
 
 export interface RecordedCluster {
-  /** kubeadm's ClusterConfiguration, as the ConfigMap has it; undefined where kubeadm has not made the cluster, or the ConfigMap is encrypted. */
+  /** kubeadm's ClusterConfiguration. Undefined if kubeadm didn't create the cluster, or the ConfigMap is encrypted. */
   readonly kubeadm?: {
     readonly text: string;
     readonly kubernetesVersion: string;
@@ -49,7 +49,7 @@ export async function readRecordedCluster(file: string, signal: AbortSignal): Pr
   const found: RecordedNode[] = [];
   let kubelet: string | undefined;
   for await (const record of readKeys({ database, prefixes: [nodes, `${configMaps}kubelet-config`], signal })) {
-    // Up to Kubernetes 1.23 it is called after the version, and each upgrade leaves another: the last is the newest.
+    // Up to Kubernetes 1.23 the name includes the version, and each upgrade adds one. The last is the newest.
     if (record.key.startsWith(configMaps))
       kubelet = (await dataOf(database, record.key, signal))?.['kubelet'] ?? kubelet;
     else found.push(...nodeIn(await readValue(database, record)));
@@ -81,7 +81,7 @@ function nodeIn(value: Buffer): RecordedNode[] {
       roles: Object.fromEntries(
         Object.entries(metadata.labels ?? {}).filter(([label]) => label.startsWith('node-role.kubernetes.io/')),
       ),
-      // Those of a node that was in trouble are the cluster's to set.
+      // Keep only role taints. Kubernetes manages those for node conditions itself.
       taints: (spec?.taints ?? []).filter(({ key }) => key.startsWith('node-role.kubernetes.io/')),
       isControlPlane: controlPlaneRoles.some((role) => metadata.labels?.[role] !== undefined),
     },

@@ -10,7 +10,7 @@ import { sendSnapshot } from '../restore/send-snapshot.ts';
 import { planData } from './plan-data.ts';
 import type { Rebuild } from './rebuild.ts';
 
-/** Restores the snapshot to all machines as an operation, which starts the control plane in the end. */
+/** Restores the snapshot to all machines in one operation, which ends by starting the control plane. */
 export async function restoreData(
   reach: Reach,
   { backup, machines, old, endpoint }: Rebuild,

@@ -7,7 +7,10 @@ import { runResume } from '../operation/run-resume.ts';
 import { runRollback } from '../operation/run-rollback.ts';
 import type { Machine } from './machine.ts';
 
-/** Goes on with a rebuild that was interrupted while the data was restored. @returns false where there is none, or it had only been prepared. */
+/**
+ * Resumes a rebuild that was interrupted during the restore.
+ * @returns false if there is none, or it was only prepared.
+ */
 export async function resumeOpen(
   reach: Reach,
   {
@@ -27,7 +30,7 @@ export async function resumeOpen(
     await runResume(asked);
     return true;
   }
-  // What was prepared is for a snapshot that may have been another one.
+  // Discard the preparation: it may have been for another snapshot.
   await runRollback(asked);
   return false;
 }

@@ -6,7 +6,7 @@ import type { LocalFlags } from '../../snapshot-source/local-snapshot.ts';
 import { once } from '../../snapshot-source/store/reach-store.ts';
 import { readBackup } from './read-backup.ts';
 
-/** `drill --rebuild`: whether new machines could be set up from a snapshot and its bundle. Nothing is asked but the store. */
+/** `drill --rebuild`: checks that a snapshot and its bundle are enough to set up new machines. Needs only the store. */
 export async function runRebuildCheck(
   options: CommandInput<ReachFlags & LocalFlags & { readonly output?: string }> & { readonly snapshot: string },
 ): Promise<ExitCode> {

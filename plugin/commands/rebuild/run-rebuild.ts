@@ -1,4 +1,4 @@
-/** `rebuild`: new machines become the control plane of a cluster that has only its backup left. Run again, it continues where it stopped. */
+/** `rebuild`: recreates a cluster's control plane on new machines from its backup. Running it again resumes it. */
 import { exitCode, refusal, wrongUsage, type ExitCode, type Failure } from '../../../core/failure.ts';
 import type { CommandContext, ReachFlags } from '../../connect/context.ts';
 import { Logins } from '../../connect/ssh/logins.ts';
@@ -60,7 +60,7 @@ export async function runRebuild({
   };
   const machines = await Promise.all(destinations.map(look));
   const wanted = { cluster, old, files, endpoint, sizeBytes: snapshot.sizeBytes };
-  // Of one that is under way the machines are no bare ones any more.
+  // When resuming, the machines are already partly set up.
   const isUnderWay = machines.some(({ operation }) => operation !== undefined);
   const lacks = isUnderWay ? [] : lacksOfMachines(machines, wanted);
   if (lacks.length > 0) throw combineRefusals('the machines are not ready', lacks);
@@ -98,7 +98,7 @@ function nothingNamed(): Failure {
   });
 }
 
-/** The cluster of the kubeconfig is gone, or is another one. */
+/** Never use the kubeconfig: its cluster is gone, or is a different one. */
 function noCluster(): Promise<never> {
   return Promise.reject(
     refusal({
@@ -121,7 +121,7 @@ function documentOf({ name, backup, endpoint, machines }: Rebuild, doubts: reado
 }
 
 function refuseIncomplete({ snapshot, files, lacks }: Backup): void {
-  // Without the agents' own files it can be rebuilt all the same: they are made anew.
+  // The agents' own files aren't required, because they can be recreated.
   const missing = lacks.filter((each) => !each.startsWith("the agents' own"));
   if (missing.length === 0 && files.size > 0) return;
   throw refusal({

@@ -7,8 +7,8 @@ import { sendScript } from '../../connect/ssh/send-script.ts';
 import script from './set-up.sh';
 
 /**
- * Gives a bare machine its files, has kubeadm issue its certificates, and starts its kubelet. What is in place already stays.
- * @throws {Failure} `machine-not-set-up`, with kubeadm's last words.
+ * Copies the files to a bare machine, has kubeadm issue its certificates, and starts its kubelet. Idempotent.
+ * @throws {Failure} `machine-not-set-up`, with kubeadm's error.
  */
 export async function setUp(
   machine: LoggedIn,
@@ -18,13 +18,13 @@ export async function setUp(
     issued,
   }: {
     readonly files: readonly BundleFile[];
-    /** Of the files: they stay if the machine has them. */
+    /** Digest of `files`. A machine that already has them keeps them. */
     readonly digest: string;
     /** Empty where kubeadm issues them. */
     readonly issued: readonly BundleFile[];
   },
 ): Promise<void> {
-  // A script that has changed has more to do.
+  // Include the script, so that a changed script runs again.
   const mark = createHash('sha256').update(`${digest} ${script}`).digest('hex');
   async function* all() {
     for (const { path, ...file } of [...files, ...issued])

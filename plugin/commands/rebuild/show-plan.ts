@@ -4,9 +4,9 @@ import type { Machine } from './machine.ts';
 import type { OldNode } from './old-node.ts';
 import type { Backup } from './read-backup.ts';
 
-/** What a person reads before the machines are touched. */
+/** The plan as shown before confirmation. */
 export function planLines(shown: {
-  /** Of the cluster. */
+  /** The cluster's name. */
   readonly name: string;
   readonly backup: Pick<Backup, 'snapshot' | 'cluster' | 'lacks'>;
   readonly machines: readonly Machine[];

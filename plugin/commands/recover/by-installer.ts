@@ -10,8 +10,9 @@ import { unreadYet } from '../../plans/recover/unread.ts';
 import { choosePart } from '../../plans/restore/left-out.ts';
 
 /**
- * Shows the installer's own recovery, but only if quorum is lost: it is as destructive as ours. @throws {Failure} exit code 5, unless nobody else
- * manages etcd.
+ * If an installer manages etcd, shows its own recovery commands, but only if quorum is lost: they are as destructive as
+ * ours.
+ * @throws {Failure} exit code 5 if an installer manages etcd.
  */
 export async function recoverByInstaller(
   { from, dead, ignoreSnapshots = false }: AskedRecovery,

@@ -30,7 +30,10 @@ export interface RecoverFlags extends PlanFlags, ReachFlags {
   readonly output?: string;
 }
 
-/** `recover`: looks at what every member holds, shows the plan, asks, and makes the best of them the first of a cluster that works again. */
+/**
+ * `recover`: compares the members' data, shows the plan, asks for confirmation, and restarts the cluster from the best
+ * member.
+ */
 export async function runRecover({ flags, context, open }: CommandInput<RecoverFlags>): Promise<ExitCode> {
   const format = parseOutputFormat(flags.output, ['json', 'yaml']);
   const method = parseMethod(flags.method);
@@ -58,10 +61,10 @@ async function planned(reach: Reach, possible: Recoverable, signal: AbortSignal)
   return { plan, lines: planLines(plan, may) };
 }
 
-/** An etcd that was just started is read when it has been quiet for three seconds. */
+/** The data of a freshly started etcd is read only after it has been idle for three seconds. */
 const readWithinMs = 12_000;
 
-/** @param known the backups that an earlier look has found: without a quorum there are no newer ones. */
+/** @param known backups found by an earlier call. Without quorum there can be no newer ones. */
 async function lookAtNodes({ flags, context, open }: CommandInput<RecoverFlags>, known?: readonly KnownSnapshot[]) {
   const { terminal, signal } = context;
   using progress = new Progress(terminal, 'connecting to the nodes');
@@ -73,7 +76,8 @@ async function lookAtNodes({ flags, context, open }: CommandInput<RecoverFlags>,
     signal,
     waiting: (nodes) => progress.wait(`waiting until the data on ${nodes.join(', ')} can be read`),
   });
-  // An etcd may run where its agent is silent. What a member says of itself is in the survey, with the cluster that it is of.
+  // Peers' reports reveal an etcd whose agent is down. A member's report on itself is already in the survey, with its
+  // cluster id.
   const live = [...views.values()].flatMap(({ members, memberId }) => members.filter(({ id }) => id !== memberId));
   const { from, dead, ignoreSnapshots = false } = flags;
   progress.wait('looking for newer backups');
@@ -112,7 +116,8 @@ export async function byRestore(parts: {
   {
     using progress = new Progress(terminal, `saving the data of ${survivor.name} to ${file}`);
     const node = nodeNamed(reach, survivor.name);
-    // Through itself it gives what it knows to be committed: the write that was acknowledged last may be above that.
+    // A live member serves only entries that it knows are committed, and the last acknowledged write may be beyond
+    // those.
     const ofCopy = survivor.survey.status === undefined || (survivor.raft.entriesAboveCommit ?? 0) > 0;
     await saveSnapshot({ reach, node, file, replace: false, ofCopy, progress, signal });
   }

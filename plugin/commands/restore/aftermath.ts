@@ -1,4 +1,7 @@
-/** What the restored state does not know, and what is stale in the world outside of it: found out before, said afterwards. */
+/**
+ * Follow-up tasks after a restore, where the old state no longer matches reality. Worked out beforehand and printed
+ * afterwards.
+ */
 import type { Plan } from '../../../core/operation/plan.ts';
 import type { DifferenceGroup } from '../../../core/snapshot/keys/difference.ts';
 import type { SnapshotFacts } from '../../snapshot-source/snapshot-facts.ts';
@@ -17,15 +20,15 @@ export function aftermathOf(
     installedAt = [],
   }: {
     readonly bumped: boolean;
-    /** Names of its nodes. */
+    /** The control-plane node names. */
     readonly controlPlane?: readonly string[];
-    /** Of the agents. */
+    /** When each agent was installed. */
     readonly installedAt?: readonly string[];
   },
 ): Aftermath[] {
   const found: Aftermath[] = [];
   const groups = lost.live === null ? [] : lost.lost.groups;
-  // One that has no kube-system is of no Kubernetes.
+  // A snapshot without kube-system isn't from Kubernetes.
   if (!snapshot.hasAgents && snapshot.clusterUid !== undefined)
     found.push({
       what: 'the snapshot is older than the agents: it lacks their DaemonSet; the agents on the nodes keep running',
@@ -70,10 +73,10 @@ export function aftermathOf(
   return found;
 }
 
-/** What the plan's text has room for. */
+/** Keeps the text within the plan's length limit. */
 const mostPermissionLetters = 1_500;
 
-/** Withdrawing access is an edit like any other, and undone as well. */
+/** A restore also undoes the revocation of permissions. */
 function permissionsOf({ clusterUid }: Pick<SnapshotFacts, 'clusterUid'>, lost: LostDocument): Aftermath[] {
   const next =
     'kubectl get clusterrolebindings,rolebindings -A -o wide shows who has access now; delete what was withdrawn';
@@ -89,7 +92,10 @@ function permissionsOf({ clusterUid }: Pick<SnapshotFacts, 'clusterUid'>, lost: 
   return [{ what: `permissions in force again: ${named.join(', ')}${more > 0 ? ` and ${more} more` : ''}`, next }];
 }
 
-/** kubeadm marks a control-plane node after it has registered, as the API server lets no kubelet do so; without the label no agent's pod runs there. */
+/**
+ * A kubelet may not label its node as control plane, so kubeadm does that after registration. Without the label, the
+ * node gets no agent pod.
+ */
 function unmarked(joined: readonly DifferenceGroup[], controlPlane: readonly string[]): Aftermath[] {
   const named = joined.flatMap(({ examples }) => examples);
   const known = named.filter((name) => controlPlane.includes(name));

@@ -40,12 +40,12 @@ export interface RestoreFlags extends PlanFlags, LocalFlags {
 
 const doubts: Refused = ['unsigned', 'foreign', 'revoked'];
 
-/** `restore`: looks at the snapshot and at every node, shows the plan, asks, carries it out, and says what it took. */
+/** `restore`: inspects the snapshot and all nodes, shows the plan, asks for confirmation and runs it. */
 export async function runRestore(
   options: CommandInput<RestoreFlags & ReachFlags> & {
-    /** A file, one in a store by its URL, or with --store a name there or `latest`. */
+    /** A file, a snapshot URL, or with --store a name or `latest`. */
     readonly given: string;
-    /** Of what it is a part of: see confirmAndRun. */
+    /** Set when the restore runs as part of another command: see confirmAndRun. */
     readonly lookAgain?: (() => Promise<unknown>) | undefined;
   },
 ): Promise<ExitCode> {
@@ -60,7 +60,7 @@ export async function runRestore(
     checkCanConsent(flags, terminal, (await open()).cluster.name);
   }
   using progress = new Progress(terminal, `reading ${given}`);
-  // Who could make one could sign it with a key of his own as well.
+  // A foreign signature proves nothing, since a forger could use their own key. Only --different-cluster allows one.
   const refused = flags.differentCluster === undefined ? doubts : doubts.filter((doubt) => doubt !== 'foreign');
   await using local = await localSnapshot(given, { flags, parts: { flags, context, open }, progress, refused });
   const looked = await lookAndPlan({ asked, local, flags, context, open, progress });
@@ -144,7 +144,7 @@ async function lookAndPlan({
   return { plan, reach, snapshot, nodes, warnings, lost };
 }
 
-/** What a restore would change, as a member that answers has it; that none does is no reason not to restore. */
+/** Compares the snapshot with a responding member. If none responds, the restore still proceeds. */
 async function lostIn(
   local: LocalSnapshot,
   parts: {
@@ -167,12 +167,12 @@ async function lostIn(
     title: local.title,
     signal,
     clusterUid: reach.cluster.uid,
-    // What was sealed leaves no names of keys behind on this machine.
+    // Don't cache key names from encrypted snapshots.
     ...indexFor({ index: local.file === local.title }, context),
   });
 }
 
-/** The one that the file reaches quickest: that on which this runs. */
+/** The node to upload to: the local one if we are running on a node, else the first by name. */
 function firstNode(reach: Reach, nodes: readonly ReadyNode[]): string {
   const own = nodes.find(({ name }) => name === reach.fromNode);
   return (own ?? nodes.toSorted((one, other) => (one.name < other.name ? -1 : 1))[0])?.name ?? '';

@@ -4,13 +4,13 @@ import type { Reach } from '../../connect/agent/reach.ts';
 import { sendFile } from '../../operation/session.ts';
 import type { SnapshotFacts } from '../../snapshot-source/snapshot-facts.ts';
 
-/** To the node that the others have it from. */
+/** Uploads the snapshot to the first node. The others copy it from there. */
 export async function sendSnapshot(options: {
   readonly reach: Reach;
   readonly plan: Plan;
   readonly node: string;
   readonly snapshot: SnapshotFacts;
-  /** Where its plain bytes are. */
+  /** The local, unpacked file. */
   readonly path: string;
   readonly file: string;
   readonly onBytes: (done: number) => void;

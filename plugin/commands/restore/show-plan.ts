@@ -7,7 +7,7 @@ import type { SnapshotFacts } from '../../snapshot-source/snapshot-facts.ts';
 import { lostLines } from '../snapshot/lost-lines.ts';
 import type { LostDocument } from '../snapshot/lost.ts';
 
-/** What a person reads before saying yes. */
+/** The plan as shown before confirmation. */
 export function planLines(shown: {
   readonly plan: Plan;
   readonly snapshot: SnapshotFacts;

@@ -1,27 +1,27 @@
 import type { RuleFlags } from '../store/rule-flags.ts';
 
 export interface SetFlags extends RuleFlags {
-  /** Needed for a new one; else as before, like all that is not mentioned. */
+  /** Required for a new schedule. Like every omitted flag, it otherwise keeps its value. */
   readonly cron?: string;
   /** A simpler way to give `cron`. */
   readonly every?: string;
   readonly store?: string;
-  /** False where --no-increments was given. */
+  /** False with --no-increments. */
   readonly increments?: string | false;
   readonly timeZone?: string;
-  /** False where --no-drill was given. */
+  /** False with --no-drill. */
   readonly drill?: string | false;
-  /** False where --no-defrag was given. */
+  /** False with --no-defrag. */
   readonly defrag?: string | false;
   readonly jitter?: string;
   readonly timeout?: string;
   readonly encryptTo?: readonly string[];
-  /** False where --no-encryption was given. */
+  /** False with --no-encryption. */
   readonly encryption?: boolean;
   readonly keepAll?: boolean;
   readonly compress?: string;
   readonly withPki?: boolean;
   readonly suspend?: boolean;
-  /** False where --no-notify was given. */
+  /** False with --no-notify. */
   readonly notify?: readonly string[] | false;
 }

@@ -3,7 +3,10 @@ import { operationPath } from '../../../core/operation/paths.ts';
 import { askAny } from '../../connect/agent/ask-agents.ts';
 import type { Reach } from '../../connect/agent/reach.ts';
 
-/** Whether the nodes have a PKI that a bundle can save: that of static pods. Installers keep theirs in places of their own, and back it up themselves. */
+/**
+ * Whether a bundle can save the nodes' PKI, which requires static pods. Installers keep theirs elsewhere and back it up
+ * themselves.
+ */
 export async function hasPkiToSave(reach: Reach, signal: AbortSignal): Promise<boolean> {
   const { workloads, etcd } = await askAny(reach, { target: operationPath.survey, schema: nodeSurvey }, signal);
   return (

@@ -10,7 +10,7 @@ import { Progress } from '../../report/progress.ts';
 import { renderTable } from '../../report/table.ts';
 import { rulesText } from '../store/rule-flags.ts';
 
-/** `schedule list`: as the first agent that answers knows them; they all know the same. */
+/** `schedule list`. Every agent has the same schedules, so any one is asked. */
 export async function runScheduleList({ flags, context, open }: CommandInput): Promise<ExitCode> {
   const { terminal, signal } = context;
   const format = parseOutputFormat(flags.output, ['json', 'yaml', 'name']);

@@ -9,7 +9,7 @@ import type { CommandInput } from '../../connect/context.ts';
 import { formatValue, parseOutputFormat } from '../../report/output.ts';
 import { Progress } from '../../report/progress.ts';
 
-/** `schedule remove`: nothing that it has saved goes with it, and so nobody is asked. */
+/** `schedule remove`. Needs no confirmation, because it deletes no backups. */
 export async function runScheduleRemove({
   name,
   flags,

@@ -12,7 +12,7 @@ import { followBackup } from '../snapshot/save/ask-for-backup.ts';
 import { fromSoundMember } from '../snapshot/save/from-sound-member.ts';
 import { noteUnconfirmed } from '../snapshot/save/unconfirmed.ts';
 
-/** `schedule run`: what the agents would do at the next tick, now, and watched. */
+/** `schedule run`: takes the schedule's backup now and shows its progress. */
 export async function runScheduleRun({
   name,
   flags,

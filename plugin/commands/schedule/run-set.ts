@@ -25,14 +25,14 @@ import { hasPkiToSave } from './pki-by-default.ts';
 import { changesOf, tooOften } from './show-change.ts';
 import { webhooksOf } from './webhooks.ts';
 
-/** `schedule set`: everything that could be wrong with it is said now, and not at three in the morning. */
+/** `schedule set`: validates everything now, rather than failing at three in the morning. */
 export async function runScheduleSet(
   options: CommandInput<ReachFlags & SetFlags & { readonly output?: string }> & { readonly name: string },
 ): Promise<ExitCode> {
   const { flags, context } = options;
   const { terminal, signal } = context;
   const format = parseOutputFormat(flags.output, ['json', 'yaml']);
-  // What is wrong with a new one is said without asking anybody.
+  // If the flags describe a complete schedule, validate it before connecting.
   if (cronOf(flags) !== undefined && flags.store !== undefined) await wishOf(options.name, flags);
   const open = once(options.open);
   using progress = new Progress(terminal, 'connecting to the cluster');
@@ -93,8 +93,9 @@ export async function runScheduleSet(
 }
 
 /**
- * What the flags say, and what was there before where they say nothing.
- * @throws {Failure} `bad-schedule-name`, `wrong-usage`, `bad-cron`, `bad-time`, `bad-count`, `bad-recipient`; exit code 2.
+ * Merges the flags into the previous schedule, if any.
+ * @throws {Failure} `bad-schedule-name`, `wrong-usage`, `bad-cron`, `bad-time`, `bad-count`, `bad-recipient`; exit code
+ * 2.
  */
 export async function wishOf(name: string, flags: SetFlags, before?: ScheduleWish): Promise<ScheduleWish> {
   if (!storeName.test(name))
@@ -132,13 +133,14 @@ export async function wishOf(name: string, flags: SetFlags, before?: ScheduleWis
     notify: flags.notify === false ? undefined : ((await webhooksOf(flags.notify)) ?? before?.notify),
     paused: (flags.suspend ?? before?.paused) === true ? true : undefined,
   };
-  // As it comes out of JSON, so that it can be compared.
+  // Drop undefined fields, so that it compares equal to the stored form.
   return v.parse(scheduleWish, JSON.parse(JSON.stringify(merged)));
 }
 
 /**
- * What goes to another store is encrypted as it was, where nobody says how: or the next backup would hold every Secret in the clear.
- * @param known with the store that it goes to, and the one before.
+ * Keeps a schedule encrypted when it moves to an unencrypted store, unless the user says otherwise. The next backup
+ * would else expose every Secret.
+ * @param known the previous schedule, and the definitions of both stores.
  */
 export function stillEncrypted(
   wish: ScheduleWish,
@@ -179,7 +181,7 @@ function incrementsOf(text: string | undefined): number | undefined {
   });
 }
 
-/** `50%` of a file. @throws {Failure} `bad-share`, exit code 2. */
+/** Parses `--defrag 50%`. @throws {Failure} `bad-share`, exit code 2. */
 function freeOf(text: string): NonNullable<ScheduleWish['defrag']> {
   const [, percent = ''] = /^([1-9]\d?)\s?%?$/.exec(text) ?? [];
   if (percent !== '') return { freePercent: Number(percent) };

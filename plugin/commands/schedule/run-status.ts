@@ -9,8 +9,8 @@ import { unknownSchedule } from './run-run.ts';
 import { statusLines } from './status-lines.ts';
 
 /**
- * `schedule status`: 3 where a schedule is overdue, its chain is broken, its last backup holds far less than one before it, or a node could not be asked: it may be the one that has the
- * backup.
+ * `schedule status`. Exits with 3 if a schedule is overdue, its chain is broken, its last backup shrank sharply, or a
+ * node that might hold the backup is unreachable.
  */
 export async function runScheduleStatus({
   name,

@@ -1,14 +1,14 @@
-/** What a person is told of a schedule that is set. Pure. */
+/** The changes and warnings that `schedule set` prints. Pure. */
 import { Ticks } from '../../../core/backup/cron.ts';
 import { shownSchedule } from '../../../core/backup/notify-url.ts';
 import type { ScheduleWish } from '../../../core/backup/schedule.ts';
 import { timeText } from '../../report/time-flag.ts';
 import { rulesText } from '../store/rule-flags.ts';
 
-/** From so many on it is rather a slip than a wish. */
+/** This many runs an hour is probably a mistake. */
 const oftenInAnHour = 20;
 
-/** Each thing that has changed, as `drill: 0 5 * * 0 -> none`. */
+/** One line per changed setting, such as `drill: 0 5 * * 0 -> none`. */
 export function changesOf(before: ScheduleWish, after: ScheduleWish): string[] {
   const now = factsOf(after);
   return Object.entries(factsOf(before)).flatMap(([what, was]) =>
@@ -37,7 +37,7 @@ function factsOf(schedule: ScheduleWish): Record<string, string> {
   };
 }
 
-/** `* *\/5 * * *` is written by who wants one every five hours. */
+/** Catches a common mistake: `* *\/5 * * *` when the user means every five hours. */
 export function tooOften({ cron, timeZone, drill }: ScheduleWish): string[] {
   const warning = (what: string, when: { readonly cron: string; readonly timeZone?: string | undefined }) => {
     const most = new Ticks(when).mostInAnHour(Date.now());

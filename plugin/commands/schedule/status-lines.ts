@@ -12,7 +12,7 @@ interface Seen {
   readonly nowMs: number;
 }
 
-/** The answer first, a row for each schedule, then what has gone wrong and what to do. */
+/** Renders a headline, one row per schedule, then any problems and their fixes. */
 export function statusLines(seen: Seen, terminal: Pick<Terminal, 'widthColumns' | 'paint'>): string {
   const { schedules, newest, nowMs } = seen;
   const age = (time: string) => formatAge(nowMs - Date.parse(time));

@@ -1,9 +1,9 @@
-/** Which resources are named first where there is no room for all: what a person wrote and nobody makes again, then what controllers make. */
+/** Ranks resources for summaries: objects written by people first, then those that controllers recreate. */
 
-/** Hundreds at any time, and of no interest an hour later. */
+/** Numerous and short-lived. */
 const noise = new Set(['events', 'leases', 'masterleases']);
 
-/** Made from others by controllers, which make them again. */
+/** Derived objects, which controllers recreate. */
 const derived = new Set([
   'pods',
   'replicasets',
@@ -25,7 +25,7 @@ const derived = new Set([
   'ipaddresses',
 ]);
 
-/** What a service stands and falls with. */
+/** The resources that an application depends on most. */
 const first = [
   'persistentvolumeclaims',
   'persistentvolumes',
@@ -44,7 +44,7 @@ export function isNoise(resource: string): boolean {
   return noise.has(resource);
 }
 
-/** The lower, the more it matters. Custom resources count as what people write. */
+/** Lower is more important. Custom resources rank as written by people. */
 export function rankOf(resource: string): number {
   const place = first.indexOf(resource);
   if (place >= 0) return place;

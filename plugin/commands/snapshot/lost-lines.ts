@@ -4,7 +4,7 @@ import { oneLine } from '../../report/text.ts';
 import { isNoise, rankOf } from './importance.ts';
 import type { LostDocument } from './lost.ts';
 
-/** Resources and namespaces that a line names; what is beyond them is counted. */
+/** How many resources and namespaces a line names. The rest are counted. */
 const mostNamed = 6;
 const mostNamespaces = 3;
 
@@ -18,8 +18,8 @@ const permissionColumns = 100;
 const labelColumns = labels.lost.length + 3;
 
 /**
- * What would be lost, brought back and set back, a line each, for a person who is about to say yes: what matters first, whole namespaces by their
- * names, events and leases last.
+ * One line each for what a restore loses, brings back and sets back, shown before confirmation. Important resources
+ * come first, whole namespaces are named, and events and leases come last.
  */
 export function lostLines(document: LostDocument): string[] {
   if (document.live === null) {
@@ -37,8 +37,8 @@ export function lostLines(document: LostDocument): string[] {
 }
 
 /**
- * Roles and bindings that were deleted or changed since the snapshot: whoever lost access by that would have it again. All are named, as one is enough; those that
- * Kubernetes makes itself come last.
+ * Roles and bindings deleted or changed since the snapshot, which would grant access again. All are listed, because one
+ * is enough to matter. Built-in ones come last.
  */
 export function permissionsAgain(document: LostDocument): readonly string[] {
   if (document.live === null) return [];
@@ -95,7 +95,7 @@ function namespaceItems(
       objects.set(group.namespace, (objects.get(group.namespace) ?? 0) + group.keys);
   const largest = [...objects].sort(([, one], [, other]) => other - one);
   const shown = largest.slice(0, mostNamespaces);
-  // Those beyond the names that are kept are in the group of namespaces alone.
+  // The list of names is capped, so take the total from the namespaces group.
   const total = groups.find(({ resource }) => resource === 'namespaces')?.keys ?? namespaces.length;
   const moreObjects = largest.slice(shown.length).reduce((sum, [, keys]) => sum + keys, 0);
   return [
@@ -112,7 +112,7 @@ interface ResourceItem {
   readonly groups: DifferenceGroup[];
 }
 
-/** Of all namespaces; what matters first, then the most. */
+/** Sums the groups across namespaces, and sorts by importance, then count. */
 function byResource(groups: readonly DifferenceGroup[]): ResourceItem[] {
   const items = new Map<string, ResourceItem>();
   for (const group of groups) {
@@ -142,7 +142,7 @@ function place(groups: readonly DifferenceGroup[], keys: number): string {
   return keys === 1 ? ` (${namespace}/${examples.join('')})` : ` (${namespace})`;
 }
 
-/** `1 pod`, `2 pods`; of `widgets.example.com` the first word is the plural. */
+/** `1 pod`, `2 pods`. In `widgets.example.com`, the first word is the plural. */
 export function counted(count: number, plural: string): string {
   return `${count} ${count === 1 ? singular(plural) : plural}`;
 }

@@ -1,4 +1,4 @@
-/** What a restore of a snapshot would change, looked up before anything is touched: the snapshot's keys beside those of the running etcd. */
+/** Works out what a restore would change, by comparing the snapshot's keys with those of the running etcd. */
 import { Failure } from '../../../core/failure.ts';
 import { openFile } from '../../../core/files/source.ts';
 import { decodeJson } from '../../../core/protocol/decode.ts';
@@ -14,17 +14,17 @@ import { indexedKeys } from '../../../core/snapshot/keys/indexed-keys.ts';
 import { readManifest, type SnapshotManifest } from '../../../core/snapshot/manifest.ts';
 import type { AgentSession } from '../../connect/agent/agent-session.ts';
 
-/** For `-o json`: every field but `namespaces`, `groups` and `examples` counts all keys, whatever their number. */
+/** For `-o json`. Counts are complete, but the lists `namespaces`, `groups` and `examples` are capped. */
 export type LostDocument = Compared | NotCompared;
 
 export interface Compared {
   readonly snapshot: { readonly file: string; readonly revision: number; readonly keys: number };
   readonly live: KeysSource & { readonly keys: number };
-  /** There now, not in the snapshot. */
+  /** In etcd, but not in the snapshot. */
   readonly lost: Difference;
-  /** In the snapshot, not there now. */
+  /** In the snapshot, but not in etcd. */
   readonly broughtBack: Difference;
-  /** In both, and written since. */
+  /** In both, but changed since the snapshot. */
   readonly setBack: Difference | null;
   /** Why `setBack` is null. */
   readonly setBackUnknown?: string;
@@ -33,35 +33,35 @@ export interface Compared {
 export interface NotCompared {
   readonly snapshot: { readonly file: string; readonly revision: number };
   readonly live: null;
-  /** Why the running etcd's keys cannot be had. */
+  /** Why the running etcd couldn't be read. */
   readonly unreadable: FailureRecord;
 }
 
 export interface CompareOptions {
-  /** To the agent beside the member that is compared with. */
+  /** A session with the agent of the member to compare with. */
   readonly session: AgentSession;
   readonly snapshotFile: string;
-  /** As people know it, where the file has no name that says anything. */
+  /** A display name, if the file is a temporary one. */
   readonly title?: string | undefined;
   readonly signal: AbortSignal;
-  /** UID of its kube-system namespace, where it is known. */
+  /** The UID of the running cluster's kube-system namespace, if known. */
   readonly clusterUid?: string | undefined;
   readonly etcdPrefix?: string | undefined;
-  /** Where indexes of large snapshots are kept (read-flags.ts); none without it. */
+  /** The cache for indexes of large snapshots (read-flags.ts). Without it, no index is used. */
   readonly indexDirectory?: string | undefined;
-  /** How far the snapshot has been read. */
+  /** Progress of reading the snapshot. */
   readonly onProgress?: ((doneBytes: number, totalBytes: number) => void) | undefined;
-  /** The snapshot has been read: now the running etcd is asked. */
+  /** Called when the snapshot has been read and the running etcd is queried. */
   readonly onLive?: (() => void) | undefined;
 }
 
-/** A compaction ends a listing, and comes every five minutes where an API server runs. */
+/** A compaction aborts a listing, and API servers compact every five minutes. */
 const mostAttempts = 3;
 
 /**
- * Compares a snapshot with the running etcd. Reads only, needs no quorum, and holds a few MiB whatever the number of keys.
- * @returns also where the running etcd cannot be read, which is often why somebody restores: then `live` is null, and it says why.
- * @throws {Failure} what is wrong with the snapshot's file or its manifest; the signal's reason.
+ * Compares a snapshot with the running etcd. Read-only, needs no quorum, and uses a few MiB for any number of keys.
+ * @returns a document with `live: null` and the reason if etcd is unreadable, which is often why someone restores.
+ * @throws {Failure} for a bad snapshot or manifest; the signal's reason.
  */
 export async function compareWithLive(options: CompareOptions): Promise<LostDocument> {
   const { session, snapshotFile, title: file = snapshotFile, signal } = options;
@@ -69,7 +69,7 @@ export async function compareWithLive(options: CompareOptions): Promise<LostDocu
   await using source = await openFile(snapshotFile);
   const database = await openDatabase(source);
   const { revision: last, compactedRevision = 0 } = await summarize(database);
-  // Where the last revisions were deletions and are compacted away, the compaction is the newest trace of them.
+  // If the last revisions were deletions and have been compacted, only the compaction revision records them.
   const revision = Math.max(last, compactedRevision);
   for (let attempt = 1; ; attempt += 1) {
     const live = new LiveKeys(options);
@@ -97,18 +97,18 @@ export async function compareWithLive(options: CompareOptions): Promise<LostDocu
   }
 }
 
-/** Asks the agent when the first key is wanted. */
+/** Sends its request when iteration starts. */
 class LiveKeys implements AsyncIterable<LiveKey> {
   readonly #options: CompareOptions;
   #source: KeysSource | undefined;
-  /** What ended the listing before its end. */
+  /** The failure that cut the listing short. */
   failure: Failure | undefined;
 
   constructor(options: CompareOptions) {
     this.#options = options;
   }
 
-  /** Known once a key has been asked for. */
+  /** Available once iteration has started. */
   get source(): KeysSource {
     if (this.#source === undefined) throw new Error('no key has been asked for');
     return this.#source;

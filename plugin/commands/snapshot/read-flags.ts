@@ -2,7 +2,7 @@ import { statSync } from 'node:fs';
 import * as path from 'node:path';
 import { exitCode, Failure, systemCode } from '../../../core/failure.ts';
 
-/** A snapshot as it was named on the command line: words for a command to paste. */
+/** The arguments that named the snapshot, for use in a suggested command. */
 export function asNamed({
   file,
   flags,
@@ -13,7 +13,7 @@ export function asNamed({
   return flags.store === undefined ? [file] : [file, '--store', flags.store];
 }
 
-/** `deployment cart` or `deployment/cart`, as kubectl takes them. @throws {Failure} `wrong-usage`, exit code 2. */
+/** Parses `deployment cart` or `deployment/cart`, as kubectl does. @throws {Failure} `wrong-usage`, exit code 2. */
 export function parseObjectArguments(
   resource: string,
   name: string | undefined,
@@ -31,21 +31,21 @@ export function parseObjectArguments(
 }
 
 /**
- * Where the keys of large snapshots are kept between commands: the user's cache directory, by the XDG base directory specification; nowhere with
- * `--no-index`, or where that is somebody else's: sudo may leave root the HOME of whoever called it, who could exchange what lies there.
+ * The XDG cache directory for key indexes. Undefined with `--no-index`, or if another user owns it: under sudo, HOME
+ * may belong to the caller, who could tamper with an index.
  */
 export function indexFor(
   flags: { readonly index: boolean },
   { environment }: { readonly environment: NodeJS.ProcessEnv },
 ): { readonly indexDirectory: string | undefined } {
   const { XDG_CACHE_HOME: cache = '', HOME: home = '' } = environment;
-  // By the specification a relative path is to be ignored.
+  // The XDG specification says to ignore relative paths.
   const base = path.isAbsolute(cache) ? cache : path.isAbsolute(home) ? path.join(home, '.cache') : undefined;
   const isKept = flags.index && base !== undefined && isOwn(base);
   return { indexDirectory: isKept ? path.join(base, 'kubectl-etcd', 'keys') : undefined };
 }
 
-/** Of what is not there yet, the directory that it will be in counts. */
+/** For a path that doesn't exist yet, checks its nearest existing parent. */
 function isOwn(file: string): boolean {
   try {
     return process.geteuid === undefined || statSync(file).uid === process.geteuid();

@@ -22,7 +22,7 @@ import { clusterIfKnown, findStored } from '../../snapshot-source/stored-snapsho
 import { admit, judgeFile, trustOf } from '../../snapshot-source/trust.ts';
 import { checkBeforeCopy } from './check-before-copy.ts';
 
-/** What is copied: as it is stored, sealed or not. */
+/** A snapshot to copy, in its stored form. */
 interface Source {
   readonly name: string;
   readonly manifest: SnapshotManifest;
@@ -34,7 +34,7 @@ interface Source {
   readonly bundle: ((signal: AbortSignal) => AsyncIterable<Buffer>) | undefined;
 }
 
-/** `snapshot copy`: from one store to another through this machine, as it is; the manifest last. */
+/** `snapshot copy`: copies a snapshot unchanged between stores through this machine. The manifest is written last. */
 export async function runSnapshotCopy(
   options: CommandInput<ReachFlags & { readonly store?: string; readonly node?: string; readonly output?: string }> & {
     readonly given: string;
@@ -82,7 +82,7 @@ async function sourceOf(
     parts,
     opened,
   }: { readonly store: string | undefined; readonly parts: StoreParts; readonly opened: AsyncDisposableStack },
-): Promise<Source & { /** What an increment is restored with. */ readonly needs: readonly Source[] }> {
+): Promise<Source & { /** The chain that an increment needs. */ readonly needs: readonly Source[] }> {
   const { signal, terminal } = parts.context;
   const place = parseSnapshotPlace(given, store);
   if (place.kind === 'file') {
@@ -121,7 +121,7 @@ function storedSource({ store, name, manifest }: StoredLink): Source {
   };
 }
 
-/** It is written last: what has one is there. */
+/** The manifest is written last, so it shows that the snapshot is complete. */
 async function hasManifest(store: StoreFiles, name: string, signal: AbortSignal): Promise<boolean> {
   try {
     const file = store.read(manifestPath(name), undefined, signal)[Symbol.asyncIterator]();
@@ -135,9 +135,9 @@ async function hasManifest(store: StoreFiles, name: string, signal: AbortSignal)
 }
 
 /**
- * Under its name only when its sum agrees, and a snapshot only with its manifest, which comes last. That says of the snapshot that it was verified, and is signed as it is: so
- * all that stands for it is read back before, or the copy would vouch for a store that nobody has ever read.
- * @throws {Failure} `snapshot-altered`, `snapshot-altered-by-store`; what the store throws. Nothing is left then.
+ * Copies a snapshot and its bundle, then the manifest. The signed manifest says "verified" and can't be changed, so
+ * both files are read back before it is written.
+ * @throws {Failure} `snapshot-altered`, `snapshot-altered-by-store`; store failures. Partial copies are deleted.
  */
 export async function copyInto(
   to: StoreFiles,
@@ -170,7 +170,7 @@ export async function copyInto(
   }
 }
 
-/** A sound manifest beside another name, or one that reaches for a file that is none of its own. */
+/** Rejects a manifest that belongs to another snapshot, or names another bundle. */
 function refuseOtherNames(name: string, { stored, bundle }: SnapshotManifest): void {
   if (stored !== undefined && stored.name !== name)
     throw snapshotAltered(name, `its manifest belongs to ${stored.name}`);
@@ -178,7 +178,7 @@ function refuseOtherNames(name: string, { stored, bundle }: SnapshotManifest): v
     throw snapshotAltered(name, `its manifest names the bundle ${bundle.name}`);
 }
 
-/** What is another thing than its manifest says throws within the writing: nothing appears under the name. */
+/** Throws during the write if the checksum differs, so that the file never appears. */
 async function* checked(
   bytes: AsyncIterable<Buffer>,
   name: string,

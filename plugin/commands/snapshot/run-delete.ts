@@ -20,7 +20,7 @@ import { listedIn } from './run-list.ts';
 
 type Entry = Catalog['entries'][number];
 
-/** `snapshot delete`: by name, asked for by the cluster's name, and never the newest that is known to be good. */
+/** `snapshot delete`: deletes snapshots by name after confirmation, and protects the newest verified one. */
 export async function runSnapshotDelete(
   options: CommandInput<ReachFlags & DeleteFlags & { readonly output?: string }> & {
     /** STORE NAME..., or the names alone. */
@@ -57,7 +57,10 @@ export async function runSnapshotDelete(
   return exitCode.done;
 }
 
-/** Where there is one store it need not be named: snapshots have a dot in their names, and stores have none. @throws {Failure} `wrong-usage`, exit code 2. */
+/**
+ * The store may be omitted if there is only one: snapshot names contain a dot, and store names don't.
+ * @throws {Failure} `wrong-usage`, exit code 2.
+ */
 export function storeAndNames(operands: readonly string[]): {
   readonly place: Place;
   readonly names: readonly string[];
@@ -85,7 +88,7 @@ export function namedIn({ entries }: Catalog, names: readonly string[], store: s
   });
 }
 
-/** The newest verified one of each cluster: it is what everything else stands on. @throws {Failure} `newest-verified`, exit code 5. */
+/** Protects each cluster's newest verified full snapshot. @throws {Failure} `newest-verified`, exit code 5. */
 export function refuseNewestVerified({ entries }: Catalog, doomed: readonly Entry[]): void {
   for (const { entry } of doomed) {
     if (entry.kind !== 'snapshot' || entry.manifest.verified === undefined) continue;

@@ -18,13 +18,13 @@ import { lostLines } from './lost-lines.ts';
 import { compareWithLive, type Compared } from './lost.ts';
 import { indexFor } from './read-flags.ts';
 
-/** More rows than this say nothing to a person; JSON has them all. */
+/** Keeps the table readable. JSON output has all rows. */
 const mostRows = 40;
 
 /** `snapshot diff`. */
 export async function runDiff(
   options: CommandInput<DiffFlags> & {
-    /** A file, one in a store by its URL, or with --store a name there or `latest`. */
+    /** A file, a snapshot URL, or with --store a name or `latest`. */
     readonly given: string;
   },
 ): Promise<ExitCode> {
@@ -45,7 +45,7 @@ async function compare({ given, flags, context, ...options }: Parameters<typeof 
   using progress = new Progress(terminal, `reading ${given}`);
   await using local = await localSnapshot(given, { flags, parts: { flags, context, open }, progress });
   const { file, title } = local;
-  // A name that is mistyped is said before anything is reached.
+  // Report a mistyped name before connecting.
   await (await openFile(file))[Symbol.asyncDispose]();
   progress.wait('connecting to the cluster');
   const reach = await open();
@@ -60,7 +60,7 @@ async function compare({ given, flags, context, ...options }: Parameters<typeof 
     signal,
     clusterUid: reach.cluster.uid,
     etcdPrefix: flags.etcdPrefix,
-    // What was sealed leaves no names of keys behind on this machine.
+    // Don't cache key names from encrypted snapshots.
     ...indexFor({ index: flags.index && file === title }, context),
     onProgress: (doneBytes, totalBytes) => progress.bytes(doneBytes, totalBytes),
     onLive: () => progress.wait(`comparing with etcd on ${node.name}`),
@@ -94,7 +94,7 @@ function lines(compared: Compared, terminal: CommandContext['terminal']): string
   ];
 }
 
-/** What matters first. */
+/** Sorted by importance. */
 function rowsOf(change: string, { groups, others }: Difference): Row[] {
   const rows = groups.map((group) => ({ change, ...group }));
   rows.sort((one, other) => rankOf(one.resource) - rankOf(other.resource) || other.keys - one.keys);

@@ -6,7 +6,7 @@ import { Progress } from '../../report/progress.ts';
 import { formatShare, formatSize } from '../../report/units.ts';
 import { openSnapshot, type SnapshotToRead } from '../../snapshot-source/open-snapshot.ts';
 
-/** `snapshot status`: one scan; the first lines are etcdutl's four figures, then what it does not say. */
+/** `snapshot status`: prints etcdutl's four figures, then further details, from one scan. */
 export async function runFileStatus(
   options: SnapshotToRead & { readonly flags: { readonly output?: string } },
 ): Promise<ExitCode> {
@@ -30,7 +30,7 @@ export async function runFileStatus(
   return exitCode.done;
 }
 
-/** The first four fields are etcdutl's own, by its names. */
+/** The first four fields match etcdutl's JSON. */
 function document(file: string, status: SnapshotStatus, manifest: SnapshotManifest | undefined): object {
   const { summary, hash, totalEntries, ...rest } = status;
   const { revision, databaseBytes, storageVersion, ...more } = summary;

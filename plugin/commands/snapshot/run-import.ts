@@ -22,7 +22,7 @@ import { sealOptionsOf, sealWish } from '../store/seal-wish.ts';
 import { putIntoStore } from './put-into-store.ts';
 import { signerOf } from './signer.ts';
 
-/** `snapshot import`: what another tool has left, verified and from then on as good as one of our own. */
+/** `snapshot import`: verifies another tool's snapshot and stores it like one of ours. */
 export async function runSnapshotImport(
   options: CommandInput<
     ReachFlags & SealFlags & IdentityFlags & { readonly node?: string; readonly output?: string }
@@ -91,8 +91,8 @@ async function summaryOf(file: string): Promise<SnapshotSummary> {
 }
 
 /**
- * What may be said again, and signed, of a manifest that was found beside it: nothing where its signature is not good, as whoever wrote it would have us vouch for him. And
- * nothing of how it was kept where it comes from: neither its bundle nor its schedule's claim on it comes along.
+ * The fields of an existing manifest that we may sign again. None unless its signature is good, or we would vouch for
+ * unknown claims. Fields about its old store, bundle and schedule are dropped.
  */
 export function keptOf(
   manifest: SnapshotManifest | undefined,
@@ -109,15 +109,15 @@ export function keptOf(
 }
 
 /**
- * As its name says; else when the file was written, or when a manifest says that it was taken, if that is earlier: a copy must not become the newest by being copied, and that
- * something is older than it seems gains nobody anything.
+ * The time in the file's name, or else the earlier of its mtime and its manifest's time. Copying must not make a
+ * snapshot the newest, and a falsely old time gains an attacker nothing.
  */
 function takenAt({ file, manifest }: SnapshotFacts, writtenAt: Date): Date {
   const claimed = manifest === undefined ? writtenAt : new Date(manifest.time);
   return parseStoredName(file)?.time ?? (claimed < writtenAt ? claimed : writtenAt);
 }
 
-/** What the file itself says; what only its author knew is marked as not known. */
+/** Builds a manifest from the file's content. Facts that only its creator knew are marked as unknown. */
 export function manifestOf(parts: {
   readonly facts: SnapshotFacts;
   readonly summary: SnapshotSummary;
@@ -136,7 +136,7 @@ export function manifestOf(parts: {
     revision: facts.revision,
     raftIndex: summary.consistentIndex ?? 0,
     raftTerm: summary.term ?? 0,
-    // Not that of the facts, which may be from a manifest that nobody has signed.
+    // Not the version in `facts`, which may come from an unsigned manifest.
     etcdVersion: summary.storageVersion ?? summary.clusterVersion ?? 'unknown',
     cluster: { name, ...(uid === undefined ? {} : { uid }), etcdClusterId: unknownEtcd },
     members: summary.members.map(({ id, name: member, learner, peerUrls, clientUrls }) => ({

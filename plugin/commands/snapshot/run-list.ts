@@ -12,7 +12,7 @@ import { findStore, once, reachStore } from '../../snapshot-source/store/reach-s
 import { clusterIfKnown, readCatalog } from '../../snapshot-source/stored-snapshot.ts';
 import { trustOf, type Trust } from '../../snapshot-source/trust.ts';
 
-/** `snapshot list`: what is in a store, the newest first, with what is unfinished or broken. */
+/** `snapshot list`: lists a store, newest first, including unfinished and broken entries. */
 export async function runSnapshotList(
   options: CommandInput<ReachFlags & { readonly allClusters?: boolean; readonly output?: string }> & {
     readonly store: string | undefined;
@@ -44,7 +44,7 @@ export async function runSnapshotList(
   return catalog.unreached.size === 0 ? exitCode.done : exitCode.degraded;
 }
 
-/** The newest first. Of other clusters only what has no manifest, as nobody can say whose that is. */
+/** Newest first. Omits other clusters' snapshots, but keeps entries without a manifest, whose cluster is unknown. */
 export function listedIn(
   { entries }: Catalog,
   { cluster, trust }: { readonly cluster: WantedCluster; readonly trust: Trust },
@@ -78,7 +78,8 @@ function listedOf(
       problem: entry.why,
       time: entry.modifiedAt ?? null,
       sizeBytes: entry.sizeBytes ?? null,
-      // Bytes alone may still be on their way; a manifest that says something else never is: it is written last.
+      // A file without a manifest may still be uploading. The manifest is written last, so any other mismatch is
+      // damage.
       state: entry.kind === 'foreign' ? 'foreign' : /no manifest/.test(entry.why) ? 'unfinished' : 'broken',
       plainBytes: null,
       revision: null,
@@ -103,7 +104,7 @@ function listedOf(
     node,
     time: manifest.time,
     sizeBytes,
-    // The full snapshot that an increment lacks may still be under way.
+    // An increment's missing base may still be uploading.
     state: problem === null ? 'complete' : problem.startsWith(lacksBase) ? 'unfinished' : 'broken',
     problem,
     increment:

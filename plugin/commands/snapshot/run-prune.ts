@@ -17,14 +17,14 @@ import { groundsOf } from '../../snapshot-source/trust.ts';
 import { rulesOf, type RuleFlags } from '../store/rule-flags.ts';
 import { counted, deleteAll, sizeOf } from './run-delete.ts';
 
-/** A snapshot and what becomes of it. */
+/** A snapshot and its retention verdict. */
 export interface Judged {
   readonly entry: Catalog['entries'][number];
   readonly stays: boolean;
   readonly because: readonly string[];
 }
 
-/** `snapshot prune`: what was shown is what is deleted. */
+/** `snapshot prune`: deletes exactly the snapshots that it showed. */
 export async function runSnapshotPrune(
   options: CommandInput<ReachFlags & DeleteFlags & RuleFlags & { readonly output?: string }> & {
     readonly store: string | undefined;
@@ -56,21 +56,24 @@ export async function runSnapshotPrune(
   }
   terminal.note(table(judged, context) + summary(judged, found.title, 'will be deleted'));
   await consent(flags, { terminal, cluster: cluster.name, signal });
-  // The oldest first: where the bucket locks what is young, they are all that goes before it refuses.
+  // Oldest first, so that a bucket that locks recent objects refuses only after the old ones are gone.
   const deleted = await deleteAll(doomed.toReversed(), signal);
   if (isData) terminal.print(formatValue(documentOf(found.openable.url, judged, deleted), format));
   else terminal.print(`Deleted ${counted(deleted.length)} from ${found.title}${sizeOf(doomed)}.\n`);
   return exitCode.done;
 }
 
-/** Which stay and which go, the newest first; each node's directory by itself, as the one that is left must not be on a node that has burnt down. */
+/**
+ * Applies retention, newest first. Each node's directory is judged separately, so that losing one node never loses the
+ * only copy kept.
+ */
 export async function judgeAll(
   { entries }: Pick<Catalog, 'entries'>,
   {
     reading,
     ...judging
   }: Omit<Judging, 'inUse' | 'schedule'> & {
-    /** By an agent, for a restore or a drill: as `URL NAME`. */
+    /** Snapshots that an agent is reading for a restore or drill, as `URL NAME`. */
     readonly reading: ReadonlySet<string>;
   },
 ): Promise<Judged[]> {

@@ -1,4 +1,4 @@
-/** `snapshot objects`, `snapshot get` and `snapshot keys`: what `ls` and `get` do with the running etcd. */
+/** `snapshot objects`, `snapshot get` and `snapshot keys`: the snapshot counterparts of `ls` and `get`. */
 import { exitCode, Failure, type ExitCode } from '../../../core/failure.ts';
 import { defaultPrefix } from '../../../core/kubernetes/key-name.ts';
 import { parseOutputFormat } from '../../report/output.ts';

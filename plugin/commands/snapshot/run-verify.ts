@@ -10,7 +10,7 @@ import { formatSize } from '../../report/units.ts';
 import { localSnapshot, type LocalFlags } from '../../snapshot-source/local-snapshot.ts';
 import { once } from '../../snapshot-source/store/reach-store.ts';
 
-/** `snapshot verify`: reads the whole of it and says whether it is what etcd wrote, and what its manifest says it is. */
+/** `snapshot verify`: reads a whole snapshot and checks it against etcd's checksum and its manifest. */
 export async function runVerify(
   options: CommandInput<ReachFlags & LocalFlags & { readonly output?: string }> & { readonly given: string },
 ): Promise<ExitCode> {
@@ -59,12 +59,12 @@ function sentences(verdict: SnapshotVerdict): string[] {
   ];
 }
 
-/** Most say the page themselves. */
+/** Adds the page number unless the text already starts with it. */
 function problemText({ text, page }: SnapshotVerdict['problems'][number]): string {
   return page === undefined || text.startsWith(`page ${page}`) ? text : `page ${page}: ${text}`;
 }
 
-/** What the verdict stands on: a person must not take "no checksum" for "checked". */
+/** Says which checks were possible, so that "no checksum" isn't mistaken for "verified". */
 function provenBy({ trailer, manifest }: SnapshotVerdict): string[] {
   return [
     trailer === 'matches'

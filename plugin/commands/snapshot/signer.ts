@@ -9,23 +9,23 @@ import type { StoreParts } from '../../snapshot-source/store/reach-store.ts';
 import type { Signer } from './put-into-store.ts';
 
 /**
- * With what this machine signs: the access file of this cluster; without one a certificate that an agent issues for the time of this command. Undefined where there is
- * neither: listings say then that nobody has signed it.
+ * The credentials for signing manifests: this cluster's access file, or else a short-lived certificate from an agent.
+ * Undefined if neither is available, which leaves the manifest unsigned.
  */
 export async function signerOf({ flags, context, open }: StoreParts): Promise<Signer | undefined> {
   const { environment, signal } = context;
   try {
     const { access } = await findAccess(flags.access, flags, environment);
-    // Nobody believes a signature of a lesser role: whoever can save a backup must not be able to pass off one as the cluster's.
+    // Only admin signatures are trusted: the backup role must not be able to forge a snapshot of the cluster.
     if (holderRoleOf(readCertificate(access.certificate).role) === 'admin')
       return { certificate: access.certificate, key: access.key };
   } catch {
-    // There is none, or none that fits.
+    // No matching access file.
   }
   return await passFrom(open, signal).catch(() => undefined);
 }
 
-/** Who may start a program in an agent's pod is root there, and gets one. */
+/** Requests a short-lived certificate. Anyone who can exec into an agent's pod is root there, and may have one. */
 async function passFrom(open: StoreParts['open'], signal: AbortSignal): Promise<Signer> {
   const { key, publicKey } = newKeys();
   const send = { method: 'POST', json: { publicKey } } as const;

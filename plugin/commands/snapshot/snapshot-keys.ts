@@ -12,7 +12,7 @@ import { asNamed, indexFor } from './read-flags.ts';
 
 type Options = SnapshotToRead & { readonly flags: { readonly revision?: string; readonly index: boolean } };
 
-/** The keys of a snapshot, for the commands that look into one. @throws {Failure} as `openSnapshot`; when keys are read, as `readKeys`. */
+/** Reads keys from a snapshot. @throws {Failure} as `openSnapshot`, and as `readKeys` while reading. */
 export class SnapshotKeys implements KeyReader, AsyncDisposable {
   readonly title: string;
   readonly #source: RandomAccess;
@@ -42,7 +42,7 @@ export class SnapshotKeys implements KeyReader, AsyncDisposable {
     using progress = new Progress(terminal, `reading ${this.title}`);
     let isListed = false;
     for await (const record of indexedKeys({ ...this.#reading(progress), prefixes })) {
-      // On a terminal it would be drawn between the results.
+      // On a terminal, the progress line would get mixed into the results.
       if (!isListed && terminal.isTerminal) progress.end();
       else if (!isListed) progress.wait(`listing ${this.title}`);
       isListed = true;
@@ -65,7 +65,7 @@ export class SnapshotKeys implements KeyReader, AsyncDisposable {
   }
 
   async *withValues(listed: readonly ListedKey[]): AsyncGenerator<KeyWithValue, void, undefined> {
-    // `keys` gives nothing else.
+    // `keys` yields only KeyRecords.
     for (const record of listed as readonly KeyRecord[])
       yield { ...record, value: await readValue(this.#database, record) };
   }

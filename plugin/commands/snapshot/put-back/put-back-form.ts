@@ -54,7 +54,10 @@ export function kindOf({ apiVersion, kind }: Pick<ObjectToApply, 'apiVersion' | 
 const annotations = (...names: string[]): Path[] => names.map((name) => ['metadata', 'annotations', name]);
 const jobLabels = ['controller-uid', 'batch.kubernetes.io/controller-uid', 'job-name', 'batch.kubernetes.io/job-name'];
 
-/** Fields that Kubernetes sets for one life of an object. Their old values would be wrong for a new object, and for one that exists. */
+/**
+ * Fields that Kubernetes assigns to each incarnation of an object. Their old values would be wrong for a new or an
+ * existing object.
+ */
 function assignedFields(object: ObjectToApply): readonly Path[] {
   switch (kindOf(object)) {
     case 'Job':

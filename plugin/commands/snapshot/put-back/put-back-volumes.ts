@@ -37,7 +37,7 @@ export async function fitVolume(
   let fitted = withValue(form, ['spec', 'claimRef', 'uid'], uid);
   const incomplete: string[] = [];
   const [oldPolicy, policy] = [textAt(form, ...policyPath), textAt(now, ...policyPath)];
-  // A provisioner goes by the phase, which stays Released for a moment after the volume has got its new claim.
+  // A provisioner acts on the phase, which stays Released for a moment after the volume gets its new claim.
   if (now !== undefined && (isReleased(now) || claimUidOf(now) !== uid) && ![policy, 'Retain'].includes(oldPolicy)) {
     fitted = withValue(fitted, policyPath, policy);
     incomplete.push(
@@ -54,7 +54,8 @@ export async function fitVolume(
 
 /**
  * Reserves the old volume for a claim, before the claim is created. `now` is the claim in the cluster.
- * @returns what keeps the claim from its data. @throws {Failure} `volume-taken`, `being-deleted`.
+ * @returns the reasons why the claim can't get its data.
+ * @throws {Failure} `volume-taken`, `being-deleted`.
  */
 export async function reserveVolume(
   { object: old, volume: oldVolume }: OldObject,

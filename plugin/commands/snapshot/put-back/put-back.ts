@@ -81,7 +81,10 @@ async function setBack(form: ObjectToApply, now: ObjectToApply, run: PutBackRun)
   return { outcome: 'set back', changes };
 }
 
-/** The claim is created even without its volume: it then waits, and nobody makes an empty one in its place. */
+/**
+ * The claim is created even without its volume. It then stays Pending, which stops a controller from creating an empty
+ * one.
+ */
 async function bindClaim(
   claim: OldObject,
   now: ObjectToApply | undefined,

@@ -126,7 +126,7 @@ function commandFor(object: string, namespace: string | undefined, { flags }: Pu
   return shell`kubectl etcd snapshot put-back ${words}`;
 }
 
-/** What a dry run cannot know. */
+/** Warns about the objects that a dry run couldn't try. */
 function untriedText(untried: readonly OldObject[], namespace: string): string {
   const undecoded = untried.filter(({ unknown }) => unknown.length > 0).map(titleOf);
   return [

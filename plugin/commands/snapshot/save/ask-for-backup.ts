@@ -12,9 +12,9 @@ import { savingText } from './save.ts';
 export type SavedToStore = Extract<BackupEvent, { event: 'done' }>;
 
 /**
- * Has the agent of `node` save to a store, straight from etcd: nothing of it passes this machine. Leaving it, by Ctrl-C too, ends it there, and nothing
- * stays.
- * @throws {Failure} the agent's own, `link-lost`.
+ * Has the agent on `node` save straight from etcd to a store, bypassing this machine. Disconnecting or Ctrl-C cancels
+ * the backup and leaves nothing behind.
+ * @throws {Failure} the agent's failures; `link-lost`.
  */
 export async function askForBackup(options: {
   readonly reach: Reach;
@@ -22,7 +22,7 @@ export async function askForBackup(options: {
   readonly choice: StoreChoice;
   readonly seal: SealWish;
   readonly withPki: boolean;
-  /** Why the member is not known to be of the cluster. */
+  /** Set if the member isn't known to belong to the cluster. Holds the reason. */
   readonly outside?: string | undefined;
   readonly progress: Progress;
   readonly signal: AbortSignal;
@@ -41,7 +41,9 @@ export async function askForBackup(options: {
   return await followBackup({ reach, node, target: backupPath.take, json, progress, signal });
 }
 
-/** Asks for a backup, and shows how far it is. Stays until the agent has cleaned up after it: it would stop where nobody listens any more. */
+/**
+ * Requests a backup and shows its progress. Stays connected through cleanup, which the agent would abort on disconnect.
+ */
 export async function followBackup(options: {
   readonly reach: Reach;
   readonly node: NodeView;
@@ -76,7 +78,7 @@ export async function followBackup(options: {
       }
   } catch (thrown) {
     signal.throwIfAborted();
-    // It is in the store, whatever becomes of the rest.
+    // Once the backup is stored, later errors don't matter.
     if (done === undefined) throw thrown;
   }
   if (done === undefined) throw brokenOff('the backup', node.name);

@@ -5,8 +5,9 @@ import type { CommandContext } from '../../../connect/context.ts';
 import { memberFrom } from '../../../inspect/choose-member.ts';
 
 /**
- * Saves from the best member whose database is sound, and warns about each damaged one on the way. A member that the user named is the only one tried.
- * @throws {Failure} `member-damaged` if no sound member is left; what `memberFrom` and `save` throw.
+ * Saves from the best member with an intact database, and warns about each damaged one. If the user named a member,
+ * only that one is tried.
+ * @throws {Failure} `member-damaged` if no intact member is left; failures of `memberFrom` and `save`.
  */
 export async function fromSoundMember<Saved>(
   {

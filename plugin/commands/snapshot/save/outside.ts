@@ -2,7 +2,7 @@ import { shell } from '../../../../core/shell.ts';
 import type { SnapshotManifest } from '../../../../core/snapshot/manifest.ts';
 import type { Terminal } from '../../../report/terminal.ts';
 
-/** It was asked for by name, and must not be taken for a backup of the cluster; or it is not all that the cluster has. */
+/** Warns if the snapshot omits another etcd on the node, or is from a member that may not belong to the cluster. */
 export function noteOutside(terminal: Terminal, { outside, node, without = [] }: SnapshotManifest): void {
   for (const name of without)
     terminal.note(

@@ -17,10 +17,10 @@ import { saveTarget, wrongUsage, type SaveTarget } from './save-target.ts';
 import { saveSnapshot, type Saved } from './save.ts';
 import { noteUnconfirmed } from './unconfirmed.ts';
 
-/** `snapshot save`: chooses the member and where it goes, shows how far it is, and says what was saved. */
+/** `snapshot save`: chooses a member and a destination, saves, and prints the result. */
 export async function runSave(
   options: CommandInput<SaveFlags> & {
-    /** A store's name or URL, or a path of this machine. */
+    /** A store's name or URL, or a local path. */
     readonly to: string | undefined;
   },
 ): Promise<ExitCode> {
@@ -35,7 +35,7 @@ export async function runSave(
       'kubectl etcd snapshot save --node NODE --allow-damaged FILE',
     );
   if (target.kind !== 'store') return await saveIntoFile({ target, parts, flags, format });
-  // The agent that sends it into a store knows the cluster's own alone.
+  // Agents save only the cluster's main etcd to stores.
   if (flags.etcd !== undefined && target.fileName === undefined)
     throw wrongUsage('--etcd saves to a file on this machine', 'kubectl etcd snapshot save --etcd WHICH FILE');
   return await saveIntoStore({ ...target, seal, parts, flags, format });
@@ -59,9 +59,9 @@ async function saveIntoFile({
   const file =
     target.kind === 'file'
       ? target.file
-      : // A kubeconfig may call a cluster by an address.
+      : // A kubeconfig may name a cluster by its URL, with slashes.
         join(target.folder ?? '', `${reach.cluster.name.replaceAll('/', '-')}-${formatStamp(new Date())}.db`);
-  // As a store makes it; what is wrong with the path is said when the file is made.
+  // Create the folder as a directory store would. Path errors are reported when the file is created.
   if (target.kind === 'folder' && target.folder !== undefined)
     await mkdir(target.folder, { mode: 0o700 }).catch(() => undefined);
   progress.wait('choosing a member');

@@ -24,7 +24,7 @@ import { noteUnconfirmed } from './unconfirmed.ts';
 
 interface SaveIntoStore {
   readonly place: Place;
-  /** In a directory of this machine. */
+  /** A user-chosen name in a local directory. */
   readonly fileName?: string;
   readonly seal: SealWish;
   readonly parts: StoreParts;
@@ -38,7 +38,7 @@ interface SavedInStore {
   readonly storedBytes: number;
 }
 
-/** Straight from the node where the node reaches the store; else by way of this machine. */
+/** Saves straight from the node if it can reach the store, and otherwise through this machine. */
 export async function saveIntoStore(save: SaveIntoStore): Promise<ExitCode> {
   const { place, parts, flags, format } = save;
   const { terminal, signal } = parts.context;
@@ -76,7 +76,7 @@ interface Parts {
   readonly progress: Progress;
 }
 
-/** Failures after which another machine may have more luck: it is about the way, and not about what is asked for. */
+/** Failures specific to the node's route or credentials, where saving through this machine may work. */
 const anotherWay: ReadonlySet<string> = new Set([
   'store-unreachable',
   'store-credentials-missing',
@@ -105,7 +105,7 @@ async function byItsAgent(save: SaveIntoStore, parts: Parts): Promise<SavedInSto
   }
 }
 
-/** A plain file first, in a private folder: what it holds is read from it before it is sealed. */
+/** Saves to a plain file in a private folder first, so that its keys can be counted before it is sealed. */
 async function byThisMachine(
   save: SaveIntoStore,
   { found, reach, node, outside, progress }: Parts,
@@ -139,7 +139,7 @@ async function byThisMachine(
     onBytes: (doneBytes) => progress.bytes(doneBytes, manifest.sizeBytes),
     onVerify: () => progress.wait('checking that the store has it'),
   });
-  // Beside a file of its own name are other things.
+  // A user-named file isn't in a dedicated backup folder, so leave no README.
   if (save.fileName === undefined) await leaveReadme(store, signal);
   return put;
 }
@@ -149,7 +149,10 @@ async function liveKeysIn(file: string, signal: AbortSignal): Promise<number> {
   return (await readStatus(source, { signal })).liveKeys;
 }
 
-/** PKI and service-account keys are the cluster: never in the clear. @throws {Failure} `pki-needs-encryption`, exit code 2. */
+/**
+ * The PKI and service account keys give full control of the cluster.
+ * @throws {Failure} `pki-needs-encryption`, exit code 2.
+ */
 function requireEncryption({ flags, seal }: SaveIntoStore, { definition }: FoundStore): void {
   if (flags.withPki !== true || sealOptionsOf(seal, definition).encryptTo.length > 0) return;
   throw new Failure({
@@ -160,7 +163,7 @@ function requireEncryption({ flags, seal }: SaveIntoStore, { definition }: Found
   });
 }
 
-/** Whoever asks for the PKI must not believe that he has it. */
+/** Refuses rather than silently omitting the PKI. */
 function pkiStaysOnNodes(): Failure {
   return new Failure({
     reason: 'wrong-usage',

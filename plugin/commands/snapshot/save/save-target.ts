@@ -12,15 +12,16 @@ import type { StoreParts } from '../../../snapshot-source/store/reach-store.ts';
 import { requireFree } from './save.ts';
 
 export type SaveTarget =
-  /** `fileName`: as a person calls it; else it is named by what it is. */
+  /** `fileName` is the user's choice. Without it, the name is generated. */
   | { readonly kind: 'store'; readonly place: Place; readonly fileName?: string }
-  /** Plain, as etcd writes it. */
+  /** A plain file, as etcd writes it. */
   | { readonly kind: 'file'; readonly file: string }
-  /** The same; undefined: the current one. */
+  /** A plain file in this folder; undefined means the current one. */
   | { readonly kind: 'folder'; readonly folder: string | undefined };
 
 /**
- * A store's name, a URL, or a path. One that is not there yet is a file, unless it ends in a slash: scripts save to names with a date in them, and open what they named.
+ * Resolves a store's name, a URL or a path. A path that doesn't exist is a file unless it ends in a slash, because
+ * scripts save to dated names and then open them.
  * @throws {Failure} `wrong-usage`, `bad-file-name`, exit code 2; `file-exists`, exit code 5.
  */
 export async function saveTarget(

@@ -26,14 +26,17 @@ import { createPartFile } from '../../../snapshot-source/create-part-file.ts';
 export interface SaveOptions {
   readonly reach: Reach;
   readonly node: NodeView;
-  /** Where it goes. The manifest goes beside it. */
+  /** The destination. The manifest is written next to it. */
   readonly file: string;
   readonly replace: boolean;
-  /** Its etcd does not run, or has no quorum and leaves out the end of its log: an agent's own takes the snapshot, of a copy of the data. */
+  /**
+   * Snapshot a copy of the data with a temporary etcd. For members that are stopped, or lack quorum and would omit the
+   * end of their log.
+   */
   readonly ofCopy?: boolean;
   /** Keeps the file of a damaged database, without a manifest. The save still fails, with exit code 3. */
   readonly allowDamaged?: boolean;
-  /** Why the member is not known to be of the cluster: the manifest says so. */
+  /** Why the member isn't known to belong to the cluster. Recorded in the manifest. */
   readonly outside?: Promise<string | undefined> | undefined;
   readonly signal: AbortSignal;
   readonly progress: Pick<Progress, 'state' | 'bytes'>;
@@ -46,9 +49,9 @@ export interface Saved {
 }
 
 /**
- * Saves the database of the member on `node` into a file. The file gets its name only when every byte has arrived, etcd's checksum matches, every page
- * is sound, and it has the revision that the member confirmed. Otherwise nothing is left.
- * @throws {Failure} `member-damaged`, `snapshot-behind`, and what the link and the file system throw.
+ * Saves the database of the member on `node` to a file. The file gets its name only after every byte has arrived,
+ * etcd's checksum matches, every page is valid, and it has the confirmed revision. Otherwise nothing is left.
+ * @throws {Failure} `member-damaged`, `snapshot-behind`; connection and file system failures.
  */
 export async function saveSnapshot(options: SaveOptions): Promise<Saved> {
   const { reach, node, file, replace, ofCopy = false, allowDamaged = false, progress, signal } = options;
@@ -72,7 +75,7 @@ export async function saveSnapshot(options: SaveOptions): Promise<Saved> {
   const commit = async () => {
     await letIn;
     signal.throwIfAborted();
-    // The manifest of a replaced file must never stand beside the new one, not even for a moment.
+    // The old manifest must never be next to the new file, even briefly.
     await rm(manifestPath(file), { force: true });
     await part.commit({ replace });
   };
@@ -107,7 +110,7 @@ export function savingText({ cluster }: Reach, node: NodeView, { role, confirmed
   return `${cluster.name}  saving from ${node.name} (${role})${revision}`;
 }
 
-/** Before anything is fetched for it. @throws {Failure} as a plain one does when it is made; exit code 5. */
+/** Checks before downloading that the file can be created. @throws {Failure} as `createPartFile`; exit code 5. */
 export async function requireFree(file: string, replace: boolean): Promise<void> {
   if (!replace) await refuseForeign(file);
   const part = await createPartFile(file, { expectedBytes: 0, replace });
@@ -115,14 +118,14 @@ export async function requireFree(file: string, replace: boolean): Promise<void>
 }
 
 /**
- * What lies where the manifest goes, and is none, is somebody's own file: `snapshot save package` is not to cost a package.json.
+ * Refuses to overwrite an unrelated file at the manifest's path: `snapshot save package` must not destroy package.json.
  * @throws {Failure} `file-exists`, exit code 5.
  */
 async function refuseForeign(file: string): Promise<void> {
   try {
     await readManifest(file);
   } catch (cause) {
-    // What is wrong with the path itself is said when the file is made.
+    // Other path errors are reported when the file is created.
     if (!(await isTaken(manifestPath(file)).catch(() => false))) return;
     throw new Failure({
       reason: 'file-exists',
@@ -135,7 +138,7 @@ async function refuseForeign(file: string): Promise<void> {
   }
 }
 
-/** Writes what arrives and hashes it on the way: one pass, nothing held. */
+/** Writes and hashes the stream in one pass, without buffering it. */
 async function receive(
   plain: AsyncGenerator<Buffer, StreamEnd, undefined>,
   part: PartFile,
@@ -150,7 +153,7 @@ async function receive(
       assertWhole(hashes, value);
       return { hashes, end: value };
     }
-    // The next block is received and decompressed, and this one written, by other threads while this one hashes.
+    // Other threads receive the next block and write this one while we hash.
     coming = plain.next();
     coming.catch(() => undefined);
     const written = part.write(value);
@@ -160,7 +163,7 @@ async function receive(
   }
 }
 
-/** Checks the pages here if the agent has not: it may be an older one. */
+/** Checks the pages locally if the agent is too old to have done so. */
 async function verdictOn(partPath: string, { pages }: StreamEnd, signal: AbortSignal): Promise<PagesVerdict> {
   await using file = await openFile(partPath);
   if (pages === undefined) return await checkPages(file, signal);

@@ -1,7 +1,7 @@
 import type { SnapshotManifest } from '../../../../core/snapshot/manifest.ts';
 import type { Terminal } from '../../../report/terminal.ts';
 
-/** Taken all the same, as in a disaster any snapshot is worth having; but it must not be taken for more than it is. */
+/** Warns about a snapshot's limitations. It is saved regardless, because in a disaster any snapshot is worth having. */
 export function noteUnconfirmed(terminal: Terminal, manifest: SnapshotManifest): void {
   const { confirmed, node, revision, holdsLess, pagesChecked } = manifest;
   if (pagesChecked !== true)

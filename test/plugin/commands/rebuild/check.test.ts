@@ -1,4 +1,4 @@
-/** `drill --rebuild` as a process, on the snapshot of a real API server and a bundle beside it. */
+/** Runs `drill --rebuild` on a real API server's snapshot with a bundle next to it. */
 import { afterAll, beforeAll, expect, test } from '@jest/globals';
 import { spawnSync } from 'node:child_process';
 import { copyFileSync, mkdtempSync, rmSync, writeFileSync } from 'node:fs';
@@ -35,7 +35,7 @@ function drill(...words: string[]) {
   return spawnSync(pluginProgram, argv, { cwd: work, encoding: 'utf8', env: environment });
 }
 
-test('names what the snapshot cannot say, and what nobody could decrypt', () => {
+test('reports missing kubeadm records and missing encryption keys', () => {
   const { status, stdout } = drill('./old.db');
   expect(stdout.split('\n')).toEqual([
     'The cluster could not be rebuilt from ./old.db:',
@@ -46,7 +46,7 @@ test('names what the snapshot cannot say, and what nobody could decrypt', () => 
   expect(status).toBe(1);
 });
 
-test('without a bundle everything that etcd does not hold is missing', () => {
+test('reports a missing bundle', () => {
   const { status, stdout } = drill('./alone.db', '-o', 'json');
   expect(JSON.parse(stdout)).toMatchObject({
     complete: false,

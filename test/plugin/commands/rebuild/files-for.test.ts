@@ -23,12 +23,12 @@ const machines = [
 const [first = { name: '', address: '' }] = machines;
 const target = { files, cluster, old, machines, endpoint: 'new.example:6443' };
 
-test('the old node is known from its manifests', () => {
+test('reads the old node from its manifests', () => {
   expect(old).toMatchObject({ name: 'cp1', address: '10.99.0.11', port: 6443, endpoint: 'api.example:6443' });
   expect(old.images).toContain('registry.example/etcd:v1.30.1');
 });
 
-test('a machine gets what all nodes share, its own manifests, and nothing that kubeadm issues', () => {
+test('gives a machine the shared files and its own manifests, but nothing that kubeadm issues', () => {
   const made = filesFor(first, target);
   expect(made.files[0]?.path).toBe(`${parkedFolder}/kube-apiserver.yaml`);
   const texts = new Map(made.files.map(({ path, bytes }) => [path, bytes.toString()]));
@@ -52,7 +52,7 @@ test('a machine gets what all nodes share, its own manifests, and nothing that k
   expect(filesFor(first, target).digest).toBe(made.digest);
 });
 
-test('etcd begins alone and new, with what people have set', () => {
+test('starts etcd as a new single member and keeps custom flags', () => {
   const text = files.get('/etc/kubernetes/manifests/etcd.yaml')?.toString() ?? '';
   const made = manifestFor('etcd', text, first, target);
   expect(made).not.toMatch(/10\.99\.0|cp1/);
@@ -75,7 +75,7 @@ test.each([
   expect(made).toBe(`    - --advertise-address=10.1.0.1\n    - --etcd-servers=${after}\n    host: 10.99.0.110\n`);
 });
 
-test('old machines are no longer waited for, and none of the new ones is fenced', () => {
+test('removes old machines from the register and lifts fences', () => {
   const place = { addresses: ['10.99.0.11'], port: 2378 };
   const fences = [{ node: 'new1', operation: 'r-abcde', at: '2026-01-01T00:00:00Z', by: 'anna' }];
   const known = withNode(withNode({ ...emptyRegister, fences }, { name: 'cp1', ...place }), { name: 'new1', ...place });

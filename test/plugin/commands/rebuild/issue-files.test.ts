@@ -28,7 +28,7 @@ const old = oldNodeOf(files, cluster);
 const issued = issueFiles({ name: 'new1', address: '10.1.0.1' }, { files, old, endpoint: 'new.example:7443' });
 const made = new Map(issued.map(({ path, bytes }) => [path, bytes.toString()]));
 
-test('certificates are for the new name and address, from the CA that each had', () => {
+test('issues certificates for the new name and address from their original CAs', () => {
   for (const [name, ca] of [
     ['apiserver', 'ca'],
     ['apiserver-kubelet-client', 'ca'],
@@ -50,7 +50,7 @@ test('certificates are for the new name and address, from the CA that each had',
   }
 });
 
-test('kubeconfigs lead to the API servers, with the groups that they had', () => {
+test('writes kubeconfigs with the new endpoints and the original groups', () => {
   const userIn = (text: string) =>
     new X509Certificate(Buffer.from(/client-certificate-data: (\S+)/.exec(text)?.[1] ?? '', 'base64')).subject;
   for (const [name, server, subject] of [
@@ -66,7 +66,7 @@ test('kubeconfigs lead to the API servers, with the groups that they had', () =>
   expect(made.get('/var/lib/kubelet/kubeadm-flags.env')).toBe('ARGS="--node-ip=10.1.0.1 --hostname-override=new1"\n');
 });
 
-test('a kubeadm of another minor version counts as none; what the bundle lacks only kubeadm can write', () => {
+test('ignores a kubeadm of another minor version, and names the file that the bundle lacks', () => {
   expect(['v1.30.9', 'v1.31.1', undefined].map((version) => hasKubeadm({ kubeadm: version }, cluster))).toEqual([
     true,
     false,

@@ -52,7 +52,7 @@ test.each<[what: string, change: (text: string) => string, lacks: readonly RegEx
   expect(found.map(({ what }) => what)).toEqual(lacks.map((each) => expect.stringMatching(each)));
 });
 
-test('the address of the API servers was that of a lost machine', () => {
+test('refuses an endpoint that points to a lost machine', () => {
   const [lack] = lacksOfMachines([machine(said('new1', '10.0.0.99'))], wanted);
   expect(lack).toMatchObject({
     what: expect.stringContaining('points to a lost machine'),
@@ -60,7 +60,7 @@ test('the address of the API servers was that of a lost machine', () => {
   });
 });
 
-test('a load balancer, and images that have to be pulled, are for a person to know', () => {
+test('warns about a load balancer and images to pull', () => {
   const text = said('new1', '10.0.0.99').replace('endpoint 10.0.0.11', 'endpoint 10.0.0.5').replace('etcd:1', 'etcd:0');
   expect(lacksOfMachines([machine(text)], wanted)).toEqual([]);
   expect(doubtsOf([machine(text)], wanted)).toEqual([

@@ -20,7 +20,7 @@ const old = {
   images: [],
   endpoint: 'api:6443',
 };
-/** Only etcd runs: the manifests of the control plane wait. */
+/** Only etcd runs, because the control plane's manifests are parked. */
 const surveys = ['cp1', 'new2'].map((node) => {
   const survey = surveyOf(node);
   return without(
@@ -39,7 +39,7 @@ const facts = {
   endpoint: 'api:6443',
 };
 
-test('no API server starts before the data is checked, and the records come last', () => {
+test('checks the data before starting an API server, and updates records last', () => {
   const plan = planRebuild(facts);
   expect(v.is(planSchema, plan)).toBe(true);
   expect(plan.phases.map(({ name }) => name)).toEqual([
@@ -60,7 +60,7 @@ test('no API server starts before the data is checked, and the records come last
 test.each([
   ['api:6443', undefined],
   ['new:6443', { from: 'api:6443', to: 'new:6443' }],
-])('with the API servers at %s', (endpoint, moved) => {
+])('updates the node records with the API servers at %s', (endpoint, moved) => {
   const step = allSteps(planRebuild({ ...facts, endpoint })).find(({ does }) => does.kind === 'update-records')?.does;
   expect(step).toMatchObject({ gone: ['cp9'], joined: ['new2'], labels: { [role]: '' } });
   expect(step?.kind === 'update-records' ? step.endpoint : 'no step').toEqual(moved);

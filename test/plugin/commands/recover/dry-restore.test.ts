@@ -1,4 +1,4 @@
-/** `recover --dry-run` where the way is a restore: says it, and saves nothing. */
+/** `recover --method restore --dry-run` describes the recovery and saves nothing. */
 import { expect, test } from '@jest/globals';
 import { exitCode } from '../../../../core/failure.ts';
 import { byRestore } from '../../../../plugin/commands/recover/run-recover.ts';
@@ -8,7 +8,7 @@ import { known, leftOver, unread, wiped } from '../../plans/recover/facts.ts';
 import { prod } from '../../plans/restore/facts.ts';
 import { openScreen } from '../../report/screen.ts';
 
-/** Whoever asks an agent for a snapshot finds none. */
+/** Fails any attempt to contact an agent. */
 const reach: Reach = { cluster: prod, nodes: [], open: () => Promise.reject(new Error('an agent was asked')) };
 
 async function dry(format: 'table' | 'json'): Promise<string> {
@@ -29,7 +29,7 @@ async function dry(format: 'table' | 'json'): Promise<string> {
   return written.stdout;
 }
 
-test('the way, who was compared, and what would be done', async () => {
+test('shows the method, the compared members and the planned steps', async () => {
   expect(await dry('table')).toMatch(
     new RegExp(
       [
@@ -42,7 +42,7 @@ test('the way, who was compared, and what would be done', async () => {
   );
 });
 
-test('for programs', async () => {
+test('prints the same as JSON', async () => {
   expect(JSON.parse(await dry('json'))).toMatchObject({
     kind: 'recover',
     method: 'restore',

@@ -4,7 +4,7 @@ import { aftermathOf } from '../../../../plugin/commands/restore/aftermath.ts';
 import type { Compared, LostDocument } from '../../../../plugin/commands/snapshot/lost.ts';
 import { manifestOf, prod, snapshotWith } from '../../plans/restore/facts.ts';
 
-/** What remains to be done where these nodes are not in the snapshot; the first three are known by name. */
+/** The aftermath if these nodes joined after the snapshot. Only the first three are known by name. */
 function joinedSince(...nodes: string[]) {
   const group = { resource: 'nodes', keys: nodes.length, examples: nodes.slice(0, 3) };
   const difference: Difference = {
@@ -18,12 +18,12 @@ function joinedSince(...nodes: string[]) {
   return aftermathOf(snapshotWith(), lost, { bumped: true, controlPlane: ['cp1', 'cp4'] });
 }
 
-test('a worker that has joined since registers by itself when its kubelet is restarted', () => {
+test('advises a kubelet restart for workers that joined later', () => {
   expect(joinedSince()).toEqual([]);
   expect(joinedSince('worker-8')).toMatchObject([{ next: 'on each of them: systemctl restart kubelet' }]);
 });
 
-test('a control-plane node needs its label and its taint besides, which no kubelet may give itself', () => {
+test('advises restoring the label and taint of a control-plane node', () => {
   const [, marking, ...others] = joinedSince('cp4', 'worker-8');
   expect(others).toEqual([]);
   expect(marking?.what).toMatch(/^cp4 registers without/);
@@ -33,13 +33,13 @@ test('a control-plane node needs its label and its taint besides, which no kubel
   );
 });
 
-test('one that may be among those that are only counted is told of all the same', () => {
+test('gives that advice for unnamed nodes too', () => {
   expect(joinedSince('a', 'b', 'c', 'cp4')[1]?.next).toContain('kubectl label node NODE ');
 });
 
 test.each([
   ['before the snapshot', '2026-11-19T08:00:00.000Z', false],
-  ['after it: their DaemonSet is not the one that comes back', '2026-11-20T09:00:00.000Z', true],
+  ['after the snapshot need reinstalling', '2026-11-20T09:00:00.000Z', true],
 ])('agents that were installed %s', (_what, installedAt, said) => {
   const lost = { live: null } as LostDocument;
   const found = aftermathOf(snapshotWith({ manifest: manifestOf(prod) }), lost, {
@@ -49,7 +49,7 @@ test.each([
   expect(found.some(({ next }) => next?.startsWith('kubectl etcd install') === true)).toBe(said);
 });
 
-test('permissions that were withdrawn since are in force again: all that are known, within what a plan may say', () => {
+test("lists revoked permissions that return, within the plan's length limit", () => {
   const of = (...permissions: string[]) => ({ permissions });
   const told = (broughtBack: object, setBack: object | null) => {
     const lost = { live: { keys: 1 }, lost: { groups: [] }, broughtBack, setBack } as unknown as Compared;

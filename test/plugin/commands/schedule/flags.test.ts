@@ -18,12 +18,12 @@ test.each([
   ['30min', 1_800],
   ['1h30m', 5_400],
   ['1.1h', 3_960],
-])('a time %s', (text, seconds) => {
+])('parses the duration %s', (text, seconds) => {
   expect(timeFlag('--max-age', text)).toBe(seconds);
 });
 
 test.each(['', '15', 'd', '0d', '-1d', '1.5s', '15 d', '15d ', '1mo', '5ms', '1h30', '9999999d'])(
-  'no time %j',
+  'rejects the duration %j',
   (text) => {
     expect(() => timeFlag('--max-age', text)).toThrow(expect.objectContaining({ reason: 'bad-time', exit: 2 }));
   },
@@ -43,7 +43,7 @@ test('--every sets the cron expression, and cannot be combined with --cron', asy
   await expect(wishOf('main', { every: '2h', cron: '0 3 * * *' }, before)).rejects.toMatchObject({ exit: 2 });
 });
 
-test('a time reads as it was given', () => {
+test('formats durations so that they parse again', () => {
   expect([0, 90, 7_200, 14 * 86_400].map(timeText)).toEqual(['0s', '90s', '2h', '14d']);
   fc.assert(
     fc.property(fc.integer({ min: 1, max: 999_999 }), fc.constantFrom('s', 'm', 'h', 'd'), (count, unit) => {
@@ -60,15 +60,15 @@ test.each([
   ['50Gi', 50 * 1024 ** 3],
   ['1T', 1024 ** 4],
   ['1000', 1000],
-])('a size %s', (text, bytes) => {
+])('parses the size %s', (text, bytes) => {
   expect(sizeFlag('--max-size', text)).toBe(bytes);
 });
 
-test.each(['', 'G', '0', '1.5G', '5X', '-1'])('no size %j', (text) => {
+test.each(['', 'G', '0', '1.5G', '5X', '-1'])('rejects the size %j', (text) => {
   expect(() => sizeFlag('--max-size', text)).toThrow(expect.objectContaining({ reason: 'bad-size', exit: 2 }));
 });
 
-test('what stays, from the flags and in words', () => {
+test('parses and describes retention rules', () => {
   const rules = rulesOf({ keepLast: '3', keepDaily: '7', keepWeekly: '4', maxAge: '15d', maxSize: '1GiB' });
   expect(rules).toEqual({ last: 3, daily: 7, weekly: 4, withinSeconds: 1_296_000, totalBytes: 1024 ** 3 });
   expect(rulesText(rules)).toBe('last 3, daily 7, weekly 4, within 15d, up to 1.0 GiB');
@@ -78,7 +78,7 @@ test('what stays, from the flags and in words', () => {
 
 describe('a schedule', () => {
   const base = { cron: '0 */2 * * *', store: 'offsite' };
-  test('with everything', async () => {
+  test('takes all its settings from the flags', async () => {
     const flags = {
       ...base,
       timeZone: 'Europe/Berlin',
@@ -98,7 +98,7 @@ describe('a schedule', () => {
     });
   });
 
-  test('that is changed keeps what no flag mentions, and gives up what one says', async () => {
+  test('keeps the settings that no flag changes', async () => {
     const before = await wishOf('main', {
       ...base,
       timeZone: 'Europe/Berlin',
@@ -119,7 +119,7 @@ describe('a schedule', () => {
     expect(less).toEqual({ name: 'main', ...base, timeZone: 'Europe/Berlin', encryptTo: [], keep: {} });
   });
 
-  test('that goes to another store stays encrypted, unless somebody says otherwise', async () => {
+  test('stays encrypted when moved to another store, unless told otherwise', async () => {
     const stores = [
       { name: 'sealed', encryptTo: ['age1before'] },
       { name: 'open' },
@@ -133,7 +133,7 @@ describe('a schedule', () => {
     expect(await moved({ store: 'open', encryption: false })).toEqual([]);
   });
 
-  test('that means dozens of backups an hour is warned about, with their number', async () => {
+  test('gets a warning if it runs dozens of times an hour', async () => {
     expect(tooOften(await wishOf('main', { ...base, cron: '* */5 * * *' }))).toEqual([
       'warning: "* */5 * * *" means 60 backups an hour; for one in each of these hours, use "0 */5 * * *"',
     ]);
@@ -151,7 +151,7 @@ describe('a schedule', () => {
     ['bad-time', 'main', { ...base, maxAge: '15' }],
     ['bad-recipient', 'main', { ...base, encryptTo: ['age1nonsense'] }],
     ['bad-compression', 'main', { ...base, compress: 'lzma' }],
-  ])('%s', async (reason, name, flags) => {
+  ])('is rejected with %s', async (reason, name, flags) => {
     const thrown: unknown = await wishOf(name, flags).catch((failure: unknown) => failure);
     expect(thrown).toBeInstanceOf(Failure);
     expect(thrown).toMatchObject({ reason, exit: 2 });

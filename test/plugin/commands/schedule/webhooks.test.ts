@@ -32,7 +32,7 @@ test.each<[() => string, string]>([
   [() => 'hooks.example/T0/VERYSECRET', '--notify hooks.example/... names no'],
   [() => 'htps://hooks.example/T0/VERYSECRET', '--notify hooks.example/... names no'],
   [() => 'secrets/webhook.txt', '--notify secrets/webhook.txt names no'],
-])('refuses what is no webhook without showing it (%#)', async (given, words) => {
+])('rejects an invalid webhook without revealing it (%#)', async (given, words) => {
   const failure = await orFailure(webhooksOf([given()]));
   expect(failure).toMatchObject({ exit: 2, message: expect.stringContaining(words) as unknown });
   expect(inspect(failure)).not.toContain('VERYSECRET');

@@ -1,4 +1,4 @@
-/** What is left of a copy or a save that the store, or the way to it, spoils. */
+/** What a copy or save leaves behind when the store or the connection fails. */
 import { afterAll, beforeAll, describe, expect, test } from '@jest/globals';
 import { createHash } from 'node:crypto';
 import { mkdtempSync, rmSync, writeFileSync } from 'node:fs';
@@ -30,7 +30,7 @@ async function* once(bytes: Buffer): AsyncGenerator<Buffer, void, undefined> {
   yield await Promise.resolve(bytes);
 }
 
-/** Gives back other bytes than it was given, or loses the connection when a file is there but nobody has been told. */
+/** A store that can corrupt reads, drop the connection after a successful write, or refuse deletes. */
 class SpoiltStore extends MemoryStore {
   alters = '';
   breaksAfter = '';
@@ -77,7 +77,7 @@ describe('copy', () => {
       { signal: new AbortController().signal, onBytes: () => undefined, onVerify: () => undefined },
     );
 
-  test('the manifest as it is, signed or not, beside what it stands for', async () => {
+  test('copies the snapshot, its bundle and the unchanged manifest', async () => {
     const store = spoilt({});
     await copy(store);
     expect(await store.names()).toEqual([name, `${name}.json`, bundleName]);
@@ -96,7 +96,7 @@ describe('copy', () => {
       [],
     ],
     [
-      'and it cannot be deleted: a whole snapshot, and no manifest without its data',
+      'keeps the whole snapshot if its manifest cannot be deleted',
       spoilt({ breaksAfter: '.json', keeps: '.json' }),
       { message: 'the connection broke' },
       [name, `${name}.json`, bundleName],
@@ -106,7 +106,7 @@ describe('copy', () => {
     expect(await store.names()).toEqual(left);
   });
 
-  test('what was there before is not taken away', async () => {
+  test('keeps existing files when it fails', async () => {
     const store = spoilt({});
     const { signal } = new AbortController();
     await store.write(bundleName, once(Buffer.from('of another')), {}, signal);
@@ -140,7 +140,7 @@ describe('save', () => {
       { message: 'the connection broke' },
     ],
   ])('%s', async (_what, store, reason) => {
-    // Of another snapshot of that second.
+    // A bundle from another snapshot taken in the same second.
     await store.write(bundleName, once(bundleBytes), {}, new AbortController().signal);
     const put = putIntoStore({
       store,

@@ -1,4 +1,4 @@
-/** What an import says again of the manifest that it finds, and signs. */
+/** Which fields of an existing manifest an import keeps and signs. */
 import { describe, expect, test } from '@jest/globals';
 import type { SnapshotManifest } from '../../../../core/snapshot/manifest.ts';
 import { keptOf } from '../../../../plugin/commands/snapshot/run-import.ts';
@@ -14,13 +14,13 @@ const manifest: SnapshotManifest = {
   signature: { certificate: 'PEM', at: '2026-11-20T08:00:00.000Z', value: 'AA==' },
 };
 
-describe('of a manifest is kept', () => {
-  test('one that is ours: what it says of the snapshot, and not how it was kept', () => {
+describe('keptOf', () => {
+  test("keeps the snapshot's facts from a trusted manifest, but not its storage details", () => {
     expect(keptOf(manifest, 'good')).toEqual(manifestOf(prod));
   });
 
   test.each<Verdict['verdict'] | undefined>(['unsigned', 'foreign', 'revoked', 'unchecked', 'forged', undefined])(
-    'nothing of one that is %s',
+    'keeps nothing if the signature is %s',
     (verdict) => expect(keptOf(manifest, verdict)).toBeUndefined(),
   );
 });

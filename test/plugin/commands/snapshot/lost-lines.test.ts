@@ -6,7 +6,7 @@ import type { Compared } from '../../../../plugin/commands/snapshot/lost.ts';
 
 const several = (count: number, path: string) => Array.from({ length: count }, (_, at) => `${path}${at}`);
 
-/** Of keys below /registry/, and of others, which begin with a dot. */
+/** Paths are under /registry/, unless they start with a dot. */
 function difference(...paths: string[]): Difference {
   const counter = new DifferenceCounter();
   for (const path of paths.sort()) counter.add(path.startsWith('.') ? path : `/registry/${path}`);
@@ -23,7 +23,7 @@ const document = (parts: Partial<Compared>): Compared => ({
   ...parts,
 });
 
-/** What stands behind the label of what is lost. */
+/** The text of the "Lost" line, without its label. */
 const lost = (...paths: string[]) => lostLines(document({ lost: difference(...paths) }))[0]?.slice(27);
 
 describe('what is lost', () => {
@@ -74,7 +74,7 @@ describe('what is lost', () => {
 });
 
 describe('the lines', () => {
-  test('stand under each other', () => {
+  test('are aligned', () => {
     expect(
       lostLines(
         document({
@@ -103,14 +103,14 @@ describe('the lines', () => {
     ]);
   });
 
-  test('say where revisions tell nothing', () => {
+  test('explain when revisions cannot be compared', () => {
     const [, , line] = lostLines(
       document({ setBack: null, setBackUnknown: 'the snapshot is from another cluster, staging' }),
     );
     expect(line).toBe('Set back:                  unknown: the snapshot is from another cluster, staging');
   });
 
-  test('say why, where etcd cannot be read', () => {
+  test('explain why etcd cannot be read', () => {
     const unreadable = {
       reason: 'etcd-silent',
       what: 'etcd does not answer',

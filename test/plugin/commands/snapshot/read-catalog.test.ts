@@ -22,7 +22,7 @@ const store: ReachedStore = {
 
 const unnamed = { definition: undefined };
 
-test('a directory that is on no node is a slip, unless a store is defined there; one that is on some is empty', async () => {
+test('fails if a directory exists on no node, unless it is a defined store', async () => {
   const on = (...there: boolean[]) =>
     new ReachedStores(
       there.map((isThere) => ({ ...store, isThere: () => Promise.resolve(isThere) })),
@@ -37,7 +37,7 @@ test('a directory that is on no node is a slip, unless a store is defined there;
   expect((await readCatalog(defined, signal)).entries).toEqual([]);
 });
 
-test('of thousands only those are read that may be the newest', async () => {
+test('reads only the entries that could be the newest', async () => {
   let read = 0;
   async function* list(): AsyncGenerator<CatalogEntry, void, undefined> {
     for (let day = 28; day > 0; day -= 1) {

@@ -15,8 +15,8 @@ const metadata = {
   finalizers: ['example.com/gone'],
 };
 
-describe('what is applied', () => {
-  test('has nothing that the API server gives each object anew, and no finalizers', () => {
+describe('formToApply', () => {
+  test('drops server-assigned fields and finalizers', () => {
     const object = {
       apiVersion: 'apps/v1',
       kind: 'Deployment',
@@ -33,7 +33,7 @@ describe('what is applied', () => {
     expect(object.metadata).toHaveProperty('uid');
   });
 
-  test('a job gets a selector and labels of its own; a pod, a node', () => {
+  test("drops a Job's generated selector and labels, and a Pod's node", () => {
     const template = { metadata: { labels: { app: 'web', 'controller-uid': 'old' } }, spec: {} };
     const spec = { selector: { matchLabels: { 'controller-uid': 'old' } }, template };
     const job = formToApply({ apiVersion: 'batch/v1', kind: 'Job', metadata, spec });

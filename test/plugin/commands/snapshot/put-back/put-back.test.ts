@@ -1,4 +1,7 @@
-/** `snapshot put-back` of a namespace that is gone, with an object that is newer than this program: only the API server can decode it, and not before the namespace is there. */
+/**
+ * Puts back a deleted namespace with an object that has unknown fields. Only the API server can decode it, and only
+ * once the namespace exists.
+ */
 import { once } from 'node:events';
 import { createServer } from 'node:http';
 import type { AddressInfo } from 'node:net';
@@ -38,7 +41,7 @@ const snapshot = writeSnapshot({
   ),
 });
 
-/** Has no namespace `shop` until somebody applies it, and decodes nothing in one that it does not have, as Kubernetes 1.36. */
+/** Like Kubernetes 1.36, refuses to decode objects in the namespace `shop` until it has been created. */
 async function apiServer() {
   const applied = new Map<string, unknown>();
   const resources = [
