@@ -1,4 +1,4 @@
-/** What each kind of step needs on a node. Pure. The same table is explained in agent/operation/steps/DESIGN.md. */
+/** What each kind of step needs on a node. Pure. See agent/operation/steps/DESIGN.md. */
 import { posix } from 'node:path';
 import { defined } from '../defined.ts';
 import type { Need, NeedsRequest, NextEtcd } from './needs.ts';
