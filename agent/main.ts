@@ -5,9 +5,9 @@
 import { readConfiguration } from './configuration.ts';
 import { stayAlive } from './serve/stay-alive.ts';
 
-// node:http2 names a server by its address where it has no name, and then warns that TLS ignores that: as it should.
+// node:http2 uses the IP address as the server name if there is no other, and then warns that TLS ignores it.
 process.noDeprecation = true;
-// It would make any server an etcd, a store or another agent.
+// This variable would let any server impersonate etcd, a store or another agent.
 delete process.env['NODE_TLS_REJECT_UNAUTHORIZED'];
 stayAlive((line) => process.stderr.write(`kubectl-etcd-agent: ${line}\n`));
 
@@ -37,7 +37,9 @@ async function main(command: string): Promise<number> {
   }
 }
 
-/** With dist/ on the PATH this program is what `kubectl etcd agent` finds: a person at a terminal does not mean to start an agent there. */
+/**
+ * With dist/ on the PATH, `kubectl etcd agent` finds this program. A user at a terminal doesn't mean to start an agent.
+ */
 const usual = process.stdout.isTTY ? '' : 'serve';
 
 void main(process.argv[2] ?? usual).then(

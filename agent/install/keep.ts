@@ -15,14 +15,16 @@ import { takeOver, whyNotTakenOver } from './take-over.ts';
 
 const answersWithinMs = 30_000;
 const lookEveryMs = 5_000;
-/** After so many looks without an answer the agent is started anew. */
+/** Restart the agent after this many failed checks in a row. */
 const silentLooks = 3;
-/** So long an agent that was removed is let rest: whoever removed it is about to delete this keeper as well. */
+/** How long to leave a removed agent alone. The uninstall is about to delete this keeper too. */
 const leavingMs = 60_000;
 
 const lingerMs = 25_000;
 
-/** As the image has it (Dockerfile); where the program was brought to the node, this folder is a link to it. */
+/**
+ * The paths in the image (see Dockerfile). If the program was uploaded to the node, this directory is a symlink to it.
+ */
 const own: ProgramSource = {
   folder: '/usr/local/lib/kubectl-etcd',
   node: '/usr/local/bin/node',
@@ -76,7 +78,7 @@ export async function installByHand(configuration: Configuration): Promise<numbe
     const residence = await chooseResidence({ ...configuration, variables: { ...variables, NODE_NAME: node } });
     const noLink = await linkCommand(hostRoot, stateDirectory);
     if (noLink !== undefined) process.stderr.write(`warning: ${noLink}\n`);
-    // A DaemonSet that a restore brings back finds that somebody lives here, and lets an operation end first.
+    // Mark the node as installed, so that a DaemonSet that a restore brings back waits for any open operation.
     if (!(await isThere(join(stateDirectory, installedFile))))
       await takeOver({ ...configuration, installedAt: undefined });
     await residence.settle(isOther || !(await listens(socketPath)));
@@ -90,13 +92,16 @@ export async function installByHand(configuration: Configuration): Promise<numbe
   return 0;
 }
 
-/** Tells the keeper that silence is meant. */
+/** Tells the keeper that the agent is being removed on purpose. */
 export async function markLeaving(socketPath: string): Promise<void> {
   await mkdir(dirname(socketPath), { recursive: true, mode: 0o700 });
   await writeFile(leavingMark(socketPath), '');
 }
 
-/** Installs this keeper's version, and restarts the agent if it is `silent` or was another version. @returns why the present agent was left alone. */
+/**
+ * Installs this keeper's version, and restarts the agent if it is `silent` or was another version.
+ * @returns why the installed agent was left unchanged, if it was.
+ */
 async function bring(configuration: Configuration, residence: Residence, silent: boolean): Promise<string | undefined> {
   const { hostRoot, stateDirectory } = configuration;
   const stays = await whyNotTakenOver(configuration);
@@ -122,11 +127,11 @@ async function watch(
     await sleep(lookEveryMs, undefined, { signal: told }).catch(() => undefined);
     if (told.aborted) return;
     silentFor = (await listens(socketPath)) ? 0 : silentFor + 1;
-    // The operation for which the agent was left as it is may have ended.
+    // The operation that blocked the update may have ended.
     const mayFollow = stays !== undefined && (await whyNotTakenOver(configuration)) === undefined;
-    // Looked for last: whoever takes the agent away says so first, and what is missing then is missing for that.
+    // Check this last: an uninstall sets the mark first, so it explains anything found missing above.
     if (await isLeaving(socketPath)) silentFor = 0;
-    // Somebody has deleted what was brought here. In a new container it is waited for again.
+    // The uploaded program was deleted. Exit, so that a new container waits for it again.
     else if ((await stat(own.folder).catch(() => undefined)) === undefined) return;
     else if (silentFor >= silentLooks || mayFollow) {
       const silent = silentFor >= silentLooks;
@@ -134,7 +139,7 @@ async function watch(
       try {
         stays = await bring(configuration, residence, silent);
       } catch (thrown) {
-        // systemd itself may be what does not answer. The next look is in a few seconds.
+        // systemd itself may be unresponsive. Retry on a later check.
         say(messageOf(thrown));
       }
       silentFor = 0;
@@ -142,13 +147,13 @@ async function watch(
   }
 }
 
-/** Streams through this container get time to end; the kubelet waits 30 s. */
+/** Gives exec streams through this container time to finish; the kubelet waits 30 s. */
 async function bridgesDone(): Promise<void> {
   const endMs = performance.now() + lingerMs;
   while ((await countBridges()) > 0 && performance.now() < endMs) await sleep(200);
 }
 
-/** An exec's process sees the same mounts as its container, and no other does. */
+/** Identifies this container's exec processes by their mount namespace. */
 async function countBridges(): Promise<number> {
   const own = await readlink('/proc/self/ns/mnt');
   const looks = (await readdir('/proc'))
@@ -157,7 +162,7 @@ async function countBridges(): Promise<number> {
       const argv = (await readFile(`/proc/${pid}/cmdline`, 'utf8')).split('\0');
       return argv.at(-2) === 'bridge' && (await readlink(`/proc/${pid}/ns/mnt`)) === own;
     });
-  // Processes come and go while we look.
+  // Processes may exit during the scan.
   return (await Promise.allSettled(looks)).filter((look) => look.status === 'fulfilled' && look.value).length;
 }
 
@@ -179,7 +184,7 @@ async function isLeaving(socketPath: string): Promise<boolean> {
   return mark !== undefined && Date.now() - mark.mtimeMs < leavingMs;
 }
 
-/** Beside the socket, which agent and keeper share and a reboot clears. */
+/** Next to the socket, in a directory that the agent and keeper share and that a reboot clears. */
 function leavingMark(socketPath: string): string {
   return join(dirname(socketPath), 'leaving');
 }

@@ -3,14 +3,14 @@ import { readFile } from 'node:fs/promises';
 import { hostname } from 'node:os';
 import { join } from 'node:path';
 
-/** The certificate by which the kubelet goes to the API server: of kubeadm and OpenShift, of RKE2, of k3s. */
+/** The kubelet's client certificate on kubeadm and OpenShift, RKE2, and k3s. */
 const certificates = [
   '/var/lib/kubelet/pki/kubelet-client-current.pem',
   '/var/lib/rancher/rke2/agent/client-kubelet.crt',
   '/var/lib/rancher/k3s/agent/client-kubelet.crt',
 ];
 
-/** What Kubernetes calls this node, by what its kubelet calls itself; the host's name where no kubelet says so. */
+/** The Kubernetes node name from the kubelet's certificate, or else the host name. */
 export async function nodeName(hostRoot: string): Promise<string> {
   for (const path of certificates) {
     const text = await readFile(join(hostRoot, path), 'utf8').catch(() => '');
@@ -24,7 +24,7 @@ function subjectOf(pem: string): string {
   try {
     return new X509Certificate(pem).subject;
   } catch {
-    // None, or one that is being written.
+    // The certificate is missing or partly written.
     return '';
   }
 }

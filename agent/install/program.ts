@@ -19,21 +19,22 @@ import { programVersion } from '../../core/version.ts';
 import { isThere, syncPath, syncTree } from '../host/fs/durable.ts';
 import { commandLink, currentLink, programFolder } from './places.ts';
 
-/** The files of the program as the image has them. */
+/** The program's files in the image. */
 export interface ProgramSource {
   /** The folder with the bundles and their launchers. */
   readonly folder: string;
   readonly node: string;
-  /** Where the image keeps shared libraries; those that are not there are passed over. */
+  /** The image's shared library directories. Missing ones are skipped. */
   readonly libraryFolders: readonly string[];
 }
 
-/** How the folder of a program begins that is still on its way here; whoever brings it clears up after itself. */
+/** Prefix of a program directory that is still being uploaded. The uploader cleans it up. */
 const arriving = '.arriving.';
 
 /**
- * Copies the program to the node's disk, with its Node.js, and makes it `current` with a rename. Keeps the version before. @returns its folder, and
- * whether it has `changed`.
+ * Copies the program and its Node.js to the node's disk, and switches `current` to it atomically. Keeps the previous
+ * version.
+ * @returns its directory, and whether `current` changed.
  */
 export async function leaveProgram(
   source: ProgramSource,
@@ -44,7 +45,7 @@ export async function leaveProgram(
   const brought = await nameIn(programs, source.folder);
   const name = brought ?? `${programVersion}-${await digestOf(source)}`;
   const folder = join(programs, name);
-  // Whoever has brought it has written it; that a power cut leaves it whole is seen to here.
+  // The uploader wrote the files, but didn't sync them.
   if (brought !== undefined) await syncTree(folder);
   else if (!(await isThere(folder))) {
     const part = join(programs, `.${name}.part`);
@@ -69,13 +70,16 @@ export async function leaveProgram(
   return { folder, changed };
 }
 
-/** Whether the program in `folder` was brought here under a name of its own. */
+/** Whether `folder` is already a versioned directory among the installed programs. */
 export async function isInPlace(folder: string, stateDirectory: string): Promise<boolean> {
   const programs = join(stateDirectory, programFolder);
   return (await isThere(programs)) && (await nameIn(programs, folder)) !== undefined;
 }
 
-/** The name of a program that lies in its place; undefined where it is elsewhere, as in an image, or by hand under the name of the link itself. */
+/**
+ * The directory name of an installed program. Undefined if it is elsewhere, such as in an image, or was unpacked by
+ * hand as `current`.
+ */
 async function nameIn(programs: string, folder: string): Promise<string | undefined> {
   const [parent, real] = await Promise.all([realpath(programs), realpath(folder)]);
   const name = basename(real);
@@ -83,8 +87,8 @@ async function nameIn(programs: string, folder: string): Promise<string | undefi
 }
 
 /**
- * Links the command into root's PATH, unless another program has its name. @returns why that failed, for example on a read-only /usr: the agent works
- * without it.
+ * Links the command into root's PATH, unless another program has its name.
+ * @returns why that failed, for example on a read-only /usr. The agent works without the link.
  */
 export async function linkCommand(hostRoot: string, stateDirectory: string): Promise<string | undefined> {
   const link = join(hostRoot, commandLink);
@@ -101,7 +105,7 @@ export async function linkCommand(hostRoot: string, stateDirectory: string): Pro
   }
 }
 
-/** Whether the command's link leads into the state directory, and is thus ours to replace or to take away. */
+/** Whether the link points into the state directory, so that we may replace or remove it. */
 export async function isOurLink(link: string, stateDirectory: string): Promise<boolean> {
   const target = await readlink(link).catch(() => undefined);
   return target?.startsWith(`${stateDirectory}/`) === true;
@@ -126,7 +130,7 @@ async function librariesOf({ libraryFolders }: ProgramSource): Promise<string[]>
   return [...found.values()];
 }
 
-/** Of the programs and of the version of Node: builds of one version differ while it is being written. */
+/** Hashes the program files and the Node.js version, because development builds share a version number. */
 async function digestOf({ folder }: ProgramSource): Promise<string> {
   const hash = createHash('sha256').update(`${process.version} ${process.arch}`);
   for (const name of await programFiles(folder)) hash.update(name).update(await readFile(join(folder, name)));

@@ -12,7 +12,10 @@ import { accessFolder, backupFolder, commandLink, environmentFile, installedFile
 import { isOurLink } from './program.ts';
 import { chooseResidence } from './residence.ts';
 
-/** Removes the agent from its node: unit, program, keys. @returns the names of what stays: old data of operations. */
+/**
+ * Removes the agent's unit, program and keys from its node.
+ * @returns the names of what remains, such as old data from operations.
+ */
 export async function removeResident(configuration: Configuration): Promise<readonly string[]> {
   const { hostRoot, stateDirectory, socketPath } = configuration;
   await markLeaving(socketPath);
@@ -24,11 +27,15 @@ export async function removeResident(configuration: Configuration): Promise<read
   return await removeLearned(stateDirectory);
 }
 
-/** Removes what the agent has learned of etcd, and the state directory if that was all. A running agent writes it again. @returns what else is there. */
+/**
+ * Removes the agent's cached knowledge of etcd, and the state directory if it is then empty. A running agent recreates
+ * these files.
+ * @returns the remaining entries.
+ */
 export async function removeLearned(stateDirectory: string): Promise<readonly string[]> {
   const learned = [toolsFolder, versionFile, memoryFile, `${memoryFile}.part`, otherEtcdsFile, damageFile];
   await removeFrom(stateDirectory, learned);
-  // It stays where operations have kept something.
+  // Fails harmlessly if operations have left files there.
   await rmdir(join(stateDirectory, 'operations')).catch(() => undefined);
   const kept = (await readdir(stateDirectory).catch(() => [])).filter((name) => !learned.includes(name));
   // A mount point of the agent's pod cannot be removed, and need not be.

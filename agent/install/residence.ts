@@ -9,35 +9,40 @@ import { environmentFile, programFolder, staticPodFile, unitName, unitPath } fro
 import { staticPodText } from './static-pod.ts';
 import { environmentText, unitText } from './unit.ts';
 
-/** There while SELinux is on, whether it forbids or only complains. */
+/** Exists while SELinux is enforcing or permissive. */
 const selinuxMark = '/sys/fs/selinux/enforce';
 
-/** How the agent lives on the node, beyond any pod of the API server's. */
+/** How the agent is kept running on the node, independently of the API server. */
 export interface Residence {
   readonly kind: 'unit' | 'static-pod';
-  /** Writes what is needed, and has the agent started anew where that has changed or `anew` says so. Runs again after a crash of itself. */
+  /**
+   * Writes the unit or manifest, and restarts the agent if that changed or `anew` is set. Safe to repeat after a crash.
+   */
   readonly settle: (anew: boolean) => Promise<void>;
-  /** Has the agent that is there started anew, just as it is. */
+  /** Restarts the installed agent without changing it. */
   readonly restart: () => Promise<void>;
-  /** Takes it all away but the running agent, which ends by itself afterwards. */
+  /** Removes the unit or manifest. The running agent then exits by itself. */
   readonly clear: () => Promise<void>;
 }
 
 export interface ResidenceParts {
-  /** Where this process sees the host's root. */
+  /** The host's root as this process sees it. */
   readonly hostRoot: string;
   readonly stateDirectory: string;
-  /** The image of the keeper, for a static pod. */
+  /** The keeper's image, for a static pod. */
   readonly image: string | undefined;
-  /** What the agent is told. */
+  /** The agent's environment. */
   readonly variables: Readonly<Record<string, string>>;
-  /** Runs the host's systemctl; the usual way where undefined. */
+  /** Overrides how host commands are run. */
   readonly run?: HostCommand;
 }
 
-/** Uses systemd if the host runs it, else a static pod. @throws {Failure} `no-residence` where the host has neither. */
+/**
+ * Uses systemd if the host runs it, otherwise a static pod.
+ * @throws {Failure} `no-residence` if the host has neither.
+ */
 export async function chooseResidence(parts: ResidenceParts): Promise<Residence> {
-  // What sd_booted(3) looks at.
+  // The same check as sd_booted(3).
   if (await isFolder(join(parts.hostRoot, '/run/systemd/system'))) return unitResidence(parts);
   const manifests = await readManifests(new HostRoot(parts.hostRoot));
   if (manifests !== undefined && parts.image !== undefined)
@@ -70,7 +75,7 @@ function unitResidence(parts: ResidenceParts): Residence {
       await run(['systemctl', 'restart', unitName]);
     },
     clear: async () => {
-      // Without a reload: systemd is to remember that the agent's own end is no reason to start it again.
+      // Don't reload: systemd must still know not to restart the agent when it exits.
       await run(['systemctl', 'disable', '--quiet', '--no-reload', unitName]);
       await rm(unit, { force: true });
     },
@@ -86,25 +91,28 @@ function staticPodResidence(
   return {
     kind: 'static-pod',
     settle: async (anew) => {
-      // A pod is made anew when its manifest changes; the kubelet starts a container that has died by itself.
+      // Changing the manifest recreates the pod. The kubelet restarts a dead container by itself.
       const started = anew ? { KUBECTL_ETCD_STARTED: new Date().toISOString() } : {};
       const told = { ...variables, ...started, KUBECTL_ETCD_RESIDENCE: 'static-pod' };
       await replaceIfOther(await manifest(), staticPodText({ image, stateDirectory, variables: told }), 0o600);
     },
-    // The kubelet does, when its container has ended.
+    // The kubelet restarts the container when it exits.
     restart: () => Promise.resolve(),
     clear: async () => rm(await manifest(), { force: true }),
   };
 }
 
-/** @returns whether it has changed. */
+/** @returns whether the file changed. */
 async function replaceIfOther(path: string, text: string, mode: number): Promise<boolean> {
   if ((await readFile(path, 'utf8').catch(() => undefined)) === text) return false;
   await writeDurably(path, text, { mode });
   return true;
 }
 
-/** With SELinux, systemd may not run programs below /var/lib (203/EXEC), so this one gets the type of /usr/bin. Failing is harmless: policies differ. */
+/**
+ * With SELinux, systemd may not run programs under /var/lib (203/EXEC), so label ours like /usr/bin. Errors are
+ * ignored, since policies differ.
+ */
 async function allowExecution(folder: string, run: HostCommand): Promise<void> {
   await run(['chcon', '-R', '-t', 'bin_t', folder]).catch(() => undefined);
 }

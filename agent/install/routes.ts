@@ -9,7 +9,7 @@ import { removeResident } from './remove.ts';
 const answerArrivesWithinMs = 1_000;
 
 interface RemovalParts {
-  /** Called when nothing of the agent is left but its process. */
+  /** Called when only the agent's process is left. */
   readonly onRemoved: () => void;
   /** The operation that still needs the agent. */
   readonly openOperation: () => Promise<string | undefined>;
@@ -25,10 +25,10 @@ export function residentRoutes(
       onlyOnSocket(asked);
       const open = await openOperation();
       if (open !== undefined) throw stillNeeded(open, configuration.node);
-      // If the runtime cannot say whether etcd runs, the record stays and is named among what is kept.
+      // If the runtime cannot tell whether etcd runs, the record stays and is reported as kept.
       await forgetLiftedFence().catch(() => undefined);
       const kept = await removeResident(configuration);
-      // When the answer has arrived: an exec stream whose far end goes away drops what it has not handed over yet.
+      // Wait for the reply to arrive: an exec stream drops undelivered data when its far end exits.
       asked.signal.addEventListener('abort', () => setTimeout(onRemoved, answerArrivesWithinMs));
       const json: RemovalReply = { kept: [...kept] };
       return { json };

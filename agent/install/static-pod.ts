@@ -1,7 +1,7 @@
 import { stringify } from 'yaml';
 import { staticPodName } from './places.ts';
 
-/** As manifests/daemonset.yaml has them, and says why. */
+/** The same as in manifests/daemonset.yaml, which explains them. */
 const ofProcess = {
   UV_THREADPOOL_SIZE: '16',
   MALLOC_ARENA_MAX: '2',
@@ -9,7 +9,7 @@ const ofProcess = {
   MALLOC_TRIM_THRESHOLD_: '131072',
 };
 
-/** The static pod of the resident agent, for hosts without systemd: of the keeper's own image, which the node therefore has. */
+/** The agent's static pod, for hosts without systemd. Uses the keeper's image, which the node already has. */
 export function staticPodText(options: {
   readonly image: string;
   readonly stateDirectory: string;

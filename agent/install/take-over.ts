@@ -7,10 +7,13 @@ import { installedFile } from './places.ts';
 
 type Keeper = Pick<Configuration, 'node' | 'stateDirectory' | 'installedAt'>;
 
-/** Why the present agent must not be replaced. After a restore, pods of an old DaemonSet may come up while the operation still runs. */
+/**
+ * Why the installed agent must not be replaced, if so. After a restore, pods of an old DaemonSet may start while the
+ * operation is still running.
+ */
 export async function whyNotTakenOver({ node, stateDirectory, installedAt }: Keeper): Promise<string | undefined> {
   const present = await readFile(join(stateDirectory, installedFile), 'utf8').catch(() => undefined);
-  // Nobody lives here yet.
+  // No agent is installed yet.
   if (present === undefined) return undefined;
   if (installedAt !== undefined && installedAt < present)
     return `it was installed at ${present}, and this pod's DaemonSet is older (${installedAt}); kubectl etcd install updates both`;
@@ -18,12 +21,12 @@ export async function whyNotTakenOver({ node, stateDirectory, installedAt }: Kee
     const open = await new OperationStore({ stateDirectory, node }).open();
     return open === undefined ? undefined : `operation ${open.plan.id} is not finished`;
   } catch (thrown) {
-    // What cannot be read may be open.
+    // An unreadable operation may still be open.
     return messageOf(thrown);
   }
 }
 
-/** From here on the agent on this node is of this keeper's installation. */
+/** Records that this node's agent belongs to this keeper's installation. */
 export async function takeOver({ stateDirectory, installedAt = '' }: Keeper): Promise<void> {
   await writeFile(join(stateDirectory, installedFile), installedAt);
 }

@@ -1,6 +1,6 @@
 import { currentLink, environmentFile, programFolder, removedExit } from './places.ts';
 
-/** The unit of the resident agent. It needs nothing but the disk, and comes back after any end but its removal. */
+/** The agent's unit. It depends only on the disk, and restarts after any exit except an uninstall. */
 export function unitText(stateDirectory: string): string {
   return `# Written by kubectl etcd install; kubectl etcd uninstall takes it away.
 [Unit]
@@ -29,7 +29,7 @@ WantedBy=multi-user.target
 `;
 }
 
-/** The file of the unit's variables: systemd reads a value in double quotes with C's escapes. */
+/** The unit's environment file. Values are double-quoted and escaped for systemd. */
 export function environmentText(variables: Readonly<Record<string, string>>): string {
   return Object.entries(variables)
     .sort(([one], [other]) => (one < other ? -1 : 1))

@@ -3,8 +3,9 @@ import type { KeyChange } from '../../core/protocol/key-changes.ts';
 import type { MemberEndpoint } from '../etcd/member-client.ts';
 
 /**
- * Writes or deletes one key in a transaction, if nobody has changed it since it was seen. @returns the revision of the change. @throws {Failure} `key-changed` or
- * `lease-gone`, and then nothing was changed; `key-not-written`.
+ * Writes or deletes one key in a transaction, provided that it hasn't changed since it was read.
+ * @returns the revision of the change.
+ * @throws {Failure} `key-changed` or `lease-gone` (nothing was changed); `key-not-written`.
  */
 export async function changeKey(own: MemberEndpoint, node: string, change: KeyChange): Promise<number> {
   const { seenRevision, value, keepsLease = false, lease } = change;

@@ -60,9 +60,9 @@ function isLocal(provider: string): provider is keyof typeof ciphers {
   return Object.hasOwn(ciphers, provider);
 }
 
-/** The keys of an EncryptionConfiguration. No method throws, so no error can give a secret away. */
+/** The keys of an EncryptionConfiguration. No method throws, so no error can leak a secret. */
 export class KeysAtRest {
-  /** Of all rules, in the order of the file. */
+  /** The providers of all rules, in file order. */
   readonly #providers: v.InferOutput<typeof configuration>['resources'][number]['providers'];
 
   constructor(configurationText: string) {
@@ -117,7 +117,7 @@ export function decrypter(configurationText: string): (keyValue: Buffer) => Buff
   };
 }
 
-/** A length as protobuf has it. */
+/** Encodes a length as a protobuf varint. */
 function lengthOf(bytes: number): Buffer {
   const varint: number[] = [];
   let rest = bytes;

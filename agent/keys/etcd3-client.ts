@@ -7,7 +7,7 @@ export type { Etcd3 };
 type Policy = NonNullable<NonNullable<IOptions['faultHandling']>['global']>;
 
 const silent = () => ({ dispose: () => undefined });
-/** Nothing is tried twice: nobody knows whether a write that got no answer has happened. */
+/** Never retry: a write that got no response may still have been applied. */
 const once: Policy = {
   onSuccess: silent,
   onFailure: silent,
@@ -16,7 +16,7 @@ const once: Policy = {
 
 const answerWithinMs = 10_000;
 
-/** The user's client of choice for watches and transactions, for one member and without retries. Close it when done. */
+/** Opens an etcd3 client for watches and transactions, for one member and without retries. Close it when done. */
 export function openEtcd3({ url, credentials }: MemberEndpoint): Etcd3 {
   const { ca, certificate, key, serverName } = credentials;
   return new Etcd3({

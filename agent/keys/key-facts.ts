@@ -44,7 +44,8 @@ async function encryptionFacts(key: Buffer, { value, encryptAs }: KeyQuestion, h
       ...defined({ encrypted: encrypted?.toString('base64'), decrypted: decrypted?.toString('base64') }),
     };
   } catch {
-    // This node runs no API server, or its configuration cannot be read. The plugin then goes by the values in etcd.
+    // This node has no API server, or its configuration is unreadable. The plugin then infers the encryption from the
+    // stored values.
     return {};
   }
 }

@@ -14,14 +14,14 @@ import { readKeyFacts } from './key-facts.ts';
 import { usageLines } from './usage.ts';
 import { watchWrites } from './writes.ts';
 
-/** What the running etcd has, who changes it, and changes by hand. */
+/** Routes for listing, measuring, watching and changing keys in the running etcd. */
 export function keyRoutes({ etcd, node, root }: HostNode & { readonly etcd: NodeEtcd }): Routes {
-  // Where it cannot be read, values stay as they are, and say so.
+  // If the configuration is unreadable, values stay encrypted and are shown as such.
   const encryptionFile = () => readEncryptionFile({ root, node }).catch(() => undefined);
   return {
     [path.range]: async ({ query, signal, caller }) => {
       const asked = readKeysQuery(query);
-      // Whoever may take snapshots has the values as they are stored, and not the keys.
+      // A caller that may only take snapshots gets the values as stored, without decryption.
       const [own, file] = await Promise.all([
         etcdMeant(etcd, query).endpoint(),
         asked.values === true && mayReadSecrets(caller) ? encryptionFile() : undefined,
@@ -54,7 +54,7 @@ export function keyRoutes({ etcd, node, root }: HostNode & { readonly etcd: Node
   };
 }
 
-/** The first line is waited for: what goes wrong at once is an answer, not a stream that breaks off. */
+/** Waits for the first line, so that an immediate error becomes an error response instead of a broken stream. */
 async function jsonLines(values: AsyncGenerator<object | undefined, void, undefined>) {
   const first = await values.next();
   return { headers: { 'content-type': 'application/x-ndjson' }, bytes: lines(first, values) };

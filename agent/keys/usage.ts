@@ -8,10 +8,10 @@ import type { MemberEndpoint } from '../etcd/member-client.ts';
 import { streamSnapshot } from '../etcd/snapshot-stream.ts';
 
 const progressEveryMs = 500;
-/** A member's file is held by its path; what is small, or cannot be had, comes as a snapshot into memory. */
+/** Limit for reading a snapshot into memory, when the member's file is too small to hold or can't be read. */
 const mostInMemoryBytes = 64 * 1024 * 1024;
 
-/** What fills the database of this node's member, read from its own file while etcd holds it still. */
+/** Reports what takes up space in this member's database. Reads its file while etcd holds a transaction open. */
 export async function* usageLines(
   own: MemberEndpoint,
   { node, etcdPrefix, signal }: { node: string; etcdPrefix: string | undefined; signal: AbortSignal },
@@ -40,7 +40,7 @@ async function inMemory(own: MemberEndpoint, node: string, signal: AbortSignal):
         node,
         next: 'kubectl etcd snapshot save now.db; kubectl etcd snapshot usage now.db',
       });
-    // A copy: the memory is used again.
+    // Copy the piece, since its buffer is reused.
     pieces.push(Buffer.from(piece));
   }
   const bytes = Buffer.concat(pieces);

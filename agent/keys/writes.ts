@@ -5,10 +5,10 @@ import type { KeyWrite } from '../../core/protocol/key-changes.ts';
 import type { MemberEndpoint } from '../etcd/member-client.ts';
 import { rangeOf } from '../etcd/next-range.ts';
 
-/** For a reader that is slow; what comes on top is counted and forgotten. */
+/** Buffer limit for a slow reader. Further writes are counted and dropped. */
 const mostWaiting = 10_000;
 
-/** What is written to keys that begin with one of the prefixes (latin1), from now on until the signal. @throws {Failure} `watch-ended`. */
+/** Streams writes to keys with these prefixes (latin1), until the signal aborts. @throws {Failure} `watch-ended`. */
 export async function* watchWrites(
   own: MemberEndpoint,
   { node, prefixes, signal }: { node: string; prefixes: readonly string[]; signal: AbortSignal },
@@ -40,14 +40,14 @@ export async function* watchWrites(
         }
         wake();
       });
-      // It would connect again by itself, and leave out what was written meanwhile.
+      // Fail on a disconnect: the client would reconnect and silently skip writes.
       const fail = (error: Error) => {
         ended.abort(error);
         wake();
       };
       watcher.on('error', fail).on('disconnected', fail);
     }
-    // So that whoever asked knows that it has begun.
+    // Signal to the caller that the watch has started.
     yield undefined;
     while (!signal.aborted) {
       ended.signal.throwIfAborted();

@@ -4,10 +4,13 @@ import { KeyValueParser } from '../../core/snapshot/keys/key-value.ts';
 import type { MemberClient } from '../etcd/member-client.ts';
 
 const answerWithinMs = 2_000;
-/** API servers write it each time they compact (apiserver/pkg/storage/etcd3/compact.go): next time, up to the revision of that write. */
+/**
+ * API servers write this key on each compaction, and next compact up to that write's revision
+ * (apiserver/pkg/storage/etcd3/compact.go).
+ */
 const compactionKey = Buffer.from('compact_rev_key');
 
-/** What a member keeps of the past. Needs no quorum. */
+/** The range of revisions that a member still has. Needs no quorum. */
 export async function readHistory(client: MemberClient): Promise<History> {
   const { header, dbSize, dbSizeInUse } = await client.status(answerWithinMs);
   const { revision } = header;
@@ -20,7 +23,7 @@ export async function readHistory(client: MemberClient): Promise<History> {
   };
 }
 
-/** By halving: etcd tells it only with a hash of everything. */
+/** Binary search, because etcd reports the compacted revision only along with a full hash. */
 async function findOldest(client: MemberClient, newest: number): Promise<number> {
   let [oldest, there] = [1, newest];
   while (oldest < there) {

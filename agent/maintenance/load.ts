@@ -6,7 +6,7 @@ import { histogramIn, sumIn } from '../inspect/metrics.ts';
 
 const answerWithinMs = 1_500;
 
-/** @param metrics of this member, as text; undefined where they cannot be had. */
+/** @param metrics this member's metrics as text, if available. */
 export async function readLoad(client: MemberClient, metrics: string | undefined): Promise<MemberLoad> {
   const [status, read] = await Promise.all([client.status(answerWithinMs), client.confirmRead(answerWithinMs)]);
   return {
@@ -20,7 +20,7 @@ export async function readLoad(client: MemberClient, metrics: string | undefined
 export function metricsIn(text: string): NonNullable<MemberLoad['metrics']> {
   const sum = (name: string) => sumIn(text, `etcd_${name}`);
   return {
-    // 3.4 has them by their older names, too.
+    // 3.4 also exports these under their older names.
     puts: Math.max(sum('mvcc_put_total'), sum('debugging_mvcc_put_total')),
     deletes: Math.max(sum('mvcc_delete_total'), sum('debugging_mvcc_delete_total')),
     reads: Math.max(sum('mvcc_range_total'), sum('debugging_mvcc_range_total')),

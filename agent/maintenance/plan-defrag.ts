@@ -1,4 +1,4 @@
-/** Which members a schedule defragments, and when it leaves them alone. Pure. */
+/** Decides which members a schedule defragments, if any. Pure. */
 import type { ScheduleRecord } from '../../core/backup/schedule.ts';
 import { etcdIs } from '../../core/etcd-versions.ts';
 import { defragPhases, isWorthDefragmenting, leaderLast } from '../../core/operation/defrag.ts';
@@ -10,17 +10,20 @@ export interface DefragWish {
   readonly now: Date;
   readonly schedule: Pick<ScheduleRecord, 'name' | 'defrag'>;
   readonly cluster: Plan['cluster'];
-  /** All that may do something for the cluster, this one included: each keeps the operation, and begins no other. */
+  /** All active nodes, including this one. Each registers the operation, which blocks any other. */
   readonly nodes: readonly string[];
-  /** That does it. */
+  /** The node that runs the steps. */
   readonly node: string;
   readonly survey: MembersReply;
 }
 
-/** Who asks, in the words of the operation's plan: by that an agent knows its own after it was started anew. */
+/** Prefix of the plan's `by`, which lets an agent recognise its own operation after a restart. */
 export const byPrefix = 'schedule ';
 
-/** One member after the other, the leader last. @returns a sentence where a member is not well; undefined where too little is free. */
+/**
+ * Plans one member at a time, the leader last.
+ * @returns a reason if it isn't safe now; undefined if there is too little to reclaim.
+ */
 export function planScheduledDefrag(wish: DefragWish): Plan | string | undefined {
   const { id, now, schedule, cluster, nodes, node, survey } = wish;
   const { members, alarms } = survey;

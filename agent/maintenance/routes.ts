@@ -10,13 +10,13 @@ import { readHistory } from './history.ts';
 import { readLoad } from './load.ts';
 import { testWrites } from './write-test.ts';
 
-/** Of gigabytes of history. */
+/** Enough for gigabytes of history. */
 const compactedWithinMs = 30 * 60_000;
 const answerWithinMs = 5_000;
 
-/** What keeps etcd small and quick, done and measured through this node's member. */
+/** Routes for compaction, alarms and performance checks, through this node's member. */
 export function maintenanceRoutes({ etcd, node }: { readonly etcd: NodeEtcd; readonly node: string }): Routes {
-  /** `ask` with a client of the etcd that is meant. */
+  /** Builds a route that calls `ask` with a client for the requested etcd. */
   const route =
     (ask: (client: MemberClient, asked: Asked) => Promise<unknown>) =>
     async (asked: Asked): Promise<Reply> => {
@@ -33,7 +33,7 @@ export function maintenanceRoutes({ etcd, node }: { readonly etcd: NodeEtcd; rea
     [`POST ${maintenancePath.compact}`]: route(async (client, asked) => {
       const { revision } = await asked.json(compactRequest);
       const { header } = await client.status(answerWithinMs);
-      // etcd says the same of what was compacted already, which is no failure.
+      // Check here: etcd returns the same status for an already compacted revision, which we treat as success.
       if (revision > header.revision) throw futureRevision(revision, header.revision, node);
       await client.compact(revision, compactedWithinMs);
       return await readHistory(client);

@@ -16,8 +16,8 @@ import { requireNeeds } from '../operation/needs.ts';
 import { byPrefix, planScheduledDefrag } from './plan-defrag.ts';
 
 /**
- * Defragments after a scheduled backup, as an operation that all agents keep: so nothing else stops a member meanwhile, and no two agents do this at
- * once. Nothing here fails: why nothing was done is in the agent's log.
+ * Defragments after a scheduled backup. It runs as an operation on all agents, so that nothing else stops a member
+ * meanwhile and no two agents defragment at once. Never fails: the reason for skipping goes to the agent's log.
  */
 export class ScheduledDefrag {
   readonly #backups: Backups;
@@ -51,7 +51,7 @@ export class ScheduledDefrag {
     }
   }
 
-  /** What an agent that was stopped has left open would keep everything else from all nodes. */
+  /** Finishes a defragmentation that an agent restart interrupted. Left open, it would block all other operations. */
   async finish(signal: AbortSignal): Promise<void> {
     const { node, parts } = this.#backups;
     const plan = (await parts.operations.store.open().catch(() => undefined))?.plan;
@@ -59,7 +59,10 @@ export class ScheduledDefrag {
     await this.#carryOut(plan, signal).catch((thrown: unknown) => parts.say(`${plan.id}: ${messageOf(thrown)}`));
   }
 
-  /** On all nodes, or on none. @throws {Failure} the first that is silent, or has another operation. */
+  /**
+   * Registers the operation on all nodes or on none.
+   * @throws {Failure} from the first node that is unreachable or has another operation.
+   */
   async #takeUp(plan: Plan, signal: AbortSignal): Promise<void> {
     const { operations, installation } = this.#backups.parts;
     await operations.changes.run(() => operations.store.takeUp(plan));

@@ -3,7 +3,7 @@ import { setTimeout as sleep } from 'node:timers/promises';
 import type { WriteTest } from '../../core/protocol/maintenance.ts';
 import type { MemberClient } from '../etcd/member-client.ts';
 
-/** As `etcdctl check perf --load=s`, but for a sixth of its time. */
+/** The load of `etcdctl check perf --load=s`, for a sixth of its duration. */
 const writesPerSecond = 150;
 const mostAtOnce = 50;
 const lastsSeconds = 10;
@@ -11,12 +11,12 @@ const keyBytes = 256;
 const valueBytes = 1024;
 
 const answerWithinMs = 10_000;
-/** The keys go with their lease, also where this agent dies. */
+/** The lease deletes the keys even if this agent dies. */
 const leaseSeconds = 60;
-/** Beside everything that the API server reads. */
+/** Outside the API server's key space. */
 const prefix = 'kubectl-etcd/check/';
 
-/** Writes for ten seconds, and removes the keys. @throws {GrpcError} where etcd refuses a write; the signal's reason. */
+/** Writes for ten seconds, then removes the keys. @throws {GrpcError} if etcd refuses a write; the signal's reason. */
 export async function testWrites(client: MemberClient, signal: AbortSignal): Promise<WriteTest> {
   const lease = await client.grantLease(leaseSeconds, answerWithinMs);
   const value = 'x'.repeat(valueBytes);

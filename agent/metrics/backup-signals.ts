@@ -3,23 +3,26 @@ import { dueOf, type Due } from '../../core/backup/overdue.ts';
 import { restorableOf, tickOf, type Restorable } from '../../core/backup/restorable.ts';
 import type { ScheduleRecord } from '../../core/backup/schedule.ts';
 
-/** A schedule, `NAME increments`, or `-` for what people have asked for by hand, as metrics tell it; times in ms since 1970. */
+/**
+ * The metrics of one schedule, of its increments (`NAME increments`), or of manual backups (`-`). Times are in ms since
+ * 1970.
+ */
 export interface BackupSignal {
   readonly schedule: string;
   readonly nextTickMs: number | undefined;
-  /** The last tick whose backup must be there by now: all the time that it may take has passed. */
+  /** The latest tick whose deadline has passed. */
   readonly mustHaveRunMs: number | undefined;
-  /** The newest tick that can be restored, whichever node has taken its backup. */
+  /** The newest tick that can be restored, whichever node took its backup. */
   readonly lastDoneMs: number | undefined;
-  /** The newest backup that this node has taken for it. */
+  /** The newest backup that this node took. */
   readonly lastBackup: Done | undefined;
   /** The newest moment that can be restored. */
   readonly lastVerifiedMs: number | undefined;
-  /** Newer backups cannot be restored. Only for a schedule itself. */
+  /** Newer backups cannot be restored. Not set for increments or manual backups. */
   readonly isBroken?: boolean;
   readonly lastDrill: { readonly atMs: number; readonly tookMs: number } | undefined;
   readonly lastDrillFailureMs: number | undefined;
-  /** By reason, as far back as this node's records go. */
+  /** Counts by reason, over all of this node's records. */
   readonly failures: ReadonlyMap<string, number>;
 }
 
@@ -33,15 +36,15 @@ interface Done {
 
 const byHand = '-';
 
-/** What a scrape goes by: the schedules, and all runs that the node keeps. */
+/** The input for a scrape: the schedules, and all runs that the node has recorded. */
 export interface BackupFacts {
   readonly schedules: BackupState['schedules'];
   readonly runs: readonly RunRecord[];
 }
 
 /**
- * What this node's records say of each schedule, and of its increments as if they were a schedule of their own. Only one agent
- * takes each backup: for the whole cluster, use the maximum over its nodes.
+ * Derives each schedule's metrics from this node's records. Increments count as a separate schedule. Only one agent
+ * takes each backup, so use the maximum over all nodes for the cluster.
  */
 export function backupSignals({ schedules, runs }: BackupFacts, nowMs: number): BackupSignal[] {
   const names = new Set([...schedules.map(({ schedule }) => schedule.name), ...runs.map(scheduleOf)]);
@@ -103,7 +106,7 @@ function dueIfKnown(schedule: ScheduleRecord, restorable: Restorable, nowMs: num
   try {
     return dueOf(schedule, restorable, nowMs);
   } catch {
-    // A zone that this node's tables do not know: its runner has said so, and the others tell.
+    // This node doesn't know the time zone. The runner has logged that, and other nodes report the metric.
     return undefined;
   }
 }
@@ -112,7 +115,7 @@ function scheduleOf({ schedule }: RunRecord): string {
   return schedule ?? byHand;
 }
 
-/** A backup holds the state of when it began. */
+/** Uses the start time, since a backup holds the state at its start. */
 function span({ startedAt, endedAt }: RunRecord): { atMs: number; tookMs: number } {
   const atMs = Date.parse(startedAt);
   return { atMs, tookMs: Date.parse(endedAt) - atMs };

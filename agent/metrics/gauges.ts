@@ -5,7 +5,7 @@ import type { NodeSignals } from './read-signals.ts';
 
 const prefix = 'kubectl_etcd_';
 
-/** What the agent knows of its node, for Prometheus. A new registry for each scrape, so that old values disappear. */
+/** Builds the node's Prometheus gauges. Each scrape gets a new registry, so that stale values disappear. */
 export function registryOf(node: string, signals: NodeSignals): Registry {
   const registry = new Registry();
   const set: SetGauge = (name, help, value, labels = {}) => {

@@ -3,9 +3,9 @@ import { setTimeout as sleep } from 'node:timers/promises';
 import { messageOf } from '../../core/failure.ts';
 import type { MetricsPlace } from '../../core/protocol/metrics-place.ts';
 
-/** One look serves all scrapes of this long: whoever scrapes often, or from many places, costs etcd no more. */
+/** Cache metrics for this long, so that frequent scrapes put no extra load on etcd. */
 const freshForMs = 5_000;
-/** The agent of the pod and the one on the host take turns: one may have to wait for the other to end. */
+/** Retry interval for a busy port. The agent in the pod and the one on the host may overlap. */
 const listenAgainMs = 10_000;
 
 /** Serves metrics over plain HTTP on a port of its own, on loopback by default. They contain sizes, ages and names of schedules, but no secrets. */
@@ -27,12 +27,12 @@ export class MetricsListener {
     this.#server.unref();
   }
 
-  /** Why nothing listens, where that is so: a sentence for the agent's warnings. */
+  /** A warning that explains why the listener isn't running, if so. */
   get problem(): string | undefined {
     return this.#problem;
   }
 
-  /** Listens, and tries again for as long as the place is taken. Resolves when it listens or `signal` has aborted. */
+  /** Listens, retrying while the port is taken. Resolves once it is listening or `signal` aborts. */
   async listen({ host, port }: MetricsPlace, signal: AbortSignal): Promise<void> {
     signal.addEventListener('abort', () => this.#server.close(() => undefined), { once: true });
     while (!signal.aborted) {
@@ -53,7 +53,7 @@ export class MetricsListener {
     }
   }
 
-  /** Where it listens; the port is the kernel's choice in tests. */
+  /** The actual port, which the kernel chooses in tests. */
   get port(): number | undefined {
     const address = this.#server.address();
     return typeof address === 'object' ? address?.port : undefined;

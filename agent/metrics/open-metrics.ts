@@ -2,7 +2,10 @@ import { metricsPlace } from '../../core/protocol/metrics-place.ts';
 import { MetricsListener } from './metrics-listener.ts';
 import type { SignalParts } from './read-signals.ts';
 
-/** Serves metrics if the agent was told to. @returns warnings. The code that collects them is loaded with the first scrape. */
+/**
+ * Serves metrics if an address is configured. The collecting code is loaded on the first scrape.
+ * @returns a function that gives the current warnings.
+ */
 export function openMetrics(
   address: string | undefined,
   parts: SignalParts,

@@ -6,13 +6,13 @@ import type { HostNode, HostRoot } from '../host/fs/root.ts';
 import { readManifests } from '../host/static-pod/manifest-directory.ts';
 import { runEvent } from './run-event.ts';
 
-/** Where events about nodes are: nodes are in no namespace. */
+/** Nodes have no namespace, so their events go to `default`. */
 const events = '/api/v1/namespaces/default/events';
 const postWithinMs = 10_000;
-/** A store that is away for a day fails at every try: the same again tells nobody anything. */
+/** Suppress repeats of a failure for this long, since a store that is down fails every attempt. */
 const quietForMs = 3_600_000;
 
-/** Reports what the agent did by itself as a Kubernetes event of its node. Best effort. */
+/** Reports the agent's runs as Kubernetes events on its node. Best effort. */
 export class NodeEvents {
   readonly #root: HostRoot;
   readonly #node: string;
@@ -41,7 +41,7 @@ export class NodeEvents {
 
   #isNoNews({ kind, schedule = '', result, failure }: RunRecord): boolean {
     const key = `${kind} ${schedule}`;
-    // After a success the next failure is news again.
+    // After a success, report the next failure again.
     if (result === 'done') {
       for (const told of this.#told.keys()) if (told.startsWith(`${key} `)) this.#told.delete(told);
       return false;
@@ -67,7 +67,7 @@ function eventObject(
     reason,
     message,
     metadata: { name: `${node}.kubectl-etcd.${randomUUID().slice(0, 8)}`, namespace: 'default' },
-    // As the kubelet names its node in its events: kubectl describe node looks for this.
+    // Like the kubelet, use the node's name as its UID: `kubectl describe node` looks for that.
     involvedObject: { kind: 'Node', name: node, uid: node },
     source: { component: 'kubectl-etcd-agent', host: node },
     firstTimestamp: time,

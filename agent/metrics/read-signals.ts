@@ -10,22 +10,22 @@ import type { Operations } from '../operation/operations.ts';
 import type { NodeEtcd } from '../serve/routes.ts';
 import { backupSignals, type BackupFacts, type BackupSignal } from './backup-signals.ts';
 
-/** All that a scrape tells; what could not be read in time is undefined or missing. */
+/** The data for one scrape. Anything that couldn't be read in time is undefined or missing. */
 export interface NodeSignals {
-  /** Undefined where the node's own member does not answer. */
+  /** Undefined if this node's member does not answer. */
   readonly member:
     { readonly memberId: string; readonly status: MemberStatus; readonly quotaBytes: number | undefined } | undefined;
   readonly cluster:
     | {
         readonly voters: number;
         readonly healthyVoters: number;
-        /** -1 where quorum is lost. */
+        /** -1 if quorum is lost. */
         readonly mayLose: number;
         readonly alarms: MembersReply['alarms'];
       }
     | undefined;
   readonly fenced: boolean;
-  /** That the node's member came back with less than it had, and whether that is lost. */
+  /** Set if the member restarted with data missing; tells whether any entries were lost. */
   readonly setBack: SetBack['missing'] | undefined;
   /** The member's database failed the page check of a backup. */
   readonly damaged: boolean;
@@ -38,11 +38,14 @@ export interface SignalParts {
   readonly etcd: NodeEtcd;
   readonly operations: Operations;
   readonly memory: Pick<MemberMemory, 'setBack'>;
-  /** What this node has backed up, and will. */
+  /** This node's schedules and past runs. */
   readonly backups: () => Promise<BackupFacts>;
 }
 
-/** Looks at the node and, over etcd's client API, at all members. Changes nothing, and never fails: a scrape must tell most when all is down. */
+/**
+ * Reads this node, and all members through etcd's client API. Changes nothing and never fails, since metrics matter
+ * most when everything is down.
+ */
 export async function readSignals({ etcd, operations, memory, backups }: SignalParts): Promise<NodeSignals> {
   const { node, store, fenceKeeper } = operations;
   const [survey, found, open, certificates, backup] = await Promise.all([
@@ -71,7 +74,7 @@ export async function readSignals({ etcd, operations, memory, backups }: SignalP
   };
 }
 
-/** A voter counts as healthy where it confirms a read: one that merely answers may have lost the others. */
+/** A voter is healthy only if it confirms a read: one that merely answers may be cut off. */
 export function clusterOf({ members, alarms }: Pick<MembersReply, 'members' | 'alarms'>): NodeSignals['cluster'] {
   const voters = members.filter(({ learner }) => !learner);
   const healthyVoters = voters.filter(({ status }) => status?.readMs !== undefined).length;

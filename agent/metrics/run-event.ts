@@ -1,16 +1,16 @@
 import type { RunRecord } from '../../core/backup/node-state.ts';
 
-/** What `kubectl describe node` and `kubectl get events` show of a run. */
+/** A run as shown by `kubectl describe node` and `kubectl get events`. */
 export interface RunEvent {
   readonly type: 'Normal' | 'Warning';
   readonly reason: string;
   readonly message: string;
 }
 
-/** Kubernetes cuts longer ones. */
+/** Kubernetes limits the length of a message. */
 const longestMessage = 1000;
 
-/** Undefined where there is nothing to tell: what retention has deleted is in the records, and what another has done he tells. */
+/** Undefined for successful prunes and increments, and for runs that another node did and reports itself. */
 export function runEvent(record: RunRecord): RunEvent | undefined {
   const { kind, result, store, schedule, name, failure, drill } = record;
   if (result === 'settled' || (kind !== 'backup' && kind !== 'drill' && result === 'done')) return undefined;

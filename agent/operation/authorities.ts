@@ -7,7 +7,8 @@ import { certificatesFor } from '../inspect/inspected-node.ts';
 import type { Asked } from '../serve/asked.ts';
 
 /**
- * The CAs, with their private keys, that the plan copies to the asking node. Only for that node's agent, and only CAs that this node's etcd uses.
+ * Returns the CAs, with their private keys, that the plan copies to the calling node. Only that node's agent gets them,
+ * and only CAs that this node's etcd uses.
  * @throws {Failure} `authority-withheld`.
  */
 export async function authoritiesFor(

@@ -7,7 +7,7 @@ import type { NodeOperations } from './node-operations.ts';
 import { deleteBroughtAuthorities } from './steps/fetch-authority.ts';
 import { alreadyClosed } from './store.ts';
 
-/** What it leaves on the disk stays, but for what can be had again: the snapshot that was sent here. */
+/** Closes an operation. Its files stay on disk, except the uploaded snapshot, which can be sent again. */
 export async function closeOperation(
   operations: NodeOperations,
   plan: Plan,
@@ -21,7 +21,7 @@ export async function closeOperation(
       node,
       next: `kubectl etcd operation show ${plan.id}; close it once the step has ended`,
     });
-  // A step that is asked for from here on comes after this, and finds it closed.
+  // Any step requested from now on queues behind this, and finds the operation closed.
   await runner.queue.run(async () => {
     const kept = await store.read(plan.id);
     if (kept.closed) throw alreadyClosed(plan.id, node);
@@ -31,7 +31,10 @@ export async function closeOperation(
   });
 }
 
-/** Closes an operation that the others have continued without this node, so that it does not block the next one. @param fencedBy the one that did. */
+/**
+ * Closes an operation that continued without this node, so that it doesn't block the next one.
+ * @param fencedBy the operation that fenced this node.
+ */
 export async function leaveOperation(operations: NodeOperations, fencedBy: string): Promise<void> {
   const { node, store, runner, parts } = operations;
   const kept = await store.open();
@@ -43,12 +46,12 @@ export async function leaveOperation(operations: NodeOperations, fencedBy: strin
   const by = `the fence of ${fencedBy}`;
   await runner.queue.run(async () => {
     await store.append(id, { event: 'closed', at: new Date().toISOString(), outcome: 'abandoned', by });
-    // What a step has done while this waited counts as well.
+    // Re-read the journal: a step may have run while this was queued.
     await clear(operations, await store.read(id), 'abandoned');
   });
 }
 
-/** An outcome that this node's own journal does not bear out would hide that it is stopped half-way. */
+/** Refuses an outcome that contradicts this node's journal, since it would hide a half-finished operation. */
 function assertMayEnd(
   plan: Plan,
   journal: readonly JournalRecord[],
@@ -70,7 +73,7 @@ function assertMayEnd(
   });
 }
 
-/** Deletes what nobody needs of an operation that has ended. */
+/** Deletes the files that a closed operation no longer needs. */
 async function clear(
   { node, root, store, parts }: NodeOperations,
   { plan, journal }: KeptOperation,
@@ -80,13 +83,13 @@ async function clear(
   const files = own.flatMap(({ does }) => {
     if (does.kind === 'receive') return [does.file, `${does.file}.part`];
     if (does.kind !== 'safeguard') return [];
-    // Where nothing was touched there was nothing to be saved from; half a snapshot is none.
+    // Partial snapshots are useless, and a withdrawn operation changed nothing, so it needs no safeguard.
     const whole = [does.file, `${does.file}.copy`, `${does.file}.damaged`];
     return [...whole.map((file) => `${file}.part`), ...(outcome === 'withdrawn' ? whole : [])];
   });
   await store.dropFiles(plan.id, files);
   if (outcome !== 'abandoned') return;
-  // A private key that nothing was issued with must not lie where nobody looks for it; one that was used is listed by `kept list`.
+  // Don't leave an unused CA key where nobody would look for it. One that was used appears in `kept list`.
   const { steps } = stateOf(plan, new Map([[node, journal]]));
   if (own.some(({ id, does }) => does.kind === 'issue-certificates' && steps.get(id) === 'done')) return;
   await deleteBroughtAuthorities({ root, folder: store.folderOf(plan.id) }).catch((thrown: unknown) =>
@@ -94,7 +97,10 @@ async function clear(
   );
 }
 
-/** It is being rolled back, and has put up again the fence that it had lifted: it goes on here until all is undone. */
+/**
+ * Whether a rollback has restored the fence that the operation lifted. The operation must then stay open until
+ * everything is undone.
+ */
 function fencesAgain({ plan, journal }: KeptOperation, own: string): boolean {
   const { steps } = stateOf(plan, new Map([[own, journal]]));
   return allSteps(plan).some(

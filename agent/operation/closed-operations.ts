@@ -4,30 +4,33 @@ import * as v from 'valibot';
 import { journalRecord } from '../../core/operation/journal.ts';
 import { SerialQueue } from '../../core/serial-queue.ts';
 
-/** What a step that saves what is there says of it. The cluster is not in those of the first versions. */
+/** The result of a safeguard step. Early versions didn't record the cluster. */
 const saved = v.object({ file: v.string(), revision: v.number(), clusterId: v.optional(v.string()) });
 
 const closedOperation = v.object({
   id: v.string(),
   at: v.string(),
-  /** Another version may know others. */
+  /** A string, since other versions may have other outcomes. */
   outcome: v.string(),
-  /** Taken before it began; `file` lies in its folder. */
+  /** Snapshots taken before the operation started; `file` is in its directory. */
   snapshots: v.array(v.object({ ...saved.entries, takenAt: v.string() })),
-  /** Which cluster it has put in the place of which: from its plan, which is read when somebody asks for that. */
+  /** Which cluster the operation replaced with which. Read from its plan on demand. */
   succeeded: v.optional(v.array(v.object({ from: v.string(), to: v.string(), revision: v.optional(v.number()) }))),
 });
 export type ClosedOperation = v.InferOutput<typeof closedOperation>;
 export type Successions = NonNullable<ClosedOperation['succeeded']>;
 export type SavedSnapshot = ClosedOperation['snapshots'][number];
 
-/** As every version writes it. */
+/** The fields that every version writes. */
 const closedRecord = v.object({ event: v.literal('closed'), at: v.string(), outcome: v.string() });
 
-/** Journals that are open at once: a node may have thousands. */
+/** How many journals to read in parallel; a node may have thousands. */
 const atOnce = 32;
 
-/** A cache of what closed journals say, in a file beside the operations' folders. It may be lost at any time: the journals are then read again. */
+/**
+ * Caches summaries of closed journals, in a file next to the operations' directories. If the file is lost, the journals
+ * are read again.
+ */
 export class ClosedOperations {
   readonly #folder: string;
   readonly #file: string;
@@ -40,9 +43,9 @@ export class ClosedOperations {
     this.#file = options.file;
   }
 
-  /** Those of these operations that are closed, the last to be closed first. */
+  /** The closed operations among `ids`, most recently closed first. */
   async among(ids: readonly string[]): Promise<ClosedOperation[]> {
-    // One after the other: what was read for the first need not be read for the second.
+    // Serialize, so that concurrent callers don't read the same journals twice.
     await this.#reads.run(async () => {
       if (!this.#isLoaded) await this.#load().finally(() => (this.#isLoaded = true));
       await this.#readNew(ids);
@@ -50,7 +53,7 @@ export class ClosedOperations {
     return ids.flatMap((id) => this.#known.get(id) ?? []).sort((one, other) => (isAfter(one, other) ? -1 : 1));
   }
 
-  /** Adds what was read from their plans. */
+  /** Adds the successions that were read from the plans. */
   async amend(succeeded: ReadonlyMap<string, Successions>): Promise<void> {
     const amended = [...succeeded].flatMap(([id, found]) => {
       const known = this.#known.get(id);
@@ -59,7 +62,7 @@ export class ClosedOperations {
     await this.#keep(amended);
   }
 
-  /** Its snapshots were deleted: nothing brings them back. */
+  /** Call after an operation's snapshots were deleted. */
   forgetSnapshots(id: string): void {
     const known = this.#known.get(id);
     if (known !== undefined) this.#known.set(id, { ...known, snapshots: [] });
@@ -81,17 +84,17 @@ export class ClosedOperations {
     }
   }
 
-  /** The last line of an operation counts. */
+  /** Appends to the cache. For each operation, the last line wins. */
   async #keep(closed: readonly ClosedOperation[]): Promise<void> {
     for (const each of closed) this.#known.set(each.id, each);
     const lines = closed.map((each) => `${JSON.stringify(each)}\n`).join('');
-    // Without it the next agent reads the journals again. What was torn off before these lines is ended by the first line feed.
+    // Write errors only cost a re-read. The leading line feed ends any truncated line.
     if (lines !== '') await appendFile(this.#file, `\n${lines}`, { mode: 0o600 }).catch(() => undefined);
   }
 
   async #read(id: string): Promise<ClosedOperation | undefined> {
     const text = await readFile(join(this.#folder, id, 'journal.jsonl'), 'utf8').catch(() => '');
-    // A line counts from its line feed on.
+    // Ignore a last line without a line feed.
     const lines = text.split('\n').slice(0, -1);
     const end = v.safeParse(closedRecord, parseJson(lines.findLast((line) => line.startsWith('{"event":"closed",'))));
     if (!end.success) return undefined;
@@ -100,7 +103,7 @@ export class ClosedOperations {
   }
 }
 
-/** @param journal its records, as far as they make sense. */
+/** @param journal the records; invalid ones are skipped. */
 export function snapshotsIn(journal: readonly unknown[]): SavedSnapshot[] {
   return journal.flatMap((each) => {
     const record = v.safeParse(journalRecord, each);

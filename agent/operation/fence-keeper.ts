@@ -13,19 +13,24 @@ import { isThere, writeDurably } from '../host/fs/durable.ts';
 import type { HostNode } from '../host/fs/root.ts';
 import type { WorkloadControl } from '../host/workload-control.ts';
 
-/** Somebody may start it again, or put a manifest back. */
+/** Keep checking, because someone may restart a unit or put a manifest back. */
 const lookEveryMs = scaled(3_000);
-/** Where there is no fence all that can come is told at once; a lifted one is forgotten when etcd runs again. */
+/**
+ * Without a fence, any change wakes the keeper. This interval is for forgetting a lifted fence once etcd runs again.
+ */
 const idleLookEveryMs = 60_000;
-/** As the stop step: what etcd has acknowledged is in its write-ahead log. */
+/** As in the stop step: acknowledged writes are already in the write-ahead log. */
 const graceSeconds = 2;
 const file = 'fence.json';
 
-/** What a fence has stopped here, on the disk before it is. */
+/** The workloads that a fence stops here. Written to disk before they are stopped. */
 const keptFence = v.object({
   operation: v.string(),
   workloads: v.array(workload),
-  /** The register has said so: one that is lost or new later does not bring the fence back, over a member that has joined again since. */
+  /**
+   * Records that the register lifted the fence, so that losing the register later doesn't fence a member that has
+   * rejoined.
+   */
   lifted: v.optional(v.boolean()),
 });
 type KeptFence = v.InferOutput<typeof keptFence>;
@@ -33,12 +38,12 @@ type KeptFence = v.InferOutput<typeof keptFence>;
 export interface FenceParts extends HostNode {
   readonly stateDirectory: string;
   readonly fences: Pick<Fences, 'own' | 'isEnrolled' | 'onChange'>;
-  /** etcd and the control plane as they are set up now; what was moved aside is not among them. */
+  /** etcd and the control plane as currently configured, excluding manifests that were moved aside. */
   readonly workloads: () => Promise<readonly Workload[]>;
   readonly control: (workload: Workload) => WorkloadControl;
-  /** The operation goes on without this node: it is over here. */
+  /** Closes the operation here, since it continues without this node. */
   readonly leave: (operation: string) => Promise<void>;
-  /** Into the agent's own log. */
+  /** Writes to the agent's log. */
   readonly say: (line: string) => void;
 }
 
@@ -47,9 +52,9 @@ export class FenceKeeper {
   readonly #parts: FenceParts;
   #woken = Promise.withResolvers<undefined>();
   #kept: KeptFence | undefined;
-  /** Why not all of it could be stopped, at the last look. */
+  /** Why the last attempt to stop everything failed. */
   #problem: string | undefined;
-  /** Whether this process has stopped everything once: what it did before it was started anew may have been half of it. */
+  /** Whether this process has stopped everything once. Before a restart, the agent may have got only halfway. */
   #isSure = false;
 
   constructor(parts: FenceParts) {
@@ -57,7 +62,7 @@ export class FenceKeeper {
     parts.fences.onChange(() => this.#woken.resolve(undefined));
   }
 
-  /** Until `signal`. Nothing here fails: what does not go is tried again. */
+  /** Runs until `signal`. Never fails: errors are retried. */
   async keep(signal: AbortSignal): Promise<void> {
     while (!signal.aborted) {
       this.#woken = Promise.withResolvers();
@@ -77,14 +82,14 @@ export class FenceKeeper {
     }
   }
 
-  /** The one that holds for this node. Without a register that can be read, the last that held, unless it is known to have been lifted. */
+  /** The fence in force for this node. Without a readable register, the last known fence, unless it was lifted. */
   get fence(): { readonly operation: string } | undefined {
     const { fences } = this.#parts;
     const last = fences.isEnrolled() || this.#kept?.lifted === true ? undefined : this.#kept;
     return fences.own()[0] ?? last;
   }
 
-  /** Why etcd does not run here, where that is a fence's doing: one that holds, or one that was lifted, and has left it stopped. */
+  /** Explains why etcd is stopped, if the cause is a fence that is active or was lifted. */
   keptStopped(): Failure | undefined {
     const { node } = this.#parts;
     if (this.fence !== undefined) return fenced(this.fence, node, this.#problem);
@@ -96,14 +101,14 @@ export class FenceKeeper {
     if (this.fence !== undefined) throw fenced(this.fence, this.#parts.node, this.#problem);
   }
 
-  /** What the fence that holds has stopped here, as it ran; nothing where there is none. */
+  /** The workloads that the active fence stopped, as they were running. Empty without a fence. */
   async stopped(): Promise<readonly Workload[]> {
     if (this.fence === undefined) return [];
     const kept = this.#kept ?? (await this.#read());
     return asTheyRan(kept?.workloads ?? []);
   }
 
-  /** The manifests that it has moved aside, also those of a fence that was lifted: nothing else says where they are. */
+  /** The manifests that a fence moved aside, even if it was lifted. Nothing else records where they are. */
   async movedAside(): Promise<KeptReply['kept']> {
     const { root } = this.#parts;
     const kept = this.#kept ?? (await this.#read());
@@ -138,7 +143,7 @@ export class FenceKeeper {
       await this.#parts.leave(fence.operation);
     } else {
       this.#isSure = false;
-      // At once, and not when etcd runs again: the next agent may find no register here.
+      // Record this now rather than when etcd runs again: the next agent may have no register.
       if (this.#kept !== undefined && this.#kept.lifted !== true) await this.#write({ ...this.#kept, lifted: true });
       await this.forgetIfOver();
     }
@@ -151,20 +156,24 @@ export class FenceKeeper {
     if (added.length > 0 || this.#kept?.operation !== operation || this.#kept.lifted === true)
       await this.#write({ operation, workloads: [...known, ...added] });
     if (added.length > 0) this.#parts.say(`fenced by ${operation}: stopping ${added.map(nameOf).join(', ')}`);
-    // A manifest that is in its place first: only then is there room for saying that what was moved before it is gone.
+    // Stop the manifests that are in place first. Until then, stopping their earlier copies would fail with
+    // `manifest-came-back`.
     const placed = present.filter(({ by }) => by === 'static-pod');
     await this.#stopEach(placed);
     const others = [...known, ...added].filter((each) => !placed.some((other) => isSame(each, other)));
     const running = await Promise.all(
       others.map(async (each) => !this.#isSure || (await this.#parts.control(each).isRunning())),
     );
-    // A runtime takes its time, and the fence may have been lifted meanwhile: what runs then is what was to run.
+    // The runtime can be slow, and the fence may have been lifted meanwhile.
     if (this.fence?.operation !== operation) return;
     await this.#stopEach(others.filter((_, at) => running[at]));
     this.#isSure = true;
   }
 
-  /** What this fence has stopped already. Of one that was lifted before it: what is still aside, and nothing has taken the place of. */
+  /**
+   * The workloads already stopped. After an earlier, lifted fence, only those that are still aside and haven't been
+   * replaced.
+   */
   async #stoppedBefore(present: readonly Workload[]): Promise<readonly Workload[]> {
     const { workloads = [], lifted = false } = this.#kept ?? {};
     if (!lifted) return workloads;
@@ -176,14 +185,17 @@ export class FenceKeeper {
     return workloads.filter((_, at) => left[at]);
   }
 
-  /** All of them, also where one fails. @throws the first failure. */
+  /** Tries all workloads, even if one fails. @throws the first failure. */
   async #stopEach(workloads: readonly Workload[]): Promise<void> {
     const options = { signal: new AbortController().signal, progress: () => undefined };
     const stopping = workloads.map((each) => this.#parts.control(each).stop(graceSeconds, options));
     for (const outcome of await Promise.allSettled(stopping)) if (outcome.status === 'rejected') throw outcome.reason;
   }
 
-  /** What would run, manifests with a place under the operation's id that is still free: none that was kept there is replaced. */
+  /**
+   * The current workloads. Each manifest gets an unused path under the operation's ID, so that no kept file is
+   * overwritten.
+   */
   async #placed(operation: string): Promise<Workload[]> {
     const present = await this.#parts.workloads();
     return Promise.all(
@@ -198,7 +210,7 @@ export class FenceKeeper {
     );
   }
 
-  /** A lifted fence is of no interest when somebody has started etcd again. */
+  /** Forgets a lifted fence once etcd has been started again. */
   async forgetIfOver(): Promise<void> {
     const etcd = this.#kept?.workloads.filter(({ component }) => component === 'etcd') ?? [];
     if (this.#kept?.lifted !== true) return;
@@ -216,7 +228,7 @@ export class FenceKeeper {
     try {
       return decodeJson(keptFence, await readFile(this.#file, 'utf8'), { what: file });
     } catch (thrown) {
-      // What is placed is stopped all the same, and written down anew.
+      // The current workloads are stopped anyway, and the file is rewritten.
       if (systemCode(thrown) !== 'ENOENT') this.#parts.say(`${this.#file}: ${messageOf(thrown)}`);
       return undefined;
     }
@@ -248,7 +260,7 @@ function fenceLifted({ operation, workloads }: KeptFence, node: string): Failure
   });
 }
 
-/** Of several manifests for one component only the first ran: the others were put in place, and moved aside, later. */
+/** Keeps the first manifest of each component. Later ones were put back and moved aside after the fence. */
 function asTheyRan(workloads: readonly Workload[]): Workload[] {
   return [...new Map(workloads.toReversed().map((each) => [nameOf(each), each])).values()].reverse();
 }

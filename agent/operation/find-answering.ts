@@ -1,19 +1,19 @@
-/** Whether machines that are taken for dead answer after all, on any way that leads there from this node. */
+/** Checks whether nodes that were declared dead still respond to this node, through their agent or their etcd. */
 import { once } from 'node:events';
 import { connect } from 'node:net';
 import { connect as connectTls } from 'node:tls';
 import { Failure } from '../../core/failure.ts';
 import type { AssumptionOf } from '../../core/operation/assumptions.ts';
 
-/** A machine that is off refuses nothing and answers nothing: this is what each look at one costs. */
+/** A machine that is off never responds, so every check of one takes this long. */
 const answerWithinMs = 1_500;
 
-/** Asks the agent of another node for anything. @throws {Failure} its own, or why it was not reached. */
+/** Sends any request to another node's agent. @throws {Failure} that agent's error, or why it is unreachable. */
 export type AskAgent = (node: string, signal: AbortSignal) => Promise<unknown>;
 
 const unreached = new Set(['agent-unreachable', 'agent-silent', 'unknown-node', 'not-enrolled']);
 
-/** @returns who answers, and where; undefined where all are silent. */
+/** @returns a description of which nodes respond and where; undefined if none does. */
 export async function findAnswering(
   nodes: AssumptionOf<'silent'>['nodes'],
   { node: from, askAgent }: { readonly node: string; readonly askAgent: AskAgent },
@@ -38,7 +38,7 @@ async function agentAnswers(node: string, askAgent: AskAgent): Promise<boolean> 
     await askAgent(node, AbortSignal.timeout(answerWithinMs));
     return true;
   } catch (thrown) {
-    // What it refuses it has heard.
+    // A refusal is a response too.
     return thrown instanceof Failure && !unreached.has(thrown.reason);
   }
 }
@@ -61,7 +61,7 @@ async function respondsAt(url: string): Promise<boolean> {
     await Promise.race([once(socket, isTls ? 'secureConnect' : 'data', { signal }), once(socket, 'close', { signal })]);
     return connected;
   } catch {
-    // Refused before there was a connection, nobody is there; an alert after that is an answer.
+    // An error after connecting, such as a TLS alert, counts as a response. A refused connection doesn't.
     return connected && !signal.aborted;
   } finally {
     socket.on('error', () => undefined);

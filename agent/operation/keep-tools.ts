@@ -10,16 +10,16 @@ import type { NodeEtcd } from '../serve/routes.ts';
 
 const answerWithinMs = 2_000;
 const lookEveryMs = 60_000;
-/** Until it has been seen once: an agent may be there before etcd is. */
+/** Shorter interval until etcd has been seen once, since the agent may start first. */
 const firstLookEveryMs = scaled(3_000);
-/** Within the state directory. */
+/** Relative to the state directory. */
 export const versionFile = 'etcd-version';
 
 interface ToolParts {
   readonly etcd: NodeEtcd;
   readonly stateDirectory: string;
   readonly root: HostRoot;
-  /** Into the agent's own log. */
+  /** Writes to the agent's log. */
   readonly say: (line: string) => void;
 }
 
@@ -44,7 +44,7 @@ async function keepToolsNow({ etcd, stateDirectory, root }: ToolParts): Promise<
   await writeFile(join(stateDirectory, versionFile), `${version}\n`, { mode: 0o600 });
 }
 
-/** Undefined where etcd does not run or does not answer: there is nothing to copy, and no reason to complain. */
+/** Undefined if etcd isn't running or doesn't answer. That isn't an error: there is just nothing to copy. */
 async function running(etcd: NodeEtcd): Promise<{ readonly pid: number; readonly version: string } | undefined> {
   try {
     const { pid, state } = await etcd.process();
@@ -56,7 +56,7 @@ async function running(etcd: NodeEtcd): Promise<{ readonly pid: number; readonly
   }
 }
 
-/** Of the etcd that ran last on this node, where it was seen. */
+/** The version of the etcd last seen on this node, if any. */
 export async function lastVersion(stateDirectory: string): Promise<string | undefined> {
   const text = await readFile(join(stateDirectory, versionFile), 'utf8').catch(() => '');
   return text.trim() || undefined;

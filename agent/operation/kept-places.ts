@@ -11,25 +11,25 @@ import { copiedKeys } from './steps/fetch-authority.ts';
 import { besidePaths } from './steps/step.ts';
 
 export interface KeptPlace {
-  /** In the operation's own folder as this process finds it, else of the host. */
+  /** A host path or, inside the operation's own directory, the path as this process sees it. */
   readonly path: string;
   readonly what: string;
-  /** Where it was before. */
+  /** Its original path. */
   readonly inPlaceOf?: string;
 }
 
 interface Here extends HostNode {
-  /** The operation's own. */
+  /** The operation's own directory. */
   readonly folder: string;
 }
 
-/** Everything that an operation may have left on this node, whether it is there or not. */
+/** Every path where an operation may have left files on this node, whether or not it exists. */
 export async function placesOf(operation: KeptOperation, here: Here): Promise<KeptPlace[]> {
   const own = allSteps(operation.plan).filter(({ node }) => node === here.node);
   return (await Promise.all(own.map(({ does }) => placesOfStep(does, operation, here)))).flat();
 }
 
-/** How it ended on this node. */
+/** The operation's outcome on this node. */
 export function outcomeOf({ journal }: Pick<KeptOperation, 'journal'>): Outcome | undefined {
   const closed = journal.findLast(({ event }) => event === 'closed');
   return closed?.event === 'closed' ? closed.outcome : undefined;
@@ -50,7 +50,7 @@ async function placesOfStep(does: Step, operation: KeptOperation, { root, folder
     case 'issue-certificates': {
       const what = closed ? 'new certificates and keys, never used' : 'new certificates and keys, not in place yet';
       const places = await certificatesOf(does.pairs, (file) => ({ path: freshFolder(file, plan.id), what }), root);
-      // Those that were used have left it.
+      // Skip directories whose certificates have been moved into place.
       const names = await Promise.all(places.map(({ path }) => root.namesIn(path)));
       return places.filter((_, at) => (names[at]?.length ?? 0) > 0);
     }
@@ -59,7 +59,7 @@ async function placesOfStep(does: Step, operation: KeptOperation, { root, folder
       return await certificatesOf(does.pairs, (file) => ({ path: keptFolder(file, plan.id), what }), root);
     }
     case 'fetch-authority': {
-      // Done, it is the node's own, as every other has it.
+      // After a completed operation, the key belongs on this node like on every other.
       if (closed && outcomeOf(operation) !== 'abandoned') return [];
       const keys = await copiedKeys(does, { root, folder });
       return keys.map((path) => ({ path, what: "private key of etcd's CA, copied here" }));
@@ -77,13 +77,13 @@ function dataOf(places: DataPlaces, closed: boolean): KeptPlace[] {
   const data: KeptPlace[] = [
     { path: kept, what: 'old data', ...old },
     { path: undone, what: 'data that was rolled back' },
-    // Of an operation that is still open, or was abandoned.
+    // Left by an operation that is still open, or was abandoned.
     { path: built, what: closed ? 'new data, never used' : 'new data, not in place yet' },
   ];
   const log = (path: string | undefined, what: string, more = {}) =>
     path === undefined ? [] : [{ path, what, ...more }];
   const logs: KeptPlace[] = [
-    // Without it the old data is of no use: needed is the one with the other.
+    // The old data is useless without its log, so both are kept or deleted together.
     ...log(keptWal, 'old write-ahead log', old),
     ...log(undoneWal, 'write-ahead log that was rolled back'),
     ...log(builtWal, closed ? 'new write-ahead log, never used' : 'new write-ahead log, not in place yet'),
@@ -91,7 +91,10 @@ function dataOf(places: DataPlaces, closed: boolean): KeptPlace[] {
   return [...data, ...logs].flatMap((place) => [place, ...unfinishedMoves(place)]);
 }
 
-/** What the folder is called while it is being filled or emptied, by set-aside.ts and exchange.ts: an operation may have been abandoned there. */
+/**
+ * The temporary names that set-aside.ts and exchange.ts use while moving a directory. An operation may have been
+ * abandoned at that point.
+ */
 function unfinishedMoves(place: KeptPlace): KeptPlace[] {
   const name = posix.basename(place.path);
   const ends = { old: 'moving', 'old-wal': 'moving', 'undone-wal': 'leaving', 'kubectl-etcd-new-wal': 'entering' };
@@ -115,7 +118,7 @@ function configurationOf(workload: Workload): KeptPlace[] {
   ];
 }
 
-/** One entry a folder: they were exchanged together. They lie beside what a symbolic link leads to, as the steps put them there. */
+/** One entry per directory, since its files were exchanged together. Resolves symlinks, as the steps do. */
 async function certificatesOf(
   pairs: readonly { readonly certFile: string; readonly keyFile: string }[],
   placeOf: (file: string) => KeptPlace,

@@ -15,20 +15,20 @@ import type { NodeOperations } from './node-operations.ts';
 
 type Kept = KeptReply['kept'][number];
 
-/** What a quorum serves right now, by whoever asks. */
+/** What the cluster's quorum currently serves, according to the caller. */
 export interface Served {
-  /** 0 where there is no quorum. */
+  /** 0 if there is no quorum. */
   readonly revision: number;
   readonly members: number;
-  /** Its cluster, and those in whose place operations have put it; an earlier plugin does not say. */
+  /** The current cluster ID, and those of the clusters that operations replaced with it. Empty for older plugins. */
   readonly clusters: readonly string[];
 }
 
-/** What operations and fences have moved aside on this node, or saved before they began. What is not there any more is not listed. */
+/** Lists the files that operations and fences moved aside or saved on this node, and that still exist. */
 export async function listKept(operations: NodeOperations): Promise<Kept[]> {
   const byOperations = await keptByOperations(operations);
   const held = await operations.fenceKeeper.movedAside();
-  // A manifest that an operation had moved aside before it was fenced is that operation's.
+  // A manifest that an operation moved aside before the fence is listed under that operation.
   return [...byOperations, ...held.filter(({ path }) => !byOperations.some((each) => each.path === path))];
 }
 
@@ -56,7 +56,7 @@ async function keptByOperations({ store, root, node }: NodeOperations, ids?: rea
   return kept;
 }
 
-/** Whether a folder is there, asked once for all that may lie in it: thousands of operations may have left nothing. */
+/** Returns a cached check for whether a directory exists, because thousands of operations may have left nothing. */
 function foldersOn(root: HostRoot): (path: string) => Promise<boolean> {
   const asked = new Map<string, Promise<boolean>>();
   const look = async (path: string): Promise<boolean> =>
@@ -69,7 +69,9 @@ function foldersOn(root: HostRoot): (path: string) => Promise<boolean> {
   return isFolderThere;
 }
 
-/** Snapshots that operations have taken before they began, as far as they are still there and it is known of which cluster they are. */
+/**
+ * The snapshots that operations took before starting. Includes only those that still exist and whose cluster is known.
+ */
 export async function safetySnapshots({
   store,
 }: Pick<NodeOperations, 'store'>): Promise<NonNullable<NodeSurvey['snapshots']>> {
@@ -79,8 +81,9 @@ export async function safetySnapshots({
 }
 
 /**
- * Deletes the old data of these operations, except possible last copies. @param served what the cluster serves, if known. @throws {Failure}
- * `operation-open`.
+ * Deletes the old data of these operations, except what may be a last copy.
+ * @param served what the cluster serves, if known.
+ * @throws {Failure} `operation-open`.
  */
 export async function deleteKept(
   operations: NodeOperations,
@@ -101,7 +104,8 @@ export async function deleteKept(
   const outcomes = new Map(known.map((each) => [each.plan.id, outcomeOf(each)]));
   const clusters = new Map(known.map(({ plan }) => [plan.id, clusterBefore(plan, node)]));
   const doomed = (await keptByOperations(operations, ids)).filter(({ operation }) => ids.includes(operation));
-  // Where a fence has moved what ran last, that is the one that is needed; an operation on a fenced node may have taken it from there.
+  // If a fence holds the manifest that ran last, only that copy is needed. An operation on a fenced node may list that
+  // same file.
   const held = await operations.fenceKeeper.movedAside();
   const isHeldElsewhere = ({ path, inPlaceOf }: Kept) =>
     held.some((other) => other.inPlaceOf === inPlaceOf) && !held.some((other) => other.path === path);
@@ -125,14 +129,20 @@ export async function deleteKept(
   return { deleted, needed };
 }
 
-/** Why old data may be the only copy: the operation was abandoned half-way, or rolled back where there was no data before. */
+/**
+ * Why old data may be the only copy: the operation was abandoned halfway, or rolled back on a node that had no data.
+ */
 function whyNeeded(outcome: Outcome | undefined): string | undefined {
   if (outcome === 'abandoned') return 'was abandoned halfway here';
   if (outcome === 'rolled-back') return 'was rolled back, which does not start a node that had no data or was fenced';
   return undefined;
 }
 
-/** Other members may have lost their disks since: a member's data is deleted only while a cluster has as much. @returns why it is needed. */
+/**
+ * A member's old data is deleted only while the cluster has at least as much, since other members may have lost their
+ * disks.
+ * @returns why it is still needed.
+ */
 async function whyNewer(
   here: string,
   cluster: string | undefined,
@@ -151,13 +161,13 @@ async function whyNewer(
   return undefined;
 }
 
-/** Whose data an operation has found on this node; plans of earlier versions do not say. */
+/** The cluster ID of the data that an operation found on this node. Older plans don't record it. */
 function clusterBefore({ phases }: Plan, node: string): string | undefined {
   const assumed = phases.flatMap(({ assumes = [] }) => assumes.filter((each) => each.node === node));
   return assumed.flatMap(({ assumes }) => (assumes.that === 'data' ? [assumes.clusterId] : []))[0];
 }
 
-/** Undefined where there is no database, or it cannot be read. */
+/** Undefined if there is no readable database. */
 async function summaryOf(path: string): Promise<SnapshotSummary | undefined> {
   try {
     if (!(await stat(path)).isFile()) return undefined;
@@ -181,16 +191,16 @@ function stillNeeded(
     what: `${path} is kept, as it may be the only copy${inPlaceOf === undefined ? '' : ` of ${inPlaceOf}`}`,
     node,
     why,
-    // Not to be put back without looking: a member that has left the cluster must not be started.
+    // Don't suggest putting it back: a member that has left the cluster must not be started.
     next: `kubectl etcd operation show ${operation}; kubectl etcd member list; if you do not need it, on ${node} as root: ${shell`rm -r ${path}`}`,
   });
 }
 
-/** The folder of an operation that keeps nothing any more, and the one around it. */
+/** Removes an operation's directory and its parent, if they are empty. */
 async function removeEmptyFolders(folder: string, operation: string): Promise<void> {
-  // A key that was brought lies among others.
+  // A copied CA key is in a shared directory, which stays.
   if (posix.basename(folder) !== operation) return;
-  // What was issued has left it.
+  // Empty once the new certificates were moved into place.
   await rmdir(join(folder, 'new')).catch(() => undefined);
   for (const each of [folder, join(folder, '..')]) {
     const names = await readdir(each).catch(() => ['?']);

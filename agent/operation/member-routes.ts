@@ -21,7 +21,7 @@ interface MemberParts extends HostNode {
   readonly site: (draft: ConfigurationDraft | undefined) => Promise<MemberSite>;
 }
 
-/** What this agent changes through its own member, with the quorum that it is part of; and what is asked before a member is added. */
+/** Routes for membership changes through this node's member, and for the inspections before adding a member. */
 export function memberRoutes(parts: MemberParts): Routes {
   return {
     [`POST ${memberPath.leader}`]: async (asked) => ({
@@ -41,7 +41,7 @@ export function memberRoutes(parts: MemberParts): Routes {
   };
 }
 
-/** Only the one that leads can give that away: it is asked over the address that it serves its clients at. */
+/** Only the leader can transfer leadership, so the request goes to its client URL. */
 async function lead({ id, name }: MemberRequest, { node, etcd }: MemberParts): Promise<boolean> {
   const own = await etcd();
   using client = new MemberClient(own);

@@ -1,4 +1,6 @@
-/** Checks needs for the plugin, and once more for this agent's own steps: time passes between a plan and its steps, and older plugins don't ask. */
+/**
+ * Checks needs again before this agent's steps run: time passes after planning, and older plugins don't check at all.
+ */
 import { text } from 'node:stream/consumers';
 import { exitCode } from '../../core/failure.ts';
 import type { KeptOperation } from '../../core/operation/messages.ts';
@@ -11,7 +13,10 @@ import type { NodeOperations } from './node-operations.ts';
 
 const peerWithinMs = 10_000;
 
-/** Checks what these steps need on these nodes. An agent that is silent, or too old, refuses nothing. @throws {Failure} the first unmet need. */
+/**
+ * Checks what these steps need on these nodes. Agents that are unreachable or too old are skipped.
+ * @throws {Failure} the first unmet need.
+ */
 export async function requireNeeds(
   operations: NodeOperations,
   plan: Plan,
@@ -32,7 +37,7 @@ export async function requireNeeds(
   if (unmet !== undefined) throw failureFrom({ ...unmet, exit: exitCode.refused }, unmet.node ?? operations.node);
 }
 
-/** These write a whole database beside a running etcd, which exits if they fill its disk. */
+/** Checks steps that write a whole database next to a running etcd, which exits if its disk fills up. */
 export async function checkBeforeCopying(
   operations: NodeOperations,
   { plan, journal }: KeptOperation,

@@ -38,7 +38,7 @@ import { Verifications } from './verifications.ts';
 import { assertHolds } from './verify.ts';
 import { workloadsSetAside, explainMissingEtcd } from './workloads-set-aside.ts';
 
-/** Everything that this agent has to do with operations: what it keeps of them, and what runs. */
+/** Wires together this agent's operation store, step runner and fence keeper. */
 export class Operations implements NodeOperations {
   readonly node: string;
   readonly root: HostRoot;
@@ -48,7 +48,7 @@ export class Operations implements NodeOperations {
   readonly stoppedSnapshots: StoppedSnapshots;
   readonly verifications: Verifications;
   readonly parts: OperationParts;
-  /** Two that want to take up an operation must not both find that there is none. */
+  /** Serializes changes, so that two requests can't both find that no operation is open. */
   readonly changes = new SerialQueue();
 
   constructor(parts: OperationParts) {
@@ -88,7 +88,7 @@ export class Operations implements NodeOperations {
   readonly survey = async (): Promise<NodeSurvey> =>
     await this.#withOwn(await explainMissingEtcd(await surveyNode(this.#surveyParts()), this));
 
-  /** The same with what there is for a member that is to run here: see agent/inspect/inspected-node.ts. */
+  /** Like `survey`, for a member that is about to run here. See agent/inspect/inspected-node.ts. */
   readonly site = async (draft: ConfigurationDraft | undefined): Promise<MemberSite> => {
     const { node, root, store } = this;
     const { processDirectory } = this.parts.configuration;
@@ -113,7 +113,7 @@ export class Operations implements NodeOperations {
     };
   }
 
-  /** And what the agent knows of itself. */
+  /** Adds the agent's own state to a survey. */
   async #withOwn(survey: NodeSurvey): Promise<NodeSurvey> {
     const { fences, inPod, configuration } = this.parts;
     const { installedAt } = configuration;
@@ -128,7 +128,6 @@ export class Operations implements NodeOperations {
     };
   }
 
-  /** How etcd is run here. */
   readonly find = async (): Promise<EtcdOnHost> => this.parts.etcd.find();
 
   /** Whether this node has what some steps need. Changes nothing. */
@@ -140,12 +139,12 @@ export class Operations implements NodeOperations {
     return await checkNeeds(request, { node, root, stateDirectory, processDirectory, run, etcd, signal });
   }
 
-  /** What goes on by itself until `signal`. Nothing here fails. */
+  /** Runs the background tasks until `signal`. Never fails. */
   async keep(signal: AbortSignal): Promise<void> {
     const { configuration, etcd, say } = this.parts;
     const { stateDirectory } = configuration;
     await Promise.all([
-      // An agent that comes after one that kept no account of what is over reads thousands of journals: better now than while somebody waits.
+      // Warm the cache now: after an upgrade from a version without it, thousands of journals may need reading.
       listSuccessions(this).catch(() => undefined),
       this.stoppedSnapshots
         .sweep()
@@ -215,7 +214,7 @@ export class Operations implements NodeOperations {
     return controlOf(workload, { node, root: this.root, run: hostCommand(hostRoot), processDirectory });
   }
 
-  /** In the local mode there is no Kubernetes to look at. */
+  /** Local mode has only the etcd process. */
   async #workloads(): Promise<Workload[]> {
     const { node, processDirectory, stateDirectory } = this.parts.configuration;
     if (processDirectory !== undefined) return [{ by: 'process', component: 'etcd' }];

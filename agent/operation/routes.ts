@@ -20,7 +20,6 @@ import type { Operations } from './operations.ts';
 import { alreadyClosed } from './store.ts';
 import { turnOperation } from './turn.ts';
 
-/** What an agent answers about operations. */
 export function operationRoutes(operations: Operations): Routes {
   const { node, store, survey, stoppedSnapshots } = operations;
   return {
@@ -64,7 +63,7 @@ export function operationRoutes(operations: Operations): Routes {
   };
 }
 
-/** An earlier plugin does not say. */
+/** Undefined for older plugins, which don't send it. */
 function servedBy(query: URLSearchParams): Served | undefined {
   const count = (name: string) => {
     const text = query.get(name) ?? '';
@@ -144,7 +143,7 @@ async function* lines(events: AsyncIterable<StepEvent>): AsyncGenerator<string, 
   for await (const event of events) yield `${JSON.stringify(event)}\n`;
 }
 
-/** The step that brings a file to this node. */
+/** The step that receives this file on this node. */
 function receiving(steps: readonly PlacedStep[], file: string, node: string) {
   for (const step of steps)
     if (step.node === node && step.does.kind === 'receive' && step.does.file === file) return step.does;

@@ -1,4 +1,6 @@
-/** Histograms out of Prometheus text, and servers that do not give one. A real etcd is asked in test/integration/doctor.test.ts. */
+/**
+ * Tests parsing Prometheus text, and servers that fail to deliver it. test/integration/doctor.test.ts uses a real etcd.
+ */
 import { afterAll, beforeAll, describe, expect, test } from '@jest/globals';
 import { createServer } from 'node:http';
 import type { Server } from 'node:http';
@@ -13,8 +15,8 @@ etcd_disk_wal_fsync_duration_seconds_count 30
 etcd_disk_wal_fsync_duration_seconds_other_count 99
 `;
 
-describe('a histogram', () => {
-  test('with its buckets, without the last, which is the total', () => {
+describe('histogramIn', () => {
+  test('reads the buckets, omitting +Inf', () => {
     expect(histogramIn(text, 'etcd_disk_wal_fsync_duration_seconds')).toEqual({
       total: 30,
       sumSeconds: 0.5,
@@ -27,14 +29,14 @@ describe('a histogram', () => {
 
   test.each([
     ['another name', text, 'etcd_disk_backend_commit_duration_seconds'],
-    ['nothing', '', 'x'],
-    ['no number', text.replace('_sum 0.5', '_sum NaN'), 'etcd_disk_wal_fsync_duration_seconds'],
-  ])('none of %s', (_, from, name) => {
+    ['empty text', '', 'x'],
+    ['an invalid number', text.replace('_sum 0.5', '_sum NaN'), 'etcd_disk_wal_fsync_duration_seconds'],
+  ])('returns undefined for %s', (_, from, name) => {
     expect(histogramIn(from, name)).toBeUndefined();
   });
 });
 
-test('a metric with labels is summed, and its namesakes are left out', () => {
+test('sums a metric over its labels, ignoring longer names', () => {
   const inflight = ['# TYPE x_total gauge', 'x_total{From="a"} 1', 'x_total{From="b"} 2', 'x_total_other 9', ''].join(
     '\n',
   );
@@ -43,7 +45,7 @@ test('a metric with labels is summed, and its namesakes are left out', () => {
   expect(sumIn(inflight, 'y')).toBe(0);
 });
 
-describe('from a server', () => {
+describe('readMetrics', () => {
   let server: Server;
   let url = '';
   let body = '';
@@ -63,12 +65,12 @@ describe('from a server', () => {
   });
 
   test.each([
-    ['what it says', text, text],
-    ['none', '', 'metrics-silent'],
-    ['no end', 'x'.repeat(5 * 1024 * 1024), 'metrics-silent'],
-    ['silence', 'silent', 'TimeoutError'],
+    ['a normal response', text, text],
+    ['a 404', '', 'metrics-silent'],
+    ['an oversized response', 'x'.repeat(5 * 1024 * 1024), 'metrics-silent'],
+    ['a silent server', 'silent', 'TimeoutError'],
   ])(
-    '%s',
+    'handles %s',
     async (_, says, expected) => {
       body = says;
       const read = readMetrics(url, {}, AbortSignal.timeout(says === 'silent' ? 500 : 30_000));

@@ -1,4 +1,7 @@
-/** The checks that depend on how etcd is set up, on a node made of files. test/integration/needs.test.ts has those on real members. */
+/**
+ * Tests the checks that depend on etcd's setup, using only a node's files. test/integration/needs.test.ts uses real
+ * members.
+ */
 import { mkdir, symlink } from 'node:fs/promises';
 import { join } from 'node:path';
 import { describe, expect, test } from '@jest/globals';
@@ -29,7 +32,7 @@ function manifest(spec: object): string {
 
 const unitFile = { '/etc/systemd/system/etcd.service': `[Service]\nExecStart=/usr/bin/etcd ${lost.join(' ')}\n` };
 
-/** The reasons of the unmet needs. @param shown what `systemctl show` prints. */
+/** The reasons of the unmet needs. @param shown the output of `systemctl show`. */
 async function unmet(need: Need, files: Readonly<Record<string, string>>, shown = ''): Promise<string[]> {
   await using host = await scratchRoot(files);
   await mkdir(join(host.folder, 'data'), { mode: 0o700 });
@@ -84,7 +87,7 @@ test.each<[string, string, string[]]>([
   ['nearly none', 'MemAvailable:   20000 kB\nSwapFree:   0 kB\n', ['no-memory']],
   ['swap counts', 'MemAvailable:   20000 kB\nSwapFree:   900000 kB\n', []],
   ['unknown', 'MemFree:   1 kB\n', []],
-])('memory: %s', async (_, meminfo, expected) => {
+])('checks available memory: %s', async (_, meminfo, expected) => {
   expect(await unmet({ need: 'memory' }, { '/proc/meminfo': meminfo })).toEqual(expected);
 });
 

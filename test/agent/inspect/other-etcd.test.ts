@@ -11,7 +11,7 @@ const folder = '/etc/kubernetes/manifests';
 const etcdPod = (name: string, port: number) =>
   podWith({ name, command: ['etcd', `--data-dir=/d/${name}`, `--listen-client-urls=http://127.0.0.1:${port}`] });
 
-test('the etcd that is asked for is examined, without what belongs to the API server’s', async () => {
+test('inspects the requested etcd, without the API server and fence of the main one', async () => {
   await using host = await scratchRoot({
     [`${folder}/etcd.yaml`]: etcdPod('etcd', 1),
     [`${folder}/events.yaml`]: etcdPod('events', 2),

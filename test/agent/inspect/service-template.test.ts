@@ -36,7 +36,7 @@ const run = (argv: readonly string[]) =>
       .join(''),
   );
 
-test('everything by which systemd runs etcd, for another machine, and none of its data', async () => {
+test('archives the files of an etcd service for another machine, without its data', async () => {
   await using scratch = await scratchRoot(host);
   const { root } = scratch;
   const found = await readEtcdUnit({ root, node: 'cp1', file: unit, name: 'etcd.service' });
@@ -68,7 +68,7 @@ test('everything by which systemd runs etcd, for another machine, and none of it
   expect(files.get('folders')).toMatch(/^\d+ \d+ \d+ \/var\/lib\/etcd$/m);
 });
 
-test('a static pod is no service', async () => {
+test('refuses a static pod', async () => {
   await using scratch = await scratchRoot(host);
   const { root } = scratch;
   const found = await readEtcdUnit({ root, node: 'cp1', file: unit, name: 'etcd.service' });

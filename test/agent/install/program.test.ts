@@ -14,7 +14,7 @@ import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { leaveProgram, linkCommand } from '../../../agent/install/program.ts';
 
-describe('the program on the disk of a node', () => {
+describe('installing the program on a node', () => {
   let work: string;
   let image: string;
   let state: string;
@@ -46,7 +46,7 @@ describe('the program on the disk of a node', () => {
     );
   const programs = () => readdirSync(join(state, 'program')).sort();
 
-  test('is whole under `current`: bundles, launchers, Node and the libraries, links followed', async () => {
+  test('copies bundles, launchers, Node.js and libraries to `current`, following symlinks', async () => {
     const { folder, changed } = await leave();
     expect(changed).toBe(true);
     const current = join(state, 'program/current');
@@ -68,14 +68,14 @@ describe('the program on the disk of a node', () => {
     expect(lstatSync(join(current, 'kubectl-etcd')).mode & 0o777).toBe(0o755);
   });
 
-  test('again: nothing changes, not even a time', async () => {
+  test('changes nothing when repeated', async () => {
     const { folder } = await leave();
     const before = lstatSync(join(folder, 'node')).mtimeMs;
     expect(await leave()).toEqual({ folder, changed: false });
     expect(lstatSync(join(folder, 'node')).mtimeMs).toBe(before);
   });
 
-  test('another build takes the place of the one before, which goes the next time: somebody may just be starting it', async () => {
+  test('switches to a new build, and keeps the previous one until the next run', async () => {
     const { folder: before } = await leave();
     writeFileSync(join(image, 'kubectl-etcd-agent.cjs'), 'of another build');
     const { folder, changed } = await leave();
@@ -90,12 +90,12 @@ describe('the program on the disk of a node', () => {
     expect((await leave()).changed).toBe(true);
   });
 
-  test('one that was brought to its place is taken from there, and what is still on its way is left alone', async () => {
+  test('uses an uploaded program in place, and leaves unfinished uploads alone', async () => {
     await leave();
     const place = join(state, 'program/0.2.0-abc');
     await cp(image, place, { recursive: true });
     mkdirSync(join(state, 'program/.arriving.4711'));
-    // As the pod has it: through a link.
+    // The pod reaches it through a symlink.
     symlinkSync(place, join(work, 'link'));
     const brought = {
       folder: join(work, 'link'),
@@ -109,7 +109,7 @@ describe('the program on the disk of a node', () => {
     expect(await leaveProgram(brought, state)).toEqual({ folder: place, changed: false });
   });
 
-  test('what a keeper that was killed has left half done is done anew', async () => {
+  test('redoes a copy that a killed keeper left unfinished', async () => {
     const { folder } = await leave();
     const [name = ''] = programs().filter((each) => each !== 'current');
     await rm(folder, { recursive: true });
@@ -121,7 +121,7 @@ describe('the program on the disk of a node', () => {
     expect(readFileSync(join(folder, 'node'), 'utf8')).toContain('node 1');
   });
 
-  test('the command on the PATH: made, kept at the newest, and never in the place of somebody else', async () => {
+  test("links the command into the PATH, but never replaces someone else's file", async () => {
     const link = join(work, 'usr/local/bin/kubectl-etcd');
     await linkCommand(work, state);
     expect(readlinkSync(link)).toBe(join(state, 'program/current/kubectl-etcd'));
@@ -133,7 +133,7 @@ describe('the program on the disk of a node', () => {
     expect(readFileSync(link, 'utf8')).toBe('of somebody else');
   });
 
-  test('a host on which the command cannot be put there has none, and the agent all the same', async () => {
+  test('returns a warning if the link cannot be created', async () => {
     writeFileSync(join(work, 'usr'), 'as read-only as can be');
     expect(await linkCommand(work, state)).toMatch(
       /^cannot create \/usr\/local\/bin\/kubectl-etcd: .*program\/current\/kubectl-etcd$/,

@@ -11,15 +11,15 @@ beforeEach(() => {
 afterEach(() => rmSync(work, { recursive: true, force: true }));
 
 const leftBy = {
-  'the agent itself': ['program/current/node', 'access/register.json', 'agent.env', 'installed'],
-  'backups, of which it keeps a record': ['backup/runs.jsonl', 'backup/mounted.json'],
-  'operations that are deleted since': ['operations/'],
+  'a plain install': ['program/current/node', 'access/register.json', 'agent.env', 'installed'],
+  'backups': ['backup/runs.jsonl', 'backup/mounted.json'],
+  'operations that were since deleted': ['operations/'],
 };
 
 test.each([
   ...Object.entries(leftBy).map(([what, files]) => [what, files, []] as const),
   ['an operation that keeps data', ['agent.env', 'operations/r-2222/plan.json'], ['operations']] as const,
-])('uninstalled, nothing is left of %s but what is kept', async (_what, files, kept) => {
+])('uninstalling after %s leaves only kept data', async (_what, files, kept) => {
   const stateDirectory = join(work, 'var/lib/kubectl-etcd');
   for (const file of files) {
     mkdirSync(dirname(join(stateDirectory, `${file}.`)), { recursive: true });

@@ -29,7 +29,7 @@ describe('the unit on a host with systemd', () => {
     writeFileSync(join(root, 'sys/fs/selinux/enforce'), '1');
   };
 
-  test('is written, enabled and started; again: nothing is started anew', async () => {
+  test('is written, enabled and started, and not restarted if unchanged', async () => {
     await settle();
     expect(ran).toEqual(['systemctl daemon-reload', 'systemctl enable', 'systemctl restart']);
     ran = [];
@@ -37,20 +37,20 @@ describe('the unit on a host with systemd', () => {
     expect(ran).toEqual(['systemctl enable', 'systemctl start']);
   });
 
-  test('an agent that is to stay as it is is only started anew', async () => {
+  test('can be restarted without writing any file', async () => {
     const parts = { hostRoot: root, stateDirectory: join(root, 'state'), image: undefined, variables: {}, run };
     await (await chooseResidence(parts)).restart();
     expect(ran).toEqual(['systemctl restart']);
     expect(readdirSync(root)).toEqual(['run']);
   });
 
-  test('under SELinux its program may be executed before it is started, else it would end with 203/EXEC', async () => {
+  test('labels the program for SELinux before starting it', async () => {
     withSelinux();
     await settle();
     expect(ran).toEqual(['chcon -R', 'systemctl daemon-reload', 'systemctl enable', 'systemctl restart']);
   });
 
-  test('a policy without that type keeps nobody from trying', async () => {
+  test('still starts if labelling fails', async () => {
     withSelinux();
     missing = 'chcon';
     await settle();

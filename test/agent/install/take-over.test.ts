@@ -1,4 +1,7 @@
-/** What an agent's keeper may replace: a restore brings back the DaemonSet of the snapshot, with yesterday's image and port. */
+/**
+ * Tests when a keeper may replace the agent. A restore brings back the snapshot's DaemonSet, with an old image and
+ * port.
+ */
 import { afterEach, beforeEach, expect, test } from '@jest/globals';
 import { mkdirSync, mkdtempSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
@@ -11,7 +14,7 @@ beforeEach(() => void (stateDirectory = mkdtempSync(join(tmpdir(), 'succession-'
 afterEach(() => rmSync(stateDirectory, { recursive: true }));
 const keeper = (installedAt?: string) => ({ node: 'cp1', stateDirectory, installedAt });
 
-/** As an agent of another version may have left it: what cannot be read may be open. */
+/** An operation that this version can't read, and must therefore treat as open. */
 function beginOperation(journal = ''): void {
   const folder = join(stateDirectory, 'operations/r-7kq2m');
   mkdirSync(folder, { recursive: true });
@@ -19,24 +22,24 @@ function beginOperation(journal = ''): void {
   writeFileSync(join(folder, 'journal.jsonl'), journal);
 }
 
-test('nobody lives here yet: the agent is brought, whatever was begun before', async () => {
+test('installs on a node without an agent, even if an operation is open', async () => {
   beginOperation();
   expect(await whyNotTakenOver(keeper(now))).toBeUndefined();
 });
 
 test.each<[what: string, installedAt: string | undefined, stays: RegExp | undefined]>([
-  ['the same', now, undefined],
-  ['a newer one', later, undefined],
-  ['one that nobody has dated', undefined, undefined],
-  ['an older one', before, /this pod's DaemonSet is older .*kubectl etcd install/],
-])('an installation: %s', async (_what, installedAt, stays) => {
+  ['the same installation takes over', now, undefined],
+  ['a newer installation takes over', later, undefined],
+  ['an undated installation takes over', undefined, undefined],
+  ['an older installation does not take over', before, /this pod's DaemonSet is older .*kubectl etcd install/],
+])('compares installation dates: %s', async (_what, installedAt, stays) => {
   await takeOver(keeper(now));
   const why = await whyNotTakenOver(keeper(installedAt));
   if (stays === undefined) expect(why).toBeUndefined();
   else expect(why).toMatch(stays);
 });
 
-test('in the middle of an operation nothing is replaced, and afterwards it is', async () => {
+test("doesn't replace the agent until an open operation is closed", async () => {
   await takeOver(keeper(now));
   beginOperation();
   expect(await whyNotTakenOver(keeper(later))).toMatch(/r-7kq2m/);
@@ -44,7 +47,7 @@ test('in the middle of an operation nothing is replaced, and afterwards it is', 
   expect(await whyNotTakenOver(keeper(later))).toBeUndefined();
 });
 
-test('an agent that was installed over SSH has no date, and is not replaced in the middle of an operation either', async () => {
+test("doesn't replace an undated agent, installed over SSH, during an operation", async () => {
   await takeOver(keeper());
   expect(await whyNotTakenOver(keeper(before))).toBeUndefined();
   beginOperation();

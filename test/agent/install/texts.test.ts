@@ -9,8 +9,8 @@ import { HostRoot } from '../../../agent/host/fs/root.ts';
 import { staticPodText } from '../../../agent/install/static-pod.ts';
 import { environmentText, unitText } from '../../../agent/install/unit.ts';
 
-describe('what the keeper writes on a node', () => {
-  test('the unit: whatever becomes of the agent it comes back, but for its removal', () => {
+describe('the files that the keeper writes', () => {
+  test('the unit restarts the agent after any exit except an uninstall', () => {
     const text = unitText('/var/lib/kubectl-etcd');
     expect(text).toMatch(/^ExecStart=\/var\/lib\/kubectl-etcd\/program\/current\/kubectl-etcd-agent serve$/m);
     expect(text).toMatch(/^Restart=always$/m);
@@ -19,13 +19,13 @@ describe('what the keeper writes on a node', () => {
     expect(text).toMatch(/^WantedBy=multi-user.target$/m);
   });
 
-  test('the unit: neither its files nor a dump of its memory are for others', () => {
+  test('the unit sets a private umask and disables core dumps', () => {
     const text = unitText('/var/lib/kubectl-etcd');
     expect(text).toMatch(/^LimitCORE=0$/m);
     expect(text).toMatch(/^UMask=0077$/m);
   });
 
-  test('variables arrive as they were, whatever is in them: systemd reads a double-quoted value as a shell does', () => {
+  test('the environment file preserves any value, using shell quoting rules', () => {
     fc.assert(
       fc.property(fc.string({ unit: 'grapheme-ascii' }), (value) => {
         const text = environmentText({ NODE_NAME: value });
@@ -35,7 +35,7 @@ describe('what the keeper writes on a node', () => {
     );
   });
 
-  test('the static pod is found by nobody who looks for etcd', async () => {
+  test("the static pod isn't mistaken for etcd", async () => {
     const root = mkdtempSync(join(tmpdir(), 'kubectl-etcd-static-'));
     try {
       const manifests = join(root, 'etc/kubernetes/manifests');

@@ -9,7 +9,7 @@ const secret = randomBytes(32);
 const name = '/registry/secrets/shop/tls';
 const plain = Buffer.from(`k8s\0${'some object '.repeat(40)}`);
 
-/** As the API server's transformers write it. */
+/** Encrypts like the API server's transformers. */
 const sealed: Readonly<Record<string, () => Uint8Array>> = {
   aescbc: () => {
     const iv = randomBytes(16);
@@ -41,7 +41,7 @@ const configured = (provider: string, keyName = 'key1') =>
     ],
   });
 
-test.each(Object.entries(sealed))('%s: the value comes out, and all else stays', (provider, seal) => {
+test.each(Object.entries(sealed))('%s: decrypts the value and keeps the other fields', (provider, seal) => {
   const stored = keyValue(Buffer.concat([Buffer.from(`k8s:enc:${provider}:v1:key1:`), seal()]));
   expect(keyValueOf(decrypter(configured(provider))(stored))).toEqual({
     key: name,
@@ -55,7 +55,7 @@ test.each(Object.entries(sealed))('%s: the value comes out, and all else stays',
   expect(decrypter('no: configuration')(stored)).toBe(stored);
 });
 
-test('what is not encrypted, or not whole, stays as it is', () => {
+test('leaves plain, truncated and KMS values unchanged', () => {
   const decrypt = decrypter(configured('aescbc'));
   for (const value of [plain, Buffer.from('k8s:enc:aescbc:v1:key1:short'), Buffer.from('k8s:enc:kms:v2:kms:x')]) {
     const stored = keyValue(value);

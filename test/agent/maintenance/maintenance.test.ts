@@ -1,4 +1,3 @@
-/** History, load and writes of a real etcd, as an agent reads and tests them. */
 import { expect, test } from '@jest/globals';
 import { mkdtempSync, rmSync } from 'node:fs';
 import { join } from 'node:path';
@@ -9,7 +8,7 @@ import { metricsIn } from '../../../agent/maintenance/load.ts';
 import { testWrites } from '../../../agent/maintenance/write-test.ts';
 import { freePort, realEtcd, startEtcd } from '../etcd/tools/real-etcd.ts';
 
-test.each(['3.4', '3.5'] as const)('etcd %s', async (suite) => {
+test.each(['3.4', '3.5'] as const)('reads history and metrics, and cleans up an aborted write test, on etcd %s', async (suite) => {
   const directory = mkdtempSync('/tmp/maintenance-');
   const { folder } = await realEtcd(suite);
   await using etcd = await startEtcd({
@@ -41,7 +40,7 @@ test.each(['3.4', '3.5'] as const)('etcd %s', async (suite) => {
   rmSync(directory, { recursive: true });
 });
 
-test('round trips, by the member they go to', () => {
+test('groups round-trip times by peer', () => {
   const name = 'etcd_network_peer_round_trip_time_seconds';
   const lines = (to: string, quick: number, total: number) =>
     `${name}_bucket{To="${to}",le="0.0001"} ${quick}\n${name}_bucket{To="${to}",le="+Inf"} ${total}\n` +

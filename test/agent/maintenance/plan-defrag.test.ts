@@ -35,10 +35,10 @@ const planned = (changes: readonly (Change | 'silent')[], alarms: MembersReply['
   });
 };
 
-test('those with enough free space, one after the other, the leader last, and nobody else meanwhile', () => {
+test('defragments members with enough free space one at a time, the leader last, locking all nodes', () => {
   const plan = planned([freeing(100, 60), freeing(100, 49), freeing(100, 50)]);
   if (typeof plan !== 'object') throw new Error(plan);
-  // As all agents read it.
+  // The plan survives the round trip to other agents.
   expect(v.parse(planSchema, JSON.parse(JSON.stringify(plan)))).toEqual(plan);
   expect(plan.title).toBe('defragment cp3, cp1');
   expect(plan.nodes).toEqual(names);
@@ -49,21 +49,21 @@ test('those with enough free space, one after the other, the leader last, and no
 });
 
 test.each<[string, ReturnType<typeof planned>, string | undefined]>([
-  ['too little', planned([freeing(100, 49)]), undefined],
-  ['a large share of nearly nothing', planned([freeing(20, 15)]), undefined],
+  ['too little free space', planned([freeing(100, 49)]), undefined],
+  ['a mostly free but tiny database', planned([freeing(20, 15)]), undefined],
   ['a learner, which etcd does not defragment', planned([{ ...freeing(100, 90), learner: true }]), undefined],
   ['a silent member', planned([freeing(100, 90), 'silent']), 'member cp2 is unhealthy'],
   [
-    'one that confirms no reads',
+    'a member that confirms no reads',
     planned([{ ...freeing(100, 90), readMs: undefined as never }]),
     'member cp1 is unhealthy',
   ],
   ['an alarm', planned([freeing(100, 90)], [{ memberId: 'a001', alarm: 'NOSPACE' }]), 'alarm NOSPACE is raised'],
   [
-    'an etcd that may apply twice',
+    'an etcd version that may apply entries twice',
     planned([{ ...freeing(100, 90), version: '3.5.3' }]),
     'etcd 3.5.3 may corrupt its data if it stops during the defragmentation',
   ],
-])('%s: left alone', (_, plan, why) => {
+])("doesn't defragment with %s", (_, plan, why) => {
   expect(plan).toBe(why);
 });

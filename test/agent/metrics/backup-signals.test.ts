@@ -27,7 +27,7 @@ const nowMs = Date.parse('2026-11-21T12:00:00Z');
 const only = (runs: RunRecord[], planned = [schedule]) =>
   backupSignals({ schedules: planned.map((one) => ({ schedule: one })), runs }, nowMs)[0];
 
-test('the newest of each kind, whatever the order of the records', () => {
+test('picks the newest run of each kind, in any record order', () => {
   const signal = only([
     run({ startedAt: '2026-11-19T02:00:10.000Z', endedAt: '2026-11-19T02:01:00.000Z', verified: 'read back' }),
     run({ sizeBytes: 9, storedBytes: 3, revision: 7 }),
@@ -42,7 +42,7 @@ test('the newest of each kind, whatever the order of the records', () => {
   });
 });
 
-test('what another has taken is known to be there, also when that one is off', () => {
+test('counts a backup that another node took, even while that node is down', () => {
   const tick = '2026-11-21T02:00:00.000Z';
   const signal = only([
     run({ verified: 'read-back' }),
@@ -56,7 +56,7 @@ test('what another has taken is known to be there, also when that one is off', (
   });
 });
 
-test('failures by reason, and a failed one is no success', () => {
+test('counts failures by reason, and not as backups', () => {
   const failed = (reason: string) => run({ result: 'failed', failure: { reason, what: 'w' } });
   const signal = only([failed('store-full'), failed('store-unreachable'), failed('store-full')]);
   expect(signal?.lastBackup).toBeUndefined();
@@ -66,7 +66,7 @@ test('failures by reason, and a failed one is no success', () => {
   ]);
 });
 
-test('increments have signals of their own, and do not make up for a full backup', () => {
+test("reports increments separately, and doesn't count them as full backups", () => {
   const [tick, startedAt] = ['2026-11-21T11:30:00.000Z', '2026-11-21T11:30:01.000Z'];
   const schedules = [{ schedule: { ...schedule, incrementMinutes: 5 } }];
   const runs = [run({}), run({ kind: 'increment', tick, startedAt })];
@@ -76,20 +76,20 @@ test('increments have signals of their own, and do not make up for a full backup
   ]);
 });
 
-test('what somebody asked for has no schedule', () => {
+test('reports manual backups under the schedule "-"', () => {
   const byHand = { ...run({}), schedule: undefined };
   expect(backupSignals({ schedules: [], runs: [byHand] }, nowMs).map(({ schedule: name }) => name)).toEqual(['-']);
 });
 
-describe('by when a backup must be there', () => {
+describe('the backup deadline', () => {
   test.each<[string, Partial<ScheduleRecord>, string | undefined]>([
-    ['the last tick whose time has passed', {}, '2026-11-21T02:00:00Z'],
-    ['not one that may still be under way', { cron: '30 11 * * *' }, '2026-11-20T11:30:00Z'],
-    ['in its own time zone', { timeZone: 'America/New_York' }, '2026-11-21T07:00:00Z'],
-    ['none while it is paused', { paused: true }, undefined],
-    ['none from before the schedule was made', { at: '2026-11-21T02:00:01.000Z' }, undefined],
+    ['is the last tick whose time limit has passed', {}, '2026-11-21T02:00:00Z'],
+    ['skips a backup that may still be running', { cron: '30 11 * * *' }, '2026-11-20T11:30:00Z'],
+    ["uses the schedule's time zone", { timeZone: 'America/New_York' }, '2026-11-21T07:00:00Z'],
+    ['is absent while the schedule is paused', { paused: true }, undefined],
+    ['ignores ticks from before the schedule existed', { at: '2026-11-21T02:00:01.000Z' }, undefined],
     [
-      'one from before it was changed, but not its times',
+      'survives a change that keeps the times',
       { at: '2026-11-21T02:00:05.000Z', since: '2026-11-01T00:00:00.000Z' },
       '2026-11-21T02:00:00Z',
     ],

@@ -1,6 +1,6 @@
 import type { NodeSignals } from '../../../agent/metrics/read-signals.ts';
 
-/** A node of which everything is known. */
+/** A node with every signal set. */
 export const everySignal: NodeSignals = {
   member: {
     memberId: 'a1',

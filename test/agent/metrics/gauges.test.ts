@@ -26,8 +26,8 @@ async function lines(signals: NodeSignals): Promise<string[]> {
   return text.split('\n').filter((line) => line.startsWith('kubectl_etcd_'));
 }
 
-describe('what a scrape tells', () => {
-  test('of a member that answers', async () => {
+describe('registryOf', () => {
+  test('exports the gauges of a member that answers', async () => {
     const told = await lines(everySignal);
     expect(told).toEqual(
       expect.arrayContaining([
@@ -49,21 +49,21 @@ describe('what a scrape tells', () => {
     );
   });
 
-  test('of one that does not: that, and nothing old', async () => {
+  test('exports member_up 0 and no stale values for a silent member', async () => {
     const told = await lines({ ...nothing, fenced: true });
     expect(told).toContain('kubectl_etcd_member_up{node="cp1"} 0');
     expect(told).toContain('kubectl_etcd_fenced{node="cp1"} 1');
     expect(told.join()).not.toMatch(/db_size|voting_members|certificate/);
   });
 
-  test('a read that was not answered is absent, not zero', async () => {
+  test('omits the read latency if the read timed out', async () => {
     const unconfirmed = { ...status, readMs: undefined };
     const told = await lines({ ...nothing, member: { memberId: 'a1', status: unconfirmed, quotaBytes: undefined } });
     expect(told.join()).not.toMatch(/linearizable_read|quota/);
   });
 });
 
-describe('how many may still be lost', () => {
+describe('how many members may be lost', () => {
   const well: MemberAnswer = { id: 'a', name: 'a', learner: false, peerUrls: [], clientUrls: [], status };
   const unconfirmed = { ...status, readMs: undefined };
   const answersOnly: MemberAnswer = { ...well, status: unconfirmed };
@@ -71,13 +71,13 @@ describe('how many may still be lost', () => {
   const learner: MemberAnswer = { ...well, learner: true };
 
   test.each([
-    ['three that are well', [well, well, well], 1],
+    ['three healthy members', [well, well, well], 1],
     ['one of three is silent', [well, well, silent], 0],
     ['two of three are silent', [answersOnly, silent, silent], -1],
-    ['one that answers and confirms no read does not count', [well, answersOnly, answersOnly], -1],
-    ['a learner counts for nothing', [well, well, well, learner], 1],
-    ['one alone', [well], 0],
-    ['five', [well, well, well, well, well], 2],
+    ['a member that confirms no read does not count', [well, answersOnly, answersOnly], -1],
+    ['a learner does not count', [well, well, well, learner], 1],
+    ['a single member', [well], 0],
+    ['five healthy members', [well, well, well, well, well], 2],
   ])('%s', (_what, members, mayLose) => {
     expect(clusterOf({ members, alarms: [] })?.mayLose).toBe(mayLose);
   });

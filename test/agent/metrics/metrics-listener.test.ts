@@ -3,7 +3,7 @@ import { createServer } from 'node:http';
 import { once } from 'node:events';
 import { MetricsListener } from '../../../agent/metrics/metrics-listener.ts';
 
-test('GET /metrics alone, and one look serves whoever comes within seconds', async () => {
+test('serves only GET /metrics, and caches the result briefly', async () => {
   let looks = 0;
   const ended = new AbortController();
   const listener = new MetricsListener(() => Promise.resolve(`a ${(looks += 1)}\n`));
@@ -17,7 +17,7 @@ test('GET /metrics alone, and one look serves whoever comes within seconds', asy
   ended.abort();
 });
 
-test('a look that failed is said, and not kept', async () => {
+test("returns 500 for a failed collection, and doesn't cache it", async () => {
   let looks = 0;
   const ended = new AbortController();
   const listener = new MetricsListener(() =>
@@ -31,7 +31,7 @@ test('a look that failed is said, and not kept', async () => {
   ended.abort();
 });
 
-test('a place that is taken is said, and ends nothing', async () => {
+test('reports a port that is in use, without failing', async () => {
   const other = createServer().listen(0, '127.0.0.1');
   await once(other, 'listening');
   const address = other.address();

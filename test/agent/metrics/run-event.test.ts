@@ -23,12 +23,12 @@ test.each<[string, RunRecord, string | undefined]>([
     'Normal EtcdBackupDone prod-20261120T020000Z.db.zst for schedule nightly in eu after 8 s, verified',
   ],
   [
-    'one that was asked for',
+    'a manual backup',
     { ...run, schedule: undefined, verified: undefined },
     'Normal EtcdBackupDone prod-20261120T020000Z.db.zst in eu after 8 s',
   ],
   [
-    'one that failed',
+    'a failed backup',
     { ...run, result: 'failed', failure },
     'Warning EtcdBackupFailed backup for schedule nightly to eu: the store refuses: 403; kubectl etcd schedule status',
   ],
@@ -41,19 +41,19 @@ test.each<[string, RunRecord, string | undefined]>([
     },
     'Normal EtcdDrillDone a.db for schedule nightly passed a test restore in 8 s: revision 7, 9 keys',
   ],
-  ['what another node has done and told', { ...run, result: 'settled' }, undefined],
-  ['what retention deleted', { ...run, kind: 'prune' }, undefined],
+  ["another node's backup", { ...run, result: 'settled' }, undefined],
+  ['a successful prune', { ...run, kind: 'prune' }, undefined],
   [
-    'a retention that failed',
+    'a failed prune',
     { ...run, kind: 'prune', result: 'failed', failure },
     'Warning EtcdPruneFailed prune for schedule nightly to eu: the store refuses: 403; kubectl etcd schedule status',
   ],
-])('%s', (_what, record, told) => {
+])('builds the event, if any, for %s', (_what, record, told) => {
   const event = runEvent(record);
   expect(event && `${event.type} ${event.reason} ${event.message}`).toBe(told);
 });
 
-test('a message is cut where Kubernetes would refuse it', () => {
+test('truncates a message to the Kubernetes limit', () => {
   const event = runEvent({ ...run, result: 'failed', failure: { ...failure, why: 'x'.repeat(5000) } });
   expect(event?.message).toHaveLength(1000);
 });
