@@ -1,4 +1,4 @@
-/** What is decided about snapshots in stores: whose is the latest, whom to believe, what may go. */
+/** Decisions about stored snapshots: which is the latest, which to trust, and which may be deleted. */
 import { describe, expect, test } from '@jest/globals';
 import { dayMs, issueCertificate, makeAuthority, newKeys } from '../../../../core/access/certificates.ts';
 import { Failure } from '../../../../core/failure.ts';
@@ -26,10 +26,10 @@ import { store, snapshot, trust, signal, of, each, catalogOf, told } from './cat
 
 describe('latest', () => {
   test.each<[what: string, catalog: Catalog, cluster: typeof prod | undefined, expected: string]>([
-    ['the newest', catalogOf(snapshot('08:00'), snapshot('10:00'), snapshot('09:00')), prod, '10:00'],
-    ['the newest verified one', catalogOf(snapshot('10:00', { verified: false }), snapshot('09:00')), prod, '09:00'],
+    ['picks the newest', catalogOf(snapshot('08:00'), snapshot('10:00'), snapshot('09:00')), prod, '10:00'],
+    ['picks the newest verified snapshot', catalogOf(snapshot('10:00', { verified: false }), snapshot('09:00')), prod, '09:00'],
     [
-      'none that somebody else may have put there',
+      'skips forged, unsigned, foreign and revoked snapshots',
       catalogOf(
         snapshot('14:00', { signed: 'forged' }),
         snapshot('13:00', { signed: 'unsigned' }),
@@ -41,63 +41,63 @@ describe('latest', () => {
       '09:00',
     ],
     [
-      'none of a member that was cut off, where another holds more',
+      'skips a snapshot of a cut-off member if another has a higher revision',
       catalogOf(snapshot('10:00', { cutOffAt: 900 }), snapshot('09:00')),
       prod,
       '09:00',
     ],
     [
-      'none that was imported and only looks newer',
+      'skips an imported snapshot with a lower revision',
       catalogOf(snapshot('10:00', { cutOffAt: 900, imported: true }), snapshot('09:00')),
       prod,
       '09:00',
     ],
     [
-      'one that was imported and holds more',
+      'picks an imported snapshot with a higher revision',
       catalogOf(snapshot('10:00', { cutOffAt: 1001, imported: true }), snapshot('09:00')),
       prod,
       '10:00',
     ],
     [
-      'of a member that was alone and holds most',
+      'picks a snapshot of a cut-off member if it has the highest revision',
       catalogOf(snapshot('10:00', { cutOffAt: 1001 }), snapshot('09:00')),
       prod,
       '10:00',
     ],
     [
-      'what somebody else says to hold more counts for nothing',
+      'ignores the revision in a forged manifest',
       catalogOf(snapshot('10:00', { cutOffAt: 900 }), snapshot('09:00', { signed: 'forged' })),
       prod,
       '10:00',
     ],
     [
-      'none of a clock that is ahead',
+      'is not misled by a node whose clock is ahead',
       catalogOf(snapshot('23:00', { storedAt: '08:00' }), snapshot('09:00')),
       prod,
       '09:00',
     ],
     [
-      'a copy is later, and no newer',
+      'is not misled by an old snapshot that was copied later',
       catalogOf(snapshot('08:00', { storedAt: '23:00' }), snapshot('09:00')),
       prod,
       '09:00',
     ],
-    ['where nobody can check it, it is taken', catalogOf(snapshot('09:00', { signed: 'unchecked' })), prod, '09:00'],
-    ['of this cluster', catalogOf(snapshot('10:00', { of: test7 }), snapshot('09:00')), prod, '09:00'],
-    ['of the only one', catalogOf(snapshot('10:00')), undefined, '10:00'],
+    ['accepts a signature that cannot be checked', catalogOf(snapshot('09:00', { signed: 'unchecked' })), prod, '09:00'],
+    ['ignores other clusters', catalogOf(snapshot('10:00', { of: test7 }), snapshot('09:00')), prod, '09:00'],
+    ['needs no cluster name if the store holds only one cluster', catalogOf(snapshot('10:00')), undefined, '10:00'],
     [
-      'of several, and nobody says which',
+      'fails if the store holds several clusters and none is named',
       catalogOf(snapshot('10:00', { of: test7 }), snapshot('09:00')),
       undefined,
       'whose-latest',
     ],
-    ['none verified', catalogOf(snapshot('10:00', { verified: false })), prod, 'no-verified-snapshot'],
+    ['fails if no snapshot is verified', catalogOf(snapshot('10:00', { verified: false })), prod, 'no-verified-snapshot'],
     ['none', catalogOf(), prod, 'no-verified-snapshot'],
   ])('%s', async (_what, catalog, cluster, expected) => {
     const terminal = { note: () => undefined };
     expect(await told(() => latestOf(catalog, { cluster, trust, terminal }))).toBe(expected);
     if (cluster === undefined) return;
-    // The same where the store is read no further than needed.
+    // The result is the same when the store's listing is read lazily.
     const entries = catalog.entries.map(({ entry }) => entry);
     entries.sort((one, other) => ((one.modifiedAt ?? '') < (other.modifiedAt ?? '') ? 1 : -1));
     const stores = new ReachedStores([{ ...store, list: () => each(entries) }], { definition: undefined });
@@ -106,7 +106,7 @@ describe('latest', () => {
     );
   });
 
-  test('what is newer and was not taken is named, and why', () => {
+  test('warns about each newer snapshot that it skips, with the reason', () => {
     const unfinished = (name: string) => {
       const entry: CatalogEntry = { kind: 'incomplete', name, why: 'it has no manifest' };
       return { store, entry };
@@ -141,7 +141,7 @@ describe('latest', () => {
 });
 
 describe('increments', () => {
-  /** Continues another, from the revision of all of them on. */
+  /** An increment that continues `after`. All test snapshots have the same revision. */
   function increment(time: string, after: Catalog['entries'][number]): Catalog['entries'][number] {
     const made = snapshot(time);
     if (made.entry.kind !== 'snapshot' || after.entry.kind !== 'snapshot') throw new Error('no snapshot');
@@ -161,11 +161,11 @@ describe('increments', () => {
     return { name: found.name, links: found.links?.map(({ name }) => name), notes };
   };
 
-  test('the latest is the newest of them, with what it needs', () => {
+  test('picks the newest increment of a complete chain as the latest', () => {
     expect(latest([third, second, first, full])).toMatchObject({ name: '10:15', notes: [] });
   });
 
-  test('what lacks a link is passed over, and named', () => {
+  test('skips an increment whose predecessor is missing, with a warning', () => {
     const { name, notes } = latest([third, first, full]);
     expect({ name, notes }).toEqual({
       name: '10:05',
@@ -173,12 +173,12 @@ describe('increments', () => {
     });
   });
 
-  test('the newest of a moment', () => {
+  test('picks the newest increment before a given time', () => {
     const { name } = latest([third, second, first, full], Date.parse('2026-11-20T10:12:00Z'));
     expect(name).toBe('10:10');
   });
 
-  test('by name, one that cannot be restored names the newest that can', () => {
+  test('suggests the newest restorable increment when the named one cannot be restored', () => {
     let thrown: unknown;
     try {
       linked(catalogOf(third, first, full), '10:15');
@@ -192,13 +192,13 @@ describe('increments', () => {
     });
   });
 
-  test('the full one that they need is not deleted as if they could stand in for it', () => {
+  test('refuses to delete the full snapshot that increments depend on', () => {
     expect(() => refuseNewestVerified(catalogOf(first, full), [full])).toThrow(Failure);
     expect(lostWithout(catalogOf(third, second, first, full), [second])).toBe(1);
   });
 });
 
-describe('a signature', () => {
+describe('signatures', () => {
   const nowMs = Date.parse('2026-11-20T08:00:00Z');
   const [authority, other] = [
     makeAuthority({ clusterName: 'prod', nowMs }),
@@ -227,7 +227,7 @@ describe('a signature', () => {
     expect(verdictOf(manifest, grounds).verdict).toBe(verdict);
   });
 
-  test('what is forged is refused, what is doubtful too unless it is allowed, what is good is no news', () => {
+  test('always rejects forged manifests, rejects doubtful ones unless allowed, and accepts good ones silently', () => {
     const of = (verdict: Verdict['verdict'], refused: Refused = []) =>
       judge('x', { verdict, by: null, why: null }, refused);
     expect(() => of('forged')).toThrow(expect.objectContaining({ reason: 'manifest-forged', exit: 5 }));
@@ -241,7 +241,7 @@ describe('a signature', () => {
     expect(of('good', ['unsigned'])).toBeUndefined();
   });
 
-  test('what is not signed is refused only where it is known by whom it should be', () => {
+  test("rejects an unsigned manifest only when the cluster's CA is known", () => {
     const admitted = (isKnown: boolean, refused: Refused) => {
       const notes: string[] = [];
       const terminal = { note: (text: string) => void notes.push(text) };
@@ -255,7 +255,7 @@ describe('a signature', () => {
   });
 });
 
-describe('what may be deleted', () => {
+describe('deletion protects the newest verified snapshot', () => {
   const catalog = catalogOf(snapshot('08:00'), snapshot('09:00'), snapshot('10:00', { verified: false }));
   test.each([
     [['08:00'], 'goes'],
@@ -271,7 +271,7 @@ describe('what may be deleted', () => {
     expect(said).toBe(expected);
   });
 
-  test('prune: by the rules, the directory of each node by itself', async () => {
+  test("prune applies the rules to each node's directory separately", async () => {
     const other: ReachedStore = { ...store, node: 'cp2' };
     const entries = [
       { ...snapshot('12:00'), store: other },
@@ -286,7 +286,7 @@ describe('what may be deleted', () => {
       {
         rules: { last: 1 },
         own: { cluster: prod, authority: undefined, revoked: new Set<string>() },
-        // By a restore that goes through an agent.
+        // In use by a restore that reads through an agent.
         reading: new Set(['s3://b 06:00']),
         nowMs: Date.parse('2026-11-21'),
         signal: new AbortController().signal,
@@ -302,7 +302,7 @@ describe('what may be deleted', () => {
     ]);
   });
 
-  test('prune: more than a call takes arguments', async () => {
+  test('prune handles more snapshots than a function call can take as arguments', async () => {
     const one = snapshot('10:00');
     const entries = Array.from({ length: 150_000 }, (_, at) => ({ store, entry: { ...one.entry, name: `${at}` } }));
     const judged = await judgeAll(
@@ -320,7 +320,7 @@ describe('what may be deleted', () => {
   });
 });
 
-test('the list: the newest first, with what is unfinished, broken, forged and somebody else’s', () => {
+test('lists the newest first, including unfinished, broken, forged and foreign files', () => {
   const incomplete = (name: string, kind: 'incomplete' | 'foreign', why: string, sizeBytes?: number) => {
     const entry: CatalogEntry = { kind, name, why, sizeBytes, modifiedAt: '2026-11-20T07:00:00.000Z' };
     return { store, entry };
@@ -369,6 +369,6 @@ test.each<[operands: string[], place: unknown, names: string[]]>([
   expect(storeAndNames(operands)).toEqual({ place, names });
 });
 
-test('snapshot delete nas: no snapshot is none', () => {
+test('snapshot delete rejects a store name without a snapshot name', () => {
   expect(() => storeAndNames(['nas'])).toThrow(expect.objectContaining({ reason: 'wrong-usage', exit: 2 }));
 });
