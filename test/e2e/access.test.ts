@@ -56,7 +56,7 @@ describe('access files', () => {
     ['world-readable', 'access-file-exposed', () => ({ text: JSON.stringify(good), mode: 0o644 })],
     ['truncated', 'access-file-unreadable', () => ({ text: JSON.stringify(good).slice(0, 1_000) })],
     ['expired', 'access-file-expired', () => ({ text: JSON.stringify({ ...good, ...alien({ lifeMs: -1_000 }) }) })],
-    ['of another cluster', 'agent-untrusted', () => ({ text: JSON.stringify({ ...good, ...alien() }) })],
+    ['from another cluster', 'agent-untrusted', () => ({ text: JSON.stringify({ ...good, ...alien() }) })],
   ])('rejects a file that is %s with reason %s and a next step', async (_, reason, make) => {
     const { text, mode = 0o600 } = make();
     const file = join(stage.work, 'bad.json');

@@ -265,13 +265,13 @@ describe('access files', () => {
     ['empty', 'access-file-unreadable', () => ({ text: '' })],
     ['not JSON', 'access-file-unreadable', () => ({ text: 'apiVersion: v1\n' })],
     [
-      'without its authority',
+      'missing its CA',
       'access-file-unreadable',
       (good) => ({ text: JSON.stringify({ ...good, authority: undefined }) }),
     ],
-    ['of a later format', 'access-file-version', (good) => ({ text: JSON.stringify({ ...good, formatVersion: 2 }) })],
+    ['in a newer format', 'access-file-version', (good) => ({ text: JSON.stringify({ ...good, formatVersion: 2 }) })],
     ['expired', 'access-file-expired', (good) => ({ text: JSON.stringify({ ...good, ...expired }) })],
-    ['of another installation', 'agent-untrusted', (good) => ({ text: JSON.stringify({ ...good, ...foreign }) })],
+    ['from another installation', 'agent-untrusted', (good) => ({ text: JSON.stringify({ ...good, ...foreign }) })],
   ])('rejects a file that is %s with reason %s and a next step', async (_, reason, make) => {
     const file = join(work, 'bad.json');
     const { text, mode = 0o600 } = make(JSON.parse(readFileSync(cluster.accessFile, 'utf8')) as NetworkAccess);

@@ -30,7 +30,7 @@ const done = 'schedule_last_done_timestamp_seconds';
 /** Constant metric values, and whether the alert fires two days after the epoch. */
 const cases: readonly [what: string, alert: string, fires: boolean, said: Readonly<Record<string, number>>][] = [
   ['a weekly backup, two days old', 'EtcdNoVerifiedBackup', false, { [verified]: 60, [due]: 0, [done]: 0 }],
-  ['one that was made by hand, two days old', 'EtcdNoVerifiedBackup', false, { [verified]: 60 }],
+  ['a manual backup, two days old', 'EtcdNoVerifiedBackup', false, { [verified]: 60 }],
   ['another was due since', 'EtcdNoVerifiedBackup', true, { [verified]: 60, [due]: 86_400, [done]: 0 }],
   ['a sound chain', 'EtcdBackupChainBroken', false, { backup_chain_broken: 0 }],
   ['a chain that stays broken', 'EtcdBackupChainBroken', true, { backup_chain_broken: 1 }],

@@ -158,7 +158,7 @@ test('changes nothing if one node lacks the CA key', async () => {
 }, 60_000);
 
 test.each([
-  ['gone on with', 'resume', [], true],
+  ['resumed', 'resume', [], true],
   ['rolled back', 'rollback', agreed, false],
 ])(
   'a renewal whose plugin is killed halfway can be %s',
@@ -185,8 +185,8 @@ test.each([
 );
 
 test.each([
-  ['a node that is not there', ['n9'], 2, 'unknown-node'],
-  ['without a word of agreement', [], 5, 'not-confirmed'],
+  ['an unknown node', ['n9'], 2, 'unknown-node'],
+  ['to renew without confirmation', [], 5, 'not-confirmed'],
 ])('refuses %s', async (_, words, exit, reason) => {
   const before = serials();
   const { code, stderr } = await plugin('-v', 'certs', 'renew', ...words);

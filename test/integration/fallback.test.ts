@@ -81,11 +81,11 @@ const listening = async (server: Server): Promise<number> => {
 
 test.each<[string, () => Promise<number>]>([
   ['nobody listens', () => freePort()],
-  ['it is silent', () => listening(createServer())],
-  ['it hangs up', () => listening(createServer((socket) => socket.destroy()))],
-  ['it is silent after the handshake', () => listening(silent())],
-  ['it cannot serve', () => listening(answering(503, 'service unavailable'))],
-  ['it gave up waiting', () => listening(answering(504, 'context deadline exceeded'))],
+  ['the API server is silent', () => listening(createServer())],
+  ['the API server hangs up', () => listening(createServer((socket) => socket.destroy()))],
+  ['the API server is silent after the handshake', () => listening(silent())],
+  ['the API server returns 503', () => listening(answering(503, 'service unavailable'))],
+  ['the API server returns 504', () => listening(answering(504, 'context deadline exceeded'))],
 ])(
   'falls back within 3 s and says so when %s',
   async (_, start) => {
@@ -102,11 +102,19 @@ test.each<[string, () => Promise<number>]>([
 );
 
 test.each<[string, () => Server, string]>([
-  ['it refuses our credentials', () => answering(401, 'Unauthorized'), 'unauthorized'],
-  ['it forbids', () => answering(403, 'nodes is forbidden'), 'forbidden'],
-  ['it is another', () => answering(200, '', shown(makeAuthority({ clusterName: 'mallory' }))), 'api-certificate'],
-  ["it is another kubeadm's of years ago", () => answering(200, '', withoutIdentifier()), 'api-certificate'],
-  ['its certificate is not good yet', () => answering(200, '', shown(authority, 48 * 3_600_000)), 'api-certificate'],
+  ['the credentials are rejected', () => answering(401, 'Unauthorized'), 'unauthorized'],
+  ['the request is forbidden', () => answering(403, 'nodes is forbidden'), 'forbidden'],
+  [
+    'the certificate is from another CA',
+    () => answering(200, '', shown(makeAuthority({ clusterName: 'mallory' }))),
+    'api-certificate',
+  ],
+  [
+    'the certificate is from another CA with the same name',
+    () => answering(200, '', withoutIdentifier()),
+    'api-certificate',
+  ],
+  ['the certificate is not valid yet', () => answering(200, '', shown(authority, 48 * 3_600_000)), 'api-certificate'],
 ])(
   'does not fall back when %s',
   async (_, make, reason) => {
@@ -129,7 +137,7 @@ test.each<[string, (file: string, text: string) => void, RegExp]>([
   ['others can read it', (file) => chmodSync(file, 0o644), /other users can read[^]*chmod 600 \S*local\.json/],
   ['it is truncated', (file, text) => writeFileSync(file, text.slice(0, 900)), /local\.json: it is truncated/],
   ['it has expired', (file, text) => changed(file, text, alien(-1_000)), /local\.json has expired/],
-  ['it is of an installation that is no more', (file, text) => changed(file, text, alien(60_000)), /agent-untrusted/],
+  ['it is from an earlier installation', (file, text) => changed(file, text, alien(60_000)), /agent-untrusted/],
 ])(
   'explains that the access file is unusable because %s',
   async (_, spoil, said) => {

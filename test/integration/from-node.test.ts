@@ -181,7 +181,7 @@ describe('without a kubeconfig or access file', () => {
 describe('with a kubeconfig whose API server is down', () => {
   test.each<[string, () => { server: string; certificate: string }]>([
     ['the one that the agents know', () => ({ server: apiServer.url, certificate: api })],
-    ['one on this very node, as kubeadm writes it', () => ({ server: 'https://127.0.0.1:1', certificate: api })],
+    ['on this node, as kubeadm configures it', () => ({ server: 'https://127.0.0.1:1', certificate: api })],
   ])('uses the local agent if the server is %s', async (_, of) => {
     const { server, certificate } = of();
     const ran = await plugin(['status'], onNode('n2', { KUBECONFIG: kubeconfig(server, certificate) }));
@@ -205,8 +205,8 @@ describe('with a kubeconfig whose API server is down', () => {
   }, 30_000);
 
   test.each<[string, () => { server: string; certificate: string }]>([
-    ['of another cluster', () => ({ server: 'https://127.0.0.1:1', certificate: other })],
-    ['elsewhere, of the same authority', () => ({ server: 'https://127.9.9.9:1', certificate: api })],
+    ['from another cluster', () => ({ server: 'https://127.0.0.1:1', certificate: other })],
+    ['on another machine with the same CA', () => ({ server: 'https://127.9.9.9:1', certificate: api })],
   ])('does not use the local agent if the server is %s, but suggests --access', async (_, of) => {
     const { server, certificate } = of();
     const ran = await plugin(['status'], onNode('n2', { KUBECONFIG: kubeconfig(server, certificate) }));

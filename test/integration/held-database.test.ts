@@ -142,8 +142,8 @@ describeEach(etcdVersions, ['3.5'])('etcd %s', (version) => {
 
   test.each([
     ['an older copy', () => copyFileSync(database, join(work, 'other'))],
-    ['no database', () => writeFileSync(join(work, 'other'), Buffer.alloc(1e6))],
-    ['not there', () => rmSync(join(work, 'other'), { force: true })],
+    ['not a database', () => writeFileSync(join(work, 'other'), Buffer.alloc(1e6))],
+    ['missing', () => rmSync(join(work, 'other'), { force: true })],
   ])('rejects a file that is %s', async (_, make) => {
     make();
     await fetch(`${member.clientUrl}/v3/kv/put`, { method: 'POST', body: JSON.stringify({ key: 'YQ==' }) });

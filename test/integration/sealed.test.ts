@@ -127,14 +127,14 @@ describe('prompts for the key at a terminal without echoing it', () => {
     ['the key itself', () => [{ when: asked, type: `${identity}\r` }]],
     ['the name of its file', () => [{ when: asked, type: 'key.txt\r' }]],
     [
-      'something else first',
+      'a second attempt after a typo',
       () => [
         { when: asked, type: 'kye.txt\r' },
         { when: asked, type: 'key.txt\r' },
       ],
     ],
     [
-      'a file with a passphrase of its own',
+      'a key file with a passphrase',
       () => [
         { when: asked, type: 'locked.age\r' },
         { when: /Passphrase of locked.age: $/, type: 'open sesame\r' },

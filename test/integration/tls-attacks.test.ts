@@ -88,16 +88,13 @@ describe('client authentication', () => {
   });
 
   test.each<[string, () => ConnectionOptions]>([
-    ['who has no certificate', () => ({})],
-    ['who has one of another installation', () => credentialsOf(makeAuthority({ clusterName: 'local' }))],
+    ['without a certificate', () => ({})],
+    ['with a certificate from another installation', () => credentialsOf(makeAuthority({ clusterName: 'local' }))],
     ['whose certificate has expired', () => credentialsOf(agent.authority, { lifeMs: -60_000 })],
-    ['who says he is the authority', () => ({ cert: agent.authority.certificate, key: agent.authority.key })],
-    ['who speaks TLS 1.2', () => ({ cert: anna.certificate, key: anna.key, maxVersion: 'TLSv1.2' })],
-    [
-      'who wants to speak something else',
-      () => ({ cert: anna.certificate, key: anna.key, ALPNProtocols: ['http/1.1'] }),
-    ],
-    ['who says not what he wants to speak', () => ({ cert: anna.certificate, key: anna.key, ALPNProtocols: [] })],
+    ['that presents the CA certificate', () => ({ cert: agent.authority.certificate, key: agent.authority.key })],
+    ['that uses TLS 1.2', () => ({ cert: anna.certificate, key: anna.key, maxVersion: 'TLSv1.2' })],
+    ['that asks for another protocol', () => ({ cert: anna.certificate, key: anna.key, ALPNProtocols: ['http/1.1'] })],
+    ['that names no protocol', () => ({ cert: anna.certificate, key: anna.key, ALPNProtocols: [] })],
   ])('sends nothing to a client %s', async (_, options) => {
     expect(await heard(options())).toMatchObject({ bytes: 0, closed: true });
   });

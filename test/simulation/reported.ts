@@ -26,7 +26,7 @@ export const reported: readonly Reported[] = [
     ],
   },
   {
-    title: 'nodes that are declared dead come back while the question of a restore is open',
+    title: 'nodes declared dead come back during the restore prompt',
     rule: 'two-clusters',
     acts: [
       { afterMs: soonMs, text: 'cp2 loses power' },
@@ -55,7 +55,7 @@ export const reported: readonly Reported[] = [
     ],
   },
   {
-    title: 'somebody resumes while the question of a rollback is open',
+    title: 'someone resumes during the rollback prompt',
     rule: 'no-way',
     acts: [
       { afterMs: soonMs, text: 'restore a.db', killedWhen: '"event":"begun","step":"stop-etcd' },
@@ -81,7 +81,7 @@ export const reported: readonly Reported[] = [
     ],
   },
   {
-    title: 'a member is removed that somebody has rejoined meanwhile',
+    title: 'a member is removed after someone else has rejoined it',
     rule: 'wrong-member',
     acts: [
       { afterMs: soonMs, text: 'member remove cp3', thinksMs },
@@ -118,7 +118,7 @@ export const reported: readonly Reported[] = [
     ],
   },
   {
-    title: 'a snapshot is restored in which etcd wants a user',
+    title: 'a snapshot with authentication enabled is restored',
     rule: 'stopped-in-vain',
     acts: [
       { afterMs: soonMs, text: 'cp1 had authentication switched on in a.db' },
@@ -126,7 +126,7 @@ export const reported: readonly Reported[] = [
     ],
   },
   {
-    title: 'what a removed member had is deleted when the others have lost their disks',
+    title: 'the data of a removed member is deleted after the others lose their disks',
     rule: 'last-copy',
     acts: [
       { afterMs: soonMs, text: 'member remove cp3' },

@@ -143,10 +143,10 @@ describe('temporary credentials', () => {
 });
 
 test.each<[string, NodeJS.ProcessEnv, number, RegExp]>([
-  ['nothing at all', {}, 1, /no credentials for(.|\n)*AWS_ACCESS_KEY_ID/],
-  ['half a key', { AWS_ACCESS_KEY_ID: 'x' }, 2, /AWS_SECRET_ACCESS_KEY/],
-  ['a profile that is not there', { AWS_PROFILE: 'nobody' }, 2, /the AWS profile nobody/],
-  ['a file that is no authority', { AWS_CA_BUNDLE: '/etc/passwd' }, 2, /\/etc\/passwd has no CA certificates/],
+  ['no credentials', {}, 1, /no credentials for(.|\n)*AWS_ACCESS_KEY_ID/],
+  ['a key ID without its secret', { AWS_ACCESS_KEY_ID: 'x' }, 2, /AWS_SECRET_ACCESS_KEY/],
+  ['an unknown profile', { AWS_PROFILE: 'nobody' }, 2, /the AWS profile nobody/],
+  ['a CA bundle without certificates', { AWS_CA_BUNDLE: '/etc/passwd' }, 2, /\/etc\/passwd has no CA certificates/],
 ])('explains what to do given %s', async (_what, environment, code, said) => {
   const ran = await list({ ...environment, AWS_ENDPOINT_URL_S3: swift.endpoint });
   expect(ran).toMatchObject({ code, stderr: expect.stringMatching(said) as unknown });

@@ -70,12 +70,12 @@ describe('under faults', () => {
 
   test.each<[string, RegExp, Fault]>([
     ['a part is answered with 500', /partNumber=2/, { answer: 500, code: 'InternalError' }],
-    ['it is told to slow down', /^(PUT|POST)/, { answer: 503, code: 'SlowDown' }],
+    ['the server responds with SlowDown', /^(PUT|POST)/, { answer: 503, code: 'SlowDown' }],
     ['the connection breaks in a part', /partNumber=1/, { cutRequestAfter: 1_000_000 }],
-    ['a part came and nobody heard of it', /partNumber=2/, { cutAnswerAfter: 0 }],
+    ['the response to a part is lost', /partNumber=2/, { cutAnswerAfter: 0 }],
     ['the last request is answered with 500', /POST.*uploadId/, { answer: 500, code: 'InternalError' }],
-    ['the last request was carried out and nobody heard of it', /POST.*uploadId/, { cutAnswerAfter: 0 }],
-    ['every answer takes its time', /./, { delayMs: 300 }],
+    ['the response to the last request is lost', /POST.*uploadId/, { cutAnswerAfter: 0 }],
+    ['every response is slow', /./, { delayMs: 300 }],
   ])('a write succeeds when %s', async (_what, matching, fault) => {
     fails(matching, 2, fault);
     await put('one');
@@ -204,20 +204,24 @@ describe('under faults', () => {
 
 describe('gives a specific reason for', () => {
   test.each([
-    ['a bucket that is not there', { url: 's3://no-such-bucket/x' }, 'store-bucket-missing'],
+    ['a missing bucket', { url: 's3://no-such-bucket/x' }, 'store-bucket-missing'],
     [
-      'a secret that is not the right one',
+      'a wrong secret',
       { credentials: { kind: 's3', accessKeyId: 'test:tester', secretAccessKey: 'hunter2' } },
       'store-credentials-refused',
     ],
     [
-      'credentials for something else',
+      'credentials of another kind',
       { credentials: { kind: 'sftp', password: 'hunter2' } },
       'store-credentials-missing',
     ],
-    ['a file that is not there', { credentials: { kind: 'node-file', path: '/nowhere' } }, 'store-credentials-missing'],
-    ['a server that is not there', { options: { endpoint: 'http://127.0.0.1:9' } }, 'store-unreachable'],
-    ['what is no S3', { options: { endpoint: 'https://ENDPOINT' } }, 'store-failed'],
+    [
+      'a missing credentials file',
+      { credentials: { kind: 'node-file', path: '/nowhere' } },
+      'store-credentials-missing',
+    ],
+    ['an unreachable server', { options: { endpoint: 'http://127.0.0.1:9' } }, 'store-unreachable'],
+    ['an HTTPS URL for a plain HTTP server', { options: { endpoint: 'https://ENDPOINT' } }, 'store-failed'],
   ])(
     '%s',
     async (_what, wrong, reason) => {

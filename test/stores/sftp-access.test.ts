@@ -49,7 +49,7 @@ describe('known_hosts', () => {
   test.each<[string, () => string]>([
     ['by its name', () => `${host()} ${server.hostKey}`],
     ['by a pattern, beside others', () => `other,[127.0.0.*]:* ${server.hostKey}`],
-    ['by another of its keys alone', () => `${host()} ${rsa()}`],
+    ['with only its RSA key', () => `${host()} ${rsa()}`],
     ['without a port, as ssh does', () => `${server.address} ${server.hostKey}`],
   ])('trusts a server that is listed %s', async (_how, line) => {
     inSsh('known_hosts', `# a comment\nelsewhere ssh-ed25519 AAAA\n${line()}\n`);
@@ -64,10 +64,10 @@ describe('known_hosts', () => {
   });
 
   test.each<[string, (other: string) => string, RegExp]>([
-    ['another key is there', (other) => `${host()} ${other}`, /host key of \S+ has changed/],
+    ['a different key is listed', (other) => `${host()} ${other}`, /host key of \S+ has changed/],
     ['its key was revoked', () => `@revoked ${host()} ${server.hostKey}`, /was revoked/],
-    ['it is not there', (other) => `elsewhere ${other}`, /cannot tell whether(.|\n)*--host-key SHA256:/],
-    ['it is there with another port', () => `[${server.address}]:2 ${server.hostKey}`, /cannot tell whether/],
+    ['it is not listed', (other) => `elsewhere ${other}`, /cannot tell whether(.|\n)*--host-key SHA256:/],
+    ['it is listed with another port', () => `[${server.address}]:2 ${server.hostKey}`, /cannot tell whether/],
   ])('refuses a server when %s', async (_what, line, said) => {
     await makeKey(join(home, '.ssh/other'), 'ed25519');
     inSsh('known_hosts', `${line(readFileSync(join(home, '.ssh/other.pub'), 'utf8').trim())}\n`);

@@ -37,9 +37,9 @@ export function storeSuite(options: {
 
   describe('a written file', () => {
     test.each([
-      ['nothing at all', 0],
+      ['empty', 0],
       ['one byte', 1],
-      ['some', 100_000],
+      ['100 kB', 100_000],
       ['more than a part', largeBytes],
     ])('can be read and listed with the right size: %s', async (_what, sizeBytes) => {
       const bytes = randomBytes(sizeBytes);
@@ -87,12 +87,12 @@ export function storeSuite(options: {
 
     test.each([
       ['the middle', { offsetBytes: 10, lengthBytes: 20 }, [10, 30]],
-      ['from there on', { offsetBytes: 999_990 }, [999_990, 1_000_000]],
+      ['from an offset to the end', { offsetBytes: 999_990 }, [999_990, 1_000_000]],
       ['the beginning', { offsetBytes: 0, lengthBytes: 1 }, [0, 1]],
-      ['longer than it is', { offsetBytes: 999_999, lengthBytes: 500 }, [999_999, 1_000_000]],
+      ['longer than the file', { offsetBytes: 999_999, lengthBytes: 500 }, [999_999, 1_000_000]],
       ['at its end', { offsetBytes: 1_000_000 }, [0, 0]],
       ['past its end', { offsetBytes: 2_000_000, lengthBytes: 5 }, [0, 0]],
-      ['nothing of it', { offsetBytes: 5, lengthBytes: 0 }, [0, 0]],
+      ['zero bytes', { offsetBytes: 5, lengthBytes: 0 }, [0, 0]],
       ['over several buffers', { offsetBytes: 100_001, lengthBytes: 777_777 }, [100_001, 877_778]],
     ])('can be read by range: %s', async (_what, range, [from = 0, to = 0]) => {
       const bytes = randomBytes(1_000_000);
@@ -154,7 +154,7 @@ export function storeSuite(options: {
   describe('an unfinished write', () => {
     test.each([
       ['at once', 0],
-      ['after some', 100_000],
+      ['after 100 kB', 100_000],
       ['after parts were sent', largeBytes],
     ])("leaves nothing and rethrows the source's error: %s", async (_when, sizeBytes) => {
       const broken = new Error('the source broke');
