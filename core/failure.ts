@@ -22,13 +22,13 @@ export interface FailureDetails {
   readonly reason: string;
   /** What failed, as a clause without a full stop: `cannot read the static manifest`. */
   readonly what: string;
-  /** The node it failed on, where there is one. */
+  /** The node where it failed, if any. */
   readonly node?: string | undefined;
-  /** Why, in the words of whoever knows: the kernel, etcd, the API server. */
+  /** The cause, as reported by the kernel, etcd or the API server. */
   readonly why?: string | undefined;
-  /** What to do about it, best as a command that can be pasted. */
+  /** What to do next, ideally a command that can be pasted. */
   readonly next?: string | undefined;
-  /** 1 unless said otherwise. */
+  /** Defaults to 1. */
   readonly exit?: ExitCode | undefined;
   readonly cause?: unknown;
 }
@@ -60,12 +60,12 @@ export function refusal(details: Omit<FailureDetails, 'exit'>): Failure {
   return new Failure({ ...details, exit: exitCode.refused });
 }
 
-/** Exit code 2: the command has to be typed differently. */
+/** Exit code 2: the command line is wrong. */
 export function wrongUsage(details: Omit<FailureDetails, 'exit'>): Failure {
   return new Failure({ ...details, exit: exitCode.usage });
 }
 
-/** The message of anything that was thrown, for the `why` of a Failure: the innermost message says the most. */
+/** The message of any thrown value, for a Failure's `why`. Looks inside an AggregateError that has no message. */
 export function messageOf(thrown: unknown): string {
   if (thrown instanceof AggregateError && thrown.message === '') return thrown.errors.map(messageOf).join('; ');
   const message = thrown instanceof Error ? thrown.message : String(thrown);
@@ -77,7 +77,7 @@ export function messageOf(thrown: unknown): string {
   return explainLibraryError(code, message) ?? message;
 }
 
-/** The `code` of a Node system error (`ENOENT`), where there is one. */
+/** The `code` of a Node system error (`ENOENT`), if any. */
 export function systemCode(thrown: unknown): string | undefined {
   // Not instanceof: an error may come from another realm (a worker's, a test runner's).
   return typeof thrown === 'object' && thrown !== null && 'code' in thrown && typeof thrown.code === 'string'
@@ -85,7 +85,7 @@ export function systemCode(thrown: unknown): string | undefined {
     : undefined;
 }
 
-/** What a promise gives, or the Failure with which it is rejected. Anything else that is thrown stays thrown. */
+/** Resolves to the promise's value, or to the Failure that it rejects with. Rethrows other errors. */
 export async function orFailure<Value>(promise: Promise<Value>): Promise<Value | Failure> {
   return await promise.catch((thrown: unknown) => {
     if (thrown instanceof Failure) return thrown;
@@ -93,7 +93,7 @@ export async function orFailure<Value>(promise: Promise<Value>): Promise<Value |
   });
 }
 
-/** What was thrown as a Failure: itself where it is one, else the given sentence with its message as the reason why. */
+/** Returns a Failure unchanged, and wraps any other error in `details`, with its message as `why`. */
 export function asFailure(thrown: unknown, details: Omit<FailureDetails, 'why' | 'cause'>): Failure {
   return thrown instanceof Failure ? thrown : new Failure({ ...details, why: messageOf(thrown), cause: thrown });
 }

@@ -260,8 +260,8 @@ function sameForAll<Item>(one: Item, other: Item): Item {
 }
 
 /**
- * The revocations, and one for all that was issued with what they revoke, and with that in turn: an agent that had not heard of them may have issued it since. Every
- * agent comes to the same, in whichever order it hears of them.
+ * The revocations, extended transitively to every certificate that a revoked one requested: an agent that was out of
+ * sync may have issued it after the revocation. The result doesn't depend on the order of the records.
  */
 function withIssuedRevoked({
   certificates,
