@@ -1,4 +1,4 @@
-/** The single requests that inspections are made of, each with its time limit. */
+/** The individual requests of an inspection, each with its timeout. */
 import { accessState, type AccessState } from '../../core/access/messages.ts';
 import { accessPath } from '../../core/access/paths.ts';
 import { asFailure, Failure } from '../../core/failure.ts';
@@ -9,12 +9,15 @@ import type { AgentSession } from '../connect/agent/agent-session.ts';
 import type { NodeView, Reach } from '../connect/agent/reach.ts';
 import { inSession } from './first-answer.ts';
 
-/** An agent takes at most 1.5 s to hear from a member that is silent, twice at worst. */
+/** An agent waits 1.5 s for a silent member, at most twice. */
 export const surveyWithinMs = 4_500;
 
 const reportWithinMs = 3_000;
 
-/** @throws {Failure} also `etcd-wants-user` where etcd lists its members and refuses their status: they would look silent. */
+/**
+ * @throws {Failure} also `etcd-wants-user` if etcd lists its members but refuses their status, which would make them
+ * look silent.
+ */
 export async function membersFrom(session: AgentSession, signal: AbortSignal): Promise<MembersReply> {
   const reply = await session.get(path.members, membersReply, { timeoutMs: surveyWithinMs, signal });
   const { error = '' } = reply.members.find(({ id }) => id === reply.memberId) ?? {};
@@ -23,7 +26,7 @@ export async function membersFrom(session: AgentSession, signal: AbortSignal): P
   return reply;
 }
 
-/** Undefined from an older agent, which does not know the question. */
+/** Undefined if the agent is too old to support the request. */
 export async function accessFrom(session: AgentSession, signal: AbortSignal): Promise<AccessState | undefined> {
   return session.get(accessPath.state, accessState, { timeoutMs: surveyWithinMs, signal }).catch(() => undefined);
 }
@@ -32,7 +35,7 @@ export async function reportFrom(session: AgentSession, signal: AbortSignal): Pr
   return session.get(path.agent, agentReport, { timeoutMs: reportWithinMs, signal });
 }
 
-/** What the agents of `nodes` found there, each or why not; all at once. */
+/** Gets each node's agent report or failure, in parallel. */
 export async function reportsFrom(
   reach: Reach,
   nodes: readonly NodeView[],

@@ -6,26 +6,29 @@ import type { CatalogEntry, ReachedStore } from './store/reached-store.ts';
 export interface StoredSnapshot {
   readonly store: ReachedStore;
   readonly name: string;
-  /** Absent where another tool has left it. */
+  /** Absent for a file written by another tool. */
   readonly manifest: SnapshotManifest | undefined;
-  /** Of an increment: what else of the store it is joined with, the full snapshot first. */
+  /** For an increment: its chain, starting with the full snapshot. */
   readonly links?: readonly StoredLink[] | undefined;
-  /** Since when the store has what has no manifest: nothing else says how old that is. */
+  /** When a file without a manifest was stored, which is the only clue to its age. */
   readonly storedAt?: string | undefined;
 }
 
 export type StoredLink = Pick<StoredSnapshot, 'store' | 'name'> & { readonly manifest: SnapshotManifest };
 
-/** Whose snapshots are meant by `latest`; undefined where the cluster is not to be reached: then the store must hold one cluster's alone. */
+/**
+ * The cluster that `latest` refers to. Undefined if it is unreachable; the store must then hold only one cluster's
+ * snapshots.
+ */
 export type WantedCluster = { readonly name: string; readonly uid?: string | undefined } | undefined;
 
 export interface Catalog {
   readonly entries: readonly {
     readonly store: ReachedStore;
     readonly entry: CatalogEntry;
-    /** The nodes that see it: several where the directory is a volume that all have mounted. */
+    /** The nodes that see the file: several if they all mount the same volume. */
     readonly nodes?: readonly string[];
   }[];
-  /** By node, why its directory could not be listed. */
+  /** For each node whose directory could not be listed, the reason. */
   readonly unreached: ReadonlyMap<string, Failure>;
 }

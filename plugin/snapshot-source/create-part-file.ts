@@ -8,9 +8,10 @@ import { shell } from '../../core/shell.ts';
 const overwrite = 'name another file, or overwrite it with --overwrite';
 
 /**
- * Begins a file on the user's machine, as FILE.part.
- * @param options.expectedBytes refused at once if the disk has no room for so much.
- * @throws {Failure} `file-exists`, `part-exists`, `directory-missing`, `disk-full`, `file-unwritable`; exit code 5, nothing was touched.
+ * Starts writing a local file as FILE.part.
+ * @param options.expectedBytes the expected size, to fail early if the disk has no room.
+ * @throws {Failure} `file-exists`, `part-exists`, `directory-missing`, `disk-full`, `file-unwritable`; exit code 5,
+ * nothing was touched.
  */
 export async function createPartFile(
   path: string,

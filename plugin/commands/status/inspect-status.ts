@@ -15,34 +15,42 @@ import { askOthersIfUnclear, surveyOf } from '../../inspect/inspect-cluster.ts';
 import { joinMembersToNodes } from '../../inspect/join-nodes.ts';
 import { setBacksOf, type SetBacks } from '../../inspect/set-back.ts';
 
-/** How the other agents stand is worth a moment, and no more than that: etcd is what is asked about. */
+/** Wait only briefly for the other agents' states, since the question is about etcd. */
 const standingWithinMs = 1_000;
 const standingGraceMs = 300;
-/** Of each node: enough to see whether every schedule has had its turn. */
+/** Runs fetched per node: enough to cover every schedule. */
 const runsForStatus = 50;
-/** Enough for a store nearby. For a slower one the agents answer with their last check. */
+/** Enough for a nearby store. For a slower one, the agents answer with their previous check. */
 const checkStoresWithinMs = 300;
 
 export interface StatusInspection {
-  /** The members as one of the cluster lists them, or why nobody could say; where nobody can tell which is the cluster, as one lists them. */
+  /**
+   * The member list from a member of the cluster (from any member, if the cluster is unclear), or why there is none.
+   */
   readonly survey: MembersReply | Failure;
-  /** Which of those that answer are the cluster; undefined where none answers. */
+  /** Which of the answering members form the cluster; undefined if none answers. */
   readonly view: ClusterView | undefined;
-  /** Members that began with different data, where that was seen. */
+  /** Set if members have applied the same log but hold different data. */
   readonly differing?: AppliedAlike | undefined;
-  /** How the agent that gave the survey stands in the installation; absent where none did, or it is an older one. */
+  /** Access state of the agent that returned the survey; absent if none did, or the agent is too old. */
   readonly access: AccessState | undefined;
-  /** How the agents of the other nodes stand, as that agent reaches them, or why it does not: the way that is left when the API server is down. */
+  /**
+   * The other agents' access states (or failures), fetched through that agent. This tests the route that remains when
+   * the API server is down.
+   */
   readonly peers: ReadonlyMap<string, AccessState | Failure>;
-  /** What the nodes say of backups, as far as they were reached in time; undefined where the agent that was asked knows of none. */
+  /** Backup states of the nodes reached in time; undefined if the agent could not collect them. */
   readonly backups: readonly BackupState[] | undefined;
-  /** Whose members came back with less than they had. */
+  /** Nodes whose members restarted with data missing. */
   readonly setBacks?: SetBacks;
-  /** What single agents found on their nodes: asked only where the survey leaves a question. */
+  /** Reports from individual agents, requested only if the survey leaves something unclear. */
   readonly reports: ReadonlyMap<string, AgentReport | Failure>;
 }
 
-/** Looks at the whole cluster: one agent's survey, where that leaves it open those of all, and from nodes whose member does not answer what the agent there has to say. */
+/**
+ * Inspects the cluster. Starts with one agent's survey, asks the others if it is inconclusive, and gets a report from
+ * each node whose member doesn't answer.
+ */
 export async function inspectStatus(reach: Reach, signal: AbortSignal): Promise<StatusInspection> {
   const looked = await firstAnswer(reach, signal, (session, stop) => surveyAndAccess(session, reach, stop)).catch(
     (thrown: unknown) => {
@@ -63,7 +71,7 @@ export async function inspectStatus(reach: Reach, signal: AbortSignal): Promise<
   return { survey, view, differing, access, peers, backups, setBacks, reports: new Map([...known, ...more]) };
 }
 
-/** The members are asked once more where their first answers do not go together: on a busy cluster that is nothing but chance. */
+/** Asks the members again if their revisions seem to differ, because on a busy cluster that may just be timing. */
 async function dataApart(reach: Reach, first: MembersReply, signal: AbortSignal): Promise<AppliedAlike | undefined> {
   const node = reach.nodes.find(({ name }) => name === first.node);
   if (node === undefined || !mayDiffer(statusesIn(first))) return undefined;
@@ -100,7 +108,7 @@ async function surveyAndAccess(session: AgentSession, reach: Reach, signal: Abor
   };
 }
 
-/** Never fails: each node knows its own backups alone, and the session's agent asks them all. An older one does not know the question. */
+/** Has the session's agent collect every node's backup state. Never throws; older agents don't support the request. */
 async function backupsOf(session: AgentSession, signal: AbortSignal): Promise<readonly BackupState[] | undefined> {
   try {
     const target = `${allPrefix}${backupPath.state.slice(1)}?${runsQuery}=${runsForStatus}&${checkQuery}=${checkStoresWithinMs}`;
@@ -114,7 +122,7 @@ async function backupsOf(session: AgentSession, signal: AbortSignal): Promise<re
   }
 }
 
-/** Never fails: the session's agent is asked to ask the one of `node`. */
+/** Asks the agent on `node` through the session's agent. Never throws. */
 async function askForState(session: AgentSession, node: string, signal: AbortSignal): Promise<AccessState | Failure> {
   try {
     return await session.get(passedOn(node, accessPath.state), accessState, { timeoutMs: surveyWithinMs, signal });

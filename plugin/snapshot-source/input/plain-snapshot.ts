@@ -5,8 +5,8 @@ export interface PlainSnapshot extends AsyncDisposable {
   readonly title: string;
   /** The file whose modification time says when the snapshot was taken. */
   readonly writtenAs: string;
-  /** Takes the place of that time if the snapshot came from a store, or from a redirected file. */
+  /** Used instead of that time if the snapshot came from a store or a redirected file. */
   readonly storedAt?: string | undefined;
-  /** It came through a pipe, so neither time says anything. */
+  /** The snapshot came through a pipe, so neither time is meaningful. */
   readonly isUndated?: boolean;
 }

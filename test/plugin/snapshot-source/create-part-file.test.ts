@@ -14,7 +14,7 @@ const once = { expectedBytes: 10, replace: false };
 const path = () => join(directory, 'x.db');
 
 describe('a file that appears only when it is complete', () => {
-  test('under its name after commit alone, mode 0600, no part left', async () => {
+  test('gets its name only on commit, with mode 0600 and no part left behind', async () => {
     {
       await using part = await createPartFile(path(), once);
       await part.write(Buffer.from('one '));
@@ -28,7 +28,7 @@ describe('a file that appears only when it is complete', () => {
     expect(statSync(path()).mode & 0o777).toBe(0o600);
   });
 
-  test('given up before commit: nothing is left', async () => {
+  test('leaves nothing behind if abandoned before commit', async () => {
     await expect(
       (async () => {
         await using part = await createPartFile(path(), once);
@@ -39,7 +39,7 @@ describe('a file that appears only when it is complete', () => {
     expect(readdirSync(directory)).toEqual([]);
   });
 
-  test('an existing file is refused, and left alone even when it comes up meanwhile', async () => {
+  test('refuses to replace an existing file, even one that appears during the write', async () => {
     writeFileSync(path(), 'theirs');
     await expect(createPartFile(path(), once)).rejects.toMatchObject({ reason: 'file-exists', exit: 5 });
     rmSync(path());
@@ -52,7 +52,7 @@ describe('a file that appears only when it is complete', () => {
     expect(readdirSync(directory)).toEqual(['x.db']);
   });
 
-  test('with replace the old file stays until the new one is complete', async () => {
+  test('keeps the old file until the replacement is complete', async () => {
     writeFileSync(path(), 'old');
     await using part = await createPartFile(path(), { expectedBytes: 10, replace: true });
     await part.write(Buffer.from('new'));
@@ -61,7 +61,7 @@ describe('a file that appears only when it is complete', () => {
     expect(readFileSync(path(), 'utf8')).toBe('new');
   });
 
-  test('two at once: the second is refused, and the first is not disturbed by that', async () => {
+  test('refuses a second concurrent writer without disturbing the first', async () => {
     await using first = await createPartFile(path(), once);
     await expect(createPartFile(path(), once)).rejects.toMatchObject({ reason: 'part-exists', exit: 5 });
     await first.write(Buffer.from('mine'));
@@ -69,7 +69,7 @@ describe('a file that appears only when it is complete', () => {
     expect(readFileSync(path(), 'utf8')).toBe('mine');
   });
 
-  test('a missing directory, and a name that is a directory', async () => {
+  test('rejects a missing directory, and a path that is a directory', async () => {
     await expect(createPartFile(join(directory, 'no/x.db'), once)).rejects.toMatchObject({
       reason: 'directory-missing',
       exit: 5,
@@ -78,7 +78,7 @@ describe('a file that appears only when it is complete', () => {
     await expect(createPartFile(path(), once)).rejects.toMatchObject({ reason: 'file-exists' });
   });
 
-  test('no room is refused before anything is written; a disk that fills up meanwhile is said, and given back', async () => {
+  test('reports lack of space before writing, and cleans up if the disk fills later', async () => {
     execFileSync('mount', ['-t', 'tmpfs', '-o', 'size=64k', 'tmpfs', directory]);
     try {
       await expect(createPartFile(path(), { expectedBytes: 1 << 20, replace: false })).rejects.toMatchObject({
@@ -95,8 +95,8 @@ describe('a file that appears only when it is complete', () => {
     }
   });
 
-  test('a disk that takes bytes and then fails to keep them: said, though the system tells it to one sync alone', async () => {
-    // A file system of 300 MB on a disk of 80: what is written is accepted, and fails on its way to the disk.
+  test('reports a delayed write error, which the system returns to only one sync', async () => {
+    // A 300 MB file system on an 80 MB disk: writes are accepted, then fail when flushed.
     execFileSync('mount', ['-t', 'tmpfs', '-o', 'size=80m', 'tmpfs', directory]);
     const [disk, mounted] = [join(directory, 'disk'), join(directory, 'mounted')];
     try {

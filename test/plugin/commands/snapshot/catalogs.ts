@@ -23,15 +23,15 @@ interface Made {
   readonly of?: typeof prod;
   readonly verified?: boolean;
   readonly signed?: Verdict['verdict'];
-  /** Its member was cut off; it holds what there was at this revision. */
+  /** The member was cut off from the cluster at this revision. */
   readonly cutOffAt?: number;
-  /** Another tool has saved it, and it was imported. */
+  /** Saved by another tool, then imported. */
   readonly imported?: boolean;
-  /** When the store got it, where that is not when the node says that it took it. */
+  /** Time of upload, if it differs from the time in the manifest. */
   readonly storedAt?: string;
 }
 
-/** `10:00` names it, and is when it was taken. */
+/** `time` (such as `10:00`) is both the snapshot's name and the time it was taken. */
 export function snapshot(
   time: string,
   { of = prod, verified = true, signed = 'good', cutOffAt, imported = false, storedAt = time }: Made = {},
@@ -42,7 +42,7 @@ export function snapshot(
     ...(verified ? { verified: { at: '2026-11-20T12:00:00.000Z', how: 'read-back' } } : {}),
     ...(cutOffAt === undefined ? {} : { revision: cutOffAt, confirmed: { unconfirmed: 'deadline exceeded' } }),
     ...(imported ? { cluster: { ...of, etcdClusterId: '0' } } : {}),
-    // What `trust` goes by.
+    // The tests' fake `trust` reads its verdict from this field.
     schedule: { name: signed, tick: '2026-11-20T08:00:00.000Z' },
   };
   const entry: CatalogEntry = {

@@ -11,7 +11,7 @@ import { listed, member } from '../doctor/observations.ts';
 
 const never = new AbortController().signal;
 
-/** A cluster whose agents are reached as told: refused after some time, or never answering. */
+/** A cluster whose agents each fail after the given milliseconds, never answer, or don't exist. */
 function reachOf(nodes: Readonly<Record<string, number | 'silent' | 'none'>>, opened: string[] = []): Reach {
   return {
     cluster: { name: 'c', uid: 'u' },
@@ -33,7 +33,7 @@ function reachOf(nodes: Readonly<Record<string, number | 'silent' | 'none'>>, op
 describe('asking any agent', () => {
   afterEach(() => void jest.useRealTimers());
 
-  test('the next is asked as soon as one fails, and the first failure is told when all have', async () => {
+  test('asks the next agent as soon as one fails, and reports the first failure if all do', async () => {
     const opened: string[] = [];
     jest.useFakeTimers();
     const failure = lookAtCluster(reachOf({ cp1: 0, cp2: 0, cp3: 0 }, opened), never).catch(
@@ -44,7 +44,7 @@ describe('asking any agent', () => {
     expect(await failure).toMatchObject({ node: 'cp1' });
   });
 
-  test('one that is slow does not keep the next waiting for long', async () => {
+  test('asks the next agent while a slow one is still pending', async () => {
     const opened: string[] = [];
     await expect(
       lookAtCluster(reachOf({ cp1: 'silent', cp2: 0 }, opened), AbortSignal.timeout(1_500)),
@@ -52,12 +52,12 @@ describe('asking any agent', () => {
     expect(opened).toEqual(['cp1', 'cp2']);
   });
 
-  test('no agents, and no control plane at all, are told apart', async () => {
+  test('distinguishes having no agents from having no control-plane nodes', async () => {
     await expect(lookAtCluster(reachOf({ cp1: 'none' }), never)).rejects.toMatchObject({ reason: 'no-agents' });
     await expect(lookAtCluster(reachOf({}), never)).rejects.toMatchObject({ reason: 'no-control-plane-nodes' });
   });
 
-  test('with --etcd, nodes that have no such etcd leave nothing unknown', async () => {
+  test("with --etcd, ignores nodes that don't run that etcd", async () => {
     const [alone] = listed(['cp2']);
     if (alone === undefined) throw new Error('nobody is listed');
     const members = [{ ...alone, status: member(0, ['cp2'], { dbSizeBytes: 9, dbInUseBytes: 9 }).status }];
@@ -82,13 +82,13 @@ describe('asking any agent', () => {
     expect((await nodeOfCluster(reach, never)).name).toBe('cp2');
   });
 
-  test('an observation always comes about: failures are part of it', async () => {
+  test('returns failures as part of the observation instead of throwing', async () => {
     const { survey, reports } = await inspectStatus(reachOf({ cp1: 0, cp2: 'none' }), never);
     expect(survey).toMatchObject({ reason: 'link-lost' });
     expect([...reports]).toMatchObject([['cp1', { reason: 'link-lost', node: 'cp1' }]]);
   });
 
-  test('Ctrl-C ends it', async () => {
+  test('stops on Ctrl-C', async () => {
     await expect(inspectStatus(reachOf({ cp1: 'silent' }), AbortSignal.timeout(100))).rejects.toBeDefined();
   });
 });
