@@ -65,7 +65,7 @@ test('warns about a load balancer and images to pull', () => {
   expect(lacksOfMachines([machine(text)], wanted)).toEqual([]);
   expect(doubtsOf([machine(text)], wanted)).toEqual([
     'root@cp1 has to pull registry.example/etcd:1',
-    expect.stringMatching(/^api:6443 leads to 10\.0\.0\.5: /),
+    expect.stringMatching(/^api:6443 resolves to 10\.0\.0\.5: /),
   ]);
 });
 
