@@ -7,10 +7,12 @@ import { ByteReader } from '../../core/seal/byte-reader.ts';
 import type { Asked } from '../serve/asked.ts';
 import type { NodeStores } from './node-stores.ts';
 
-/** A definition with its credentials, and the certificates of some authorities. */
+/** Enough for a store definition with credentials and a few CA certificates. */
 const longestRequestBytes = 1024 * 1024;
 
-/** Keeps a file that comes over the link in a store that whoever sends it does not reach. What breaks off leaves nothing. */
+/**
+ * Writes an uploaded file to a store that the sender can't reach directly. An interrupted upload leaves nothing behind.
+ */
 export async function writeStored(
   asked: Asked,
   stores: NodeStores,

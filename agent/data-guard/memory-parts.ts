@@ -10,6 +10,6 @@ export interface MemoryParts extends HostNode {
     readonly process: () => Promise<EtcdProcess>;
     readonly endpoint: () => Promise<MemberEndpoint>;
   };
-  /** Into the agent's own log. */
+  /** Writes to the agent's log. */
   readonly say: (line: string) => void;
 }

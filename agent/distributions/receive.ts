@@ -1,4 +1,4 @@
-/** A snapshot on its way into a folder of the installer's: whole and verified under its name, or not there at all. */
+/** Receives a snapshot into a distribution's directory. The file appears complete and verified, or not at all. */
 import { createHash } from 'node:crypto';
 import { readFile, rm, rmdir, stat } from 'node:fs/promises';
 import { basename, dirname, join } from 'node:path';
@@ -8,13 +8,13 @@ import type { HandedFile } from '../../core/protocol/distributions.ts';
 import { isThere, makeFolders, writeDurably } from '../host/fs/durable.ts';
 import { receiveFile } from '../host/fs/receive-file.ts';
 
-/** Where it stands which file is arriving: an agent that was killed meanwhile takes its rest away when it starts again. */
+/** Records the partial file's path, so that an agent that was killed can delete it on restart. */
 const recordIn = (stateDirectory: string) => join(stateDirectory, 'handover-arriving');
 
 export interface Arrival {
-  /** As this process finds it. */
+  /** The path as this process sees it. */
   readonly path: string;
-  /** As the node's own people know it. */
+  /** The path on the host, for messages. */
   readonly hostPath: string;
   readonly file: HandedFile;
   readonly bytes: AsyncIterable<Buffer>;
@@ -22,11 +22,14 @@ export interface Arrival {
   readonly stateDirectory: string;
 }
 
-/** Mode 0600 and root's, as the agent is root. @throws {Failure} `file-exists`; `stream-damaged` and what the stream throws: nothing is left then. */
+/**
+ * Writes the file with mode 0600, owned by root.
+ * @throws {Failure} `file-exists`, `stream-damaged` or stream errors. No file is left behind.
+ */
 export async function receive({ path, hostPath, file, bytes, node, stateDirectory }: Arrival): Promise<void> {
   const state = await compare(path, file);
   if (state === 'same') {
-    // Whoever sends is answered when all of it has been read.
+    // Drain the upload before replying.
     const rest = bytes[Symbol.asyncIterator]();
     while ((await rest.next()).done !== true);
     return;
@@ -53,7 +56,7 @@ export async function receive({ path, hostPath, file, bytes, node, stateDirector
   }
 }
 
-/** Whether the snapshot is there already. */
+/** Compares the file at `path` with the snapshot. */
 export async function compare(path: string, { sizeBytes, sha256 }: HandedFile): Promise<'absent' | 'same' | 'other'> {
   if (!(await isThere(path))) return 'absent';
   const { size } = await stat(path);
@@ -63,7 +66,7 @@ export async function compare(path: string, { sizeBytes, sha256 }: HandedFile): 
   return hash.digest('hex') === sha256 ? 'same' : 'other';
 }
 
-/** What an agent has left that was killed in the middle. */
+/** Deletes the partial file of an agent that was killed mid-transfer. */
 export async function sweep(stateDirectory: string): Promise<void> {
   const record = recordIn(stateDirectory);
   const part = await readFile(record, 'utf8').catch(() => undefined);
@@ -71,7 +74,7 @@ export async function sweep(stateDirectory: string): Promise<void> {
   await rm(record, { force: true });
 }
 
-/** With its folder, where that was made for it. */
+/** Also removes the directory if it is empty. */
 async function removePart(part: string): Promise<void> {
   await rm(part, { force: true });
   await rmdir(dirname(part)).catch(() => undefined);

@@ -8,7 +8,7 @@ import type { EtcdOnHost } from '../host/host.ts';
 import { siteOf } from './inspect-distribution.ts';
 import { receive, sweep } from './receive.ts';
 
-/** What an agent does where an installer manages etcd itself: it looks, and takes a snapshot in. */
+/** The agent's work on a distribution that manages its own etcd: inspecting the node and receiving a snapshot. */
 export class Handover {
   readonly #node: string;
   readonly #root: HostRoot;
@@ -30,7 +30,7 @@ export class Handover {
     this.#swept.catch(() => undefined);
   }
 
-  /** @throws {Failure} `handover-refused` where no installer does. */
+  /** @throws {Failure} `handover-refused` if no distribution manages this node's etcd. */
   async site(): Promise<HandoverSite> {
     const { etcd } = await this.#find();
     if (etcd.managedBy === undefined) throw this.#refused("no installer manages this node's etcd");

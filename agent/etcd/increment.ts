@@ -17,10 +17,12 @@ export interface Before {
 }
 
 /**
- * Opens what this node's member has written since a backup: reads those pages alone, however large the database is. Where it cannot continue, it begins anew: then it
- * holds nothing yet, the next one will continue it, and a full snapshot from then on makes them whole.
+ * Opens the changes that this node's member has written since a backup, reading only those pages however large the
+ * database is. If the backup can't be continued, starts a new chain with an empty increment. Later increments continue
+ * that one, and the next full snapshot makes them restorable.
  * @param before the backup to continue, or why there is none.
- * @throws {Failure} `etcd-silent`; `snapshot-behind` where the member cannot tell whether it has every write; `database-out-of-reach` where the member's file cannot be read.
+ * @throws {Failure} `etcd-silent`; `snapshot-behind` if the member can't confirm that it has every write;
+ * `database-out-of-reach` if its file can't be read.
  */
 export async function openIncrement(
   own: MemberEndpoint,
@@ -67,7 +69,10 @@ function linkTo({ name, manifest: { sha256, time } }: Before) {
   return { name, sha256, time };
 }
 
-/** Nothing that was written since then may have been compacted away, deletions least of all; and it must be the same history. */
+/**
+ * A backup can be continued only if the history is the same and no later change, especially a deletion, has been
+ * compacted away.
+ */
 async function whyNotAfter(
   database: Database,
   { revision, compactedRevision = 0, scheduledCompactRevision = 0 }: SnapshotSummary,
@@ -87,7 +92,7 @@ async function* heldToTheEnd(
 ): AsyncGenerator<Buffer, void, undefined> {
   await using held = live;
   yield* bytes;
-  // Before anybody takes it for complete.
+  // Check before the stream ends, which would mark it as complete.
   await held.source().assertUnchanged();
 }
 

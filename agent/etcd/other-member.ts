@@ -1,16 +1,20 @@
-/** The members of other nodes, asked at the addresses where they serve their clients. */
+/** Clients for other nodes' members, at their client URLs. */
 import { defined } from '../../core/defined.ts';
 import { messageOf } from '../../core/failure.ts';
 import { isConfirmed, MemberClient, type MemberEndpoint } from './member-client.ts';
 
 const answerWithinMs = 2_000;
 
-/** Shown what this node's own member is shown; the name by which that one is known is not the others'. */
+/** Uses the local member's credentials, but not its TLS server name, which doesn't apply to other members. */
 export function otherMember(url: string, { credentials: { ca, certificate, key } }: MemberEndpoint): MemberClient {
   return new MemberClient({ url, credentials: { ...defined({ ca, certificate, key }) } });
 }
 
-/** Whether a member answers, knows a leader and confirms a read. @param id its expected id. @returns why not, as a clause after its name. */
+/**
+ * Checks that a member answers, knows a leader and confirms a read.
+ * @param id its expected ID.
+ * @returns the problem, if any, as a clause to follow the member's name.
+ */
 export async function whyNotServing(url: string, own: MemberEndpoint, id?: string): Promise<string | undefined> {
   try {
     using client = otherMember(url, own);

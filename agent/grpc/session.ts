@@ -1,14 +1,14 @@
 /**
- * gRPC straight on node:http2. @grpc/grpc-js would do, but for two things that were measured (DESIGN.md): a connection whose far side accepts
- * and then says nothing, as a stopped etcd does, outlives its client's close(); and a long stream of small messages costs it three times the
- * processor. What is left of gRPC without them is an envelope of five bytes and two trailers.
+ * gRPC directly on node:http2, which takes only a five-byte envelope and two trailers. @grpc/grpc-js has two problems
+ * (see agent/etcd/DESIGN.md). Its close() doesn't end a connection to a peer that accepts and then stays silent, as a stopped etcd
+ * does. And it needs three times the CPU for a long stream of small messages.
  */
 import { connect as connectSocket } from 'node:net';
 import { connect, constants, type ClientHttp2Session, type ClientHttp2Stream } from 'node:http2';
 import { defined } from '../../core/defined.ts';
 import { messageOf } from '../../core/failure.ts';
 
-/** What a client shows, and by what it knows the server; everything absent for plain HTTP and unix sockets. PEM. */
+/** The client's certificate and key, and the CA for the server, in PEM. All absent for plain HTTP and unix sockets. */
 export interface TlsCredentials {
   readonly ca?: Buffer;
   readonly certificate?: Buffer;
@@ -23,7 +23,7 @@ export interface GrpcTarget {
   readonly credentials: TlsCredentials;
 }
 
-/** gRPC's status codes, those that are told apart here: 0 is success. */
+/** The gRPC status codes that we distinguish. */
 export const grpcStatus = {
   ok: 0,
   deadlineExceeded: 4,
@@ -35,7 +35,7 @@ export const grpcStatus = {
   unauthenticated: 16,
 } as const;
 
-/** What a call that failed says: gRPC's status code, and the server's own words or those of the connection. */
+/** A failed call: the gRPC status code, and the message from the server or the connection. */
 export class GrpcError extends Error {
   override readonly name = 'GrpcError';
   readonly code: number;
@@ -46,7 +46,10 @@ export class GrpcError extends Error {
   }
 }
 
-/** Connects; never fails here: what goes wrong is the failure of the first request. `destroy` ends it at once, whatever state it is in. */
+/**
+ * Starts connecting, and never throws: errors surface in the first request. `destroy` closes the session immediately,
+ * in any state.
+ */
 export function openSession({ url, credentials }: GrpcTarget, windowBytes: number): ClientHttp2Session {
   const settings = { initialWindowSize: windowBytes, enablePush: false };
   const session = url.startsWith('unix:')
@@ -58,7 +61,7 @@ export function openSession({ url, credentials }: GrpcTarget, windowBytes: numbe
         key: credentials.key,
         ...defined({ servername: credentials.serverName }),
       });
-  // It may have been ended while it connected.
+  // The session may have been destroyed while connecting.
   session.once('connect', () => {
     if (!session.destroyed) session.setLocalWindowSize(windowBytes);
   });
@@ -67,7 +70,7 @@ export function openSession({ url, credentials }: GrpcTarget, windowBytes: numbe
   return session;
 }
 
-/** Begins a call with its one request message. `:path` is `/package.Service/Method`. */
+/** Starts a call and sends its single request message. `path` is `/package.Service/Method`. */
 export function beginCall(session: ClientHttp2Session, path: string, message: Uint8Array): ClientHttp2Stream {
   const stream = session.request({
     ':method': 'POST',
@@ -81,7 +84,7 @@ export function beginCall(session: ClientHttp2Session, path: string, message: Ui
   return stream;
 }
 
-/** How the call ended, in the server's words; undefined is success. Never rejects, not even when the connection is lost. */
+/** Resolves to the call's error, or undefined on success. Never rejects, even if the connection is lost. */
 export function outcomeOf(stream: ClientHttp2Stream): Promise<GrpcError | undefined> {
   return new Promise((resolve) => {
     let httpStatus: number | undefined;
@@ -103,7 +106,7 @@ export function outcomeOf(stream: ClientHttp2Stream): Promise<GrpcError | undefi
   });
 }
 
-/** gRPC percent-encodes what is not plain ASCII; a server that does it wrongly is quoted as it is. */
+/** Decodes gRPC's percent-encoded message. An invalid encoding is returned as is. */
 function wordsIn(message: string | string[] | number | undefined, code: number): string {
   const text = String(message ?? '');
   if (text === '') return `gRPC status ${code}`;

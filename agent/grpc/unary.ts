@@ -4,7 +4,7 @@ import { messageOf } from '../../core/failure.ts';
 import { beginCall, GrpcError, grpcStatus, openSession, outcomeOf, type GrpcTarget } from './session.ts';
 
 const windowBytes = 256 * 1024;
-/** Of a reply; a node's list of containers is some tens of kilobytes. */
+/** For comparison, a node's container list is tens of kilobytes. */
 const largestReplyBytes = 16 * 1024 * 1024;
 const envelopeBytes = 5;
 
@@ -58,7 +58,7 @@ export class GrpcEndpoint implements Disposable {
   }
 }
 
-/** The one message of a reply; empty where the server sent none, which its status then explains. */
+/** The reply's single message. Empty if the server sent none; the status then has the reason. */
 async function readReply(stream: ClientHttp2Stream): Promise<Buffer> {
   const chunks: Buffer[] = [];
   let gathered = 0;

@@ -16,7 +16,7 @@ export interface OperationParts {
   readonly recordCluster: RecordCluster;
   /** Why this agent dies with its pod, where it does. */
   readonly inPod?: string | undefined;
-  /** Into the agent's own log. */
+  /** Writes to the agent's log. */
   readonly say: (line: string) => void;
 }
 

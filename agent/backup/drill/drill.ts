@@ -20,15 +20,15 @@ import { compareSample, compareWithEtcd, requireSameContent } from './compare.ts
 import { writeDatabase, type Tell } from './write-database.ts';
 
 export interface Drill {
-  /** Its name in the store, or the file's that was sent. */
+  /** The snapshot's name in the store, or the name of the uploaded file. */
   readonly snapshot: string;
   readonly from: DrillReport['from'];
-  /** The database as etcd gave it, unsealed. */
+  /** The unsealed database. */
   readonly plain: AsyncIterable<Buffer>;
-  /** Of the database; about right is enough. */
+  /** Size of the database; an estimate is enough. */
   readonly expectedBytes: number;
   readonly manifest: SnapshotManifest | undefined;
-  /** Of the etcd that it is to run under: the manifest's, else that of this node. */
+  /** The etcd version to run: from the manifest, or else this node's. */
   readonly etcdVersion: string;
   readonly etcdFolder?: string | undefined;
   readonly place: DrillPlace;
@@ -43,12 +43,13 @@ export interface DrillPlace extends HostNode {
 type Part = DrillReport['parts'][number]['part'];
 
 const mostSampled = 100;
-/** Never dialled: nobody listens there for it. */
+/** A placeholder; never dialled. */
 const peerUrls = ['http://127.0.0.1:2380'];
 
 /**
- * Restores a snapshot into a throw-away etcd and checks that everything is there: the only proof that a backup can be restored. Cleans up, and does
- * not touch the member beside it. @throws {Failure} what the parts throw.
+ * Restores a snapshot into a throw-away etcd and checks its contents, which is the only proof that a backup can be
+ * restored. Cleans up afterwards, and doesn't touch the node's real member.
+ * @throws {Failure} from any phase.
  */
 export async function runDrill(drill: Drill): Promise<DrillReport> {
   const { snapshot, from, manifest, etcdVersion: version, etcdFolder, place, signal, onEvent } = drill;
@@ -131,19 +132,19 @@ export async function runDrill(drill: Drill): Promise<DrillReport> {
   }
 }
 
-/** Ends and deletes whatever a drill has left here, also one whose agent was killed. */
+/** Stops a drill's etcd and deletes its files, including leftovers from an agent that was killed. */
 export async function sweepDrill({ root, stateDirectory }: DrillPlace): Promise<void> {
   const folder = drillFolder(stateDirectory);
   await endLoneMember(join(folder, 'kubectl-etcd-drill'), root);
   await rm(folder, { recursive: true, force: true });
 }
 
-/** Short: the path of a socket has a limit of about a hundred letters. */
+/** Kept short, because a socket path is limited to about 100 bytes. */
 export function drillFolder(stateDirectory: string): string {
   return join(stateDirectory, 'drill');
 }
 
-/** Memory for a second etcd, and room for the snapshot and for the data that is built from it. */
+/** Checks for enough memory for a second etcd, and disk space for the snapshot and the restored data. */
 async function checkNeeds(expectedBytes: number, { stateDirectory, root, node }: DrillPlace): Promise<void> {
   const [noMemory] = await checkMemory({ root, node });
   if (noMemory !== undefined) throw noMemory;
@@ -162,7 +163,7 @@ async function checkNeeds(expectedBytes: number, { stateDirectory, root, node }:
   );
 }
 
-/** Every page, etcd's own checksum, and the manifest where there is one; and what the snapshot says of itself. */
+/** Verifies every page, etcd's checksum and the manifest, if any. Returns a summary of the snapshot's contents. */
 async function verified(options: {
   readonly file: string;
   readonly manifest: SnapshotManifest | undefined;

@@ -2,11 +2,13 @@ import { open } from 'node:fs/promises';
 import { Failure } from '../../../core/failure.ts';
 import { GrowingFile } from '../../../core/files/growing-file.ts';
 
-/** A sealed file may unfold to anything: more than so much above what was announced is not taken. */
+/** A sealed file can decompress to any size, so limit how far it may exceed the announced size. */
 const surplusShare = 1.5;
 const surplusBytes = 64 * 1024 ** 2;
 
-/** Writes the database to the node's disk, little by little: all at once at the end, etcd's own writes would wait for a gigabyte of ours. */
+/**
+ * Writes the database to the node's disk, flushing as it goes. One big flush at the end would stall etcd's own writes.
+ */
 export async function writeDatabase(options: {
   readonly plain: AsyncIterable<Buffer>;
   readonly expectedBytes: number;

@@ -20,8 +20,8 @@ export async function makeFolderLikeParent(directory: string, root: HostRoot): P
 }
 
 /**
- * Gives a new data or WAL directory the owner, group, mode and SELinux label of the old one. Can be repeated. @throws {Failure} `data-owner-not-set`,
- * `host-command-failed` (chcon).
+ * Gives a new data or WAL directory the owner, group, mode and SELinux label of the old one. Idempotent.
+ * @throws {Failure} `data-owner-not-set`, `host-command-failed` (chcon).
  */
 export async function copyOwnership(options: {
   readonly newDirectory: string;

@@ -6,18 +6,19 @@ import { askEither, placesOf, type FindToolOptions } from './find-tool.ts';
 import { librariesFolder } from './keep-tools.ts';
 import { loaderPrefix } from './shared-libraries.ts';
 
-/** etcd's own program, as it can be started here: it has been run, and has said its version. */
+/** An etcd binary that has been run here and has reported its version. */
 export interface EtcdProgram {
-  /** As this process starts it. */
+  /** The path as this process sees it. */
   readonly path: string;
   readonly version: string;
-  /** What stands before the path when it is started: its own loader, or nothing. */
+  /** Arguments that go before the path: its dynamic loader, if needed. */
   readonly argvPrefix: readonly string[];
 }
 
 /**
- * Finds an etcd of the same minor version: the kept copy, or the host's own. Others cannot read the data, or make it unreadable for the cluster.
- * @throws {Failure} `no-etcd-program`, with all candidates.
+ * Finds an etcd of the same minor version, among the kept copies or on the host. Other versions can't read the data, or
+ * make it unreadable for the cluster.
+ * @throws {Failure} `no-etcd-program`, listing all candidates.
  */
 export async function findEtcd(options: Omit<FindToolOptions, 'needsBump'>): Promise<EtcdProgram> {
   const { version } = options;

@@ -1,6 +1,9 @@
 import { lastErrorOf } from '../../host/logs/last-error.ts';
 
-/** Why one of etcd's programs failed, in one line, from the end of its output. Skips log lines and stack traces. Undefined if it said nothing. Pure. */
+/**
+ * Extracts a one-line reason for failure from the output of an etcd program, skipping log lines and stack traces.
+ * Undefined if there is none. Pure.
+ */
 export function failureLine(output: string): string | undefined {
   const lines = output.split('\n').map((line) => line.trimEnd());
   const said = lastErrorOf(lines) ?? lines.findLast((line) => line !== '' && !isLog(line) && !isStack(line));
@@ -15,7 +18,10 @@ function isStack(line: string): boolean {
   return /^(?:\t|goroutine \d+ |\[signal |created by |[\w./*()]+\(.*\)$)/.test(line);
 }
 
-/** Of what restore says, two sentences need another wording: the hashes are lists of decimal numbers, and the flag is not the reader's to set. */
+/**
+ * Rewords two restore errors: one prints hashes as lists of decimals, and the other names a flag that our users can't
+ * set.
+ */
 function readable(said: string): string {
   if (/^expected sha256 \[/.test(said)) return 'its content does not match the checksum at its end';
   if (said.startsWith('snapshot missing hash'))

@@ -10,7 +10,7 @@ export interface RaftMember {
   readonly peerUrls: readonly string[];
 }
 
-/** That of a directory that was just built has a few KB. */
+/** A freshly built directory's raft snapshot is a few KB. */
 const limitBytes = 16 * 1024 * 1024;
 
 const children = <Entries extends v.ObjectEntries>(entries: Entries) => v.object({ Children: v.object(entries) });
@@ -21,13 +21,16 @@ const v2Store = v.object({
 const raftAttributes = v.object({ peerURLs: v.array(v.string()) });
 
 export interface RaftSnapshot {
-  /** The ids of those who vote, hexadecimal: who the members are, whatever else says so. */
+  /** The voters' IDs in hexadecimal. This is the authoritative member list. */
   readonly voters: readonly string[];
-  /** The v2 store as JSON, in which etcd up to 3.4 keeps the members' addresses; empty where there is none any more. */
+  /** The v2 store as JSON, where etcd up to 3.4 keeps the members' addresses. Empty in versions without one. */
   readonly store: Uint8Array;
 }
 
-/** Reads raft's own snapshot (`member/snap/TERM-INDEX.snap`): a checksum and a raftpb.Snapshot. @throws {Error} if it makes no sense. */
+/**
+ * Reads raft's own snapshot (`member/snap/TERM-INDEX.snap`): a checksum and a raftpb.Snapshot.
+ * @throws {Error} if it is malformed.
+ */
 export async function readRaftSnapshot(snapFolder: string): Promise<RaftSnapshot> {
   const newest = (await readdir(snapFolder))
     .filter((name) => name.endsWith('.snap'))
@@ -43,7 +46,7 @@ export async function readRaftSnapshot(snapFolder: string): Promise<RaftSnapshot
   };
 }
 
-/** A repeated number, each in a field of its own or packed into one: whoever writes it chooses. */
+/** Reads a repeated integer field, packed or not. */
 function* numbersOf(message: Uint8Array, number: number): Generator<bigint, void, undefined> {
   for (const field of readFields(message)) {
     if (field.number !== number) continue;
@@ -52,7 +55,7 @@ function* numbersOf(message: Uint8Array, number: number): Generator<bigint, void
   }
 }
 
-/** @throws an Error where it is no such store. */
+/** @throws {Error} if the snapshot has no valid v2 store. */
 export function membersOf({ store }: RaftSnapshot): readonly RaftMember[] {
   const { Root } = v.parse(v2Store, JSON.parse(Buffer.from(store).toString('utf8')));
   return Object.entries(Root.Children[0].Children.members.Children).map(([id, { Children }]) => ({

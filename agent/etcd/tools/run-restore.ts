@@ -11,21 +11,23 @@ const keptOutput = 16 * 1024;
 
 export interface RestoreRun {
   readonly argv: readonly string[];
-  /** The database that it writes. */
+  /** The database file that the tool writes. */
   readonly databasePath: string;
-  /** With the bytes that the database has so far. */
+  /** Called with the database's current size. */
   readonly onBytes: (bytes: number) => void;
   readonly signal: AbortSignal | undefined;
 }
 
 /**
- * Runs the tool at low priority, and flushes its output continuously, so that etcd's own fsyncs need not wait. Aborting kills it. @returns undefined
- * on success, else why it failed.
+ * Runs the tool at low priority, and keeps flushing the database so that etcd's own fsyncs need not wait. Aborting
+ * kills the tool.
+ * @returns undefined on success, otherwise the reason for the failure.
  */
 export async function runRestore({ argv, databasePath, onBytes, signal }: RestoreRun): Promise<string | undefined> {
   const [program = '', ...rest] = argv;
   const child = spawn(program, rest, { env: toolEnvironment, stdio: ['ignore', 'pipe', 'pipe'] });
-  // First of all: when file descriptors have run out, the child has no pipes, the next lines throw, and 'error' follows.
+  // Register this first: without free file descriptors the child has no pipes, the next lines throw, and 'error'
+  // follows.
   child.on('error', () => undefined);
   let output = '';
   for (const stream of [child.stdout, child.stderr])
@@ -45,7 +47,7 @@ export async function runRestore({ argv, databasePath, onBytes, signal }: Restor
     const watching = new AbortController();
     const watched = watch({ pid: child.pid, databasePath, onBytes, signal: watching.signal, kill });
     void ended.then(() => watching.abort());
-    // Whatever goes wrong in the watching, the tool is dead before anybody hears of it.
+    // If the watcher fails, wait for the tool to exit before throwing.
     await Promise.allSettled([ended, watched]);
     await watched;
     return await ended;
@@ -75,7 +77,7 @@ async function watch({
   try {
     while (!signal.aborted) {
       await lowerPriority(pid);
-      // Not there yet, or no more: the next look, or the tool's end, tells.
+      // The file may not exist yet, or any more. Try again on the next round.
       database ??= await open(databasePath, 'r').catch(() => undefined);
       if (database !== undefined) {
         await database.datasync();

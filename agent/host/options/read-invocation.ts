@@ -7,21 +7,21 @@ import { readMember, type Member } from './options.ts';
 
 export interface InvocationOnHost {
   readonly root: HostRoot;
-  /** The file that says so, for messages. */
+  /** The file that defines the command, for messages. */
   readonly source: string;
   readonly invocation: Extract<Invocation, { readonly kind: 'etcd' | 'script' }>;
-  /** Where a path as etcd sees it is on the host. */
+  /** Maps a path as etcd sees it to the host path. */
   readonly hostPath: (path: string) => string | undefined;
 }
 
-/** What is known of an etcd from how it is started; who starts it is for the caller to add. */
+/** The details of an etcd that follow from its command. The caller adds how it is hosted. */
 export interface ReadMember extends Pick<EtcdOnHost, 'tls' | 'warnings' | 'obstacles'> {
   readonly etcd: Member['etcd'];
 }
 
 /**
- * Reads an etcd that runs with these words, and its configuration file. @throws {Failure} `etcd-command-unreadable`, `etcd-config-unreadable`,
- * `etcd-options-unreadable`.
+ * Reads an etcd's options from its command and configuration file.
+ * @throws {Failure} `etcd-command-unreadable`, `etcd-config-unreadable`, `etcd-options-unreadable`.
  */
 export async function readInvocation({ root, source, invocation, hostPath }: InvocationOnHost): Promise<ReadMember> {
   if (invocation.kind === 'script') {

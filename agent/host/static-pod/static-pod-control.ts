@@ -19,16 +19,22 @@ import { parseManifest } from './static-manifest.ts';
 
 type StaticPod = Extract<Workload, { by: 'static-pod' }>;
 
-/** The kubelet hears of a manifest that goes within milliseconds; after that it does not start its containers again. */
+/** The kubelet notices a removed manifest within milliseconds, and then stops restarting its containers. */
 const noticedAfterMs = 200;
 const lookEveryMs = 100;
 const goneWithinMs = 60_000;
-/** When the kubelet fails at first, it retries after 10 to 15 s, but at once if the manifest was away in between. Since 1.22 it may take 3 s anyway. */
+/**
+ * After a failed start the kubelet retries in 10 to 15 s, or immediately if the manifest is removed and put back. Since
+ * 1.22, a normal start may take 3 s.
+ */
 const placedAgainAfterMs = 5_000;
 const forgottenAfterMs = 1_200;
-/** A kubelet that was started while the API server was down may not start what is placed (k8s#105543). One of 1.20.3 does, after 30 s (kubeadm#2395). */
+/**
+ * A kubelet that started while the API server was down may ignore new manifests (k8s#105543). 1.20.3 starts them after
+ * 30 s (kubeadm#2395).
+ */
 const kubeletSlowAfterMs = 40_000;
-/** That kubelet needs 40 s from its own start to that of its first pod; restarting it would begin them anew. */
+/** Such a kubelet needs 40 s to start its first pod, and restarting it would reset that wait. */
 const kubeletNewForMs = 60_000;
 const runsWithinMs = 120_000;
 
@@ -93,7 +99,7 @@ export class StaticPodControl implements WorkloadControl {
   async writeDraft(text: string): Promise<void> {
     const { file, aside } = await this.#here();
     await this.#putBack(file);
-    // For root alone, as kubeadm's.
+    // Readable only by root, like kubeadm's manifests.
     if (!(await isThere(file)) && !(await isThere(aside))) await writeDurably(aside, text);
   }
 
@@ -102,7 +108,10 @@ export class StaticPodControl implements WorkloadControl {
     if ((await this.#parts.root.readTextIfThere(this.#pod.aside)) === text) await rm(aside);
   }
 
-  /** Away, and back when the kubelet has noticed: to the kubelet that is another pod. A crash in between is made good by `#putBack`. */
+  /**
+   * Removes the manifest until the kubelet notices, then puts it back, so that the kubelet sees a new pod. `#putBack`
+   * recovers from a crash in between.
+   */
   async #placeAgain(file: string, signal: AbortSignal): Promise<void> {
     await rename(file, awayName(file));
     await sleep(forgottenAfterMs, undefined, { signal });
@@ -119,23 +128,24 @@ export class StaticPodControl implements WorkloadControl {
     using runtime = await this.#runtime();
     const endMs = performance.now() + goneWithinMs + graceSeconds * 1000;
     await sleep(noticedAfterMs, undefined, { signal });
-    // Once could be the moment between a container that has ended and its successor.
+    // Require two empty checks: one could fall between a container's exit and its restart.
     for (let emptyLooks = 0; emptyLooks < 2;) {
       const late = performance.now() > endMs;
       try {
         const [containers, sandboxes] = await Promise.all([this.#containers(runtime), this.#sandboxes(runtime)]);
         const living = containers.filter(isAlive);
-        // One that was created runs a moment later: a kubelet may be in the middle of it.
+        // Count created containers too: the kubelet may be about to start them.
         const coming = containers.filter(({ state }) => state !== 'exited');
         emptyLooks = coming.length + sandboxes.length === 0 ? emptyLooks + 1 : 0;
         if (late && emptyLooks === 0) throw this.#notStopped(coming.length, sandboxes.length);
-        // One that goes by itself meanwhile is no failure, and one that stays is seen again.
+        // Ignore errors: the container may have exited by itself, and any survivor shows up in the next check.
         await Promise.allSettled(living.map(({ id }) => runtime.stopContainer(id, graceSeconds)));
-        // To the kubelet it has crashed: where it finds it, the same manifest placed again waits 10 s, then 20, up to five minutes (CrashLoopBackOff).
+        // Remove the containers, or the kubelet would treat them as crashed and delay the next start by 10 s to five
+        // minutes (CrashLoopBackOff).
         await Promise.allSettled(containers.map(({ id }) => runtime.removeContainer(id)));
         await Promise.allSettled(sandboxes.map(({ id }) => runtime.stopPodSandbox(id)));
       } catch (thrown) {
-        // A runtime that is busy, or is being started anew.
+        // The runtime may be busy or restarting.
         if (late || !(thrown instanceof Failure) || thrown.reason !== 'runtime-unavailable') throw thrown;
         progress(`stopping ${this.#pod.component}: ${thrown.what}`);
       }
@@ -186,7 +196,7 @@ export class StaticPodControl implements WorkloadControl {
     return new ContainerRuntime(await findRuntimeSocket(this.#parts.root));
   }
 
-  /** As this process finds them. */
+  /** The manifest's paths as this process sees them. */
   async #here() {
     const { root } = this.#parts;
     return { file: await root.here(this.#pod.file), aside: await root.here(this.#pod.aside) };
@@ -242,7 +252,9 @@ export class StaticPodControl implements WorkloadControl {
   }
 }
 
-/** The image that its manifest names and the runtime has not; undefined also where either cannot be asked. */
+/**
+ * The manifest's image, if the runtime doesn't have it. Also undefined if the manifest or the runtime is unavailable.
+ */
 export async function missingImage(
   { file, container }: Pick<StaticPod, 'file' | 'container'>,
   root: HostRoot,
@@ -258,7 +270,7 @@ export async function missingImage(
   }
 }
 
-/** A name beside a manifest that the kubelet passes over. */
+/** A dot file next to the manifest, which the kubelet ignores. */
 function awayName(file: string): string {
   return posix.join(posix.dirname(file), `.${posix.basename(file)}.again`);
 }

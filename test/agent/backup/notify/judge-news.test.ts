@@ -26,7 +26,7 @@ const run = (node: string, clock: string, result: RunRecord['result']): RunRecor
   endedAt: `2026-11-20T${clock}:30.000Z`,
   ...(result === 'failed' ? { failure: { reason: 'store-full', what: 'eu is full', exit: 1 } } : {}),
 });
-/** What each node says. */
+/** Builds each node's reported state. */
 const states = (nodes: Readonly<Record<string, RunRecord[]>>): BackupState[] =>
   Object.entries(nodes).map(([node, runs]) => ({
     node,
@@ -39,22 +39,22 @@ const states = (nodes: Readonly<Record<string, RunRecord[]>>): BackupState[] =>
   }));
 
 test.each<[what: string, clock: string, nodes: Readonly<Record<string, RunRecord[]>>, event: string | undefined]>([
-  ['all is well', '12:05', { cp1: [run('cp1', '12:00', 'done')] }, 'working'],
+  ['reports working backups', '12:05', { cp1: [run('cp1', '12:00', 'done')] }, 'working'],
   [
-    'it has failed where there is one node',
+    'reports a failure immediately on a single node',
     '12:02',
     { cp1: [run('cp1', '11:00', 'done'), run('cp1', '12:01', 'failed')] },
     'failed',
   ],
   [
-    'another may make up for it',
+    'waits while another node may take over',
     '12:02',
     { cp1: [run('cp1', '12:01', 'failed')], cp2: [run('cp2', '11:00', 'done')] },
     undefined,
   ],
-  ['and has not', '12:08', { cp1: [run('cp1', '12:01', 'failed')], cp2: [run('cp2', '11:00', 'done')] }, 'failed'],
-  ['and has', '12:08', { cp1: [run('cp1', '12:01', 'failed')], cp2: [run('cp2', '12:03', 'done')] }, 'working'],
-  ['that of twelve is missing', '12:30', { cp1: [run('cp1', '11:00', 'done')] }, 'overdue'],
+  ['reports a failure if no node took over', '12:08', { cp1: [run('cp1', '12:01', 'failed')], cp2: [run('cp2', '11:00', 'done')] }, 'failed'],
+  ['reports working backups if another node took over', '12:08', { cp1: [run('cp1', '12:01', 'failed')], cp2: [run('cp2', '12:03', 'done')] }, 'working'],
+  ['reports a missing backup as overdue', '12:30', { cp1: [run('cp1', '11:00', 'done')] }, 'overdue'],
 ])('%s', (_what, clock, nodes, event) => {
   expect(judgeNews(schedule, states(nodes), Date.parse(`2026-11-20T${clock}:00Z`))?.event).toBe(event);
 });
@@ -71,12 +71,12 @@ test.each<[what: string, saved: string, event: string]>([
   expect(judgeNews({ ...schedule, incrementMinutes: 5 }, seen, nowMs)?.event).toBe(event);
 });
 
-test('a new schedule is no news', () => {
+test('reports nothing for a new schedule', () => {
   const fresh = { ...schedule, at: '2026-11-20T12:01:00.000Z' };
   expect(judgeNews(fresh, states({ cp1: [] }), Date.parse('2026-11-20T12:05:00Z'))).toBeUndefined();
 });
 
-test('what has failed is said in its own words', () => {
+test("quotes the failure's own message", () => {
   const seen = states({ cp1: [run('cp1', '11:00', 'done'), run('cp1', '12:01', 'failed')] });
   expect(judgeNews(schedule, seen, Date.parse('2026-11-20T12:02:00Z'))?.text).toBe(
     'backups of schedule main fail on cp1: eu is full. The latest restore point is 2026-11-20T11:00:00.000Z. Next: kubectl etcd schedule status main',

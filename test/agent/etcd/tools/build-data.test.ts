@@ -59,7 +59,7 @@ describeEach(etcdVersions, ['3.4', '3.5'])('etcd %s', (suite) => {
     });
   }, 60_000);
 
-  test('three members, each on its own: the same ids on all, and each its own', async () => {
+  test('building three members separately gives the same member list and distinct IDs', async () => {
     const built = [];
     for (const [name, url] of Object.entries(peers))
       built.push(await buildData(options({ into: into(name), name, peerUrls: [url] })));
@@ -71,12 +71,12 @@ describeEach(etcdVersions, ['3.4', '3.5'])('etcd %s', (suite) => {
     );
     expect(built.map(({ memberId }) => memberId)).toEqual(first?.members.map(({ id }) => id));
     expect(new Set(built.map(({ memberId }) => memberId)).size).toBe(3);
-    // Of another token nothing is the same.
+    // A different token gives different IDs.
     const other = await buildData(options({ into: into('other'), token: 'restore-2' }));
     expect(first?.members.map(({ id }) => id)).not.toContain(other.memberId);
   });
 
-  test('nobody else can read it, nothing else is left, and the database is where it should be', async () => {
+  test('creates a private directory with the database, and no leftovers', async () => {
     const built = await buildData(options());
     expect(readdirSync(work)).toEqual(['kubectl-etcd-new']);
     for (const folder of ['', 'member', 'member/snap', 'member/wal'])
@@ -84,7 +84,7 @@ describeEach(etcdVersions, ['3.4', '3.5'])('etcd %s', (suite) => {
     expect(statSync(join(into(), 'member/snap/db'))).toMatchObject({ size: built.sizeBytes });
   });
 
-  test('etcd starts on it as the member that was announced, and has the keys', async () => {
+  test('etcd starts on the data with the reported member ID, and has the keys', async () => {
     const peerUrl = `http://127.0.0.1:${await freePort()}`;
     const bump = tool.canBump ? bumpRevision : 0;
     const built = await buildData(
@@ -107,7 +107,7 @@ describeEach(etcdVersions, ['3.4', '3.5'])('etcd %s', (suite) => {
     if (bump > 0) expect(() => running.ctl('get', '/registry/a', `--rev=${built.revision - 1}`)).toThrow(/compacted/);
   });
 
-  test('what an earlier try has left is gone, and a separate WAL directory is one', async () => {
+  test('removes leftovers of an earlier attempt, and supports a separate WAL directory', async () => {
     const walInto = into('wal');
     for (const left of [into(), walInto, `${into()}.part-00000000`, `${walInto}.part-00000000`]) {
       mkdirSync(join(left, 'member'), { recursive: true });
@@ -138,7 +138,7 @@ describeEach(etcdVersions, ['3.4', '3.5'])('etcd %s', (suite) => {
       /it does not end in a checksum: it is truncated/,
     ],
     [
-      'half of it',
+      'a truncated file',
       (sound) => sound.subarray(0, sound.length / 2),
       {},
       'snapshot-damaged',
@@ -153,7 +153,7 @@ describeEach(etcdVersions, ['3.4', '3.5'])('etcd %s', (suite) => {
       'restore-failed',
       /initial-cluster|initial-advertise/,
     ],
-  ])('%s: refused, in words, and nothing is left', async (_what, damage, more, reason, message) => {
+  ])('%s: fails with a clear message and leaves nothing behind', async (_what, damage, more, reason, message) => {
     const damaged = join(work, 'damaged.db');
     await writeFile(damaged, damage(await readFixture(suite === '3.4' ? 'etcd34' : 'etcd35')));
     const failed = buildData(options({ snapshot: damaged, ...more }));
@@ -161,15 +161,17 @@ describeEach(etcdVersions, ['3.4', '3.5'])('etcd %s', (suite) => {
     expect(readdirSync(work)).toEqual(['damaged.db']);
   });
 
-  test('a member’s own database file, which has no checksum', async () => {
+  test("accepts a member's own database file, which has no checksum", async () => {
     const file = join(work, 'db');
     await writeFile(file, (await readFile(snapshot)).subarray(0, -32));
     const built = await buildData(options({ snapshot: file, skipHashCheck: true }));
     expect(built.revision).toBe((await summaryOf(snapshot)).revision);
   });
 
-  describe('in the middle', () => {
-    /** Long enough to be met at work: bbolt's files are often longer than what is in them. */
+  describe('while the tool runs', () => {
+    /**
+     * Large enough to catch the tool while it runs. Padding is valid: bbolt files are often longer than their contents.
+     */
     const largeBytes = 192 * 1024 * 1024;
     beforeEach(async () => {
       await copyFile(snapshot, join(work, 'large.db'));
@@ -178,7 +180,7 @@ describeEach(etcdVersions, ['3.4', '3.5'])('etcd %s', (suite) => {
     const large = (more: Partial<BuildOptions>) =>
       buildData(options({ snapshot: join(work, 'large.db'), skipHashCheck: true, ...more }));
 
-    test('cancelled: the tool is dead, nothing is left, and whoever cancelled gets his own reason', async () => {
+    test("aborting kills the tool, cleans up and throws the signal's reason", async () => {
       const cancel = new AbortController();
       const building = large({
         signal: cancel.signal,
@@ -191,7 +193,7 @@ describeEach(etcdVersions, ['3.4', '3.5'])('etcd %s', (suite) => {
       expect(readdirSync(work)).toEqual(['large.db']);
     });
 
-    test('it works at a low priority, is the first to go when memory runs out, and says how far it is', async () => {
+    test('the tool has low priority and a high OOM score, and progress is reported', async () => {
       const seen: { done: number; total: number; priorities: number[]; adjusted: string }[] = [];
       await large({
         onProgress: (done, total) => {
@@ -211,7 +213,7 @@ describeEach(etcdVersions, ['3.4', '3.5'])('etcd %s', (suite) => {
       expect(done).toEqual(done.toSorted((one, other) => one - other));
     });
 
-    test('whoever watches fails: so does the work, and nothing goes on behind his back', async () => {
+    test('an error in the progress callback kills the tool and fails the build', async () => {
       const onProgress = () => {
         throw new Error('nobody is there');
       };
@@ -220,7 +222,7 @@ describeEach(etcdVersions, ['3.4', '3.5'])('etcd %s', (suite) => {
       expect(readdirSync(work)).toEqual(['large.db']);
     });
 
-    test('killed by somebody else: said, and nothing is left', async () => {
+    test('reports a tool killed from outside, and cleans up', async () => {
       const building = large({
         onProgress: () => {
           for (const pid of toolsAtWork(work)) process.kill(pid, 'SIGKILL');
@@ -235,7 +237,7 @@ describeEach(etcdVersions, ['3.4', '3.5'])('etcd %s', (suite) => {
   });
 });
 
-describe('the bump, and tools that do not do what they should', () => {
+describe('revision bumps and misbehaving tools', () => {
   let tool: EtcdTool;
   beforeAll(async () => {
     const { folder, version } = await realEtcd('3.5');
@@ -260,7 +262,7 @@ describe('the bump, and tools that do not do what they should', () => {
       ...more,
     });
 
-  test('the revision is ahead by it, and all before it is marked as compacted', async () => {
+  test('bumps the revision and marks earlier ones as compacted', async () => {
     const { revision } = await summaryOf(fixtures.etcd35);
     expect(await bumped({})).toMatchObject({ revision: revision + bumpRevision });
     expect(await summaryOf(join(into(), 'member/snap/db'))).toMatchObject({
@@ -269,7 +271,7 @@ describe('the bump, and tools that do not do what they should', () => {
     });
   });
 
-  test('a tool that does not do it is found out', async () => {
+  test('detects a tool that ignores the bump', async () => {
     const deaf =
       'words=(); for w; do [[ $w == --bump* || $w == --mark* ]] || words+=("$w"); done; exec "$0" "${words[@]}"';
     const building = bumped({ tool: { ...tool, argvPrefix: ['/bin/bash', '-c', deaf] } });
@@ -277,7 +279,7 @@ describe('the bump, and tools that do not do what they should', () => {
     expect(readdirSync(work)).toEqual([]);
   });
 
-  test('a tool that hangs is killed when nobody waits for it any more', async () => {
+  test('kills a hung tool when aborted', async () => {
     const cancel = new AbortController();
     setTimeout(() => cancel.abort(new Error('enough')), 300);
     const building = bumped({
@@ -288,12 +290,12 @@ describe('the bump, and tools that do not do what they should', () => {
     expect(readdirSync(work)).toEqual([]);
   });
 
-  test('a tool that cannot be started is said', async () => {
+  test('reports a tool that cannot be started', async () => {
     const building = bumped({ tool: { ...tool, path: join(work, 'no-tool') } });
     await expect(building).rejects.toMatchObject({ reason: 'restore-failed', why: expect.stringContaining('ENOENT') });
   });
 
-  test('a place that is not ours is not touched', async () => {
+  test('refuses a directory without kubectl-etcd in its name', async () => {
     const data = join(work, 'etcd');
     mkdirSync(join(data, 'member'), { recursive: true });
     await expect(bumped({ into: data })).rejects.toThrow(/does not belong to kubectl-etcd/);

@@ -1,7 +1,7 @@
 import { expect, test } from '@jest/globals';
 import { failureLine } from '../../../../agent/etcd/tools/last-words.ts';
 
-/** What etcdctl 3.4 and etcdutl 3.5 really printed. */
+/** Real output of etcdctl 3.4 and etcdutl 3.5. */
 const log34 =
   '{"level":"info","ts":1795283375.225,"caller":"snapshot/v3_snapshot.go:296","msg":"restoring snapshot","path":"flip"}';
 const log35 = '2026-11-21T17:49:35Z\tinfo\tsnapshot/v3_snapshot.go:265\trestoring snapshot\t{"path": "flip"}';
@@ -16,7 +16,7 @@ const stack = [
 
 test.each([
   [
-    'another checksum',
+    'a checksum mismatch',
     [log35, `Error: expected sha256 [${Array(32).fill(120).join(' ')}], got [${Array(32).fill(203).join(' ')}]`],
     'its content does not match the checksum at its end',
   ],
@@ -37,10 +37,10 @@ test.each([
     ],
     'cannot open database at x/member/snap/db (invalid database)',
   ],
-  ['a shell that does not find it', ['sh: 1: etcdutl: not found'], 'sh: 1: etcdutl: not found'],
-  ['a stack without a word', stack, undefined],
-  ['nothing but its log', [log35, log34], undefined],
+  ['a command that was not found', ['sh: 1: etcdutl: not found'], 'sh: 1: etcdutl: not found'],
+  ['a bare stack trace', stack, undefined],
+  ['log lines only', [log35, log34], undefined],
   ['nothing', [], undefined],
-])('%s', (_what, lines, expected) => {
+])('extracts the failure reason from: %s', (_what, lines, expected) => {
   expect(failureLine(lines.join('\n'))).toBe(expected);
 });
