@@ -59,7 +59,7 @@ async function integration(run: TestRun): Promise<void> {
     'they need Kubernetes 1.34, and so micromamba',
   );
   // These spend more time waiting for elections than using the CPU.
-  await run.tests('integration tests', files.filter(runsHere), cores * 2);
+  await run.tests('integration tests', files.filter(runsHere), cores + 1);
   await run.check('compatible with the last release', ['test/released/check']);
 }
 

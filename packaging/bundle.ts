@@ -52,9 +52,9 @@ export async function bundlePrograms(root: string, entries: Readonly<Record<stri
     target: 'node24',
     // Node 24 supports `using`. esbuild's replacement keeps an error in a `var`, and throws it again in the next round of a loop.
     supported: { using: true },
-    minify: true,
-    // Keep names for stack traces and error names.
-    keepNames: true,
+    // Names stay, for stack traces and error classes. Shortening them would need `keepNames`, which slows every start by a fifth.
+    minifyWhitespace: true,
+    minifySyntax: true,
     legalComments: 'external',
     loader: { '.yaml': 'text', '.sh': 'text', '.html': 'text' },
     banner: { js: commonJsVariables },
