@@ -70,10 +70,7 @@ export function clusterInName(cluster: string): string {
   return safe === '' ? 'cluster' : safe;
 }
 
-/**
- * The part of a snapshot's name before the time. Two schedules of one cluster may be due at once, so it must tell them
- * apart.
- */
+/** The part of a snapshot's name before the time. Includes the schedule, because two schedules may be due at once. */
 export function prefixOf(clusterName: string, schedule: string | undefined): string {
   return schedule === undefined ? clusterName : `${clusterName}-${schedule}`;
 }

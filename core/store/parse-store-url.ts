@@ -1,12 +1,12 @@
 import { resolve } from 'node:path';
 import { exitCode, Failure } from '../failure.ts';
 
-/** Where a store is, taken apart. */
+/** A parsed store URL. */
 export type StoreUrl =
   /** `prefix` is empty or ends in a slash. */
   | { readonly kind: 's3'; readonly url: string; readonly bucket: string; readonly prefix: string }
   | { readonly kind: 'google'; readonly url: string; readonly bucket: string; readonly prefix: string }
-  /** A bucket is called a container there. */
+  /** `bucket` is Azure's container. */
   | {
       readonly kind: 'azure';
       readonly url: string;
@@ -17,14 +17,14 @@ export type StoreUrl =
   | {
       readonly kind: 'sftp';
       readonly url: string;
-      /** Empty where none is named: the one who runs this. */
+      /** Empty means the current user. */
       readonly user: string;
       readonly host: string;
       readonly port: number;
-      /** Absolute, or relative to the user's home where the url says `/~/`. */
+      /** Absolute, or relative to the user's home if the URL has `/~/`. */
       readonly path: string;
     }
-  /** A program in /etc/kubectl-etcd/stores of whichever machine opens it. */
+  /** A program in /etc/kubectl-etcd/stores on the machine that opens the store. */
   | { readonly kind: 'exec'; readonly url: string; readonly program: string }
   /** A directory on a control-plane node: every node has its own. */
   | { readonly kind: 'node'; readonly url: string; readonly directory: string }
@@ -32,9 +32,9 @@ export type StoreUrl =
   | { readonly kind: 'file'; readonly url: string; readonly directory: string };
 
 /**
- * What people write for a store: s3://BUCKET/PREFIX, azure://ACCOUNT/CONTAINER/PREFIX, gs://BUCKET/PREFIX, sftp://USER@HOST[:PORT]/PATH, exec://PROGRAM, node:///DIR, file:///DIR, or a path with a slash or
- * dot at its beginning, which is taken from `cwd`.
- * @throws {Failure} `bad-store-url`, wrong usage. The text itself is not repeated where it may hold a password.
+ * Parses s3://BUCKET/PREFIX, azure://ACCOUNT/CONTAINER/PREFIX, gs://BUCKET/PREFIX, sftp://USER@HOST[:PORT]/PATH,
+ * exec://PROGRAM, node:///DIR, file:///DIR, or a path that starts with a slash or dot (resolved against `cwd`).
+ * @throws {Failure} `bad-store-url`, a usage error. The message omits any text that could hold a password.
  */
 export function parseStoreUrl(text: string, options: { readonly cwd?: string } = {}): StoreUrl {
   const scheme = /^([a-z][a-z0-9+.-]*):\/\//i.exec(text)?.[1]?.toLowerCase();
@@ -46,7 +46,7 @@ export function parseStoreUrl(text: string, options: { readonly cwd?: string } =
     case 'azure':
       return parseAzure(rest);
     case 'https': {
-      // As Azure's own pages and tools show it.
+      // The form shown by Azure's portal and tools.
       const [, account, path = ''] = /^([a-z0-9]+)\.blob\.core\.windows\.net(\/.*)?$/.exec(rest) ?? [];
       if (account !== undefined) return parseAzure(account + path);
       throw bad('https://...', 'set your own server with --endpoint, and give its bucket as s3://BUCKET/PREFIX');
@@ -70,7 +70,8 @@ export function parseStoreUrl(text: string, options: { readonly cwd?: string } =
 
 function parseBucket(scheme: 's3' | 'gs', rest: string): StoreUrl {
   const [bucket = '', ...folders] = rest.split('/');
-  // A bucket's name is part of a host's: https://docs.aws.amazon.com/AmazonS3/latest/userguide/bucketnamingrules.html; older ones have capitals and _.
+  // Bucket names go into host names: https://docs.aws.amazon.com/AmazonS3/latest/userguide/bucketnamingrules.html.
+  // Older ones may have capitals and _.
   if (!/^[a-zA-Z0-9][a-zA-Z0-9._-]{1,62}$/.test(bucket))
     throw bad(
       `${scheme}://...`,
@@ -117,7 +118,7 @@ function parseSftp(rest: string): StoreUrl {
   const host = parsed.hostname.replace(/^\[(.*)\]$/, '$1');
   const port = parsed.port === '' ? 22 : Number(parsed.port);
   const clean = path.replace(/\/+/g, '/').replace(/(.)\/$/, '$1');
-  // Looked for in what was written: in a URL it has been resolved.
+  // Look for `..` in the raw text, because URL parsing has already resolved it.
   if (['', '/', '/~'].includes(clean) || /(^|\/)(\.|%2e){2}(\/|$)/i.test(rest))
     throw bad('sftp://...', 'the path on the server is missing, or contains ..; /~/DIR is in the home directory');
   const at = `${user === '' ? '' : `${encodeURIComponent(user)}@`}${parsed.hostname}${port === 22 ? '' : `:${port}`}`;
@@ -125,7 +126,7 @@ function parseSftp(rest: string): StoreUrl {
   return { kind: 'sftp', url: `sftp://${at}${encodeURI(clean)}`, user, host, port, path: relative ?? clean };
 }
 
-/** A name alone: a path or arguments would let whoever defines a store run anything on the nodes. */
+/** Only a bare name: a path or arguments would let a store definition run anything on the nodes. */
 function parseProgram(rest: string): StoreUrl {
   if (!/^[a-zA-Z0-9][a-zA-Z0-9._-]{0,99}$/.test(rest))
     throw bad(

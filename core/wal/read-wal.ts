@@ -19,9 +19,8 @@ import { segmentsAmong, segmentsFrom } from './segments.ts';
 import { Window } from './window.ts';
 
 export interface WalFolder {
-  /** What a person knows it by. */
+  /** For messages. */
   readonly name: string;
-  /** The names of its files. */
   readonly files: readonly string[];
   readonly open: (file: string) => Promise<RandomAccess>;
 }
@@ -29,13 +28,13 @@ export interface WalFolder {
 export interface WalFacts {
   readonly memberId: string;
   readonly clusterId: string;
-  /** Absent in a log in which nothing was voted or written yet. */
+  /** Undefined if nothing has been voted on or written yet. */
   readonly hardState: HardState | undefined;
-  /** The newest entry, or the raft snapshot that has taken the place of all of them; both 0 in an empty log. */
+  /** The newest entry, or the raft snapshot that replaced all entries. Zero in an empty log. */
   readonly last: LogPosition;
-  /** Where the next record goes, and what its checksum goes on from. */
+  /** Where the next record goes, and the running checksum at that point. */
   readonly end: { readonly file: string; readonly offset: number; readonly crc: number };
-  /** Whether what stood there was written half: etcd cuts it off when it starts. */
+  /** Whether the log ends in a half-written record, which etcd truncates on startup. */
   readonly torn: boolean;
 }
 
@@ -77,7 +76,7 @@ function damaged({ name }: WalFolder, file: string, offset: number, why: string)
   });
 }
 
-/** What makes no sense, and is no half-written end. */
+/** Corruption, as opposed to a torn last record. */
 class NotARecord extends Error {
   readonly offset: number;
   constructor(offset: number, why: string) {
@@ -86,15 +85,15 @@ class NotARecord extends Error {
   }
 }
 
-/** A record whose data was read through. */
+/** A record whose checksum was verified. */
 interface ReadRecord extends RecordHead {
   readonly offset: number;
-  /** The beginning of its data, which is all of it but in entries; good until the next one is read. */
+  /** The record's data, or only the header for entries. Valid until the next read. */
   readonly start: Buffer;
   readonly crcAfter: number;
 }
 
-/** Data that is read as a whole: the largest is a snapshot record with its list of members. Of an entry its head is read. */
+/** Limit for records that are read whole. The largest is a snapshot record with its member list. */
 const mostDataBytes = 64 * 1024;
 const sectorBytes = 512;
 
@@ -128,7 +127,7 @@ class Reading {
         this.#take(await this.#read(window, offset, frame));
       } catch (thrown) {
         if (!(thrown instanceof NotARecord)) throw thrown;
-        // Cut short by the end of the file, or with a sector that never reached the disk.
+        // A record is torn if it is cut off by the end of the last file, or has a sector that never reached the disk.
         if (!isLast || (next <= window.sizeBytes && !(await hasEmptySector(window, offset + frameBytes, next))))
           throw thrown;
         this.#torn = true;
@@ -141,7 +140,7 @@ class Reading {
 
   facts(): WalFacts | undefined {
     if (this.#ids === undefined) return undefined;
-    // A raft snapshot that came from a leader has taken the place of the log when its index was committed, and not before.
+    // A raft snapshot from the leader replaces the log only once its index is committed.
     const isReplaced =
       this.#snapshot.index > this.#entry.index && this.#snapshot.index <= (this.#hardState?.commit ?? 0);
     return {
@@ -192,7 +191,7 @@ class Reading {
     this.#ids = ids;
   }
 
-  /** One with an index that is there already takes the place of that and of all behind it. */
+  /** An entry with an existing index replaces that entry and all later ones. */
   #takeEntry(entry: LogPosition, offset: number): void {
     const isFirst = this.#entry.index === 0;
     const follows = Math.max(this.#entry.index, this.#snapshot.index) + 1;
@@ -202,7 +201,7 @@ class Reading {
   }
 }
 
-/** What `read` finds in the record there. @throws {NotARecord} where it makes no sense. */
+/** Runs a parser on the record at `offset`. @throws {NotARecord} if it is malformed. */
 function parseOrReject<Found>(offset: number, read: () => Found): Found {
   try {
     return read();
@@ -211,7 +210,7 @@ function parseOrReject<Found>(offset: number, read: () => Found): Found {
   }
 }
 
-/** etcd's own sign of a write that the power went in the middle of: disks write sectors, and one of these is still as it was preallocated. */
+/** etcd's test for a write torn by power loss: one of the sectors is still all zeros, as preallocated. */
 async function hasEmptySector(window: Window, from: number, to: number): Promise<boolean> {
   for (let at = from; at < to;) {
     const lengthBytes = Math.min(sectorBytes - (at % sectorBytes), to - at);

@@ -13,13 +13,13 @@ import { credentialsMissing, isConnectionError, storeFailed } from '../store-fai
 import type { StoredFile } from '../store.ts';
 import type { AzureSession } from './azure-client.ts';
 
-/** A blob has 50,000 blocks at most: 390 GB where nobody knows how much will come. */
+/** Azure's limit per blob. Allows 390 GB when the size is not known in advance. */
 const mostBlocks = 50_000;
 const smallestBlockBytes = 8 * 1024 ** 2;
-/** In a blob's metadata: a name there is one of C#. */
+/** Metadata key. Azure requires a valid C# identifier. */
 const writeIdName = 'kubectl_etcd_write';
 
-/** Blobs below a prefix of a container, of Azure or of who speaks like it. */
+/** Blobs under a prefix of a container, on Azure or a compatible server. */
 export class AzureBlobs implements ObjectService {
   readonly url: string;
   readonly #session: AzureSession;
@@ -74,7 +74,7 @@ export class AzureBlobs implements ObjectService {
       if (body === undefined || sizeBytes === undefined) throw new Error('the answer has no length, or no body');
       return { version: answer.etag, sizeBytes, body: body as AsyncIterable<unknown> as AsyncIterable<Buffer> };
     } catch (thrown) {
-      // 416: the file ends before that.
+      // 416: the range starts past the end of the file.
       if (this.statusOf(thrown) === 416) return 'nothing';
       throw thrown;
     }
@@ -101,7 +101,7 @@ export class AzureBlobs implements ObjectService {
     const session = this.#session;
     const status = this.statusOf(thrown);
     if (status !== undefined) {
-      // What comes behind the first line are ids of the request.
+      // Later lines hold only request ids.
       const refusal = { status, code: codeOf(thrown) ?? '', message: messageOf(thrown).split('\n')[0] ?? '' };
       return refused(session, doing, refusal, {
         needs: 'the role Storage Blob Data Contributor, or a SAS for rwdlc',
@@ -132,7 +132,7 @@ export class AzureBlobs implements ObjectService {
   }
 }
 
-/** Blocks are of nobody until they are committed, in one request; Azure forgets them after a week. */
+/** Blocks are invisible until one request commits them. Azure discards uncommitted blocks after a week. */
 class BlobInBlocks implements ObjectUpload {
   readonly partBytes: number;
   readonly buffers = 3;
@@ -140,7 +140,7 @@ class BlobInBlocks implements ObjectUpload {
   readonly #key: string;
   readonly #options: BeginOptions;
   readonly #ids: string[] = [];
-  /** Azure refuses what does not have the MD5 that it was sent with. */
+  /** True while every block was sent with an MD5, which Azure verifies. */
   #isChecked = true;
 
   constructor(blobs: AzureBlobs, key: string, options: BeginOptions) {
@@ -153,7 +153,7 @@ class BlobInBlocks implements ObjectUpload {
   async send({ number, body }: Pick<Part, 'number' | 'body'>, abortSignal: AbortSignal): Promise<void> {
     if (number > mostBlocks)
       throw storeFailed(this.#blobs.url, 'write to', new Error(`the upload has more than ${mostBlocks} blocks`));
-    // Of one length, and nobody else's: another may be writing the same name.
+    // Block ids must have equal length, and be unique in case another writer uses the same name.
     const id = Buffer.from(`${this.#options.writeId}-${String(number).padStart(5, '0')}`).toString('base64');
     const md5 = md5Of(body);
     const options = { abortSignal, ...(md5 === undefined ? {} : { transactionalContentMD5: md5 }) };
@@ -184,7 +184,10 @@ class BlobInBlocks implements ObjectUpload {
   }
 }
 
-/** Azure's word: https://learn.microsoft.com/rest/api/storageservices/blob-service-error-codes. In an answer to HEAD it is in a header. */
+/**
+ * Azure's error code: https://learn.microsoft.com/rest/api/storageservices/blob-service-error-codes. HEAD responses
+ * carry it in a header.
+ */
 function codeOf(thrown: unknown): string | undefined {
   if (!(thrown instanceof RestError)) return undefined;
   return thrown.code ?? thrown.response?.headers.get('x-ms-error-code');

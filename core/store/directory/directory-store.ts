@@ -15,30 +15,34 @@ import { untilAborted } from '../until-aborted.ts';
 import { directoryFailure, directoryMissing } from './directory-failure.ts';
 import { FileCalls } from './file-calls.ts';
 
-/** Below 128 KiB, which the C library takes anew from the system each time: of a gigabyte that costs two seconds. */
+/**
+ * Below 128 KiB: from that size on, the C library maps fresh memory for each buffer, which costs two seconds per
+ * gigabyte.
+ */
 const readBytes = 120 * 1024;
 
 /**
- * Asked before a file is written into a directory of the node: whoever lives there knows what must not be done to it.
- * @param directory as this process sees it; its last folder may have yet to be made.
- * @returns how many bytes have to stay free beside the file. @throws {Failure} why nothing may be written there now; what the system says.
+ * Lets the agent veto a write to a directory on its node.
+ * @param directory as this process sees it; the last component may not exist yet.
+ * @returns how many bytes must remain free after the write.
+ * @throws {Failure} if writing there is not allowed now; system errors.
  */
 export type AdmitWrite = (url: string, directory: string) => Promise<number>;
 
 export interface DirectoryOptions {
-  /** As people wrote it. */
+  /** As the user wrote it. */
   readonly url: string;
-  /** Absolute; the host's own where there is a hostRoot. */
+  /** Absolute, and interpreted under `hostRoot` if that is set. */
   readonly directory: string;
   readonly locality: 'shared' | 'node';
-  /** Where the host's root is seen from here: `/host` in a pod. */
+  /** Where the host's root is mounted: `/host` in a pod. */
   readonly hostRoot?: string | undefined;
   readonly admit?: AdmitWrite | undefined;
-  /** Ends the opening. */
+  /** Aborts `open`. */
   readonly signal?: AbortSignal | undefined;
 }
 
-/** Files in a directory, 0600, each with its own name; the directory itself is made with its first file, those above it never are. */
+/** Stores files (0600) in a directory. The first write creates the directory, but never its parents. */
 export class DirectoryStore implements Store {
   readonly url: string;
   readonly locality: 'shared' | 'node';
@@ -54,7 +58,7 @@ export class DirectoryStore implements Store {
     this.#admit = options.admit ?? (() => Promise.resolve(0));
   }
 
-  /** Links are followed as the host means them. @throws {Failure} `host-path-loop`, `host-file-unreadable` */
+  /** Resolves symlinks relative to the host's root. @throws {Failure} `host-path-loop`, `host-file-unreadable` */
   static async open(options: DirectoryOptions): Promise<DirectoryStore> {
     const { hostRoot = '/', directory, url, signal = new AbortController().signal } = options;
     const calls = new FileCalls(url, directory);
@@ -146,7 +150,7 @@ export class DirectoryStore implements Store {
         yield bytes;
       }
     } finally {
-      // The file may not be closed under it, and nobody waits for it when the reader has stopped.
+      // Let the read-ahead finish before the file is closed, and ignore its error.
       await next.catch(() => undefined);
     }
     signal.throwIfAborted();
@@ -159,10 +163,10 @@ export class DirectoryStore implements Store {
     signal: AbortSignal,
   ): Promise<Written> {
     const replace = options.replace === true;
-    // Before anything is made there.
+    // Ask before creating anything.
     const leaveFreeBytes = await this.#told('write to', () => this.#admit(this.url, this.#directory));
     await this.#make();
-    // Said at once, not after gigabytes; the name is taken by a link in the end, which replaces nothing.
+    // Fail early rather than after gigabytes. The final hard link is what really prevents overwriting.
     if (!replace && (await this.#isTaken(name))) throw fileExists(this.url, name);
     const { expectedBytes } = options;
     // A file of unknown size is small, such as the manifest of a snapshot that is already stored.
@@ -218,10 +222,10 @@ export class DirectoryStore implements Store {
 
   async *#names(): AsyncGenerator<string> {
     try {
-      // Bounded: names come by a few hundred at a time.
+      // Reads names in batches to bound memory.
       for await (const entry of await opendir(this.#directory, { bufferSize: 256 })) yield entry.name;
     } catch (thrown) {
-      // No file has been written to it yet; a path that leads nowhere is a mistake of whoever wrote it.
+      // A missing directory just means nothing was written yet. A missing parent means the path is wrong.
       if (systemCode(thrown) === 'ENOENT' && (await isDirectory(dirname(this.#directory)))) return;
       throw directoryFailure(this.url, 'list', thrown);
     }
@@ -243,7 +247,7 @@ export class DirectoryStore implements Store {
 
   async #openToRead(name: string): Promise<FileHandle> {
     try {
-      // Never waits for a pipe, never follows a link out of the store.
+      // Don't block on a FIFO or follow a symlink out of the store.
       const handle = await open(
         join(this.#directory, name),
         constants.O_RDONLY | constants.O_NOFOLLOW | constants.O_NONBLOCK,
@@ -265,7 +269,7 @@ export class DirectoryStore implements Store {
     } catch (thrown) {
       const code = systemCode(thrown);
       if (code === 'ENOENT') throw directoryMissing(this.url, dirname(this.#directory));
-      // A directory that is there is not made, also where its parent is read-only.
+      // With a read-only parent, mkdir can fail with another code even though the directory exists.
       if (code !== 'EEXIST' && !(await isDirectory(this.#directory))) throw directoryFailure(this.url, 'make', thrown);
     }
   }

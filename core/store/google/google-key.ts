@@ -1,8 +1,8 @@
 import * as v from 'valibot';
 
 /**
- * What opens something by itself: of a service account, or of a login. Other kinds name files and servers that are asked for a token; whoever defines a store
- * could have a node send any of its files to any server.
+ * Self-contained keys only: a service account or a user login. Other types name files and token servers, which would
+ * let a store definition make a node send any of its files to any server.
  */
 const openingKey = v.variant('type', [
   v.object({
@@ -23,7 +23,7 @@ export type OpeningKey = v.InferOutput<typeof openingKey>;
 
 export const googleCredentials = v.object({
   kind: v.literal('google'),
-  /** A key as Google gives it: JSON. */
+  /** The JSON key file as Google issues it. */
   key: v.pipe(
     v.string(),
     v.maxLength(20_000),
@@ -41,7 +41,7 @@ export function keyIn(text: string): OpeningKey | undefined {
   }
 }
 
-/** Whose it is, for people. */
+/** The key's owner, for display. */
 export function accountOf({ key }: GoogleCredentials): string {
   const found = keyIn(key);
   return found?.type === 'service_account' ? found.client_email : 'a login';

@@ -11,8 +11,9 @@ const tidyMs = 10_000;
 const madeReply = v.object({ size: v.string(), md5Hash: v.optional(v.string()) });
 
 /**
- * An upload whose parts go one after the other, as Google takes them, while the next is filled: https://cloud.google.com/storage/docs/performing-resumable-uploads.
- * The object is there once the last has come, and an upload that is not finished is forgotten after a week.
+ * Sends parts sequentially, as Google requires, while the next is being filled:
+ * https://cloud.google.com/storage/docs/performing-resumable-uploads. The object appears with the last part. Google
+ * discards unfinished uploads after a week.
  */
 export class ResumableUpload implements ObjectUpload {
   /** A multiple of 256 KiB. */
@@ -23,7 +24,7 @@ export class ResumableUpload implements ObjectUpload {
   readonly #options: BeginOptions;
   readonly #md5 = beginMd5();
   #before: Promise<void> = Promise.resolve();
-  /** Whoever knows it may write: it is in no error. */
+  /** The upload URL grants write access, so keep it out of errors. */
   #address: string | undefined;
   #isChecked = false;
 
@@ -56,7 +57,7 @@ export class ResumableUpload implements ObjectUpload {
     const endBytes = beginBytes + body.length;
     const total = isLast ? String(endBytes) : '*';
     let at = beginBytes;
-    /** After an answer that never came only Google knows how far it got. */
+    /** False after a lost response: we must then ask Google how much it received. */
     let isKnown = true;
     while (at < endBytes || isLast) {
       const reply = await this.#objects.persistently(async () => {
@@ -81,7 +82,7 @@ export class ResumableUpload implements ObjectUpload {
     const query = new URLSearchParams({
       uploadType: 'resumable',
       name: this.#key,
-      // No object of that name may be there, also when the last part has come.
+      // Fail if the object exists, checked again when the upload completes.
       ...(replace === true ? {} : { ifGenerationMatch: '0' }),
     });
     const about = { contentType: 'application/octet-stream', metadata: { [writeIdName]: writeId } };

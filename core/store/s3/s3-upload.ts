@@ -18,10 +18,10 @@ import { mostParts } from './s3-parts.ts';
 
 const buffers = 3;
 const tidyMs = 30_000;
-/** For the answer that says what an upload is called: without it nobody could take away what has begun. */
+/** After an abort, wait this long for the upload id. Without it the upload can't be cleaned up. */
 const nameWithinMs = 5_000;
 
-/** Everything about one file that comes to be. */
+/** The parameters of one upload. */
 export interface S3Upload {
   readonly session: S3Session;
   readonly key: string;
@@ -31,22 +31,23 @@ export interface S3Upload {
   readonly signal: AbortSignal;
 }
 
-/** The header that keeps another's file, where the server takes it. */
+/** The header that prevents overwriting, if the server supports it. */
 export type Condition = { readonly IfNoneMatch: '*' } | Record<string, never>;
 
-/** All that came, not yet under its name. Nothing is there before `finish`; `giveUp` takes away what was sent. */
+/** Uploaded but uncommitted data. `finish` makes the object visible; `giveUp` deletes the parts. */
 export interface Gathered {
   readonly sizeBytes: number;
-  /** The server has held each part to the sha256 that it was sent with. Not known of what is one part. */
+  /** The server verified each part's sha256. Always false for single-part uploads. */
   readonly isCompared: boolean;
-  /** May be called again with another condition where the server has refused one. */
+  /** May be called again with another condition if the server rejects the first. */
   finish(condition: Condition): Promise<void>;
   giveUp(): Promise<void>;
 }
 
 /**
- * Sends what comes in parts of one size, several at once, or keeps it where it is not more than one. Whatever fails, parts that were sent are taken away again.
- * @throws what `bytes` throws; the SDK's errors; the signal's reason.
+ * Uploads the data in equal parts, several at once, or buffers it if it fits in one part. On failure, uploaded parts
+ * are deleted.
+ * @throws errors from `bytes` or the SDK; the signal's reason.
  */
 export async function gather(upload: S3Upload, bytes: AsyncIterable<Buffer>): Promise<Gathered> {
   const { partBytes, signal } = upload;
@@ -104,7 +105,7 @@ async function complete(
   );
 }
 
-/** The parts of one upload, which begins with the first of them. */
+/** A multipart upload, created when the first part is sent. */
 class UploadInParts {
   readonly #upload: S3Upload;
   #id: Promise<string> | undefined;
@@ -134,7 +135,7 @@ class UploadInParts {
     return { uploadId: (await this.#id) ?? '', completed: this.#completed, isCompared: this.#isCompared };
   }
 
-  /** Never rejects: what cannot be taken away now is for `sweep`. */
+  /** Never rejects: `sweep` removes whatever can't be deleted now. */
   async giveUp(): Promise<void> {
     const { session, key } = this.#upload;
     try {
@@ -144,7 +145,7 @@ class UploadInParts {
         abortSignal: AbortSignal.timeout(tidyMs),
       });
     } catch {
-      // The upload has never begun, or its server is away.
+      // The upload never started, or the server is down.
     }
   }
 
@@ -161,7 +162,10 @@ class UploadInParts {
     return begun.UploadId;
   }
 
-  /** Whether the server looks at what it is told of a body: some take anything. A part that it takes all the same is replaced by the first. */
+  /**
+   * Probes whether the server verifies checksums, since some accept anything. If it accepts the probe, the real first
+   * part replaces it.
+   */
   async #refusesWrongSum(UploadId: string): Promise<boolean> {
     const { session, key, signal } = this.#upload;
     const body = Buffer.from('x');
@@ -192,13 +196,13 @@ function objectOptions({ storageClass, serverSideEncryption }: S3Session, writeI
   };
 }
 
-/** As x-amz-meta-... of every object that is written here. */
+/** Set as x-amz-meta-... on every object that we write. */
 export const writeIdName = 'kubectl-etcd-write';
 
 /**
- * Sends a body, whose sha256 is in the signature of its request. A bucket with object lock wants another checksum all the same, and MD5 is the one that
- * every server knows: it has it once it has asked for it, as it costs more than all else that is done with a part. Where the newer ones are understood the SDK
- * adds a CRC32.
+ * Sends a body, whose sha256 is part of the request's signature. Buckets with object lock require another checksum too,
+ * and every server supports MD5. MD5 costs more CPU than the rest of the upload, so it is sent only after the server
+ * asks for it. With `supported` checksums the SDK adds a CRC32 instead.
  */
 async function sendChecked<Answer>(
   session: S3Session,
@@ -220,7 +224,7 @@ function saysWrongSum(thrown: unknown): boolean {
   return /sha256|digest/i.test(s3Error(thrown)?.code ?? '');
 }
 
-/** Amazon answers InvalidRequest, and names the header in its words; others have it in the code. */
+/** Amazon returns InvalidRequest and names the header in the message. Other servers name it in the code. */
 function asksForMd5(thrown: unknown): boolean {
   const error = s3Error(thrown);
   return error?.status === 400 && !saysWrongSum(thrown) && /content-?md5/i.test(`${error.code} ${messageOf(thrown)}`);

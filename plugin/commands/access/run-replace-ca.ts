@@ -14,15 +14,15 @@ import { enrolAndSave } from './enrol-and-save.ts';
 import { lifeFlag, usualLife } from './life-flag.ts';
 
 /**
- * Gives all agents a new authority in place of one whose key somebody else may have. Stores, schedules and fences stay on each node; every certificate of before is worth
- * nothing. Each node has either the old one or the new one at any time; where this is interrupted, doing it again gives all of them yet another.
+ * Replaces a possibly compromised CA on all agents. Stores, schedules and fences stay; all earlier certificates become
+ * invalid. Each node switches atomically. If interrupted, running it again gives all nodes yet another CA.
  */
 export async function runReplaceCa(options: CommandInput<ConsentFlags>): Promise<ExitCode> {
   const { flags, context } = options;
   const { terminal, signal } = context;
   using progress = new Progress(terminal, 'connecting to the cluster');
   const reach = await options.open();
-  // Only answered on the nodes' sockets, as the replacement is.
+  // Like the replacement itself, this is allowed only over the nodes' sockets.
   const answers = await askEach(reach, { target: accessPath.authority, schema: authorityMessage }, signal);
   progress.end();
   const present = new Map<string, AuthorityMessage>();
@@ -31,11 +31,11 @@ export async function runReplaceCa(options: CommandInput<ConsentFlags>): Promise
     if (answer instanceof Failure) missed.set(node, answer);
     else present.set(node, answer);
   const overNetwork = [...missed.values()].find(({ reason }) => reason === 'socket-only');
-  // From a node its own agent alone would get the new one, and be cut off from the others.
+  // Run from a node, only the local agent would get the new CA, which would cut it off from the others.
   if (overNetwork !== undefined && (present.size === 0 || reach.fromNode !== undefined))
     throw onlyThroughApiServer(overNetwork);
   if (present.size === 0) throw [...missed.values()][0] ?? new Error('a cluster without nodes');
-  // These get the new one when they are enrolled.
+  // These nodes get the new CA when they are enrolled.
   for (const [node, { reason }] of missed) if (reason === 'not-enrolled') missed.delete(node);
 
   const nodes = [...present.keys()].join(', ');
@@ -49,7 +49,7 @@ export async function runReplaceCa(options: CommandInput<ConsentFlags>): Promise
   const authority = makeAuthority({ clusterName: reach.cluster.name });
   const register = withAllRevoked([...present.values()].map((each) => each.register));
   const replaced: string[] = [];
-  // One after the other: where the first refuses, nothing has changed.
+  // Sequential, so that nothing has changed if the first node refuses.
   for (const [node, { certificate }] of present)
     try {
       const json = { ...authority, register, replaces: readCertificate(certificate).fingerprint };
@@ -86,7 +86,9 @@ export async function runReplaceCa(options: CommandInput<ConsentFlags>): Promise
   return exitCode.degraded;
 }
 
-/** What all of them know, and nobody's certificate good any more: a listing is to say so, and what was signed with it is not to count. */
+/**
+ * Merges the registers and revokes every certificate, so that listings show it and their signatures no longer count.
+ */
 function withAllRevoked(registers: readonly Register[]): Register {
   const register = registers.reduce(mergeRegisters, emptyRegister);
   const [revokedAt, by] = [new Date().toISOString(), usualHolder()];
@@ -94,7 +96,7 @@ function withAllRevoked(registers: readonly Register[]): Register {
   return mergeRegisters(register, { ...emptyRegister, revocations });
 }
 
-/** One of an earlier version does not hear which authority is to be replaced. */
+/** Older agents ignore the `replaces` field. */
 function tooOld(node: string, cause: Failure): Failure {
   return new Failure({
     reason: 'protocol-mismatch',

@@ -9,7 +9,7 @@ import type { CommandInput } from '../../connect/context.ts';
 import { formatValue, parseOutputFormat } from '../../report/output.ts';
 import { Progress } from '../../report/progress.ts';
 
-/** Withdraws access files on all nodes at once: one agent tells the others. 3 where one was not told yet. */
+/** Revokes access files on all nodes: one agent tells the others. Exits with 3 if a node wasn't reached. */
 export async function runAccessRevoke(
   options: CommandInput<{ readonly output?: string }> & { readonly name: string },
 ): Promise<ExitCode> {

@@ -1,4 +1,4 @@
-/** Which alarms are raised, and whether what they are about is gone. Pure. */
+/** Lists the raised alarms and whether their cause is gone. Pure. */
 import { alarmsIn, type RaisedAlarm } from '../../../core/protocol/alarm-text.ts';
 import { shell } from '../../../core/shell.ts';
 import { factsOf, isFull, nameOf, type Facts, type SeenMember } from '../../inspect/facts.ts';
@@ -8,13 +8,13 @@ import { hashesDiffer } from '../doctor/rules/same-data.ts';
 
 /** A contract with scripts: fields are only added. */
 export interface JudgedAlarm extends RaisedAlarm {
-  /** Null where the member is on no node, or has left. */
+  /** Null if the member is on no known node, or has left. */
   readonly node: string | null;
-  /** Why it is raised, or why it may go. */
+  /** Why the alarm still applies, or why it can be cleared. */
   readonly why: string;
   /** Whether its cause is known to be gone. */
   readonly isOver: boolean;
-  /** What removes the cause; null where there is none. */
+  /** The command that fixes the cause; null if the cause is gone. */
   readonly next: string | null;
 }
 

@@ -17,13 +17,14 @@ import type { ReachedStores, StoreParts } from '../../snapshot-source/store/reac
 import { clusterIfKnown, readCatalog } from '../../snapshot-source/stored-snapshot.ts';
 import { judge, trustOf } from '../../snapshot-source/trust.ts';
 
-/** More than any that an agent makes. */
+/** Larger than any bundle that an agent creates. */
 const mostBytes = 256 * 1024 ** 2;
 
 /**
- * The recovery bundle that a person names, as it is stored: a file of this machine, or what lies beside a snapshot in a store. Whoever may write there could encrypt another to the
- * same key, with an authority of his own in it: so it is held to the signed manifest of its snapshot before anything of it is used.
- * @throws {Failure} `bundle-missing`, `snapshot-altered`; what `judge` throws of one that is not signed by this installation; what the store throws.
+ * Returns the still encrypted recovery bundle from a local file or a store. Anyone with write access could encrypt a
+ * bundle with their own CA to the same key, so it is first checked against its snapshot's signed manifest.
+ * @throws {Failure} `bundle-missing`, `snapshot-altered`; failures of `judge` if this installation didn't sign it;
+ * store failures.
  */
 export async function findBundle(
   given: string,
@@ -39,13 +40,13 @@ export async function findBundle(
   const manifest = await manifestBeside(place.file);
   const read = () => fileBytes(place.file, signal);
   if (manifest !== undefined) return await checked(read, manifest, parts);
-  // Of a file that is not there nobody asks who has made it.
+  // Report a missing file before warning about its origin.
   await access(place.file);
   terminal.note(`warning: ${place.file} has no snapshot manifest beside it: nothing shows who made it`);
   return read();
 }
 
-/** By the snapshot's name or the bundle's own; `latest` is the newest verified snapshot that has one. */
+/** Finds a snapshot by its name or its bundle's. `latest` is the newest verified snapshot with a bundle. */
 async function snapshotWithBundle(
   stores: ReachedStores,
   { name }: Extract<SnapshotPlace, { kind: 'stored' }>,
@@ -70,7 +71,10 @@ async function snapshotWithBundle(
   });
 }
 
-/** A copy of the store's files has it there. A bundle's name says all of its snapshot's but how that was compressed. */
+/**
+ * Finds the manifest next to a bundle copied from a store. The bundle's name doesn't reveal the snapshot's compression,
+ * so try each suffix.
+ */
 async function manifestBeside(file: string): Promise<SnapshotManifest | undefined> {
   if (!file.endsWith(bundleSuffix)) return undefined;
   for (const suffix of ['.db.zst.age', '.db.gz.age', '.db.age']) {
@@ -80,7 +84,7 @@ async function manifestBeside(file: string): Promise<SnapshotManifest | undefine
   return undefined;
 }
 
-/** All of it, as nothing of what may be somebody else's is to be unpacked. */
+/** Buffers and verifies the whole bundle, so that no untrusted data is unpacked. */
 async function checked(
   read: (name: string) => AsyncIterable<Buffer>,
   manifest: SnapshotManifest | undefined,
@@ -102,7 +106,7 @@ async function checked(
     readBytes += piece.length;
     if (readBytes > Math.min(sizeBytes, mostBytes)) throw snapshotAltered(name, 'it is longer than its manifest says');
     hash.update(piece);
-    // Its memory may go round.
+    // Copy: the source may reuse its buffer.
     pieces.push(Buffer.from(piece));
   }
   if (hash.finish().sha256 !== sha256) throw snapshotAltered(name, 'its content does not match its manifest');

@@ -1,4 +1,4 @@
-/** Whether the members hold the same data, and disks, network and writes are as quick as etcd recommends. Pure. */
+/** Checks that the members hold the same data, and that disks, network and writes meet etcd's recommendations. Pure. */
 import { exitCode, Failure, type ExitCode } from '../../../core/failure.ts';
 import type { Histogram } from '../../../core/protocol/inspection.ts';
 import type { MemberLoad, WriteTest } from '../../../core/protocol/maintenance.ts';
@@ -11,7 +11,7 @@ export interface Check {
   readonly check: 'same-data' | 'log-fsync' | 'database-commit' | 'network' | 'writes';
   /** `unknown`: it could not be measured everywhere. */
   readonly result: 'passed' | 'failed' | 'unknown';
-  /** For people. */
+  /** For display. */
   readonly measured: string;
   readonly recommended: string;
   /** Milliseconds by node. */
@@ -22,14 +22,14 @@ export type Loads = ReadonlyMap<string, MemberLoad | Failure>;
 
 export interface Measured {
   readonly observation: Observation;
-  /** Of each node, right before the writes and right after them. */
+  /** Each node's metrics right before and right after the write test. */
   readonly before: Loads;
   readonly after: Loads;
-  /** Or why there were none; undefined where none were wanted. */
+  /** A Failure if the test couldn't run; undefined with --no-writes. */
   readonly writes: WriteTest | Failure | undefined;
 }
 
-/** https://etcd.io/docs/latest/faq/ and /tuning/; the writes as `etcdctl check perf` judges them. */
+/** From https://etcd.io/docs/latest/faq/ and /tuning/. The write limits are those of `etcdctl check perf`. */
 const most = { walFsyncMs: 10, backendCommitMs: 25, roundTripMs: 100, slowestMs: 500, deviationMs: 100 } as const;
 const leastWritesPerSecond = 135;
 
@@ -49,7 +49,7 @@ export function judge(measured: Measured): Check[] {
   }));
 }
 
-/** Different data is a fault; what is slow, or unknown, needs attention. */
+/** Differing data is a failure. Slow or unknown results are only warnings. */
 export function exitCodeOfChecks(checks: readonly Check[]): ExitCode {
   if (checks.some(({ check, result }) => check === 'same-data' && result === 'failed')) return exitCode.failed;
   return checks.every(({ result }) => result === 'passed') ? exitCode.done : exitCode.degraded;
@@ -85,7 +85,10 @@ function disk(
   return { check, ...compare(milliseconds, mostMs, after), recommended };
 }
 
-/** The slowest way from each node: etcd's heartbeats have to get through within their interval. Not the mean, in which the start of a cluster weighs most. */
+/**
+ * Each node's round trip to its slowest peer, which must fit in etcd's heartbeat interval. Uses the median, because
+ * cluster startup skews the mean.
+ */
 function network({ after }: Measured): Check {
   const milliseconds = byNode(after, (_, { metrics }) => {
     const usual = metrics?.peers.flatMap(({ roundTrips }) => percentileMs(roundTrips, undefined, 0.5) ?? []);
@@ -137,7 +140,10 @@ function byNode(
   );
 }
 
-/** Of what has come to a histogram since `before`, as Prometheus computes it: evenly spread within a bucket. Undefined where nothing has. */
+/**
+ * A percentile of the samples added since `before`, interpolated within the bucket as Prometheus does. Undefined
+ * without samples.
+ */
 export function percentileMs(now: Histogram, before: Histogram | undefined, share: number): number | undefined {
   const counts = now.buckets.map(({ count }, at) => count - (before?.buckets[at]?.count ?? 0));
   const total = now.total - (before?.total ?? 0);

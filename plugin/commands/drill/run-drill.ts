@@ -32,7 +32,7 @@ const doing: Readonly<Record<Extract<DrillEvent, { event: 'progress' }>['part'],
   sample: 'reading a sample of its objects',
 };
 
-/** `drill`: with what the store holds where the node can open it; else it is opened on this machine, and sent. */
+/** `drill`: the node reads the backup from the store if it can. Otherwise this machine opens and uploads it. */
 export async function runDrill(options: CommandInput<DrillFlags> & { readonly snapshot: string }): Promise<ExitCode> {
   const { snapshot: given, flags, context } = options;
   const { terminal, signal } = context;
@@ -69,7 +69,10 @@ function isForeign(name: string): boolean {
   return /\.(xz|bz2|zip|tar|tgz|txz|tbz2)(\.|$)/i.test(name);
 }
 
-/** What is sealed is opened on this machine; a directory of one machine is not on the node that makes the drill. */
+/**
+ * Whether the node can fetch the backup itself. Decryption happens on this machine, and directory stores may not exist
+ * on that node.
+ */
 function isForTheNode({ openable }: FoundStore, { identity = [] }: DrillFlags): boolean {
   const { kind } = parseStoreUrl(openable.url);
   return identity.length === 0 && ['s3', 'azure', 'google', 'sftp', 'exec'].includes(kind);
@@ -127,7 +130,7 @@ async function uploaded(
       ? {}
       : { headers: { [drillManifestHeader]: Buffer.from(JSON.stringify(manifest)).toString('base64') } };
   const send = { method: 'PUT', bytes, ...headers } as const;
-  // The node does not know what it is called here.
+  // The node doesn't know the snapshot's local name.
   return { ...(await follow({ ...asked, signal, target: backupPath.drillUpload, send })), snapshot: local.title };
 }
 

@@ -5,13 +5,13 @@ import { askEach } from '../../connect/agent/ask-agents.ts';
 import type { Reach } from '../../connect/agent/reach.ts';
 
 export interface Removal {
-  /** Nodes whose state directory still holds what operations have kept there, with the names. */
+  /** For each node, the names of operations' old data still in its state directory. */
   readonly kept: ReadonlyMap<string, readonly string[]>;
-  /** Nodes whose agent could not be asked, and why. */
+  /** Nodes whose agent was unreachable, and why. */
   readonly failed: ReadonlyMap<string, Failure>;
 }
 
-/** By hand, on a node whose agent cannot be asked: what it would have done. In bash, which is root's shell. */
+/** Bash commands that remove an unreachable agent by hand, as root. */
 export const removeByHand =
   'systemctl disable --now kubectl-etcd-agent; rm -rf /etc/systemd/system/kubectl-etcd-agent.service ' +
   '/var/lib/kubectl-etcd/{program,access,backup,tools,agent.env,installed,etcd-version,member.json} /usr/local/bin/kubectl-etcd';

@@ -60,7 +60,7 @@ export async function runInstallBySsh(options: {
   return complete && refused.length === 0 ? exitCode.done : exitCode.degraded;
 }
 
-/** Nodes whose agents cannot be reached straight from this machine, as every command after this one does. */
+/** Nodes whose agents aren't directly reachable from this machine, which later commands require. */
 async function closedFromHere({ path, access }: FoundAccess, signal: AbortSignal): Promise<string[]> {
   const reach = await reachDirectly({ path, access, signal }).catch(() => undefined);
   if (reach === undefined) return access.nodes.map(({ name }) => name);

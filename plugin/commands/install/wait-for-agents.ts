@@ -10,7 +10,10 @@ import type { Progress } from '../../report/progress.ts';
 import type { Courier } from './courier.ts';
 
 const lookEveryMs = 500;
-/** So long the agent of before may still answer in the new pod, until its keeper has replaced it. One that is to stay goes on answering. */
+/**
+ * The old agent may respond through the new pod for this long before it is replaced. If it still responds after that,
+ * it is staying.
+ */
 const successionMs = 8_000;
 
 export interface Agents {
@@ -18,12 +21,15 @@ export interface Agents {
   readonly reports: ReadonlyMap<string, AgentReport | Failure>;
 }
 
-/** Waits until all agents answer in the new version, or none more does for the given time. A kubelet may keep an old pod for a minute. */
+/**
+ * Waits until all agents respond with the new version, or there is no progress for `timeoutMs`. A kubelet may keep an
+ * old pod for a minute.
+ */
 export async function waitForAgents(options: {
   readonly cluster: Cluster;
   readonly template: string | undefined;
   readonly installedAt: string;
-  /** Where the image does not bring the program. */
+  /** Set if the image doesn't contain the program. */
   readonly courier: Courier | undefined;
   readonly progress: Progress;
   readonly timeoutMs: number;
@@ -43,7 +49,7 @@ export async function waitForAgents(options: {
     const rolledOut = await cluster.isRolledOut();
     const reach = reachOf(cluster, await cluster.discover());
     for (const { name, agent } of reach.nodes) {
-      // What a pod has said says nothing of the one that has replaced it.
+      // Forget earlier responses if the pod was replaced.
       if (podOf.get(name) !== agent?.pod) for (const known of [answered, firstAnswerMs]) known.delete(name);
       podOf.set(name, agent?.pod);
     }
@@ -69,7 +75,7 @@ export async function waitForAgents(options: {
     const waiting = reach.nodes.filter((node) => !isAgent(answered.get(node.name)));
     const isSending = courier?.showOn(progress) === true;
     if (isSending) endMs = performance.now() + timeoutMs;
-    // What could not be brought there after several attempts will not come by waiting.
+    // Delivery has already been retried, so waiting longer won't help.
     const isInVain = waiting.length > 0 && waiting.every((node) => courier?.stateOf(node) instanceof Failure);
     if ((waiting.length === 0 && rolledOut) || isInVain || performance.now() > endMs)
       return { reach, reports: answered };
@@ -86,7 +92,7 @@ export function isAgent(report: AgentReport | Failure | undefined): report is Ag
   return report !== undefined && !(report instanceof Failure);
 }
 
-/** Not one of an earlier installation, which answers as well until it is replaced. */
+/** False for pods of an earlier installation, which also respond until they are replaced. */
 function isCurrent({ agent }: NodeView, template: string | undefined): boolean {
   return agent?.ready === true && agent.version === programVersion && agent.template === template;
 }

@@ -1,4 +1,4 @@
-/** Works out what `put` or `del` would store, how to undo that, and what speaks against either. Changes nothing. */
+/** Works out what `put` or `del` would store, how to undo it, and the risks of both. Changes nothing. */
 import { Failure, refusal } from '../../../core/failure.ts';
 import { encryptionOf } from '../../../core/kubernetes/encryption.ts';
 import { keyPrefixesOf, parseKeyName, type KeyName } from '../../../core/kubernetes/key-name.ts';

@@ -27,11 +27,11 @@ type Options = CommandInput<LiveGetFlags> & {
   readonly hasFormat: boolean;
 };
 
-/** `get`: an object of the running etcd as kubectl prints it, or whatever is in a key. */
+/** `get`: prints an object of the running etcd as kubectl does, or a raw key's value. */
 export async function runGet(options: Options): Promise<ExitCode> {
   const { flags, context, what, name } = options;
   const { terminal } = context;
-  // A single word is a key if there is one of that name, and else a resource to list.
+  // A single word is a key if that key exists, and otherwise a resource to list.
   const mayBeList = name === undefined && !what.includes('/') && flags.prefix !== true;
   const format = parseOutputFormat(flags.output, ['yaml', 'json', 'raw', ...(mayBeList ? ['wide', 'name'] : [])]);
   if (flags.prefix === true) assertNoNamespace(what, flags.namespace);
@@ -83,7 +83,7 @@ async function* documents(
   if (!isFound) throw nothingFound(options);
 }
 
-/** What is no object of Kubernetes is shown with what etcd says of the key. */
+/** Values that aren't Kubernetes objects are shown with their etcd metadata. */
 async function textOf(key: KeyWithValue, { flags, context }: Options): Promise<string> {
   const format = flags.output === 'json' ? 'json' : 'yaml';
   try {

@@ -19,7 +19,7 @@ import { bringAgents, checkBrought } from '../install/bring-agents.ts';
 import script from './set-up-service.sh';
 
 export interface Bringing {
-  /** Whose member leaves, and where the new one is to run. */
+  /** `node` loses its member, and `target` gets the new one. */
   readonly node: string;
   readonly target: string;
   readonly ssh: string;
@@ -28,7 +28,10 @@ export interface Bringing {
   readonly context: CommandContext;
 }
 
-/** Nothing is started yet, and no member has left: that is the plan's, which is shown next. @returns what a dry run would do, as a sentence; else undefined. */
+/**
+ * Prepares the machine. Starting etcd and removing the old member are left to the plan that follows.
+ * @returns a description of the work for a dry run; otherwise undefined.
+ */
 export async function bringService(bringing: Bringing): Promise<string | undefined> {
   const { node, target, ssh, open, flags, context } = bringing;
   const { terminal, signal } = context;
@@ -69,7 +72,7 @@ export async function bringService(bringing: Bringing): Promise<string | undefin
     logIn: logins.to,
     flags: { name: reach.cluster.name, life: '365d', timeout: '120' },
     lifeSeconds: lifeFlag('365d'),
-    // Only their sockets give away the installation's authority: the API server leads there.
+    // The CA is available only over the agents' sockets, which we reach through the API server.
     others: () => reachCluster(flags, context),
     progress,
     context,
@@ -86,7 +89,7 @@ async function whoIs({ root }: LoggedIn) {
   return { name, hasEtcd: etcd === 'etcd', addresses };
 }
 
-/** Also that of another cluster: somebody may have named the wrong machine. */
+/** Any etcd counts, even another cluster's: the user may have named the wrong machine. */
 function alreadyRuns(ssh: string, target: string): Failure {
   return refusal({
     reason: 'machine-not-ready',

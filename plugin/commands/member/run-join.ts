@@ -1,4 +1,4 @@
-/** The commands that put a member onto a node, new and with the data of the others: rejoin, add, replace. */
+/** The commands that give a node a new member, with data from its peers: rejoin, add and replace. */
 import { defined } from '../../../core/defined.ts';
 import { exitCode, wrongUsage, type ExitCode } from '../../../core/failure.ts';
 import type { NodeSurvey } from '../../../core/operation/messages.ts';
@@ -22,9 +22,9 @@ import { planLines } from './show-plan.ts';
 
 export interface MemberFlags extends PlanFlags {
   readonly output?: string;
-  /** Nodes that have lost their data and begun a cluster of their own: they are not asked who the members are. */
+  /** Nodes that lost their data and started their own cluster. Their member lists are ignored. */
   readonly wiped?: readonly string[];
-  /** Clusters of etcd's that are given up: nodes with their data may join one that has fewer members. */
+  /** Ids of etcd clusters to give up, so that their nodes may join one with fewer members. */
   readonly dropCluster?: readonly string[];
 }
 
@@ -32,7 +32,7 @@ export interface JoinFlags extends MemberFlags {
   readonly peerUrl?: string;
   readonly clientUrl?: string;
   readonly with?: string;
-  /** A reinstalled machine, where etcd is a service of systemd. */
+  /** A reinstalled machine, for clusters that run etcd under systemd. */
   readonly ssh?: string;
   readonly dead?: readonly string[];
 }
@@ -41,17 +41,17 @@ interface Asked extends CommandInput<ReachFlags & JoinFlags> {
   readonly node: string;
 }
 
-/** `member rejoin`: looks, shows the plan, asks, and brings the node's member back with the data of the others. */
+/** `member rejoin`: shows the plan, asks for confirmation, and rebuilds the node's member from its peers. */
 export async function runRejoin(asked: Asked): Promise<ExitCode> {
   return await join(asked, { does: 'rejoin', node: asked.node }, () => ({ kind: 'rejoin', leaving: undefined }));
 }
 
-/** `member add`: a node that has no member gets one. */
+/** `member add`: adds a member on a node that has none. */
 export async function runAdd(asked: Asked): Promise<ExitCode> {
   return await join(asked, { does: 'add', node: asked.node }, () => ({ kind: 'member-add', leaving: undefined }));
 }
 
-/** `member replace`: a fresh machine of the same name, or that of another name, takes the place of the node. */
+/** `member replace`: replaces a node with a fresh machine of the same or another name. */
 export async function runReplace(asked: Asked): Promise<ExitCode> {
   const { node, flags } = asked;
   const { with: other, dead = [], ssh } = flags;
@@ -154,7 +154,10 @@ function titleOf({ kind, leaving }: Join, node: string, cluster: string): string
     : `Bring back ${node} in ${cluster}`;
 }
 
-/** What a node that a recovery has fenced had written for itself, before it met the fence: it goes aside with the old data. */
+/**
+ * Warns of writes that a node accepted on its own before a recovery's fence reached it. They are set aside with its old
+ * data.
+ */
 async function writtenWithoutOthers(
   reach: Reach,
   survey: NodeSurvey | undefined,
@@ -167,7 +170,7 @@ async function writtenWithoutOthers(
   return apart === undefined ? [] : [writesWithoutOthersLine(survey.node, apart)];
 }
 
-/** One address; etcd wants a port in it. */
+/** Validates a single URL. etcd requires an explicit port. */
 function urlFlag(flag: string, url: string | undefined): readonly string[] | undefined {
   if (url === undefined) return undefined;
   if (URL.canParse(url) && /^https?:\/\/[^/]+:\d+\/?$/.test(url)) return [url.replace(/\/$/, '')];

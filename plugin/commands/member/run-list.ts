@@ -17,7 +17,7 @@ import { Progress } from '../../report/progress.ts';
 import { renderTable, type Column } from '../../report/table.ts';
 import { formatSize } from '../../report/units.ts';
 
-/** A line of `member list`: what etcdctl shows, with the node. */
+/** A row of `member list`: etcdctl's columns, plus the node. */
 interface Row {
   readonly id: string;
   readonly name: string;
@@ -51,7 +51,7 @@ const wideColumns: readonly Column<Row>[] = [
   { header: 'client urls', cell: ({ clientUrls }) => clientUrls.join(',') },
 ];
 
-/** `member list`: as a member with a quorum has them; where there is none, as the first that answers has. */
+/** `member list`: reads the list from a member with quorum, or else from any that responds. */
 export async function runMemberList(options: CommandInput): Promise<ExitCode> {
   const { context, open } = options;
   const { terminal, signal } = context;
@@ -98,7 +98,7 @@ async function listed(open: () => Promise<Reach>, { terminal, signal }: CommandC
   }
 }
 
-/** A list that may be old, or another's: that with the most members. @throws {Failure} where no member answers at all. */
+/** The longest member list, which may be stale or from another cluster. @throws {Failure} if no member responds. */
 async function largestView(look: MembersLook, reach: Reach, signal: AbortSignal) {
   const [first] = [...look.views.values()].sort((one, other) => other.members.length - one.members.length);
   const view: MembersReply = first ?? (await askAny(reach, { target: path.members, schema: membersReply }, signal));

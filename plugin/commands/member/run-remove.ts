@@ -14,7 +14,7 @@ import { planRemove } from '../../plans/member/plan-remove.ts';
 import { parseOutputFormat } from '../../report/output.ts';
 import { lookAtAllMembers, type MemberFlags } from './run-join.ts';
 
-/** `member remove`: takes a member out of the cluster for good, and sees to it that nothing is left running in its place. */
+/** `member remove`: removes a member for good, and makes sure that its etcd no longer runs. */
 export async function runRemove({
   target,
   flags,

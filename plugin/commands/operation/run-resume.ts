@@ -13,7 +13,7 @@ import { consent, type ConsentFlags } from '../../report/ask.ts';
 import { parseOutputFormat } from '../../report/output.ts';
 import { formatAge } from '../../report/units.ts';
 
-/** `operation resume`: goes on where it stopped; with `--dead`, without nodes that are gone for good. */
+/** `operation resume`: continues an interrupted operation. `--dead` leaves out nodes that are gone for good. */
 export async function runResume(
   options: OfOne<ConsentFlags & { readonly output?: string; readonly dead?: readonly string[] }>,
 ): Promise<ExitCode> {
@@ -31,7 +31,7 @@ export async function runResume(
       what: `${id} is being rolled back`,
       next: `kubectl etcd operation rollback ${id} continues the rollback`,
     });
-  // What was merely prepared is for the cluster as it was then.
+  // A plan that was only prepared is stale if the cluster has changed since.
   const isPrepared = !hasBegun(found);
   if (isPrepared && !(await isUnchangedSinceSaved(reach, found, signal))) throw nothingStopped(found.plan, dead);
   const given = [...found.state.closed].filter(([, outcome]) => outcome === 'abandoned').map(([node]) => node);
@@ -66,10 +66,13 @@ export async function runResume(
   });
 }
 
-/** Whoever typed the cluster's name agreed to lose what is written until etcd stops: that was to be seconds. */
+/** The user agreed to lose the writes until etcd stops, expecting that to take seconds. After this long, ask again. */
 const consentValidMs = 10 * 60_000;
 
-/** @returns what to bear in mind where the cluster may have gone on for longer than that; a recovery is held to there being none that could. */
+/**
+ * @returns a warning if etcd may have accepted writes for longer than that. Only restores need it: a recovery requires
+ * that no cluster is serving.
+ */
 function writesWarning({ journals, state }: Gathered, plan: Plan): string | undefined {
   const stops = allSteps(plan).filter(({ does }) => does.kind === 'stop' && does.workloads.some(isEtcd));
   if (plan.kind !== 'restore' || stops.every(({ id }) => state.steps.get(id) === 'done')) return undefined;
@@ -82,7 +85,7 @@ function writesWarning({ journals, state }: Gathered, plan: Plan): string | unde
   ].join('\n');
 }
 
-/** The cluster has gone on since it was planned, for a minute or for days, and nothing is lost by planning again. */
+/** The cluster has changed since planning, and planning again loses nothing. */
 function nothingStopped({ id, title }: Plan, dead: readonly string[]): Failure {
   const without = dead.length === 0 ? '' : ` --dead ${dead.join(',')}`;
   return refusal({
@@ -101,7 +104,7 @@ function writtenMeanwhile(): Failure {
   });
 }
 
-/** Nothing more is done there: going on elsewhere would leave two halves. */
+/** Those nodes run no more steps, so resuming on the others would split the cluster. */
 function abandonedOn({ id }: Plan, nodes: readonly string[]): Failure {
   return refusal({
     reason: 'operation-closed',
@@ -110,13 +113,13 @@ function abandonedOn({ id }: Plan, nodes: readonly string[]): Failure {
   });
 }
 
-/** Only a restore knows how to. */
+/** Only a restore can resume without a node. */
 function resumeWithout({ id, kind }: Plan, nodes: readonly string[]): string {
   if (kind === 'restore') return `the same command with --dead ${nodes.join(',')}`;
   return nextWithoutNodes(id, nodes).join('\n');
 }
 
-/** Also those that were not told when somebody changed it before. */
+/** Nodes with an older version of the plan, including any that missed an earlier update. */
 function holdersOfOlder({ plans }: Gathered, plan: Plan): string[] {
   return plan.nodes.filter((node) => plans.has(node) && (plans.get(node)?.version ?? 0) < (plan.version ?? 0));
 }

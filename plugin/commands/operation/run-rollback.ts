@@ -23,15 +23,15 @@ export async function runRollback(
   const { reach } = before;
   const { plan } = before.found;
   const silent = assertCanRollBack(before.found, flags, dead);
-  // What was only prepared is nothing that anybody misses.
+  // Undoing mere preparation loses nothing, so it needs no confirmation.
   if (hasBegun(before.found)) await consent(flags, { terminal, cluster: plan.cluster.name, signal });
   if (dead.length > 0) await assertSilent(reach, plan, dead, signal);
-  // Nodes that know nothing of it have nothing to undo, and nothing else must begin there meanwhile.
+  // Open the operation on nodes that never received it, so that no other can start there meanwhile.
   await takeUp(reach, plan, { nodes: before.found.unknown, by: usualHolder(), signal });
   const closed = before.found.state.closed;
   const going = plan.nodes.filter((node) => !dead.includes(node) && !silent.includes(node) && !closed.has(node));
   await startRollback(reach, plan, { nodes: going, by: usualHolder(), force: flags.force === true, signal });
-  // Somebody may have gone on with it while the question was open: what is undone is what there is now.
+  // Reread the state: someone may have resumed the operation during the prompt.
   const { found } = await findOperation(options);
   assertOpen(found);
   const { state } = found;
@@ -64,7 +64,7 @@ export async function runRollback(
   return exitCode.done;
 }
 
-/** @returns the nodes that are silent and not needed. @throws {Failure} exit code 5 where it cannot go back. */
+/** @returns the unreachable nodes that aren't needed. @throws {Failure} exit code 5 if rollback is impossible. */
 function assertCanRollBack(
   found: Gathered,
   { force }: { readonly force?: boolean },
@@ -81,7 +81,7 @@ function assertCanRollBack(
   return silent;
 }
 
-/** Also where all of that has been undone again, by a rollback that was interrupted. */
+/** Whether any step ever touched the cluster, even if an interrupted rollback has since undone it. */
 function hasEverTouched({ plan, journals }: Gathered): boolean {
   const touching = new Set(
     plan.phases.filter(({ touches }) => touches === true).flatMap(({ steps }) => steps.map(({ id }) => id)),
@@ -89,7 +89,7 @@ function hasEverTouched({ plan, journals }: Gathered): boolean {
   return [...journals.values()].flat().some((record) => record.event === 'begun' && touching.has(record.step));
 }
 
-/** Its old data is of a member that the others do not let in: an etcd that is started on it ends at once. */
+/** Once the member is removed, its old data is useless: an etcd started on it exits at once. */
 function memberHasLeft({ plan, state }: Gathered): boolean {
   const isOfOne = ['rejoin', 'replace', 'member-remove'].includes(plan.kind);
   return (
@@ -121,7 +121,7 @@ function alreadyServed({ id, kind }: Plan, dead: readonly string[]): Failure {
   });
 }
 
-/** Without a node only a restore goes on. */
+/** Only a restore can resume without a node. */
 function howToFinish({ id, kind }: Pick<Plan, 'id' | 'kind'>, dead: readonly string[]): string {
   if (dead.length === 0 || kind === 'restore') return `resume it: kubectl etcd operation resume ${id}${deadFlag(dead)}`;
   return `close it as it is: kubectl etcd operation abandon ${id}; then kubectl etcd status`;

@@ -22,20 +22,20 @@ describe.each(etcdVersions)('the log of etcd %s', (version) => {
   }, 60_000);
   afterAll(() => written.remove());
 
-  test('says of itself what etcd said before it was killed', () => {
+  test('matches the status that etcd reported before it was killed', () => {
     const { clusterId, memberId, term, index } = written.said;
     expect(facts).toMatchObject({ clusterId, memberId, last: { term, index }, torn: false });
     expect(facts.hardState).toMatchObject({ term, vote: BigInt(`0x${memberId}`) });
-    // etcd does not flush it: what is on the disk may be older, and never newer.
+    // etcd doesn't flush the commit index, so the value on disk may lag.
     expect(facts.hardState?.commit).toBeLessThanOrEqual(index);
     expect(facts.hardState?.commit).toBeGreaterThan(0);
   });
 
-  test('is read on from the segment that a raft snapshot leads to', async () => {
+  test("gives the same result when read from a raft snapshot's index", async () => {
     expect(await readWal(walFolder(written.wal), { since: 5 })).toEqual(facts);
   });
 
-  test('cut short in its last record: as if that had not been written, for us and for etcd', async () => {
+  test('ignores a truncated last record, as etcd does', async () => {
     await withCopy(written, async (dataDirectory) => {
       const { file, offset } = facts.end;
       truncateSync(join(dataDirectory, 'member/wal', file), offset - 20);
@@ -48,7 +48,7 @@ describe.each(etcdVersions)('the log of etcd %s', (version) => {
     });
   }, 60_000);
 
-  test('with a byte changed in its middle: damaged, for us and for etcd', async () => {
+  test('reports a changed byte as damage, as etcd does', async () => {
     await withCopy(written, async (dataDirectory) => {
       const { file, offset } = facts.end;
       const handle = openSync(join(dataDirectory, 'member/wal', file), 'r+');
@@ -61,7 +61,7 @@ describe.each(etcdVersions)('the log of etcd %s', (version) => {
     });
   }, 60_000);
 
-  test('with its commit index raised: so it reads, and etcd goes on from there', async () => {
+  test('accepts a raised commit index, as etcd does', async () => {
     await withCopy(written, async (dataDirectory) => {
       const wal = join(dataDirectory, 'member/wal');
       await raiseCommit(wal, facts, facts.last.index);
@@ -72,16 +72,16 @@ describe.each(etcdVersions)('the log of etcd %s', (version) => {
         hardState: { term: facts.hardState?.term, vote: facts.hardState?.vote, commit: facts.last.index },
       });
       expect(await startsOn(version, dataDirectory)).toBe(written.said.revision);
-      // And etcd has taken our record for one of its own.
+      // etcd has appended entries after our record.
       expect((await readWal(walFolder(wal))).last.index).toBeGreaterThan(facts.last.index);
     });
   }, 60_000);
 
-  test('cut short, and then raised: what was half written is gone', async () => {
+  test('drops the torn record when the commit index is raised', async () => {
     await withCopy(written, async (dataDirectory) => {
       const wal = join(dataDirectory, 'member/wal');
       let cut = facts;
-      // Until there is something to raise: the last record may be an entry, or the commit index.
+      // Truncate until the commit index lags: the last record may be an entry or a hard state.
       do {
         truncateSync(join(wal, cut.end.file), cut.end.offset - 20);
         cut = await readWal(walFolder(wal));
@@ -106,16 +106,16 @@ describe('a log of several segments', () => {
   }, 120_000);
   afterAll(() => written.remove());
 
-  test('is one', async () => {
+  test('is read as one log', async () => {
     const folder = walFolder(written.wal);
     expect(segmentsAmong(folder.files).length).toBeGreaterThan(1);
     const facts = await readWal(folder);
     expect(facts).toMatchObject({ last: { index: written.said.index }, torn: false });
-    // From its last segment on it says the same.
+    // Reading only the last segment gives the same result.
     expect(await readWal(folder, { since: written.said.index })).toEqual(facts);
   });
 
-  test('without one in its middle is named', async () => {
+  test('reports a missing segment', async () => {
     const folder = walFolder(written.wal);
     const [first = '', second = ''] = folder.files.toSorted();
     const third = second.replace(/^.{16}/, (sequence) => (parseInt(sequence, 16) + 1).toString(16).padStart(16, '0'));
@@ -124,7 +124,7 @@ describe('a log of several segments', () => {
     await expect(readWal({ ...folder, files, open })).rejects.toThrow(/the segment before it is missing/);
   });
 
-  test('damaged in a segment that etcd does not read any more is none of our business', async () => {
+  test('ignores damage in a segment that etcd no longer reads', async () => {
     const segments = segmentsOf(written.wal);
     const [first = ''] = segments.keys();
     segments.get(first)?.fill(0xff, 0, 64);
@@ -135,7 +135,7 @@ describe('a log of several segments', () => {
   });
 });
 
-describe('any bytes', () => {
+describe('a corrupted log', () => {
   let segments: Map<string, Buffer>;
   let sound: WalFacts;
   let file: string;
@@ -150,21 +150,21 @@ describe('any bytes', () => {
   const bytesOf = () => segments.get(file) ?? Buffer.alloc(0);
   const read = async (bytes: Buffer) => readWal(walInMemory(new Map(segments).set(file, bytes)));
 
-  test('a bit flipped in what was written: damaged, or there is less, and never more than there was', async () => {
+  test('reports a flipped bit as damage, or never yields extra entries', async () => {
     await fc.assert(
       fc.asyncProperty(fc.nat(sound.end.offset - 1), fc.nat(7), async (at, bit) => {
         const bytes = Buffer.from(bytesOf());
         bytes.writeUInt8(bytes.readUInt8(at) ^ (1 << bit), at);
         const facts = await read(bytes).catch((thrown: unknown) => thrown);
         if (facts instanceof Failure) expect(facts.reason).toBe('wal-damaged');
-        // Checksums cover what is in a record, and neither its length, its kind, nor what it is padded with.
+        // Checksums cover a record's data, but not its length, type or padding.
         else expect((facts as WalFacts).last.index).toBeLessThanOrEqual(sound.last.index);
       }),
       { numRuns: 2000 },
     );
   }, 60_000);
 
-  test('cut off anywhere: what is before it is read', async () => {
+  test('yields the records before any truncation point', async () => {
     let before = 0;
     for (let size = 0; size <= sound.end.offset; size += 1) {
       const facts = await read(bytesOf().subarray(0, size)).catch((thrown: unknown) => thrown);
@@ -178,7 +178,7 @@ describe('any bytes', () => {
     expect(before).toBe(sound.last.index);
   }, 60_000);
 
-  test('noise is refused, or read to a torn end', async () => {
+  test('treats random bytes as damage or a torn end', async () => {
     await fc.assert(
       fc.asyncProperty(fc.uint8Array({ maxLength: 2000 }), async (noise) => {
         const facts = await read(Buffer.from(noise)).catch((thrown: unknown) => thrown);
@@ -215,7 +215,7 @@ async function withCopy(written: WrittenWal, use: (dataDirectory: string) => Pro
   }
 }
 
-/** etcd itself starts on it. @returns the revision that it then has. */
+/** Starts a real etcd on the data directory. @returns its revision. */
 async function startsOn(version: (typeof etcdVersions)[number], dataDirectory: string): Promise<number> {
   const { folder } = await realEtcd(version);
   const peerUrl = `http://127.0.0.1:${await freePort()}`;

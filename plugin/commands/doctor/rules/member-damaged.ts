@@ -19,7 +19,7 @@ export const memberDamaged: Rule = (observation) =>
     } as const;
     const evidence = [`found at ${foundAt}: ${why}`, 'etcd may crash or return wrong data when it reads that page'];
     const disk = `on ${name}: check the disk: journalctl -k -p err`;
-    // Without a list of members, nobody knows whether a restore is needed: the findings on quorum say what to do.
+    // Without a member list we can't tell whether a restore is needed. The quorum findings give that advice.
     if (facts.main === undefined) return { ...finding, where: [name], evidence, commands: [disk] };
     return {
       ...finding,

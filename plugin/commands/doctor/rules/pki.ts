@@ -1,4 +1,4 @@
-/** Whether the schedules save all that new machines need. */
+/** Checks that the schedules save everything needed to rebuild on new machines. */
 import type { BackupState } from '../../../../core/backup/node-state.ts';
 import type { ScheduleRecord } from '../../../../core/backup/schedule.ts';
 import { installerOf } from '../../../distributions/servers.ts';
@@ -10,12 +10,12 @@ import type { Rule, Findings } from '../finding.ts';
 const lostForGood =
   'if all control-plane machines were lost, the scheduled backups alone could not rebuild this cluster';
 
-/** What people save themselves is in no register, so this is only a note. */
+/** Only a note, because users may save the PKI by other means. */
 export const pkiNotSaved: Rule = (observation) => {
   const states = observation.nodes.flatMap(({ backups }) => backups ?? []);
-  // One that only a newer version understands may save it.
+  // A schedule that this version can't read may save the PKI.
   if (states.some(({ unreadable }) => unreadable.length > 0)) return [];
-  // Backups with --with-pki would fail where there is no control plane, or where an installer keeps its PKI in a place of its own.
+  // --with-pki would fail without a control plane, or if an installer keeps the PKI elsewhere.
   const nodes = examined(observation).map(({ examination }) => examination);
   if (nodes.every(({ apiServer }) => apiServer === undefined) || installerOf(nodes.map(({ etcd }) => etcd))) return [];
   const schedules = newestRecords(states)
@@ -44,7 +44,7 @@ export const pkiNotSaved: Rule = (observation) => {
   };
 };
 
-/** Where every schedule's newest bundle lacks something; one that has not been saved yet may have it all. */
+/** Reports only if every schedule's newest bundle is incomplete. A schedule that hasn't run yet may be fine. */
 function incomplete(saving: readonly ScheduleRecord[], states: readonly BackupState[]): Findings {
   const newest = saving.map(({ name }) => ({
     name,
@@ -68,11 +68,11 @@ function incomplete(saving: readonly ScheduleRecord[], states: readonly BackupSt
   };
 }
 
-/** By its own recipients, else by its store's; undefined where no node says what the store has. */
+/** Whether a schedule encrypts, by its own recipients or else its store's. Undefined if no node reports the store. */
 function encrypts({ encryptTo, store }: ScheduleRecord, { nodes }: Observation): boolean | undefined {
   if (encryptTo !== undefined) return encryptTo.length > 0;
   const known = nodes.flatMap(({ stores = [] }) => stores.filter(({ name }) => name === store));
-  // A node that was away may know an older version.
+  // A node that was down may have an outdated definition.
   const [newest] = known.toSorted((one, other) => other.version - one.version);
   if (newest === undefined) return undefined;
   const recipients = newest['encryptTo'];

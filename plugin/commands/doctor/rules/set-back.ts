@@ -1,4 +1,4 @@
-/** A voter that came back with less than it had: by all else that can be seen the cluster is well. */
+/** A voter that restarted with less data than it had. The cluster otherwise looks healthy. */
 import type { SetBack } from '../../../../core/protocol/messages.ts';
 import { shell } from '../../../../core/shell.ts';
 import { examined, factsOf, saveable } from '../../../inspect/facts.ts';

@@ -1,4 +1,4 @@
-/** etcd's own last words, from 3.4 to 3.7, the Go runtime's and bbolt's: what each calls for. A wrong guess here costs a member its data, or an hour. */
+/** Classifies errors of etcd 3.4 to 3.7, Go and bbolt. A wrong guess could cost a member its data. */
 import { expect, test } from '@jest/globals';
 import { returnsWithData, repairsFor, whyStopped } from '../../../../plugin/commands/doctor/why-stopped.ts';
 import { certificate, certificates, examination, exits, inDays } from './observations.ts';
@@ -34,7 +34,7 @@ const lastWords: [string, string][] = [
   ['invalid downgrade; server version is lower than determined cluster version', 'version'],
   ['discovery failed: version "3.7.0" is not supported', 'version'],
   ['discovery failed: detected disallowed custom content in v2store for stage --v2-deprecation=write-only', 'version'],
-  // 3.4's own
+  // Specific to 3.4.
   ['read wal error (unexpected EOF) and cannot be repaired', 'data-damaged'],
   ['cannot open database at /var/lib/etcd/member/snap/db (file size too small 0)', 'data-damaged'],
   ['cluster cannot be downgraded (current version: 3.4.23 is lower than determined cluster version: 3.5).', 'version'],
@@ -48,7 +48,7 @@ test.each(lastWords)('%s', (words, ailment) => {
   expect(stopped?.text).toContain(words);
 });
 
-test('where another version starts on the data, that one is named and nothing is thrown away', () => {
+test('advises another etcd version and keeps the data', () => {
   const node = examination(0, exits('invalid downgrade; server version is lower than determined cluster version'));
   const stopped = whyStopped(node);
   expect(stopped && repairsFor('cp1', stopped, node)).toEqual([
@@ -57,7 +57,7 @@ test('where another version starts on the data, that one is named and nothing is
   expect(returnsWithData('version')).toBe(true);
 });
 
-test('what is not known is never taken for lost data', () => {
+test('never treats an unknown error as data loss', () => {
   expect(returnsWithData('stopped')).toBe(true);
 });
 
