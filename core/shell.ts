@@ -10,7 +10,7 @@ export function shell(
 const plain = /^[\w./:@,+-][\w./:@,+=-]*$/;
 
 /** Single-quotes a word if needed. That is safe in every shell except cmd.exe. */
-export function shellWord(value: string | number): string {
+function shellWord(value: string | number): string {
   const text = String(value);
   return plain.test(text) ? text : `'${text.replaceAll("'", String.raw`'\''`)}'`;
 }

@@ -11,7 +11,7 @@ import { requestPeer } from './peer-request.ts';
 import type { PeerReply } from './peer-request.ts';
 
 /** Overall timeout for asking other agents. Those that haven't replied by then are reported as silent. */
-export const peersWithinMs = 2_500;
+const peersWithinMs = 2_500;
 const largestReplyBytes = 8 * 1024 * 1024;
 
 export interface PeerRequest {

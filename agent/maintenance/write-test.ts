@@ -46,7 +46,7 @@ export async function testWrites(client: MemberClient, signal: AbortSignal): Pro
   }
 }
 
-export function statisticsOf(tookMs: readonly number[], lastedMs: number): WriteTest {
+function statisticsOf(tookMs: readonly number[], lastedMs: number): WriteTest {
   const mean = tookMs.reduce((sum, each) => sum + each, 0) / tookMs.length;
   const variance = tookMs.reduce((sum, each) => sum + (each - mean) ** 2, 0) / tookMs.length;
   return {

@@ -113,7 +113,7 @@ export function snapshotsIn(journal: readonly unknown[]): SavedSnapshot[] {
   });
 }
 
-export function isAfter(one: ClosedOperation, other: ClosedOperation): boolean {
+function isAfter(one: ClosedOperation, other: ClosedOperation): boolean {
   return one.at === other.at ? one.id > other.id : one.at > other.at;
 }
 

@@ -27,7 +27,7 @@ import type { Credentials, Issued, ToSign } from './sign-certificate.ts';
 export type { Credentials, Issued } from './sign-certificate.ts';
 
 export const dayMs = 24 * 3_600_000;
-export const authorityLifeMs = 3_652 * dayMs;
+const authorityLifeMs = 3_652 * dayMs;
 export const certificateLifeMs = 365 * dayMs;
 /** Backdating keeps a clock that is an hour or a time zone behind from locking anyone out. */
 const backdatedMs = dayMs;

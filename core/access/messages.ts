@@ -16,7 +16,7 @@ import {
 const pem = v.pipe(v.string(), v.startsWith('-----BEGIN '), v.maxLength(10_000));
 
 /** An agent that didn't respond in time. */
-export const unreachedNode = v.object({ node: nodeName, failure: failureRecord });
+const unreachedNode = v.object({ node: nodeName, failure: failureRecord });
 export type UnreachedNode = v.InferOutput<typeof unreachedNode>;
 
 /** The nodes whose agents received a change, and those that will learn of it later. */

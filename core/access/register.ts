@@ -60,7 +60,7 @@ export type RevocationRecord = v.InferOutput<typeof revocationRecord>;
  * A node that a restore left out. Its etcd belongs to the old cluster and must not run. There is one record per node
  * and operation. Lifting is permanent; a later operation adds a new record.
  */
-export const fenceRecord = v.object({
+const fenceRecord = v.object({
   node: shortText,
   operation: shortText,
   at: time,

@@ -12,7 +12,7 @@ export const drillRequest = v.object({
   by,
 });
 
-export const drillPart = v.picklist(['fetch', 'verify', 'restore', 'start', 'compare', 'sample']);
+const drillPart = v.picklist(['fetch', 'verify', 'restore', 'start', 'compare', 'sample']);
 export const drillReport = v.object({
   snapshot: v.string(),
   /**

@@ -44,7 +44,7 @@ export interface Metas {
 }
 
 /** The possible offsets of the second meta page: page sizes are powers of two. */
-export const pageSizes: readonly number[] = Array.from(
+const pageSizes: readonly number[] = Array.from(
   { length: Math.log2(largestPageBytes / smallestPageBytes) + 1 },
   (_, power) => smallestPageBytes * 2 ** power,
 );

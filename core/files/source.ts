@@ -37,11 +37,7 @@ export function inMemory(name: string, all: Buffer): RandomAccess {
 }
 
 /** Wraps a synchronous source. @param copy fills `into` with the bytes from `offset`. */
-export function copiedFrom(
-  name: string,
-  sizeBytes: number,
-  copy: (into: Buffer, offset: number) => void,
-): RandomAccess {
+function copiedFrom(name: string, sizeBytes: number, copy: (into: Buffer, offset: number) => void): RandomAccess {
   return {
     name,
     sizeBytes,

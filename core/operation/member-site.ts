@@ -14,11 +14,7 @@ const urls = v.pipe(v.array(v.pipe(v.string(), v.maxLength(300), v.url())), v.mi
 const fileName = v.pipe(v.string(), v.regex(/^[A-Za-z0-9][\w.@-]{0,99}$/));
 
 /** A proposed etcd configuration: a static manifest, or the local mode's description. */
-export const configurationDraft = v.object({
-  host: v.picklist(['static-pod', 'process']),
-  fileName,
-  text: configurationText,
-});
+const configurationDraft = v.object({ host: v.picklist(['static-pod', 'process']), fileName, text: configurationText });
 export type ConfigurationDraft = v.InferOutput<typeof configurationDraft>;
 
 /** POST to memberPath.site. */

@@ -12,7 +12,7 @@ import { shortText, time } from '../protocol/values.ts';
 const phaseName = v.pipe(v.string(), v.regex(/^[a-z0-9]+([-.]+[a-z0-9]+)*$/), v.maxLength(300));
 
 /** One change on one node. */
-export const placedStep = v.object({
+const placedStep = v.object({
   /** Unique within the plan; identifies the step in the journals. */
   id: v.pipe(v.string(), v.maxLength(2000)),
   node: shortText,

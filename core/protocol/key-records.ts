@@ -15,7 +15,7 @@ export interface LiveKey {
 }
 
 /** Longer records are rejected. By default, etcd accepts requests of up to 1.5 MiB. */
-export const longestKeyBytes = 16 * 1024 * 1024;
+const longestKeyBytes = 16 * 1024 * 1024;
 /** Enough for numbers up to 2^53. */
 const longestNumberBytes = 8;
 

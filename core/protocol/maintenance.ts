@@ -33,7 +33,7 @@ export type History = v.InferOutput<typeof history>;
 
 export const compactRequest = v.object({ revision: v.pipe(count, v.minValue(1)) });
 
-export const raisedAlarm = v.object({
+const raisedAlarm = v.object({
   /** Hexadecimal; '0' if etcd named no member. */
   memberId: hexId,
   alarm: v.picklist(['NOSPACE', 'CORRUPT']),

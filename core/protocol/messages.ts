@@ -149,7 +149,7 @@ export const listedMember = v.object({
 });
 export type ListedMember = v.InferOutput<typeof listedMember>;
 
-export const memberAnswer = v.object({
+const memberAnswer = v.object({
   ...listedMember.entries,
   /** The client URL that was queried. */
   endpoint: v.optional(v.string()),

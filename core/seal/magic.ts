@@ -1,7 +1,7 @@
 /** Detects the format of stored bytes from their start, because file names can be wrong or changed. */
 export type Layer = 'age' | 'zstd' | 'gzip';
 
-export const ageLine = 'age-encryption.org/v1\n';
+const ageLine = 'age-encryption.org/v1\n';
 const armorLine = '-----BEGIN AGE ENCRYPTED FILE-----';
 /** Enough bytes to detect any of the formats. */
 export const magicBytes = armorLine.length;

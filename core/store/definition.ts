@@ -14,14 +14,14 @@ const pem = v.pipe(v.string(), v.includes('-----BEGIN '), v.maxLength(300_000));
 /** Size limit for a credentials file: enough for a key and its certificates. */
 export const credentialsFileBytes = 64 * 1024;
 
-export const s3Credentials = v.object({
+const s3Credentials = v.object({
   kind: v.literal('s3'),
   accessKeyId: v.pipe(v.string(), v.minLength(1), v.maxLength(300)),
   secretAccessKey: secret,
   sessionToken: v.optional(secret),
 });
 
-export const sftpCredentials = v.object({
+const sftpCredentials = v.object({
   kind: v.literal('sftp'),
   /** In PEM or OpenSSH format. */
   privateKey: v.optional(secret),
@@ -34,12 +34,12 @@ export const sftpCredentials = v.object({
  * ~/.aws/credentials (the `default` or only profile). SFTP: a private key, or a password on the first line. Azure: a
  * connection string. Google: a JSON key.
  */
-export const fileCredentials = v.object({
+const fileCredentials = v.object({
   kind: v.literal('node-file'),
   path: v.pipe(v.string(), v.startsWith('/'), v.maxLength(4_096)),
 });
 
-export const storeCredentials = v.variant('kind', [
+const storeCredentials = v.variant('kind', [
   s3Credentials,
   sftpCredentials,
   azureCredentials,

@@ -17,7 +17,7 @@ const dayMs = 24 * 3_600_000;
  */
 export const soonDays = 30;
 /** Replacing a CA takes weeks. */
-export const authoritySoonDays = 180;
+const authoritySoonDays = 180;
 
 /** Lists a certificate's problems, worst first; empty if it is fine. */
 export function judge({ role, file, keyFile, facts, problem }: CertificateReport, nowMs: number): Judgement[] {

@@ -55,7 +55,7 @@ export function lostWithout({ entries }: Catalog, doomed: Catalog['entries']): n
   return linksAmong(stay).filter((one) => typeof before?.(one) !== 'string' && typeof after?.(one) === 'string').length;
 }
 
-export function linksAmong(entries: Catalog['entries']): StoredLink[] {
+function linksAmong(entries: Catalog['entries']): StoredLink[] {
   return entries.flatMap(({ store, entry }) =>
     entry.kind === 'snapshot' ? [{ store, name: entry.name, manifest: entry.manifest }] : [],
   );

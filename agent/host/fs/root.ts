@@ -8,7 +8,7 @@ import { createHash } from 'node:crypto';
 import { yamlLimitBytes } from '../../../core/files/bounded-yaml.ts';
 
 /** Configuration files, certificates and manifests are a few KiB. Reject anything much larger. */
-export const defaultFileLimitBytes = 1024 * 1024;
+const defaultFileLimitBytes = 1024 * 1024;
 
 /**
  * The host's file system: at `/host` in the pod, or at `/` for a plain process. Arguments and results are host paths.

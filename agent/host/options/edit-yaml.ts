@@ -93,7 +93,7 @@ function beforeReturn(text: string, newline: number): number {
  * Formats a string in the given style, adding quotes if YAML 1.1 or 1.2 would misread it. `flow` means inside `[]` or
  * `{}`.
  */
-export function spellWord(word: string, style: Scalar.Type | undefined, flow: boolean): string {
+function spellWord(word: string, style: Scalar.Type | undefined, flow: boolean): string {
   if (style === 'QUOTE_SINGLE' && /^[\x20-\x7e]*$/.test(word)) return `'${word.replaceAll("'", "''")}'`;
   // A JSON string is also a valid YAML string.
   return style !== 'QUOTE_DOUBLE' && isPlain(word, flow) ? word : JSON.stringify(word);

@@ -85,7 +85,7 @@ async function logPathFromRuntime(
   }
 }
 
-export function noPreviousLog(): Failure {
+function noPreviousLog(): Failure {
   return new Failure({
     reason: 'no-log',
     what: 'there is no log of a stopped etcd container',

@@ -39,7 +39,7 @@ async function commandOf(
 }
 
 /** The program's text if it starts with `#!`. Undefined for other or missing programs. */
-export async function scriptAt(program: string, root: HostRoot): Promise<string | undefined> {
+async function scriptAt(program: string, root: HostRoot): Promise<string | undefined> {
   const start = await root.firstBytes(program, 2).catch(() => undefined);
   if (start?.toString('latin1') !== '#!') return undefined;
   return await root.readText(program).catch(() => undefined);

@@ -8,7 +8,7 @@ import { agentsDaemonSet, eventList, namespace, nodeList, podList, type Node, ty
 import { KubernetesApi, orNone } from './kubernetes-api.ts';
 
 export const agentNamespace = 'kubectl-etcd';
-export const agentDaemonSet = 'kubectl-etcd-agent';
+const agentDaemonSet = 'kubectl-etcd-agent';
 export const agentSelector = 'app.kubernetes.io/name=kubectl-etcd-agent';
 const namespacePath = `/api/v1/namespaces/${agentNamespace}`;
 /** A label on the agents' pods, so that versions can be listed without asking each agent. */

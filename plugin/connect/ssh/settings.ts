@@ -40,7 +40,7 @@ export async function sshSettings(destination: string, signal: AbortSignal): Pro
 }
 
 /** @param text the output of `ssh -G`: one lower-case option per line. */
-export function settingsFrom(destination: string, text: string, environment: NodeJS.ProcessEnv): SshSettings {
+function settingsFrom(destination: string, text: string, environment: NodeJS.ProcessEnv): SshSettings {
   const options = new Map<string, string[]>();
   for (const line of text.split(/\r?\n/)) {
     const [, name = '', value = ''] = /^(\S+) (.*)$/.exec(line) ?? [];

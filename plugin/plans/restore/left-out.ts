@@ -116,7 +116,7 @@ function silentNodes(names: readonly string[], members: readonly OldMember[]): S
 }
 
 /** Whether the members that aren't restored, dead or fenced could form a quorum. */
-export function mayFormQuorum(
+function mayFormQuorum(
   members: readonly string[],
   { nodes, silenced }: { readonly nodes: ReadonlySet<string>; readonly silenced: ReadonlySet<string> },
 ): boolean {

@@ -122,7 +122,7 @@ function assumedBy(phase: string, facts: RestoreFacts, nodes: readonly ReadyNode
 }
 
 /** The minimum revision after the restore: the snapshot's plus the bump. */
-export function targetRevision({ snapshot, bump }: Pick<RestoreFacts, 'snapshot' | 'bump'>): number {
+function targetRevision({ snapshot, bump }: Pick<RestoreFacts, 'snapshot' | 'bump'>): number {
   return snapshot.revision + (bump ?? 0);
 }
 

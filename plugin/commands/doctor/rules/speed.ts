@@ -44,7 +44,7 @@ export const slowDisk: Rule = (observation) => {
 };
 
 /** The lower bound of the percentile's bucket, in seconds. Undefined for too few samples, and for the first bucket. */
-export function percentileAtLeast(histogram: Histogram | undefined, share: number): number | undefined {
+function percentileAtLeast(histogram: Histogram | undefined, share: number): number | undefined {
   if (histogram === undefined || histogram.total < fewestSamples) return undefined;
   const at = histogram.buckets.findIndex(({ count }) => count >= share * histogram.total);
   const below = at === -1 ? histogram.buckets.at(-1) : histogram.buckets[at - 1];

@@ -45,7 +45,7 @@ export async function withLiveOwners(
 }
 
 /** Says why an object that exists is about to disappear; undefined if it will stay. */
-export async function whyBeingDeleted(live: ObjectToApply, api: KubernetesApi): Promise<string | undefined> {
+async function whyBeingDeleted(live: ObjectToApply, api: KubernetesApi): Promise<string | undefined> {
   const { namespace, deletionTimestamp, ownerReferences = [] } = live.metadata;
   if (deletionTimestamp !== undefined) return `its deletion began at ${deletionTimestamp}`;
   if (namespace === undefined || ownerReferences.length === 0) return undefined;
