@@ -14,13 +14,13 @@ export interface OperationParts {
   readonly fromPeer: FromPeer;
   readonly fences: Fences;
   readonly recordCluster: RecordCluster;
-  /** Why this agent dies with its pod, where it does. */
+  /** If the agent runs in its pod instead of on the host, the reason. */
   readonly inPod?: string | undefined;
   /** Writes to the agent's log. */
   readonly say: (line: string) => void;
 }
 
-/** The part of `Operations` that the functions of this room work with. */
+/** The parts of `Operations` that the functions in this directory use. */
 export interface NodeOperations extends HostNode {
   readonly store: OperationStore;
   readonly runner: StepRunner;
