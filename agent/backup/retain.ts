@@ -92,6 +92,19 @@ function notDeleted(url: string, refused: ReadonlyMap<string, Failure>): Failure
   });
 }
 
+/** @throws {Failure} `store-file-missing`, unless the store has the snapshot's file or its manifest. */
+export async function assertStored(store: Store, name: string, signal: AbortSignal): Promise<void> {
+  const isMissing = (thrown: unknown) => thrown instanceof Failure && thrown.reason === 'store-file-missing';
+  try {
+    await store.stat(name, signal);
+  } catch (ofFile) {
+    if (!isMissing(ofFile)) throw ofFile;
+    await store.stat(manifestPath(name), signal).catch((thrown: unknown) => {
+      throw isMissing(thrown) ? ofFile : thrown;
+    });
+  }
+}
+
 export async function deleteSnapshot(store: Store, name: string, signal: AbortSignal): Promise<void> {
   for (const file of filesOf(name)) await store.delete(file, signal);
 }

@@ -31,7 +31,7 @@ import { askerOf, definitionRoutes } from './definitions.ts';
 import { eventReply } from './event-stream.ts';
 import { askOthers, heldAnywhere } from './others.ts';
 import { ownOf } from './own.ts';
-import { deleteSnapshot, retain, sweepLeavings } from './retain.ts';
+import { assertStored, deleteSnapshot, retain, sweepLeavings } from './retain.ts';
 import { timeLimit } from './schedule/time-limit.ts';
 import { backupStateOf } from './state.ts';
 import { throttledProgress } from './take.ts';
@@ -187,7 +187,7 @@ export function backupRoutes(backups: Backups): Routes {
       const deleted: string[] = [];
       for (const name of names) {
         if (held.has(`${opened.store.url} ${name}`)) throw beingRead(name, node);
-        await opened.store.stat(name, asked.signal);
+        await assertStored(opened.store, name, asked.signal);
         await deleteSnapshot(opened.store, name, asked.signal);
         deleted.push(name);
       }

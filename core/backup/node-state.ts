@@ -75,6 +75,8 @@ export const chainCheck = v.object({
   fullTick: v.optional(time),
   /** Why newer backups cannot be restored; `why` names the file too. */
   broken: v.optional(v.object({ file: v.string(), why: v.string() })),
+  /** Snapshots that this node's runs name in `holdsLess`, and that are now missing or unusable. */
+  gone: v.optional(v.array(v.string())),
 });
 export type ChainCheck = v.InferOutput<typeof chainCheck>;
 

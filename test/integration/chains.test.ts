@@ -227,6 +227,22 @@ test('a new key, no key and another store each start a new chain at once', async
   expect(await nextFull('keys', '--store', 'other')).toMatchObject({ store: 'other' });
 });
 
+test('a backup whose file is missing is no longer called kept, and can be deleted', async () => {
+  const etcdctl = join(etcdDirectory, 'etcdctl');
+  const endpoint = ['--endpoints', cluster.member('n1').clientUrl];
+  const puts = Array.from({ length: 100 }, (_, key) => `put /many/${key} v`).join('\n');
+  execFileSync(etcdctl, [...endpoint, 'txn'], { input: `\n${puts}\n\n\n` });
+  const { full } = await chain('gone');
+  execFileSync(etcdctl, [...endpoint, 'del', '/many/', '--prefix']);
+  done(await plugin('schedule', 'run', 'gone'));
+  expect(await statusOf('gone', 3)).toMatchObject({ lastSuccess: { holdsLess: { than: full } } });
+
+  rmSync(join(work, 'gone', full));
+  expect(await statusOf('gone', 0)).not.toHaveProperty('lastSuccess.holdsLess');
+  done(await plugin('snapshot', 'delete', 'gone', full, '--yes', '--cluster-name', 'local'));
+  expect(Object.keys(await listed('gone'))).not.toContain(full);
+});
+
 test('the backup role cannot displace a backup through retention, immediately or later', async () => {
   const { full, three } = await chain('role', { keep: { last: 2 } });
   put('/later');

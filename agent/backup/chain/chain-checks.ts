@@ -6,7 +6,7 @@ import { whyNotOwn, type Own } from '../../../core/backup/retention/own.ts';
 import { defaultLimitSeconds, type ScheduleRecord } from '../../../core/backup/schedule.ts';
 import { defined } from '../../../core/defined.ts';
 import { SerialQueue } from '../../../core/serial-queue.ts';
-import { listSnapshots, whyDamaged } from '../../../core/snapshot/catalog.ts';
+import { listSnapshots, whyDamaged, type CatalogEntry } from '../../../core/snapshot/catalog.ts';
 import type { SnapshotManifest } from '../../../core/snapshot/manifest.ts';
 import { clusterInName, parseStoredName, prefixOf } from '../../../core/snapshot/store-names.ts';
 import { takenAtMs } from '../../../core/snapshot/taken-at.ts';
@@ -84,10 +84,17 @@ export class ChainChecks {
     const at = new Date().toISOString();
     await using opened = await stores.open({ name: schedule.store }, signal);
     const { store, definition } = opened;
+    const larger = records.all
+      .filter((run) => run.schedule === schedule.name && run.store === schedule.store)
+      .flatMap(({ holdsLess }) => holdsLess?.than ?? []);
+    const entries = await listSnapshots(store, { signal });
+    const gone = [...new Set(larger)].filter(
+      (than) => !entries.some(({ kind, name }) => kind === 'snapshot' && name === than),
+    );
     const judged = await this.#judgeIntact(
       store,
       {
-        ...(await this.#list(store, schedule, signal)),
+        ...(await this.#ofSchedule(entries, schedule)),
         drills: [...records.all, ...this.othersDrills].filter(({ drilled }) => drilled?.schedule === schedule.name),
         recipients: schedule.encryptTo ?? definition.encryptTo ?? [],
       },
@@ -104,6 +111,7 @@ export class ChainChecks {
         tick: newest?.manifest.schedule?.tick,
         fullTick: judged.newestFull?.manifest.schedule?.tick,
         broken: judged.broken,
+        gone: gone.length === 0 ? undefined : gone,
       }),
     };
     const before = this.#last.get(schedule.name);
@@ -114,14 +122,12 @@ export class ChainChecks {
     return judged;
   }
 
-  async #list(
-    store: Store,
+  async #ofSchedule(
+    entries: readonly CatalogEntry[],
     { name }: ScheduleRecord,
-    signal: AbortSignal,
   ): Promise<Pick<Found, 'stored' | 'unusable'>> {
     const own = ownOf(this.#backups.parts.installation, this.#backups.cluster());
     const prefix = clusterInName(prefixOf(own.cluster.name, name));
-    const entries = await listSnapshots(store, { signal });
     const stored: StoredSnapshot[] = [];
     for (const entry of entries)
       if (entry.kind === 'snapshot' && entry.manifest.schedule?.name === name && entry.manifest.verified !== undefined)

@@ -54,7 +54,7 @@ function judged(
   const { name, store, cron, timeZone = 'UTC', paused = false } = schedule;
   const own = runs.filter((run) => run.schedule === name);
   const backups = own.filter(({ kind }) => kind === 'backup');
-  const lastSuccess = lastSuccessIn(backups);
+  const lastSuccess = withoutStaleWarning(lastSuccessIn(backups), states);
   const lastFailure = backups.find(({ result }) => result === 'failed') ?? null;
   const lastDrill = own.find(({ kind, result }) => kind === 'drill' && result !== 'settled') ?? null;
   const increments = states.flatMap((state) => state.increments ?? []).filter((run) => run.schedule === name);
@@ -101,6 +101,15 @@ function lastSuccessIn(backups: readonly RunRecord[]): RunRecord | null {
   const newestMs = Math.max(...good.map(dueAtMs));
   const newest = good.filter((run) => dueAtMs(run) === newestMs);
   return newest.find(({ result }) => result === 'done') ?? newest[0] ?? null;
+}
+
+/** Drops `holdsLess` once the node has found that the larger snapshot is gone. */
+function withoutStaleWarning(run: RunRecord | null, states: readonly BackupState[]): RunRecord | null {
+  if (run?.holdsLess === undefined) return run;
+  const { holdsLess, ...rest } = run;
+  const own = states.find(({ node }) => node === run.node)?.schedules;
+  const gone = own?.find(({ schedule }) => schedule.name === run.schedule)?.check?.gone ?? [];
+  return gone.includes(holdsLess.than) ? rest : run;
 }
 
 /** A later backup by any node clears a failure, except `member-outside`, which needs manual repair. */
