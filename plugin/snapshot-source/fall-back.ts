@@ -2,7 +2,9 @@ import type { UnreadableLink } from '../../core/backup/import/unreadable-link.ts
 import { Failure } from '../../core/failure.ts';
 import { shell } from '../../core/shell.ts';
 import type { SnapshotManifest } from '../../core/snapshot/manifest.ts';
-import { latestOf } from './latest.ts';
+import { parseStoredName } from '../../core/snapshot/store-names.ts';
+import type { Catalog } from './catalog.ts';
+import { brokenBetween, latestOf } from './latest.ts';
 import type { ReachedStores } from './store/reach-store.ts';
 import { readCatalog } from './stored-snapshot.ts';
 import type { Trust } from './trust.ts';
@@ -19,10 +21,9 @@ export async function withFallback(
 ): Promise<Failure> {
   const { stores, wanted, trust, signal } = options;
   const { file, reason, what, node, why, exit } = failure;
-  // The file is fine; its own advice about keys applies.
-  if (reason === 'seal-wrong-identity') return failure;
   try {
     const { entries, unreached } = await readCatalog(stores, signal);
+    if (reason === 'seal-wrong-identity') return withNewerDamage(failure, entries, wanted);
     const { name, manifest } = latestOf(
       { entries: entries.filter(({ entry }) => entry.name !== file), unreached },
       { cluster: wanted.cluster, beforeMs: Date.parse(wanted.time), trust, terminal: { note: () => undefined } },
@@ -37,4 +38,23 @@ export async function withFallback(
       'no earlier backup here can be restored without this file; kubectl etcd snapshot list STORE shows later ones';
     return new Failure({ reason, what, node, why, next, exit, cause: failure });
   }
+}
+
+/** The file is fine, but it may be needed only because a newer one, for a newer key, is damaged. */
+function withNewerDamage(failure: UnreadableLink, entries: Catalog['entries'], { cluster }: SnapshotManifest): Failure {
+  const { file, reason, what, node, why, next, exit } = failure;
+  const afterMs = parseStoredName(file)?.time.getTime() ?? Infinity;
+  const damaged = brokenBetween(afterMs, Infinity, entries, cluster).find(
+    ({ name }) => parseStoredName(name)?.kind === 'db',
+  );
+  if (damaged === undefined) return failure;
+  return new Failure({
+    reason,
+    what,
+    node,
+    why: [why, `the newer backup ${damaged.name} cannot be used: ${damaged.why}`].filter(Boolean).join('\n'),
+    next: ['if the key was changed in between, give the earlier one with --identity', next].filter(Boolean).join('\n'),
+    exit,
+    cause: failure,
+  });
 }

@@ -155,7 +155,12 @@ const whyNotOwn: Readonly<Record<Verdict['verdict'], string | undefined>> = {
 };
 
 /** What has the name of a newer snapshot of the cluster and is none: unfinished, damaged, or without its manifest. */
-function brokenBetween(afterMs: number, beforeMs: number, entries: Catalog['entries'], cluster: WantedCluster) {
+export function brokenBetween(
+  afterMs: number,
+  beforeMs: number,
+  entries: Catalog['entries'],
+  cluster: WantedCluster,
+): { readonly name: string; readonly why: string }[] {
   return entries.flatMap(({ entry }) => {
     const named = entry.kind === 'incomplete' ? parseStoredName(entry.name) : undefined;
     if (entry.kind !== 'incomplete' || named === undefined) return [];

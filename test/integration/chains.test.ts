@@ -227,6 +227,19 @@ test('a new key, no key and another store each start a new chain at once', async
   expect(await nextFull('keys', '--store', 'other')).toMatchObject({ store: 'other' });
 });
 
+test('when damage leads to a backup for an earlier key, the error names the damaged file', async () => {
+  await chain('rekeyed', { encryptTo: [await newKey('a.txt')] });
+  done(await plugin('schedule', 'run', 'rekeyed'));
+  done(await plugin('schedule', 'set', 'rekeyed', '--encrypt-to', await newKey('b.txt')));
+  done(await plugin('schedule', 'run', 'rekeyed'));
+  const name = fullBackups('rekeyed').at(-1)?.name ?? '';
+  await increment('rekeyed');
+  damage(join(work, 'rekeyed', name), { isSilent: false });
+  expect(await statusOf('rekeyed', 3)).toMatchObject({ broken: [{ file: name }] });
+  const { stderr } = await plugin('snapshot', 'verify', 'latest', '--store', 'rekeyed', '--identity', 'b.txt');
+  expect(stderr).toMatch(new RegExp(`cannot decrypt[^]*${name} cannot be used: it is damaged`));
+});
+
 test('a backup whose file is missing is no longer called kept, and can be deleted', async () => {
   const etcdctl = join(etcdDirectory, 'etcdctl');
   const endpoint = ['--endpoints', cluster.member('n1').clientUrl];

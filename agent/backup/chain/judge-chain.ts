@@ -45,6 +45,8 @@ export function judgeChain({ stored, unusable, drills, recipients }: Found): Jud
   const follow = (entry: StoredSnapshot): readonly StoredSnapshot[] | Break => {
     const links = chains.follow(entry);
     if ('why' in links) return links;
+    const locked = lockedBase(links, { unusable, recipients });
+    if (locked !== undefined) return locked;
     const drill = links.map((link) => suspects.get(link)).find((run) => run !== undefined);
     if (drill === undefined) return links;
     const file = stored.find((each) => wasDrilled(each, drill))?.name ?? entry.name;
@@ -92,6 +94,23 @@ export function judgeChain({ stored, unusable, drills, recipients }: Found): Jud
       (hasOtherKey(links) ? otherRecipients : undefined) ??
       (links.length > mostLinks ? `there are ${links.length} increments since the last one` : undefined),
   };
+}
+
+/**
+ * In an idle cluster, a full backup from before a change of key fits the increments after it. That chain does not
+ * count, because the current key cannot open it. Blames the full backup for the current key, if that one is unusable.
+ */
+function lockedBase(
+  [base, first]: readonly StoredSnapshot[],
+  { unusable, recipients }: Pick<Found, 'unusable' | 'recipients'>,
+): Break | undefined {
+  if (base === undefined || first === undefined || !isEncryptedTo(first.manifest, recipients)) return undefined;
+  const own = base.manifest.stored?.encryptTo ?? [];
+  if (own.length === 0 || own.some((each) => recipients.includes(each))) return undefined;
+  const damaged = unusable.find(({ name }) => parseStoredName(name)?.kind === 'db' && timeIn(name) > timeIn(base.name));
+  return damaged === undefined
+    ? { file: undefined, why: otherRecipients }
+    : { file: damaged.name, why: `${damaged.name}: ${damaged.why}` };
 }
 
 /** A failed drill does not say which link is at fault, so all of them are suspect until a later drill restores them. */

@@ -11,6 +11,10 @@ const three = backupAt(20, { after: noon });
 const anew = backupAt(20, { anew: 'etcd has compacted' });
 const mixed = backupAt(15, { after: two, encryptTo: ['new'] });
 const extra = backupAt(15, { extra: true });
+const oldKey = backupAt(0, { encryptTo: ['old'] });
+// Within a minute, and at the same revision, so that either one can be the base.
+const newKey = backupAt(0.5, { revision: 0, encryptTo: ['new'] });
+const idle = backupAt(10, { after: newKey, encryptTo: ['new'] });
 
 function drill({ manifest }: Backup, result: 'done' | 'failed', minute: number): RunRecord {
   const { time: endedAt } = backupAt(minute).manifest;
@@ -58,6 +62,18 @@ test.each<[what: string, stored: Backup[], more: Partial<Found>, expected: Expec
     [night, one, two, mixed],
     { recipients: ['new'] },
     { newest: mixed, needsFull: true },
+  ],
+  [
+    'the base is damaged, and an equal one has the old key',
+    [oldKey, idle],
+    { recipients: ['new'], unusable: damaged(newKey) },
+    { newest: oldKey, broken: newKey, needsFull: true },
+  ],
+  [
+    'the base is gone, and an equal one has the old key',
+    [oldKey, idle],
+    { recipients: ['new'] },
+    { newest: oldKey, before: idle, needsFull: true },
   ],
   [
     'a drill has failed',
