@@ -163,6 +163,8 @@ describe('a member selected with --from', () => {
         here: readdirSync(work, { recursive: true }).filter((name) => /^named.*db/.test(String(name))),
       }).toEqual({ stored: before, here: [] });
       expect(await damagedByDoctor()).toEqual(['n2']);
+      const { members } = await outputOf<StatusDocument>('status');
+      expect(members.map(({ status }) => status)).toEqual(['healthy', 'database damaged', 'healthy']);
       await repair();
       done(await plugin('snapshot', 'save', 'repaired.db', '--from', 'n2', '--force'));
       expect(await damagedByDoctor()).toEqual([]);

@@ -99,6 +99,11 @@ export function restoreDocument({ survivor, candidates, leftOut }: Recoverable, 
 function warningLines(here: Recoverable['here'], held: Recoverable['held']): string[] {
   return [
     ...unreadLines(here),
+    ...here.flatMap(({ node, damage }) =>
+      damage === undefined
+        ? []
+        : `the database on ${node} is damaged (${damage.why}); if it is the survivor, consider kubectl etcd restore latest instead`,
+    ),
     ...[...held].map(([node, failures]) => `${node} stays stopped: ${failures.map(({ what }) => what).join('; ')}`),
   ].map((warning) => `  warning: ${warning}`);
 }

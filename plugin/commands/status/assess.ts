@@ -9,7 +9,7 @@ import { joinMembersToNodes } from '../../inspect/join-nodes.ts';
 import type { SetBacks } from '../../inspect/set-back.ts';
 import { accessProblems, accessView, type ObservedAccess } from './access.ts';
 import { backupProblems, backupsView } from './backups.ts';
-import { damageProblems } from './damage-problems.ts';
+import { damageProblems, withDamage } from './damage-problems.ts';
 import { exitCodeOfHealth } from './document.ts';
 import type { Health, MemberRow, NodeAgent, Quorum, StatusDocument } from './document.ts';
 import { fenceProblems } from './fenced.ts';
@@ -71,12 +71,14 @@ export function assess(observed: ObservedCluster): Assessment {
   for (const [node, report] of asked ?? []) if (!(report instanceof Failure)) agentReports.set(node, report);
   const undecided = observed.view === undefined || observed.view.verdict === 'found' ? undefined : observed.view;
   const nodeOf = reply instanceof Failure ? new Map<string, string>() : joinMembersToNodes(reply, nodes, agentReports);
-  const members =
+  const rows =
     undecided !== undefined
       ? undecidedRows(undecided, { agentOf, agentReports })
       : reply instanceof Failure
         ? foundRows(reply, { agentOf, agentReports })
         : memberRows(reply, { nodeOf, agentOf, agentReports });
+  const damaged = damageProblems(observed.backups);
+  const members = withDamage(rows, damaged);
   const quorum =
     undecided !== undefined
       ? null
@@ -86,7 +88,6 @@ export function assess(observed: ObservedCluster): Assessment {
   const withMember = new Set(members.map(({ node }) => node));
   const controlPlane = nodes.filter((node) => node.controlPlane).map(({ name }) => name);
   const agents = nodes.flatMap(({ name }) => (agentOf.get(name) ? [{ name, agent: agentOf.get(name) }] : []));
-  const damaged = damageProblems(observed.backups);
   const named: Omit<StatusDocument, 'problems'> = {
     health:
       undecided?.verdict ?? healthOf(members, quorum, reply, observed.differing !== undefined || damaged.length > 0),
@@ -122,7 +123,8 @@ export function assess(observed: ObservedCluster): Assessment {
     ...openOperationProblems(reply, agentReports),
     ...(undecided === undefined ? [] : undecidedProblems(undecided)),
     ...differProblems(observed.differing, members),
-    ...findProblems({ ...named, nodesWithoutMember }, reply, pluginVersion),
+    // Damage has its own entry below.
+    ...findProblems({ ...named, members: rows, nodesWithoutMember }, reply, pluginVersion),
     ...fenced,
     ...damaged,
     ...setBackProblems(observed.setBacks),

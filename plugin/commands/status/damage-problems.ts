@@ -1,9 +1,18 @@
 import type { BackupState } from '../../../core/backup/node-state.ts';
-import type { Problem } from './document.ts';
+import type { MemberRow, Problem } from './document.ts';
 
 /** Members whose database failed the page check of a backup. */
 export function damageProblems(states: readonly BackupState[] = []): Problem[] {
   return states.flatMap(({ node, damage }) =>
     damage === undefined ? [] : [{ node, what: `its database is damaged: ${damage.why}`, next: 'kubectl etcd doctor' }],
+  );
+}
+
+/** etcd calls a member healthy until it reads the bad page. */
+export function withDamage(rows: readonly MemberRow[], damaged: readonly Problem[]): MemberRow[] {
+  return rows.map((row) =>
+    row.healthy && damaged.some(({ node }) => node === row.node)
+      ? { ...row, healthy: false, status: 'database damaged' }
+      : row,
   );
 }

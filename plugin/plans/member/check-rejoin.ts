@@ -70,6 +70,7 @@ export function checkRejoin(
   if (reasons.length > 0) throw combineRefusals('the node cannot be brought back', reasons);
   const voters = members.filter(({ learner }) => !learner);
   const well = others.filter(({ learner, isWell }) => !learner && isWell).length;
+  const isDamaged = look.surveys.some((each) => each.node === leavingNode && each.damage !== undefined);
   return {
     facts: {
       node,
@@ -86,7 +87,7 @@ export function checkRejoin(
       ...ownCluster(target, look, membership),
       ...(stale.length === 0 ? [] : restartWarnings(others)),
       ...stale
-        .filter(({ isWell, learner, status }) => isWell && !learner && status?.errors.length === 0)
+        .filter(({ isWell, learner, status }) => isWell && !isDamaged && !learner && status?.errors.length === 0)
         .map(({ name }) => `member ${name} seems healthy: its data is replaced anyway`),
     ],
   };

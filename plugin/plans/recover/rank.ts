@@ -6,6 +6,7 @@ export type Raft = NonNullable<NodeSurvey['raft']>;
 export interface Survivor {
   readonly node: string;
   readonly raft: Raft;
+  readonly survey?: Pick<NodeSurvey, 'damage'>;
 }
 
 /** The last entry that the member knows to be committed, from its log or because it applied it. */
@@ -45,10 +46,15 @@ export function byWhatTheyHold(candidates: readonly Survivor[]): (one: Survivor,
   };
 }
 
+/** Best first. Among members that hold the same data, those with a damaged database come last. */
 export function ranked<Candidate extends Survivor>(candidates: readonly Candidate[]): Candidate[] {
   const compared = byWhatTheyHold(candidates);
+  const damage = ({ survey }: Survivor) => Number(survey?.damage !== undefined);
   return candidates.toSorted(
     (one, other) =>
-      compared(one, other) || knownCommitted(other.raft) - knownCommitted(one.raft) || (one.node < other.node ? -1 : 1),
+      compared(one, other) ||
+      damage(one) - damage(other) ||
+      knownCommitted(other.raft) - knownCommitted(one.raft) ||
+      (one.node < other.node ? -1 : 1),
   );
 }

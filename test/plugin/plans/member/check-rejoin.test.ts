@@ -157,6 +157,13 @@ describe('the phases of a rejoin', () => {
   });
 });
 
+test('calls a running member healthy only if its database is not known to be damaged', () => {
+  const warningsOf = (cluster: Cluster) => checkRejoin('cp3', lookOf(cluster)).warnings.join('\n');
+  const damage = { foundAt: '2026-11-21T10:15:00Z', why: 'page 7' };
+  expect(warningsOf({})).toContain('seems healthy');
+  expect(warningsOf({ surveys: { cp3: { damage } } })).not.toContain('seems healthy');
+});
+
 function placesWith(freeBytes: number) {
   return {
     dataDir: '/var/lib/etcd',

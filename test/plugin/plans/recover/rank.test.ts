@@ -69,3 +69,12 @@ test("ranks first a log that covers every member's commit index, in any input or
     }),
   );
 });
+
+test.each([
+  ['prefers a sound member that holds the same data', '120/7.120', 'cp2'],
+  ['does not prefer a sound member that holds less', '110/7.110', 'cp1'],
+])('%s', (_what, sound, best) => {
+  const survey = { damage: { foundAt: '2026-11-21T10:15:00Z', why: 'page 7' } };
+  const damaged = { node: 'cp1', raft: raftOf('cp1', '120/7.120'), survey };
+  expect(ranked([damaged, { node: 'cp2', raft: raftOf('cp2', sound) }])[0]?.node).toBe(best);
+});
