@@ -209,7 +209,7 @@ function manifestsOf({ folder, pods, unreadable }: Manifests, node: string): Nod
 }
 
 function operationOf({ plan, journal }: KeptOperation, node: string): NodeExamination['openOperation'] {
-  const { undoing } = stateOf(plan, new Map([[node, journal]]));
+  const { undoing, served } = stateOf(plan, new Map([[node, journal]]));
   const stopsEtcd = allSteps(plan).some((step) => step.node === node && ['stop', 'start'].includes(step.does.kind));
-  return { id: plan.id, title: plan.title, by: plan.by, undoing, stopsEtcd };
+  return { id: plan.id, title: plan.title, by: plan.by, undoing, served, stopsEtcd };
 }

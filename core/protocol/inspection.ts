@@ -134,6 +134,8 @@ export const nodeExamination = v.object({
       title: v.string(),
       by: v.string(),
       undoing: v.boolean(),
+      /** True if this node's journal shows that it is too late to roll back. */
+      served: v.optional(v.boolean()),
       /** False if it has no step that stops etcd on this node. */
       stopsEtcd: v.optional(v.boolean()),
     }),

@@ -112,16 +112,31 @@ function afterQuorum({ commands, ...finding }: Finding): Finding {
   return { ...finding, commands: commands.map((command) => command.replace(needsQuorum, 'once quorum is back: $&')) };
 }
 
+/** Drops a rollback that it is too late for, and marks commands that would be refused while an operation is open. */
+function duringOperation(finding: Finding, observation: Observation): Finding {
+  const open = examined(observation).flatMap(({ examination }) => examination.openOperation ?? []);
+  const [first] = open;
+  if (first === undefined) return finding;
+  // Only the node that took the final step knows of it.
+  const tooLate = open
+    .filter(({ served }) => served === true)
+    .map(({ id }) => `or undo it: kubectl etcd operation rollback ${id}`);
+  const isOperation = /^kubectl etcd (?=member (add|rejoin|remove|replace)|defrag)/;
+  const commands = finding.commands
+    .filter((command) => !tooLate.includes(command))
+    .map((command) => command.replace(isOperation, `if still needed once ${first.id} is finished: $&`));
+  return { ...finding, commands };
+}
+
 /** Applies all rules to an observation. Pure. */
 export function diagnose(observation: Observation): { readonly diagnosis: Diagnosis; readonly exit: ExitCode } {
   const { main, quorum, voters, needed, voting } = factsOf(observation);
   const installer = installerOf(examined(observation).map(({ examination }) => examination.etcd));
   const found = byUrgency(rules.flatMap((rule) => rule(observation))).flatMap((each) => adviceFor(installer, each));
   const { etcd } = observation;
-  const findings = (quorum === 'kept' ? found : found.map(afterQuorum)).map((each) => ({
-    ...each,
-    commands: [...new Set(each.commands.map((command) => forEtcd(command, etcd)))],
-  }));
+  const findings = (quorum === 'kept' ? found : found.map(afterQuorum))
+    .map((each) => duringOperation(each, observation))
+    .map((each) => ({ ...each, commands: [...new Set(each.commands.map((command) => forEtcd(command, etcd)))] }));
   const count = (severity: Finding['severity']) => findings.filter((each) => each.severity === severity).length;
   const { name, uid } = observation.cluster;
   return {

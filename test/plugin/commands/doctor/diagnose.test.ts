@@ -393,3 +393,17 @@ describe('unreadable nodes count as unknown, not broken', () => {
     );
   });
 });
+
+test('offers only commands that are accepted after a rejoin has removed the old member', () => {
+  const openOperation = { id: 'j-7kq2m', title: 'rejoin cp3', by: 'anna', undoing: false };
+  const two = ['cp1', 'cp2'];
+  const observation = observed([
+    { member: member(0, two), openOperation: { ...openOperation, served: true } },
+    { member: member(1, two), openOperation },
+    exits('stopped by a signal', { process: { state: 'absent' }, openOperation }),
+  ]);
+  const commands = diagnose(observation).diagnosis.findings.flatMap((finding) => finding.commands);
+  expect(commands).toContain('kubectl etcd operation resume j-7kq2m');
+  expect(commands).toContain('if still needed once j-7kq2m is finished: kubectl etcd member add cp3');
+  expect(commands.filter((command) => /rollback|^kubectl etcd member/.test(command))).toEqual([]);
+});
