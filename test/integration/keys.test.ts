@@ -147,6 +147,9 @@ describe('put and del', () => {
       done(await undo());
       expect(await stored(key)).toBeUndefined();
     }
+    expect(expectCode(await plugin('put', 'foo', ...yes), 2).stderr).toContain("put KEY ''");
+    await change('put', 'empty', '');
+    expect(done(await plugin('get', 'empty', '-o', 'raw')).stdout).toBe('');
     expect(expectCode(await plugin('put', 'cm/missing', 'bar', ...yes), 1).stderr).toContain('give its whole key');
     expect(expectCode(await plugin('put', '/a\ufffd', 'bar', ...yes), 2).stderr).toContain('--hex');
   });

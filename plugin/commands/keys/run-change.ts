@@ -65,7 +65,12 @@ async function valueOf({ value, flags, context }: Parameters<typeof runPut>[0]):
   if (value !== undefined) return Buffer.from(value);
   if (flags.file !== undefined) return await readValueFile(flags.file);
   if (context.terminal.input.isTTY === true) throw misuse('there is no value', howToGive);
-  return await buffer(context.terminal.input);
+  const piped = await buffer(context.terminal.input);
+  if (piped.length > 0) return piped;
+  throw misuse(
+    'there is no value: standard input is empty',
+    "to write an empty value on purpose: kubectl etcd put KEY ''",
+  );
 }
 
 /** Inspects the key, saves its stored bytes, and changes it only if nobody else has done so meanwhile. */
