@@ -5,7 +5,7 @@ import type { StepOf } from './steps.ts';
 type Endpoint = StepOf<'defragment'>['endpoints'][number];
 
 /** Freeing less than this is not worth an interruption, however large its share of the file. */
-const worthwhileBytes = 16 * 1024 ** 2;
+export const worthwhileBytes = 16 * 1024 ** 2;
 
 /** @param leastShare of the file that must be free, from 0 to 1. */
 export function isWorthDefragmenting(sizeBytes: number, inUseBytes: number, leastShare: number): boolean {

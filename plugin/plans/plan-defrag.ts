@@ -22,7 +22,7 @@ export interface DefragFacts {
 }
 
 /** A smaller gain isn't worth even a short interruption. */
-const worthwhileShare = 0.1;
+export const worthwhileShare = 0.1;
 
 export interface DefragMember {
   readonly node: string;

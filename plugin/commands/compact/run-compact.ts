@@ -10,7 +10,7 @@ import { planCompact, type CompactPlan } from '../../plans/plan-compact.ts';
 import { checkConsentFlags, consent, type ConsentFlags } from '../../report/ask.ts';
 import { formatValue, parseOutputFormat } from '../../report/output.ts';
 import { Progress } from '../../report/progress.ts';
-import { formatSize } from '../../report/units.ts';
+import { afterCompaction } from '../defrag/advice.ts';
 
 export interface CompactFlags extends ConsentFlags {
   readonly revision?: string;
@@ -58,11 +58,11 @@ export async function runCompact({ flags, context, open }: CommandInput<CompactF
   const request = { target: maintenancePath.compact, schema: history, send, withinMs: compactedWithinMs };
   const after = await askAgent(reach, node, request, signal);
   working.end();
-  const freeBytes = after.dbSizeBytes - after.dbInUseBytes;
+  const nodes = reach.nodes.map((each) => each.name);
   print(
     'compacted',
     after,
-    `Removed the history of ${name} up to revision ${plan.revision}. ${formatSize(freeBytes)} of ${formatSize(after.dbSizeBytes)} is free for new data; kubectl etcd defrag returns it to the disk.`,
+    `Removed the history of ${name} up to revision ${plan.revision}. ${afterCompaction(after, nodes)}`,
   );
   return exitCode.done;
 }

@@ -1,7 +1,12 @@
-import { exitCode, type ExitCode } from '../../../core/failure.ts';
+import { exitCode, Failure, type ExitCode } from '../../../core/failure.ts';
+import { history, maintenancePath, type History } from '../../../core/protocol/maintenance.ts';
 import { usualHolder } from '../../connect/agent/access-directory.ts';
+import { askAgent } from '../../connect/agent/ask-agents.ts';
+import type { Reach } from '../../connect/agent/reach.ts';
 import type { CommandInput } from '../../connect/context.ts';
+import { factsOf } from '../../inspect/facts.ts';
 import { observeAll, patientMs } from '../../inspect/inspect-nodes.ts';
+import { nodeOfCluster } from '../../inspect/node-of-cluster.ts';
 import { confirmAndRun, type PlanFlags } from '../../operation/confirm-and-run.ts';
 import { newOperationId } from '../../operation/kinds.ts';
 import { phaseTable } from '../../operation/phase-table.ts';
@@ -10,6 +15,7 @@ import { formatValue, parseOutputFormat } from '../../report/output.ts';
 import { Progress } from '../../report/progress.ts';
 import { renderTable } from '../../report/table.ts';
 import { formatSize } from '../../report/units.ts';
+import { nothingToDefragment } from './advice.ts';
 
 export interface DefragFlags extends PlanFlags {
   readonly output?: string;
@@ -31,12 +37,12 @@ export async function runDefrag({
   progress.end();
   const planned = planDefrag({ id: newOperationId('defrag'), now: new Date(), by: usualHolder(), observation, named });
   if (planned === undefined) {
-    const nothing = [
-      'Nothing to do: no file has much free space.',
-      'Deleted objects keep their space until the history is compacted, which API servers do within ten minutes.',
-      'To free it now: kubectl etcd compact --revision latest, then kubectl etcd defrag',
-      'To defragment anyway: kubectl etcd defrag NODE',
-    ].join('\n');
+    const { answering } = factsOf(observation);
+    const voters = answering.filter(({ examination }) => examination.member?.status.learner !== true);
+    const nothing = nothingToDefragment(
+      await historyIfKnown(reach, signal),
+      voters.map(({ name }) => name),
+    );
     terminal.print(
       format === 'table' ? `${nothing}\n` : formatValue({ outcome: 'nothing-to-do', defragmented: [] }, format),
     );
@@ -44,6 +50,17 @@ export async function runDefrag({
   }
   const { plan } = planned;
   return await confirmAndRun({ reach, plan, context, format, flags, lines: planLines(planned) });
+}
+
+async function historyIfKnown(reach: Reach, signal: AbortSignal): Promise<History | undefined> {
+  try {
+    const node = await nodeOfCluster(reach, signal);
+    return await askAgent(reach, node, { target: maintenancePath.history, schema: history }, signal);
+  } catch (thrown) {
+    signal.throwIfAborted();
+    if (thrown instanceof Failure) return undefined;
+    throw thrown;
+  }
 }
 
 function planLines({ plan, members, alarmed, warnings }: DefragPlan): string {
