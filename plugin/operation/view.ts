@@ -61,7 +61,7 @@ export class OperationView implements Disposable {
     if (this.#terminal.isLive) {
       this.#terminal.showLive([]);
       this.#terminal.note(`  ${phase.name.padEnd(this.#columns)}${done}`);
-    } else this.#line(`${this.#title(phase)} ${done}`);
+    } else this.#line(`${phase.name} ${done}`);
   }
 
   [Symbol.dispose](): void {

@@ -150,7 +150,7 @@ describe('access files', () => {
       code: 0,
       stdout: `anna.json: local, 3 nodes, for anna@laptop, until ${inDays(90)}\n`,
     });
-    expect(saved.stderr).toContain('root on the control plane');
+    expect(saved.stderr).toContain(`root on the control plane. To use it: kubectl etcd status --access ${file}`);
     expect(statSync(file).mode & 0o777).toBe(0o600);
     expectCode(await plugin(['access', 'save', file]), 5);
     const show = await plugin(['access', 'show', file]);

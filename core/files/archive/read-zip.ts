@@ -27,7 +27,7 @@ export async function* readZip(
   const entries = zip.eachEntry()[Symbol.asyncIterator]();
   for (let next = await asked(entries.next()); next.done !== true; next = await asked(entries.next())) {
     const entry = next.value;
-    if (entry.isEncrypted()) throw archiveDamaged(`${entry.fileName} is encrypted with a password: unpack it first`);
+    if (entry.isEncrypted()) throw passwordProtected(entry.fileName);
     async function* bytes(): AsyncGenerator<Buffer, void, undefined> {
       const stream = await asked(zip.openReadStreamPromise(entry));
       let found = 0;
@@ -81,4 +81,13 @@ async function onDisk(archive: AsyncIterable<Buffer>, mostBytes: number): Promis
       cause: thrown,
     });
   }
+}
+
+function passwordProtected(path: string): Failure {
+  return new Failure({
+    reason: 'archive-damaged',
+    what: 'the archive is protected by a password',
+    why: `${path} is encrypted`,
+    next: 'unpack it first, and use the unpacked file: unzip FILE',
+  });
 }

@@ -1,10 +1,10 @@
-import { relative } from 'node:path';
+import { dirname, relative, resolve } from 'node:path';
 import type { NetworkAccess } from '../../../core/access/access-file.ts';
 import { readCertificate } from '../../../core/access/read-certificate.ts';
 import { holderRoleOf, type HolderRole } from '../../../core/access/roles.ts';
 import { exitCode, type ExitCode } from '../../../core/failure.ts';
 import { shell } from '../../../core/shell.ts';
-import { usualAccessPath, usualHolder } from '../../connect/agent/access-directory.ts';
+import { accessDirectory, usualAccessPath, usualHolder } from '../../connect/agent/access-directory.ts';
 import { noteUnreached } from '../../connect/agent/unreached.ts';
 import type { CommandInput } from '../../connect/context.ts';
 import { formatValue, parseOutputFormat } from '../../report/output.ts';
@@ -47,7 +47,7 @@ export async function runAccessSave(
 
   if (format === 'json' || format === 'yaml') terminal.print(formatValue({ file: path, ...described(access) }, format));
   else terminal.print(`${file === undefined ? path : relative('', file) || file}: ${summary(access)}\n`);
-  terminal.note(whatItIs(access));
+  terminal.note(whatItIs(access, path));
   if (Date.parse(access.expiresAt) < Date.now() + (lifeSeconds - sameEndSeconds) * 1000)
     terminal.note(
       'It does not outlive the access file that requested it. For a longer validity, request it through the API server, or as root on a control-plane node.',
@@ -73,10 +73,11 @@ const mayDo: Readonly<Record<HolderRole, string>> = {
   admin: 'Anyone with this file is root on the control plane.',
 };
 
-export function whatItIs(access: NetworkAccess): string {
+function whatItIs(access: NetworkAccess, path: string): string {
   const { holder, role } = described(access);
-  return [
-    `${mayDo[role]} It is used automatically when the API server does not answer.`,
-    `If you lose it: ${shell`kubectl etcd access revoke ${holder}`}`,
-  ].join('\n');
+  const use =
+    dirname(resolve(path)) === accessDirectory() && path.endsWith('.json')
+      ? 'It is used automatically when the API server does not answer.'
+      : `To use it: ${shell`kubectl etcd status --access ${path}`}`;
+  return [`${mayDo[role]} ${use}`, `If you lose it: ${shell`kubectl etcd access revoke ${holder}`}`].join('\n');
 }

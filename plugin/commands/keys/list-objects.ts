@@ -1,5 +1,5 @@
 import { defined } from '../../../core/defined.ts';
-import { exitCode, Failure } from '../../../core/failure.ts';
+import { exitCode, Failure, wrongUsage } from '../../../core/failure.ts';
 import type { ExitCode } from '../../../core/failure.ts';
 import { keyPrefixesOf, parseKeyName, resourcesMeant } from '../../../core/kubernetes/key-name.ts';
 import type { KeyName } from '../../../core/kubernetes/key-name.ts';
@@ -76,6 +76,12 @@ export async function* keysOfResource<Key extends ListedKey>(
   read: (prefixes: readonly string[]) => AsyncIterable<Key>,
 ): AsyncGenerator<{ readonly name: KeyName; readonly key: Key }, void, undefined> {
   const [namespace, prefix] = [namespaceOf(flags), flags.etcdPrefix];
+  if (resource.includes(','))
+    throw wrongUsage({
+      reason: 'wrong-usage',
+      what: `${JSON.stringify(resource)} names several resources, but only one is allowed`,
+      next: 'run the command once for each',
+    });
   const meant = new Set(resourcesMeant(resource));
   let isFound = false;
   for await (const key of read(prefixesOf(resource, flags))) {

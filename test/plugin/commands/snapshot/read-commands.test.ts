@@ -65,6 +65,7 @@ describe('kubectl etcd snapshot', () => {
     [['get', kubernetes, 'pod', 'none'], 1, /has no pod "none" in namespace default/],
     [['get', kubernetes, 'deploy', 'cart', '-A'], 2, /-A cannot be used with the name of an object/],
     [['ls', kubernetes, '-n', 'none'], 1, /has no objects in namespace none/],
+    [['get', kubernetes, 'deploy,cm', '-n', 'shop'], 2, /names several resources, but only one is allowed/],
     [['ls', kubernetes, 'gadgets'], 1, /has no gadgets/],
     [['keys', etcd35, '--revision', '29'], 1, /no longer holds revision 29[\s\S]*--revision 30/],
     [['keys', etcd35, '--revision', 'x'], 2, /"x" is not a revision/],
