@@ -119,6 +119,14 @@ describe('snapshots from other tools', () => {
     expect(readdirSync(tmpdir()).filter((name) => name.startsWith('kubectl-etcd-zip-'))).toEqual([]);
   });
 
+  test('says that a zip archive is protected by a password', async () => {
+    const zip = zipOf({ 'x.db': database });
+    // Bit 0 of the flags in the central directory means "encrypted".
+    const flagsAt = zip.lastIndexOf('PK\x01\x02') + 8;
+    zip.writeUInt8(zip.readUInt8(flagsAt) | 1, flagsAt);
+    await expect(reading(zip)).rejects.toMatchObject({ what: 'the archive is protected by a password' });
+  });
+
   test('stops unpacking a file that exceeds the size limit', async () => {
     const bomb = gzipSync(Buffer.alloc(3_000_000));
     const bounded = readForeign(inPieces(bomb, 1000), { identities: [], mostBytes: 1_000_000 });
