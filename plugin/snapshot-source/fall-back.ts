@@ -9,7 +9,10 @@ import type { ReachedStores } from './store/reach-store.ts';
 import { readCatalog } from './stored-snapshot.ts';
 import type { Trust } from './trust.ts';
 
-/** Adds to the failure the newest backup, up to the wanted one, that does not need the damaged file. */
+/**
+ * Adds a suggestion to the failure: the newest backup, no later than the wanted one, that doesn't need the damaged
+ * file.
+ */
 export async function withFallback(
   failure: UnreadableLink,
   options: {

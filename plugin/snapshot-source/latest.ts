@@ -1,4 +1,4 @@
-/** Which snapshot `latest` is, and what it is not although it is newer. */
+/** Resolves `latest`, and explains any newer snapshots that are skipped. */
 import { refusal } from '../../core/failure.ts';
 import { shell } from '../../core/shell.ts';
 import { isConfirmed, isSupersededBy } from '../../core/snapshot/confirmed.ts';
@@ -11,9 +11,9 @@ import { linksIn } from './links.ts';
 import type { Trust, Verdict } from './trust.ts';
 
 /**
- * The newest that is verified, and signed by this installation where its authority is at hand: whoever may write to the store could else put a newer one
- * there that calls itself verified. None of a member that was cut off, where another holds more. What is newer and was passed over is named: whoever restores
- * is to know that he loses it.
+ * Picks the newest verified snapshot. If this installation's CA is known, it must also be signed by it; otherwise
+ * anyone with write access to the store could plant a newer one marked as verified. Skips a snapshot of a cut-off
+ * member if another holds more data. Warns about each newer snapshot that is skipped, since the user loses its data.
  * @throws {Failure} `no-verified-snapshot`, `whose-latest`; exit code 5.
  */
 export function latestOf(
@@ -25,7 +25,7 @@ export function latestOf(
     terminal,
   }: {
     readonly cluster: WantedCluster;
-    /** None that was taken later. */
+    /** Ignore snapshots taken after this time. */
     readonly beforeMs?: number;
     readonly trust: Trust;
     readonly terminal: Pick<Terminal, 'note'>;
@@ -87,7 +87,7 @@ export function latestOf(
       ].join('\n'),
       next: `use that one: ${shell`${oldest.name}`}`,
     });
-  // Naming a backup overrides doubts about its origin, but cannot mend its chain.
+  // Naming a backup overrides doubts about its origin, but can't repair its chain.
   const usable = own.find((one) => typeof linksOf(one) !== 'string');
   throw refusal({
     reason: 'no-verified-snapshot',
@@ -105,7 +105,10 @@ export function latestOf(
   });
 }
 
-/** Tells, as the entries of a store come, when `latestOf` needs no more of them: what it would take is newer than all that can follow. */
+/**
+ * Returns a predicate for stopping a store's listing early, once `latestOf` would pick a snapshot newer than all
+ * remaining entries.
+ */
 export function enoughForLatest({
   cluster,
   beforeMs = Infinity,
@@ -119,7 +122,7 @@ export function enoughForLatest({
   let newest: (StoredLink & { readonly timeMs: number }) | undefined;
   return (found) => {
     const [last] = found.slice(-1);
-    // Whose there are, only all of them say.
+    // Without a known cluster, only the full listing shows whether the store holds several.
     if (last === undefined || cluster === undefined) return false;
     const { store, entry } = last;
     if (entry.kind === 'snapshot' && isOf(entry.manifest, cluster)) {
@@ -128,14 +131,14 @@ export function enoughForLatest({
       if (timeMs <= beforeMs && timeMs > (newest?.timeMs ?? -Infinity) && isSound(one)) newest = { ...one, timeMs };
     }
     if (newest === undefined || newest.timeMs <= latestTakenMs(entry.modifiedAt ?? new Date(0))) return false;
-    // And whether any has more data than one whose member was cut off.
+    // A snapshot of a cut-off member must be compared with all the others.
     if (!isConfirmed(newest.manifest)) return false;
     const links = linksIn(found)(newest);
     return typeof links !== 'string' && links.every(isSound);
   };
 }
 
-/** Of that very cluster: by its UID where both know one, else by its name. */
+/** Whether the snapshot is from this cluster: by UID if both have one, else by name. */
 export function isOf({ cluster: { name, uid } }: SnapshotManifest, wanted: NonNullable<WantedCluster>): boolean {
   return uid === undefined || wanted.uid === undefined ? name === wanted.name : uid === wanted.uid;
 }
@@ -154,7 +157,7 @@ const whyNotOwn: Readonly<Record<Verdict['verdict'], string | undefined>> = {
   forged: 'it was changed after it was signed',
 };
 
-/** What has the name of a newer snapshot of the cluster and is none: unfinished, damaged, or without its manifest. */
+/** Broken entries named like newer snapshots of this cluster: unfinished, damaged, or without a manifest. */
 export function brokenBetween(
   afterMs: number,
   beforeMs: number,
