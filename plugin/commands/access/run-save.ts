@@ -12,7 +12,7 @@ import { Progress } from '../../report/progress.ts';
 import { issueAccess, refuseExisting, writeAccessFile } from './issue-access.ts';
 import { lifeFlag } from './life-flag.ts';
 
-/** Clocks differ, and asking takes time. */
+/** Tolerance for clock skew and request time. */
 const sameEndSeconds = 86_400;
 
 export interface SaveFlags {
@@ -23,7 +23,6 @@ export interface SaveFlags {
   readonly output?: string;
 }
 
-/** Has an access file issued and writes it. */
 export async function runAccessSave(
   options: CommandInput<SaveFlags> & { readonly file: string | undefined },
 ): Promise<ExitCode> {
@@ -35,7 +34,7 @@ export async function runAccessSave(
   const reach = await options.open();
   const { apiServer } = reach;
   const replace = flags.force === true ? 'always' : 'never';
-  // Before a certificate is issued that nobody would have.
+  // Check first, so that we don't issue a certificate that can't be saved.
   await refuseExisting(file ?? usualAccessPath(reach.cluster.name), replace);
   progress.wait('requesting a certificate');
   const holder = flags.name ?? usualHolder();
@@ -56,7 +55,7 @@ export async function runAccessSave(
   return exitCode.done;
 }
 
-/** What may be shown of an access file: all but its key. */
+/** The displayable fields of an access file, without its key. */
 export function described({ cluster, nodes, holder, issuedAt, expiresAt, certificate }: NetworkAccess) {
   return { cluster, holder, role: holderRoleOf(readCertificate(certificate).role), issuedAt, expiresAt, nodes };
 }

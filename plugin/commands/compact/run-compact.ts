@@ -18,10 +18,10 @@ export interface CompactFlags extends ConsentFlags {
   readonly output?: string;
 }
 
-/** etcd removes gigabytes of history in small pieces. */
+/** Generous, because etcd compacts gigabytes of history in small batches. */
 const compactedWithinMs = 30 * 60_000;
 
-/** `compact`: shows how much history goes, asks, and removes it on all members. */
+/** `compact`: shows how much history will be removed, asks for confirmation, and compacts all members. */
 export async function runCompact({ flags, context, open }: CommandInput<CompactFlags>): Promise<ExitCode> {
   const { terminal, signal } = context;
   const format = parseOutputFormat(flags.output, ['json', 'yaml']);
