@@ -17,7 +17,7 @@ import type { Configuration } from './configuration.ts';
 import { MemberMemory } from './data-guard/member-memory.ts';
 import { Handover } from './distributions/routes.ts';
 import { hostCommand } from './host/host-commands.ts';
-import { examinationRoutes } from './inspect/routes.ts';
+import { inspectionRoutes } from './inspect/routes.ts';
 import { removedExit } from './install/places.ts';
 import { removeLearned } from './install/remove.ts';
 import { residentRoutes } from './install/routes.ts';
@@ -99,20 +99,20 @@ export async function serve(configuration: Configuration, inPod?: string): Promi
         openOperation: async () => (await operations.store.open())?.plan.id,
       }),
       ...operationRoutes(operations),
-      ...examinationRoutes({ etcd, operations, memory }),
+      ...inspectionRoutes({ etcd, operations, memory }),
       ...keyRoutes({ etcd, node, root: operations.root }),
       ...maintenanceRoutes({ etcd, node }),
       ...memberRoutes({
         node,
         root: operations.root,
-        site: operations.site,
+        host: operations.host,
         run: hostCommand(configuration.hostRoot),
         find: () => etcd.find(),
         etcd: () => etcd.endpoint(),
       }),
       ...backupRoutes(backups),
       ...drillRoutes(drills, node),
-      [handoverPath]: async () => ({ json: await handover.site() }),
+      [handoverPath]: async () => ({ json: await handover.inspect() }),
       [`PUT ${handoverPath}`]: async ({ query, bytes }) => ({ json: { path: await handover.take(query, bytes()) } }),
     };
   });

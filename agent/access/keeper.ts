@@ -5,7 +5,7 @@ import type { Peers } from './peers.ts';
 import { spread } from './spread.ts';
 import { scaled } from '../../core/time-scale.ts';
 
-const lookEveryMs = 60_000;
+const pollEveryMs = 60_000;
 /** Retry interval while a node lacks our register, such as after a start, when other agents may be starting too. */
 const againAfterMs = scaled(10_000);
 /**
@@ -58,7 +58,7 @@ export async function keepAccess(options: {
     const isUrgent = standingFences(access.register).length > 0 || told.size === 0;
     const againMs = isUrgent ? soonAgainAfterMs : againAfterMs;
     const missing = access.isEnrolled && untoldOf(peers, told, access).length > 0;
-    const nextMs = Math.min(missing ? againMs : lookEveryMs, access.renewsInMs(Date.now()));
+    const nextMs = Math.min(missing ? againMs : pollEveryMs, access.renewsInMs(Date.now()));
     await timeToLook(access, nextMs, signal);
   }
 }

@@ -3,7 +3,7 @@ import { scaled } from '../../core/time-scale.ts';
 import { checkMember } from '../etcd/check-member.ts';
 import type { Backups } from './backups.ts';
 
-const lookEveryMs = 5_000;
+const pollEveryMs = 5_000;
 /** Interval for rechecking the same file that was found damaged. */
 const recheckEveryMs = 10 * 60_000;
 /**
@@ -32,7 +32,7 @@ export async function keepChecking(backups: Backups, signal: AbortSignal): Promi
       ((await damage.current()) === undefined || performance.now() - checkedMs >= recheckEveryMs));
   for (let restMs = 0; !signal.aborted;)
     try {
-      await sleep(scaled(lookEveryMs + restMs), undefined, { signal, ref: false });
+      await sleep(scaled(pollEveryMs + restMs), undefined, { signal, ref: false });
       restMs = 0;
       if (!(await isDue()) || (await backups.held()) !== undefined) continue;
       const begunMs = performance.now();

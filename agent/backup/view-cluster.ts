@@ -5,7 +5,7 @@ import { asFailure } from '../../core/failure.ts';
 import { membersReply } from '../../core/protocol/messages.ts';
 import { path } from '../../core/protocol/paths.ts';
 import type { Installation } from '../access/installation.ts';
-import { surveyMembers } from '../etcd/inspect-member.ts';
+import { inspectMembers } from '../etcd/inspect-member.ts';
 import type { NodeEtcd } from '../serve/routes.ts';
 
 /**
@@ -16,9 +16,9 @@ export async function viewCluster(
   { node, etcd, installation }: { readonly node: string; readonly etcd: NodeEtcd; readonly installation: Installation },
   signal: AbortSignal,
 ): Promise<ClusterView> {
-  const surveyed = async () => await surveyMembers(await etcd.endpoint(), node);
+  const inspected = async () => await inspectMembers(await etcd.endpoint(), node);
   const [own, others] = await Promise.all([
-    surveyed().catch((thrown: unknown) => asFailure(thrown, { reason: 'etcd-silent', what: 'etcd does not answer' })),
+    inspected().catch((thrown: unknown) => asFailure(thrown, { reason: 'etcd-silent', what: 'etcd does not answer' })),
     installation.askEach({ method: 'GET', path: path.members }, membersReply, signal),
   ]);
   return clusterView([fromMembers(node, own), ...[...others].map(([name, reply]) => fromMembers(name, reply))]);

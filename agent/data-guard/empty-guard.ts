@@ -2,7 +2,7 @@ import { lstat, stat } from 'node:fs/promises';
 import { join } from 'node:path';
 import { refusal, type Failure } from '../../core/failure.ts';
 import type { FoundEtcd } from '../../core/protocol/messages.ts';
-import type { LogGlance } from '../../core/wal/log-end.ts';
+import type { LogTail } from '../../core/wal/log-end.ts';
 import type { WalFolder } from '../../core/wal/read-wal.ts';
 import { segmentsAmong } from '../../core/wal/segments.ts';
 import type { TlsFiles } from '../host/options/options.ts';
@@ -33,7 +33,7 @@ interface Found {
 }
 interface Log {
   readonly log: WalFolder;
-  readonly now: LogGlance | undefined;
+  readonly now: LogTail | undefined;
 }
 
 /** Keeps etcd from starting when its data is gone, for as long as the other members still list it. */

@@ -3,7 +3,7 @@ import { isDeepStrictEqual } from 'node:util';
 import { defined } from '../../core/defined.ts';
 import { Failure, messageOf } from '../../core/failure.ts';
 import type { FoundEtcd, SetBack } from '../../core/protocol/messages.ts';
-import { findMark, readNewEntries, hasEntry, wasRestored, type LogGlance } from '../../core/wal/log-end.ts';
+import { findMark, readNewEntries, hasEntry, wasRestored, type LogTail } from '../../core/wal/log-end.ts';
 import type { WalFolder } from '../../core/wal/read-wal.ts';
 import { MemberClient } from '../etcd/member-client.ts';
 import { logOf, placeOf } from './data-place.ts';
@@ -11,7 +11,7 @@ import { EmptyGuard } from './empty-guard.ts';
 import { serially, readKnown, writeKnown, type KnownMember } from './known-member.ts';
 import type { MemoryParts } from './memory-parts.ts';
 
-const lookEveryMs = 5_000;
+const pollEveryMs = 5_000;
 /** Shorter interval while the data is missing, since etcd may be about to start. */
 const lookAgainMs = 1_000;
 const askEveryMs = 60_000;
@@ -26,7 +26,7 @@ export class MemberMemory {
   readonly #parts: MemoryParts;
   readonly #guard: EmptyGuard;
   /** The position at the previous check. Only positions this old are saved, because etcd has flushed them by now. */
-  #seen: (LogGlance & { readonly at: string }) | undefined;
+  #seen: (LogTail & { readonly at: string }) | undefined;
   #told: Pick<KnownMember, 'revision' | 'otherPeerUrls'> | undefined;
   #toldAtMs = -Infinity;
   #setBack: SetBack | undefined;
@@ -43,7 +43,7 @@ export class MemberMemory {
   async keep(signal: AbortSignal): Promise<void> {
     while (!signal.aborted) {
       await this.look();
-      const afterMs = this.#guard.isWatching ? lookAgainMs : lookEveryMs;
+      const afterMs = this.#guard.isWatching ? lookAgainMs : pollEveryMs;
       await sleep(afterMs, undefined, { signal, ref: false }).catch(() => undefined);
     }
   }
@@ -139,8 +139,8 @@ export class MemberMemory {
     }: {
       readonly before: KnownMember | undefined;
       readonly known: KnownMember | undefined;
-      readonly seen: (LogGlance & { readonly at: string }) | undefined;
-      readonly now: LogGlance;
+      readonly seen: (LogTail & { readonly at: string }) | undefined;
+      readonly now: LogTail;
     },
   ): Promise<void> {
     // The entry is committed by now, and the term hasn't changed, so it can't have been overwritten.

@@ -3,26 +3,26 @@ import { createHash } from 'node:crypto';
 import { stat } from 'node:fs/promises';
 import { posix } from 'node:path';
 import { defined } from '../../core/defined.ts';
-import type { HandoverSite } from '../../core/protocol/distributions.ts';
+import type { DistributionNode } from '../../core/protocol/distributions.ts';
 import type { FoundEtcd, Installer } from '../../core/protocol/messages.ts';
 import { rancherSetting } from '../host/distributions/rancher-folder.ts';
 import { diskOf } from '../host/fs/disk.ts';
 import type { HostNode, HostRoot } from '../host/fs/root.ts';
 
-type Found = Omit<HandoverSite, 'node' | 'installer' | 'freeBytes' | 'backups'> &
-  Partial<Pick<HandoverSite, 'backups'>>;
+type Found = Omit<DistributionNode, 'node' | 'installer' | 'freeBytes' | 'backups'> &
+  Partial<Pick<DistributionNode, 'backups'>>;
 
-export async function siteOf(
+export async function inspectDistribution(
   { installer, etcd }: { readonly installer: Installer; readonly etcd: FoundEtcd },
   { root, node }: HostNode,
-): Promise<HandoverSite> {
-  const found = await readSite[installer](etcd, root);
+): Promise<DistributionNode> {
+  const found = await readHost[installer](etcd, root);
   const { folder } = found;
   const free = folder === undefined ? {} : { freeBytes: (await diskOf(await root.here(folder))).freeBytes };
   return { node, installer, backups: [], ...found, ...free };
 }
 
-const readSite: Readonly<Record<Installer, (etcd: FoundEtcd, root: HostRoot) => Promise<Found>>> = {
+const readHost: Readonly<Record<Installer, (etcd: FoundEtcd, root: HostRoot) => Promise<Found>>> = {
   k3s: async (etcd, root) => rancher('k3s', etcd, root),
   rke2: async (etcd, root) => rancher('rke2', etcd, root),
   rke1: async () => Promise.resolve({ dataDir: '/var/lib/etcd', folder: '/opt/rke/etcd-snapshots' }),
@@ -64,7 +64,7 @@ export function hashOfToken(token: string): string {
 }
 
 /** The server URL from the configuration, or else from the systemd unit. */
-async function serverToJoin(name: 'k3s' | 'rke2', root: HostRoot): Promise<HandoverSite['joins']> {
+async function serverToJoin(name: 'k3s' | 'rke2', root: HostRoot): Promise<DistributionNode['joins']> {
   const configured = await rancherSetting(`/etc/rancher/${name}/config.yaml`, 'server', root);
   if (configured !== undefined) return { url: configured.value, file: configured.file };
   const unit = name === 'k3s' ? 'k3s' : 'rke2-server';
@@ -83,7 +83,7 @@ async function readIfAllowed(root: HostRoot, path: string): Promise<string | und
 }
 
 /** Finds cluster-backup.sh directories that contain both files. Red Hat's manual uses the first path. */
-async function openshiftBackups(root: HostRoot): Promise<HandoverSite['backups']> {
+async function openshiftBackups(root: HostRoot): Promise<DistributionNode['backups']> {
   const folders = ['/home/core/assets/backup', '/home/core/backup'];
   const complete = await Promise.all(
     folders.map(async (folder) => {
@@ -99,7 +99,7 @@ async function openshiftBackups(root: HostRoot): Promise<HandoverSite['backups']
   return complete.flat();
 }
 
-async function filesNewestFirst(root: HostRoot, folder: string, name: RegExp): Promise<HandoverSite['backups']> {
+async function filesNewestFirst(root: HostRoot, folder: string, name: RegExp): Promise<DistributionNode['backups']> {
   const names = ((await root.namesIn(folder).catch(() => undefined)) ?? []).filter((each) => name.test(each));
   const found = await Promise.all(
     names.map(async (each) => {

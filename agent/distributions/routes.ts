@@ -1,11 +1,11 @@
 import { refusal, type Failure } from '../../core/failure.ts';
 import { readBlocks } from '../../core/protocol/block-reader.ts';
 import { placeOf } from '../../core/protocol/delivery-place.ts';
-import { readFileQuery, type HandoverSite } from '../../core/protocol/distributions.ts';
+import { readFileQuery, type DistributionNode } from '../../core/protocol/distributions.ts';
 import type { Configuration } from '../configuration.ts';
 import { HostRoot } from '../host/fs/root.ts';
 import type { EtcdOnHost } from '../host/host.ts';
-import { siteOf } from './inspect-distribution.ts';
+import { inspectDistribution } from './inspect-distribution.ts';
 import { receive, sweep } from './receive.ts';
 
 /** The agent's work on a distribution that manages its own etcd: inspecting the node and receiving a snapshot. */
@@ -31,16 +31,16 @@ export class Handover {
   }
 
   /** @throws {Failure} `handover-refused` if no distribution manages this node's etcd. */
-  async site(): Promise<HandoverSite> {
+  async inspect(): Promise<DistributionNode> {
     const { etcd } = await this.#find();
     if (etcd.managedBy === undefined) throw this.#refused("no installer manages this node's etcd");
-    return await siteOf({ installer: etcd.managedBy, etcd }, { root: this.#root, node: this.#node });
+    return await inspectDistribution({ installer: etcd.managedBy, etcd }, { root: this.#root, node: this.#node });
   }
 
   /** Stores a snapshot sent by `fileBlocks`. @returns its path on the host. */
   async take(query: URLSearchParams, blocks: AsyncIterable<Buffer>): Promise<string> {
     const file = readFileQuery(query);
-    const { installer, folder } = await this.site();
+    const { installer, folder } = await this.inspect();
     if (folder === undefined) throw this.#refused('its installer does not use snapshots from this node');
     if (this.#arriving) throw this.#refused('this node is already receiving another snapshot');
     this.#arriving = true;

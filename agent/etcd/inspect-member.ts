@@ -13,7 +13,7 @@ const answerWithinMs = 1_500;
  * Gets the member list from this node's member, then queries all members in parallel. Needs no quorum.
  * @throws {Failure} `etcd-silent` if this node's member does not answer.
  */
-export async function surveyMembers(own: MemberEndpoint, node: string): Promise<MembersReply> {
+export async function inspectMembers(own: MemberEndpoint, node: string): Promise<MembersReply> {
   using client = new MemberClient(own);
   const { header, members } = await client.members(answerWithinMs).catch((thrown: unknown) => {
     throw silentMember(thrown, node);

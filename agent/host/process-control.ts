@@ -11,7 +11,7 @@ import { processStart } from './proc.ts';
 import type { ProcessDescription } from './process.ts';
 import type { ControlOptions, WorkloadControl } from './workload-control.ts';
 
-const lookEveryMs = 50;
+const pollEveryMs = 50;
 const root = new HostRoot('/');
 
 /**
@@ -42,7 +42,7 @@ export class ProcessControl implements WorkloadControl {
       told = true;
       if (performance.now() > killAtMs + 10_000)
         throw new Failure({ reason: 'not-stopped', what: `etcd (process ${pid}) does not stop`, node: this.#node });
-      await sleep(lookEveryMs, undefined, { signal });
+      await sleep(pollEveryMs, undefined, { signal });
     }
   }
 

@@ -1,14 +1,14 @@
 import { messageOf } from '../../core/failure.ts';
-import type { NodeExamination } from '../../core/protocol/inspection.ts';
+import type { NodeDetails } from '../../core/protocol/inspection.ts';
 import type { ApiServerOnHost } from '../host/api-server/api-server.ts';
 import { askIfReady, failedChecks } from '../host/api-server/ask-api-server.ts';
 import type { HostRoot } from '../host/fs/root.ts';
 
 /** Asks this node's API server whether it is ready. Never fails, and returns as soon as the signal aborts. */
-export async function examineApiServer(
+export async function inspectApiServer(
   found: Pick<ApiServerOnHost, 'place' | 'etcdServers'>,
   { root, signal }: { readonly root: HostRoot; readonly signal: AbortSignal },
-): Promise<NodeExamination['apiServer']> {
+): Promise<NodeDetails['apiServer']> {
   const { url } = found.place;
   const etcdServers = found.etcdServers.split(',').filter(Boolean);
   try {

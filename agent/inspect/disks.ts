@@ -1,4 +1,4 @@
-import type { NodeSurvey } from '../../core/operation/messages.ts';
+import type { NodeState } from '../../core/operation/messages.ts';
 import type { FoundEtcd } from '../../core/protocol/messages.ts';
 import { diskOf } from '../host/fs/disk.ts';
 import type { HostRoot } from '../host/fs/root.ts';
@@ -12,7 +12,7 @@ import { findRuntimeSocket } from '../host/runtime/socket.ts';
 export async function imageDiskOf(
   { dataDir }: Pick<FoundEtcd, 'dataDir'>,
   { root, stateDirectory }: { readonly root: HostRoot; readonly stateDirectory: string },
-): Promise<NodeSurvey['imageDisk']> {
+): Promise<NodeState['imageDisk']> {
   try {
     using runtime = new ContainerRuntime(await findRuntimeSocket(root));
     const folder = await runtime.imageFolder();

@@ -1,7 +1,7 @@
 import { defined } from '../../core/defined.ts';
 import { messageOf } from '../../core/failure.ts';
 import { yamlLimitBytes } from '../../core/files/bounded-yaml.ts';
-import type { NodeSurvey } from '../../core/operation/messages.ts';
+import type { NodeState } from '../../core/operation/messages.ts';
 import type { Workload } from '../../core/operation/workload.ts';
 import { findApiServer } from '../host/api-server/api-server.ts';
 import { serversFileOf, withEtcdServers } from '../host/api-server/etcd-servers.ts';
@@ -18,7 +18,7 @@ export async function etcdServersOf(
   manifests: Manifests | undefined,
   stopped: readonly Workload[],
   parts: HostNode,
-): Promise<NodeSurvey['etcdServers']> {
+): Promise<NodeState['etcdServers']> {
   const list = (await findApiServer(manifests, parts))?.etcdServers ?? '';
   const found = (await controlPlaneOf(manifests, parts)).find(({ component }) => component === 'kube-apiserver');
   if (list === '' || found === undefined) return undefined;

@@ -2,7 +2,7 @@ import { join, posix } from 'node:path';
 import { defined } from '../../core/defined.ts';
 import { Failure, orFailure } from '../../core/failure.ts';
 import { openFile } from '../../core/files/source.ts';
-import type { NodeSurvey } from '../../core/operation/messages.ts';
+import type { NodeState } from '../../core/operation/messages.ts';
 import type { Workload } from '../../core/operation/workload.ts';
 import { failureToRecord } from '../../core/protocol/failure-record.ts';
 import type { FoundEtcd } from '../../core/protocol/messages.ts';
@@ -39,7 +39,7 @@ import { asideName, isSamePod, workloadsOf } from './workloads.ts';
 
 const answerWithinMs = 2_000;
 
-export interface SurveyParts extends HostNode {
+export interface NodeStateParts extends HostNode {
   readonly stateDirectory: string;
   readonly find: () => Promise<Pick<EtcdOnHost, 'etcd' | 'tls' | 'obstacles'>>;
   readonly endpoint: () => Promise<MemberEndpoint>;
@@ -56,7 +56,7 @@ export interface SurveyParts extends HostNode {
 }
 
 /** Collects everything about this node that planning needs. Changes nothing. */
-export async function surveyNode(parts: SurveyParts): Promise<NodeSurvey> {
+export async function inspectNodeState(parts: NodeStateParts): Promise<NodeState> {
   const { node } = parts;
   const stopped = await parts.stopped();
   const manifests = await manifestsOf(parts, stopped);
@@ -118,8 +118,8 @@ export async function surveyNode(parts: SurveyParts): Promise<NodeSurvey> {
 /** Hashes the workloads' configuration files, so that an operation can detect later edits. */
 async function configurationOf(
   workloads: readonly Workload[],
-  parts: Pick<SurveyParts, 'root'>,
-): Promise<NonNullable<NodeSurvey['configuration']>> {
+  parts: Pick<NodeStateParts, 'root'>,
+): Promise<NonNullable<NodeState['configuration']>> {
   const files = workloads.flatMap((each) => {
     if (each.by === 'process') return [];
     const file = each.by === 'static-pod' ? each.file : each.configuration?.file;
@@ -134,7 +134,7 @@ async function configurationOf(
 
 /** The current manifests, plus stopped ones and any draft. Excludes etcds that aren't the cluster's. */
 export async function manifestsOf(
-  { root, drafted, stateDirectory }: Pick<SurveyParts, 'root' | 'drafted' | 'stateDirectory'>,
+  { root, drafted, stateDirectory }: Pick<NodeStateParts, 'root' | 'drafted' | 'stateDirectory'>,
   stopped: readonly Workload[],
 ): Promise<Manifests | undefined> {
   const all = await withStopped(await readManifests(root), stopped, root);
@@ -148,7 +148,7 @@ export async function manifestsOf(
 /** Finds this node's etcd, even if a fence has moved its manifest aside. */
 export async function findEtcdOrStopped(
   manifests: Manifests | undefined,
-  { find, root, node }: Pick<SurveyParts, 'find' | 'root' | 'node'>,
+  { find, root, node }: Pick<NodeStateParts, 'find' | 'root' | 'node'>,
 ) {
   try {
     return await find();
@@ -162,7 +162,7 @@ export async function findEtcdOrStopped(
 async function askMember({
   endpoint,
   node,
-}: SurveyParts): Promise<Pick<NodeSurvey, 'status' | 'members' | 'silent'> & { readonly reply?: StatusReply }> {
+}: NodeStateParts): Promise<Pick<NodeState, 'status' | 'members' | 'silent'> & { readonly reply?: StatusReply }> {
   try {
     using client = new MemberClient(await endpoint());
     const [status, { members }] = await Promise.all([client.status(answerWithinMs), client.members(answerWithinMs)]);
@@ -177,7 +177,7 @@ async function askMember({
 }
 
 /** The members in the database of an etcd that does not answer; undefined while something writes to it. */
-async function membersOnDisk({ dataDir }: FoundEtcd, { root }: SurveyParts): Promise<NodeSurvey['members']> {
+async function membersOnDisk({ dataDir }: FoundEtcd, { root }: NodeStateParts): Promise<NodeState['members']> {
   try {
     const snap = join(await root.here(dataDir), 'member/snap');
     const isOpen = (await lockHolder(join(snap, 'db'), root)) !== undefined;
@@ -193,13 +193,13 @@ async function membersOnDisk({ dataDir }: FoundEtcd, { root }: SurveyParts): Pro
 }
 
 /** Asks the etcd binary on the host for its version. Undefined for a container, whose binary disappears with it. */
-async function versionOf({ program }: FoundEtcd, { root }: SurveyParts): Promise<string | undefined> {
+async function versionOf({ program }: FoundEtcd, { root }: NodeStateParts): Promise<string | undefined> {
   if (program === undefined) return undefined;
   const answer = await askVersion([await root.here(program), '--version']);
   return 'version' in answer ? answer.version : undefined;
 }
 
-async function encryptionOf({ root, node }: SurveyParts): Promise<Pick<NodeSurvey, 'encryption'>> {
+async function encryptionOf({ root, node }: NodeStateParts): Promise<Pick<NodeState, 'encryption'>> {
   const found = await orFailure(readEncryptionConfiguration({ root, node }));
   return found instanceof Failure ? {} : { encryption: found ?? null };
 }
@@ -218,8 +218,8 @@ function etcdCertificates(tls: TlsFiles | undefined): string[] {
 async function toolsFor(
   version: string | undefined,
   { program }: FoundEtcd,
-  { stateDirectory, root, node }: SurveyParts,
-): Promise<Pick<NodeSurvey, 'tool' | 'noTool' | 'etcdProgram' | 'noEtcdProgram'>> {
+  { stateDirectory, root, node }: NodeStateParts,
+): Promise<Pick<NodeState, 'tool' | 'noTool' | 'etcdProgram' | 'noEtcdProgram'>> {
   if (version === undefined) return {};
   const etcdFolder = program === undefined ? undefined : posix.dirname(program);
   const wanted = { version, stateDirectory, root, etcdFolder };
@@ -241,7 +241,7 @@ async function toolsFor(
 async function placesOf(
   { dataDir, walDir }: FoundEtcd,
   manifests: Manifests | undefined,
-  { root, node, stateDirectory }: SurveyParts,
+  { root, node, stateDirectory }: NodeStateParts,
 ) {
   const mounts = await mountPoints(root);
   const besideData = await folderBeside(dataDir, mounts, root);

@@ -5,7 +5,7 @@ import type { KeptOperation } from '../../core/operation/messages.ts';
 import { allSteps } from '../../core/operation/plan.ts';
 import { stateOf } from '../../core/operation/state.ts';
 import { failureToRecord } from '../../core/protocol/failure-record.ts';
-import type { NodeExamination, OwnMember } from '../../core/protocol/inspection.ts';
+import type { NodeDetails, OwnMember } from '../../core/protocol/inspection.ts';
 import type { FoundEtcd } from '../../core/protocol/messages.ts';
 import type { MemberMemory } from '../data-guard/member-memory.ts';
 import { memberStatus } from '../etcd/inspect-member.ts';
@@ -20,7 +20,7 @@ import { certificatePlaces, readCertificateAt } from '../host/read-certificates.
 import { readManifests, type Manifests } from '../host/static-pod/manifest-directory.ts';
 import { etcdContainer } from '../host/static-pod/static-manifest.ts';
 import type { NodeEtcd } from '../serve/routes.ts';
-import { examineApiServer } from './api-server.ts';
+import { inspectApiServer } from './api-server.ts';
 import { histogramIn, readMetrics, sumIn } from './metrics.ts';
 import { otherLockHolder } from './other-lock-holder.ts';
 
@@ -31,19 +31,19 @@ const partWithinMs = 1_500;
 interface OperationsOnNode extends HostNode {
   readonly store: {
     readonly open: () => Promise<KeptOperation | undefined>;
-    readonly snapshots: () => Promise<NodeExamination['snapshots']>;
+    readonly snapshots: () => Promise<NodeDetails['snapshots']>;
   };
   readonly fenceKeeper: { readonly fence: { readonly operation: string } | undefined };
 }
 
-export interface Examined {
+export interface InspectionParts {
   readonly etcd: NodeEtcd;
   readonly operations: OperationsOnNode;
   readonly memory: Pick<MemberMemory, 'keptStopped' | 'setBack'>;
 }
 
 /** Everything about this node from which one can tell what is wrong. Looks, and changes nothing; what does not answer is said, not waited for. */
-export async function examineNode({ etcd, operations, memory }: Examined): Promise<NodeExamination> {
+export async function inspectNode({ etcd, operations, memory }: InspectionParts): Promise<NodeDetails> {
   const { root, node, store, fenceKeeper } = operations;
   const receivedAt = new Date().toISOString();
   const signal = AbortSignal.timeout(partWithinMs);
@@ -51,7 +51,7 @@ export async function examineNode({ etcd, operations, memory }: Examined): Promi
   const server = await findApiServer(manifests, { root, node });
   const [found, apiServer, open, snapshots] = await Promise.all([
     etcdOf(etcd, { server, root, node, signal }),
-    server && examineApiServer(server, { root, signal }),
+    server && inspectApiServer(server, { root, signal }),
     store.open(),
     store.snapshots(),
   ]);
@@ -74,7 +74,7 @@ export async function examineNode({ etcd, operations, memory }: Examined): Promi
 }
 
 /** Of an etcd that is not the API server's: what the control plane, fences and backups of this node are like has nothing to do with it. */
-export async function examineOtherEtcd({ etcd, operations }: Examined, otherEtcd: string): Promise<NodeExamination> {
+export async function inspectOtherEtcd({ etcd, operations }: InspectionParts, otherEtcd: string): Promise<NodeDetails> {
   const { root, node, store } = operations;
   const receivedAt = new Date().toISOString();
   const signal = AbortSignal.timeout(partWithinMs);
@@ -90,13 +90,13 @@ export async function examineOtherEtcd({ etcd, operations }: Examined, otherEtcd
   };
 }
 
-interface Look extends HostNode {
+interface NodeParts extends HostNode {
   readonly server: ApiServerOnHost | undefined;
   readonly signal: AbortSignal;
 }
 
-async function etcdOf(etcd: NodeEtcd, look: Look) {
-  const { node, root, server } = look;
+async function etcdOf(etcd: NodeEtcd, parts: NodeParts) {
+  const { node, root, server } = parts;
   try {
     const found = await etcd.find();
     const places = await certificatePlaces({ root, etcd: found.etcd, tls: found.tls, apiServer: server?.etcdTls });
@@ -104,7 +104,7 @@ async function etcdOf(etcd: NodeEtcd, look: Look) {
       etcd.process(),
       askMember(etcd, node),
       diskOf(found.etcd, root),
-      measuredBy(etcd, found, look.signal),
+      measuredBy(etcd, found, parts.signal),
       Promise.all(places.map((place) => readCertificateAt(place, { root, node }))),
     ]);
     const lockedBy =
@@ -149,7 +149,7 @@ async function askMember(
   }
 }
 
-async function diskOf({ dataDir }: FoundEtcd, root: HostRoot): Promise<NodeExamination['disk']> {
+async function diskOf({ dataDir }: FoundEtcd, root: HostRoot): Promise<NodeDetails['disk']> {
   try {
     const here = await root.here(dataDir);
     const [{ totalBytes, freeBytes }, isMember, leftovers] = await Promise.all([
@@ -169,7 +169,7 @@ async function measuredBy(
   etcd: NodeEtcd,
   found: EtcdOnHost,
   signal: AbortSignal,
-): Promise<Pick<NodeExamination, 'durations' | 'receivesSnapshot'>> {
+): Promise<Pick<NodeDetails, 'durations' | 'receivesSnapshot'>> {
   const text = await metricsOf(etcd, found, signal);
   if (text === undefined) return {};
   const walFsync = histogramIn(text, 'etcd_disk_wal_fsync_duration_seconds');
@@ -195,7 +195,7 @@ export async function metricsOf(
   }
 }
 
-function manifestsOf({ folder, pods, unreadable }: Manifests, node: string): NodeExamination['manifests'] {
+function manifestsOf({ folder, pods, unreadable }: Manifests, node: string): NodeDetails['manifests'] {
   return {
     folder,
     pods: pods.map(({ file, pod }) => ({
@@ -208,7 +208,7 @@ function manifestsOf({ folder, pods, unreadable }: Manifests, node: string): Nod
   };
 }
 
-function operationOf({ plan, journal }: KeptOperation, node: string): NodeExamination['openOperation'] {
+function operationOf({ plan, journal }: KeptOperation, node: string): NodeDetails['openOperation'] {
   const { undoing, served } = stateOf(plan, new Map([[node, journal]]));
   const stopsEtcd = allSteps(plan).some((step) => step.node === node && ['stop', 'start'].includes(step.does.kind));
   return { id: plan.id, title: plan.title, by: plan.by, undoing, served, stopsEtcd };

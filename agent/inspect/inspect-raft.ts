@@ -1,7 +1,7 @@
 import { stat } from 'node:fs/promises';
 import { posix } from 'node:path';
 import { Failure } from '../../core/failure.ts';
-import type { NodeSurvey } from '../../core/operation/messages.ts';
+import type { NodeState } from '../../core/operation/messages.ts';
 import { failureToRecord } from '../../core/protocol/failure-record.ts';
 import type { FoundEtcd } from '../../core/protocol/messages.ts';
 import { readHeld, readLog, type MemberFiles } from '../etcd/member-files.ts';
@@ -16,7 +16,7 @@ export async function raftOf(
   etcd: Pick<FoundEtcd, 'dataDir' | 'walDir'>,
   status: StatusReply | undefined,
   { root, node }: HostNode,
-): Promise<Pick<NodeSurvey, 'raft' | 'noRaft'>> {
+): Promise<Pick<NodeState, 'raft' | 'noRaft'>> {
   const files = await filesOfMember(etcd, root);
   try {
     const raft = status === undefined ? await onDisk(files, root) : await fromRunningMember(files, status);
@@ -28,7 +28,7 @@ export async function raftOf(
   }
 }
 
-type Raft = NonNullable<NodeSurvey['raft']>;
+type Raft = NonNullable<NodeState['raft']>;
 
 async function fromRunningMember(files: MemberFiles, status: StatusReply): Promise<Raft> {
   const { header, raftIndex: commitIndex, raftAppliedIndex: appliedIndex } = status;

@@ -1,5 +1,5 @@
 import { posix } from 'node:path';
-import type { NodeExamination } from '../../core/protocol/inspection.ts';
+import type { NodeDetails } from '../../core/protocol/inspection.ts';
 import type { EtcdProcess, FoundEtcd } from '../../core/protocol/messages.ts';
 import { lockHolder } from '../host/fs/lock-holder.ts';
 import type { HostRoot } from '../host/fs/root.ts';
@@ -12,7 +12,7 @@ export async function otherLockHolder(
   { dataDir }: Pick<FoundEtcd, 'dataDir'>,
   { pid: own }: Pick<EtcdProcess, 'pid'>,
   root: HostRoot,
-): Promise<NodeExamination['lockedBy']> {
+): Promise<NodeDetails['lockedBy']> {
   const file = posix.join(dataDir, 'member/snap/db');
   try {
     const pid = await lockHolder(await root.here(file), root);

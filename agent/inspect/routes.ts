@@ -1,5 +1,5 @@
 import { Failure } from '../../core/failure.ts';
-import { examinationPath, hashPath, type KeySpaceHash } from '../../core/protocol/inspection.ts';
+import { detailsPath, hashPath, type KeySpaceHash } from '../../core/protocol/inspection.ts';
 import { etcdQuery } from '../../core/protocol/paths.ts';
 import { memberDamaged } from '../../core/snapshot/file/member-damaged.ts';
 import { checkMember } from '../etcd/check-member.ts';
@@ -7,26 +7,26 @@ import { MemberClient } from '../etcd/member-client.ts';
 import { silentMember } from '../etcd/silent-member.ts';
 import { etcdMeant } from '../serve/routes.ts';
 import type { Routes } from '../serve/server.ts';
-import { examineNode, examineOtherEtcd, type Examined } from './inspect-node.ts';
+import { inspectNode, inspectOtherEtcd, type InspectionParts } from './inspect-node.ts';
 
 /** etcd hashes about 200 MB per second. The caller decides whether that is worth the wait. */
 const hashWithinMs = 10 * 60_000;
 
 /** Routes for diagnosing this node. */
-export function examinationRoutes(examined: Examined): Routes {
-  const { node } = examined.operations;
+export function inspectionRoutes(parts: InspectionParts): Routes {
+  const { node } = parts.operations;
   return {
-    [examinationPath]: async ({ query }) => {
+    [detailsPath]: async ({ query }) => {
       const wanted = query.get(etcdQuery);
-      if (wanted === null) return { json: await examineNode(examined) };
-      return { json: await examineOtherEtcd({ ...examined, etcd: etcdMeant(examined.etcd, query) }, wanted) };
+      if (wanted === null) return { json: await inspectNode(parts) };
+      return { json: await inspectOtherEtcd({ ...parts, etcd: etcdMeant(parts.etcd, query) }, wanted) };
     },
 
     [hashPath]: async ({ query, signal }) => {
       const revision = Number(query.get('revision'));
       if (!Number.isSafeInteger(revision) || revision < 1)
         throw new Failure({ reason: 'unknown-request', what: `there is not a revision ${revision}`, node });
-      const own = await etcdMeant(examined.etcd, query).endpoint();
+      const own = await etcdMeant(parts.etcd, query).endpoint();
       // Hashing reads every page, and etcd crashes on a bad one, so check first. If etcd doesn't answer, the call below
       // reports it.
       const verdict = await checkMember(own, node, signal).catch(() => undefined);

@@ -2,7 +2,7 @@ import { stat } from 'node:fs/promises';
 import { posix } from 'node:path';
 import { refusal } from '../../core/failure.ts';
 import type { FileToArchive } from '../../core/files/archive/write-tar.ts';
-import type { TemplateRequest } from '../../core/operation/member-site.ts';
+import type { TemplateRequest } from '../../core/operation/member-host.ts';
 import type { HostNode, HostRoot } from '../host/fs/root.ts';
 import type { HostCommand } from '../host/host-commands.ts';
 import type { EtcdOnHost } from '../host/host.ts';

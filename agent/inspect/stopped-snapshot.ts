@@ -3,7 +3,7 @@ import { join, posix } from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { Failure } from '../../core/failure.ts';
 import { requireRoom } from '../../core/files/room.ts';
-import type { NodeSurvey } from '../../core/operation/messages.ts';
+import type { NodeState } from '../../core/operation/messages.ts';
 import { failureFrom } from '../../core/protocol/failure-record.ts';
 import { readHeld, type MemberFiles } from '../etcd/member-files.ts';
 import { readUnchanged } from '../etcd/read-unchanged.ts';
@@ -18,7 +18,7 @@ import type { HostNode } from '../host/fs/root.ts';
 
 export interface StoppedSnapshotParts extends HostNode {
   readonly stateDirectory: string;
-  readonly survey: () => Promise<NodeSurvey>;
+  readonly nodeState: () => Promise<NodeState>;
 }
 
 /** Extra space that etcd needs at startup. */
@@ -66,8 +66,8 @@ export class StoppedSnapshots {
 
   /** Deletes the copy left by an agent that was killed. */
   async sweep(): Promise<void> {
-    const { root, survey } = this.#parts;
-    const { places } = await survey();
+    const { root, nodeState } = this.#parts;
+    const { places } = await nodeState();
     if (places === undefined || this.#isBusy) return;
     await this.#drop(await root.here(copyFolder(places)));
   }
@@ -82,8 +82,8 @@ export class StoppedSnapshots {
   }
 
   async #take(signal: AbortSignal, use: (snapshot: OpenSnapshot) => Promise<void>): Promise<void> {
-    const { node, root, stateDirectory, survey } = this.#parts;
-    const { etcd, etcdVersion: version, places, member } = stoppedMember(await survey());
+    const { node, root, stateDirectory, nodeState } = this.#parts;
+    const { etcd, etcdVersion: version, places, member } = stoppedMember(await nodeState());
     const from = await filesOfMember(places, root);
     const beside = await root.here(copyFolder(places));
     const walDir = places.walDir === undefined ? undefined : join(beside, 'wal');
@@ -109,7 +109,7 @@ export class StoppedSnapshots {
 }
 
 /** On the data's file system, so that the copy can use reflinks. */
-function copyFolder({ besideData }: Pick<NonNullable<NodeSurvey['places']>, 'besideData'>): string {
+function copyFolder({ besideData }: Pick<NonNullable<NodeState['places']>, 'besideData'>): string {
   return posix.join(besideData, 'snapshot-of-stopped');
 }
 
@@ -119,8 +119,8 @@ function socketsIn(stateDirectory: string): string {
 }
 
 /** @throws {Failure} if there is no member that could be started. */
-function stoppedMember(survey: NodeSurvey) {
-  const { node, etcd, noEtcd, etcdVersion, raft, noRaft, places, members = [] } = survey;
+function stoppedMember(nodeState: NodeState) {
+  const { node, etcd, noEtcd, etcdVersion, raft, noRaft, places, members = [] } = nodeState;
   for (const record of [noEtcd, noRaft]) if (record !== undefined) throw failureFrom(record, node);
   if (etcd === undefined || raft === undefined || places === undefined || etcdVersion === undefined)
     throw new Failure({

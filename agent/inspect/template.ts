@@ -1,13 +1,13 @@
 import { posix } from 'node:path';
 import { Failure, refusal } from '../../core/failure.ts';
 import { yamlLimitBytes } from '../../core/files/bounded-yaml.ts';
-import type { ConfigurationDraft, MemberTemplate, TemplateRequest } from '../../core/operation/member-site.ts';
+import type { ConfigurationDraft, MemberTemplate, TemplateRequest } from '../../core/operation/member-host.ts';
 import { failureToRecord } from '../../core/protocol/failure-record.ts';
 import type { HostNode } from '../host/fs/root.ts';
 import type { EtcdOnHost } from '../host/host.ts';
 import { descriptionFor, manifestFor } from '../host/options/configuration-for.ts';
 import { readManifests } from '../host/static-pod/manifest-directory.ts';
-import { certificatesFor } from './inspected-node.ts';
+import { certificatesFor } from './inspect-member-host.ts';
 
 interface TemplateParts extends HostNode {
   readonly find: () => Promise<EtcdOnHost>;

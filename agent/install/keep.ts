@@ -14,7 +14,7 @@ import { chooseResidence, type Residence } from './residence.ts';
 import { takeOver, whyNotTakenOver } from './take-over.ts';
 
 const answersWithinMs = 30_000;
-const lookEveryMs = 5_000;
+const pollEveryMs = 5_000;
 /** Restart the agent after this many failed checks in a row. */
 const silentLooks = 3;
 /** How long to leave a removed agent alone. The uninstall is about to delete this keeper too. */
@@ -124,7 +124,7 @@ async function watch(
 ): Promise<void> {
   const { socketPath } = configuration;
   for (let silentFor = 0; ;) {
-    await sleep(lookEveryMs, undefined, { signal: told }).catch(() => undefined);
+    await sleep(pollEveryMs, undefined, { signal: told }).catch(() => undefined);
     if (told.aborted) return;
     silentFor = (await listens(socketPath)) ? 0 : silentFor + 1;
     // The operation that blocked the update may have ended.

@@ -14,7 +14,7 @@ export interface DefragWish {
   readonly nodes: readonly string[];
   /** The node that runs the steps. */
   readonly node: string;
-  readonly survey: MembersReply;
+  readonly memberList: MembersReply;
 }
 
 /** Prefix of the plan's `by`, which lets an agent recognise its own operation after a restart. */
@@ -25,8 +25,8 @@ export const byPrefix = 'schedule ';
  * @returns a reason if it isn't safe now; undefined if there is too little to reclaim.
  */
 export function planScheduledDefrag(wish: DefragWish): Plan | string | undefined {
-  const { id, now, schedule, cluster, nodes, node, survey } = wish;
-  const { members, alarms } = survey;
+  const { id, now, schedule, cluster, nodes, node, memberList } = wish;
+  const { members, alarms } = memberList;
   const ailing = members.find(({ learner, status }) => (learner ? status === undefined : status?.readMs === undefined));
   if (ailing !== undefined) return `member ${ailing.name || ailing.id} is unhealthy`;
   if (alarms[0] !== undefined) return `alarm ${alarms[0].alarm} is raised`;

@@ -10,7 +10,7 @@ import { allSteps, type Plan } from '../../core/operation/plan.ts';
 import type { Backups } from '../backup/backups.ts';
 import { askOthers } from '../backup/others.ts';
 import { viewCluster } from '../backup/view-cluster.ts';
-import { surveyMembers } from '../etcd/inspect-member.ts';
+import { inspectMembers } from '../etcd/inspect-member.ts';
 import { closeOperation } from '../operation/close.ts';
 import { requireNeeds } from '../operation/needs.ts';
 import { byPrefix, planScheduledDefrag } from './plan-defrag.ts';
@@ -29,15 +29,16 @@ export class ScheduledDefrag {
   async afterBackup(schedule: ScheduleRecord, signal: AbortSignal): Promise<void> {
     const { node, parts } = this.#backups;
     try {
-      const [view, survey] = await Promise.all([
+      const [view, memberList] = await Promise.all([
         viewCluster(parts, signal),
-        parts.etcd.endpoint().then((endpoint) => surveyMembers(endpoint, node)),
+        parts.etcd.endpoint().then((endpoint) => inspectMembers(endpoint, node)),
       ]);
       const id = `d-${randomBytes(3).toString('hex')}`;
       const nodes = parts.installation.nodes();
       const cluster = this.#backups.cluster();
       const plan =
-        whyOutside(view, node) ?? planScheduledDefrag({ id, now: new Date(), schedule, cluster, nodes, node, survey });
+        whyOutside(view, node) ??
+        planScheduledDefrag({ id, now: new Date(), schedule, cluster, nodes, node, memberList });
       if (typeof plan === 'string') throw new Error(plan);
       if (plan === undefined) return;
       // etcd reads every page to defragment, and crashes on a bad one.

@@ -2,7 +2,7 @@ import { quorumOf } from '../../core/operation/quorum.ts';
 import type { CertificateRole } from '../../core/protocol/inspection.ts';
 import type { MembersReply, MemberStatus, SetBack } from '../../core/protocol/messages.ts';
 import type { MemberMemory } from '../data-guard/member-memory.ts';
-import { surveyMembers } from '../etcd/inspect-member.ts';
+import { inspectMembers } from '../etcd/inspect-member.ts';
 import { findApiServer } from '../host/api-server/api-server.ts';
 import { certificatePlaces, readCertificateAt } from '../host/read-certificates.ts';
 import { readManifests } from '../host/static-pod/manifest-directory.ts';
@@ -48,23 +48,23 @@ export interface SignalParts {
  */
 export async function readSignals({ etcd, operations, memory, backups }: SignalParts): Promise<NodeSignals> {
   const { node, store, fenceKeeper } = operations;
-  const [survey, found, open, certificates, backup] = await Promise.all([
+  const [memberList, found, open, certificates, backup] = await Promise.all([
     etcd
       .endpoint()
-      .then((endpoint) => surveyMembers(endpoint, node))
+      .then((endpoint) => inspectMembers(endpoint, node))
       .catch(() => undefined),
     etcd.find().catch(() => undefined),
     store.open().catch(() => undefined),
     readCertificates(etcd, operations).catch(() => []),
     backups().catch(() => undefined),
   ]);
-  const own = survey?.members.find(({ id }) => id === survey.memberId)?.status;
+  const own = memberList?.members.find(({ id }) => id === memberList.memberId)?.status;
   return {
     member:
-      survey === undefined || own === undefined
+      memberList === undefined || own === undefined
         ? undefined
-        : { memberId: survey.memberId, status: own, quotaBytes: found?.etcd.quotaBytes },
-    cluster: survey === undefined ? undefined : clusterOf(survey),
+        : { memberId: memberList.memberId, status: own, quotaBytes: found?.etcd.quotaBytes },
+    cluster: memberList === undefined ? undefined : clusterOf(memberList),
     fenced: fenceKeeper.fence !== undefined,
     setBack: memory.setBack?.missing,
     damaged: (await etcd.damage?.current()) !== undefined,

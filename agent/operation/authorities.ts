@@ -1,9 +1,9 @@
 import { refusal, type Failure } from '../../core/failure.ts';
-import type { AuthoritiesReply } from '../../core/operation/member-site.ts';
+import type { AuthoritiesReply } from '../../core/operation/member-host.ts';
 import { allSteps, type Plan } from '../../core/operation/plan.ts';
 import type { HostNode } from '../host/fs/root.ts';
 import type { EtcdOnHost } from '../host/host.ts';
-import { certificatesFor } from '../inspect/inspected-node.ts';
+import { certificatesFor } from '../inspect/inspect-member-host.ts';
 import type { Asked } from '../serve/asked.ts';
 
 /**

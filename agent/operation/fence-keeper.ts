@@ -14,11 +14,11 @@ import type { HostNode } from '../host/fs/root.ts';
 import type { WorkloadControl } from '../host/workload-control.ts';
 
 /** Keep checking, because someone may restart a unit or put a manifest back. */
-const lookEveryMs = scaled(3_000);
+const pollEveryMs = scaled(3_000);
 /**
  * Without a fence, any change wakes the keeper. This interval is for forgetting a lifted fence once etcd runs again.
  */
-const idleLookEveryMs = 60_000;
+const idlePollEveryMs = 60_000;
 /** As in the stop step: acknowledged writes are already in the write-ahead log. */
 const graceSeconds = 2;
 const file = 'fence.json';
@@ -73,7 +73,7 @@ export class FenceKeeper {
         if (this.#problem !== messageOf(thrown)) this.#parts.say(`fence: ${messageOf(thrown)}`);
         this.#problem = messageOf(thrown);
       }
-      const afterMs = this.fence === undefined ? idleLookEveryMs : lookEveryMs;
+      const afterMs = this.fence === undefined ? idlePollEveryMs : pollEveryMs;
       const passed = new AbortController();
       const waiting = sleep(afterMs, undefined, { signal: AbortSignal.any([signal, passed.signal]), ref: false });
       await Promise.race([waiting, this.#woken.promise]).catch(() => undefined);

@@ -9,9 +9,9 @@ import type { HostRoot } from '../host/fs/root.ts';
 import type { NodeEtcd } from '../serve/routes.ts';
 
 const answerWithinMs = 2_000;
-const lookEveryMs = 60_000;
+const pollEveryMs = 60_000;
 /** Shorter interval until etcd has been seen once, since the agent may start first. */
-const firstLookEveryMs = scaled(3_000);
+const firstPollEveryMs = scaled(3_000);
 /** Relative to the state directory. */
 export const versionFile = 'etcd-version';
 
@@ -30,7 +30,7 @@ export async function keepToolsAlways(parts: ToolParts, signal: AbortSignal): Pr
       parts.say(messageOf(thrown));
     });
     const isKnown = (await lastVersion(parts.stateDirectory)) !== undefined;
-    await sleep(isKnown ? lookEveryMs : firstLookEveryMs, undefined, { signal, ref: false }).catch(() => undefined);
+    await sleep(isKnown ? pollEveryMs : firstPollEveryMs, undefined, { signal, ref: false }).catch(() => undefined);
   }
 }
 

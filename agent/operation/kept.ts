@@ -4,7 +4,7 @@ import { defined } from '../../core/defined.ts';
 import { refusal, type Failure } from '../../core/failure.ts';
 import { openFile } from '../../core/files/source.ts';
 import type { Outcome } from '../../core/operation/journal.ts';
-import type { KeptReply, NodeSurvey } from '../../core/operation/messages.ts';
+import type { KeptReply, NodeState } from '../../core/operation/messages.ts';
 import type { Plan } from '../../core/operation/plan.ts';
 import { shell } from '../../core/shell.ts';
 import { readSummary, type SnapshotSummary } from '../../core/snapshot/file/summary.ts';
@@ -74,7 +74,7 @@ function foldersOn(root: HostRoot): (path: string) => Promise<boolean> {
  */
 export async function safetySnapshots({
   store,
-}: Pick<NodeOperations, 'store'>): Promise<NonNullable<NodeSurvey['snapshots']>> {
+}: Pick<NodeOperations, 'store'>): Promise<NonNullable<NodeState['snapshots']>> {
   return (await store.snapshots()).flatMap(({ path, takenAt, revision, clusterId }) =>
     clusterId === undefined ? [] : [{ path, takenAt, revision, clusterId }],
   );

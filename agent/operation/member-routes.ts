@@ -1,8 +1,8 @@
 import { refusal, type Failure } from '../../core/failure.ts';
 import { writeTar } from '../../core/files/archive/write-tar.ts';
 import { memberPath, memberRequest, type MemberRequest } from '../../core/operation/member-requests.ts';
-import { siteRequest, templateRequest } from '../../core/operation/member-site.ts';
-import type { ConfigurationDraft, MemberSite } from '../../core/operation/member-site.ts';
+import { memberHostRequest, templateRequest } from '../../core/operation/member-host.ts';
+import type { ConfigurationDraft, MemberHost } from '../../core/operation/member-host.ts';
 import { MemberClient, type MemberEndpoint } from '../etcd/member-client.ts';
 import { otherMember } from '../etcd/other-member.ts';
 import { GrpcError } from '../grpc/session.ts';
@@ -18,7 +18,7 @@ interface MemberParts extends HostNode {
   readonly run: HostCommand;
   readonly find: () => Promise<EtcdOnHost>;
   readonly etcd: () => Promise<MemberEndpoint>;
-  readonly site: (draft: ConfigurationDraft | undefined) => Promise<MemberSite>;
+  readonly host: (draft: ConfigurationDraft | undefined) => Promise<MemberHost>;
 }
 
 /** Routes for membership changes through this node's member, and for the inspections before adding a member. */
@@ -30,7 +30,9 @@ export function memberRoutes(parts: MemberParts): Routes {
     [`POST ${memberPath.promote}`]: async (asked) => ({
       json: { changed: await promote(await asked.json(memberRequest), parts) },
     }),
-    [`POST ${memberPath.site}`]: async (asked) => ({ json: await parts.site((await asked.json(siteRequest)).draft) }),
+    [`POST ${memberPath.host}`]: async (asked) => ({
+      json: await parts.host((await asked.json(memberHostRequest)).draft),
+    }),
     [`POST ${memberPath.template}`]: async (asked) => ({
       json: await templateFor(await asked.json(templateRequest), parts),
     }),

@@ -1,8 +1,8 @@
 import { text } from 'node:stream/consumers';
 import { defined } from '../../core/defined.ts';
 import { messageOf } from '../../core/failure.ts';
-import { authoritiesReply, type ConfigurationDraft, type MemberSite } from '../../core/operation/member-site.ts';
-import type { KeptOperation, NodeSurvey } from '../../core/operation/messages.ts';
+import { authoritiesReply, type ConfigurationDraft, type MemberHost } from '../../core/operation/member-host.ts';
+import type { KeptOperation, NodeState } from '../../core/operation/messages.ts';
 import type { NeedsReply, NeedsRequest } from '../../core/operation/needs.ts';
 import { authorityPath, filePath } from '../../core/operation/paths.ts';
 import type { Phase, Plan } from '../../core/operation/plan.ts';
@@ -18,8 +18,8 @@ import { hostCommand } from '../host/host-commands.ts';
 import type { EtcdOnHost } from '../host/host.ts';
 import { otherEtcdsIn } from '../host/other-etcds.ts';
 import { readManifests } from '../host/static-pod/manifest-directory.ts';
-import { surveyNode, type SurveyParts } from '../inspect/inspect-for-operation.ts';
-import { lookAtSite } from '../inspect/inspected-node.ts';
+import { inspectNodeState, type NodeStateParts } from '../inspect/inspect-for-operation.ts';
+import { inspectMemberHost } from '../inspect/inspect-member-host.ts';
 import { checkNeeds } from '../inspect/needs/check-needs.ts';
 import { StoppedSnapshots } from '../inspect/stopped-snapshot.ts';
 import { workloadsOn } from '../inspect/workloads.ts';
@@ -81,23 +81,23 @@ export class Operations implements NodeOperations {
       node,
       root: this.root,
       stateDirectory,
-      survey: () => this.survey(),
+      nodeState: () => this.nodeState(),
     });
   }
 
-  readonly survey = async (): Promise<NodeSurvey> =>
-    await this.#withOwn(await explainMissingEtcd(await surveyNode(this.#surveyParts()), this));
+  readonly nodeState = async (): Promise<NodeState> =>
+    await this.#withOwn(await explainMissingEtcd(await inspectNodeState(this.#nodeStateParts()), this));
 
-  /** Like `survey`, for a member that is about to run here. See agent/inspect/inspected-node.ts. */
-  readonly site = async (draft: ConfigurationDraft | undefined): Promise<MemberSite> => {
+  /** Like `survey`, for a member that is about to run here. See agent/inspect/inspect-member-host.ts. */
+  readonly host = async (draft: ConfigurationDraft | undefined): Promise<MemberHost> => {
     const { node, root, store } = this;
     const { processDirectory } = this.parts.configuration;
     const parked = () => workloadsSetAside({ node, root, store });
-    const site = await lookAtSite({ ...this.#surveyParts(), parked, processDirectory }, draft);
-    return { ...site, survey: await this.#withOwn(site.survey) };
+    const host = await inspectMemberHost({ ...this.#nodeStateParts(), parked, processDirectory }, draft);
+    return { ...host, survey: await this.#withOwn(host.survey) };
   };
 
-  #surveyParts(): SurveyParts {
+  #nodeStateParts(): NodeStateParts {
     const { configuration, etcd } = this.parts;
     const { stateDirectory } = configuration;
     return {
@@ -114,12 +114,12 @@ export class Operations implements NodeOperations {
   }
 
   /** Adds the agent's own state to a survey. */
-  async #withOwn(survey: NodeSurvey): Promise<NodeSurvey> {
+  async #withOwn(nodeState: NodeState): Promise<NodeState> {
     const { fences, inPod, configuration } = this.parts;
     const { installedAt } = configuration;
     const [fence] = fences.own();
     return {
-      ...survey,
+      ...nodeState,
       enrolled: fences.isEnrolled(),
       snapshots: await safetySnapshots(this),
       succeeded: await listSuccessions(this),

@@ -21,9 +21,9 @@ import { alreadyClosed } from './store.ts';
 import { turnOperation } from './turn.ts';
 
 export function operationRoutes(operations: Operations): Routes {
-  const { node, store, survey, stoppedSnapshots } = operations;
+  const { node, store, nodeState, stoppedSnapshots } = operations;
   return {
-    [operationPath.survey]: async () => ({ json: await survey() }),
+    [operationPath.nodeState]: async () => ({ json: await nodeState() }),
 
     [`POST ${needsPath}`]: async (asked) => ({
       json: await operations.checkNeeds(await asked.json(needsRequest), asked.signal),

@@ -1,16 +1,16 @@
-import type { KeptOperation, NodeSurvey } from '../../core/operation/messages.ts';
+import type { KeptOperation, NodeState } from '../../core/operation/messages.ts';
 import { allSteps } from '../../core/operation/plan.ts';
 import type { NodeOperations } from './node-operations.ts';
 
 /** Which cluster replaced which, by operations on this node. Data of a cluster that was replaced on purpose may be moved aside. */
 export async function listSuccessions({
   store,
-}: Pick<NodeOperations, 'store'>): Promise<NonNullable<NodeSurvey['succeeded']>> {
+}: Pick<NodeOperations, 'store'>): Promise<NonNullable<NodeState['succeeded']>> {
   const found = await store.successions(successionsOf);
   return [...new Map(found.map((each) => [`${each.from} ${each.to}`, each])).values()];
 }
 
-function successionsOf({ plan, journal }: KeptOperation): NonNullable<NodeSurvey['succeeded']> {
+function successionsOf({ plan, journal }: KeptOperation): NonNullable<NodeState['succeeded']> {
   const exchanged = allSteps(plan)
     .filter(({ does }) => does.kind === 'exchange')
     .map(({ id }) => id);

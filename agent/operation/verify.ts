@@ -16,7 +16,7 @@ const answerWithinMs = 1_500;
 const servingWithinMs = 20_000;
 /** The files of an etcd that has just stopped or started settle after three seconds. */
 const readableWithinMs = 8_000;
-const lookEveryMs = 500;
+const pollEveryMs = 500;
 
 export interface Verifying extends Pick<StepContext, 'node' | 'root' | 'etcd' | 'signal'> {
   /**
@@ -131,7 +131,7 @@ async function readableRaft(
   for (const endMs = performance.now() + readableWithinMs; ;) {
     const { raft, noRaft } = await raftOf(files, status, looking);
     if (raft !== undefined || noRaft?.reason !== 'data-in-use' || performance.now() > endMs) return raft;
-    await sleep(lookEveryMs, undefined, { signal: looking.signal });
+    await sleep(pollEveryMs, undefined, { signal: looking.signal });
   }
 }
 

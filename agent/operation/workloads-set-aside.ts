@@ -1,5 +1,5 @@
 import { posix } from 'node:path';
-import type { NodeSurvey } from '../../core/operation/messages.ts';
+import type { NodeState } from '../../core/operation/messages.ts';
 import { allSteps } from '../../core/operation/plan.ts';
 import type { Workload } from '../../core/operation/workload.ts';
 import { shell } from '../../core/shell.ts';
@@ -13,19 +13,19 @@ interface Parts extends HostNode {
 }
 
 /** If etcd is missing because an abandoned operation moved its manifest aside, adds the command that puts it back. */
-export async function explainMissingEtcd(survey: NodeSurvey, { store, ...parts }: Parts): Promise<NodeSurvey> {
-  const { noEtcd } = survey;
-  if (noEtcd?.reason !== 'etcd-not-found') return survey;
+export async function explainMissingEtcd(nodeState: NodeState, { store, ...parts }: Parts): Promise<NodeState> {
+  const { noEtcd } = nodeState;
+  if (noEtcd?.reason !== 'etcd-not-found') return nodeState;
   const abandoned = (await store.all(({ outcome }) => outcome === 'abandoned')).filter(
     (each) => outcomeOf(each) === 'abandoned',
   );
   const parked = await workloadsSetAside({ ...parts, store: { all: () => Promise.resolve(abandoned) } });
   const pods = parked.flatMap((each) => (each.by === 'static-pod' ? [each] : []));
   const etcd = pods.find(({ component }) => component === 'etcd');
-  if (etcd === undefined) return survey;
+  if (etcd === undefined) return nodeState;
   const files = pods.map(({ aside }) => aside);
   const next = `an abandoned operation moved it aside; on the node: ${shell`mv ${files} ${posix.dirname(etcd.file)}/`}`;
-  return { ...survey, noEtcd: { ...noEtcd, next } };
+  return { ...nodeState, noEtcd: { ...noEtcd, next } };
 }
 
 /** Manifests that finished operations have moved aside, and that nobody has put back or replaced. */

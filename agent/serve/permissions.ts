@@ -1,7 +1,7 @@
 import { accessPath, allPrefix, nodesPrefix } from '../../core/access/paths.ts';
 import { backupPath, storePath } from '../../core/backup/paths.ts';
 import { exitCode, Failure } from '../../core/failure.ts';
-import { examinationPath, hashPath } from '../../core/protocol/inspection.ts';
+import { detailsPath, hashPath } from '../../core/protocol/inspection.ts';
 import { writesPath } from '../../core/protocol/key-changes.ts';
 import { usagePath } from '../../core/protocol/live-usage.ts';
 import { maintenancePath } from '../../core/protocol/maintenance.ts';
@@ -16,7 +16,7 @@ const readOnly: ReadonlySet<string> = new Set(
     path.logs,
     path.setBack,
     accessPath.state,
-    examinationPath,
+    detailsPath,
     hashPath,
     maintenancePath.history,
     maintenancePath.load,

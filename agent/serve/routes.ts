@@ -18,7 +18,7 @@ import {
 import type { LogsQuery } from '../../core/protocol/paths.ts';
 import { memberDamaged } from '../../core/snapshot/file/member-damaged.ts';
 import { programVersion } from '../../core/version.ts';
-import { surveyMembers } from '../etcd/inspect-member.ts';
+import { inspectMembers } from '../etcd/inspect-member.ts';
 import { openLiveKeys, type OpenKeys } from '../etcd/live-keys.ts';
 import type { MemberEndpoint } from '../etcd/member-client.ts';
 import { openSnapshot, type OpenSnapshot } from '../etcd/snapshot.ts';
@@ -79,7 +79,7 @@ export function agentRoutes(etcd: NodeEtcd, node: string, own = nothing): Routes
     },
 
     [path.members]: async ({ query }) => ({
-      json: { ...(await surveyMembers(await meant(query).endpoint(), node)), ...(await openOf(own)) },
+      json: { ...(await inspectMembers(await meant(query).endpoint(), node)), ...(await openOf(own)) },
     }),
 
     [path.snapshot]: async ({ query, signal }) => {

@@ -1,6 +1,6 @@
 /** Turns an agent's response into an account of its node's etcd. Pure. */
 import { Failure } from '../failure.ts';
-import type { NodeExamination } from '../protocol/inspection.ts';
+import type { NodeDetails } from '../protocol/inspection.ts';
 import type { AgentReport, EtcdProcess, FailureRecord, FoundEtcd, MembersReply } from '../protocol/messages.ts';
 import type { EtcdAccount, NodeAccount } from './account.ts';
 
@@ -23,9 +23,9 @@ export function fromReport(node: string, report: AgentReport, silence: Reason): 
 }
 
 /** From the response to GET /v1/examination, or its failure. */
-export function fromExamination(node: string, examination: NodeExamination | Failure): NodeAccount {
-  if (examination instanceof Failure) return { node, etcd: unread(examination) };
-  const { etcd, noEtcd, member, process, silent, disk, fencedBy, lockedBy } = examination;
+export function fromDetails(node: string, details: NodeDetails | Failure): NodeAccount {
+  if (details instanceof Failure) return { node, etcd: unread(details) };
+  const { etcd, noEtcd, member, process, silent, disk, fencedBy, lockedBy } = details;
   if (fencedBy !== undefined) return { node, etcd: { state: 'left-out' } };
   if (etcd === undefined) return { node, etcd: unread(noEtcd ?? nothingSaid) };
   if (member !== undefined) {
@@ -33,8 +33,7 @@ export function fromExamination(node: string, examination: NodeExamination | Fai
     return { node, ...setUp(etcd), etcd: { state: 'answering', clusterId, memberId, members, status } };
   }
   const holds = disk?.hasMember === false ? 'nothing' : 'unread';
-  if (isShutOut(examination) || lockedBy !== undefined)
-    return { node, ...setUp(etcd), etcd: { state: 'stopped', holds } };
+  if (isShutOut(details) || lockedBy !== undefined) return { node, ...setUp(etcd), etcd: { state: 'stopped', holds } };
   return { node, ...setUp(etcd), etcd: notAnswering(process, silent ?? nothingSaid, holds) };
 }
 
@@ -76,7 +75,7 @@ function isNoAnswer({ reason, why = '' }: Reason): boolean {
  * Peers check certificates when they connect, so an etcd started with an expired one has reached nobody. One started
  * earlier keeps its connections.
  */
-function isShutOut({ certificates, process }: NodeExamination): boolean {
+function isShutOut({ certificates, process }: NodeDetails): boolean {
   const startedAt = process?.state === 'running' ? process.startedAt : undefined;
   return certificates.some(
     ({ role, facts }) =>

@@ -7,8 +7,8 @@ export const memberPath = {
   leader: '/v1/member/leader',
   /** POST with a memberRequest: promotes that learner to a voter. */
   promote: '/v1/member/promote',
-  /** POST with a siteRequest: what this node already has for running a member (member-site.ts). */
-  site: '/v1/member/site',
+  /** POST with a memberHostRequest: what this node already has for running a member (member-host.ts). */
+  host: '/v1/member/site',
   /** POST with a templateRequest: this node's etcd configuration, adapted for another node. */
   template: '/v1/member/template',
   /** POST with a templateRequest: a tar of everything that systemd needs to run etcd here, adapted for another node. */

@@ -52,7 +52,7 @@ export const turnRequest = v.object({
 export type TurnRequest = v.InferOutput<typeof turnRequest>;
 
 /** GET /v1/survey: everything that planning needs to know about this node. Read-only. */
-export const nodeSurvey = v.object({
+export const nodeStateReply = v.object({
   node: nodeName,
   /** Exactly one of `etcd` and `noEtcd` is set. */
   etcd: v.optional(foundEtcd),
@@ -168,7 +168,7 @@ export const nodeSurvey = v.object({
   /** Whether this agent can reach the others. Without a CA, agents don't know about each other. */
   enrolled: v.optional(v.boolean()),
 });
-export type NodeSurvey = v.InferOutput<typeof nodeSurvey>;
+export type NodeState = v.InferOutput<typeof nodeStateReply>;
 
 /** GET /v1/kept: the files that operations moved aside on this node. DELETE: the files that were deleted. */
 export const keptReply = v.object({

@@ -1,7 +1,7 @@
 /** The operation requests. All are served on both the socket and the port. */
 export const operationPath = {
-  /** GET: a NodeSurvey. */
-  survey: '/v1/survey',
+  /** GET: a NodeState. */
+  nodeState: '/v1/survey',
   /** GET: lists the operations. POST with a plan: opens the operation, which blocks others until it is closed. */
   operations: '/v1/operations',
   /** GET and DELETE: the files that operations moved aside. */

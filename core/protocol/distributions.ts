@@ -7,11 +7,11 @@ import { installer } from './messages.ts';
 import { nodeName } from './names.ts';
 import { count, sha256 } from './values.ts';
 
-/** GET: a HandoverSite; PUT with `fileQuery`: a snapshot, in blocks. */
+/** GET: a DistributionNode; PUT with `fileQuery`: a snapshot, in blocks. */
 export const handoverPath = '/v1/handover';
 
 /** GET /v1/handover: the parts of this node's installer setup that its restore depends on. */
-export const handoverSite = v.object({
+export const distributionNode = v.object({
   node: nodeName,
   installer,
   /** The installer's own folder: `/var/lib/rancher/rke2`. */
@@ -29,7 +29,7 @@ export const handoverSite = v.object({
   /** The installer's own complete backups, newest first. */
   backups: v.array(v.object({ path: v.string(), writtenAt: v.string() })),
 });
-export type HandoverSite = v.InferOutput<typeof handoverSite>;
+export type DistributionNode = v.InferOutput<typeof distributionNode>;
 
 /** The response once a snapshot has been received, verified and put in place. */
 export const deliveredReply = v.object({ path: v.string() });

@@ -5,8 +5,8 @@ import { etcdProcess, failureRecord, foundEtcd, listedMember, memberStatus, setB
 import { nodeName } from './names.ts';
 import { count, hexId, time } from './values.ts';
 
-/** GET: nodeExamination. */
-export const examinationPath = '/v1/examination';
+/** GET: nodeDetails. */
+export const detailsPath = '/v1/examination';
 /** GET with `?revision=N`: keySpaceHash. */
 export const hashPath = '/v1/hash';
 
@@ -74,7 +74,7 @@ export const ownMember = v.object({
 });
 export type OwnMember = v.InferOutput<typeof ownMember>;
 
-export const nodeExamination = v.object({
+export const nodeDetails = v.object({
   node: nodeName,
   /** The requested etcd, if it isn't the API server's. Absent from agents that support only the API server's. */
   otherEtcd: v.optional(v.string()),
@@ -147,7 +147,7 @@ export const nodeExamination = v.object({
   /** Snapshots that operations have left on this node. */
   snapshots: v.array(v.object({ path: v.string(), takenAt: time, sizeBytes: count })),
 });
-export type NodeExamination = v.InferOutput<typeof nodeExamination>;
+export type NodeDetails = v.InferOutput<typeof nodeDetails>;
 
 export const keySpaceHash = v.object({
   revision: count,

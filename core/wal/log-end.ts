@@ -17,7 +17,7 @@ export interface LogMark {
   readonly crc: number;
 }
 
-export interface LogGlance {
+export interface LogTail {
   readonly memberId: string;
   readonly clusterId: string;
   /** The newest entry, or the raft snapshot that replaced it; 0 in an empty log. */
@@ -31,11 +31,11 @@ export interface LogGlance {
  * @param since must be from the same log: see `findMark`.
  * @returns undefined without a log.
  */
-export async function readNewEntries(folder: WalFolder, since?: LogGlance): Promise<LogGlance | undefined> {
+export async function readNewEntries(folder: WalFolder, since?: LogTail): Promise<LogTail | undefined> {
   const newest = segmentsAmong(folder.files).at(-1);
   if (newest === undefined) return undefined;
   // A new segment has no entries yet, but its name says where the previous one ended.
-  const before: Partial<LogGlance> & Pick<LogGlance, 'last' | 'commit'> = {
+  const before: Partial<LogTail> & Pick<LogTail, 'last' | 'commit'> = {
     last: { term: 0, index: Math.max(newest.firstIndex - 1, 0) },
     commit: 0,
   };

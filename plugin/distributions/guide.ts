@@ -1,5 +1,5 @@
 /** Types for an installer's own procedures: plain data, built by pure functions. Each installer has its own file. */
-import type { HandoverSite } from '../../core/protocol/distributions.ts';
+import type { DistributionNode } from '../../core/protocol/distributions.ts';
 import { shell } from '../../core/shell.ts';
 
 /** One step of a procedure. The user continues only if it has the expected result. */
@@ -33,14 +33,14 @@ export interface Server {
   /** The host part of the member's peer URL. */
   readonly peerHost?: string;
   /** Absent if the node's agent doesn't answer. */
-  readonly site?: HandoverSite;
+  readonly details?: DistributionNode;
 }
 
 export interface HandedSnapshot {
   readonly name: string;
   /** The path on the first server; for kOps, a local folder. */
   readonly path: string;
-  /** Hashes of the tokens under which k3s and RKE2 keep their bootstrap data in the snapshot; see HandoverSite. */
+  /** Hashes of the tokens under which k3s and RKE2 keep their bootstrap data in the snapshot; see DistributionNode. */
   readonly tokenHashes: readonly string[];
   readonly takenAt?: string;
 }

@@ -5,9 +5,9 @@
 import { defined } from '../../core/defined.ts';
 import { minorOf } from '../../core/etcd-versions.ts';
 import { Failure, refusal } from '../../core/failure.ts';
-import type { NodeSurvey } from '../../core/operation/messages.ts';
+import type { NodeState } from '../../core/operation/messages.ts';
 import { placeOf } from '../../core/protocol/delivery-place.ts';
-import { handoverPath, handoverSite, type HandoverSite } from '../../core/protocol/distributions.ts';
+import { handoverPath, distributionNode, type DistributionNode } from '../../core/protocol/distributions.ts';
 import type { Installer } from '../../core/protocol/messages.ts';
 import { nodeNamed, openSession, type Reach } from '../connect/agent/reach.ts';
 import { formatValue } from '../report/output.ts';
@@ -52,9 +52,9 @@ const requests: Readonly<Record<Wanted['does'], string>> = {
   renew: 'certs renew',
 };
 
-export interface HandoverLook {
+export interface HandoverParts {
   readonly reach: Reach;
-  readonly surveys: readonly NodeSurvey[];
+  readonly nodeStates: readonly NodeState[];
   readonly flags: { readonly dryRun?: boolean; readonly output?: string };
   readonly context: { readonly terminal: Terminal; readonly signal: AbortSignal };
 }
@@ -63,24 +63,26 @@ export interface HandoverLook {
  * If an installer manages etcd, prints the installer's own procedure and delivers the snapshot to where the installer expects it.
  * @returns the refusal that the command must end with (`managed-by-installer`, exit code 5), or undefined if no installer manages etcd.
  */
-export async function handOver(wanted: Wanted, looked: HandoverLook): Promise<Failure | undefined> {
-  const { reach, surveys, flags, context } = looked;
+export async function handOver(wanted: Wanted, parts: HandoverParts): Promise<Failure | undefined> {
+  const { reach, nodeStates, flags, context } = parts;
   const { terminal, signal } = context;
-  const installer = installerOf(surveys.map(({ etcd }) => etcd));
+  const installer = installerOf(nodeStates.map(({ etcd }) => etcd));
   if (installer === undefined) return undefined;
   const guide = guides[installer];
-  const sites = await sitesOf(reach, signal);
-  const servers = reach.nodes.map((node) => serverOf(node, surveys, sites));
+  const detailsByNode = await inspectServers(reach, signal);
+  const servers = reach.nodes.map((node) => serverOf(node, nodeStates, detailsByNode));
   const first = servers.find(({ name }) => wanted.does === 'recover' && name === wanted.from) ?? firstOf(servers);
   if (first === undefined) return noServer(guide, reach);
   const others = servers.filter((server) => server !== first);
   const situation = { cluster: reach.cluster.name, stamp: formatStamp(new Date()), first, others };
   const handed =
-    wanted.does === 'restore' ? await deliverSnapshot(wanted.snapshot, { ...looked, installer, first }) : undefined;
+    wanted.does === 'restore' ? await deliverSnapshot(wanted.snapshot, { ...parts, installer, first }) : undefined;
   const named = (name: string, mayBeNew = false): Server => {
     const known = servers.find((each) => each.name === name);
     // A node that is gone may still have a member.
-    const isMember = surveys.some(({ members = [] }) => members.some((each) => each.name === name || each.id === name));
+    const isMember = nodeStates.some(({ members = [] }) =>
+      members.some((each) => each.name === name || each.id === name),
+    );
     if (known === undefined && !mayBeNew && !isMember) nodeNamed(reach, name);
     return known ?? { name, addresses: [] };
   };
@@ -91,7 +93,7 @@ export async function handOver(wanted: Wanted, looked: HandoverLook): Promise<Fa
     request: requests[wanted.does],
     manual: guide.manual,
     snapshot: handed?.document ?? null,
-    missing: [...versionsDiffer(wanted, surveys), ...silent(wanted, servers, guide), ...missing],
+    missing: [...versionsDiffer(wanted, nodeStates), ...silent(wanted, servers, guide), ...missing],
     steps,
   };
   const { output } = flags;
@@ -104,20 +106,23 @@ export async function handOver(wanted: Wanted, looked: HandoverLook): Promise<Fa
 }
 
 /** Each node's site, omitting nodes whose agents don't answer. */
-async function sitesOf(reach: Reach, signal: AbortSignal): Promise<ReadonlyMap<string, HandoverSite>> {
-  const sites = new Map<string, HandoverSite>();
+async function inspectServers(reach: Reach, signal: AbortSignal): Promise<ReadonlyMap<string, DistributionNode>> {
+  const detailsByNode = new Map<string, DistributionNode>();
   await Promise.all(
     reach.nodes.map(async (node) => {
       try {
         using session = await openSession(reach, node, signal);
-        sites.set(node.name, await session.get(handoverPath, handoverSite, { timeoutMs: answerWithinMs, signal }));
+        detailsByNode.set(
+          node.name,
+          await session.get(handoverPath, distributionNode, { timeoutMs: answerWithinMs, signal }),
+        );
       } catch (thrown) {
         signal.throwIfAborted();
         if (!(thrown instanceof Failure)) throw thrown;
       }
     }),
   );
-  return sites;
+  return detailsByNode;
 }
 
 const answerWithinMs = 8_000;
@@ -161,12 +166,12 @@ function instructionsFor(
 /** Copies the snapshot to where the installer reads it. With --dry-run, only computes the path. */
 async function deliverSnapshot(
   { file, path: from, sizeBytes, sha256, tokenHashes, takenAt, assertOurs, progress }: SnapshotToHand,
-  { reach, surveys, flags, context, installer, first }: HandoverLook & { installer: Installer; first: Server },
+  { reach, nodeStates, flags, context, installer, first }: HandoverParts & { installer: Installer; first: Server },
 ) {
   assertOurs();
   const name = snapshotFileName(file);
   const delivered = flags.dryRun !== true;
-  const folder = first.site?.folder;
+  const folder = first.details?.folder;
   const delivery = {
     name,
     sizeBytes,
@@ -178,11 +183,11 @@ async function deliverSnapshot(
   if (delivered) progress.state(folder === undefined ? `writing ${name}` : `sending ${name} to ${first.name}`);
   let path: string;
   if (folder === undefined) {
-    const etcdVersion = surveys.flatMap((survey) => survey.etcdVersion ?? [])[0] ?? '';
+    const etcdVersion = nodeStates.flatMap((nodeState) => nodeState.etcdVersion ?? [])[0] ?? '';
     const cluster = { etcdVersion, members: reach.nodes.length };
     path = delivered ? await writeForEtcdManager(delivery, cluster) : etcdManagerFolder(name);
   } else {
-    const { freeBytes = sizeBytes } = first.site ?? {};
+    const { freeBytes = sizeBytes } = first.details ?? {};
     if (freeBytes < sizeBytes) throw noRoom(first.name, folder, { wanted: sizeBytes, freeBytes });
     path = delivered ? await deliverToNode(reach, first.name, delivery) : placeOf(name, { installer, folder });
   }
@@ -193,16 +198,16 @@ async function deliverSnapshot(
 }
 
 /** No installer restores across minor versions of etcd. */
-function versionsDiffer(wanted: Wanted, surveys: readonly NodeSurvey[]): string[] {
+function versionsDiffer(wanted: Wanted, nodeStates: readonly NodeState[]): string[] {
   const written = wanted.does === 'restore' ? wanted.snapshot.etcdVersion : undefined;
-  const running = surveys.flatMap(({ etcdVersion }) => etcdVersion ?? [])[0];
+  const running = nodeStates.flatMap(({ etcdVersion }) => etcdVersion ?? [])[0];
   if (written === undefined || running === undefined || minorOf(written) === minorOf(running)) return [];
   return [`etcd ${minorOf(written)}, which wrote the snapshot: ${running} runs here. Install that version first`];
 }
 
 /** Warns about silent nodes, whose etcd may keep running with the old data. */
 function silent({ does }: Wanted, servers: readonly Server[], { name: installer }: Guide): string[] {
-  const names = servers.filter(({ site }) => site === undefined).map(({ name }) => name);
+  const names = servers.filter(({ details }) => details === undefined).map(({ name }) => name);
   if (names.length === 0 || (does !== 'restore' && does !== 'recover')) return [];
   return [
     `stop or power off ${names.join(', ')}: no agent answers there, and a running etcd would be a second cluster. ${installer} must not start there before its step below`,

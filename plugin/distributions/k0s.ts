@@ -33,12 +33,14 @@ export const k0s: Guide = {
     }),
 };
 
-const dataOf = ({ site }: Server) => site?.dataDir ?? '/var/lib/k0s';
+const dataOf = ({ details }: Server) => details?.dataDir ?? '/var/lib/k0s';
 const dataFlag = (server: Server) => (dataOf(server) === '/var/lib/k0s' ? '' : shell` --data-dir=${dataOf(server)}`);
 
 /** k0s restores only its own archives. Everything else such an archive needs is on each controller's disk. */
 function missingFor({ takenAt }: HandedSnapshot, situation: Situation): string[] {
-  const own = allOf(situation).flatMap(({ name, site }) => (site?.backups ?? []).map((each) => ({ name, ...each })));
+  const own = allOf(situation).flatMap(({ name, details }) =>
+    (details?.backups ?? []).map((each) => ({ name, ...each })),
+  );
   const [newest] = own.toSorted((one, other) => (one.writtenAt < other.writtenAt ? 1 : -1));
   return [
     'k0s restores only its own archives, which have k0s.yaml and the certificates beside the snapshot: step 1 creates one from the current files',

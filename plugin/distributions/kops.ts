@@ -51,7 +51,7 @@ export const kops: Guide = {
 };
 
 const storeOf = (situation: Situation) =>
-  allOf(situation).flatMap(({ site }) => site?.backupStore ?? [])[0] ?? 'STATE_STORE/CLUSTER/backups/etcd/main';
+  allOf(situation).flatMap(({ details }) => details?.backupStore ?? [])[0] ?? 'STATE_STORE/CLUSTER/backups/etcd/main';
 
 function missingFor(situation: Situation): string[] {
   return [

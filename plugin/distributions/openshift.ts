@@ -106,7 +106,9 @@ export const openshift: Guide = {
 
 /** cluster-restore.sh unpacks the backup's static pod resources before it starts etcd, so it needs that archive too. */
 function missingFor({ takenAt }: HandedSnapshot, situation: Situation): string[] {
-  const own = allOf(situation).flatMap(({ name, site }) => (site?.backups ?? []).map((each) => ({ name, ...each })));
+  const own = allOf(situation).flatMap(({ name, details }) =>
+    (details?.backups ?? []).map((each) => ({ name, ...each })),
+  );
   const [newest] = own.toSorted((one, other) => (one.writtenAt < other.writtenAt ? 1 : -1));
   return [
     'static_kuberesources_*.tar.gz, which cluster-backup.sh saves beside a snapshot: cluster-restore.sh needs both, from one backup and from the current release',

@@ -53,7 +53,7 @@ export function rancherGuide(rancher: Rancher): Guide {
   return guide;
 }
 
-const dataOf = ({ site }: Server, { program }: Rancher) => site?.dataDir ?? `/var/lib/rancher/${program}`;
+const dataOf = ({ details }: Server, { program }: Rancher) => details?.dataDir ?? `/var/lib/rancher/${program}`;
 
 /**
  * A command run by hand reads the configuration files but not the unit's flags, so pass the data directory explicitly.
@@ -66,14 +66,14 @@ function dataFlag(server: Server, rancher: Rancher): string {
 /**
  * The cluster's CAs and keys are in etcd, encrypted with the server token. Without that token the snapshot is useless.
  */
-function missingFor({ tokenHashes }: HandedSnapshot, { name, site }: Server, rancher: Rancher): string[] {
+function missingFor({ tokenHashes }: HandedSnapshot, { name, details }: Server, rancher: Rancher): string[] {
   if (tokenHashes.length === 0)
     return [
       `the snapshot has no ${rancher.name} bootstrap data: it is from another kind of cluster, and cannot start here`,
     ];
-  if (site === undefined || (site.tokenHash !== undefined && tokenHashes.includes(site.tokenHash))) return [];
+  if (details === undefined || (details.tokenHash !== undefined && tokenHashes.includes(details.tokenHash))) return [];
   return [
-    `the server token from when the snapshot was taken: ${site.tokenHash === undefined ? `${name} has none` : `the token on ${name} is different`}. Write it into a file, and add --token-file=FILE to the restore; /etc/rancher/${rancher.program}/config.yaml must name no other`,
+    `the server token from when the snapshot was taken: ${details.tokenHash === undefined ? `${name} has none` : `the token on ${name} is different`}. Write it into a file, and add --token-file=FILE to the restore; /etc/rancher/${rancher.program}/config.yaml must name no other`,
   ];
 }
 
@@ -82,7 +82,7 @@ function reset(situation: Situation, rancher: Rancher, path: string): Instructio
   const { first, others } = situation;
   const { name, program, unit } = rancher;
   const dataDir = dataOf(first, rancher);
-  const joins = first.site?.joins;
+  const joins = first.details?.joins;
   // --cluster-reset refuses to run while the configuration names a server to join.
   const file = joins?.file.endsWith('.yaml') === true ? joins.file : undefined;
   const all = namesOf(allOf(situation));
@@ -147,9 +147,9 @@ function joinAgain(servers: readonly Server[], to: Server, situation: Situation,
  * Points a server at the one to join. Without data, it would start its own cluster if it names no server, or fail if it
  * names another empty one.
  */
-function joinThrough(to: Server, { name, site }: Server, situation: Situation, rancher: Rancher): Instruction[] {
-  if (site === undefined) return [];
-  const { joins, dataDir } = site;
+function joinThrough(to: Server, { name, details }: Server, situation: Situation, rancher: Rancher): Instruction[] {
+  if (details === undefined) return [];
+  const { joins, dataDir } = details;
   const host = joins !== undefined && URL.canParse(joins.url) ? new URL(joins.url).hostname : undefined;
   // An address that belongs to no server is assumed to be a load balancer.
   const owner = allOf(situation).find((each) => host !== undefined && [each.name, ...each.addresses].includes(host));

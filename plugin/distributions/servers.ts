@@ -1,7 +1,7 @@
 /** Converts node surveys into the input for an installer's guide. Pure. */
 import { defined } from '../../core/defined.ts';
-import type { NodeSurvey } from '../../core/operation/messages.ts';
-import type { HandoverSite } from '../../core/protocol/distributions.ts';
+import type { NodeState } from '../../core/operation/messages.ts';
+import type { DistributionNode } from '../../core/protocol/distributions.ts';
 import type { FoundEtcd, Installer } from '../../core/protocol/messages.ts';
 import type { Server } from './guide.ts';
 
@@ -17,29 +17,30 @@ export interface KnownNode {
 
 export function serverOf(
   { name, addresses }: KnownNode,
-  surveys: readonly NodeSurvey[],
-  sites: ReadonlyMap<string, HandoverSite>,
+  nodeStates: readonly NodeState[],
+  detailsByNode: ReadonlyMap<string, DistributionNode>,
 ): Server {
-  const site = sites.get(name);
-  const own = surveys.find(({ node }) => node === name)?.etcd;
-  const member = surveys
+  const details = detailsByNode.get(name);
+  const own = nodeStates.find(({ node }) => node === name)?.etcd;
+  const member = nodeStates
     .flatMap(({ members }) => members ?? [])
     .find((each) => each.name === (own?.name ?? name) || each.peerUrls.some((url) => addresses.includes(hostOf(url))));
   const [peerUrl] = member?.peerUrls ?? own?.peerUrls ?? [];
   return {
     name,
     addresses,
-    ...defined({ site }),
+    ...defined({ details }),
     ...(member === undefined ? {} : { memberId: member.id }),
     ...(peerUrl === undefined ? {} : { peerHost: hostOf(peerUrl) }),
   };
 }
 
 /** Finds a member's node by member ID. */
-export function nodeOfMember(id: string, surveys: readonly NodeSurvey[]): string | undefined {
-  const member = surveys.flatMap(({ members }) => members ?? []).find((each) => each.id === id);
-  return surveys.find(({ etcd, raft }) => raft?.memberId === id || (member !== undefined && etcd?.name === member.name))
-    ?.node;
+export function nodeOfMember(id: string, nodeStates: readonly NodeState[]): string | undefined {
+  const member = nodeStates.flatMap(({ members }) => members ?? []).find((each) => each.id === id);
+  return nodeStates.find(
+    ({ etcd, raft }) => raft?.memberId === id || (member !== undefined && etcd?.name === member.name),
+  )?.node;
 }
 
 function hostOf(url: string): string {
@@ -51,8 +52,8 @@ function hostOf(url: string): string {
  * agent answers.
  */
 export function firstOf(servers: readonly Server[]): Server | undefined {
-  const rank = ({ site }: Server) => (site === undefined ? 2 : Number(site.joins !== undefined));
+  const rank = ({ details }: Server) => (details === undefined ? 2 : Number(details.joins !== undefined));
   return servers
-    .filter(({ site }) => site !== undefined)
+    .filter(({ details }) => details !== undefined)
     .toSorted((one, other) => rank(one) - rank(other) || (one.name < other.name ? -1 : 1))[0];
 }

@@ -10,7 +10,7 @@ import type { NodeView, Reach } from '../connect/agent/reach.ts';
 import { inSession } from './first-answer.ts';
 
 /** An agent waits 1.5 s for a silent member, at most twice. */
-export const surveyWithinMs = 4_500;
+export const membersWithinMs = 4_500;
 
 const reportWithinMs = 3_000;
 
@@ -19,7 +19,7 @@ const reportWithinMs = 3_000;
  * look silent.
  */
 export async function membersFrom(session: AgentSession, signal: AbortSignal): Promise<MembersReply> {
-  const reply = await session.get(path.members, membersReply, { timeoutMs: surveyWithinMs, signal });
+  const reply = await session.get(path.members, membersReply, { timeoutMs: membersWithinMs, signal });
   const { error = '' } = reply.members.find(({ id }) => id === reply.memberId) ?? {};
   if (asksForUser(error) && reply.members.every(({ status }) => status === undefined))
     throw new Failure(wantsUserDetails(error, session.node));
@@ -28,7 +28,7 @@ export async function membersFrom(session: AgentSession, signal: AbortSignal): P
 
 /** Undefined if the agent is too old to support the request. */
 export async function accessFrom(session: AgentSession, signal: AbortSignal): Promise<AccessState | undefined> {
-  return session.get(accessPath.state, accessState, { timeoutMs: surveyWithinMs, signal }).catch(() => undefined);
+  return session.get(accessPath.state, accessState, { timeoutMs: membersWithinMs, signal }).catch(() => undefined);
 }
 
 export async function reportFrom(session: AgentSession, signal: AbortSignal): Promise<AgentReport> {

@@ -7,7 +7,7 @@ import type { AgentSession } from '../connect/agent/agent-session.ts';
 import { nodeNamed, openSession, preferDirect, type NodeView, type Reach } from '../connect/agent/reach.ts';
 import { membersFrom } from './ask-agent.ts';
 import { firstSession } from './first-answer.ts';
-import { isSettled, lookAtCluster, surveyOf } from './inspect-cluster.ts';
+import { isSettled, inspectCluster, memberListOf } from './inspect-cluster.ts';
 import { joinMembersToNodes } from './join-nodes.ts';
 
 /** Don't hold up the save just because the other members are slow to confirm the cluster. */
@@ -16,7 +16,7 @@ const outsideWithinMs = 5_000;
 /**
  * The node named by `--node`, or else the best node to save from. A member that has split off is used only if named.
  * @param without nodes that must not be chosen.
- * @throws {Failure} `unknown-node`; `cluster-unclear`, exit code 5; the errors of `chooseMember` and `lookAtCluster`.
+ * @throws {Failure} `unknown-node`; `cluster-unclear`, exit code 5; the errors of `chooseMember` and `inspectCluster`.
  */
 export async function memberFrom(
   reach: Reach,
@@ -25,10 +25,10 @@ export async function memberFrom(
   without: ReadonlySet<string> = new Set(),
 ): Promise<NodeView> {
   if (from !== undefined) return nodeNamed(reach, from);
-  const look = await lookAtCluster(preferDirect(reach), signal);
-  const survey = surveyOf(look);
-  if (survey === undefined) throw unclear(look.view);
-  return chooseMember(survey, reach.nodes, without);
+  const look = await inspectCluster(preferDirect(reach), signal);
+  const memberList = memberListOf(look);
+  if (memberList === undefined) throw unclear(look.view);
+  return chooseMember(memberList, reach.nodes, without);
 }
 
 /**
@@ -53,7 +53,7 @@ export async function openMember(reach: Reach, from: string | undefined, signal:
 export async function findOutside(reach: Reach, node: NodeView, signal: AbortSignal): Promise<string | undefined> {
   const within = AbortSignal.any([signal, AbortSignal.timeout(outsideWithinMs)]);
   try {
-    return whyOutside((await lookAtCluster(preferDirect(reach), within, node)).view, node.name);
+    return whyOutside((await inspectCluster(preferDirect(reach), within, node)).view, node.name);
   } catch {
     return undefined;
   }
@@ -77,12 +77,12 @@ function unclear(view: ClusterView): Failure {
  * @throws {Failure} `no-member-answers`, with the reason for each member.
  */
 export function chooseMember(
-  survey: MembersReply,
+  memberList: MembersReply,
   nodes: readonly NodeView[],
   without: ReadonlySet<string> = new Set(),
 ): NodeView {
-  const nodeOf = joinMembersToNodes(survey, nodes, new Map());
-  const candidates = survey.members
+  const nodeOf = joinMembersToNodes(memberList, nodes, new Map());
+  const candidates = memberList.members
     .flatMap((member) => {
       const node = nodes.find((one) => one.agent !== undefined && one.name === nodeOf.get(member.id));
       return member.status === undefined || node === undefined ? [] : [{ member, status: member.status, node }];
@@ -97,7 +97,7 @@ export function chooseMember(
   throw new Failure({
     reason: 'no-member-answers',
     what: 'no member to save from',
-    why: survey.members
+    why: memberList.members
       .map((member) => `${member.name === '' ? member.id : member.name}: ${member.error ?? 'no agent on its node'}`)
       .join('; '),
     next: 'kubectl etcd status; kubectl etcd logs NODE',

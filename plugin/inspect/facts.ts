@@ -1,17 +1,17 @@
 /** Combines the observations of individual nodes into facts about the cluster. Pure. */
 import type { NodeAccount } from '../../core/cluster-view/account.ts';
 import { quorumUnlisted, type QuorumState, type Standing } from '../../core/cluster-view/quorum.ts';
-import { fromExamination } from '../../core/cluster-view/read-account.ts';
+import { fromDetails } from '../../core/cluster-view/read-account.ts';
 import type { Side } from '../../core/cluster-view/sides.ts';
 import { clusterView, type ClusterView } from '../../core/cluster-view/view.ts';
 import { Failure } from '../../core/failure.ts';
-import type { NodeExamination } from '../../core/protocol/inspection.ts';
+import type { NodeDetails } from '../../core/protocol/inspection.ts';
 import type { ListedMember, MemberStatus } from '../../core/protocol/messages.ts';
-import type { Observation, ObservedNode } from './inspection.ts';
+import type { Inspection, InspectedNode } from './inspection.ts';
 import { nodeByAddress } from './join-nodes.ts';
 
 /** A node whose agent answered. */
-export type ExaminedNode = ObservedNode & { readonly examination: NodeExamination };
+export type ReachedNode = InspectedNode & { readonly details: NodeDetails };
 
 export interface SeenMember extends ListedMember {
   /** Undefined if the member isn't on any known node. */
@@ -29,7 +29,7 @@ export interface Facts {
   readonly main: Side | undefined;
   readonly members: readonly SeenMember[];
   /** Nodes whose etcd answers and belongs to the cluster. */
-  readonly answering: readonly ExaminedNode[];
+  readonly answering: readonly ReachedNode[];
   readonly voters: number;
   readonly needed: number;
   /** Voters that answer. */
@@ -39,12 +39,12 @@ export interface Facts {
   readonly quorum: QuorumState;
 }
 
-export function examined({ nodes }: Pick<Observation, 'nodes'>): ExaminedNode[] {
-  return nodes.filter((node): node is ExaminedNode => !(node.examination instanceof Failure));
+export function reachedNodes({ nodes }: Pick<Inspection, 'nodes'>): ReachedNode[] {
+  return nodes.filter((node): node is ReachedNode => !(node.details instanceof Failure));
 }
 
-export function factsOf(observation: Observation): Facts {
-  const { nodes } = observation;
+export function factsOf(inspection: Inspection): Facts {
+  const { nodes } = inspection;
   const accounts = nodes.map(accountOf);
   const view = clusterView(accounts);
   const { cluster: main, quorum } = view;
@@ -59,8 +59,8 @@ export function factsOf(observation: Observation): Facts {
       const listed = { ...member, learner, clientUrls: [...clientUrls], peerUrls: [...member.peerUrls] };
       const { status } = member;
       const standing = quorum.voters.find(({ id }) => id === member.id)?.standing;
-      const own = examined(observation).find(
-        ({ name, examination }) => main.nodes.includes(name) && examination.member?.memberId === member.id,
+      const own = reachedNodes(inspection).find(
+        ({ name, details }) => main.nodes.includes(name) && details.member?.memberId === member.id,
       );
       const node = own?.name ?? nodeOf(listed, nodes);
       return { ...listed, node, started: member.name !== '' || status !== undefined, status, standing };
@@ -74,7 +74,7 @@ export function factsOf(observation: Observation): Facts {
     voters: voters.length,
     needed: quorum.needed,
     quorum: quorum.state,
-    answering: examined(observation).filter(({ name }) => main.nodes.includes(name)),
+    answering: reachedNodes(inspection).filter(({ name }) => main.nodes.includes(name)),
     alive: voters.filter(({ status }) => status !== undefined).length,
     voting: voters.filter(({ standing }) => standing === 'voting').length,
   };
@@ -83,8 +83,8 @@ export function factsOf(observation: Observation): Facts {
 /**
  * Includes what the other members told this node's agent, because an etcd may be healthy while its own agent is silent.
  */
-function accountOf({ name, addresses, examination, seen }: ObservedNode): NodeAccount {
-  const account = { ...fromExamination(name, examination), addresses };
+function accountOf({ name, addresses, details, seen }: InspectedNode): NodeAccount {
+  const account = { ...fromDetails(name, details), addresses };
   const { etcd } = account;
   const isOwn = seen !== undefined && !(seen instanceof Failure) && etcd.state === 'answering';
   return isOwn && seen.memberId === etcd.memberId ? { ...account, etcd: { ...etcd, members: seen.members } } : account;
@@ -93,7 +93,7 @@ function accountOf({ name, addresses, examination, seen }: ObservedNode): NodeAc
 /** At this share of its quota, a database is about to raise the NOSPACE alarm. */
 const fullShare = 0.9;
 
-export function isFull({ examination: { etcd, member } }: ExaminedNode): boolean {
+export function isFull({ details: { etcd, member } }: ReachedNode): boolean {
   return etcd !== undefined && member !== undefined && member.status.dbSizeBytes >= fullShare * etcd.quotaBytes;
 }
 
@@ -105,8 +105,8 @@ function byName(one: SeenMember, other: SeenMember): number {
 }
 
 /** Finds a member's node by the name in the node's manifest, else by node name, else by address. */
-export function nodeOf(member: ListedMember, nodes: readonly ObservedNode[]): string | undefined {
-  const called = examined({ nodes }).filter(({ examination }) => examination.etcd?.name === member.name);
+export function nodeOf(member: ListedMember, nodes: readonly InspectedNode[]): string | undefined {
+  const called = reachedNodes({ nodes }).filter(({ details }) => details.etcd?.name === member.name);
   if (member.name !== '' && called.length === 1) return called[0]?.name;
   return nodes.find(({ name }) => name === member.name)?.name ?? nodeByAddress(member, nodes);
 }
@@ -118,9 +118,9 @@ export function nameOf({ node, name, id }: Pick<SeenMember, 'node' | 'name' | 'i
 
 /** Nodes that a snapshot can be taken from now, highest applied index first. */
 export function saveable({ answering }: Facts): string[] {
-  const applied = ({ examination }: ExaminedNode) => examination.member?.status.raftAppliedIndex ?? 0;
+  const applied = ({ details }: ReachedNode) => details.member?.status.raftAppliedIndex ?? 0;
   return answering
-    .filter(({ examination }) => examination.member?.status.learner !== true)
+    .filter(({ details }) => details.member?.status.learner !== true)
     .toSorted((one, other) => applied(other) - applied(one))
     .map(({ name }) => name);
 }

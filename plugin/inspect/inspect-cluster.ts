@@ -18,7 +18,7 @@ export interface Told {
   readonly report?: AgentReport | Failure | undefined;
 }
 
-export interface ClusterLook {
+export interface ClusterAnswers {
   readonly view: ClusterView;
   /** Answers by node, starting with the first to answer. */
   readonly told: ReadonlyMap<string, Told>;
@@ -29,7 +29,7 @@ export interface ClusterLook {
  * @param about a node that is always asked.
  * @throws {Failure} if no agent can list the members; `no-agents`.
  */
-export async function lookAtCluster(reach: Reach, signal: AbortSignal, about?: NodeView): Promise<ClusterLook> {
+export async function inspectCluster(reach: Reach, signal: AbortSignal, about?: NodeView): Promise<ClusterAnswers> {
   const { node, ...first } = await firstAnswer(reach, signal, async (session, either) => {
     const reply = await membersFrom(session, either);
     const access = isSettled(reply, reach) ? undefined : await accessFrom(session, either);
@@ -47,7 +47,7 @@ export async function askOthersIfUnclear(
   [first, told]: readonly [node: string, Told & { readonly reply: MembersReply }],
   signal: AbortSignal,
   about?: NodeView,
-): Promise<ClusterLook> {
+): Promise<ClusterAnswers> {
   const wanted = isSettled(told.reply, reach) ? reach.nodes.filter((node) => node === about) : reach.nodes;
   const others = wanted.filter(({ name }) => name !== first);
   const answers = await Promise.all(
@@ -62,7 +62,7 @@ export async function askOthersIfUnclear(
  * The member list from a member of the cluster, preferably one that confirms reads. Undefined if the cluster is
  * unclear.
  */
-export function surveyOf({ view, told }: ClusterLook): MembersReply | undefined {
+export function memberListOf({ view, told }: ClusterAnswers): MembersReply | undefined {
   const ofCluster = [...told].flatMap(([node, each]) => (view.cluster?.nodes.includes(node) === true ? [each] : []));
   const first = ofCluster.find((each) => ownMember(each)?.status?.readMs !== undefined) ?? ofCluster[0];
   return first?.reply instanceof Failure ? undefined : first?.reply;

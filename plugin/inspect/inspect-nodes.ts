@@ -6,8 +6,8 @@ import { storePath } from '../../core/backup/paths.ts';
 import { storesReply } from '../../core/backup/store-messages.ts';
 import { Failure } from '../../core/failure.ts';
 import { failureFrom } from '../../core/protocol/failure-record.ts';
-import { examinationPath, hashPath, keySpaceHash, nodeExamination } from '../../core/protocol/inspection.ts';
-import type { KeySpaceHash, NodeExamination } from '../../core/protocol/inspection.ts';
+import { detailsPath, hashPath, keySpaceHash, nodeDetails } from '../../core/protocol/inspection.ts';
+import type { KeySpaceHash, NodeDetails } from '../../core/protocol/inspection.ts';
 import { agentReport, membersReply, type MembersReply } from '../../core/protocol/messages.ts';
 import { path } from '../../core/protocol/paths.ts';
 import { isMemberDamaged } from '../../core/snapshot/file/member-damaged.ts';
@@ -16,8 +16,8 @@ import type { AgentSession } from '../connect/agent/agent-session.ts';
 import { openSession, type NodeView, type Reach } from '../connect/agent/reach.ts';
 import { noAnswer } from './ask-agent.ts';
 import { checkedState } from './backup-states.ts';
-import { examined, factsOf } from './facts.ts';
-import type { ClockOffset, Observation, ObservedNode } from './inspection.ts';
+import { reachedNodes, factsOf } from './facts.ts';
+import type { ClockOffset, Inspection, InspectedNode } from './inspection.ts';
 import { farBehindIn } from './lag.ts';
 
 /** An agent that can't be reached within this time is reported as a finding. */
@@ -30,24 +30,24 @@ export const patientMs = 15_000;
 /** etcd hashes about 200 MB per second and can't be interrupted, so routine checks skip larger databases. */
 const hashSmall: Hashing = { upToBytes: 256 * 1024 * 1024, withinMs: 2_500 };
 /** A member that is catching up will have made progress by then. */
-const lookAgainAfterMs = 3_000;
+const askAgainAfterMs = 3_000;
 
 /** For a full comparison of the members' data, however long it takes. */
 const hashEverything: Hashing = { upToBytes: Infinity, withinMs: 10 * 60_000 };
 
 /** Inspects all nodes in parallel, with one session each. Changes nothing, and doesn't fail when nodes are silent. */
-export async function observeAll(
+export async function inspectNodes(
   reach: Reach,
   signal: AbortSignal,
   {
     hashes: hashed,
     reachWithinMs = usuallyReachedMs,
   }: { readonly hashes?: 'all'; readonly reachWithinMs?: number } = {},
-): Promise<Observation> {
+): Promise<Inspection> {
   const sessions = new Map<string, AgentSession>();
   try {
     const answers = await Promise.all(
-      reach.nodes.map((node) => look(reach, node, { sessions, signal, reachWithinMs })),
+      reach.nodes.map((node) => inspectNode(reach, node, { sessions, signal, reachWithinMs })),
     );
     signal.throwIfAborted();
     const nodes = thoseWith(reach.etcd, answers);
@@ -74,10 +74,10 @@ export async function observeAll(
  * Fails if no member answers, since nothing can then be said about alarms or data.
  * @throws {Failure} `etcd-silent`, `etcd-wants-user`.
  */
-export function assertSeen(observation: Observation): void {
-  if (factsOf(observation).answering.some(({ examination }) => examination.member !== undefined)) return;
-  for (const { name, examination } of examined(observation))
-    if (examination.silent?.reason === 'etcd-wants-user') throw failureFrom(examination.silent, name);
+export function assertSeen(inspection: Inspection): void {
+  if (factsOf(inspection).answering.some(({ details }) => details.member !== undefined)) return;
+  for (const { name, details } of reachedNodes(inspection))
+    if (details.silent?.reason === 'etcd-wants-user') throw failureFrom(details.silent, name);
   throw new Failure({ reason: 'etcd-silent', what: 'no member of the cluster answers', next: 'kubectl etcd doctor' });
 }
 
@@ -86,23 +86,27 @@ interface Hashing {
   readonly withinMs: number;
 }
 
-interface Looking {
+interface InspectOptions {
   readonly reachWithinMs: number;
   readonly sessions: Map<string, AgentSession>;
   readonly signal: AbortSignal;
 }
 
-async function look(reach: Reach, node: NodeView, { sessions, signal, reachWithinMs }: Looking): Promise<ObservedNode> {
+async function inspectNode(
+  reach: Reach,
+  node: NodeView,
+  { sessions, signal, reachWithinMs }: InspectOptions,
+): Promise<InspectedNode> {
   const { name, addresses } = node;
   const ask = { timeoutMs: patientMs, signal };
   try {
     const session = await openSession(reach, node, AbortSignal.any([signal, AbortSignal.timeout(reachWithinMs)]));
     sessions.set(name, session);
     const sentMs = Date.now();
-    const [{ examination, clock }, seen, access, backups, stores, agentVersion] = await Promise.all([
+    const [{ details, clock }, seen, access, backups, stores, agentVersion] = await Promise.all([
       session
-        .get(examinationPath, nodeExamination, ask)
-        .then((answer) => ({ examination: answer, clock: offsetOf(answer, sentMs, Date.now()) })),
+        .get(detailsPath, nodeDetails, ask)
+        .then((answer) => ({ details: answer, clock: offsetOf(answer, sentMs, Date.now()) })),
       session.get(path.members, membersReply, ask).catch((thrown: unknown) => noAnswer(thrown, name, reachWithinMs)),
       session.get(accessPath.state, accessState, ask).catch(() => undefined),
       session.get(checkedState, backupState, ask).catch(() => undefined),
@@ -117,12 +121,12 @@ async function look(reach: Reach, node: NodeView, { sessions, signal, reachWithi
         ),
     ]);
     const { etcd } = reach;
-    if (etcd === undefined) return { name, addresses, examination, clock, seen, access, backups, stores, agentVersion };
-    if (examination.otherEtcd !== etcd) throw knowsOneEtcd(name);
-    return { name, addresses, examination, clock, seen, agentVersion };
+    if (etcd === undefined) return { name, addresses, details, clock, seen, access, backups, stores, agentVersion };
+    if (details.otherEtcd !== etcd) throw knowsOneEtcd(name);
+    return { name, addresses, details, clock, seen, agentVersion };
   } catch (thrown) {
     signal.throwIfAborted();
-    return { name, addresses, examination: noAnswer(thrown, name, reachWithinMs), agentVersion: node.agent?.version };
+    return { name, addresses, details: noAnswer(thrown, name, reachWithinMs), agentVersion: node.agent?.version };
   }
 }
 
@@ -130,10 +134,10 @@ async function look(reach: Reach, node: NodeView, { sessions, signal, reachWithi
  * Drops nodes that don't run the requested etcd.
  * @throws {Failure} `unknown-etcd`, listing the available ones, if no node runs it.
  */
-function thoseWith(etcd: string | undefined, nodes: readonly ObservedNode[]): readonly ObservedNode[] {
+function thoseWith(etcd: string | undefined, nodes: readonly InspectedNode[]): readonly InspectedNode[] {
   if (etcd === undefined) return nodes;
-  const missing = nodes.flatMap(({ examination }) =>
-    !(examination instanceof Failure) && examination.noEtcd?.reason === 'unknown-etcd' ? [examination] : [],
+  const missing = nodes.flatMap(({ details }) =>
+    !(details instanceof Failure) && details.noEtcd?.reason === 'unknown-etcd' ? [details] : [],
   );
   const [first] = missing;
   if (first?.noEtcd !== undefined && missing.length === nodes.length) throw failureFrom(first.noEtcd, first.node);
@@ -148,7 +152,7 @@ function knowsOneEtcd(node: string): Failure {
 
 /** Estimates the clock offset as NTP does, excluding the agent's processing time from the round trip. */
 export function offsetOf(
-  { receivedAt, answeredAt }: Pick<NodeExamination, 'receivedAt' | 'answeredAt'>,
+  { receivedAt, answeredAt }: Pick<NodeDetails, 'receivedAt' | 'answeredAt'>,
   sentMs: number,
   gotMs: number,
 ): ClockOffset {
@@ -160,7 +164,7 @@ export function offsetOf(
 
 /** Fetches the member list again from the first node that saw a member far behind; undefined if none did. */
 async function askMembersAgain(
-  nodes: readonly ObservedNode[],
+  nodes: readonly InspectedNode[],
   sessions: ReadonlyMap<string, AgentSession>,
   signal: AbortSignal,
 ): Promise<MembersReply | undefined> {
@@ -169,12 +173,12 @@ async function askMembersAgain(
   );
   const session = from && sessions.get(from.name);
   if (session === undefined) return undefined;
-  await sleep(lookAgainAfterMs, undefined, { signal });
+  await sleep(askAgainAfterMs, undefined, { signal });
   return await session.get(path.members, membersReply, { timeoutMs: patientMs, signal }).catch(() => undefined);
 }
 
 /** An agent checks the database's pages before hashing, so this answer supersedes its earlier damage report. */
-function withHash(node: ObservedNode, answer: KeySpaceHash | Failure | undefined): ObservedNode {
+function withHash(node: InspectedNode, answer: KeySpaceHash | Failure | undefined): InspectedNode {
   const { backups } = node;
   if (answer === undefined) return node;
   if (!(answer instanceof Failure))
@@ -185,13 +189,13 @@ function withHash(node: ObservedNode, answer: KeySpaceHash | Failure | undefined
 
 /** Hashes the members of each cluster at the lowest revision among them. */
 async function hashesOf(
-  nodes: readonly ObservedNode[],
+  nodes: readonly InspectedNode[],
   sessions: ReadonlyMap<string, AgentSession>,
   signal: AbortSignal,
   { upToBytes, withinMs }: Hashing,
 ): Promise<ReadonlyMap<string, KeySpaceHash | Failure>> {
-  const answering = nodes.flatMap(({ name, examination }) =>
-    examination instanceof Failure || examination.member === undefined ? [] : [{ name, ...examination.member }],
+  const answering = nodes.flatMap(({ name, details }) =>
+    details instanceof Failure || details.member === undefined ? [] : [{ name, ...details.member }],
   );
   const ofCluster = [...Map.groupBy(answering, ({ etcdClusterId }) => etcdClusterId).values()].filter(
     (members) => members.length > 1 && members.every(({ status: { dbInUseBytes } }) => dbInUseBytes <= upToBytes),

@@ -2,7 +2,7 @@ import type { AccessState } from '../../core/access/messages.ts';
 import type { BackupState } from '../../core/backup/node-state.ts';
 import type { StoresReply } from '../../core/backup/store-messages.ts';
 import type { Failure } from '../../core/failure.ts';
-import type { KeySpaceHash, NodeExamination } from '../../core/protocol/inspection.ts';
+import type { KeySpaceHash, NodeDetails } from '../../core/protocol/inspection.ts';
 import type { MembersReply } from '../../core/protocol/messages.ts';
 import type { Reach } from '../connect/agent/reach.ts';
 
@@ -12,12 +12,12 @@ export interface ClockOffset {
   readonly withinMs: number;
 }
 
-export interface ObservedNode {
+export interface InspectedNode {
   readonly name: string;
   /** IP addresses and host names, as the cluster knows them. */
   readonly addresses: readonly string[];
   /** The agent's examination of its node, or why it is missing. */
-  readonly examination: NodeExamination | Failure;
+  readonly details: NodeDetails | Failure;
   /** The member list from this node's etcd, with each member's status as seen from this node. */
   readonly seen?: MembersReply | Failure | undefined;
   readonly access?: AccessState | undefined;
@@ -32,12 +32,12 @@ export interface ObservedNode {
 }
 
 /** Everything that was observed. This is the only input to the doctor's rules. */
-export interface Observation {
+export interface Inspection {
   readonly cluster: { readonly name: string; readonly uid: string | undefined };
   /** The value of `--etcd`, if an etcd other than the API server's was inspected. */
   readonly etcd?: string | undefined;
   /** The control-plane nodes. */
-  readonly nodes: readonly ObservedNode[];
+  readonly nodes: readonly InspectedNode[];
   /** A second member list from a few seconds later, taken if a member was far behind. */
   readonly later?: MembersReply | undefined;
   /** The access file in use, if any. */

@@ -1,7 +1,7 @@
 /** Measures how far members lag behind the leader, and whether they are catching up. Pure. */
 import { Failure } from '../../core/failure.ts';
 import type { MemberAnswer, MembersReply } from '../../core/protocol/messages.ts';
-import type { Observation } from './inspection.ts';
+import type { Inspection } from './inspection.ts';
 
 /** In log entries. A healthy follower in a busy cluster is a few dozen behind. */
 const farBehind = 1_000;
@@ -37,13 +37,13 @@ export interface StuckMember extends Lag {
 }
 
 /** Members that stay far behind and are known not to be receiving a snapshot. */
-export function stuckBehind({ nodes, later }: Pick<Observation, 'nodes' | 'later'>): StuckMember[] {
+export function stuckBehind({ nodes, later }: Pick<Inspection, 'nodes' | 'later'>): StuckMember[] {
   const before = nodes.find(({ name }) => name === later?.node)?.seen;
   if (later === undefined || before === undefined || before instanceof Failure) return [];
   const since = new Map(lags(later.members).map(({ id, entries }) => [id, entries]));
   const leftAlone = new Set(
-    nodes.flatMap(({ examination }) =>
-      !(examination instanceof Failure) && examination.receivesSnapshot === false ? [examination.member?.memberId] : [],
+    nodes.flatMap(({ details }) =>
+      !(details instanceof Failure) && details.receivesSnapshot === false ? [details.member?.memberId] : [],
     ),
   );
   return farBehindIn(before).flatMap(({ id, entries }) => {

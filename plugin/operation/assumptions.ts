@@ -1,7 +1,7 @@
 /** Builds a plan's assumptions from the inspection. Pure. */
 import { defined } from '../../core/defined.ts';
 import type { Assumption, PlacedAssumption } from '../../core/operation/assumptions.ts';
-import type { NodeSurvey } from '../../core/operation/messages.ts';
+import type { NodeState } from '../../core/operation/messages.ts';
 import type { Phase } from '../../core/operation/plan.ts';
 import type { MemberAnswer } from '../../core/protocol/messages.ts';
 
@@ -13,7 +13,7 @@ export interface SilentNode {
 
 /** Assumes that the node's data, etcd configuration and fence are unchanged since the survey. */
 export function ownAssumptions(
-  { node, raft, etcd, members, configuration, fencedBy }: NodeSurvey,
+  { node, raft, etcd, members, configuration, fencedBy }: NodeState,
   limits: Pick<Extract<Assumption, { that: 'data' }>, 'revisionAtMost' | 'newestAtMost'> = {},
 ): PlacedAssumption[] {
   const assumed: Assumption[] = [
@@ -34,7 +34,7 @@ export function ownAssumptions(
 }
 
 /** Assumes that the node's data still belongs to the same member, whoever has joined or left since. */
-export function sameMemberAssumptions({ node, raft, etcd }: NodeSurvey): PlacedAssumption[] {
+export function sameMemberAssumptions({ node, raft, etcd }: NodeState): PlacedAssumption[] {
   if (raft === undefined || etcd === undefined) return [];
   const { dataDir, walDir } = etcd;
   const { clusterId, memberId } = raft;

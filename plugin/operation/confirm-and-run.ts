@@ -19,7 +19,7 @@ export async function confirmAndRun({
   lines,
   document,
   mind,
-  lookAgain,
+  inspectAgain,
   planAgain,
   ...parts
 }: OperationRun & {
@@ -29,7 +29,7 @@ export async function confirmAndRun({
   /** A warning repeated just before the prompt. */
   readonly mind?: string | undefined;
   /** Runs after confirmation, which may have taken a long time. @throws if the plan shown is out of date. */
-  readonly lookAgain?: (() => Promise<unknown>) | undefined;
+  readonly inspectAgain?: (() => Promise<unknown>) | undefined;
   /** Plans again and returns the new plan as text. @throws {Failure} if no plan is possible any more. */
   readonly planAgain?: (() => Promise<string>) | undefined;
 }): Promise<ExitCode> {
@@ -42,7 +42,7 @@ export async function confirmAndRun({
   }
   terminal.note(lines);
   await consent(flags, { terminal, cluster: reach.cluster.name, mind, signal });
-  await lookAgain?.();
+  await inspectAgain?.();
   try {
     return await runOperation(parts);
   } catch (thrown) {

@@ -1,4 +1,4 @@
-import type { NodeSurvey } from '../../core/operation/messages.ts';
+import type { NodeState } from '../../core/operation/messages.ts';
 import { formatSize } from '../report/units.ts';
 
 /** The kubelet's default (--eviction-hard, imagefs.available). */
@@ -11,7 +11,7 @@ const margin = 0.02;
  * @param taken the bytes that the operation writes on this node.
  */
 export function imageRisk(
-  { node, imageDisk, workloads }: Pick<NodeSurvey, 'node' | 'imageDisk' | 'workloads'>,
+  { node, imageDisk, workloads }: Pick<NodeState, 'node' | 'imageDisk' | 'workloads'>,
   taken: { readonly dataBytes: number; readonly stateBytes: number },
 ): string[] {
   if (imageDisk === undefined || !workloads.some(({ by }) => by === 'static-pod')) return [];

@@ -1,12 +1,12 @@
 import { Failure } from '../../core/failure.ts';
-import { nodeSurvey, type NodeSurvey } from '../../core/operation/messages.ts';
+import { nodeStateReply, type NodeState } from '../../core/operation/messages.ts';
 import { operationPath } from '../../core/operation/paths.ts';
 import { askEach } from '../connect/agent/ask-agents.ts';
 import type { Reach } from '../connect/agent/reach.ts';
 
 /** The input to planning: each agent's survey of its node, or why it could not be reached. */
-export interface SurveyedNodes {
-  readonly surveys: readonly NodeSurvey[];
+export interface OperationInspection {
+  readonly nodeStates: readonly NodeState[];
   readonly unreached: ReadonlyMap<string, Failure>;
 }
 
@@ -17,16 +17,16 @@ export interface SurveyedNodes {
 const lookedWithinMs = 15_000;
 
 /** Surveys all nodes in parallel. Changes nothing, and doesn't fail when nodes are silent. */
-export async function surveyNodes(reach: Reach, signal: AbortSignal): Promise<SurveyedNodes> {
+export async function inspectForOperation(reach: Reach, signal: AbortSignal): Promise<OperationInspection> {
   const answers = await askEach(
     reach,
-    { target: operationPath.survey, schema: nodeSurvey, withinMs: lookedWithinMs },
+    { target: operationPath.nodeState, schema: nodeStateReply, withinMs: lookedWithinMs },
     signal,
   );
-  const surveys: NodeSurvey[] = [];
+  const nodeStates: NodeState[] = [];
   const unreached = new Map<string, Failure>();
   for (const [node, answer] of answers)
     if (answer instanceof Failure) unreached.set(node, answer);
-    else surveys.push(answer);
-  return { surveys, unreached };
+    else nodeStates.push(answer);
+  return { nodeStates, unreached };
 }

@@ -1,6 +1,6 @@
 /** Law 1: asks every node whether it has what the whole operation needs, before anything is changed. */
 import { exitCode, Failure } from '../../core/failure.ts';
-import { nodeSurvey, type NodeSurvey } from '../../core/operation/messages.ts';
+import { nodeStateReply, type NodeState } from '../../core/operation/messages.ts';
 import { needsRequestFor } from '../../core/operation/needs-of.ts';
 import { needsPath, needsReply, type Need, type NeedsRequest } from '../../core/operation/needs.ts';
 import { operationPath } from '../../core/operation/paths.ts';
@@ -84,21 +84,21 @@ async function checkOn(
   } catch (thrown) {
     // A survey describes only the API server's etcd.
     if (!(thrown instanceof Failure) || thrown.reason !== 'unknown-request' || request.etcd !== undefined) throw thrown;
-    const asked = { target: operationPath.survey, schema: nodeSurvey, withinMs: checkedWithinMs };
-    return checkBySurvey(request, await askAgent(reach, node, asked, signal));
+    const asked = { target: operationPath.nodeState, schema: nodeStateReply, withinMs: checkedWithinMs };
+    return checkByNodeState(request, await askAgent(reach, node, asked, signal));
   }
 }
 
 /** An older agent doesn't check needs, but its survey says how much space is free. Pure. */
-export function checkBySurvey({ needs, purpose }: NeedsRequest, survey: NodeSurvey): CheckedNeeds {
-  const uses = needs.flatMap((need) => (need === undefined ? [] : spaceUseOf(need, survey)));
+export function checkByNodeState({ needs, purpose }: NeedsRequest, nodeState: NodeState): CheckedNeeds {
+  const uses = needs.flatMap((need) => (need === undefined ? [] : spaceUseOf(need, nodeState)));
   return {
-    unmet: unmetSpace(uses, { node: survey.node, purpose }),
+    unmet: unmetSpace(uses, { node: nodeState.node, purpose }),
     warnings: ['its agent is older, so only disk space was checked; kubectl etcd install updates it'],
   };
 }
 
-function spaceUseOf(need: Need, { places, etcd, status }: NodeSurvey): SpaceUse[] {
+function spaceUseOf(need: Need, { places, etcd, status }: NodeState): SpaceUse[] {
   if (places === undefined) return [];
   const { dataDir, usedBytes, freeBytes, stateFreeBytes, oneFileSystem } = places;
   const data = { freeBytes, device: 0 };

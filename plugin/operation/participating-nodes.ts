@@ -1,20 +1,20 @@
 /** Chooses the nodes on which to open an operation that was planned from the doctor's observation. Pure. */
 import { refusal, type Failure } from '../../core/failure.ts';
-import { examined, type ExaminedNode } from '../inspect/facts.ts';
-import type { Observation } from '../inspect/inspection.ts';
+import { reachedNodes, type ReachedNode } from '../inspect/facts.ts';
+import type { Inspection } from '../inspect/inspection.ts';
 
 /**
  * All answering nodes, so that no other operation can begin, except fenced ones, where everything is stopped.
  * @throws {Failure} `operation-open`, exit code 5.
  */
-export function participatingNodes(observation: Pick<Observation, 'nodes'>): string[] {
-  const nodes = examined(observation).filter(({ examination }) => examination.fencedBy === undefined);
+export function participatingNodes(inspection: Pick<Inspection, 'nodes'>): string[] {
+  const nodes = reachedNodes(inspection).filter(({ details }) => details.fencedBy === undefined);
   const [open] = nodes.flatMap(openOn);
   if (open !== undefined) throw open;
   return nodes.map(({ name }) => name).sort();
 }
 
-function openOn({ name: node, examination: { openOperation: open } }: ExaminedNode): Failure[] {
+function openOn({ name: node, details: { openOperation: open } }: ReachedNode): Failure[] {
   if (open === undefined) return [];
   return [
     refusal({

@@ -1,7 +1,7 @@
 /** Building blocks for all kinds of plans. Pure. */
 import { posix } from 'node:path';
 import { defined } from '../../core/defined.ts';
-import type { NodeSurvey } from '../../core/operation/messages.ts';
+import type { NodeState } from '../../core/operation/messages.ts';
 import type { Phase, PlacedStep } from '../../core/operation/plan.ts';
 import type { Step } from '../../core/operation/steps.ts';
 import type { DataPlaces } from '../../core/operation/places.ts';
@@ -55,7 +55,7 @@ export function withOwnAside(id: string, workload: Workload): Workload {
 /** Adds this operation's own folders next to the data directories. */
 export function placesFor(
   id: string,
-  { dataDir, walDir, besideData, besideWal }: NonNullable<NodeSurvey['places']>,
+  { dataDir, walDir, besideData, besideWal }: NonNullable<NodeState['places']>,
 ): DataPlaces {
   return {
     dataDir,

@@ -1,6 +1,6 @@
 /** Refusals shared by several kinds of operations. */
 import { exitCode, refusal, type Failure } from '../../core/failure.ts';
-import type { NodeSurvey } from '../../core/operation/messages.ts';
+import type { NodeState } from '../../core/operation/messages.ts';
 import { failureFrom } from '../../core/protocol/failure-record.ts';
 import { asksForUser, wantsUserDetails } from '../../core/protocol/wants-user.ts';
 
@@ -20,7 +20,7 @@ export function combineRefusals(what: string, reasons: readonly Failure[]): Fail
 /** Turns the obstacles that a node's agent found into refusals. */
 export function foundInTheWay(
   node: string,
-  records: readonly (NodeSurvey['obstacles'][number] | undefined)[],
+  records: readonly (NodeState['obstacles'][number] | undefined)[],
 ): Failure[] {
   return records.flatMap((record) =>
     record === undefined ? [] : [failureFrom({ ...record, exit: exitCode.refused }, node)],
@@ -38,7 +38,7 @@ export function unknownVersion(node: string): Failure {
 }
 
 /** One operation at a time. */
-export function openOperation({ node, openOperation: id }: NodeSurvey): Failure[] {
+export function openOperation({ node, openOperation: id }: NodeState): Failure[] {
   if (id === undefined) return [];
   return [
     refusal({
@@ -51,7 +51,7 @@ export function openOperation({ node, openOperation: id }: NodeSurvey): Failure[
 }
 
 /** An agent must be enrolled to tell left-out nodes that they are fenced. */
-export function unableToFence({ node, enrolled }: NodeSurvey): Failure[] {
+export function unableToFence({ node, enrolled }: NodeState): Failure[] {
   if (enrolled !== false) return [];
   return [
     refusal({
@@ -68,7 +68,7 @@ export function unableToFence({ node, enrolled }: NodeSurvey): Failure[] {
  * With authentication on, etcd may withhold its status: it could still have a quorum, and no step could query it. Older
  * agents report this under another reason, so check etcd's message too.
  */
-export function refusedByEtcd(nodes: readonly Pick<NodeSurvey, 'node' | 'silent'>[]): Failure | undefined {
+export function refusedByEtcd(nodes: readonly Pick<NodeState, 'node' | 'silent'>[]): Failure | undefined {
   for (const { node, silent } of nodes) {
     const why = silent?.why ?? '';
     if (silent?.reason === 'etcd-wants-user' || asksForUser(why)) return refusal(wantsUserDetails(why, node));

@@ -2,7 +2,7 @@ import { Failure, refusal } from '../../core/failure.ts';
 import { allSteps, type Plan } from '../../core/operation/plan.ts';
 import type { MemberAnswer } from '../../core/protocol/messages.ts';
 import type { Reach } from '../connect/agent/reach.ts';
-import { lookAtCluster } from '../inspect/inspect-cluster.ts';
+import { inspectCluster } from '../inspect/inspect-cluster.ts';
 
 /**
  * Lists every member known to any answering node, in any cluster, with its status if it answered. An etcd may be
@@ -15,7 +15,7 @@ export async function listSeenMembers(
 ): Promise<readonly MemberAnswer[]> {
   const answering = { ...reach, nodes: reach.nodes.filter(({ name }) => !silent.includes(name)) };
   try {
-    const { told } = await lookAtCluster(answering, signal);
+    const { told } = await inspectCluster(answering, signal);
     const seen = [...told.values()].flatMap(({ reply }) => (reply instanceof Failure ? [] : reply.members));
     const answered = seen.filter(({ status }) => status !== undefined);
     return [...new Map([...seen, ...answered].map((member) => [member.id, member])).values()];

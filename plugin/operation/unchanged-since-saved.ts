@@ -1,7 +1,7 @@
 import * as v from 'valibot';
 import type { Reach } from '../connect/agent/reach.ts';
 import type { Gathered } from './gather.ts';
-import { surveyNodes } from './inspect-for-operation.ts';
+import { inspectForOperation } from './inspect-for-operation.ts';
 
 /** Matches the result of the `safeguard` step only; the new data's revision isn't the cluster's. */
 const savedResult = v.object({ revision: v.number(), clusterId: v.string() });
@@ -24,7 +24,7 @@ export function savedRevision({ journals }: Pick<Gathered, 'journals'>): number 
 export async function isUnchangedSinceSaved(reach: Reach, found: Gathered, signal: AbortSignal): Promise<boolean> {
   const revision = savedRevision(found);
   if (revision === undefined) return false;
-  const { surveys } = await surveyNodes(reach, signal);
-  const revisions = new Map(surveys.map(({ node, raft }) => [node, raft?.revision]));
+  const { nodeStates } = await inspectForOperation(reach, signal);
+  const revisions = new Map(nodeStates.map(({ node, raft }) => [node, raft?.revision]));
   return found.plan.nodes.every((node) => [revision, emptyRevision].includes(revisions.get(node) ?? NaN));
 }

@@ -6,8 +6,8 @@ import type { Plan } from '../../core/operation/plan.ts';
 import type { StepOf } from '../../core/operation/steps.ts';
 import { shell } from '../../core/shell.ts';
 import { appliedTwice } from '../inspect/applied-twice.ts';
-import { factsOf, isFull, nameOf, type ExaminedNode, type Facts } from '../inspect/facts.ts';
-import type { Observation } from '../inspect/inspection.ts';
+import { factsOf, isFull, nameOf, type ReachedNode, type Facts } from '../inspect/facts.ts';
+import type { Inspection } from '../inspect/inspection.ts';
 import { endpointsOf } from '../operation/assumptions.ts';
 import { participatingNodes } from '../operation/participating-nodes.ts';
 import { phaseOf, touchesNode } from '../operation/plan-parts.ts';
@@ -16,7 +16,7 @@ export interface DefragFacts {
   readonly id: string;
   readonly now: Date;
   readonly by: string;
-  readonly observation: Observation;
+  readonly inspection: Inspection;
   /** Nodes to defragment regardless of the gain. If empty, all nodes where it is worthwhile. */
   readonly named: readonly string[];
 }
@@ -49,9 +49,9 @@ export interface DefragPlan {
  * @throws {Failure} exit code 2 or 5.
  */
 export function planDefrag(facts: DefragFacts): DefragPlan | undefined {
-  const { id, now, by, observation } = facts;
-  const seen = factsOf(observation);
-  const takesPart = participatingNodes(observation);
+  const { id, now, by, inspection } = facts;
+  const seen = factsOf(inspection);
+  const takesPart = participatingNodes(inspection);
   assertMayPause(seen);
   const alarmed = seen.members.some(({ status }) => status?.errors.some((error) => error.includes('NOSPACE')) === true);
   const members = membersOf(facts, seen, alarmed);
@@ -65,7 +65,7 @@ export function planDefrag(facts: DefragFacts): DefragPlan | undefined {
     what: 'rewrite the file without free space, once all others are healthy',
     others: endpointsOf(voters.filter((each) => each.node !== node)),
   }));
-  const { name, uid } = observation.cluster;
+  const { name, uid } = inspection.cluster;
   const names = members.map(({ node }) => node).sort();
   const plan: Plan = {
     format: 1,
@@ -75,7 +75,7 @@ export function planDefrag(facts: DefragFacts): DefragPlan | undefined {
     title: `defragment ${names.join(', ')}`,
     createdAt: now.toISOString(),
     cluster: { name, ...defined({ uid }) },
-    ...defined({ etcd: observation.etcd }),
+    ...defined({ etcd: inspection.etcd }),
     nodes: takesPart,
     phases: [
       ...(alarmed
@@ -117,8 +117,8 @@ function assertMayPause({ quorum, voters, alive, needed, members }: Facts): void
   );
 }
 
-function membersOf({ observation, named }: DefragFacts, seen: Facts, alarmed: boolean): DefragMember[] {
-  const known = observation.nodes.map(({ name }) => name);
+function membersOf({ inspection, named }: DefragFacts, seen: Facts, alarmed: boolean): DefragMember[] {
+  const known = inspection.nodes.map(({ name }) => name);
   const unknown = named.find((name) => !known.includes(name));
   if (unknown !== undefined)
     throw wrongUsage({
@@ -142,7 +142,7 @@ function membersOf({ observation, named }: DefragFacts, seen: Facts, alarmed: bo
       ({ sizeBytes, inUseBytes }) =>
         named.length > 0 || alarmed || isWorthDefragmenting(sizeBytes, inUseBytes, worthwhileShare),
     );
-  const damaged = observation.nodes.find(
+  const damaged = inspection.nodes.find(
     ({ name, backups }) => backups?.damage !== undefined && members.some(({ node }) => node === name),
   );
   if (damaged !== undefined)
@@ -155,8 +155,8 @@ function membersOf({ observation, named }: DefragFacts, seen: Facts, alarmed: bo
 }
 
 /** In every etcd version, a learner serves only status requests and local reads (etcd#21740). */
-function learnersOf({ answering }: Facts): ExaminedNode[] {
-  return answering.filter(({ examination: { member } }) => member?.status.learner === true);
+function learnersOf({ answering }: Facts): ReachedNode[] {
+  return answering.filter(({ details: { member } }) => member?.status.learner === true);
 }
 
 function refusedForLearner(node: string, raisesAlarm: boolean): Failure {
@@ -177,7 +177,7 @@ function warningsOf(members: readonly DefragMember[], seen: Facts): string[] {
   ];
 }
 
-function memberOn({ name: node, examination: { etcd, member } }: ExaminedNode): DefragMember[] {
+function memberOn({ name: node, details: { etcd, member } }: ReachedNode): DefragMember[] {
   if (etcd === undefined || member === undefined) return [];
   const { dbSizeBytes: sizeBytes, dbInUseBytes: inUseBytes, leader, version } = member.status;
   const url = etcd.advertisedClientUrls[0] ?? etcd.clientUrl;

@@ -17,7 +17,7 @@ export async function measureFanOut({ lab, rounds }: { readonly lab: Lab; readon
   const config = loadKubeConfig({ kubeconfig: lab.kubeconfig }, { environment: process.env, signal });
   const cluster = new Cluster(config, signal);
   const reach = reachOf(cluster, await cluster.discover());
-  const survey = async (node: (typeof reach.nodes)[number]) => {
+  const nodeState = async (node: (typeof reach.nodes)[number]) => {
     using session = await openSession(reach, node, signal);
     await session.get(path.members, membersReply, { timeoutMs, signal });
   };
@@ -30,7 +30,7 @@ export async function measureFanOut({ lab, rounds }: { readonly lab: Lab; readon
   const ways = { one: [] as number[], each: [] as number[] };
   for (let round = 0; round <= rounds; round += 1) {
     const begun = performance.now();
-    await survey(first);
+    await nodeState(first);
     const between = performance.now();
     await Promise.all(reach.nodes.map(report));
     if (round === 0) continue;

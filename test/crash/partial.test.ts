@@ -15,7 +15,7 @@ import { consent, Scene } from './scene.ts';
 
 const stoppedWithinMs = 10_000;
 /** Longer than the fence keeper's polling interval. */
-const nextLookMs = scaled(3_000) + 1_000;
+const nextPollMs = scaled(3_000) + 1_000;
 
 let scene: Scene;
 let snapshot: string;
@@ -122,7 +122,7 @@ describe('restoring two of three nodes', () => {
       const rejoin = ['member', 'rejoin', 'n3', ...consent];
       if (who === 'not killed') expectCode(await scene.plugin(...rejoin), 0);
       else expectCode(await scene.plugin('operation', 'resume', await scene.killPluginAt('lift-fence', rejoin)), 0);
-      await sleep(nextLookMs);
+      await sleep(nextPollMs);
       for (const name of ['n1', 'n3']) {
         expect(scene.keysOn(name)).toEqual(['/kept']);
         expect(scene.membersOn(name)).toEqual(['n1', 'n2', 'n3']);
@@ -163,7 +163,7 @@ describe('restoring two of three nodes', () => {
     expect(`${status.stdout}${status.stderr}`).toMatch(/n3: the fence of r-\w+ was lifted, but that starts nothing/);
     // n3 returns to the old cluster and is not stopped again.
     await scene.cluster.restartEtcd('n3');
-    await sleep(nextLookMs);
+    await sleep(nextPollMs);
     expect(runs('n3')).toBe(true);
     expect(scene.keysOn('n3')).toEqual(['/kept', '/later']);
   }, 120_000);
@@ -210,7 +210,7 @@ testAll(
     await scene.cluster.launchEtcd('n3');
     await scene.cluster.restartAgent('n3');
     await scene.cluster.untilHealthy('n3');
-    await sleep(nextLookMs);
+    await sleep(nextPollMs);
     expect(runs('n3')).toBe(true);
     expect(scene.keysOn('n3')).toEqual(['/kept', '/later']);
   },
@@ -242,7 +242,7 @@ testAll(
     expect(expectCode(await scene.plugin('operation', 'list'), 0).stderr).toMatch(/n2 has been fenced since/);
 
     expectCode(await restore('--dead', 'n1'), 0);
-    await sleep(nextLookMs);
+    await sleep(nextPollMs);
     for (const name of ['n2', 'n3']) {
       expect(scene.keysOn(name)).toEqual(['/kept']);
       expect(scene.membersOn(name)).toEqual(['n2', 'n3']);
@@ -270,7 +270,7 @@ testAll(
     const reach = await reachByAccessFile(scene.cluster.socketAccessFile, signal);
     const { added } = await enrol({ reach, clusterName: 'local', apiServer: undefined, signal });
     expect(added).toEqual(['n2']);
-    await sleep(nextLookMs);
+    await sleep(nextPollMs);
     expect(runs('n2')).toBe(true);
     expect(scene.membersOn('n1')).toEqual(['n1', 'n2']);
     const list = expectCode(await scene.plugin('operation', 'list'), 0);

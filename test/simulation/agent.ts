@@ -75,7 +75,7 @@ export class Agent {
       ...memberRoutes({
         node,
         root: operations.root,
-        site: operations.site,
+        host: operations.host,
         run: runOnHost,
         find: () => etcd.find(),
         etcd: () => etcd.endpoint(),

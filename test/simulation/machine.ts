@@ -63,7 +63,7 @@ export class Machine {
     this.name = parts.name;
     this.address = parts.address;
     [this.cut, this.#cutOff] = line();
-    this.look();
+    this.inspection();
   }
 
   /** Maps a path on this node to the simulation's shared file system. */
@@ -92,7 +92,7 @@ export class Machine {
   }
 
   /** Notifies the kubelet of a change in its manifest directory. */
-  look(): void {
+  inspection(): void {
     if (this.#looksSoon || !this.isOn) return;
     this.#looksSoon = true;
     this.#parts.clock.after(20 + this.#parts.random.below(400), () => {
@@ -124,7 +124,7 @@ export class Machine {
   powerOn(): void {
     if (this.isOn) return;
     this.isOn = true;
-    this.look();
+    this.inspection();
   }
 
   /** Ends a container. The kubelet restarts it as long as its manifest exists. */
@@ -152,7 +152,7 @@ export class Machine {
   removeContainer(id: string): void {
     for (const [file, container] of this.containers)
       if (container.id === id && !container.isRunning) this.containers.delete(file);
-    this.look();
+    this.inspection();
   }
 
   #syncPods(): void {

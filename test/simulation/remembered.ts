@@ -41,14 +41,14 @@ export const decodeJson: typeof decode.decodeJson = (schema, text, from) =>
 
 /** Memoizes a lookup in a parsed manifest. */
 export function inPod<Pod extends object, Words extends readonly string[], Value>(
-  look: (pod: Pod, ...words: Words) => Value,
+  inspection: (pod: Pod, ...words: Words) => Value,
 ): (pod: Pod, ...words: Words) => Value {
   const known = new WeakMap<Pod, Map<string, Value>>();
   return (pod, ...words) => {
     const found = known.get(pod) ?? new Map<string, Value>();
     known.set(pod, found);
     const key = words.join('\0');
-    if (!found.has(key)) found.set(key, look(pod, ...words));
+    if (!found.has(key)) found.set(key, inspection(pod, ...words));
     return found.get(key) as Value;
   };
 }
@@ -58,13 +58,13 @@ export function inPod<Pod extends object, Words extends readonly string[], Value
  * read.
  */
 export function untilChanged<Words extends readonly unknown[], Value>(
-  look: (...words: Words) => Promise<Value>,
+  inspection: (...words: Words) => Promise<Value>,
 ): (...words: Words) => Promise<Value> {
   return async (...words) => {
     const node = current()?.node ?? '';
     const state = `${node} ${world().manifestChanges.get(node) ?? 0}`;
-    const known = world().remember(look, state, () => new Array<Value>());
-    if (known.length === 0) known.push(await look(...words));
+    const known = world().remember(inspection, state, () => new Array<Value>());
+    if (known.length === 0) known.push(await inspection(...words));
     return known[0] as Value;
   };
 }

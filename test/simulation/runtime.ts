@@ -66,7 +66,7 @@ export const containerState = outside((): EtcdProcess => {
 
 /** Treats every host command as a kubelet restart, the only one that has an effect here. */
 export const runOnHost = outside((): string => {
-  ownMachine().look();
+  ownMachine().inspection();
   return '';
 });
 

@@ -58,9 +58,9 @@ standIn<typeof kept>('../../agent/operation/kept.ts', {
 const may = await import('../../plugin/plans/member/check-rejoin.ts');
 standIn<typeof may>('../../plugin/plans/member/check-rejoin.ts', {
   ...may,
-  checkRejoin: unlessTrusted(may.checkRejoin, (node, look, joins) => {
-    const dropped = look.surveys.flatMap(({ raft }) => (raft === undefined ? [] : [raft.clusterId]));
-    return may.checkRejoin(node, { ...look, dropped }, joins);
+  checkRejoin: unlessTrusted(may.checkRejoin, (node, inspection, joins) => {
+    const dropped = inspection.nodeStates.flatMap(({ raft }) => (raft === undefined ? [] : [raft.clusterId]));
+    return may.checkRejoin(node, { ...inspection, dropped }, joins);
   }),
 });
 

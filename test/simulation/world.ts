@@ -169,7 +169,7 @@ export class World implements FirstDisks {
       for (const machine of this.machines.values()) {
         if (folder !== machine.here(manifestFolder)) continue;
         this.manifestChanges.set(machine.name, (this.manifestChanges.get(machine.name) ?? 0) + 1);
-        machine.look();
+        machine.inspection();
       }
     };
     // Judge only the product's deletions, not those by a person or a broken disk.

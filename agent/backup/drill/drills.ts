@@ -143,8 +143,8 @@ export class Drills {
     readonly onEvent: Tell;
   }): Promise<DrillReport> {
     const { operations } = this.#backups.parts;
-    const survey = await operations.survey();
-    const etcdVersion = drill.manifest?.etcdVersion ?? survey.etcdVersion;
+    const nodeState = await operations.nodeState();
+    const etcdVersion = drill.manifest?.etcdVersion ?? nodeState.etcdVersion;
     if (etcdVersion === undefined)
       throw new Failure({
         reason: 'etcd-version-unknown',
@@ -153,14 +153,14 @@ export class Drills {
         why: "it has no manifest, and this node's etcd has not answered since the agent was installed",
         next: 'run the drill on a node where etcd is running: --node NODE',
       });
-    const program = survey.etcd?.program;
+    const program = nodeState.etcd?.program;
     return await runDrill({
       ...drill,
       manifest: drill.manifest?.increment === undefined ? drill.manifest : undefined,
       etcdVersion,
       etcdFolder: program === undefined ? undefined : posix.dirname(program),
       place: this.#place,
-      expectedBytes: drill.expectedBytes ?? drill.manifest?.sizeBytes ?? survey.status?.dbSizeBytes ?? 0,
+      expectedBytes: drill.expectedBytes ?? drill.manifest?.sizeBytes ?? nodeState.status?.dbSizeBytes ?? 0,
     });
   }
 

@@ -11,8 +11,8 @@ import { takeIncrement } from '../chain/take-increment.ts';
 import type { StoredSnapshot } from '../retain.ts';
 import { decide } from './decide.ts';
 import type { Attempt, Known, Task } from './decide.ts';
-import { lookAround, lookWithinMs } from './look-around.ts';
-import type { Looked } from './look-around.ts';
+import { inspectTick, inspectWithinMs } from './inspect-tick.ts';
+import type { TickInspection } from './inspect-tick.ts';
 import { pauseUntil } from './pause-until.ts';
 import { timeLimit } from './time-limit.ts';
 
@@ -122,7 +122,7 @@ export class ScheduleRunner {
       try {
         const known = await this.#known(schedule, kind);
         let action = decide(Date.now(), task, known);
-        let seen: Looked | undefined;
+        let seen: TickInspection | undefined;
         if (action.do === 'look') {
           seen = await this.#look(schedule, kind, action.tickMs, signal);
           if (seen === undefined) continue;
@@ -146,7 +146,7 @@ export class ScheduleRunner {
       } catch (thrown) {
         if (isOver(signal)) return;
         say(`schedule ${schedule.name}: ${messageOf(thrown)}`);
-        await this.#pause(Date.now() + lookWithinMs, signal).catch(() => undefined);
+        await this.#pause(Date.now() + inspectWithinMs, signal).catch(() => undefined);
       }
     }
   }
@@ -207,10 +207,15 @@ export class ScheduleRunner {
   }
 
   /** @returns undefined if the store can't be read, which is recorded as a failed attempt. */
-  async #look(schedule: ScheduleRecord, kind: Kind, tickMs: number, signal: AbortSignal): Promise<Looked | undefined> {
+  async #look(
+    schedule: ScheduleRecord,
+    kind: Kind,
+    tickMs: number,
+    signal: AbortSignal,
+  ): Promise<TickInspection | undefined> {
     const startedAt = new Date().toISOString();
     try {
-      return await lookAround(this.#backups, { schedule, kind, tickMs }, signal);
+      return await inspectTick(this.#backups, { schedule, kind, tickMs }, signal);
     } catch (thrown) {
       signal.throwIfAborted();
       await this.#failed(schedule, kind, { tickMs, startedAt }, thrown);

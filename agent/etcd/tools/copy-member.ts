@@ -5,7 +5,7 @@ import { sizeOf } from '../../host/fs/durable.ts';
 import type { HostRoot } from '../../host/fs/root.ts';
 import type { MemberFiles } from '../member-files.ts';
 
-const lookEveryMs = 250;
+const pollEveryMs = 250;
 
 /**
  * The paths of a member's copy, as this process sees them. `walDir` is set if the member has a separate WAL directory.
@@ -46,7 +46,7 @@ export async function copyMember(
       .then((done) => onProgress(Math.min(done, totalBytes), totalBytes))
       // Only progress: the copy reports its own errors.
       .catch(() => undefined);
-  }, lookEveryMs);
+  }, pollEveryMs);
   try {
     // Use reflinks where the file system supports them. Skip etcd's preallocated .tmp files, which hold no data.
     const options = { recursive: true, mode: constants.COPYFILE_FICLONE } as const;

@@ -15,7 +15,7 @@ import { killFirst, lowerPriority } from './lower-priority.ts';
 const readyWithinMs = 180_000;
 const answerWithinMs = 2_000;
 const stopsWithinMs = 30_000;
-const lookEveryMs = 50;
+const pollEveryMs = 50;
 const keptOutput = 16 * 1024;
 
 export interface LoneMember {
@@ -94,7 +94,7 @@ export async function withLoneMember<Result>(
       if (performance.now() > endMs) throw failed(`it is not ready after ${readyWithinMs / 1000} s`);
       if (member.isPatient === true && child.pid !== undefined) await lowerPriority(child.pid);
       if (await isReady(client)) break;
-      await sleep(lookEveryMs, undefined, { signal });
+      await sleep(pollEveryMs, undefined, { signal });
     }
     const result = await use(client, endpoint);
     child.kill('SIGTERM');
@@ -128,7 +128,7 @@ export async function endLoneMember(dataDir: string, root: HostRoot): Promise<vo
     } catch (thrown) {
       if (systemCode(thrown) !== 'ESRCH') throw thrown;
     }
-    await sleep(lookEveryMs);
+    await sleep(pollEveryMs);
   }
 }
 

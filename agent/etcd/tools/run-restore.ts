@@ -6,7 +6,7 @@ import { toolEnvironment } from './ask-version.ts';
 import { failureLine } from './last-words.ts';
 import { killFirst, lowerPriority } from './lower-priority.ts';
 
-const lookEveryMs = 100;
+const pollEveryMs = 100;
 const keptOutput = 16 * 1024;
 
 export interface RestoreRun {
@@ -83,7 +83,7 @@ async function watch({
         await database.datasync();
         onBytes((await database.stat()).size);
       }
-      await sleep(lookEveryMs, undefined, { signal }).catch(() => undefined);
+      await sleep(pollEveryMs, undefined, { signal }).catch(() => undefined);
     }
   } catch (thrown) {
     kill();

@@ -7,7 +7,7 @@ import { administratorPairs, type ClientPair } from './administrators.ts';
 
 const readyWithinMs = 180_000;
 const answerWithinMs = 5_000;
-const lookEveryMs = 150;
+const pollEveryMs = 150;
 const refusedForMs = 10_000;
 
 interface Waiting extends HostNode {
@@ -43,7 +43,7 @@ export async function waitUntilReady(place: ApiServerPlace, { root, node, progre
         why: failedChecks(answer.body),
         next: 'on the node: crictl ps -a --name kube-apiserver, and crictl logs of the newest; then resume',
       });
-    await sleep(lookEveryMs, undefined, { signal });
+    await sleep(pollEveryMs, undefined, { signal });
   }
 }
 

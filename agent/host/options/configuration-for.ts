@@ -4,7 +4,7 @@
  */
 import { posix } from 'node:path';
 import { initialClusterOf } from '../../../core/operation/identity.ts';
-import type { TemplateRequest } from '../../../core/operation/member-site.ts';
+import type { TemplateRequest } from '../../../core/operation/member-host.ts';
 import { decodeJson } from '../../../core/protocol/decode.ts';
 import { processDescription, withFlags } from '../process.ts';
 import { setEtcdFlags } from '../static-pod/edit-manifest.ts';

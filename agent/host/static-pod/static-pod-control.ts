@@ -21,7 +21,7 @@ type StaticPod = Extract<Workload, { by: 'static-pod' }>;
 
 /** The kubelet notices a removed manifest within milliseconds, and then stops restarting its containers. */
 const noticedAfterMs = 200;
-const lookEveryMs = 100;
+const pollEveryMs = 100;
 const goneWithinMs = 60_000;
 /**
  * After a failed start the kubelet retries in 10 to 15 s, or immediately if the manifest is removed and put back. Since
@@ -149,7 +149,7 @@ export class StaticPodControl implements WorkloadControl {
         if (late || !(thrown instanceof Failure) || thrown.reason !== 'runtime-unavailable') throw thrown;
         progress(`stopping ${this.#pod.component}: ${thrown.what}`);
       }
-      await sleep(lookEveryMs, undefined, { signal });
+      await sleep(pollEveryMs, undefined, { signal });
     }
   }
 
@@ -172,7 +172,7 @@ export class StaticPodControl implements WorkloadControl {
         progress(`starting ${this.#pod.component}: restarting the kubelet, which has not started it`);
         await this.#parts.run(['systemctl', 'restart', 'kubelet']);
       }
-      await sleep(lookEveryMs, undefined, { signal });
+      await sleep(pollEveryMs, undefined, { signal });
     }
   }
 

@@ -10,7 +10,7 @@ import { namesIn } from './move-data.ts';
 import type { OneWayStep, StepContext } from './step.ts';
 
 const answerWithinMs = 2_000;
-const lookEveryMs = 200;
+const pollEveryMs = 200;
 /** The kubelet's crash back-off can exceed a minute. An etcd that is still down after this long won't start. */
 const downForMs = 90_000;
 /** etcd may recover from being killed by a probe, but repeated exits indicate a real problem. */
@@ -55,7 +55,7 @@ export const catchUpStep: OneWayStep<'catch-up'> = {
           step.sizeBytes,
         );
       else progress(`catching up: ${own.raftAppliedIndex} of ${goal.raftAppliedIndex} entries`);
-      await sleep(lookEveryMs, undefined, { signal });
+      await sleep(pollEveryMs, undefined, { signal });
     }
   },
 };

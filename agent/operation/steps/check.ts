@@ -8,7 +8,7 @@ import type { OneWayStep, StepContext } from './step.ts';
 const answerWithinMs = 2_000;
 const hashWithinMs = 60_000;
 const healthyWithinMs = 90_000;
-const lookEveryMs = 100;
+const pollEveryMs = 100;
 
 /** Checks the new cluster before any API server sees it: the planned members, one leader, and the same keys on all of them. */
 export const checkStep: OneWayStep<'check'> = {
@@ -35,7 +35,7 @@ async function waitUntilHealthy(step: StepOf<'check'>, own: MemberEndpoint, cont
         next: 'kubectl etcd logs NODE shows why; then kubectl etcd operation resume, or rollback: no API server has seen the new data',
       });
     context.progress(`waiting for the members: ${first.text}`);
-    await sleep(lookEveryMs, undefined, { signal: context.signal });
+    await sleep(pollEveryMs, undefined, { signal: context.signal });
   }
 }
 

@@ -13,7 +13,7 @@ const answerWithinMs = 10_000;
 const defragmentedWithinMs = 30 * 60_000;
 /** Each member compacts in the background. Data that isn't compacted yet would end up in the new file. */
 const compactedWithinMs = 60_000;
-const lookEveryMs = 250;
+const pollEveryMs = 250;
 const sameLooks = 4;
 
 /** Defragments one member after the other. Can be repeated at any time. */
@@ -70,6 +70,6 @@ async function untilCompacted(client: MemberClient, signal: AbortSignal): Promis
     const { dbSizeInUse } = await client.status(answerWithinMs);
     same = dbSizeInUse < lastBytes ? 0 : same + 1;
     lastBytes = dbSizeInUse;
-    await sleep(lookEveryMs, undefined, { signal });
+    await sleep(pollEveryMs, undefined, { signal });
   }
 }

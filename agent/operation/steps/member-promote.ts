@@ -7,7 +7,7 @@ import { changedWithinMs, changeMembership, awaitMembers, withPeerUrls } from '.
 import type { StepContext, StepDriver } from './step.ts';
 
 const votesWithinMs = 60_000;
-const lookEveryMs = 150;
+const pollEveryMs = 150;
 
 /** Promotes a learner, and waits until it confirms reads. Retries while etcd says that it is not in sync. */
 export const memberPromoteStep: StepDriver<'member-promote'> = {
@@ -55,7 +55,7 @@ async function waitUntilVoting(id: string, name: string, client: MemberClient, c
         next: `kubectl etcd logs ${name}; then resume`,
       });
     context.progress(`waiting for ${name}: it ${why}`);
-    await sleep(lookEveryMs, undefined, { signal: context.signal });
+    await sleep(pollEveryMs, undefined, { signal: context.signal });
   }
 }
 

@@ -11,7 +11,7 @@ import type { OneWayStep, StepContext } from './step.ts';
 const ledAnewWithinMs = 15_000;
 /** The same timeout that the `check` step allows a newly started cluster. */
 const quorumWithinMs = 90_000;
-const lookEveryMs = 100;
+const pollEveryMs = 100;
 const quorumAgainMs = 300;
 
 /**
@@ -120,7 +120,7 @@ async function moveLeaderAway(leaving: ListedMember, client: MemberClient, conte
         if (!(thrown instanceof GrpcError)) throw thrown;
         why = thrown.message;
       }
-    await sleep(lookEveryMs, undefined, { signal: context.signal });
+    await sleep(pollEveryMs, undefined, { signal: context.signal });
   }
 }
 

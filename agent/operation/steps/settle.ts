@@ -8,7 +8,7 @@ import type { StepContext, StepDriver } from './step.ts';
 const settledWithinMs = 90_000;
 /** A rollback continues regardless, so a dead member delays it by at most this long. */
 const undoneWithinMs = 30_000;
-const lookEveryMs = 150;
+const pollEveryMs = 150;
 const answerWithinMs = 2_000;
 
 /**
@@ -56,7 +56,7 @@ export async function waitUntilServing(
     const why = `${ailing.name} ${ailing.why ?? ''}`;
     if (performance.now() > endMs) return why;
     context.progress(`waiting for the members: ${why}`);
-    await sleep(lookEveryMs, undefined, { signal: context.signal });
+    await sleep(pollEveryMs, undefined, { signal: context.signal });
   }
 }
 

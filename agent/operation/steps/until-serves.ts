@@ -5,7 +5,7 @@ import type { StepContext } from './step.ts';
 /** etcd may have to load a large database first. */
 const servesWithinMs = 30_000;
 const answersWithinMs = 1_000;
-const lookEveryMs = 50;
+const pollEveryMs = 50;
 
 /**
  * Waits for an HTTP response, since an open port isn't enough. Returns silently on timeout: the member check reports
@@ -16,6 +16,6 @@ export async function untilServes(url: string, { signal, progress }: StepContext
   for (const endMs = performance.now() + servesWithinMs; performance.now() < endMs;) {
     const late = AbortSignal.any([signal, AbortSignal.timeout(answersWithinMs)]);
     if ((await requestText(url, { agent: false, signal: late }).catch(() => undefined)) !== undefined) return;
-    await sleep(lookEveryMs, undefined, { signal });
+    await sleep(pollEveryMs, undefined, { signal });
   }
 }

@@ -11,7 +11,7 @@ type UpdateRecords = StepOf<'update-records'>;
 const registeredWithinMs = 120_000;
 /** API servers renew their endpoint entry every 10 s, and an entry expires after 15 s. */
 const settledWithinMs = 60_000;
-const lookEveryMs = 500;
+const pollEveryMs = 500;
 
 const configMap = v.object({ data: v.nullish(v.record(v.string(), v.string())) });
 const endpoints = v.object({
@@ -122,7 +122,7 @@ async function until(withinMs: number, { signal }: StepContext, isTrue: () => Pr
   // A newly started API server may still reject all requests.
   while (!(await isTrue().catch(() => false))) {
     if (performance.now() > endMs) throw new Error('it timed out');
-    await sleep(lookEveryMs, undefined, { signal });
+    await sleep(pollEveryMs, undefined, { signal });
   }
 }
 

@@ -2,7 +2,7 @@
 import { alarmsIn, type RaisedAlarm } from '../../../core/protocol/alarm-text.ts';
 import { shell } from '../../../core/shell.ts';
 import { factsOf, isFull, nameOf, type Facts, type SeenMember } from '../../inspect/facts.ts';
-import type { Observation } from '../../inspect/inspection.ts';
+import type { Inspection } from '../../inspect/inspection.ts';
 import { formatSize } from '../../report/units.ts';
 import { hashesDiffer } from '../doctor/rules/same-data.ts';
 
@@ -18,12 +18,12 @@ export interface JudgedAlarm extends RaisedAlarm {
   readonly next: string | null;
 }
 
-export function judgeAlarms(observation: Observation): JudgedAlarm[] {
-  const facts = factsOf(observation);
+export function judgeAlarms(inspection: Inspection): JudgedAlarm[] {
+  const facts = factsOf(inspection);
   return alarmsIn(facts.members.flatMap(({ status }) => status?.errors ?? [])).map((raised): JudgedAlarm => {
     const member = facts.members.find(({ id }) => id === raised.memberId);
     const node = member === undefined ? null : nameOf(member);
-    return { ...raised, node, ...judge(raised, member, { facts, observation }) };
+    return { ...raised, node, ...judge(raised, member, { facts, inspection }) };
   });
 }
 
@@ -32,7 +32,7 @@ type Judgement = Pick<JudgedAlarm, 'why' | 'isOver' | 'next'>;
 function judge(
   { alarm }: RaisedAlarm,
   member: SeenMember | undefined,
-  seen: { readonly facts: Facts; readonly observation: Observation },
+  seen: { readonly facts: Facts; readonly inspection: Inspection },
 ): Judgement {
   switch (alarm) {
     case 'NOSPACE':
@@ -46,11 +46,11 @@ function judge(
 
 /** Near its quota a member raises the alarm again with the next write. */
 function noSpace(member: SeenMember, { answering }: Facts): Judgement {
-  const on = answering.find(({ examination }) => examination.member?.memberId === member.id);
+  const on = answering.find(({ details }) => details.member?.memberId === member.id);
   const next = 'kubectl etcd defrag';
-  if (on?.examination.etcd === undefined)
+  if (on?.details.etcd === undefined)
     return { why: 'its database has reached its quota; its current size is unknown', isOver: false, next };
-  const sizes = `${formatSize(on.examination.member?.status.dbSizeBytes ?? 0)} of ${formatSize(on.examination.etcd.quotaBytes)}`;
+  const sizes = `${formatSize(on.details.member?.status.dbSizeBytes ?? 0)} of ${formatSize(on.details.etcd.quotaBytes)}`;
   return !isFull(on)
     ? over(`the database is well below its quota again: ${sizes}`)
     : { why: `the database has reached its quota: ${sizes}`, isOver: false, next };
@@ -59,12 +59,12 @@ function noSpace(member: SeenMember, { answering }: Facts): Judgement {
 /** Only equal hashes of all members, at one revision, prove that the data is the same. */
 function corrupt(
   member: SeenMember | undefined,
-  { facts, observation }: { readonly facts: Facts; readonly observation: Observation },
+  { facts, inspection }: { readonly facts: Facts; readonly inspection: Inspection },
 ): Judgement {
   const { members, answering } = facts;
   if (members.length === 1) return over('there is no other member to compare it with');
   const hashes = answering.flatMap(({ hash }) => (hash === undefined ? [] : [hash]));
-  const different = hashesDiffer(observation).length > 0;
+  const different = hashesDiffer(inspection).length > 0;
   const compared = new Set(hashes.map(({ revision, compactRevision }) => `${revision} ${compactRevision}`));
   if (!different && hashes.length === members.length && compared.size === 1)
     return over(`all members hold the same data at revision ${hashes[0]?.revision ?? ''}`);

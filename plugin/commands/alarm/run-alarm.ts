@@ -3,7 +3,7 @@ import { alarmsReply, maintenancePath } from '../../../core/protocol/maintenance
 import { askAgent } from '../../connect/agent/ask-agents.ts';
 import type { Reach } from '../../connect/agent/reach.ts';
 import type { CommandContext, CommandInput } from '../../connect/context.ts';
-import { assertSeen, observeAll, patientMs } from '../../inspect/inspect-nodes.ts';
+import { assertSeen, inspectNodes, patientMs } from '../../inspect/inspect-nodes.ts';
 import { nodeOfCluster } from '../../inspect/node-of-cluster.ts';
 import { forEtcd } from '../../inspect/other-etcd.ts';
 import { formatValue, parseOutputFormat, type OutputFormat } from '../../report/output.ts';
@@ -51,13 +51,13 @@ async function look({ context, open }: Pick<CommandInput, 'context' | 'open'>) {
   using progress = new Progress(context.terminal, 'connecting to the nodes');
   const reach = await open();
   progress.wait('looking for alarms');
-  const observation = await observeAll(reach, context.signal, { reachWithinMs: patientMs });
-  assertSeen(observation);
-  const alarms = judgeAlarms(observation);
+  const inspection = await inspectNodes(reach, context.signal, { reachWithinMs: patientMs });
+  assertSeen(inspection);
+  const alarms = judgeAlarms(inspection);
   const isUnclear = alarms.some(({ alarm, isOver }) => alarm === 'CORRUPT' && !isOver);
   if (isUnclear) progress.wait("comparing the members' data");
   const judged = isUnclear
-    ? judgeAlarms(await observeAll(reach, context.signal, { hashes: 'all', reachWithinMs: patientMs }))
+    ? judgeAlarms(await inspectNodes(reach, context.signal, { hashes: 'all', reachWithinMs: patientMs }))
     : alarms;
   return { reach, alarms: judged.map((each) => ({ ...each, next: each.next && forEtcd(each.next, reach.etcd) })) };
 }

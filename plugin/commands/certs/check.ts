@@ -3,7 +3,7 @@ import type { AccessState } from '../../../core/access/messages.ts';
 import { agentServerName } from '../../../core/access/names.ts';
 import { exitCode, Failure, type ExitCode } from '../../../core/failure.ts';
 import type { CertificateReport } from '../../../core/protocol/inspection.ts';
-import type { Observation } from '../../inspect/inspection.ts';
+import type { Inspection } from '../../inspect/inspection.ts';
 import { daysLeft, judge, soonDays, type Trouble } from '../../inspect/judge-certificates.ts';
 
 /** A contract with scripts: fields are only added, and unknown values are null. */
@@ -31,19 +31,17 @@ export interface CertificatesDocument {
 
 const agentsCaSoonDays = 180;
 
-export function certificatesOf(observation: Observation): CertificatesDocument {
-  const { cluster, nodes, nowMs } = observation;
+export function certificatesOf(inspection: Inspection): CertificatesDocument {
+  const { cluster, nodes, nowMs } = inspection;
   return {
     cluster: { name: cluster.name, uid: cluster.uid ?? null },
     soonDays,
-    certificates: nodes.flatMap(({ name, examination, access }) => [
-      ...(examination instanceof Failure ? [] : examination.certificates.map((report) => rowOf(name, report, nowMs))),
+    certificates: nodes.flatMap(({ name, details, access }) => [
+      ...(details instanceof Failure ? [] : details.certificates.map((report) => rowOf(name, report, nowMs))),
       ...(access === undefined ? [] : ofAgent(access, nowMs)),
     ]),
-    notReached: nodes.flatMap(({ name, examination }) =>
-      examination instanceof Failure
-        ? [{ node: name, why: [examination.what, examination.why].filter(Boolean).join(': ') }]
-        : [],
+    notReached: nodes.flatMap(({ name, details }) =>
+      details instanceof Failure ? [{ node: name, why: [details.what, details.why].filter(Boolean).join(': ') }] : [],
     ),
   };
 }

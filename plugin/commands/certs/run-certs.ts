@@ -3,9 +3,9 @@ import { usualHolder } from '../../connect/agent/access-directory.ts';
 import type { Reach } from '../../connect/agent/reach.ts';
 import type { CommandInput } from '../../connect/context.ts';
 import { handOver } from '../../distributions/hand-over.ts';
-import { observeAll, patientMs } from '../../inspect/inspect-nodes.ts';
+import { inspectNodes, patientMs } from '../../inspect/inspect-nodes.ts';
 import { confirmAndRun, type PlanFlags } from '../../operation/confirm-and-run.ts';
-import { surveyNodes } from '../../operation/inspect-for-operation.ts';
+import { inspectForOperation } from '../../operation/inspect-for-operation.ts';
 import { newOperationId } from '../../operation/kinds.ts';
 import { planRenew } from '../../plans/certs/plan-renew.ts';
 import { parseOutputFormat } from '../../report/output.ts';
@@ -23,10 +23,10 @@ export async function runCheck({
 }: Parts & { readonly flags: { readonly output?: string; readonly etcd?: string } }): Promise<ExitCode> {
   const { terminal, signal } = context;
   const format = parseOutputFormat(flags.output, ['wide', 'json', 'yaml']);
-  const { observation } = await withReach({ context, open }, async (reach) => ({
-    observation: await observeAll(reach, signal),
+  const { inspection } = await withReach({ context, open }, async (reach) => ({
+    inspection: await inspectNodes(reach, signal),
   }));
-  const document = certificatesOf(observation);
+  const document = certificatesOf(inspection);
   const { widthColumns, paint } = terminal;
   terminal.print(renderCertificates(document, { format, etcd: flags.etcd, widthColumns, paint }));
   return exitCodeOfCertificates(document);
@@ -45,18 +45,21 @@ export async function runRenew({
 }: Parts & { readonly node: string | undefined; readonly flags: RenewFlags }): Promise<ExitCode> {
   const { signal } = context;
   const format = parseOutputFormat(flags.output, ['json', 'yaml']);
-  const { observation, surveyed, reach } = await withReach({ context, open }, async (at) => {
+  const { inspection, inspected, reach } = await withReach({ context, open }, async (at) => {
     const [seen, looked] = await Promise.all([
-      observeAll(at, signal, { reachWithinMs: patientMs }),
-      surveyNodes(at, signal),
+      inspectNodes(at, signal, { reachWithinMs: patientMs }),
+      inspectForOperation(at, signal),
     ]);
-    return { observation: seen, surveyed: looked, reach: at };
+    return { inspection: seen, inspected: looked, reach: at };
   });
-  const handedOver = await handOver({ does: 'renew', node }, { reach, surveys: surveyed.surveys, flags, context });
+  const handedOver = await handOver(
+    { does: 'renew', node },
+    { reach, nodeStates: inspected.nodeStates, flags, context },
+  );
   if (handedOver !== undefined) throw handedOver;
   const id = newOperationId('certs-renew');
-  const plan = planRenew({ id, now: new Date(), by: usualHolder(), observation, ...surveyed, only: node });
-  const lines = renewLines(plan, certificatesOf(observation));
+  const plan = planRenew({ id, now: new Date(), by: usualHolder(), inspection, ...inspected, only: node });
+  const lines = renewLines(plan, certificatesOf(inspection));
   return await confirmAndRun({ reach, plan, context, format, flags, lines });
 }
 

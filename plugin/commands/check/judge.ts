@@ -3,7 +3,7 @@ import { exitCode, Failure, type ExitCode } from '../../../core/failure.ts';
 import type { Histogram } from '../../../core/protocol/inspection.ts';
 import type { MemberLoad, WriteTest } from '../../../core/protocol/maintenance.ts';
 import { factsOf } from '../../inspect/facts.ts';
-import type { Observation } from '../../inspect/inspection.ts';
+import type { Inspection } from '../../inspect/inspection.ts';
 import { hashesDiffer } from '../doctor/rules/same-data.ts';
 
 /** A contract with scripts: fields are only added. */
@@ -21,7 +21,7 @@ export interface Check {
 export type Loads = ReadonlyMap<string, MemberLoad | Failure>;
 
 export interface Measured {
-  readonly observation: Observation;
+  readonly inspection: Inspection;
   /** Each node's metrics right before and right after the write test. */
   readonly before: Loads;
   readonly after: Loads;
@@ -35,7 +35,7 @@ const leastWritesPerSecond = 135;
 
 export function judge(measured: Measured): Check[] {
   return [
-    sameData(measured.observation),
+    sameData(measured.inspection),
     disk('log-fsync', 'walFsync', most.walFsyncMs, measured),
     disk('database-commit', 'backendCommit', most.backendCommitMs, measured),
     network(measured),
@@ -55,10 +55,10 @@ export function exitCodeOfChecks(checks: readonly Check[]): ExitCode {
   return checks.every(({ result }) => result === 'passed') ? exitCode.done : exitCode.degraded;
 }
 
-function sameData(observation: Observation): Check {
+function sameData(inspection: Inspection): Check {
   const common = { check: 'same-data', recommended: 'equal hashes', milliseconds: {} } as const;
-  const { answering, members } = factsOf(observation);
-  const [differing] = hashesDiffer(observation);
+  const { answering, members } = factsOf(inspection);
+  const [differing] = hashesDiffer(inspection);
   if (differing !== undefined) return { ...common, result: 'failed', measured: differing.what };
   const hashes = answering.flatMap(({ hash }) => (hash === undefined ? [] : [hash]));
   const alike = new Set(hashes.map(({ revision, compactRevision }) => `${revision} ${compactRevision}`)).size === 1;

@@ -5,8 +5,8 @@ import type { Reach } from '../../connect/agent/reach.ts';
 import type { CommandInput } from '../../connect/context.ts';
 import { factsOf, isFull } from '../../inspect/facts.ts';
 import { hasNoSuchEtcd } from '../../inspect/inspect-cluster.ts';
-import { assertSeen, observeAll, patientMs } from '../../inspect/inspect-nodes.ts';
-import type { Observation } from '../../inspect/inspection.ts';
+import { assertSeen, inspectNodes, patientMs } from '../../inspect/inspect-nodes.ts';
+import type { Inspection } from '../../inspect/inspection.ts';
 import { nodeOfCluster } from '../../inspect/node-of-cluster.ts';
 import { forEtcd } from '../../inspect/other-etcd.ts';
 import { formatValue, parseOutputFormat } from '../../report/output.ts';
@@ -30,8 +30,8 @@ export async function runCheck({ flags, context, open }: CommandInput<CheckFlags
   using progress = new Progress(terminal, 'connecting to the nodes');
   const reach = await open();
   progress.wait("comparing the members' data");
-  const observation = await observeAll(reach, signal, { hashes: 'all', reachWithinMs: patientMs });
-  assertSeen(observation);
+  const inspection = await inspectNodes(reach, signal, { hashes: 'all', reachWithinMs: patientMs });
+  assertSeen(inspection);
   const loads = async () => {
     const answers = await askEach(reach, { target: maintenancePath.load, schema: memberLoad }, signal);
     return new Map([...answers].filter(([, answer]) => !hasNoSuchEtcd(answer)));
@@ -39,13 +39,13 @@ export async function runCheck({ flags, context, open }: CommandInput<CheckFlags
   const before = await loads();
   if (flags.writes !== false) progress.wait('writing 150 small keys a second, for 10 s');
   const writes =
-    flags.writes === false ? undefined : (whyNotWrite(observation) ?? (await orFailure(testWrites(reach, signal))));
+    flags.writes === false ? undefined : (whyNotWrite(inspection) ?? (await orFailure(testWrites(reach, signal))));
   signal.throwIfAborted();
   const after = await loads();
   progress.end();
   // Without test writes there are too few new samples, so use all since etcd started.
   const checks = judge({
-    observation,
+    inspection,
     before: writes === undefined || writes instanceof Failure ? new Map() : before,
     after,
     writes,
@@ -65,8 +65,8 @@ async function testWrites(reach: Reach, signal: AbortSignal) {
 }
 
 /** The test writes two megabytes, which is too much for a database near its quota. */
-function whyNotWrite(observation: Observation): Failure | undefined {
-  const full = factsOf(observation).answering.filter(isFull);
+function whyNotWrite(inspection: Inspection): Failure | undefined {
+  const full = factsOf(inspection).answering.filter(isFull);
   if (full.length === 0) return undefined;
   const why = `the database is close to its quota on ${full.map(({ name }) => name).join(', ')}`;
   return new Failure({ reason: 'database-full', what: 'not tested', why });

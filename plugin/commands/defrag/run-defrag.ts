@@ -5,7 +5,7 @@ import { askAgent } from '../../connect/agent/ask-agents.ts';
 import type { Reach } from '../../connect/agent/reach.ts';
 import type { CommandInput } from '../../connect/context.ts';
 import { factsOf } from '../../inspect/facts.ts';
-import { observeAll, patientMs } from '../../inspect/inspect-nodes.ts';
+import { inspectNodes, patientMs } from '../../inspect/inspect-nodes.ts';
 import { nodeOfCluster } from '../../inspect/node-of-cluster.ts';
 import { confirmAndRun, type PlanFlags } from '../../operation/confirm-and-run.ts';
 import { newOperationId } from '../../operation/kinds.ts';
@@ -33,12 +33,12 @@ export async function runDefrag({
   using progress = new Progress(terminal, 'connecting to the nodes');
   const reach = await open();
   progress.wait(`checking ${reach.nodes.length} ${reach.nodes.length === 1 ? 'node' : 'nodes'}`);
-  const observation = await observeAll(reach, signal, { reachWithinMs: patientMs });
+  const inspection = await inspectNodes(reach, signal, { reachWithinMs: patientMs });
   progress.end();
-  const planned = planDefrag({ id: newOperationId('defrag'), now: new Date(), by: usualHolder(), observation, named });
+  const planned = planDefrag({ id: newOperationId('defrag'), now: new Date(), by: usualHolder(), inspection, named });
   if (planned === undefined) {
-    const { answering } = factsOf(observation);
-    const voters = answering.filter(({ examination }) => examination.member?.status.learner !== true);
+    const { answering } = factsOf(inspection);
+    const voters = answering.filter(({ details }) => details.member?.status.learner !== true);
     const nothing = nothingToDefragment(
       await historyIfKnown(reach, signal),
       voters.map(({ name }) => name),

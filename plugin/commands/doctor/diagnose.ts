@@ -1,8 +1,8 @@
 import type { ExitCode } from '../../../core/failure.ts';
 import { adviceFor } from '../../distributions/advice.ts';
 import { installerOf } from '../../distributions/servers.ts';
-import { examined, factsOf } from '../../inspect/facts.ts';
-import type { Observation } from '../../inspect/inspection.ts';
+import { reachedNodes, factsOf } from '../../inspect/facts.ts';
+import type { Inspection } from '../../inspect/inspection.ts';
 import { forEtcd } from '../../inspect/other-etcd.ts';
 import { byUrgency, exitCodeOf, type Finding, type Rule } from './finding.ts';
 import { backups, snapshots } from './rules/backups.ts';
@@ -113,8 +113,8 @@ function afterQuorum({ commands, ...finding }: Finding): Finding {
 }
 
 /** Drops a rollback that it is too late for, and marks commands that would be refused while an operation is open. */
-function duringOperation(finding: Finding, observation: Observation): Finding {
-  const open = examined(observation).flatMap(({ examination }) => examination.openOperation ?? []);
+function duringOperation(finding: Finding, inspection: Inspection): Finding {
+  const open = reachedNodes(inspection).flatMap(({ details }) => details.openOperation ?? []);
   const [first] = open;
   if (first === undefined) return finding;
   // Only the node that took the final step knows of it.
@@ -129,16 +129,16 @@ function duringOperation(finding: Finding, observation: Observation): Finding {
 }
 
 /** Applies all rules to an observation. Pure. */
-export function diagnose(observation: Observation): { readonly diagnosis: Diagnosis; readonly exit: ExitCode } {
-  const { main, quorum, voters, needed, voting } = factsOf(observation);
-  const installer = installerOf(examined(observation).map(({ examination }) => examination.etcd));
-  const found = byUrgency(rules.flatMap((rule) => rule(observation))).flatMap((each) => adviceFor(installer, each));
-  const { etcd } = observation;
+export function diagnose(inspection: Inspection): { readonly diagnosis: Diagnosis; readonly exit: ExitCode } {
+  const { main, quorum, voters, needed, voting } = factsOf(inspection);
+  const installer = installerOf(reachedNodes(inspection).map(({ details }) => details.etcd));
+  const found = byUrgency(rules.flatMap((rule) => rule(inspection))).flatMap((each) => adviceFor(installer, each));
+  const { etcd } = inspection;
   const findings = (quorum === 'kept' ? found : found.map(afterQuorum))
-    .map((each) => duringOperation(each, observation))
+    .map((each) => duringOperation(each, inspection))
     .map((each) => ({ ...each, commands: [...new Set(each.commands.map((command) => forEtcd(command, etcd)))] }));
   const count = (severity: Finding['severity']) => findings.filter((each) => each.severity === severity).length;
-  const { name, uid } = observation.cluster;
+  const { name, uid } = inspection.cluster;
   return {
     diagnosis: {
       cluster: { name, uid: uid ?? null, etcdClusterId: main?.clusterId ?? null },

@@ -1,6 +1,6 @@
 /** A finding as `kubectl etcd doctor -o json` prints it. A contract with scripts: fields are only added. */
 import { exitCode, type ExitCode } from '../../../core/failure.ts';
-import type { Observation } from '../../inspect/inspection.ts';
+import type { Inspection } from '../../inspect/inspection.ts';
 
 /**
  * Critical: etcd is down or one failure away from it, or data is at risk. Warning: someone should act. Info: nothing is
@@ -26,7 +26,7 @@ export interface Finding {
 export type Findings = Finding | readonly Finding[];
 
 /** Rules are pure: they make no requests. */
-export type Rule = (observation: Observation) => Findings;
+export type Rule = (inspection: Inspection) => Findings;
 
 const order: readonly Severity[] = ['critical', 'warning', 'info'];
 

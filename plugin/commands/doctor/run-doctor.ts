@@ -1,6 +1,6 @@
 import { Failure, type ExitCode } from '../../../core/failure.ts';
 import type { CommandInput } from '../../connect/context.ts';
-import { observeAll } from '../../inspect/inspect-nodes.ts';
+import { inspectNodes } from '../../inspect/inspect-nodes.ts';
 import { parseOutputFormat } from '../../report/output.ts';
 import { Progress } from '../../report/progress.ts';
 import { diagnose } from './diagnose.ts';
@@ -10,13 +10,13 @@ import { renderDiagnosis } from './view.ts';
 export async function runDoctor(options: CommandInput): Promise<ExitCode> {
   const { terminal, signal } = options.context;
   const format = parseOutputFormat(options.flags.output, ['json', 'yaml']);
-  const observation = await observeCluster(options, signal);
-  const { diagnosis, exit } = diagnose(observation);
+  const inspection = await inspectForStatus(options, signal);
+  const { diagnosis, exit } = diagnose(inspection);
   terminal.print(renderDiagnosis(diagnosis, { format, paint: terminal.paint }));
   return exit;
 }
 
-async function observeCluster({ context, open }: Parameters<typeof runDoctor>[0], signal: AbortSignal) {
+async function inspectForStatus({ context, open }: Parameters<typeof runDoctor>[0], signal: AbortSignal) {
   using progress = new Progress(context.terminal, 'connecting to the cluster');
   const reach = await open();
   if (reach.nodes.length === 0)
@@ -26,5 +26,5 @@ async function observeCluster({ context, open }: Parameters<typeof runDoctor>[0]
       next: 'in a managed cluster the provider runs etcd; otherwise label the nodes that run etcd',
     });
   progress.wait(`checking ${reach.nodes.length} ${reach.nodes.length === 1 ? 'node' : 'nodes'}`);
-  return await observeAll(reach, signal);
+  return await inspectNodes(reach, signal);
 }

@@ -1,6 +1,6 @@
 /** Works out from etcd's last log lines why it stopped, and what to do. Pure. */
 import { removeLeftover } from '../../../core/protocol/defrag-leftovers.ts';
-import type { NodeExamination } from '../../../core/protocol/inspection.ts';
+import type { NodeDetails } from '../../../core/protocol/inspection.ts';
 import { howToLetIn } from '../../../core/protocol/wants-user.ts';
 import { shell } from '../../../core/shell.ts';
 import { otherVersion } from './other-version.ts';
@@ -56,9 +56,9 @@ const words: readonly (readonly [RegExp, Ailment])[] = [
 ];
 
 /** Returns undefined if the member responds. */
-export function whyStopped(examination: NodeExamination): Stopped | undefined {
+export function whyStopped(details: NodeDetails): Stopped | undefined {
   const { noEtcd, process, silent, disk, openOperation, fencedBy, keptStopped, member, certificates, lockedBy } =
-    examination;
+    details;
   if (member !== undefined) return undefined;
   const runs = process?.state === 'running';
   const { restarts = 0, lastError, exitCode: code } = process ?? {};
@@ -74,7 +74,7 @@ export function whyStopped(examination: NodeExamination): Stopped | undefined {
     return { ailment, text: [noEtcd.what, noEtcd.why].filter(Boolean).join(': ') };
   }
   const expired = certificates.find(
-    ({ role, facts }) => role.startsWith('etcd-') && facts !== undefined && facts.notAfter < examination.answeredAt,
+    ({ role, facts }) => role.startsWith('etcd-') && facts !== undefined && facts.notAfter < details.answeredAt,
   );
   if (!runs && disk?.hasMember === false)
     return { ailment: 'data-missing', text: `${said ?? 'etcd is not running'}; no data in ${disk.dataDir}` };
@@ -123,7 +123,7 @@ export function returnsWithData(ailment: Ailment): boolean {
 export function repairsFor(
   node: string,
   { ailment, text }: Stopped,
-  { disk, openOperation, etcd, noEtcd, lockedBy, keptStopped }: NodeExamination,
+  { disk, openOperation, etcd, noEtcd, lockedBy, keptStopped }: NodeDetails,
 ): string[] {
   const rejoin = shell`kubectl etcd member rejoin ${node}`;
   switch (ailment) {
@@ -178,7 +178,7 @@ export function repairsFor(
   }
 }
 
-export function operationCommands({ id, undoing }: NonNullable<NodeExamination['openOperation']>): string[] {
+export function operationCommands({ id, undoing }: NonNullable<NodeDetails['openOperation']>): string[] {
   const rollback = `kubectl etcd operation rollback ${id}`;
   return [
     `kubectl etcd operation show ${id}`,

@@ -9,7 +9,7 @@ import { installationObjects } from './objects.ts';
 import { removeByHand, removeResidents } from './remove-residents.ts';
 import { timeoutFlag } from './timeout-flag.ts';
 
-const lookEveryMs = 500;
+const pollEveryMs = 500;
 
 /** Removes the agents from their nodes, then all objects that install has created. Exit code 3 if a node could not be cleaned. */
 export async function runUninstall(options: {
@@ -31,7 +31,7 @@ export async function runUninstall(options: {
           what: `timed out waiting until ${what} gone`,
           next: 'kubectl get namespace kubectl-etcd -o yaml shows what it is waiting for',
         });
-      await sleep(lookEveryMs, undefined, { signal });
+      await sleep(pollEveryMs, undefined, { signal });
     }
   };
 

@@ -9,7 +9,7 @@ import { reportsFrom } from '../../inspect/ask-agent.ts';
 import type { Progress } from '../../report/progress.ts';
 import type { Courier } from './courier.ts';
 
-const lookEveryMs = 500;
+const pollEveryMs = 500;
 /**
  * The old agent may respond through the new pod for this long before it is replaced. If it still responds after that,
  * it is staying.
@@ -84,7 +84,7 @@ export async function waitForAgents(options: {
       const names = waiting.map((node) => `${node.name}${reasonOf(node)}`).join(', ');
       say(names === '' ? 'waiting for the last agents to be replaced' : `waiting for the agents of ${names}`);
     }
-    await sleep(lookEveryMs, undefined, { signal });
+    await sleep(pollEveryMs, undefined, { signal });
   }
 }
 

@@ -7,7 +7,7 @@ import { path } from '../../../core/protocol/paths.ts';
 import { askEach } from '../../connect/agent/ask-agents.ts';
 import type { Reach } from '../../connect/agent/reach.ts';
 import type { CommandContext, CommandInput } from '../../connect/context.ts';
-import { surveyNodes } from '../../operation/inspect-for-operation.ts';
+import { inspectForOperation } from '../../operation/inspect-for-operation.ts';
 import { combineRefusals } from '../../operation/refusals.ts';
 import { ancestorsOf } from '../../plans/member/check-rejoin.ts';
 import { consent, type ConsentFlags } from '../../report/ask.ts';
@@ -83,16 +83,16 @@ export async function runKeptDelete(
 
 /** What a quorum serves right now. Read after confirmation, because disks may fail while the user decides. */
 async function servedNow(reach: Reach, signal: AbortSignal): Promise<Served> {
-  const [answers, { surveys }] = await Promise.all([
+  const [answers, { nodeStates }] = await Promise.all([
     askEach(reach, { target: path.members, schema: membersReply }, signal),
-    surveyNodes(reach, signal),
+    inspectForOperation(reach, signal),
   ]);
   const serving = [...answers.values()].flatMap((answer) => {
     if (answer instanceof Failure) return [];
     const { members, memberId, etcdClusterId } = answer;
     const own = members.find(({ id }) => id === memberId)?.status;
     if (own?.readMs === undefined) return [];
-    return [{ revision: own.revision, members: members.length, clusters: [...ancestorsOf(etcdClusterId, surveys)] }];
+    return [{ revision: own.revision, members: members.length, clusters: [...ancestorsOf(etcdClusterId, nodeStates)] }];
   });
   const [first] = serving.sort((one, other) => other.members - one.members || other.revision - one.revision);
   return first ?? { revision: 0, members: 0, clusters: [] };

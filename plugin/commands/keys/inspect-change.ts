@@ -3,7 +3,7 @@ import { Failure, refusal } from '../../../core/failure.ts';
 import { encryptionOf } from '../../../core/kubernetes/encryption.ts';
 import { keyPrefixesOf, parseKeyName, type KeyName } from '../../../core/kubernetes/key-name.ts';
 import { decodeObject } from '../../../core/kubernetes/object.ts';
-import { nodeSurvey } from '../../../core/operation/messages.ts';
+import { nodeStateReply } from '../../../core/operation/messages.ts';
 import { operationPath } from '../../../core/operation/paths.ts';
 import { encryptingProvider } from '../../../core/snapshot/keys/decryptable.ts';
 import { keyFacts, keyFactsPath, type KeyFacts, type KeyQuestion } from '../../../core/snapshot/keys/key-facts.ts';
@@ -107,7 +107,7 @@ export async function inspectChange(
       if (!(thrown instanceof Failure) || thrown.reason !== 'unknown-request' || flags.lease !== undefined)
         throw thrown;
       const { encryption } =
-        name === undefined ? {} : await session.get(operationPath.survey, nodeSurvey, { timeoutMs, signal });
+        name === undefined ? {} : await session.get(operationPath.nodeState, nodeStateReply, { timeoutMs, signal });
       return { facts: { encryption }, isOldAgent: true };
     }
   }

@@ -1,7 +1,7 @@
 /** `member replace --ssh`: a reinstalled machine gets the programs, the unit and the configuration of a healthy node's etcd, and an agent. */
 import { refusal, wrongUsage, type Failure } from '../../../core/failure.ts';
 import { memberPath } from '../../../core/operation/member-requests.ts';
-import type { TemplateRequest } from '../../../core/operation/member-site.ts';
+import type { TemplateRequest } from '../../../core/operation/member-host.ts';
 import { shell } from '../../../core/shell.ts';
 import { nodeNamed, openSession, type Reach } from '../../connect/agent/reach.ts';
 import type { CommandContext, ReachFlags } from '../../connect/context.ts';
@@ -11,7 +11,7 @@ import { resumable } from '../../connect/ssh/resumable.ts';
 import { sendScript } from '../../connect/ssh/send-script.ts';
 import type { PlanFlags } from '../../operation/confirm-and-run.ts';
 import { openOperation } from '../../operation/refusals.ts';
-import { lookAtMembers, membersOf, readMembership } from '../../plans/member/membership.ts';
+import { inspectMembers, membersOf, readMembership } from '../../plans/member/membership.ts';
 import { checkCanConsent } from '../../report/ask.ts';
 import { Progress } from '../../report/progress.ts';
 import { lifeFlag } from '../access/life-flag.ts';
@@ -38,10 +38,10 @@ export async function bringService(bringing: Bringing): Promise<string | undefin
   using progress = new Progress(terminal, 'connecting to the nodes');
   const reach = await open();
   if (flags.dryRun !== true) checkCanConsent(flags, terminal, reach.cluster.name);
-  const look = await lookAtMembers(reach, signal);
-  const [unfinished] = look.surveys.flatMap(openOperation);
+  const inspection = await inspectMembers(reach, signal);
+  const [unfinished] = inspection.nodeStates.flatMap(openOperation);
   if (unfinished !== undefined) throw unfinished;
-  const { members, through } = readMembership(look, node);
+  const { members, through } = readMembership(inspection, node);
   progress.wait(`logging in to ${ssh}`);
   using logins = new Logins(context);
   const machine = await logins.to(ssh);

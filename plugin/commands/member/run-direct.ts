@@ -5,7 +5,7 @@ import { askAgent } from '../../connect/agent/ask-agents.ts';
 import { nodeNamed } from '../../connect/agent/reach.ts';
 import type { CommandInput } from '../../connect/context.ts';
 import { membersOf, readMembership, type PlacedMember } from '../../plans/member/membership.ts';
-import { lookAtAllMembers } from './run-join.ts';
+import { inspectAllMembers } from './run-join.ts';
 
 interface OfNode extends Pick<CommandInput, 'context' | 'open'> {
   readonly node: string;
@@ -35,8 +35,8 @@ export async function runPromote(options: OfNode): Promise<ExitCode> {
 }
 
 async function found({ node, context, open }: OfNode) {
-  const { reach, look } = await lookAtAllMembers(open, context, { node });
-  const { members, through } = readMembership(look);
+  const { reach, inspection } = await inspectAllMembers(open, context, { node });
+  const { members, through } = readMembership(inspection);
   const [member] = membersOf(members, node);
   if (member === undefined) throw refused('no-member-here', node, 'no member is listed for this node');
   const ask = async (target: string) => {

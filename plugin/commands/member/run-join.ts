@@ -1,7 +1,7 @@
 /** The commands that give a node a new member, with data from its peers: rejoin, add and replace. */
 import { defined } from '../../../core/defined.ts';
 import { exitCode, wrongUsage, type ExitCode } from '../../../core/failure.ts';
-import type { NodeSurvey } from '../../../core/operation/messages.ts';
+import type { NodeState } from '../../../core/operation/messages.ts';
 import { usualHolder } from '../../connect/agent/access-directory.ts';
 import { nodeNamed, type Reach } from '../../connect/agent/reach.ts';
 import type { CommandContext, CommandInput, ReachFlags } from '../../connect/context.ts';
@@ -10,8 +10,8 @@ import { confirmAndRun, type PlanFlags } from '../../operation/confirm-and-run.t
 import { newOperationId } from '../../operation/kinds.ts';
 import { operationOnNodes } from '../../operation/session.ts';
 import { checkRejoin, type RejoinCheck } from '../../plans/member/check-rejoin.ts';
-import { lookAtSite, type Site } from '../../plans/member/inspect-joining-node.ts';
-import { lookAtMembers, type MembersLook } from '../../plans/member/membership.ts';
+import { inspectJoiningNode, type JoiningNode } from '../../plans/member/inspect-joining-node.ts';
+import { inspectMembers, type MembersInspection } from '../../plans/member/membership.ts';
 import { planJoin, type Join } from '../../plans/member/plan-join.ts';
 import { leavingMember } from '../../plans/member/plan-replace.ts';
 import { writesWithoutOthers, writesWithoutOthersLine } from '../../plans/member/writes-without-others.ts';
@@ -67,16 +67,16 @@ export async function runReplace(asked: Asked): Promise<ExitCode> {
   }
   if (other === undefined || other === node)
     return await join(asked, { does: 'replace', node }, () => ({ kind: 'replace', leaving: undefined }));
-  return await join({ ...asked, node: other }, { does: 'replace', node, by: other }, (look, reach) => {
+  return await join({ ...asked, node: other }, { does: 'replace', node, by: other }, (inspection, reach) => {
     nodeNamed(reach, node);
-    return { kind: 'replace', leaving: leavingMember(node, look, dead) };
+    return { kind: 'replace', leaving: leavingMember(node, inspection, dead) };
   });
 }
 
 async function join(
   { node, flags, context, open }: Asked,
   wanted: Wanted,
-  joinOf: (look: MembersLook, reach: Reach) => Join,
+  joinOf: (inspection: MembersInspection, reach: Reach) => Join,
 ): Promise<ExitCode> {
   const format = parseOutputFormat(flags.output, ['json', 'yaml']);
   const asked = { node, flags, context, open };
@@ -88,17 +88,17 @@ async function join(
 async function planned(
   { node, flags, context, open }: Asked,
   wanted: Wanted,
-  joinOf: (look: MembersLook, reach: Reach) => Join,
+  joinOf: (inspection: MembersInspection, reach: Reach) => Join,
 ) {
   const { signal } = context;
-  const { reach, look, joins, site } = await lookAtNodes({ node, flags, context, open }, wanted, joinOf);
-  const may = checkJoin(node, joins, site);
-  const survey = look.surveys.find((each) => each.node === node);
-  const apart = joins.kind === 'member-add' ? [] : await writtenWithoutOthers(reach, survey, signal);
+  const { reach, inspection, joins, host } = await inspectAllNodes({ node, flags, context, open }, wanted, joinOf);
+  const may = checkJoin(node, joins, host);
+  const nodeState = inspection.nodeStates.find((each) => each.node === node);
+  const apart = joins.kind === 'member-add' ? [] : await writtenWithoutOthers(reach, nodeState, signal);
   const { name, uid } = reach.cluster;
   const plan = planJoin(joins, {
     may,
-    look: site.look,
+    inspection: host.inspection,
     apart,
     now: new Date(),
     id: newOperationId(joins.kind),
@@ -107,30 +107,30 @@ async function planned(
   });
   const warnings = [...may.warnings, ...apart];
   const lines = planLines(plan, { says: titleOf(joins, node, name), may: { ...may, warnings } });
-  const { fetch } = site.furnishing;
+  const { fetch } = host.furnishing;
   const mind =
     fetch === undefined ? undefined : `This copies the private key of etcd's CA from ${fetch.from} to ${node}.`;
   return { reach, plan, lines, mind };
 }
 
-async function lookAtNodes(
+async function inspectAllNodes(
   { node, flags, context, open }: Asked,
   wanted: Wanted,
-  joinOf: (look: MembersLook, reach: Reach) => Join,
+  joinOf: (inspection: MembersInspection, reach: Reach) => Join,
 ) {
   const { terminal, signal } = context;
   const [peerUrls, clientUrls] = [urlFlag('--peer-url', flags.peerUrl), urlFlag('--client-url', flags.clientUrl)];
   using progress = new Progress(terminal, 'connecting to the nodes');
   const reach = await open();
   progress.wait(`checking ${reach.nodes.length} nodes`);
-  const look = { ...(await lookAtMembers(reach, signal, flags.wiped)), dropped: flags.dropCluster ?? [] };
-  const handedOver = await handOver(wanted, { reach, surveys: look.surveys, flags, context });
+  const inspection = { ...(await inspectMembers(reach, signal, flags.wiped)), dropped: flags.dropCluster ?? [] };
+  const handedOver = await handOver(wanted, { reach, nodeStates: inspection.nodeStates, flags, context });
   if (handedOver !== undefined) throw handedOver;
   nodeNamed(reach, node);
-  const joins = joinOf(look, reach);
+  const joins = joinOf(inspection, reach);
   const { leaving } = joins;
   progress.wait(`checking the member on ${node}`);
-  const site = await lookAtSite(reach, look, {
+  const host = await inspectJoiningNode(reach, inspection, {
     node,
     replaces: leaving?.node,
     peerUrls,
@@ -138,12 +138,12 @@ async function lookAtNodes(
     signal,
     leaving: leaving === undefined || leaving.whenAdded ? [] : leaving.members.map(({ id }) => id),
   });
-  return { reach, look, joins, site };
+  return { reach, inspection, joins, host };
 }
 
-function checkJoin(node: string, { kind, leaving }: Join, site: Site): RejoinCheck {
+function checkJoin(node: string, { kind, leaving }: Join, host: JoiningNode): RejoinCheck {
   const replaces = leaving ?? (kind === 'member-add' ? 'none' : 'own');
-  return checkRejoin(node, site.look, { replaces, site });
+  return checkRejoin(node, host.inspection, { replaces, host });
 }
 
 function titleOf({ kind, leaving }: Join, node: string, cluster: string): string {
@@ -160,14 +160,14 @@ function titleOf({ kind, leaving }: Join, node: string, cluster: string): string
  */
 async function writtenWithoutOthers(
   reach: Reach,
-  survey: NodeSurvey | undefined,
+  nodeState: NodeState | undefined,
   signal: AbortSignal,
 ): Promise<string[]> {
-  if (survey?.fencedBy === undefined) return [];
-  const { kept } = await operationOnNodes(reach, survey.fencedBy, signal);
+  if (nodeState?.fencedBy === undefined) return [];
+  const { kept } = await operationOnNodes(reach, nodeState.fencedBy, signal);
   const [fencing] = kept.values();
-  const apart = fencing === undefined ? undefined : writesWithoutOthers(survey, fencing.plan);
-  return apart === undefined ? [] : [writesWithoutOthersLine(survey.node, apart)];
+  const apart = fencing === undefined ? undefined : writesWithoutOthers(nodeState, fencing.plan);
+  return apart === undefined ? [] : [writesWithoutOthersLine(nodeState.node, apart)];
 }
 
 /** Validates a single URL. etcd requires an explicit port. */
@@ -181,14 +181,14 @@ function urlFlag(flag: string, url: string | undefined): readonly string[] | und
   });
 }
 
-export async function lookAtAllMembers(
+export async function inspectAllMembers(
   open: () => Promise<Reach>,
   { terminal, signal }: CommandContext,
   { node, wiped }: { readonly node?: string } & Pick<MemberFlags, 'wiped'>,
-): Promise<{ readonly reach: Reach; readonly look: MembersLook }> {
+): Promise<{ readonly reach: Reach; readonly inspection: MembersInspection }> {
   using progress = new Progress(terminal, 'connecting to the nodes');
   const reach = await open();
   if (node !== undefined) nodeNamed(reach, node);
   progress.wait(`checking ${reach.nodes.length} nodes`);
-  return { reach, look: await lookAtMembers(reach, signal, wiped) };
+  return { reach, inspection: await inspectMembers(reach, signal, wiped) };
 }

@@ -6,10 +6,10 @@ import { askAny, isForbidden } from '../../connect/agent/ask-agents.ts';
 import type { Reach } from '../../connect/agent/reach.ts';
 import type { CommandContext, CommandInput } from '../../connect/context.ts';
 import {
-  lookAtMembers,
+  inspectMembers,
   readMembership,
   viewsOf,
-  type MembersLook,
+  type MembersInspection,
   type PlacedMember,
 } from '../../plans/member/membership.ts';
 import { formatNames, formatValue, parseOutputFormat } from '../../report/output.ts';
@@ -81,26 +81,26 @@ async function listed(open: () => Promise<Reach>, { terminal, signal }: CommandC
   using progress = new Progress(terminal, 'connecting to the nodes');
   const reach = await open();
   progress.wait(`asking ${reach.nodes.length} nodes`);
-  const look = await lookAtMembers(reach, signal).catch(async (thrown: unknown): Promise<MembersLook> => {
+  const inspection = await inspectMembers(reach, signal).catch(async (thrown: unknown): Promise<MembersInspection> => {
     if (!isForbidden(thrown)) throw thrown;
     // Only admins may survey the nodes, but every role may ask for the members.
-    return { nodes: reach.nodes, surveys: [], unreached: new Map(), views: await viewsOf(reach, signal) };
+    return { nodes: reach.nodes, nodeStates: [], unreached: new Map(), views: await viewsOf(reach, signal) };
   });
   try {
-    return readMembership(look);
+    return readMembership(inspection);
   } catch (thrown) {
     if (!(thrown instanceof Failure) || !['no-quorum', 'two-clusters', 'etcd-wants-user'].includes(thrown.reason))
       throw thrown;
     terminal.note(`warning: ${thrown.message}`);
-    const view = await largestView(look, reach, signal);
+    const view = await largestView(inspection, reach, signal);
     terminal.note('warning: this list comes from one member and may be out of date');
     return view;
   }
 }
 
 /** The longest member list, which may be stale or from another cluster. @throws {Failure} if no member responds. */
-async function largestView(look: MembersLook, reach: Reach, signal: AbortSignal) {
-  const [first] = [...look.views.values()].sort((one, other) => other.members.length - one.members.length);
+async function largestView(inspection: MembersInspection, reach: Reach, signal: AbortSignal) {
+  const [first] = [...inspection.views.values()].sort((one, other) => other.members.length - one.members.length);
   const view: MembersReply = first ?? (await askAny(reach, { target: path.members, schema: membersReply }, signal));
   const members: PlacedMember[] = view.members.map((member) => ({ ...member, isWell: false }));
   return { members, clusterId: view.etcdClusterId, leader: '0' };

@@ -12,7 +12,7 @@ import { phaseTable } from '../../operation/phase-table.ts';
 import { checkRemove, type RemoveCheck } from '../../plans/member/check-remove.ts';
 import { planRemove } from '../../plans/member/plan-remove.ts';
 import { parseOutputFormat } from '../../report/output.ts';
-import { lookAtAllMembers, type MemberFlags } from './run-join.ts';
+import { inspectAllMembers, type MemberFlags } from './run-join.ts';
 
 /** `member remove`: removes a member for good, and makes sure that its etcd no longer runs. */
 export async function runRemove({
@@ -31,15 +31,18 @@ async function planned(
   target: string,
   { flags, context, open }: Omit<Parameters<typeof runRemove>[0], 'target'>,
 ): Promise<{ readonly reach: Reach; readonly plan: Plan; readonly lines: string }> {
-  const { reach, look } = await lookAtAllMembers(open, context, { wiped: flags.wiped ?? [] });
-  const node = nodeOfMember(target, look.surveys) ?? target;
-  const handedOver = await handOver({ does: 'remove', node }, { reach, surveys: look.surveys, flags, context });
+  const { reach, inspection } = await inspectAllMembers(open, context, { wiped: flags.wiped ?? [] });
+  const node = nodeOfMember(target, inspection.nodeStates) ?? target;
+  const handedOver = await handOver(
+    { does: 'remove', node },
+    { reach, nodeStates: inspection.nodeStates, flags, context },
+  );
   if (handedOver !== undefined) throw handedOver;
-  const may = checkRemove(target, look);
+  const may = checkRemove(target, inspection);
   const { name, uid } = reach.cluster;
   const plan = planRemove(target, {
     may,
-    look,
+    inspection,
     now: new Date(),
     id: newOperationId('member-remove'),
     by: usualHolder(),

@@ -40,7 +40,7 @@ export interface Machine {
 }
 
 /** The command that inspects a machine. @param endpoint the API servers' host name or address */
-export function lookCommand(endpoint: string): string[] {
+export function inspectCommand(endpoint: string): string[] {
   return ['/bin/sh', '-c', script.replace(/^ *#.*\n/gm, ''), 'kubectl-etcd', endpoint];
 }
 

@@ -2,7 +2,7 @@ import { setTimeout as sleep } from 'node:timers/promises';
 import { Failure } from '../../../core/failure.ts';
 import type { Plan } from '../../../core/operation/plan.ts';
 import type { Reach } from '../../connect/agent/reach.ts';
-import { surveyNodes, type SurveyedNodes } from '../../operation/inspect-for-operation.ts';
+import { inspectForOperation, type OperationInspection } from '../../operation/inspect-for-operation.ts';
 import { chooseBump } from '../../plans/restore/bump.ts';
 import { choosePart } from '../../plans/restore/left-out.ts';
 import { readyNodes } from '../../plans/restore/refusals.ts';
@@ -10,7 +10,7 @@ import { planRebuild, type RebuildFacts } from './plan-rebuild.ts';
 
 /** Allows time to pull etcd's image. */
 const readyWithinMs = 300_000;
-const lookEveryMs = 1_000;
+const pollEveryMs = 1_000;
 
 /** Waits until every machine has etcd's tools, then plans the restore. @throws {Failure} if it can't be planned. */
 export async function planData(
@@ -24,9 +24,9 @@ export async function planData(
 ): Promise<Plan> {
   const { snapshot } = given;
   const { cluster } = reach;
-  const { surveys, unreached } = await whenReady(reach, signal);
-  const part = choosePart({ nodes: undefined, dead: [] }, { known: reach.nodes, surveys });
-  const nodes = readyNodes({ cluster, snapshot, surveys, unreached, part, differentCluster: undefined });
+  const { nodeStates, unreached } = await whenReady(reach, signal);
+  const part = choosePart({ nodes: undefined, dead: [] }, { known: reach.nodes, nodeStates });
+  const nodes = readyNodes({ cluster, snapshot, nodeStates, unreached, part, differentCluster: undefined });
   const { bump } = chooseBump('auto', snapshot, nodes);
   return planRebuild({
     ...given,
@@ -45,12 +45,13 @@ export async function planData(
 /**
  * Waits for the temporary empty etcd on each machine. Only a running etcd reveals its version and provides its tools.
  */
-async function whenReady(reach: Reach, signal: AbortSignal): Promise<SurveyedNodes> {
+async function whenReady(reach: Reach, signal: AbortSignal): Promise<OperationInspection> {
   const endMs = performance.now() + readyWithinMs;
   for (;;) {
-    const looked = await surveyNodes(reach, signal);
-    const isReady = ({ status, tool }: SurveyedNodes['surveys'][number]) => status !== undefined && tool !== undefined;
-    const late = looked.surveys.find((survey) => !isReady(survey) && survey.openOperation === undefined);
+    const looked = await inspectForOperation(reach, signal);
+    const isReady = ({ status, tool }: OperationInspection['nodeStates'][number]) =>
+      status !== undefined && tool !== undefined;
+    const late = looked.nodeStates.find((nodeState) => !isReady(nodeState) && nodeState.openOperation === undefined);
     // An agent that has just started may not respond yet.
     const [silent] = looked.unreached.values();
     if (late === undefined && silent === undefined) return looked;
@@ -65,6 +66,6 @@ async function whenReady(reach: Reach, signal: AbortSignal): Promise<SurveyedNod
           next: `on the machine: crictl ps -a, journalctl -u kubelet; then run the same command again`,
         })
       );
-    await sleep(lookEveryMs, undefined, { signal });
+    await sleep(pollEveryMs, undefined, { signal });
   }
 }

@@ -11,7 +11,7 @@ import { bringUp } from './bring-up.ts';
 import { finish } from './finish.ts';
 import { endpointFrom, parseFrom } from './from.ts';
 import { doubtsOf, lacksOfMachines } from './machine-lacks.ts';
-import { lookCommand, machineFrom, type Machine } from './machine.ts';
+import { inspectCommand, machineFrom, type Machine } from './machine.ts';
 import { oldNodeOf } from './old-node.ts';
 import { readBackup, type Backup } from './read-backup.ts';
 import type { Rebuild } from './rebuild.ts';
@@ -55,7 +55,7 @@ export async function runRebuild({
   const look = async (destination: string): Promise<Machine> => {
     const { host, root } = await logins.to(destination);
     const nowMs = Date.now();
-    const { stdout } = await root.run(lookCommand(endpoint.replace(/:\d+$/, '')));
+    const { stdout } = await root.run(inspectCommand(endpoint.replace(/:\d+$/, '')));
     return machineFrom(stdout, { destination, host, nodes: cluster.nodes, nowMs });
   };
   const machines = await Promise.all(destinations.map(look));

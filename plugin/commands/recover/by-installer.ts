@@ -5,7 +5,7 @@ import { installerOf } from '../../distributions/servers.ts';
 import { combineRefusals } from '../../operation/refusals.ts';
 import { chooseSurvivor } from '../../plans/recover/choose-survivor.ts';
 import { newerSnapshot } from '../../plans/recover/newer-snapshot.ts';
-import { quorumRefusals, type AskedRecovery, type LookedAt } from '../../plans/recover/refusals.ts';
+import { quorumRefusals, type AskedRecovery, type RecoveryInspection } from '../../plans/recover/refusals.ts';
 import { unreadYet } from '../../plans/recover/unread.ts';
 import { choosePart } from '../../plans/restore/left-out.ts';
 
@@ -16,19 +16,19 @@ import { choosePart } from '../../plans/restore/left-out.ts';
  */
 export async function recoverByInstaller(
   { from, dead, ignoreSnapshots = false }: AskedRecovery,
-  { known, surveys, unreached, live, snapshots, now }: LookedAt,
+  { known, nodeStates, unreached, live, snapshots, now }: RecoveryInspection,
   parts: {
     readonly reach: Reach;
     readonly flags: { readonly dryRun?: boolean; readonly output?: string };
     readonly context: CommandContext;
   },
 ): Promise<void> {
-  if (installerOf(surveys.map(({ etcd }) => etcd)) === undefined) return;
-  const here = surveys.filter(({ node, noEtcd }) => noEtcd === undefined && !dead.includes(node));
-  const part = choosePart({ nodes: here.map(({ node }) => node), dead }, { known, surveys, live });
+  if (installerOf(nodeStates.map(({ etcd }) => etcd)) === undefined) return;
+  const here = nodeStates.filter(({ node, noEtcd }) => noEtcd === undefined && !dead.includes(node));
+  const part = choosePart({ nodes: here.map(({ node }) => node), dead }, { known, nodeStates, live });
   const { survivor, refusals } = chooseSurvivor(here, from, unreached);
   const reasons = [
-    ...quorumRefusals(survivor, surveys, live),
+    ...quorumRefusals(survivor, nodeStates, live),
     ...part.refusals,
     ...here.flatMap(unreadYet),
     ...refusals,
@@ -36,6 +36,6 @@ export async function recoverByInstaller(
   ];
   if (reasons.length > 0) throw combineRefusals('the recovery cannot start', reasons);
   if (survivor === undefined) return;
-  const handedOver = await handOver({ does: 'recover', from: survivor.node }, { ...parts, surveys });
+  const handedOver = await handOver({ does: 'recover', from: survivor.node }, { ...parts, nodeStates });
   if (handedOver !== undefined) throw handedOver;
 }

@@ -6,14 +6,14 @@ import type { CommandContext, CommandInput, ReachFlags } from '../../connect/con
 import { confirmAndRun, type PlanFlags } from '../../operation/confirm-and-run.ts';
 import { newOperationId } from '../../operation/kinds.ts';
 import { needsOfPlan, requireNeeds } from '../../operation/needs.ts';
-import { lookAtMembers } from '../../plans/member/membership.ts';
+import { inspectMembers } from '../../plans/member/membership.ts';
 import { parseMethod } from '../../plans/recover/method.ts';
 import { expectedRestore, holdBackUnready } from '../../plans/recover/needs.ts';
 import { safetySnapshots, type KnownSnapshot } from '../../plans/recover/newer-snapshot.ts';
 import { planRecover } from '../../plans/recover/plan-recover.ts';
 import { forRestore, recoverable, type Recoverable } from '../../plans/recover/refusals.ts';
 import { storedBackups } from '../../plans/recover/stored-backups.ts';
-import { lookUntilRead, unreadLines } from '../../plans/recover/unread.ts';
+import { inspectUntilRead, unreadLines } from '../../plans/recover/unread.ts';
 import { formatValue, parseOutputFormat, type OutputFormat } from '../../report/output.ts';
 import { Progress } from '../../report/progress.ts';
 import { formatStamp } from '../../report/units.ts';
@@ -37,7 +37,7 @@ export interface RecoverFlags extends PlanFlags, ReachFlags {
 export async function runRecover({ flags, context, open }: CommandInput<RecoverFlags>): Promise<ExitCode> {
   const format = parseOutputFormat(flags.output, ['json', 'yaml']);
   const method = parseMethod(flags.method);
-  const { reach, may, backups } = await lookAtNodes({ flags, context, open });
+  const { reach, may, backups } = await inspectAllNodes({ flags, context, open });
   if (method === 'restore') return await byRestore({ flags, context, reach, may: forRestore(may), format });
   const { plan, lines } = await planned(reach, may, context.signal);
   return await confirmAndRun({
@@ -48,7 +48,7 @@ export async function runRecover({ flags, context, open }: CommandInput<RecoverF
     flags,
     lines,
     planAgain: async () => {
-      const again = await lookAtNodes({ flags, context, open: () => Promise.resolve(reach) }, backups);
+      const again = await inspectAllNodes({ flags, context, open: () => Promise.resolve(reach) }, backups);
       return (await planned(reach, again.may, context.signal)).lines;
     },
   });
@@ -65,13 +65,13 @@ async function planned(reach: Reach, possible: Recoverable, signal: AbortSignal)
 const readWithinMs = 12_000;
 
 /** @param known backups found by an earlier call. Without quorum there can be no newer ones. */
-async function lookAtNodes({ flags, context, open }: CommandInput<RecoverFlags>, known?: readonly KnownSnapshot[]) {
+async function inspectAllNodes({ flags, context, open }: CommandInput<RecoverFlags>, known?: readonly KnownSnapshot[]) {
   const { terminal, signal } = context;
   using progress = new Progress(terminal, 'connecting to the nodes');
   const reach = await open();
   if (flags.from !== undefined) nodeNamed(reach, flags.from);
   progress.wait(`checking ${reach.nodes.length} nodes`);
-  const { surveys, unreached, views } = await lookUntilRead(async () => lookAtMembers(reach, signal), {
+  const { nodeStates, unreached, views } = await inspectUntilRead(async () => inspectMembers(reach, signal), {
     withinMs: readWithinMs,
     signal,
     waiting: (nodes) => progress.wait(`waiting until the data on ${nodes.join(', ')} can be read`),
@@ -84,8 +84,8 @@ async function lookAtNodes({ flags, context, open }: CommandInput<RecoverFlags>,
   const answering = { ...reach, nodes: reach.nodes.filter(({ name }) => !unreached.has(name)) };
   const backups =
     known ?? (ignoreSnapshots ? [] : await storedBackups({ flags, context, open: () => Promise.resolve(answering) }));
-  const snapshots = [...safetySnapshots(surveys), ...backups];
-  const looked = { known: reach.nodes, surveys, unreached, live, snapshots, now: new Date() };
+  const snapshots = [...safetySnapshots(nodeStates), ...backups];
+  const looked = { known: reach.nodes, nodeStates, unreached, live, snapshots, now: new Date() };
   await recoverByInstaller({ from, dead, ignoreSnapshots }, looked, { reach, flags, context });
   const may = recoverable({ from, dead, ignoreSnapshots }, looked);
   return { reach, may, backups };
@@ -118,7 +118,7 @@ export async function byRestore(parts: {
     const node = nodeNamed(reach, survivor.name);
     // A live member serves only entries that it knows are committed, and the last acknowledged write may be beyond
     // those.
-    const ofCopy = survivor.survey.status === undefined || (survivor.raft.entriesAboveCommit ?? 0) > 0;
+    const ofCopy = survivor.nodeState.status === undefined || (survivor.raft.entriesAboveCommit ?? 0) > 0;
     await saveSnapshot({ reach, node, file, replace: false, ofCopy, progress, signal });
   }
   const { yes, clusterName, output } = flags;

@@ -33,9 +33,9 @@ export function planLines(
     ...uncommittedLines(survivor).map((line) => `  ${line}`),
     ...warningLines(here, held),
     ...here
-      .flatMap((survey) => {
-        const dataBytes = survey.node === name ? places.usedBytes + besideDatabaseBytes : 0;
-        return imageRisk(survey, { dataBytes, stateBytes: 0 });
+      .flatMap((nodeState) => {
+        const dataBytes = nodeState.node === name ? places.usedBytes + besideDatabaseBytes : 0;
+        return imageRisk(nodeState, { dataBytes, stateBytes: 0 });
       })
       .map((warning) => `  warning: ${warning}`),
     '',

@@ -5,7 +5,7 @@ import { nodeNamed, openSession, type Reach } from '../../connect/agent/reach.ts
 import type { CommandContext, CommandInput, ReachFlags } from '../../connect/context.ts';
 import { handOver } from '../../distributions/hand-over.ts';
 import { confirmAndRun, type PlanFlags } from '../../operation/confirm-and-run.ts';
-import { surveyNodes } from '../../operation/inspect-for-operation.ts';
+import { inspectForOperation } from '../../operation/inspect-for-operation.ts';
 import { newOperationId } from '../../operation/kinds.ts';
 import { listSeenMembers } from '../../operation/silent.ts';
 import { chooseBump } from '../../plans/restore/bump.ts';
@@ -46,10 +46,10 @@ export async function runRestore(
     /** A file, a snapshot URL, or with --store a name or `latest`. */
     readonly given: string;
     /** Set when the restore runs as part of another command: see confirmAndRun. */
-    readonly lookAgain?: (() => Promise<unknown>) | undefined;
+    readonly inspectAgain?: (() => Promise<unknown>) | undefined;
   },
 ): Promise<ExitCode> {
-  const { given, flags, context, lookAgain } = options;
+  const { given, flags, context, inspectAgain } = options;
   const { terminal, signal } = context;
   const format = parseOutputFormat(flags.output, ['json', 'yaml']);
   const asked = parsePart(flags);
@@ -63,7 +63,7 @@ export async function runRestore(
   // A foreign signature proves nothing, since a forger could use their own key. Only --different-cluster allows one.
   const refused = flags.differentCluster === undefined ? doubts : doubts.filter((doubt) => doubt !== 'foreign');
   await using local = await localSnapshot(given, { flags, parts: { flags, context, open }, progress, refused });
-  const looked = await lookAndPlan({ asked, local, flags, context, open, progress });
+  const looked = await inspectAndPlan({ asked, local, flags, context, open, progress });
   const { plan, reach, snapshot, nodes, warnings, lost } = looked;
   progress.end();
   const lines = planLines({ plan, snapshot, nodes, warnings, lost });
@@ -79,13 +79,13 @@ export async function runRestore(
     format,
     flags,
     lines,
-    lookAgain,
-    planAgain: async () => planLines(await lookAndPlan({ asked, local, flags, context, open, progress })),
+    inspectAgain,
+    planAgain: async () => planLines(await inspectAndPlan({ asked, local, flags, context, open, progress })),
     document: { ...plan, compared: lost, warnings },
   });
 }
 
-async function lookAndPlan({
+async function inspectAndPlan({
   asked,
   local,
   flags,
@@ -103,21 +103,28 @@ async function lookAndPlan({
   progress.wait('connecting to the nodes');
   const reach = await open();
   progress.wait(`checking ${reach.nodes.length} nodes`);
-  const { surveys, unreached } = await surveyNodes(reach, signal);
+  const { nodeStates, unreached } = await inspectForOperation(reach, signal);
   const { cluster } = reach;
   const assertOurs = () => assertSameCluster({ cluster, snapshot, differentCluster: flags.differentCluster });
   const handed = { ...snapshot, path: local.file, takenAt: snapshot.manifest?.time, assertOurs, progress };
-  const handedOver = await handOver({ does: 'restore', snapshot: handed }, { reach, surveys, flags, context });
+  const handedOver = await handOver({ does: 'restore', snapshot: handed }, { reach, nodeStates, flags, context });
   if (handedOver !== undefined) throw handedOver;
   const isPartial = asked.nodes !== undefined || asked.dead.length > 0;
   const live = isPartial && unreached.size > 0 ? await listSeenMembers(reach, [...unreached.keys()], signal) : [];
-  const part = choosePart(asked, { known: reach.nodes, surveys, live });
+  const part = choosePart(asked, { known: reach.nodes, nodeStates, live });
   const { leftOut } = part;
-  const nodes = readyNodes({ cluster, snapshot, surveys, unreached, part, differentCluster: flags.differentCluster });
+  const nodes = readyNodes({
+    cluster,
+    snapshot,
+    nodeStates,
+    unreached,
+    part,
+    differentCluster: flags.differentCluster,
+  });
   const { bump, warnings: ofBump } = chooseBump(flags.bumpRevision, snapshot, nodes);
   const missing = withoutApiServer(nodes, snapshot);
   const warnings = [...ofBump, ...missing.map(({ what, next }) => `${what}; ${next}`), ...risksOf(nodes, snapshot)];
-  const installedAt = nodes.flatMap(({ survey }) => survey.installedAt ?? []);
+  const installedAt = nodes.flatMap(({ nodeState }) => nodeState.installedAt ?? []);
   const lost = await lostIn(local, { reach, nodes, context, progress });
   const plan = planRestore({
     id: newOperationId('restore'),
@@ -156,8 +163,8 @@ async function lostIn(
 ): Promise<LostDocument> {
   const { reach, nodes, context, progress } = parts;
   const { signal } = context;
-  const running = nodes.filter(({ survey }) => survey.status !== undefined);
-  const answering = running.find(({ survey }) => survey.damage === undefined) ?? running[0] ?? nodes[0];
+  const running = nodes.filter(({ nodeState }) => nodeState.status !== undefined);
+  const answering = running.find(({ nodeState }) => nodeState.damage === undefined) ?? running[0] ?? nodes[0];
   if (answering === undefined) throw new Error('a restore needs at least one node');
   progress.wait('comparing with the current data');
   using session = await openSession(reach, nodeNamed(reach, answering.name), signal);

@@ -1,4 +1,4 @@
-import { nodeSurvey } from '../../../core/operation/messages.ts';
+import { nodeStateReply } from '../../../core/operation/messages.ts';
 import { operationPath } from '../../../core/operation/paths.ts';
 import { askAny } from '../../connect/agent/ask-agents.ts';
 import type { Reach } from '../../connect/agent/reach.ts';
@@ -8,7 +8,7 @@ import type { Reach } from '../../connect/agent/reach.ts';
  * themselves.
  */
 export async function hasPkiToSave(reach: Reach, signal: AbortSignal): Promise<boolean> {
-  const { workloads, etcd } = await askAny(reach, { target: operationPath.survey, schema: nodeSurvey }, signal);
+  const { workloads, etcd } = await askAny(reach, { target: operationPath.nodeState, schema: nodeStateReply }, signal);
   return (
     etcd?.managedBy === undefined &&
     workloads.some(({ by, component }) => by === 'static-pod' && component === 'kube-apiserver')

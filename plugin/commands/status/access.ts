@@ -7,7 +7,7 @@ import type { AccessView, Problem } from './document.ts';
 /** Warn this long before something expires. Agents renew their certificates with a third of a year left. */
 const soonMs = 30 * 24 * 3_600_000;
 
-export interface ObservedAccess {
+export interface InspectedAccess {
   /** State of the agent that answered. Absent if none answered, or the agent is too old to report it. */
   readonly state: AccessState | undefined;
   /** States of the other nodes, as fetched by that agent. */
@@ -19,7 +19,7 @@ export interface ObservedAccess {
 }
 
 /** Summarizes how the cluster can be reached while its API server is down. */
-export function accessView({ state, peers, file }: ObservedAccess, controlPlane: readonly string[]): AccessView {
+export function accessView({ state, peers, file }: InspectedAccess, controlPlane: readonly string[]): AccessView {
   const enrolled = new Set(state === undefined ? [] : presentNodes(state.register).map(({ name }) => name));
   const standingOf = (node: string) => (node === state?.node ? state : peers?.get(node));
   return {
@@ -43,7 +43,7 @@ export function accessView({ state, peers, file }: ObservedAccess, controlPlane:
 /** Finds problems with access to the agents. @param silent nodes already reported because their agents don't answer. */
 export function accessProblems(
   view: AccessView,
-  { state, peers, expected }: ObservedAccess,
+  { state, peers, expected }: InspectedAccess,
   { nowMs, silent = [] }: { readonly nowMs: number; readonly silent?: readonly string[] },
 ): Problem[] {
   const { file, authorityExpiresAt, notEnrolled } = view;

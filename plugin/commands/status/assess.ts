@@ -7,7 +7,7 @@ import { Failure, type ExitCode } from '../../../core/failure.ts';
 import type { AgentReport, MembersReply } from '../../../core/protocol/messages.ts';
 import { joinMembersToNodes } from '../../inspect/join-nodes.ts';
 import type { SetBacks } from '../../inspect/set-back.ts';
-import { accessProblems, accessView, type ObservedAccess } from './access.ts';
+import { accessProblems, accessView, type InspectedAccess } from './access.ts';
 import { backupProblems, backupsView } from './backups.ts';
 import { damageProblems, withDamage } from './damage-problems.ts';
 import { exitCodeOfHealth } from './document.ts';
@@ -19,15 +19,15 @@ import { differProblems, findProblems } from './problems.ts';
 import { setBackProblems } from './set-back-problems.ts';
 import { undecidedProblems, undecidedRows } from './undecided.ts';
 
-export interface ObservedNode {
+export interface StatusNode {
   readonly name: string;
   readonly addresses: readonly string[];
   readonly controlPlane: boolean;
   /** Absent where no agent runs on the node. */
-  readonly agent?: ObservedAgent | undefined;
+  readonly agent?: InspectedAgent | undefined;
 }
 
-export interface ObservedAgent {
+export interface InspectedAgent {
   readonly pod: string;
   readonly ready: boolean;
   readonly version?: string | undefined;
@@ -36,9 +36,9 @@ export interface ObservedAgent {
 }
 
 /** The raw observations that `assess` interprets. */
-export interface ObservedCluster {
+export interface InspectedCluster {
   readonly cluster: { readonly name: string; readonly uid: string | null };
-  readonly nodes: readonly ObservedNode[];
+  readonly nodes: readonly StatusNode[];
   /** A Failure if no agent could get the member list from its etcd. */
   readonly reply: MembersReply | Failure;
   /** Which of the answering members form the cluster. Absent if one member list was enough to tell. */
@@ -49,7 +49,7 @@ export interface ObservedCluster {
   readonly agentReports?: ReadonlyMap<string, AgentReport | Failure> | undefined;
   readonly pluginVersion: string;
   /** Absent if access was not inspected. */
-  readonly access?: ObservedAccess | undefined;
+  readonly access?: InspectedAccess | undefined;
   /** Each node's backup state. Absent if no node reported one. */
   readonly backups?: readonly BackupState[] | undefined;
   readonly setBacks?: SetBacks | undefined;
@@ -63,13 +63,13 @@ export interface Assessment {
 }
 
 /** Turns the observations into the status document and its exit code. Pure; never throws. */
-export function assess(observed: ObservedCluster): Assessment {
-  const { cluster, nodes, reply, agentReports: asked, pluginVersion } = observed;
-  const observedAccess = observed.access ?? { state: undefined, file: undefined };
+export function assess(inspected: InspectedCluster): Assessment {
+  const { cluster, nodes, reply, agentReports: asked, pluginVersion } = inspected;
+  const inspectedAccess = inspected.access ?? { state: undefined, file: undefined };
   const agentOf = new Map(nodes.map((node) => [node.name, nodeAgent(node, asked?.get(node.name))]));
   const agentReports = new Map<string, AgentReport>();
   for (const [node, report] of asked ?? []) if (!(report instanceof Failure)) agentReports.set(node, report);
-  const undecided = observed.view === undefined || observed.view.verdict === 'found' ? undefined : observed.view;
+  const undecided = inspected.view === undefined || inspected.view.verdict === 'found' ? undefined : inspected.view;
   const nodeOf = reply instanceof Failure ? new Map<string, string>() : joinMembersToNodes(reply, nodes, agentReports);
   const rows =
     undecided !== undefined
@@ -77,7 +77,7 @@ export function assess(observed: ObservedCluster): Assessment {
       : reply instanceof Failure
         ? foundRows(reply, { agentOf, agentReports })
         : memberRows(reply, { nodeOf, agentOf, agentReports });
-  const damaged = damageProblems(observed.backups);
+  const damaged = damageProblems(inspected.backups);
   const members = withDamage(rows, damaged);
   const quorum =
     undecided !== undefined
@@ -90,7 +90,7 @@ export function assess(observed: ObservedCluster): Assessment {
   const agents = nodes.flatMap(({ name }) => (agentOf.get(name) ? [{ name, agent: agentOf.get(name) }] : []));
   const named: Omit<StatusDocument, 'problems'> = {
     health:
-      undecided?.verdict ?? healthOf(members, quorum, reply, observed.differing !== undefined || damaged.length > 0),
+      undecided?.verdict ?? healthOf(members, quorum, reply, inspected.differing !== undefined || damaged.length > 0),
     cluster: {
       name: cluster.name,
       uid: cluster.uid,
@@ -113,22 +113,22 @@ export function assess(observed: ObservedCluster): Assessment {
         .filter(({ agent }) => (agent?.version ?? pluginVersion) !== pluginVersion)
         .map(({ name }) => name),
     },
-    access: accessView(observedAccess, controlPlane),
-    backups: backupsView(observed.backups, observed.nowMs ?? 0),
+    access: accessView(inspectedAccess, controlPlane),
+    backups: backupsView(inspected.backups, inspected.nowMs ?? 0),
   };
-  const fenced = fenceProblems(observedAccess.state, agentReports);
+  const fenced = fenceProblems(inspectedAccess.state, agentReports);
   const isFenced = (name: string) => fenced.some(({ node }) => node === name);
   const nodesWithoutMember = named.nodesWithoutMember.filter((name) => !isFenced(name));
   const problems = [
     ...openOperationProblems(reply, agentReports),
     ...(undecided === undefined ? [] : undecidedProblems(undecided)),
-    ...differProblems(observed.differing, members),
+    ...differProblems(inspected.differing, members),
     // Damage has its own entry below.
     ...findProblems({ ...named, members: rows, nodesWithoutMember }, reply, pluginVersion),
     ...fenced,
     ...damaged,
-    ...setBackProblems(observed.setBacks),
-    ...accessProblems(named.access, observedAccess, { nowMs: observed.nowMs ?? 0, silent: named.agents.notReady }),
+    ...setBackProblems(inspected.setBacks),
+    ...accessProblems(named.access, inspectedAccess, { nowMs: inspected.nowMs ?? 0, silent: named.agents.notReady }),
     ...backupProblems(named.backups),
   ];
   const document = { ...named, problems };
@@ -138,7 +138,7 @@ export function assess(observed: ObservedCluster): Assessment {
 }
 
 /** A pod that doesn't answer counts as not ready, whatever Kubernetes says: its status lags a power cut by a minute. */
-function nodeAgent({ agent }: ObservedNode, report: AgentReport | Failure | undefined): NodeAgent | null {
+function nodeAgent({ agent }: StatusNode, report: AgentReport | Failure | undefined): NodeAgent | null {
   if (agent === undefined) return null;
   const { pod, ready, version, reason } = agent;
   if (report instanceof Failure)
@@ -169,7 +169,7 @@ function quorumOf(members: readonly MemberRow[]): Quorum {
 
 /** The quorum when no member list is available; null if it can't be determined. */
 function quorumOfSilent(
-  nodes: readonly ObservedNode[],
+  nodes: readonly StatusNode[],
   reports: ReadonlyMap<string, AgentReport>,
   silence: Failure,
 ): Quorum | null {

@@ -9,9 +9,9 @@ import { Failure, asFailure } from '../../../core/failure.ts';
 import type { AgentReport, MembersReply } from '../../../core/protocol/messages.ts';
 import type { AgentSession } from '../../connect/agent/agent-session.ts';
 import { askable, type NodeView, type Reach } from '../../connect/agent/reach.ts';
-import { accessFrom, membersFrom, reportsFrom, surveyWithinMs } from '../../inspect/ask-agent.ts';
+import { accessFrom, membersFrom, reportsFrom, membersWithinMs } from '../../inspect/ask-agent.ts';
 import { firstAnswer, inSession, waitAtMost } from '../../inspect/first-answer.ts';
-import { askOthersIfUnclear, surveyOf } from '../../inspect/inspect-cluster.ts';
+import { askOthersIfUnclear, memberListOf } from '../../inspect/inspect-cluster.ts';
 import { joinMembersToNodes } from '../../inspect/join-nodes.ts';
 import { setBacksOf, type SetBacks } from '../../inspect/set-back.ts';
 
@@ -27,7 +27,7 @@ export interface StatusInspection {
   /**
    * The member list from a member of the cluster (from any member, if the cluster is unclear), or why there is none.
    */
-  readonly survey: MembersReply | Failure;
+  readonly memberList: MembersReply | Failure;
   /** Which of the answering members form the cluster; undefined if none answers. */
   readonly view: ClusterView | undefined;
   /** Set if members have applied the same log but hold different data. */
@@ -52,7 +52,7 @@ export interface StatusInspection {
  * each node whose member doesn't answer.
  */
 export async function inspectStatus(reach: Reach, signal: AbortSignal): Promise<StatusInspection> {
-  const looked = await firstAnswer(reach, signal, (session, stop) => surveyAndAccess(session, reach, stop)).catch(
+  const looked = await firstAnswer(reach, signal, (session, stop) => askFirstAgent(session, reach, stop)).catch(
     (thrown: unknown) => {
       signal.throwIfAborted();
       return asFailure(thrown, { reason: 'no-member-answers', what: 'no agent can list the members' });
@@ -60,15 +60,20 @@ export async function inspectStatus(reach: Reach, signal: AbortSignal): Promise<
   );
   if (looked instanceof Failure) {
     const reports = await reportsFrom(reach, askable(reach), signal);
-    return { survey: looked, view: undefined, access: undefined, peers: new Map(), backups: undefined, reports };
+    return { memberList: looked, view: undefined, access: undefined, peers: new Map(), backups: undefined, reports };
   }
-  const { node, survey: reply, access, peers, backups, setBacks } = looked;
+  const { node, memberList: reply, access, peers, backups, setBacks } = looked;
   const { view, told } = await askOthersIfUnclear(reach, [node, { reply, access }], signal);
-  const survey = surveyOf({ view, told }) ?? reply;
+  const memberList = memberListOf({ view, told }) ?? reply;
   const known = new Map([...told].flatMap(([name, { report }]) => (report === undefined ? [] : [[name, report]])));
-  const unclear = askable(reach).filter(({ name }) => !known.has(name) && !memberAnswersOn(name, survey, reach.nodes));
-  const [more, differing] = await Promise.all([reportsFrom(reach, unclear, signal), dataApart(reach, survey, signal)]);
-  return { survey, view, differing, access, peers, backups, setBacks, reports: new Map([...known, ...more]) };
+  const unclear = askable(reach).filter(
+    ({ name }) => !known.has(name) && !memberAnswersOn(name, memberList, reach.nodes),
+  );
+  const [more, differing] = await Promise.all([
+    reportsFrom(reach, unclear, signal),
+    dataApart(reach, memberList, signal),
+  ]);
+  return { memberList, view, differing, access, peers, backups, setBacks, reports: new Map([...known, ...more]) };
 }
 
 /** Asks the members again if their revisions seem to differ, because on a busy cluster that may just be timing. */
@@ -84,13 +89,13 @@ function statusesIn({ members }: MembersReply) {
   return members.flatMap(({ id, status }) => (status === undefined ? [] : [{ id, status }]));
 }
 
-async function surveyAndAccess(session: AgentSession, reach: Reach, signal: AbortSignal) {
+async function askFirstAgent(session: AgentSession, reach: Reach, signal: AbortSignal) {
   const others = reach.nodes.filter(({ name }) => name !== session.node);
   const enough = new AbortController();
   const asked = others.map(({ name }) => askForState(session, name, AbortSignal.any([signal, enough.signal])));
   const backups = backupsOf(session, AbortSignal.any([signal, enough.signal]));
-  const setBacks = setBacksOf(session, surveyWithinMs, AbortSignal.any([signal, enough.signal]));
-  const [survey, access] = await Promise.all([
+  const setBacks = setBacksOf(session, membersWithinMs, AbortSignal.any([signal, enough.signal]));
+  const [memberList, access] = await Promise.all([
     membersFrom(session, signal),
     accessFrom(session, signal),
     waitAtMost(standingWithinMs, signal, Promise.allSettled([...asked, backups, setBacks])),
@@ -100,7 +105,7 @@ async function surveyAndAccess(session: AgentSession, reach: Reach, signal: Abor
   const standings = await Promise.all(asked);
   return {
     node: session.node,
-    survey,
+    memberList,
     access,
     backups: await backups,
     setBacks: await setBacks,
@@ -112,7 +117,7 @@ async function surveyAndAccess(session: AgentSession, reach: Reach, signal: Abor
 async function backupsOf(session: AgentSession, signal: AbortSignal): Promise<readonly BackupState[] | undefined> {
   try {
     const target = `${allPrefix}${backupPath.state.slice(1)}?${runsQuery}=${runsForStatus}&${checkQuery}=${checkStoresWithinMs}`;
-    const { answers } = await session.get(target, fanOutReply, { timeoutMs: surveyWithinMs, signal });
+    const { answers } = await session.get(target, fanOutReply, { timeoutMs: membersWithinMs, signal });
     return answers.flatMap(({ reply }) => {
       const state = v.safeParse(backupState, reply);
       return state.success ? [state.output] : [];
@@ -125,7 +130,7 @@ async function backupsOf(session: AgentSession, signal: AbortSignal): Promise<re
 /** Asks the agent on `node` through the session's agent. Never throws. */
 async function askForState(session: AgentSession, node: string, signal: AbortSignal): Promise<AccessState | Failure> {
   try {
-    return await session.get(passedOn(node, accessPath.state), accessState, { timeoutMs: surveyWithinMs, signal });
+    return await session.get(passedOn(node, accessPath.state), accessState, { timeoutMs: membersWithinMs, signal });
   } catch (thrown) {
     return asFailure(thrown, notAsked(node));
   }
@@ -135,7 +140,7 @@ function notAsked(node: string): Failure {
   return new Failure({ reason: 'agent-silent', what: 'it was not asked', node });
 }
 
-function memberAnswersOn(node: string, survey: MembersReply, nodes: readonly NodeView[]): boolean {
-  const nodeOf = joinMembersToNodes(survey, nodes, new Map());
-  return survey.members.some((member) => member.status !== undefined && nodeOf.get(member.id) === node);
+function memberAnswersOn(node: string, memberList: MembersReply, nodes: readonly NodeView[]): boolean {
+  const nodeOf = joinMembersToNodes(memberList, nodes, new Map());
+  return memberList.members.some((member) => member.status !== undefined && nodeOf.get(member.id) === node);
 }

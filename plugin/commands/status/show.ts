@@ -63,11 +63,11 @@ async function look(
   using progress = options.quiet ? undefined : new Progress(terminal, 'connecting to the cluster');
   const reach = await options.open();
   progress?.wait(`asking ${reach.nodes.length} ${reach.nodes.length === 1 ? 'node' : 'nodes'}`);
-  const { survey, view, differing, access, peers, backups, setBacks, reports } = await inspectStatus(reach, signal);
+  const { memberList, view, differing, access, peers, backups, setBacks, reports } = await inspectStatus(reach, signal);
   const { document, exit } = assess({
     cluster: { name: reach.cluster.name, uid: reach.cluster.uid ?? null },
     nodes: reach.nodes.map((node) => ({ ...node, controlPlane: true })),
-    reply: survey,
+    reply: memberList,
     view,
     differing,
     agentReports: reports,

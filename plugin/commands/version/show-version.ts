@@ -4,7 +4,7 @@ import { programVersion } from '../../../core/version.ts';
 import { askable } from '../../connect/agent/reach.ts';
 import type { CommandInput } from '../../connect/context.ts';
 import { reportsFrom } from '../../inspect/ask-agent.ts';
-import { lookAtCluster, ownMember, surveyOf } from '../../inspect/inspect-cluster.ts';
+import { inspectCluster, ownMember, memberListOf } from '../../inspect/inspect-cluster.ts';
 import { joinMembersToNodes } from '../../inspect/join-nodes.ts';
 import { formatValue, parseOutputFormat } from '../../report/output.ts';
 import { Progress } from '../../report/progress.ts';
@@ -55,15 +55,16 @@ async function askNodes({ context, open }: Pick<CommandInput, 'context' | 'open'
   progress.wait(`asking ${reach.nodes.length} nodes`);
   const [reports, look] = await Promise.all([
     reportsFrom(reach, askable(reach), signal),
-    lookAtCluster(reach, signal).catch(() => undefined),
+    inspectCluster(reach, signal).catch(() => undefined),
   ]);
   signal.throwIfAborted();
-  const survey = look === undefined ? undefined : surveyOf(look);
-  const nodeOf = survey === undefined ? new Map<string, string>() : joinMembersToNodes(survey, reach.nodes, new Map());
+  const memberList = look === undefined ? undefined : memberListOf(look);
+  const nodeOf =
+    memberList === undefined ? new Map<string, string>() : joinMembersToNodes(memberList, reach.nodes, new Map());
   return reach.nodes.map(({ name, agent }) => {
     const report = reports.get(name);
     // Prefer the node's own member, so that one that has split off still shows its version.
-    const member = ownMember(look?.told.get(name)) ?? survey?.members.find((each) => nodeOf.get(each.id) === name);
+    const member = ownMember(look?.told.get(name)) ?? memberList?.members.find((each) => nodeOf.get(each.id) === name);
     const etcd = member?.status?.version ?? null;
     if (report === undefined) return { node: name, agent: null, etcd, problem: 'no agent' };
     if (report instanceof Failure)

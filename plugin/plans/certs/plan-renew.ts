@@ -20,15 +20,15 @@ const graceSeconds = 5;
  * @throws {Failure} exit code 5; nothing was touched.
  */
 export function planRenew(facts: RenewFacts): Plan {
-  const { id, now, by, observation, only } = facts;
-  const seen = factsOf(observation);
-  const takesPart = participatingNodes(observation);
+  const { id, now, by, inspection, only } = facts;
+  const seen = factsOf(inspection);
+  const takesPart = participatingNodes(inspection);
   const nodes = renewedNodes(facts, seen);
   const names = nodes.map(({ node }) => node.name);
   const rolling = seen.quorum === 'kept';
   if (rolling) assertSpare(nodes, seen);
-  const left = observation.nodes.filter(({ name }) => only === undefined && !names.includes(name));
-  const { name, uid } = observation.cluster;
+  const left = inspection.nodes.filter(({ name }) => only === undefined && !names.includes(name));
+  const { name, uid } = inspection.cluster;
   return {
     format: 1,
     id,
@@ -107,11 +107,11 @@ function oneByOne({ id }: RenewFacts, nodes: readonly Renewed[], seen: Facts): P
   return addAssumptions(phases, (_, at) => othersKeepServing(nodes[at]?.node.name ?? '', seen));
 }
 
-function allAtOnce({ id, observation }: RenewFacts, nodes: readonly Renewed[], seen: Facts): Phase[] {
+function allAtOnce({ id, inspection }: RenewFacts, nodes: readonly Renewed[], seen: Facts): Phase[] {
   const each = (stepsOf: (renewed: Renewed) => readonly Step[]) =>
     nodes.flatMap((renewed) => stepsOf(renewed).map((does) => ({ node: renewed.node.name, does })));
   // With too few nodes etcd won't serve, so don't wait for it.
-  const serves = nodes.length >= (seen.main === undefined ? Math.floor(observation.nodes.length / 2) + 1 : seen.needed);
+  const serves = nodes.length >= (seen.main === undefined ? Math.floor(inspection.nodes.length / 2) + 1 : seen.needed);
   const endpoints = endpointsOf(nodes, seen);
   return [
     phaseOf(
@@ -145,8 +145,8 @@ function allAtOnce({ id, observation }: RenewFacts, nodes: readonly Renewed[], s
   ].filter(({ steps }) => steps.length > 0);
 }
 
-function stopAndExchange(id: string, { survey, exchanged }: Renewed): Step[] {
-  const workloads = survey.workloads
+function stopAndExchange(id: string, { nodeState, exchanged }: Renewed): Step[] {
+  const workloads = nodeState.workloads
     .filter((each) => isEtcd(each) || isApiServer(each))
     .map((each) => withOwnAside(id, each));
   return [
@@ -155,10 +155,10 @@ function stopAndExchange(id: string, { survey, exchanged }: Renewed): Step[] {
   ];
 }
 
-function start(id: string, { survey }: Renewed, which: (workload: Workload) => boolean, wait?: 'wait'): Step[] {
-  const workloads = survey.workloads.filter(which).map((each) => withOwnAside(id, each));
+function start(id: string, { nodeState }: Renewed, which: (workload: Workload) => boolean, wait?: 'wait'): Step[] {
+  const workloads = nodeState.workloads.filter(which).map((each) => withOwnAside(id, each));
   if (workloads.length === 0) return [];
-  const { apiServer } = survey;
+  const { apiServer } = nodeState;
   return [{ kind: 'start', workloads, ...(wait !== undefined && apiServer !== undefined ? { apiServer } : {}) }];
 }
 
@@ -171,7 +171,7 @@ function endpointsOf(done: readonly Renewed[], { members }: Facts): StepOf<'sett
     .flatMap(({ name, clientUrls: [url] }) => (url === undefined ? [] : [{ name, url }]));
   if (listed.length > 0) return listed;
   // No member list is available, so use the manifests.
-  return done.flatMap(({ survey: { etcd } }) =>
+  return done.flatMap(({ nodeState: { etcd } }) =>
     etcd === undefined ? [] : [{ name: etcd.name, url: etcd.advertisedClientUrls[0] ?? etcd.clientUrl }],
   );
 }

@@ -1,46 +1,46 @@
 /** Chooses the nodes to renew and their order, or refuses. */
 import { exitCode, Failure, refusal, wrongUsage } from '../../../core/failure.ts';
-import type { NodeSurvey } from '../../../core/operation/messages.ts';
+import type { NodeState } from '../../../core/operation/messages.ts';
 import { failureFrom } from '../../../core/protocol/failure-record.ts';
 import { shell } from '../../../core/shell.ts';
-import { examined, type ExaminedNode, type Facts } from '../../inspect/facts.ts';
-import type { Observation } from '../../inspect/inspection.ts';
-import type { SurveyedNodes } from '../../operation/inspect-for-operation.ts';
+import { reachedNodes, type ReachedNode, type Facts } from '../../inspect/facts.ts';
+import type { Inspection } from '../../inspect/inspection.ts';
+import type { OperationInspection } from '../../operation/inspect-for-operation.ts';
 import { renewedPairs, type RenewedPairs } from './renewed-pairs.ts';
 
-export interface RenewFacts extends SurveyedNodes {
+export interface RenewFacts extends OperationInspection {
   readonly id: string;
   readonly now: Date;
   readonly by: string;
-  readonly observation: Observation;
+  readonly inspection: Inspection;
   /** The node named on the command line; undefined means all. */
   readonly only: string | undefined;
 }
 
 export interface Renewed extends RenewedPairs {
-  readonly node: ExaminedNode;
-  readonly survey: NodeSurvey;
+  readonly node: ReachedNode;
+  readonly nodeState: NodeState;
 }
 
 /** Returns the nodes in renewal order. @throws {Failure} */
 export function renewedNodes(facts: RenewFacts, seen: Facts): Renewed[] {
-  const { observation, surveys, only } = facts;
-  const wanted = observation.nodes.filter(({ name }) => only === undefined || name === only);
+  const { inspection, nodeStates, only } = facts;
+  const wanted = inspection.nodes.filter(({ name }) => only === undefined || name === only);
   if (wanted.length === 0)
     throw wrongUsage({
       reason: 'unknown-node',
       what: `there is no control-plane node "${only ?? ''}"`,
-      next: `one of: ${observation.nodes.map(({ name }) => name).join(', ')}`,
+      next: `one of: ${inspection.nodes.map(({ name }) => name).join(', ')}`,
     });
   const found = wanted.flatMap(({ name }): Renewed[] => {
-    const node = examined(observation).find((each) => each.name === name);
-    const survey = surveys.find((each) => each.node === name);
-    if (node === undefined || survey === undefined) {
+    const node = reachedNodes(inspection).find((each) => each.name === name);
+    const nodeState = nodeStates.find((each) => each.node === name);
+    if (node === undefined || nodeState === undefined) {
       // Without a quorum, renew the reachable nodes now and the others when they come back.
       if (only === undefined && seen.quorum !== 'kept') return [];
       throw notReached(name, facts);
     }
-    return [renewedNode(node, survey)];
+    return [renewedNode(node, nodeState)];
   });
   if (found.length === 0) throw notReached(wanted[0]?.name ?? '', facts);
   return found.sort((one, other) => rank(one, seen) - rank(other, seen));
@@ -55,9 +55,9 @@ function rank({ node }: Renewed, { members }: Facts): number {
   return member.status.leader === member.id ? 2 : 1;
 }
 
-function renewedNode(node: ExaminedNode, survey: NodeSurvey): Renewed {
-  const { examination, name } = node;
-  const { etcd, noEtcd, fencedBy } = examination;
+function renewedNode(node: ReachedNode, nodeState: NodeState): Renewed {
+  const { details, name } = node;
+  const { etcd, noEtcd, fencedBy } = details;
   if (fencedBy !== undefined)
     throw refusal({
       reason: 'node-fenced',
@@ -73,9 +73,9 @@ function renewedNode(node: ExaminedNode, survey: NodeSurvey): Renewed {
       why: noEtcd?.why,
     });
   // Ignore certificate obstacles, which are what this command fixes.
-  const obstacle = survey.obstacles.find(({ reason }) => !reason.startsWith('certificate-'));
+  const obstacle = nodeState.obstacles.find(({ reason }) => !reason.startsWith('certificate-'));
   if (obstacle !== undefined) throw failureFrom({ ...obstacle, exit: exitCode.refused }, name);
-  return { node, survey, ...renewedPairs(node, etcd) };
+  return { node, nodeState, ...renewedPairs(node, etcd) };
 }
 
 /** Refuses if stopping a member would lose quorum. Clusters of one or two are exempt, since they always lose it. */
@@ -97,13 +97,13 @@ export function assertSpare(nodes: readonly Renewed[], { voters, needed, members
   }
 }
 
-function notReached(node: string, { observation, unreached, only }: RenewFacts): Failure {
-  const examination = observation.nodes.find(({ name }) => name === node)?.examination;
+function notReached(node: string, { inspection, unreached, only }: RenewFacts): Failure {
+  const details = inspection.nodes.find(({ name }) => name === node)?.details;
   return refusal({
     reason: 'node-not-reached',
     what: 'its agent does not answer',
     node,
-    why: (examination instanceof Failure ? examination : unreached.get(node))?.message,
+    why: (details instanceof Failure ? details : unreached.get(node))?.message,
     next:
       only === undefined
         ? 'bring it back, or renew node by node: kubectl etcd certs renew NODE'

@@ -2,7 +2,7 @@
 import { refusal } from '../../../core/failure.ts';
 import type { CertificateReport } from '../../../core/protocol/inspection.ts';
 import type { FoundEtcd } from '../../../core/protocol/messages.ts';
-import type { ExaminedNode } from '../../inspect/facts.ts';
+import type { ReachedNode } from '../../inspect/facts.ts';
 import { isAuthority } from '../../inspect/judge-certificates.ts';
 import {
   authorityFor,
@@ -18,8 +18,8 @@ export interface RenewedPairs {
 }
 
 /** @throws {Failure} `nothing-to-renew`, `certificate-shares-key`, `authority-unusable`; exit code 5. */
-export function renewedPairs(node: ExaminedNode, etcd: FoundEtcd): RenewedPairs {
-  const { certificates } = node.examination;
+export function renewedPairs(node: ReachedNode, etcd: FoundEtcd): RenewedPairs {
+  const { certificates } = node.details;
   const leaves = certificates.filter(({ role, keyFile }) => !isAuthority(role) && keyFile !== undefined);
   if (leaves.length === 0)
     throw refusal({
@@ -46,10 +46,10 @@ export function renewedPairs(node: ExaminedNode, etcd: FoundEtcd): RenewedPairs 
 
 function pairOf(
   { role, file, keyFile = '' }: CertificateReport,
-  { name, examination }: ExaminedNode,
+  { name, details }: ReachedNode,
   etcd: FoundEtcd,
 ): IssuedPair {
-  const authority = authorityFor(role, examination.certificates);
+  const authority = authorityFor(role, details.certificates);
   if (authority?.keyFile === undefined || authority.facts?.key !== 'matches')
     throw refusal({
       reason: 'authority-unusable',

@@ -1,14 +1,14 @@
 /** Checks whether a node can join or rejoin, finding every obstacle before anything is touched. Pure. */
 import { exitCode, refusal, type Failure } from '../../../core/failure.ts';
-import type { NodeSurvey } from '../../../core/operation/messages.ts';
+import type { NodeState } from '../../../core/operation/messages.ts';
 import { quorumOf, staysQuorate } from '../../../core/operation/quorum.ts';
 import { failureFrom } from '../../../core/protocol/failure-record.ts';
 import { isEtcd } from '../../operation/plan-parts.ts';
 import { openOperation, combineRefusals } from '../../operation/refusals.ts';
 import { canAddBeside, joinsAsLearner, restartWarnings } from './by-version.ts';
-import type { Site } from './inspect-joining-node.ts';
+import type { JoiningNode } from './inspect-joining-node.ts';
 import { membersOf, onlyNext, readMembership } from './membership.ts';
-import type { MembersLook, Membership, PlacedMember } from './membership.ts';
+import type { MembersInspection, Membership, PlacedMember } from './membership.ts';
 import type { RejoinFacts } from './plan-rejoin.ts';
 import { configurationFile, rejoiningNode, type RejoiningNode } from './rejoining-node.ts';
 import { wouldLoseQuorum } from './would-lose-quorum.ts';
@@ -27,36 +27,36 @@ export interface Joins {
    */
   readonly replaces: 'own' | 'none' | { readonly node: string; readonly whenAdded: boolean };
   /** What the node lacks, and what an earlier operation set aside there. */
-  readonly site?: Pick<Site, 'furnishing' | 'parked'>;
+  readonly host?: Pick<JoiningNode, 'furnishing' | 'parked'>;
 }
 
 /** @throws {Failure} exit code 5, with every reason. */
 export function checkRejoin(
   target: string,
-  look: MembersLook,
-  { replaces, site }: Joins = { replaces: 'own' },
+  inspection: MembersInspection,
+  { replaces, host }: Joins = { replaces: 'own' },
 ): RejoinCheck {
-  const unreached = look.unreached.get(target);
+  const unreached = inspection.unreached.get(target);
   if (unreached !== undefined) throw notReached(target, unreached);
-  const survey = look.surveys.find(({ node }) => node === target);
-  if (survey === undefined) throw notReached(target, undefined);
+  const nodeState = inspection.nodeStates.find(({ node }) => node === target);
+  if (nodeState === undefined) throw notReached(target, undefined);
   const leavingNode = typeof replaces === 'string' ? target : replaces.node;
-  const membership = readMembership(look, leavingNode);
+  const membership = readMembership(inspection, leavingNode);
   const { members, through } = membership;
   // A member that leaves only after the new one has joined still counts for now.
   const leavesLater = typeof replaces !== 'string' && replaces.whenAdded;
   const stale = leavesLater ? [] : membersOf(members, leavingNode);
   const others = members.filter((member) => !stale.includes(member));
-  const node = rejoiningNode(survey, site?.parked);
+  const node = rejoiningNode(nodeState, host?.parked);
   const reasons = [
-    ...largerCluster(look, membership),
+    ...largerCluster(inspection, membership),
     ...(replaces === 'own' ? [] : memberExists(target, members)),
     ...nameTaken(node, others),
-    ...urlTaken(node, others, site?.furnishing.draft !== undefined),
-    ...look.surveys.flatMap(openOperation),
-    ...survey.obstacles.map((record) => failureFrom({ ...record, exit: exitCode.refused }, target)),
+    ...urlTaken(node, others, host?.furnishing.draft !== undefined),
+    ...inspection.nodeStates.flatMap(openOperation),
+    ...nodeState.obstacles.map((record) => failureFrom({ ...record, exit: exitCode.refused }, target)),
     ...(hasFixedFlags(node) ? [notEditable(target)] : []),
-    ...walDirMounted(survey),
+    ...walDirMounted(nodeState),
     ...(replaces === 'none' || leavesLater ? [] : quorumReasons(leavingNode, members, stale)),
     ...others
       .filter(({ learner }) => learner || !canAddBeside(others, through.name))
@@ -70,21 +70,21 @@ export function checkRejoin(
   if (reasons.length > 0) throw combineRefusals('the node cannot be brought back', reasons);
   const voters = members.filter(({ learner }) => !learner);
   const well = others.filter(({ learner, isWell }) => !learner && isWell).length;
-  const isDamaged = look.surveys.some((each) => each.node === leavingNode && each.damage !== undefined);
+  const isDamaged = inspection.nodeStates.some((each) => each.node === leavingNode && each.damage !== undefined);
   return {
     facts: {
       node,
       through,
       stale: stale.map(({ id, name, peerUrls }) => ({ id, name, peerUrls })),
       others,
-      ...(site === undefined ? {} : { furnishing: site.furnishing }),
+      ...(host === undefined ? {} : { furnishing: host.furnishing }),
       asLearner: joinsAsLearner(members.flatMap(({ status }) => status?.version ?? [])),
       removeFirst: stale.some(({ learner }) => !learner) && well < quorumOf(voters.length),
     },
     membership,
     warnings: [
       ...evenNumber(voters, stale, leavesLater),
-      ...ownCluster(target, look, membership),
+      ...ownCluster(target, inspection, membership),
       ...(stale.length === 0 ? [] : restartWarnings(others)),
       ...stale
         .filter(({ isWell, learner, status }) => isWell && !isDamaged && !learner && status?.errors.length === 0)
@@ -97,10 +97,10 @@ export function checkRejoin(
  * Refuses to join a node to a smaller cluster. A wiped node may run an empty cluster that looks healthy, and joining
  * that would set real data aside.
  */
-function largerCluster({ surveys, dropped = [] }: MembersLook, membership: Membership): Failure[] {
+function largerCluster({ nodeStates, dropped = [] }: MembersInspection, membership: Membership): Failure[] {
   const { members, through } = membership;
-  const mayGo = new Set([...ancestorsOf(membership.clusterId, surveys), ...dropped]);
-  return surveys.flatMap(({ node, fencedBy, raft, members: known = [] }) => {
+  const mayGo = new Set([...ancestorsOf(membership.clusterId, nodeStates), ...dropped]);
+  return nodeStates.flatMap(({ node, fencedBy, raft, members: known = [] }) => {
     if (raft === undefined || fencedBy !== undefined || mayGo.has(raft.clusterId)) return [];
     if (known.length <= members.length) return [];
     return [
@@ -119,8 +119,8 @@ function largerCluster({ surveys, dropped = [] }: MembersLook, membership: Membe
 }
 
 /** The IDs of this cluster and of all clusters that it replaced through earlier operations. */
-export function ancestorsOf(clusterId: string, surveys: readonly NodeSurvey[]): ReadonlySet<string> {
-  const links = surveys.flatMap(({ succeeded = [] }) => succeeded);
+export function ancestorsOf(clusterId: string, nodeStates: readonly NodeState[]): ReadonlySet<string> {
+  const links = nodeStates.flatMap(({ succeeded = [] }) => succeeded);
   const found = new Set([clusterId]);
   // The set grows during iteration.
   for (const id of found) for (const { from, to } of links) if (to === id) found.add(from);
@@ -128,7 +128,7 @@ export function ancestorsOf(clusterId: string, surveys: readonly NodeSurvey[]): 
 }
 
 /** Warns if the node has started its own cluster, because whatever was written there is set aside. */
-function ownCluster(target: string, { views }: MembersLook, { clusterId }: Membership): string[] {
+function ownCluster(target: string, { views }: MembersInspection, { clusterId }: Membership): string[] {
   const own = views.get(target)?.etcdClusterId;
   if (own === undefined || own === clusterId) return [];
   return [`${target} has its own cluster, ${own}: what was written there is moved aside too`];
@@ -254,7 +254,7 @@ export function notEditable(node: string): Failure {
  * (etcd#20218).
  * @param instead an alternative to suggest.
  */
-export function walDirMounted({ node, etcd, places }: NodeSurvey, instead = ''): Failure[] {
+export function walDirMounted({ node, etcd, places }: NodeState, instead = ''): Failure[] {
   if (places?.walIsMounted !== true) return [];
   return [
     refusal({

@@ -1,59 +1,59 @@
 /** Checks whether a member can be removed for good, before anything is touched. Pure. */
 import { refusal, wrongUsage, type Failure } from '../../../core/failure.ts';
-import type { NodeSurvey } from '../../../core/operation/messages.ts';
+import type { NodeState } from '../../../core/operation/messages.ts';
 import { quorumOf, staysQuorate } from '../../../core/operation/quorum.ts';
 import { openOperation, combineRefusals } from '../../operation/refusals.ts';
 import { restartWarnings } from './by-version.ts';
 import { membersOf, onlyNext, readMembership } from './membership.ts';
-import type { MembersLook, Membership, PlacedMember } from './membership.ts';
+import type { MembersInspection, Membership, PlacedMember } from './membership.ts';
 import { wouldLoseQuorum } from './would-lose-quorum.ts';
 
 export interface RemoveCheck {
   readonly members: readonly PlacedMember[];
   readonly membership: Membership;
   /** The node to stop, if it answers. Never a node that also runs a remaining member. */
-  readonly survey: NodeSurvey | undefined;
+  readonly nodeState: NodeState | undefined;
   readonly removeFirst: boolean;
   readonly warnings: readonly string[];
 }
 
 /** @param target a node's name, or a member ID from `member list`. @throws {Failure} exit code 2 or 5. */
-export function checkRemove(target: string, look: MembersLook): RemoveCheck {
-  const isNode = look.nodes.some(({ name }) => name === target);
+export function checkRemove(target: string, inspection: MembersInspection): RemoveCheck {
+  const isNode = inspection.nodes.some(({ name }) => name === target);
   const chosen = ({ members }: Membership) =>
     isNode ? membersOf(members, target) : members.filter(({ id }) => id === target);
-  const first = readMembership(look, isNode ? target : undefined);
-  const node = nodeOf(chosen(first), first, look);
+  const first = readMembership(inspection, isNode ? target : undefined);
+  const node = nodeOf(chosen(first), first, inspection);
   // Don't take the member list from the member that is leaving.
-  const membership = node === undefined || isNode ? first : readMembership(look, node);
+  const membership = node === undefined || isNode ? first : readMembership(inspection, node);
   const { members } = membership;
   const leaving = chosen(membership);
   if (leaving.length === 0) throw unknownMember(target, members);
   const voters = members.filter(({ learner }) => !learner);
   const staying = voters.filter(({ id }) => !leaving.some((member) => member.id === id));
   const reasons = [
-    ...look.surveys.flatMap(openOperation),
+    ...inspection.nodeStates.flatMap(openOperation),
     ...(staying.length === 0 ? [onlyMember(target)] : []),
     ...leaving
       .filter(({ learner, id }) => !learner && staying.length > 0 && !staysQuorate(voters, id))
       .map(({ name, id, node }) => wouldLoseQuorum(name || id, staying, { node, way: 'bring back or remove' })),
   ];
   if (reasons.length > 0) throw combineRefusals('the member cannot be removed', reasons);
-  const survey = look.surveys.find(
+  const nodeState = inspection.nodeStates.find(
     (each) => each.node === node && each.etcd !== undefined && each.fencedBy === undefined,
   );
   const well = staying.filter(({ isWell }) => isWell).length;
   return {
     members: leaving,
     membership,
-    survey,
+    nodeState,
     removeFirst: leaving.some(({ learner }) => !learner) && well < quorumOf(voters.length),
     warnings: [
       ...restartWarnings(staying),
       ...(staying.length % 2 === 0
         ? [`${staying.length} members remain: they tolerate no more losses than ${staying.length - 1}`]
         : []),
-      ...(node !== undefined && survey === undefined
+      ...(node !== undefined && nodeState === undefined
         ? [`${node} does not answer, and nothing is stopped there: make sure that it stays off`]
         : []),
     ],
@@ -64,11 +64,11 @@ export function checkRemove(target: string, look: MembersLook): RemoveCheck {
 function nodeOf(
   leaving: readonly PlacedMember[],
   { members, clusterId }: Membership,
-  { surveys }: MembersLook,
+  { nodeStates }: MembersInspection,
 ): string | undefined {
   const node = leaving[0]?.node;
   if (node === undefined) return undefined;
-  const raft = surveys.find((survey) => survey.node === node)?.raft;
+  const raft = nodeStates.find((nodeState) => nodeState.node === node)?.raft;
   const mayRun = raft === undefined ? membersOf(members, node) : members.filter(({ id }) => id === raft.memberId);
   const isOurs = raft === undefined || raft.clusterId === clusterId;
   return isOurs && mayRun.some(({ id }) => !leaving.some((gone) => gone.id === id)) ? undefined : node;

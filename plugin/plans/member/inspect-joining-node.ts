@@ -4,23 +4,23 @@
 import { defined } from '../../../core/defined.ts';
 import { exitCode, refusal, type Failure } from '../../../core/failure.ts';
 import { memberPath } from '../../../core/operation/member-requests.ts';
-import { memberSite, memberTemplate } from '../../../core/operation/member-site.ts';
+import { memberHostReply, memberTemplate } from '../../../core/operation/member-host.ts';
 import type {
   ConfigurationDraft,
-  MemberSite,
+  MemberHost,
   MemberTemplate,
   TemplateRequest,
-} from '../../../core/operation/member-site.ts';
-import type { NodeSurvey } from '../../../core/operation/messages.ts';
+} from '../../../core/operation/member-host.ts';
+import type { NodeState } from '../../../core/operation/messages.ts';
 import { failureFrom } from '../../../core/protocol/failure-record.ts';
 import { hostOf, isLoopback } from '../../../core/url.ts';
 import { askAgent } from '../../connect/agent/ask-agents.ts';
 import { nodeNamed, type Reach } from '../../connect/agent/reach.ts';
-import { membersOf, readMembership, type MembersLook } from './membership.ts';
+import { membersOf, readMembership, type MembersInspection } from './membership.ts';
 import { planSetup, type NodeSetup } from './plan-setup.ts';
 import { configurationFile, notSetUp } from './rejoining-node.ts';
 
-export interface SiteOptions {
+export interface JoiningOptions {
   readonly node: string;
   /** The node whose member is replaced; undefined if it is this node's own. */
   readonly replaces?: string | undefined;
@@ -32,22 +32,26 @@ export interface SiteOptions {
   readonly signal: AbortSignal;
 }
 
-export interface Site {
+export interface JoiningNode {
   /** The inspection, updated with the node as it will be once set up. */
-  readonly look: MembersLook;
-  readonly parked: MemberSite['parked'];
+  readonly inspection: MembersInspection;
+  readonly parked: MemberHost['parked'];
   readonly furnishing: NodeSetup;
 }
 
 /** @throws {Failure} if the node can't be inspected; the errors of `planSetup`. */
-export async function lookAtSite(reach: Reach, look: MembersLook, options: SiteOptions): Promise<Site> {
+export async function inspectJoiningNode(
+  reach: Reach,
+  inspection: MembersInspection,
+  options: JoiningOptions,
+): Promise<JoiningNode> {
   const { node, signal } = options;
-  const unreached = look.unreached.get(node);
+  const unreached = inspection.unreached.get(node);
   if (unreached !== undefined) throw notReached(node, unreached);
-  const { through } = readMembership(look, options.replaces ?? node);
-  const found = await askSite(reach, node, {}, signal);
+  const { through } = readMembership(inspection, options.replaces ?? node);
+  const found = await askHost(reach, node, {}, signal);
   assertAddressesApply(options, found);
-  const json = newMember(reach, look, found, options);
+  const json = newMember(reach, inspection, found, options);
   const template = await askAgent(
     reach,
     nodeNamed(reach, through.node),
@@ -56,10 +60,17 @@ export async function lookAtSite(reach: Reach, look: MembersLook, options: SiteO
   );
   // If the node has no etcd configuration, inspect it again as if the draft were in place.
   const draft = found.survey.etcd === undefined ? draftFor(found.survey, template, through.node) : undefined;
-  const { survey, certificates, parked } = draft === undefined ? found : await askSite(reach, node, { draft }, signal);
-  if (survey.etcd === undefined) throw notSetUp(survey);
+  const {
+    survey: nodeState,
+    certificates,
+    parked,
+  } = draft === undefined ? found : await askHost(reach, node, { draft }, signal);
+  if (nodeState.etcd === undefined) throw notSetUp(nodeState);
   return {
-    look: { ...look, surveys: [...look.surveys.filter((each) => each.node !== node), survey] },
+    inspection: {
+      ...inspection,
+      nodeStates: [...inspection.nodeStates.filter((each) => each.node !== node), nodeState],
+    },
     parked,
     furnishing: planSetup({
       node,
@@ -67,7 +78,7 @@ export async function lookAtSite(reach: Reach, look: MembersLook, options: SiteO
       from: through.node,
       now: new Date(),
       draft: draft?.text,
-      site: { certificates, etcd: survey.etcd },
+      host: { certificates, etcd: nodeState.etcd },
     }),
   };
 }
@@ -77,8 +88,8 @@ export async function lookAtSite(reach: Reach, look: MembersLook, options: SiteO
  * @throws {Failure} `address-in-manifest` if the flags give different ones.
  */
 export function assertAddressesApply(
-  { node, peerUrls = [], clientUrls = [] }: Pick<SiteOptions, 'node' | 'peerUrls' | 'clientUrls'>,
-  { survey: { etcd, workloads, fencedBy }, parked }: Pick<MemberSite, 'survey' | 'parked'>,
+  { node, peerUrls = [], clientUrls = [] }: Pick<JoiningOptions, 'node' | 'peerUrls' | 'clientUrls'>,
+  { survey: { etcd, workloads, fencedBy }, parked }: Pick<MemberHost, 'survey' | 'parked'>,
 ): void {
   if (etcd === undefined) return;
   const said = [
@@ -100,14 +111,14 @@ export function assertAddressesApply(
 /** Describes the new member and its peers, for the template request. */
 function newMember(
   reach: Reach,
-  look: MembersLook,
-  found: MemberSite,
-  { node, replaces, leaving, peerUrls, clientUrls }: SiteOptions,
+  inspection: MembersInspection,
+  found: MemberHost,
+  { node, replaces, leaving, peerUrls, clientUrls }: JoiningOptions,
 ): TemplateRequest {
   // If the node's configuration is gone, only the member list still has its name and URLs.
-  const own = membersOf(readMembership(look, node).members, node);
+  const own = membersOf(readMembership(inspection, node).members, node);
   const [listed] = own;
-  const { members } = readMembership(look, replaces ?? node);
+  const { members } = readMembership(inspection, replaces ?? node);
   const others = members.filter(({ id }) => !leaving.includes(id) && !own.some((each) => each.id === id));
   return {
     member: listed?.name === undefined || listed.name === '' ? node : listed.name,
@@ -122,8 +133,8 @@ function newMember(
 const curedByManifest = new Set(['etcd-not-found', 'etcd-external']);
 
 /** @throws {Failure} if a new configuration wouldn't help, or the other node has none to derive it from. */
-function draftFor(survey: NodeSurvey, { draft, noDraft }: MemberTemplate, from: string): ConfigurationDraft {
-  if (!curedByManifest.has(survey.noEtcd?.reason ?? '')) throw notSetUp(survey);
+function draftFor(nodeState: NodeState, { draft, noDraft }: MemberTemplate, from: string): ConfigurationDraft {
+  if (!curedByManifest.has(nodeState.noEtcd?.reason ?? '')) throw notSetUp(nodeState);
   if (draft !== undefined) return draft;
   const record = {
     reason: 'host-not-supported',
@@ -134,8 +145,8 @@ function draftFor(survey: NodeSurvey, { draft, noDraft }: MemberTemplate, from: 
   throw failureFrom(record, from);
 }
 
-async function askSite(reach: Reach, node: string, json: object, signal: AbortSignal): Promise<MemberSite> {
-  const request = { target: memberPath.site, schema: memberSite, send: { method: 'POST', json } as const };
+async function askHost(reach: Reach, node: string, json: object, signal: AbortSignal): Promise<MemberHost> {
+  const request = { target: memberPath.host, schema: memberHostReply, send: { method: 'POST', json } as const };
   return await askAgent(reach, nodeNamed(reach, node), request, signal);
 }
 
@@ -144,7 +155,7 @@ function urlsFor(name: 'peerUrls' | 'clientUrls', urls: readonly string[] | unde
 }
 
 /** The address that the node's API server advertises, or else the node's first known address. */
-function addressOf(reach: Reach, node: string, { survey: { apiServer } }: MemberSite): { readonly address?: string } {
+function addressOf(reach: Reach, node: string, { survey: { apiServer } }: MemberHost): { readonly address?: string } {
   const advertised = apiServer === undefined || isLoopback(apiServer.url) ? undefined : hostOf(apiServer.url);
   const address = advertised ?? nodeNamed(reach, node).addresses[0];
   return defined({ address });

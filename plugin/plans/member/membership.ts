@@ -4,13 +4,13 @@
  */
 import { defined } from '../../../core/defined.ts';
 import { Failure, refusal } from '../../../core/failure.ts';
-import type { NodeSurvey } from '../../../core/operation/messages.ts';
+import type { NodeState } from '../../../core/operation/messages.ts';
 import { membersReply, type MemberAnswer, type MembersReply } from '../../../core/protocol/messages.ts';
 import { path } from '../../../core/protocol/paths.ts';
 import { askEach } from '../../connect/agent/ask-agents.ts';
 import { nodeNamed, type Reach } from '../../connect/agent/reach.ts';
 import { joinMembersToNodes, type NodeAddresses } from '../../inspect/join-nodes.ts';
-import { surveyNodes, type SurveyedNodes } from '../../operation/inspect-for-operation.ts';
+import { inspectForOperation, type OperationInspection } from '../../operation/inspect-for-operation.ts';
 import { refusedByEtcd } from '../../operation/refusals.ts';
 import type { ThroughNode } from './plan-rejoin.ts';
 
@@ -30,7 +30,7 @@ export interface Membership {
   readonly through: ThroughNode;
 }
 
-export interface MembersLook extends SurveyedNodes {
+export interface MembersInspection extends OperationInspection {
   readonly nodes: readonly NodeAddresses[];
   /** Each answering member's member list, by node. */
   readonly views: ReadonlyMap<string, MembersReply>;
@@ -42,16 +42,16 @@ export interface MembersLook extends SurveyedNodes {
  * Asks every member for its member list, since they may differ.
  * @param wiped nodes to ignore, because they lost their data and started their own clusters.
  */
-export async function lookAtMembers(
+export async function inspectMembers(
   reach: Reach,
   signal: AbortSignal,
   wiped: readonly string[] = [],
-): Promise<MembersLook> {
+): Promise<MembersInspection> {
   for (const node of wiped) nodeNamed(reach, node);
-  const { surveys, unreached } = await surveyNodes(reach, signal);
-  const answering = new Set(surveys.flatMap(({ node, status }) => (status === undefined ? [] : [node])));
+  const { nodeStates, unreached } = await inspectForOperation(reach, signal);
+  const answering = new Set(nodeStates.flatMap(({ node, status }) => (status === undefined ? [] : [node])));
   const asked = { ...reach, nodes: reach.nodes.filter(({ name }) => answering.has(name) && !wiped.includes(name)) };
-  return { nodes: reach.nodes, surveys, unreached, views: await viewsOf(asked, signal) };
+  return { nodes: reach.nodes, nodeStates, unreached, views: await viewsOf(asked, signal) };
 }
 
 /** Each member's list of members, by node. Leaves out nodes that do not answer. */
@@ -66,20 +66,20 @@ export async function viewsOf(reach: Reach, signal: AbortSignal): Promise<Map<st
  * The member list according to a member that has quorum and is not on the node `without`.
  * @throws {Failure} `no-quorum`, `only-member`, `two-clusters`; exit code 5.
  */
-export function readMembership(look: MembersLook, without?: string): Membership {
-  const candidates = [...look.views]
+export function readMembership(inspection: MembersInspection, without?: string): Membership {
+  const candidates = [...inspection.views]
     .filter(([node, view]) => node !== without && ownOf(view)?.status?.readMs !== undefined)
     .sort(
       ([one, view], [other, otherView]) => Number(leads(otherView)) - Number(leads(view)) || (one < other ? -1 : 1),
     );
   const [first] = candidates;
-  if (first === undefined) throw noQuorum(look, without);
+  if (first === undefined) throw noQuorum(inspection, without);
   const apart = candidates.find(([, { etcdClusterId }]) => etcdClusterId !== first[1].etcdClusterId);
   if (apart !== undefined) throw twoClusters(first, apart, without);
   const [node, view] = first;
   const own = ownOf(view);
-  if (own?.status === undefined) throw noQuorum(look, without);
-  const nodeOf = nodeFinder(look, view);
+  if (own?.status === undefined) throw noQuorum(inspection, without);
+  const nodeOf = nodeFinder(inspection, view);
   return {
     clusterId: view.etcdClusterId,
     leader: own.status.leader,
@@ -101,11 +101,11 @@ export function membersOf(members: readonly PlacedMember[], node: string): Place
   return members.filter((member) => member.node === node);
 }
 
-function nodeFinder({ surveys, nodes }: MembersLook, view: MembersReply) {
+function nodeFinder({ nodeStates, nodes }: MembersInspection, view: MembersReply) {
   const byPeerUrl = new Map<string, Set<string>>();
-  for (const { node, etcd } of surveys)
+  for (const { node, etcd } of nodeStates)
     for (const url of etcd?.peerUrls ?? []) byPeerUrl.set(url, (byPeerUrl.get(url) ?? new Set()).add(node));
-  const found = new Map(surveys.map((survey) => [survey.node, etcdOf(survey)]));
+  const found = new Map(nodeStates.map((nodeState) => [nodeState.node, etcdOf(nodeState)]));
   const joined = joinMembersToNodes(view, nodes, found);
   return ({ id, peerUrls }: MemberAnswer): string | undefined => {
     const owners = new Set(peerUrls.flatMap((url) => [...(byPeerUrl.get(url) ?? [])]));
@@ -113,7 +113,7 @@ function nodeFinder({ surveys, nodes }: MembersLook, view: MembersReply) {
   };
 }
 
-function etcdOf({ etcd }: NodeSurvey) {
+function etcdOf({ etcd }: NodeState) {
   return defined({ etcd });
 }
 
@@ -133,10 +133,15 @@ function leads(view: MembersReply): boolean {
  * Refuses if the node has the only member of a healthy cluster. Doesn't apply if other nodes have data or are silent,
  * since this node may then have been wiped.
  */
-function onlyMember({ views, surveys, unreached }: MembersLook, node: string | undefined): Failure | undefined {
+function onlyMember(
+  { views, nodeStates, unreached }: MembersInspection,
+  node: string | undefined,
+): Failure | undefined {
   const view = node === undefined ? undefined : views.get(node);
   if (node === undefined || view?.members.length !== 1 || ownOf(view)?.status?.readMs === undefined) return undefined;
-  const hasData = surveys.some((each) => each.node !== node && each.fencedBy === undefined && each.places?.hasMember);
+  const hasData = nodeStates.some(
+    (each) => each.node !== node && each.fencedBy === undefined && each.places?.hasMember,
+  );
   if (hasData || unreached.size > 0) return undefined;
   return refusal({
     reason: 'only-member',
@@ -151,11 +156,11 @@ export function onlyNext(target: string): string {
   return `nothing was touched; add another first: kubectl etcd member add NEW, then: kubectl etcd member remove ${target}`;
 }
 
-function noQuorum(look: MembersLook, without: string | undefined): Failure {
-  const otherReason = onlyMember(look, without) ?? refusedByEtcd(look.surveys);
+function noQuorum(inspection: MembersInspection, without: string | undefined): Failure {
+  const otherReason = onlyMember(inspection, without) ?? refusedByEtcd(inspection.nodeStates);
   if (otherReason !== undefined) return otherReason;
-  const { views, surveys } = look;
-  const others = surveys.filter(({ node }) => node !== without);
+  const { views, nodeStates } = inspection;
+  const others = nodeStates.filter(({ node }) => node !== without);
   return refusal({
     reason: 'no-quorum',
     what: `no member${without === undefined ? '' : ' on another node'} confirms reads: changing members requires a quorum`,

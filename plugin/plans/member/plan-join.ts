@@ -1,5 +1,5 @@
 /** Plans how a member joins on a node, from the checked facts. Pure. */
-import type { NodeSurvey } from '../../../core/operation/messages.ts';
+import type { NodeState } from '../../../core/operation/messages.ts';
 import type { Phase, Plan } from '../../../core/operation/plan.ts';
 import {
   membershipAssumptions,
@@ -8,7 +8,7 @@ import {
   sameMemberAssumptions,
 } from '../../operation/assumptions.ts';
 import type { RejoinCheck } from './check-rejoin.ts';
-import { membersOf, type MembersLook, type PlacedMember } from './membership.ts';
+import { membersOf, type MembersInspection, type PlacedMember } from './membership.ts';
 import { preparePhases, rejoinPhases } from './plan-rejoin.ts';
 import { replacePhases, type Leaving } from './plan-replace.ts';
 import { settleFirst } from './settle-first.ts';
@@ -23,16 +23,16 @@ export interface Join {
 
 export interface JoinFacts extends Pick<Plan, 'id' | 'by' | 'cluster'> {
   readonly may: RejoinCheck;
-  readonly look: MembersLook;
+  readonly inspection: MembersInspection;
   readonly now: Date;
   /** Sentences describing writes that only this node has. */
   readonly apart: readonly string[];
 }
 
 /** Every answering node takes part, so that none can start another operation meanwhile. */
-export function planJoin({ kind, leaving }: Join, { may, look, now, apart, id, by, cluster }: JoinFacts): Plan {
+export function planJoin({ kind, leaving }: Join, { may, inspection, now, apart, id, by, cluster }: JoinFacts): Plan {
   const target = may.facts.node.name;
-  const { told, truth } = updateOthers({ may, look, id, leaving });
+  const { told, truth } = updateOthers({ may, inspection, id, leaving });
   const facts = { ...may.facts, id, by, etcdServers: told.etcdServers };
   // A rejoin doesn't change the set of members, so the other nodes need no update.
   const others = kind === 'rejoin' ? [] : [told, truth];
@@ -44,7 +44,7 @@ export function planJoin({ kind, leaving }: Join, { may, look, now, apart, id, b
     title: titleOf({ kind, leaving }, target),
     createdAt: now.toISOString(),
     cluster,
-    nodes: look.surveys
+    nodes: inspection.nodeStates
       .filter(({ node, fencedBy }) => node === target || fencedBy === undefined)
       .map(({ node }) => node)
       .sort(),
@@ -57,7 +57,7 @@ export function planJoin({ kind, leaving }: Join, { may, look, now, apart, id, b
           : [...replacePhases(facts, leaving, told.phases), ...truth.phases]),
       ],
       may,
-      look.surveys,
+      inspection.nodeStates,
     ),
     aftermath: [
       ...apart.map((what) => ({ what })),
@@ -71,15 +71,15 @@ export function planJoin({ kind, leaving }: Join, { may, look, now, apart, id, b
 function withAssumptions(
   phases: readonly Phase[],
   { facts, membership }: RejoinCheck,
-  surveys: readonly NodeSurvey[],
+  nodeStates: readonly NodeState[],
 ): Phase[] {
   const add = phases.findIndex(({ name }) => name === 'add');
   const leaving = facts.stale.map(({ id }) => id);
   const before = [
     ...membershipAssumptions(facts.through.node, membership, leaving),
-    ...surveys.filter(({ node }) => node === facts.node.name).flatMap((survey) => ownAssumptions(survey)),
+    ...nodeStates.filter(({ node }) => node === facts.node.name).flatMap((nodeState) => ownAssumptions(nodeState)),
   ];
-  const after = surveys.filter(({ node }) => node === facts.through.node).flatMap(sameMemberAssumptions);
+  const after = nodeStates.filter(({ node }) => node === facts.through.node).flatMap(sameMemberAssumptions);
   return addAssumptions(phases, ({ touches }, index) => (touches !== true ? [] : index < add ? before : after));
 }
 
@@ -112,10 +112,10 @@ function titleOf({ kind, leaving }: Join, target: string): string {
 /** Plans the updates to the API servers' --etcd-servers and the other nodes' --initial-cluster. */
 function updateOthers({
   may: { facts, membership },
-  look,
+  inspection,
   id,
   leaving,
-}: Pick<JoinFacts, 'may' | 'look' | 'id'> & { readonly leaving: Leaving | undefined }): {
+}: Pick<JoinFacts, 'may' | 'inspection' | 'id'> & { readonly leaving: Leaving | undefined }): {
   readonly told: ServersUpdate;
   readonly truth: InitialClusterUpdate;
 } {
@@ -123,7 +123,7 @@ function updateOthers({
   const { members, leader } = membership;
   const gone = new Set([...facts.stale, ...(leaving?.members ?? [])].map((member) => member.id));
   const staying = members.filter((member) => !gone.has(member.id));
-  const there = look.surveys.filter(({ fencedBy }) => fencedBy === undefined);
+  const there = inspection.nodeStates.filter(({ fencedBy }) => fencedBy === undefined);
   const joined = { ...etcd, node: target, clientUrls: etcd.advertisedClientUrls };
   return {
     told: updateEtcdServers(
@@ -134,7 +134,7 @@ function updateOthers({
         started: target,
         touches: true,
         servesNewData: true,
-        surveys: look.surveys.filter(
+        nodeStates: inspection.nodeStates.filter(
           ({ node, fencedBy }) => node === target || (fencedBy === undefined && node !== leaving?.node),
         ),
       },
@@ -144,13 +144,13 @@ function updateOthers({
       leader: members.find((member) => member.id === leader)?.node,
       members: [...staying, joined].map(listedMember),
       allWell: staying.every(({ isWell }) => isWell),
-      surveys: there.filter(({ node }) => node !== target && membersOf(staying, node).length > 0),
+      nodeStates: there.filter(({ node }) => node !== target && membersOf(staying, node).length > 0),
     }),
   };
 }
 
-function aftermathOf({ node, survey }: Leaving): NonNullable<Plan['aftermath']> {
-  if (survey === undefined)
+function aftermathOf({ node, nodeState }: Leaving): NonNullable<Plan['aftermath']> {
+  if (nodeState === undefined)
     return [
       {
         what: `${node} was not stopped: its member has left the cluster and cannot return; make sure that it stays off`,

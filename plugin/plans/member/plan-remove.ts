@@ -1,5 +1,5 @@
 /** Plans the permanent removal of a member. Pure. */
-import type { NodeSurvey } from '../../../core/operation/messages.ts';
+import type { NodeState } from '../../../core/operation/messages.ts';
 import type { Phase, Plan } from '../../../core/operation/plan.ts';
 import type { Step } from '../../../core/operation/steps.ts';
 import { membershipAssumptions, ownAssumptions, addAssumptions } from '../../operation/assumptions.ts';
@@ -13,29 +13,29 @@ import {
   touchesNode,
 } from '../../operation/plan-parts.ts';
 import type { RemoveCheck } from './check-remove.ts';
-import { membersOf, type MembersLook, type PlacedMember } from './membership.ts';
+import { membersOf, type MembersInspection, type PlacedMember } from './membership.ts';
 import { settleFirst } from './settle-first.ts';
 import { updateEtcdServers } from './update-etcd-servers.ts';
 import { listedMember, updateInitialCluster } from './update-initial-cluster.ts';
 
 export interface RemoveFacts extends Pick<Plan, 'id' | 'by' | 'cluster'> {
   readonly may: RemoveCheck;
-  readonly look: MembersLook;
+  readonly inspection: MembersInspection;
   readonly now: Date;
 }
 
 /** @param target the node or member ID as the user gave it. @throws {Failure} the errors of updateEtcdServers. */
-export function planRemove(target: string, { may, look, now, id, by, cluster }: RemoveFacts): Plan {
-  const own = may.survey?.node;
+export function planRemove(target: string, { may, inspection, now, id, by, cluster }: RemoveFacts): Plan {
+  const own = may.nodeState?.node;
   const { members, leader } = may.membership;
   const staying = members.filter((each) => !may.members.some((gone) => gone.id === each.id));
-  const there = look.surveys.filter(({ node, fencedBy }) => fencedBy === undefined && node !== own);
+  const there = inspection.nodeStates.filter(({ node, fencedBy }) => fencedBy === undefined && node !== own);
   // Update the API servers first, so that none uses a missing member, and so that this can still be rolled back.
-  const told = updateEtcdServers({ before: members, after: staying }, { id, surveys: there, touches: true });
+  const told = updateEtcdServers({ before: members, after: staying }, { id, nodeStates: there, touches: true });
   const truth = updateInitialCluster({
     id,
     members: staying.map(listedMember),
-    surveys: there.filter(({ node }) => membersOf(staying, node).length > 0),
+    nodeStates: there.filter(({ node }) => membersOf(staying, node).length > 0),
     allWell: staying.every(({ isWell }) => isWell),
     leader: members.find((each) => each.id === leader)?.node,
   });
@@ -48,7 +48,7 @@ export function planRemove(target: string, { may, look, now, id, by, cluster }: 
     createdAt: now.toISOString(),
     cluster,
     // Fenced nodes take no part, since they are already stopped.
-    nodes: look.surveys
+    nodes: inspection.nodeStates
       .filter(({ fencedBy }) => fencedBy === undefined)
       .map(({ node }) => node)
       .sort(),
@@ -69,14 +69,14 @@ export function planRemove(target: string, { may, look, now, id, by, cluster }: 
 }
 
 /** Until the member has left, assumes that the member list is unchanged and the remaining members keep serving. */
-function withAssumptions(phases: readonly Phase[], { members, membership, survey }: RemoveCheck): Phase[] {
+function withAssumptions(phases: readonly Phase[], { members, membership, nodeState }: RemoveCheck): Phase[] {
   const last = phases.findIndex(({ name }) => name === 'remove');
   const leaving = members.map(({ id }) => id);
   return addAssumptions(phases, ({ touches }, index) =>
     index <= last && touches === true
       ? [
           ...membershipAssumptions(membership.through.node, membership, leaving),
-          ...(survey === undefined ? [] : ownAssumptions(survey)),
+          ...(nodeState === undefined ? [] : ownAssumptions(nodeState)),
         ]
       : [],
   );
@@ -85,10 +85,10 @@ function withAssumptions(phases: readonly Phase[], { members, membership, survey
 /** Removes the member, stops it on its node, and sets its data aside so that nothing there looks like a member. */
 export function removePhases(
   id: string,
-  { members, membership, survey, removeFirst }: Omit<RemoveCheck, 'warnings'>,
+  { members, membership, nodeState, removeFirst }: Omit<RemoveCheck, 'warnings'>,
 ): Phase[] {
   const remove = leavePhase(membership.through.node, members);
-  const apart = survey === undefined ? [] : stopAndSetAside(id, survey);
+  const apart = nodeState === undefined ? [] : stopAndSetAside(id, nodeState);
   if (removeFirst) return [remove, ...apart];
   const staying = membership.members.filter((each) => !members.some((gone) => gone.id === each.id));
   const stopsVoter = apart.length > 0 && members.some(({ learner }) => !learner);
@@ -109,7 +109,7 @@ export function leavePhase(through: string, members: readonly PlacedMember[]): P
 }
 
 /** Stops a node's workloads and sets its data aside. @param suffix keeps phase names unique within the plan. */
-export function stopAndSetAside(id: string, { node, workloads, places }: NodeSurvey, suffix = ''): Phase[] {
+export function stopAndSetAside(id: string, { node, workloads, places }: NodeState, suffix = ''): Phase[] {
   if (places === undefined) return [];
   const own = workloads.map((each) => withOwnAside(id, each));
   const startsAgain = places.hasMember;

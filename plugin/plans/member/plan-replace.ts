@@ -1,8 +1,8 @@
 /** The extra phases for replacing a member with one on another node. Pure. */
 import { refusal } from '../../../core/failure.ts';
-import type { NodeSurvey } from '../../../core/operation/messages.ts';
+import type { NodeState } from '../../../core/operation/messages.ts';
 import type { Phase } from '../../../core/operation/plan.ts';
-import { membersOf, readMembership, type MembersLook, type PlacedMember } from './membership.ts';
+import { membersOf, readMembership, type MembersInspection, type PlacedMember } from './membership.ts';
 import { rejoinPhases, type RejoinFacts } from './plan-rejoin.ts';
 import { stopAndSetAside, leavePhase } from './plan-remove.ts';
 
@@ -11,14 +11,14 @@ export interface Leaving {
   readonly node: string;
   readonly members: readonly PlacedMember[];
   /** Set if the node must be stopped: its agent answers and it isn't fenced. */
-  readonly survey: NodeSurvey | undefined;
+  readonly nodeState: NodeState | undefined;
   /** The member is healthy and stays until the new one votes, so the cluster never shrinks. */
   readonly whenAdded: boolean;
 }
 
 /** @throws {Failure} `no-member-here`; `node-not-reached` if the node is silent and not declared dead. */
-export function leavingMember(node: string, look: MembersLook, dead: readonly string[]): Leaving {
-  const members = membersOf(readMembership(look, node).members, node);
+export function leavingMember(node: string, inspection: MembersInspection, dead: readonly string[]): Leaving {
+  const members = membersOf(readMembership(inspection, node).members, node);
   if (members.length === 0)
     throw refusal({
       reason: 'no-member-here',
@@ -26,17 +26,17 @@ export function leavingMember(node: string, look: MembersLook, dead: readonly st
       node,
       next: 'nothing was touched; to add one: kubectl etcd member add NODE',
     });
-  const found = look.surveys.find((each) => each.node === node);
+  const found = inspection.nodeStates.find((each) => each.node === node);
   if (found === undefined && !dead.includes(node))
     throw refusal({
       reason: 'node-not-reached',
       what: 'its agent does not answer, so it cannot be stopped',
       node,
-      why: look.unreached.get(node)?.message,
+      why: inspection.unreached.get(node)?.message,
       next: `nothing was touched; make sure that it is off and stays off; then add --dead ${node}`,
     });
-  const survey = found?.etcd === undefined || found.fencedBy !== undefined ? undefined : found;
-  return { node, members, survey, whenAdded: members.every(({ isWell, learner }) => isWell && !learner) };
+  const nodeState = found?.etcd === undefined || found.fencedBy !== undefined ? undefined : found;
+  return { node, members, nodeState, whenAdded: members.every(({ isWell, learner }) => isWell && !learner) };
 }
 
 /**
@@ -46,8 +46,8 @@ export function leavingMember(node: string, look: MembersLook, dead: readonly st
  */
 export function replacePhases(facts: RejoinFacts, leaving: Leaving, told: readonly Phase[]): Phase[] {
   const { id, through } = facts;
-  const { node, members, survey, whenAdded } = leaving;
-  const apart = survey === undefined ? [] : stopAndSetAside(id, survey, `-${node}`);
+  const { node, members, nodeState, whenAdded } = leaving;
+  const apart = nodeState === undefined ? [] : stopAndSetAside(id, nodeState, `-${node}`);
   if (!whenAdded) return [...apart, ...rejoinPhases(facts), ...told];
   return [
     ...rejoinPhases(facts),

@@ -1,7 +1,7 @@
 /** Plans what a node needs before it can run a member: certificates, their CA, and a manifest. Pure. */
 import { defined } from '../../../core/defined.ts';
 import { refusal, type Failure } from '../../../core/failure.ts';
-import type { MemberSite, MemberTemplate } from '../../../core/operation/member-site.ts';
+import type { MemberHost, MemberTemplate } from '../../../core/operation/member-host.ts';
 import type { StepOf } from '../../../core/operation/steps.ts';
 import type { CertificateReport } from '../../../core/protocol/inspection.ts';
 import type { FoundEtcd } from '../../../core/protocol/messages.ts';
@@ -23,7 +23,7 @@ export interface NodeSetup {
 
 export interface SetupFacts {
   readonly node: string;
-  readonly site: Pick<MemberSite, 'certificates'> & { readonly etcd: FoundEtcd };
+  readonly host: Pick<MemberHost, 'certificates'> & { readonly etcd: FoundEtcd };
   readonly template: Pick<MemberTemplate, 'certificates'>;
   /** The node that supplied the template. */
   readonly from: string;
@@ -33,8 +33,8 @@ export interface SetupFacts {
 
 /** @throws {Failure} `authority-foreign`, `authority-unusable`, `certificate-shares-key`; exit code 5. */
 export function planSetup(facts: SetupFacts): NodeSetup {
-  const { site, draft } = facts;
-  const { certificates } = site;
+  const { host, draft } = facts;
+  const { certificates } = host;
   for (const role of authorityRoles) assertSameAuthority(role, facts);
   const bad = new Map<string, CertificateReport>();
   for (const report of certificates)
@@ -60,10 +60,10 @@ function isAuthority(role: CertificateReport['role']): boolean {
 }
 
 /** The health check's pair is specific to kubeadm, and is needed only if the other nodes have one. */
-function isNeeded({ role, keyFile }: CertificateReport, { site, template }: SetupFacts): boolean {
+function isNeeded({ role, keyFile }: CertificateReport, { host, template }: SetupFacts): boolean {
   if (keyFile === undefined || isAuthority(role) || role === 'apiserver-etcd-ca') return false;
   // Without a CA, etcd generates its own certificates (--auto-tls).
-  if (!site.certificates.some((each) => each.role === 'etcd-ca')) return false;
+  if (!host.certificates.some((each) => each.role === 'etcd-ca')) return false;
   const elsewhere = template.certificates.find((each) => each.role === role);
   return role !== 'etcd-healthcheck-client' || elsewhere?.facts !== undefined;
 }
@@ -78,15 +78,15 @@ function isFit({ facts }: CertificateReport, { now }: SetupFacts): boolean {
   );
 }
 
-function pairOf({ role, file, keyFile = '', facts: old }: CertificateReport, { node, site }: SetupFacts): IssuedPair {
-  const authority = authorityFor(role, site.certificates);
+function pairOf({ role, file, keyFile = '', facts: old }: CertificateReport, { node, host }: SetupFacts): IssuedPair {
+  const authority = authorityFor(role, host.certificates);
   // If the old certificate is for another node or from another CA, copy nothing from it.
   const anew = old !== undefined && (old.signed !== true || (old.notCovered ?? []).length > 0);
   return {
     certFile: file,
     keyFile,
     authority: { certFile: authority?.file ?? '', keyFile: authority?.keyFile ?? '' },
-    profile: profileFor(role, node, site.etcd),
+    profile: profileFor(role, node, host.etcd),
     ...(anew ? { anew } : {}),
   };
 }
@@ -107,12 +107,12 @@ function authorityToCopy(
 }
 
 /** With another cluster's CA, the node and the existing members would reject each other's certificates. */
-function assertSameAuthority(role: CertificateReport['role'], { site, template, node, from }: SetupFacts): void {
-  const own = site.certificates.find((each) => each.role === role)?.facts;
+function assertSameAuthority(role: CertificateReport['role'], { host, template, node, from }: SetupFacts): void {
+  const own = host.certificates.find((each) => each.role === role)?.facts;
   const theirs = template.certificates.find((each) => each.role === role)?.facts;
   if (own === undefined || theirs === undefined) return;
   if (own.fingerprints.some((each) => theirs.fingerprints.includes(each))) return;
-  const file = site.certificates.find((each) => each.role === role)?.file ?? '';
+  const file = host.certificates.find((each) => each.role === role)?.file ?? '';
   throw refusal({
     reason: 'authority-foreign',
     what: `${file} is not signed by the CA that this cluster's members trust`,
@@ -123,8 +123,8 @@ function assertSameAuthority(role: CertificateReport['role'], { site, template, 
 }
 
 /** If two certificates share a key, a new key for one would break the other. */
-function assertOwnKey({ file, keyFile }: CertificateReport, { site, node }: SetupFacts): void {
-  const other = site.certificates.find((each) => each.keyFile === keyFile && each.file !== file);
+function assertOwnKey({ file, keyFile }: CertificateReport, { host, node }: SetupFacts): void {
+  const other = host.certificates.find((each) => each.keyFile === keyFile && each.file !== file);
   if (other === undefined) return;
   throw refusal({
     reason: 'certificate-shares-key',

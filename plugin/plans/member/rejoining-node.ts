@@ -1,7 +1,7 @@
 /** Facts about a node whose member is to be replaced by a new one. Pure. */
 import { defined } from '../../../core/defined.ts';
 import { exitCode, type Failure } from '../../../core/failure.ts';
-import type { NodeSurvey } from '../../../core/operation/messages.ts';
+import type { NodeState } from '../../../core/operation/messages.ts';
 import type { Workload } from '../../../core/operation/workload.ts';
 import { failureFrom } from '../../../core/protocol/failure-record.ts';
 import type { FoundEtcd } from '../../../core/protocol/messages.ts';
@@ -10,10 +10,10 @@ import { isEtcd, withOwnAside } from '../../operation/plan-parts.ts';
 export interface RejoiningNode {
   readonly name: string;
   readonly etcd: FoundEtcd;
-  readonly places: NonNullable<NodeSurvey['places']>;
+  readonly places: NonNullable<NodeState['places']>;
   /** etcd comes first. On a fenced node, these are the workloads that the fence stopped. */
   readonly workloads: readonly Workload[];
-  readonly apiServer?: NodeSurvey['apiServer'];
+  readonly apiServer?: NodeState['apiServer'];
   /** The operation that fenced the node, if any. The fence is lifted once the old data is set aside. */
   readonly fencedBy?: string | undefined;
   /**
@@ -23,9 +23,9 @@ export interface RejoiningNode {
 }
 
 /** @throws {Failure} exit code 5, if the node isn't set up to run etcd. */
-export function rejoiningNode(survey: NodeSurvey, parked: readonly Workload[] = []): RejoiningNode {
-  const { node: name, etcd, places, workloads, apiServer, fencedBy } = survey;
-  if (etcd === undefined || places === undefined) throw notSetUp(survey);
+export function rejoiningNode(nodeState: NodeState, parked: readonly Workload[] = []): RejoiningNode {
+  const { node: name, etcd, places, workloads, apiServer, fencedBy } = nodeState;
+  if (etcd === undefined || places === undefined) throw notSetUp(nodeState);
   return { name, etcd, places, workloads, fencedBy, parked, ...defined({ apiServer }) };
 }
 
@@ -52,7 +52,7 @@ export function configurationFile(node: Pick<RejoiningNode, 'etcd' | 'workloads'
   return aside?.by === 'static-pod' ? aside.aside : node.etcd.source;
 }
 
-export function notSetUp({ node, noEtcd }: NodeSurvey): Failure {
+export function notSetUp({ node, noEtcd }: NodeState): Failure {
   const record = { reason: 'etcd-not-found', what: 'no configuration says how to run etcd here', ...noEtcd };
   return failureFrom({ ...record, exit: exitCode.refused }, node);
 }

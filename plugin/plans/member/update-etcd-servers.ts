@@ -1,7 +1,7 @@
 /** Updates `--etcd-servers` on API servers that list members individually. Pure. */
 import { defined } from '../../../core/defined.ts';
 import { refusal, type Failure } from '../../../core/failure.ts';
-import type { NodeSurvey } from '../../../core/operation/messages.ts';
+import type { NodeState } from '../../../core/operation/messages.ts';
 import type { Phase, Plan } from '../../../core/operation/plan.ts';
 import type { EtcdServers } from '../../../core/operation/steps.ts';
 import { hostAndPort, isLoopback } from '../../../core/url.ts';
@@ -20,7 +20,7 @@ export interface Change {
  * The new --etcd-servers; undefined if unchanged, as with kubeadm, whose API servers use only their own member.
  * Addresses that belong to no member are kept.
  */
-export function updatedServers({ node, etcdServers }: NodeSurvey, { before, after }: Change): EtcdServers | undefined {
+export function updatedServers({ node, etcdServers }: NodeState, { before, after }: Change): EtcdServers | undefined {
   const from = etcdServers?.list ?? '';
   const urls = from.split(',').filter(Boolean);
   const memberAt = (url: string, members: readonly Served[]) =>
@@ -52,17 +52,17 @@ export function updateEtcdServers(
   change: Change,
   {
     id,
-    surveys,
+    nodeStates,
     started,
     ...marks
-  }: { readonly id: string; readonly surveys: readonly NodeSurvey[]; readonly started?: string } & Pick<
+  }: { readonly id: string; readonly nodeStates: readonly NodeState[]; readonly started?: string } & Pick<
     Phase,
     'touches' | 'servesNewData'
   >,
 ): ServersUpdate {
-  const wanted = surveys.flatMap((survey) => {
-    const [told, etcdServers] = [survey.etcdServers, updatedServers(survey, change)];
-    return told === undefined || etcdServers === undefined ? [] : [{ ...survey, ...told, etcdServers }];
+  const wanted = nodeStates.flatMap((nodeState) => {
+    const [told, etcdServers] = [nodeState.etcdServers, updatedServers(nodeState, change)];
+    return told === undefined || etcdServers === undefined ? [] : [{ ...nodeState, ...told, etcdServers }];
   });
   const editable = wanted.filter(({ fixed }) => fixed === undefined);
   return {

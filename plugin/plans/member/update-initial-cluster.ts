@@ -1,7 +1,7 @@
 /** Updates the member list in the other nodes' manifests. Pure. */
 import { defined } from '../../../core/defined.ts';
 import { initialClusterOf, type MemberIdentity } from '../../../core/operation/identity.ts';
-import type { NodeSurvey } from '../../../core/operation/messages.ts';
+import type { NodeState } from '../../../core/operation/messages.ts';
 import type { Phase, Plan } from '../../../core/operation/plan.ts';
 import type { EtcdFlags } from '../../../core/operation/steps.ts';
 import { graceSeconds, isApiServer, isEtcd, phaseOf, withOwnAside } from '../../operation/plan-parts.ts';
@@ -12,7 +12,7 @@ export interface InitialClusterFacts {
   /** The final members, with their client URLs. */
   readonly members: readonly (Pick<MemberIdentity, 'name' | 'peerUrls'> & { readonly url: string | undefined })[];
   /** The nodes of all members except the new one. */
-  readonly surveys: readonly NodeSurvey[];
+  readonly nodeStates: readonly NodeState[];
   /** All members are healthy, so each can be restarted. */
   readonly allWell: boolean;
   /** The leader's node. It goes last, to avoid repeated elections. */
@@ -34,12 +34,12 @@ export interface InitialClusterUpdate {
 export function updateInitialCluster({
   id,
   members,
-  surveys,
+  nodeStates,
   allWell,
   leader,
 }: InitialClusterFacts): InitialClusterUpdate {
   const flags = { 'initial-cluster': initialClusterOf(members), 'initial-cluster-state': 'existing' };
-  const wrong = surveys.filter(({ etcd }) => etcd !== undefined && !isUpToDate(etcd.initial, members));
+  const wrong = nodeStates.filter(({ etcd }) => etcd !== undefined && !isUpToDate(etcd.initial, members));
   const mendable = wrong.filter(({ etcdFlagsFixed }) => etcdFlagsFixed === undefined);
   const [spared, left] = allWell && members.length >= enoughMembers ? [mendable, []] : [[], mendable];
   const endpoints = members.flatMap(({ name, url }) => (url === undefined ? [] : [{ name, url }]));
@@ -49,7 +49,7 @@ export function updateInitialCluster({
       const movable = workloads.map((each) => withOwnAside(id, each));
       const [etcd, apiServers] = [movable.filter(isEtcd), movable.filter(isApiServer)];
       // Check from another node, because this node's etcd may be stopped when the phase is resumed.
-      const through = surveys.find((other) => other.node !== node && other.etcd !== undefined)?.node;
+      const through = nodeStates.find((other) => other.node !== node && other.etcd !== undefined)?.node;
       const others = endpoints.filter(({ name }) => name !== own?.name);
       const phase = phaseOf(
         `manifest-${node}`,
@@ -103,7 +103,7 @@ function wrongMembersText(nodes: readonly string[]): string {
 
 /** Whether the configuration already lists these members, in any order. */
 function isUpToDate(
-  initial: NonNullable<NodeSurvey['etcd']>['initial'],
+  initial: NonNullable<NodeState['etcd']>['initial'],
   members: readonly Pick<MemberIdentity, 'name' | 'peerUrls'>[],
 ): boolean {
   const sorted = (cluster: string) => cluster.split(',').toSorted().join();

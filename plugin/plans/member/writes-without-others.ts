@@ -1,5 +1,5 @@
 /** Finds writes that a fenced node has on disk and the recovered cluster lacks. Pure. */
-import type { NodeSurvey } from '../../../core/operation/messages.ts';
+import type { NodeState } from '../../../core/operation/messages.ts';
 import { allSteps, type Plan } from '../../../core/operation/plan.ts';
 
 export interface WritesWithoutOthers {
@@ -14,8 +14,11 @@ export interface WritesWithoutOthers {
  * Finds entries that only the old cluster has, written by members that a recovery left out. Undefined if there are
  * none, or if that is unknown.
  */
-export function writesWithoutOthers(survey: Pick<NodeSurvey, 'raft'>, recovery: Plan): WritesWithoutOthers | undefined {
-  const { raft } = survey;
+export function writesWithoutOthers(
+  nodeState: Pick<NodeState, 'raft'>,
+  recovery: Plan,
+): WritesWithoutOthers | undefined {
+  const { raft } = nodeState;
   for (const { does } of allSteps(recovery)) {
     if (does.kind !== 'force-new-cluster' || raft?.clusterId !== does.clusterId) continue;
     const entries = Math.max(raft.lastEntry?.index ?? 0, raft.appliedIndex) - does.commitAtLeast;

@@ -1,12 +1,12 @@
 /** Chooses the member to recover the cluster from, or explains why there is none. Pure. */
 import { refusal, type Failure } from '../../../core/failure.ts';
-import type { NodeSurvey } from '../../../core/operation/messages.ts';
+import type { NodeState } from '../../../core/operation/messages.ts';
 import { failureFrom } from '../../../core/protocol/failure-record.ts';
 import { byWhatTheyHold, knownCommitted, newestEntry, ranked, type Survivor } from './rank.ts';
 
 /** A node whose member could continue alone. */
 export interface Candidate extends Survivor {
-  readonly survey: NodeSurvey;
+  readonly nodeState: NodeState;
 }
 
 export interface Choice {
@@ -22,15 +22,15 @@ export interface Choice {
  * @param unreached why the other nodes can't take part.
  */
 export function chooseSurvivor(
-  surveys: readonly NodeSurvey[],
+  nodeStates: readonly NodeState[],
   from: string | undefined,
   unreached: ReadonlyMap<string, Failure> = new Map(),
 ): Choice {
-  const all = surveys.flatMap((survey) => candidateOf(survey) ?? []);
-  if (all.length === 0) return { candidates: [], survivor: undefined, refusals: [noSurvivor(surveys, unreached)] };
+  const all = nodeStates.flatMap((nodeState) => candidateOf(nodeState) ?? []);
+  if (all.length === 0) return { candidates: [], survivor: undefined, refusals: [noSurvivor(nodeStates, unreached)] };
   const asked = all.find(({ node }) => node === from);
   if (from !== undefined && asked === undefined)
-    return { candidates: ranked(all), survivor: undefined, refusals: [cannotBe(from, surveys)] };
+    return { candidates: ranked(all), survivor: undefined, refusals: [cannotBe(from, nodeStates)] };
   const clusterId = asked?.raft.clusterId ?? largestCluster(all);
   if (clusterId === undefined) return { candidates: ranked(all), survivor: undefined, refusals: [twoClusters(all)] };
   const candidates = ranked(all.filter(({ raft }) => raft.clusterId === clusterId));
@@ -41,47 +41,47 @@ export function chooseSurvivor(
 }
 
 /** A candidate must hold a voter's data. A learner may be far behind without anyone noticing. */
-function candidateOf(survey: NodeSurvey): Candidate | undefined {
-  const { node, raft, members = [] } = survey;
+function candidateOf(nodeState: NodeState): Candidate | undefined {
+  const { node, raft, members = [] } = nodeState;
   if (raft === undefined) return undefined;
   const own = members.find(({ id }) => id === raft.memberId);
-  return own === undefined || own.learner === true ? undefined : { node, raft, survey };
+  return own === undefined || own.learner === true ? undefined : { node, raft, nodeState };
 }
 
 /** The cluster with the most known members, since a wiped node may have started its own. Undefined on a tie. */
 function largestCluster(candidates: readonly Candidate[]): string | undefined {
   const sizes = new Map<string, number>();
-  for (const { raft, survey } of candidates)
-    sizes.set(raft.clusterId, Math.max(sizes.get(raft.clusterId) ?? 0, survey.members?.length ?? 0));
+  for (const { raft, nodeState } of candidates)
+    sizes.set(raft.clusterId, Math.max(sizes.get(raft.clusterId) ?? 0, nodeState.members?.length ?? 0));
   const [first, second] = [...sizes].sort(([, one], [, other]) => other - one);
   return first !== undefined && first[1] !== second?.[1] ? first[0] : undefined;
 }
 
-function noSurvivor(surveys: readonly NodeSurvey[], unreached: ReadonlyMap<string, Failure>): Failure {
+function noSurvivor(nodeStates: readonly NodeState[], unreached: ReadonlyMap<string, Failure>): Failure {
   const silent = [...unreached].map(([node, { what, why }]) => `${node}: ${why ?? what}`);
   return refusal({
     reason: 'no-survivor',
     what: 'no member has usable data',
-    why: [...surveys.map(whyNoCandidate), ...silent].join('\n') || 'no agent answers',
+    why: [...nodeStates.map(whyNoCandidate), ...silent].join('\n') || 'no agent answers',
     next: 'bring back the agent on a node that has data; or restore the newest snapshot: kubectl etcd restore SNAPSHOT',
   });
 }
 
-function whyNoCandidate(survey: NodeSurvey): string {
-  const { node, raft, noRaft, noEtcd } = survey;
+function whyNoCandidate(nodeState: NodeState): string {
+  const { node, raft, noRaft, noEtcd } = nodeState;
   const why = noRaft ?? noEtcd;
   if (why !== undefined) return failureFrom(why, node).message;
   if (raft === undefined) return `${node}: its data is unknown`;
   return `${node}: it has no vote in its cluster`;
 }
 
-function cannotBe(from: string, surveys: readonly NodeSurvey[]): Failure {
-  const survey = surveys.find(({ node }) => node === from);
+function cannotBe(from: string, nodeStates: readonly NodeState[]): Failure {
+  const nodeState = nodeStates.find(({ node }) => node === from);
   return refusal({
     reason: 'not-a-survivor',
     node: from,
     what: 'the cluster cannot be rebuilt from this node',
-    why: survey === undefined ? 'its agent does not answer, or it is fenced' : whyNoCandidate(survey),
+    why: nodeState === undefined ? 'its agent does not answer, or it is fenced' : whyNoCandidate(nodeState),
     next: 'omit --node: the most up-to-date node is chosen',
   });
 }

@@ -25,7 +25,7 @@ export async function holdBackUnready(
  */
 export function expectedRestore({ survivor, others, held }: Recoverable, cluster: Reach['cluster']): Plan {
   // A stopped member's database has no known size yet; the restore itself checks again.
-  const { dbSizeBytes = 0, errors = [] } = survivor.survey.status ?? {};
+  const { dbSizeBytes = 0, errors = [] } = survivor.nodeState.status ?? {};
   const isOverQuota = errors.some((error) => error.includes('NOSPACE'));
   return planRestore({
     id: 'r-check',

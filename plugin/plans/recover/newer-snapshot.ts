@@ -1,6 +1,6 @@
 /** Checks whether a snapshot holds newer data than the survivor. Pure. */
 import { refusal, type Failure } from '../../../core/failure.ts';
-import type { NodeSurvey } from '../../../core/operation/messages.ts';
+import type { NodeState } from '../../../core/operation/messages.ts';
 import { shell } from '../../../core/shell.ts';
 import { formatAge } from '../../report/units.ts';
 import type { Candidate } from './choose-survivor.ts';
@@ -24,8 +24,8 @@ export interface KnownSnapshot {
 }
 
 /** The safety snapshots that earlier operations left on the nodes. */
-export function safetySnapshots(surveys: readonly NodeSurvey[]): KnownSnapshot[] {
-  return surveys.flatMap(({ node, snapshots = [] }) =>
+export function safetySnapshots(nodeStates: readonly NodeState[]): KnownSnapshot[] {
+  return nodeStates.flatMap(({ node, snapshots = [] }) =>
     snapshots.map(({ path, ...snapshot }) => ({
       ...snapshot,
       called: `${path} on ${node}`,

@@ -3,7 +3,7 @@ import { posix } from 'node:path';
 import { defined } from '../../../core/defined.ts';
 import type { PlacedAssumption } from '../../../core/operation/assumptions.ts';
 import { identityOf, initialClusterOf, type ClusterIdentity } from '../../../core/operation/identity.ts';
-import type { NodeSurvey } from '../../../core/operation/messages.ts';
+import type { NodeState } from '../../../core/operation/messages.ts';
 import type { Phase, Plan } from '../../../core/operation/plan.ts';
 import type { Step } from '../../../core/operation/steps.ts';
 import type { Workload } from '../../../core/operation/workload.ts';
@@ -94,13 +94,13 @@ function assumedBy(phase: string, facts: RecoverFacts, nodes: readonly ReadyNode
     assumes: { that: 'no-quorum', memberId },
   }));
   const newestAtMost = newestEntry(survivor.raft);
-  const held = others.flatMap(({ survey }) =>
-    ownAssumptions(survey, isBehind(survey, survivor) ? { newestAtMost } : {}),
+  const held = others.flatMap(({ nodeState }) =>
+    ownAssumptions(nodeState, isBehind(nodeState, survivor) ? { newestAtMost } : {}),
   );
   switch (phase) {
     case 'stop-control-plane':
     case 'stop-etcd':
-      return [...ownAssumptions(survivor.survey), ...held, ...noQuorum, ...away];
+      return [...ownAssumptions(survivor.nodeState), ...held, ...noQuorum, ...away];
     case 'force-new-cluster':
       return [...held.filter(({ assumes }) => assumes.that === 'data'), ...away];
     case 'start-etcd':
@@ -115,7 +115,7 @@ function assumedBy(phase: string, facts: RecoverFacts, nodes: readonly ReadyNode
  * Whether the node is in the same cluster and isn't known to be ahead. If it is ahead, the user has already agreed to
  * that loss.
  */
-function isBehind({ raft }: NodeSurvey, survivor: RecoverFacts['survivor']): boolean {
+function isBehind({ raft }: NodeState, survivor: RecoverFacts['survivor']): boolean {
   return raft !== undefined && raft.clusterId === survivor.raft.clusterId && holdsCommittedOf(survivor.raft, raft);
 }
 
@@ -126,7 +126,7 @@ function on({ name }: ReadyNode, steps: readonly Step[]): Steps {
 function rehearse(facts: RecoverFacts): Steps {
   const { id, survivor } = facts;
   const places = placesFor(id, survivor.places);
-  const workloads = workloadsOf(id, survivor.survey);
+  const workloads = workloadsOf(id, survivor.nodeState);
   return [
     ...on(survivor, [{ kind: 'rehearse', places, workloads, ...flagsOf(facts) }]),
     ...rejoins(facts).map((each) => ({ node: each.node.name, does: rehearsal(each) })),
@@ -139,8 +139,8 @@ function newIdentity(facts: RecoverFacts): ClusterIdentity {
   return facts.raise.by === undefined ? oldIdentity(facts) : identityOf(members, facts.id);
 }
 
-function oldIdentity({ survivor: { raft, etcd, survey } }: RecoverFacts): ClusterIdentity {
-  const listed = survey.members?.find(({ id }) => id === raft.memberId);
+function oldIdentity({ survivor: { raft, etcd, nodeState } }: RecoverFacts): ClusterIdentity {
+  const listed = nodeState.members?.find(({ id }) => id === raft.memberId);
   const peerUrls = listed === undefined || listed.peerUrls.length === 0 ? etcd.peerUrls : listed.peerUrls;
   return { clusterId: raft.clusterId, members: [{ id: raft.memberId, name: etcd.name, peerUrls: [...peerUrls] }] };
 }
@@ -167,8 +167,8 @@ function forceNewCluster(facts: RecoverFacts): Step {
 
 /** Flags that make etcd fail on an empty directory, where kubeadm's own manifest would start a new cluster. */
 function flagsOf(facts: RecoverFacts) {
-  const { survey } = facts.survivor;
-  if (!survey.workloads.some(isConfigurable)) return {};
+  const { nodeState } = facts.survivor;
+  if (!nodeState.workloads.some(isConfigurable)) return {};
   const [member] = oldIdentity(facts).members;
   // Include the members that will rejoin. etcd ignores this list while it has data, and needs the full list if it loses
   // its data.
@@ -183,7 +183,7 @@ function flagsOf(facts: RecoverFacts) {
 
 function startEtcd(facts: RecoverFacts): Step {
   const { id, survivor } = facts;
-  const workloads = workloadsOf(id, survivor.survey).filter(isEtcd);
+  const workloads = workloadsOf(id, survivor.nodeState).filter(isEtcd);
   return { kind: 'start', workloads, ...flagsOf(facts) };
 }
 
@@ -196,13 +196,13 @@ function check(facts: RecoverFacts): Step {
 
 /** Starts the API server first and waits until it is ready. From then on the cluster is back, with one member. */
 function startControlPlane(id: string, node: ReadyNode): Phase[] {
-  const { survey } = node;
-  const started = (which: (workload: Workload) => boolean, apiServer?: NodeSurvey['apiServer']): Step[] => {
-    const workloads = workloadsOf(id, survey).filter(which);
+  const { nodeState } = node;
+  const started = (which: (workload: Workload) => boolean, apiServer?: NodeState['apiServer']): Step[] => {
+    const workloads = workloadsOf(id, nodeState).filter(which);
     return workloads.length === 0 ? [] : [{ kind: 'start', workloads, ...defined({ apiServer }) }];
   };
-  const { apiServer } = survey;
-  const serves = survey.workloads.some(isApiServer) && apiServer !== undefined;
+  const { apiServer } = nodeState;
+  const serves = nodeState.workloads.some(isApiServer) && apiServer !== undefined;
   const serving = { touches: true, servesNewData: true };
   return [
     phaseOf(
@@ -232,7 +232,7 @@ function rejoins(facts: RecoverFacts): RejoinFacts[] {
   const { id, by, survivor } = facts;
   const { name, etcd, places } = survivor;
   const url = etcd.advertisedClientUrls[0] ?? etcd.clientUrl;
-  const dbSizeBytes = survivor.survey.status?.dbSizeBytes ?? places.usedBytes;
+  const dbSizeBytes = survivor.nodeState.status?.dbSizeBytes ?? places.usedBytes;
   const through = { node: name, name: etcd.name, url, dbSizeBytes };
   const back = broughtBack(facts);
   const members = [survivor, ...back];
@@ -242,7 +242,7 @@ function rejoins(facts: RecoverFacts): RejoinFacts[] {
     by,
     through,
     asLearner,
-    node: rejoiningNode(node.survey),
+    node: rejoiningNode(node.nodeState),
     suffix: `-${node.name}`,
     // force-new-cluster has already removed their old members.
     stale: [],

@@ -1,5 +1,5 @@
 /** Chooses how far to raise a recovered cluster's revisions. Pure. */
-import type { NodeSurvey } from '../../../core/operation/messages.ts';
+import type { NodeState } from '../../../core/operation/messages.ts';
 import { bumpAbove } from '../restore/bump.ts';
 import type { Candidate } from './choose-survivor.ts';
 import { holdsCommittedOf } from './rank.ts';
@@ -16,10 +16,10 @@ export interface Raise {
  * every watch and cache (etcd#16028).
  * @param surveys all remaining nodes.
  */
-export function chooseRaise({ node, raft, survey }: Candidate, surveys: readonly NodeSurvey[]): Raise {
-  const voters = (survey.members ?? []).filter(({ id, learner }) => learner !== true && id !== raft.memberId);
+export function chooseRaise({ node, raft, nodeState }: Candidate, nodeStates: readonly NodeState[]): Raise {
+  const voters = (nodeState.members ?? []).filter(({ id, learner }) => learner !== true && id !== raft.memberId);
   const holdings = voters.map(({ id, name }) => {
-    const held = surveys.find((each) => each.raft?.memberId === id && each.raft.clusterId === raft.clusterId)?.raft;
+    const held = nodeStates.find((each) => each.raft?.memberId === id && each.raft.clusterId === raft.clusterId)?.raft;
     return { name: name || id, held };
   });
   const unknown = holdings.filter(({ held }) => held === undefined).map(({ name }) => name);
@@ -31,7 +31,7 @@ export function chooseRaise({ node, raft, survey }: Candidate, surveys: readonly
     ...(ahead.length === 0 ? [] : [`${ahead.join(', ')} had newer data than ${node}`]),
     ...(unknown.length === 0 ? [] : [`the data on ${unknown.join(', ')} is unknown`]),
   ].join('; ');
-  const { tool } = survey;
+  const { tool } = nodeState;
   if (tool?.canBump !== true)
     return {
       by: undefined,
@@ -39,7 +39,7 @@ export function chooseRaise({ node, raft, survey }: Candidate, surveys: readonly
     };
   const highest = Math.max(
     ...[raft, ...holdings.flatMap(({ held }) => held ?? [])].map(({ revision }) => revision),
-    ...surveys.flatMap(({ snapshots = [], succeeded = [] }) =>
+    ...nodeStates.flatMap(({ snapshots = [], succeeded = [] }) =>
       [...snapshots, ...succeeded].map(({ revision = 0 }) => revision),
     ),
   );

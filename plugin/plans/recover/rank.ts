@@ -1,12 +1,12 @@
 /** Ranks the remaining members by how much committed data they hold. Pure. */
-import type { NodeSurvey } from '../../../core/operation/messages.ts';
+import type { NodeState } from '../../../core/operation/messages.ts';
 
-export type Raft = NonNullable<NodeSurvey['raft']>;
+export type Raft = NonNullable<NodeState['raft']>;
 
 export interface Survivor {
   readonly node: string;
   readonly raft: Raft;
-  readonly survey?: Pick<NodeSurvey, 'damage'>;
+  readonly nodeState?: Pick<NodeState, 'damage'>;
 }
 
 /** The last entry that the member knows to be committed, from its log or because it applied it. */
@@ -49,7 +49,7 @@ export function byWhatTheyHold(candidates: readonly Survivor[]): (one: Survivor,
 /** Best first. Among members that hold the same data, those with a damaged database come last. */
 export function ranked<Candidate extends Survivor>(candidates: readonly Candidate[]): Candidate[] {
   const compared = byWhatTheyHold(candidates);
-  const damage = ({ survey }: Survivor) => Number(survey?.damage !== undefined);
+  const damage = ({ nodeState }: Survivor) => Number(nodeState?.damage !== undefined);
   return candidates.toSorted(
     (one, other) =>
       compared(one, other) ||

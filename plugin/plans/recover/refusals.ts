@@ -1,6 +1,6 @@
 /** Finds every reason to refuse a recovery before anything is touched, and reports them together. Pure. */
 import { exitCode, refusal, type Failure } from '../../../core/failure.ts';
-import type { NodeSurvey } from '../../../core/operation/messages.ts';
+import type { NodeState } from '../../../core/operation/messages.ts';
 import { failureFrom } from '../../../core/protocol/failure-record.ts';
 import type { MemberAnswer } from '../../../core/protocol/messages.ts';
 import type { NodeAddresses } from '../../inspect/join-nodes.ts';
@@ -21,11 +21,11 @@ import { newerSnapshot, type KnownSnapshot } from './newer-snapshot.ts';
 import { chooseRaise, type Raise } from './raise.ts';
 import { unreadYet } from './unread.ts';
 
-export interface LookedAt {
+export interface RecoveryInspection {
   /** The nodes of the installation. */
   readonly known: readonly NodeAddresses[];
   /** Surveys of the nodes whose agents answer. */
-  readonly surveys: readonly NodeSurvey[];
+  readonly nodeStates: readonly NodeState[];
   readonly unreached: ReadonlyMap<string, Failure>;
   /** The member list from an answering member; empty if none answers. */
   readonly live: readonly MemberAnswer[];
@@ -48,7 +48,7 @@ export interface Recoverable {
   /** The other reachable nodes. They are stopped, then rejoined one by one. */
   readonly others: readonly ReadyNode[];
   /** Surveys of all nodes that take part. */
-  readonly here: readonly NodeSurvey[];
+  readonly here: readonly NodeState[];
   /** Nodes that can't be rejoined yet, with the reasons. */
   readonly held: ReadonlyMap<string, readonly Failure[]>;
   readonly leftOut: readonly LeftOut[];
@@ -58,19 +58,19 @@ export interface Recoverable {
 }
 
 /** @throws {Failure} exit code 5, with every reason; `unknown-node`, exit code 2. */
-export function recoverable(asked: AskedRecovery, looked: LookedAt): Recoverable {
-  const { known, surveys, live, unreached } = looked;
-  const here = surveys.filter((survey) => isThere(survey) && !asked.dead.includes(survey.node));
+export function recoverable(asked: AskedRecovery, looked: RecoveryInspection): Recoverable {
+  const { known, nodeStates, live, unreached } = looked;
+  const here = nodeStates.filter((nodeState) => isThere(nodeState) && !asked.dead.includes(nodeState.node));
   if (here.length === 0)
     throw combineRefusals('the recovery cannot start', chooseSurvivor(here, asked.from, unreached).refusals);
-  const part = choosePart({ nodes: here.map(({ node }) => node), dead: asked.dead }, { known, surveys, live });
-  const notMadeOut = notUnderstood(surveys, asked);
+  const part = choosePart({ nodes: here.map(({ node }) => node), dead: asked.dead }, { known, nodeStates, live });
+  const notMadeOut = notUnderstood(nodeStates, asked);
   const unread = here.flatMap(unreadYet);
   const { survivor, candidates, refusals: choice } = chooseSurvivor(here, asked.from, unreached);
-  const ready = here.flatMap((survey) => readyNode(survey) ?? []);
+  const ready = here.flatMap((nodeState) => readyNode(nodeState) ?? []);
   const own = ready.find(({ name }) => name === survivor?.node);
   const reasons = [
-    ...quorumRefusals(survivor, surveys, live),
+    ...quorumRefusals(survivor, nodeStates, live),
     ...part.refusals.filter(({ node, reason }) => reason !== 'left-out-node-answers' || !notMadeOut.has(node ?? '')),
     ...notMadeOut.values(),
     ...unread,
@@ -101,11 +101,11 @@ export function recoverable(asked: AskedRecovery, looked: LookedAt): Recoverable
 }
 
 /** A node takes part if its agent answers, it has an etcd, and it isn't fenced. */
-function isThere({ noEtcd, fencedBy }: NodeSurvey): boolean {
+function isThere({ noEtcd, fencedBy }: NodeState): boolean {
   return fencedBy === undefined && noEtcd === undefined;
 }
 
-function leftOutOf(leftOut: readonly LeftOut[], here: readonly NodeSurvey[], ready: readonly ReadyNode[]): LeftOut[] {
+function leftOutOf(leftOut: readonly LeftOut[], here: readonly NodeState[], ready: readonly ReadyNode[]): LeftOut[] {
   const lacking = here.filter(({ node }) => !ready.some(({ name }) => name === node));
   return [...leftOut, ...lacking.map(({ node }) => ({ node, declaredDead: false }))];
 }
@@ -113,15 +113,15 @@ function leftOutOf(leftOut: readonly LeftOut[], here: readonly NodeSurvey[], rea
 /** Refuses while a quorum exists, since a recovery would gain nothing and could lose data. */
 export function quorumRefusals(
   survivor: Candidate | undefined,
-  surveys: readonly NodeSurvey[],
+  nodeStates: readonly NodeState[],
   live: readonly MemberAnswer[],
 ): Failure[] {
-  const unasked = refusedByEtcd(surveys);
+  const unasked = refusedByEtcd(nodeStates);
   if (unasked !== undefined) return [unasked];
   if (survivor === undefined) return [];
-  const voters = (survivor.survey.members ?? []).filter(({ learner }) => learner !== true);
+  const voters = (survivor.nodeState.members ?? []).filter(({ learner }) => learner !== true);
   const led = new Map<string, string>();
-  for (const { node, raft, status } of surveys)
+  for (const { node, raft, status } of nodeStates)
     if (
       raft !== undefined &&
       raft.clusterId === survivor.raft.clusterId &&
@@ -148,8 +148,8 @@ export function quorumRefusals(
 }
 
 /** Obstacles on the survivor, the one node where nothing may fail. */
-function survivorRefusals({ survey }: Candidate, ready: ReadyNode | undefined): Failure[] {
-  const { node, noEtcdProgram, obstacles } = survey;
+function survivorRefusals({ nodeState }: Candidate, ready: ReadyNode | undefined): Failure[] {
+  const { node, noEtcdProgram, obstacles } = nodeState;
   const found = foundInTheWay(node, [noEtcdProgram, ...obstacles]);
   return ready === undefined ? [...found, unknownVersion(node)] : found;
 }
@@ -157,9 +157,9 @@ function survivorRefusals({ survey }: Candidate, ready: ReadyNode | undefined): 
 /**
  * Nodes that may run an etcd whose configuration we can't understand. A node with no etcd at all is simply left out.
  */
-function notUnderstood(surveys: readonly NodeSurvey[], { dead }: AskedRecovery): ReadonlyMap<string, Failure> {
+function notUnderstood(nodeStates: readonly NodeState[], { dead }: AskedRecovery): ReadonlyMap<string, Failure> {
   return new Map(
-    surveys.flatMap(({ node, noEtcd, fencedBy }) =>
+    nodeStates.flatMap(({ node, noEtcd, fencedBy }) =>
       noEtcd === undefined || noEtcd.reason === 'etcd-not-found' || fencedBy !== undefined || dead.includes(node)
         ? []
         : [[node, failureFrom({ ...noEtcd, exit: exitCode.refused }, node)] as const],
@@ -180,11 +180,11 @@ function needsMending({ reason }: Failure): boolean {
 /** Nodes that could not be restarted stay stopped, so that they don't block the others. */
 function heldBack(others: readonly ReadyNode[]): Recoverable['held'] {
   return new Map(
-    others.flatMap(({ name, survey }) => {
+    others.flatMap(({ name, nodeState }) => {
       const found = [
-        ...survey.obstacles.map((record) => failureFrom(record, name)),
-        ...(hasFixedFlags(survey) ? [notEditable(name)] : []),
-        ...walDirMounted(survey, '; --method restore provides one'),
+        ...nodeState.obstacles.map((record) => failureFrom(record, name)),
+        ...(hasFixedFlags(nodeState) ? [notEditable(name)] : []),
+        ...walDirMounted(nodeState, '; --method restore provides one'),
       ];
       return found.length === 0 ? [] : [[name, found] as const];
     }),

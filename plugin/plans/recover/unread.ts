@@ -3,11 +3,11 @@
  */
 import { setTimeout as sleep } from 'node:timers/promises';
 import { refusal, type Failure } from '../../../core/failure.ts';
-import type { NodeSurvey } from '../../../core/operation/messages.ts';
+import type { NodeState } from '../../../core/operation/messages.ts';
 
 /** Refuses while a just-started etcd is writing to its data. That passes in seconds, and the data may be the newest. */
-export function unreadYet(survey: NodeSurvey): Failure[] {
-  const { node, raft, noRaft, members } = survey;
+export function unreadYet(nodeState: NodeState): Failure[] {
+  const { node, raft, noRaft, members } = nodeState;
   const isChanging = raft !== undefined && members === undefined;
   if (noRaft?.reason !== 'data-in-use' && !isChanging) return [];
   return [
@@ -22,11 +22,11 @@ export function unreadYet(survey: NodeSurvey): Failure[] {
 }
 
 /** Warnings about data that is damaged or gone, so that the user knows it wasn't compared. */
-export function unreadLines(surveys: readonly NodeSurvey[]): string[] {
-  return surveys.flatMap((survey) => {
-    const { node, noRaft, places } = survey;
+export function unreadLines(nodeStates: readonly NodeState[]): string[] {
+  return nodeStates.flatMap((nodeState) => {
+    const { node, noRaft, places } = nodeState;
     if (noRaft === undefined) return [];
-    if (places?.hasMember === false || neverWasMember(survey))
+    if (places?.hasMember === false || neverWasMember(nodeState))
       return [`no data on ${node}, in ${places?.dataDir ?? ''}`];
     const read = [noRaft.what, noRaft.why].filter(Boolean).join(': ');
     return [`could not read the data on ${node}: ${read}; it is left out of the comparison`];
@@ -39,27 +39,27 @@ const emptyBytes = 1024 ** 2;
 /**
  * An etcd that never became a member leaves no log, and a database with no members: a few kilobytes in a 16 MiB file.
  */
-function neverWasMember({ noRaft, places, members }: NodeSurvey): boolean {
+function neverWasMember({ noRaft, places, members }: NodeState): boolean {
   return noRaft?.reason === 'wal-missing' && ((places?.usedBytes ?? 0) < emptyBytes || members?.length === 0);
 }
 
 const againMs = 1_000;
 
 /** Retries the inspection while a member is briefly unreadable. A just-started etcd settles or exits within seconds. */
-export async function lookUntilRead<Look extends { readonly surveys: readonly NodeSurvey[] }>(
-  look: () => Promise<Look>,
-  { withinMs, signal, waiting }: LookAgain,
-): Promise<Look> {
+export async function inspectUntilRead<Inspected extends { readonly nodeStates: readonly NodeState[] }>(
+  inspection: () => Promise<Inspected>,
+  { withinMs, signal, waiting }: InspectAgain,
+): Promise<Inspected> {
   for (const endMs = performance.now() + withinMs; ;) {
-    const found = await look();
-    const unread = found.surveys.filter((survey) => unreadYet(survey).length > 0).map(({ node }) => node);
+    const found = await inspection();
+    const unread = found.nodeStates.filter((nodeState) => unreadYet(nodeState).length > 0).map(({ node }) => node);
     if (unread.length === 0 || performance.now() >= endMs) return found;
     waiting(unread);
     await sleep(Math.min(againMs, withinMs), undefined, { signal });
   }
 }
 
-export interface LookAgain {
+export interface InspectAgain {
   readonly withinMs: number;
   readonly signal: AbortSignal;
   /** Called with the nodes being waited for. */

@@ -27,7 +27,7 @@ export function bumpAbove(known: {
 export function chooseBump(
   flag: string,
   snapshot: Pick<SnapshotFacts, 'revision'>,
-  nodes: readonly Pick<ReadyNode, 'name' | 'survey'>[],
+  nodes: readonly Pick<ReadyNode, 'name' | 'nodeState'>[],
 ): { readonly bump: number | undefined; readonly warnings: readonly string[] } {
   if (flag !== 'auto' && !/^\d{1,15}$/.test(flag))
     throw wrongUsage({
@@ -38,10 +38,10 @@ export function chooseBump(
   const stale =
     'watches and caches (controllers, kubelets, operators) may show deleted objects until they are restarted';
   if (Number(flag) === 0) return { bump: undefined, warnings: [`the revision is not bumped: ${stale}`] };
-  const cannot = nodes.filter(({ survey }) => survey.tool?.canBump === false);
+  const cannot = nodes.filter(({ nodeState }) => nodeState.tool?.canBump === false);
   if (cannot.length > 0) {
     const why = cannot
-      .map(({ name, survey }) => `${name}: ${survey.tool?.program ?? ''} ${survey.tool?.version ?? ''}`)
+      .map(({ name, nodeState }) => `${name}: ${nodeState.tool?.program ?? ''} ${nodeState.tool?.version ?? ''}`)
       .join(', ');
     if (flag === 'auto') return { bump: undefined, warnings: [`${why} cannot bump the revision: ${stale}`] };
     throw refusal({
@@ -52,24 +52,24 @@ export function chooseBump(
     });
   }
   if (flag !== 'auto') return { bump: Number(flag), warnings: warnIfTooLow(Number(flag), snapshot, nodes) };
-  const highest = Math.max(0, ...nodes.flatMap(({ survey }) => survey.status?.revision ?? []));
+  const highest = Math.max(0, ...nodes.flatMap(({ nodeState }) => nodeState.status?.revision ?? []));
   // Members behind the snapshot must have been recreated, so they don't know the cluster's last revision.
   const least = highest < snapshot.revision ? unknownBump : leastBump;
   // A stopped member may be ahead of the running ones, and an earlier restore may have bumped by more than this one
   // would.
   const onDisk = Math.max(
     0,
-    ...nodes.flatMap(({ survey }) => [
-      ...(survey.raft === undefined ? [] : [survey.raft.revision]),
+    ...nodes.flatMap(({ nodeState }) => [
+      ...(nodeState.raft === undefined ? [] : [nodeState.raft.revision]),
       // A safety snapshot may be ahead of all current data.
-      ...(survey.snapshots ?? []).map(({ revision }) => revision),
+      ...(nodeState.snapshots ?? []).map(({ revision }) => revision),
       // Revisions reached by earlier operations, whose members may since have lost their disks.
-      ...(survey.succeeded ?? []).map(({ revision = 0 }) => revision),
+      ...(nodeState.succeeded ?? []).map(({ revision = 0 }) => revision),
     ]),
   );
   const above = Math.ceil(Math.max(highest, onDisk) * margin);
   // A fenced node never saw the bump of the restore that left it out.
-  const unseen = nodes.some(({ survey }) => survey.fencedBy !== undefined) ? unknownBump : 0;
+  const unseen = nodes.some(({ nodeState }) => nodeState.fencedBy !== undefined) ? unknownBump : 0;
   return { bump: Math.max(above - snapshot.revision, least) + unseen, warnings: [] };
 }
 
@@ -77,11 +77,11 @@ export function chooseBump(
 function warnIfTooLow(
   bump: number,
   { revision }: Pick<SnapshotFacts, 'revision'>,
-  nodes: readonly Pick<ReadyNode, 'survey'>[],
+  nodes: readonly Pick<ReadyNode, 'nodeState'>[],
 ): string[] {
   const highest = Math.max(
     0,
-    ...nodes.flatMap(({ survey }) => [survey.status?.revision ?? 0, survey.raft?.revision ?? 0]),
+    ...nodes.flatMap(({ nodeState }) => [nodeState.status?.revision ?? 0, nodeState.raft?.revision ?? 0]),
   );
   if (revision + bump > highest) return [];
   return [

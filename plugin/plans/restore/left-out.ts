@@ -3,7 +3,7 @@
  * declared dead by name. Pure.
  */
 import { refusal, wrongUsage, type Failure } from '../../../core/failure.ts';
-import type { NodeSurvey } from '../../../core/operation/messages.ts';
+import type { NodeState } from '../../../core/operation/messages.ts';
 import type { Plan } from '../../../core/operation/plan.ts';
 import type { MemberAnswer } from '../../../core/protocol/messages.ts';
 import { nodeByAddress, type NodeAddresses } from '../../inspect/join-nodes.ts';
@@ -46,7 +46,7 @@ export interface KnownCluster {
   /** The nodes of the installation. */
   readonly known: readonly NodeAddresses[];
   /** Surveys of the nodes whose agents answer. */
-  readonly surveys: readonly NodeSurvey[];
+  readonly nodeStates: readonly NodeState[];
   /** The member list with each member's status; empty if no member answered. */
   readonly live?: readonly MemberAnswer[];
 }
@@ -60,10 +60,10 @@ export function parsePart({ nodes, dead = [] }: Partial<AskedPart>): AskedPart {
 }
 
 /** @throws {Failure} `unknown-node`, `wrong-usage`, exit code 2. Other refusals are returned, to be reported together. */
-export function choosePart(asked: AskedPart, { known, surveys, live = [] }: KnownCluster): Part {
+export function choosePart(asked: AskedPart, { known, nodeStates, live = [] }: KnownCluster): Part {
   const names = known.map(({ name }) => name);
-  const placed = placing(known, surveys);
-  const views = viewsOf(known, surveys, placed);
+  const placed = placing(known, nodeStates);
+  const views = viewsOf(known, nodeStates, placed);
   const elsewhere = new Set(views.flat().flatMap(({ on, isOnNode }) => (isOnNode ? [] : [on])));
   assertKnown(asked.nodes ?? [], names);
   assertKnown(asked.dead, [...names, ...elsewhere]);
@@ -72,8 +72,8 @@ export function choosePart(asked: AskedPart, { known, surveys, live = [] }: Know
   if (nodes.size === 0) throw usageFailure('no node is left to restore to', 'remove one from --dead');
 
   const left = names.filter((name) => !nodes.has(name));
-  const answering = new Map(surveys.map((survey) => [survey.node, survey]));
-  const fenced = new Set(surveys.flatMap(({ node, fencedBy }) => (fencedBy === undefined ? [] : [node])));
+  const answering = new Map(nodeStates.map((nodeState) => [nodeState.node, nodeState]));
+  const fenced = new Set(nodeStates.flatMap(({ node, fencedBy }) => (fencedBy === undefined ? [] : [node])));
   const silenced = new Set([...dead, ...fenced]);
   const isAccounted = ({ on, isOnNode }: OldMember) => !nodes.has(on) && (isOnNode || dead.has(on));
   return {
@@ -125,12 +125,12 @@ function mayFormQuorum(
 }
 
 /** Finds a member's node from the agents' surveys, else by name, else by address. */
-function placing(known: readonly NodeAddresses[], surveys: readonly NodeSurvey[]) {
+function placing(known: readonly NodeAddresses[], nodeStates: readonly NodeState[]) {
   const nodeOfName = new Map(
-    surveys.flatMap(({ node, etcd }) => (etcd === undefined ? [] : [[etcd.name, node] as const])),
+    nodeStates.flatMap(({ node, etcd }) => (etcd === undefined ? [] : [[etcd.name, node] as const])),
   );
   const names = new Set(known.map(({ name }) => name));
-  return ({ id, name, peerUrls, learner }: NonNullable<NodeSurvey['members']>[number]): OldMember => {
+  return ({ id, name, peerUrls, learner }: NonNullable<NodeState['members']>[number]): OldMember => {
     const node =
       (name === '' ? undefined : nodeOfName.get(name)) ??
       (names.has(name) ? name : undefined) ??
@@ -145,10 +145,10 @@ function placing(known: readonly NodeAddresses[], surveys: readonly NodeSurvey[]
  */
 function viewsOf(
   known: readonly NodeAddresses[],
-  surveys: readonly NodeSurvey[],
+  nodeStates: readonly NodeState[],
   placed: ReturnType<typeof placing>,
 ): OldMember[][] {
-  const views = surveys
+  const views = nodeStates
     // A fenced node's member list is from an earlier cluster.
     .filter(({ fencedBy }) => fencedBy === undefined)
     .flatMap(({ members }) => (members === undefined || members.length === 0 ? [] : [members.map(placed)]));
@@ -174,9 +174,9 @@ function quorumRefusals(
 }
 
 /** A node whose agent answers must either be restored or be unable to run etcd. */
-function answeringRefusal(survey: NodeSurvey | undefined, isDeclaredDead: boolean): Failure | undefined {
-  if (survey === undefined) return undefined;
-  const { node, fencedBy, noEtcd } = survey;
+function answeringRefusal(nodeState: NodeState | undefined, isDeclaredDead: boolean): Failure | undefined {
+  if (nodeState === undefined) return undefined;
+  const { node, fencedBy, noEtcd } = nodeState;
   if (isDeclaredDead)
     return refusal({
       reason: 'dead-node-answers',
@@ -193,7 +193,7 @@ function answeringRefusal(survey: NodeSurvey | undefined, isDeclaredDead: boolea
     reason: 'left-out-node-answers',
     node,
     what:
-      survey.status === undefined
+      nodeState.status === undefined
         ? 'it would be left out, but its agent answers: its etcd may start again at any time'
         : 'it would be left out, but its etcd is running',
     why: 'it would continue with the old data',

@@ -9,7 +9,8 @@ import type { ReadyNode } from './ready-node.ts';
 export function withoutApiServer(nodes: readonly ReadyNode[], { clusterUid }: Pick<SnapshotFacts, 'clusterUid'>) {
   const names = nodes
     .filter(
-      ({ survey }) => survey.workloads.some(({ by }) => by === 'static-pod') && !survey.workloads.some(isApiServer),
+      ({ nodeState }) =>
+        nodeState.workloads.some(({ by }) => by === 'static-pod') && !nodeState.workloads.some(isApiServer),
     )
     .map(({ name }) => name);
   if (clusterUid === undefined || names.length === 0) return [];

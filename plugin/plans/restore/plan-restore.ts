@@ -3,7 +3,7 @@ import { posix } from 'node:path';
 import { defined } from '../../../core/defined.ts';
 import type { PlacedAssumption } from '../../../core/operation/assumptions.ts';
 import { identityOf, initialClusterOf, type ClusterIdentity } from '../../../core/operation/identity.ts';
-import type { NodeSurvey } from '../../../core/operation/messages.ts';
+import type { NodeState } from '../../../core/operation/messages.ts';
 import type { Phase, Plan } from '../../../core/operation/plan.ts';
 import type { Step } from '../../../core/operation/steps.ts';
 import type { Workload } from '../../../core/operation/workload.ts';
@@ -118,7 +118,7 @@ function assumedBy(phase: string, facts: RestoreFacts, nodes: readonly ReadyNode
   // Without a bump, or with an explicit one, we make no promise that revisions aren't reused.
   const limits =
     facts.isBumpChosen === true ? { revisionAtMost: Math.max(0, targetRevision(facts) - stillWritten) } : {};
-  return [...nodes.flatMap(({ survey }) => ownAssumptions(survey, limits)), ...silent];
+  return [...nodes.flatMap(({ nodeState }) => ownAssumptions(nodeState, limits)), ...silent];
 }
 
 /** The minimum revision after the restore: the snapshot's plus the bump. */
@@ -134,7 +134,7 @@ function prepare(facts: RestoreFacts, nodes: readonly ReadyNode[], identity: Clu
   const { snapshot, first, id, bump } = facts;
   const { sizeBytes, sha256, revision, withoutChecksum } = snapshot;
   const safe = nodesToSave(nodes);
-  return onEach(nodes, ({ name, etcd, etcdVersion, survey, places: found }) => {
+  return onEach(nodes, ({ name, etcd, etcdVersion, nodeState, places: found }) => {
     const places = placesFor(id, found);
     return [
       ...(name === first ? [] : [{ kind: 'receive', file: snapshotFile, sizeBytes, sha256, from: first } as const]),
@@ -152,7 +152,7 @@ function prepare(facts: RestoreFacts, nodes: readonly ReadyNode[], identity: Clu
         withoutChecksum,
         ...defined({ bumpRevision: bump }),
       },
-      { kind: 'rehearse', places, workloads: workloadsOf(id, survey), ...flagsOf(survey, identity) },
+      { kind: 'rehearse', places, workloads: workloadsOf(id, nodeState), ...flagsOf(nodeState, identity) },
     ];
   });
 }
@@ -162,9 +162,11 @@ function prepare(facts: RestoreFacts, nodes: readonly ReadyNode[], identity: Clu
  */
 function nodesToSave(nodes: readonly ReadyNode[]): ReadonlySet<string> {
   const running = nodes
-    .filter(({ survey }) => survey.status !== undefined)
-    .sort((one, other) => (other.survey.status?.raftAppliedIndex ?? 0) - (one.survey.status?.raftAppliedIndex ?? 0));
-  const furthest = running.find(({ survey }) => survey.damage === undefined) ?? running[0];
+    .filter(({ nodeState }) => nodeState.status !== undefined)
+    .sort(
+      (one, other) => (other.nodeState.status?.raftAppliedIndex ?? 0) - (one.nodeState.status?.raftAppliedIndex ?? 0),
+    );
+  const furthest = running.find(({ nodeState }) => nodeState.damage === undefined) ?? running[0];
   if (furthest !== undefined) return new Set([furthest.name]);
   return new Set(nodes.filter(({ places }) => places.hasMember).map(({ name }) => name));
 }
@@ -177,7 +179,7 @@ function exchange({ id }: RestoreFacts, nodes: readonly ReadyNode[]): Steps {
 
 /** Lifts earlier fences, once the old data that they guarded is set aside. */
 function liftFences({ by }: RestoreFacts, nodes: readonly ReadyNode[]): Steps {
-  return onEach(nodes, ({ survey }) => (survey.fencedBy === undefined ? [] : [{ kind: 'lift-fence', by }]));
+  return onEach(nodes, ({ nodeState }) => (nodeState.fencedBy === undefined ? [] : [{ kind: 'lift-fence', by }]));
 }
 
 function aftermathOfFence({ node }: LeftOut) {
@@ -189,8 +191,8 @@ function aftermathOfFence({ node }: LeftOut) {
 
 /** Warns about units that set the initial cluster on their command line, which we don't change. */
 function aftermathOfUnits(nodes: readonly ReadyNode[]) {
-  const left = nodes.filter(({ survey }) =>
-    survey.workloads.some((each) => isEtcd(each) && each.by === 'systemd' && each.configuration === undefined),
+  const left = nodes.filter(({ nodeState }) =>
+    nodeState.workloads.some((each) => isEtcd(each) && each.by === 'systemd' && each.configuration === undefined),
   );
   if (left.length === 0) return [];
   return [
@@ -203,8 +205,10 @@ function aftermathOfUnits(nodes: readonly ReadyNode[]) {
 
 function startEtcd({ id }: RestoreFacts, nodes: readonly ReadyNode[], identity: ClusterIdentity): Steps {
   return onEach(nodes, (node) => {
-    const workloads = workloadsOf(id, node.survey).filter(isEtcd);
-    return [{ kind: 'start', workloads, ...defined({ servesAt: servesAt(node) }), ...flagsOf(node.survey, identity) }];
+    const workloads = workloadsOf(id, node.nodeState).filter(isEtcd);
+    return [
+      { kind: 'start', workloads, ...defined({ servesAt: servesAt(node) }), ...flagsOf(node.nodeState, identity) },
+    ];
   });
 }
 
@@ -212,7 +216,7 @@ function startEtcd({ id }: RestoreFacts, nodes: readonly ReadyNode[], identity: 
  * Flags for etcd's manifest or unit environment that make it fail on an empty directory, where kubeadm's own would
  * start a new one-member cluster.
  */
-function flagsOf({ workloads }: NodeSurvey, identity: ClusterIdentity) {
+function flagsOf({ workloads }: NodeState, identity: ClusterIdentity) {
   if (!workloads.some(isConfigurable)) return {};
   return { etcdFlags: { 'initial-cluster': initialClusterOf(identity.members), 'initial-cluster-state': 'existing' } };
 }
@@ -236,21 +240,23 @@ function check(facts: RestoreFacts, nodes: readonly ReadyNode[], identity: Clust
 }
 
 function restartKubelets(facts: RestoreFacts, nodes: readonly ReadyNode[]): Steps {
-  const hasKubelet = ({ survey }: ReadyNode) => survey.workloads.some(({ by }) => by === 'static-pod');
+  const hasKubelet = ({ nodeState }: ReadyNode) => nodeState.workloads.some(({ by }) => by === 'static-pod');
   const { restartKubelets: restarts = facts.bump === undefined } = facts;
   return restarts ? onEach(nodes.filter(hasKubelet), () => [{ kind: 'restart-kubelet' }]) : [];
 }
 
 function startControlPlane({ id, cluster, snapshot }: RestoreFacts, nodes: readonly ReadyNode[]): Phase[] {
-  const serving = nodes.filter(({ survey }) => survey.workloads.some(isApiServer) && survey.apiServer !== undefined);
+  const serving = nodes.filter(
+    ({ nodeState }) => nodeState.workloads.some(isApiServer) && nodeState.apiServer !== undefined,
+  );
   const started = (node: ReadyNode, which: (workload: Workload) => boolean): Step[] => {
-    const workloads = workloadsOf(id, node.survey).filter(which);
-    const { apiServer } = node.survey;
+    const workloads = workloadsOf(id, node.nodeState).filter(which);
+    const { apiServer } = node.nodeState;
     const ready = workloads.some(isApiServer) && apiServer !== undefined ? { apiServer } : {};
     return workloads.length === 0 ? [] : [{ kind: 'start', workloads, ...ready }];
   };
   const [first] = serving;
-  const canary = first?.survey.apiServer;
+  const canary = first?.nodeState.apiServer;
   return [
     phaseOf(
       'start-api-server',

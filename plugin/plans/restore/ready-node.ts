@@ -1,4 +1,4 @@
-import type { NodeSurvey } from '../../../core/operation/messages.ts';
+import type { NodeState } from '../../../core/operation/messages.ts';
 import type { Step } from '../../../core/operation/steps.ts';
 import type { Workload } from '../../../core/operation/workload.ts';
 import type { FoundEtcd } from '../../../core/protocol/messages.ts';
@@ -9,18 +9,18 @@ export interface ReadyNode {
   readonly name: string;
   readonly etcd: FoundEtcd;
   readonly etcdVersion: string;
-  readonly survey: NodeSurvey;
-  readonly places: NonNullable<NodeSurvey['places']>;
+  readonly nodeState: NodeState;
+  readonly places: NonNullable<NodeState['places']>;
 }
 
-export function readyNode(survey: NodeSurvey): ReadyNode | undefined {
-  const { node: name, etcd, etcdVersion, places } = survey;
+export function readyNode(nodeState: NodeState): ReadyNode | undefined {
+  const { node: name, etcd, etcdVersion, places } = nodeState;
   if (etcd === undefined || etcdVersion === undefined || places === undefined) return undefined;
-  return { name, etcd, etcdVersion, survey, places };
+  return { name, etcd, etcdVersion, nodeState, places };
 }
 
 /** The node's workloads with this operation's set-aside paths. Those already set aside by a fence keep their paths. */
-export function workloadsOf(id: string, { workloads, fencedBy }: NodeSurvey): Workload[] {
+export function workloadsOf(id: string, { workloads, fencedBy }: NodeState): Workload[] {
   return workloads.map((each) => (fencedBy !== undefined && each.by === 'static-pod' ? each : withOwnAside(id, each)));
 }
 

@@ -1,7 +1,7 @@
 /** Finds every reason to refuse a restore before anything is touched. */
 import { isNewerMinor, minorOf } from '../../../core/etcd-versions.ts';
 import { refusal, type Failure } from '../../../core/failure.ts';
-import type { NodeSurvey } from '../../../core/operation/messages.ts';
+import type { NodeState } from '../../../core/operation/messages.ts';
 import { shell } from '../../../core/shell.ts';
 import { unreadableBy } from '../../../core/snapshot/keys/decryptable.ts';
 import { hostAndPort } from '../../../core/url.ts';
@@ -16,10 +16,10 @@ import type { SnapshotFacts } from '../../snapshot-source/snapshot-facts.ts';
 import type { Part } from './left-out.ts';
 import { readyNode, type ReadyNode } from './ready-node.ts';
 
-export interface RestoreLook {
+export interface RestoreInspection {
   readonly cluster: { readonly name: string; readonly uid: string | undefined };
   readonly snapshot: SnapshotFacts;
-  readonly surveys: readonly NodeSurvey[];
+  readonly nodeStates: readonly NodeState[];
   readonly unreached: ReadonlyMap<string, Failure>;
   /** Which nodes to restore. */
   readonly part: Part;
@@ -28,23 +28,23 @@ export interface RestoreLook {
 }
 
 /** @throws {Failure} exit code 5, with every reason. */
-export function readyNodes(looked: RestoreLook): ReadyNode[] {
+export function readyNodes(looked: RestoreInspection): ReadyNode[] {
   const { snapshot, part } = looked;
-  const surveys = looked.surveys.filter(({ node }) => part.nodes.has(node));
+  const nodeStates = looked.nodeStates.filter(({ node }) => part.nodes.has(node));
   const unreached = [...looked.unreached].filter(([node]) => part.nodes.has(node));
-  const nodes = surveys.flatMap((survey) => readyNode(survey) ?? []);
+  const nodes = nodeStates.flatMap((nodeState) => readyNode(nodeState) ?? []);
   const reasons = [
     ...part.refusals,
     ...unreached.map(([node, failure]) => notReached(node, failure)),
-    ...surveys.flatMap((survey) => surveyRefusals(survey, onlyFencedLeft(looked))),
-    ...(part.leftOut.length === 0 ? [] : surveys.flatMap(unableToFence)),
+    ...nodeStates.flatMap((nodeState) => nodeStateRefusals(nodeState, onlyFencedLeft(looked))),
+    ...(part.leftOut.length === 0 ? [] : nodeStates.flatMap(unableToFence)),
     ...identityRefusals(looked),
     ...authenticationRefusals(snapshot),
     ...versionRefusals(nodes, snapshot),
     ...addressRefusals(nodes),
     // Silent nodes are already reported above.
-    ...(unreached.length === 0 ? memberRefusals(surveys, part) : []),
-    ...surveys.flatMap((survey) => encryptionRefusals(survey, snapshot)),
+    ...(unreached.length === 0 ? memberRefusals(nodeStates, part) : []),
+    ...nodeStates.flatMap((nodeState) => encryptionRefusals(nodeState, snapshot)),
   ];
   if (reasons.length > 0) throw combineRefusals('the restore cannot start', reasons);
   return nodes;
@@ -63,16 +63,16 @@ function notReached(node: string, failure: Failure): Failure {
 }
 
 /** Whether only fenced nodes remain, because every node of the cluster that fenced them is declared dead. */
-function onlyFencedLeft({ surveys, part }: RestoreLook): boolean {
-  const fenced = new Set(surveys.flatMap(({ node, fencedBy }) => (fencedBy === undefined ? [] : [node])));
+function onlyFencedLeft({ nodeStates, part }: RestoreInspection): boolean {
+  const fenced = new Set(nodeStates.flatMap(({ node, fencedBy }) => (fencedBy === undefined ? [] : [node])));
   return (
-    surveys.every(({ node }) => fenced.has(node)) &&
+    nodeStates.every(({ node }) => fenced.has(node)) &&
     part.leftOut.every(({ node, declaredDead }) => declaredDead || fenced.has(node))
   );
 }
 
-function surveyRefusals(survey: NodeSurvey, mayBeFenced: boolean): Failure[] {
-  const { node, noEtcd, noTool, etcd, etcdVersion, obstacles, fencedBy } = survey;
+function nodeStateRefusals(nodeState: NodeState, mayBeFenced: boolean): Failure[] {
+  const { node, noEtcd, noTool, etcd, etcdVersion, obstacles, fencedBy } = nodeState;
   if (fencedBy !== undefined && !mayBeFenced)
     return [
       refusal({
@@ -89,11 +89,11 @@ function surveyRefusals(survey: NodeSurvey, mayBeFenced: boolean): Failure[] {
   return [
     ...foundInTheWay(node, [noEtcd, noTool, ...obstacles]),
     ...(etcd !== undefined && etcdVersion === undefined ? [unknownVersion(node)] : []),
-    ...openOperation(survey),
+    ...openOperation(nodeState),
   ];
 }
 
-type Identities = Pick<RestoreLook, 'cluster' | 'snapshot' | 'differentCluster'>;
+type Identities = Pick<RestoreInspection, 'cluster' | 'snapshot' | 'differentCluster'>;
 
 /**
  * @throws {Failure} `different-cluster`, exit code 5, if the snapshot is from another cluster and the user hasn't
@@ -200,10 +200,10 @@ function addressRefusals(nodes: readonly ReadyNode[]): Failure[] {
 }
 
 /** Law 6: a member on a node that isn't restored would keep running with the old data, possibly with others. */
-function memberRefusals(surveys: readonly NodeSurvey[], { accounted }: Part): Failure[] {
-  const here = new Set(surveys.flatMap(({ etcd }) => (etcd === undefined ? [] : [etcd.name])));
+function memberRefusals(nodeStates: readonly NodeState[], { accounted }: Part): Failure[] {
+  const here = new Set(nodeStates.flatMap(({ etcd }) => (etcd === undefined ? [] : [etcd.name])));
   // A fenced node's member list is from an earlier cluster.
-  const present = surveys.filter(({ fencedBy }) => fencedBy === undefined);
+  const present = nodeStates.filter(({ fencedBy }) => fencedBy === undefined);
   const listed = new Map(present.flatMap(({ members }) => (members ?? []).map(({ id, name }) => [id, name] as const)));
   return [...listed]
     .filter(([id, name]) => name !== '' && !here.has(name) && !accounted.has(id))
@@ -218,7 +218,7 @@ function memberRefusals(surveys: readonly NodeSurvey[], { accounted }: Part): Fa
 }
 
 /** Secrets that no API server can decrypt afterwards are as good as lost. */
-function encryptionRefusals({ node, encryption }: NodeSurvey, snapshot: SnapshotFacts): Failure[] {
+function encryptionRefusals({ node, encryption }: NodeState, snapshot: SnapshotFacts): Failure[] {
   if (encryption === undefined) return [];
   const unreadable = unreadableBy(snapshot.encryption, encryption ?? undefined);
   if (unreadable.length === 0) return [];

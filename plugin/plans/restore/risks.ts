@@ -5,12 +5,12 @@ import type { ReadyNode } from './ready-node.ts';
 
 /** Warnings shown before confirmation, for risks that don't justify refusing an urgent restore. */
 export function risksOf(nodes: readonly ReadyNode[], { sizeBytes }: Pick<SnapshotFacts, 'sizeBytes'>): string[] {
-  return nodes.flatMap(({ name, places, survey }) => [
-    ...(survey.inPod === undefined
+  return nodes.flatMap(({ name, places, nodeState }) => [
+    ...(nodeState.inPod === undefined
       ? []
       : [
-          `${name}: its agent ends with its pod, and after a reboot the restore could not be resumed there while the API server is down: ${survey.inPod}`,
+          `${name}: its agent ends with its pod, and after a reboot the restore could not be resumed there while the API server is down: ${nodeState.inPod}`,
         ]),
-    ...imageRisk(survey, { dataBytes: sizeBytes + besideDatabaseBytes, stateBytes: sizeBytes + places.usedBytes }),
+    ...imageRisk(nodeState, { dataBytes: sizeBytes + besideDatabaseBytes, stateBytes: sizeBytes + places.usedBytes }),
   ]);
 }

@@ -10,10 +10,10 @@ export function stopPhases(id: string, nodes: readonly ReadyNode[]): Phase[] {
   const undoneInTurn = startInTurn(nodes);
   const stop = (which: (workload: Workload) => boolean): Steps =>
     onEach(nodes, (node) => {
-      const { survey, places } = node;
-      const workloads = workloadsOf(id, survey).filter(which);
+      const { nodeState, places } = node;
+      const workloads = workloadsOf(id, nodeState).filter(which);
       // A rollback must not start what a fence stopped.
-      const startsAgain = places.hasMember && survey.fencedBy === undefined;
+      const startsAgain = places.hasMember && nodeState.fencedBy === undefined;
       const serves = undoneInTurn && workloads.some(isEtcd) ? defined({ servesAt: servesAt(node) }) : {};
       return workloads.length === 0 ? [] : [{ kind: 'stop', workloads, graceSeconds, startsAgain, ...serves }];
     });

@@ -2,7 +2,7 @@ import { afterEach, beforeEach, expect, test } from '@jest/globals';
 import { createHash } from 'node:crypto';
 import { mkdirSync, mkdtempSync, rmSync, writeFileSync } from 'node:fs';
 import { dirname, join } from 'node:path';
-import { hashOfToken, siteOf } from '../../../agent/distributions/inspect-distribution.ts';
+import { hashOfToken, inspectDistribution } from '../../../agent/distributions/inspect-distribution.ts';
 import { HostRoot } from '../../../agent/host/fs/root.ts';
 import type { FoundEtcd, Installer } from '../../../core/protocol/messages.ts';
 
@@ -19,7 +19,7 @@ function write(files: Readonly<Record<string, string>>): void {
   }
 }
 
-async function look(installer: Installer, found: Partial<FoundEtcd> = {}) {
+async function inspect(installer: Installer, found: Partial<FoundEtcd> = {}) {
   const etcd: FoundEtcd = {
     host: 'static-pod',
     source: '/manifest',
@@ -31,28 +31,28 @@ async function look(installer: Installer, found: Partial<FoundEtcd> = {}) {
     quotaBytes: 0,
     ...found,
   };
-  return await siteOf({ installer, etcd }, { root: new HostRoot(host), node: 'cp1' });
+  return await inspectDistribution({ installer, etcd }, { root: new HostRoot(host), node: 'cp1' });
 }
 
 test("RKE2: finds the snapshot directory, the token's hash and the server to join", async () => {
   const dataDir = '/data/rke2/server/db/etcd';
   write({ '/data/rke2/server/token': 'K10abc0123::server:pass:word\n' });
-  const site = await look('rke2', { dataDir });
-  expect(site).toMatchObject({
+  const details = await inspect('rke2', { dataDir });
+  expect(details).toMatchObject({
     dataDir: '/data/rke2',
     folder: '/data/rke2/server/db/snapshots',
     backups: [],
     tokenHash: createHash('sha256').update('pass:word').digest('hex').slice(0, 12),
   });
-  expect(site.freeBytes).toBeGreaterThan(0);
-  expect(site.joins).toBeUndefined();
-  expect(JSON.stringify(site)).not.toContain('pass');
+  expect(details.freeBytes).toBeGreaterThan(0);
+  expect(details.joins).toBeUndefined();
+  expect(JSON.stringify(details)).not.toContain('pass');
 
   write({ '/etc/systemd/system/rke2-server.service.env': 'RKE2_URL=https://unit:9345\n' });
-  expect((await look('rke2', { dataDir })).joins?.url).toBe('https://unit:9345');
+  expect((await inspect('rke2', { dataDir })).joins?.url).toBe('https://unit:9345');
   // With a byte order mark, CRLF and quotes, as in hand-edited files.
   write({ '/etc/rancher/rke2/config.yaml': '\uFEFF# ours\r\n"server": "https://first:9345"\r\ntoken: x\r\n' });
-  expect((await look('rke2', { dataDir })).joins).toEqual({
+  expect((await inspect('rke2', { dataDir })).joins).toEqual({
     url: 'https://first:9345',
     file: '/etc/rancher/rke2/config.yaml',
   });
@@ -61,7 +61,7 @@ test("RKE2: finds the snapshot directory, the token's hash and the server to joi
     '/etc/rancher/rke2/config.yaml.d/20-b.yaml': 'server: https://b:9345\n',
     '/etc/rancher/rke2/config.yaml.d/30-c.yaml.bak': 'server: https://c:9345\n',
   });
-  expect((await look('rke2', { dataDir })).joins?.url).toBe('https://b:9345');
+  expect((await inspect('rke2', { dataDir })).joins?.url).toBe('https://b:9345');
 });
 
 test.each([
@@ -75,22 +75,22 @@ test.each([
 test('OpenShift: counts a directory as a backup only if it has both files', async () => {
   const folder = '/home/core/assets/backup';
   write({ [`${folder}/snapshot_2026-11-20_000000.db`]: '', [`${folder}/static_kuberesources_2026.tar.gz`]: '' });
-  expect((await look('openshift')).backups).toEqual([]);
+  expect((await inspect('openshift')).backups).toEqual([]);
   write({ [`${folder}/static_kuberesources_2026-11-20_000000.tar.gz`]: '' });
-  expect((await look('openshift')).backups).toMatchObject([{ path: folder }]);
+  expect((await inspect('openshift')).backups).toMatchObject([{ path: folder }]);
 });
 
 test("kOps: reads etcd-manager's store from its manifest", async () => {
   write({ '/manifest': 'command: exec /etcd-manager\n  --backup-store=s3://b/c/backups/etcd/main --client-urls=x' });
-  const site = await look('kops');
-  expect(site).toMatchObject({ backupStore: 's3://b/c/backups/etcd/main' });
-  expect(site.folder).toBeUndefined();
+  const details = await inspect('kops');
+  expect(details).toMatchObject({ backupStore: 's3://b/c/backups/etcd/main' });
+  expect(details.folder).toBeUndefined();
 });
 
 test('k0s: finds its backup archives', async () => {
   write({ '/root/k0s_backup_2026-11-20T00_00_00_000Z.tar.gz': '', '/root/other.tar.gz': '' });
-  const site = await look('k0s', { dataDir: '/var/lib/k0s/etcd' });
-  expect(site).toMatchObject({
+  const details = await inspect('k0s', { dataDir: '/var/lib/k0s/etcd' });
+  expect(details).toMatchObject({
     dataDir: '/var/lib/k0s',
     backups: [{ path: '/root/k0s_backup_2026-11-20T00_00_00_000Z.tar.gz' }],
   });

@@ -3,7 +3,7 @@ import { afterEach, beforeEach, expect, test } from '@jest/globals';
 import { mkdtempSync, rmSync } from 'node:fs';
 import { join } from 'node:path';
 import * as v from 'valibot';
-import { surveyMembers } from '../../../agent/etcd/inspect-member.ts';
+import { inspectMembers } from '../../../agent/etcd/inspect-member.ts';
 import { memberListReply } from '../../../agent/etcd/messages.ts';
 import { directoryOfDebianEtcd } from '../../lab/etcd-packages.ts';
 import { freePort, realEtcd, startEtcd } from './tools/real-etcd.ts';
@@ -34,7 +34,7 @@ test("doesn't report a member as healthy if another member answers at its addres
   });
   const seen = async (url: string) =>
     Object.fromEntries(
-      (await surveyMembers({ url, credentials: {} }, 'n1')).members.map(({ name, status, error }) => [
+      (await inspectMembers({ url, credentials: {} }, 'n1')).members.map(({ name, status, error }) => [
         name,
         status === undefined ? error : 'well',
       ]),
@@ -66,7 +66,7 @@ test('detects a wiped member that founded its own cluster with the old IDs', asy
     flags: [`--initial-cluster=n1=${one},n2=${other}`, '--initial-cluster-state=existing'],
   });
   const ids = async (url: string) => {
-    const { etcdClusterId, memberId } = await surveyMembers({ url, credentials: {} }, 'n1');
+    const { etcdClusterId, memberId } = await inspectMembers({ url, credentials: {} }, 'n1');
     return { etcdClusterId, memberId };
   };
   const old = await ids(first.clientUrl);
@@ -74,7 +74,7 @@ test('detects a wiped member that founded its own cluster with the old IDs', asy
   rmSync(first.dataDirectory, { recursive: true });
   await using after = await startEtcd(first);
   expect(await ids(after.clientUrl)).toEqual(old);
-  const { members } = await surveyMembers({ url: n2.clientUrl, credentials: {} }, 'n2');
+  const { members } = await inspectMembers({ url: n2.clientUrl, credentials: {} }, 'n2');
   expect(members.find(({ name }) => name === 'n1')).toMatchObject({ error: 'it answers, but has its own cluster' });
 }, 60_000);
 
@@ -86,7 +86,7 @@ test('reports the status of an older etcd that requires authentication, and note
   etcd.ctl('user', 'add', 'root:only-for-this-test');
   etcd.ctl('user', 'grant-role', 'root', 'root');
   etcd.ctl('auth', 'enable');
-  const { members } = await surveyMembers({ url: etcd.clientUrl, credentials: {} }, 'n1');
+  const { members } = await inspectMembers({ url: etcd.clientUrl, credentials: {} }, 'n1');
   // A quorum has confirmed the read before it was refused.
   expect(members[0]?.status?.readMs).toBeDefined();
   expect(members[0]?.status?.wantsUser).toContain('user name is empty');

@@ -8,7 +8,7 @@ import { createServer } from 'node:http';
 import type { AddressInfo } from 'node:net';
 import { waitUntilReady } from '../../../agent/host/api-server/ask-api-server.ts';
 import { HostRoot } from '../../../agent/host/fs/root.ts';
-import { examineApiServer } from '../../../agent/inspect/api-server.ts';
+import { inspectApiServer } from '../../../agent/inspect/api-server.ts';
 
 const failing = (path: string) =>
   `[+]ping ok\n[+]log ok\n[-]etcd failed: reason withheld\n[+]poststarthook/storage-readiness ok\n${path} check failed\n`;
@@ -41,8 +41,8 @@ test.each<[string, typeof answers, object]>([
 ])('reports the state when %s', async (_, said, expected) => {
   answers = said;
   const found = { place: place(), etcdServers: 'https://127.0.0.1:2379' };
-  const examined = await examineApiServer(found, { root, signal: AbortSignal.timeout(20_000) });
-  expect(examined).toMatchObject({ ...expected, etcdServers: ['https://127.0.0.1:2379'] });
+  const parts = await inspectApiServer(found, { root, signal: AbortSignal.timeout(20_000) });
+  expect(parts).toMatchObject({ ...expected, etcdServers: ['https://127.0.0.1:2379'] });
 });
 
 test('waitUntilReady also waits for the etcd check', async () => {

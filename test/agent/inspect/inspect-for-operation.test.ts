@@ -6,11 +6,11 @@ import { afterEach, beforeEach, describe, expect, test } from '@jest/globals';
 import { chmodSync, mkdirSync, mkdtempSync, rmSync, symlinkSync, writeFileSync } from 'node:fs';
 import { dirname, join } from 'node:path';
 import { HostRoot } from '../../../agent/host/fs/root.ts';
-import { surveyNode } from '../../../agent/inspect/inspect-for-operation.ts';
+import { inspectNodeState } from '../../../agent/inspect/inspect-for-operation.ts';
 import { Failure } from '../../../core/failure.ts';
 import * as v from 'valibot';
 import { parseMountPoints } from '../../../agent/inspect/mounts.ts';
-import { nodeSurvey } from '../../../core/operation/messages.ts';
+import { nodeStateReply } from '../../../core/operation/messages.ts';
 import type { FoundEtcd } from '../../../core/protocol/messages.ts';
 
 let root = '';
@@ -41,7 +41,7 @@ async function look(more: Partial<FoundEtcd> = {}, lastVersion?: string) {
     ...more,
   };
   const silent = () => Promise.reject(new Failure({ reason: 'etcd-silent', what: 'etcd does not answer' }));
-  const survey = await surveyNode({
+  const nodeState = await inspectNodeState({
     node: 'n1',
     root: new HostRoot(root),
     stateDirectory: join(root, 'state'),
@@ -52,8 +52,8 @@ async function look(more: Partial<FoundEtcd> = {}, lastVersion?: string) {
     stopped: () => Promise.resolve([]),
     run: () => Promise.reject(new Failure({ reason: 'host-command-failed', what: 'there is no systemd here' })),
   });
-  expect(v.is(nodeSurvey, survey)).toBe(true);
-  return survey;
+  expect(v.is(nodeStateReply, nodeState)).toBe(true);
+  return nodeState;
 }
 
 describe('the directory for old and new data', () => {

@@ -5,10 +5,10 @@ import { join } from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { MemberClient } from '../../../agent/etcd/member-client.ts';
 import { HostRoot } from '../../../agent/host/fs/root.ts';
-import { surveyNode } from '../../../agent/inspect/inspect-for-operation.ts';
+import { inspectNodeState } from '../../../agent/inspect/inspect-for-operation.ts';
 import { raftOf } from '../../../agent/inspect/inspect-raft.ts';
 import { Failure } from '../../../core/failure.ts';
-import type { NodeSurvey } from '../../../core/operation/messages.ts';
+import type { NodeState } from '../../../core/operation/messages.ts';
 import type { FoundEtcd } from '../../../core/protocol/messages.ts';
 import { freePort, realEtcd, startEtcd } from '../etcd/tools/real-etcd.ts';
 
@@ -66,13 +66,13 @@ test('reads the log position of a running, a hung and a killed member', async ()
     expect((raft?.commitIndex ?? 0) + (raft?.entriesAboveCommit ?? 0)).toBe(index);
 
     // The database is unlocked but changes during the read, as with a crash-looping etcd.
-    expect((await surveyOfSilent(dataDirectory)).members).toBeDefined();
+    expect((await nodeStateOfSilent(dataDirectory)).members).toBeDefined();
     const writing = writingInto(join(dataDirectory, 'member/snap/db'));
     try {
       expect(await raftOf({ dataDir: dataDirectory }, undefined, look)).toMatchObject({
         noRaft: { reason: 'data-in-use', what: "cannot read this member's data: it changed in the meantime" },
       });
-      expect((await surveyOfSilent(dataDirectory)).members).toBeUndefined();
+      expect((await nodeStateOfSilent(dataDirectory)).members).toBeUndefined();
     } finally {
       writing.end();
     }
@@ -93,7 +93,7 @@ function writingInto(file: string): { readonly end: () => void } {
   return { end: () => clearImmediate(next) };
 }
 
-async function surveyOfSilent(dataDir: string): Promise<NodeSurvey> {
+async function nodeStateOfSilent(dataDir: string): Promise<NodeState> {
   const etcd: FoundEtcd = {
     host: 'process',
     source: '/etcd.json',
@@ -104,7 +104,7 @@ async function surveyOfSilent(dataDir: string): Promise<NodeSurvey> {
     peerUrls: ['http://127.0.0.1:2'],
     quotaBytes: 1,
   };
-  return await surveyNode({
+  return await inspectNodeState({
     ...look,
     stateDirectory: dataDir,
     endpoint: () => Promise.reject(new Failure({ reason: 'etcd-silent', what: 'etcd does not answer' })),

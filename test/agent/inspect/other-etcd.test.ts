@@ -1,9 +1,9 @@
 import { expect, test } from '@jest/globals';
-import type { Examined } from '../../../agent/inspect/inspect-node.ts';
-import { examinationRoutes } from '../../../agent/inspect/routes.ts';
+import type { InspectionParts } from '../../../agent/inspect/inspect-node.ts';
+import { inspectionRoutes } from '../../../agent/inspect/routes.ts';
 import type { Asked } from '../../../agent/serve/asked.ts';
 import { nodeEtcd } from '../../../agent/serve/node-etcd.ts';
-import { examinationPath } from '../../../core/protocol/inspection.ts';
+import { detailsPath } from '../../../core/protocol/inspection.ts';
 import { scratchRoot } from '../host/fs/scratch-root.ts';
 import { podWith } from '../host/static-pod/manifests.ts';
 
@@ -20,7 +20,7 @@ test('inspects the requested etcd, without the API server and fence of the main 
       command: ['kube-apiserver', '--etcd-servers=http://127.0.0.1:1'],
     }),
   });
-  const routes = examinationRoutes({
+  const routes = inspectionRoutes({
     etcd: nodeEtcd({ node: 'cp1', hostRoot: host.folder, processDirectory: undefined }),
     operations: {
       root: host.root,
@@ -29,13 +29,12 @@ test('inspects the requested etcd, without the API server and fence of the main 
       store: { open: () => Promise.resolve(undefined), snapshots: () => Promise.resolve([]) },
     },
     memory: { keptStopped: () => undefined, setBack: undefined },
-  } as unknown as Examined);
-  const examine = async (query: string) =>
-    await routes[examinationPath]?.({ query: new URLSearchParams(query) } as Asked);
-  expect(await examine('')).toMatchObject({
+  } as unknown as InspectionParts);
+  const inspect = async (query: string) => await routes[detailsPath]?.({ query: new URLSearchParams(query) } as Asked);
+  expect(await inspect('')).toMatchObject({
     json: { etcd: { clientUrl: 'http://127.0.0.1:1' }, apiServer: { state: 'silent' }, fencedBy: 'r-1' },
   });
-  const other = await examine('etcd=events.yaml');
+  const other = await inspect('etcd=events.yaml');
   expect(other).toMatchObject({ json: { etcd: { clientUrl: 'http://127.0.0.1:2' }, otherEtcd: 'events.yaml' } });
   expect(other).not.toHaveProperty('json.apiServer');
   expect(other).not.toHaveProperty('json.fencedBy');

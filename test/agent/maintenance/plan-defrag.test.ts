@@ -3,7 +3,7 @@ import * as v from 'valibot';
 import { planScheduledDefrag } from '../../../agent/maintenance/plan-defrag.ts';
 import { plan as planSchema } from '../../../core/operation/plan.ts';
 import type { MemberStatus, MembersReply } from '../../../core/protocol/messages.ts';
-import { listed, member } from '../../plugin/commands/doctor/observations.ts';
+import { listed, member } from '../../plugin/commands/doctor/inspections.ts';
 
 const mib = 1024 ** 2;
 const names = ['cp1', 'cp2', 'cp3'];
@@ -22,7 +22,7 @@ const planned = (changes: readonly (Change | 'silent')[], alarms: MembersReply['
       status: { ...member(at).status, ...freeing(100, 0), ...change },
     };
   });
-  const survey = { node: 'cp2', etcdClusterId: 'c0ffee', memberId: 'a002', members, alarms };
+  const memberList = { node: 'cp2', etcdClusterId: 'c0ffee', memberId: 'a002', members, alarms };
   const schedule = { name: 'nightly', defrag: { freePercent: 50 } };
   return planScheduledDefrag({
     id: 'd-7kq2m',
@@ -31,7 +31,7 @@ const planned = (changes: readonly (Change | 'silent')[], alarms: MembersReply['
     cluster: { name: 'prod-eu1' },
     nodes: names,
     node: 'cp2',
-    survey,
+    memberList,
   });
 };
 

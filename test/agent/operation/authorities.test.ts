@@ -10,7 +10,7 @@ import { makeAuthority } from '../../../core/access/certificates.ts';
 import { Failure } from '../../../core/failure.ts';
 import type { Plan } from '../../../core/operation/plan.ts';
 import { phaseOf } from '../../../plugin/operation/plan-parts.ts';
-import { surveyOf } from '../../plugin/plans/restore/facts.ts';
+import { nodeStateOf } from '../../plugin/plans/restore/facts.ts';
 import { scratchRoot } from '../host/fs/scratch-root.ts';
 
 const pki = '/etc/kubernetes/pki/etcd';
@@ -36,7 +36,7 @@ function planOf(keyFile = `${pki}/ca.key`, from = 'cp1'): Plan {
 async function asked(caller: Caller, plan: Plan): Promise<string> {
   await using host = await scratchRoot({ [`${pki}/ca.crt`]: certificate, [`${pki}/ca.key`]: key, '/etc/shadow': 'x' });
   const tls = { certFile: `${pki}/server.crt`, keyFile: `${pki}/server.key`, trustedCaFile: `${pki}/ca.crt` };
-  const { etcd } = surveyOf('cp1');
+  const { etcd } = nodeStateOf('cp1');
   if (etcd === undefined) throw new Error('no etcd');
   const found: EtcdOnHost = { etcd, tls: { ...tls, clientCertAuth: true, peer: undefined }, warnings: [] };
   return await authoritiesFor(

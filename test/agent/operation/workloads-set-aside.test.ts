@@ -66,12 +66,12 @@ describe('a manifest that was put aside', () => {
 
 describe('when a node has no etcd manifest', () => {
   const noEtcd = { reason: 'etcd-not-found', what: 'there is no etcd on this node', exit: 1, next: 'where is it?' };
-  const survey = { node: 'cp3', workloads: [], obstacles: [], noEtcd };
+  const nodeState = { node: 'cp3', workloads: [], obstacles: [], noEtcd };
   const next = async (outcome: 'abandoned' | 'done') => {
     const ended = { event: 'closed', at: '2026-11-27T09:00:00.000Z', outcome, by: 'anna' } as const;
     const all = () => Promise.resolve([{ ...operation('r-23456'), journal: [ended] }]);
     await using host = await scratchRoot({ [aside('r-23456')]: 'a manifest' });
-    return (await explainMissingEtcd(survey, { store: { all }, root: host.root, node: 'cp3' })).noEtcd?.next;
+    return (await explainMissingEtcd(nodeState, { store: { all }, root: host.root, node: 'cp3' })).noEtcd?.next;
   };
 
   test('shows the command that restores it if an operation was abandoned halfway', async () => {

@@ -10,9 +10,9 @@ import { statusLines } from '../../../plugin/commands/schedule/status-lines.ts';
 import { backupsView } from '../../../plugin/commands/status/backups.ts';
 import { judgeSchedules } from '../../../plugin/commands/status/judge-backups.ts';
 import { newestVerifiedOf } from '../../../plugin/inspect/backup-states.ts';
-import { observed } from '../../plugin/commands/doctor/observations.ts';
+import { inspected } from '../../plugin/commands/doctor/inspections.ts';
 
-const { nowMs } = observed([{}]);
+const { nowMs } = inspected([{}]);
 const ago = (minutes: number) => new Date(nowMs - minutes * 60_000).toISOString();
 const schedule: ScheduleRecord = {
   version: 1,
@@ -92,7 +92,7 @@ test.each([
     expect(lines).toContain(`1 of 1 schedules ${headline}; latest verified backup ${minutes}m ago`);
     expect(lines).toContain(broken.why);
 
-    const { findings } = diagnose(observed([{}, {}, {}], { ofNodes: [{ backups: own }] })).diagnosis;
+    const { findings } = diagnose(inspected([{}, {}, {}], { ofNodes: [{ backups: own }] })).diagnosis;
     const ofBackups = findings.filter(({ rule }) => rule.startsWith('backup-'));
     expect(ofBackups.map(({ rule }) => rule).sort()).toEqual(rules);
     for (const { evidence } of ofBackups) expect(evidence.join()).toContain(`is ${minutes}m old`);

@@ -6,7 +6,7 @@ import { join } from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { openFile } from '../../../core/files/source.ts';
 import { findMark, readNewEntries, hasEntry, wasRestored } from '../../../core/wal/log-end.ts';
-import type { LogGlance } from '../../../core/wal/log-end.ts';
+import type { LogTail } from '../../../core/wal/log-end.ts';
 import type { WalFolder } from '../../../core/wal/read-wal.ts';
 import { names, ThreeEtcds } from '../../agent/operation/steps/three-etcds.ts';
 import type { Name } from '../../agent/operation/steps/three-etcds.ts';
@@ -20,7 +20,7 @@ function logOf(dataDir: string): WalFolder {
   return { name, files: readdirSync(name), open: async (file) => openFile(join(name, file)) };
 }
 const log = (name: Name) => logOf(cluster.place(name).dataDir);
-const glanced = async (name: Name, since?: LogGlance): Promise<LogGlance> => {
+const tail = async (name: Name, since?: LogTail): Promise<LogTail> => {
   const found = await readNewEntries(log(name), since);
   if (found === undefined) throw new Error(`${name} has no log`);
   return found;
@@ -30,18 +30,18 @@ async function write(name: Name, count: number): Promise<void> {
 }
 
 describe('a log', () => {
-  let before: LogGlance;
+  let before: LogTail;
   test('is recognised after it grows', async () => {
     await write('n1', 30);
-    before = await glanced('n1');
+    before = await tail('n1');
     expect(before.last.index).toBeGreaterThan(30);
     expect(before.last.index - before.commit).toBeLessThan(3);
     expect(before.clusterId).toBe(cluster.members('n1').clusterId);
     await write('n1', 10);
     expect(await findMark(log('n1'), before.mark)).toBe('there');
-    const later = await glanced('n1', before);
+    const later = await tail('n1', before);
     // Resuming gives the same result as reading from the start.
-    expect(later).toEqual(await glanced('n1'));
+    expect(later).toEqual(await tail('n1'));
     expect(later.last.index - before.last.index).toBe(10);
     expect(await hasEntry(log('n1'), before.last)).toBe('yes');
     expect(await wasRestored(log('n1'))).toBe(false);
@@ -100,7 +100,7 @@ describe('a log', () => {
       ],
       { stdio: 'ignore' },
     );
-    const { memberId, clusterId } = await glanced('n2');
+    const { memberId, clusterId } = await tail('n2');
     expect(await readNewEntries(logOf(dataDir))).toMatchObject({ memberId, clusterId });
     expect(await wasRestored(logOf(dataDir))).toBe(true);
     expect(await wasRestored(log('n2'))).toBe(false);

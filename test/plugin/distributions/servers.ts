@@ -1,9 +1,9 @@
 import { placeOf } from '../../../core/protocol/delivery-place.ts';
-import type { HandoverSite } from '../../../core/protocol/distributions.ts';
+import type { DistributionNode } from '../../../core/protocol/distributions.ts';
 import type { Installer } from '../../../core/protocol/messages.ts';
 import type { HandedSnapshot, Server, Situation } from '../../../plugin/distributions/guide.ts';
 
-const sites: Readonly<Record<Installer, Partial<HandoverSite>>> = {
+const detailsByNode: Readonly<Record<Installer, Partial<DistributionNode>>> = {
   k3s: { dataDir: '/var/lib/rancher/k3s', folder: '/var/lib/rancher/k3s/server/db/snapshots', tokenHash: 'aaaa' },
   rke2: { dataDir: '/var/lib/rancher/rke2', folder: '/var/lib/rancher/rke2/server/db/snapshots', tokenHash: 'aaaa' },
   rke1: { dataDir: '/var/lib/etcd', folder: '/opt/rke/etcd-snapshots' },
@@ -13,7 +13,7 @@ const sites: Readonly<Record<Installer, Partial<HandoverSite>>> = {
 };
 
 /** Builds cp1, cp2 and so on. K3s and RKE2 servers join cp1, as in an installation that follows the manual. */
-export function serverOfTest(installer: Installer, number: number, more: Partial<HandoverSite> = {}): Server {
+export function serverOfTest(installer: Installer, number: number, more: Partial<DistributionNode> = {}): Server {
   const name = `cp${number}`;
   const joins =
     number > 1 && (installer === 'k3s' || installer === 'rke2')
@@ -24,7 +24,7 @@ export function serverOfTest(installer: Installer, number: number, more: Partial
     addresses: [`10.0.0.1${number}`],
     memberId: `${number}${number}`,
     peerHost: `10.0.0.1${number}`,
-    site: { node: name, installer, dataDir: '', backups: [], ...sites[installer], ...joins, ...more },
+    details: { node: name, installer, dataDir: '', backups: [], ...detailsByNode[installer], ...joins, ...more },
   };
 }
 
@@ -36,7 +36,7 @@ export function situationOf(installer: Installer, count = 3): Situation {
 }
 
 export function snapshotFor(installer: Installer): HandedSnapshot {
-  const { folder } = sites[installer];
+  const { folder } = detailsByNode[installer];
   const path = folder === undefined ? '/home/anna/prod-etcd-manager' : placeOf('prod.db', { installer, folder });
   return { name: 'prod.db', path, tokenHashes: ['aaaa'] };
 }

@@ -35,7 +35,7 @@ function member(text: string): MemberAnswer {
 }
 
 function choose(members: readonly string[], withoutAgent: readonly string[] = []): string {
-  const survey: MembersReply = {
+  const memberList: MembersReply = {
     node: '',
     etcdClusterId: '1',
     memberId: 'ffff',
@@ -46,7 +46,7 @@ function choose(members: readonly string[], withoutAgent: readonly string[] = []
     const name = text.split(' ')[0] ?? '';
     return { name, addresses: [], ...(withoutAgent.includes(name) ? {} : { agent: { pod: name, ready: true } }) };
   });
-  return chooseMember(survey, nodes).name;
+  return chooseMember(memberList, nodes).name;
 }
 
 describe('choosing the member to save from', () => {

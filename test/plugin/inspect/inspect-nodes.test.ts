@@ -3,13 +3,13 @@ import { duplexPair } from 'node:stream';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { agentServer } from '../../../agent/serve/server.ts';
 import { Failure } from '../../../core/failure.ts';
-import { examinationPath } from '../../../core/protocol/inspection.ts';
+import { detailsPath } from '../../../core/protocol/inspection.ts';
 import type { Reach } from '../../../plugin/connect/agent/reach.ts';
-import { observeAll } from '../../../plugin/inspect/inspect-nodes.ts';
-import { examination } from '../commands/doctor/observations.ts';
+import { inspectNodes } from '../../../plugin/inspect/inspect-nodes.ts';
+import { details } from '../commands/doctor/inspections.ts';
 
 const reachWithinMs = 100;
-const answer = examination(0, { member: undefined });
+const answer = details(0, { member: undefined });
 
 test('applies the connect timeout only to connecting, not to the response', async () => {
   const late = async () => {
@@ -22,11 +22,11 @@ test('applies the connect timeout only to connecting, not to the response', asyn
     open: async ({ name }, signal) => {
       if (name === 'cp2') await sleep(60_000, undefined, { signal });
       const [near, far] = duplexPair();
-      agentServer({ [examinationPath]: late }, name).emit('connection', far);
+      agentServer({ [detailsPath]: late }, name).emit('connection', far);
       return near;
     },
   };
-  const { nodes } = await observeAll(reach, new AbortController().signal, { reachWithinMs });
-  expect(nodes.map((node) => node.examination)).toEqual([answer, expect.any(Failure)]);
-  expect(nodes[1]?.examination).toMatchObject({ reason: 'agent-silent' });
+  const { nodes } = await inspectNodes(reach, new AbortController().signal, { reachWithinMs });
+  expect(nodes.map((node) => node.details)).toEqual([answer, expect.any(Failure)]);
+  expect(nodes[1]?.details).toMatchObject({ reason: 'agent-silent' });
 });

@@ -1,17 +1,17 @@
 /** Distinguishes a follower that is stuck behind from one that is catching up. */
 import { describe, expect, test } from '@jest/globals';
 import { Failure } from '../../../core/failure.ts';
-import type { NodeExamination } from '../../../core/protocol/inspection.ts';
-import type { Observation } from '../../../plugin/inspect/inspection.ts';
+import type { NodeDetails } from '../../../core/protocol/inspection.ts';
+import type { Inspection } from '../../../plugin/inspect/inspection.ts';
 import { farBehindIn } from '../../../plugin/inspect/lag.ts';
-import { found, member, observed, rulesIn } from '../commands/doctor/observations.ts';
+import { found, member, inspected, rulesIn } from '../commands/doctor/inspections.ts';
 
 const names = ['cp1', 'cp2', 'cp3'];
 
 /** cp1 leads at index `leader`. cp3 has applied up to `applied`, and its reads time out. */
-function cluster(applied: number, leader: number, more: Partial<NodeExamination> = {}, hears = 'a001') {
+function cluster(applied: number, leader: number, more: Partial<NodeDetails> = {}, hears = 'a001') {
   const at = (index: number) => ({ raftIndex: leader, raftAppliedIndex: index });
-  return observed([
+  return inspected([
     { member: member(0, names, at(leader)) },
     { member: member(1, names, at(leader - 12)) },
     {
@@ -25,20 +25,20 @@ function cluster(applied: number, leader: number, more: Partial<NodeExamination>
 function lookedAtTwice(
   before: readonly [applied: number, leader: number],
   after: readonly [applied: number, leader: number],
-  more?: Partial<NodeExamination>,
+  more?: Partial<NodeDetails>,
 ) {
   return { ...cluster(...before, more), later: seenBy(cluster(...after)) };
 }
 
-function seenBy({ nodes: [first] }: Observation) {
+function seenBy({ nodes: [first] }: Inspection) {
   return first?.seen instanceof Failure ? undefined : first?.seen;
 }
 
 describe('a member that is far behind', () => {
   test('should be rejoined if it stays behind', () => {
-    const observation = lookedAtTwice([48_600, 50_000], [48_900, 50_310]);
-    expect(rulesIn(observation)).toEqual(['warning member-stays-behind cp3']);
-    const { evidence, commands } = found(observation, 'member-stays-behind');
+    const inspection = lookedAtTwice([48_600, 50_000], [48_900, 50_310]);
+    expect(rulesIn(inspection)).toEqual(['warning member-stays-behind cp3']);
+    const { evidence, commands } = found(inspection, 'member-stays-behind');
     expect(evidence[0]).toMatch(/^1400 log entries behind the leader, and 1410 some seconds later/);
     expect(commands).toEqual(['kubectl etcd member rejoin cp3']);
   });
@@ -49,8 +49,8 @@ describe('a member that is far behind', () => {
     ['it may be receiving a snapshot', lookedAtTwice([100, 50_000], [100, 50_310], { receivesSnapshot: undefined })],
     ['there was no second look', cluster(100, 50_000)],
     ['it knows no leader', { ...cluster(100, 50_000, {}, '0'), later: seenBy(cluster(100, 50_310, {}, '0')) }],
-  ])('is not reported as stuck when %s', (_, observation) => {
-    expect(rulesIn(observation)).toEqual(['warning reads-unconfirmed cp3']);
+  ])('is not reported as stuck when %s', (_, inspection) => {
+    expect(rulesIn(inspection)).toEqual(['warning reads-unconfirmed cp3']);
   });
 
   test('triggers a second look from 1,000 entries on', () => {

@@ -3,12 +3,12 @@ import { allSteps } from '../../../core/operation/plan.ts';
 import type { StepState } from '../../../core/operation/state.ts';
 import { nodesLeftStopped } from '../../../plugin/operation/left-stopped.ts';
 import { planRestore } from '../../../plugin/plans/restore/plan-restore.ts';
-import { factsOf, surveyOf } from '../plans/restore/facts.ts';
+import { factsOf, nodeStateOf } from '../plans/restore/facts.ts';
 
-const { places } = surveyOf('cp3');
+const { places } = nodeStateOf('cp3');
 if (places === undefined) throw new Error('no places');
-const wiped = surveyOf('cp3', { places: { ...places, hasMember: false } });
-const plan = planRestore(factsOf([surveyOf('cp1'), surveyOf('cp2'), wiped]));
+const wiped = nodeStateOf('cp3', { places: { ...places, hasMember: false } });
+const plan = planRestore(factsOf([nodeStateOf('cp1'), nodeStateOf('cp2'), wiped]));
 const all = (state: StepState) => new Map(allSteps(plan).map(({ id }) => [id, state]));
 
 test('leaves a node that had no data stopped, even on a second rollback attempt', () => {

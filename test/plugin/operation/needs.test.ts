@@ -1,30 +1,33 @@
 /** What a plan needs, and how much of that an older agent's survey can answer. */
 import { describe, expect, test } from '@jest/globals';
-import type { NodeSurvey } from '../../../core/operation/messages.ts';
+import type { NodeState } from '../../../core/operation/messages.ts';
 import { needsRequestFor } from '../../../core/operation/needs-of.ts';
 import { needsRequest } from '../../../core/operation/needs.ts';
 import { decodeJson } from '../../../core/protocol/decode.ts';
-import { checkBySurvey } from '../../../plugin/operation/needs.ts';
+import { checkByNodeState } from '../../../plugin/operation/needs.ts';
 import { planRestore } from '../../../plugin/plans/restore/plan-restore.ts';
-import { factsOf, snapshotWith, surveyOf } from '../plans/restore/facts.ts';
+import { factsOf, snapshotWith, nodeStateOf } from '../plans/restore/facts.ts';
 
 const mib = 1024 ** 2;
 const gib = 1024 * mib;
-const survey = surveyOf('cp1');
+const nodeState = nodeStateOf('cp1');
 
 describe('space for a restore of 1 GiB over data of 1 GiB', () => {
-  const request = needsRequestFor(planRestore(factsOf([survey])), 'cp1');
+  const request = needsRequestFor(planRestore(factsOf([nodeState])), 'cp1');
   const data = gib + 256 * mib;
   const state = 2 * gib + mib / 4;
 
-  test.each<[what: string, places: Partial<NonNullable<NodeSurvey['places']>>, tooSmall: string | undefined]>([
+  test.each<[what: string, places: Partial<NonNullable<NodeState['places']>>, tooSmall: string | undefined]>([
     ['one disk holds it all', { freeBytes: data + state }, undefined],
     ['one disk is a byte short', { freeBytes: data + state - 1 }, '/var/lib/etcd'],
     ['two disks hold their parts', { oneFileSystem: false, freeBytes: data, stateFreeBytes: state }, undefined],
     ['the data disk is short', { oneFileSystem: false, freeBytes: data - 1, stateFreeBytes: state }, '/var/lib/etcd'],
     ['the other is short', { oneFileSystem: false, freeBytes: data, stateFreeBytes: state - 1 }, "the agent's state"],
   ])('%s', (_, places, tooSmall) => {
-    const { unmet } = checkBySurvey(request, { ...survey, places: survey.places && { ...survey.places, ...places } });
+    const { unmet } = checkByNodeState(request, {
+      ...nodeState,
+      places: nodeState.places && { ...nodeState.places, ...places },
+    });
     expect(unmet.map(({ what }) => what)).toEqual(
       tooSmall === undefined ? [] : [`not enough space for the restore on the file system of ${tooSmall}`],
     );
@@ -33,16 +36,16 @@ describe('space for a restore of 1 GiB over data of 1 GiB', () => {
 
 test("under NOSPACE, a restore needs quota for the snapshot's live data only, and room to defragment that", () => {
   const snapshot = snapshotWith({ alarms: [{ memberId: 'a1', alarm: 'NOSPACE' }], liveBytes: 5 * mib });
-  const { needs } = needsRequestFor(planRestore(factsOf([survey, surveyOf('cp2')], { snapshot })), 'cp2');
+  const { needs } = needsRequestFor(planRestore(factsOf([nodeState, nodeStateOf('cp2')], { snapshot })), 'cp2');
   expect(needs).toContainEqual(expect.objectContaining({ need: 'quota', database: { bytes: 5 * mib } }));
   expect(needs).toContainEqual({ need: 'space', folder: '/var/lib/etcd', bytes: 5 * mib });
 });
 
 test("an older agent's survey refuses a defragmentation that does not fit", () => {
-  const members = [survey.etcd?.name ?? ''];
-  const full = { ...survey, places: survey.places && { ...survey.places, freeBytes: mib } };
+  const members = [nodeState.etcd?.name ?? ''];
+  const full = { ...nodeState, places: nodeState.places && { ...nodeState.places, freeBytes: mib } };
   const needs = [{ need: 'space-to-defragment', members, compactsFirst: false } as const];
-  expect(checkBySurvey({ purpose: 'it', needs }, full).unmet).toMatchObject([{ reason: 'no-room', node: 'cp1' }]);
+  expect(checkByNodeState({ purpose: 'it', needs }, full).unmet).toMatchObject([{ reason: 'no-room', node: 'cp1' }]);
 });
 
 test('an agent skips a need that only a newer plugin knows', () => {

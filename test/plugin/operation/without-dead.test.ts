@@ -7,9 +7,9 @@ import type { StepState } from '../../../core/operation/state.ts';
 import { stateOf } from '../../../core/operation/state.ts';
 import { mayHaveServed, restrictedTo, withoutDead } from '../../../plugin/operation/without-dead.ts';
 import { planRestore } from '../../../plugin/plans/restore/plan-restore.ts';
-import { factsOf, snapshotWith, surveyOf } from '../plans/restore/facts.ts';
+import { factsOf, snapshotWith, nodeStateOf } from '../plans/restore/facts.ts';
 
-const cluster = (...nodes: string[]) => nodes.map((node) => surveyOf(node));
+const cluster = (...nodes: string[]) => nodes.map((node) => nodeStateOf(node));
 const three = planRestore(factsOf(cluster('cp1', 'cp2', 'cp3')));
 const five = planRestore(factsOf(cluster('cp1', 'cp2', 'cp3', 'cp4', 'cp5')));
 const phases = three.phases.map(({ name }) => name);

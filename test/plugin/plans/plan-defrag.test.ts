@@ -4,8 +4,8 @@ import * as v from 'valibot';
 import { Failure } from '../../../core/failure.ts';
 import { plan as planSchema } from '../../../core/operation/plan.ts';
 import { planDefrag } from '../../../plugin/plans/plan-defrag.ts';
-import { agentSilent, exits, member, observed } from '../commands/doctor/observations.ts';
-import type { Change } from '../commands/doctor/observations.ts';
+import { agentSilent, exits, member, inspected } from '../commands/doctor/inspections.ts';
+import type { Change } from '../commands/doctor/inspections.ts';
 
 const mib = 1024 ** 2;
 const names = ['cp1', 'cp2', 'cp3'];
@@ -19,7 +19,7 @@ const learner = (sizeMib: number): Change => ({
 /** cp1 after it has noticed that the others are gone. */
 const leaderless: Change = { member: member(0, names, { leader: '0', readMs: undefined as never }) };
 const planned = (changes: readonly (Change | undefined)[], ...named: string[]) =>
-  planDefrag({ id: 'd-7kq2m', now: new Date(0), by: 'anna@laptop', observation: observed(changes), named });
+  planDefrag({ id: 'd-7kq2m', now: new Date(0), by: 'anna@laptop', inspection: inspected(changes), named });
 /** `compact cp1 | defragment cp1 | ...` */
 const steps = (changes: readonly (Change | undefined)[], ...named: string[]) =>
   planned(changes, ...named)
@@ -160,9 +160,9 @@ test('refuses to defragment a damaged member, but not the others', () => {
     unreadable: [],
     damage,
   };
-  const observation = observed([], { ofNodes: [{}, { backups }] });
+  const inspection = inspected([], { ofNodes: [{}, { backups }] });
   const plan = (...named: string[]) =>
-    planDefrag({ id: 'd-7kq2m', now: new Date(0), by: 'anna@laptop', observation, named });
+    planDefrag({ id: 'd-7kq2m', now: new Date(0), by: 'anna@laptop', inspection, named });
   expect(() => plan('cp2')).toThrow('the database on cp2 is damaged');
   expect(plan('cp3')?.plan.phases).toHaveLength(1);
 });

@@ -2,8 +2,8 @@
 import type { BackupState, RunRecord } from '../../../../core/backup/node-state.ts';
 import { shell } from '../../../../core/shell.ts';
 import { newestRecords, newestVerifiedOf } from '../../../inspect/backup-states.ts';
-import { examined, factsOf } from '../../../inspect/facts.ts';
-import type { Observation } from '../../../inspect/inspection.ts';
+import { reachedNodes, factsOf } from '../../../inspect/facts.ts';
+import type { Inspection } from '../../../inspect/inspection.ts';
 import { formatAge } from '../../../report/units.ts';
 import { judgeSchedules, type JudgedSchedule } from '../../status/judge-backups.ts';
 import { restorableText } from '../../status/restorable-text.ts';
@@ -12,16 +12,16 @@ import type { Finding, Findings, Rule } from '../finding.ts';
 const dayMs = 24 * 3_600_000;
 
 /** Covers only snapshots that the agents know of, not files that users save themselves. */
-export const snapshots: Rule = (observation) => {
+export const snapshots: Rule = (inspection) => {
   // Without quorum, another finding already advises saving a snapshot.
-  if (factsOf(observation).quorum !== 'kept') return [];
-  const known = examined(observation).flatMap(({ name, examination }) =>
-    examination.snapshots.map((snapshot) => ({ name, ...snapshot })),
+  if (factsOf(inspection).quorum !== 'kept') return [];
+  const known = reachedNodes(inspection).flatMap(({ name, details }) =>
+    details.snapshots.map((snapshot) => ({ name, ...snapshot })),
   );
   const [newest] = known.toSorted((one, other) => (one.takenAt < other.takenAt ? 1 : -1));
-  const ageMs = newest === undefined ? Infinity : observation.nowMs - Date.parse(newest.takenAt);
-  const backup = newestVerifiedOf(backupsOf(observation));
-  const backupAgeMs = backup === undefined ? Infinity : observation.nowMs - Date.parse(backup.time);
+  const ageMs = newest === undefined ? Infinity : inspection.nowMs - Date.parse(newest.takenAt);
+  const backup = newestVerifiedOf(backupsOf(inspection));
+  const backupAgeMs = backup === undefined ? Infinity : inspection.nowMs - Date.parse(backup.time);
   if (Math.min(ageMs, backupAgeMs) < dayMs) return [];
   return {
     severity: 'info',
@@ -37,31 +37,31 @@ export const snapshots: Rule = (observation) => {
         : `the newest one the agents know of is ${formatAge(ageMs)} old: ${newest.path} on ${newest.name}`,
       'agents know their own backups and what operations left on the nodes, but not files on your machine',
     ],
-    commands: [oneThatAgentsKnow(observation)],
+    commands: [oneThatAgentsKnow(inspection)],
   };
 };
 
 /** A command that saves a snapshot where the agents see it. A local file wouldn't clear the finding. */
-function oneThatAgentsKnow(observation: Observation): string {
-  const schedule = newestRecords(backupsOf(observation)).find(({ paused }) => paused !== true);
+function oneThatAgentsKnow(inspection: Inspection): string {
+  const schedule = newestRecords(backupsOf(inspection)).find(({ paused }) => paused !== true);
   if (schedule !== undefined) return `kubectl etcd schedule run ${schedule.name}`;
-  const [store] = observation.nodes.flatMap(({ stores = [] }) => stores);
+  const [store] = inspection.nodes.flatMap(({ stores = [] }) => stores);
   return store === undefined
     ? 'kubectl etcd install --backup-to s3://BUCKET/PREFIX --every 2h'
     : shell`kubectl etcd snapshot save --store ${store.name}`;
 }
 
 /** Reports overdue, failing or shrunken backups, broken chains and failed drills. */
-export const backups: Rule = (observation) => {
-  const { main } = factsOf(observation);
+export const backups: Rule = (inspection) => {
+  const { main } = factsOf(inspection);
   // Ignore the failure if the member has since rejoined. Its record would stay until that node's next backup.
   const isMended = ({ node, failure }: RunRecord) =>
     failure?.reason === 'member-outside' && main?.nodes.includes(node) === true;
-  return judgeSchedules(backupsOf(observation), observation.nowMs).flatMap((schedule) => {
+  return judgeSchedules(backupsOf(inspection), inspection.nowMs).flatMap((schedule) => {
     const failures = schedule.failures.filter((run) => !isMended(run));
     return [
-      schedule.overdue ? overdue({ ...schedule, failures }, observation.nowMs) : failing({ ...schedule, failures }),
-      brokenChain(schedule, observation.nowMs),
+      schedule.overdue ? overdue({ ...schedule, failures }, inspection.nowMs) : failing({ ...schedule, failures }),
+      brokenChain(schedule, inspection.nowMs),
       holdsLess(schedule),
       failedDrill(schedule),
     ].flat();
@@ -155,7 +155,7 @@ function failedDrill({ name, store, lastDrill }: JudgedSchedule): Findings {
   };
 }
 
-function backupsOf({ nodes }: Observation): BackupState[] {
+function backupsOf({ nodes }: Inspection): BackupState[] {
   return nodes.flatMap(({ backups: state }) => (state === undefined ? [] : [state]));
 }
 

@@ -1,8 +1,8 @@
 /** Rules for the certificates of etcd and its clients. The checks are in plugin/inspect/judge-certificates.ts. */
 import type { CertificateReport } from '../../../../core/protocol/inspection.ts';
 import { shell } from '../../../../core/shell.ts';
-import { examined } from '../../../inspect/facts.ts';
-import type { Observation } from '../../../inspect/inspection.ts';
+import { reachedNodes } from '../../../inspect/facts.ts';
+import type { Inspection } from '../../../inspect/inspection.ts';
 import { isAuthority, judge, type Judgement, type Trouble } from '../../../inspect/judge-certificates.ts';
 import type { Rule, Severity, Findings } from '../finding.ts';
 
@@ -24,8 +24,8 @@ const called: readonly (readonly [Trouble, Severity, (count: string) => string])
 ];
 
 /** One finding per kind of problem across all nodes: a year after kubeadm init, they all have the same one. */
-export const certificateTroubles: Rule = (observation) => {
-  const all = judgeAll(observation);
+export const certificateTroubles: Rule = (inspection) => {
+  const all = judgeAll(inspection);
   return [false, true].flatMap((ofAuthorities) =>
     called.flatMap(([trouble, severity, what]): Findings => {
       const found = all.filter((each) => each.trouble === trouble && isAuthority(each.report.role) === ofAuthorities);
@@ -39,16 +39,16 @@ export const certificateTroubles: Rule = (observation) => {
         what: `on ${where.join(', ')}: ${what(found.length === 1 ? `${ofAuthorities ? '' : 'a '}${kind} is` : `${found.length} ${plural} are`)}`,
         where,
         evidence: found.map(({ node, report, text }) => `${node}: ${report.file} ${text}`),
-        commands: ofAuthorities ? mendAuthority(trouble) : repairCertificate(trouble, where, found, observation),
+        commands: ofAuthorities ? mendAuthority(trouble) : repairCertificate(trouble, where, found, inspection),
       };
     }),
   );
 };
 
-function judgeAll(observation: Observation): Judged[] {
-  return examined(observation).flatMap(({ name, examination: { certificates } }) =>
+function judgeAll(inspection: Inspection): Judged[] {
+  return reachedNodes(inspection).flatMap(({ name, details: { certificates } }) =>
     certificates.flatMap((report) =>
-      judge(report, observation.nowMs).map((judgement) => ({ node: name, report, ...judgement })),
+      judge(report, inspection.nowMs).map((judgement) => ({ node: name, report, ...judgement })),
     ),
   );
 }
@@ -57,11 +57,11 @@ function repairCertificate(
   trouble: Trouble,
   all: readonly string[],
   found: readonly Judged[],
-  observation: Observation,
+  inspection: Inspection,
 ): string[] {
-  const { nodes } = observation;
+  const { nodes } = inspection;
   // Renewal is refused on a fenced node. It gets new certificates when it rejoins.
-  const fenced = examined(observation).filter(({ examination }) => examination.fencedBy !== undefined);
+  const fenced = reachedNodes(inspection).filter(({ details }) => details.fencedBy !== undefined);
   const where = all.filter((node) => !fenced.some(({ name }) => name === node));
   if (where.length === 0) return all.map((node) => shell`kubectl etcd member rejoin ${node}`);
   if (trouble === 'not-yet-valid') return where.map((node) => `on ${node}: timedatectl`);
@@ -84,8 +84,8 @@ function mendAuthority(trouble: Trouble): string[] {
 }
 
 /** Members that share no CA reject each other. */
-export const authoritiesDiffer: Rule = (observation) => {
-  const known = examined(observation).flatMap(({ name, examination: { certificates } }) => {
+export const authoritiesDiffer: Rule = (inspection) => {
+  const known = reachedNodes(inspection).flatMap(({ name, details: { certificates } }) => {
     const facts = certificates.find(({ role }) => role === 'etcd-ca')?.facts;
     return facts === undefined ? [] : [{ name, prints: facts.fingerprints, subject: facts.subject }];
   });
@@ -107,8 +107,8 @@ export const authoritiesDiffer: Rule = (observation) => {
 };
 
 /** The API server has its own CA file for etcd, which must contain etcd's CA. */
-export const apiServerTrusts: Rule = (observation) =>
-  examined(observation).flatMap(({ name, examination: { certificates } }): Findings => {
+export const apiServerTrusts: Rule = (inspection) =>
+  reachedNodes(inspection).flatMap(({ name, details: { certificates } }): Findings => {
     const printsOf = (role: string) => certificates.find((each) => each.role === role)?.facts?.fingerprints;
     const [own, etcds] = [printsOf('apiserver-etcd-ca'), printsOf('etcd-ca')];
     if (own === undefined || etcds === undefined || own.some((print) => etcds.includes(print))) return [];

@@ -3,7 +3,7 @@ import { alarmsIn } from '../../../../core/protocol/alarm-text.ts';
 import { describeLeftover, removeLeftover } from '../../../../core/protocol/defrag-leftovers.ts';
 import { shell } from '../../../../core/shell.ts';
 import { appliedTwice } from '../../../inspect/applied-twice.ts';
-import { examined, factsOf, nameOf, saveable, type ExaminedNode, type Facts } from '../../../inspect/facts.ts';
+import { reachedNodes, factsOf, nameOf, saveable, type ReachedNode, type Facts } from '../../../inspect/facts.ts';
 import { formatShare, formatSize } from '../../../report/units.ts';
 import type { Rule, Findings } from '../finding.ts';
 import { backBefore, safety } from './quorum.ts';
@@ -15,8 +15,8 @@ const diskWarningShare = 0.1;
 const diskCriticalShare = 0.03;
 
 /** Reads alarms from each member's status. The alarm list API goes through raft, and hangs without quorum. */
-export const alarms: Rule = (observation) => {
-  const facts = factsOf(observation);
+export const alarms: Rule = (inspection) => {
+  const facts = factsOf(inspection);
   const raised = alarmsIn(facts.members.flatMap(({ status }) => status?.errors ?? []));
   const by = (wanted: string) => raised.filter(({ alarm }) => alarm === wanted).map(({ memberId: id }) => ({ id }));
   return [noSpace(by('NOSPACE'), facts), corrupt(by('CORRUPT'), facts)].flat();
@@ -90,12 +90,12 @@ function nodesOfAlarm(raised: Raised, { members }: Facts): string[] {
   return raised.flatMap(({ id }) => members.find((member) => member.id === id)?.node ?? []);
 }
 
-export const quotaNearlyFull: Rule = (observation) => {
-  const { answering, members } = factsOf(observation);
+export const quotaNearlyFull: Rule = (inspection) => {
+  const { answering, members } = factsOf(inspection);
   const alarmed = alarmsIn(members.flatMap(({ status }) => status?.errors ?? [])).some(
     ({ alarm }) => alarm === 'NOSPACE',
   );
-  const full = answering.flatMap(({ name, examination: { etcd, member } }) =>
+  const full = answering.flatMap(({ name, details: { etcd, member } }) =>
     etcd !== undefined && member !== undefined && member.status.dbSizeBytes >= fullShare * etcd.quotaBytes
       ? [{ name, ...member.status, quotaBytes: etcd.quotaBytes }]
       : [],
@@ -125,8 +125,8 @@ export const quotaNearlyFull: Rule = (observation) => {
   };
 };
 
-export const diskNearlyFull: Rule = (observation) =>
-  examined(observation).flatMap(({ name, examination: { disk } }: ExaminedNode): Findings => {
+export const diskNearlyFull: Rule = (inspection) =>
+  reachedNodes(inspection).flatMap(({ name, details: { disk } }: ReachedNode): Findings => {
     if (disk === undefined || disk.totalBytes === 0) return [];
     const share = disk.freeBytes / disk.totalBytes;
     if (share >= diskWarningShare) return [];
@@ -143,8 +143,8 @@ export const diskNearlyFull: Rule = (observation) =>
     };
   });
 
-export const defragLeftovers: Rule = (observation) =>
-  examined(observation).flatMap(({ name, examination: { disk } }: ExaminedNode): Findings => {
+export const defragLeftovers: Rule = (inspection) =>
+  reachedNodes(inspection).flatMap(({ name, details: { disk } }: ReachedNode): Findings => {
     const leftovers = disk?.leftovers ?? [];
     if (leftovers.length === 0) return [];
     return {

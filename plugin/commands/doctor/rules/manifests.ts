@@ -1,13 +1,13 @@
 /** Rules for static pod manifests. */
 import { posix } from 'node:path';
 import { shell } from '../../../../core/shell.ts';
-import { examined, factsOf } from '../../../inspect/facts.ts';
+import { reachedNodes, factsOf } from '../../../inspect/facts.ts';
 import type { Rule, Findings } from '../finding.ts';
 import { whyStopped } from '../why-stopped.ts';
 
 /** The kubelet runs a backup copy left in its manifest folder, whatever the extension (k8s#129364). */
-export const copyLeft: Rule = (observation) =>
-  examined(observation).flatMap(({ name: node, examination: { manifests, noEtcd, etcd } }): Findings => {
+export const copyLeft: Rule = (inspection) =>
+  reachedNodes(inspection).flatMap(({ name: node, details: { manifests, noEtcd, etcd } }): Findings => {
     // The manifest of a separate etcd instance isn't a copy.
     const others = etcd?.others?.map(({ source }) => source) ?? [];
     const pods = manifests?.pods.filter(({ file }) => !others.includes(file)) ?? [];
@@ -41,8 +41,8 @@ export const copyLeft: Rule = (observation) =>
     });
   });
 
-export const unreadableManifest: Rule = (observation) =>
-  examined(observation).flatMap(({ name, examination: { manifests } }): Findings =>
+export const unreadableManifest: Rule = (inspection) =>
+  reachedNodes(inspection).flatMap(({ name, details: { manifests } }): Findings =>
     (manifests?.unreadable ?? []).length === 0
       ? []
       : {
@@ -59,19 +59,19 @@ export const unreadableManifest: Rule = (observation) =>
  * kubeadm writes --initial-cluster with only this node and no state. That is ignored while there is data, but a wiped node would start its own, empty
  * cluster, and its API server would serve it.
  */
-export const wouldBeAlone: Rule = (observation) => {
-  const facts = factsOf(observation);
+export const wouldBeAlone: Rule = (inspection) => {
+  const facts = factsOf(inspection);
   // Applies only if we know that there are other members.
   if (facts.members.length < 2) return [];
-  const alone = examined(observation).filter(({ examination: { etcd } }) => {
+  const alone = reachedNodes(inspection).filter(({ details: { etcd } }) => {
     const { cluster, state } = etcd?.initial ?? {};
     return cluster !== undefined && state !== 'existing' && cluster.split(',').length === 1;
   });
   if (alone.length === 0) return [];
   // If the data is already gone, this happens at the next start.
-  const imminent = alone.filter(({ examination }) => {
-    const stopped = whyStopped(examination);
-    return examination.disk?.hasMember === false || stopped?.ailment === 'data-missing';
+  const imminent = alone.filter(({ details }) => {
+    const stopped = whyStopped(details);
+    return details.disk?.hasMember === false || stopped?.ailment === 'data-missing';
   });
   const where = alone.map(({ name }) => name);
   return {
@@ -83,7 +83,7 @@ export const wouldBeAlone: Rule = (observation) => {
         : `${where.join(', ')} would start a new, empty cluster if its data were lost: its manifest lists only itself (kubeadm's default)`,
     where,
     evidence: alone.map(
-      ({ name, examination: { etcd } }) =>
+      ({ name, details: { etcd } }) =>
         `${name}: --initial-cluster=${etcd?.initial?.cluster ?? ''}, without --initial-cluster-state=existing`,
     ),
     commands: [
@@ -98,10 +98,9 @@ export const wouldBeAlone: Rule = (observation) => {
 };
 
 /** A leftover of manual recovery. At its next start the member would leave the others and split the cluster. */
-export const forceLeft: Rule = (observation) => {
-  const forcing = examined(observation).filter(
-    ({ examination: { etcd, openOperation } }) =>
-      etcd?.initial?.forcesNewCluster === true && openOperation === undefined,
+export const forceLeft: Rule = (inspection) => {
+  const forcing = reachedNodes(inspection).filter(
+    ({ details: { etcd, openOperation } }) => etcd?.initial?.forcesNewCluster === true && openOperation === undefined,
   );
   if (forcing.length === 0) return [];
   const where = forcing.map(({ name }) => name);
@@ -110,16 +109,16 @@ export const forceLeft: Rule = (observation) => {
     rule: 'force-new-cluster-left',
     what: `${where.join(', ')} still has --force-new-cluster: at its next start it leaves the other members`,
     where,
-    evidence: forcing.map(({ name, examination: { etcd } }) => `${name}: ${etcd?.source ?? ''}`),
+    evidence: forcing.map(({ name, details: { etcd } }) => `${name}: ${etcd?.source ?? ''}`),
     commands: where.map((node) => `on ${node}: remove --force-new-cluster from etcd's manifest`),
   };
 };
 
 /** etcd has quorum, so the API server is down for another reason. */
-export const apiServerNotReady: Rule = (observation) => {
-  if (factsOf(observation).quorum !== 'kept') return [];
-  const down = examined(observation).filter(
-    ({ examination: { apiServer, member } }) =>
+export const apiServerNotReady: Rule = (inspection) => {
+  if (factsOf(inspection).quorum !== 'kept') return [];
+  const down = reachedNodes(inspection).filter(
+    ({ details: { apiServer, member } }) =>
       apiServer !== undefined && apiServer.state !== 'ready' && member !== undefined,
   );
   if (down.length === 0) return [];
@@ -129,7 +128,7 @@ export const apiServerNotReady: Rule = (observation) => {
     rule: 'api-server-not-ready',
     what: `etcd works, but the API server on ${where.join(', ')} does not`,
     where,
-    evidence: down.map(({ name, examination: { apiServer } }) => `${name}: ${apiServer?.why ?? 'it does not answer'}`),
+    evidence: down.map(({ name, details: { apiServer } }) => `${name}: ${apiServer?.why ?? 'it does not answer'}`),
     commands: where.map((node) => `on ${node}: crictl ps -a --name kube-apiserver; crictl logs of the newest`),
   };
 };

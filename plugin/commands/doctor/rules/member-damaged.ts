@@ -4,12 +4,12 @@ import { factsOf, saveable } from '../../../inspect/facts.ts';
 import type { Findings, Rule } from '../finding.ts';
 import { safety } from './quorum.ts';
 
-export const memberDamaged: Rule = (observation) =>
-  observation.nodes.flatMap(({ name, backups }): Findings => {
+export const memberDamaged: Rule = (inspection) =>
+  inspection.nodes.flatMap(({ name, backups }): Findings => {
     if (backups?.damage === undefined) return [];
     const { foundAt, why } = backups.damage;
-    const facts = factsOf(observation);
-    const damaged = observation.nodes.filter((node) => node.backups?.damage !== undefined).map((node) => node.name);
+    const facts = factsOf(inspection);
+    const damaged = inspection.nodes.filter((node) => node.backups?.damage !== undefined).map((node) => node.name);
     const isSoundLeft = facts.members.some(({ node, learner }) => !learner && !damaged.includes(node ?? ''));
     const sound = saveable(facts).filter((node) => !damaged.includes(node));
     const finding = {

@@ -5,7 +5,7 @@ import { alarmIn } from '../../../../core/protocol/alarm-text.ts';
 import { howToLetIn, wantsUserText } from '../../../../core/protocol/wants-user.ts';
 import { shell } from '../../../../core/shell.ts';
 import {
-  examined,
+  reachedNodes,
   factsOf,
   nameOf,
   quorumLeft,
@@ -13,26 +13,26 @@ import {
   type Facts,
   type SeenMember,
 } from '../../../inspect/facts.ts';
-import type { Observation } from '../../../inspect/inspection.ts';
+import type { Inspection } from '../../../inspect/inspection.ts';
 import { stuckBehind } from '../../../inspect/lag.ts';
 import type { Finding, Rule, Findings } from '../finding.ts';
 import { returnsWithData, repairsFor, whyStopped, type Stopped } from '../why-stopped.ts';
 import { backBefore, safety } from './quorum.ts';
 
 /** A member that has run before but doesn't respond. */
-export const memberDown: Rule = (observation) => {
-  const facts = factsOf(observation);
+export const memberDown: Rule = (inspection) => {
+  const facts = factsOf(inspection);
   if (facts.quorum !== 'kept') return [];
   // A member that formed its own cluster gets a separate finding.
   const apart = new Set(facts.view.verdict === 'found' ? facts.view.others.flatMap(({ nodes }) => nodes) : []);
   return facts.members
     .filter(({ started, status, node }) => started && status === undefined && !apart.has(node ?? ''))
-    .map((member) => ofMember(member, observation, facts));
+    .map((member) => ofMember(member, inspection, facts));
 };
 
-function ofMember(member: SeenMember, observation: Observation, facts: Facts): Finding {
+function ofMember(member: SeenMember, inspection: Inspection, facts: Facts): Finding {
   const name = nameOf(member);
-  const node = observation.nodes.find((each) => each.name === member.node);
+  const node = inspection.nodes.find((each) => each.name === member.node);
   const mayLose = facts.voting - facts.needed;
   const common = {
     severity: mayLose === 0 && !member.learner ? ('critical' as const) : ('warning' as const),
@@ -49,24 +49,24 @@ function ofMember(member: SeenMember, observation: Observation, facts: Facts): F
       evidence: [`its URLs: ${[...member.clientUrls, ...member.peerUrls].join(', ')}`, quorum],
       commands: [...first, `if it is gone for good: ${shell`kubectl etcd member remove ${member.id}`}`],
     };
-  if (node.examination instanceof Failure)
+  if (node.details instanceof Failure)
     return {
       ...common,
       what: `${name} does not answer: neither etcd nor the agent`,
-      evidence: [node.examination.message, quorum],
+      evidence: [node.details.message, quorum],
       commands: [
         ...first,
         `switch ${name} on or reconnect it: its etcd rejoins by itself`,
         // Perhaps only the agent is down. Suggest replacement only if other nodes can't reach its etcd either.
-        ...(wasAsked(member, observation)
+        ...(wasAsked(member, inspection)
           ? [
               `if it is gone for good: ${shell`kubectl etcd member replace ${name} --with NEWNODE --dead ${name}`}; or set up a new machine with that name, then: ${shell`kubectl etcd member replace ${name}`}`,
             ]
           : []),
       ],
     };
-  const stopped = whyStopped(node.examination);
-  const own = node.examination.member;
+  const stopped = whyStopped(node.details);
+  const own = node.details.member;
   // The node reuses the name or address of a dead member, and runs a healthy member itself.
   if (stopped === undefined && own !== undefined && facts.main?.nodes.includes(node.name) === true)
     return {
@@ -93,20 +93,20 @@ function ofMember(member: SeenMember, observation: Observation, facts: Facts): F
       ...common,
       what: `the member on ${name} does not answer, and how etcd runs there is unknown`,
       evidence: [stopped.text, quorum],
-      commands: [...first, ...repairsFor(name, stopped, node.examination)],
+      commands: [...first, ...repairsFor(name, stopped, node.details)],
     };
-  const loops = (node.examination.process?.restarts ?? 0) > 2 ? ', repeatedly' : '';
+  const loops = (node.details.process?.restarts ?? 0) > 2 ? ', repeatedly' : '';
   return {
     ...common,
     what: `the member on ${name} is down${loops}: ${stopped.text}`,
     evidence: [quorum],
-    commands: [...first, ...othersFirst(member, stopped, facts), ...repairsFor(name, stopped, node.examination)],
+    commands: [...first, ...othersFirst(member, stopped, facts), ...repairsFor(name, stopped, node.details)],
   };
 }
 
 /** Whether another node's agent tried to reach the member and failed. */
-function wasAsked({ id }: SeenMember, observation: Observation): boolean {
-  return examined(observation).some(
+function wasAsked({ id }: SeenMember, inspection: Inspection): boolean {
+  return reachedNodes(inspection).some(
     ({ seen }) =>
       seen !== undefined &&
       !(seen instanceof Failure) &&
@@ -125,8 +125,8 @@ function othersFirst(member: SeenMember, { ailment }: Stopped, { members }: Fact
 }
 
 /** A member that was added but never started, as left by a failed join. */
-export const neverStarted: Rule = (observation) => {
-  const facts = factsOf(observation);
+export const neverStarted: Rule = (inspection) => {
+  const facts = factsOf(inspection);
   return facts.members
     .filter(({ started }) => !started)
     .map((member) => ({
@@ -145,8 +145,8 @@ export const neverStarted: Rule = (observation) => {
 };
 
 /** A running learner that needs to be promoted. */
-export const stillLearner: Rule = (observation) =>
-  factsOf(observation)
+export const stillLearner: Rule = (inspection) =>
+  factsOf(inspection)
     .members.filter(({ learner, status }) => learner && status !== undefined)
     .map((member) => ({
       severity: 'warning',
@@ -158,8 +158,8 @@ export const stillLearner: Rule = (observation) =>
     }));
 
 /** An even number of voters adds a member that can fail, but no fault tolerance. */
-export const evenNumber: Rule = (observation) => {
-  const { voters, main } = factsOf(observation);
+export const evenNumber: Rule = (inspection) => {
+  const { voters, main } = factsOf(inspection);
   if (main === undefined || voters % 2 === 1) return [];
   return {
     severity: voters === 2 ? 'warning' : 'info',
@@ -174,13 +174,13 @@ export const evenNumber: Rule = (observation) => {
 };
 
 /** Members that respond to their own agent, but not to other nodes. */
-export const cutOff: Rule = (observation) => {
-  const facts = factsOf(observation);
+export const cutOff: Rule = (inspection) => {
+  const facts = factsOf(inspection);
   return facts.members.flatMap((member): Findings => {
     // A member that formed its own cluster isn't a network problem.
-    const own = facts.answering.find(({ examination }) => examination.member?.memberId === member.id);
+    const own = facts.answering.find(({ details }) => details.member?.memberId === member.id);
     if (own === undefined) return [];
-    const blind = examined(observation).flatMap(({ name, seen }) => {
+    const blind = reachedNodes(inspection).flatMap(({ name, seen }) => {
       if (name === own.name || seen === undefined || seen instanceof Failure) return [];
       const error = seen.members.find(({ id }) => id === member.id)?.error;
       return error === undefined ? [] : [{ name, error }];
@@ -201,10 +201,10 @@ export const cutOff: Rule = (observation) => {
 };
 
 /** A follower that responds but never catches up with the leader. */
-export const staysBehind: Rule = (observation) => {
-  const facts = factsOf(observation);
+export const staysBehind: Rule = (inspection) => {
+  const facts = factsOf(inspection);
   if (facts.quorum !== 'kept') return [];
-  return stuckBehind(observation).flatMap(({ id, entries, entriesLater }): Findings => {
+  return stuckBehind(inspection).flatMap(({ id, entries, entriesLater }): Findings => {
     const member = facts.members.find((each) => each.id === id);
     if (member?.node === undefined) return [];
     return {
@@ -222,10 +222,10 @@ export const staysBehind: Rule = (observation) => {
 };
 
 /** A member that responds but can't serve linearizable reads: its disk is stuck, or its peers can't hear it. */
-export const readsUnconfirmed: Rule = (observation) => {
-  const facts = factsOf(observation);
+export const readsUnconfirmed: Rule = (inspection) => {
+  const facts = factsOf(inspection);
   if (facts.quorum !== 'kept') return [];
-  const behind = new Set(stuckBehind(observation).map(({ id }) => id));
+  const behind = new Set(stuckBehind(inspection).map(({ id }) => id));
   const stuck = facts.members.filter(
     ({ id, learner, status }) =>
       !learner &&
@@ -253,12 +253,12 @@ export const readsUnconfirmed: Rule = (observation) => {
 };
 
 /** etcd's authentication rejects the agents. The setting is cluster-wide, so there is one finding. */
-export const wantsUser: Rule = (observation) => {
-  const facts = factsOf(observation);
+export const wantsUser: Rule = (inspection) => {
+  const facts = factsOf(inspection);
   const refusing = facts.members.flatMap((member) =>
     member.status?.wantsUser === undefined ? [] : [{ name: nameOf(member), words: member.status.wantsUser }],
   );
-  const refused = examined(observation).flatMap(({ name, examination: { silent } }) =>
+  const refused = reachedNodes(inspection).flatMap(({ name, details: { silent } }) =>
     silent?.reason === 'etcd-wants-user' ? [{ name, words: silent.why ?? silent.what }] : [],
   );
   const [first] = [...refusing, ...refused];

@@ -3,14 +3,14 @@ import { whyOutside } from '../../../../core/cluster-view/outside.ts';
 import { etcdIs } from '../../../../core/etcd-versions.ts';
 import { shell } from '../../../../core/shell.ts';
 import { hostAndPort, isLoopback } from '../../../../core/url.ts';
-import { examined, factsOf, nameOf, quorumLeft, type ExaminedNode, type Facts } from '../../../inspect/facts.ts';
-import type { Observation } from '../../../inspect/inspection.ts';
+import { reachedNodes, factsOf, nameOf, quorumLeft, type ReachedNode, type Facts } from '../../../inspect/facts.ts';
+import type { Inspection } from '../../../inspect/inspection.ts';
 import type { Rule, Findings } from '../finding.ts';
 import { safety } from './quorum.ts';
 
 /** A wiped node whose manifest lists only itself starts an empty cluster, which its API server then serves. */
-export const clusterOfItsOwn: Rule = (observation) => {
-  const facts = factsOf(observation);
+export const clusterOfItsOwn: Rule = (inspection) => {
+  const facts = factsOf(inspection);
   const { view } = facts;
   if (view.verdict !== 'found') return [];
   const { cluster, others } = view;
@@ -23,7 +23,7 @@ export const clusterOfItsOwn: Rule = (observation) => {
       where: nodes,
       evidence: [
         `cluster ${clusterId} with members ${members.map(nameOfListed).join(', ')}; the others are in ${cluster.clusterId} with ${cluster.members.map(nameOfListed).join(', ')}`,
-        ...whyFounded(observation, nodes),
+        ...whyFounded(inspection, nodes),
         ...(facts.quorum === 'kept' ? [quorumLeft(facts)] : []),
       ],
       commands: [
@@ -37,8 +37,8 @@ export const clusterOfItsOwn: Rule = (observation) => {
  * There are several clusters, or a lone member beside nodes that we can't read. Only a person can tell which is right,
  * so no repair is suggested.
  */
-export const clusterUnclear: Rule = (observation) => {
-  const { view } = factsOf(observation);
+export const clusterUnclear: Rule = (inspection) => {
+  const { view } = factsOf(inspection);
   if (view.verdict === 'found' || view.others.length === 0) return [];
   const nodes = view.others.flatMap((side) => side.nodes);
   return {
@@ -52,7 +52,7 @@ export const clusterUnclear: Rule = (observation) => {
           `${on.join(', ')}: cluster ${clusterId} with members ${members.map(nameOfListed).join(', ')}, revision ${revision}`,
       ),
       ...view.unknown.map(({ node, why }) => `${node}: ${why}`),
-      ...whyFounded(observation, nodes),
+      ...whyFounded(inspection, nodes),
     ],
     commands: [
       ...safety(nodes),
@@ -66,8 +66,8 @@ export const clusterUnclear: Rule = (observation) => {
   };
 };
 
-function whyFounded(observation: Observation, nodes: readonly string[]): string[] {
-  return examined(observation).flatMap(({ name, examination: { etcd, apiServer } }) => [
+function whyFounded(inspection: Inspection, nodes: readonly string[]): string[] {
+  return reachedNodes(inspection).flatMap(({ name, details: { etcd, apiServer } }) => [
     ...(nodes.includes(name) && etcd?.initial?.cluster !== undefined
       ? [`${name}: --initial-cluster=${etcd.initial.cluster}, state ${etcd.initial.state ?? 'new (the default)'}`]
       : []),
@@ -82,13 +82,13 @@ function nameOfListed({ name, id }: { readonly name: string; readonly id: string
 /**
  * Members disagree on the member list: one is stale, or a removal reached only one of etcd's two stores (etcd#20967).
  */
-export const listsDiffer: Rule = (observation) => {
-  const { main, answering } = factsOf(observation);
-  const told = answering.filter(({ examination }) => (examination.member?.members.length ?? 0) > 0);
-  const lists = told.map(({ name, examination }) => ({
+export const listsDiffer: Rule = (inspection) => {
+  const { main, answering } = factsOf(inspection);
+  const told = answering.filter(({ details }) => (details.member?.members.length ?? 0) > 0);
+  const lists = told.map(({ name, details }) => ({
     name,
-    version: examination.member?.status.version ?? '',
-    ids: (examination.member?.members ?? []).map(({ id, learner }) => `${id}${learner ? ' (learner)' : ''}`).sort(),
+    version: details.member?.status.version ?? '',
+    ids: (details.member?.members ?? []).map(({ id, learner }) => `${id}${learner ? ' (learner)' : ''}`).sort(),
   }));
   if (main === undefined || new Set(lists.map(({ ids }) => ids.join())).size < 2) return [];
   const trap = lists.some(
@@ -113,8 +113,8 @@ export const listsDiffer: Rule = (observation) => {
 };
 
 /** A running member that isn't on any node known to Kubernetes. It votes, but nothing manages it. */
-export const onNoNode: Rule = (observation) =>
-  factsOf(observation)
+export const onNoNode: Rule = (inspection) =>
+  factsOf(inspection)
     .members.filter(({ node, started, status }) => node === undefined && started && status !== undefined)
     .map((member) => ({
       severity: 'warning',
@@ -129,11 +129,11 @@ export const onNoNode: Rule = (observation) =>
     }));
 
 /** A control-plane node that should have a member but isn't in the member list. */
-export const nodeWithoutMember: Rule = (observation) => {
-  const facts = factsOf(observation);
+export const nodeWithoutMember: Rule = (inspection) => {
+  const facts = factsOf(inspection);
   if (facts.main === undefined) return [];
-  return examined(observation).flatMap(({ name, examination }): Findings => {
-    const { member, etcd, noEtcd, fencedBy } = examination;
+  return reachedNodes(inspection).flatMap(({ name, details }): Findings => {
+    const { member, etcd, noEtcd, fencedBy } = details;
     const isMember = facts.members.some(({ node }) => node === name);
     // Fenced nodes and members of another cluster get their own findings. An external etcd isn't on these nodes.
     if (isMember || member !== undefined || fencedBy !== undefined) return [];
@@ -156,9 +156,9 @@ export const nodeWithoutMember: Rule = (observation) => {
 };
 
 /** Compares a member's listed peer URLs with those in its manifest. */
-export const addressesDiffer: Rule = (observation) => {
-  const facts = factsOf(observation);
-  return facts.answering.flatMap(({ name, examination: { etcd, member } }): Findings => {
+export const addressesDiffer: Rule = (inspection) => {
+  const facts = factsOf(inspection);
+  return facts.answering.flatMap(({ name, details: { etcd, member } }): Findings => {
     const listed = facts.members.find(({ id }) => id === member?.memberId);
     if (etcd === undefined || listed === undefined) return [];
     const wanted = etcd.peerUrls.toSorted().join(', ');
@@ -185,16 +185,16 @@ export const addressesDiffer: Rule = (observation) => {
  * --initial-cluster names members that no longer exist. etcd ignores it while it has data, but would try to contact
  * them without.
  */
-export const initialClusterStale: Rule = (observation) => {
-  const facts = factsOf(observation);
+export const initialClusterStale: Rule = (inspection) => {
+  const facts = factsOf(inspection);
   if (facts.main === undefined || facts.quorum !== 'kept') return [];
   // A member whose node still exists may return. Other rules cover that node.
   const names = new Set([
     ...facts.members.map(({ name }) => name),
-    ...observation.nodes.map(({ name }) => name),
-    ...examined(observation).flatMap(({ examination: { etcd } }) => etcd?.name ?? []),
+    ...inspection.nodes.map(({ name }) => name),
+    ...reachedNodes(inspection).flatMap(({ details: { etcd } }) => etcd?.name ?? []),
   ]);
-  const stale = examined(observation).flatMap(({ name, examination: { etcd, openOperation } }) => {
+  const stale = reachedNodes(inspection).flatMap(({ name, details: { etcd, openOperation } }) => {
     const listed = (etcd?.initial?.cluster ?? '').split(',').flatMap((each) => /^(.+)=/.exec(each)?.[1] ?? []);
     const gone = [...new Set(listed)].filter((each) => !names.has(each));
     return gone.length === 0 || openOperation !== undefined ? [] : [{ name, gone, source: etcd?.source ?? '' }];
@@ -214,12 +214,12 @@ export const initialClusterStale: Rule = (observation) => {
 };
 
 /** API servers configured with removed members waste time on them, and have no etcd once the rest are gone. */
-export const serversGone: Rule = (observation) => {
-  const facts = factsOf(observation);
+export const serversGone: Rule = (inspection) => {
+  const facts = factsOf(inspection);
   if (facts.main === undefined) return [];
   const known = new Set([...facts.members.flatMap(({ clientUrls }) => clientUrls), ...ownUrls(facts)].map(hostAndPort));
-  return examined(observation).flatMap(({ name, examination }): Findings => {
-    const servers = examination.apiServer?.etcdServers ?? [];
+  return reachedNodes(inspection).flatMap(({ name, details }): Findings => {
+    const servers = details.apiServer?.etcdServers ?? [];
     const gone = servers.filter((url) => isAddress(url) && !isLoopback(url) && !known.has(hostAndPort(url)));
     if (gone.length === 0) return [];
     return {
@@ -234,7 +234,7 @@ export const serversGone: Rule = (observation) => {
 };
 
 function ownUrls({ answering }: Facts): string[] {
-  return answering.flatMap(({ examination: { etcd } }: ExaminedNode) =>
+  return answering.flatMap(({ details: { etcd } }: ReachedNode) =>
     etcd === undefined ? [] : [etcd.clientUrl, ...etcd.advertisedClientUrls],
   );
 }

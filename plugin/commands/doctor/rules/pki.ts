@@ -3,24 +3,24 @@ import type { BackupState } from '../../../../core/backup/node-state.ts';
 import type { ScheduleRecord } from '../../../../core/backup/schedule.ts';
 import { installerOf } from '../../../distributions/servers.ts';
 import { newestRecords } from '../../../inspect/backup-states.ts';
-import { examined } from '../../../inspect/facts.ts';
-import type { Observation } from '../../../inspect/inspection.ts';
+import { reachedNodes } from '../../../inspect/facts.ts';
+import type { Inspection } from '../../../inspect/inspection.ts';
 import type { Rule, Findings } from '../finding.ts';
 
 const lostForGood =
   'if all control-plane machines were lost, the scheduled backups alone could not rebuild this cluster';
 
 /** Only a note, because users may save the PKI by other means. */
-export const pkiNotSaved: Rule = (observation) => {
-  const states = observation.nodes.flatMap(({ backups }) => backups ?? []);
+export const pkiNotSaved: Rule = (inspection) => {
+  const states = inspection.nodes.flatMap(({ backups }) => backups ?? []);
   // A schedule that this version can't read may save the PKI.
   if (states.some(({ unreadable }) => unreadable.length > 0)) return [];
   // --with-pki would fail without a control plane, or if an installer keeps the PKI elsewhere.
-  const nodes = examined(observation).map(({ examination }) => examination);
+  const nodes = reachedNodes(inspection).map(({ details }) => details);
   if (nodes.every(({ apiServer }) => apiServer === undefined) || installerOf(nodes.map(({ etcd }) => etcd))) return [];
   const schedules = newestRecords(states)
     .filter(({ paused }) => paused !== true)
-    .map((schedule) => ({ ...schedule, encrypts: encrypts(schedule, observation) }));
+    .map((schedule) => ({ ...schedule, encrypts: encrypts(schedule, inspection) }));
   if (schedules.some(({ encrypts }) => encrypts === undefined)) return [];
   const saving = schedules.filter((each) => each.encrypts === true && each.withPki === true);
   if (saving.length > 0) return incomplete(saving, states);
@@ -69,7 +69,7 @@ function incomplete(saving: readonly ScheduleRecord[], states: readonly BackupSt
 }
 
 /** Whether a schedule encrypts, by its own recipients or else its store's. Undefined if no node reports the store. */
-function encrypts({ encryptTo, store }: ScheduleRecord, { nodes }: Observation): boolean | undefined {
+function encrypts({ encryptTo, store }: ScheduleRecord, { nodes }: Inspection): boolean | undefined {
   if (encryptTo !== undefined) return encryptTo.length > 0;
   const known = nodes.flatMap(({ stores = [] }) => stores.filter(({ name }) => name === store));
   // A node that was down may have an outdated definition.

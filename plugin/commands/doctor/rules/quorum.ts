@@ -1,8 +1,8 @@
 /** Rules that decide whether etcd can write and, if not, whether to recover, restore or do neither. */
 import { Failure } from '../../../../core/failure.ts';
 import { shell } from '../../../../core/shell.ts';
-import { examined, factsOf, nameOf, saveable, type Facts, type SeenMember } from '../../../inspect/facts.ts';
-import type { Observation } from '../../../inspect/inspection.ts';
+import { reachedNodes, factsOf, nameOf, saveable, type Facts, type SeenMember } from '../../../inspect/facts.ts';
+import type { Inspection } from '../../../inspect/inspection.ts';
 import type { Finding, Rule } from '../finding.ts';
 import { returnsWithData, repairsFor, operationCommands, whyStopped, type Stopped } from '../why-stopped.ts';
 
@@ -19,17 +19,17 @@ interface Lost {
  * Quorum is lost. Suggests, in this order: a safety snapshot; bringing members back with their data; a new cluster from the best member; a snapshot.
  * Neither of the last two while a member could not be read.
  */
-export const quorumLost: Rule = (observation) => {
-  const facts = factsOf(observation);
+export const quorumLost: Rule = (inspection) => {
+  const facts = factsOf(inspection);
   if (facts.quorum !== 'lost') return [];
-  const lost = lostNodes(observation, facts);
+  const lost = lostNodes(inspection, facts);
   const dead = lost.filter(({ stopped }) => stopped === undefined).map(({ node }) => node);
   const mendable = lost.filter(({ stopped }) => stopped !== undefined && returnsWithData(stopped.ailment));
   const unread = mendable.filter(({ stopped }) => stopped !== undefined && isUnread(stopped));
   const survivors = saveable(facts);
   const canMend = facts.alive + mendable.length >= facts.needed;
   const hasData = survivors.length > 0 || mendable.length > 0;
-  const open = openOperations(observation);
+  const open = openOperations(inspection);
   // An open operation blocks all others. Abandoning it is a last resort, because resuming or rolling back leaves a
   // cleaner state.
   const lastResort =
@@ -37,7 +37,7 @@ export const quorumLost: Rule = (observation) => {
       ? []
       : [
           ...open.map(({ id }) => `kubectl etcd operation abandon ${id}`),
-          ...(hasData ? recover(dead) : restore(observation, dead)),
+          ...(hasData ? recover(dead) : restore(inspection, dead)),
         ];
   const mayHelp = canMend || open.length > 0;
   const finding: Finding = {
@@ -48,7 +48,7 @@ export const quorumLost: Rule = (observation) => {
     evidence: [
       ...describeMembers(facts),
       ...lost.map(({ node, text }) => `${node}: ${text}`),
-      ...apiEvidence(observation),
+      ...apiEvidence(inspection),
       unread.length > 0
         ? `why no recover or restore: the data on ${unread.map(({ node }) => node).join(', ')} is unknown`
         : canMend
@@ -73,8 +73,8 @@ export const quorumLost: Rule = (observation) => {
 /**
  * Enough members respond, but there is no leader. That points to the network or overload, and recovery wouldn't help.
  */
-export const noLeader: Rule = (observation) => {
-  const facts = factsOf(observation);
+export const noLeader: Rule = (inspection) => {
+  const facts = factsOf(inspection);
   if (facts.quorum !== 'leaderless') return [];
   const peers = [...new Set(facts.members.flatMap(({ peerUrls }) => peerUrls))].join(', ');
   return {
@@ -100,10 +100,10 @@ export const noLeader: Rule = (observation) => {
  * The members we reach have no quorum, but the others may: from here, a machine that is off looks like one behind a
  * network partition.
  */
-export const quorumUnseen: Rule = (observation) => {
-  const facts = factsOf(observation);
+export const quorumUnseen: Rule = (inspection) => {
+  const facts = factsOf(inspection);
   if (facts.quorum !== 'unseen') return [];
-  const others = lostNodes(observation, facts);
+  const others = lostNodes(inspection, facts);
   const here = facts.members.filter(({ status }) => status !== undefined).map(nameOf);
   return {
     severity: 'critical',
@@ -114,18 +114,18 @@ export const quorumUnseen: Rule = (observation) => {
       `${facts.alive} of ${facts.voters} voting members answer, ${facts.needed} needed`,
       ...describeMembers(facts),
       ...others.map(({ node, text }) => `${node}: ${text}`),
-      ...apiEvidence(observation),
+      ...apiEvidence(inspection),
     ],
-    commands: [...new Set([...safety(saveable(facts)), ...lookAgain(others)])],
+    commands: [...new Set([...safety(saveable(facts)), ...inspectAgain(others)])],
   };
 };
 
 /** Quorum is unknown: too few agents respond, or they can't read how etcd is run. */
-export const quorumUnknown: Rule = (observation) => {
-  const facts = factsOf(observation);
+export const quorumUnknown: Rule = (inspection) => {
+  const facts = factsOf(inspection);
   // `clusterUnclear` covers responding members that may not be the cluster.
   if (facts.quorum !== 'unknown' || (facts.main === undefined && facts.view.others.length > 0)) return [];
-  const unknown = lostNodes(observation, facts);
+  const unknown = lostNodes(inspection, facts);
   const elsewhere = facts.voters === 0;
   return {
     severity: 'critical',
@@ -134,13 +134,13 @@ export const quorumUnknown: Rule = (observation) => {
       ? 'cannot tell whether etcd works: it runs on other machines, which have no agent'
       : `cannot tell whether etcd works: its state on ${unknown.map(({ node }) => node).join(', ')} is unknown`,
     where: elsewhere ? [] : unknown.map(({ node }) => node),
-    evidence: [...unknown.map(({ node, text }) => `${node}: ${text}`), ...apiEvidence(observation)],
-    commands: ['kubectl etcd status', ...(elsewhere ? [] : lookAgain(unknown))],
+    evidence: [...unknown.map(({ node, text }) => `${node}: ${text}`), ...apiEvidence(inspection)],
+    commands: ['kubectl etcd status', ...(elsewhere ? [] : inspectAgain(unknown))],
   };
 };
 
 /** Advice that gathers more information without risking data. */
-function lookAgain(nodes: readonly Lost[]): string[] {
+function inspectAgain(nodes: readonly Lost[]): string[] {
   const silent = nodes.filter(({ stopped }) => stopped === undefined).map(({ node }) => node);
   return [
     // Skip repairs that would set a member's data aside.
@@ -159,8 +159,8 @@ function lookAgain(nodes: readonly Lost[]): string[] {
 }
 
 /** The open operations, deduplicated across nodes. */
-function openOperations(observation: Observation) {
-  const told = examined(observation).flatMap(({ examination: { openOperation: open } }) =>
+function openOperations(inspection: Inspection) {
+  const told = reachedNodes(inspection).flatMap(({ details: { openOperation: open } }) =>
     open === undefined ? [] : [[open.id, open] as const],
   );
   return [...new Map(told).values()];
@@ -182,39 +182,39 @@ function isUnread({ ailment }: Stopped): boolean {
 }
 
 /** The voters that don't respond, or all control-plane nodes if there is no member list. */
-function lostNodes(observation: Observation, facts: Facts): Lost[] {
+function lostNodes(inspection: Inspection, facts: Facts): Lost[] {
   const names =
     facts.main === undefined
-      ? observation.nodes.map(({ name }) => name)
+      ? inspection.nodes.map(({ name }) => name)
       : facts.members.filter(({ learner, status }) => !learner && status === undefined).map(nameOf);
   return names.map((node) => {
-    const examination = observation.nodes.find(({ name }) => name === node)?.examination;
-    if (examination === undefined)
+    const details = inspection.nodes.find(({ name }) => name === node)?.details;
+    if (details === undefined)
       return { node, stopped: undefined, text: 'it is not on any node of the cluster', mending: [] };
-    if (examination instanceof Failure) {
-      const { what, why, next } = examination;
+    if (details instanceof Failure) {
+      const { what, why, next } = details;
       const text = [what, why].filter(Boolean).join(': ');
       return { node, stopped: undefined, text, mending: next?.split('\n') ?? [] };
     }
     // A member that responds but belongs to another cluster has left this one.
-    const stopped = whyStopped(examination) ?? {
+    const stopped = whyStopped(details) ?? {
       ailment: 'not-a-member' as const,
-      text: `its etcd is in a cluster of its own, ${examination.member?.etcdClusterId ?? ''}`,
+      text: `its etcd is in a cluster of its own, ${details.member?.etcdClusterId ?? ''}`,
     };
-    return { node, stopped, text: stopped.text, mending: repairsFor(node, stopped, examination) };
+    return { node, stopped, text: stopped.text, mending: repairsFor(node, stopped, details) };
   });
 }
 
 function describeMembers({ answering }: Facts): string[] {
-  return answering.map(({ name, examination }) => {
-    const { raftAppliedIndex = 0, revision = 0, leader = '0' } = examination.member?.status ?? {};
+  return answering.map(({ name, details }) => {
+    const { raftAppliedIndex = 0, revision = 0, leader = '0' } = details.member?.status ?? {};
     return `${name}: answers, applied up to ${raftAppliedIndex}, revision ${revision}${leader === '0' ? ', knows no leader' : ''}`;
   });
 }
 
 /** A ready API server suggests that the data is intact and needs no restore. */
-function apiEvidence(observation: Observation): string[] {
-  const ready = examined(observation).filter(({ examination }) => examination.apiServer?.state === 'ready');
+function apiEvidence(inspection: Inspection): string[] {
+  const ready = reachedNodes(inspection).filter(({ details }) => details.apiServer?.state === 'ready');
   return ready.length === 0
     ? []
     : [`the API server on ${ready.map(({ name }) => name).join(', ')} still reports that it is ready`];
@@ -255,9 +255,9 @@ function off(dead: readonly string[]): string {
 }
 
 /** Names the newest snapshot that the agents know of. The user may have a newer one. */
-function restore(observation: Observation, dead: readonly string[]): string[] {
-  const [newest] = examined(observation)
-    .flatMap(({ name, examination }) => examination.snapshots.map((snapshot) => ({ name, ...snapshot })))
+function restore(inspection: Inspection, dead: readonly string[]): string[] {
+  const [newest] = reachedNodes(inspection)
+    .flatMap(({ name, details }) => details.snapshots.map((snapshot) => ({ name, ...snapshot })))
     .sort((one, other) => (one.takenAt < other.takenAt ? 1 : -1));
   const ofNode = newest === undefined ? [] : [`on ${newest.name}: ${newest.path}, taken ${newest.takenAt}`];
   const without = dead.length === 0 ? '' : ` --dead ${dead.join(',')}`;

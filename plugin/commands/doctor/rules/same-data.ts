@@ -3,13 +3,13 @@ import { differentRevisions } from '../../../../core/cluster-view/same-data.ts';
 import { Failure } from '../../../../core/failure.ts';
 import { shell } from '../../../../core/shell.ts';
 import { factsOf, nameOf, saveable, type Facts } from '../../../inspect/facts.ts';
-import type { Observation } from '../../../inspect/inspection.ts';
+import type { Inspection } from '../../../inspect/inspection.ts';
 import type { Finding, Findings, Rule } from '../finding.ts';
 import { safety } from './quorum.ts';
 
 /** Hashes are comparable only at the same revision and compaction point. */
-export const hashesDiffer = (observation: Observation): readonly Finding[] => {
-  const facts = factsOf(observation);
+export const hashesDiffer = (inspection: Inspection): readonly Finding[] => {
+  const facts = factsOf(inspection);
   const hashes = facts.answering.flatMap(({ name, hash }) => (hash === undefined ? [] : [{ name, ...hash }]));
   const groups = Map.groupBy(hashes, ({ revision, compactRevision }) => `${revision} ${compactRevision}`);
   return [...groups.values()].flatMap((group) =>
@@ -25,10 +25,10 @@ export const hashesDiffer = (observation: Observation): readonly Finding[] => {
 };
 
 /** Members at the same raft index but different revisions, as after restoring each from a different snapshot. */
-export const revisionsDiffer: Rule = (observation) => {
-  if (hashesDiffer(observation).length > 0) return [];
-  const facts = factsOf(observation);
-  const seen = facts.answering.flatMap(({ examination: { member }, seen: all }) => [
+export const revisionsDiffer: Rule = (inspection) => {
+  if (hashesDiffer(inspection).length > 0) return [];
+  const facts = factsOf(inspection);
+  const seen = facts.answering.flatMap(({ details: { member }, seen: all }) => [
     ...(member === undefined ? [] : [{ id: member.memberId, status: member.status }]),
     ...(all === undefined || all instanceof Failure ? [] : all.members).flatMap(({ id, status }) =>
       status === undefined ? [] : [{ id, status }],

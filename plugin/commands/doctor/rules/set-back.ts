@@ -1,7 +1,7 @@
 /** A voter that restarted with less data than it had. The cluster otherwise looks healthy. */
 import type { SetBack } from '../../../../core/protocol/messages.ts';
 import { shell } from '../../../../core/shell.ts';
-import { examined, factsOf, saveable } from '../../../inspect/facts.ts';
+import { reachedNodes, factsOf, saveable } from '../../../inspect/facts.ts';
 import type { Rule, Severity, Findings } from '../finding.ts';
 import { safety } from './quorum.ts';
 
@@ -16,8 +16,8 @@ const consequences: Readonly<Record<SetBack['missing'], string>> = {
   unknown: "acknowledged writes may be lost: the cluster's log does not go back that far",
 };
 
-export const memberSetBack: Rule = (observation) =>
-  examined(observation).flatMap(({ name, examination: { setBack, disk } }): Findings => {
+export const memberSetBack: Rule = (inspection) =>
+  reachedNodes(inspection).flatMap(({ name, details: { setBack, disk } }): Findings => {
     if (setBack === undefined) return [];
     const { had, foundAt, missing } = setBack;
     const revision = had.revision === undefined ? '' : `, and revision ${had.revision} or later`;
@@ -37,7 +37,7 @@ export const memberSetBack: Rule = (observation) =>
               `on ${name}: what happened to the data? ${shell`df ${disk?.dataDir ?? '/var/lib/etcd'}`}; journalctl -k -p err`,
             ]
           : [
-              ...safety(saveable(factsOf(observation))),
+              ...safety(saveable(factsOf(inspection))),
               'what an earlier backup has and the cluster lacks: kubectl etcd snapshot diff SNAPSHOT',
               shell`kubectl etcd member rejoin ${name}`,
             ],

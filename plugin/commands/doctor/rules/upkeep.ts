@@ -2,35 +2,35 @@
 import { presentNodes } from '../../../../core/access/register.ts';
 import { Failure } from '../../../../core/failure.ts';
 import { shell } from '../../../../core/shell.ts';
-import { examined, factsOf } from '../../../inspect/facts.ts';
+import { reachedNodes, factsOf } from '../../../inspect/facts.ts';
 import { accessProblems, accessView } from '../../status/access.ts';
 import type { Finding, Rule, Findings } from '../finding.ts';
 import { operationCommands } from '../why-stopped.ts';
 
 /** Nodes whose agent is missing, unresponsive or too old. */
-export const agentSilent: Rule = (observation) => {
-  const facts = factsOf(observation);
+export const agentSilent: Rule = (inspection) => {
+  const facts = factsOf(inspection);
   if (facts.quorum === 'unknown' || facts.quorum === 'unseen') return [];
   const isDown = (name: string) => facts.members.some(({ node, status }) => node === name && status === undefined);
-  return observation.nodes.flatMap(({ name, examination }): Findings => {
+  return inspection.nodes.flatMap(({ name, details }): Findings => {
     // If etcd is down too, the member or quorum finding covers the node.
-    if (!(examination instanceof Failure) || isDown(name) || facts.main === undefined) return [];
-    const old = examination.reason === 'unknown-request';
+    if (!(details instanceof Failure) || isDown(name) || facts.main === undefined) return [];
+    const old = details.reason === 'unknown-request';
     // For example, a node left out of a recovery. We can't tell whether anything runs there.
-    if (!old && examination.reason !== 'no-agent' && !facts.members.some(({ node }) => node === name))
-      return [withoutMember(name, examination)];
+    if (!old && details.reason !== 'no-agent' && !facts.members.some(({ node }) => node === name))
+      return [withoutMember(name, details)];
     return {
       severity: 'warning',
       rule: 'agent-silent',
       what: old
         ? `the agent on ${name} is too old to answer this`
-        : examination.reason === 'no-agent'
+        : details.reason === 'no-agent'
           ? `there is no agent on ${name}`
           : `the agent on ${name} does not answer, but its etcd does`,
       where: [name],
-      evidence: [examination.message],
+      evidence: [details.message],
       commands:
-        old || examination.reason === 'no-agent'
+        old || details.reason === 'no-agent'
           ? ['kubectl etcd install']
           : [`on ${name}: systemctl status kubectl-etcd-agent`],
     };
@@ -49,8 +49,8 @@ function withoutMember(name: string, { message }: Failure): Finding {
 }
 
 /** Checks the direct route to the agents, which is needed when the API server is down. Same checks as `status`. */
-export const access: Rule = (observation) => {
-  const { nodes, nowMs, accessFile: file, expectsEnrolment: expected } = observation;
+export const access: Rule = (inspection) => {
+  const { nodes, nowMs, accessFile: file, expectsEnrolment: expected } = inspection;
   const [first, ...others] = nodes.flatMap(({ access: state }) => (state === undefined ? [] : [state]));
   const known = { state: first, file, expected, peers: new Map(others.map((state) => [state.node, state])) };
   const names = nodes.map(({ name }) => name);
@@ -67,8 +67,8 @@ export const access: Rule = (observation) => {
   }));
 };
 
-export const fenced: Rule = (observation) => {
-  const found = examined(observation).flatMap(({ name, examination: { fencedBy } }) =>
+export const fenced: Rule = (inspection) => {
+  const found = reachedNodes(inspection).flatMap(({ name, details: { fencedBy } }) =>
     fencedBy === undefined ? [] : [{ name, fencedBy }],
   );
   return found.map(({ name, fencedBy }) => ({
@@ -82,8 +82,8 @@ export const fenced: Rule = (observation) => {
 };
 
 /** An open operation blocks all others. */
-export const operationOpen: Rule = (observation) => {
-  const open = examined(observation).flatMap(({ name, examination: { openOperation } }) =>
+export const operationOpen: Rule = (inspection) => {
+  const open = reachedNodes(inspection).flatMap(({ name, details: { openOperation } }) =>
     openOperation === undefined ? [] : [{ name, ...openOperation }],
   );
   return [...Map.groupBy(open, ({ id }) => id).values()].flatMap((on): Findings => {
@@ -101,8 +101,8 @@ export const operationOpen: Rule = (observation) => {
 };
 
 /** Passes on the agents' warnings, except those that other rules cover. */
-export const agentWarnings: Rule = (observation) =>
-  examined(observation).flatMap(({ name, examination: { warnings } }) =>
+export const agentWarnings: Rule = (inspection) =>
+  reachedNodes(inspection).flatMap(({ name, details: { warnings } }) =>
     warnings
       .filter((text) => !/is a second manifest of etcd|fenced|cannot read the static manifest/.test(text))
       .map((text) => ({

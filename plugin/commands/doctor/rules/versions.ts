@@ -4,14 +4,14 @@ import { factsOf, type Facts } from '../../../inspect/facts.ts';
 import type { Rule } from '../finding.ts';
 
 function versionsOf({ answering }: Facts): { readonly name: string; readonly version: string }[] {
-  return answering.map(({ name, examination }) => ({ name, version: examination.member?.status.version ?? '' }));
+  return answering.map(({ name, details }) => ({ name, version: details.member?.status.version ?? '' }));
 }
 
 /**
  * Upgrades from 3.5 to 3.6 must go through 3.5.26 (etcd#20967). Otherwise learners and removed members may reappear.
  */
-export const upgradeTrap: Rule = (observation) => {
-  const facts = factsOf(observation);
+export const upgradeTrap: Rule = (inspection) => {
+  const facts = factsOf(inspection);
   if (facts.quorum !== 'kept') return [];
   const versions = versionsOf(facts);
   const old = versions.filter(({ version }) => etcdIs(version, 'keepsRemovedMembers'));
@@ -38,8 +38,8 @@ export const upgradeTrap: Rule = (observation) => {
  * etcd 3.6.0 to 3.6.3 may fail to restart after the removal of a member that joined as a learner (etcd#20340). kubeadm
  * joins all but the first that way.
  */
-export const restartTrap: Rule = (observation) => {
-  const affected = versionsOf(factsOf(observation)).filter(({ version }) => etcdIs(version, 'failsAfterPromotion'));
+export const restartTrap: Rule = (inspection) => {
+  const affected = versionsOf(factsOf(inspection)).filter(({ version }) => etcdIs(version, 'failsAfterPromotion'));
   if (affected.length === 0) return [];
   return {
     severity: 'warning',

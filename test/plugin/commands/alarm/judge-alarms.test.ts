@@ -1,6 +1,6 @@
 import { expect, test } from '@jest/globals';
 import { judgeAlarms } from '../../../../plugin/commands/alarm/judge-alarms.ts';
-import { member, observed, type Change } from '../doctor/observations.ts';
+import { member, inspected, type Change } from '../doctor/inspections.ts';
 
 const names = ['cp1', 'cp2', 'cp3'];
 const gib = 1024 ** 3;
@@ -20,7 +20,7 @@ test.each<[string, Change, Partial<ReturnType<typeof judgeAlarms>[number]>]>([
   ['data that nobody has compared', raised(corrupt), { isOver: false, next: 'kubectl etcd doctor' }],
   ['an unknown alarm', raised('memberID:40961 alarm:TIRED'), { isOver: false }],
 ])('%s', (_, change, expected) => {
-  expect(judgeAlarms(observed([change]))).toEqual([expect.objectContaining(expected)]);
+  expect(judgeAlarms(inspected([change]))).toEqual([expect.objectContaining(expected)]);
 });
 
 test.each([
@@ -29,7 +29,7 @@ test.each([
   ['one is unknown', [hash(7), hash(7), undefined], false],
   ['equal, at different revisions', [hash(7), hash(7), hash(7, 901)], false],
 ])('CORRUPT, and the hashes are %s', (_, hashes, isOver) => {
-  const observation = observed([raised(corrupt)]);
-  const nodes = observation.nodes.map((node, at) => ({ ...node, hash: hashes[at] }));
-  expect(judgeAlarms({ ...observation, nodes })).toEqual([expect.objectContaining({ isOver })]);
+  const inspection = inspected([raised(corrupt)]);
+  const nodes = inspection.nodes.map((node, at) => ({ ...node, hash: hashes[at] }));
+  expect(judgeAlarms({ ...inspection, nodes })).toEqual([expect.objectContaining({ isOver })]);
 });

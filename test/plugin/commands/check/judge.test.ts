@@ -2,7 +2,7 @@ import { expect, test } from '@jest/globals';
 import { Failure } from '../../../../core/failure.ts';
 import type { MemberLoad } from '../../../../core/protocol/maintenance.ts';
 import { exitCodeOfChecks, judge, percentileMs, type Measured } from '../../../../plugin/commands/check/judge.ts';
-import { member, observed } from '../doctor/observations.ts';
+import { member, inspected } from '../doctor/inspections.ts';
 
 /** `quick` samples took up to 8 ms, and the rest up to 16 ms. */
 const histogram = (quick: number, total: number) => ({
@@ -39,9 +39,9 @@ const load = (walFsync = histogram(100, 100), roundTripSeconds = 0.001): MemberL
 const loads = (...each: (MemberLoad | Failure)[]) => new Map(each.map((one, at) => [`cp${at + 1}`, one]));
 const silent = new Failure({ reason: 'agent-silent', what: 'it does not answer' });
 const hash = (value: number) => ({ revision: 900, hash: value, compactRevision: 800 });
-const observation = (...hashes: number[]) => observed([], { ofNodes: hashes.map((value) => ({ hash: hash(value) })) });
+const inspection = (...hashes: number[]) => inspected([], { ofNodes: hashes.map((value) => ({ hash: hash(value) })) });
 const well: Measured = {
-  observation: observation(7, 7, 7),
+  inspection: inspection(7, 7, 7),
   before: new Map(),
   after: loads(load(), load(), load()),
   writes: { writes: 1500, perSecond: 150, slowestMs: 80, deviationMs: 9 },
@@ -50,8 +50,8 @@ const well: Measured = {
 test.each<[what: string, change: Partial<Measured>, expected: string, exit: number]>([
   ['all well', {}, '', 0],
   ['no writes wanted', { writes: undefined }, '', 0],
-  ['other data', { observation: observation(7, 7, 8) }, 'same-data failed', 1],
-  ['a member that was not compared', { observation: observation(7, 7) }, 'same-data unknown', 3],
+  ['other data', { inspection: inspection(7, 7, 8) }, 'same-data failed', 1],
+  ['a member that was not compared', { inspection: inspection(7, 7) }, 'same-data unknown', 3],
   ['a slow disk', { after: loads(load(histogram(50, 100)), load(), load()) }, 'log-fsync failed', 3],
   [
     'slow before, not now',

@@ -3,8 +3,8 @@ import { expect, test } from '@jest/globals';
 import type { BackupState, RunRecord } from '../../../../core/backup/node-state.ts';
 import type { ScheduleRecord } from '../../../../core/backup/schedule.ts';
 import { diagnose } from '../../../../plugin/commands/doctor/diagnose.ts';
-import type { ObservedNode } from '../../../../plugin/inspect/inspection.ts';
-import { inDays, observed } from './observations.ts';
+import type { InspectedNode } from '../../../../plugin/inspect/inspection.ts';
+import { inDays, inspected } from './inspections.ts';
 
 const main: ScheduleRecord = {
   version: 1,
@@ -27,7 +27,7 @@ const failed = (reason: string, next: string) =>
 const changes = (days: number, more: Partial<RunRecord> = {}) => run(days, { kind: 'increment', ...more });
 
 /** Diagnoses a cluster with these backup runs and no safety snapshots. */
-function findings(runs: readonly RunRecord[], schedules = [main], more: Partial<ObservedNode> = {}) {
+function findings(runs: readonly RunRecord[], schedules = [main], more: Partial<InspectedNode> = {}) {
   const all = runs.toSorted((one, other) => (one.endedAt < other.endedAt ? 1 : -1));
   const newest = all.find(({ kind, result }) => kind === 'backup' && result === 'done');
   const backups: BackupState = {
@@ -44,8 +44,8 @@ function findings(runs: readonly RunRecord[], schedules = [main], more: Partial<
     }),
   };
   const unknown = { snapshots: [], apiServer: undefined };
-  const observation = observed([unknown, unknown, unknown], { ofNodes: [{ backups, ...more }] });
-  return diagnose(observation).diagnosis.findings.map(({ rule, commands }) => [rule, ...commands]);
+  const inspection = inspected([unknown, unknown, unknown], { ofNodes: [{ backups, ...more }] });
+  return diagnose(inspection).diagnosis.findings.map(({ rule, commands }) => [rule, ...commands]);
 }
 
 const holdsLess = { than: 'big.db', why: '3 keys instead of 80' };

@@ -12,10 +12,10 @@ import {
   inDays,
   listed,
   member,
-  observed,
+  inspected,
   rulesIn,
-} from './observations.ts';
-import type { Change } from './observations.ts';
+} from './inspections.ts';
+import type { Change } from './inspections.ts';
 
 const gone = undefined as never;
 const leaderless = (at: number) => ({ member: member(at, undefined, { leader: '0', readMs: gone }) });
@@ -24,7 +24,7 @@ const names = ['cp1', 'cp2', 'cp3'];
 const ownIds = (at: number) => ({ etcdClusterId: `bad${at}`, members: member(at).members.slice(at, at + 1) });
 
 test('reports nothing for a healthy cluster', () => {
-  const { diagnosis, exit } = diagnose(observed());
+  const { diagnosis, exit } = diagnose(inspected());
   expect(diagnosis.findings).toEqual([]);
   expect(exit).toBe(0);
 });
@@ -215,34 +215,34 @@ describe('advice', () => {
     ],
   ];
   test.each(cases)('%s', (_, changes, first, commands, exit) => {
-    const observation = observed(changes);
-    expect(rulesIn(observation)[0]).toBe(first);
-    expect(diagnose(observation).diagnosis.findings[0]?.commands.slice(0, commands.length)).toEqual(commands);
-    expect(diagnose(observation).exit).toBe(exit);
+    const inspection = inspected(changes);
+    expect(rulesIn(inspection)[0]).toBe(first);
+    expect(diagnose(inspection).diagnosis.findings[0]?.commands.slice(0, commands.length)).toEqual(commands);
+    expect(diagnose(inspection).exit).toBe(exit);
   });
 
   test('never advises a command that would be refused', () => {
     const five = [...names, 'cp4', 'cp5'];
     const of = (at: number) => ({ member: member(at, five) });
     // Older etcd versions refuse new members while another voter is down.
-    const twoDamaged = observed([of(0), of(1), of(2), exits(crc), exits(crc)]);
+    const twoDamaged = inspected([of(0), of(1), of(2), exits(crc), exits(crc)]);
     expect(found(twoDamaged, 'member-down').commands.slice(-2)).toEqual([
       'cp5 has to return first; if it cannot: kubectl etcd member remove cp5',
       'kubectl etcd member rejoin cp4',
     ]);
     const newer = [0, 1, 2].map((at) => ({ member: member(at, five, { version: '3.6.11' }) }));
-    expect(found(observed([...newer, exits(crc), exits(crc)]), 'member-down').commands.slice(-2)).toEqual([
+    expect(found(inspected([...newer, exits(crc), exits(crc)]), 'member-down').commands.slice(-2)).toEqual([
       'kubectl etcd snapshot save --node cp3',
       'kubectl etcd member rejoin cp4',
     ]);
     // Defragmentation is refused if it would break quorum.
     const full = [0, 1].map((at) => ({ member: member(at, names, alarm('NOSPACE', 0xa001)) }));
-    expect(found(observed([...full, exits(crc)]), 'alarm-nospace').commands.slice(1)).toEqual([
+    expect(found(inspected([...full, exits(crc)]), 'alarm-nospace').commands.slice(1)).toEqual([
       'cp3 has to return first; if it cannot: kubectl etcd member remove cp3',
       'kubectl etcd defrag',
     ]);
     // A restore does not wait for a node that is off.
-    const noData = observed([exits(crc, { snapshots: [] }), exits(crc, { snapshots: [] }), agentSilent]);
+    const noData = inspected([exits(crc, { snapshots: [] }), exits(crc, { snapshots: [] }), agentSilent]);
     expect(found(noData, 'quorum-lost').commands.at(-1)).toMatch(
       /^make sure that cp3 is off, then: kubectl etcd restore SNAPSHOT --dead cp3, with/,
     );
@@ -250,24 +250,24 @@ describe('advice', () => {
     const learning = [leaderless(0), agentSilent, exits(crc)].map((change, at) =>
       at === 0 ? { member: { ...member(0, [...names, 'cp4'], { leader: '0' }) }, fencedBy: 'r-1' } : change,
     );
-    expect(found(observed(learning), 'fenced').commands.at(-1)).toBe(
+    expect(found(inspected(learning), 'fenced').commands.at(-1)).toBe(
       'once quorum is back: kubectl etcd member rejoin cp1',
     );
     // A fenced node is not renewed; it gets new certificates when it rejoins.
     const stale = { certificates: certificates(certificate('etcd-peer', { notAfter: inDays(-1) })) };
-    const fenced = observed([undefined, stale, exits('x', { ...stale, fencedBy: 'r-1' })]);
+    const fenced = inspected([undefined, stale, exits('x', { ...stale, fencedBy: 'r-1' })]);
     expect(found(fenced, 'certificate-expired').commands).toEqual(['kubectl etcd certs renew cp2']);
     // An alarm stays when its member has gone.
-    const left = observed([0, 1, 2].map((at) => ({ member: member(at, names, alarm('CORRUPT', 0xbad)) })));
+    const left = inspected([0, 1, 2].map((at) => ({ member: member(at, names, alarm('CORRUPT', 0xbad)) })));
     expect(found(left, 'alarm-corrupt').commands.at(-1)).toContain('kubectl etcd alarm disarm');
   });
 
   test('advises promoting a learner before defragmenting after NOSPACE', () => {
     const members = member(0).members.map((each) => ({ ...each, learner: each.name === 'cp2' }));
-    const observation = observed(
+    const inspection = inspected(
       [0, 1, 2].map((at) => ({ member: { ...member(at, names, alarm('NOSPACE')), members } })),
     );
-    expect(found(observation, 'alarm-nospace').commands.slice(1)).toEqual([
+    expect(found(inspection, 'alarm-nospace').commands.slice(1)).toEqual([
       'kubectl etcd member promote cp2',
       'kubectl etcd defrag',
     ]);
@@ -275,14 +275,14 @@ describe('advice', () => {
 
   test('names the newest kept snapshot', () => {
     const kept = (days: number) => [{ path: `/kept-${-days}.db`, takenAt: inDays(days), sizeBytes: 1 }];
-    const observation = observed([0, 1, 2].map((at) => exits(crc, { snapshots: kept(-3 + at) })));
-    expect(found(observation, 'quorum-lost').commands[0]).toBe(`on cp3: /kept-1.db, taken ${inDays(-1)}`);
+    const inspection = inspected([0, 1, 2].map((at) => exits(crc, { snapshots: kept(-3 + at) })));
+    expect(found(inspection, 'quorum-lost').commands[0]).toBe(`on cp3: /kept-1.db, taken ${inDays(-1)}`);
   });
 
   test('saves the most advanced survivor first, and lets recover choose the source', () => {
     const behind = { member: member(0, [...names, 'cp4', 'cp5'], { leader: '0', raftAppliedIndex: 10, readMs: gone }) };
     const ahead = { member: member(1, [...names, 'cp4', 'cp5'], { leader: '0', raftAppliedIndex: 99, readMs: gone }) };
-    const { commands } = found(observed([behind, ahead, exits(crc), agentSilent, agentSilent]), 'quorum-lost');
+    const { commands } = found(inspected([behind, ahead, exits(crc), agentSilent, agentSilent]), 'quorum-lost');
     expect(commands.slice(0, 2)).toEqual([
       'kubectl etcd snapshot save --node cp2',
       'kubectl etcd snapshot save --node cp1',
@@ -304,7 +304,7 @@ test('diagnoses any mix of faults, and never exits with 0 without quorum', () =>
   );
   fc.assert(
     fc.property(fc.array(anyChange, { minLength: 1, maxLength: 7 }), (changes) => {
-      const { diagnosis, exit } = diagnose(observed(changes));
+      const { diagnosis, exit } = diagnose(inspected(changes));
       if (diagnosis.quorum.state !== 'kept') expect([1, 4]).toContain(exit);
       for (const { what, commands, severity } of diagnosis.findings) {
         expect(what).not.toMatch(/undefined|\[object/);
@@ -363,7 +363,7 @@ describe('unreadable nodes count as unknown, not broken', () => {
               }
             : {},
         );
-        const { diagnosis, exit } = diagnose(observed(own, { ofNodes }));
+        const { diagnosis, exit } = diagnose(inspected(own, { ofNodes }));
         const said = diagnosis.findings.map(({ what }) => what).join('\n');
         expect(said).not.toMatch(/quorum is lost/);
         expect(diagnosis.findings.flatMap(({ commands }) => commands).filter((each) => destroys.test(each))).toEqual(
@@ -380,7 +380,7 @@ describe('unreadable nodes count as unknown, not broken', () => {
   test('advises nothing destructive next to a leaderless member either', () => {
     fc.assert(
       fc.property(fc.array(unreadable, { minLength: 2, maxLength: 2 }), (others) => {
-        const { diagnosis } = diagnose(observed([leaderless(0), ...others]));
+        const { diagnosis } = diagnose(inspected([leaderless(0), ...others]));
         const isSilent = (change: Change) =>
           !(change instanceof Failure) && change.silent?.why?.startsWith('no answer');
         // A member that doesn't respond to its own agent does count as down.
@@ -397,12 +397,12 @@ describe('unreadable nodes count as unknown, not broken', () => {
 test('offers only commands that are accepted after a rejoin has removed the old member', () => {
   const openOperation = { id: 'j-7kq2m', title: 'rejoin cp3', by: 'anna', undoing: false };
   const two = ['cp1', 'cp2'];
-  const observation = observed([
+  const inspection = inspected([
     { member: member(0, two), openOperation: { ...openOperation, served: true } },
     { member: member(1, two), openOperation },
     exits('stopped by a signal', { process: { state: 'absent' }, openOperation }),
   ]);
-  const commands = diagnose(observation).diagnosis.findings.flatMap((finding) => finding.commands);
+  const commands = diagnose(inspection).diagnosis.findings.flatMap((finding) => finding.commands);
   expect(commands).toContain('kubectl etcd operation resume j-7kq2m');
   expect(commands).toContain('if still needed once j-7kq2m is finished: kubectl etcd member add cp3');
   expect(commands.filter((command) => /rollback|^kubectl etcd member/.test(command))).toEqual([]);

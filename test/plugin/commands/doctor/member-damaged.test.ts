@@ -1,6 +1,6 @@
 import { expect, test } from '@jest/globals';
 import type { BackupState } from '../../../../core/backup/node-state.ts';
-import { found, inDays, observed, rulesIn } from './observations.ts';
+import { found, inDays, inspected, rulesIn } from './inspections.ts';
 
 function withDamageOn(...damaged: readonly string[]) {
   const ofNodes = ['cp1', 'cp2', 'cp3'].map((node) => {
@@ -16,7 +16,7 @@ function withDamageOn(...damaged: readonly string[]) {
     const damage = { foundAt: inDays(0), why: 'page 7: the page says that it is page 0' };
     return { backups: damaged.includes(node) ? { ...backups, damage } : backups };
   });
-  return observed([], { ofNodes });
+  return inspected([], { ofNodes });
 }
 
 test('says nothing about sound members', () => {

@@ -3,9 +3,9 @@ import { expect, test } from '@jest/globals';
 import type { BackupState } from '../../../../core/backup/node-state.ts';
 import type { ScheduleRecord } from '../../../../core/backup/schedule.ts';
 import { diagnose } from '../../../../plugin/commands/doctor/diagnose.ts';
-import type { ObservedNode } from '../../../../plugin/inspect/inspection.ts';
-import { examination, inDays, observed } from './observations.ts';
-import type { Change } from './observations.ts';
+import type { InspectedNode } from '../../../../plugin/inspect/inspection.ts';
+import { details, inDays, inspected } from './inspections.ts';
+import type { Change } from './inspections.ts';
 
 const key = 'age1ql3z7hjy54pw3hyww5ayyfg7zqgvc7w3j2elw8zmrj2kg5sfn9aqmcac8p';
 const sealed = { name: 'offsite', version: 2, url: 's3://b', encryptTo: [key] };
@@ -17,9 +17,9 @@ function schedule(name: string, more: Partial<ScheduleRecord> = {}): ScheduleRec
 
 function node(
   schedules: readonly ScheduleRecord[],
-  stores: ObservedNode['stores'] = [sealed],
+  stores: InspectedNode['stores'] = [sealed],
   unreadable: BackupState['unreadable'] = [],
-): Partial<ObservedNode> {
+): Partial<InspectedNode> {
   const nothing = { underWay: [], runs: [], reading: [] };
   const backups = {
     node: 'cp1',
@@ -37,7 +37,7 @@ const withKey = (name: string) => [
 ];
 const withPki = { withPki: true };
 
-test.each<[what: string, nodes: readonly Partial<ObservedNode>[], commands: readonly string[] | undefined]>([
+test.each<[what: string, nodes: readonly Partial<InspectedNode>[], commands: readonly string[] | undefined]>([
   ['without the PKI', [node([schedule('main')])], ['kubectl etcd schedule set main --with-pki']],
   ['with it, encrypted as the store says', [node([schedule('main', withPki)])], undefined],
   ['with it, encrypted by itself', [node([schedule('main', { ...withPki, encryptTo: [key] })], [open])], undefined],
@@ -69,7 +69,7 @@ test.each<[what: string, nodes: readonly Partial<ObservedNode>[], commands: read
   ],
   ['stores could not be read', [{ ...node([schedule('main')]), stores: undefined }], undefined],
 ])('%s', (_what, ofNodes, commands) => {
-  const { findings } = diagnose(observed([], { ofNodes })).diagnosis;
+  const { findings } = diagnose(inspected([], { ofNodes })).diagnosis;
   expect(findings.map(({ severity, rule, commands: all }) => [severity, rule, all])).toEqual(
     commands === undefined ? [] : [['info', 'pki-not-saved', commands]],
   );
@@ -81,16 +81,16 @@ test('lists what the newest bundle lacks', () => {
   const found = (...runs: ReturnType<typeof at>[]) => {
     const one = node([schedule('main', withPki)]);
     const ofNodes = [{ ...one, backups: one.backups && { ...one.backups, runs } }];
-    return diagnose(observed([], { ofNodes })).diagnosis.findings.map(({ rule, evidence }) => [rule, evidence]);
+    return diagnose(inspected([], { ofNodes })).diagnosis.findings.map(({ rule, evidence }) => [rule, evidence]);
   };
   expect(found(at(-2, []), at(-1, ['ca.key is missing']))).toEqual([['pki-not-saved', ['ca.key is missing']]]);
   expect(found(at(-1, []), at(-2, ['ca.key is missing']))).toEqual([]);
 });
 
 test.each<[what: string, change: Change]>([
-  ['an installer has it elsewhere', { etcd: { ...examination(0).etcd, managedBy: 'k3s' } as never }],
+  ['an installer has it elsewhere', { etcd: { ...details(0).etcd, managedBy: 'k3s' } as never }],
   ['there is no API server', { apiServer: undefined }],
 ])('reports nothing if the PKI cannot be saved: %s', (_what, change) => {
-  const observation = observed([change, change, change], { ofNodes: [node([schedule('main')])] });
-  expect(diagnose(observation).diagnosis.findings).toEqual([]);
+  const inspection = inspected([change, change, change], { ofNodes: [node([schedule('main')])] });
+  expect(diagnose(inspection).diagnosis.findings).toEqual([]);
 });

@@ -2,19 +2,19 @@
 import { describe, expect, test } from '@jest/globals';
 import { Failure } from '../../../../core/failure.ts';
 import { diagnose } from '../../../../plugin/commands/doctor/diagnose.ts';
-import type { Observation } from '../../../../plugin/inspect/inspection.ts';
+import type { Inspection } from '../../../../plugin/inspect/inspection.ts';
 import {
   agentSilent,
   certificate,
   certificates,
-  examination,
+  details,
   exits,
   inDays,
   listed,
   member,
-  observed,
+  inspected,
   rulesIn,
-} from './observations.ts';
+} from './inspections.ts';
 
 const gone = undefined as never;
 const names = ['cp1', 'cp2', 'cp3'];
@@ -22,7 +22,7 @@ const names = ['cp1', 'cp2', 'cp3'];
 test('advises removing a dead member whose node name was reused', () => {
   const members = [...listed(names), { ...listed(['cp3'])[0], id: 'a009', peerUrls: ['https://10.0.0.99:2380'] }];
   const all = names.map((_, at) => ({ member: { ...member(at), members: members as ReturnType<typeof listed> } }));
-  const down = diagnose(observed(all)).diagnosis.findings.find(({ rule }) => rule === 'member-down');
+  const down = diagnose(inspected(all)).diagnosis.findings.find(({ rule }) => rule === 'member-down');
   expect(down?.what).toBe('member a009 does not answer, and is not the one running on cp3');
   expect(down?.commands.at(-1)).toBe('if it is gone for good: kubectl etcd member remove a009');
 });
@@ -30,7 +30,7 @@ test('advises removing a dead member whose node name was reused', () => {
 test('reports disk latency in milliseconds', () => {
   const buckets = [0.01, 0.016, 0.032].map((upToSeconds, at) => ({ upToSeconds, count: 500 + at * 250 }));
   const { findings } = diagnose(
-    observed([{ durations: { walFsync: { total: 1000, sumSeconds: 9, buckets } } }]),
+    inspected([{ durations: { walFsync: { total: 1000, sumSeconds: 9, buckets } } }]),
   ).diagnosis;
   expect(findings.find(({ rule }) => rule === 'slow-disk')?.evidence).toEqual([
     "cp1: 1 % of the time, an fsync of etcd's write-ahead log takes more than 16 ms (recommended: below 10 ms), since etcd started",
@@ -47,7 +47,7 @@ describe('each rule', () => {
   });
   const initial = (cluster: string, state?: string, forcesNewCluster = false) => ({
     etcd: {
-      ...examination(0).etcd,
+      ...details(0).etcd,
       initial: { cluster, forcesNewCluster, ...(state === undefined ? {} : { state }) },
     } as never,
   });
@@ -83,117 +83,125 @@ describe('each rule', () => {
     certificates: certificates(certificate(role, facts)),
   });
 
-  const cases: [string, Observation, string[]][] = [
-    ['disk at 9 %', observed([disk(9 * gib)]), ['warning disk-nearly-full cp1']],
-    ['disk at 1 %', observed([disk(1 * gib)]), ['critical disk-nearly-full cp1']],
-    ['disk at 10 %', observed([disk(10 * gib)]), []],
+  const cases: [string, Inspection, string[]][] = [
+    ['disk at 9 %', inspected([disk(9 * gib)]), ['warning disk-nearly-full cp1']],
+    ['disk at 1 %', inspected([disk(1 * gib)]), ['critical disk-nearly-full cp1']],
+    ['disk at 10 %', inspected([disk(10 * gib)]), []],
     [
       'at the quota, most of it free within the file',
-      observed([{ member: member(0, names, { dbSizeBytes: 1.7 * gib }) }]),
+      inspected([{ member: member(0, names, { dbSizeBytes: 1.7 * gib }) }]),
       ['info quota-nearly-full cp1'],
     ],
     [
       'at the quota, in use',
-      observed([{ member: member(0, names, { dbSizeBytes: 1.7 * gib, dbInUseBytes: 1.65 * gib }) }]),
+      inspected([{ member: member(0, names, { dbSizeBytes: 1.7 * gib, dbInUseBytes: 1.65 * gib }) }]),
       ['warning quota-nearly-full cp1'],
     ],
-    ['came back empty, and has it all again', observed([setBack('nothing')]), ['info member-set-back cp1']],
-    ['came back empty, and nobody knows', observed([setBack('unknown')]), ['warning member-set-back cp1']],
-    ['came back empty, and writes are gone', observed([setBack('something')]), ['critical member-set-back cp1']],
-    ['equal hashes', observed([], hashed([1, 5], [1, 5], [1, 5])), []],
-    ['one hash differs', observed([], hashed([1, 5], [2, 5], [1, 5])), ['critical hashes-differ cp2']],
-    ['hashes of other compactions say nothing', observed([], hashed([1, 5], [2, 6], [1, 5])), []],
-    ['hashes of other revisions say nothing', observed([], hashed([1, 5, 899], [2, 5], [2, 5])), []],
-    ['one against one: nobody can say which', observed([], hashed([1, 5], [2, 5])), ['critical hashes-differ cp1,cp2']],
-    ['a fast disk', observed([{ durations: { walFsync: histogram([0.001, 0.008, 0.016], [500, 999, 1000]) } }]), []],
+    ['came back empty, and has it all again', inspected([setBack('nothing')]), ['info member-set-back cp1']],
+    ['came back empty, and nobody knows', inspected([setBack('unknown')]), ['warning member-set-back cp1']],
+    ['came back empty, and writes are gone', inspected([setBack('something')]), ['critical member-set-back cp1']],
+    ['equal hashes', inspected([], hashed([1, 5], [1, 5], [1, 5])), []],
+    ['one hash differs', inspected([], hashed([1, 5], [2, 5], [1, 5])), ['critical hashes-differ cp2']],
+    ['hashes of other compactions say nothing', inspected([], hashed([1, 5], [2, 6], [1, 5])), []],
+    ['hashes of other revisions say nothing', inspected([], hashed([1, 5, 899], [2, 5], [2, 5])), []],
+    [
+      'one against one: nobody can say which',
+      inspected([], hashed([1, 5], [2, 5])),
+      ['critical hashes-differ cp1,cp2'],
+    ],
+    ['a fast disk', inspected([{ durations: { walFsync: histogram([0.001, 0.008, 0.016], [500, 999, 1000]) } }]), []],
     [
       'slower than recommended',
-      observed([{ durations: { walFsync: histogram([0.01, 0.016, 0.032], [500, 980, 1000]) } }]),
+      inspected([{ durations: { walFsync: histogram([0.01, 0.016, 0.032], [500, 980, 1000]) } }]),
       ['info slow-disk cp1'],
     ],
     [
       'so slow that leaders are lost',
-      observed([{ durations: { walFsync: histogram([0.064, 0.128, 0.256], [500, 980, 1000]) } }]),
+      inspected([{ durations: { walFsync: histogram([0.064, 0.128, 0.256], [500, 980, 1000]) } }]),
       ['warning slow-disk cp1'],
     ],
-    ['too few samples', observed([{ durations: { walFsync: histogram([0.064, 0.128, 0.256], [1, 2, 3]) } }]), []],
+    ['too few samples', inspected([{ durations: { walFsync: histogram([0.064, 0.128, 0.256], [1, 2, 3]) } }]), []],
     [
       'slower than the last bucket',
-      observed([{ durations: { backendCommit: { ...histogram([0.1, 8], [1, 2]), total: 900 } } }]),
+      inspected([{ durations: { backendCommit: { ...histogram([0.1, 8], [1, 2]), total: 900 } } }]),
       ['warning slow-disk cp1'],
     ],
-    ['clocks within a second', observed([], clocks(0, 900, -300)), []],
-    ['skew above a second, but within the measurement error', observed([], clocks(0, 1150, 0)), []],
-    ['one clock two seconds ahead', observed([], clocks(0, 2000, 0)), ['warning clocks-differ cp2']],
-    ['this machine’s own clock is wrong: no finding about the nodes', observed([], clocks(7000, 7000, 7000)), []],
-    ['expired', observed([ofRole('etcd-server', { notAfter: inDays(-1) })]), ['critical certificate-expired cp1']],
-    ['expires in 29 days', observed([ofRole('etcd-peer', { notAfter: inDays(29) })]), ['warning certificate-soon cp1']],
-    ['expires in 31 days', observed([ofRole('etcd-peer', { notAfter: inDays(31) })]), []],
+    ['clocks within a second', inspected([], clocks(0, 900, -300)), []],
+    ['skew above a second, but within the measurement error', inspected([], clocks(0, 1150, 0)), []],
+    ['one clock two seconds ahead', inspected([], clocks(0, 2000, 0)), ['warning clocks-differ cp2']],
+    ['this machine’s own clock is wrong: no finding about the nodes', inspected([], clocks(7000, 7000, 7000)), []],
+    ['expired', inspected([ofRole('etcd-server', { notAfter: inDays(-1) })]), ['critical certificate-expired cp1']],
+    [
+      'expires in 29 days',
+      inspected([ofRole('etcd-peer', { notAfter: inDays(29) })]),
+      ['warning certificate-soon cp1'],
+    ],
+    ['expires in 31 days', inspected([ofRole('etcd-peer', { notAfter: inDays(31) })]), []],
     [
       'the authority expires in half a year',
-      observed([ofRole('etcd-ca', { notAfter: inDays(100) })]),
+      inspected([ofRole('etcd-ca', { notAfter: inDays(100) })]),
       ['warning authority-soon cp1'],
     ],
     [
       'a key that does not match',
-      observed([ofRole('etcd-server', { key: 'other' })]),
+      inspected([ofRole('etcd-server', { key: 'other' })]),
       ['critical certificate-key cp1'],
     ],
-    ['no key', observed([ofRole('apiserver-etcd-client', { key: 'missing' })]), ['critical certificate-key cp1']],
+    ['no key', inspected([ofRole('apiserver-etcd-client', { key: 'missing' })]), ['critical certificate-key cp1']],
     [
       'a certificate from another CA',
-      observed([ofRole('etcd-peer', { signed: false })]),
+      inspected([ofRole('etcd-peer', { signed: false })]),
       ['critical certificate-authority cp1'],
     ],
     [
       'without the address of its member',
-      observed([ofRole('etcd-peer', { notCovered: ['10.0.0.11'] })]),
+      inspected([ofRole('etcd-peer', { notCovered: ['10.0.0.11'] })]),
       ['warning certificate-names cp1'],
     ],
     [
       'a peer that may not be a client',
-      observed([ofRole('etcd-peer', { usages: ['server'] })]),
+      inspected([ofRole('etcd-peer', { usages: ['server'] })]),
       ['warning certificate-usage cp1'],
     ],
     [
       'a server that may not be a client: kubeadm makes both, etcd needs one',
-      observed([ofRole('etcd-server', { usages: ['server'] })]),
+      inspected([ofRole('etcd-server', { usages: ['server'] })]),
       [],
     ],
     [
       'a file that is missing',
-      observed([
+      inspected([
         { certificates: [{ role: 'etcd-server', file: '/x', problem: { reason: 'host-file-missing', what: 'no' } }] },
       ]),
       ['critical certificate-missing cp1'],
     ],
     [
       'nodes of two authorities',
-      observed([undefined, undefined, ofRole('etcd-ca', { fingerprints: ['other'] })]),
+      inspected([undefined, undefined, ofRole('etcd-ca', { fingerprints: ['other'] })]),
       ['critical authorities-differ cp3'],
     ],
     [
       'an authority that is being rotated is one with two certificates',
-      observed([undefined, undefined, ofRole('etcd-ca', { fingerprints: ['other', 'etcd-ca'] })]),
+      inspected([undefined, undefined, ofRole('etcd-ca', { fingerprints: ['other', 'etcd-ca'] })]),
       [],
     ],
     [
       'a copy in the manifest directory',
-      observed([withPods(['etcd.yaml', 'etcd'], ['etcd.yaml.bak', 'etcd'])]),
+      inspected([withPods(['etcd.yaml', 'etcd'], ['etcd.yaml.bak', 'etcd'])]),
       ['warning manifest-copy cp1'],
     ],
     [
       'a copy of the API server’s',
-      observed([withPods(['kube-apiserver.yaml', 'kube-apiserver'], ['old', 'kube-apiserver'])]),
+      inspected([withPods(['kube-apiserver.yaml', 'kube-apiserver'], ['old', 'kube-apiserver'])]),
       ['warning manifest-copy cp1'],
     ],
     [
       'a separate etcd is not a copy',
-      observed([
+      inspected([
         {
           ...withPods(['etcd.yaml', 'etcd'], ['etcd-events.yaml', 'etcd-events']),
           etcd: {
-            ...examination(0).etcd,
+            ...details(0).etcd,
             others: [{ source: '/m/etcd-events.yaml', name: 'events', clientUrl: 'http://x:1' }],
           } as never,
         },
@@ -202,7 +210,7 @@ describe('each rule', () => {
     ],
     [
       'two ambiguous etcd manifests: neither is called a copy',
-      observed([
+      inspected([
         {
           ...withPods(['a.yaml', 'a-etcd'], ['b.yaml', 'b-etcd']),
           noEtcd: { reason: 'two-etcd-manifests', what: 'two' },
@@ -210,37 +218,41 @@ describe('each rule', () => {
       ]),
       [],
     ],
-    ['another pod is not a copy', observed([withPods(['etcd.yaml', 'etcd'], ['etcd-defrag.yaml', 'defrag'])]), []],
+    ['another pod is not a copy', inspected([withPods(['etcd.yaml', 'etcd'], ['etcd-defrag.yaml', 'defrag'])]), []],
     [
       'kubeadm’s own manifest, while all is well',
-      observed([initial('cp1=https://10.0.0.11:2380')]),
+      inspected([initial('cp1=https://10.0.0.11:2380')]),
       ['info initial-cluster-alone cp1'],
     ],
-    ['state existing fails closed', observed([initial('cp1=https://10.0.0.11:2380', 'existing')]), []],
+    ['state existing fails closed', inspected([initial('cp1=https://10.0.0.11:2380', 'existing')]), []],
     [
       'kubeadm’s own manifest, and no data',
-      observed([{ ...initial('cp1=x'), ...exits('x', { disk: { ...disk(60 * gib).disk, hasMember: false } }) }]),
+      inspected([{ ...initial('cp1=x'), ...exits('x', { disk: { ...disk(60 * gib).disk, hasMember: false } }) }]),
       ['critical member-down cp1', 'critical initial-cluster-alone cp1'],
     ],
     [
       'members that are gone, in a manifest',
-      observed([initial('cp1=x,cp2=y,cp9=z', 'existing')]),
+      inspected([initial('cp1=x,cp2=y,cp9=z', 'existing')]),
       ['info initial-cluster-stale cp1'],
     ],
-    ['--force-new-cluster left', observed([initial('a,b', 'existing', true)]), ['critical force-new-cluster-left cp1']],
+    [
+      '--force-new-cluster left',
+      inspected([initial('a,b', 'existing', true)]),
+      ['critical force-new-cluster-left cp1'],
+    ],
     [
       'an unstarted learner',
-      observed(withMembers([...listed(names), unstarted(true)])),
+      inspected(withMembers([...listed(names), unstarted(true)])),
       ['warning member-never-started'],
     ],
     [
       'an unstarted voter: four votes, three are there',
-      observed(withMembers([...listed(names), unstarted(false)])),
+      inspected(withMembers([...listed(names), unstarted(false)])),
       ['critical member-never-started', 'info even-number'],
     ],
     [
       'two members',
-      observed(
+      inspected(
         [0, 1]
           .map((at) => ({ member: member(at, ['cp1', 'cp2']) }))
           .concat([{ member: gone, fencedBy: 'r-1' } as never]),
@@ -249,17 +261,17 @@ describe('each rule', () => {
     ],
     [
       'lists that differ',
-      observed([{ member: member(0, names.slice(0, 2)) }]),
+      inspected([{ member: member(0, names.slice(0, 2)) }]),
       ['warning member-lists-differ cp1,cp2,cp3'],
     ],
     [
       'an old 3.5 gets the upgrade note',
-      observed([{ member: member(0, names, { version: '3.5.16' }) }]),
+      inspected([{ member: member(0, names, { version: '3.5.16' }) }]),
       ['info upgrade-trap cp1'],
     ],
     [
       '3.6 beside an old 3.5',
-      observed([
+      inspected([
         { member: member(0, names, { version: '3.5.25' }) },
         { member: member(1, names, { version: '3.6.14' }) },
       ]),
@@ -267,30 +279,30 @@ describe('each rule', () => {
     ],
     [
       '3.6.3 may not start again when a member has left',
-      observed([{ member: member(0, names, { version: '3.6.3' }) }]),
+      inspected([{ member: member(0, names, { version: '3.6.3' }) }]),
       ['warning restart-trap cp1'],
     ],
-    ['3.4 knows no such trap', observed([{ member: member(0, names, { version: '3.4.30' }) }]), []],
+    ['3.4 knows no such trap', inspected([{ member: member(0, names, { version: '3.4.30' }) }]), []],
     [
       'peer URLs of another address',
-      observed([{ etcd: { ...examination(0).etcd, peerUrls: ['https://10.9.9.9:2380'] } as never }]),
+      inspected([{ etcd: { ...details(0).etcd, peerUrls: ['https://10.9.9.9:2380'] } as never }]),
       ['warning peer-urls-differ cp1'],
     ],
     [
       'an API server configured with a removed member',
-      observed([
+      inspected([
         { apiServer: { url: 'x', state: 'ready', etcdServers: ['https://127.0.0.1:2379', 'https://10.0.0.99:2379'] } },
       ]),
       ['warning etcd-servers-gone cp1'],
     ],
     [
       'an API server configured with a host name',
-      observed([{ apiServer: { url: 'x', state: 'ready', etcdServers: ['https://etcd.example:2379'] } }]),
+      inspected([{ apiServer: { url: 'x', state: 'ready', etcdServers: ['https://etcd.example:2379'] } }]),
       [],
     ],
     [
       'etcd of all nodes is elsewhere: no quorum is said to be lost',
-      observed(
+      inspected(
         [0, 1, 2].map(() => ({
           member: gone,
           etcd: gone,
@@ -302,48 +314,48 @@ describe('each rule', () => {
     ],
     [
       'an API server configured with current members',
-      observed([{ apiServer: { url: 'x', state: 'ready', etcdServers: ['https://10.0.0.12:2379'] } }]),
+      inspected([{ apiServer: { url: 'x', state: 'ready', etcdServers: ['https://10.0.0.12:2379'] } }]),
       [],
     ],
     [
       'an API server that is not ready',
-      observed([{ apiServer: { url: 'x', state: 'silent', etcdServers: [] } }]),
+      inspected([{ apiServer: { url: 'x', state: 'silent', etcdServers: [] } }]),
       ['warning api-server-not-ready cp1'],
     ],
     [
       'an operation is open',
-      observed([{ openOperation: { id: 'r-1', title: 't', by: 'b', undoing: false } }]),
+      inspected([{ openOperation: { id: 'r-1', title: 't', by: 'b', undoing: false } }]),
       ['warning operation-open cp1'],
     ],
-    ['no snapshot known of', observed([0, 1, 2].map(() => ({ snapshots: [] }))), ['info no-recent-snapshot']],
+    ['no snapshot known of', inspected([0, 1, 2].map(() => ({ snapshots: [] }))), ['info no-recent-snapshot']],
     [
       'reads are not confirmed',
-      observed([{ member: member(0, names, { readMs: gone }) }]),
+      inspected([{ member: member(0, names, { readMs: gone }) }]),
       ['warning reads-unconfirmed cp1'],
     ],
     [
       'an agent of another version',
-      observed([], { ofNodes: [{ agentVersion: '0.0.9' }] }),
+      inspected([], { ofNodes: [{ agentVersion: '0.0.9' }] }),
       ['warning agent-version cp1'],
     ],
     [
       'no agent, and etcd is well',
-      observed([new Failure({ reason: 'no-agent', what: 'none' })], seenFromOthers()),
+      inspected([new Failure({ reason: 'no-agent', what: 'none' })], seenFromOthers()),
       ['warning agent-silent cp1'],
     ],
     [
       'a node that is off and was left out of a recovery',
-      observed([...[0, 1].map((at) => ({ member: member(at, ['cp1', 'cp2']) })), agentSilent]),
+      inspected([...[0, 1].map((at) => ({ member: member(at, ['cp1', 'cp2']) })), agentSilent]),
       ['warning even-number', 'warning agent-silent cp3'],
     ],
-    ['a member reachable only from its own node', observed([], cutOff()), ['warning member-cut-off cp3']],
+    ['a member reachable only from its own node', inspected([], cutOff()), ['warning member-cut-off cp3']],
   ];
-  test.each(cases)('%s', (_, observation, rules) => {
-    expect(rulesIn(observation)).toEqual(rules);
+  test.each(cases)('%s', (_, inspection, rules) => {
+    expect(rulesIn(inspection)).toEqual(rules);
   });
 
   test('advises probing the client port rather than /health', () => {
-    const { findings } = diagnose(observed([], cutOff())).diagnosis;
+    const { findings } = diagnose(inspected([], cutOff())).diagnosis;
     expect(findings.flatMap(({ commands }) => commands)).toEqual([
       expect.stringMatching(/^on cp2: curl -vk https:\/\/[\w.]+:2379: /),
     ]);

@@ -1,7 +1,7 @@
 /** Classifies errors of etcd 3.4 to 3.7, Go and bbolt. A wrong guess could cost a member its data. */
 import { expect, test } from '@jest/globals';
 import { returnsWithData, repairsFor, whyStopped } from '../../../../plugin/commands/doctor/why-stopped.ts';
-import { certificate, certificates, examination, exits, inDays } from './observations.ts';
+import { certificate, certificates, details, exits, inDays } from './inspections.ts';
 
 const lastWords: [string, string][] = [
   ['walpb: crc mismatch', 'data-damaged'],
@@ -43,13 +43,13 @@ const lastWords: [string, string][] = [
 ];
 
 test.each(lastWords)('%s', (words, ailment) => {
-  const stopped = whyStopped(examination(0, exits(words)));
+  const stopped = whyStopped(details(0, exits(words)));
   expect(stopped).toMatchObject({ ailment });
   expect(stopped?.text).toContain(words);
 });
 
 test('advises another etcd version and keeps the data', () => {
-  const node = examination(0, exits('invalid downgrade; server version is lower than determined cluster version'));
+  const node = details(0, exits('invalid downgrade; server version is lower than determined cluster version'));
   const stopped = whyStopped(node);
   expect(stopped && repairsFor('cp1', stopped, node)).toEqual([
     'on cp1: go back to the newer etcd version that ran before; its data is intact',
@@ -62,16 +62,16 @@ test('never treats an unknown error as data loss', () => {
 });
 
 test.each([
-  ['it answers', examination(0), undefined],
-  ['it runs and says nothing', examination(0, { ...exits('x'), process: { state: 'running' } }), 'silent'],
+  ['it answers', details(0), undefined],
+  ['it runs and says nothing', details(0, { ...exits('x'), process: { state: 'running' } }), 'silent'],
   [
     'an empty directory, whatever the log says',
-    examination(0, exits('x', { disk: { dataDir: '/d', totalBytes: 9e9, freeBytes: 5e9, hasMember: false } })),
+    details(0, exits('x', { disk: { dataDir: '/d', totalBytes: 9e9, freeBytes: 5e9, hasMember: false } })),
     'data-missing',
   ],
   [
     'a full disk, and a log that says something else',
-    examination(
+    details(
       0,
       exits('context deadline exceeded', { disk: { dataDir: '/d', totalBytes: 9e9, freeBytes: 0, hasMember: true } }),
     ),
@@ -79,7 +79,7 @@ test.each([
   ],
   [
     'an expired certificate, and a process that runs: the agent is refused as everybody is',
-    examination(0, {
+    details(0, {
       ...exits('x'),
       process: { state: 'running' },
       certificates: certificates(certificate('etcd-server', { notAfter: inDays(-1) })),
@@ -88,7 +88,7 @@ test.each([
   ],
   [
     'damaged data, and an expired certificate besides',
-    examination(
+    details(
       0,
       exits('walpb: crc mismatch', {
         certificates: certificates(certificate('etcd-server', { notAfter: inDays(-1) })),
@@ -98,18 +98,18 @@ test.each([
   ],
   [
     'an operation keeps it stopped',
-    examination(0, exits('stopped by a signal', { openOperation: { id: 'r-1', title: 't', by: 'b', undoing: false } })),
+    details(0, exits('stopped by a signal', { openOperation: { id: 'r-1', title: 't', by: 'b', undoing: false } })),
     'operation',
   ],
   [
     'its data is gone, and the agent keeps it from starting',
-    examination(0, exits('not a directory', { keptStopped: { reason: 'data-gone', what: 'there is no data' } })),
+    details(0, exits('not a directory', { keptStopped: { reason: 'data-gone', what: 'there is no data' } })),
     'data-missing',
   ],
-  ['a fence keeps it stopped', examination(0, exits('stopped by a signal', { fencedBy: 'r-1' })), 'fenced'],
+  ['a fence keeps it stopped', details(0, exits('stopped by a signal', { fencedBy: 'r-1' })), 'fenced'],
   [
     'no manifest',
-    examination(0, { ...exits('x'), etcd: undefined as never, noEtcd: { reason: 'etcd-not-found', what: 'none' } }),
+    details(0, { ...exits('x'), etcd: undefined as never, noEtcd: { reason: 'etcd-not-found', what: 'none' } }),
     'no-manifest',
   ],
 ])('%s', (_, seen, ailment) => {

@@ -2,7 +2,7 @@ import { expect, test } from '@jest/globals';
 import * as v from 'valibot';
 import { allSteps, plan as planSchema } from '../../../../core/operation/plan.ts';
 import { planRebuild } from '../../../../plugin/commands/rebuild/plan-rebuild.ts';
-import { factsOf, surveyOf, without } from '../../plans/restore/facts.ts';
+import { factsOf, nodeStateOf, without } from '../../plans/restore/facts.ts';
 
 const role = 'node-role.kubernetes.io/control-plane';
 const oldNode = (name: string) => ({
@@ -21,15 +21,15 @@ const old = {
   endpoint: 'api:6443',
 };
 /** Only etcd runs, because the control plane's manifests are parked. */
-const surveys = ['cp1', 'new2'].map((node) => {
-  const survey = surveyOf(node);
+const nodeStates = ['cp1', 'new2'].map((node) => {
+  const nodeState = nodeStateOf(node);
   return without(
-    { ...survey, workloads: survey.workloads.filter(({ component }) => component === 'etcd') },
+    { ...nodeState, workloads: nodeState.workloads.filter(({ component }) => component === 'etcd') },
     'apiServer',
   );
 });
 const facts = {
-  ...factsOf(surveys),
+  ...factsOf(nodeStates),
   machines: [
     { name: 'new2', address: '10.0.0.2' },
     { name: 'cp1', address: '10.0.0.1' },

@@ -13,10 +13,10 @@ const reach: Reach = { cluster: prod, nodes: [], open: () => Promise.reject(new 
 
 async function dry(format: 'table' | 'json'): Promise<string> {
   const { terminal, written } = openScreen();
-  const surveys = [leftOver('cp1', '5000/7.5003'), wiped('cp2'), unread('cp3', 'wal-damaged')];
+  const nodeStates = [leftOver('cp1', '5000/7.5003'), wiped('cp2'), unread('cp3', 'wal-damaged')];
   const may = recoverable(
     { from: undefined, dead: [] },
-    { known, surveys, unreached: new Map(), live: [], snapshots: [], now: new Date() },
+    { known, nodeStates, unreached: new Map(), live: [], snapshots: [], now: new Date() },
   );
   const context = {
     terminal,

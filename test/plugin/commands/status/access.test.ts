@@ -2,7 +2,7 @@ import { describe, expect, test } from '@jest/globals';
 import type { AccessState } from '../../../../core/access/messages.ts';
 import { Failure } from '../../../../core/failure.ts';
 import { accessProblems, accessView } from '../../../../plugin/commands/status/access.ts';
-import type { ObservedAccess } from '../../../../plugin/commands/status/access.ts';
+import type { InspectedAccess } from '../../../../plugin/commands/status/access.ts';
 
 const nowMs = Date.parse('2026-11-21T12:00:00Z');
 const inDays = (days: number) => new Date(nowMs + days * 86_400_000).toISOString();
@@ -31,7 +31,7 @@ const unwell: AccessState = {
 };
 const file = { path: 'prod.json', holder: 'anna@laptop', expiresAt: inDays(200) };
 
-describe.each<[string, ObservedAccess, string[], (string | null)[]]>([
+describe.each<[string, InspectedAccess, string[], (string | null)[]]>([
   ['all well', { state, file }, ['cp1', 'cp2'], []],
   ['a node that came later', { state, file: undefined }, ['cp1', 'cp2', 'cp3'], ['cp3']],
   [
@@ -70,10 +70,10 @@ describe.each<[string, ObservedAccess, string[], (string | null)[]]>([
     ['cp1'],
     ['cp1'],
   ],
-])('%s', (_name, observed, controlPlane, named) => {
+])('%s', (_name, inspected, controlPlane, named) => {
   test(`reports ${named.length === 0 ? 'nothing' : named.map((each) => each ?? 'the file').join(', ')}`, () => {
-    const view = accessView(observed, controlPlane);
-    expect(accessProblems(view, observed, { nowMs, silent: ['down'] }).map((problem) => problem.node)).toEqual(named);
+    const view = accessView(inspected, controlPlane);
+    expect(accessProblems(view, inspected, { nowMs, silent: ['down'] }).map((problem) => problem.node)).toEqual(named);
   });
 });
 

@@ -1,7 +1,7 @@
 /** Builds clusters for table-driven tests from one short line per member. */
 import type { Failure } from '../../../../core/failure.ts';
 import type { AgentReport, MemberAnswer, MembersReply } from '../../../../core/protocol/messages.ts';
-import type { ObservedAgent, ObservedCluster, ObservedNode } from '../../../../plugin/commands/status/assess.ts';
+import type { InspectedAgent, InspectedCluster, StatusNode } from '../../../../plugin/commands/status/assess.ts';
 
 const gib = 1024 ** 3;
 export const pluginVersion = '0.1.0';
@@ -57,8 +57,8 @@ export function membersOf(lines: readonly string[]): MembersReply {
 
 export function nodesNamed(
   names: readonly string[],
-  agents: Readonly<Record<string, ObservedAgent | undefined>> = {},
-): ObservedNode[] {
+  agents: Readonly<Record<string, InspectedAgent | undefined>> = {},
+): StatusNode[] {
   return names.map((name, at) => ({
     name,
     addresses: [`10.0.0.${11 + at}`],
@@ -67,11 +67,11 @@ export function nodesNamed(
   }));
 }
 
-export function observed(
+export function inspected(
   reply: MembersReply | Failure,
-  nodes: readonly ObservedNode[],
+  nodes: readonly StatusNode[],
   reports: readonly (readonly [string, AgentReport | Failure])[] = [],
-): ObservedCluster {
+): InspectedCluster {
   const cluster = { name: 'prod-eu1', uid: '91fe22b0' };
   return { cluster, nodes, reply, agentReports: new Map(reports), pluginVersion };
 }

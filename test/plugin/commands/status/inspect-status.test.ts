@@ -5,9 +5,9 @@ import { Failure, wrongUsage } from '../../../../core/failure.ts';
 import { path } from '../../../../core/protocol/paths.ts';
 import type { Reach } from '../../../../plugin/connect/agent/reach.ts';
 import { inspectStatus } from '../../../../plugin/commands/status/inspect-status.ts';
-import { lookAtCluster } from '../../../../plugin/inspect/inspect-cluster.ts';
+import { inspectCluster } from '../../../../plugin/inspect/inspect-cluster.ts';
 import { nodeOfCluster } from '../../../../plugin/inspect/node-of-cluster.ts';
-import { listed, member } from '../doctor/observations.ts';
+import { listed, member } from '../doctor/inspections.ts';
 
 const never = new AbortController().signal;
 
@@ -36,7 +36,7 @@ describe('asking any agent', () => {
   test('asks the next agent as soon as one fails, and reports the first failure if all do', async () => {
     const opened: string[] = [];
     jest.useFakeTimers();
-    const failure = lookAtCluster(reachOf({ cp1: 0, cp2: 0, cp3: 0 }, opened), never).catch(
+    const failure = inspectCluster(reachOf({ cp1: 0, cp2: 0, cp3: 0 }, opened), never).catch(
       (thrown: unknown) => thrown,
     );
     await jest.advanceTimersByTimeAsync(10);
@@ -47,14 +47,14 @@ describe('asking any agent', () => {
   test('asks the next agent while a slow one is still pending', async () => {
     const opened: string[] = [];
     await expect(
-      lookAtCluster(reachOf({ cp1: 'silent', cp2: 0 }, opened), AbortSignal.timeout(1_500)),
+      inspectCluster(reachOf({ cp1: 'silent', cp2: 0 }, opened), AbortSignal.timeout(1_500)),
     ).rejects.toBeDefined();
     expect(opened).toEqual(['cp1', 'cp2']);
   });
 
   test('distinguishes having no agents from having no control-plane nodes', async () => {
-    await expect(lookAtCluster(reachOf({ cp1: 'none' }), never)).rejects.toMatchObject({ reason: 'no-agents' });
-    await expect(lookAtCluster(reachOf({}), never)).rejects.toMatchObject({ reason: 'no-control-plane-nodes' });
+    await expect(inspectCluster(reachOf({ cp1: 'none' }), never)).rejects.toMatchObject({ reason: 'no-agents' });
+    await expect(inspectCluster(reachOf({}), never)).rejects.toMatchObject({ reason: 'no-control-plane-nodes' });
   });
 
   test("with --etcd, ignores nodes that don't run that etcd", async () => {
@@ -83,8 +83,8 @@ describe('asking any agent', () => {
   });
 
   test('returns failures as part of the observation instead of throwing', async () => {
-    const { survey, reports } = await inspectStatus(reachOf({ cp1: 0, cp2: 'none' }), never);
-    expect(survey).toMatchObject({ reason: 'link-lost' });
+    const { memberList, reports } = await inspectStatus(reachOf({ cp1: 0, cp2: 'none' }), never);
+    expect(memberList).toMatchObject({ reason: 'link-lost' });
     expect([...reports]).toMatchObject([['cp1', { reason: 'link-lost', node: 'cp1' }]]);
   });
 

@@ -1,22 +1,22 @@
 /** Which nodes a renewal covers, in what order, and when it is refused. */
 import { describe, expect, test } from '@jest/globals';
 import { Failure } from '../../../../core/failure.ts';
-import type { NodeSurvey } from '../../../../core/operation/messages.ts';
+import type { NodeState } from '../../../../core/operation/messages.ts';
 import { plan as planSchema } from '../../../../core/operation/plan.ts';
 import type { Plan } from '../../../../core/operation/plan.ts';
 import * as v from 'valibot';
-import type { Observation } from '../../../../plugin/inspect/inspection.ts';
+import type { Inspection } from '../../../../plugin/inspect/inspection.ts';
 import { planRenew } from '../../../../plugin/plans/certs/plan-renew.ts';
 import {
   agentSilent,
   certificate,
   certificates,
-  examination,
+  details,
   exits,
   member,
-  observed,
-} from '../../commands/doctor/observations.ts';
-import type { Change } from '../../commands/doctor/observations.ts';
+  inspected,
+} from '../../commands/doctor/inspections.ts';
+import type { Change } from '../../commands/doctor/inspections.ts';
 
 const withKey = () => {
   const ca = certificate('etcd-ca', { key: 'matches' });
@@ -27,9 +27,9 @@ const withKey = () => {
 };
 const gone = undefined as never;
 
-function observation(changes: readonly (Change | undefined)[] = []): Observation {
+function inspection(changes: readonly (Change | undefined)[] = []): Inspection {
   const count = Math.max(3, changes.length);
-  return observed(
+  return inspected(
     Array.from({ length: count }, (_, at) => {
       const change = changes[at];
       return change instanceof Failure ? change : { certificates: withKey(), ...change };
@@ -37,7 +37,7 @@ function observation(changes: readonly (Change | undefined)[] = []): Observation
   );
 }
 
-function survey(at: number): NodeSurvey {
+function nodeState(at: number): NodeState {
   const node = `cp${at + 1}`;
   const workload = (component: string) => ({
     by: 'static-pod' as const,
@@ -49,7 +49,7 @@ function survey(at: number): NodeSurvey {
     aside: `/etc/kubernetes/kubectl-etcd/${component}.yaml`,
   });
   const workloads = ['etcd', 'kube-apiserver', 'kube-scheduler'].map(workload);
-  const etcd = examination(at).etcd;
+  const etcd = details(at).etcd;
   return {
     node,
     workloads,
@@ -64,13 +64,13 @@ function plan(
   only?: string,
   unreached: ReadonlyMap<string, Failure> = new Map(),
 ): Plan {
-  const surveys = [0, 1, 2, 3, 4].map(survey).filter(({ node }) => !unreached.has(node));
+  const nodeStates = [0, 1, 2, 3, 4].map(nodeState).filter(({ node }) => !unreached.has(node));
   const made = planRenew({
     id: 'c-test1',
     now: new Date(0),
     by: 'anna',
-    observation: observation(changes),
-    surveys,
+    inspection: inspection(changes),
+    nodeStates,
     unreached,
     only,
   });

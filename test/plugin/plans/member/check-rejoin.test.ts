@@ -3,14 +3,14 @@ import { describe, expect, test } from '@jest/globals';
 import { Failure } from '../../../../core/failure.ts';
 import { checkRejoin } from '../../../../plugin/plans/member/check-rejoin.ts';
 import { rejoinPhases } from '../../../../plugin/plans/member/plan-rejoin.ts';
-import { lookOf, memberOf } from './looks.ts';
-import type { Cluster } from './looks.ts';
+import { inspectionOf, memberOf } from './inspections.ts';
+import type { Cluster } from './inspections.ts';
 
 const gib = 1024 ** 3;
 
 function outcome(cluster: Cluster, target = 'cp3'): string {
   try {
-    const { facts } = checkRejoin(target, lookOf(cluster));
+    const { facts } = checkRejoin(target, inspectionOf(cluster));
     const phases = rejoinPhases({ ...facts, id: 'j-23456', by: 'anna@laptop' });
     return phases
       .map(({ name, steps }) => `${name}@${[...new Set(steps.map(({ node }) => node))].join('+')}`)
@@ -36,7 +36,7 @@ describe('rejoining a node', () => {
     ['it is a learner', { standings: { cp3: 'learner' } }, usual],
     [
       'it is fenced: lifts the fence once its data is set aside',
-      { standings: { cp3: 'unlisted' }, surveys: { cp3: { fencedBy: 'r-7kq2m' } } },
+      { standings: { cp3: 'unlisted' }, nodeStates: { cp3: { fencedBy: 'r-7kq2m' } } },
       `stop@cp3 set-aside@cp3 lift-fence@cp3 add@cp1 ${back}`,
     ],
     [
@@ -73,15 +73,15 @@ describe('rejoining a node', () => {
     ['it is the only healthy member of two', { nodes: 2, standings: { cp1: 'down' } }, 'no-quorum'],
     ['its agent is silent', { standings: { cp3: 'off' } }, 'node-not-reached'],
     ['there is already a learner', { more: [memberOf('cp4', 'unstarted')] }, 'learner-left'],
-    ['another operation is open', { surveys: { cp2: { openOperation: 'r-23456' } } }, 'operation-open'],
+    ['another operation is open', { nodeStates: { cp2: { openOperation: 'r-23456' } } }, 'operation-open'],
     [
       'its certificate has expired',
-      { surveys: { cp3: { obstacles: [{ reason: 'certificate-expired', what: 'it has expired' }] } } },
+      { nodeStates: { cp3: { obstacles: [{ reason: 'certificate-expired', what: 'it has expired' }] } } },
       'certificate-expired',
     ],
     [
       'etcd would empty what is mounted at --wal-dir',
-      { surveys: { cp3: { places: { ...placesWith(20 * gib), walDir: '/wal', walIsMounted: true } } } },
+      { nodeStates: { cp3: { places: { ...placesWith(20 * gib), walDir: '/wal', walIsMounted: true } } } },
       'wal-dir-mounted',
     ],
     ['the others are two clusters', { views: { cp2: { etcdClusterId: 'dead' } } }, 'two-clusters'],
@@ -101,13 +101,13 @@ describe('rejoining a node', () => {
       'remove that one first: kubectl etcd member remove a005; when this one is back: kubectl etcd member add cp5',
     ],
   ])('suggests a fix when %s', (_, cluster, next) => {
-    expect(() => checkRejoin('cp3', lookOf(cluster))).toThrow(
+    expect(() => checkRejoin('cp3', inspectionOf(cluster))).toThrow(
       expect.objectContaining({ next: expect.stringContaining(next) as unknown }),
     );
   });
 
   test('warns about etcd versions that may fail to restart after a member leaves', () => {
-    const { warnings, facts } = checkRejoin('cp3', lookOf({ standings: { cp3: 'down' }, version: '3.6.2' }));
+    const { warnings, facts } = checkRejoin('cp3', inspectionOf({ standings: { cp3: 'down' }, version: '3.6.2' }));
     expect(warnings).toEqual([expect.stringMatching(/^etcd on cp1 \(3\.6\.2\), cp2 .*upgrade it to 3\.6\.4/)]);
     expect(facts.asLearner).toBe(false);
   });
@@ -118,7 +118,7 @@ describe('rejoining a node', () => {
 });
 
 describe('the phases of a rejoin', () => {
-  const { facts } = checkRejoin('cp3', lookOf({ standings: { cp3: 'down' } }));
+  const { facts } = checkRejoin('cp3', inspectionOf({ standings: { cp3: 'down' } }));
   const phases = rejoinPhases({ ...facts, id: 'j-23456', by: 'anna@laptop', suffix: '-cp3' });
   const steps = phases.flatMap((phase) => phase.steps);
 
@@ -148,20 +148,20 @@ describe('the phases of a rejoin', () => {
   });
 
   test("don't let a rollback start an etcd without data", () => {
-    const look = lookOf({
+    const inspection = inspectionOf({
       standings: { cp3: 'down' },
-      surveys: { cp3: { places: { ...placesWith(20 * gib), hasMember: false } } },
+      nodeStates: { cp3: { places: { ...placesWith(20 * gib), hasMember: false } } },
     });
-    const stop = rejoinPhases({ ...checkRejoin('cp3', look).facts, id: 'j-23456', by: 'a' })[0];
+    const stop = rejoinPhases({ ...checkRejoin('cp3', inspection).facts, id: 'j-23456', by: 'a' })[0];
     expect(stop?.steps.map(({ does }) => does.kind === 'stop' && does.startsAgain)).toEqual([false, false]);
   });
 });
 
 test('calls a running member healthy only if its database is not known to be damaged', () => {
-  const warningsOf = (cluster: Cluster) => checkRejoin('cp3', lookOf(cluster)).warnings.join('\n');
+  const warningsOf = (cluster: Cluster) => checkRejoin('cp3', inspectionOf(cluster)).warnings.join('\n');
   const damage = { foundAt: '2026-11-21T10:15:00Z', why: 'page 7' };
   expect(warningsOf({})).toContain('seems healthy');
-  expect(warningsOf({ surveys: { cp3: { damage } } })).not.toContain('seems healthy');
+  expect(warningsOf({ nodeStates: { cp3: { damage } } })).not.toContain('seems healthy');
 });
 
 function placesWith(freeBytes: number) {

@@ -2,7 +2,7 @@
 import { expect, test } from '@jest/globals';
 import { Failure } from '../../../../core/failure.ts';
 import { assertAddressesApply } from '../../../../plugin/plans/member/inspect-joining-node.ts';
-import { podOf, surveyOf, without } from '../restore/facts.ts';
+import { podOf, nodeStateOf, without } from '../restore/facts.ts';
 
 const [peer, client] = ['https://10.0.0.3:2380', 'https://10.0.0.3:2379'];
 const other = 'https://192.168.7.13:2380';
@@ -11,34 +11,34 @@ const pod = podOf('etcd', 'cp3');
 const parked = pod.by === 'static-pod' ? [{ ...pod, aside }] : [];
 
 test.each<
-  [what: string, site: Parameters<typeof assertAddressesApply>[1], urls: [peer?: string, client?: string], says: string]
+  [what: string, host: Parameters<typeof assertAddressesApply>[1], urls: [peer?: string, client?: string], says: string]
 >([
-  ['no flag', { survey: surveyOf('cp3'), parked: [] }, [], ''],
-  ['accepts the same URLs', { survey: surveyOf('cp3'), parked: [] }, [peer, client], ''],
+  ['no flag', { survey: nodeStateOf('cp3'), parked: [] }, [], ''],
+  ['accepts the same URLs', { survey: nodeStateOf('cp3'), parked: [] }, [peer, client], ''],
   [
     'refuses a different peer URL',
-    { survey: surveyOf('cp3'), parked: [] },
+    { survey: nodeStateOf('cp3'), parked: [] },
     [other],
     '--peer-url: /etc/kubernetes/manifests/etcd.yaml',
   ],
   [
     'names the set-aside manifest when refusing',
-    { survey: surveyOf('cp3'), parked },
+    { survey: nodeStateOf('cp3'), parked },
     [peer, other],
     `--client-url: ${aside}`,
   ],
   [
     'accepts any URL if the node has no configuration yet',
-    { survey: without(surveyOf('cp3'), 'etcd'), parked: [] },
+    { survey: without(nodeStateOf('cp3'), 'etcd'), parked: [] },
     [other],
     '',
   ],
-])('%s', (_, site, [peerUrl, clientUrl], says) => {
+])('%s', (_, host, [peerUrl, clientUrl], says) => {
   const listed = (url: string | undefined) => (url === undefined ? undefined : [url]);
   const options = { node: 'cp3', peerUrls: listed(peerUrl), clientUrls: listed(clientUrl) };
   let said = '';
   try {
-    assertAddressesApply(options, site);
+    assertAddressesApply(options, host);
   } catch (thrown) {
     if (!(thrown instanceof Failure)) throw thrown;
     expect(thrown).toMatchObject({ reason: 'address-in-manifest', exit: 5 });

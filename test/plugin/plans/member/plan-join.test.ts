@@ -2,17 +2,17 @@
 import { describe, expect, test } from '@jest/globals';
 import * as v from 'valibot';
 import { Failure } from '../../../../core/failure.ts';
-import type { MemberSite } from '../../../../core/operation/member-site.ts';
+import type { MemberHost } from '../../../../core/operation/member-host.ts';
 import { plan as planSchema } from '../../../../core/operation/plan.ts';
 import type { Plan } from '../../../../core/operation/plan.ts';
 import { checkRejoin } from '../../../../plugin/plans/member/check-rejoin.ts';
-import type { MembersLook } from '../../../../plugin/plans/member/membership.ts';
+import type { MembersInspection } from '../../../../plugin/plans/member/membership.ts';
 import { planJoin } from '../../../../plugin/plans/member/plan-join.ts';
 import { leavingMember } from '../../../../plugin/plans/member/plan-replace.ts';
 import type { NodeSetup } from '../../../../plugin/plans/member/plan-setup.ts';
-import { podOf, surveyOf } from '../restore/facts.ts';
-import { lookOf, memberOf } from './looks.ts';
-import type { Cluster } from './looks.ts';
+import { podOf, nodeStateOf } from '../restore/facts.ts';
+import { inspectionOf, memberOf } from './inspections.ts';
+import type { Cluster } from './inspections.ts';
 
 const complete: NodeSetup = { pairs: [], exchanged: [] };
 const files = { certFile: '/etc/kubernetes/pki/etcd/peer.crt', keyFile: '/etc/kubernetes/pki/etcd/peer.key' };
@@ -26,32 +26,35 @@ const bare: NodeSetup = {
 
 interface Case extends Cluster {
   readonly furnishing?: NodeSetup;
-  readonly parked?: MemberSite['parked'];
+  readonly parked?: MemberHost['parked'];
 }
 
 /** An inspection in which every manifest lists `count` members. */
-function truthful(cluster: Cluster, count: number, initial = { state: 'existing' }): MembersLook {
-  const look = lookOf(cluster);
+function truthful(cluster: Cluster, count: number, initial = { state: 'existing' }): MembersInspection {
+  const inspection = inspectionOf(cluster);
   const cluster_ = Array.from({ length: count }, (_, at) => `cp${at + 1}=https://10.0.0.${at + 1}:2380`).join();
-  const surveys = look.surveys.map((survey) =>
-    survey.etcd === undefined
-      ? survey
-      : { ...survey, etcd: { ...survey.etcd, initial: { cluster: cluster_, forcesNewCluster: false, ...initial } } },
+  const nodeStates = inspection.nodeStates.map((nodeState) =>
+    nodeState.etcd === undefined
+      ? nodeState
+      : {
+          ...nodeState,
+          etcd: { ...nodeState.etcd, initial: { cluster: cluster_, forcesNewCluster: false, ...initial } },
+        },
   );
-  return { ...look, surveys };
+  return { ...inspection, nodeStates };
 }
 
 function added({ furnishing = complete, parked = [], ...cluster }: Case, target = 'cp3', members = 3): Plan {
-  const look = truthful(cluster, members);
-  const may = checkRejoin(target, look, { replaces: 'none', site: { furnishing, parked } });
-  return planJoin({ kind: 'member-add', leaving: undefined }, { ...common, may, look });
+  const inspection = truthful(cluster, members);
+  const may = checkRejoin(target, inspection, { replaces: 'none', host: { furnishing, parked } });
+  return planJoin({ kind: 'member-add', leaving: undefined }, { ...common, may, inspection });
 }
 
 function replaced(cluster: Cluster, dead: readonly string[] = []): Plan {
-  const look = truthful(cluster, 3);
-  const leaving = leavingMember('cp3', look, dead);
-  const may = checkRejoin('cp4', look, { replaces: leaving, site: { furnishing: complete, parked: [] } });
-  return planJoin({ kind: 'replace', leaving }, { ...common, may, look });
+  const inspection = truthful(cluster, 3);
+  const leaving = leavingMember('cp3', inspection, dead);
+  const may = checkRejoin('cp4', inspection, { replaces: leaving, host: { furnishing: complete, parked: [] } });
+  return planJoin({ kind: 'replace', leaving }, { ...common, may, inspection });
 }
 
 const common = {
@@ -106,12 +109,12 @@ describe('adding a member', () => {
     ['refuses without a quorum', { standings: { cp3: 'unlisted', cp2: 'down' } }, 'no-quorum'],
     [
       'refuses a peer URL that is taken',
-      { ...unlisted, surveys: { cp3: { etcd: { ...etcdOf('cp3'), peerUrls: ['https://10.0.0.1:2380'] } } } },
+      { ...unlisted, nodeStates: { cp3: { etcd: { ...etcdOf('cp3'), peerUrls: ['https://10.0.0.1:2380'] } } } },
       'peer-url-taken',
     ],
     [
       'refuses a name that is taken',
-      { ...unlisted, surveys: { cp3: { etcd: { ...etcdOf('cp3'), name: 'cp1' } } } },
+      { ...unlisted, nodeStates: { cp3: { etcd: { ...etcdOf('cp3'), name: 'cp1' } } } },
       'member-name-taken',
     ],
   ])('%s', (_, cluster, phases) => {
@@ -134,18 +137,18 @@ describe('adding a member', () => {
     [511, false],
     [512, true],
   ])('with %d MiB to copy, relaxes the startup probe until promotion: %s', (mebibytes, isPatient) => {
-    const look = truthful(unlisted, 3);
+    const inspection = truthful(unlisted, 3);
     const dbSizeBytes = mebibytes * 1024 * 1024;
     const views = new Map(
-      [...look.views].map(([node, view]) => {
+      [...inspection.views].map(([node, view]) => {
         const members = view.members.map((member) =>
           member.status === undefined ? member : { ...member, status: { ...member.status, dbSizeBytes } },
         );
         return [node, { ...view, members }];
       }),
     );
-    const may = checkRejoin('cp3', { ...look, views }, { replaces: 'none' });
-    const { phases } = planJoin({ kind: 'member-add', leaving: undefined }, { ...common, may, look });
+    const may = checkRejoin('cp3', { ...inspection, views }, { replaces: 'none' });
+    const { phases } = planJoin({ kind: 'member-add', leaving: undefined }, { ...common, may, inspection });
     const steps = phases.flatMap((phase) => phase.steps);
     expect(steps.find(({ id }) => id === 'start-etcd.cp3.start')?.does).toMatchObject(
       isPatient ? { copiesFirst: true } : {},
@@ -178,7 +181,7 @@ describe('adding a member', () => {
     ['3.6.3', '3.6.3', false],
     ['4.0.0', '4.0.0', true],
   ])('with etcd %s and %s, joins as a learner: %s', (one, other, isLearner) => {
-    const cluster = lookOf(unlisted);
+    const cluster = inspectionOf(unlisted);
     const versions = new Map([
       ['cp1', one],
       ['cp2', other],
@@ -197,7 +200,7 @@ describe('adding a member', () => {
       ]),
     );
     const may = checkRejoin('cp3', { ...cluster, views }, { replaces: 'none' });
-    const plan = planJoin({ kind: 'member-add', leaving: undefined }, { ...common, may, look: cluster });
+    const plan = planJoin({ kind: 'member-add', leaving: undefined }, { ...common, may, inspection: cluster });
     const add = plan.phases.flatMap(({ steps }) => steps).find(({ does }) => does.kind === 'member-add')?.does;
     expect(add).toMatchObject({ asLearner: isLearner });
     // The phase also confirms a member that votes at once.
@@ -209,20 +212,20 @@ describe('adding a member', () => {
     const at = '/etc/kubernetes/kubectl-etcd/m-1/etcd.yaml';
     const next = (more: Case) => {
       try {
-        added({ ...unlisted, surveys: { cp3: { etcd } }, ...more });
+        added({ ...unlisted, nodeStates: { cp3: { etcd } }, ...more });
       } catch (thrown) {
         return thrown instanceof Failure ? thrown.next : undefined;
       }
       return undefined;
     };
     expect(next({})).toMatch(/in \/etc\/kubernetes\/manifests\/etcd\.yaml$/);
-    expect(next({ parked: [{ ...podOf('etcd', 'cp3'), aside: at } as MemberSite['parked'][number]] })).toMatch(at);
+    expect(next({ parked: [{ ...podOf('etcd', 'cp3'), aside: at } as MemberHost['parked'][number]] })).toMatch(at);
     expect(next({ furnishing: bare })).toContain('--peer-url https://ADDRESS:2380');
   });
 
   test('warns about adding a fourth member', () => {
-    const look = truthful({ nodes: 4, standings: { cp4: 'unlisted' } }, 4);
-    expect(checkRejoin('cp4', look, { replaces: 'none' }).warnings).toEqual([
+    const inspection = truthful({ nodes: 4, standings: { cp4: 'unlisted' } }, 4);
+    expect(checkRejoin('cp4', inspection, { replaces: 'none' }).warnings).toEqual([
       'there will be 4 members: they tolerate no more losses than 3',
     ]);
   });
@@ -230,9 +233,9 @@ describe('adding a member', () => {
 
 describe("the other nodes' manifests", () => {
   const say = (count: number, initial?: { state: string }) => truthful(unlisted, count, initial);
-  const manifests = (look: MembersLook) => {
-    const may = checkRejoin('cp3', look, { replaces: 'none' });
-    const { phases, aftermath } = planJoin({ kind: 'member-add', leaving: undefined }, { ...common, may, look });
+  const manifests = (inspection: MembersInspection) => {
+    const may = checkRejoin('cp3', inspection, { replaces: 'none' });
+    const { phases, aftermath } = planJoin({ kind: 'member-add', leaving: undefined }, { ...common, may, inspection });
     return { phases: phases.filter(({ name }) => name.startsWith('manifest-')), aftermath };
   };
 
@@ -258,10 +261,12 @@ describe("the other nodes' manifests", () => {
   });
 
   test("are left to the user, with the correct flags, if they can't be edited", () => {
-    const look = say(2);
+    const inspection = say(2);
     const etcdFlagsFixed = 'etcd reads the configuration file /etc/etcd.yaml';
-    const surveys = look.surveys.map((survey) => (survey.node === 'cp1' ? { ...survey, etcdFlagsFixed } : survey));
-    const { phases, aftermath = [] } = manifests({ ...look, surveys });
+    const nodeStates = inspection.nodeStates.map((nodeState) =>
+      nodeState.node === 'cp1' ? { ...nodeState, etcdFlagsFixed } : nodeState,
+    );
+    const { phases, aftermath = [] } = manifests({ ...inspection, nodeStates });
     expect(phases.map(({ name }) => name)).toEqual(['manifest-cp2']);
     expect(aftermath).toEqual([
       {
@@ -274,10 +279,10 @@ describe("the other nodes' manifests", () => {
   });
 
   test('produce a valid plan when nodes have fully qualified names', () => {
-    const look = say(2);
+    const inspection = say(2);
     const plan = planJoin(
       { kind: 'member-add', leaving: undefined },
-      { ...common, look, may: checkRejoin('cp3', look, { replaces: 'none' }) },
+      { ...common, inspection, may: checkRejoin('cp3', inspection, { replaces: 'none' }) },
     );
     const named = JSON.stringify(plan).replaceAll(/\bcp(\d)\b/g, 'ip-10-0-0-$1.eu-central-1.compute.internal');
     expect(named).toContain('"manifest-ip-10-0-0-1.eu-central-1.compute.internal"');
@@ -285,9 +290,12 @@ describe("the other nodes' manifests", () => {
   });
 
   test('are only reported in a two-member cluster', () => {
-    const look = truthful({ nodes: 2, standings: { cp2: 'unlisted' } }, 1);
-    const may = checkRejoin('cp2', look, { replaces: 'none' });
-    const { phases, aftermath = [] } = planJoin({ kind: 'member-add', leaving: undefined }, { ...common, may, look });
+    const inspection = truthful({ nodes: 2, standings: { cp2: 'unlisted' } }, 1);
+    const may = checkRejoin('cp2', inspection, { replaces: 'none' });
+    const { phases, aftermath = [] } = planJoin(
+      { kind: 'member-add', leaving: undefined },
+      { ...common, may, inspection },
+    );
     expect(phases.filter(({ name }) => name.startsWith('manifest-'))).toEqual([]);
     expect(aftermath.map(({ what }) => what).join()).toContain('with 2 members each restart loses quorum');
   });
@@ -358,9 +366,9 @@ describe('replacing a member with another node', () => {
 
 describe("stopping a node's own member", () => {
   const rejoined = (cluster: Cluster, nodes: number) => {
-    const look = truthful(cluster, nodes);
-    const may = checkRejoin('cp2', look, { replaces: 'own', site: { furnishing: complete, parked: [] } });
-    return planJoin({ kind: 'rejoin', leaving: undefined }, { ...common, may, look });
+    const inspection = truthful(cluster, nodes);
+    const may = checkRejoin('cp2', inspection, { replaces: 'own', host: { furnishing: complete, parked: [] } });
+    return planJoin({ kind: 'rejoin', leaving: undefined }, { ...common, may, inspection });
   };
   const begins = (plan: Plan) => plan.phases.slice(0, 4).map(({ name }) => name);
 
@@ -398,7 +406,7 @@ describe("stopping a node's own member", () => {
       commitIndex: 50,
       appliedIndex: 50,
     } as const;
-    const { phases } = rejoined({ nodes: 2, surveys: { cp1: { raft } } }, 2);
+    const { phases } = rejoined({ nodes: 2, nodeStates: { cp1: { raft } } }, 2);
     const restsOn = phases.map(({ name, assumes = [] }) => [name, ...assumes.map(({ assumes: { that } }) => that)]);
     const before = restsOn.slice(
       1,
@@ -410,12 +418,16 @@ describe("stopping a node's own member", () => {
   });
 
   test('refuses to rejoin or replace the only member', () => {
-    const { places } = surveyOf('cp2');
+    const { places } = nodeStateOf('cp2');
     const empty = { ...places, hasMember: false } as NonNullable<typeof places>;
-    const look = lookOf({ nodes: 2, standings: { cp2: 'unlisted' }, surveys: { cp2: { places: empty } } });
+    const inspection = inspectionOf({
+      nodes: 2,
+      standings: { cp2: 'unlisted' },
+      nodeStates: { cp2: { places: empty } },
+    });
     const only = expect.objectContaining({ reason: 'only-member', exit: 5 }) as unknown as Error;
-    expect(() => checkRejoin('cp1', look)).toThrow(only);
-    expect(() => leavingMember('cp1', look, [])).toThrow(only);
+    expect(() => checkRejoin('cp1', inspection)).toThrow(only);
+    expect(() => leavingMember('cp1', inspection, [])).toThrow(only);
   });
 
   test('skips the recheck if the member is removed first or is a learner', () => {
@@ -425,7 +437,7 @@ describe("stopping a node's own member", () => {
 });
 
 function etcdOf(node: string) {
-  const { etcd } = surveyOf(node);
+  const { etcd } = nodeStateOf(node);
   if (etcd === undefined) throw new Error('no etcd');
   return etcd;
 }

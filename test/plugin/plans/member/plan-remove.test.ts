@@ -3,13 +3,13 @@ import { describe, expect, test } from '@jest/globals';
 import { Failure } from '../../../../core/failure.ts';
 import { checkRemove } from '../../../../plugin/plans/member/check-remove.ts';
 import { planRemove, removePhases } from '../../../../plugin/plans/member/plan-remove.ts';
-import { surveyOf } from '../restore/facts.ts';
-import { lookOf, memberOf } from './looks.ts';
-import type { Cluster } from './looks.ts';
+import { nodeStateOf } from '../restore/facts.ts';
+import { inspectionOf, memberOf } from './inspections.ts';
+import type { Cluster } from './inspections.ts';
 
 function outcome(cluster: Cluster, target: string): string {
   try {
-    const may = checkRemove(target, lookOf(cluster));
+    const may = checkRemove(target, inspectionOf(cluster));
     return removePhases('m-23456', may)
       .map(({ name, steps }) => `${name}@${[...new Set(steps.map(({ node }) => node))].join('+')}`)
       .join(' ');
@@ -21,13 +21,13 @@ function outcome(cluster: Cluster, target: string): string {
 
 /** A one-member cluster, plus a node that may have data. */
 function alone(hasMember: boolean): Cluster {
-  const { places } = surveyOf('cp2');
+  const { places } = nodeStateOf('cp2');
   if (places === undefined) throw new Error('no places');
-  return { nodes: 2, standings: { cp2: 'unlisted' }, surveys: { cp2: { places: { ...places, hasMember } } } };
+  return { nodes: 2, standings: { cp2: 'unlisted' }, nodeStates: { cp2: { places: { ...places, hasMember } } } };
 }
 
 test('explains how to replace the only member', () => {
-  expect(() => checkRemove('cp1', lookOf({ nodes: 1 }))).toThrow(
+  expect(() => checkRemove('cp1', inspectionOf({ nodes: 1 }))).toThrow(
     expect.objectContaining({
       next: expect.stringMatching(/member add NEW, then: kubectl etcd member remove cp1$/) as unknown,
     }),
@@ -68,7 +68,7 @@ describe('removing a member', () => {
     [
       'refuses while an operation is open',
       'cp3',
-      { surveys: { cp1: { openOperation: 'r-23456' } } },
+      { nodeStates: { cp1: { openOperation: 'r-23456' } } },
       'operation-open 5',
     ],
   ])('%s', (_, target, cluster, expected) => {
@@ -76,8 +76,8 @@ describe('removing a member', () => {
   });
 
   test('gives the reason for each unhealthy member when too few would remain', () => {
-    const look = lookOf({ nodes: 5, standings: { cp4: 'off', cp5: 'down' } });
-    expect(() => checkRemove('cp3', look)).toThrow(
+    const inspection = inspectionOf({ nodes: 5, standings: { cp4: 'off', cp5: 'down' } });
+    expect(() => checkRemove('cp3', inspection)).toThrow(
       expect.objectContaining({
         why: '2 of the 4 remaining members are healthy, and 3 are needed\ncp4: connection refused\ncp5: connection refused',
         next: 'nothing was touched; if they are only busy, run this again; otherwise bring back or remove cp4, cp5 first',
@@ -87,7 +87,7 @@ describe('removing a member', () => {
 
   describe('that is listed for a node where another member runs', () => {
     const raft = { clusterId: 'c0ffee', memberId: 'a003', revision: 1, source: 'live' as const };
-    const runs: Cluster = { surveys: { cp3: { raft: { ...raft, commitIndex: 1, appliedIndex: 1 } } } };
+    const runs: Cluster = { nodeStates: { cp3: { raft: { ...raft, commitIndex: 1, appliedIndex: 1 } } } };
     const byHand = { ...memberOf('cp3', 'unstarted'), id: 'a009', peerUrls: ['http://10.0.0.3:2380'] };
     const before = { ...memberOf('cp3', 'down'), id: 'a009', peerUrls: ['https://10.0.0.33:2380'], clientUrls: [] };
     test.each<[what: string, target: string, cluster: Cluster, outcome: string]>([
@@ -105,23 +105,25 @@ describe('removing a member', () => {
     });
 
     test("doesn't warn the user to keep that node off", () => {
-      expect(checkRemove('a009', lookOf({ ...runs, more: [before] })).warnings).toEqual([]);
+      expect(checkRemove('a009', inspectionOf({ ...runs, more: [before] })).warnings).toEqual([]);
     });
   });
 
   test('warns about an even number of members', () => {
-    expect(checkRemove('cp3', lookOf()).warnings).toEqual(['2 members remain: they tolerate no more losses than 1']);
-    expect(checkRemove('cp4', lookOf({ nodes: 4 })).warnings).toEqual([]);
+    expect(checkRemove('cp3', inspectionOf()).warnings).toEqual([
+      '2 members remain: they tolerate no more losses than 1',
+    ]);
+    expect(checkRemove('cp4', inspectionOf({ nodes: 4 })).warnings).toEqual([]);
   });
 
   test('can be rolled back until the member leaves', () => {
-    const phases = removePhases('m-23456', checkRemove('cp3', lookOf()));
+    const phases = removePhases('m-23456', checkRemove('cp3', inspectionOf()));
     expect(phases.filter(({ servesNewData }) => servesNewData === true).map(({ name }) => name)).toEqual(['remove']);
   });
 
   test('rechecks the healthy remaining voters before stopping anything', () => {
     const five: Cluster = { nodes: 5, standings: { cp5: 'off' } };
-    const phases = removePhases('m-23456', checkRemove('cp4', lookOf(five)));
+    const phases = removePhases('m-23456', checkRemove('cp4', inspectionOf(five)));
     expect(phases.map(({ name, touches }) => [name, touches])).toEqual([
       ['settle', undefined],
       ...['stop', 'set-aside', 'remove'].map((name) => [name, true]),
@@ -132,9 +134,9 @@ describe('removing a member', () => {
 
   test('assumes an unchanged member list and healthy remaining voters until the removal', () => {
     const five: Cluster = { nodes: 5, standings: { cp5: 'off' } };
-    const look = lookOf(five);
-    const facts = { id: 'm-23456', by: 'anna', cluster: { name: 'prod' }, now: new Date(), look };
-    const { phases } = planRemove('cp4', { ...facts, may: checkRemove('cp4', look) });
+    const inspection = inspectionOf(five);
+    const facts = { id: 'm-23456', by: 'anna', cluster: { name: 'prod' }, now: new Date(), inspection };
+    const { phases } = planRemove('cp4', { ...facts, may: checkRemove('cp4', inspection) });
     const before = phases.slice(1, phases.findIndex(({ name }) => name === 'remove') + 1);
     expect(before.map(({ name }) => name)).toEqual(['stop', 'set-aside', 'remove']);
     for (const { assumes = [] } of before) {

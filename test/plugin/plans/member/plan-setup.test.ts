@@ -4,8 +4,8 @@ import { Failure } from '../../../../core/failure.ts';
 import type { CertificateReport } from '../../../../core/protocol/inspection.ts';
 import { planSetup } from '../../../../plugin/plans/member/plan-setup.ts';
 import type { NodeSetup } from '../../../../plugin/plans/member/plan-setup.ts';
-import { certificate } from '../../commands/doctor/observations.ts';
-import { surveyOf } from '../restore/facts.ts';
+import { certificate } from '../../commands/doctor/inspections.ts';
+import { nodeStateOf } from '../restore/facts.ts';
 
 const now = new Date('2026-11-27T08:00:00.000Z');
 const dates = { notBefore: '2026-01-01T00:00:00.000Z', notAfter: '2027-10-01T00:00:00.000Z' };
@@ -37,14 +37,14 @@ function sharing(changes: Parameters<typeof lying>[0]): CertificateReport[] {
 const nothing = Object.fromEntries([...roles, 'etcd-ca'].map((role) => [role, 'missing'])) as Record<string, 'missing'>;
 
 function furnished(own: CertificateReport[], theirs = lying(), draft?: string): NodeSetup {
-  const { etcd } = surveyOf('cp3');
+  const { etcd } = nodeStateOf('cp3');
   if (etcd === undefined) throw new Error('no etcd');
   return planSetup({
     node: 'cp3',
     from: 'cp1',
     now,
     draft,
-    site: { certificates: own, etcd },
+    host: { certificates: own, etcd },
     template: { certificates: theirs },
   });
 }

@@ -1,6 +1,6 @@
 /** How --etcd-servers changes with the membership, and when plans apply the change. */
 import { describe, expect, test } from '@jest/globals';
-import type { NodeSurvey } from '../../../../core/operation/messages.ts';
+import type { NodeState } from '../../../../core/operation/messages.ts';
 import type { Plan } from '../../../../core/operation/plan.ts';
 import { checkRejoin } from '../../../../plugin/plans/member/check-rejoin.ts';
 import { checkRemove } from '../../../../plugin/plans/member/check-remove.ts';
@@ -8,14 +8,14 @@ import { planJoin } from '../../../../plugin/plans/member/plan-join.ts';
 import { planRemove } from '../../../../plugin/plans/member/plan-remove.ts';
 import { leavingMember } from '../../../../plugin/plans/member/plan-replace.ts';
 import { updatedServers } from '../../../../plugin/plans/member/update-etcd-servers.ts';
-import { podOf, surveyOf } from '../restore/facts.ts';
-import { lookOf, memberOf } from './looks.ts';
-import type { Cluster } from './looks.ts';
+import { podOf, nodeStateOf } from '../restore/facts.ts';
+import { inspectionOf, memberOf } from './inspections.ts';
+import type { Cluster } from './inspections.ts';
 
 const own = 'https://127.0.0.1:2379';
 const url = (at: number) => `https://10.0.0.${at}:2379`;
 const list = (...members: number[]) => members.map(url).join();
-const told = (node: string, servers: string, fixed?: string): Partial<NodeSurvey> => ({
+const told = (node: string, servers: string, fixed?: string): Partial<NodeState> => ({
   etcdServers: { list: servers, workload: podOf('kube-apiserver', node), ...(fixed === undefined ? {} : { fixed }) },
 });
 const members = (...numbers: number[]) =>
@@ -47,13 +47,13 @@ describe('the new --etcd-servers on cp1', () => {
     ],
     ['is unchanged if empty', '', [1, 2, 3], [1, 2], undefined],
   ])('%s', (_, before, from, to, after) => {
-    const survey = surveyOf('cp1', told('cp1', before));
-    expect(updatedServers(survey, { before: members(...from), after: members(...to) })?.to).toBe(after);
+    const nodeState = nodeStateOf('cp1', told('cp1', before));
+    expect(updatedServers(nodeState, { before: members(...from), after: members(...to) })?.to).toBe(after);
   });
 });
 
 const common = { id: 'a-23456', by: 'anna', cluster: { name: 'prod' }, now: new Date(0), apart: [] };
-const explicit = (servers: string, nodes: number): Cluster['surveys'] =>
+const explicit = (servers: string, nodes: number): Cluster['nodeStates'] =>
   Object.fromEntries(Array.from({ length: nodes }, (_, at) => [`cp${at + 1}`, told(`cp${at + 1}`, servers)]));
 /** The names of the phases whose order matters here. */
 const order = (plan: Plan) =>
@@ -68,9 +68,9 @@ const lists = (plan: Plan) =>
   );
 
 describe('the timing of the update', () => {
-  const remove = (surveys: Cluster['surveys']) => {
-    const look = lookOf({ surveys: surveys ?? {} });
-    return planRemove('cp3', { ...common, look, may: checkRemove('cp3', look) });
+  const remove = (nodeStates: Cluster['nodeStates']) => {
+    const inspection = inspectionOf({ nodeStates: nodeStates ?? {} });
+    return planRemove('cp3', { ...common, inspection, may: checkRemove('cp3', inspection) });
   };
 
   test('updates API servers one at a time before a member leaves, while rollback is still possible', () => {
@@ -84,9 +84,9 @@ describe('the timing of the update', () => {
   });
 
   test('updates API servers once a new member votes, and its own at startup', () => {
-    const look = lookOf({ standings: { cp3: 'unlisted' }, surveys: explicit(list(1, 2), 3) ?? {} });
-    const may = checkRejoin('cp3', look, { replaces: 'none' });
-    const plan = planJoin({ kind: 'member-add', leaving: undefined }, { ...common, may, look });
+    const inspection = inspectionOf({ standings: { cp3: 'unlisted' }, nodeStates: explicit(list(1, 2), 3) ?? {} });
+    const may = checkRejoin('cp3', inspection, { replaces: 'none' });
+    const plan = planJoin({ kind: 'member-add', leaving: undefined }, { ...common, may, inspection });
     expect(order(plan).slice(0, 5)).toEqual([
       'stop',
       'promote',
@@ -98,10 +98,14 @@ describe('the timing of the update', () => {
   });
 
   test('updates API servers between adding the new member and removing a healthy old one', () => {
-    const look = lookOf({ nodes: 4, standings: { cp4: 'unlisted' }, surveys: explicit(list(1, 2, 3), 4) ?? {} });
-    const leaving = leavingMember('cp3', look, []);
-    const may = checkRejoin('cp4', look, { replaces: leaving });
-    const plan = planJoin({ kind: 'replace', leaving }, { ...common, may, look });
+    const inspection = inspectionOf({
+      nodes: 4,
+      standings: { cp4: 'unlisted' },
+      nodeStates: explicit(list(1, 2, 3), 4) ?? {},
+    });
+    const leaving = leavingMember('cp3', inspection, []);
+    const may = checkRejoin('cp4', inspection, { replaces: leaving });
+    const plan = planJoin({ kind: 'replace', leaving }, { ...common, may, inspection });
     expect(order(plan).slice(2, 6)).toEqual(['start-control-plane', 'api-server-cp1', 'api-server-cp2', 'remove']);
     expect(lists(plan)).toEqual(['cp4', 'cp1', 'cp2'].map((node) => [node, list(1, 2, 4)]));
   });

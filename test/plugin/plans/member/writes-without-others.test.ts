@@ -10,7 +10,7 @@ import { prod } from '../restore/facts.ts';
 const survivor = leftOver('cp1', raftOf('cp1', '5000/7.5003', { source: 'live' }));
 const may = recoverable(
   { from: undefined, dead: ['cp2', 'cp3'] },
-  { known, surveys: [survivor], unreached: new Map(), live: [], snapshots: [], now: new Date() },
+  { known, nodeStates: [survivor], unreached: new Map(), live: [], snapshots: [], now: new Date() },
 );
 const now = new Date('2026-11-21T08:00:00.000Z');
 const recovery = planRecover({ ...may, id: 'v-7kq2m', now, by: 'anna@laptop', cluster: prod });

@@ -1,7 +1,7 @@
 /** Builds the input for recovery plans. Two of three members are gone unless a test says otherwise. */
-import type { NodeSurvey } from '../../../../core/operation/messages.ts';
+import type { NodeState } from '../../../../core/operation/messages.ts';
 import type { Raft } from '../../../../plugin/plans/recover/rank.ts';
-import { surveyOf, without } from '../restore/facts.ts';
+import { nodeStateOf, without } from '../restore/facts.ts';
 
 export const known = ['cp1', 'cp2', 'cp3'].map((name) => ({ name, addresses: [`10.0.0.${name.slice(2)}`] }));
 
@@ -22,28 +22,28 @@ export function raftOf(node: string, text: string, more: Partial<Raft> = {}): Ra
 }
 
 /** A surviving node whose etcd has no leader (source `live`) or is stopped (source `disk`). */
-export function leftOver(node: string, raft: Raft | string, more: Partial<NodeSurvey> = {}): NodeSurvey {
+export function leftOver(node: string, raft: Raft | string, more: Partial<NodeState> = {}): NodeState {
   const held = typeof raft === 'string' ? raftOf(node, raft) : raft;
-  const survey = surveyOf(node, { raft: held, etcdProgram: { version: '3.5.16', path: '/etcd' }, ...more });
-  if (held.source === 'disk') return without(survey, 'status');
-  return survey.status === undefined || more.status !== undefined
-    ? survey
-    : { ...survey, status: { ...survey.status, leader: '0' } };
+  const nodeState = nodeStateOf(node, { raft: held, etcdProgram: { version: '3.5.16', path: '/etcd' }, ...more });
+  if (held.source === 'disk') return without(nodeState, 'status');
+  return nodeState.status === undefined || more.status !== undefined
+    ? nodeState
+    : { ...nodeState, status: { ...nodeState.status, leader: '0' } };
 }
 
 /** A node whose data is gone. */
-export function wiped(node: string, more: Partial<NodeSurvey> = {}): NodeSurvey {
-  const survey = surveyOf(node, more);
-  const places = { ...survey.places, hasMember: false, usedBytes: 0 } as NonNullable<NodeSurvey['places']>;
+export function wiped(node: string, more: Partial<NodeState> = {}): NodeState {
+  const nodeState = nodeStateOf(node, more);
+  const places = { ...nodeState.places, hasMember: false, usedBytes: 0 } as NonNullable<NodeState['places']>;
   return without(
-    { ...survey, places, noRaft: { reason: 'snapshot-not-found', what: 'no file', exit: 1 } },
+    { ...nodeState, places, noRaft: { reason: 'snapshot-not-found', what: 'no file', exit: 1 } },
     'status',
     'members',
   );
 }
 
 /** A node whose data exists but can't be read. */
-export function unread(node: string, reason: string): NodeSurvey {
+export function unread(node: string, reason: string): NodeState {
   const noRaft = { reason, what: 'it cannot be read', why: 'for a reason', next: 'look there', exit: 1 };
-  return without(surveyOf(node, { noRaft }), 'status');
+  return without(nodeStateOf(node, { noRaft }), 'status');
 }

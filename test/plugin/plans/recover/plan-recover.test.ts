@@ -1,7 +1,7 @@
 import { describe, expect, test } from '@jest/globals';
 import fc from 'fast-check';
 import * as v from 'valibot';
-import type { NodeSurvey } from '../../../../core/operation/messages.ts';
+import type { NodeState } from '../../../../core/operation/messages.ts';
 import { allSteps, plan as planSchema } from '../../../../core/operation/plan.ts';
 import type { Plan } from '../../../../core/operation/plan.ts';
 import { planLines } from '../../../../plugin/commands/recover/show-plan.ts';
@@ -12,10 +12,10 @@ import { known, leftOver, raftOf, unread, wiped } from './facts.ts';
 
 const live = (node: string) => leftOver(node, raftOf(node, '5000/7.5003', { source: 'live' }));
 
-function planned(dead: readonly string[], surveys: readonly NodeSurvey[]) {
+function planned(dead: readonly string[], nodeStates: readonly NodeState[]) {
   const may = recoverable(
     { from: undefined, dead },
-    { known, surveys, unreached: new Map(), live: [], snapshots: [], now: new Date() },
+    { known, nodeStates, unreached: new Map(), live: [], snapshots: [], now: new Date() },
   );
   const now = new Date('2026-11-21T08:00:00.000Z');
   return { may, plan: planRecover({ ...may, id: 'v-7kq2m', now, by: 'anna@laptop', cluster: prod }) };
@@ -129,19 +129,19 @@ test('builds a valid plan for any mix of node states, which never sets force-new
   fc.assert(
     fc.property(fc.tuple(held, held, held), (states) => {
       const names = ['cp1', 'cp2', 'cp3'];
-      const surveys = names.flatMap((node, at) => {
+      const nodeStates = names.flatMap((node, at) => {
         if (states[at] === 'dead') return [];
         if (states[at] === 'wiped') return [wiped(node)];
         return [states[at] === 'live' ? live(node) : leftOver(node, `${4000 + at}/7.5000`)];
       });
-      fc.pre(surveys.some(({ raft }) => raft !== undefined));
+      fc.pre(nodeStates.some(({ raft }) => raft !== undefined));
       const { plan, may } = planned(
         names.filter((_, at) => states[at] === 'dead'),
-        surveys,
+        nodeStates,
       );
       expect(v.is(planSchema, plan)).toBe(true);
       expect(new Set(allSteps(plan).map(({ id }) => id)).size).toBe(allSteps(plan).length);
-      expect(plan.nodes).toEqual(surveys.map(({ node }) => node));
+      expect(plan.nodes).toEqual(nodeStates.map(({ node }) => node));
       for (const { does } of allSteps(plan))
         if ('etcdFlags' in does) expect(does.etcdFlags?.['force-new-cluster'] ?? undefined).toBeUndefined();
       const [first] = plan.phases.filter(({ servesNewData }) => servesNewData === true);

@@ -1,6 +1,6 @@
 /** Revisions are raised whenever a lost member may have served higher ones than the survivor has. */
 import { expect, test } from '@jest/globals';
-import type { NodeSurvey } from '../../../../core/operation/messages.ts';
+import type { NodeState } from '../../../../core/operation/messages.ts';
 import { chooseRaise } from '../../../../plugin/plans/recover/raise.ts';
 import { leftOver, raftOf, unread, wiped } from './facts.ts';
 
@@ -9,7 +9,7 @@ const survivor = { ...leftOver('cp1', '5000/7.5005'), tool: tool(true) };
 const all = ['cp1', 'cp2', 'cp3'].map((name, at) => ({ id: `a00${at + 1}`, name, peerUrls: [] }));
 const million = 1_000_000;
 
-test.each<[what: string, others: NodeSurvey[], by: number | undefined, why: string | undefined]>([
+test.each<[what: string, others: NodeState[], by: number | undefined, why: string | undefined]>([
   [
     "doesn't raise if no other member is ahead",
     [leftOver('cp2', '4000/7.4000'), leftOver('cp3', '5000/7.5000')],
@@ -37,7 +37,7 @@ test.each<[what: string, others: NodeSurvey[], by: number | undefined, why: stri
   ],
 ])('%s', (_, others, by, why) => {
   const found = chooseRaise(
-    { node: 'cp1', raft: raftOf('cp1', '5000/7.5005'), survey: { ...survivor, members: all } },
+    { node: 'cp1', raft: raftOf('cp1', '5000/7.5005'), nodeState: { ...survivor, members: all } },
     [survivor, ...others],
   );
   expect(found.by).toBe(by);
@@ -46,8 +46,8 @@ test.each<[what: string, others: NodeSurvey[], by: number | undefined, why: stri
 });
 
 test("warns instead of refusing if the tool can't raise revisions", () => {
-  const survey = { ...survivor, members: all, tool: tool(false) };
-  expect(chooseRaise({ node: 'cp1', raft: raftOf('cp1', '5000/7.5005'), survey }, [survey])).toEqual({
+  const nodeState = { ...survivor, members: all, tool: tool(false) };
+  expect(chooseRaise({ node: 'cp1', raft: raftOf('cp1', '5000/7.5005'), nodeState }, [nodeState])).toEqual({
     by: undefined,
     why: expect.stringContaining('restart kubelets, controllers and operators') as unknown,
   });
@@ -55,7 +55,7 @@ test("warns instead of refusing if the tool can't raise revisions", () => {
 
 test('raises above the revisions of an earlier recovery that was rolled back', () => {
   const succeeded = [{ from: 'c2', to: 'c2', revision: 1001 * million }];
-  const survey = { ...survivor, members: all, succeeded };
-  const { by = 0 } = chooseRaise({ node: 'cp1', raft: raftOf('cp1', '5000/7.5005'), survey }, [survey]);
+  const nodeState = { ...survivor, members: all, succeeded };
+  const { by = 0 } = chooseRaise({ node: 'cp1', raft: raftOf('cp1', '5000/7.5005'), nodeState }, [nodeState]);
   expect(by).toBeGreaterThan(2000 * million);
 });

@@ -74,7 +74,7 @@ test.each([
   ['prefers a sound member that holds the same data', '120/7.120', 'cp2'],
   ['does not prefer a sound member that holds less', '110/7.110', 'cp1'],
 ])('%s', (_what, sound, best) => {
-  const survey = { damage: { foundAt: '2026-11-21T10:15:00Z', why: 'page 7' } };
-  const damaged = { node: 'cp1', raft: raftOf('cp1', '120/7.120'), survey };
+  const nodeState = { damage: { foundAt: '2026-11-21T10:15:00Z', why: 'page 7' } };
+  const damaged = { node: 'cp1', raft: raftOf('cp1', '120/7.120'), nodeState };
   expect(ranked([damaged, { node: 'cp2', raft: raftOf('cp2', sound) }])[0]?.node).toBe(best);
 });

@@ -1,22 +1,22 @@
 /** When a recovery is allowed, which survivor it uses, and how it is refused. */
 import { describe, expect, test } from '@jest/globals';
 import { Failure } from '../../../../core/failure.ts';
-import type { NodeSurvey } from '../../../../core/operation/messages.ts';
+import type { NodeState } from '../../../../core/operation/messages.ts';
 import type { MemberAnswer } from '../../../../core/protocol/messages.ts';
 import { newerSnapshot, safetySnapshots } from '../../../../plugin/plans/recover/newer-snapshot.ts';
 import type { Raft } from '../../../../plugin/plans/recover/rank.ts';
 import { forRestore, recoverable } from '../../../../plugin/plans/recover/refusals.ts';
 import type { AskedRecovery } from '../../../../plugin/plans/recover/refusals.ts';
-import { surveyOf, without } from '../restore/facts.ts';
+import { nodeStateOf, without } from '../restore/facts.ts';
 import { known, leftOver, raftOf, unread, wiped } from './facts.ts';
 
 const nobody: AskedRecovery = { from: undefined, dead: [] };
 const dead = (...names: string[]): AskedRecovery => ({ from: undefined, dead: names });
 const from = (node: string, ...names: string[]): AskedRecovery => ({ from: node, dead: names });
 
-const live = (node: string, more: Partial<NodeSurvey> = {}) =>
+const live = (node: string, more: Partial<NodeState> = {}) =>
   leftOver(node, raftOf(node, '5000/7.5000', { source: 'live' }), more);
-const healthy = (node: string) => surveyOf(node, { raft: raftOf(node, '5000/7.5000', { source: 'live' }) });
+const healthy = (node: string) => nodeStateOf(node, { raft: raftOf(node, '5000/7.5000', { source: 'live' }) });
 const learner = (node: string) =>
   leftOver(node, '9000/7.9000', {
     members: ['cp1', 'cp2', 'cp3'].map((name, at) => ({
@@ -35,20 +35,24 @@ const answering = (node: string): MemberAnswer => ({
   ...(healthy(node).status === undefined ? {} : { status: healthy(node).status }),
 });
 
-function withMountedLog(node: string): NodeSurvey {
-  const survey = wiped(node);
-  const places = { ...survey.places, walDir: '/wal', walIsMounted: true } as NonNullable<NodeSurvey['places']>;
-  return { ...survey, places };
+function withMountedLog(node: string): NodeState {
+  const nodeState = wiped(node);
+  const places = { ...nodeState.places, walDir: '/wal', walIsMounted: true } as NonNullable<NodeState['places']>;
+  return { ...nodeState, places };
 }
 
-function look(asked: AskedRecovery, surveys: readonly NodeSurvey[], seen: readonly MemberAnswer[] = []): string {
+function inspection(
+  asked: AskedRecovery,
+  nodeStates: readonly NodeState[],
+  seen: readonly MemberAnswer[] = [],
+): string {
   try {
     const { survivor, others, leftOut, held } = recoverable(asked, {
       known,
-      surveys,
+      nodeStates,
       unreached: new Map(),
       live: seen,
-      snapshots: safetySnapshots(surveys),
+      snapshots: safetySnapshots(nodeStates),
       now: new Date('2026-11-21T10:00:00.000Z'),
     });
     const words = (label: string, names: readonly string[]) =>
@@ -73,7 +77,7 @@ function look(asked: AskedRecovery, surveys: readonly NodeSurvey[], seen: readon
 }
 
 describe('choosing the survivor', () => {
-  test.each<[string, AskedRecovery, NodeSurvey[], string]>([
+  test.each<[string, AskedRecovery, NodeState[], string]>([
     ['uses the last member, running without a quorum', dead('cp2', 'cp3'), [live('cp1')], 'from cp1 out cp2+ cp3+'],
     ['uses the last member, stopped', dead('cp2', 'cp3'), [leftOver('cp1', '5000/7.5000')], 'from cp1 out cp2+ cp3+'],
     ['rejoins two wiped nodes', nobody, [live('cp1'), wiped('cp2'), wiped('cp3')], 'from cp1 back cp2 cp3'],
@@ -163,22 +167,29 @@ describe('choosing the survivor', () => {
       [live('cp1'), { ...live('cp2'), fencedBy: 'r-2345' }],
       'from cp1 out cp2 cp3+',
     ],
-  ])('%s', (_, asked, surveys, wanted) => {
-    expect(look(asked, surveys)).toBe(wanted);
+  ])('%s', (_, asked, nodeStates, wanted) => {
+    expect(inspection(asked, nodeStates)).toBe(wanted);
   });
 });
 
 test('with --method restore, rejoins a node with a mounted WAL directory, but not one with other obstacles', () => {
   const obstacles = [{ reason: 'certificate-expired', what: 'it has expired', next: 'mend it', exit: 1 }];
-  const surveys = [live('cp1'), withMountedLog('cp2'), { ...withMountedLog('cp3'), obstacles }];
-  const may = recoverable(nobody, { known, surveys, unreached: new Map(), live: [], snapshots: [], now: new Date() });
+  const nodeStates = [live('cp1'), withMountedLog('cp2'), { ...withMountedLog('cp3'), obstacles }];
+  const may = recoverable(nobody, {
+    known,
+    nodeStates,
+    unreached: new Map(),
+    live: [],
+    snapshots: [],
+    now: new Date(),
+  });
   expect([...may.held.keys()]).toEqual(['cp2', 'cp3']);
   expect(may.held.get('cp2')?.[0]?.what).toMatch(/as that is a mount point; --method restore provides one$/);
   expect([...forRestore(may).held.keys()]).toEqual(['cp3']);
 });
 
 describe('an unreadable member, which may be the best survivor', () => {
-  test.each<[string, AskedRecovery, NodeSurvey[], string]>([
+  test.each<[string, AskedRecovery, NodeState[], string]>([
     [
       'blocks the recovery while its etcd is starting',
       nobody,
@@ -215,13 +226,13 @@ describe('an unreadable member, which may be the best survivor', () => {
       [healthy('cp1'), healthy('cp2'), unread('cp3', 'data-in-use')],
       'quorum-exists',
     ],
-  ])('%s', (_, asked, surveys, wanted) => {
-    expect(look(asked, surveys)).toBe(wanted);
+  ])('%s', (_, asked, nodeStates, wanted) => {
+    expect(inspection(asked, nodeStates)).toBe(wanted);
   });
 });
 
 describe('preventing two clusters', () => {
-  test.each<[string, AskedRecovery, NodeSurvey[], MemberAnswer[], string]>([
+  test.each<[string, AskedRecovery, NodeState[], MemberAnswer[], string]>([
     ['refuses while a quorum exists', nobody, [wiped('cp1'), healthy('cp2'), healthy('cp3')], [], 'quorum-exists'],
     ['all are well', nobody, [healthy('cp1'), healthy('cp2'), healthy('cp3')], [], 'quorum-exists'],
     [
@@ -277,13 +288,13 @@ describe('preventing two clusters', () => {
       [],
       'from cp1 out cp2 cp3+',
     ],
-  ])('%s', (_, asked, surveys, seen, wanted) => {
-    expect(look(asked, surveys, seen)).toBe(wanted);
+  ])('%s', (_, asked, nodeStates, seen, wanted) => {
+    expect(inspection(asked, nodeStates, seen)).toBe(wanted);
   });
 });
 
 describe('obstacles on the survivor', () => {
-  test.each<[string, Partial<NodeSurvey>, string]>([
+  test.each<[string, Partial<NodeState>, string]>([
     ['an operation is open', { openOperation: 'r-2345' }, 'operation-open'],
     [
       'the etcd program is missing',
@@ -297,7 +308,7 @@ describe('obstacles on the survivor', () => {
     ],
     ['its agent is not enrolled', { enrolled: false }, 'not-enrolled'],
   ])('%s', (_, more, wanted) => {
-    expect(look(dead('cp2', 'cp3'), [live('cp1', more)])).toBe(wanted);
+    expect(inspection(dead('cp2', 'cp3'), [live('cp1', more)])).toBe(wanted);
   });
 
   test('reports all reasons together', () => {
@@ -306,7 +317,7 @@ describe('obstacles on the survivor', () => {
       obstacles: [{ reason: 'certificate-expired', what: 'an old certificate', next: 'mend it', exit: 1 }],
     });
     try {
-      recoverable(nobody, { known, surveys: [bad], unreached: new Map(), live: [], snapshots: [], now: new Date() });
+      recoverable(nobody, { known, nodeStates: [bad], unreached: new Map(), live: [], snapshots: [], now: new Date() });
       throw new Error('it is not refused');
     } catch (thrown) {
       expect(thrown).toMatchObject({
@@ -323,7 +334,7 @@ describe('obstacles on the survivor', () => {
     expect(() =>
       recoverable(nobody, {
         known,
-        surveys: [wiped('cp1'), healthy('cp2'), healthy('cp3')],
+        nodeStates: [wiped('cp1'), healthy('cp2'), healthy('cp3')],
         unreached: new Map(),
         live: [],
         snapshots: [],
@@ -340,7 +351,7 @@ describe('a snapshot newer than the survivor', () => {
     wiped('cp2', { snapshots: revisions.map((revision) => ({ ...snapshot, revision })) }),
   ];
 
-  test.each<[string, AskedRecovery, NodeSurvey[], string]>([
+  test.each<[string, AskedRecovery, NodeState[], string]>([
     ['blocks the recovery', dead('cp3'), held({}, 1500, 2001), 'snapshot-newer'],
     ["doesn't include one at the same revision", dead('cp3'), held({}, 2000), 'from cp1 back cp2 out cp3+'],
     [
@@ -355,8 +366,8 @@ describe('a snapshot newer than the survivor', () => {
       held({}, 9000),
       'from cp1 back cp2 out cp3+',
     ],
-  ])('%s', (_, asked, surveys, wanted) => {
-    expect(look(asked, surveys)).toBe(wanted);
+  ])('%s', (_, asked, nodeStates, wanted) => {
+    expect(inspection(asked, nodeStates)).toBe(wanted);
   });
 
   test.each<[what: string, entry: { term: number; index: number }, isNewer: boolean]>([

@@ -1,23 +1,27 @@
 /** A briefly unreadable member is inspected again, for a limited time. */
 import { expect, test } from '@jest/globals';
-import type { NodeSurvey } from '../../../../core/operation/messages.ts';
-import { lookUntilRead } from '../../../../plugin/plans/recover/unread.ts';
+import type { NodeState } from '../../../../core/operation/messages.ts';
+import { inspectUntilRead } from '../../../../plugin/plans/recover/unread.ts';
 import { leftOver, unread } from './facts.ts';
 
 async function looks(
   withinMs: number,
-  ...found: NodeSurvey[]
-): Promise<{ last: NodeSurvey | undefined; waits: string[] }> {
+  ...found: NodeState[]
+): Promise<{ last: NodeState | undefined; waits: string[] }> {
   const waits: string[] = [];
   let at = 0;
-  const look = () => {
-    const survey = found[Math.min(at, found.length - 1)];
+  const inspection = () => {
+    const nodeState = found[Math.min(at, found.length - 1)];
     at += 1;
-    return Promise.resolve({ surveys: survey === undefined ? [] : [survey] });
+    return Promise.resolve({ nodeStates: nodeState === undefined ? [] : [nodeState] });
   };
   const waiting = (nodes: readonly string[]) => waits.push(nodes.join());
-  const { surveys } = await lookUntilRead(look, { withinMs, signal: new AbortController().signal, waiting });
-  return { last: surveys[0], waits };
+  const { nodeStates } = await inspectUntilRead(inspection, {
+    withinMs,
+    signal: new AbortController().signal,
+    waiting,
+  });
+  return { last: nodeStates[0], waits };
 }
 
 const busy = unread('cp3', 'data-in-use');

@@ -1,31 +1,31 @@
 import { describe, expect, test } from '@jest/globals';
-import type { NodeSurvey } from '../../../../core/operation/messages.ts';
+import type { NodeState } from '../../../../core/operation/messages.ts';
 import { chooseBump } from '../../../../plugin/plans/restore/bump.ts';
-import { surveyOf, without } from './facts.ts';
+import { nodeStateOf, without } from './facts.ts';
 
 const snapshot = { revision: 100_000_000 };
 
 /** One node per revision; undefined means that the node doesn't answer. */
 function nodesAt(...revisions: (number | undefined)[]) {
   return revisions.map((revision, at) => {
-    const survey = surveyOf(`cp${at + 1}`);
-    const { status } = survey;
+    const nodeState = nodeStateOf(`cp${at + 1}`);
+    const { status } = nodeState;
     const own =
       revision === undefined || status === undefined
-        ? without(survey, 'status')
-        : { ...survey, status: { ...status, revision } };
-    return { name: own.node, survey: own };
+        ? without(nodeState, 'status')
+        : { ...nodeState, status: { ...status, revision } };
+    return { name: own.node, nodeState: own };
   });
 }
 
-function raftAt(revision: number): NonNullable<NodeSurvey['raft']> {
+function raftAt(revision: number): NonNullable<NodeState['raft']> {
   const indexes = { commitIndex: 1, appliedIndex: 1 };
   return { clusterId: 'c1', memberId: 'a1', revision, source: 'disk', ...indexes };
 }
 
-function cannot(node: { readonly name: string; readonly survey: NodeSurvey }) {
+function cannot(node: { readonly name: string; readonly nodeState: NodeState }) {
   const tool = { program: 'etcdctl', version: '3.4.20', path: '/usr/bin/etcdctl', canBump: false };
-  return { ...node, survey: { ...node.survey, tool } };
+  return { ...node, nodeState: { ...node.nodeState, tool } };
 }
 
 describe('auto', () => {
@@ -44,30 +44,33 @@ describe('auto', () => {
     ["exceeds an earlier restore's bump found on disk", 1_500_000_000, 1_700_000_000],
     ['bumps by a billion even if the disks are only slightly ahead', 200_000_000, 1_000_000_000],
   ])('when no member answers: %s', (_what, onDisk, bump) => {
-    const nodes = nodesAt(undefined, undefined).map(({ name, survey }) => ({
+    const nodes = nodesAt(undefined, undefined).map(({ name, nodeState }) => ({
       name,
-      survey: { ...survey, raft: raftAt(onDisk) },
+      nodeState: { ...nodeState, raft: raftAt(onDisk) },
     }));
     expect(chooseBump('auto', snapshot, nodes)).toEqual({ bump, warnings: [] });
   });
 
   test('bumps above a safety snapshot that is ahead of all current data', () => {
     const taken = { path: '/operations/r-2345/before.db', takenAt: '2026-11-21T08:00:00.000Z', clusterId: 'c1' };
-    const nodes = nodesAt(250_000_000, 250_000_000).map(({ name, survey }, at) => ({
+    const nodes = nodesAt(250_000_000, 250_000_000).map(({ name, nodeState }, at) => ({
       name,
-      survey: at === 0 ? survey : { ...survey, snapshots: [{ ...taken, revision: 500_000_000 }] },
+      nodeState: at === 0 ? nodeState : { ...nodeState, snapshots: [{ ...taken, revision: 500_000_000 }] },
     }));
     expect(chooseBump('auto', snapshot, nodes)).toEqual({ bump: 500_000_000, warnings: [] });
   });
 
   test('bumps above the revision of an earlier operation whose data is lost', () => {
     const succeeded = [{ from: 'c1', to: 'c2', revision: 1_500_000_000 }];
-    const nodes = nodesAt(undefined).map(({ name, survey }) => ({ name, survey: { ...survey, succeeded } }));
+    const nodes = nodesAt(undefined).map(({ name, nodeState }) => ({ name, nodeState: { ...nodeState, succeeded } }));
     expect(chooseBump('auto', snapshot, nodes)).toEqual({ bump: 1_700_000_000, warnings: [] });
   });
 
   test('adds another billion for a fenced node, which missed later bumps', () => {
-    const fenced = nodesAt(undefined).map(({ name, survey }) => ({ name, survey: { ...survey, fencedBy: 'r-2345' } }));
+    const fenced = nodesAt(undefined).map(({ name, nodeState }) => ({
+      name,
+      nodeState: { ...nodeState, fencedBy: 'r-2345' },
+    }));
     expect(chooseBump('auto', snapshot, fenced)).toEqual({ bump: 2_000_000_000, warnings: [] });
   });
 

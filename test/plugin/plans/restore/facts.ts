@@ -1,5 +1,5 @@
 /** Builds the input for restore plans. Everything is healthy unless a test says otherwise. */
-import type { NodeSurvey } from '../../../../core/operation/messages.ts';
+import type { NodeState } from '../../../../core/operation/messages.ts';
 import type { Workload } from '../../../../core/operation/workload.ts';
 import type { SnapshotManifest } from '../../../../core/snapshot/manifest.ts';
 import type { RestoreFacts } from '../../../../plugin/plans/restore/plan-restore.ts';
@@ -69,7 +69,7 @@ export function podOf(component: string, node: string): Workload {
 }
 
 /** Control-plane node `cp1`, with the address 10.0.0.1. */
-export function surveyOf(node: string, more: Partial<NodeSurvey> = {}): NodeSurvey {
+export function nodeStateOf(node: string, more: Partial<NodeState> = {}): NodeState {
   const address = `10.0.0.${node.replace(/\D/g, '')}`;
   const components = ['etcd', 'kube-apiserver', 'kube-controller-manager', 'kube-scheduler'];
   return {
@@ -117,19 +117,19 @@ export function surveyOf(node: string, more: Partial<NodeSurvey> = {}): NodeSurv
 }
 
 /** Deletes the named fields, because optional fields must be absent rather than undefined. */
-export function without(survey: NodeSurvey, ...fields: (keyof NodeSurvey)[]): NodeSurvey {
-  const copy: Partial<Record<keyof NodeSurvey, unknown>> = { ...survey };
+export function without(nodeState: NodeState, ...fields: (keyof NodeState)[]): NodeState {
+  const copy: Partial<Record<keyof NodeState, unknown>> = { ...nodeState };
   for (const field of fields) Reflect.deleteProperty(copy, field);
-  return copy as NodeSurvey;
+  return copy as NodeState;
 }
 
-export function readyOf(survey: NodeSurvey): ReadyNode {
-  const { node: name, etcd, etcdVersion, places } = survey;
+export function readyOf(nodeState: NodeState): ReadyNode {
+  const { node: name, etcd, etcdVersion, places } = nodeState;
   if (etcd === undefined || etcdVersion === undefined || places === undefined) throw new Error(`${name} is not ready`);
-  return { name, etcd, etcdVersion, survey, places };
+  return { name, etcd, etcdVersion, nodeState, places };
 }
 
-export function factsOf(surveys: readonly NodeSurvey[], more: Partial<RestoreFacts> = {}): RestoreFacts {
+export function factsOf(nodeStates: readonly NodeState[], more: Partial<RestoreFacts> = {}): RestoreFacts {
   return {
     id: 'r-7kq2m',
     now: new Date('2026-11-21T08:00:00.000Z'),
@@ -137,7 +137,7 @@ export function factsOf(surveys: readonly NodeSurvey[], more: Partial<RestoreFac
     cluster: prod,
     first: 'cp1',
     snapshot: snapshotWith(),
-    nodes: surveys.map(readyOf),
+    nodes: nodeStates.map(readyOf),
     leftOut: [],
     bump: 1400,
     restartKubelets: false,

@@ -2,12 +2,12 @@
 import { describe, expect, test } from '@jest/globals';
 import fc from 'fast-check';
 import { Failure } from '../../../../core/failure.ts';
-import type { NodeSurvey } from '../../../../core/operation/messages.ts';
+import type { NodeState } from '../../../../core/operation/messages.ts';
 import { choosePart, parsePart } from '../../../../plugin/plans/restore/left-out.ts';
 import type { AskedPart } from '../../../../plugin/plans/restore/left-out.ts';
 import { planRestore } from '../../../../plugin/plans/restore/plan-restore.ts';
 import { readyNodes } from '../../../../plugin/plans/restore/refusals.ts';
-import { factsOf, prod, snapshotWith, surveyOf, without } from './facts.ts';
+import { factsOf, prod, snapshotWith, nodeStateOf, without } from './facts.ts';
 
 const names = (count: number) => Array.from({ length: count }, (_, at) => `cp${at + 1}`);
 const listOf = (members: readonly string[], learners: readonly string[] = []) =>
@@ -22,9 +22,9 @@ const knownNodes = (all: readonly string[]) =>
 const words = (text: string) => text.split(' ').filter(Boolean);
 
 /** `up` lists the nodes whose agent and etcd are running. Each lists all nodes as members. */
-function look(count: number, up: readonly string[]) {
+function inspection(count: number, up: readonly string[]) {
   const all = names(count);
-  return { known: knownNodes(all), surveys: up.map((name) => surveyOf(name, { members: listOf(all) })) };
+  return { known: knownNodes(all), nodeStates: up.map((name) => nodeStateOf(name, { members: listOf(all) })) };
 }
 
 function thrownBy(action: () => unknown): unknown {
@@ -68,7 +68,7 @@ describe('nodes left out', () => {
     [4, 'cp1', '', 'cp1', 'left-out-quorum'],
   ])('%i members, restoring %s, dead: %s, answering: %s; refusals: %s', (members, nodes, dead, up, refused) => {
     const asked = { nodes: nodes === undefined ? undefined : words(nodes), dead: words(dead) };
-    const part = choosePart(asked, look(members, words(up)));
+    const part = choosePart(asked, inspection(members, words(up)));
     expect(part.refusals.map(({ reason }) => reason)).toEqual(words(refused));
     for (const { exit, next } of part.refusals)
       expect({ exit, told: next !== undefined }).toEqual({ exit: 5, told: true });
@@ -78,58 +78,62 @@ describe('nodes left out', () => {
 
   const onto = (nodes: string, dead = ''): AskedPart => ({ nodes: words(nodes), dead: words(dead) });
   const known = knownNodes(names(3));
-  const reasons = (asked: AskedPart, surveys: readonly NodeSurvey[], nodes = known) =>
-    choosePart(asked, { known: nodes, surveys }).refusals.map(({ reason }) => reason);
+  const reasons = (asked: AskedPart, nodeStates: readonly NodeState[], nodes = known) =>
+    choosePart(asked, { known: nodes, nodeStates }).refusals.map(({ reason }) => reason);
 
   test('assumes one member per node if no member list is available', () => {
-    const silent = without(surveyOf('cp1'), 'status', 'members');
+    const silent = without(nodeStateOf('cp1'), 'status', 'members');
     expect(reasons(onto('cp1'), [silent])).toEqual(['left-out-quorum']);
     expect(reasons(onto('cp1', 'cp3'), [silent])).toEqual([]);
   });
 
   test('ignores learners when counting the old quorum', () => {
     const members = listOf(['cp1', 'cp2', 'cp3', 'cp4', 'cp5'], ['cp4', 'cp5']);
-    expect(reasons(onto('cp1 cp4 cp5'), [surveyOf('cp1', { members })], knownNodes(names(5)))).toEqual([
+    expect(reasons(onto('cp1 cp4 cp5'), [nodeStateOf('cp1', { members })], knownNodes(names(5)))).toEqual([
       'left-out-quorum',
     ]);
   });
 
   test("refuses if any member's view of the cluster would keep a quorum", () => {
-    const surveys = [surveyOf('cp1', { members: listOf(['cp1']) }), surveyOf('cp2', { members: listOf(names(5)) })];
-    expect(reasons(onto('cp1 cp2'), surveys, knownNodes(names(5)))).toEqual(['left-out-quorum']);
+    const nodeStates = [
+      nodeStateOf('cp1', { members: listOf(['cp1']) }),
+      nodeStateOf('cp2', { members: listOf(names(5)) }),
+    ];
+    expect(reasons(onto('cp1 cp2'), nodeStates, knownNodes(names(5)))).toEqual(['left-out-quorum']);
   });
 
   test('matches a member to its node by address if the names differ', () => {
     const members = listOf(names(3)).map((each) => ({ ...each, name: `infra-${each.name}` }));
-    const survey = surveyOf('cp1', { members });
-    const own = survey.etcd === undefined ? survey : { ...survey, etcd: { ...survey.etcd, name: 'infra-cp1' } };
+    const nodeState = nodeStateOf('cp1', { members });
+    const own =
+      nodeState.etcd === undefined ? nodeState : { ...nodeState, etcd: { ...nodeState.etcd, name: 'infra-cp1' } };
     expect(reasons(onto('cp1', 'cp2'), [own])).toEqual([]);
     expect(reasons(onto('cp1'), [own])).toEqual(['left-out-quorum']);
   });
 
   test('accounts for and fences a member on an unknown node only if it is declared dead by name', () => {
     const two = knownNodes(names(2));
-    const surveys = ['cp1', 'cp2'].map((name) => surveyOf(name, { members: listOf(names(3)) }));
-    expect([...choosePart({ nodes: undefined, dead: [] }, { known: two, surveys }).accounted]).toEqual([]);
-    const part = choosePart({ nodes: undefined, dead: ['cp3'] }, { known: two, surveys });
+    const nodeStates = ['cp1', 'cp2'].map((name) => nodeStateOf(name, { members: listOf(names(3)) }));
+    expect([...choosePart({ nodes: undefined, dead: [] }, { known: two, nodeStates }).accounted]).toEqual([]);
+    const part = choosePart({ nodes: undefined, dead: ['cp3'] }, { known: two, nodeStates });
     expect([...part.accounted]).toEqual(['a003']);
     expect(part.leftOut).toEqual([{ node: 'cp3', declaredDead: true }]);
   });
 
   test("doesn't require an already fenced node to be declared dead", () => {
-    const fenced = (name: string) => surveyOf(name, { fencedBy: 'r-2345', members: listOf(names(3)) });
-    const own = surveyOf('cp1', { members: listOf(['cp1']) });
+    const fenced = (name: string) => nodeStateOf(name, { fencedBy: 'r-2345', members: listOf(names(3)) });
+    const own = nodeStateOf('cp1', { members: listOf(['cp1']) });
     expect(reasons(onto('cp1'), [own, fenced('cp2'), fenced('cp3')])).toEqual([]);
     expect(reasons(onto('cp1', 'cp2'), [own, fenced('cp2'), fenced('cp3')])).toEqual(['dead-node-answers']);
   });
 
   test('refuses to leave out a node whose agent is silent but whose etcd answers', () => {
     const seen = listOf(names(3)).map((each) => ({ ...each, clientUrls: [] }));
-    const status = surveyOf('cp1').status;
+    const status = nodeStateOf('cp1').status;
     const live = seen.map((each) => (each.name === 'cp2' || status === undefined ? each : { ...each, status }));
-    const { surveys } = look(3, ['cp1']);
+    const { nodeStates } = inspection(3, ['cp1']);
     const refusals = (asked: AskedPart) =>
-      choosePart(asked, { known, surveys, live }).refusals.map(({ reason, node }) => `${node ?? ''} ${reason}`);
+      choosePart(asked, { known, nodeStates, live }).refusals.map(({ reason, node }) => `${node ?? ''} ${reason}`);
     expect(refusals(onto('cp1', 'cp2 cp3'))).toEqual(['cp3 dead-node-answers']);
     expect(refusals(onto('cp1', 'cp2'))).toEqual(['cp3 left-out-node-answers']);
     expect(refusals(onto('cp1 cp3', 'cp2'))).toEqual([]);
@@ -137,8 +141,8 @@ describe('nodes left out', () => {
 
   test('allows leaving out an answering node that has no etcd', () => {
     const noEtcd = { reason: 'etcd-not-found', what: 'there is no etcd on this node' };
-    const empty = without(surveyOf('cp3', { noEtcd }), 'etcd', 'status', 'members');
-    expect(reasons(onto('cp1 cp2'), [surveyOf('cp1'), surveyOf('cp2'), empty])).toEqual([]);
+    const empty = without(nodeStateOf('cp3', { noEtcd }), 'etcd', 'status', 'members');
+    expect(reasons(onto('cp1 cp2'), [nodeStateOf('cp1'), nodeStateOf('cp2'), empty])).toEqual([]);
   });
 });
 
@@ -153,7 +157,7 @@ describe('wrong usage: exit code 2', () => {
     ['an unknown node in --dead', { nodes: ['cp1'], dead: ['cp9'] }, 'unknown-node'],
     ['all of them dead', { nodes: undefined, dead: names(3) }, 'wrong-usage'],
   ])('%s', (_what, asked, reason) => {
-    expect(thrownBy(() => choosePart(asked, look(3, ['cp1'])))).toMatchObject({ reason, exit: 2 });
+    expect(thrownBy(() => choosePart(asked, inspection(3, ['cp1'])))).toMatchObject({ reason, exit: 2 });
   });
 });
 
@@ -173,23 +177,23 @@ test('never plans a restore in which left-out nodes not declared dead could form
   fc.assert(
     fc.property(cluster, ({ count, nodes, dead, up, lists }) => {
       const asked = { nodes, dead: dead.filter((name) => nodes?.includes(name) !== true) };
-      const { known, surveys: full } = look(count, up);
-      const surveys = lists ? full : full.map((survey) => without(survey, 'members', 'status'));
+      const { known, nodeStates: full } = inspection(count, up);
+      const nodeStates = lists ? full : full.map((nodeState) => without(nodeState, 'members', 'status'));
       const silent = names(count).filter((name) => !up.includes(name));
       const away = (node: string) => new Failure({ reason: 'agent-silent', what: 'it is silent', node });
       let plan;
       try {
-        const part = choosePart(asked, { known, surveys });
+        const part = choosePart(asked, { known, nodeStates });
         const unreached = new Map(silent.map((node) => [node, away(node)]));
         const looked = {
           cluster: prod,
           snapshot: snapshotWith(),
-          surveys,
+          nodeStates,
           unreached,
           part,
           differentCluster: undefined,
         };
-        const ready = readyNodes(looked).map(({ survey }) => survey);
+        const ready = readyNodes(looked).map(({ nodeState }) => nodeState);
         plan = planRestore(factsOf(ready, { leftOut: part.leftOut, first: ready[0]?.node ?? '' }));
       } catch (thrown) {
         if (thrown instanceof Failure && [2, 5].includes(thrown.exit)) return;

@@ -2,15 +2,15 @@ import { describe, expect, test } from '@jest/globals';
 import fc from 'fast-check';
 import * as v from 'valibot';
 import { identityOf } from '../../../../core/operation/identity.ts';
-import type { NodeSurvey } from '../../../../core/operation/messages.ts';
+import type { NodeState } from '../../../../core/operation/messages.ts';
 import { allSteps, plan as planSchema } from '../../../../core/operation/plan.ts';
 import type { Plan } from '../../../../core/operation/plan.ts';
 import type { StepKind, StepOf } from '../../../../core/operation/steps.ts';
 import type { Workload } from '../../../../core/operation/workload.ts';
 import { planRestore } from '../../../../plugin/plans/restore/plan-restore.ts';
-import { factsOf, podOf, snapshotWith, surveyOf, without } from './facts.ts';
+import { factsOf, podOf, snapshotWith, nodeStateOf, without } from './facts.ts';
 
-const three = ['cp1', 'cp2', 'cp3'].map((node) => surveyOf(node));
+const three = ['cp1', 'cp2', 'cp3'].map((node) => nodeStateOf(node));
 const short = (component: string) => component.replace('kube-', '');
 
 /** Formats phases as `phase!: cp1 receive, build; cp2 build`, with each step's workloads in parentheses. */
@@ -49,9 +49,9 @@ describe('phases', () => {
   });
 
   test('starts members one at a time if they compare their data at startup', () => {
-    const comparing = three.map((survey) => ({
-      ...survey,
-      ...(survey.etcd && { etcd: { ...survey.etcd, comparesFirst: true, metricsUrl: 'http://127.0.0.1:2381' } }),
+    const comparing = three.map((nodeState) => ({
+      ...nodeState,
+      ...(nodeState.etcd && { etcd: { ...nodeState.etcd, comparesFirst: true, metricsUrl: 'http://127.0.0.1:2381' } }),
     }));
     const phaseIn = ({ phases }: Plan, wanted: string) => phases.find(({ name }) => name === wanted);
     expect(phaseIn(planRestore(factsOf(three)), 'start-etcd')?.inTurn).toBeUndefined();
@@ -74,7 +74,7 @@ describe('phases', () => {
   });
 
   test('restores a single node', () => {
-    expect(lines(planRestore(factsOf([surveyOf('cp1')])))).toEqual([
+    expect(lines(planRestore(factsOf([nodeStateOf('cp1')])))).toEqual([
       'stage: cp1 receive',
       `prepare: cp1 safeguard, build, rehearse${everything}`,
       `stop-control-plane!: cp1 stop${controlPlane}`,
@@ -126,7 +126,7 @@ describe('phases', () => {
 
   test('lifts an earlier fence after the exchange, and uses the manifests that the fence set aside', () => {
     const leftOut = [{ node: 'cp1', declaredDead: true }];
-    const plan = planRestore(factsOf([surveyOf('cp2', { fencedBy: 'r-2345' })], { leftOut, first: 'cp2' }));
+    const plan = planRestore(factsOf([nodeStateOf('cp2', { fencedBy: 'r-2345' })], { leftOut, first: 'cp2' }));
     const names = plan.phases.map(({ name }) => name);
     expect(names.slice(names.indexOf('exchange'), names.indexOf('check'))).toEqual([
       'exchange',
@@ -154,7 +154,7 @@ describe('phases', () => {
 
   test('stops an etcd under systemd without editing its flags', () => {
     const unit: Workload = { by: 'systemd', component: 'etcd', unit: 'etcd.service' };
-    const plan = planRestore(factsOf([surveyOf('cp1', { workloads: [unit, podOf('kube-apiserver', 'cp1')] })]));
+    const plan = planRestore(factsOf([nodeStateOf('cp1', { workloads: [unit, podOf('kube-apiserver', 'cp1')] })]));
     expect(lines(plan)).toContain('stop-etcd!: cp1 stop(etcd)');
     expect(JSON.stringify(plan)).not.toContain('etcdFlags');
   });
@@ -221,10 +221,10 @@ describe('step contents', () => {
   });
 
   test('moves a separate WAL directory along with the data', () => {
-    const places = surveyOf('cp1').places;
+    const places = nodeStateOf('cp1').places;
     if (places === undefined) throw new Error('no places');
     const walled = planRestore(
-      factsOf([surveyOf('cp1', { places: { ...places, walDir: '/wal', besideWal: '/wal/.kubectl-etcd' } })]),
+      factsOf([nodeStateOf('cp1', { places: { ...places, walDir: '/wal', besideWal: '/wal/.kubectl-etcd' } })]),
     );
     for (const { does } of allSteps(walled))
       if ('places' in does)
@@ -237,9 +237,11 @@ describe('step contents', () => {
   });
 
   test("doesn't let a rollback start etcd on a node that had no member", () => {
-    const places = surveyOf('cp2').places;
+    const places = nodeStateOf('cp2').places;
     if (places === undefined) throw new Error('no places');
-    const wiped = planRestore(factsOf([surveyOf('cp1'), surveyOf('cp2', { places: { ...places, hasMember: false } })]));
+    const wiped = planRestore(
+      factsOf([nodeStateOf('cp1'), nodeStateOf('cp2', { places: { ...places, hasMember: false } })]),
+    );
     expect(stepsOf(wiped, 'exchange').map(({ does }) => does.hadMember)).toEqual([true, false]);
     const etcd = stepsOf(wiped, 'stop').filter(({ does }) => does.workloads[0]?.component === 'etcd');
     expect(etcd.map(({ does }) => does.startsAgain)).toEqual([true, false]);
@@ -248,17 +250,22 @@ describe('step contents', () => {
 
 describe('the safety snapshot', () => {
   const status = (node: string, raftAppliedIndex: number) => {
-    const survey = surveyOf(node);
-    return survey.status === undefined ? survey : { ...survey, status: { ...survey.status, raftAppliedIndex } };
+    const nodeState = nodeStateOf(node);
+    return nodeState.status === undefined
+      ? nodeState
+      : { ...nodeState, status: { ...nodeState.status, raftAppliedIndex } };
   };
-  const damaged = (survey: NodeSurvey) => ({ ...survey, damage: { foundAt: '2026-11-21T10:00:00Z', why: 'page 7' } });
-  const silent = (node: string) => without(surveyOf(node), 'status', 'members');
-  const places = surveyOf('cp1').places;
+  const damaged = (nodeState: NodeState) => ({
+    ...nodeState,
+    damage: { foundAt: '2026-11-21T10:00:00Z', why: 'page 7' },
+  });
+  const silent = (node: string) => without(nodeStateOf(node), 'status', 'members');
+  const places = nodeStateOf('cp1').places;
   const empty = (node: string) => ({
     ...silent(node),
     ...(places === undefined ? {} : { places: { ...places, hasMember: false } }),
   });
-  test.each<[what: string, surveys: NodeSurvey[], saved: string[]]>([
+  test.each<[what: string, nodeStates: NodeState[], saved: string[]]>([
     [
       'comes from the most up-to-date answering member',
       [status('cp1', 7), status('cp2', 9), status('cp3', 8)],
@@ -269,13 +276,13 @@ describe('the safety snapshot', () => {
     ['comes from the only answering member', [silent('cp1'), status('cp2', 1), silent('cp3')], ['cp2']],
     ['comes from every node with data if none answers', [silent('cp1'), empty('cp2'), silent('cp3')], ['cp1', 'cp3']],
     ['is skipped if no node has data', [empty('cp1'), empty('cp2'), empty('cp3')], []],
-  ])('%s', (_what, surveys, saved) => {
-    expect(stepsOf(planRestore(factsOf(surveys)), 'safeguard').map(({ node }) => node)).toEqual(saved);
+  ])('%s', (_what, nodeStates, saved) => {
+    expect(stepsOf(planRestore(factsOf(nodeStates)), 'safeguard').map(({ node }) => node)).toEqual(saved);
   });
 });
 
 test('every plan passes the schema, has unique step IDs, and runs only on its own nodes', () => {
-  const anySurvey = fc
+  const anyNodeState = fc
     .record({
       number: fc.integer({ min: 1, max: 9 }),
       static: fc.boolean(),
@@ -285,13 +292,13 @@ test('every plan passes the schema, has unique step IDs, and runs only on its ow
       walDir: fc.boolean(),
     })
     .map(({ number, answers, hasMember, walDir, apiServer, static: isStatic }) => {
-      const survey = surveyOf(`cp${number}`);
+      const nodeState = nodeStateOf(`cp${number}`);
       const process: Workload = { by: 'process', component: 'etcd' };
-      const { places } = survey;
+      const { places } = nodeState;
       if (places === undefined) throw new Error('no places');
       const wal = walDir ? { walDir: '/wal', besideWal: '/wal-kubectl-etcd' } : {};
       const changed = {
-        ...survey,
+        ...nodeState,
         places: { ...places, ...wal, hasMember },
         ...(isStatic ? {} : { workloads: [process] }),
       };
@@ -303,10 +310,10 @@ test('every plan passes the schema, has unique step IDs, and runs only on its ow
     });
   fc.assert(
     fc.property(
-      fc.uniqueArray(anySurvey, { minLength: 1, maxLength: 5, selector: ({ node }) => node }),
+      fc.uniqueArray(anyNodeState, { minLength: 1, maxLength: 5, selector: ({ node }) => node }),
       fc.option(fc.integer({ min: 1, max: 1e12 }), { nil: undefined }),
-      (surveys, bump) => {
-        const facts = factsOf(surveys, { bump, first: surveys[0]?.node ?? '' });
+      (nodeStates, bump) => {
+        const facts = factsOf(nodeStates, { bump, first: nodeStates[0]?.node ?? '' });
         const plan = planRestore(facts);
         // Round-trip through JSON, which drops undefined fields.
         expect(v.parse(planSchema, JSON.parse(JSON.stringify(plan)))).toEqual(JSON.parse(JSON.stringify(plan)));

@@ -1,29 +1,29 @@
 import { describe, expect, test } from '@jest/globals';
 import { Failure } from '../../../../core/failure.ts';
-import type { NodeSurvey } from '../../../../core/operation/messages.ts';
+import type { NodeState } from '../../../../core/operation/messages.ts';
 import { choosePart } from '../../../../plugin/plans/restore/left-out.ts';
 import { readyNodes } from '../../../../plugin/plans/restore/refusals.ts';
-import type { RestoreLook } from '../../../../plugin/plans/restore/refusals.ts';
-import { manifestOf, prod, snapshotWith, surveyOf, test7, without } from './facts.ts';
+import type { RestoreInspection } from '../../../../plugin/plans/restore/refusals.ts';
+import { manifestOf, prod, snapshotWith, nodeStateOf, test7, without } from './facts.ts';
 
-const cp = (number: number, more: Partial<NodeSurvey> = {}) => surveyOf(`cp${number}`, more);
+const cp = (number: number, more: Partial<NodeState> = {}) => nodeStateOf(`cp${number}`, more);
 const all = [cp(1), cp(2), cp(3)];
 
-function look(more: Partial<RestoreLook> = {}): RestoreLook {
-  const { surveys = all, unreached = new Map<string, Failure>() } = more;
-  const known = [...surveys.map(({ node }) => node), ...unreached.keys()].map((name) => ({ name, addresses: [] }));
+function inspection(more: Partial<RestoreInspection> = {}): RestoreInspection {
+  const { nodeStates = all, unreached = new Map<string, Failure>() } = more;
+  const known = [...nodeStates.map(({ node }) => node), ...unreached.keys()].map((name) => ({ name, addresses: [] }));
   return {
     cluster: prod,
     snapshot: snapshotWith(),
-    part: choosePart({ nodes: undefined, dead: [] }, { known, surveys }),
+    part: choosePart({ nodes: undefined, dead: [] }, { known, nodeStates }),
     differentCluster: undefined,
     ...more,
-    surveys,
+    nodeStates,
     unreached,
   };
 }
 
-function refusalOf(looked: RestoreLook): Failure {
+function refusalOf(looked: RestoreInspection): Failure {
   try {
     readyNodes(looked);
   } catch (thrown) {
@@ -38,10 +38,10 @@ describe('fenced nodes', () => {
   const gone = new Map([['cp1', new Failure({ reason: 'agent-silent', what: 'it is silent', node: 'cp1' })]]);
   const known = ['cp1', 'cp2', 'cp3'].map((name) => ({ name, addresses: [] }));
   const asking = (dead: string[]) =>
-    look({
-      surveys: fenced,
+    inspection({
+      nodeStates: fenced,
       unreached: gone,
-      part: choosePart({ nodes: ['cp2', 'cp3'], dead }, { known, surveys: fenced }),
+      part: choosePart({ nodes: ['cp2', 'cp3'], dead }, { known, nodeStates: fenced }),
     });
 
   test('are restored when all other nodes are declared dead', () => {
@@ -50,13 +50,13 @@ describe('fenced nodes', () => {
 
   test('are refused while another node answers or is merely silent', () => {
     expect(refusalOf(asking([])).message).toMatch(/it is fenced by r-2345/);
-    expect(refusalOf(look({ surveys: [cp(1), ...fenced] })).message).toMatch(/it is fenced by r-2345/);
+    expect(refusalOf(inspection({ nodeStates: [cp(1), ...fenced] })).message).toMatch(/it is fenced by r-2345/);
   });
 });
 
-function onLocalhost(survey: NodeSurvey): NodeSurvey {
-  if (survey.etcd === undefined) throw new Error('no etcd');
-  return { ...survey, etcd: { ...survey.etcd, advertisedClientUrls: ['http://localhost:2379'] } };
+function onLocalhost(nodeState: NodeState): NodeState {
+  if (nodeState.etcd === undefined) throw new Error('no etcd');
+  return { ...nodeState, etcd: { ...nodeState.etcd, advertisedClientUrls: ['http://localhost:2379'] } };
 }
 
 const expired = {
@@ -67,12 +67,12 @@ const expired = {
 const secrets = { resource: 'secrets', provider: 'aescbc', version: 'v1', keyName: 'key1', keys: 40 } as const;
 
 describe('individual refusals', () => {
-  test.each<[reason: string, what: string, looked: Partial<RestoreLook>, says: RegExp]>([
+  test.each<[reason: string, what: string, looked: Partial<RestoreInspection>, says: RegExp]>([
     [
       'node-not-reached',
       'an agent that does not answer',
       {
-        surveys: all.slice(1).map((survey) => without(survey, 'members')),
+        nodeStates: all.slice(1).map((nodeState) => without(nodeState, 'members')),
         unreached: new Map([['cp1', new Failure({ reason: 'agent-silent', what: 'it is silent', node: 'cp1' })]]),
       },
       /^cp1: its agent does not answer, and every member must be restored: .*it is silent/,
@@ -81,7 +81,7 @@ describe('individual refusals', () => {
       'etcd-not-found',
       'a node without an etcd',
       {
-        surveys: [
+        nodeStates: [
           cp(1),
           cp(2),
           without(
@@ -95,7 +95,7 @@ describe('individual refusals', () => {
             'etcdVersion',
             'tool',
           ),
-        ].map((survey) => without(survey, 'members')),
+        ].map((nodeState) => without(nodeState, 'members')),
       },
       /^cp3: there is no etcd here/,
     ],
@@ -103,7 +103,7 @@ describe('individual refusals', () => {
       'no-etcd-tool',
       'no tool of etcd',
       {
-        surveys: [
+        nodeStates: [
           cp(1),
           without(cp(2, { noTool: { reason: 'no-etcd-tool', what: 'no etcdutl', exit: 1 } }), 'tool'),
           cp(3),
@@ -114,19 +114,19 @@ describe('individual refusals', () => {
     [
       'certificate-expired',
       'a certificate that is not valid',
-      { surveys: [cp(1, { obstacles: [expired] }), cp(2), cp(3)] },
+      { nodeStates: [cp(1, { obstacles: [expired] }), cp(2), cp(3)] },
       /^cp1: the certificate/,
     ],
     [
       'etcd-version-unknown',
       'the etcd version is unknown',
-      { surveys: [without(cp(1), 'etcdVersion', 'tool', 'status'), cp(2), cp(3)] },
+      { nodeStates: [without(cp(1), 'etcdVersion', 'tool', 'status'), cp(2), cp(3)] },
       /^cp1: /,
     ],
     [
       'operation-open',
       'another operation',
-      { surveys: [cp(1), cp(2, { openOperation: 'r-2222' }), cp(3)] },
+      { nodeStates: [cp(1), cp(2, { openOperation: 'r-2222' }), cp(3)] },
       /^cp2: operation r-2222 is not finished/,
     ],
     [
@@ -144,7 +144,7 @@ describe('individual refusals', () => {
     [
       'versions-differ',
       'an upgrade half done',
-      { surveys: [cp(1), cp(2, { etcdVersion: '3.4.30' }), cp(3)] },
+      { nodeStates: [cp(1), cp(2, { etcdVersion: '3.4.30' }), cp(3)] },
       /cp1: 3\.5\.16, cp2: 3\.4\.30, cp3: 3\.5\.16/,
     ],
     [
@@ -157,7 +157,7 @@ describe('individual refusals', () => {
       'node-fenced',
       'a node that was left out of an earlier restore',
       {
-        surveys: [
+        nodeStates: [
           cp(1, { members: [] }),
           cp(2, { members: [] }),
           without(
@@ -172,10 +172,10 @@ describe('individual refusals', () => {
       'not-enrolled',
       'an agent that must fence a node is not enrolled',
       {
-        surveys: [cp(1, { enrolled: false }), cp(2, { enrolled: true })],
+        nodeStates: [cp(1, { enrolled: false }), cp(2, { enrolled: true })],
         part: choosePart(
           { nodes: undefined, dead: ['cp3'] },
-          { known: ['cp1', 'cp2', 'cp3'].map((name) => ({ name, addresses: [] })), surveys: [cp(1), cp(2)] },
+          { known: ['cp1', 'cp2', 'cp3'].map((name) => ({ name, addresses: [] })), nodeStates: [cp(1), cp(2)] },
         ),
       },
       /^cp1: its agent cannot tell the others/,
@@ -183,13 +183,13 @@ describe('individual refusals', () => {
     [
       'member-elsewhere',
       'a member that nobody would restore',
-      { surveys: [cp(1), cp(2)] },
+      { nodeStates: [cp(1), cp(2)] },
       /member cp3 \(a003\) is on none of the nodes/,
     ],
     [
       'client-urls-shared',
       'members that advertise only localhost',
-      { surveys: [cp(1), ...all.slice(1).map(onLocalhost)] },
+      { nodeStates: [cp(1), ...all.slice(1).map(onLocalhost)] },
       /^the members on cp2, cp3 advertise the same client URL.*localhost:2379/,
     ],
     [
@@ -197,12 +197,12 @@ describe('individual refusals', () => {
       'a key that no API server has',
       {
         snapshot: snapshotWith({ encryption: [secrets] }),
-        surveys: [cp(1), ...all.slice(1).map((survey) => without(survey, 'encryption'))],
+        nodeStates: [cp(1), ...all.slice(1).map((nodeState) => without(nodeState, 'encryption'))],
       },
       /40 secrets: aescbc key1/,
     ],
   ])('%s: %s', (reason, _what, looked, says) => {
-    const refused = refusalOf(look(looked));
+    const refused = refusalOf(inspection(looked));
     expect(refused).toMatchObject({ reason, exit: 5 });
     expect(refused.message).toMatch(says);
     expect(refused.message).not.toContain('reasons');
@@ -210,14 +210,14 @@ describe('individual refusals', () => {
 });
 
 test('accepts all nodes of a healthy cluster', () => {
-  expect(readyNodes(look()).map(({ name }) => name)).toEqual(['cp1', 'cp2', 'cp3']);
+  expect(readyNodes(inspection()).map(({ name }) => name)).toEqual(['cp1', 'cp2', 'cp3']);
 });
 
 test('combines all refusals under the first reason, listing each problem and each fix once', () => {
   const refused = refusalOf(
-    look({
+    inspection({
       snapshot: snapshotWith({ clusterUid: test7.uid, manifest: manifestOf(test7) }),
-      surveys: [
+      nodeStates: [
         cp(1, { obstacles: [expired] }),
         cp(2, { openOperation: 'r-open' }),
         cp(3, { openOperation: 'r-open' }),
@@ -241,9 +241,9 @@ describe("the snapshot's cluster", () => {
   test.each<
     [
       what: string,
-      cluster: RestoreLook['cluster'],
+      cluster: RestoreInspection['cluster'],
       inside: string | undefined,
-      manifest: RestoreLook['snapshot']['manifest'],
+      manifest: RestoreInspection['snapshot']['manifest'],
       said: string | undefined,
       refused: string | undefined,
     ]
@@ -306,7 +306,7 @@ describe("the snapshot's cluster", () => {
     ],
     ['this cluster, but --different-cluster is given', prod, prod.uid, undefined, 'test7', 'not-a-different-cluster'],
   ])('%s', (_what, cluster, clusterUid, manifest, differentCluster, refused) => {
-    const looked = look({ cluster, snapshot: snapshotWith({ clusterUid, manifest }), differentCluster });
+    const looked = inspection({ cluster, snapshot: snapshotWith({ clusterUid, manifest }), differentCluster });
     if (refused === undefined) expect(readyNodes(looked)).toHaveLength(3);
     else expect(refusalOf(looked)).toMatchObject({ reason: refused, exit: 5 });
   });
@@ -323,21 +323,21 @@ describe('versions', () => {
     ['4.0', '3.6.1', true],
     [undefined, '3.4.1', false],
   ])('written by %s, running %s: refused %s', (etcdVersion, runs, refused) => {
-    const looked = look({
+    const looked = inspection({
       snapshot: snapshotWith({ etcdVersion }),
-      surveys: all.map((survey) => ({ ...survey, etcdVersion: runs })),
+      nodeStates: all.map((nodeState) => ({ ...nodeState, etcdVersion: runs })),
     });
     if (refused) expect(refusalOf(looked)).toMatchObject({ reason: 'snapshot-of-newer-etcd', exit: 5 });
     else expect(readyNodes(looked)).toHaveLength(3);
   });
 
   test('suggests both fixes for a 3.6 snapshot on 3.5', () => {
-    const { message, next } = refusalOf(look({ snapshot: snapshotWith({ etcdVersion: '3.6.0' }) }));
+    const { message, next } = refusalOf(inspection({ snapshot: snapshotWith({ etcdVersion: '3.6.0' }) }));
     expect(message).toContain('written by etcd 3.6, but 3.5 runs here');
     expect(next).toMatch(/^upgrade etcd to 3\.6, then restore\nor let etcd 3\.6 rewrite the snapshot for 3\.5: /);
   });
 
   test('allows different patch versions', () => {
-    expect(readyNodes(look({ surveys: [cp(1), cp(2, { etcdVersion: '3.5.9' }), cp(3)] }))).toHaveLength(3);
+    expect(readyNodes(inspection({ nodeStates: [cp(1), cp(2, { etcdVersion: '3.5.9' }), cp(3)] }))).toHaveLength(3);
   });
 });

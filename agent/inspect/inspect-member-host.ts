@@ -1,6 +1,6 @@
 import { posix } from 'node:path';
 import { Failure, orFailure, refusal } from '../../core/failure.ts';
-import type { ConfigurationDraft, MemberSite } from '../../core/operation/member-site.ts';
+import type { ConfigurationDraft, MemberHost } from '../../core/operation/member-host.ts';
 import type { Workload } from '../../core/operation/workload.ts';
 import { findApiServer } from '../host/api-server/api-server.ts';
 import type { EtcdOnHost } from '../host/host.ts';
@@ -10,10 +10,10 @@ import { manifestFolder, type Manifests } from '../host/static-pod/manifest-dire
 import { etcdContainer, parseManifest } from '../host/static-pod/static-manifest.ts';
 import { readEtcdManifest } from '../host/static-pod/static-pod.ts';
 import { invalidCertificates } from './check-certificates.ts';
-import { findEtcdOrStopped, manifestsOf, surveyNode, type SurveyParts } from './inspect-for-operation.ts';
+import { findEtcdOrStopped, manifestsOf, inspectNodeState, type NodeStateParts } from './inspect-for-operation.ts';
 import { isSamePod } from './workloads.ts';
 
-export interface SiteParts extends SurveyParts {
+export interface MemberHostParts extends NodeStateParts {
   readonly parked: () => Promise<readonly Workload[]>;
   /** Set in local mode. */
   readonly processDirectory: string | undefined;
@@ -23,7 +23,10 @@ export interface SiteParts extends SurveyParts {
  * Inspects the node for a member that is about to run there, as if the draft and any parked manifests were in place.
  * Lists missing certificates. Changes nothing.
  */
-export async function lookAtSite(parts: SiteParts, draft: ConfigurationDraft | undefined): Promise<MemberSite> {
+export async function inspectMemberHost(
+  parts: MemberHostParts,
+  draft: ConfigurationDraft | undefined,
+): Promise<MemberHost> {
   const { root, node } = parts;
   const parked = await parts.parked();
   const stopped = [...(await parts.stopped())];
@@ -32,7 +35,7 @@ export async function lookAtSite(parts: SiteParts, draft: ConfigurationDraft | u
   const withDraft = { ...parts, drafted: drafted?.pod };
   const manifests = await manifestsOf(withDraft, all);
   const found = await orFailure(drafted?.findEtcd() ?? findEtcdOrStopped(manifests, parts));
-  const survey = await surveyNode({
+  const nodeState = await inspectNodeState({
     ...withDraft,
     find: () => (found instanceof Failure ? Promise.reject(found) : Promise.resolve(found)),
     stopped: () => Promise.resolve(all),
@@ -43,20 +46,20 @@ export async function lookAtSite(parts: SiteParts, draft: ConfigurationDraft | u
     others.filter((file) => !certificates.some((each) => each.file === file)),
     { root, node },
   );
-  const obstacles = [...survey.obstacles.filter(({ reason }) => !reason.startsWith('certificate-')), ...invalid];
+  const obstacles = [...nodeState.obstacles.filter(({ reason }) => !reason.startsWith('certificate-')), ...invalid];
   return {
-    survey: { ...survey, ...(found instanceof Failure ? {} : { obstacles }) },
+    survey: { ...nodeState, ...(found instanceof Failure ? {} : { obstacles }) },
     parked: [...parked],
     certificates,
-  } satisfies MemberSite;
+  } satisfies MemberHost;
 }
 
 /** Includes missing certificates, which need to be issued. */
 export async function certificatesFor(
   { etcd, tls }: Pick<EtcdOnHost, 'etcd' | 'tls'>,
   manifests: Manifests | undefined,
-  { root, node }: Pick<SurveyParts, 'root' | 'node'>,
-): Promise<MemberSite['certificates']> {
+  { root, node }: Pick<NodeStateParts, 'root' | 'node'>,
+): Promise<MemberHost['certificates']> {
   const apiServer = (await findApiServer(manifests, { root, node }))?.etcdTls;
   const places = await certificatePlaces({ root, etcd, tls, apiServer, missingToo: true });
   return await Promise.all(places.map((place) => readCertificateAt(place, { root, node })));
@@ -65,7 +68,7 @@ export async function certificatesFor(
 /** Reads a draft as if it were in place. @throws {Failure} if it can't run on this node. */
 async function readDraft(
   { host, fileName, text }: ConfigurationDraft,
-  { root, node, processDirectory }: SiteParts,
+  { root, node, processDirectory }: MemberHostParts,
 ): Promise<{ readonly findEtcd: () => Promise<EtcdOnHost>; readonly pod?: Manifests['pods'][number] }> {
   if (host === 'process') {
     if (processDirectory === undefined) throw cannotRunHere(node, 'there is no local mode here');

@@ -4,7 +4,7 @@
 import * as v from 'valibot';
 import { certificateReport } from '../protocol/inspection.ts';
 import { failureRecord } from '../protocol/messages.ts';
-import { nodeSurvey } from './messages.ts';
+import { nodeStateReply } from './messages.ts';
 import { configurationText } from './steps.ts';
 import { workload } from './workload.ts';
 
@@ -18,14 +18,15 @@ const configurationDraft = v.object({ host: v.picklist(['static-pod', 'process']
 export type ConfigurationDraft = v.InferOutput<typeof configurationDraft>;
 
 /** POST to memberPath.site. */
-export const siteRequest = v.object({ draft: v.optional(configurationDraft) });
+export const memberHostRequest = v.object({ draft: v.optional(configurationDraft) });
 
 /**
  * The node as a new member would find it, including files that earlier operations set aside, and treating the draft as
  * installed.
  */
-export const memberSite = v.object({
-  survey: nodeSurvey,
+export const memberHostReply = v.object({
+  /** The name is part of the protocol. */
+  survey: nodeStateReply,
   /** The workloads that an earlier operation set aside. They aren't running. */
   parked: v.array(workload),
   /**
@@ -34,7 +35,7 @@ export const memberSite = v.object({
    */
   certificates: v.array(certificateReport),
 });
-export type MemberSite = v.InferOutput<typeof memberSite>;
+export type MemberHost = v.InferOutput<typeof memberHostReply>;
 
 /** POST to memberPath.template, on a node whose own member is healthy. */
 export const templateRequest = v.object({

@@ -1,9 +1,9 @@
 /** Builds the inspection that precedes a membership change. Everything is healthy unless a test says otherwise. */
 import { Failure } from '../../../../core/failure.ts';
-import type { NodeSurvey } from '../../../../core/operation/messages.ts';
+import type { NodeState } from '../../../../core/operation/messages.ts';
 import type { MemberAnswer, MembersReply } from '../../../../core/protocol/messages.ts';
-import type { MembersLook } from '../../../../plugin/plans/member/membership.ts';
-import { surveyOf, without } from '../restore/facts.ts';
+import type { MembersInspection } from '../../../../plugin/plans/member/membership.ts';
+import { nodeStateOf, without } from '../restore/facts.ts';
 
 const names = (count: number) => Array.from({ length: count }, (_, at) => `cp${at + 1}`);
 const addressOf = (name: string) => `10.0.0.${name.slice(2)}`;
@@ -18,7 +18,7 @@ export interface Cluster {
   readonly leader?: string;
   /** The etcd version of all members. Default: 3.5.16. */
   readonly version?: string;
-  readonly surveys?: Readonly<Record<string, Partial<NodeSurvey>>>;
+  readonly nodeStates?: Readonly<Record<string, Partial<NodeState>>>;
   /** Extra members that are on none of the nodes. */
   readonly more?: readonly MemberAnswer[];
   readonly views?: Readonly<Record<string, Partial<MembersReply>>>;
@@ -54,7 +54,13 @@ export function memberOf(name: string, standing: Standing = 'well', leader = 'cp
   };
 }
 
-export function lookOf({ standings = {}, nodes = 3, leader = 'cp1', version, ...rest }: Cluster = {}): MembersLook {
+export function inspectionOf({
+  standings = {},
+  nodes = 3,
+  leader = 'cp1',
+  version,
+  ...rest
+}: Cluster = {}): MembersInspection {
   const standingOf = (name: string) => standings[name] ?? 'well';
   const listed = [
     ...names(nodes)
@@ -69,9 +75,9 @@ export function lookOf({ standings = {}, nodes = 3, leader = 'cp1', version, ...
   const runs = (name: string) => ['well', 'learner'].includes(standingOf(name));
   return {
     nodes: names(nodes).map((name) => ({ name, addresses: [addressOf(name)] })),
-    surveys: answering.map((name) => {
-      const survey = surveyOf(name, rest.surveys?.[name]);
-      return runs(name) ? survey : without(survey, 'status');
+    nodeStates: answering.map((name) => {
+      const nodeState = nodeStateOf(name, rest.nodeStates?.[name]);
+      return runs(name) ? nodeState : without(nodeState, 'status');
     }),
     unreached: new Map(
       names(nodes)

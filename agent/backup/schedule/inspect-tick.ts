@@ -10,9 +10,9 @@ import type { StoredSnapshot } from '../retain.ts';
 import { viewCluster } from '../view-cluster.ts';
 import type { Seen } from './decide.ts';
 
-export const lookWithinMs = 60_000;
+export const inspectWithinMs = 60_000;
 
-export interface Looked extends Seen {
+export interface TickInspection extends Seen {
   /** The store's snapshot for this tick. */
   readonly found: StoredSnapshot | undefined;
 }
@@ -27,13 +27,13 @@ interface Tick {
  * Asks the store, the other agents and their members about a tick, just before acting on it.
  * @throws {Failure} store errors.
  */
-export async function lookAround(
+export async function inspectTick(
   backups: Backups,
   { schedule, kind, tickMs }: Tick,
   signal: AbortSignal,
-): Promise<Looked> {
+): Promise<TickInspection> {
   const { node, parts } = backups;
-  const within = AbortSignal.any([signal, AbortSignal.timeout(lookWithinMs)]);
+  const within = AbortSignal.any([signal, AbortSignal.timeout(inspectWithinMs)]);
   const [others, view, role, confirmed, found] = await Promise.all([
     askOthers(parts.installation, within),
     viewCluster(parts, within),

@@ -3,12 +3,12 @@ import { Failure } from '../../../../core/failure.ts';
 import type {
   CertificateReport,
   CertificateRole,
-  NodeExamination,
+  NodeDetails,
   OwnMember,
 } from '../../../../core/protocol/inspection.ts';
 import type { MembersReply } from '../../../../core/protocol/messages.ts';
 import { diagnose } from '../../../../plugin/commands/doctor/diagnose.ts';
-import type { Observation, ObservedNode } from '../../../../plugin/inspect/inspection.ts';
+import type { Inspection, InspectedNode } from '../../../../plugin/inspect/inspection.ts';
 
 const gib = 1024 ** 3;
 export const now = Date.parse('2026-11-21T10:00:00Z');
@@ -93,7 +93,7 @@ export function certificates(...changed: readonly CertificateReport[]): Certific
   return roles.map((role) => changed.find((each) => each.role === role) ?? certificate(role));
 }
 
-export function examination(at: number, more: Partial<NodeExamination> = {}): NodeExamination {
+export function details(at: number, more: Partial<NodeDetails> = {}): NodeDetails {
   const node = `cp${at + 1}`;
   const url = `https://${addresses(at)}`;
   const folder = '/etc/kubernetes/manifests';
@@ -133,12 +133,12 @@ export function examination(at: number, more: Partial<NodeExamination> = {}): No
   };
 }
 
-export type Change = Partial<NodeExamination> | Failure;
+export type Change = Partial<NodeDetails> | Failure;
 
 export const agentSilent = new Failure({ reason: 'agent-silent', what: 'the agent does not answer within 3 s' });
 
 /** A node whose etcd has exited with this error. */
-export function exits(lastError: string, more: Partial<NodeExamination> = {}): Partial<NodeExamination> {
+export function exits(lastError: string, more: Partial<NodeDetails> = {}): Partial<NodeDetails> {
   return {
     member: undefined,
     process: { state: 'exited', restarts: 6, lastError },
@@ -148,20 +148,20 @@ export function exits(lastError: string, more: Partial<NodeExamination> = {}): P
 }
 
 /** Nodes `cp1` to `cp3`, each with its change applied. Fields set to undefined are removed. */
-export function observed(
+export function inspected(
   changes: readonly (Change | undefined)[] = [],
-  more: Partial<Observation> & { readonly ofNodes?: readonly Partial<ObservedNode>[] } = {},
-): Observation {
+  more: Partial<Inspection> & { readonly ofNodes?: readonly Partial<InspectedNode>[] } = {},
+): Inspection {
   const { ofNodes = [], ...rest } = more;
   const count = Math.max(3, changes.length);
-  const nodes = Array.from({ length: count }, (_, at): ObservedNode => {
+  const nodes = Array.from({ length: count }, (_, at): InspectedNode => {
     const change = changes[at];
-    const whole = change instanceof Failure ? change : examination(at, change);
+    const whole = change instanceof Failure ? change : details(at, change);
     return {
       name: `cp${at + 1}`,
       addresses: [addresses(at)],
       clock: { aheadMs: 0, withinMs: 20 },
-      examination: whole instanceof Failure ? whole : (JSON.parse(JSON.stringify(whole)) as NodeExamination),
+      details: whole instanceof Failure ? whole : (JSON.parse(JSON.stringify(whole)) as NodeDetails),
       ...ofNodes[at],
     };
   });
@@ -176,10 +176,10 @@ export function observed(
 }
 
 /** Simulates an agent querying all listed members. Only responding members of the same cluster get a status. */
-function seenBy({ name, examination: own }: ObservedNode, nodes: readonly ObservedNode[]): MembersReply | undefined {
+function seenBy({ name, details: own }: InspectedNode, nodes: readonly InspectedNode[]): MembersReply | undefined {
   if (own instanceof Failure || own.member === undefined) return undefined;
   const { etcdClusterId, memberId, members } = own.member;
-  const answers = nodes.flatMap(({ examination: each }) => (each instanceof Failure ? [] : (each.member ?? [])));
+  const answers = nodes.flatMap(({ details: each }) => (each instanceof Failure ? [] : (each.member ?? [])));
   return {
     node: name,
     etcdClusterId,
@@ -194,14 +194,14 @@ function seenBy({ name, examination: own }: ObservedNode, nodes: readonly Observ
 }
 
 /** One `severity rule node,node` string per finding, in order. */
-export function rulesIn(observation: Observation): string[] {
-  return diagnose(observation).diagnosis.findings.map(({ severity, rule, where }) =>
+export function rulesIn(inspection: Inspection): string[] {
+  return diagnose(inspection).diagnosis.findings.map(({ severity, rule, where }) =>
     [severity, rule, where.join()].join(' ').trim(),
   );
 }
 
-export function found(observation: Observation, rule: string) {
-  const finding = diagnose(observation).diagnosis.findings.find((each) => each.rule === rule);
-  if (finding === undefined) throw new Error(`no finding ${rule}: ${rulesIn(observation).join('; ')}`);
+export function found(inspection: Inspection, rule: string) {
+  const finding = diagnose(inspection).diagnosis.findings.find((each) => each.rule === rule);
+  if (finding === undefined) throw new Error(`no finding ${rule}: ${rulesIn(inspection).join('; ')}`);
   return finding;
 }
