@@ -10,7 +10,7 @@ import { renderTable } from '../../report/table.ts';
 import { asText } from '../../report/text.ts';
 import { formatSize } from '../../report/units.ts';
 
-/** What a person reads before saying yes. */
+/** The plan as shown before confirmation. */
 export function planLines(
   plan: Plan,
   { survivor, candidates, others, here, held, leftOut, raise }: Recoverable,
@@ -42,7 +42,7 @@ export function planLines(
   ]);
 }
 
-/** Counted, as nobody can say whether they were committed. */
+/** Reports the number of log entries that may or may not have been committed. */
 export function uncommittedLines({ name, raft: { entriesAboveCommit: above = 0 } }: Recoverable['survivor']): string[] {
   if (above === 0) return [];
   return [
@@ -52,13 +52,13 @@ export function uncommittedLines({ name, raft: { entriesAboveCommit: above = 0 }
 
 export interface WouldRestore {
   readonly cluster: string;
-  /** Into which the survivor's data would be saved. */
+  /** The file that the survivor's data would be saved to. */
   readonly file: string;
   /** The nodes that would be restored. */
   readonly onto: readonly string[];
 }
 
-/** A recovery by a restore, before anything was saved for it: the restore's own plan is made of the file. */
+/** The dry run of `--method restore`. The real restore plan needs the saved file, so it can't be shown yet. */
 export function restoreLines(may: Recoverable, { cluster, file, onto }: WouldRestore): string {
   const { survivor, candidates, here, leftOut, held } = may;
   const { name, raft, places } = survivor;
@@ -76,7 +76,7 @@ export function restoreLines(may: Recoverable, { cluster, file, onto }: WouldRes
   ]);
 }
 
-/** The same for programs. */
+/** `restoreLines` for `-o json` and `-o yaml`. */
 export function restoreDocument({ survivor, candidates, leftOut }: Recoverable, { file, onto }: WouldRestore) {
   return {
     kind: 'recover',
