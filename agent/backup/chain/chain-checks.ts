@@ -21,7 +21,7 @@ import type { RunRecords } from '../records.ts';
 import type { StoredSnapshot } from '../retain.ts';
 import { judgeChain, type Found, type JudgedChain } from './judge-chain.ts';
 
-/** What the checks need of this node's backups. */
+/** The parts of Backups that the checks use. */
 interface CheckedBackups {
   readonly node: string;
   readonly stores: NodeStores;
@@ -30,20 +30,23 @@ interface CheckedBackups {
   readonly cluster: () => Own['cluster'];
 }
 
-/** What this node has found in the stores of the schedules. It survives a restart: a store that cannot be reached is unknown, not empty. */
+/**
+ * Checks each schedule's store and keeps the latest result. Results survive a restart, so that an unreachable store
+ * isn't mistaken for an empty one.
+ */
 export class ChainChecks {
   readonly #backups: CheckedBackups;
   readonly #saved: Remembered;
   readonly #last = new Map<string, ChainCheck>();
   readonly #queues = new Map<string, SerialQueue>();
   readonly #refreshing = new Map<string, Promise<unknown>>();
-  /** By manifest, which the catalog caches: checking hundreds of signatures takes a second. */
+  /** Keyed by the manifest objects that the catalog caches. Verifying hundreds of signatures takes a second. */
   readonly #isOwn = new WeakMap<SnapshotManifest, { readonly own: string; readonly isOwn: boolean }>();
-  /** Files that were read again, and what had given cause for it. */
+  /** Files that were re-read, with the reason for each. */
   readonly #reread = new WeakMap<SnapshotManifest, { readonly cause: string; readonly isDamaged: boolean }>();
-  /** The drills of the other nodes, as last heard. */
+  /** The other nodes' drills, as last reported. */
   othersDrills: readonly RunRecord[] = [];
-  /** Called when somebody else has found a damaged file. */
+  /** Called when a damaged file is found outside these checks. */
   onDamage: () => void = () => undefined;
 
   constructor(backups: CheckedBackups) {
@@ -56,7 +59,7 @@ export class ChainChecks {
     return this.#last.get(schedule) ?? (saved.success ? saved.output : undefined);
   }
 
-  /** Checks the schedule's store now. @throws {Failure} what the store throws; the last check stands then. */
+  /** Checks the schedule's store now. @throws {Failure} store errors; the previous result is then kept. */
   async check(schedule: ScheduleRecord, signal: AbortSignal): Promise<JudgedChain> {
     const queue = this.#queues.get(schedule.name) ?? new SerialQueue();
     this.#queues.set(schedule.name, queue);
@@ -64,13 +67,13 @@ export class ChainChecks {
     return await queue.run(() => this.#check(schedule, AbortSignal.any([signal, AbortSignal.timeout(limitMs)])));
   }
 
-  /** Checks on behalf of a request, which waits no longer than `withinMs`. Requests that arrive meanwhile share the check. Never fails. */
+  /** Checks for a request, waiting at most `withinMs`. Concurrent requests share one check. Never fails. */
   async refresh(schedules: readonly ScheduleRecord[], withinMs: number): Promise<void> {
     const checks = schedules.map(async (schedule) => {
       const check =
         this.#refreshing.get(schedule.name) ??
         this.check(schedule, new AbortController().signal)
-          // The schedule's own runs report a store that fails.
+          // The schedule's own runs report store errors.
           .catch(() => undefined)
           .finally(() => this.#refreshing.delete(schedule.name));
       this.#refreshing.set(schedule.name, check);
@@ -116,7 +119,7 @@ export class ChainChecks {
     };
     const before = this.#last.get(schedule.name);
     this.#last.set(schedule.name, check);
-    // Every `status` checks, and etcd shares this disk: write only news.
+    // Every `status` triggers a check, and etcd shares this disk, so write only on change.
     if (JSON.stringify({ ...before, at }) !== JSON.stringify(check))
       await this.#saved.set(schedule.name, JSON.stringify(check));
     return judged;
@@ -135,7 +138,7 @@ export class ChainChecks {
     const unusable = entries.flatMap((entry) => {
       if (entry.kind !== 'incomplete' || entry.there === 'file' || entry.there === 'bundle') return [];
       const named = parseStoredName(entry.name);
-      // No new backup could make up for a name from the future.
+      // Ignore names dated in the future: no new backup could supersede them.
       return named?.cluster === prefix && named.time.getTime() <= Date.now() ? [entry] : [];
     });
     return { stored, unusable };
@@ -147,12 +150,15 @@ export class ChainChecks {
     if (known?.own === own) return known.isOwn;
     const isOwn = whyNotOwn(entry, grounds) === undefined;
     this.#isOwn.set(entry.manifest, { own, isOwn });
-    // This thread also serves etcd's streams.
+    // Yield: this thread also serves etcd's streams.
     await setImmediate();
     return isOwn;
   }
 
-  /** Reads again every link that matters and is in doubt: because it was written to after it was saved, or because a drill has failed on it. */
+  /**
+   * Re-reads every relevant link that is in doubt, because it was modified after it was saved or because a drill failed
+   * on it.
+   */
   async #judgeIntact(store: Store, found: Found, signal: AbortSignal): Promise<JudgedChain> {
     const judged = judgeChain(found);
     const { links, newestFull, suspects } = judged;
