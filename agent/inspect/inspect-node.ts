@@ -24,7 +24,7 @@ import { inspectApiServer } from './api-server.ts';
 import { histogramIn, readMetrics, sumIn } from './metrics.ts';
 import { otherLockHolder } from './other-lock-holder.ts';
 
-/** Each part gets this long, all at once: the whole answer is there within two seconds whatever is silent. */
+/** Timeout for each part. The parts run in parallel, so the reply takes under two seconds even if some hang. */
 const partWithinMs = 1_500;
 
 /** What an inspection reads about the operations on this node. */
@@ -42,7 +42,10 @@ export interface InspectionParts {
   readonly memory: Pick<MemberMemory, 'keptStopped' | 'setBack'>;
 }
 
-/** Everything about this node from which one can tell what is wrong. Looks, and changes nothing; what does not answer is said, not waited for. */
+/**
+ * Collects everything about this node that a diagnosis needs. Changes nothing, and reports unresponsive parts instead
+ * of waiting for them.
+ */
 export async function inspectNode({ etcd, operations, memory }: InspectionParts): Promise<NodeDetails> {
   const { root, node, store, fenceKeeper } = operations;
   const receivedAt = new Date().toISOString();
@@ -73,7 +76,7 @@ export async function inspectNode({ etcd, operations, memory }: InspectionParts)
   };
 }
 
-/** Of an etcd that is not the API server's: what the control plane, fences and backups of this node are like has nothing to do with it. */
+/** Inspects an etcd that the API server doesn't use. The node's control plane, fences and backups don't apply to it. */
 export async function inspectOtherEtcd({ etcd, operations }: InspectionParts, otherEtcd: string): Promise<NodeDetails> {
   const { root, node, store } = operations;
   const receivedAt = new Date().toISOString();
@@ -120,7 +123,7 @@ async function etcdOf(etcd: NodeEtcd, parts: NodeParts) {
     };
   } catch (thrown) {
     if (!(thrown instanceof Failure)) throw thrown;
-    // What the last container said is of interest most of all where nothing says any more how it was run.
+    // The last container's state is most useful precisely when its manifest is gone.
     const process = await etcd.process().catch(() => undefined);
     const state = defined({ process });
     return { noEtcd: failureToRecord(thrown, node), warnings: [], certificates: [], ...state };
@@ -135,7 +138,7 @@ async function askMember(
     using client = new MemberClient(await etcd.endpoint());
     const [status, members, read] = await Promise.all([
       client.status(partWithinMs),
-      // A learner does not tell (server/etcdserver/api/v3rpc/interceptor.go).
+      // A learner refuses this call (server/etcdserver/api/v3rpc/interceptor.go).
       client.members(partWithinMs).then(
         (list) => list.members,
         () => [],
@@ -159,12 +162,12 @@ async function diskOf({ dataDir }: FoundEtcd, root: HostRoot): Promise<NodeDetai
     ]);
     return { dataDir, totalBytes, freeBytes, hasMember: isMember, ...(leftovers.length === 0 ? {} : { leftovers }) };
   } catch {
-    // The directory itself is missing: what etcd says of that is said elsewhere.
+    // The directory is missing; etcd's own error is reported elsewhere.
     return undefined;
   }
 }
 
-/** By etcd's own metrics. */
+/** Reads disk latencies and snapshot transfers from etcd's metrics. */
 async function measuredBy(
   etcd: NodeEtcd,
   found: EtcdOnHost,
@@ -180,7 +183,7 @@ async function measuredBy(
   };
 }
 
-/** A member's metrics as text; undefined where they cannot be had: they are an extra. */
+/** A member's metrics as text. Undefined if they are unavailable, since they are optional. */
 export async function metricsOf(
   etcd: NodeEtcd,
   { etcd: { metricsUrl } }: EtcdOnHost,
