@@ -120,11 +120,7 @@ test.each([
     replace('etcd/healthcheck-client', 'server-only'),
     '/pki/apiserver-etcd-client.crt',
   ],
-  [
-    'a first pair from another CA',
-    replace('etcd/healthcheck-client', 'stranger'),
-    '/pki/apiserver-etcd-client.crt',
-  ],
+  ['a first pair from another CA', replace('etcd/healthcheck-client', 'stranger'), '/pki/apiserver-etcd-client.crt'],
   [
     'a first pair with the wrong key',
     async (folder: string) => cp(join(folder, 'stranger.key'), join(folder, 'pki/etcd/healthcheck-client.key')),

@@ -12,7 +12,7 @@ afterEach(() => rmSync(work, { recursive: true, force: true }));
 
 const leftBy = {
   'a plain install': ['program/current/node', 'access/register.json', 'agent.env', 'installed'],
-  'backups': ['backup/runs.jsonl', 'backup/mounted.json'],
+  backups: ['backup/runs.jsonl', 'backup/mounted.json'],
   'operations that were since deleted': ['operations/'],
 };
 

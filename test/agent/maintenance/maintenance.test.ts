@@ -8,37 +8,40 @@ import { metricsIn } from '../../../agent/maintenance/load.ts';
 import { testWrites } from '../../../agent/maintenance/write-test.ts';
 import { freePort, realEtcd, startEtcd } from '../etcd/tools/real-etcd.ts';
 
-test.each(['3.4', '3.5'] as const)('reads history and metrics, and cleans up an aborted write test, on etcd %s', async (suite) => {
-  const directory = mkdtempSync('/tmp/maintenance-');
-  const { folder } = await realEtcd(suite);
-  await using etcd = await startEtcd({
-    argv: [join(folder, 'etcd')],
-    folder,
-    name: 'n1',
-    dataDirectory: join(directory, 'data'),
-    peerUrl: `http://127.0.0.1:${await freePort()}`,
-  });
-  using client = new MemberClient({ url: etcd.clientUrl, credentials: {} });
-  for (let write = 2; write <= 21; write += 1) etcd.ctl('put', write === 9 ? 'compact_rev_key' : 'a', String(write));
-  expect(await readHistory(client)).toMatchObject({ revision: 21, oldestRevision: 1, nextRevision: 9 });
-  await client.compact(9, 5_000);
-  expect(await readHistory(client)).toMatchObject({ revision: 21, oldestRevision: 9 });
+test.each(['3.4', '3.5'] as const)(
+  'reads history and metrics, and cleans up an aborted write test, on etcd %s',
+  async (suite) => {
+    const directory = mkdtempSync('/tmp/maintenance-');
+    const { folder } = await realEtcd(suite);
+    await using etcd = await startEtcd({
+      argv: [join(folder, 'etcd')],
+      folder,
+      name: 'n1',
+      dataDirectory: join(directory, 'data'),
+      peerUrl: `http://127.0.0.1:${await freePort()}`,
+    });
+    using client = new MemberClient({ url: etcd.clientUrl, credentials: {} });
+    for (let write = 2; write <= 21; write += 1) etcd.ctl('put', write === 9 ? 'compact_rev_key' : 'a', String(write));
+    expect(await readHistory(client)).toMatchObject({ revision: 21, oldestRevision: 1, nextRevision: 9 });
+    await client.compact(9, 5_000);
+    expect(await readHistory(client)).toMatchObject({ revision: 21, oldestRevision: 9 });
 
-  const stop = new AbortController();
-  const written = testWrites(client, stop.signal);
-  const keys = () => etcd.ctl('get', '', '--prefix', '--keys-only').match(/^kubectl-etcd.*$/gm) ?? [];
-  while (keys().length === 0) await sleep(20);
-  stop.abort();
-  await expect(written).rejects.toThrow(/aborted/);
-  expect(keys()).toEqual([]);
+    const stop = new AbortController();
+    const written = testWrites(client, stop.signal);
+    const keys = () => etcd.ctl('get', '', '--prefix', '--keys-only').match(/^kubectl-etcd.*$/gm) ?? [];
+    while (keys().length === 0) await sleep(20);
+    stop.abort();
+    await expect(written).rejects.toThrow(/aborted/);
+    expect(keys()).toEqual([]);
 
-  const metrics = metricsIn(await (await fetch(`${etcd.clientUrl}/metrics`)).text());
-  expect(metrics.puts).toBeGreaterThan(20);
-  expect(metrics.reads).toBeGreaterThan(0);
-  expect(metrics.receivedBytes).toBeGreaterThan(0);
-  expect(metrics.walFsync?.total).toBeGreaterThan(0);
-  rmSync(directory, { recursive: true });
-});
+    const metrics = metricsIn(await (await fetch(`${etcd.clientUrl}/metrics`)).text());
+    expect(metrics.puts).toBeGreaterThan(20);
+    expect(metrics.reads).toBeGreaterThan(0);
+    expect(metrics.receivedBytes).toBeGreaterThan(0);
+    expect(metrics.walFsync?.total).toBeGreaterThan(0);
+    rmSync(directory, { recursive: true });
+  },
+);
 
 test('groups round-trip times by peer', () => {
   const name = 'etcd_network_peer_round_trip_time_seconds';

@@ -53,7 +53,12 @@ test.each<[what: string, assumed: () => Assumption, more: Partial<Verifying>, wh
     {},
     'cp2 is considered dead, but its etcd answers cp1 at https',
   ],
-  ['rejects a dead node whose agent responds', () => off([]), { askAgent: () => Promise.resolve('{}') }, 'but its agent answers cp1'],
+  [
+    'rejects a dead node whose agent responds',
+    () => off([]),
+    { askAgent: () => Promise.resolve('{}') },
+    'but its agent answers cp1',
+  ],
   [
     'rejects a dead node whose agent refuses access',
     () => off([]),

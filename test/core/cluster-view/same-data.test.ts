@@ -9,12 +9,16 @@ const seen = (...lines: string[]) =>
   });
 
 test.each([
-  ["accepts equal revisions", ['a 10 7', 'b 10 7', 'a 10 7', 'b 10 7'], undefined],
-  ["reports different revisions at the same index", ['a 10 7', 'b 10 9', 'a 10 7', 'b 10 9'], '10: a 7, b 9'],
-  ["still reports them after the members advance", ['a 10 7', 'b 10 9', 'a 10 7', 'b 10 9', 'a 11 8', 'b 12 11'], '10: a 7, b 9'],
-  ["accepts a member that lags", ['a 10 7', 'b 9 6', 'a 10 7', 'b 9 6'], undefined],
-  ["ignores a single sample, which may race with a write", ['a 10 7', 'b 10 8', 'a 10 7', 'b 11 8'], undefined],
-  ["ignores a write during the second sample", ['a 10 7', 'b 10 7', 'a 10 7', 'b 10 8'], undefined],
+  ['accepts equal revisions', ['a 10 7', 'b 10 7', 'a 10 7', 'b 10 7'], undefined],
+  ['reports different revisions at the same index', ['a 10 7', 'b 10 9', 'a 10 7', 'b 10 9'], '10: a 7, b 9'],
+  [
+    'still reports them after the members advance',
+    ['a 10 7', 'b 10 9', 'a 10 7', 'b 10 9', 'a 11 8', 'b 12 11'],
+    '10: a 7, b 9',
+  ],
+  ['accepts a member that lags', ['a 10 7', 'b 9 6', 'a 10 7', 'b 9 6'], undefined],
+  ['ignores a single sample, which may race with a write', ['a 10 7', 'b 10 8', 'a 10 7', 'b 11 8'], undefined],
+  ['ignores a write during the second sample', ['a 10 7', 'b 10 7', 'a 10 7', 'b 10 8'], undefined],
 ])('%s', (_, lines, expected) => {
   const found = differentRevisions(seen(...lines));
   expect(

@@ -19,22 +19,26 @@ function inShort(view: ClusterView): string {
 describe('choosing the cluster', () => {
   const cases: [is: string, nodes: string, then: string][] = [
     ['all is well', 'abc:leader abc:follower abc:follower', 'found cp1,cp2,cp3 kept'],
-    ["one member is down", 'abc:leader abc:follower stopped', 'found cp1,cp2 kept'],
-    ["one member started an empty cluster", 'a:leader@3 abc:leader abc:follower', 'found cp2,cp3 kept; apart cp1'],
-    ["an empty cluster reuses the old IDs", 'a=:leader@3 abc:leader abc:follower', 'found cp2,cp3 kept; apart cp1'],
-    ["an empty cluster runs while the others have no quorum", 'a:leader@3 abc:no-leader stopped', 'found cp2 lost; apart cp1'],
+    ['one member is down', 'abc:leader abc:follower stopped', 'found cp1,cp2 kept'],
+    ['one member started an empty cluster', 'a:leader@3 abc:leader abc:follower', 'found cp2,cp3 kept; apart cp1'],
+    ['an empty cluster reuses the old IDs', 'a=:leader@3 abc:leader abc:follower', 'found cp2,cp3 kept; apart cp1'],
     [
-      "a lone member has more data than the remaining members",
+      'an empty cluster runs while the others have no quorum',
+      'a:leader@3 abc:no-leader stopped',
+      'found cp2 lost; apart cp1',
+    ],
+    [
+      'a lone member has more data than the remaining members',
       'a:leader@9999 abc:no-leader stopped',
       'divided; apart cp1 cp2',
     ],
     [
-      "a lone member responds and the other nodes are unknown",
+      'a lone member responds and the other nodes are unknown',
       'a:leader silent-agent silent-agent',
       'unknown; apart cp1; unknown cp2,cp3',
     ],
-    ["a lone member responds and the others are stopped", 'a:leader stopped stopped', 'unknown; apart cp1'],
-    ["a single-node cluster", 'a:leader', 'found cp1 kept'],
+    ['a lone member responds and the others are stopped', 'a:leader stopped stopped', 'unknown; apart cp1'],
+    ['a single-node cluster', 'a:leader', 'found cp1 kept'],
     ['one member, and nodes without etcd', 'a:leader not-found left-out', 'found cp1 kept'],
     ['one member, and nodes without data', 'a:leader empty empty', 'found cp1 kept'],
     ['three clusters of one member each', 'a:leader b:leader c:leader', 'divided; apart cp1 cp2 cp3'],
@@ -45,7 +49,7 @@ describe('choosing the cluster', () => {
       'found cp3,cp4,cp5 kept; apart cp1 cp2',
     ],
     [
-      "a removed member still has its old member list",
+      'a removed member still has its old member list',
       'ab:leader ab:follower abc:no-leader',
       'found cp1,cp2 kept; apart cp3',
     ],
@@ -54,8 +58,12 @@ describe('choosing the cluster', () => {
       'abcd:leader abc:follower abcd:follower abcd:follower',
       'found cp1,cp2,cp3,cp4 kept',
     ],
-    ["a learner has no member list, but the others list it", 'abC:leader abC:follower abC:learner', 'found cp1,cp2,cp3 kept'],
-    ["only a learner responds", 'silent-agent silent-agent abC:learner', 'unknown; apart cp3; unknown cp1,cp2'],
+    [
+      'a learner has no member list, but the others list it',
+      'abC:leader abC:follower abC:learner',
+      'found cp1,cp2,cp3 kept',
+    ],
+    ['only a learner responds', 'silent-agent silent-agent abC:learner', 'unknown; apart cp3; unknown cp1,cp2'],
     ['nobody answers', 'silent-agent silent-agent silent-agent', 'unknown; unknown cp1,cp2,cp3'],
   ];
   test.each(cases)('%s', (_, nodes, then) => {
@@ -70,17 +78,21 @@ describe('choosing the cluster', () => {
 
 describe('quorum', () => {
   const cases: [is: string, nodes: string, then: string][] = [
-    ["is lost if two of three members are stopped", 'abc:no-leader stopped stopped', 'lost'],
+    ['is lost if two of three members are stopped', 'abc:no-leader stopped stopped', 'lost'],
     [
-      "is uncertain if two agents are silent, since their members may have quorum",
+      'is uncertain if two agents are silent, since their members may have quorum',
       'abc:no-leader silent-agent silent-agent',
       'unseen',
     ],
     ["is uncertain if two nodes can't be read", 'abc:no-leader not-found silent-agent', 'unseen'],
-    ["is lost if one member is stopped, one is leaderless and one is unknown", 'abc:no-leader stopped silent-agent', 'lost'],
-    ["is lost if two members are silent and the third has no leader", 'abc:no-leader silent silent', 'lost'],
-    ["is leaderless during an election", 'abc:no-leader abc:no-leader abc:no-leader', 'leaderless'],
-    ["is kept if the only responding member confirms a read", 'abc:leader silent-agent silent-agent', 'kept'],
+    [
+      'is lost if one member is stopped, one is leaderless and one is unknown',
+      'abc:no-leader stopped silent-agent',
+      'lost',
+    ],
+    ['is lost if two members are silent and the third has no leader', 'abc:no-leader silent silent', 'lost'],
+    ['is leaderless during an election', 'abc:no-leader abc:no-leader abc:no-leader', 'leaderless'],
+    ['is kept if the only responding member confirms a read', 'abc:leader silent-agent silent-agent', 'kept'],
   ];
   test.each(cases)('%s', (_, nodes, then) => {
     expect(clusterView(accounts(nodes)).quorum?.state).toBe(then);

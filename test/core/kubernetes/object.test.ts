@@ -93,9 +93,9 @@ describe('unknown content', () => {
     ]);
   };
   test.each([
-    ["an unknown field of a known kind", 'ConfigMap', [0xf8, 0x07, 5], { unknownField127: 5 }, ['unknownField127']],
-    ["a field with the wrong type", 'ConfigMap', [0x08, 1], { unknownField1: 1 }, ['unknownField1']],
-    ["an unknown kind", 'Gadget', [0x0a, 1, 65], { unknownField1: 'base64:QQ==' }, ['unknownField1']],
+    ['an unknown field of a known kind', 'ConfigMap', [0xf8, 0x07, 5], { unknownField127: 5 }, ['unknownField127']],
+    ['a field with the wrong type', 'ConfigMap', [0x08, 1], { unknownField1: 1 }, ['unknownField1']],
+    ['an unknown kind', 'Gadget', [0x0a, 1, 65], { unknownField1: 'base64:QQ==' }, ['unknownField1']],
   ])('shows %s by field number', (_what, kind, raw, object, unknown) => {
     expect(decodeObject(envelope(kind, Buffer.from(raw)))).toMatchObject({ form: 'protobuf', kind, object, unknown });
   });
@@ -110,7 +110,7 @@ describe('unknown content', () => {
   });
 
   test.each([
-    ["an empty value", '', 'it is empty'],
+    ['an empty value', '', 'it is empty'],
     ['text', 'hello', 'it is neither protobuf nor JSON of Kubernetes'],
     ['damaged protobuf', 'k8s\0\x0a\xff', 'its protobuf is damaged: at byte 1: ends inside a varint'],
     ['damaged JSON', '{"a":', 'its JSON is damaged'],
@@ -175,7 +175,9 @@ test.each([
   ['k8s:enc:kms:v2:vault:sealed', { provider: 'kms', version: 'v2', keyName: 'vault', sealedBytes: 6 }],
   ['k8s:enc:', { provider: '', version: 'unknown', keyName: undefined, sealedBytes: 0 }],
   ['k8s\0', undefined],
-])('parses the encryption prefix of %j', (value, encryption) => expect(encryptionOf(Buffer.from(value))).toEqual(encryption));
+])('parses the encryption prefix of %j', (value, encryption) =>
+  expect(encryptionOf(Buffer.from(value))).toEqual(encryption),
+);
 
 test('merges a message that is split over several fields', () => {
   const metadata = (number: number, text: string) => (piece: ProtobufWriter) => piece.text(number, text);

@@ -48,10 +48,10 @@ test('ignores trailing zeros left by a power failure', () => {
 });
 
 test.each([
-  ["a damaged line before the last", '{"event":"beg\n{"event":"begun","step":"a","at":"t"}\n'],
-  ["an unknown event", '{"event":"lost","step":"a","at":"t"}\n'],
+  ['a damaged line before the last', '{"event":"beg\n{"event":"begun","step":"a","at":"t"}\n'],
+  ['an unknown event', '{"event":"lost","step":"a","at":"t"}\n'],
   ['a step without a name', '{"event":"begun","at":"t"}\n'],
-  ["an unknown outcome", '{"event":"closed","at":"t","outcome":"fine","by":"anna"}\n'],
+  ['an unknown outcome', '{"event":"closed","at":"t","outcome":"fine","by":"anna"}\n'],
 ])('rejects %s', (_what, text) => {
   expect(() => parseJournal(text)).toThrow();
 });

@@ -8,19 +8,19 @@ const servedOnN1 = `${built}, stop begun, stop done, serve begun`;
 
 describe("an operation's state", () => {
   test.each<[what: string, n1: string, n2: string | undefined, stands: string]>([
-    ["opened, with no step begun", '', '', 'in stage'],
-    ["the first step has begun", 'stage begun', '', 'in stage'],
+    ['opened, with no step begun', '', '', 'in stage'],
+    ['the first step has begun', 'stage begun', '', 'in stage'],
     ['a phase is done', 'stage begun, stage done', '', 'in build'],
     ['a phase is done on one node only', built, '', 'in build'],
     ["an unreachable node's steps count as open", built, undefined, 'in build'],
-    ["a step has failed", 'stage begun, stage failed', '', 'in stage'],
-    ["a failed step succeeded on retry", 'stage begun, stage failed, stage begun, stage done', '', 'in build'],
+    ['a step has failed', 'stage begun, stage failed', '', 'in stage'],
+    ['a failed step succeeded on retry', 'stage begun, stage failed, stage begun, stage done', '', 'in build'],
     ['stopping has begun', `${built}, stop begun`, 'build begun, build done', 'in stop, touched'],
     ['stopping has failed', `${built}, stop begun, stop failed`, 'build begun, build done', 'in stop, touched'],
-    ["stopping has begun only on the other node", built, 'build begun, build done, stop begun', 'in stop, touched'],
-    ["an API server may have started", servedOnN1, 'build done, stop done', 'in serve, touched, served'],
+    ['stopping has begun only on the other node', built, 'build begun, build done, stop begun', 'in stop, touched'],
+    ['an API server may have started', servedOnN1, 'build done, stop done', 'in serve, touched, served'],
     [
-      "an API server that failed to start may still have served",
+      'an API server that failed to start may still have served',
       `${servedOnN1}, serve failed`,
       'build done, stop done',
       'in serve, touched, served',
@@ -35,7 +35,7 @@ describe("an operation's state", () => {
     ['closed on one node', 'stage done, closed withdrawn', '', 'in build, closed n1 withdrawn'],
     ['being undone', `${built}, stop begun, stop done, stop undoing`, 'build done', 'in stop, touched, undoing'],
     [
-      "a step whose undo failed is still in effect",
+      'a step whose undo failed is still in effect',
       `${built}, stop begun, stop undoing, stop undo-failed`,
       'build done',
       'in stop, touched, undoing',

@@ -15,7 +15,7 @@ const secondsOf = (n1: string, n2: string) => {
 
 test.each<[what: string, n1: string, n2: string, times: string[]]>([
   ['nothing has begun', '', '', []],
-  ["a running phase has no end", 'stage begun', '', ['stage 0-']],
+  ['a running phase has no end', 'stage begun', '', ['stage 0-']],
   [
     "a phase lasts from the first node's start to the last node's end",
     'stage begun, stage done, stop begun, stop done',
@@ -24,7 +24,7 @@ test.each<[what: string, n1: string, n2: string, times: string[]]>([
   ],
   ['done on one node only', 'stage begun, stage done, stop begun, stop done', 'stop begun', ['stage 0-1', 'stop 0-']],
   [
-    "a retried step counts from its first start",
+    'a retried step counts from its first start',
     'stage begun, stage failed, stage begun, stage done',
     '',
     ['stage 0-3'],

@@ -4,9 +4,9 @@ import { alarmIn, alarmsIn } from '../../../core/protocol/alarm-text.ts';
 test.each([
   ['etcd 3.4 and 3.5', 'memberID:10 alarm:NOSPACE ', { memberId: 'a', alarm: 'NOSPACE' }],
   ['with two spaces', 'memberID:10  alarm:NOSPACE', { memberId: 'a', alarm: 'NOSPACE' }],
-  ["without a member ID", 'alarm:CORRUPT ', { memberId: '0', alarm: 'CORRUPT' }],
+  ['without a member ID', 'alarm:CORRUPT ', { memberId: '0', alarm: 'CORRUPT' }],
   [
-    "a member ID above 2^53",
+    'a member ID above 2^53',
     'memberID:16556637586104675093 alarm:CORRUPT ',
     { memberId: 'e5c4fe29eaa66b15', alarm: 'CORRUPT' },
   ],

@@ -54,18 +54,21 @@ describe("decoding an agent's response", () => {
     );
   });
 
-  test.each(Object.keys(schemas) as (keyof typeof schemas)[])('%s: any input either decodes or throws a Failure', (name) => {
-    fc.assert(
-      fc.property(fc.oneof(fc.json(), fc.string()), (text) => {
-        try {
-          decodeJson(schemas[name], text, { what: 'a reply' });
-        } catch (thrown) {
-          expect(thrown).toBeInstanceOf(Failure);
-        }
-      }),
-      { numRuns: 500 },
-    );
-  });
+  test.each(Object.keys(schemas) as (keyof typeof schemas)[])(
+    '%s: any input either decodes or throws a Failure',
+    (name) => {
+      fc.assert(
+        fc.property(fc.oneof(fc.json(), fc.string()), (text) => {
+          try {
+            decodeJson(schemas[name], text, { what: 'a reply' });
+          } catch (thrown) {
+            expect(thrown).toBeInstanceOf(Failure);
+          }
+        }),
+        { numRuns: 500 },
+      );
+    },
+  );
 
   test('round-trips a Failure, sends only the message of a bug, and maps unknown exit codes to 1', () => {
     const sent = new Failure({ reason: 'a-b', what: 'w', node: 'cp2', why: 'y', next: 'n', exit: 5 });

@@ -76,16 +76,16 @@ describe('key records', () => {
   });
 
   test.each([
-    ["data that ends inside a key", '05 61 62', 'it ends inside a key'],
-    ["data that ends before the last number", '01 61 01', 'it ends inside a key'],
-    ["an empty key", '00 01 01', 'a key of 0 bytes'],
-    ["an oversized key", '81 80 80 08 61', 'a key of 16777217 bytes'],
+    ['data that ends inside a key', '05 61 62', 'it ends inside a key'],
+    ['data that ends before the last number', '01 61 01', 'it ends inside a key'],
+    ['an empty key', '00 01 01', 'a key of 0 bytes'],
+    ['an oversized key', '81 80 80 08 61', 'a key of 16777217 bytes'],
     ['a number past 2^53', '01 61 ff ff ff ff ff ff ff ff 7f 01', 'a number in it is too large'],
-    ["an unterminated number", '80 80 80 80 80 80 80 80 80 80', 'a number in it is too large'],
+    ['an unterminated number', '80 80 80 80 80 80 80 80 80 80', 'a number in it is too large'],
     ['a key that was never created', '01 61 00 01', 'a key created at revision 0 and changed at 1'],
     ['a key changed before it was created', '01 61 05 04', 'a key created at revision 5 and changed at 4'],
     ['the same key twice', '01 61 01 01 01 61 01 01', 'its keys are not in order'],
-    ["keys out of order", '01 62 01 01 01 61 01 01', 'its keys are not in order'],
+    ['keys out of order', '01 62 01 01 01 61 01 01', 'its keys are not in order'],
   ])('rejects %s', (_what, hex, why) => {
     const bytes = Buffer.from(hex.replaceAll(' ', ''), 'hex');
     for (const sizes of [[1], [1000]])

@@ -285,7 +285,7 @@ describe('files from other programs', () => {
   const frame = zstdCompressSync(half, { params: { [constants.ZSTD_c_checksumFlag]: 1 } });
   test.each([
     ['two frames of zstd', Buffer.concat([frame, frame]), 2],
-    ["skippable frames", Buffer.concat([skippable, frame, skippable, frame, skippable]), 2],
+    ['skippable frames', Buffer.concat([skippable, frame, skippable, frame, skippable]), 2],
     ['two members of gzip', Buffer.concat([gzipSync(half), gzipSync(half)]), 2],
   ])('reads %s in chunks of any size', async (_, stored, times) => {
     const expected = Buffer.concat(Array.from({ length: times }, () => half));
@@ -296,8 +296,8 @@ describe('files from other programs', () => {
 
 describe('recipients', () => {
   test.each([
-    ["arbitrary text", 'hello'],
-    ["a truncated key", 'age1ql3z7hjy54pw3hyww5ayyfg7zqgvc7w3j2elw8zmrj2kg5sfn9aqmcac'],
+    ['arbitrary text', 'hello'],
+    ['a truncated key', 'age1ql3z7hjy54pw3hyww5ayyfg7zqgvc7w3j2elw8zmrj2kg5sfn9aqmcac'],
     ['an SSH key', 'ssh-ed25519 AAAAC3NzaC1lZDI1NTE5AAAAIHsKLqeplhpW+uObz5dvMgjz1OxfM/XXUB+VHtZ6isGN'],
   ])('refuses %s before reading any input', async (_, bad) => {
     let read = false;

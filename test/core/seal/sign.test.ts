@@ -65,12 +65,9 @@ const check = (written: SnapshotManifest, authorities = [authority.certificate])
   reasonOf(() => checkSignature(throughStore(written), authorities));
 
 describe('a signed manifest', () => {
-  test.each(['backup', 'read-only'] as const)(
-    'is rejected if an access file with the role %s signed it',
-    (role) => {
-      expect(check(signManifest(manifest, issued(role, 'job'), nowMs))).toBe('manifest-forged');
-    },
-  );
+  test.each(['backup', 'read-only'] as const)('is rejected if an access file with the role %s signed it', (role) => {
+    expect(check(signManifest(manifest, issued(role, 'job'), nowMs))).toBe('manifest-forged');
+  });
 
   test('identifies its signer as a node or an access file holder', () => {
     expect(checkSignature(throughStore(signed), [other.certificate, authority.certificate])).toEqual({
@@ -128,26 +125,30 @@ describe('a signed manifest', () => {
   });
 
   test.each<[string, () => SnapshotManifest, string]>([
-    ["is rejected without a signature", () => manifest, 'manifest-unsigned'],
+    ['is rejected without a signature', () => manifest, 'manifest-unsigned'],
     [
-      "is rejected if it comes from another CA with the same name",
+      'is rejected if it comes from another CA with the same name',
       () => signManifest(manifest, issued('agent', 'cp1', other), nowMs),
       'manifest-foreign-authority',
     ],
-    ["is rejected if the CA itself signed it", () => signManifest(manifest, authority, nowMs), 'manifest-forged'],
+    ['is rejected if the CA itself signed it', () => signManifest(manifest, authority, nowMs), 'manifest-forged'],
     [
-      "is rejected if it predates its certificate",
+      'is rejected if it predates its certificate',
       () => signManifest(manifest, issued('agent', 'cp1', authority, nowMs + 9 * dayMs), nowMs),
       'manifest-forged',
     ],
-    ["is rejected if its certificate had already expired", () => signManifest(manifest, node, nowMs + 31 * dayMs), 'manifest-forged'],
+    [
+      'is rejected if its certificate had already expired',
+      () => signManifest(manifest, node, nowMs + 31 * dayMs),
+      'manifest-forged',
+    ],
     [
       "is rejected if the key doesn't match the certificate",
       () => signManifest(manifest, { ...node, key: newKeys().key }, nowMs),
       'manifest-forged',
     ],
     [
-      "is rejected with an invalid certificate",
+      'is rejected with an invalid certificate',
       () => ({ ...signed, signature: { certificate: 'x', at: manifest.time, value: '' } }),
       'manifest-forged',
     ],
@@ -156,7 +157,7 @@ describe('a signed manifest', () => {
       () => ({ ...manifest, revision: 8, ...(signed.signature && { signature: signed.signature }) }),
       'manifest-forged',
     ],
-    ["can be signed again", () => signManifest(signed, node, nowMs + 1000), 'good'],
+    ['can be signed again', () => signManifest(signed, node, nowMs + 1000), 'good'],
   ])('%s', (_, made, expected) => {
     expect(check(made())).toBe(expected);
   });

@@ -41,12 +41,15 @@ function isGroup(path: readonly string[]): boolean {
 }
 
 describe('building only the commands named in the arguments', () => {
-  test.each([[[]], [['--help']], [['--version']], [['stauts']]])('%j builds none and prints the same output', async (argv) => {
-    const { program, stdout, stderr, thrown } = await saidBy(argv, argv);
-    expect(program.commands.flatMap((command) => command.options)).toEqual([]);
-    const { stdout: whole, thrown: other } = await said(...argv);
-    expect([stdout, stderr, String(thrown)]).toEqual([whole, '', String(other)]);
-  });
+  test.each([[[]], [['--help']], [['--version']], [['stauts']]])(
+    '%j builds none and prints the same output',
+    async (argv) => {
+      const { program, stdout, stderr, thrown } = await saidBy(argv, argv);
+      expect(program.commands.flatMap((command) => command.options)).toEqual([]);
+      const { stdout: whole, thrown: other } = await said(...argv);
+      expect([stdout, stderr, String(thrown)]).toEqual([whole, '', String(other)]);
+    },
+  );
 
   test.each(commands.filter((path) => path.length > 0))('%s %s prints the same help', async (...path) => {
     const argv = ['--verbose', ...path, '--help'];

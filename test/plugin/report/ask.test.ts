@@ -89,11 +89,7 @@ describe('a script', () => {
     ['--yes alone', { yes: true }, { reason: 'wrong-usage', exit: 2 }],
     ['--cluster-name alone', { clusterName: 'prod-eu1' }, { reason: 'wrong-usage', exit: 2 }],
     ["another cluster's name", { yes: true, clusterName: 'prod-eu2' }, { reason: 'not-confirmed', exit: 5 }],
-    [
-      'an empty name, as from an unset variable',
-      { yes: true, clusterName: '' },
-      { reason: 'not-confirmed', exit: 5 },
-    ],
+    ['an empty name, as from an unset variable', { yes: true, clusterName: '' }, { reason: 'not-confirmed', exit: 5 }],
   ])('is refused with %s, even on a terminal', async (_what, flags, refused) => {
     for (const terminals of [[], ['stdin', 'stderr']] as const)
       expect((await ask({ flags, typed: 'prod-eu1\n', terminals })).outcome).toMatchObject(refused);

@@ -64,7 +64,8 @@ test('repeats a shared value instead of using a YAML anchor', () => {
   expect(formatValue({ a: twice, b: twice }, 'yaml')).toBe('a:\n  pod: x\nb:\n  pod: x\n');
 });
 
-test('prints names as kubectl does', () => expect(formatNames('member', ['cp1', 'cp2'])).toBe('member/cp1\nmember/cp2\n'));
+test('prints names as kubectl does', () =>
+  expect(formatNames('member', ['cp1', 'cp2'])).toBe('member/cp1\nmember/cp2\n'));
 
 test.each(['wide', 'json', 'yaml', 'name'])('-o %s', (format) => expect(parseOutputFormat(format)).toBe(format));
 test('defaults to a table', () => expect(parseOutputFormat(undefined)).toBe('table'));

@@ -52,8 +52,18 @@ test.each<[what: string, clock: string, nodes: Readonly<Record<string, RunRecord
     { cp1: [run('cp1', '12:01', 'failed')], cp2: [run('cp2', '11:00', 'done')] },
     undefined,
   ],
-  ['reports a failure if no node took over', '12:08', { cp1: [run('cp1', '12:01', 'failed')], cp2: [run('cp2', '11:00', 'done')] }, 'failed'],
-  ['reports working backups if another node took over', '12:08', { cp1: [run('cp1', '12:01', 'failed')], cp2: [run('cp2', '12:03', 'done')] }, 'working'],
+  [
+    'reports a failure if no node took over',
+    '12:08',
+    { cp1: [run('cp1', '12:01', 'failed')], cp2: [run('cp2', '11:00', 'done')] },
+    'failed',
+  ],
+  [
+    'reports working backups if another node took over',
+    '12:08',
+    { cp1: [run('cp1', '12:01', 'failed')], cp2: [run('cp2', '12:03', 'done')] },
+    'working',
+  ],
   ['reports a missing backup as overdue', '12:30', { cp1: [run('cp1', '11:00', 'done')] }, 'overdue'],
 ])('%s', (_what, clock, nodes, event) => {
   expect(judgeNews(schedule, states(nodes), Date.parse(`2026-11-20T${clock}:00Z`))?.event).toBe(event);

@@ -14,23 +14,26 @@ afterEach(async () => rm(folder, { recursive: true, force: true }));
 
 const etcd = { id: 'abc', metadata: { attempt: 2 }, state: 'CONTAINER_RUNNING', createdAt: '1610357338883465351' };
 
-test.each(['v1', 'v1alpha2'] as const)('lists and stops containers on a runtime that supports only %s', async (version) => {
-  await using server = await fakeRuntime(join(folder, 's'), version, { ListContainers: { containers: [etcd] } });
-  using runtime = new ContainerRuntime(join(folder, 's'));
-  expect(await runtime.containers({ 'io.kubernetes.pod.name': 'etcd-cp1' })).toMatchObject([
-    { id: 'abc', state: 'running', metadata: { attempt: 2 }, createdAt: 1610357338883465351n },
-  ]);
-  await runtime.stopContainer('abc', 1);
-  await runtime.stopPodSandbox('def');
-  expect(await runtime.hasImage('x')).toBe(false);
-  // The version is detected only once.
-  expect(server.calls).toEqual([
-    ...['Version', 'ListContainers', 'StopContainer', 'StopPodSandbox'].map(
-      (method) => `runtime.${version}.RuntimeService/${method}`,
-    ),
-    `runtime.${version}.ImageService/ImageStatus`,
-  ]);
-});
+test.each(['v1', 'v1alpha2'] as const)(
+  'lists and stops containers on a runtime that supports only %s',
+  async (version) => {
+    await using server = await fakeRuntime(join(folder, 's'), version, { ListContainers: { containers: [etcd] } });
+    using runtime = new ContainerRuntime(join(folder, 's'));
+    expect(await runtime.containers({ 'io.kubernetes.pod.name': 'etcd-cp1' })).toMatchObject([
+      { id: 'abc', state: 'running', metadata: { attempt: 2 }, createdAt: 1610357338883465351n },
+    ]);
+    await runtime.stopContainer('abc', 1);
+    await runtime.stopPodSandbox('def');
+    expect(await runtime.hasImage('x')).toBe(false);
+    // The version is detected only once.
+    expect(server.calls).toEqual([
+      ...['Version', 'ListContainers', 'StopContainer', 'StopPodSandbox'].map(
+        (method) => `runtime.${version}.RuntimeService/${method}`,
+      ),
+      `runtime.${version}.ImageService/ImageStatus`,
+    ]);
+  },
+);
 
 test('detects the version again after the runtime is upgraded', async () => {
   using runtime = new ContainerRuntime(join(folder, 's'));

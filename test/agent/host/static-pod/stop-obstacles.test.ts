@@ -27,10 +27,25 @@ test.each<[what: string, files: Record<string, string>, options: Parameters<type
   ['all is well', placed, {}, []],
   ['the runtime supports only v1alpha2', placed, { version: 'v1alpha2' }, []],
   ['the kubelet has exited', { ...placed, '/proc/42/cmdline': 'sleep\0' }, {}, ['kubelet-not-running']],
-  ['the kubelet runs outside systemd', { ...placed, '/sys/fs/cgroup/system.slice/kubelet.service/cgroup.procs': '' }, {}, []],
-  ['the kubelet reads another directory', { ...placed, ...kubelet('--pod-manifest-path=/etc/k') }, {}, ['manifests-not-read']],
+  [
+    'the kubelet runs outside systemd',
+    { ...placed, '/sys/fs/cgroup/system.slice/kubelet.service/cgroup.procs': '' },
+    {},
+    [],
+  ],
+  [
+    'the kubelet reads another directory',
+    { ...placed, ...kubelet('--pod-manifest-path=/etc/k') },
+    {},
+    ['manifests-not-read'],
+  ],
   ['the kubelet has no manifest directory', { ...placed, ...kubelet() }, {}, ['manifests-not-read']],
-  ['the manifest directory is a symlink', { ...placed, '/k': `-> ${manifests}`, ...kubelet('--pod-manifest-path=/k') }, {}, []],
+  [
+    'the manifest directory is a symlink',
+    { ...placed, '/k': `-> ${manifests}`, ...kubelet('--pod-manifest-path=/k') },
+    {},
+    [],
+  ],
   [
     'the runtime is gone',
     { ...placed, ...kubelet(byFlag, '--container-runtime-endpoint=/run/gone.sock') },

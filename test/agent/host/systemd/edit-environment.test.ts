@@ -12,7 +12,12 @@ describe('an environment file', () => {
     ['keeps existing quotes', `ETCD_NAME="a"\nX='1'\n`, { ETCD_NAME: 'b', X: '2' }, `ETCD_NAME="b"\nX='2'\n`],
     ['adds quotes where needed', 'ETCD_NAME=a\n', { ETCD_NAME: 'a b', X: '' }, 'ETCD_NAME="a b"\nX=\n'],
     ['updates the last of two assignments', 'N=a\nN=b\n', { N: 'c' }, 'N=a\nN=c\n'],
-    ['appends a new variable', '# ours\nA=1\n', { N: 'a=https://[::1]:1,b=x' }, '# ours\nA=1\nN=a=https://[::1]:1,b=x\n'],
+    [
+      'appends a new variable',
+      '# ours\nA=1\n',
+      { N: 'a=https://[::1]:1,b=x' },
+      '# ours\nA=1\nN=a=https://[::1]:1,b=x\n',
+    ],
     ['ignores commented-out assignments', '#N=a\n;N=b\n', { N: 'c' }, '#N=a\n;N=b\nN=c\n'],
     ['keeps CRLF line endings', 'A=1\r\nN=\r\n', { N: 'b', M: 'c' }, 'A=1\r\nN=b\r\nM=c\r\n'],
     ['keeps a missing final line break', 'A=1', { N: 'b' }, 'A=1\nN=b'],

@@ -27,9 +27,9 @@ const step = (more: Partial<StepOf<'settle'>> = {}): StepOf<'settle'> => ({
 });
 
 test.each([
-  ["apply waits for a member that is down", () => settleStep.apply(step(), context()), true],
+  ['apply waits for a member that is down', () => settleStep.apply(step(), context()), true],
   [
-    "undo waits too if the rollback stops members one by one",
+    'undo waits too if the rollback stops members one by one',
     () => settleStep.undo(step({ whenUndone: true }), context()),
     true,
   ],

@@ -71,10 +71,7 @@ describe('installationObjects', () => {
   test.each(['a', 'prod-eu1', 'Prod.EU-1', 'a'.repeat(63)])('accepts the cluster name %s', (name) => {
     expect(checkedClusterName(name)).toBe(name);
   });
-  test.each(['', '-a', 'a-', '.', '..', 'a/b', 'a b', 'ä', 'a'.repeat(64)])(
-    'rejects the cluster name "%s"',
-    (name) => {
-      expect(() => checkedClusterName(name)).toThrow(expect.objectContaining({ reason: 'bad-cluster-name', exit: 2 }));
-    },
-  );
+  test.each(['', '-a', 'a-', '.', '..', 'a/b', 'a b', 'ä', 'a'.repeat(64)])('rejects the cluster name "%s"', (name) => {
+    expect(() => checkedClusterName(name)).toThrow(expect.objectContaining({ reason: 'bad-cluster-name', exit: 2 }));
+  });
 });

@@ -27,7 +27,12 @@ import { store, snapshot, trust, signal, of, each, catalogOf, told } from './cat
 describe('latest', () => {
   test.each<[what: string, catalog: Catalog, cluster: typeof prod | undefined, expected: string]>([
     ['picks the newest', catalogOf(snapshot('08:00'), snapshot('10:00'), snapshot('09:00')), prod, '10:00'],
-    ['picks the newest verified snapshot', catalogOf(snapshot('10:00', { verified: false }), snapshot('09:00')), prod, '09:00'],
+    [
+      'picks the newest verified snapshot',
+      catalogOf(snapshot('10:00', { verified: false }), snapshot('09:00')),
+      prod,
+      '09:00',
+    ],
     [
       'skips forged, unsigned, foreign and revoked snapshots',
       catalogOf(
@@ -82,7 +87,12 @@ describe('latest', () => {
       prod,
       '09:00',
     ],
-    ['accepts a signature that cannot be checked', catalogOf(snapshot('09:00', { signed: 'unchecked' })), prod, '09:00'],
+    [
+      'accepts a signature that cannot be checked',
+      catalogOf(snapshot('09:00', { signed: 'unchecked' })),
+      prod,
+      '09:00',
+    ],
     ['ignores other clusters', catalogOf(snapshot('10:00', { of: test7 }), snapshot('09:00')), prod, '09:00'],
     ['needs no cluster name if the store holds only one cluster', catalogOf(snapshot('10:00')), undefined, '10:00'],
     [
@@ -91,7 +101,12 @@ describe('latest', () => {
       undefined,
       'whose-latest',
     ],
-    ['fails if no snapshot is verified', catalogOf(snapshot('10:00', { verified: false })), prod, 'no-verified-snapshot'],
+    [
+      'fails if no snapshot is verified',
+      catalogOf(snapshot('10:00', { verified: false })),
+      prod,
+      'no-verified-snapshot',
+    ],
     ['none', catalogOf(), prod, 'no-verified-snapshot'],
   ])('%s', async (_what, catalog, cluster, expected) => {
     const terminal = { note: () => undefined };

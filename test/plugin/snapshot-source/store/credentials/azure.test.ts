@@ -22,7 +22,12 @@ test.each<[string, Input, object, string?]>([
     byKey,
     china,
   ],
-  ['a connection string in a variable', `AZURE_STORAGE_CONNECTION_STRING="${connection};BlobEndpoint=${azurite}/acct"`, byKey, azurite],
+  [
+    'a connection string in a variable',
+    `AZURE_STORAGE_CONNECTION_STRING="${connection};BlobEndpoint=${azurite}/acct"`,
+    byKey,
+    azurite,
+  ],
   ['a connection string in JSON', JSON.stringify({ connectionString: connection }), byKey],
   ['a connection string with a SAS', `BlobEndpoint=${china}/;SharedAccessSignature=${sasToken}`, bySas, china],
   [
