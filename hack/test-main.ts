@@ -16,7 +16,6 @@ const labStories = [
   'member',
   'mid-stream',
   'install',
-  'damaged-member',
 ];
 
 /** The agents and the lab run only on Linux, so other systems test just these folders. */

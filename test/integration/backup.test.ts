@@ -256,7 +256,9 @@ describe('stores and schedules', () => {
     await ask('n1', 'PUT', backupPath.schedules, scheduleReply, { schedule: { ...schedule, drill } });
     const drilled = async () => {
       const states = await Promise.all(nodes.map((node) => ask(node, 'GET', backupPath.state, backupState)));
-      return states.flatMap(({ runs }) => runs).find((run) => run.kind === 'drill' && run.schedule === 'drilled');
+      // The other nodes record `settled` as soon as one has drilled.
+      const own = states.flatMap(({ runs }) => runs).filter(({ result }) => result !== 'settled');
+      return own.find((run) => run.kind === 'drill' && run.schedule === 'drilled');
     };
     let run = await drilled();
     for (const endMs = Date.now() + 100_000; run === undefined && Date.now() < endMs; run = await drilled())

@@ -140,7 +140,6 @@ describeEach(etcdVersions, ['3.4', '3.5'])('etcd %s, three members', (version) =
     for (const [name, bytes, words] of [
       ['altered.db', altered, 'altered'],
       ['short.db', good.subarray(0, good.length - 512), 'truncated'],
-      ['xz.db', Buffer.from('fd377a585a00000000', 'hex'), 'xz'],
       ['empty.db', Buffer.alloc(0), 'empty'],
     ] as const) {
       writeFileSync(join(work, name), bytes);
@@ -149,10 +148,12 @@ describeEach(etcdVersions, ['3.4', '3.5'])('etcd %s, three members', (version) =
       expect(ran.stdout).toContain(words);
     }
     // Compressed files are unpacked first. If that fails, there is no verdict.
-    writeFileSync(join(work, 'gzip.db'), Buffer.from('1f8b0800000000000003', 'hex'));
-    const cut = await plugin(['snapshot', 'verify', 'gzip.db']);
-    expect({ code: cut.code, stdout: cut.stdout }).toEqual({ code: 1, stdout: '' });
-    expect(cut.stderr).toMatch(/error: .*\n\s+why\s+gzip: /);
+    for (const [format, start] of Object.entries({ gzip: '1f8b0800000000000003', xz: 'fd377a585a00000000' })) {
+      writeFileSync(join(work, `${format}.db`), Buffer.from(start, 'hex'));
+      const cut = await plugin(['snapshot', 'verify', `${format}.db`]);
+      expect({ code: cut.code, stdout: cut.stdout }).toEqual({ code: 1, stdout: '' });
+      expect(cut.stderr).toMatch(new RegExp(`error: .*\\n\\s+why\\s+${format}: `));
+    }
     writeFileSync(join(work, 'other.db'), good);
     writeFileSync(
       join(work, 'other.db.json'),
