@@ -140,7 +140,7 @@ async function textOf(bytes: AsyncIterable<Buffer>): Promise<string> {
     chunks.push(chunk);
     lengthBytes += chunk.length;
     if (lengthBytes > largestReplyBytes)
-      throw new Failure({ reason: 'protocol-mismatch', what: 'the reply is incomplete' });
+      throw new Failure({ reason: 'protocol-mismatch', what: 'the reply is too large' });
   }
   return Buffer.concat(chunks).toString();
 }

@@ -72,7 +72,7 @@ export class NodeDisks {
   }
 }
 
-/** The directory or its parent: the last component of a store's path is created with the first file. */
+/** Returns the directory, or its parent if the store has not created the directory yet. */
 async function nearest(directory: string): Promise<string> {
   try {
     await stat(directory);

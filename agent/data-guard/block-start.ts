@@ -55,7 +55,7 @@ export async function memberWhenBlocked(dataDir: string): Promise<KnownMember | 
   return parseKnown(lines.at(-1) ?? '');
 }
 
-/** Whether someone replaced the file with an empty directory, as its text suggests. etcd itself never leaves one. */
+/** Whether the user replaced our blocking file with an empty `member` directory. etcd never leaves it empty. */
 export async function isOverridden(dataDir: string): Promise<boolean> {
   return (await readdir(join(dataDir, 'member')).catch(() => undefined))?.length === 0;
 }

@@ -125,7 +125,7 @@ export function saveable({ answering }: Facts): string[] {
     .map(({ name }) => name);
 }
 
-/** Describes how many more members the intact quorum can lose. */
+/** Describes how many more members the cluster can lose without losing quorum. */
 export function quorumLeft({ voting, voters, needed }: Facts): string {
   const margin = voting === needed ? 'losing another member loses quorum' : `${voting - needed} more may be lost`;
   return `quorum is intact (${voting} of ${voters}): don't recover or restore; ${margin}`;

@@ -7,7 +7,7 @@ export interface KindWords {
   readonly letter: string;
   /** `Restored in 41 s` */
   readonly done: string;
-  /** Why rollback is refused once a phase that serves the new state has begun. */
+  /** Explains why rollback is refused once clients may have seen the new state. */
   readonly noWayBack: string;
   /** What to do instead of rolling back. */
   readonly instead: string;

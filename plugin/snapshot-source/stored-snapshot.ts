@@ -139,7 +139,7 @@ async function textOf(bytes: AsyncIterable<Buffer>): Promise<string> {
   for await (const piece of bytes) {
     sizeBytes += piece.length;
     if (sizeBytes > largestManifestBytes)
-      throw new Failure({ reason: 'manifest-unreadable', what: 'the manifest is incomplete' });
+      throw new Failure({ reason: 'manifest-unreadable', what: 'the manifest is too large' });
     // Copy, because the buffer may be reused.
     pieces.push(Buffer.from(piece));
   }

@@ -52,7 +52,7 @@ export function judgeChain({ stored, unusable, drills, recipients }: Found): Jud
     const file = stored.find((each) => wasDrilled(each, drill))?.name ?? entry.name;
     return { file, why: `a drill of ${file} failed: ${drill.failure?.what ?? 'unknown reason'}` };
   };
-  // A member that was cut off saves old data under a new time.
+  // A backup from an isolated member has a new timestamp but stale data.
   const counted = stored.filter(
     ({ manifest }) => isConfirmed(manifest) || !stored.some((other) => isSupersededBy(manifest, other.manifest)),
   );

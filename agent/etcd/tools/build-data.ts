@@ -14,7 +14,7 @@ export interface BuildOptions {
   readonly tool: EtcdTool;
   /** The database file, with or without etcd's trailing checksum. All paths are as this process sees them. */
   readonly snapshot: string;
-  /** The new data directory. Its name must contain `kubectl-etcd`, because anything there is deleted as a leftover. */
+  /** The new data directory. It is emptied first, so as a safeguard its name must contain `kubectl-etcd`. */
   readonly into: string;
   /** The new WAL directory, if not `into`/member/wal. The same naming rule applies. */
   readonly walInto?: string | undefined;

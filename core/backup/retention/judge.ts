@@ -69,7 +69,7 @@ export async function judgeSnapshots<Entry extends Listed>(
   for (const [base, own] of chains) if (own.some(({ name }) => inUse.has(name))) inUse.add(base);
   const sized = rest.map((each) => withIncrements(each, chains.get(each.name) ?? []));
   const decided = decideWhole(sized, rules, { nowMs, cluster, inUse });
-  // Chains skip over extra backups, so deleting one doesn't delete any increments.
+  // No increment depends on an extra backup (see `isExtra`), so deleting such a backup removes nothing else.
   const gone = new Set(
     decided.remove.flatMap(({ snapshot }) => (isExtra(snapshot) ? [] : (chains.get(snapshot.name) ?? []))),
   );

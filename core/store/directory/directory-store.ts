@@ -169,7 +169,7 @@ export class DirectoryStore implements Store {
     // Fail early rather than after gigabytes. The final hard link is what really prevents overwriting.
     if (!replace && (await this.#isTaken(name))) throw fileExists(this.url, name);
     const { expectedBytes } = options;
-    // A file of unknown size is small, such as the manifest of a snapshot that is already stored.
+    // Callers omit the size only for small files such as manifests, which need no space check.
     if (expectedBytes !== undefined) {
       const room = await roomAt(this.#directory).catch((thrown: unknown) => {
         throw directoryFailure(this.url, 'write to', thrown);

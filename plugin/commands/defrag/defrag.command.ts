@@ -6,7 +6,7 @@ export const defrag = defineCommand({
   name: 'defrag',
   summary: "Free unused space in etcd's databases",
   details:
-    'Defragments one member at a time, the leader last, and only while all others are healthy. If a database has reached its quota, also compacts the history and clears the NOSPACE alarm, so that the cluster accepts writes again.',
+    'Defragments one member at a time, the leader last, and only while the others keep quorum. If a database has reached its quota, also compacts the history and clears the NOSPACE alarm, so that the cluster accepts writes again.',
   arguments: { '[node...]': 'Nodes to defragment, even if it frees little space; default: all where it is worthwhile' },
   connect: 'direct',
   flags: { ...etcdFlag, ...consentFlags, ...dryRunFlag, ...outputFlag('json or yaml') },
@@ -17,7 +17,7 @@ export const defrag = defineCommand({
   },
   exits: {
     done: 'defragmented, or there was nothing to free',
-    refused: 'refused, because a member is down or there is no quorum; nothing was changed',
+    refused: 'refused, because quorum is or would be lost, or a disk is too full; nothing was changed',
     resumable: 'interrupted half-way; resume it',
   },
   run: async (given: Given<DefragFlags>, nodes: string[]) =>

@@ -84,7 +84,7 @@ export class AgentSession implements Disposable {
         // A multi-byte character may span two chunks.
         text += decoder.decode(chunk, { stream: true });
         if (text.length > largestJsonBytes)
-          throw new Failure({ reason: 'protocol-mismatch', what: 'the reply is incomplete', node: this.node });
+          throw new Failure({ reason: 'protocol-mismatch', what: 'the reply is too large', node: this.node });
       }
       return decodeJson(schema, text, { what: "the agent's reply", node: this.node });
     } catch (thrown) {

@@ -20,7 +20,7 @@ export async function* jsonLines<Schema extends v.GenericSchema>(
       throw new Failure({
         reason: 'protocol-mismatch',
         what: `cannot understand ${from.what}`,
-        why: 'a line is incomplete',
+        why: 'a line is too long',
         node: from.node,
       });
     const lines = text.split('\n');
