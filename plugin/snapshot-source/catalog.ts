@@ -1,4 +1,4 @@
-import { Failure } from '../../core/failure.ts';
+import type { Failure } from '../../core/failure.ts';
 import type { SnapshotManifest } from '../../core/snapshot/manifest.ts';
 import type { CatalogEntry, ReachedStore } from './store/reached-store.ts';
 

@@ -1,5 +1,4 @@
 import { expect, test } from '@jest/globals';
-import type { InspectionParts } from '../../../agent/inspect/inspect-node.ts';
 import { inspectionRoutes } from '../../../agent/inspect/routes.ts';
 import type { Asked } from '../../../agent/serve/asked.ts';
 import { nodeEtcd } from '../../../agent/serve/node-etcd.ts';
@@ -29,7 +28,7 @@ test('inspects the requested etcd, without the API server and fence of the main 
       store: { open: () => Promise.resolve(undefined), snapshots: () => Promise.resolve([]) },
     },
     memory: { keptStopped: () => undefined, setBack: undefined },
-  } as unknown as InspectionParts);
+  });
   const inspect = async (query: string) => await routes[detailsPath]?.({ query: new URLSearchParams(query) } as Asked);
   expect(await inspect('')).toMatchObject({
     json: { etcd: { clientUrl: 'http://127.0.0.1:1' }, apiServer: { state: 'silent' }, fencedBy: 'r-1' },
