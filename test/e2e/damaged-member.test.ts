@@ -26,7 +26,7 @@ beforeAll(async () => {
 }, caseMs);
 afterAll(async () => {
   await restoring.stage.plugin(['schedule', 'remove', 'main']);
-  await restoring.stage.plugin(['store', 'remove', 'main']);
+  await restoring.stage.plugin(['store', 'remove', 'main', ...consent]);
   await swift.stop();
   await restoring.close();
 }, caseMs);
