@@ -14,9 +14,8 @@ export interface Bundle {
   readonly metafile: Metafile;
 }
 
-/** Bundled CommonJS packages expect these variables, which an ES module lacks. */
-const commonJsVariables =
-  "const require=process.getBuiltinModule('module').createRequire(import.meta.url),{dirname:__dirname,filename:__filename}=import.meta;";
+/** Bundled CommonJS packages expect `require`, which an ES module lacks. */
+const commonJsRequire = "const require=process.getBuiltinModule('module').createRequire(import.meta.url);";
 
 /**
  * ssh2 and ws try to load optional native code, which we don't ship. Make that fail at once, as they expect: otherwise Node would search every
@@ -57,7 +56,9 @@ export async function bundlePrograms(root: string, entries: Readonly<Record<stri
     minifySyntax: true,
     legalComments: 'external',
     loader: { '.yaml': 'text', '.sh': 'text', '.html': 'text' },
-    banner: { js: commonJsVariables },
+    banner: { js: commonJsRequire },
+    // Not in the banner, where they would clash with packages that declare these names themselves.
+    define: { __dirname: 'import.meta.dirname', __filename: 'import.meta.filename' },
     plugins: [withoutNativeCode, commonJsExports],
     write: false,
     metafile: true,
