@@ -6,16 +6,14 @@ import { readOptions, usage, type Options } from './test-options.ts';
 import { succeeds, TestRun, tool } from './test-run.ts';
 
 /** The lab stories of the second tier, most important first. `--all` runs every file in test/e2e. */
-const labStories = [
-  'restore',
-  'recover',
-  'backups',
-  'damaged-member',
-  'save',
-  'status',
-  'member',
-  'mid-stream',
-  'install',
+const labStories = ['restore', 'recover', 'damaged-member'];
+
+/** Integration files that only `--all` runs: the second tier has no time for them on two slow cores. */
+const slowFiles = [
+  /^test\/crash\/(?!restore\.|rejoin\.)/,
+  /^test\/stores\/(?!backups-sftp\.)/,
+  /^test\/integration\/(access|backups?|enrol|fallback|from-node|sealed|snapshot-diff|tls-attacks)\.test/,
+  /^test\/core\/wal\/read-wal\./,
 ];
 
 /** The agents and the lab run only on Linux, so other systems test just these folders. */
@@ -25,7 +23,7 @@ const node = process.execPath;
 const cores = availableParallelism();
 
 async function firstTier(run: TestRun): Promise<void> {
-  // The linter takes a minute and uses one core, so the tests don't wait for it.
+  // The linter takes minutes and uses one core, so the tests don't wait for it.
   await Promise.all([
     run.check('lint', tool('eslint/bin/eslint.js', '.')),
     run.check('types', tool('typescript/bin/tsc', '-p', '.')),
@@ -47,12 +45,14 @@ async function unitTests(run: TestRun): Promise<void> {
   await run.tests('unit tests', [...(hasEtcd ? filesOf('story') : []), ...unit.filter(runsHere)], cores + 1);
 }
 
-async function integration(run: TestRun): Promise<void> {
+async function integration(run: TestRun, tier: Options['tier']): Promise<void> {
   await run.check('etcd is fetched', [node, 'test/lab/fetch-etcd.ts']);
   const canFetchKubernetes = await succeeds(['sh', '-c', 'command -v micromamba >/dev/null']);
   if (canFetchKubernetes) await run.check('Kubernetes is fetched', [node, 'test/lab/fetch-kubernetes.ts']);
   const runsHere = (file: string) => canFetchKubernetes || !readSource(file).includes('local-kubernetes.ts');
-  const files = filesOf('integration');
+  const isLeftToAll = (file: string) => tier !== 'all' && slowFiles.some((pattern) => pattern.test(file));
+  run.skip(filesOf('integration').filter(isLeftToAll), 'left to --all');
+  const files = filesOf('integration').filter((file) => !isLeftToAll(file));
   run.skip(
     files.filter((file) => !runsHere(file)),
     'they need Kubernetes 1.34, and so micromamba',
@@ -82,7 +82,7 @@ async function runTier(run: TestRun, tier: Options['tier']): Promise<void> {
   }
   await firstTier(run);
   if (tier === 'first') run.skip(filesOf('integration'), 'left to --integration');
-  else await integration(run);
+  else await integration(run, tier);
 
   const stories = labStories.map((name) => `test/e2e/${name}.test.ts`);
   const others = filesOf('e2e').filter((file) => !stories.includes(file));
