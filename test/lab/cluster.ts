@@ -3,17 +3,19 @@ import { dirname, join } from 'node:path';
 import { Failure } from '../../core/failure.ts';
 import { attempt, run } from './command.ts';
 import type { CommandOptions, CommandResult } from './command.ts';
-import { ailments, etcdctlOnNode, untilHealthy } from './health.ts';
+import { ailments, etcdctlOnNode, externalEtcdctl, untilHealthy } from './health.ts';
 import type { LabShape } from './lab-shape.ts';
 import { onNode } from './machine.ts';
+import { machineNamed, machinesOf, possibleMachinesOf } from './machines.ts';
 import { doToNodes } from './node-verbs.ts';
 import type { NodeVerbName } from './node-verbs.ts';
 import { etcdOf, kubernetesOf } from './parts.ts';
 import { readState } from './state.ts';
-import { kubeconfigPath, nodesOf } from './where.ts';
+import { kubeconfigPath } from './where.ts';
 import type { Node } from './where.ts';
 
 export interface Lab {
+  /** The control-plane nodes, followed by the etcd machines if etcd is external. */
   readonly nodes: readonly Node[];
   /** Path of the administrator's kubeconfig, which points to cp1. */
   readonly kubeconfig: string;
@@ -49,7 +51,7 @@ export async function useLab(): Promise<Lab> {
   const state = await readState();
   if (state?.phase !== 'ready')
     throw new Failure({ reason: 'no-lab', what: 'there is no lab on this machine', next: 'hack/lab up' });
-  const nodes = nodesOf(state.count);
+  const nodes = machinesOf(state);
   const wrong = await ailments(nodes);
   if (wrong.length > 0) {
     throw new Failure({
@@ -63,7 +65,7 @@ export async function useLab(): Promise<Lab> {
   const etcdDirectory = dirname((await etcdOf(state)).binaries[0] ?? '');
   const etcdVersion = /etcd Version: (\S+)/.exec(await run([join(etcdDirectory, 'etcd'), '--version']))?.[1] ?? '';
   const on: Lab['on'] = async (name, argv, options) => {
-    const node = nodes.find((candidate) => candidate.name === name);
+    const node = possibleMachinesOf(state).find((candidate) => candidate.name === name);
     if (node === undefined) throw new Failure({ reason: 'no-such-node', what: `there is no node ${name} in this lab` });
     return await onNode(node, argv, options);
   };
@@ -77,7 +79,10 @@ export async function useLab(): Promise<Lab> {
     kubectlPath,
     on,
     kubectl: (argv, options) => attempt([kubectlPath, `--kubeconfig=${kubeconfigPath}`, ...argv], options),
-    etcdctl: (node, argv, options) => on(node, [...etcdctlOnNode, ...argv], options),
+    etcdctl: (node, argv, options) =>
+      state.externalEtcd === undefined
+        ? on(node, [...etcdctlOnNode, ...argv], options)
+        : on('cp1', [...externalEtcdctl, `--endpoints=${machineNamed(node)?.address ?? node}:2379`, ...argv], options),
     happens: (what, ...names) => doToNodes(what, names),
     untilHealthy: (options) => untilHealthy(nodes, options),
   };

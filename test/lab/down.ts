@@ -4,10 +4,11 @@ import { join } from 'node:path';
 import { removeCgroup } from './cgroups.ts';
 import { withLock } from './lock.ts';
 import { cutPower } from './machine.ts';
+import { machineNamed } from './machines.ts';
 import { removeTree } from './mounts.ts';
 import { disconnectNode, lowerBridge, refuseAnotherLab } from './network.ts';
 import { say } from './progress.ts';
-import { labDirectory, machineLock, mark, nodeNumber } from './where.ts';
+import { labDirectory, machineLock, mark } from './where.ts';
 
 /** Takes the lab down, even if it is only partly up. @throws {Failure} `another-lab` if the running lab is not ours. */
 export async function down(): Promise<void> {
@@ -24,7 +25,7 @@ export async function down(): Promise<void> {
  */
 export async function takeDown(): Promise<void> {
   const names = await readdir(join(labDirectory, 'nodes')).catch(() => []);
-  const nodes = names.flatMap((name) => /^cp([1-9])$/.exec(name)?.[1] ?? []).map((digit) => nodeNumber(Number(digit)));
+  const nodes = names.flatMap((name) => machineNamed(name) ?? []);
   await Promise.all(nodes.map(cutPower));
   for (const node of nodes) await disconnectNode(node);
   await lowerBridge();

@@ -4,6 +4,7 @@ import { array, boolean, looseObject, optional, string } from 'valibot';
 import { decodeJson } from '../../core/protocol/decode.ts';
 import { until } from './command.ts';
 import { onNode } from './machine.ts';
+import { isEtcdMachine } from './machines.ts';
 import { apiServerPort } from './where.ts';
 import type { Node } from './where.ts';
 
@@ -12,7 +13,7 @@ import type { Node } from './where.ts';
  * doesn't respond.
  */
 export async function ailments(nodes: readonly Node[]): Promise<readonly string[]> {
-  const servers = await Promise.all(nodes.map((node) => apiServerAilment(node)));
+  const servers = await Promise.all(nodes.filter((node) => !isEtcdMachine(node)).map((node) => apiServerAilment(node)));
   const found = servers.filter((ailment) => ailment !== undefined);
   return found.length > 0 ? found : await etcdAilments(nodes);
 }
@@ -66,6 +67,13 @@ export const etcdctlOnNode = [
   '--key=/etc/kubernetes/pki/etcd/server.key',
 ] as const;
 
+/** etcdctl on a control-plane node whose etcd is external, with the API server's certificate. */
+export const externalEtcdctl = [
+  ...etcdctlOnNode.slice(0, 4),
+  '--cert=/etc/kubernetes/pki/apiserver-etcd-client.crt',
+  '--key=/etc/kubernetes/pki/apiserver-etcd-client.key',
+] as const;
+
 /**
  * Describes what is wrong with a node's API server, or returns undefined if it is ready. `timeoutMs` is an idle
  * timeout.
@@ -99,18 +107,18 @@ const memberList = looseObject({ members: array(looseObject({ name: optional(str
 async function etcdAilments(nodes: readonly Node[]): Promise<readonly string[]> {
   const [first] = nodes;
   if (first === undefined) return ['there is no node'];
-  const endpoints = `--endpoints=${nodes.map(({ address }) => `https://${address}:2379`).join(',')}`;
+  const isExternal = nodes.some(isEtcdMachine);
+  const hosts = isExternal ? nodes.filter(isEtcdMachine) : nodes;
+  const client = isExternal ? externalEtcdctl : etcdctlOnNode;
+  const endpoints = `--endpoints=${hosts.map(({ address }) => `https://${address}:2379`).join(',')}`;
   const etcdctl = async (...argv: readonly string[]): Promise<string> =>
-    (
-      await onNode(first, [...etcdctlOnNode, endpoints, '--command-timeout=3s', '-w', 'json', ...argv], {
-        timeoutMs: 8000,
-      })
-    ).stdout;
+    (await onNode(first, [...client, endpoints, '--command-timeout=3s', '-w', 'json', ...argv], { timeoutMs: 8000 }))
+      .stdout;
   const [health, members] = await Promise.all([etcdctl('endpoint', 'health'), etcdctl('member', 'list')]);
   if (health === '' || members === '') return ['etcd does not answer'];
   const sick = decodeJson(healths, health, { what: 'etcdctl endpoint health' }).filter((endpoint) => !endpoint.health);
   const named = decodeJson(memberList, members, { what: 'etcdctl member list' }).members.map(({ name }) => name);
-  const absent = nodes.filter(({ name }) => !named.includes(name));
+  const absent = hosts.filter(({ name }) => !named.includes(name));
   return [
     ...sick.map(({ endpoint, error }) => `etcd at ${endpoint} is not healthy (${error ?? 'no reason given'})`),
     ...absent.map(({ name }) => `${name} is no member of etcd`),

@@ -7,6 +7,8 @@ import { probeStyles } from './etcd-probes.ts';
 import type { ProbeStyle } from './etcd-probes.ts';
 import { kubernetesReleases } from './kubernetes-build.ts';
 import type { KubernetesRelease } from './kubernetes-build.ts';
+import { externalSetups } from './machines.ts';
+import type { ExternalSetup } from './machines.ts';
 import { etcdVersions } from './where.ts';
 import type { EtcdVersion } from './where.ts';
 
@@ -18,12 +20,16 @@ export interface LabShape {
   readonly kubernetes?: KubernetesRelease | undefined;
   /** A directory with binaries of other versions; see given-binaries.ts. */
   readonly binaries?: string | undefined;
+  /** Set if etcd runs on three machines of its own. */
+  readonly externalEtcd?: ExternalSetup | undefined;
 }
 
-/** `[COUNT] [--kubernetes VERSION] [--etcd VERSION] [--probes STYLE] [--binaries DIR]` in any order. @throws {Failure} `usage` */
+/** Takes `COUNT` and the options in any order. @throws {Failure} `usage` */
 export function labShapeOf(argv: readonly string[]): LabShape {
   const { values, positionals } = parsed(argv);
-  const [count = '3', ...more] = positionals;
+  const external = values['external-etcd'];
+  const externalEtcd = external === undefined ? undefined : oneOf('--external-etcd', externalSetups, external);
+  const [count = externalEtcd === undefined ? '3' : '1', ...more] = positionals;
   if (!/^[1-9]$/.test(count)) throw usage(`up does not know ${count}: it takes a number of nodes from 1 to 9`);
   if (more.length > 0) throw usage(`up takes one number of nodes, not ${positionals.join(' and ')} too`);
   const etcd = oneOf('--etcd', etcdVersions, values.etcd ?? '3.5');
@@ -32,16 +38,20 @@ export function labShapeOf(argv: readonly string[]): LabShape {
   const kubernetes =
     values.kubernetes === undefined ? undefined : oneOf('--kubernetes', kubernetesReleases, values.kubernetes);
   if (kubernetes !== undefined && values.binaries !== undefined) throw usage('use either --kubernetes or --binaries');
-  return { count: Number(count), etcd, probes, kubernetes, binaries: values.binaries && resolve(values.binaries) };
+  if (externalEtcd !== undefined && (count !== '1' || probes !== 'health' || kubernetes === '1.20'))
+    throw usage('--external-etcd takes one control-plane node, the default probes and Kubernetes 1.31 or later');
+  const binaries = values.binaries && resolve(values.binaries);
+  return { count: Number(count), etcd, probes, kubernetes, binaries, externalEtcd };
 }
 
-export function describeShape({ count, etcd, probes, kubernetes, binaries }: LabShape): string {
+export function describeShape({ count, etcd, probes, kubernetes, binaries, externalEtcd }: LabShape): string {
   const nodes = `${count} node${count === 1 ? '' : 's'}`;
   const bringsEtcd = binaries !== undefined && existsSync(resolve(binaries, 'etcd'));
   return [
     nodes,
     kubernetes && `Kubernetes ${kubernetes}`,
     !bringsEtcd && `etcd ${etcd}`,
+    externalEtcd && `external etcd (${externalEtcd})`,
     probes !== 'health' && `probes ${probes}`,
     binaries && `programs of ${binaries}`,
   ]
@@ -56,7 +66,7 @@ export function usage(what: string): Failure {
 function parsed(argv: readonly string[]) {
   try {
     const text = { type: 'string' } as const;
-    const options = { kubernetes: text, etcd: text, probes: text, binaries: text };
+    const options = { kubernetes: text, etcd: text, probes: text, binaries: text, 'external-etcd': text };
     return parseArgs({ args: [...argv], options, allowPositionals: true });
   } catch (thrown) {
     throw usage(`up: ${messageOf(thrown)}`);

@@ -3,6 +3,7 @@ import { existsSync } from 'node:fs';
 import { join } from 'node:path';
 import { upperOf } from './disk.ts';
 import { initOf } from './machine.ts';
+import { isEtcdMachine } from './machines.ts';
 import { isUnplugged } from './network.ts';
 import type { Node } from './where.ts';
 
@@ -24,7 +25,8 @@ export const wipeMark = (node: Node): string => join(node.directory, 'wiping');
 export function diskOf(node: Node): NodeCondition['disk'] {
   if (existsSync(wipeMark(node))) return 'half-wiped';
   if (!existsSync(upperOf(node))) return 'missing';
-  return existsSync(join(upperOf(node), 'etc/kubernetes/kubelet.conf')) ? 'joined' : 'fresh';
+  const proof = isEtcdMachine(node) ? 'var/lib/etcd' : 'etc/kubernetes/kubelet.conf';
+  return existsSync(join(upperOf(node), proof)) ? 'joined' : 'fresh';
 }
 
 /** Lists what is wrong with a node, each with the command that fixes it. */

@@ -1,10 +1,11 @@
 /** The verbs that inject faults into nodes and undo them. Each is safe to repeat, even after it crashed. */
-import { rm, writeFile } from 'node:fs/promises';
+import { mkdir, rm, writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
 import { makeDisk, upperOf } from './disk.ts';
 import { describeShape, usage } from './lab-shape.ts';
 import { withLock } from './lock.ts';
 import { cutPower, initOf } from './machine.ts';
+import { possibleMachinesOf } from './machines.ts';
 import { unmountBelow } from './mounts.ts';
 import { disconnectNode, isUnplugged, plugIn, unplug } from './network.ts';
 import { wipeMark } from './node-condition.ts';
@@ -13,7 +14,7 @@ import { say } from './progress.ts';
 import { startNode } from './start-node.ts';
 import { currentState } from './state.ts';
 import type { LabState } from './state.ts';
-import { machineLock, nodesOf } from './where.ts';
+import { machineLock } from './where.ts';
 import type { Node } from './where.ts';
 
 /** Applies the verb and describes what it did. Waits at most 20 s for processes to exit and 60 s for a boot. */
@@ -45,11 +46,12 @@ export const nodeVerbs: Readonly<Record<'power-cut' | 'boot' | 'wipe' | 'unplug'
   wipe: async (node, lab) => {
     const made = await parts(lab);
     await cutPower(node);
+    await mkdir(node.directory, { recursive: true });
     await writeFile(wipeMark(node), '');
     await unmountBelow(node.root);
     await rm(upperOf(node), { recursive: true, force: true });
     await rm(join(node.directory, 'work'), { recursive: true, force: true });
-    await makeDisk(node, nodesOf(lab.count), made);
+    await makeDisk(node, possibleMachinesOf(lab), made);
     await rm(wipeMark(node));
     await startNode(node, made);
     return 'wiped, and booted as a fresh machine';
@@ -94,7 +96,7 @@ export async function doToNodes(verb: NodeVerbName, names: readonly string[]): P
 
 /** @throws {Failure} `usage` */
 export function namedNode(name: string, lab: LabState): Node {
-  const node = nodesOf(lab.count).find((candidate) => candidate.name === name);
+  const node = possibleMachinesOf(lab).find((candidate) => candidate.name === name);
   if (node === undefined) throw usage(`there is no node ${name} in this lab of ${describeShape(lab)}`);
   return node;
 }

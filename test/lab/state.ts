@@ -7,6 +7,7 @@ import { Failure, systemCode } from '../../core/failure.ts';
 import { decodeJson } from '../../core/protocol/decode.ts';
 import { probeStyles } from './etcd-probes.ts';
 import { kubernetesReleases } from './kubernetes-build.ts';
+import { externalSetups } from './machines.ts';
 import { etcdVersions, labDirectory } from './where.ts';
 
 const schema = object({
@@ -15,6 +16,7 @@ const schema = object({
   probes: optional(picklist(probeStyles), 'health'),
   kubernetes: optional(picklist(kubernetesReleases)),
   binaries: optional(string()),
+  externalEtcd: optional(picklist(externalSetups)),
   /** `starting` until the lab is first healthy. A verb that finds `starting` knows that `up` crashed. */
   phase: picklist(['starting', 'ready']),
 });

@@ -3,9 +3,10 @@ import { exitCode } from '../../core/failure.ts';
 import type { ExitCode } from '../../core/failure.ts';
 import { ailments } from './health.ts';
 import { describeShape } from './lab-shape.ts';
+import { machinesOf } from './machines.ts';
 import { conditionAilments, conditionOf } from './node-condition.ts';
 import { readState } from './state.ts';
-import { kubeconfigPath, nodesOf } from './where.ts';
+import { kubeconfigPath } from './where.ts';
 
 /**
  * Returns 0 if the lab is healthy, 3 if something is wrong, and 1 if there is no lab. Takes 3 s if a node doesn't
@@ -18,7 +19,7 @@ export async function printStatus(): Promise<ExitCode> {
     return exitCode.failed;
   }
   const nodes = await Promise.all(
-    nodesOf(state.count).map(async (node) => ({ node, condition: await conditionOf(node) })),
+    machinesOf(state).map(async (node) => ({ node, condition: await conditionOf(node) })),
   );
   const hurt = nodes.flatMap(({ node, condition }) => conditionAilments(node.name, condition));
   // Don't also report that a powered-off node is not responding.

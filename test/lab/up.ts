@@ -5,11 +5,13 @@ import { Failure, exitCode, messageOf } from '../../core/failure.ts';
 import { makeDisk } from './disk.ts';
 import { takeDown } from './down.ts';
 import { setProbes } from './etcd-probes.ts';
+import { makeExternalCluster, readyExternalCluster } from './external-etcd.ts';
 import { ailments, untilHealthy, untilScheduling } from './health.ts';
 import { describeShape } from './lab-shape.ts';
 import type { LabShape } from './lab-shape.ts';
 import { withLock } from './lock.ts';
 import { makeCluster } from './kubeadm.ts';
+import { machinesOf, possibleMachinesOf } from './machines.ts';
 import { plugIn, raiseBridge, refuseAnotherLab } from './network.ts';
 import { conditionOf } from './node-condition.ts';
 import { parts } from './parts.ts';
@@ -19,7 +21,7 @@ import { freeze, isKept, readyCluster, thawDisk } from './ready-cluster.ts';
 import { startNode } from './start-node.ts';
 import { readState, writeState } from './state.ts';
 import type { LabState } from './state.ts';
-import { apiServerPort, kubeconfigPath, machineLock, nodesOf } from './where.ts';
+import { apiServerPort, kubeconfigPath, machineLock, nodeNumber } from './where.ts';
 import type { Node } from './where.ts';
 
 /** Brings the lab up. @throws {Failure} `other-lab-up` (refused) if a lab of a different shape is running. */
@@ -36,8 +38,9 @@ async function bringUp(shape: LabShape): Promise<void> {
     await takeDown();
   }
   const made = await parts(shape);
-  const nodes = nodesOf(shape.count);
-  const ready = await readyCluster(shape, made);
+  const nodes = machinesOf(shape);
+  const stacked = await readyCluster(shape, made);
+  const ready = shape.externalEtcd === undefined ? stacked : await readyExternalCluster(shape.externalEtcd, stacked);
   if (!(await isKept(ready))) {
     await writeState({ ...shape, phase: 'starting' });
     await makeReadyCluster({ shape, nodes, made });
@@ -47,7 +50,7 @@ async function bringUp(shape: LabShape): Promise<void> {
   await writeState({ ...shape, phase: 'starting' });
   await raiseBridge();
   await Promise.all(nodes.map((node) => thawDisk(ready, node, made)));
-  await Promise.all(nodes.map((node) => setProbes(node, shape.probes)));
+  if (shape.externalEtcd === undefined) await Promise.all(nodes.map((node) => setProbes(node, shape.probes)));
   say(`${nodes.length} disks copied from ${ready.path}`);
   await Promise.all(nodes.map((node) => start(node, made)));
   await untilHealthy(nodes, { timeoutMs: 180_000 });
@@ -77,7 +80,7 @@ async function isRepaired(state: LabState): Promise<boolean> {
     say('an `up` ended before the lab was ready: starting anew');
     return false;
   }
-  const nodes = nodesOf(state.count);
+  const nodes = machinesOf(state);
   const conditions = await Promise.all(nodes.map(async (node) => ({ node, ...(await conditionOf(node)) })));
   const off = conditions.filter(({ init }) => init === undefined).map(({ node }) => node);
   if (off.length === 0 && (await ailments(nodes)).length === 0) {
@@ -110,12 +113,14 @@ async function makeReadyCluster(options: {
   readonly nodes: readonly Node[];
   readonly made: Parts;
 }): Promise<void> {
-  const { nodes, made } = options;
-  say(`making a cluster with ${describeShape(options.shape)}, to keep copies of (once a machine)`);
+  const { shape, nodes, made } = options;
+  say(`making a cluster with ${describeShape(shape)}, to keep copies of (once a machine)`);
   await raiseBridge();
-  for (const node of nodes) await makeDisk(node, nodes, made);
+  for (const node of nodes) await makeDisk(node, possibleMachinesOf(shape), made);
   await Promise.all(nodes.map((node) => start(node, made)));
-  await makeCluster(nodes, made.kubernetes);
+  await (shape.externalEtcd === undefined
+    ? makeCluster(nodes, made.kubernetes)
+    : makeExternalCluster(shape.externalEtcd, nodeNumber(1), made));
   await untilHealthy(nodes, { timeoutMs: 120_000 });
   await untilScheduling(nodes, { timeoutMs: 60_000 });
 }
