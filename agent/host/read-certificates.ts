@@ -1,5 +1,7 @@
 import { createHash, createPrivateKey, X509Certificate } from 'node:crypto';
 import { posix } from 'node:path';
+import type { Credentials } from '../../core/access/sign-certificate.ts';
+import { identityOf, parseCertificates, signerAmong } from '../../core/certificates/authority.ts';
 import { defined } from '../../core/defined.ts';
 import { Failure, messageOf, orFailure } from '../../core/failure.ts';
 import { failureToRecord } from '../../core/protocol/failure-record.ts';
@@ -26,6 +28,8 @@ export interface CertificatePlace {
   readonly caFile?: string | undefined;
   /** The hosts that it must be valid for. */
   readonly hosts?: readonly string[] | undefined;
+  /** The certificate and key, if `file` is a kubeconfig that embeds them. */
+  readonly embedded?: Credentials;
 }
 
 /**
@@ -77,7 +81,7 @@ export async function certificatePlaces(options: {
 }
 
 /** Finds a CA's key next to its certificate, under the usual names. The key need not be on the node. */
-async function keyBeside(file: string, root: HostRoot, missingToo: boolean): Promise<string | undefined> {
+export async function keyBeside(file: string, root: HostRoot, missingToo: boolean): Promise<string | undefined> {
   const [key, dashed] = [file.replace(/\.(?:crt|pem)$/, '.key'), file.replace(/\.(?:crt|pem)$/, '-key.pem')];
   for (const name of [key, dashed]) if (name !== file && (await isThere(await root.here(name)))) return name;
   const usual = file.endsWith('.pem') ? dashed : key;
@@ -86,12 +90,14 @@ async function keyBeside(file: string, root: HostRoot, missingToo: boolean): Pro
 
 /** Reads a certificate and checks it against its requirements. Never fails: read errors go into the report. */
 export async function readCertificateAt(place: CertificatePlace, { root, node }: HostNode): Promise<CertificateReport> {
-  const { role, file, keyFile } = place;
+  const { role, file, keyFile, embedded } = place;
   const hasKey = keyFile !== undefined && (await isThere(await root.here(keyFile)));
   const where = { role, file, ...(keyFile === undefined ? {} : { keyFile, hasKey }) };
   try {
-    const all = certificatesIn(await root.readText(file), file);
-    const [leaf] = all;
+    const all = certificatesIn(embedded?.certificate ?? (await root.readText(file)), file);
+    const key = keyFile === undefined ? embedded?.key : await root.readTextIfThere(keyFile).catch(() => '');
+    const isAuthority = role.endsWith('-ca');
+    const leaf = isAuthority ? signerAmong(all, key) : all[0];
     if (leaf === undefined) throw unreadable(file, 'it contains no certificate');
     const authorities = place.caFile === undefined ? undefined : await authoritiesOf(place.caFile, root);
     const usages = usagesOf(leaf);
@@ -105,8 +111,8 @@ export async function readCertificateAt(place: CertificatePlace, { root, node }:
         notAfter: leaf.validToDate.toISOString(),
         fingerprint: fingerprintOf(leaf),
         fingerprints: all.map(fingerprintOf),
-        ...defined({ usages }),
-        ...(keyFile === undefined ? {} : { key: await keyAt(keyFile, leaf, root) }),
+        ...defined({ usages, identity: isAuthority ? identityOf(leaf) : undefined }),
+        ...((keyFile ?? embedded) === undefined ? {} : { key: judgeKey(key, leaf) }),
         ...(authorities === undefined ? {} : { signed: isSigned(leaf, [...all.slice(1), ...authorities]) }),
         ...(place.hosts === undefined ? {} : { notCovered: place.hosts.filter((host) => !covers(leaf, host)) }),
       },
@@ -118,9 +124,8 @@ export async function readCertificateAt(place: CertificatePlace, { root, node }:
 
 /** @throws {Failure} `certificate-unreadable`. */
 export function certificatesIn(pem: Buffer | string, file: string): readonly X509Certificate[] {
-  const blocks = String(pem).match(/-----BEGIN CERTIFICATE-----[^-]+-----END CERTIFICATE-----/g) ?? [];
   try {
-    return blocks.map((block) => new X509Certificate(block));
+    return parseCertificates(String(pem));
   } catch (cause) {
     throw unreadable(file, messageOf(cause), cause);
   }
@@ -132,8 +137,7 @@ async function authoritiesOf(file: string, root: HostRoot): Promise<readonly X50
   return found instanceof Failure ? undefined : found;
 }
 
-async function keyAt(file: string, leaf: X509Certificate, root: HostRoot) {
-  const text = await root.readTextIfThere(file).catch(() => '');
+function judgeKey(text: string | undefined, leaf: X509Certificate) {
   if (text === undefined) return 'missing';
   try {
     return leaf.checkPrivateKey(createPrivateKey(text)) ? 'matches' : 'other';

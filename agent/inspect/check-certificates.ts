@@ -31,8 +31,6 @@ async function problemOf(file: string, root: HostRoot, now: Date): Promise<Failu
     reason: expired ? 'certificate-expired' : 'certificate-not-yet-valid',
     what: `certificate ${file} ${expired ? 'has expired' : 'is not valid yet'}: nothing can start with it`,
     why: `it is valid from ${validFromDate.toISOString()} to ${validToDate.toISOString()}`,
-    next: expired
-      ? 'on the node: kubeadm certs renew all'
-      : 'on the node: timedatectl shows whether its clock is right',
+    next: expired ? 'kubectl etcd certs renew --all' : 'on the node: timedatectl shows whether its clock is right',
   });
 }

@@ -12,6 +12,7 @@ import { memberStatus } from '../etcd/inspect-member.ts';
 import { MemberClient } from '../etcd/member-client.ts';
 import { silentMember } from '../etcd/silent-member.ts';
 import { findApiServer, type ApiServerOnHost } from '../host/api-server/api-server.ts';
+import { controlPlaneCertificates } from '../host/control-plane-certificates.ts';
 import { findDefragLeftovers } from '../host/defrag-leftovers.ts';
 import { hasMember } from '../host/fs/durable.ts';
 import type { HostNode, HostRoot } from '../host/fs/root.ts';
@@ -63,6 +64,7 @@ export async function inspectNode({ etcd, operations, memory }: InspectionParts)
     node,
     receivedAt,
     ...found,
+    controlPlane: await controlPlaneCertificates(server, 'etcd' in found ? found.etcd : undefined, { root, node }),
     ...defined({
       manifests: manifests && manifestsOf(manifests, node),
       apiServer,

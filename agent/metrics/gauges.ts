@@ -31,7 +31,7 @@ export function registryOf(node: string, signals: NodeSignals): Registry {
   for (const { role, notAfterMs } of signals.certificates)
     set(
       'certificate_expiry_timestamp_seconds',
-      'When a certificate used by etcd on this node expires (Unix time).',
+      'When a certificate of etcd or the control plane on this node expires (Unix time).',
       notAfterMs / 1000,
       { certificate: role },
     );

@@ -4,6 +4,7 @@ import type { MembersReply, MemberStatus, SetBack } from '../../core/protocol/me
 import type { MemberMemory } from '../data-guard/member-memory.ts';
 import { inspectMembers } from '../etcd/inspect-member.ts';
 import { findApiServer } from '../host/api-server/api-server.ts';
+import { controlPlaneCertificates } from '../host/control-plane-certificates.ts';
 import { certificatePlaces, readCertificateAt } from '../host/read-certificates.ts';
 import { readManifests } from '../host/static-pod/manifest-directory.ts';
 import type { Operations } from '../operation/operations.ts';
@@ -87,10 +88,10 @@ async function readCertificates(
   { root, node }: Operations,
 ): Promise<{ role: CertificateRole; notAfterMs: number }[]> {
   const [found, manifests] = await Promise.all([etcd.find(), readManifests(root)]);
-  const apiServer = (await findApiServer(manifests, { root, node }))?.etcdTls;
-  const places = await certificatePlaces({ root, etcd: found.etcd, tls: found.tls, apiServer });
+  const server = await findApiServer(manifests, { root, node });
+  const places = await certificatePlaces({ root, etcd: found.etcd, tls: found.tls, apiServer: server?.etcdTls });
   const reports = await Promise.all(places.map((place) => readCertificateAt(place, { root, node })));
-  return reports.flatMap(({ role, facts }) =>
-    facts === undefined ? [] : [{ role, notAfterMs: Date.parse(facts.notAfter) }],
+  return [...reports, ...(await controlPlaneCertificates(server, found.etcd, { root, node }))].flatMap(
+    ({ role, facts }) => (facts === undefined ? [] : [{ role, notAfterMs: Date.parse(facts.notAfter) }]),
   );
 }

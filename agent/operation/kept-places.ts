@@ -3,7 +3,7 @@ import type { Outcome } from '../../core/operation/journal.ts';
 import type { KeptOperation } from '../../core/operation/messages.ts';
 import type { DataPlaces } from '../../core/operation/places.ts';
 import { allSteps } from '../../core/operation/plan.ts';
-import type { Step } from '../../core/operation/steps.ts';
+import type { Step, StepOf } from '../../core/operation/steps.ts';
 import type { Workload } from '../../core/operation/workload.ts';
 import type { HostNode, HostRoot } from '../host/fs/root.ts';
 import { freshFolder, keptFolder } from './steps/certificates-beside.ts';
@@ -26,7 +26,9 @@ interface Here extends HostNode {
 /** Every path where an operation may have left files on this node, whether or not it exists. */
 export async function placesOf(operation: KeptOperation, here: Here): Promise<KeptPlace[]> {
   const own = allSteps(operation.plan).filter(({ node }) => node === here.node);
-  return (await Promise.all(own.map(({ does }) => placesOfStep(does, operation, here)))).flat();
+  const places = (await Promise.all(own.map(({ does }) => placesOfStep(does, operation, here)))).flat();
+  // Several steps may use the same directory.
+  return places.filter(({ path }, at) => places.findIndex((other) => other.path === path) === at);
 }
 
 /** The operation's outcome on this node. */
@@ -47,16 +49,19 @@ async function placesOfStep(does: Step, operation: KeptOperation, { root, folder
     case 'exchange':
     case 'set-aside':
       return dataOf(does.places, closed);
-    case 'issue-certificates': {
+    case 'issue-certificates':
+    case 'issue-kubeconfigs':
+    case 'stage-authorities': {
       const what = closed ? 'new certificates and keys, never used' : 'new certificates and keys, not in place yet';
-      const places = await certificatesOf(does.pairs, (file) => ({ path: freshFolder(file, plan.id), what }), root);
+      const places = await certificatesOf(filesOf(does), (file) => ({ path: freshFolder(file, plan.id), what }), root);
       // Skip directories whose certificates have been moved into place.
       const names = await Promise.all(places.map(({ path }) => root.namesIn(path)));
       return places.filter((_, at) => (names[at]?.length ?? 0) > 0);
     }
-    case 'exchange-certificates': {
+    case 'exchange-certificates':
+    case 'exchange-files': {
       const what = 'old certificates and keys';
-      return await certificatesOf(does.pairs, (file) => ({ path: keptFolder(file, plan.id), what }), root);
+      return await certificatesOf(filesOf(does), (file) => ({ path: keptFolder(file, plan.id), what }), root);
     }
     case 'fetch-authority': {
       // After a completed operation, the key belongs on this node like on every other.
@@ -118,13 +123,22 @@ function configurationOf(workload: Workload): KeptPlace[] {
   ];
 }
 
+function filesOf(
+  step: StepOf<
+    'issue-certificates' | 'issue-kubeconfigs' | 'stage-authorities' | 'exchange-certificates' | 'exchange-files'
+  >,
+): string[] {
+  if ('pairs' in step) return step.pairs.flatMap(({ certFile, keyFile }) => [certFile, keyFile]);
+  const listed = 'files' in step ? step.files : 'kubeconfigs' in step ? step.kubeconfigs : step.authorities;
+  return listed.map(({ file }) => file);
+}
+
 /** One entry per directory, since its files were exchanged together. Resolves symlinks, as the steps do. */
 async function certificatesOf(
-  pairs: readonly { readonly certFile: string; readonly keyFile: string }[],
+  files: readonly string[],
   placeOf: (file: string) => KeptPlace,
   root: HostRoot,
 ): Promise<KeptPlace[]> {
-  const files = pairs.flatMap(({ certFile, keyFile }) => [certFile, keyFile]);
   const places = (await Promise.all(files.map((file) => root.canonical(file)))).map(placeOf);
   return [...new Map(places.map((place) => [place.path, place])).values()];
 }

@@ -72,8 +72,6 @@ export function nameOf(organizations: readonly string[], commonName: string): Na
 export function signCertificate(options: ToSign): Issued {
   const { issuer, subject, publicKey, signingKey, authority, extensions } = options;
   const serial = newSerial();
-  const { hash, ...algorithm } = algorithmOf(signingKey);
-  const signatureAlgorithm = new AlgorithmIdentifier(algorithm);
   const notBefore = wholeSeconds(options.notBefore);
   const notAfter = wholeSeconds(options.notAfter);
   const own = keyIdentifierOf(publicKey);
@@ -81,7 +79,6 @@ export function signCertificate(options: ToSign): Issued {
   const tbsCertificate = new TBSCertificate({
     version: Version.v3,
     serialNumber: new Uint8Array(serial).buffer,
-    signature: signatureAlgorithm,
     issuer,
     validity: new Validity({ notBefore, notAfter }),
     subject,
@@ -92,10 +89,28 @@ export function signCertificate(options: ToSign): Issued {
       extension(id_ce_authorityKeyIdentifier, new AuthorityKeyIdentifier({ keyIdentifier: new KeyIdentifier(above) })),
     ]),
   });
+  return { certificate: signedPem(tbsCertificate, signingKey), serial: serial.toString('hex'), notBefore, notAfter };
+}
+
+/**
+ * Signs a self-signed certificate again with a new expiry date. The serial number stays, because certificates may name
+ * their issuer by it.
+ */
+export function signAgain(old: X509Certificate, signingKey: string, notAfter: Date): string {
+  const { tbsCertificate } = AsnConvert.parse(old.raw, Certificate);
+  tbsCertificate.validity = new Validity({ notBefore: old.validFromDate, notAfter: wholeSeconds(notAfter) });
+  return signedPem(tbsCertificate, signingKey);
+}
+
+function signedPem(tbsCertificate: TBSCertificate, signingKey: string): string {
+  const { hash, ...algorithm } = algorithmOf(signingKey);
+  const signatureAlgorithm = new AlgorithmIdentifier(algorithm);
+  tbsCertificate.signature = signatureAlgorithm;
   const toSign = Buffer.from(AsnConvert.serialize(tbsCertificate));
   const signatureValue = new Uint8Array(sign(hash, toSign, signingKey)).buffer;
-  const der = AsnConvert.serialize(new Certificate({ tbsCertificate, signatureAlgorithm, signatureValue }));
-  return { certificate: pemOf(Buffer.from(der)), serial: serial.toString('hex'), notBefore, notAfter };
+  return pemOf(
+    Buffer.from(AsnConvert.serialize(new Certificate({ tbsCertificate, signatureAlgorithm, signatureValue }))),
+  );
 }
 
 export function extension(extnID: string, value: object, critical?: 'critical'): Extension {

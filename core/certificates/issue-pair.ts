@@ -1,5 +1,6 @@
-/** Issues kubeadm-style etcd certificates from the CA whose key is on this node. */
+/** Issues kubeadm-style certificates from the CA whose key is on this node. */
 import { createPrivateKey, generateKeyPairSync, X509Certificate } from 'node:crypto';
+import { isIP, SocketAddress } from 'node:net';
 import { AsnConvert } from '@peculiar/asn1-schema';
 import {
   BasicConstraints,
@@ -22,9 +23,15 @@ import type { Extension } from '@peculiar/asn1-x509';
 import { extension, nameOf, signCertificate, type Credentials } from '../access/sign-certificate.ts';
 import { Failure, messageOf } from '../failure.ts';
 import type { CertificateProfile } from '../operation/certificate-profile.ts';
+import { parseCertificates, signerAmong } from './authority.ts';
 
 export interface IssuedPair extends Credentials {
   readonly notAfter: Date;
+}
+
+interface NameChanges {
+  readonly add: readonly string[];
+  readonly remove: readonly string[];
 }
 
 /** kubeadm's default. */
@@ -41,35 +48,52 @@ const usageOf = { server: id_kp_serverAuth, client: id_kp_clientAuth } as const;
 export function issuePair(options: {
   readonly authority: Credentials;
   readonly old?: string | undefined;
-  readonly profile: CertificateProfile;
+  /** Required without `old`. */
+  readonly profile?: CertificateProfile;
+  /** DNS names and addresses to add and remove. */
+  readonly names?: NameChanges | undefined;
+  /** Valid for at least a year, because the CA's former expiry date may have cut the old certificate short. */
+  readonly fullYear?: boolean;
   readonly nowMs?: number | undefined;
 }): IssuedPair {
-  const { authority, old, profile, nowMs = Date.now() } = options;
+  const { authority, old, profile, names, fullYear = false, nowMs = Date.now() } = options;
   const issuer = usableAuthority(authority, nowMs);
   const before = old === undefined ? undefined : readOld(old);
+  const model = before ?? (profile && modelOf(profile));
+  if (model === undefined) throw new Error('neither a certificate to copy nor a profile');
   const keys = newKeysLike(before?.x509);
   const notBeforeMs = nowMs - backdatedMs;
-  const notAfterMs = before === undefined ? nowMs + certificateLifeMs : notBeforeMs + lifeMsOf(before.x509);
+  const inOneYearMs = nowMs + certificateLifeMs;
+  const likeBeforeMs = before === undefined ? inOneYearMs : notBeforeMs + lifeMsOf(before.x509);
+  const notAfterMs = fullYear ? Math.max(likeBeforeMs, inOneYearMs) : likeBeforeMs;
   const issuing = AsnConvert.parse(issuer.raw, Certificate).tbsCertificate.subject;
   const { certificate, notAfter } = signCertificate({
     issuer: issuing,
-    subject: before?.subject ?? nameOf(profile.organizations, profile.commonName),
+    subject: model.subject,
     publicKey: keys.publicKey,
     signingKey: authority.key,
     authority: issuer,
     notBefore: new Date(Math.max(notBeforeMs, issuer.validFromDate.getTime())),
     notAfter: new Date(Math.min(notAfterMs, issuer.validToDate.getTime())),
-    extensions: before?.extensions ?? extensionsOf(profile),
+    extensions: names === undefined ? model.extensions : withNames(model.extensions, names),
   });
   return { certificate, key: keys.key, notAfter };
 }
 
 /** @throws {Failure} `authority-unusable`. */
 function usableAuthority({ certificate, key }: Credentials, nowMs: number): X509Certificate {
-  const x509 = parsed(certificate, (why) => unusable(why));
-  if (!x509.ca) throw unusable('it is not a CA certificate');
-  if (nowMs > x509.validToDate.getTime()) throw unusable(`it expired on ${x509.validToDate.toISOString()}`);
-  if (nowMs < x509.validFromDate.getTime()) throw unusable(`it is only valid from ${x509.validFromDate.toISOString()}`);
+  const x509 = signerAmong(parsed(certificate, unusable), key, nowMs);
+  if (x509?.ca !== true) throw unusable('it is not a CA certificate');
+  if (nowMs > x509.validToDate.getTime())
+    throw unusable(
+      `it expired on ${x509.validToDate.toISOString()}`,
+      'extend it first: kubectl etcd certs renew --all',
+    );
+  if (nowMs < x509.validFromDate.getTime())
+    throw unusable(
+      `it is only valid from ${x509.validFromDate.toISOString()}`,
+      'on the node: timedatectl shows whether its clock is right',
+    );
   let matches: boolean;
   try {
     matches = x509.checkPrivateKey(createPrivateKey(key));
@@ -82,7 +106,7 @@ function usableAuthority({ certificate, key }: Credentials, nowMs: number): X509
 }
 
 function readOld(pem: string) {
-  const x509 = parsed(
+  const [x509] = parsed(
     pem,
     (why) => new Failure({ reason: 'certificate-unreadable', what: 'cannot read the existing certificate', why }),
   );
@@ -91,9 +115,9 @@ function readOld(pem: string) {
   return { x509, subject, extensions: Array.from(extensions ?? []).filter(({ extnID }) => !own.includes(extnID)) };
 }
 
-function parsed(pem: string, failure: (why: string) => Failure): X509Certificate {
+function parsed(pem: string, failure: (why: string) => Failure): [X509Certificate, ...X509Certificate[]] {
   try {
-    return new X509Certificate(pem);
+    return [new X509Certificate(pem), ...parseCertificates(pem).slice(1)];
   } catch (cause) {
     throw failure(messageOf(cause));
   }
@@ -126,6 +150,26 @@ function newKeysLike(old: X509Certificate | undefined): { readonly key: string; 
   return { key: pair.privateKey, publicKey: pair.publicKey };
 }
 
+function modelOf(profile: CertificateProfile) {
+  return { subject: nameOf(profile.organizations, profile.commonName), extensions: extensionsOf(profile) };
+}
+
+function withNames(extensions: readonly Extension[], { add, remove }: NameChanges): Extension[] {
+  const old = extensions.find(({ extnID }) => extnID === id_ce_subjectAltName);
+  // An IPv6 address can be written in several ways.
+  const normal = (name: string) =>
+    isIP(name) === 6 ? new SocketAddress({ address: name, family: 'ipv6' }).address : name;
+  const replaced = new Set([...add, ...remove].map(normal));
+  const names = [
+    ...Array.from(old === undefined ? [] : AsnConvert.parse(old.extnValue, SubjectAlternativeName)).filter(
+      ({ dNSName, iPAddress }) => !replaced.has(normal(dNSName ?? iPAddress ?? '')),
+    ),
+    ...add.map((name) => new GeneralName(isIP(name) === 0 ? { dNSName: name } : { iPAddress: name })),
+  ];
+  const others = extensions.filter((each) => each !== old);
+  return names.length === 0 ? others : [...others, extension(id_ce_subjectAltName, new SubjectAlternativeName(names))];
+}
+
 function extensionsOf({ dnsNames, ipAddresses, usages }: CertificateProfile): Extension[] {
   const names = [
     ...dnsNames.map((dNSName) => new GeneralName({ dNSName })),
@@ -140,11 +184,9 @@ function extensionsOf({ dnsNames, ipAddresses, usages }: CertificateProfile): Ex
   ];
 }
 
-function unusable(why: string): Failure {
-  return new Failure({
-    reason: 'authority-unusable',
-    what: "cannot issue a certificate from etcd's CA",
-    why,
-    next: "copy the CA that etcd trusts, with its key, to the node: kubeadm's are /etc/kubernetes/pki/etcd/ca.crt and ca.key",
-  });
+function unusable(
+  why: string,
+  next = "copy the CA and its key to the node: kubeadm keeps them in /etc/kubernetes/pki, and etcd's in its subfolder etcd",
+): Failure {
+  return new Failure({ reason: 'authority-unusable', what: 'cannot issue a certificate from the CA', why, next });
 }

@@ -76,6 +76,9 @@ const table: { readonly [Kind in StepKind]: (step: StepOf<Kind>, around: Around)
   'draft-configuration': ({ workload }) => movable(workload),
   'issue-certificates': ({ pairs }) => pairs.flatMap(newPair),
   'exchange-certificates': ({ pairs }) => pairs.flatMap(replaceablePair),
+  'issue-kubeconfigs': ({ kubeconfigs }) => kubeconfigs.flatMap(newFile),
+  'stage-authorities': ({ authorities }) => authorities.flatMap(newFile),
+  'exchange-files': ({ files }) => files.map(({ file }) => ({ need: 'replaceable', file })),
   'fetch-authority': ({ authorities }) => authorities.flatMap(newPair),
   // These talk to etcd, an API server or systemd, or write a few bytes into the agent's state.
   fence: nothing,
@@ -91,6 +94,7 @@ const table: { readonly [Kind in StepKind]: (step: StepOf<Kind>, around: Around)
   'record-cluster': nothing,
   'restart-kubelet': nothing,
   'update-records': nothing,
+  'publish-authority': nothing,
 };
 
 function needsOfStep<Kind extends StepKind>(step: StepOf<Kind> & { readonly kind: Kind }, around: Around): Need[] {
@@ -192,5 +196,12 @@ function replaceablePair({ certFile, keyFile }: Pair): Need[] {
 }
 
 function newPair(pair: Pair): Need[] {
-  return [...replaceablePair(pair), { need: 'space', folder: posix.dirname(pair.certFile), bytes: mib / 16 }];
+  return [...replaceablePair(pair), ...newFile({ file: pair.certFile })];
+}
+
+function newFile({ file }: { readonly file: string }): Need[] {
+  return [
+    { need: 'replaceable', file },
+    { need: 'space', folder: posix.dirname(file), bytes: mib / 16 },
+  ];
 }

@@ -3,7 +3,7 @@
  * paths.
  */
 import * as v from 'valibot';
-import { certificateProfile } from './certificate-profile.ts';
+import { certificateSteps } from './certificate-steps.ts';
 import { clusterIdentity, memberIdentity } from './identity.ts';
 import { apiServerPlace, dataPlaces } from './places.ts';
 import { workload } from './workload.ts';
@@ -191,33 +191,13 @@ const fetchAuthority = v.object({
   ),
 });
 /** Restarts the kubelet so that it reloads all state. */
-const restartKubelet = v.object({ kind: v.literal('restart-kubelet') });
+const restartKubelet = v.object({
+  kind: v.literal('restart-kubelet'),
+  /** Wait until it stays up and can start these workloads. */
+  readyFor: v.optional(v.array(workload)),
+});
 /** Tests a write and a read through the first API server. */
 const canary = v.object({ kind: v.literal('canary'), apiServer: apiServerPlace });
-/** A certificate and its key, in separate files. */
-const pairFiles = { certFile: path, keyFile: path };
-/** Issues and checks new key pairs from the node's CA, next to the old ones. */
-const issueCertificates = v.object({
-  kind: v.literal('issue-certificates'),
-  pairs: v.array(
-    v.object({
-      ...pairFiles,
-      authority: v.object({ certFile: path, keyFile: path }),
-      /**
-       * Used if the old certificate is missing or unreadable. Otherwise the new one copies the old one's attributes.
-       */
-      profile: certificateProfile,
-      /** Use the profile even if a certificate exists, because it belongs to another node or doesn't name this one. */
-      anew: v.optional(v.boolean()),
-    }),
-  ),
-});
-/** Keeps the old pairs and renames the new ones into place. */
-const exchangeCertificates = v.object({
-  kind: v.literal('exchange-certificates'),
-  /** Records which files existed, so that undo removes the ones that didn't. */
-  pairs: v.array(v.object({ ...pairFiles, hadCert: v.boolean(), hadKey: v.boolean() })),
-});
 const text = v.pipe(v.string(), v.maxLength(1000));
 /**
  * Updates the cluster's records to name exactly its current machines. Goes through the API server, once all machines
@@ -270,8 +250,7 @@ export const step = v.variant('kind', [
   canary,
   recordCluster,
   restartKubelet,
-  issueCertificates,
-  exchangeCertificates,
+  ...certificateSteps,
   fetchAuthority,
   draftConfiguration,
   settle,

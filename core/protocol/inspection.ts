@@ -19,16 +19,36 @@ export const certificateRole = v.picklist([
   'etcd-ca',
   'etcd-peer-ca',
   'apiserver-etcd-ca',
+  // The rest appear only in `controlPlane`, because older plugins reject roles that they don't know.
+  'apiserver',
+  'apiserver-kubelet-client',
+  'front-proxy-client',
+  'admin.conf',
+  'super-admin.conf',
+  'controller-manager.conf',
+  'scheduler.conf',
+  'kubelet-client',
+  'kubernetes-ca',
+  'front-proxy-ca',
 ]);
 export type CertificateRole = v.InferOutput<typeof certificateRole>;
 
-/** Describes one of etcd's certificate files on the node. Contains no secrets. */
+/** Describes one certificate on the node. Contains no secrets. */
 export const certificateReport = v.object({
   role: certificateRole,
   file: v.string(),
   keyFile: v.optional(v.string()),
   /** Whether `keyFile` exists. */
   hasKey: v.optional(v.boolean()),
+  /** The kubeconfig that uses it. The certificate is embedded there if both name the same file. */
+  kubeconfig: v.optional(
+    v.object({
+      file: v.string(),
+      server: v.string(),
+      /** The embedded CAs. */
+      trusts: v.array(v.object({ identity: v.string(), notAfter: time })),
+    }),
+  ),
   /** Set if the file is missing or unreadable, in which case `facts` is absent. */
   problem: v.optional(failureRecord),
   facts: v.optional(
@@ -41,6 +61,8 @@ export const certificateReport = v.object({
       notAfter: time,
       /** Lower-case hexadecimal sha256. */
       fingerprint: v.string(),
+      /** For a CA: a hash of its subject and public key, which stays the same when it is extended. */
+      identity: v.optional(v.string()),
       /** The allowed usages. Absent if the certificate doesn't restrict them. */
       usages: v.optional(v.array(v.picklist(['server', 'client', 'other']))),
       /** Whether the key file exists and matches. Absent for a CA. */
@@ -110,6 +132,8 @@ export const nodeDetails = v.object({
    */
   receivesSnapshot: v.optional(v.boolean()),
   certificates: v.array(certificateReport),
+  /** The certificates of the API server, the kubeconfigs and their CAs. Absent from older agents. */
+  controlPlane: v.optional(v.array(certificateReport)),
   /** Absent if no kubelet reads static manifests. */
   manifests: v.optional(
     v.object({

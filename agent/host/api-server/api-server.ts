@@ -19,6 +19,11 @@ export interface ApiServerOnHost {
   readonly place: ApiServerPlace;
   /** Its serving certificate, its client certificates for etcd and kubelets, and the CAs. */
   readonly certificates: readonly string[];
+  /** The host paths of its own key pairs and CAs, where configured. */
+  readonly pki: Readonly<
+    Record<'serving' | 'kubeletClient' | 'frontProxyClient', { file: string; keyFile: string } | undefined> &
+      Record<'clientCa' | 'frontProxyCa', string | undefined>
+  >;
   /** The exact value of `--etcd-servers`; empty if the flag is missing. */
   readonly etcdServers: string;
   /** The one editable file that sets the flag, if any: a manifest, or an administrator's file for the unit. */
@@ -89,6 +94,10 @@ function readApiServer(
   };
   // For a file that isn't on a host volume, keep the flag's path, so that it is reported as missing.
   const named = (flag: string) => file(flag) ?? flags.get(flag);
+  const pair = (certificateFlag: string, keyFlag: string) => {
+    const [certificate, key] = [file(certificateFlag), file(keyFlag)];
+    return certificate === undefined || key === undefined ? undefined : { file: certificate, keyFile: key };
+  };
   const address = addressOf(flags);
   // The flag had this prefix before Kubernetes 1.13.
   const encryption = ['', 'experimental-']
@@ -108,6 +117,13 @@ function readApiServer(
       'kubelet-client-certificate',
       'client-ca-file',
     ].flatMap((flag) => file(flag) ?? []),
+    pki: {
+      serving: pair('tls-cert-file', 'tls-private-key-file'),
+      kubeletClient: pair('kubelet-client-certificate', 'kubelet-client-key'),
+      frontProxyClient: pair('proxy-client-cert-file', 'proxy-client-key-file'),
+      clientCa: file('client-ca-file'),
+      frontProxyCa: file('requestheader-client-ca-file'),
+    },
     etcdServers: flags.get('etcd-servers') ?? '',
     encryptionConfig:
       encryption === undefined ? undefined : { named: flags.get(encryption) ?? '', file: file(encryption) },

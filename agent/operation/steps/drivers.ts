@@ -7,17 +7,19 @@ import { compactStep } from './compact.ts';
 import { defragmentStep } from './defragment.ts';
 import { disarmStep } from './disarm.ts';
 import { draftConfigurationStep } from './draft-configuration.ts';
-import { exchangeCertificatesStep } from './exchange-certificates.ts';
+import { exchangeCertificatesStep, exchangeFilesStep } from './exchange-certificates.ts';
 import { exchangeStep } from './exchange.ts';
 import { fenceStep } from './fence.ts';
 import { fetchAuthorityStep } from './fetch-authority.ts';
 import { forceNewClusterStep } from './force-new-cluster.ts';
 import { issueCertificatesStep } from './issue-certificates.ts';
+import { issueKubeconfigsStep } from './issue-kubeconfigs.ts';
 import { liftFenceStep } from './lift-fence.ts';
 import { listMembersStep } from './list-members.ts';
 import { memberAddStep } from './member-add.ts';
 import { memberPromoteStep } from './member-promote.ts';
 import { memberRemoveStep } from './member-remove.ts';
+import { publishAuthorityStep } from './publish-authority.ts';
 import { receiveStep } from './receive.ts';
 import { recordClusterStep } from './record-cluster.ts';
 import { rehearseStep } from './rehearse.ts';
@@ -25,6 +27,7 @@ import { restartKubeletStep } from './restart-kubelet.ts';
 import { safeguardStep } from './safeguard.ts';
 import { setAsideStep } from './set-aside.ts';
 import { settleStep } from './settle.ts';
+import { stageAuthoritiesStep } from './stage-authorities.ts';
 import { startStep } from './start.ts';
 import type { OneWayStep, StepContext, StepDriver } from './step.ts';
 import { stopStep } from './stop.ts';
@@ -58,6 +61,10 @@ const drivers: { readonly [Kind in StepKind]: StepDriver<Kind> | OneWayStep<Kind
   'restart-kubelet': restartKubeletStep,
   'issue-certificates': issueCertificatesStep,
   'exchange-certificates': exchangeCertificatesStep,
+  'issue-kubeconfigs': issueKubeconfigsStep,
+  'stage-authorities': stageAuthoritiesStep,
+  'exchange-files': exchangeFilesStep,
+  'publish-authority': publishAuthorityStep,
   'fetch-authority': fetchAuthorityStep,
   'draft-configuration': draftConfigurationStep,
   settle: settleStep,

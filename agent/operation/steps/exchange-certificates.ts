@@ -7,10 +7,10 @@ import { freshFolder, keptFolder } from './certificates-beside.ts';
 import type { StepContext, StepDriver } from './step.ts';
 
 /**
- * Swaps certificates with renames, so that no file is ever missing, and keeps the old ones. As long as the new file is
+ * Swaps staged files in with renames, so that no file is ever missing, and keeps the old ones. As long as the new file is
  * still staged, the live file is the old one. Both apply and undo can therefore be retried at any point.
  */
-export const exchangeCertificatesStep: StepDriver<'exchange-certificates'> = {
+export const exchangeFilesStep: StepDriver<'exchange-files'> = {
   apply: async (step, context) => {
     const places = await placesOf(step, context);
     for (const each of places) await keepOld(each, context);
@@ -30,6 +30,19 @@ export const exchangeCertificatesStep: StepDriver<'exchange-certificates'> = {
   },
 };
 
+export const exchangeCertificatesStep: StepDriver<'exchange-certificates'> = {
+  apply: (step, context) => exchangeFilesStep.apply(asFiles(step), context),
+  undo: (step, context) => exchangeFilesStep.undo(asFiles(step), context),
+};
+
+function asFiles({ pairs }: StepOf<'exchange-certificates'>): StepOf<'exchange-files'> {
+  const files = pairs.flatMap(({ certFile, keyFile, hadCert, hadKey }) => [
+    ...(keyFile === certFile ? [] : [{ file: keyFile, had: hadKey }]),
+    { file: certFile, had: hadCert },
+  ]);
+  return { kind: 'exchange-files', files };
+}
+
 interface Place {
   /** Paths as the agent sees them. */
   readonly file: string;
@@ -40,16 +53,9 @@ interface Place {
   readonly called: string;
 }
 
-async function placesOf(
-  { pairs }: StepOf<'exchange-certificates'>,
-  { root, operation }: StepContext,
-): Promise<Place[]> {
-  const files = pairs.flatMap(({ certFile, keyFile, hadCert, hadKey }) => [
-    { path: keyFile, had: hadKey },
-    { path: certFile, had: hadCert },
-  ]);
+async function placesOf({ files }: StepOf<'exchange-files'>, { root, operation }: StepContext): Promise<Place[]> {
   return Promise.all(
-    files.map(async ({ path, had }) => {
+    files.map(async ({ file: path, had }) => {
       const real = await root.canonical(path);
       const name = posix.basename(real);
       return {
@@ -79,7 +85,7 @@ async function keepOld({ file, fresh, old, had, called }: Place, { node }: StepC
 }
 
 /**
- * Restores the old file. The new file is hard-linked back into staging, where undoing `issue-certificates` deletes it.
+ * Restores the old file. The new file is hard-linked back into staging, where undoing the step that staged it deletes it.
  */
 async function bringBack({ file, fresh, old, had }: Place): Promise<void> {
   const [hasFresh, hasOld, hasFile] = await Promise.all([isThere(fresh), isThere(old), isThere(file)]);

@@ -1,11 +1,10 @@
-import { rm, rmdir } from 'node:fs/promises';
 import { createPrivateKey, X509Certificate } from 'node:crypto';
-import { dirname, posix } from 'node:path';
+import { posix } from 'node:path';
+import { parseCertificates, withExtended } from '../../../core/certificates/authority.ts';
 import { issuePair } from '../../../core/certificates/issue-pair.ts';
 import { Failure } from '../../../core/failure.ts';
 import type { StepOf } from '../../../core/operation/steps.ts';
-import { isThere, writeDurably } from '../../host/fs/durable.ts';
-import { freshFolder } from './certificates-beside.ts';
+import { discardStaged, readAuthority, readStaged, stage } from './staged-files.ts';
 import type { StepContext, StepDriver } from './step.ts';
 
 type Pair = StepOf<'issue-certificates'>['pairs'][number];
@@ -24,82 +23,58 @@ export const issueCertificatesStep: StepDriver<'issue-certificates'> = {
     return { issued };
   },
 
-  undo: async ({ pairs }, { root, operation }) => {
-    for (const file of pairs.flatMap(({ certFile, keyFile }) => [certFile, keyFile])) {
-      const fresh = await root.here(freshFolder(await root.canonical(file), operation));
-      await rm(fresh, { recursive: true, force: true });
-      // Remove our directories if they are empty.
-      for (const folder of [dirname(fresh), dirname(dirname(fresh))]) await rmdir(folder).catch(() => undefined);
-    }
-  },
+  undo: ({ pairs }, context) =>
+    discardStaged(
+      pairs.flatMap(({ certFile, keyFile }) => [certFile, keyFile]),
+      context,
+    ),
 };
 
 /** @returns the certificate's expiry time. */
 async function issueOne(pair: Pair, context: StepContext): Promise<string> {
-  const { root, node, operation } = context;
-  const certFile = await root.canonical(pair.certFile);
-  const keyFile = await root.canonical(pair.keyFile);
-  const fresh = {
-    cert: posix.join(freshFolder(certFile, operation), posix.basename(certFile)),
-    key: posix.join(freshFolder(keyFile, operation), posix.basename(keyFile)),
-  };
-  const whole = await pairValidUntil(fresh, context);
+  const { root, node } = context;
+  const { certFile, keyFile, profile, names } = pair;
+  const whole = await stagedUntil(pair, context);
   if (whole !== undefined) return whole;
-  const authority = await readAuthority(pair, context);
+  const authority = await readAuthority(pair.authority, context);
   const old = parseChain(await root.readTextIfThere(certFile).catch(() => undefined));
   const like = pair.anew === true ? undefined : old?.leaf;
-  const issued = issuePair({ authority, old: like, profile: pair.profile });
+  const issued = issuePair({ authority, old: like, profile, names, fullYear: authority.isExtended });
   // Keep any CA certificates that followed the leaf in the old file.
-  const above = (old?.above ?? []).join('');
-  // Write the key first: a certificate without its key is ignored.
-  await write(fresh.key, issued.key, { like: keyFile, mode: 0o600 }, context);
-  await write(fresh.cert, `${issued.certificate}${above}`, { like: certFile, mode: 0o644 }, context);
-  const written = await pairValidUntil(fresh, context);
-  if (written === undefined)
-    throw new Failure({ reason: 'certificate-not-written', what: `${fresh.cert} differs from what was written`, node });
-  return written;
-}
-
-/** @throws {Failure} `authority-unusable`. */
-async function readAuthority({ authority }: Pair, { root, node }: StepContext) {
-  try {
-    const [certificate, key] = await Promise.all([root.readText(authority.certFile), root.readText(authority.keyFile)]);
-    return { certificate, key };
-  } catch (thrown) {
-    if (!(thrown instanceof Failure)) throw thrown;
-    throw new Failure({
-      reason: 'authority-unusable',
-      what: "cannot issue a certificate from etcd's CA",
-      node,
-      why: thrown.message,
-      next: `copy ${authority.certFile} and ${authority.keyFile} to the node`,
-      cause: thrown,
-    });
+  const chain = issued.certificate + withExtended((old?.above ?? []).join(''), authority.certificate);
+  // The kubelet keeps its certificate and key in one file.
+  if (certFile === keyFile) await stage(certFile, chain + issued.key, 0o600, context);
+  else {
+    // Write the key first: a certificate without its key is ignored.
+    await stage(keyFile, issued.key, 0o600, context);
+    await stage(certFile, chain, 0o644, context);
   }
+  const written = await stagedUntil(pair, context);
+  if (written === undefined)
+    throw new Failure({
+      reason: 'certificate-not-written',
+      what: `the new ${certFile} differs from what was written`,
+      node,
+    });
+  return written;
 }
 
 /** Splits a PEM file into the leaf and the rest of the chain. Undefined if it holds no valid certificate. */
 function parseChain(
   text: string | undefined,
 ): { readonly leaf: string; readonly above: readonly string[] } | undefined {
-  const blocks = text?.match(/-----BEGIN CERTIFICATE-----[^-]+-----END CERTIFICATE-----\n?/g) ?? [];
-  const [leaf, ...above] = blocks;
   try {
-    if (leaf === undefined) return undefined;
-    new X509Certificate(leaf);
-    return { leaf, above };
+    const [leaf, ...above] = parseCertificates(text ?? '').map(String);
+    return leaf === undefined ? undefined : { leaf, above };
   } catch {
     // Treat the certificate as missing: the new one is issued from the profile.
     return undefined;
   }
 }
 
-/** The pair's expiry time. Undefined if a file is missing or the key doesn't match. */
-async function pairValidUntil(
-  { cert, key }: { readonly cert: string; readonly key: string },
-  { root }: StepContext,
-): Promise<string | undefined> {
-  const [certText, keyText] = await Promise.all([root.readTextIfThere(cert), root.readTextIfThere(key)]);
+/** The staged pair's expiry time. Undefined if a file is missing or the key doesn't match. */
+async function stagedUntil({ certFile, keyFile }: Pair, context: StepContext): Promise<string | undefined> {
+  const [certText, keyText] = await Promise.all([readStaged(certFile, context), readStaged(keyFile, context)]);
   if (certText === undefined || keyText === undefined) return undefined;
   try {
     const x509 = new X509Certificate(certText);
@@ -108,15 +83,4 @@ async function pairValidUntil(
     // A partial write, for example after a power failure.
     return undefined;
   }
-}
-
-/** Writes a file with the owner and mode of the file that it will replace. */
-async function write(
-  file: string,
-  text: string,
-  { like, mode }: { readonly like: string; readonly mode: number },
-  { root }: StepContext,
-): Promise<void> {
-  const before = await root.here(like);
-  await writeDurably(await root.here(file), text, (await isThere(before)) ? { like: before } : { mode });
 }

@@ -1,9 +1,32 @@
-import type { OneWayStep } from './step.ts';
+import { setTimeout as sleep } from 'node:timers/promises';
+import type { Workload } from '../../../core/operation/workload.ts';
+import { scaled } from '../../../core/time-scale.ts';
+import { findStopObstacles } from '../../host/static-pod/stop-obstacles.ts';
+import type { OneWayStep, StepContext } from './step.ts';
 
-/** Restarts the kubelet so that it drops its cache of the replaced state. Its containers keep running. */
+/** A kubelet that can't start exits within about a second, and systemd retries ten seconds later. */
+const steadyForMs = scaled(3_000);
+const readyWithinMs = scaled(90_000);
+const pollEveryMs = 250;
+
+/** Restarts the kubelet so that it reloads its credentials and drops its cache. Its containers keep running. */
 export const restartKubeletStep: OneWayStep<'restart-kubelet'> = {
-  apply: async (_step, { run, progress }) => {
-    progress('restarting the kubelet');
-    await run(['systemctl', 'restart', 'kubelet']);
+  apply: async ({ readyFor }, context) => {
+    context.progress('restarting the kubelet');
+    await context.run(['systemctl', 'restart', 'kubelet']);
+    if (readyFor !== undefined) await untilReady(readyFor, context);
   },
 };
+
+/** Waits until the kubelet stays up and could start these workloads again. @throws {Failure} why it couldn't. */
+async function untilReady(workloads: readonly Workload[], context: StepContext): Promise<void> {
+  context.progress('waiting for the kubelet');
+  const begunMs = performance.now();
+  for (let steadySinceMs = begunMs; performance.now() - steadySinceMs < steadyForMs;) {
+    await sleep(pollEveryMs, undefined, { signal: context.signal });
+    const [obstacle] = await findStopObstacles(workloads, context);
+    if (obstacle === undefined) continue;
+    if (performance.now() - begunMs > readyWithinMs) throw obstacle;
+    steadySinceMs = performance.now();
+  }
+}

@@ -2,7 +2,7 @@ import { setTimeout as sleep } from 'node:timers/promises';
 import * as v from 'valibot';
 import { Failure } from '../../../core/failure.ts';
 import type { StepOf } from '../../../core/operation/steps.ts';
-import { askApiServer } from '../../host/api-server/ask-api-server.ts';
+import { apiFor } from './cluster-records.ts';
 import type { OneWayStep, StepContext } from './step.ts';
 
 type UpdateRecords = StepOf<'update-records'>;
@@ -93,28 +93,6 @@ function withEndpoint(text: string, endpoint: UpdateRecords['endpoint']): string
   return endpoint === undefined
     ? text
     : text.replace(/^controlPlaneEndpoint:.*$/m, `controlPlaneEndpoint: ${endpoint.to}`);
-}
-
-function apiFor({ apiServer }: UpdateRecords, context: StepContext) {
-  const ask = async (method: string, path: string, json?: unknown): Promise<string | undefined> => {
-    const contentType = method === 'PATCH' ? ({ contentType: 'application/merge-patch+json' } as const) : {};
-    const { status, body } = await askApiServer(apiServer, { path, method, json, ...contentType }, context);
-    if (status === 404) return undefined;
-    if (status >= 200 && status < 300) return body;
-    throw new Failure({
-      reason: 'records-not-updated',
-      what: "the API server rejects the update of the cluster's records",
-      node: context.node,
-      why: `${method} ${path}: ${status} ${body.slice(0, 200)}`,
-      next: 'to retry: kubectl etcd operation resume',
-    });
-  };
-  return {
-    has: async (path: string) => (await ask('GET', path)) !== undefined,
-    get: async (path: string): Promise<unknown> => JSON.parse((await ask('GET', path)) ?? 'null'),
-    delete: (path: string) => ask('DELETE', path),
-    patch: (path: string, json: unknown) => ask('PATCH', path, json),
-  };
 }
 
 async function until(withinMs: number, { signal }: StepContext, isTrue: () => Promise<boolean>): Promise<void> {

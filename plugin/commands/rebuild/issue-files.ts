@@ -7,7 +7,8 @@ import { isIP } from 'node:net';
 import { posix } from 'node:path';
 import type { BundleFile } from '../../../core/backup/bundle/bundle.ts';
 import { issuedByKubeadm, type BundleFiles } from '../../../core/backup/bundle/lacks.ts';
-import { issuePair, type IssuedPair } from '../../../core/certificates/issue-pair.ts';
+import { issuePair } from '../../../core/certificates/issue-pair.ts';
+import { kubeconfigText } from '../../../core/certificates/kubeconfig.ts';
 import { minorOf } from '../../../core/etcd-versions.ts';
 import type { CertificateProfile } from '../../../core/operation/certificate-profile.ts';
 import type { Target } from './files-for.ts';
@@ -59,7 +60,11 @@ export function issueFiles(
   const kubeconfig = (path: string, server: string, profile: CertificateProfile) =>
     file(
       path,
-      kubeconfigText(profile.commonName, { server, ca: textOf(`${old.pki}/ca.crt`), ...issue('ca', profile) }),
+      kubeconfigText(profile.commonName, {
+        server: `https://${server}`,
+        authority: textOf(`${old.pki}/ca.crt`),
+        ...issue('ca', profile),
+      }),
     );
   const like = (path: string, server: string) => {
     const [, held] = /client-certificate-data: (\S+)/.exec(textOf(path)) ?? [];
@@ -108,29 +113,3 @@ function profileOf(
 }
 
 const usageOf = { server: '1.3.6.1.5.5.7.3.1', client: '1.3.6.1.5.5.7.3.2' } as const;
-
-function kubeconfigText(
-  user: string,
-  { server, ca, certificate, key }: IssuedPair & { readonly server: string; readonly ca: string },
-): string {
-  const data = (text: string) => Buffer.from(text).toString('base64');
-  return `apiVersion: v1
-kind: Config
-clusters:
-- name: kubernetes
-  cluster:
-    certificate-authority-data: ${data(ca)}
-    server: https://${server}
-contexts:
-- name: ${user}@kubernetes
-  context:
-    cluster: kubernetes
-    user: ${user}
-current-context: ${user}@kubernetes
-users:
-- name: ${user}
-  user:
-    client-certificate-data: ${data(certificate)}
-    client-key-data: ${data(key)}
-`;
-}

@@ -1,0 +1,27 @@
+import { Failure } from '../../../core/failure.ts';
+import type { ApiServerPlace } from '../../../core/operation/places.ts';
+import { askApiServer } from '../../host/api-server/ask-api-server.ts';
+import type { StepContext } from './step.ts';
+
+/** Reads and changes objects through this node's API server. A missing object is not an error. */
+export function apiFor({ apiServer }: { readonly apiServer: ApiServerPlace }, context: StepContext) {
+  const ask = async (method: string, path: string, json?: unknown): Promise<string | undefined> => {
+    const contentType = method === 'PATCH' ? ({ contentType: 'application/merge-patch+json' } as const) : {};
+    const { status, body } = await askApiServer(apiServer, { path, method, json, ...contentType }, context);
+    if (status === 404) return undefined;
+    if (status >= 200 && status < 300) return body;
+    throw new Failure({
+      reason: 'records-not-updated',
+      what: "the API server rejects the update of the cluster's records",
+      node: context.node,
+      why: `${method} ${path}: ${status} ${body.slice(0, 200)}`,
+      next: 'to retry: kubectl etcd operation resume',
+    });
+  };
+  return {
+    has: async (path: string) => (await ask('GET', path)) !== undefined,
+    get: async (path: string): Promise<unknown> => JSON.parse((await ask('GET', path)) ?? 'null'),
+    delete: (path: string) => ask('DELETE', path),
+    patch: (path: string, json: unknown) => ask('PATCH', path, json),
+  };
+}

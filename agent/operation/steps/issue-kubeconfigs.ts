@@ -1,0 +1,41 @@
+import { posix } from 'node:path';
+import { withExtended } from '../../../core/certificates/authority.ts';
+import { issuePair } from '../../../core/certificates/issue-pair.ts';
+import { editKubeconfig, readKubeconfig } from '../../../core/certificates/kubeconfig.ts';
+import type { StepOf } from '../../../core/operation/steps.ts';
+import { discardStaged, readAuthority, readStaged, stage } from './staged-files.ts';
+import type { StepContext, StepDriver } from './step.ts';
+
+type Wanted = StepOf<'issue-kubeconfigs'>['kubeconfigs'][number];
+
+/** Stages edited copies of kubeconfigs while everything keeps running. Undo deletes the copies. */
+export const issueKubeconfigsStep: StepDriver<'issue-kubeconfigs'> = {
+  apply: async ({ kubeconfigs }, context) => {
+    for (const wanted of kubeconfigs) {
+      context.progress(`issuing ${posix.basename(wanted.file)}`);
+      await stage(wanted.file, await edited(wanted, context), 0o600, context);
+    }
+  },
+
+  undo: ({ kubeconfigs }, context) =>
+    discardStaged(
+      kubeconfigs.map(({ file }) => file),
+      context,
+    ),
+};
+
+async function edited({ file, server, caFile, signedBy }: Wanted, context: StepContext): Promise<string> {
+  const { root } = context;
+  const text = await root.readText(file);
+  const old = readKubeconfig(text, file);
+  const current = caFile && ((await readStaged(caFile, context)) ?? (await root.readText(caFile)));
+  const signer = signedBy && (await readAuthority(signedBy, context));
+  return editKubeconfig(text, file, {
+    server,
+    authority: old.authority && current ? withExtended(old.authority, current) : undefined,
+    client:
+      signer &&
+      old.client &&
+      issuePair({ authority: signer, old: old.client.certificate, fullYear: signer.isExtended }),
+  });
+}

@@ -1,0 +1,59 @@
+/** Finds a CA in its file, and extends it by signing it again. */
+import { createHash, createPrivateKey, X509Certificate } from 'node:crypto';
+import { signAgain, type Credentials } from '../access/sign-certificate.ts';
+import { Failure } from '../failure.ts';
+
+const pemBlock = /-----BEGIN CERTIFICATE-----[^-]+-----END CERTIFICATE-----/g;
+/** kubeadm's default. */
+const authorityLifeMs = 3_650 * 24 * 3_600_000;
+
+/** @throws if a block isn't a certificate. */
+export function parseCertificates(pem: string): X509Certificate[] {
+  return (pem.match(pemBlock) ?? []).map((block) => new X509Certificate(block));
+}
+
+/** Identifies a CA by its subject and public key, which stay the same when it is extended. */
+export function identityOf({ subject, publicKey }: X509Certificate): string {
+  const key = publicKey.export({ type: 'spki', format: 'der' });
+  return createHash('sha256').update(subject).update(key).digest('hex');
+}
+
+/** The certificate in a CA file that belongs to `key`, preferably an unexpired one. Falls back to the first. */
+export function signerAmong(
+  all: readonly X509Certificate[],
+  key: string | undefined,
+  nowMs = Date.now(),
+): X509Certificate | undefined {
+  const own = all.filter((each) => key !== undefined && hasKey(each, key));
+  return own.find(({ validToDate }) => validToDate.getTime() > nowMs) ?? own[0] ?? all[0];
+}
+
+function hasKey(certificate: X509Certificate, key: string): boolean {
+  try {
+    return certificate.checkPrivateKey(createPrivateKey(key));
+  } catch {
+    return false;
+  }
+}
+
+/**
+ * Signs a root CA again for ten years. Only the expiry date changes, so all that it has issued stays valid.
+ * @throws {Failure} `authority-unusable` if the key doesn't match, or another CA signed it.
+ */
+export function extendAuthority({ certificate, key }: Credentials, nowMs = Date.now()): string {
+  const old = signerAmong(parseCertificates(certificate), key, nowMs);
+  const cannot = (why: string) => new Failure({ reason: 'authority-unusable', what: 'cannot extend the CA', why });
+  if (old === undefined || !hasKey(old, key)) throw cannot('the key beside it does not match');
+  if (!old.verify(old.publicKey)) throw cannot(`it was signed by another CA, ${old.issuer}`);
+  return signAgain(old, key, new Date(Math.max(nowMs + authorityLifeMs, old.validToDate.getTime())));
+}
+
+/** Replaces each CA in `bundle` for which `current` has a version that lasts longer. Keeps everything else. */
+export function withExtended(bundle: string, current: string): string {
+  const versions = parseCertificates(current);
+  return bundle.replace(pemBlock, (block) => {
+    const old = new X509Certificate(block);
+    const newer = versions.find((each) => identityOf(each) === identityOf(old) && each.validToDate > old.validToDate);
+    return newer?.toString().trim() ?? block;
+  });
+}

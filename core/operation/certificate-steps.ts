@@ -1,0 +1,70 @@
+/** The schemas of the steps that replace certificates and kubeconfigs. New files are first staged, then exchanged. */
+import * as v from 'valibot';
+import { path, shortText } from '../protocol/values.ts';
+import { certificateProfile } from './certificate-profile.ts';
+import { apiServerPlace } from './places.ts';
+
+/** A certificate and its key, which may be in the same file. */
+const pairFiles = { certFile: path, keyFile: path };
+/** Issues and checks new key pairs from the node's CA, next to the old ones. */
+const issueCertificates = v.object({
+  kind: v.literal('issue-certificates'),
+  pairs: v.array(
+    v.object({
+      ...pairFiles,
+      authority: v.object(pairFiles),
+      /**
+       * Used if the old certificate is missing or unreadable. Otherwise the new one copies the old one's attributes.
+       */
+      profile: certificateProfile,
+      /** Use the profile even if a certificate exists, because it belongs to another node or doesn't name this one. */
+      anew: v.optional(v.boolean()),
+      /** Changes to the DNS names and addresses of the copied certificate. */
+      names: v.optional(v.object({ add: v.array(shortText), remove: v.array(shortText) })),
+    }),
+  ),
+});
+/** Keeps the old pairs and renames the new ones into place. */
+const exchangeCertificates = v.object({
+  kind: v.literal('exchange-certificates'),
+  /** Records which files existed, so that undo removes the ones that didn't. */
+  pairs: v.array(v.object({ ...pairFiles, hadCert: v.boolean(), hadKey: v.boolean() })),
+});
+/** Stages an edited copy of each kubeconfig. */
+const issueKubeconfigs = v.object({
+  kind: v.literal('issue-kubeconfigs'),
+  kubeconfigs: v.array(
+    v.object({
+      file: path,
+      /** The new URL of the API server. */
+      server: v.optional(shortText),
+      /** Update the embedded CA if this file has an extended version of it. */
+      caFile: v.optional(path),
+      /** Renew the embedded client certificate with this CA. */
+      signedBy: v.optional(v.object(pairFiles)),
+    }),
+  ),
+});
+/** One certificate as PEM. It is public. */
+const certificate = v.pipe(v.string(), v.maxLength(16 * 1024));
+/** Stages CA files with an extended CA. Later steps issue from the staged version. */
+const stageAuthorities = v.object({
+  kind: v.literal('stage-authorities'),
+  authorities: v.array(v.object({ file: path, certificate })),
+});
+/** Keeps the old files and renames the staged ones into place. `had` records whether the file existed. */
+const exchangeFiles = v.object({
+  kind: v.literal('exchange-files'),
+  files: v.array(v.object({ file: path, had: v.boolean() })),
+});
+/** Puts the extended Kubernetes CA into the ConfigMap cluster-info. */
+const publishAuthority = v.object({ kind: v.literal('publish-authority'), apiServer: apiServerPlace, certificate });
+
+export const certificateSteps = [
+  issueCertificates,
+  exchangeCertificates,
+  issueKubeconfigs,
+  stageAuthorities,
+  exchangeFiles,
+  publishAuthority,
+] as const;
