@@ -1,0 +1,110 @@
+/** Reads the entries of a write-ahead log in the order in which etcd applies them, past any damage. */
+import { ifProtobuf, readFields } from '../protobuf.ts';
+import type { WalFolder } from './read-wal.ts';
+import { entryIn, hardStateIn, idsIn, recordType, snapshotIn, type LogPosition } from './record.ts';
+import { segmentsAmong } from './segments.ts';
+import { soundRecords, type DamagedBytes, type SoundRecord } from './sound-records.ts';
+
+export interface LogEntry extends LogPosition {
+  readonly kind: 'entry';
+  /** For `decodeRequest`. Empty for a change of membership and for a new leader's first entry. */
+  readonly data: Buffer;
+  /** The raftpb.ConfChange, if the entry changes the membership. */
+  readonly membership: Buffer | undefined;
+  /** False for the last entries, which the log doesn't mark as committed. A single member commits them all. */
+  readonly isCommitted: boolean;
+  /** Where `data` is. */
+  readonly file: string;
+  readonly offset: number;
+}
+
+export type LogEvent =
+  | LogEntry
+  | (DamagedBytes & { readonly file: string })
+  | { readonly kind: 'member'; readonly memberId: string; readonly clusterId: string }
+  /** The member got at least this far, whether or not the entries can be read. */
+  | { readonly kind: 'reached'; readonly index: number }
+  | ({ readonly kind: 'snapshot' } & LogPosition);
+
+/**
+ * Yields each index at most once, ascending, without the entries that a later leader replaced. An index that is skipped
+ * was lost to damage, or replaced by a raft snapshot. Holds only uncommitted entries in memory.
+ */
+export async function* readEntries(folder: WalFolder): AsyncGenerator<LogEvent, void, undefined> {
+  const log = new Uncommitted();
+  const segments = segmentsAmong(folder.files);
+  for (const [at, { file, firstIndex, sequence }] of segments.entries()) {
+    if (at > 0 && segments[at - 1]?.sequence !== sequence - 1) log.isInterrupted = true;
+    if (firstIndex > 0) yield { kind: 'reached', index: firstIndex - 1 };
+    await using source = await folder.open(file);
+    for await (const record of soundRecords(source)) {
+      const events = record.kind === 'record' ? ifProtobuf(() => log.take(record, file)) : undefined;
+      if (events !== undefined) for (const event of events) yield event;
+      else {
+        log.isInterrupted = true;
+        yield record.kind === 'damage'
+          ? { ...record, file }
+          : { kind: 'damage', how: 'altered', file, offset: record.dataOffset };
+      }
+    }
+  }
+  yield* log.entries;
+  yield { kind: 'reached', index: log.commit };
+}
+
+/** The entries that a later leader may still replace. */
+class Uncommitted {
+  entries: LogEntry[] = [];
+  commit = 0;
+  /** Whether records were lost since the last entry. They may have replaced the entries here. */
+  isInterrupted = false;
+  #released = 0;
+
+  take({ type, data, dataOffset }: SoundRecord, file: string): LogEvent[] {
+    if (type === recordType.metadata) return [{ kind: 'member', ...idsIn(data) }];
+    if (type === recordType.snapshot) return [{ kind: 'snapshot', ...snapshotIn(data) }];
+    if (type === recordType.entry) this.#add(entryOf(data, file, dataOffset));
+    if (type !== recordType.state) return [];
+    const { term, commit } = hardStateIn(data);
+    this.#dropUnless(term);
+    this.commit = Math.max(this.commit, commit);
+    // If the commit index is past our last entry, a raft snapshot may have replaced entries of earlier terms.
+    if (commit > (this.entries.at(-1)?.index ?? 0) && this.entries.at(-1)?.term !== term) this.entries = [];
+    const count = this.entries.findLastIndex(({ index }) => index <= commit) + 1;
+    const committed = this.entries.splice(0, count);
+    this.#released = committed.at(-1)?.index ?? this.#released;
+    return committed.map((entry) => ({ ...entry, isCommitted: true }));
+  }
+
+  #add(entry: LogEntry): void {
+    if (entry.index <= this.#released) return;
+    this.#dropUnless(entry.term);
+    while ((this.entries.at(-1)?.index ?? 0) >= entry.index) this.entries.pop();
+    this.entries.push(entry);
+  }
+
+  /** A leader never replaces its own entries, so they are safe across lost records if the term is still the same. */
+  #dropUnless(term: number): void {
+    if (this.isInterrupted && this.entries.at(-1)?.term !== term) this.entries = [];
+    this.isInterrupted = false;
+  }
+}
+
+/** Decodes a raftpb.Entry. Its data is the last field. */
+function entryOf(record: Buffer, file: string, recordOffset: number): LogEntry {
+  let [isNormal, dataBytes] = [true, 0];
+  for (const { number, value, bytes } of readFields(record)) {
+    if (number === 1) isNormal = value === 0n;
+    if (number === 4) dataBytes = bytes.length;
+  }
+  const start = record.length - dataBytes;
+  return {
+    kind: 'entry',
+    ...entryIn(record),
+    data: record.subarray(isNormal ? start : record.length),
+    membership: isNormal ? undefined : record.subarray(start),
+    isCommitted: false,
+    file,
+    offset: recordOffset + start,
+  };
+}

@@ -1,0 +1,176 @@
+/**
+ * Decodes the request in a log entry (etcdserverpb.InternalRaftRequest; the same in 3.4 to 3.7). The log holds requests,
+ * not results: a transaction whose comparison failed is in it too.
+ *
+ * Keys are latin1 strings, one character per byte. Values are views into the entry.
+ */
+import { NotProtobuf, readFields, wire, type Field } from '../protobuf.ts';
+
+/** One key if `end` is empty, all keys from `key` on if it is "\0", and otherwise those from `key` to before `end`. */
+export interface KeyRange {
+  readonly key: string;
+  readonly end: string;
+}
+
+export interface Put {
+  readonly kind: 'put';
+  readonly key: string;
+  readonly value: Buffer;
+  /** 0 without a lease. */
+  readonly lease: bigint;
+  readonly keepsValue: boolean;
+  readonly keepsLease: boolean;
+}
+
+export interface Delete extends KeyRange {
+  readonly kind: 'delete';
+}
+
+/** A read. It matters because a revision that etcd doesn't have fails the whole transaction. */
+export interface Read {
+  readonly kind: 'read';
+  readonly revision: number;
+}
+
+const targets = ['version', 'create', 'mod', 'value', 'lease'] as const;
+const results = ['equal', 'greater', 'less', 'not-equal'] as const;
+
+export interface Comparison extends KeyRange {
+  readonly target: (typeof targets)[number] | undefined;
+  readonly result: (typeof results)[number] | undefined;
+  /** The operand, unless the target is `value`. */
+  readonly number: bigint;
+  readonly value: Buffer;
+}
+
+export interface Transaction {
+  readonly kind: 'transaction';
+  readonly comparisons: readonly Comparison[];
+  readonly success: readonly Operation[];
+  readonly failure: readonly Operation[];
+}
+
+export type Operation = Put | Delete | Read | Transaction;
+
+export type Action =
+  | Operation
+  | { readonly kind: 'compact'; readonly revision: number }
+  | { readonly kind: 'grant'; readonly lease: bigint; readonly ttlSeconds: bigint }
+  | { readonly kind: 'revoke'; readonly lease: bigint }
+  | { readonly kind: 'alarm'; readonly isRaised: boolean; readonly member: bigint; readonly alarm: number }
+  | { readonly kind: 'authentication'; readonly isEnabled: boolean }
+  /** Changes a user or a role. */
+  | { readonly kind: 'permissions' }
+  /** Changes neither keys nor leases. */
+  | { readonly kind: 'other' };
+
+/** `user` is empty without authentication. */
+export type Request = Action & { readonly user: string };
+
+const nothing = Buffer.alloc(0);
+/** etcd allows 128 operations by default, and each level of nesting uses one. */
+const deepest = 256;
+const permissionFields = new Set([1100, 1101, 1103, 1104, 1105, 1200, 1201, 1203, 1204]);
+
+/** @param data a normal entry's data. @throws {NotProtobuf} */
+export function decodeRequest(data: Buffer): Request {
+  const fields = [...readFields(data)];
+  // Requests of the v2 API, which 3.4 and 3.5 still use for member attributes, have their method in field 2.
+  if (fields.some(({ number }) => number === 2)) return { kind: 'other', user: '' };
+  const user = new Message(new Message(data).bytes(100)).text(2);
+  for (const field of fields) {
+    const action = field.wire === wire.bytes ? actionIn(field) : undefined;
+    if (action !== undefined) return { ...action, user };
+  }
+  return { kind: 'other', user };
+}
+
+function actionIn({ number, bytes }: Field): Action | undefined {
+  if (number >= 4 && number <= 6) return operationIn(number - 2, new Message(bytes), 0);
+  if (number === 1000 || number === 1011) return { kind: 'authentication', isEnabled: number === 1000 };
+  if (permissionFields.has(number)) return { kind: 'permissions' };
+  if (number < 7 || number > 10) return undefined;
+  const message = new Message(bytes);
+  const [first, second] = [message.integer(1), message.integer(2)];
+  if (number === 7) return { kind: 'compact', revision: Number(first) };
+  if (number === 8) return { kind: 'grant', ttlSeconds: first, lease: second };
+  if (number === 9) return { kind: 'revoke', lease: first };
+  // Action 0 only lists the alarms.
+  if (first === 0n) return undefined;
+  return { kind: 'alarm', isRaised: first === 1n, member: second, alarm: Number(message.integer(3)) };
+}
+
+/** @param number the field of a RequestOp. */
+function operationIn(number: number, message: Message, depth: number): Operation {
+  if (number === 1) return { kind: 'read', revision: Number(message.integer(4)) };
+  if (number === 3) return { kind: 'delete', key: message.text(1), end: message.text(2) };
+  if (number === 2)
+    return {
+      kind: 'put',
+      key: message.text(1),
+      value: message.bytes(2),
+      lease: message.integer(3),
+      keepsValue: message.integer(5) !== 0n,
+      keepsLease: message.integer(6) !== 0n,
+    };
+  if (depth > deepest) throw new NotProtobuf(0, 'transactions are nested too deeply');
+  const branch = (field: number) =>
+    message
+      .all(field)
+      .flatMap(({ fields }) => fields.filter((each) => each.number <= 4).slice(-1))
+      .map((each) => operationIn(each.number, new Message(each.bytes), depth + 1));
+  return { kind: 'transaction', comparisons: message.all(1).map(comparisonIn), success: branch(2), failure: branch(3) };
+}
+
+function comparisonIn(message: Message): Comparison {
+  const target = Number(message.integer(2));
+  return {
+    key: message.text(3),
+    end: message.text(64),
+    result: results[Number(message.integer(1))],
+    target: targets[target],
+    // The operands are fields 4 to 8, in the order of the targets.
+    number: message.integer(target + 4),
+    value: message.bytes(7),
+  };
+}
+
+/** Every put and delete that a request might make, in either branch of a transaction. */
+export function possibleWrites(action: Action): (Put | Delete)[] {
+  if (action.kind === 'transaction') return [...action.success, ...action.failure].flatMap(possibleWrites);
+  return action.kind === 'put' || action.kind === 'delete' ? [action] : [];
+}
+
+export function isInRange(key: string, range: KeyRange): boolean {
+  return range.end === '' ? key === range.key : key >= range.key && (range.end === '\0' || key < range.end);
+}
+
+/** A message's fields by number. As in protobuf, the last value of a field wins. */
+class Message {
+  readonly fields: readonly Field[];
+
+  constructor(bytes: Uint8Array) {
+    this.fields = [...readFields(bytes)];
+  }
+
+  integer(number: number): bigint {
+    return BigInt.asIntN(64, this.#last(number)?.value ?? 0n);
+  }
+
+  bytes(number: number): Buffer {
+    const bytes = this.#last(number)?.bytes;
+    return bytes === undefined ? nothing : Buffer.from(bytes.buffer, bytes.byteOffset, bytes.length);
+  }
+
+  text(number: number): string {
+    return this.bytes(number).toString('latin1');
+  }
+
+  all(number: number): Message[] {
+    return this.fields.filter((field) => field.number === number).map(({ bytes }) => new Message(bytes));
+  }
+
+  #last(number: number): Field | undefined {
+    return this.fields.findLast((field) => field.number === number);
+  }
+}

@@ -1,0 +1,119 @@
+/** Reads the records of a segment that may be damaged anywhere, and finds the next record after each damaged part. */
+import { crc32c } from '../crc32c.ts';
+import type { RandomAccess } from '../files/source.ts';
+import { ifProtobuf } from '../protobuf.ts';
+import { frameBytes, mostHeadBytes, readFrame, readHead, recordType, type RecordHead } from './record.ts';
+import { Window } from './window.ts';
+
+/** A record whose checksum matches. */
+export interface SoundRecord {
+  readonly kind: 'record';
+  readonly type: number;
+  readonly data: Buffer;
+  /** Where `data` is in the segment. */
+  readonly dataOffset: number;
+}
+
+/** Bytes that are neither sound records nor the zeros at the end of a segment. */
+export interface DamagedBytes {
+  readonly kind: 'damage';
+  readonly offset: number;
+  /**
+   * `torn`: one record whose end never reached the disk, followed only by zeros. `cut`: the file ends too early.
+   * `altered`: anything else.
+   */
+  readonly how: 'torn' | 'cut' | 'altered';
+}
+
+/** etcd preallocates segments to this size, and starts a new one only after it is exceeded. */
+const segmentBytes = 64_000_000;
+/** etcd recommends requests of at most 10 MiB. */
+const largestRecordBytes = 64 * 1024 * 1024;
+const sectorBytes = 512;
+const zeros = Buffer.alloc(256 * 1024);
+
+interface Framed extends RecordHead {
+  readonly next: number;
+}
+
+/**
+ * Each checksum continues the one before. A record is therefore verified against the checksum that its predecessor
+ * states, and the first record after a destroyed header can't be verified and counts as damage.
+ */
+export async function* soundRecords(source: RandomAccess): AsyncGenerator<SoundRecord | DamagedBytes, void, undefined> {
+  const window = new Window(source);
+  const usedBytes = await bytesBeforeZeros(source);
+  let [offset, stated, computed, isDamaged] = [0, 0, 0, false];
+  while (offset < usedBytes) {
+    const record = await framedAt(window, offset);
+    if (record === undefined || record.next > source.sizeBytes) {
+      const isLast = record !== undefined || usedBytes - offset < mostHeadBytes;
+      if (!isDamaged) yield { kind: 'damage', offset, how: isLast ? howItEnds(source, usedBytes) : 'altered' };
+      isDamaged = true;
+      offset = await nextCandidate(window, offset + frameBytes, usedBytes);
+      continue;
+    }
+    const dataOffset = offset + frameBytes + record.dataOffset;
+    const data = await copyOf(source, window, dataOffset, record.dataBytes);
+    const crc = crc32c(data, stated);
+    const isFirst = offset === 0 && record.type === recordType.crc;
+    // If only the predecessor's checksum field was damaged, the checksum that we computed for it is the right one.
+    const isSound: boolean = isFirst || crc === record.crc || (isDamaged && crc32c(data, computed) === record.crc);
+    if (isSound) yield { kind: 'record', type: record.type, data, dataOffset };
+    else if (!isDamaged) {
+      const isTorn = Math.ceil(usedBytes / sectorBytes) * sectorBytes < record.next;
+      yield { kind: 'damage', offset, how: isTorn ? 'torn' : 'altered' };
+    }
+    [offset, stated, computed, isDamaged] = [record.next, record.crc, crc, !isSound];
+  }
+  if (!isDamaged && offset >= source.sizeBytes && source.sizeBytes < segmentBytes)
+    yield { kind: 'damage', offset, how: 'cut' };
+}
+
+function howItEnds({ sizeBytes }: RandomAccess, usedBytes: number): DamagedBytes['how'] {
+  return sizeBytes < segmentBytes && sizeBytes - usedBytes < sectorBytes ? 'cut' : 'altered';
+}
+
+async function framedAt(window: Window, offset: number): Promise<Framed | undefined> {
+  const bytes = await window.upTo(offset, frameBytes + mostHeadBytes);
+  const frame = bytes.length < frameBytes ? undefined : readFrame(bytes);
+  if (frame === undefined || frame.recordBytes > largestRecordBytes) return undefined;
+  const lengthBytes = frameBytes + frame.recordBytes + frame.paddingBytes;
+  const head = ifProtobuf(() => readHead(bytes.subarray(frameBytes), frame.recordBytes));
+  if (head === undefined || lengthBytes % frameBytes !== 0) return undefined;
+  return head.type < recordType.metadata || head.type > recordType.snapshot
+    ? undefined
+    : { ...head, next: offset + lengthBytes };
+}
+
+/** The next aligned offset whose bytes begin like a record: a short length, then the tags of type and checksum. */
+async function nextCandidate(window: Window, from: number, endBytes: number): Promise<number> {
+  for (let start = from; start + 2 * frameBytes <= Math.min(endBytes + frameBytes, window.sizeBytes);) {
+    const bytes = await window.upTo(start, 4096);
+    let at = 0;
+    for (; at + 2 * frameBytes <= bytes.length; at += frameBytes)
+      if (bytes[at + 8] === 0x08 && bytes[at + 10] === 0x10 && bytes.readUIntLE(at + 4, 3) === 0) return start + at;
+    start += at;
+  }
+  return endBytes;
+}
+
+async function copyOf(source: RandomAccess, window: Window, offset: number, lengthBytes: number): Promise<Buffer> {
+  return lengthBytes > 64 * 1024
+    ? await source.read(offset, lengthBytes)
+    : Buffer.from(await window.bytes(offset, lengthBytes));
+}
+
+/** The size of a file without its trailing zeros. */
+async function bytesBeforeZeros(source: RandomAccess): Promise<number> {
+  const buffer = Buffer.allocUnsafe(zeros.length);
+  for (let end = source.sizeBytes; end > 0; end -= zeros.length) {
+    const start = Math.max(0, end - zeros.length);
+    const bytes = await source.read(start, end - start, buffer);
+    if (bytes.equals(zeros.subarray(0, bytes.length))) continue;
+    let used = bytes.length;
+    while (bytes[used - 1] === 0) used -= 1;
+    return start + used;
+  }
+  return 0;
+}
