@@ -145,7 +145,7 @@ export class MemberClient implements Disposable {
   }
 
   /** Writes one key. Needs a quorum, and is never retried. @param lease the lease to attach the key to. */
-  async put(key: string, value: string, timeoutMs: number, lease = '0'): Promise<void> {
+  async put(key: string, value: string | Buffer, timeoutMs: number, lease = '0'): Promise<void> {
     await this.#call(nothing, 'KV', 'Put', { key: Buffer.from(key), value: Buffer.from(value), lease }, timeoutMs);
   }
 

@@ -1,6 +1,6 @@
 /* eslint max-lines: 0 -- data, made by hack/kubernetes-messages.ts */
 /** The release of Kubernetes whose messages these are. */
-export const messagesVersion = '0.32.3';
+export const messagesVersion = '0.36.4';
 
 /** API group and the package of its messages, without the version. */
 export const groupText = ` k8s.io.api.core
@@ -671,6 +671,7 @@ export const messageText = `.admission.v1.AdmissionRequest
 7 readyReplicas int32 o
 4 availableReplicas int32 o
 5 unavailableReplicas int32 o
+9 terminatingReplicas int32 op
 6 conditions .apps.v1.DeploymentCondition ro
 8 collisionCount int32 op
 
@@ -705,6 +706,7 @@ export const messageText = `.admission.v1.AdmissionRequest
 2 fullyLabeledReplicas int32 o
 4 readyReplicas int32 o
 5 availableReplicas int32 o
+7 terminatingReplicas int32 op
 3 observedGeneration int64 o
 6 conditions .apps.v1.ReplicaSetCondition ro
 
@@ -821,6 +823,7 @@ export const messageText = `.admission.v1.AdmissionRequest
 7 readyReplicas int32 o
 4 availableReplicas int32 o
 5 unavailableReplicas int32 o
+9 terminatingReplicas int32 op
 6 conditions .apps.v1beta1.DeploymentCondition ro
 8 collisionCount int32 op
 
@@ -986,6 +989,7 @@ export const messageText = `.admission.v1.AdmissionRequest
 7 readyReplicas int32 o
 4 availableReplicas int32 o
 5 unavailableReplicas int32 o
+9 terminatingReplicas int32 op
 6 conditions .apps.v1beta2.DeploymentCondition ro
 8 collisionCount int32 op
 
@@ -1020,6 +1024,7 @@ export const messageText = `.admission.v1.AdmissionRequest
 2 fullyLabeledReplicas int32 o
 4 readyReplicas int32 o
 5 availableReplicas int32 o
+7 terminatingReplicas int32 op
 3 observedGeneration int64 o
 6 conditions .apps.v1beta2.ReplicaSetCondition ro
 
@@ -1499,6 +1504,7 @@ export const messageText = `.admission.v1.AdmissionRequest
 3 stabilizationWindowSeconds int32 op
 1 selectPolicy string op
 2 policies .autoscaling.v2.HPAScalingPolicy ro
+4 tolerance ~api.resource.Quantity op
 
 .autoscaling.v2.HorizontalPodAutoscaler
 1 metadata ~apis.meta.v1.ObjectMeta o
@@ -2257,6 +2263,7 @@ export const messageText = `.admission.v1.AdmissionRequest
 8 resources .core.v1.ResourceRequirements o
 23 resizePolicy .core.v1.ContainerResizePolicy ro
 24 restartPolicy string op
+25 restartPolicyRules .core.v1.ContainerRestartRule ro
 9 volumeMounts .core.v1.VolumeMount ro
 21 volumeDevices .core.v1.VolumeDevice ro
 10 livenessProbe .core.v1.Probe op
@@ -2322,6 +2329,7 @@ export const messageText = `.admission.v1.AdmissionRequest
 12 volumeMounts .core.v1.VolumeMountStatus ro
 13 user .core.v1.ContainerUser op
 14 allocatedResourcesStatus .core.v1.ResourceStatus ro
+15 stopSignal string op
 
 .core.v1.ContainerUser
 1 linux .core.v1.LinuxContainerUser op
@@ -2386,6 +2394,7 @@ export const messageText = `.admission.v1.AdmissionRequest
 2 resourceFieldRef .core.v1.ResourceFieldSelector op
 3 configMapKeyRef .core.v1.ConfigMapKeySelector op
 4 secretKeyRef .core.v1.SecretKeySelector op
+5 fileKeyRef .core.v1.FileKeySelector op
 
 .core.v1.EphemeralContainer
 1 ephemeralContainerCommon .core.v1.EphemeralContainerCommon i
@@ -2403,6 +2412,7 @@ export const messageText = `.admission.v1.AdmissionRequest
 8 resources .core.v1.ResourceRequirements o
 23 resizePolicy .core.v1.ContainerResizePolicy ro
 24 restartPolicy string op
+25 restartPolicyRules .core.v1.ContainerRestartRule ro
 9 volumeMounts .core.v1.VolumeMount ro
 21 volumeDevices .core.v1.VolumeDevice ro
 10 livenessProbe .core.v1.Probe op
@@ -2563,6 +2573,7 @@ export const messageText = `.admission.v1.AdmissionRequest
 .core.v1.Lifecycle
 1 postStart .core.v1.LifecycleHandler op
 2 preStop .core.v1.LifecycleHandler op
+3 stopSignal string op
 
 .core.v1.LifecycleHandler
 1 exec .core.v1.ExecAction op
@@ -2732,6 +2743,7 @@ export const messageText = `.admission.v1.AdmissionRequest
 11 config .core.v1.NodeConfigStatus op
 12 runtimeHandlers .core.v1.NodeRuntimeHandler ro
 13 features .core.v1.NodeFeatures op
+14 declaredFeatures string ro
 
 .core.v1.NodeSystemInfo
 1 machineID string
@@ -2744,6 +2756,7 @@ export const messageText = `.admission.v1.AdmissionRequest
 8 kubeProxyVersion string
 9 operatingSystem string
 10 architecture string
+11 swap .core.v1.NodeSwapStatus op
 
 .core.v1.ObjectFieldSelector
 1 apiVersion string o
@@ -2889,6 +2902,7 @@ export const messageText = `.admission.v1.AdmissionRequest
 
 .core.v1.PodCondition
 1 type string
+7 observedGeneration int64 o
 2 status string
 3 lastProbeTime ~apis.meta.v1.Time o
 4 lastTransitionTime ~apis.meta.v1.Time o
@@ -3014,8 +3028,11 @@ export const messageText = `.admission.v1.AdmissionRequest
 38 schedulingGates .core.v1.PodSchedulingGate ro
 39 resourceClaims .core.v1.PodResourceClaim ro
 40 resources .core.v1.ResourceRequirements op
+41 hostnameOverride string op
+43 schedulingGroup .core.v1.PodSchedulingGroup op
 
 .core.v1.PodStatus
+17 observedGeneration int64 o
 1 phase string o
 2 conditions .core.v1.PodCondition ro
 3 message string o
@@ -3032,6 +3049,10 @@ export const messageText = `.admission.v1.AdmissionRequest
 13 ephemeralContainerStatuses .core.v1.ContainerStatus ro
 14 resize string o
 15 resourceClaimStatuses .core.v1.PodResourceClaimStatus ro
+18 extendedResourceClaimStatus .core.v1.PodExtendedResourceClaimStatus op
+19 allocatedResources ~api.resource.Quantity mo
+20 resources .core.v1.ResourceRequirements op
+21 nodeAllocatableResourceClaimStatuses .core.v1.NodeAllocatableResourceClaimStatus ro
 
 .core.v1.PodStatusResult
 1 metadata ~apis.meta.v1.ObjectMeta o
@@ -3166,6 +3187,7 @@ export const messageText = `.admission.v1.AdmissionRequest
 .core.v1.ResourceHealth
 1 resourceID string
 2 health string o
+6 message string op
 
 .core.v1.ResourceQuota
 1 metadata ~apis.meta.v1.ObjectMeta o
@@ -3440,6 +3462,7 @@ export const messageText = `.admission.v1.AdmissionRequest
 2 mountPath string
 3 readOnly bool o
 4 recursiveReadOnly string op
+5 volumeStatus .core.v1.VolumeStatus op
 
 .core.v1.VolumeNodeAffinity
 1 required .core.v1.NodeSelector op
@@ -3450,6 +3473,7 @@ export const messageText = `.admission.v1.AdmissionRequest
 3 configMap .core.v1.ConfigMapProjection op
 4 serviceAccountToken .core.v1.ServiceAccountTokenProjection op
 5 clusterTrustBundle .core.v1.ClusterTrustBundleProjection op
+6 podCertificate .core.v1.PodCertificateProjection op
 
 .core.v1.VolumeResourceRequirements
 1 limits ~api.resource.Quantity mo
@@ -3520,6 +3544,7 @@ export const messageText = `.admission.v1.AdmissionRequest
 
 .discovery.v1.EndpointHints
 1 forZones .discovery.v1.ForZone ro
+2 forNodes .discovery.v1.ForNode ro
 
 .discovery.v1.EndpointPort
 1 name string op
@@ -3556,6 +3581,7 @@ export const messageText = `.admission.v1.AdmissionRequest
 
 .discovery.v1beta1.EndpointHints
 1 forZones .discovery.v1beta1.ForZone ro
+2 forNodes .discovery.v1beta1.ForNode ro
 
 .discovery.v1beta1.EndpointPort
 1 name string op
@@ -3706,6 +3732,7 @@ export const messageText = `.admission.v1.AdmissionRequest
 7 readyReplicas int32 o
 4 availableReplicas int32 o
 5 unavailableReplicas int32 o
+9 terminatingReplicas int32 op
 6 conditions .extensions.v1beta1.DeploymentCondition ro
 8 collisionCount int32 op
 
@@ -3831,6 +3858,7 @@ export const messageText = `.admission.v1.AdmissionRequest
 2 fullyLabeledReplicas int32 o
 4 readyReplicas int32 o
 5 availableReplicas int32 o
+7 terminatingReplicas int32 op
 3 observedGeneration int64 o
 6 conditions .extensions.v1beta1.ReplicaSetCondition ro
 
@@ -4989,17 +5017,29 @@ export const messageText = `.admission.v1.AdmissionRequest
 1 driver string
 2 pool string
 3 device string
+7 shareID string op
 4 conditions ~apis.meta.v1.Condition r
-5 data ~runtime.RawExtension o
+5 data ~runtime.RawExtension op
 6 networkData .resource.v1beta1.NetworkDeviceData op
 
 .resource.v1beta1.AllocationResult
 1 devices .resource.v1beta1.DeviceAllocationResult o
 3 nodeSelector .core.v1.NodeSelector op
+5 allocationTimestamp ~apis.meta.v1.Time op
 
 .resource.v1beta1.BasicDevice
 1 attributes .resource.v1beta1.DeviceAttribute mo
 2 capacity .resource.v1beta1.DeviceCapacity mo
+3 consumesCounters .resource.v1beta1.DeviceCounterConsumption ro
+4 nodeName string op
+5 nodeSelector .core.v1.NodeSelector op
+6 allNodes bool op
+7 taints .resource.v1beta1.DeviceTaint ro
+8 bindsToNode bool op
+9 bindingConditions string ro
+10 bindingFailureConditions string ro
+11 allowMultipleAllocations bool op
+12 nodeAllocatableResourceMappings .resource.v1beta1.NodeAllocatableResourceMapping mo
 
 .resource.v1beta1.CELDeviceSelector
 1 expression string
@@ -5022,9 +5062,14 @@ export const messageText = `.admission.v1.AdmissionRequest
 3 bool bool op
 4 string string op
 5 version string op
+6 ints int64 ro
+7 bools bool ro
+8 strings string ro
+9 versions string ro
 
 .resource.v1beta1.DeviceCapacity
 1 value ~api.resource.Quantity
+2 requestPolicy .resource.v1beta1.CapacityRequestPolicy op
 
 .resource.v1beta1.DeviceClaim
 1 requests .resource.v1beta1.DeviceRequest r
@@ -5049,6 +5094,7 @@ export const messageText = `.admission.v1.AdmissionRequest
 .resource.v1beta1.DeviceClassSpec
 1 selectors .resource.v1beta1.DeviceSelector ro
 2 config .resource.v1beta1.DeviceClassConfiguration ro
+4 extendedResourceName string op
 
 .resource.v1beta1.DeviceConfiguration
 1 opaque .resource.v1beta1.OpaqueDeviceConfiguration op
@@ -5056,6 +5102,7 @@ export const messageText = `.admission.v1.AdmissionRequest
 .resource.v1beta1.DeviceConstraint
 1 requests string ro
 2 matchAttribute string op
+3 distinctAttribute string op
 
 .resource.v1beta1.DeviceRequest
 1 name string
@@ -5064,13 +5111,21 @@ export const messageText = `.admission.v1.AdmissionRequest
 4 allocationMode string o
 5 count int64 o
 6 adminAccess bool op
+7 firstAvailable .resource.v1beta1.DeviceSubRequest ro
+8 tolerations .resource.v1beta1.DeviceToleration ro
+9 capacity .resource.v1beta1.CapacityRequirements op
 
 .resource.v1beta1.DeviceRequestAllocationResult
 1 request string
 2 driver string
 3 pool string
 4 device string
-5 adminAccess bool p
+5 adminAccess bool op
+6 tolerations .resource.v1beta1.DeviceToleration ro
+7 bindingConditions string ro
+8 bindingFailureConditions string ro
+9 shareID string op
+10 consumedCapacity ~api.resource.Quantity mo
 
 .resource.v1beta1.DeviceSelector
 1 cel .resource.v1beta1.CELDeviceSelector op
@@ -5138,7 +5193,9 @@ export const messageText = `.admission.v1.AdmissionRequest
 3 nodeName string o
 4 nodeSelector .core.v1.NodeSelector op
 5 allNodes bool o
-6 devices .resource.v1beta1.Device r
+6 devices .resource.v1beta1.Device ro
+7 perDeviceNodeSelection bool op
+8 sharedCounters .resource.v1beta1.CounterSet ro
 
 .scheduling.v1.PriorityClass
 1 metadata ~apis.meta.v1.ObjectMeta o
@@ -5190,6 +5247,9 @@ export const messageText = `.admission.v1.AdmissionRequest
 6 tokenRequests .storage.v1.TokenRequest ro
 7 requiresRepublish bool op
 8 seLinuxMount bool op
+9 nodeAllocatableUpdatePeriodSeconds int64 op
+10 serviceAccountTokenInSecrets bool op
+11 preventPodSchedulingIfMissing bool op
 
 .storage.v1.CSINode
 1 metadata ~apis.meta.v1.ObjectMeta o
@@ -5264,6 +5324,7 @@ export const messageText = `.admission.v1.AdmissionRequest
 .storage.v1.VolumeError
 1 time ~apis.meta.v1.Time o
 2 message string o
+3 errorCode int32 op
 
 .storage.v1.VolumeNodeResources
 1 count int32 op
@@ -5315,6 +5376,7 @@ export const messageText = `.admission.v1.AdmissionRequest
 .storage.v1alpha1.VolumeError
 1 time ~apis.meta.v1.Time o
 2 message string o
+3 errorCode int32 op
 
 .storage.v1beta1.CSIDriver
 1 metadata ~apis.meta.v1.ObjectMeta o
@@ -5333,6 +5395,9 @@ export const messageText = `.admission.v1.AdmissionRequest
 6 tokenRequests .storage.v1beta1.TokenRequest ro
 7 requiresRepublish bool op
 8 seLinuxMount bool op
+9 nodeAllocatableUpdatePeriodSeconds int64 op
+10 serviceAccountTokenInSecrets bool op
+11 preventPodSchedulingIfMissing bool op
 
 .storage.v1beta1.CSINode
 1 metadata ~apis.meta.v1.ObjectMeta o
@@ -5416,6 +5481,7 @@ export const messageText = `.admission.v1.AdmissionRequest
 .storage.v1beta1.VolumeError
 1 time ~apis.meta.v1.Time o
 2 message string o
+3 errorCode int32 op
 
 .storage.v1beta1.VolumeNodeResources
 1 count int32 op
@@ -5568,6 +5634,7 @@ export const messageText = `.admission.v1.AdmissionRequest
 2 resourceVersion string o
 3 continue string o
 4 remainingItemCount int64 op
+5 shardInfo ~apis.meta.v1.ShardInfo op
 
 ~apis.meta.v1.ListOptions
 1 labelSelector string o
@@ -5580,6 +5647,7 @@ export const messageText = `.admission.v1.AdmissionRequest
 7 limit int64 o
 8 continue string o
 11 sendInitialEvents bool op
+15 shardSelector string o
 
 ~apis.meta.v1.ManagedFieldsEntry
 1 manager string o
@@ -5714,4 +5782,935 @@ export const messageText = `.admission.v1.AdmissionRequest
 ~util.intstr.IntOrString
 1 type int64
 2 intVal int32
-3 strVal string`;
+3 strVal string
+
+.admissionregistration.v1.ApplyConfiguration
+1 expression string o
+
+.admissionregistration.v1.JSONPatch
+1 expression string o
+
+.admissionregistration.v1.MutatingAdmissionPolicy
+1 metadata ~apis.meta.v1.ObjectMeta o
+2 spec .admissionregistration.v1.MutatingAdmissionPolicySpec o
+
+.admissionregistration.v1.MutatingAdmissionPolicyBinding
+1 metadata ~apis.meta.v1.ObjectMeta o
+2 spec .admissionregistration.v1.MutatingAdmissionPolicyBindingSpec o
+
+.admissionregistration.v1.MutatingAdmissionPolicyBindingList
+1 metadata ~apis.meta.v1.ListMeta o
+2 items .admissionregistration.v1.MutatingAdmissionPolicyBinding r
+
+.admissionregistration.v1.MutatingAdmissionPolicyBindingSpec
+1 policyName string o
+2 paramRef .admissionregistration.v1.ParamRef op
+3 matchResources .admissionregistration.v1.MatchResources op
+
+.admissionregistration.v1.MutatingAdmissionPolicyList
+1 metadata ~apis.meta.v1.ListMeta o
+2 items .admissionregistration.v1.MutatingAdmissionPolicy r
+
+.admissionregistration.v1.MutatingAdmissionPolicySpec
+1 paramKind .admissionregistration.v1.ParamKind op
+2 matchConstraints .admissionregistration.v1.MatchResources op
+3 variables .admissionregistration.v1.Variable ro
+4 mutations .admissionregistration.v1.Mutation ro
+5 failurePolicy string op
+6 matchConditions .admissionregistration.v1.MatchCondition ro
+7 reinvocationPolicy string o
+
+.admissionregistration.v1.Mutation
+2 patchType string
+3 applyConfiguration .admissionregistration.v1.ApplyConfiguration op
+4 jsonPatch .admissionregistration.v1.JSONPatch op
+
+.admissionregistration.v1beta1.ApplyConfiguration
+1 expression string o
+
+.admissionregistration.v1beta1.JSONPatch
+1 expression string o
+
+.admissionregistration.v1beta1.MutatingAdmissionPolicy
+1 metadata ~apis.meta.v1.ObjectMeta o
+2 spec .admissionregistration.v1beta1.MutatingAdmissionPolicySpec o
+
+.admissionregistration.v1beta1.MutatingAdmissionPolicyBinding
+1 metadata ~apis.meta.v1.ObjectMeta o
+2 spec .admissionregistration.v1beta1.MutatingAdmissionPolicyBindingSpec o
+
+.admissionregistration.v1beta1.MutatingAdmissionPolicyBindingList
+1 metadata ~apis.meta.v1.ListMeta o
+2 items .admissionregistration.v1beta1.MutatingAdmissionPolicyBinding r
+
+.admissionregistration.v1beta1.MutatingAdmissionPolicyBindingSpec
+1 policyName string o
+2 paramRef .admissionregistration.v1beta1.ParamRef op
+3 matchResources .admissionregistration.v1beta1.MatchResources op
+
+.admissionregistration.v1beta1.MutatingAdmissionPolicyList
+1 metadata ~apis.meta.v1.ListMeta o
+2 items .admissionregistration.v1beta1.MutatingAdmissionPolicy r
+
+.admissionregistration.v1beta1.MutatingAdmissionPolicySpec
+1 paramKind .admissionregistration.v1beta1.ParamKind op
+2 matchConstraints .admissionregistration.v1beta1.MatchResources op
+3 variables .admissionregistration.v1beta1.Variable ro
+4 mutations .admissionregistration.v1beta1.Mutation ro
+5 failurePolicy string op
+6 matchConditions .admissionregistration.v1beta1.MatchCondition ro
+7 reinvocationPolicy string o
+
+.admissionregistration.v1beta1.Mutation
+2 patchType string
+3 applyConfiguration .admissionregistration.v1beta1.ApplyConfiguration op
+4 jsonPatch .admissionregistration.v1beta1.JSONPatch op
+
+.certificates.v1beta1.ClusterTrustBundle
+1 metadata ~apis.meta.v1.ObjectMeta o
+2 spec .certificates.v1beta1.ClusterTrustBundleSpec
+
+.certificates.v1beta1.ClusterTrustBundleList
+1 metadata ~apis.meta.v1.ListMeta o
+2 items .certificates.v1beta1.ClusterTrustBundle r
+
+.certificates.v1beta1.ClusterTrustBundleSpec
+1 signerName string o
+2 trustBundle string
+
+.certificates.v1beta1.PodCertificateRequest
+1 metadata ~apis.meta.v1.ObjectMeta o
+2 spec .certificates.v1beta1.PodCertificateRequestSpec
+3 status .certificates.v1beta1.PodCertificateRequestStatus o
+
+.certificates.v1beta1.PodCertificateRequestList
+1 metadata ~apis.meta.v1.ListMeta o
+2 items .certificates.v1beta1.PodCertificateRequest r
+
+.certificates.v1beta1.PodCertificateRequestSpec
+1 signerName string
+2 podName string
+3 podUID string
+4 serviceAccountName string
+5 serviceAccountUID string
+6 nodeName string
+7 nodeUID string
+8 maxExpirationSeconds int32 op
+9 pkixPublicKey bytes
+10 proofOfPossession bytes
+12 stubPKCS10Request bytes
+11 unverifiedUserAnnotations string mo
+
+.certificates.v1beta1.PodCertificateRequestStatus
+1 conditions ~apis.meta.v1.Condition ro
+2 certificateChain string o
+4 notBefore ~apis.meta.v1.Time op
+5 beginRefreshAt ~apis.meta.v1.Time op
+6 notAfter ~apis.meta.v1.Time op
+
+.coordination.v1beta1.LeaseCandidate
+1 metadata ~apis.meta.v1.ObjectMeta o
+2 spec .coordination.v1beta1.LeaseCandidateSpec o
+
+.coordination.v1beta1.LeaseCandidateList
+1 metadata ~apis.meta.v1.ListMeta o
+2 items .coordination.v1beta1.LeaseCandidate r
+
+.coordination.v1beta1.LeaseCandidateSpec
+1 leaseName string
+2 pingTime ~apis.meta.v1.MicroTime op
+3 renewTime ~apis.meta.v1.MicroTime op
+4 binaryVersion string
+5 emulationVersion string o
+6 strategy string o
+
+.core.v1.ContainerExtendedResourceRequest
+1 containerName string
+2 resourceName string
+3 requestName string
+
+.core.v1.ContainerRestartRule
+1 action string o
+2 exitCodes .core.v1.ContainerRestartRuleOnExitCodes op
+
+.core.v1.ContainerRestartRuleOnExitCodes
+1 operator string o
+2 values int32 ro
+
+.core.v1.FileKeySelector
+1 volumeName string
+2 path string
+3 key string
+4 optional bool op
+
+.core.v1.ImageVolumeStatus
+1 imageRef string o
+
+.core.v1.NodeAllocatableResourceClaimStatus
+1 resourceClaimName string
+2 containers string ro
+3 resources ~api.resource.Quantity m
+
+.core.v1.NodeSwapStatus
+1 capacity int64 op
+
+.core.v1.PodCertificateProjection
+1 signerName string o
+2 keyType string o
+3 maxExpirationSeconds int32 op
+4 credentialBundlePath string o
+5 keyPath string o
+6 certificateChainPath string o
+7 userAnnotations string mo
+
+.core.v1.PodExtendedResourceClaimStatus
+1 requestMappings .core.v1.ContainerExtendedResourceRequest r
+2 resourceClaimName string
+
+.core.v1.PodSchedulingGroup
+1 podGroupName string op
+
+.core.v1.VolumeStatus
+1 image .core.v1.ImageVolumeStatus op
+
+.discovery.v1.ForNode
+1 name string
+
+.discovery.v1beta1.ForNode
+1 name string
+
+.networking.v1.IPAddress
+1 metadata ~apis.meta.v1.ObjectMeta o
+2 spec .networking.v1.IPAddressSpec o
+
+.networking.v1.IPAddressList
+1 metadata ~apis.meta.v1.ListMeta o
+2 items .networking.v1.IPAddress r
+
+.networking.v1.IPAddressSpec
+1 parentRef .networking.v1.ParentReference op
+
+.networking.v1.ParentReference
+1 group string o
+2 resource string o
+3 namespace string o
+4 name string o
+
+.networking.v1.ServiceCIDR
+1 metadata ~apis.meta.v1.ObjectMeta o
+2 spec .networking.v1.ServiceCIDRSpec o
+3 status .networking.v1.ServiceCIDRStatus o
+
+.networking.v1.ServiceCIDRList
+1 metadata ~apis.meta.v1.ListMeta o
+2 items .networking.v1.ServiceCIDR r
+
+.networking.v1.ServiceCIDRSpec
+1 cidrs string ro
+
+.networking.v1.ServiceCIDRStatus
+1 conditions ~apis.meta.v1.Condition ro
+
+.resource.v1.AllocatedDeviceStatus
+1 driver string
+2 pool string
+3 device string
+7 shareID string op
+4 conditions ~apis.meta.v1.Condition r
+5 data ~runtime.RawExtension op
+6 networkData .resource.v1.NetworkDeviceData op
+
+.resource.v1.AllocationResult
+1 devices .resource.v1.DeviceAllocationResult o
+3 nodeSelector .core.v1.NodeSelector op
+5 allocationTimestamp ~apis.meta.v1.Time op
+
+.resource.v1.CELDeviceSelector
+1 expression string
+
+.resource.v1.CapacityRequestPolicy
+1 default ~api.resource.Quantity p
+3 validValues ~api.resource.Quantity ro
+4 validRange .resource.v1.CapacityRequestPolicyRange op
+
+.resource.v1.CapacityRequestPolicyRange
+1 min ~api.resource.Quantity op
+2 max ~api.resource.Quantity op
+3 step ~api.resource.Quantity op
+
+.resource.v1.CapacityRequirements
+1 requests ~api.resource.Quantity mo
+
+.resource.v1.Counter
+1 value ~api.resource.Quantity
+
+.resource.v1.CounterSet
+1 name string
+2 counters .resource.v1.Counter mo
+
+.resource.v1.Device
+1 name string
+2 attributes .resource.v1.DeviceAttribute mo
+3 capacity .resource.v1.DeviceCapacity mo
+4 consumesCounters .resource.v1.DeviceCounterConsumption ro
+5 nodeName string op
+6 nodeSelector .core.v1.NodeSelector op
+7 allNodes bool op
+8 taints .resource.v1.DeviceTaint ro
+9 bindsToNode bool op
+10 bindingConditions string ro
+11 bindingFailureConditions string ro
+12 allowMultipleAllocations bool op
+13 nodeAllocatableResourceMappings .resource.v1.NodeAllocatableResourceMapping mo
+
+.resource.v1.DeviceAllocationConfiguration
+1 source string
+2 requests string ro
+3 deviceConfiguration .resource.v1.DeviceConfiguration i
+
+.resource.v1.DeviceAllocationResult
+1 results .resource.v1.DeviceRequestAllocationResult ro
+2 config .resource.v1.DeviceAllocationConfiguration ro
+
+.resource.v1.DeviceAttribute
+2 int int64 op
+3 bool bool op
+4 string string op
+5 version string op
+6 ints int64 ro
+7 bools bool ro
+8 strings string ro
+9 versions string ro
+
+.resource.v1.DeviceCapacity
+1 value ~api.resource.Quantity
+2 requestPolicy .resource.v1.CapacityRequestPolicy op
+
+.resource.v1.DeviceClaim
+1 requests .resource.v1.DeviceRequest r
+2 constraints .resource.v1.DeviceConstraint ro
+3 config .resource.v1.DeviceClaimConfiguration ro
+
+.resource.v1.DeviceClaimConfiguration
+1 requests string ro
+2 deviceConfiguration .resource.v1.DeviceConfiguration i
+
+.resource.v1.DeviceClass
+1 metadata ~apis.meta.v1.ObjectMeta o
+2 spec .resource.v1.DeviceClassSpec
+
+.resource.v1.DeviceClassConfiguration
+1 deviceConfiguration .resource.v1.DeviceConfiguration i
+
+.resource.v1.DeviceClassList
+1 metadata ~apis.meta.v1.ListMeta o
+2 items .resource.v1.DeviceClass r
+
+.resource.v1.DeviceClassSpec
+1 selectors .resource.v1.DeviceSelector ro
+2 config .resource.v1.DeviceClassConfiguration ro
+4 extendedResourceName string op
+
+.resource.v1.DeviceConfiguration
+1 opaque .resource.v1.OpaqueDeviceConfiguration op
+
+.resource.v1.DeviceConstraint
+1 requests string ro
+2 matchAttribute string op
+3 distinctAttribute string op
+
+.resource.v1.DeviceCounterConsumption
+1 counterSet string
+2 counters .resource.v1.Counter mo
+
+.resource.v1.DeviceRequest
+1 name string
+2 exactly .resource.v1.ExactDeviceRequest op
+3 firstAvailable .resource.v1.DeviceSubRequest ro
+
+.resource.v1.DeviceRequestAllocationResult
+1 request string
+2 driver string
+3 pool string
+4 device string
+5 adminAccess bool op
+6 tolerations .resource.v1.DeviceToleration ro
+7 bindingConditions string ro
+8 bindingFailureConditions string ro
+9 shareID string op
+10 consumedCapacity ~api.resource.Quantity mo
+
+.resource.v1.DeviceSelector
+1 cel .resource.v1.CELDeviceSelector op
+
+.resource.v1.DeviceSubRequest
+1 name string
+2 deviceClassName string
+3 selectors .resource.v1.DeviceSelector ro
+4 allocationMode string o
+5 count int64 o
+6 tolerations .resource.v1.DeviceToleration ro
+7 capacity .resource.v1.CapacityRequirements op
+
+.resource.v1.DeviceTaint
+1 key string
+2 value string o
+3 effect string
+4 timeAdded ~apis.meta.v1.Time op
+
+.resource.v1.DeviceToleration
+1 key string o
+2 operator string o
+3 value string o
+4 effect string o
+5 tolerationSeconds int64 op
+
+.resource.v1.ExactDeviceRequest
+1 deviceClassName string
+2 selectors .resource.v1.DeviceSelector ro
+3 allocationMode string o
+4 count int64 o
+5 adminAccess bool op
+6 tolerations .resource.v1.DeviceToleration ro
+7 capacity .resource.v1.CapacityRequirements op
+
+.resource.v1.NetworkDeviceData
+1 interfaceName string o
+2 ips string ro
+3 hardwareAddress string o
+
+.resource.v1.NodeAllocatableResourceMapping
+1 capacityKey string op
+2 allocationMultiplier ~api.resource.Quantity op
+
+.resource.v1.OpaqueDeviceConfiguration
+1 driver string
+2 parameters ~runtime.RawExtension
+
+.resource.v1.ResourceClaim
+1 metadata ~apis.meta.v1.ObjectMeta o
+2 spec .resource.v1.ResourceClaimSpec
+3 status .resource.v1.ResourceClaimStatus o
+
+.resource.v1.ResourceClaimConsumerReference
+1 apiGroup string o
+3 resource string
+4 name string
+5 uid string
+
+.resource.v1.ResourceClaimList
+1 metadata ~apis.meta.v1.ListMeta o
+2 items .resource.v1.ResourceClaim r
+
+.resource.v1.ResourceClaimSpec
+1 devices .resource.v1.DeviceClaim
+
+.resource.v1.ResourceClaimStatus
+1 allocation .resource.v1.AllocationResult op
+2 reservedFor .resource.v1.ResourceClaimConsumerReference ro
+4 devices .resource.v1.AllocatedDeviceStatus ro
+
+.resource.v1.ResourceClaimTemplate
+1 metadata ~apis.meta.v1.ObjectMeta o
+2 spec .resource.v1.ResourceClaimTemplateSpec
+
+.resource.v1.ResourceClaimTemplateList
+1 metadata ~apis.meta.v1.ListMeta o
+2 items .resource.v1.ResourceClaimTemplate r
+
+.resource.v1.ResourceClaimTemplateSpec
+1 metadata ~apis.meta.v1.ObjectMeta o
+2 spec .resource.v1.ResourceClaimSpec
+
+.resource.v1.ResourcePool
+1 name string
+2 generation int64
+3 resourceSliceCount int64
+
+.resource.v1.ResourceSlice
+1 metadata ~apis.meta.v1.ObjectMeta o
+2 spec .resource.v1.ResourceSliceSpec
+
+.resource.v1.ResourceSliceList
+1 metadata ~apis.meta.v1.ListMeta o
+2 items .resource.v1.ResourceSlice r
+
+.resource.v1.ResourceSliceSpec
+1 driver string
+2 pool .resource.v1.ResourcePool
+3 nodeName string op
+4 nodeSelector .core.v1.NodeSelector op
+5 allNodes bool op
+6 devices .resource.v1.Device ro
+7 perDeviceNodeSelection bool op
+8 sharedCounters .resource.v1.CounterSet ro
+
+.resource.v1alpha3.DeviceTaint
+1 key string
+2 value string o
+3 effect string
+4 timeAdded ~apis.meta.v1.Time op
+
+.resource.v1alpha3.DeviceTaintRule
+1 metadata ~apis.meta.v1.ObjectMeta o
+2 spec .resource.v1alpha3.DeviceTaintRuleSpec
+3 status .resource.v1alpha3.DeviceTaintRuleStatus o
+
+.resource.v1alpha3.DeviceTaintRuleList
+1 metadata ~apis.meta.v1.ListMeta o
+2 items .resource.v1alpha3.DeviceTaintRule r
+
+.resource.v1alpha3.DeviceTaintRuleSpec
+1 deviceSelector .resource.v1alpha3.DeviceTaintSelector op
+2 taint .resource.v1alpha3.DeviceTaint o
+
+.resource.v1alpha3.DeviceTaintRuleStatus
+1 conditions ~apis.meta.v1.Condition ro
+
+.resource.v1alpha3.DeviceTaintSelector
+2 driver string op
+3 pool string op
+4 device string op
+
+.resource.v1alpha3.PoolStatus
+1 driver string o
+2 poolName string o
+9 generation int64
+8 resourceSliceCount int32 op
+4 totalDevices int32 op
+5 allocatedDevices int32 op
+6 availableDevices int32 op
+7 unavailableDevices int32 op
+3 nodeName string op
+10 validationError string op
+
+.resource.v1alpha3.ResourcePoolStatusRequest
+1 metadata ~apis.meta.v1.ObjectMeta o
+2 spec .resource.v1alpha3.ResourcePoolStatusRequestSpec
+3 status .resource.v1alpha3.ResourcePoolStatusRequestStatus op
+
+.resource.v1alpha3.ResourcePoolStatusRequestList
+1 metadata ~apis.meta.v1.ListMeta o
+2 items .resource.v1alpha3.ResourcePoolStatusRequest r
+
+.resource.v1alpha3.ResourcePoolStatusRequestSpec
+1 driver string
+2 poolName string op
+3 limit int32 op
+
+.resource.v1alpha3.ResourcePoolStatusRequestStatus
+6 poolCount int32 op
+2 pools .resource.v1alpha3.PoolStatus ro
+3 conditions ~apis.meta.v1.Condition ro
+
+.resource.v1beta1.CapacityRequestPolicy
+1 default ~api.resource.Quantity p
+3 validValues ~api.resource.Quantity ro
+4 validRange .resource.v1beta1.CapacityRequestPolicyRange op
+
+.resource.v1beta1.CapacityRequestPolicyRange
+1 min ~api.resource.Quantity op
+2 max ~api.resource.Quantity op
+3 step ~api.resource.Quantity op
+
+.resource.v1beta1.CapacityRequirements
+1 requests ~api.resource.Quantity mo
+
+.resource.v1beta1.Counter
+1 value ~api.resource.Quantity
+
+.resource.v1beta1.CounterSet
+1 name string
+2 counters .resource.v1beta1.Counter mo
+
+.resource.v1beta1.DeviceCounterConsumption
+1 counterSet string
+2 counters .resource.v1beta1.Counter mo
+
+.resource.v1beta1.DeviceSubRequest
+1 name string
+2 deviceClassName string
+3 selectors .resource.v1beta1.DeviceSelector ro
+4 allocationMode string o
+5 count int64 o
+7 tolerations .resource.v1beta1.DeviceToleration ro
+8 capacity .resource.v1beta1.CapacityRequirements op
+
+.resource.v1beta1.DeviceTaint
+1 key string
+2 value string o
+3 effect string
+4 timeAdded ~apis.meta.v1.Time op
+
+.resource.v1beta1.DeviceToleration
+1 key string o
+2 operator string o
+3 value string o
+4 effect string o
+5 tolerationSeconds int64 op
+
+.resource.v1beta1.NodeAllocatableResourceMapping
+1 capacityKey string op
+2 allocationMultiplier ~api.resource.Quantity op
+
+.resource.v1beta2.AllocatedDeviceStatus
+1 driver string
+2 pool string
+3 device string
+7 shareID string op
+4 conditions ~apis.meta.v1.Condition r
+5 data ~runtime.RawExtension op
+6 networkData .resource.v1beta2.NetworkDeviceData op
+
+.resource.v1beta2.AllocationResult
+1 devices .resource.v1beta2.DeviceAllocationResult o
+3 nodeSelector .core.v1.NodeSelector op
+5 allocationTimestamp ~apis.meta.v1.Time op
+
+.resource.v1beta2.CELDeviceSelector
+1 expression string
+
+.resource.v1beta2.CapacityRequestPolicy
+1 default ~api.resource.Quantity p
+3 validValues ~api.resource.Quantity ro
+4 validRange .resource.v1beta2.CapacityRequestPolicyRange op
+
+.resource.v1beta2.CapacityRequestPolicyRange
+1 min ~api.resource.Quantity op
+2 max ~api.resource.Quantity op
+3 step ~api.resource.Quantity op
+
+.resource.v1beta2.CapacityRequirements
+1 requests ~api.resource.Quantity mo
+
+.resource.v1beta2.Counter
+1 value ~api.resource.Quantity
+
+.resource.v1beta2.CounterSet
+1 name string
+2 counters .resource.v1beta2.Counter mo
+
+.resource.v1beta2.Device
+1 name string
+2 attributes .resource.v1beta2.DeviceAttribute mo
+3 capacity .resource.v1beta2.DeviceCapacity mo
+4 consumesCounters .resource.v1beta2.DeviceCounterConsumption ro
+5 nodeName string op
+6 nodeSelector .core.v1.NodeSelector op
+7 allNodes bool op
+8 taints .resource.v1beta2.DeviceTaint ro
+9 bindsToNode bool op
+10 bindingConditions string ro
+11 bindingFailureConditions string ro
+12 allowMultipleAllocations bool op
+13 nodeAllocatableResourceMappings .resource.v1beta2.NodeAllocatableResourceMapping mo
+
+.resource.v1beta2.DeviceAllocationConfiguration
+1 source string
+2 requests string ro
+3 deviceConfiguration .resource.v1beta2.DeviceConfiguration i
+
+.resource.v1beta2.DeviceAllocationResult
+1 results .resource.v1beta2.DeviceRequestAllocationResult ro
+2 config .resource.v1beta2.DeviceAllocationConfiguration ro
+
+.resource.v1beta2.DeviceAttribute
+2 int int64 op
+3 bool bool op
+4 string string op
+5 version string op
+6 ints int64 ro
+7 bools bool ro
+8 strings string ro
+9 versions string ro
+
+.resource.v1beta2.DeviceCapacity
+1 value ~api.resource.Quantity
+2 requestPolicy .resource.v1beta2.CapacityRequestPolicy op
+
+.resource.v1beta2.DeviceClaim
+1 requests .resource.v1beta2.DeviceRequest r
+2 constraints .resource.v1beta2.DeviceConstraint ro
+3 config .resource.v1beta2.DeviceClaimConfiguration ro
+
+.resource.v1beta2.DeviceClaimConfiguration
+1 requests string ro
+2 deviceConfiguration .resource.v1beta2.DeviceConfiguration i
+
+.resource.v1beta2.DeviceClass
+1 metadata ~apis.meta.v1.ObjectMeta o
+2 spec .resource.v1beta2.DeviceClassSpec
+
+.resource.v1beta2.DeviceClassConfiguration
+1 deviceConfiguration .resource.v1beta2.DeviceConfiguration i
+
+.resource.v1beta2.DeviceClassList
+1 metadata ~apis.meta.v1.ListMeta o
+2 items .resource.v1beta2.DeviceClass r
+
+.resource.v1beta2.DeviceClassSpec
+1 selectors .resource.v1beta2.DeviceSelector ro
+2 config .resource.v1beta2.DeviceClassConfiguration ro
+4 extendedResourceName string op
+
+.resource.v1beta2.DeviceConfiguration
+1 opaque .resource.v1beta2.OpaqueDeviceConfiguration op
+
+.resource.v1beta2.DeviceConstraint
+1 requests string ro
+2 matchAttribute string op
+3 distinctAttribute string op
+
+.resource.v1beta2.DeviceCounterConsumption
+1 counterSet string
+2 counters .resource.v1beta2.Counter mo
+
+.resource.v1beta2.DeviceRequest
+1 name string
+2 exactly .resource.v1beta2.ExactDeviceRequest op
+3 firstAvailable .resource.v1beta2.DeviceSubRequest ro
+
+.resource.v1beta2.DeviceRequestAllocationResult
+1 request string
+2 driver string
+3 pool string
+4 device string
+5 adminAccess bool op
+6 tolerations .resource.v1beta2.DeviceToleration ro
+7 bindingConditions string ro
+8 bindingFailureConditions string ro
+9 shareID string op
+10 consumedCapacity ~api.resource.Quantity mo
+
+.resource.v1beta2.DeviceSelector
+1 cel .resource.v1beta2.CELDeviceSelector op
+
+.resource.v1beta2.DeviceSubRequest
+1 name string
+2 deviceClassName string
+3 selectors .resource.v1beta2.DeviceSelector ro
+4 allocationMode string o
+5 count int64 o
+6 tolerations .resource.v1beta2.DeviceToleration ro
+7 capacity .resource.v1beta2.CapacityRequirements op
+
+.resource.v1beta2.DeviceTaint
+1 key string
+2 value string o
+3 effect string
+4 timeAdded ~apis.meta.v1.Time op
+
+.resource.v1beta2.DeviceTaintRule
+1 metadata ~apis.meta.v1.ObjectMeta o
+2 spec .resource.v1beta2.DeviceTaintRuleSpec
+3 status .resource.v1beta2.DeviceTaintRuleStatus o
+
+.resource.v1beta2.DeviceTaintRuleList
+1 metadata ~apis.meta.v1.ListMeta o
+2 items .resource.v1beta2.DeviceTaintRule r
+
+.resource.v1beta2.DeviceTaintRuleSpec
+1 deviceSelector .resource.v1beta2.DeviceTaintSelector op
+2 taint .resource.v1beta2.DeviceTaint o
+
+.resource.v1beta2.DeviceTaintRuleStatus
+1 conditions ~apis.meta.v1.Condition ro
+
+.resource.v1beta2.DeviceTaintSelector
+2 driver string op
+3 pool string op
+4 device string op
+
+.resource.v1beta2.DeviceToleration
+1 key string o
+2 operator string o
+3 value string o
+4 effect string o
+5 tolerationSeconds int64 op
+
+.resource.v1beta2.ExactDeviceRequest
+1 deviceClassName string
+2 selectors .resource.v1beta2.DeviceSelector ro
+3 allocationMode string o
+4 count int64 o
+5 adminAccess bool op
+6 tolerations .resource.v1beta2.DeviceToleration ro
+7 capacity .resource.v1beta2.CapacityRequirements op
+
+.resource.v1beta2.NetworkDeviceData
+1 interfaceName string o
+2 ips string ro
+3 hardwareAddress string o
+
+.resource.v1beta2.NodeAllocatableResourceMapping
+1 capacityKey string op
+2 allocationMultiplier ~api.resource.Quantity op
+
+.resource.v1beta2.OpaqueDeviceConfiguration
+1 driver string
+2 parameters ~runtime.RawExtension
+
+.resource.v1beta2.ResourceClaim
+1 metadata ~apis.meta.v1.ObjectMeta o
+2 spec .resource.v1beta2.ResourceClaimSpec
+3 status .resource.v1beta2.ResourceClaimStatus o
+
+.resource.v1beta2.ResourceClaimConsumerReference
+1 apiGroup string o
+3 resource string
+4 name string
+5 uid string
+
+.resource.v1beta2.ResourceClaimList
+1 metadata ~apis.meta.v1.ListMeta o
+2 items .resource.v1beta2.ResourceClaim r
+
+.resource.v1beta2.ResourceClaimSpec
+1 devices .resource.v1beta2.DeviceClaim
+
+.resource.v1beta2.ResourceClaimStatus
+1 allocation .resource.v1beta2.AllocationResult op
+2 reservedFor .resource.v1beta2.ResourceClaimConsumerReference ro
+4 devices .resource.v1beta2.AllocatedDeviceStatus ro
+
+.resource.v1beta2.ResourceClaimTemplate
+1 metadata ~apis.meta.v1.ObjectMeta o
+2 spec .resource.v1beta2.ResourceClaimTemplateSpec
+
+.resource.v1beta2.ResourceClaimTemplateList
+1 metadata ~apis.meta.v1.ListMeta o
+2 items .resource.v1beta2.ResourceClaimTemplate r
+
+.resource.v1beta2.ResourceClaimTemplateSpec
+1 metadata ~apis.meta.v1.ObjectMeta o
+2 spec .resource.v1beta2.ResourceClaimSpec
+
+.resource.v1beta2.ResourcePool
+1 name string
+2 generation int64
+3 resourceSliceCount int64
+
+.resource.v1beta2.ResourceSlice
+1 metadata ~apis.meta.v1.ObjectMeta o
+2 spec .resource.v1beta2.ResourceSliceSpec
+
+.resource.v1beta2.ResourceSliceList
+1 metadata ~apis.meta.v1.ListMeta o
+2 items .resource.v1beta2.ResourceSlice r
+
+.resource.v1beta2.ResourceSliceSpec
+1 driver string
+2 pool .resource.v1beta2.ResourcePool
+3 nodeName string op
+4 nodeSelector .core.v1.NodeSelector op
+5 allNodes bool op
+6 devices .resource.v1beta2.Device ro
+7 perDeviceNodeSelection bool op
+8 sharedCounters .resource.v1beta2.CounterSet ro
+
+.scheduling.v1alpha2.BasicSchedulingPolicy
+
+.scheduling.v1alpha2.GangSchedulingPolicy
+1 minCount int32
+
+.scheduling.v1alpha2.PodGroup
+1 metadata ~apis.meta.v1.ObjectMeta o
+2 spec .scheduling.v1alpha2.PodGroupSpec
+3 status .scheduling.v1alpha2.PodGroupStatus o
+
+.scheduling.v1alpha2.PodGroupList
+1 metadata ~apis.meta.v1.ListMeta o
+2 items .scheduling.v1alpha2.PodGroup r
+
+.scheduling.v1alpha2.PodGroupResourceClaim
+1 name string
+2 resourceClaimName string op
+3 resourceClaimTemplateName string op
+
+.scheduling.v1alpha2.PodGroupResourceClaimStatus
+1 name string
+2 resourceClaimName string op
+
+.scheduling.v1alpha2.PodGroupSchedulingConstraints
+1 topology .scheduling.v1alpha2.TopologyConstraint ro
+
+.scheduling.v1alpha2.PodGroupSchedulingPolicy
+1 basic .scheduling.v1alpha2.BasicSchedulingPolicy op
+2 gang .scheduling.v1alpha2.GangSchedulingPolicy op
+
+.scheduling.v1alpha2.PodGroupSpec
+1 podGroupTemplateRef .scheduling.v1alpha2.PodGroupTemplateReference p
+2 schedulingPolicy .scheduling.v1alpha2.PodGroupSchedulingPolicy
+3 schedulingConstraints .scheduling.v1alpha2.PodGroupSchedulingConstraints op
+4 resourceClaims .scheduling.v1alpha2.PodGroupResourceClaim ro
+5 disruptionMode string op
+6 priorityClassName string o
+7 priority int32 op
+
+.scheduling.v1alpha2.PodGroupStatus
+1 conditions ~apis.meta.v1.Condition ro
+2 resourceClaimStatuses .scheduling.v1alpha2.PodGroupResourceClaimStatus ro
+
+.scheduling.v1alpha2.PodGroupTemplate
+1 name string
+2 schedulingPolicy .scheduling.v1alpha2.PodGroupSchedulingPolicy
+3 schedulingConstraints .scheduling.v1alpha2.PodGroupSchedulingConstraints p
+4 resourceClaims .scheduling.v1alpha2.PodGroupResourceClaim ro
+5 disruptionMode string op
+6 priorityClassName string o
+7 priority int32 op
+
+.scheduling.v1alpha2.PodGroupTemplateReference
+1 workload .scheduling.v1alpha2.WorkloadPodGroupTemplateReference p
+
+.scheduling.v1alpha2.TopologyConstraint
+1 key string
+
+.scheduling.v1alpha2.TypedLocalObjectReference
+1 apiGroup string o
+2 kind string
+3 name string
+
+.scheduling.v1alpha2.Workload
+1 metadata ~apis.meta.v1.ObjectMeta o
+2 spec .scheduling.v1alpha2.WorkloadSpec
+
+.scheduling.v1alpha2.WorkloadList
+1 metadata ~apis.meta.v1.ListMeta o
+2 items .scheduling.v1alpha2.Workload r
+
+.scheduling.v1alpha2.WorkloadPodGroupTemplateReference
+1 workloadName string
+2 podGroupTemplateName string
+
+.scheduling.v1alpha2.WorkloadSpec
+1 controllerRef .scheduling.v1alpha2.TypedLocalObjectReference op
+2 podGroupTemplates .scheduling.v1alpha2.PodGroupTemplate r
+
+.storage.v1.VolumeAttributesClass
+1 metadata ~apis.meta.v1.ObjectMeta o
+2 driverName string
+3 parameters string mo
+
+.storage.v1.VolumeAttributesClassList
+1 metadata ~apis.meta.v1.ListMeta o
+2 items .storage.v1.VolumeAttributesClass r
+
+.storagemigration.v1beta1.StorageVersionMigration
+1 metadata ~apis.meta.v1.ObjectMeta o
+2 spec .storagemigration.v1beta1.StorageVersionMigrationSpec o
+3 status .storagemigration.v1beta1.StorageVersionMigrationStatus o
+
+.storagemigration.v1beta1.StorageVersionMigrationList
+1 metadata ~apis.meta.v1.ListMeta o
+2 items .storagemigration.v1beta1.StorageVersionMigration r
+
+.storagemigration.v1beta1.StorageVersionMigrationSpec
+1 resource ~apis.meta.v1.GroupResource
+
+.storagemigration.v1beta1.StorageVersionMigrationStatus
+1 conditions ~apis.meta.v1.Condition ro
+2 resourceVersion string o
+
+~apis.meta.v1.ShardInfo
+1 selector string`;

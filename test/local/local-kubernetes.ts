@@ -88,7 +88,8 @@ export class LocalKubernetes implements AsyncDisposable {
   /** @returns its standard output. Rejects if it fails. */
   async kubectl(...argv: string[]): Promise<string> {
     const flags = [`--kubeconfig=${this.#kubeconfig}`, `--cache-dir=${join(this.directory, 'cache')}`];
-    return (await run(this.#binaries.kubectl, [...flags, ...argv], { cwd: this.directory })).stdout;
+    return (await run(this.#binaries.kubectl, [...flags, ...argv], { cwd: this.directory, maxBuffer: 64 * 1024 ** 2 }))
+      .stdout;
   }
 
   async create(namespace: string, ...items: object[]): Promise<void> {

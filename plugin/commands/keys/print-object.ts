@@ -3,6 +3,7 @@ import { isObject } from '../../../core/kubernetes/decode-message.ts';
 import type { Json } from '../../../core/kubernetes/exact-json.ts';
 import { parseKeyName } from '../../../core/kubernetes/key-name.ts';
 import { decodeObject } from '../../../core/kubernetes/object.ts';
+import { inLikelyVersion } from '../../../core/kubernetes/served-version.ts';
 import type { CommandContext, ConnectionFlags } from '../../connect/context.ts';
 import { formatValue } from '../../report/output.ts';
 import { keyText, type KeyWithValue } from './reader.ts';
@@ -52,7 +53,7 @@ export async function objectText(
     const further = flags.viaServer === true ? '' : '; --via-server asks an API server';
     context.terminal.note(`warning: fields unknown to this program, shown by number: ${unknown.join(', ')}${further}`);
   }
-  return formatValue(asServed(object, key, flags.showManagedFields === true), options.format);
+  return formatValue(asKubectlPrints(inLikelyVersion(object), key, flags.showManagedFields === true), options.format);
 
   async function viaServer(decoded: Exclude<typeof stored, { form: 'encrypted' | 'other' }>) {
     const name = parseKeyName(keyText(key), flags.etcdPrefix);
@@ -66,7 +67,11 @@ export async function objectText(
 }
 
 /** Matches kubectl's output: adds resourceVersion from etcd's revision, sorts fields, and hides managedFields. */
-function asServed(object: Readonly<Record<string, Json>>, key: KeyWithValue, showManagedFields: boolean): object {
+function asKubectlPrints(
+  object: Readonly<Record<string, Json>>,
+  key: KeyWithValue,
+  showManagedFields: boolean,
+): object {
   const metadata = isObject(object['metadata'])
     ? { ...object['metadata'], resourceVersion: String(key.modRevision) }
     : undefined;

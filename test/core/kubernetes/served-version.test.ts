@@ -1,0 +1,29 @@
+import { expect, test } from '@jest/globals';
+import { inLikelyVersion, inVersionServedBy } from '../../../core/kubernetes/served-version.ts';
+
+test.each([
+  ['storage.k8s.io/v1beta1', 'VolumeAttributesClass', ['storage.k8s.io/v1'], 'storage.k8s.io/v1'],
+  ['storage.k8s.io/v1beta1', 'VolumeAttributesClass', [], 'storage.k8s.io/v1'],
+  ['batch/v1beta1', 'CronJob', ['batch/v1beta1'], 'batch/v1beta1'],
+  ['apiregistration.k8s.io/v1beta1', 'APIService', ['apiregistration.k8s.io/v1beta1'], 'apiregistration.k8s.io/v1'],
+  // Its fields differ in v1.
+  ['resource.k8s.io/v1beta1', 'ResourceClaim', ['resource.k8s.io/v1'], 'resource.k8s.io/v1beta1'],
+  ['example.com/v1beta1', 'CronJob', [], 'example.com/v1beta1'],
+])('shows a %s %s that clients wrote as %j in %s', (apiVersion, kind, used, shown) => {
+  const metadata = { managedFields: used.map((each) => ({ apiVersion: each })) };
+  expect(inLikelyVersion({ apiVersion, kind, metadata })).toEqual({ apiVersion: shown, kind, metadata });
+});
+
+test.each([
+  ['v2', 'Webhook', 'example.com/v2'],
+  ['v1', 'None', 'example.com/v3'],
+  ['v1', 'Webhook', undefined],
+])('sends a custom resource stored as %s, with conversion %s, as %s', (stored, strategy, sent) => {
+  const versions = [
+    { name: 'v1', served: false },
+    { name: 'v2', served: true },
+    { name: 'v3', served: true, storage: true },
+  ];
+  const definition = { spec: { group: 'example.com', versions, conversion: { strategy } } };
+  expect(inVersionServedBy(definition, { apiVersion: `example.com/${stored}` })?.['apiVersion']).toBe(sent);
+});
