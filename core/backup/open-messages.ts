@@ -1,0 +1,48 @@
+/** The requests that start a scratch API server on a node, and their replies. Only administrators may send them. */
+import * as v from 'valibot';
+import { failureRecord } from '../protocol/messages.ts';
+import { count } from '../protocol/values.ts';
+
+export const openPath = {
+  /**
+   * PUT: serves a snapshot that is uploaded in blocks, for as long as the request lasts. The query is an `openQuery`, and
+   * the reply is JSON lines (`openEvent`).
+   */
+  snapshot: '/v1/open',
+  /** POST, with `?id=`: both bodies are one TLS connection to the API server of an open snapshot. */
+  connect: '/v1/open/connect',
+  /** POST: reads stored values (JSON lines, `valueToRead`) through an API server. Replies with a `valueRead` for each. */
+  values: '/v1/open/values',
+} as const;
+
+const number = v.pipe(v.string(), v.transform(Number), count);
+export const openQuery = v.object({
+  sizeBytes: number,
+  idleSeconds: number,
+  etcdVersion: v.optional(v.pipe(v.string(), v.regex(/^\d[\w.+-]*$/))),
+});
+
+const failed = v.object({ event: v.literal('failed'), failure: failureRecord });
+
+export const openEvent = v.variant('event', [
+  v.object({ event: v.literal('progress'), part: v.picklist(['restore', 'start']) }),
+  v.object({ event: v.literal('ready'), id: v.string(), token: v.string(), authority: v.string() }),
+  v.object({ event: v.literal('idle') }),
+  failed,
+]);
+export type OpenEvent = v.InferOutput<typeof openEvent>;
+
+export const valueToRead = v.object({
+  key: v.string(),
+  base64: v.string(),
+  /** Set for a CustomResourceDefinition that is only sent so that its resources can be read. It gets no reply. */
+  isDefinition: v.optional(v.boolean()),
+});
+export type ValueToRead = v.InferOutput<typeof valueToRead>;
+
+export const valueRead = v.variant('event', [
+  v.object({ event: v.literal('read'), json: v.string() }),
+  v.object({ event: v.literal('unread'), why: v.string() }),
+  failed,
+]);
+export type ValueRead = v.InferOutput<typeof valueRead>;
