@@ -28,6 +28,8 @@ export interface LocalOptions {
   readonly etcdDirectory: string;
   readonly members?: number;
   readonly quotaBytes?: number;
+  /** More flags for every etcd. */
+  readonly etcdFlags?: readonly string[];
   /** Reach the agents over mutual TLS on loopback, as in a real cluster, instead of over Unix sockets. */
   readonly tls?: boolean;
   /** Make etcd use TLS for clients and peers, with kubeadm-style certificates in each member's `pki` directory. */
@@ -219,6 +221,7 @@ export class LocalCluster implements AsyncDisposable {
       `--initial-cluster=${peers.join(',')}`,
       '--initial-cluster-token=local',
       ...this.#tlsFlags(directory),
+      ...(this.#options.etcdFlags ?? []),
       ...(this.#options.quotaBytes === undefined ? [] : [`--quota-backend-bytes=${this.#options.quotaBytes}`]),
     ];
     const logFile = join(directory, 'etcd.log');

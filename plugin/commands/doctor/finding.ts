@@ -1,6 +1,7 @@
 /** A finding as `kubectl etcd doctor -o json` prints it. A contract with scripts: fields are only added. */
 import { exitCode, type ExitCode } from '../../../core/failure.ts';
 import type { Inspection } from '../../inspect/inspection.ts';
+import type { Remedy } from './remedy.ts';
 
 /**
  * Critical: etcd is down or one failure away from it, or data is at risk. Warning: someone should act. Info: nothing is
@@ -20,6 +21,8 @@ export interface Finding {
   readonly evidence: readonly string[];
   /** The fix, in order: commands or manual steps. */
   readonly commands: readonly string[];
+  /** Alternatives that `doctor --fix` may run. Absent or empty if only a person can help. */
+  readonly remedies?: readonly Remedy[];
 }
 
 /** One, several, or an empty list. */

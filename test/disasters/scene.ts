@@ -1,0 +1,130 @@
+/** A real cluster on loopback with known contents, and ways to injure it. */
+import { execFile } from 'node:child_process';
+import { open, readdir, readFile, writeFile } from 'node:fs/promises';
+import { join } from 'node:path';
+import { setTimeout as sleep } from 'node:timers/promises';
+import { promisify } from 'node:util';
+import type { ProcessDescription } from '../../agent/host/process.ts';
+import type { LocalCluster } from '../local/local-cluster.ts';
+import { runPlugin, type Ran } from '../local/run-plugin.ts';
+
+export const prefix = '/registry/configmaps/default/';
+export const keyOf = (number: number) => `${prefix}k${String(number).padStart(4, '0')}`;
+const pageBytes = 4096;
+
+export class Scene {
+  readonly cluster: LocalCluster;
+  readonly etcdDirectory: string;
+  /** The acknowledged keys that must be there in the end. */
+  readonly written = new Set<string>();
+  /** Runs when the test ends. */
+  readonly cleanUp = new AsyncDisposableStack();
+  #count = 0;
+
+  constructor(cluster: LocalCluster, etcdDirectory: string) {
+    this.cluster = cluster;
+    this.etcdDirectory = etcdDirectory;
+  }
+
+  get nodes(): string[] {
+    return this.cluster.members.map(({ name }) => name);
+  }
+
+  /** A path in the node's directory: `data/member/wal`, `pki/peer.crt`. */
+  path(node: string, file: string): string {
+    return join(this.cluster.member(node).directory, file);
+  }
+
+  database(node: string): string {
+    return this.path(node, 'data/member/snap/db');
+  }
+
+  /** The newest file with this ending in `member/wal` or `member/snap`. */
+  async newest(node: string, ending: 'wal' | 'snap'): Promise<string> {
+    const folder = this.path(node, `data/member/${ending}`);
+    const names = (await readdir(folder)).filter((name) => name.endsWith(`.${ending}`));
+    return join(folder, names.sort().at(-1) ?? 'none');
+  }
+
+  async plugin(...words: string[]): Promise<Ran> {
+    return await runPlugin(words, { environment: this.cluster.environment, cwd: this.cluster.directory });
+  }
+
+  async etcdctl(node: string, words: readonly string[], input = ''): Promise<string> {
+    const { clientUrl } = this.cluster.member(node);
+    const pki = (file: string) => this.path(node, `pki/${file}`);
+    const tls = [`--cacert=${pki('ca.crt')}`, `--cert=${pki('peer.crt')}`, `--key=${pki('peer.key')}`];
+    const flags = [`--endpoints=${clientUrl}`, '--command-timeout=20s', ...(clientUrl.startsWith('https') ? tls : [])];
+    const running = promisify(execFile)(join(this.etcdDirectory, 'etcdctl'), [...flags, ...words]);
+    running.child.stdin?.on('error', () => undefined).end(input);
+    return (await running).stdout;
+  }
+
+  /** Writes more objects, one log entry each. @returns their keys. */
+  async write(count: number, node = 'n1'): Promise<string[]> {
+    const { clientUrl } = this.cluster.member(node);
+    const keys = Array.from({ length: count }, () => keyOf((this.#count += 1)));
+    const coded = (text: string) => Buffer.from(text).toString('base64');
+    for (const key of keys) {
+      const metadata = { name: key.slice(prefix.length), namespace: 'default' };
+      const value = JSON.stringify({ apiVersion: 'v1', kind: 'ConfigMap', metadata, data: { v: 'x'.repeat(300) } });
+      if (clientUrl.startsWith('https')) await this.etcdctl(node, ['put', key, value]);
+      else {
+        const body = JSON.stringify({ key: coded(key), value: coded(value) });
+        const reply = await fetch(`${clientUrl}/v3/kv/put`, { method: 'POST', body });
+        const text = await reply.text();
+        if (!reply.ok) throw new Error(text);
+      }
+      this.written.add(key);
+    }
+    return keys;
+  }
+
+  /** Waits until the node's database file holds the newest write; etcd commits every 100 ms. */
+  async flushed(node: string): Promise<void> {
+    while (!(await readFile(this.database(node))).includes(keyOf(this.#count))) await sleep(50);
+    await sleep(300);
+  }
+
+  mayLose(keys: Iterable<string>): void {
+    for (const key of [...keys]) this.written.delete(key);
+  }
+
+  /** Kills etcd on these nodes, or on all. */
+  async powerCut(...nodes: string[]): Promise<void> {
+    await Promise.all((nodes.length === 0 ? this.nodes : nodes).map(async (node) => this.cluster.killEtcd(node)));
+  }
+
+  /** Starts etcd as configured, on these nodes or on all, without waiting for it. */
+  async start(...nodes: string[]): Promise<void> {
+    for (const node of nodes.length === 0 ? this.nodes : nodes) await this.cluster.launchDescribed(node);
+  }
+
+  /** Starts etcd, and waits until it has given up. */
+  async crash(...nodes: string[]): Promise<void> {
+    await this.start(...nodes);
+    const etcds = (nodes.length === 0 ? this.nodes : nodes).map((node) => this.cluster.member(node).etcd);
+    while (etcds.some(({ exitCode, signalCode }) => exitCode === null && signalCode === null)) await sleep(50);
+  }
+
+  /** Changes the command with which the node's etcd starts next. */
+  async configure(node: string, edit: (command: string[]) => string[]): Promise<void> {
+    const file = this.path(node, 'etcd.json');
+    const description = JSON.parse(await readFile(file, 'utf8')) as ProcessDescription;
+    await writeFile(file, JSON.stringify({ ...description, command: edit(description.command) }));
+  }
+
+  /** Wherever the text is in the file, zeroes the page around it or alters a few bytes after it. */
+  async spoil(file: string, text: string, how: 'page' | 'bytes'): Promise<void> {
+    const all = await readFile(file);
+    if (!all.includes(text)) throw new Error(`${text} is not in ${file}`);
+    for (let at = all.indexOf(text); at >= 0; at = all.indexOf(text, at + 1))
+      if (how === 'page') await this.overwrite(file, at - (at % pageBytes), Buffer.alloc(pageBytes));
+      else await this.overwrite(file, at + 150, Buffer.from('????????'));
+  }
+
+  async overwrite(file: string, offset: number, bytes: Buffer): Promise<void> {
+    await using handle = await open(file, 'r+');
+    await handle.write(bytes, 0, bytes.length, offset);
+  }
+}

@@ -1,0 +1,65 @@
+/** Injures a real cluster in every way that the catalogue knows, and cures it with nothing but `doctor --fix`. */
+import { expect, test } from '@jest/globals';
+import { chmod, mkdtemp, rm } from 'node:fs/promises';
+import { catalogue } from '../disasters/catalogue.ts';
+import type { Disaster } from '../disasters/disaster.ts';
+import { prefix, Scene } from '../disasters/scene.ts';
+import { directoryOfEtcd } from '../lab/etcd-packages.ts';
+import { startLocalCluster } from '../local/local-cluster.ts';
+import { testAll } from '../local/tier.ts';
+
+const fix = ['doctor', '--fix', '--yes', '--cluster-name', 'local'];
+
+for (const disaster of Object.values(catalogue).flat()) {
+  const { symptom, members, usual, needsRoot } = disaster;
+  const declare = needsRoot === true && process.getuid?.() !== 0 ? test.skip : usual === true ? test : testAll;
+  declare(`${symptom} (${members === 1 ? 'one member' : 'three members'})`, async () => play(disaster), 240_000);
+}
+
+async function play(disaster: Disaster): Promise<void> {
+  const { members, etcdTls = false, quotaBytes } = disaster;
+  await using stack = new AsyncDisposableStack();
+  const directory = stack.adopt(await mkdtemp('/tmp/kds-'), async (made) => rm(made, { recursive: true, force: true }));
+  await chmod(directory, 0o755);
+  const etcdDirectory = await directoryOfEtcd();
+  const quota = quotaBytes === undefined ? {} : { quotaBytes };
+  // Frequent raft snapshots, as a cluster has them after some days.
+  const etcdFlags = ['--snapshot-count=20'];
+  const options = { directory, etcdDirectory, members, etcdTls, etcdFlags, tls: true, ...quota };
+  const scene = new Scene(stack.use(await startLocalCluster(options)), etcdDirectory);
+  stack.use(scene.cleanUp);
+  await scene.write(etcdTls ? 3 : 50);
+  for (const node of scene.nodes) await scene.flushed(node);
+  await disaster.injure(scene);
+  await cure(scene, disaster);
+}
+
+async function cure(scene: Scene, { lost, person }: Disaster): Promise<void> {
+  const run = async (...more: string[]) => {
+    const { code, stdout, stderr } = await scene.plugin(...fix, ...more);
+    return { code, said: stdout + stderr };
+  };
+  let ran = await run();
+  if (person !== undefined) {
+    expect(ran.said).toMatch(person);
+    expect(ran.said).not.toMatch(/^Ran: /m);
+    expect(ran.code).not.toBe(0);
+    return;
+  }
+  if (lost !== undefined) {
+    expect(ran.said).toMatch(/loses .*\n(?:.*\n)*.*--allow-data-loss/);
+    expect(ran.code).toBe(5);
+    ran = await run('--allow-data-loss');
+    expect(ran.said).toMatch(/^ *lost: /m);
+  }
+  // Warnings may remain, such as for a slow disk.
+  if (ran.code !== 0 && ran.code !== 3) throw new Error(`exit code ${ran.code}:\n${ran.said}`);
+  for (const node of scene.nodes) {
+    await scene.etcdctl(node, ['put', '/after', node]);
+    const keys = new Set((await scene.etcdctl(node, ['get', prefix, '--prefix', '--keys-only'])).split('\n'));
+    expect([...scene.written].filter((key) => !keys.has(key))).toEqual([]);
+    expect((await scene.etcdctl(node, ['member', 'list'])).match(/, started, .*, false$/gm)).toHaveLength(
+      scene.nodes.length,
+    );
+  }
+}
