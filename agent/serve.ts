@@ -26,6 +26,7 @@ import { maintenanceRoutes } from './maintenance/routes.ts';
 import { ScheduledDefrag } from './maintenance/scheduled-defrag.ts';
 import { openMetrics } from './metrics/open-metrics.ts';
 import { NodeEvents } from './metrics/post-event.ts';
+import { certificateRoutes } from './operation/certificate-routes.ts';
 import { memberRoutes } from './operation/member-routes.ts';
 import { Operations } from './operation/operations.ts';
 import { operationRoutes } from './operation/routes.ts';
@@ -110,6 +111,7 @@ export async function serve(configuration: Configuration, inPod?: string): Promi
         find: () => etcd.find(),
         etcd: () => etcd.endpoint(),
       }),
+      ...certificateRoutes({ node, root: operations.root, find: () => etcd.find() }),
       ...backupRoutes(backups),
       ...drillRoutes(drills, node),
       [handoverPath]: async () => ({ json: await handover.inspect() }),

@@ -1,7 +1,8 @@
 import { createHash, createPrivateKey, X509Certificate } from 'node:crypto';
 import { posix } from 'node:path';
 import type { Credentials } from '../../core/access/sign-certificate.ts';
-import { identityOf, parseCertificates, signerAmong } from '../../core/certificates/authority.ts';
+import { parseCertificates, signerAmong } from '../../core/certificates/authority.ts';
+import { identityOf } from '../../core/certificates/identity.ts';
 import { defined } from '../../core/defined.ts';
 import { Failure, messageOf, orFailure } from '../../core/failure.ts';
 import { failureToRecord } from '../../core/protocol/failure-record.ts';

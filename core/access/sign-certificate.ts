@@ -98,7 +98,10 @@ export function signCertificate(options: ToSign): Issued {
  */
 export function signAgain(old: X509Certificate, signingKey: string, notAfter: Date): string {
   const { tbsCertificate } = AsnConvert.parse(old.raw, Certificate);
-  tbsCertificate.validity = new Validity({ notBefore: old.validFromDate, notAfter: wholeSeconds(notAfter) });
+  tbsCertificate.validity = new Validity({
+    notBefore: wholeSeconds(old.validFromDate),
+    notAfter: wholeSeconds(notAfter),
+  });
   return signedPem(tbsCertificate, signingKey);
 }
 

@@ -1,7 +1,8 @@
 /** Finds a CA in its file, and extends it by signing it again. */
-import { createHash, createPrivateKey, X509Certificate } from 'node:crypto';
+import { createPrivateKey, X509Certificate } from 'node:crypto';
 import { signAgain, type Credentials } from '../access/sign-certificate.ts';
 import { Failure } from '../failure.ts';
+import { identityOf } from './identity.ts';
 
 const pemBlock = /-----BEGIN CERTIFICATE-----[^-]+-----END CERTIFICATE-----/g;
 /** kubeadm's default. */
@@ -10,12 +11,6 @@ const authorityLifeMs = 3_650 * 24 * 3_600_000;
 /** @throws if a block isn't a certificate. */
 export function parseCertificates(pem: string): X509Certificate[] {
   return (pem.match(pemBlock) ?? []).map((block) => new X509Certificate(block));
-}
-
-/** Identifies a CA by its subject and public key, which stay the same when it is extended. */
-export function identityOf({ subject, publicKey }: X509Certificate): string {
-  const key = publicKey.export({ type: 'spki', format: 'der' });
-  return createHash('sha256').update(subject).update(key).digest('hex');
 }
 
 /** The certificate in a CA file that belongs to `key`, preferably an unexpired one. Falls back to the first. */

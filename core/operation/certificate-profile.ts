@@ -6,7 +6,7 @@ import * as v from 'valibot';
 import { shortText } from '../protocol/values.ts';
 
 export const certificateProfile = v.object({
-  commonName: v.pipe(v.string(), v.minLength(1), v.maxLength(64)),
+  commonName: v.pipe(v.string(), v.minLength(1), v.maxLength(300)),
   organizations: v.array(shortText),
   dnsNames: v.array(shortText),
   ipAddresses: v.array(shortText),
@@ -28,6 +28,10 @@ export function memberProfile(node: string, addresses: readonly string[]): Certi
 /** etcd has no users here: any certificate from its CA grants full access. */
 export function clientProfile(commonName: string): CertificateProfile {
   return { commonName, organizations: [], dnsNames: [], ipAddresses: [], usages: ['client'] };
+}
+
+export function kubeletProfile(node: string): CertificateProfile {
+  return { ...clientProfile(`system:node:${node}`), organizations: ['system:nodes'] };
 }
 
 export const clientNames = {

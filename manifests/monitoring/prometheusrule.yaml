@@ -79,7 +79,7 @@ spec:
             severity: warning
           annotations:
             summary: the certificate {{ $labels.certificate }} on {{ $labels.node }} expires in {{ $value | humanizeDuration }}
-            description: kubectl etcd certs check, then kubectl etcd certs renew.
+            description: kubectl etcd certs check, then kubectl etcd certs renew --all.
         - alert: EtcdOperationOpen
           expr: kubectl_etcd_operation_open == 1
           for: 2h

@@ -5,7 +5,7 @@ import { presentNodes, type ApiServer, type Register } from '../../core/access/r
 import { Failure } from '../../core/failure.ts';
 import { defaultSocketPath } from '../../core/protocol/paths.ts';
 import { hostOf } from '../../core/url.ts';
-import { isSameApiServer } from './agent/access-directory.ts';
+import { hasSameCa, isSameApiServer } from './agent/access-directory.ts';
 import { findOwnNode, type OwnNode } from './agent/from-node.ts';
 
 const resolvedWithinMs = 500;
@@ -35,9 +35,8 @@ export async function lookForOwnNode(environment: NodeJS.ProcessEnv, signal: Abo
 export async function isOfThisCluster(apiServer: ApiServer, register: Register): Promise<boolean> {
   const known = register.cluster?.apiServers ?? [];
   if (known.some((each) => isSameApiServer(each, apiServer))) return true;
-  const { caFingerprint, url } = apiServer;
-  if (caFingerprint === undefined || !URL.canParse(url)) return false;
-  if (!known.some((each) => each.caFingerprint === caFingerprint)) return false;
+  const { url } = apiServer;
+  if (!URL.canParse(url) || !known.some((each) => hasSameCa(each, apiServer))) return false;
   const host = hostOf(url);
   const nodes = presentNodes(register);
   if (host === 'localhost' || nodes.some(({ name }) => name === host)) return true;

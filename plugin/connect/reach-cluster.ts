@@ -12,7 +12,7 @@ import { reachFromNode, type OwnNode } from './agent/from-node.ts';
 import { reachDirectly } from './agent/reach-directly.ts';
 import type { Reach } from './agent/reach.ts';
 import type { ConnectionFlags, CommandContext } from './context.ts';
-import { isSilence } from './kubeconfig/api-failure.ts';
+import { isExpired, isSilence } from './kubeconfig/api-failure.ts';
 import { apiServerOf } from './kubeconfig/api-server.ts';
 import { Cluster, type Discovered } from './kubeconfig/cluster.ts';
 import { hintOf, kubeConfigOrNone, onlyAccess } from './kubeconfig/without-kubeconfig.ts';
@@ -25,8 +25,8 @@ const apiWithinMs = 2_000;
 const doubtAfterMs = 800;
 
 /**
- * Connects to the agents of the kubeconfig's cluster through the API server. If the server doesn't answer or has lost
- * its etcd, falls back to the matching access file or, on a node of that cluster, to the local agent. The same
+ * Connects to the agents of the kubeconfig's cluster through the API server. If the server doesn't answer, has lost
+ * its etcd or has an expired certificate, falls back to the matching access file or, on a node of that cluster, to the local agent. The same
  * fallbacks apply without a kubeconfig. Never falls back if the API server denies access or has the wrong certificate.
  */
 export async function reachCluster(flags: ConnectionFlags, context: CommandContext): Promise<Reach> {
@@ -62,9 +62,9 @@ export async function reachCluster(flags: ConnectionFlags, context: CommandConte
     };
   } catch (thrown) {
     signal.throwIfAborted();
-    if (!isSilence(thrown)) throw thrown;
+    if (!isSilence(thrown) && !isExpired(thrown)) throw thrown;
     gaveUp.abort(thrown);
-    const silent = `API server ${apiServer.url} ${thrown.reason === 'etcd-behind-api-silent' ? 'answers, but its etcd does not' : 'does not answer'}`;
+    const silent = `API server ${apiServer.url} ${troubleOf(thrown)}`;
     if (access !== undefined && straight !== undefined) {
       noteOnce(terminal, `${silent}; reaching the agents directly (${inWords(access)})`);
       const reach = await straight().catch((refused: unknown) =>
@@ -75,6 +75,11 @@ export async function reachCluster(flags: ConnectionFlags, context: CommandConte
     if (own !== undefined) return { ...(await throughOwn(own, silent, context)), apiServer };
     throw unreachable(thrown, files, looked);
   }
+}
+
+function troubleOf({ reason }: Failure): string {
+  if (reason === 'api-certificate') return 'has an expired certificate or CA';
+  return reason === 'etcd-behind-api-silent' ? 'answers, but its etcd does not' : 'does not answer';
 }
 
 /** Falls back to the local agent when the agents reject the access file. The local agent can also issue a new file. */

@@ -1,5 +1,5 @@
 /** Finds problems with a certificate from its contents and its role. Pure. */
-import type { CertificateReport } from '../../core/protocol/inspection.ts';
+import type { CertificateReport, NodeDetails } from '../../core/protocol/inspection.ts';
 
 /** `soon`: expires soon, but is still valid. */
 export type Trouble =
@@ -16,11 +16,12 @@ const dayMs = 24 * 3_600_000;
  * Warn this many days before expiry. kubeadm renews on every upgrade, so this affects clusters that aren't upgraded.
  */
 export const soonDays = 30;
-/** Replacing a CA takes weeks. */
+/** An extended CA has to reach every client, which takes time. */
 const authoritySoonDays = 180;
 
 /** Lists a certificate's problems, worst first; empty if it is fine. */
-export function judge({ role, file, keyFile, facts, problem }: CertificateReport, nowMs: number): Judgement[] {
+export function judge(report: CertificateReport, nowMs: number): Judgement[] {
+  const { role, file, keyFile, facts, problem } = report;
   if (facts === undefined) {
     const missing = problem?.reason === 'host-file-missing';
     return [
@@ -30,14 +31,18 @@ export function judge({ role, file, keyFile, facts, problem }: CertificateReport
     ];
   }
   const found: (Judgement | false)[] = [
-    judgeTime(Date.parse(facts.notBefore), Date.parse(facts.notAfter), nowMs, isAuthority(role)),
+    judgeTime(Date.parse(facts.notBefore), Date.parse(facts.notAfter), nowMs, role),
+    judgeTrust(report, nowMs),
     facts.key === 'missing' && { trouble: 'key', text: `has no key: ${keyFile ?? ''} is missing` },
     facts.key === 'unreadable' && { trouble: 'key', text: `has a key that cannot be read: ${keyFile ?? ''}` },
     facts.key === 'other' && { trouble: 'key', text: `does not match its key, ${keyFile ?? ''}` },
-    facts.signed === false && {
-      trouble: 'authority',
-      text: `is not signed by the CA that is trusted here (its issuer is ${facts.issuer})`,
-    },
+    // The API server's own certificates are verified by its clients and kubelets, which may trust other CAs.
+    facts.signed === false &&
+      role !== 'apiserver' &&
+      role !== 'apiserver-kubelet-client' && {
+        trouble: 'authority',
+        text: `is not signed by the CA that is trusted here (its issuer is ${facts.issuer})`,
+      },
     (facts.notCovered ?? []).length > 0 && {
       trouble: 'names',
       text: `does not cover ${(facts.notCovered ?? []).join(', ')}, this member's address; it covers ${facts.names.join(', ') || 'nothing'}`,
@@ -49,13 +54,15 @@ export function judge({ role, file, keyFile, facts, problem }: CertificateReport
     .sort((one, other) => Number(one.trouble === 'soon') - Number(other.trouble === 'soon'));
 }
 
-function judgeTime(fromMs: number, untilMs: number, nowMs: number, authority: boolean): Judgement | false {
+function judgeTime(fromMs: number, untilMs: number, nowMs: number, role: CertificateReport['role']): Judgement | false {
   const until = new Date(untilMs).toISOString().slice(0, 10);
   if (nowMs > untilMs) return { trouble: 'expired', text: `expired on ${until}` };
   if (nowMs < fromMs)
     return { trouble: 'not-yet-valid', text: `is not valid before ${new Date(fromMs).toISOString()}` };
   const days = daysLeft(untilMs, nowMs);
-  if (days >= (authority ? authoritySoonDays : soonDays)) return false;
+  if (days >= (isAuthority(role) ? authoritySoonDays : soonDays)) return false;
+  // The kubelet replaces its certificate by itself, at the latest when a tenth of its lifetime is left.
+  if (role === 'kubelet-client' && untilMs - nowMs > (untilMs - fromMs) / 10) return false;
   return {
     trouble: 'soon',
     text:
@@ -63,6 +70,31 @@ function judgeTime(fromMs: number, untilMs: number, nowMs: number, authority: bo
         ? `expires within ${Math.max(1, Math.floor((untilMs - nowMs) / 3_600_000))} h`
         : `expires in ${days} days`,
   };
+}
+
+/** A kubeconfig has its own copy of the CA, which expires even if the CA's file was extended. */
+function judgeTrust({ kubeconfig, facts }: CertificateReport, nowMs: number): Judgement | false {
+  const until = kubeconfig?.trusts
+    .map(({ notAfter }) => notAfter)
+    .toSorted()
+    .at(-1);
+  if (until === undefined || Date.parse(until) >= nowMs || Date.parse(facts?.notAfter ?? '') < nowMs) return false;
+  return { trouble: 'expired', text: `is used with a copy of the CA that expired on ${until.slice(0, 10)}` };
+}
+
+/** Whether a certificate with this problem doesn't work at all. */
+export function isUnusable(trouble: Trouble): boolean {
+  return !['soon', 'names', 'usage'].includes(trouble);
+}
+
+/** etcd's certificates, then the rest of the control plane's. */
+export function allCertificates({ certificates, controlPlane = [] }: NodeDetails): CertificateReport[] {
+  return [...certificates, ...controlPlane];
+}
+
+/** Whether it secures connections to or between etcd's members. */
+export function isEtcds(role: CertificateReport['role']): boolean {
+  return role.includes('etcd-');
 }
 
 export function daysLeft(untilMs: number, nowMs: number): number {
@@ -79,9 +111,9 @@ function judgeUsage(
 ): Judgement | false {
   if (usages === undefined || isAuthority(role)) return false;
   // Members are clients of each other.
-  const wanted = ({ 'etcd-server': ['server'], 'etcd-peer': ['server', 'client'] } as const)[role as string] ?? [
-    'client',
-  ];
+  const wanted = ({ apiserver: ['server'], 'etcd-server': ['server'], 'etcd-peer': ['server', 'client'] } as const)[
+    role as string
+  ] ?? ['client'];
   const lacking = wanted.filter((usage) => !usages.includes(usage));
   return lacking.length > 0 && { trouble: 'usage', text: `cannot be used as ${lacking.join(' and ')}` };
 }

@@ -10,6 +10,7 @@ import { dirname, join } from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { directoryOfEtcd } from '../lab/etcd-packages.ts';
 import { renewIn } from '../local/etcd-pki.ts';
+import { expired } from '../local/expired-pki.ts';
 import { startLocalCluster } from '../local/local-cluster.ts';
 import type { LocalCluster } from '../local/local-cluster.ts';
 import { runPlugin } from '../local/run-plugin.ts';
@@ -133,6 +134,22 @@ test('renew brings back a cluster whose certificates have expired on all nodes',
   const { code, stderr } = await plugin('certs', 'renew', ...agreed);
   expect({ code, stderr }).toMatchObject({ code: 0 });
   expectCode(await plugin('certs', 'check'), 0);
+  expect(etcdctl('endpoint', 'health')).toMatch(/is healthy/);
+  expect(await plugin('doctor')).toMatchObject({ code: 0, signal: null });
+}, 120_000);
+
+test("extends an expired CA on doctor's advice, with the same certificate on every node", async () => {
+  const read = (node: string, name: string) => readFileSync(file(node, name), 'utf8');
+  const authority = { certificate: read('n1', 'ca.crt'), key: read('n1', 'ca.key') };
+  const old = expired(authority.certificate, [authority], () => true);
+  for (const name of names) writeFileSync(file(name, 'ca.crt'), old);
+  const { findings } = JSON.parse((await plugin('doctor', '-o', 'json')).stdout) as {
+    findings: { rule: string; commands: string[] }[];
+  };
+  expect(findings.find(({ rule }) => rule === 'authority-expired')?.commands).toEqual(['kubectl etcd certs renew']);
+  const { code, stderr } = await plugin('certs', 'renew', ...agreed);
+  expect({ code, stderr }).toEqual({ code: 0, stderr: expect.stringContaining('first extend the CA') });
+  expect(new Set(names.map((name) => read(name, 'ca.crt'))).size).toBe(1);
   expect(etcdctl('endpoint', 'health')).toMatch(/is healthy/);
   expect(await plugin('doctor')).toMatchObject({ code: 0, signal: null });
 }, 120_000);

@@ -83,6 +83,8 @@ const onlyForAdmins = [
   `defrag n1 ${yes}`,
   `compact --revision latest ${yes}`,
   `certs renew ${yes}`,
+  'certs kubeconfig',
+  'certs workers',
   'access save more.json',
   'access revoke tester@local',
   `access replace-ca ${yes}`,

@@ -1,11 +1,13 @@
 import { defineGroup } from '../command.ts';
 import { check } from './check.command.ts';
+import { kubeconfig } from './kubeconfig.command.ts';
 import { renew } from './renew.command.ts';
+import { workers } from './workers.command.ts';
 
 export const certs = defineGroup({
   name: 'certs',
-  summary: "Check and renew etcd's certificates",
-  details: 'When they expire, API servers no longer reach etcd, and its members no longer reach each other.',
+  summary: 'Check and renew the certificates of etcd and the control plane',
+  details: 'When they expire, etcd, the API servers and the kubelets no longer accept each other.',
   examples: { 'Check how long the certificates are valid': 'kubectl etcd certs check' },
-  commands: [check, renew],
+  commands: [check, renew, kubeconfig, workers],
 });

@@ -3,9 +3,9 @@ import { etcdFlag, outputFlag } from '../flags.ts';
 
 export const check = defineCommand({
   name: 'check',
-  summary: 'Check all certificates of etcd on every node',
+  summary: 'Check the certificates on every control-plane node',
   details:
-    'Reads the files on the nodes. Checks validity period, key, authority, usage and host names. Includes the certificates with which API servers connect to etcd, and those of the agents.',
+    'Reads the files on the nodes. Checks validity period, key, authority, usage and host names. Covers etcd, the API server, the front proxy, the kubeconfigs in /etc/kubernetes, the kubelet, their CAs and the agents. Lists the problems; -o wide lists all.',
   flags: { ...etcdFlag, ...outputFlag('wide, json or yaml') },
   examples: {
     'Check all certificates': 'kubectl etcd certs check',

@@ -4,7 +4,14 @@ import { agentServerName } from '../../../core/access/names.ts';
 import { exitCode, Failure, type ExitCode } from '../../../core/failure.ts';
 import type { CertificateReport } from '../../../core/protocol/inspection.ts';
 import type { Inspection } from '../../inspect/inspection.ts';
-import { daysLeft, judge, soonDays, type Trouble } from '../../inspect/judge-certificates.ts';
+import {
+  allCertificates,
+  daysLeft,
+  isUnusable,
+  judge,
+  soonDays,
+  type Trouble,
+} from '../../inspect/judge-certificates.ts';
 
 /** A contract with scripts: fields are only added, and unknown values are null. */
 export interface CertificateRow {
@@ -37,7 +44,7 @@ export function certificatesOf(inspection: Inspection): CertificatesDocument {
     cluster: { name: cluster.name, uid: cluster.uid ?? null },
     soonDays,
     certificates: nodes.flatMap(({ name, details, access }) => [
-      ...(details instanceof Failure ? [] : details.certificates.map((report) => rowOf(name, report, nowMs))),
+      ...(details instanceof Failure ? [] : allCertificates(details).map((report) => rowOf(name, report, nowMs))),
       ...(access === undefined ? [] : ofAgent(access, nowMs)),
     ]),
     notReached: nodes.flatMap(({ name, details }) =>
@@ -49,7 +56,7 @@ export function certificatesOf(inspection: Inspection): CertificatesDocument {
 /** 0: all fine. 1: a certificate is unusable. 3: one needs attention, or a node wasn't reached. */
 export function exitCodeOfCertificates({ certificates, notReached }: CertificatesDocument): ExitCode {
   const troubles = certificates.flatMap(({ problems }) => problems.map(({ trouble }) => trouble));
-  if (troubles.some((trouble) => !['soon', 'names', 'usage'].includes(trouble))) return exitCode.failed;
+  if (troubles.some(isUnusable)) return exitCode.failed;
   return troubles.length + notReached.length > 0 ? exitCode.degraded : exitCode.done;
 }
 

@@ -1,19 +1,27 @@
 import { defineCommand, type Given } from '../command.ts';
 import { operationExits } from '../exits.ts';
-import { consentFlags, dryRunFlag, outputFlag } from '../flags.ts';
+import { consentFlags, dryRunFlag, outputFlag, sshFlag } from '../flags.ts';
 import type { RenewFlags } from './run-certs.ts';
 
 export const renew = defineCommand({
   name: 'renew',
-  summary: "Renew etcd's certificates, and those of its API servers",
+  summary: "Renew etcd's certificates, or all of the control plane's",
   details:
-    'Issues new certificates with new keys from the authority on each node, and keeps the old ones. Then restarts etcd and the API server one node at a time, or on all at once if there is no quorum.\n\nWorks with the API server down.',
+    'Issues new certificates with new keys from the authority on each node, and keeps the old ones. Then restarts etcd and the API server one node at a time, or on all at once if there is no quorum. An expired CA is first signed again with the same key.\n\nWorks with the API server down.',
   arguments: { '[node]': 'Only this node; default: all' },
   connect: 'direct',
-  flags: { ...consentFlags, ...dryRunFlag, ...outputFlag('json or yaml') },
+  flags: {
+    '--all': "Also renew the API server's certificates, the kubeconfigs in /etc/kubernetes and the kubelet's",
+    '--extend-ca': "Extend etcd's CA to ten years although it has not expired; with --all, all three CAs",
+    ...sshFlag('With --all: afterwards renew the kubelets of these workers, as [USER@]HOST[:PORT]'),
+    ...consentFlags,
+    ...dryRunFlag,
+    ...outputFlag('json or yaml'),
+  },
   examples: {
     'Show the plan without changing anything': 'kubectl etcd certs renew --dry-run',
-    'Renew the certificates on all nodes': 'kubectl etcd certs renew',
+    "Renew etcd's certificates on all nodes": 'kubectl etcd certs renew',
+    'Bring back a cluster in which everything has expired': 'kubectl etcd certs renew --all',
     'Run it in a script': 'kubectl etcd certs renew cp3 --yes --cluster-name prod-eu1',
   },
   exits: { done: 'renewed', ...operationExits },

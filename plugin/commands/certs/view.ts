@@ -1,5 +1,6 @@
 import { defined } from '../../../core/defined.ts';
-import type { Plan } from '../../../core/operation/plan.ts';
+import { allSteps, type Plan } from '../../../core/operation/plan.ts';
+import type { Step } from '../../../core/operation/steps.ts';
 import { phaseTable } from '../../operation/phase-table.ts';
 import { formatValue, type OutputFormat } from '../../report/output.ts';
 import { renderTable, type Column } from '../../report/table.ts';
@@ -7,27 +8,28 @@ import { oneLine, type Paint, asText } from '../../report/text.ts';
 import type { CertificateRow, CertificatesDocument } from './check.ts';
 
 export interface CertificatesView {
-  /** The value of `--etcd`, for an etcd other than the API server's main one. We don't renew its certificates. */
-  readonly etcd?: string | undefined;
+  /** The command that fixes the problems, if there is one. */
+  readonly next?: string | undefined;
   readonly format: OutputFormat;
   readonly widthColumns?: number | undefined;
   readonly paint?: Paint;
 }
 
-/** Renders a headline, then the table. */
+/** Renders a headline, then a table of the problems or, with `wide`, of everything. */
 export function renderCertificates(
   document: CertificatesDocument,
-  { format, etcd, widthColumns, paint }: CertificatesView,
+  { format, next, widthColumns, paint }: CertificatesView,
 ): string {
   if (format === 'json' || format === 'yaml') return formatValue(document, format);
-  const { certificates, notReached } = document;
+  const { notReached } = document;
+  const certificates = document.certificates.filter(({ problems }) => format === 'wide' || problems.length > 0);
   const painted = defined({ paint });
   const table =
     format === 'wide'
       ? renderTable([...usual, ...wide], certificates, painted)
       : renderTable(usual, certificates, { ...painted, widthColumns });
   const lines = [
-    headline(document, etcd),
+    headline(document, next),
     ...(certificates.length === 0 ? [] : ['', ...table]),
     ...(notReached.length === 0
       ? []
@@ -36,26 +38,15 @@ export function renderCertificates(
   return asText(lines);
 }
 
-function headline({ cluster, certificates, notReached }: CertificatesDocument, etcd: string | undefined): string {
+function headline({ cluster, certificates, notReached }: CertificatesDocument, next: string | undefined): string {
   const wrong = certificates.filter(({ problems }) => problems.length > 0);
-  const nodes = [
-    ...new Set(
-      wrong
-        .filter(({ certificate }) => !certificate.endsWith('-ca') && certificate !== 'agent')
-        .map(({ node }) => node),
-    ),
-  ];
   const name = oneLine(cluster.name);
   if (wrong.length === 0) {
     const least = Math.min(...certificates.flatMap(({ daysLeft }) => daysLeft ?? []));
     const soonest = Number.isFinite(least) ? `, the first expires in ${least} days` : '';
     return `${name}: ${certificates.length} certificates are fine${soonest}${notReached.length > 0 ? `; ${notReached.length} not reached` : ''}`;
   }
-  const next =
-    nodes.length === 0 || etcd !== undefined
-      ? ''
-      : `: kubectl etcd certs renew${nodes.length === 1 ? ` ${nodes[0] ?? ''}` : ''}`;
-  return `${name}: ${wrong.length} of ${certificates.length} certificates need attention${next}`;
+  return `${name}: ${wrong.length} of ${certificates.length} certificates need attention${next === undefined ? '' : `: ${next}`}`;
 }
 
 const usual: readonly Column<CertificateRow>[] = [
@@ -79,25 +70,28 @@ const wide: readonly Column<CertificateRow>[] = [
 ];
 
 /** The plan as shown before confirmation. */
-export function renewLines(plan: Plan, before: CertificatesDocument): string {
-  const files = plan.phases
-    .flatMap(({ steps }) => steps)
-    .flatMap(({ node, does }) =>
-      does.kind === 'issue-certificates' ? does.pairs.map(({ certFile }) => ({ node, certFile })) : [],
-    );
+export function renewLines(plan: Plan, before: CertificatesDocument, all: boolean): string {
+  const files = allSteps(plan).flatMap(({ node, does }) => issuedBy(does).map((file) => ({ node, file })));
+  const authorities = allSteps(plan).flatMap(({ node, does }) =>
+    does.kind === 'stage-authorities' ? does.authorities.map(({ file }) => ({ node, file })) : [],
+  );
   const nodes = [...new Set(files.map(({ node }) => node))].sort();
   const rolling = plan.phases.some(({ name }) => name === 'renew-1');
   return asText([
-    `Renew ${files.length} etcd certificates on ${nodes.join(', ')} of ${plan.cluster.name}, each with a new key, for a year`,
+    `Renew ${files.length} ${all ? '' : 'etcd '}certificates on ${nodes.join(', ')} of ${plan.cluster.name}, each with a new key, for a year`,
+    ...[...Map.groupBy(authorities, ({ file }) => file)].map(
+      ([file, copies]) =>
+        `  first extend the CA ${file} on ${copies.map(({ node }) => node).join(', ')}: same key and subject, ten years`,
+    ),
     rolling && plan.nodes.length > 2
       ? '  one node at a time: etcd keeps its quorum, and each API server is down for a few seconds'
       : '  etcd and the API servers are down for a few seconds; the new certificates are ready before anything stops',
     '',
-    ...files.map(({ node, certFile }) => {
-      const row = before.certificates.find((each) => each.node === node && each.file === certFile);
+    ...files.map(({ node, file }) => {
+      const row = before.certificates.find((each) => each.node === node && each.file === file);
       const days = row?.daysLeft ?? null;
       const left = row?.problems[0]?.text ?? (days === null ? '' : `${days} days left`);
-      return `  ${node}  ${certFile}  ${left}`.trimEnd();
+      return `  ${node}  ${file}  ${left}`.trimEnd();
     }),
     '',
     ...phaseTable(plan).map((line) => `  ${line}`),
@@ -106,4 +100,10 @@ export function renewLines(plan: Plan, before: CertificatesDocument): string {
     ...(plan.aftermath ?? []).map(({ what, next }) => `  ${what}${next === undefined ? '' : `; ${next}`}`),
     '',
   ]);
+}
+
+function issuedBy(step: Step): string[] {
+  if (step.kind === 'issue-certificates') return step.pairs.map(({ certFile }) => certFile);
+  if (step.kind !== 'issue-kubeconfigs') return [];
+  return step.kubeconfigs.filter(({ signedBy }) => signedBy !== undefined).map(({ file }) => file);
 }

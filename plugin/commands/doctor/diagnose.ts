@@ -4,6 +4,7 @@ import { installerOf } from '../../distributions/servers.ts';
 import { reachedNodes, factsOf } from '../../inspect/facts.ts';
 import type { Inspection } from '../../inspect/inspection.ts';
 import { forEtcd } from '../../inspect/other-etcd.ts';
+import { widerRenewal } from '../../plans/certs/renew-advice.ts';
 import { byUrgency, exitCodeOf, type Finding, type Rule } from './finding.ts';
 import { backups, snapshots } from './rules/backups.ts';
 import { apiServerTrusts, authoritiesDiffer, certificateTroubles } from './rules/certificates.ts';
@@ -112,6 +113,13 @@ function afterQuorum({ commands, ...finding }: Finding): Finding {
   return { ...finding, commands: commands.map((command) => command.replace(needsQuorum, 'once quorum is back: $&')) };
 }
 
+/** Replaces the renewals that the rules suggest with the one that covers everything, if more than etcd needs it. */
+function withRenewal(finding: Finding, wider: readonly string[] | undefined): Finding {
+  if (wider === undefined) return finding;
+  const commands = finding.commands.flatMap((each) => (each.startsWith('kubectl etcd certs renew') ? wider : each));
+  return { ...finding, commands };
+}
+
 /** Drops a rollback that it is too late for, and marks commands that would be refused while an operation is open. */
 function duringOperation(finding: Finding, inspection: Inspection): Finding {
   const open = reachedNodes(inspection).flatMap(({ details }) => details.openOperation ?? []);
@@ -132,7 +140,10 @@ function duringOperation(finding: Finding, inspection: Inspection): Finding {
 export function diagnose(inspection: Inspection): { readonly diagnosis: Diagnosis; readonly exit: ExitCode } {
   const { main, quorum, voters, needed, voting } = factsOf(inspection);
   const installer = installerOf(reachedNodes(inspection).map(({ details }) => details.etcd));
-  const found = byUrgency(rules.flatMap((rule) => rule(inspection))).flatMap((each) => adviceFor(installer, each));
+  const wider = installer === undefined ? widerRenewal(inspection) : undefined;
+  const found = byUrgency(rules.flatMap((rule) => rule(inspection)))
+    .map((each) => withRenewal(each, wider))
+    .flatMap((each) => adviceFor(installer, each));
   const { etcd } = inspection;
   const findings = (quorum === 'kept' ? found : found.map(afterQuorum))
     .map((each) => duringOperation(each, inspection))

@@ -73,9 +73,12 @@ export function whyStopped(details: NodeDetails): Stopped | undefined {
     const ailment = noEtcd.reason === 'etcd-not-found' ? 'no-manifest' : 'unread';
     return { ailment, text: [noEtcd.what, noEtcd.why].filter(Boolean).join(': ') };
   }
-  const expired = certificates.find(
-    ({ role, facts }) => role.startsWith('etcd-') && facts !== undefined && facts.notAfter < details.answeredAt,
-  );
+  // A kubelet with an expired certificate exits, so it starts no static pod.
+  const needsKubelet = !runs && details.etcd?.host === 'static-pod';
+  const expired = [
+    ...certificates.filter(({ role }) => role.startsWith('etcd-')),
+    ...(details.controlPlane ?? []).filter(({ role }) => needsKubelet && role === 'kubelet-client'),
+  ].find(({ facts }) => facts !== undefined && facts.notAfter < details.answeredAt);
   if (!runs && disk?.hasMember === false)
     return { ailment: 'data-missing', text: `${said ?? 'etcd is not running'}; no data in ${disk.dataDir}` };
   const matched = said === undefined ? undefined : classifyError(said);

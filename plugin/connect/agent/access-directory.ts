@@ -91,9 +91,12 @@ export function accessFor(apiServer: ApiServer, found: readonly FoundAccess[]): 
 /** True if the URLs match, and the CAs match too when both are known. */
 export function isSameApiServer(one: ApiServer, other: ApiServer): boolean {
   if (normalUrl(one.url) !== normalUrl(other.url)) return false;
-  return (
-    one.caFingerprint === undefined || other.caFingerprint === undefined || one.caFingerprint === other.caFingerprint
-  );
+  return one.caFingerprint === undefined || other.caFingerprint === undefined || hasSameCa(one, other);
+}
+
+/** An extended CA is still the same CA. */
+export function hasSameCa(one: ApiServer, other: ApiServer): boolean {
+  return (['caFingerprint', 'caIdentity'] as const).some((by) => one[by] !== undefined && one[by] === other[by]);
 }
 
 function normalUrl(url: string): string {

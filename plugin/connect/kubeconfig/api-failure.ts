@@ -22,7 +22,7 @@ export function apiFailure(thrown: unknown, doing: string, server: string): Fail
         why: `${messageOf(cause)}; the time here is ${new Date().toISOString()}`,
         next: [
           'compare the clocks: date -u, here and there',
-          'if they agree, on each control-plane node: kubeadm certs check-expiration, and kubeadm certs renew all',
+          'if they agree: kubectl etcd certs renew --all; if only your copy of the CA has expired: kubectl etcd certs kubeconfig',
           'kubectl etcd status --access FILE goes straight to the agents meanwhile',
         ].join('\n'),
         cause: thrown,
@@ -41,7 +41,7 @@ export function apiFailure(thrown: unknown, doing: string, server: string): Fail
       reason: 'unauthorized',
       what: `API server ${server} does not accept your credentials`,
       why,
-      next: 'renew the credentials in the kubeconfig, or choose another user with --user or --context',
+      next: 'renew the credentials in the kubeconfig, or choose another user with --user or --context\nif an admin certificate has expired: kubectl etcd certs kubeconfig',
       cause: thrown,
     });
   if (thrown.code === 403)
@@ -104,6 +104,11 @@ export function isSilence(thrown: unknown): thrown is Failure {
   if (!(thrown instanceof Failure)) return false;
   if (thrown.reason === 'api-unreachable' || thrown.reason === 'etcd-behind-api-silent') return true;
   return thrown.reason === 'api-error' && thrown.cause instanceof ApiRefusal && thrown.cause.code >= 500;
+}
+
+/** Whether the API server's certificate or its CA has expired. The agents are the way to repair that. */
+export function isExpired(thrown: unknown): thrown is Failure {
+  return thrown instanceof Failure && systemCode(innermost(thrown)) === 'CERT_HAS_EXPIRED';
 }
 
 const timeCodes = new Set(['CERT_HAS_EXPIRED', 'CERT_NOT_YET_VALID']);

@@ -1,14 +1,35 @@
-import { createHash } from 'node:crypto';
+import { createHash, X509Certificate } from 'node:crypto';
 import { readFileSync } from 'node:fs';
 import type { ApiServer } from '../../../core/access/register.ts';
+import { identityOf } from '../../../core/certificates/identity.ts';
+import { defined } from '../../../core/defined.ts';
 import type { KubeConfig } from './client-node.ts';
 
 /** Identifies the kubeconfig's API server the way access files do: by URL and CA fingerprint. */
 export function apiServerOf(config: KubeConfig): ApiServer {
   const { server = '', caData, caFile } = config.getCurrentCluster() ?? {};
   const pem = caData === undefined ? fileText(caFile) : Buffer.from(caData, 'base64').toString();
+  return apiServerAt(server, pem);
+}
+
+/** @param pem its CAs. */
+export function apiServerAt(server: string, pem: string | undefined): ApiServer {
   const certificates = pem?.match(/-----BEGIN CERTIFICATE-----[^-]+-----END CERTIFICATE-----/g) ?? [];
-  return certificates.length === 0 ? { url: server } : { url: server, caFingerprint: fingerprintOf(certificates) };
+  if (certificates.length === 0) return { url: server };
+  return {
+    url: server,
+    caFingerprint: fingerprintOf(certificates),
+    ...defined({ caIdentity: identityOfAll(certificates) }),
+  };
+}
+
+function identityOfAll(certificates: readonly string[]): string | undefined {
+  try {
+    return fingerprintOf(certificates.map((pem) => identityOf(new X509Certificate(pem))));
+  } catch {
+    // The error is reported when connecting.
+    return undefined;
+  }
 }
 
 /** Hashes PEM certificates, ignoring whitespace because line endings vary. */

@@ -2,17 +2,14 @@
 import { defined } from '../../../core/defined.ts';
 import type { Phase, Plan } from '../../../core/operation/plan.ts';
 import type { Step, StepOf } from '../../../core/operation/steps.ts';
-import type { Workload } from '../../../core/operation/workload.ts';
-import { shell } from '../../../core/shell.ts';
 import { factsOf, type Facts } from '../../inspect/facts.ts';
 import { addAssumptions, servingAssumptions } from '../../operation/assumptions.ts';
 import { participatingNodes } from '../../operation/participating-nodes.ts';
-import { isApiServer, isEtcd, phaseOf, withOwnAside, touchesNode } from '../../operation/plan-parts.ts';
+import { isApiServer, isEtcd, phaseOf, touchesNode } from '../../operation/plan-parts.ts';
 import { settleFirst } from '../member/settle-first.ts';
+import { extendedKubernetesCa, renewAftermath } from './renew-aftermath.ts';
+import { isController, prepare, renewKubelet, start, stopAndExchange } from './renew-steps.ts';
 import { assertSpare, renewedNodes, type Renewed, type RenewFacts } from './renewed-nodes.ts';
-
-/** Lets an API server close its client connections cleanly, while another one takes over. */
-const graceSeconds = 5;
 
 /**
  * With a quorum, renews one node at a time, the leader last. Without one, renews all at once, because members with
@@ -20,20 +17,19 @@ const graceSeconds = 5;
  * @throws {Failure} exit code 5; nothing was touched.
  */
 export function planRenew(facts: RenewFacts): Plan {
-  const { id, now, by, inspection, only } = facts;
+  const { id, now, by, inspection, all } = facts;
   const seen = factsOf(inspection);
   const takesPart = participatingNodes(inspection);
   const nodes = renewedNodes(facts, seen);
   const names = nodes.map(({ node }) => node.name);
   const rolling = seen.quorum === 'kept';
   if (rolling) assertSpare(nodes, seen);
-  const left = inspection.nodes.filter(({ name }) => only === undefined && !names.includes(name));
   const { name, uid } = inspection.cluster;
   return {
     format: 1,
     id,
     kind: 'certs-renew',
-    title: `renew the etcd certificates on ${names.toSorted().join(', ')}`,
+    title: `renew ${all === true ? 'all' : 'the etcd'} certificates on ${names.toSorted().join(', ')}`,
     cluster: { name, ...defined({ uid }) },
     createdAt: now.toISOString(),
     by,
@@ -42,15 +38,37 @@ export function planRenew(facts: RenewFacts): Plan {
       phaseOf(
         'prepare',
         'new keys and certificates, signed by the CA on the node, beside the old ones',
-        nodes.map(({ node, pairs }) => ({ node: node.name, does: { kind: 'issue-certificates', pairs } })),
+        onEach(nodes, prepare),
       ),
-      ...(rolling ? [...stillSpare(nodes, seen), ...oneByOne(facts, nodes, seen)] : allAtOnce(facts, nodes, seen)),
-    ],
-    aftermath: left.map(({ name: node }) => ({
-      what: `${node} was not reached, and still has its old certificates`,
-      next: `when it is back: ${shell`kubectl etcd certs renew ${node}`}`,
-    })),
+      ...(rolling ? stillSpare(nodes, seen) : []),
+      phaseOf(
+        'kubelets',
+        "replace the kubelets' certificates and restart them; pods keep running",
+        onEach(nodes, renewKubelet),
+        touchesNode,
+      ),
+      ...(rolling ? oneByOne(facts, nodes, seen) : allAtOnce(facts, nodes, seen)),
+      ...(rolling || willServe(facts, nodes, seen) ? publish(nodes) : []),
+    ].filter(({ steps }) => steps.length > 0),
+    aftermath: renewAftermath(facts, nodes),
   };
+}
+
+function onEach(nodes: readonly Renewed[], stepsOf: (renewed: Renewed) => readonly Step[]) {
+  return nodes.flatMap((renewed) => stepsOf(renewed).map((does) => ({ node: renewed.node.name, does })));
+}
+
+function publish(nodes: readonly Renewed[]): Phase[] {
+  const certificate = extendedKubernetesCa(nodes);
+  const { node, apiServer } = nodes.find(({ nodeState }) => nodeState.apiServer !== undefined)?.nodeState ?? {};
+  if (certificate === undefined || node === undefined || apiServer === undefined) return [];
+  const does = { kind: 'publish-authority', apiServer, certificate } as const;
+  return [phaseOf('publish', 'put the extended CA into cluster-info', [{ node, does }], touchesNode)];
+}
+
+/** With too few nodes etcd won't serve, so the plan must not wait for it. */
+function willServe({ inspection }: RenewFacts, nodes: readonly Renewed[], seen: Facts): boolean {
+  return nodes.length >= (seen.main === undefined ? Math.floor(inspection.nodes.length / 2) + 1 : seen.needed);
 }
 
 /**
@@ -82,7 +100,7 @@ function othersKeepServing(own: string, { members, answering }: Facts) {
   );
 }
 
-function oneByOne({ id }: RenewFacts, nodes: readonly Renewed[], seen: Facts): Phase[] {
+function oneByOne({ id, all }: RenewFacts, nodes: readonly Renewed[], seen: Facts): Phase[] {
   const phases = nodes.map((renewed, at) => {
     const { node } = renewed;
     // Check the earlier nodes first, which also covers a resume days later and a rollback. Skip this on a node that is
@@ -93,13 +111,14 @@ function oneByOne({ id }: RenewFacts, nodes: readonly Renewed[], seen: Facts): P
       : [];
     return phaseOf(
       `renew-${at + 1}`,
-      'stop etcd and the API server, replace the certificates; start both and wait for them',
+      `stop etcd and ${all === true ? 'the control plane' : 'the API server'}, replace the certificates; start both and wait for them`,
       [
         ...before,
         ...stopAndExchange(id, renewed),
         ...start(id, renewed, isEtcd),
         { kind: 'settle' as const, endpoints: endpointsOf(nodes.slice(0, at + 1), seen) },
         ...start(id, renewed, isApiServer, 'wait'),
+        ...start(id, renewed, isController),
       ].map((does) => ({ node: node.name, does })),
       touchesNode,
     );
@@ -107,16 +126,15 @@ function oneByOne({ id }: RenewFacts, nodes: readonly Renewed[], seen: Facts): P
   return addAssumptions(phases, (_, at) => othersKeepServing(nodes[at]?.node.name ?? '', seen));
 }
 
-function allAtOnce({ id, inspection }: RenewFacts, nodes: readonly Renewed[], seen: Facts): Phase[] {
-  const each = (stepsOf: (renewed: Renewed) => readonly Step[]) =>
-    nodes.flatMap((renewed) => stepsOf(renewed).map((does) => ({ node: renewed.node.name, does })));
-  // With too few nodes etcd won't serve, so don't wait for it.
-  const serves = nodes.length >= (seen.main === undefined ? Math.floor(inspection.nodes.length / 2) + 1 : seen.needed);
+function allAtOnce(facts: RenewFacts, nodes: readonly Renewed[], seen: Facts): Phase[] {
+  const { id, all } = facts;
+  const each = (stepsOf: (renewed: Renewed) => readonly Step[]) => onEach(nodes, stepsOf);
+  const serves = willServe(facts, nodes, seen);
   const endpoints = endpointsOf(nodes, seen);
   return [
     phaseOf(
       'exchange',
-      'stop etcd and the API server, replace the certificates',
+      `stop etcd and ${all === true ? 'the control plane' : 'the API server'}, replace the certificates`,
       each((renewed) => stopAndExchange(id, renewed)),
       touchesNode,
     ),
@@ -142,24 +160,13 @@ function allAtOnce({ id, inspection }: RenewFacts, nodes: readonly Renewed[], se
       each((renewed) => start(id, renewed, isApiServer, serves ? 'wait' : undefined)),
       touchesNode,
     ),
-  ].filter(({ steps }) => steps.length > 0);
-}
-
-function stopAndExchange(id: string, { nodeState, exchanged }: Renewed): Step[] {
-  const workloads = nodeState.workloads
-    .filter((each) => isEtcd(each) || isApiServer(each))
-    .map((each) => withOwnAside(id, each));
-  return [
-    { kind: 'stop', workloads, graceSeconds, startsAgain: true },
-    { kind: 'exchange-certificates', pairs: exchanged },
+    phaseOf(
+      'start-controllers',
+      'controller-managers and schedulers',
+      each((renewed) => start(id, renewed, isController)),
+      touchesNode,
+    ),
   ];
-}
-
-function start(id: string, { nodeState }: Renewed, which: (workload: Workload) => boolean, wait?: 'wait'): Step[] {
-  const workloads = nodeState.workloads.filter(which).map((each) => withOwnAside(id, each));
-  if (workloads.length === 0) return [];
-  const { apiServer } = nodeState;
-  return [{ kind: 'start', workloads, ...(wait !== undefined && apiServer !== undefined ? { apiServer } : {}) }];
 }
 
 /** The members that serve now, plus those already renewed at this point of the plan. */

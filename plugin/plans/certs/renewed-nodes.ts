@@ -1,25 +1,33 @@
 /** Chooses the nodes to renew and their order, or refuses. */
 import { exitCode, Failure, refusal, wrongUsage } from '../../../core/failure.ts';
 import type { NodeState } from '../../../core/operation/messages.ts';
+import type { StepOf } from '../../../core/operation/steps.ts';
 import { failureFrom } from '../../../core/protocol/failure-record.ts';
 import { shell } from '../../../core/shell.ts';
 import { reachedNodes, type ReachedNode, type Facts } from '../../inspect/facts.ts';
 import type { Inspection } from '../../inspect/inspection.ts';
+import { isUnusable, judge } from '../../inspect/judge-certificates.ts';
+import type { RenewScope } from '../../inspect/renew-command.ts';
 import type { OperationInspection } from '../../operation/inspect-for-operation.ts';
+import type { ExtendedAuthority } from './extended-authorities.ts';
+import { renewedControlPlane, type RenewedControlPlane } from './renewed-control-plane.ts';
 import { renewedPairs, type RenewedPairs } from './renewed-pairs.ts';
 
-export interface RenewFacts extends OperationInspection {
+export interface RenewFacts extends OperationInspection, RenewScope {
   readonly id: string;
   readonly now: Date;
   readonly by: string;
   readonly inspection: Inspection;
-  /** The node named on the command line; undefined means all. */
-  readonly only: string | undefined;
+  /** The result of `authoritiesToExtend`, with each new certificate. */
+  readonly extended?: readonly ExtendedAuthority[];
 }
 
 export interface Renewed extends RenewedPairs {
   readonly node: ReachedNode;
   readonly nodeState: NodeState;
+  readonly authorities: StepOf<'stage-authorities'>['authorities'];
+  /** Set for `--all`. */
+  readonly controlPlane: RenewedControlPlane | undefined;
 }
 
 /** Returns the nodes in renewal order. @throws {Failure} */
@@ -40,7 +48,7 @@ export function renewedNodes(facts: RenewFacts, seen: Facts): Renewed[] {
       if (only === undefined && seen.quorum !== 'kept') return [];
       throw notReached(name, facts);
     }
-    return [renewedNode(node, nodeState)];
+    return [renewedNode(node, nodeState, facts)];
   });
   if (found.length === 0) throw notReached(wanted[0]?.name ?? '', facts);
   return found.sort((one, other) => rank(one, seen) - rank(other, seen));
@@ -55,7 +63,7 @@ function rank({ node }: Renewed, { members }: Facts): number {
   return member.status.leader === member.id ? 2 : 1;
 }
 
-function renewedNode(node: ReachedNode, nodeState: NodeState): Renewed {
+function renewedNode(node: ReachedNode, nodeState: NodeState, { all, extended = [], inspection }: RenewFacts): Renewed {
   const { details, name } = node;
   const { etcd, noEtcd, fencedBy } = details;
   if (fencedBy !== undefined)
@@ -72,10 +80,40 @@ function renewedNode(node: ReachedNode, nodeState: NodeState): Renewed {
       node: name,
       why: noEtcd?.why,
     });
-  // Ignore certificate obstacles, which are what this command fixes.
-  const obstacle = nodeState.obstacles.find(({ reason }) => !reason.startsWith('certificate-'));
-  if (obstacle !== undefined) throw failureFrom({ ...obstacle, exit: exitCode.refused }, name);
-  return { node, nodeState, ...renewedPairs(node, etcd) };
+  const controlPlane = all === true ? renewedControlPlane(node, inspection.nowMs) : undefined;
+  assertRestartable(node, nodeState, {
+    startsKubelet: (controlPlane?.kubeletFiles.length ?? 0) > 0,
+    nowMs: inspection.nowMs,
+  });
+  const authorities = extended.flatMap(({ files, certificate }) =>
+    files.filter((each) => each.node === name).map(({ file }) => ({ file, certificate })),
+  );
+  // A cluster whose etcd doesn't use TLS still has the other certificates.
+  const hasOnlyOthers = details.certificates.length === 0 && (controlPlane?.pairs.length ?? 0) > 0;
+  const pairs = hasOnlyOthers ? { pairs: [], exchanged: [] } : renewedPairs(node, etcd);
+  return { node, nodeState, authorities, controlPlane, ...pairs };
+}
+
+/** What a node reports while its kubelet is down. */
+const ofKubelet = ['kubelet-not-running', 'runtime-without-pods'];
+
+/** Ignores the obstacles that the renewal removes. With `startsKubelet`, the plan checks the kubelet before it stops anything. */
+function assertRestartable(
+  { name, details }: ReachedNode,
+  { obstacles }: NodeState,
+  { startsKubelet, nowMs }: { readonly startsKubelet: boolean; readonly nowMs: number },
+): void {
+  const obstacle = obstacles.find(
+    ({ reason }) => !reason.startsWith('certificate-') && !(startsKubelet && ofKubelet.includes(reason)),
+  );
+  if (obstacle === undefined) return;
+  const kubelet = details.controlPlane?.find(({ role }) => role === 'kubelet-client');
+  const broken = kubelet && judge(kubelet, nowMs).find(({ trouble }) => isUnusable(trouble));
+  const cause =
+    broken !== undefined && ofKubelet.includes(obstacle.reason)
+      ? { why: `its client certificate ${broken.text}`, next: 'kubectl etcd certs renew --all' }
+      : {};
+  throw failureFrom({ ...obstacle, ...cause, exit: exitCode.refused }, name);
 }
 
 /** Refuses if stopping a member would lose quorum. Clusters of one or two are exempt, since they always lose it. */

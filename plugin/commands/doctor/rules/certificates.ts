@@ -1,9 +1,16 @@
-/** Rules for the certificates of etcd and its clients. The checks are in plugin/inspect/judge-certificates.ts. */
+/** Rules for the certificates of etcd and the control plane. The checks are in plugin/inspect/judge-certificates.ts. */
 import type { CertificateReport } from '../../../../core/protocol/inspection.ts';
 import { shell } from '../../../../core/shell.ts';
 import { reachedNodes } from '../../../inspect/facts.ts';
 import type { Inspection } from '../../../inspect/inspection.ts';
-import { isAuthority, judge, type Judgement, type Trouble } from '../../../inspect/judge-certificates.ts';
+import {
+  allCertificates,
+  isAuthority,
+  isEtcds,
+  judge,
+  type Judgement,
+  type Trouble,
+} from '../../../inspect/judge-certificates.ts';
 import type { Rule, Severity, Findings } from '../finding.ts';
 
 interface Judged extends Judgement {
@@ -31,23 +38,24 @@ export const certificateTroubles: Rule = (inspection) => {
       const found = all.filter((each) => each.trouble === trouble && isAuthority(each.report.role) === ofAuthorities);
       if (found.length === 0) return [];
       const where = [...new Set(found.map(({ node }) => node))];
-      const kind = ofAuthorities ? "etcd's CA" : 'certificate';
-      const plural = ofAuthorities ? 'etcd CA files' : 'certificates';
+      const ofEtcd = found.every(({ report }) => isEtcds(report.role));
+      const kind = ofAuthorities ? (ofEtcd ? "etcd's CA" : 'a CA') : 'certificate';
+      const plural = ofAuthorities ? `${ofEtcd ? 'etcd ' : ''}CA files` : 'certificates';
       return {
         severity,
         rule: `${ofAuthorities ? 'authority' : 'certificate'}-${trouble}`,
         what: `on ${where.join(', ')}: ${what(found.length === 1 ? `${ofAuthorities ? '' : 'a '}${kind} is` : `${found.length} ${plural} are`)}`,
         where,
         evidence: found.map(({ node, report, text }) => `${node}: ${report.file} ${text}`),
-        commands: ofAuthorities ? mendAuthority(trouble) : repairCertificate(trouble, where, found, inspection),
+        commands: ofAuthorities ? mendAuthority(trouble, found) : repairCertificate(trouble, where, found, inspection),
       };
     }),
   );
 };
 
 function judgeAll(inspection: Inspection): Judged[] {
-  return reachedNodes(inspection).flatMap(({ name, details: { certificates } }) =>
-    certificates.flatMap((report) =>
+  return reachedNodes(inspection).flatMap(({ name, details }) =>
+    allCertificates(details).flatMap((report) =>
       judge(report, inspection.nowMs).map((judgement) => ({ node: name, report, ...judgement })),
     ),
   );
@@ -68,26 +76,27 @@ function repairCertificate(
   // Renewal keeps names and usages, so these certificates must be recreated.
   if (trouble === 'names' || trouble === 'usage')
     return found.flatMap(({ node, report }) => [
-      `on ${node}: ${shell`mv ${report.file} ${report.file}.old`}; then create it again, as kubeadm would: ${shell`kubectl etcd certs renew ${node}`}`,
+      isEtcds(report.role)
+        ? `on ${node}: ${shell`mv ${report.file} ${report.file}.old`}; then create it again, as kubeadm would: ${shell`kubectl etcd certs renew ${node}`}`
+        : `on ${node}: replace ${report.file} with a certificate that is valid for its use`,
     ]);
   return where.length > 1 && where.length === nodes.length
     ? ['kubectl etcd certs renew']
     : where.map((node) => shell`kubectl etcd certs renew ${node}`);
 }
 
-function mendAuthority(trouble: Trouble): string[] {
-  if (trouble === 'missing' || trouble === 'unreadable' || trouble === 'key')
-    return ["copy etcd's ca.crt and its ca.key from a control-plane node that has them"];
-  return [
-    'first distribute a new CA to all nodes, beside the old one: see "manual rotation of CA certificates" in the Kubernetes documentation',
-  ];
+function mendAuthority(trouble: Trouble, found: readonly Judged[]): string[] {
+  if (trouble === 'not-yet-valid') return found.map(({ node }) => `on ${node}: timedatectl`);
+  if (trouble === 'expired') return ['kubectl etcd certs renew'];
+  if (trouble === 'soon') return ['kubectl etcd certs renew --extend-ca'];
+  return found.map(({ report }) => `copy ${report.file} and its key from a control-plane node that has them`);
 }
 
 /** Members that share no CA reject each other. */
 export const authoritiesDiffer: Rule = (inspection) => {
   const known = reachedNodes(inspection).flatMap(({ name, details: { certificates } }) => {
     const facts = certificates.find(({ role }) => role === 'etcd-ca')?.facts;
-    return facts === undefined ? [] : [{ name, prints: facts.fingerprints, subject: facts.subject }];
+    return facts === undefined ? [] : [{ name, prints: printsOf(facts), subject: facts.subject }];
   });
   const most = mostShared(known.flatMap(({ prints }) => prints));
   const odd = known.filter(({ prints }) => most !== undefined && !prints.includes(most));
@@ -109,8 +118,10 @@ export const authoritiesDiffer: Rule = (inspection) => {
 /** The API server has its own CA file for etcd, which must contain etcd's CA. */
 export const apiServerTrusts: Rule = (inspection) =>
   reachedNodes(inspection).flatMap(({ name, details: { certificates } }): Findings => {
-    const printsOf = (role: string) => certificates.find((each) => each.role === role)?.facts?.fingerprints;
-    const [own, etcds] = [printsOf('apiserver-etcd-ca'), printsOf('etcd-ca')];
+    const [own, etcds] = ['apiserver-etcd-ca', 'etcd-ca'].map((role) => {
+      const facts = certificates.find((each) => each.role === role)?.facts;
+      return facts && printsOf(facts);
+    });
     if (own === undefined || etcds === undefined || own.some((print) => etcds.includes(print))) return [];
     return {
       severity: 'critical',
@@ -121,6 +132,11 @@ export const apiServerTrusts: Rule = (inspection) =>
       commands: [`on ${name}: set --etcd-cafile of kube-apiserver to etcd's ca.crt`],
     };
   });
+
+/** Includes the CA's identity, because a CA that was extended on only some nodes is still the same CA. */
+function printsOf({ fingerprints, identity }: NonNullable<CertificateReport['facts']>): string[] {
+  return [...fingerprints, ...(identity === undefined ? [] : [identity])];
+}
 
 function mostShared(prints: readonly string[]): string | undefined {
   const counted = [...Map.groupBy(prints, (print) => print)].sort((one, other) => other[1].length - one[1].length);

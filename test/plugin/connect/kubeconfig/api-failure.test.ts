@@ -12,7 +12,7 @@ test.each(['CERT_HAS_EXPIRED', 'CERT_NOT_YET_VALID'])(
       what: 'the certificate of API server https://api is not valid at this time',
     });
     expect(why).toMatch(/^said by OpenSSL; the time here is \d{4}-\d\d-\d\dT/);
-    expect(next).toMatch(/date -u[^]*kubeadm certs renew all[^]*--access FILE/);
+    expect(next).toMatch(/date -u[^]*kubectl etcd certs renew --all[^]*--access FILE/);
   },
 );
 

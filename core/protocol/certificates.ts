@@ -1,0 +1,31 @@
+/** Requests that use a node's CAs without changing anything on the node. Only administrators may send them. */
+import * as v from 'valibot';
+import { nodeName } from './names.ts';
+import { count, path } from './values.ts';
+
+export const certificatesPath = {
+  /** POST with an authorityRequest: an authorityReply. */
+  authority: '/v1/certificates/authority',
+  /** POST with a clientRequest: a clientReply. */
+  client: '/v1/certificates/client',
+  /** GET: a kubeletsReply. */
+  kubelets: '/v1/certificates/kubelets',
+} as const;
+
+/** Asks for the CA certificate in `file`, as it is or signed again for ten years. */
+export const authorityRequest = v.object({ file: path, extend: v.boolean() });
+export const authorityReply = v.object({ certificate: v.string() });
+
+/** Asks for a new login to the API server: for a node's kubelet, or else like the one in admin.conf. */
+export const clientRequest = v.object({ kubeletOf: v.optional(nodeName) });
+/** Contains a private key. */
+export const clientReply = v.object({
+  server: v.string(),
+  authority: v.string(),
+  certificate: v.string(),
+  key: v.string(),
+});
+export type ClientReply = v.InferOutput<typeof clientReply>;
+
+/** How long ago each kubelet last renewed its lease. */
+export const kubeletsReply = v.object({ kubelets: v.array(v.object({ node: nodeName, silentSeconds: count })) });

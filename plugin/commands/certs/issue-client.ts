@@ -1,0 +1,38 @@
+import type * as v from 'valibot';
+import { defined } from '../../../core/defined.ts';
+import { Failure, orFailure } from '../../../core/failure.ts';
+import { certificatesPath, clientReply, type ClientReply } from '../../../core/protocol/certificates.ts';
+import { askAgent, type AgentRequest } from '../../connect/agent/ask-agents.ts';
+import type { Reach } from '../../connect/agent/reach.ts';
+
+/** Generating an RSA key takes seconds on a busy node. */
+const issuedWithinMs = 30_000;
+
+/** A new login to the API server: for this node's kubelet, or without a node for an administrator. */
+export async function issueClient(
+  reach: Reach,
+  kubeletOf: string | undefined,
+  signal: AbortSignal,
+): Promise<ClientReply> {
+  const send = { method: 'POST', json: defined({ kubeletOf }) } as const;
+  const request = { target: certificatesPath.client, schema: clientReply, send, withinMs: issuedWithinMs };
+  return await askFirstAble(reach, request, signal);
+}
+
+/** Tries every node, since only some may have the CA's key or a working API server. @throws {Failure} the first node's. */
+export async function askFirstAble<Schema extends v.GenericSchema>(
+  reach: Reach,
+  request: AgentRequest<Schema>,
+  signal: AbortSignal,
+): Promise<v.InferOutput<Schema>> {
+  let first: Failure | undefined;
+  for (const node of reach.nodes) {
+    const answer = await orFailure(askAgent(reach, node, request, signal));
+    if (!(answer instanceof Failure)) return answer;
+    signal.throwIfAborted();
+    first ??= answer;
+  }
+  throw (
+    first ?? new Failure({ reason: 'no-agents', what: 'there is no agent on any node', next: 'kubectl etcd install' })
+  );
+}

@@ -1,0 +1,71 @@
+import { constants, copyFile, realpath } from 'node:fs/promises';
+import { join, resolve } from 'node:path';
+import { readCertificate } from '../../../core/access/read-certificate.ts';
+import { kubeconfigText } from '../../../core/certificates/kubeconfig.ts';
+import { exitCode, Failure, messageOf, refusal, type ExitCode } from '../../../core/failure.ts';
+import type { ClientReply } from '../../../core/protocol/certificates.ts';
+import { shell } from '../../../core/shell.ts';
+import { accessDirectory, hasSameCa } from '../../connect/agent/access-directory.ts';
+import { replaceSecretFile } from '../../connect/agent/replace-access-file.ts';
+import type { CommandContext, CommandInput, ConnectionFlags } from '../../connect/context.ts';
+import { apiServerAt, apiServerOf } from '../../connect/kubeconfig/api-server.ts';
+import { kubeConfigOrNone } from '../../connect/kubeconfig/without-kubeconfig.ts';
+import { formatValue, parseOutputFormat } from '../../report/output.ts';
+import { refuseExisting } from '../access/issue-access.ts';
+import { issueClient } from './issue-client.ts';
+
+export interface KubeconfigFlags extends ConnectionFlags {
+  readonly force?: boolean;
+  readonly output?: string;
+}
+
+/** `certs kubeconfig`: saves a new admin kubeconfig on this machine. */
+export async function runKubeconfig({
+  file,
+  flags,
+  context,
+  open,
+}: CommandInput<KubeconfigFlags> & { readonly file: string | undefined }): Promise<ExitCode> {
+  const { terminal, signal } = context;
+  const format = parseOutputFormat(flags.output, ['json', 'yaml']);
+  const reach = await open();
+  const path = resolve(file ?? join(accessDirectory(), `${reach.cluster.name}.kubeconfig`));
+  await refuseExisting(path, flags.force === true ? 'always' : 'never');
+  const issued = await issueClient(reach, undefined, signal);
+  const { name: user, notAfter } = readCertificate(issued.certificate);
+  const server = serverFor(issued, flags, context);
+  const kept = await save(path, kubeconfigText(user, { ...issued, server }));
+  const expiresAt = notAfter.toISOString();
+  if (format === 'json' || format === 'yaml')
+    terminal.print(formatValue({ file: path, user, server, expiresAt, oldFile: kept ?? null }, format));
+  else terminal.print(`${path}: ${user} at ${server}, valid until ${expiresAt.slice(0, 10)}\n`);
+  if (kept !== undefined) terminal.note(`The old file is kept as ${kept}`);
+  terminal.note(shell`To use it: export KUBECONFIG=${path}`);
+  return exitCode.done;
+}
+
+/** Prefers the address in the user's kubeconfig for this cluster, since the nodes' may not work from this machine. */
+function serverFor({ server, authority }: ClientReply, flags: ConnectionFlags, context: CommandContext): string {
+  const config = kubeConfigOrNone(flags, context);
+  const own = config instanceof Failure ? undefined : apiServerOf(config);
+  return own !== undefined && hasSameCa(own, apiServerAt(server, authority)) ? own.url : server;
+}
+
+/** @returns the copy of the old file, which may hold the logins of other clusters. */
+async function save(path: string, text: string): Promise<string | undefined> {
+  const existing = await realpath(path).catch(() => undefined);
+  const kept = existing && `${existing}.before-${new Date().toISOString().replace(/[-:]|\.\d+/g, '')}`;
+  try {
+    if (existing !== undefined && kept !== undefined) await copyFile(existing, kept, constants.COPYFILE_EXCL);
+    await replaceSecretFile(existing ?? path, text);
+    return kept;
+  } catch (cause) {
+    throw refusal({
+      reason: 'file-unwritable',
+      what: `cannot write ${path}`,
+      why: messageOf(cause),
+      next: 'name another file: kubectl etcd certs kubeconfig FILE',
+      cause,
+    });
+  }
+}

@@ -1,0 +1,92 @@
+import * as v from 'valibot';
+import { exitCode, Failure, orFailure, wrongUsage, type ExitCode } from '../../../core/failure.ts';
+import { nodeName } from '../../../core/protocol/names.ts';
+import { shell } from '../../../core/shell.ts';
+import type { Reach } from '../../connect/agent/reach.ts';
+import type { CommandContext, CommandInput } from '../../connect/context.ts';
+import { formatValue, parseOutputFormat } from '../../report/output.ts';
+import { Progress } from '../../report/progress.ts';
+import { asText } from '../../report/text.ts';
+import { formatDuration } from '../../report/units.ts';
+import { issueClient } from './issue-client.ts';
+import { workerScript } from './worker-script.ts';
+import { listWorkers, renewWorkers, settledWorkers, type Worker } from './workers.ts';
+
+export interface WorkersFlags {
+  readonly ssh?: readonly string[];
+  readonly script?: string;
+  readonly output?: string;
+}
+
+/** `certs workers`: lists the silent workers, renews some over SSH, or prints the script for one. */
+export async function runWorkers({ flags, context, open }: CommandInput<WorkersFlags>): Promise<ExitCode> {
+  const { terminal, signal } = context;
+  const format = parseOutputFormat(flags.output, ['json', 'yaml']);
+  if (flags.script !== undefined) {
+    assertScriptUsable(flags.script, flags, context);
+    terminal.print(workerScript(flags.script, await issueClient(await open(), flags.script, signal)));
+    return exitCode.done;
+  }
+  const reach = await open();
+  const renewed = await renewOverSsh(flags.ssh ?? [], reach, context);
+  const workers = await (renewed.length === 0 ? listWorkers(reach, signal) : afterWaiting(reach, context));
+  const silent = workers.filter(({ command }) => command !== null);
+  if (format === 'json' || format === 'yaml') terminal.print(formatValue({ workers, renewed }, format));
+  else
+    terminal.print(
+      asText([`Workers that report: ${workers.length - silent.length} of ${workers.length}`, ...advice(silent)]),
+    );
+  return silent.length === 0 ? exitCode.done : exitCode.degraded;
+}
+
+/** The end of `certs renew --all`. Prints only notes, because the operation's report is the result. */
+export async function mendWorkers(machines: readonly string[], reach: Reach, context: CommandContext): Promise<void> {
+  await renewOverSsh(machines, reach, context);
+  const workers = await orFailure(afterWaiting(reach, context));
+  context.signal.throwIfAborted();
+  const lines =
+    workers instanceof Failure
+      ? [`The workers were not checked (${workers.message}); later: kubectl etcd certs workers`]
+      : advice(workers.filter(({ command }) => command !== null));
+  for (const line of lines) context.terminal.note(line);
+}
+
+async function afterWaiting(reach: Reach, { terminal, signal }: CommandContext): Promise<Worker[]> {
+  using _ = new Progress(terminal, 'waiting for the workers to report');
+  return await settledWorkers(reach, signal);
+}
+
+/** @returns the renewed nodes. @throws {Failure} after trying all machines, if any failed. */
+async function renewOverSsh(machines: readonly string[], reach: Reach, context: CommandContext): Promise<string[]> {
+  const outcomes = [...(await renewWorkers(machines, reach, context))];
+  const renewed = outcomes.flatMap(([, outcome]) => (outcome instanceof Failure ? [] : [outcome]));
+  for (const node of renewed) context.terminal.note(`${node}: renewed the kubelet's certificate, and restarted it`);
+  const failed = outcomes.flatMap(([machine, outcome]) => (outcome instanceof Failure ? [{ machine, outcome }] : []));
+  if (failed.length === 0) return renewed;
+  throw new Failure({
+    reason: 'workers-not-renewed',
+    what: `${failed.length} of ${outcomes.length} workers were not renewed`,
+    why: failed.map(({ outcome }) => outcome.message).join('\n'),
+    next: [
+      ...new Set(
+        failed.flatMap(({ outcome }) => (outcome.reason === 'machine-not-set-up' ? [] : (outcome.next ?? []))),
+      ),
+      shell`to try again: kubectl etcd certs workers --ssh ${failed.map(({ machine }) => machine).join()}`,
+    ].join('\n'),
+  });
+}
+
+function advice(silent: readonly Worker[]): string[] {
+  return silent.flatMap(({ node, silentSeconds, command }) => [
+    `${node} has not reported for ${formatDuration(silentSeconds * 1000)}. If its certificate has expired:`,
+    `  ${command ?? ''}`,
+  ]);
+}
+
+function assertScriptUsable(node: string, { ssh = [], output }: WorkersFlags, { terminal }: CommandContext): void {
+  const next = 'kubectl etcd certs workers --script NODE | ssh root@NODE sh';
+  const wrong = (what: string) => wrongUsage({ reason: 'wrong-usage', what, next });
+  if (ssh.length > 0 || output !== undefined) throw wrong('--script cannot be combined with --ssh or --output');
+  if (!v.is(nodeName, node)) throw wrong(`"${node}" is not a node name`);
+  if (terminal.isTerminal) throw wrong('the script contains a private key, so it is not printed to a terminal');
+}

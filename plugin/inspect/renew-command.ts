@@ -1,0 +1,56 @@
+/** Chooses the `certs renew` that cures a cluster's certificates. Pure. */
+import { shell } from '../../core/shell.ts';
+import { reachedNodes } from './facts.ts';
+import type { Inspection } from './inspection.ts';
+import { allCertificates, isAuthority, isEtcds, judge, type Trouble } from './judge-certificates.ts';
+
+export interface RenewScope {
+  /** Renew the API server's certificates and the kubeconfigs too, not only etcd's. */
+  readonly all?: boolean | undefined;
+  /** Extend the CAs even if they haven't expired. */
+  readonly extendCa?: boolean | undefined;
+  /** One node; undefined means all. */
+  readonly only: string | undefined;
+}
+
+/** Whether a renewal fixes this problem. A CA can only be extended. */
+export function isCuredByRenewal(role: Parameters<typeof isAuthority>[0], trouble: Trouble): boolean {
+  const cured: readonly Trouble[] = isAuthority(role) ? [] : ['missing', 'unreadable', 'key', 'authority'];
+  return trouble === 'expired' || trouble === 'soon' || cured.includes(trouble);
+}
+
+/** The smallest renewal that fixes every problem that a renewal can fix; undefined if there are none. */
+export function neededRenewal(inspection: Inspection): RenewScope | undefined {
+  const found = reachedNodes(inspection).flatMap(({ name: node, details }) =>
+    // A fenced node gets new certificates when it rejoins.
+    (details.fencedBy === undefined ? allCertificates(details) : []).flatMap((report) =>
+      judge(report, inspection.nowMs)
+        .filter(({ trouble }) => isCuredByRenewal(report.role, trouble))
+        .map(({ trouble }) => ({ node, role: report.role, trouble })),
+    ),
+  );
+  const [first] = found;
+  if (first === undefined) return undefined;
+  const all = found.some(({ role }) => !isEtcds(role));
+  const authorities = found.filter(({ role }) => isAuthority(role));
+  const isLocal = authorities.length === 0 && found.every(({ node }) => node === first.node);
+  return {
+    all,
+    extendCa: authorities.some(({ trouble }) => trouble === 'soon'),
+    only: isLocal && !(all && inspection.nodes.length === 1) ? first.node : undefined,
+  };
+}
+
+function renewArguments({ all, extendCa, only }: RenewScope): string[] {
+  return [
+    'certs',
+    'renew',
+    ...(only === undefined ? [] : [only]),
+    ...(all === true ? ['--all'] : []),
+    ...(extendCa === true ? ['--extend-ca'] : []),
+  ];
+}
+
+export function renewCommand(scope: RenewScope): string {
+  return shell`kubectl etcd ${renewArguments(scope)}`;
+}

@@ -1,0 +1,79 @@
+/** Chooses the CAs to extend, and the node that supplies each one's new certificate. Pure. */
+import { refusal, type Failure } from '../../../core/failure.ts';
+import type { CertificateReport } from '../../../core/protocol/inspection.ts';
+import { shell } from '../../../core/shell.ts';
+import { reachedNodes } from '../../inspect/facts.ts';
+import type { Inspection } from '../../inspect/inspection.ts';
+import { allCertificates, isAuthority, isEtcds } from '../../inspect/judge-certificates.ts';
+import type { RenewScope } from '../../inspect/renew-command.ts';
+
+/** One CA. It is signed on a single node and copied from there, so that all nodes get the same certificate. */
+export interface Extension {
+  /** `extend` is false if that node already has an extended version, from an earlier renewal. */
+  readonly source: { readonly node: string; readonly file: string; readonly extend: boolean };
+  readonly files: readonly { readonly node: string; readonly file: string }[];
+}
+
+/** With the certificate that the source returned. */
+export interface ExtendedAuthority extends Extension {
+  readonly certificate: string;
+}
+
+type Copy = CertificateReport & { readonly node: string; readonly facts: NonNullable<CertificateReport['facts']> };
+
+/** An extension lasts ten years, so a CA with nine left was created or extended recently. */
+const recentMs = 9 * 365 * 24 * 3_600_000;
+
+/**
+ * Expired CAs are always extended, since they can't sign anything. Others only with `extendCa`.
+ * @throws {Failure} `authority-unusable`, `protocol-mismatch`; exit code 5.
+ */
+export function authoritiesToExtend(inspection: Inspection, { all, extendCa, only }: RenewScope): Extension[] {
+  const copies = reachedNodes(inspection).flatMap(({ name: node, details }) =>
+    allCertificates(details).flatMap(({ facts, ...report }): Copy[] =>
+      facts !== undefined && isAuthority(report.role) && (all === true || isEtcds(report.role))
+        ? [{ ...report, facts, node }]
+        : [],
+    ),
+  );
+  const leftMs = ({ facts }: Copy) => Date.parse(facts.notAfter) - inspection.nowMs;
+  const byIdentity = Map.groupBy(copies, ({ facts }) => facts.identity ?? facts.fingerprint);
+  return [...byIdentity.values()].flatMap((same): Extension[] => {
+    const older = same.filter((each) => (only ?? each.node) === each.node && leftMs(each) < recentMs);
+    const due = older.find((each) => extendCa === true || leftMs(each) < 0);
+    if (due === undefined) return [];
+    const recent = same.find((each) => leftMs(each) >= recentMs);
+    const signer = same.find(({ facts }) => facts.key === 'matches' && facts.subject === facts.issuer);
+    const source = recent ?? signer;
+    const outdated = older.find(({ facts }) => facts.identity === undefined);
+    if (outdated !== undefined) throw agentTooOld(outdated.node);
+    if (source === undefined) throw cannotExtend(due);
+    const files = new Map(older.map(({ node, file }) => [`${node} ${file}`, { node, file }]));
+    return [
+      { source: { node: source.node, file: source.file, extend: recent === undefined }, files: [...files.values()] },
+    ];
+  });
+}
+
+function cannotExtend({ node, file, facts }: Copy): Failure {
+  const isRoot = facts.subject === facts.issuer;
+  return refusal({
+    reason: 'authority-unusable',
+    what: `cannot extend the CA ${file}`,
+    node,
+    why: isRoot ? 'none of the nodes that answer has its key' : `it was signed by another CA, ${facts.issuer}`,
+    next: isRoot
+      ? `where its key is: openssl x509 -in ca.crt -signkey ca.key -days 3650 -out extended.crt; on every node: ${shell`cp extended.crt ${file}`}; then restart etcd and the API server`
+      : `have that CA sign it again with the same key and subject, and put the result in ${file} on every node; then restart etcd and the API server`,
+  });
+}
+
+export function agentTooOld(node: string): Failure {
+  return refusal({
+    reason: 'protocol-mismatch',
+    what: "its agent can only renew etcd's own certificates",
+    node,
+    why: 'its version is too old',
+    next: 'update the agents: kubectl etcd install; while the API server is down, add --ssh root@NODE,root@NODE',
+  });
+}

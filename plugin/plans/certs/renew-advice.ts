@@ -1,0 +1,37 @@
+/** Recommends a renewal only if the planner would accept its certificates. Pure. */
+import { Failure } from '../../../core/failure.ts';
+import { reachedNodes, factsOf } from '../../inspect/facts.ts';
+import type { Inspection } from '../../inspect/inspection.ts';
+import { neededRenewal, renewCommand, type RenewScope } from '../../inspect/renew-command.ts';
+import { authoritiesToExtend } from './extended-authorities.ts';
+import { renewedControlPlane } from './renewed-control-plane.ts';
+
+/**
+ * The commands for a cluster that needs more than new etcd certificates: one renewal that covers everything, or what
+ * has to be done by hand first. Undefined if a plain `certs renew` is enough.
+ */
+export function widerRenewal(inspection: Inspection): string[] | undefined {
+  const scope = neededRenewal(inspection);
+  if (scope === undefined) return undefined;
+  const nodes = reachedNodes(inspection).filter(
+    ({ name, details }) => details.fencedBy === undefined && name === (scope.only ?? name),
+  );
+  try {
+    if (authoritiesToExtend(inspection, scope).length === 0 && scope.all !== true) return undefined;
+    if (scope.all === true) for (const node of nodes) renewedControlPlane(node, inspection.nowMs);
+  } catch (thrown) {
+    if (!(thrown instanceof Failure)) throw thrown;
+    return [`${thrown.message}; ${thrown.next ?? ''}`];
+  }
+  const scopes: RenewScope[] = takesAllNodes(inspection)
+    ? [scope]
+    : nodes.map(({ name }) => ({ ...scope, only: name }));
+  return scopes.map(renewCommand);
+}
+
+/** A renewal of all nodes is refused if one is fenced, or if one doesn't answer although there is a quorum. */
+function takesAllNodes(inspection: Inspection): boolean {
+  const reached = reachedNodes(inspection);
+  if (reached.some(({ details }) => details.fencedBy !== undefined)) return false;
+  return reached.length === inspection.nodes.length || factsOf(inspection).quorum !== 'kept';
+}

@@ -1,0 +1,63 @@
+/** The steps that renew one node. Pure. */
+import type { Step } from '../../../core/operation/steps.ts';
+import type { Workload } from '../../../core/operation/workload.ts';
+import { isApiServer, isEtcd, withOwnAside } from '../../operation/plan-parts.ts';
+import type { Renewed } from './renewed-nodes.ts';
+
+/** Lets an API server close its client connections cleanly, while another one takes over. */
+const graceSeconds = 5;
+
+export const isController = (workload: Workload) => !isEtcd(workload) && !isApiServer(workload);
+
+/** Stages all new files. The CAs come first, because the others are issued from their extended versions. */
+export function prepare({ authorities, pairs, controlPlane }: Renewed): Step[] {
+  const kubeconfigs = controlPlane?.kubeconfigs ?? [];
+  return [
+    ...(authorities.length === 0 ? [] : [{ kind: 'stage-authorities', authorities } as const]),
+    { kind: 'issue-certificates', pairs: [...pairs, ...(controlPlane?.pairs ?? [])] },
+    ...(kubeconfigs.length === 0 ? [] : [{ kind: 'issue-kubeconfigs', kubeconfigs } as const]),
+  ];
+}
+
+/**
+ * A kubelet with an expired certificate exits, and nothing that is stopped would start again. It also gets the
+ * extended CAs, with which it verifies the API server.
+ */
+export function renewKubelet(renewed: Renewed): Step[] {
+  if (!hasKubelet(renewed)) return [];
+  return [
+    { kind: 'exchange-files', files: [...authorityFiles(renewed), ...(renewed.controlPlane?.kubeletFiles ?? [])] },
+    { kind: 'restart-kubelet', readyFor: renewed.nodeState.workloads },
+  ];
+}
+
+export function stopAndExchange(id: string, renewed: Renewed): Step[] {
+  const files = [...(hasKubelet(renewed) ? [] : authorityFiles(renewed)), ...(renewed.controlPlane?.otherFiles ?? [])];
+  return [
+    { kind: 'stop', workloads: restarted(id, renewed), graceSeconds, startsAgain: true },
+    { kind: 'exchange-certificates', pairs: renewed.exchanged },
+    ...(files.length === 0 ? [] : [{ kind: 'exchange-files', files } as const]),
+  ];
+}
+
+export function start(id: string, renewed: Renewed, which: (workload: Workload) => boolean, wait?: 'wait'): Step[] {
+  const workloads = restarted(id, renewed).filter(which);
+  if (workloads.length === 0) return [];
+  const { apiServer } = renewed.nodeState;
+  return [{ kind: 'start', workloads, ...(wait !== undefined && apiServer !== undefined ? { apiServer } : {}) }];
+}
+
+/** The controller-manager and scheduler read their kubeconfigs only at startup. */
+function restarted(id: string, { nodeState, controlPlane }: Renewed): Workload[] {
+  return nodeState.workloads
+    .filter((each) => controlPlane !== undefined || !isController(each))
+    .map((each) => withOwnAside(id, each));
+}
+
+function hasKubelet({ controlPlane }: Renewed): boolean {
+  return (controlPlane?.kubeletFiles.length ?? 0) > 0;
+}
+
+function authorityFiles({ authorities }: Renewed) {
+  return authorities.map(({ file }) => ({ file, had: true }));
+}

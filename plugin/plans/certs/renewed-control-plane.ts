@@ -1,0 +1,83 @@
+/** Chooses which of a node's API server certificates and kubeconfigs to renew, and the CA that signs each. */
+import { refusal } from '../../../core/failure.ts';
+import { clientProfile, kubeletProfile } from '../../../core/operation/certificate-profile.ts';
+import type { StepOf } from '../../../core/operation/steps.ts';
+import type { CertificateReport } from '../../../core/protocol/inspection.ts';
+import { shell } from '../../../core/shell.ts';
+import type { ReachedNode } from '../../inspect/facts.ts';
+import { isAuthority, isUnusable, judge } from '../../inspect/judge-certificates.ts';
+import { exchangedPair, type IssuedPair } from '../../operation/new-pair.ts';
+import { agentTooOld } from './extended-authorities.ts';
+
+export type ExchangedFile = StepOf<'exchange-files'>['files'][number];
+
+export interface RenewedControlPlane {
+  readonly pairs: IssuedPair[];
+  readonly kubeconfigs: StepOf<'issue-kubeconfigs'>['kubeconfigs'];
+  /** The kubelet's files are exchanged first, because it has to run before anything else can restart. */
+  readonly kubeletFiles: ExchangedFile[];
+  readonly otherFiles: ExchangedFile[];
+  /** Certificates that work, but can't be renewed here. */
+  readonly left: { readonly file: string; readonly why: string }[];
+}
+
+/** @throws {Failure} `certificate-not-renewable` if one is broken and can't be renewed; `protocol-mismatch`. */
+export function renewedControlPlane({ name, details }: ReachedNode, nowMs: number): RenewedControlPlane {
+  const reports = details.controlPlane;
+  if (reports === undefined) throw agentTooOld(name);
+  const renewed: RenewedControlPlane = { pairs: [], kubeconfigs: [], kubeletFiles: [], otherFiles: [], left: [] };
+  for (const report of reports.filter(({ role }) => !isAuthority(role))) {
+    const { role, file, keyFile, kubeconfig } = report;
+    // A pair that serves several roles is renewed only once.
+    if (renewed.pairs.some(({ certFile }) => certFile === file)) continue;
+    const authority = signerOf(report, reports);
+    if (typeof authority === 'string') {
+      const broken = judge(report, nowMs).find(({ trouble }) => isUnusable(trouble));
+      if (broken !== undefined) throw notRenewable(name, report, `it ${broken.text}, and ${authority}`);
+      renewed.left.push({ file, why: authority });
+      continue;
+    }
+    const files = role === 'kubelet-client' ? renewed.kubeletFiles : renewed.otherFiles;
+    if (keyFile !== undefined) {
+      // Only the kubelet's profile is ever used: `signerOf` requires the other certificates to be readable.
+      const profile = role === 'kubelet-client' ? kubeletProfile(name) : clientProfile(role);
+      const { hadCert, hadKey } = exchangedPair(report);
+      renewed.pairs.push({ certFile: file, keyFile, authority, profile });
+      files.push(...(keyFile === file ? [] : [{ file: keyFile, had: hadKey }]), { file, had: hadCert });
+    }
+    if (kubeconfig !== undefined) {
+      const signed = keyFile === undefined ? { signedBy: authority } : {};
+      renewed.kubeconfigs.push({ file: kubeconfig.file, caFile: authority.certFile, ...signed });
+      files.push({ file: kubeconfig.file, had: true });
+    }
+  }
+  return renewed;
+}
+
+/** The CA that can renew this certificate, or why there is none. */
+function signerOf(report: CertificateReport, all: readonly CertificateReport[]): IssuedPair['authority'] | string {
+  const { role, file, keyFile, facts } = report;
+  const ca = all.find((each) => each.role === (role === 'front-proxy-client' ? 'front-proxy-ca' : 'kubernetes-ca'));
+  if (ca?.facts === undefined) return `its CA ${ca === undefined ? 'is not configured' : `${ca.file} cannot be read`}`;
+  if (ca.keyFile === undefined || ca.facts.key !== 'matches') return `the key of ${ca.file} is not on the node`;
+  if (facts === undefined && (role !== 'kubelet-client' || keyFile === undefined)) return 'there is nothing to copy';
+  if (role.startsWith('apiserver') && (facts?.signed === false || facts?.issuer !== ca.facts.subject))
+    return `it comes from another CA, ${facts?.issuer ?? ''}`;
+  const sharing = all.find((each) => keyFile !== undefined && each.keyFile === keyFile && each.file !== file);
+  if (sharing !== undefined) return `it shares its key with ${sharing.file}`;
+  return { certFile: ca.file, keyFile: ca.keyFile };
+}
+
+function notRenewable(node: string, { role, file, keyFile, facts }: CertificateReport, why: string) {
+  const phase = keyFile === undefined ? ['kubeconfig', role.replace(/\.conf$|-client$/, '')] : ['certs', role];
+  return refusal({
+    reason: 'certificate-not-renewable',
+    what: `cannot renew ${file}`,
+    node,
+    why,
+    next:
+      facts === undefined
+        ? `on the node, move away what is left of ${[file, keyFile].filter(Boolean).join(' and ')}; ${shell`kubeadm init phase ${phase}`} --config FILE creates it from your cluster's configuration; then: kubectl etcd doctor`
+        : 'renew it where its CA is, and put it on the node; then: kubectl etcd doctor',
+  });
+}

@@ -1,0 +1,60 @@
+/** Runs the workers' script in a real shell, on a copy of a node's files. */
+import { afterEach, beforeEach, expect, test } from '@jest/globals';
+import { spawnSync } from 'node:child_process';
+import { mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
+import { join } from 'node:path';
+import { makeAuthority, type Credentials } from '../../core/access/certificates.ts';
+import { extendAuthority } from '../../core/certificates/authority.ts';
+import { issuePair } from '../../core/certificates/issue-pair.ts';
+import { readKubeconfig } from '../../core/certificates/kubeconfig.ts';
+import { kubeletProfile } from '../../core/operation/certificate-profile.ts';
+import { workerScript } from '../../plugin/commands/certs/worker-script.ts';
+import { filesBelow, kubeletPem, pki, server, writeKubeadmPki } from '../local/kubeadm-pki.ts';
+
+let root = '';
+let ca: Credentials;
+beforeEach(() => {
+  root = mkdtempSync('/tmp/worker-');
+  const old = writeKubeadmPki(root, 'worker-10', 'all');
+  ca = { key: old.key, certificate: extendAuthority(old) };
+});
+afterEach(() => rmSync(root, { recursive: true, force: true }));
+const read = (file: string) => readFileSync(join(root, file), 'utf8');
+
+function run(node: string, authority: Credentials, cutOff = 0) {
+  const issued = issuePair({ authority, profile: kubeletProfile(node) });
+  const script = workerScript(node, { ...issued, server, authority: authority.certificate })
+    .replace(/=(\/etc|\/var)\//g, `=${root}$1/`)
+    .replace('systemctl restart', 'echo restart');
+  return { issued, ...spawnSync('sh', { input: script.slice(0, script.length - cutOff), encoding: 'utf8' }) };
+}
+
+test.each(['a file', 'embedded'])('installs the certificate and the extended CA where the old one was %s', (where) => {
+  const conf = '/etc/kubernetes/kubelet.conf';
+  const old = read(kubeletPem);
+  if (where === 'embedded') {
+    const data = Buffer.from(old.slice(0, old.indexOf('-----BEGIN PRIVATE'))).toString('base64');
+    writeFileSync(join(root, conf), read(conf).replace(/(client-\w+): .*/g, `$1-data: ${data}`));
+    rmSync(join(root, kubeletPem));
+  }
+  const before = read(conf);
+  const { status, stdout, stderr, issued } = run('worker-10', ca);
+  expect({ status, stderr }).toEqual({ status: 0, stderr: '' });
+  expect(stdout).toMatch(/^restart kubelet\n/);
+  expect(read(kubeletPem)).toBe(issued.certificate + issued.key);
+  expect(read(`${pki}/ca.crt`)).toBe(ca.certificate);
+  const clientFiles = { certFile: root + kubeletPem, keyFile: root + kubeletPem };
+  expect(readKubeconfig(read(conf), conf)).toEqual({ server, authority: ca.certificate, clientFiles });
+  expect(readFileSync(`${/are in (\S+)/.exec(stdout)?.[1] ?? ''}/kubelet.conf`, 'utf8')).toBe(before);
+});
+
+test.each([
+  ['another node', () => run('worker-1', ca), /is not worker-1;/],
+  ['another cluster', () => run('worker-10', makeAuthority({ clusterName: 'kubernetes' })), /another cluster/],
+  ['a truncated script', () => run('worker-10', ca, 150), /syntax error/i],
+])('changes nothing for %s', (_, attempt, said) => {
+  const before = filesBelow(root);
+  const { status, stderr } = attempt();
+  expect({ failed: status !== 0, stderr }).toEqual({ failed: true, stderr: expect.stringMatching(said) });
+  expect(filesBelow(root)).toEqual(before);
+});

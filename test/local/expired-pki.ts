@@ -1,0 +1,41 @@
+/** Makes certificates expire by signing them again with earlier dates. Keys, names and serial numbers stay. */
+import { sign, X509Certificate } from 'node:crypto';
+import { AsnConvert } from '@peculiar/asn1-schema';
+import { Certificate, Validity } from '@peculiar/asn1-x509';
+
+const dayMs = 24 * 3_600_000;
+const pemBlock = /-----BEGIN CERTIFICATE-----[^-]+-----END CERTIFICATE-----\n?/g;
+
+/**
+ * Rewrites every certificate in a PEM file or kubeconfig that `change` selects, so that it expired two months ago.
+ * @param authorities the CAs that may have signed them.
+ */
+export function expired(
+  text: string,
+  authorities: readonly { readonly certificate: string; readonly key: string }[],
+  change: (certificate: X509Certificate) => boolean,
+): string {
+  const inPem = (pem: string) =>
+    pem.replace(pemBlock, (block) => {
+      const old = new X509Certificate(block);
+      const signer = authorities.find(({ certificate }) => old.verify(new X509Certificate(certificate).publicKey));
+      return signer === undefined || !change(old) ? block : signedInThePast(old, signer.key);
+    });
+  return inPem(text).replace(
+    /(certificate(?:-authority)?-data: )(\S+)/g,
+    (_, field: string, data: string) =>
+      field + Buffer.from(inPem(Buffer.from(data, 'base64').toString())).toString('base64'),
+  );
+}
+
+function signedInThePast(old: X509Certificate, key: string): string {
+  const certificate = AsnConvert.parse(old.raw, Certificate);
+  const untilMs = (Math.floor(Date.now() / dayMs) - 60) * dayMs;
+  const notBefore = new Date(untilMs - (old.ca ? 3650 : 365) * dayMs);
+  certificate.tbsCertificate.validity = new Validity({ notBefore, notAfter: new Date(untilMs) });
+  const signed = Buffer.from(AsnConvert.serialize(certificate.tbsCertificate));
+  const signatureValue = new Uint8Array(sign('sha256', signed, key)).buffer;
+  const { tbsCertificate, signatureAlgorithm } = certificate;
+  const der = AsnConvert.serialize(new Certificate({ tbsCertificate, signatureAlgorithm, signatureValue }));
+  return new X509Certificate(Buffer.from(der)).toString();
+}

@@ -1,0 +1,151 @@
+/** From a node's real files through the inspection, doctor and the planner to the steps that replace them. */
+import { afterEach, beforeEach, expect, test } from '@jest/globals';
+import { X509Certificate } from 'node:crypto';
+import { mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
+import { join } from 'node:path';
+import { findApiServer } from '../../../../agent/host/api-server/api-server.ts';
+import { controlPlaneCertificates } from '../../../../agent/host/control-plane-certificates.ts';
+import { HostRoot } from '../../../../agent/host/fs/root.ts';
+import { readManifests } from '../../../../agent/host/static-pod/manifest-directory.ts';
+import { driverOf } from '../../../../agent/operation/steps/drivers.ts';
+import type { StepContext } from '../../../../agent/operation/steps/step.ts';
+import { extendAuthority } from '../../../../core/certificates/authority.ts';
+import { issuePair } from '../../../../core/certificates/issue-pair.ts';
+import { allSteps, type Plan } from '../../../../core/operation/plan.ts';
+import { diagnose } from '../../../../plugin/commands/doctor/diagnose.ts';
+import type { Inspection } from '../../../../plugin/inspect/inspection.ts';
+import { neededRenewal } from '../../../../plugin/inspect/renew-command.ts';
+import { authoritiesToExtend } from '../../../../plugin/plans/certs/extended-authorities.ts';
+import { planRenew } from '../../../../plugin/plans/certs/plan-renew.ts';
+import { filesBelow, kubeletPem, pki, writeKubeadmPki } from '../../../local/kubeadm-pki.ts';
+import { inspected } from '../../commands/doctor/inspections.ts';
+
+let root = '';
+beforeEach(() => void (root = mkdtempSync('/tmp/renew-all-')));
+afterEach(() => rmSync(root, { recursive: true, force: true }));
+const read = (file: string) => readFileSync(join(root, file), 'utf8');
+
+async function inspect(): Promise<Inspection> {
+  const on = { root: new HostRoot(root), node: 'cp1' };
+  const server = await findApiServer(await readManifests(on.root), on);
+  const controlPlane = await controlPlaneCertificates(server, undefined, on);
+  const { nodes, ...rest } = inspected([{ certificates: [], controlPlane }], { nowMs: Date.now() });
+  return { ...rest, nodes: nodes.slice(0, 1) };
+}
+
+function planOf(inspection: Inspection, all = true): Plan {
+  const scope = { all, only: undefined };
+  const extended = authoritiesToExtend(inspection, scope).map((each) => {
+    const { file } = each.source;
+    return {
+      ...each,
+      certificate: extendAuthority({ certificate: read(file), key: read(file.replace('.crt', '.key')) }),
+    };
+  });
+  const workloads = ['etcd', 'kube-apiserver', 'kube-scheduler'].map(
+    (component) => ({ by: 'process', component }) as const,
+  );
+  const obstacles = [{ reason: 'kubelet-not-running', what: 'the kubelet is not running', exit: 1 } as const];
+  const nodeStates = [{ node: 'cp1', workloads, obstacles, apiServer: { url: 'https://x' } }];
+  return planRenew({
+    id: 'c-test1',
+    now: new Date(),
+    by: 'anna',
+    inspection,
+    nodeStates,
+    unreached: new Map(),
+    ...scope,
+    extended,
+  });
+}
+
+/** Runs each step that writes files twice, as after a crash. */
+async function runFileSteps(plan: Plan, way: 'apply' | 'undo'): Promise<void> {
+  const context = { root: new HostRoot(root), node: 'cp1', operation: plan.id, progress: () => undefined };
+  const steps = allSteps(plan).filter(({ does }) => /^(stage|issue|exchange)-/.test(does.kind));
+  for (const { does } of way === 'apply' ? steps : steps.toReversed())
+    for (const _ of [1, 2]) await driverOf(does)[way](context as unknown as StepContext);
+}
+
+const adviceFor = (inspection: Inspection) => [
+  ...new Set(
+    diagnose(inspection).diagnosis.findings.flatMap(({ rule, commands }) =>
+      /^(certificate|authority)-/.test(rule) ? commands : [],
+    ),
+  ),
+];
+
+test.each(['leaves', 'all'] as const)('cures a node on which %s have expired, and can undo it', async (expire) => {
+  writeKubeadmPki(root, 'cp1', expire);
+  const [before, sick] = [filesBelow(root), await inspect()];
+  const oldLeaf = new X509Certificate(read(`${pki}/apiserver.crt`));
+  expect(adviceFor(sick)).toEqual(['kubectl etcd certs renew --all']);
+  const plan = planOf(sick);
+  await runFileSteps(plan, 'apply');
+  expect(neededRenewal(await inspect())).toBeUndefined();
+  const ca = new X509Certificate(read(`${pki}/ca.crt`));
+  expect(oldLeaf.checkIssued(ca) && oldLeaf.verify(ca.publicKey)).toBe(true);
+  await runFileSteps(plan, 'undo');
+  expect(filesBelow(root)).toEqual(before);
+});
+
+test('gets the kubelet running before it stops anything', async () => {
+  writeKubeadmPki(root, 'cp1', 'all');
+  expect(
+    allSteps(planOf(await inspect()))
+      .map(({ does }) => does.kind)
+      .join(' '),
+  ).toBe(
+    'stage-authorities issue-certificates issue-kubeconfigs settle exchange-files restart-kubelet ' +
+      'stop exchange-certificates exchange-files start settle start start publish-authority',
+  );
+});
+
+test('without --all, says why the kubelet is down and what to run', async () => {
+  writeKubeadmPki(root, 'cp1', 'leaves');
+  const inspection = await inspect();
+  expect(() => planOf(inspection, false)).toThrow(
+    expect.objectContaining({ why: expect.stringContaining('expired'), next: 'kubectl etcd certs renew --all' }),
+  );
+});
+
+test("issues the kubelet's certificate if it was deleted", async () => {
+  writeKubeadmPki(root, 'cp1', 'none');
+  rmSync(join(root, kubeletPem));
+  await runFileSteps(planOf(await inspect()), 'apply');
+  expect(new X509Certificate(read(kubeletPem)).subject).toBe('O=system:nodes\nCN=system:node:cp1');
+});
+
+test.each([
+  ['all', 'ca.key', /none of the nodes that answer has its key.*openssl x509/],
+  ['leaves', 'ca.key', /the key of .*ca.crt is not on the node; renew it where its CA is/],
+  ['none', 'apiserver.crt', /kubeadm init phase certs apiserver/],
+] as const)('recommends no renewal that would be refused: %s expired, %s missing', async (expire, gone, advice) => {
+  writeKubeadmPki(root, 'cp1', expire);
+  rmSync(join(root, pki, gone));
+  const inspection = await inspect();
+  expect(adviceFor(inspection)).toEqual([expect.stringMatching(advice)]);
+  expect(() => planOf(inspection)).toThrow(expect.objectContaining({ exit: 5 }));
+});
+
+test('leaves an API server certificate from another CA alone, and says so', async () => {
+  writeKubeadmPki(join(root, 'other'), 'cp1', 'none');
+  writeKubeadmPki(root, 'cp1', 'none');
+  for (const file of [`${pki}/apiserver.crt`, `${pki}/apiserver.key`])
+    writeFileSync(join(root, file), read(`other/${file}`));
+  const [before, inspection] = [read(`${pki}/apiserver.crt`), await inspect()];
+  expect(adviceFor(inspection)).toEqual([]);
+  const plan = planOf(inspection);
+  await runFileSteps(plan, 'apply');
+  expect(read(`${pki}/apiserver.crt`)).toBe(before);
+  expect(plan.aftermath?.[0]?.what).toMatch(/apiserver.crt on cp1 is not renewed: it comes from another CA/);
+});
+
+test('changes the names of a copied certificate', () => {
+  const authority = writeKubeadmPki(root, 'cp1', 'none');
+  const change = (old: string, add: string[], remove: string[]) =>
+    issuePair({ authority, old, names: { add, remove } }).certificate;
+  const first = change(read(`${pki}/apiserver.crt`), ['10.0.0.1', 'fd00::1'], []);
+  const second = change(first, ['10.0.0.2', 'n'], ['10.0.0.1', 'fd00:0::1']);
+  expect(new X509Certificate(second).subjectAltName).toBe('IP Address:10.0.0.2, DNS:n');
+});
