@@ -41,7 +41,7 @@ export function neededRenewal(inspection: Inspection): RenewScope | undefined {
   };
 }
 
-function renewArguments({ all, extendCa, only }: RenewScope): string[] {
+export function renewArguments({ all, extendCa, only }: RenewScope): string[] {
   return [
     'certs',
     'renew',

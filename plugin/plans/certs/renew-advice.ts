@@ -23,10 +23,17 @@ export function widerRenewal(inspection: Inspection): string[] | undefined {
     if (!(thrown instanceof Failure)) throw thrown;
     return [`${thrown.message}; ${thrown.next ?? ''}`];
   }
-  const scopes: RenewScope[] = takesAllNodes(inspection)
-    ? [scope]
-    : nodes.map(({ name }) => ({ ...scope, only: name }));
-  return scopes.map(renewCommand);
+  return renewalsFor(
+    inspection,
+    nodes.map(({ name }) => name),
+  ).map(renewCommand);
+}
+
+/** The one renewal that the cluster needs or, if that would be refused, one for each of these nodes. */
+export function renewalsFor(inspection: Inspection, nodes: readonly string[]): RenewScope[] {
+  const scope = neededRenewal(inspection);
+  if (scope === undefined) return [];
+  return takesAllNodes(inspection) ? [scope] : nodes.map((only) => ({ ...scope, only }));
 }
 
 /** A renewal of all nodes is refused if one is fenced, or if one doesn't answer although there is a quorum. */

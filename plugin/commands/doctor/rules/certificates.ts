@@ -11,6 +11,8 @@ import {
   type Judgement,
   type Trouble,
 } from '../../../inspect/judge-certificates.ts';
+import { isCuredByRenewal, renewArguments } from '../../../inspect/renew-command.ts';
+import { renewalsFor } from '../../../plans/certs/renew-advice.ts';
 import type { Rule, Severity, Findings } from '../finding.ts';
 
 interface Judged extends Judgement {
@@ -38,6 +40,7 @@ export const certificateTroubles: Rule = (inspection) => {
       const found = all.filter((each) => each.trouble === trouble && isAuthority(each.report.role) === ofAuthorities);
       if (found.length === 0) return [];
       const where = [...new Set(found.map(({ node }) => node))];
+      const isCured = found.some(({ report }) => isCuredByRenewal(report.role, trouble));
       const ofEtcd = found.every(({ report }) => isEtcds(report.role));
       const kind = ofAuthorities ? (ofEtcd ? "etcd's CA" : 'a CA') : 'certificate';
       const plural = ofAuthorities ? `${ofEtcd ? 'etcd ' : ''}CA files` : 'certificates';
@@ -48,6 +51,7 @@ export const certificateTroubles: Rule = (inspection) => {
         where,
         evidence: found.map(({ node, report, text }) => `${node}: ${report.file} ${text}`),
         commands: ofAuthorities ? mendAuthority(trouble, found) : repairCertificate(trouble, where, found, inspection),
+        remedies: (isCured ? renewalsFor(inspection, where) : []).map((scope) => ({ args: renewArguments(scope) })),
       };
     }),
   );

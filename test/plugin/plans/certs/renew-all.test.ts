@@ -80,6 +80,8 @@ test.each(['leaves', 'all'] as const)('cures a node on which %s have expired, an
   const [before, sick] = [filesBelow(root), await inspect()];
   const oldLeaf = new X509Certificate(read(`${pki}/apiserver.crt`));
   expect(adviceFor(sick)).toEqual(['kubectl etcd certs renew --all']);
+  const finding = diagnose(sick).diagnosis.findings.find(({ rule }) => rule === 'certificate-expired');
+  expect(finding?.remedies).toEqual([{ args: ['certs', 'renew', '--all'] }]);
   const plan = planOf(sick);
   await runFileSteps(plan, 'apply');
   expect(neededRenewal(await inspect())).toBeUndefined();
