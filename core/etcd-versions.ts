@@ -54,6 +54,8 @@ const table = {
   addsWhileVoterIsDown: { in: [['3.5.30', '3.6.0'], ['3.6.11']], source: '#21640, fixed by #21669, #21667 and #21641' },
   /** A member that crashes during a defragmentation applies entries twice. */
   appliesTwiceAfterDefrag: { in: [['3.5.0', '3.5.6']], source: '#14685, fixed by #14733' },
+  /** --snapshot-count defaults to 10000 instead of 100000. */
+  snapshotsMoreOften: { in: [['3.6.0']], source: '#15408' },
   /** `etcdctl snapshot restore`. */
   etcdctlRestores: { in: [['3.0.0', '3.6.0']], source: '#13809' },
   /** `etcdutl snapshot restore`. */

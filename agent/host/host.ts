@@ -1,6 +1,7 @@
 import type { Readable } from 'node:stream';
 import type { Failure } from '../../core/failure.ts';
 import type { EtcdProcess, FoundEtcd } from '../../core/protocol/messages.ts';
+import type { EtcdOptions } from './options/flags.ts';
 import type { TlsFiles } from './options/options.ts';
 
 /** What we can learn about this node's etcd without connecting to it. */
@@ -8,6 +9,10 @@ export interface EtcdOnHost {
   readonly etcd: FoundEtcd;
   /** Host paths, for chooseCredentials. Absent if all clients use plain HTTP. */
   readonly tls: TlsFiles | undefined;
+  /** The options that etcd uses, wherever they are written. */
+  readonly inEffect?: EtcdOptions | undefined;
+  /** Options that an edit of the unit's environment file would not change, and why. */
+  readonly overridden?: ReadonlyMap<string, string> | undefined;
   /** Problems for the user to fix, which don't block us. */
   readonly warnings: readonly string[];
   /** Reasons why no operation may reconfigure this etcd or write its data. Reading is still allowed. */

@@ -84,7 +84,7 @@ export class ProcessControl implements WorkloadControl {
       throw new Failure({ reason: 'not-started', what: 'etcd exited immediately', node: this.#node });
   }
 
-  /** Applies an edit to the command. After several edits, `commandBefore` still holds the original. */
+  /** Applies an edit to the command. `commandBefore` then holds what a rollback of this edit restores. */
   async #tell(edit: ((text: string) => string) | undefined): Promise<void> {
     const { commandBefore, ...description } = await this.#read();
     if (edit === undefined) {
@@ -93,7 +93,7 @@ export class ProcessControl implements WorkloadControl {
     }
     const { command } = JSON.parse(edit(JSON.stringify(description))) as ProcessDescription;
     if (!isDeepStrictEqual(command, description.command))
-      await this.#write({ ...description, command, commandBefore: commandBefore ?? description.command });
+      await this.#write({ ...description, command, commandBefore: description.command });
   }
 
   async #pid(): Promise<number | undefined> {

@@ -81,14 +81,14 @@ export async function describedEtcd(
   if (invocation.kind === 'other' || invocation.kind === 'container')
     throw unreadable(source, `its command is not etcd: ${command[0] ?? 'it is empty'}`);
   const at = posix.resolve(folder, workingDirectory ?? '.');
-  const { etcd, tls, warnings } = await readInvocation({
+  const { etcd, tls, warnings, inEffect } = await readInvocation({
     root,
     source,
     invocation,
     hostPath: (path) => posix.resolve(at, path),
   });
   const [program = ''] = command;
-  return { etcd: { host: 'process', source, ...etcd, program: posix.resolve(at, program) }, tls, warnings };
+  return { etcd: { host: 'process', source, ...etcd, program: posix.resolve(at, program) }, tls, warnings, inEffect };
 }
 
 /** @throws {Failure} `process-description-unreadable`. */

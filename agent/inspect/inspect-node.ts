@@ -24,6 +24,7 @@ import type { NodeEtcd } from '../serve/routes.ts';
 import { inspectApiServer } from './api-server.ts';
 import { histogramIn, readMetrics, sumIn } from './metrics.ts';
 import { otherLockHolder } from './other-lock-holder.ts';
+import { settingsOf } from './settings.ts';
 
 /** Timeout for each part. The parts run in parallel, so the reply takes under two seconds even if some hang. */
 const partWithinMs = 1_500;
@@ -120,7 +121,7 @@ async function etcdOf(etcd: NodeEtcd, parts: NodeParts) {
       process,
       ...member,
       certificates,
-      ...defined({ lockedBy, disk }),
+      ...defined({ settings: settingsOf(found), lockedBy, disk }),
       ...measured,
     };
   } catch (thrown) {

@@ -194,6 +194,7 @@ export class Operations implements NodeOperations {
       folder: this.store.folderOf(operation),
       etcd: () => etcd.endpoint(),
       etcdProcess: () => etcd.process(),
+      etcdOptions: async () => (await etcd.find()).inEffect,
       findEtcd: async () => (await etcd.find()).etcd,
       requireNeeds: (does, where) =>
         requireNeeds(this, plan, {

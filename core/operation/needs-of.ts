@@ -24,6 +24,7 @@ const purposes: Readonly<Record<Plan['kind'], string>> = {
   'member-add': 'the new member',
   'member-remove': 'the removal',
   'certs-renew': 'the renewal',
+  'config-set': 'the change of settings',
   defrag: 'the defragmentation',
 };
 
@@ -91,6 +92,8 @@ const table: { readonly [Kind in StepKind]: (step: StepOf<Kind>, around: Around)
   write: nothing,
   canary: nothing,
   settle: nothing,
+  'await-settings': nothing,
+  'record-settings': nothing,
   'record-cluster': nothing,
   'restart-kubelet': nothing,
   'update-records': nothing,

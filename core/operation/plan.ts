@@ -53,7 +53,17 @@ export const plan = v.object({
    * original plan.
    */
   version: v.optional(v.pipe(v.number(), v.safeInteger(), v.minValue(1))),
-  kind: v.picklist(['restore', 'recover', 'rejoin', 'replace', 'member-add', 'member-remove', 'certs-renew', 'defrag']),
+  kind: v.picklist([
+    'restore',
+    'recover',
+    'rejoin',
+    'replace',
+    'member-add',
+    'member-remove',
+    'certs-renew',
+    'config-set',
+    'defrag',
+  ]),
   /** Shown by `operation list`: `restore demo-20261121T081500Z.db`. */
   title: shortText,
   cluster: v.object({ name: shortText, uid: v.optional(shortText) }),

@@ -223,6 +223,18 @@ const settle = v.object({
   endpoints: v.array(endpoint),
   /** Undo waits too, with a timeout. Set if a rollback stops the members one at a time. */
   whenUndone: v.optional(v.boolean()),
+  /** Undo fails unless these members serve, because the steps before this one stop another member when undone. */
+  neededToUndo: v.optional(v.array(endpoint)),
+});
+/** Waits until this node's restarted etcd serves, and checks that it has these flags. */
+const awaitSettings = v.object({ kind: v.literal('await-settings'), etcdFlags });
+/** Writes etcd's flags to kubeadm-config, if there is one. */
+const recordSettings = v.object({
+  kind: v.literal('record-settings'),
+  apiServer: apiServerPlace,
+  etcdFlags,
+  /** The command that tries again, for the warning if this fails. */
+  again: text,
 });
 
 export const step = v.variant('kind', [
@@ -254,6 +266,8 @@ export const step = v.variant('kind', [
   fetchAuthority,
   draftConfiguration,
   settle,
+  awaitSettings,
+  recordSettings,
   updateRecords,
 ]);
 export type Step = v.InferOutput<typeof step>;

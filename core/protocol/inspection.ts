@@ -3,6 +3,7 @@ import * as v from 'valibot';
 import { defragLeftover } from './defrag-leftovers.ts';
 import { etcdProcess, failureRecord, foundEtcd, listedMember, memberStatus, setBack } from './messages.ts';
 import { nodeName } from './names.ts';
+import { memberSettings } from './settings.ts';
 import { count, hexId, time } from './values.ts';
 
 /** GET: nodeDetails. */
@@ -109,6 +110,8 @@ export const nodeDetails = v.object({
   /** Problems on this node that the user should fix, as sentences. */
   warnings: v.array(v.string()),
   process: v.optional(etcdProcess),
+  /** Absent from older agents. */
+  settings: v.optional(memberSettings),
   member: v.optional(ownMember),
   /** Why etcd does not answer. */
   silent: v.optional(failureRecord),

@@ -10,6 +10,7 @@ import { check } from './check/check.command.ts';
 import { addCommand, type CommandDefinition } from './command.ts';
 import { compact } from './compact/compact.command.ts';
 import { completion } from './completion/completion.command.ts';
+import { config } from './config/config.command.ts';
 import { defrag } from './defrag/defrag.command.ts';
 import { doctor } from './doctor/doctor.command.ts';
 import { drill } from './drill/drill.command.ts';
@@ -43,7 +44,7 @@ const tasks: Readonly<Record<string, readonly CommandDefinition[]>> = {
   'Back up:': [snapshot, store, schedule, drill, bundle],
   'Recover:': [restore, recover, rebuild, member, operation, kept],
   'Read and change keys:': [get, ls, usage, watch, put, del],
-  'Maintain etcd:': [top, check, defrag, compact, alarm, certs, logs],
+  'Maintain etcd:': [top, check, defrag, compact, alarm, config, certs, logs],
   'Manage the plugin and its agents:': [access, completion, version, uninstall],
 };
 

@@ -41,6 +41,7 @@ const words: { readonly [Kind in Plan['kind']]: KindWords } = {
   'member-add': { letter: 'a', done: 'Added', ...added },
   'member-remove': { letter: 'm', done: 'Removed', ...removed },
   'certs-renew': { letter: 'c', done: 'Renewed', ...removed },
+  'config-set': { letter: 's', done: 'Changed the settings', ...removed },
   // A defragmentation has nothing to undo.
   defrag: { letter: 'd', done: 'Defragmented', ...removed },
 };

@@ -100,6 +100,7 @@ function k0sHost({ root, node }: HostNode, { source, spec, folder }: Controller)
       return {
         etcd: { host: 'embedded-process', managedBy: 'k0s', source, ...member.etcd },
         tls: member.tls,
+        inEffect: member.inEffect,
         warnings: member.warnings,
         obstacles: [managedElsewhere('k0s', node)],
       };

@@ -20,6 +20,7 @@ export async function k3sEtcd({ root, node }: HostNode): Promise<readonly EtcdSe
       return {
         etcd: { host: 'embedded-process', managedBy: 'k3s', source: config, ...etcd },
         tls,
+        inEffect: options,
         warnings,
         obstacles: [managedElsewhere('k3s', node)],
       };

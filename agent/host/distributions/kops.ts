@@ -72,6 +72,7 @@ export async function kopsEtcd(container: PodContainer, flags: EtcdOptions, on: 
   return {
     etcd: { host: 'static-pod', managedBy: 'kops', source: file, ...etcd, ...image },
     tls,
+    inEffect: options,
     warnings: [...warnings, ...(isKnown ? [] : [unsure])],
     obstacles: [managedElsewhere('kops', node)],
   };

@@ -29,7 +29,11 @@ export function setConfigFile(text: string, options: ReadonlyMap<string, string 
     if (pair === undefined) added += value === undefined ? '' : `${name}: ${value}${newline}`;
     else if (value === undefined)
       edits.push(...pairs.filter(({ key }) => isScalar(key) && key.value === name).map(lineOf));
-    else edits.push(rewriteWord(text, pair.value, value, isMap(map) && map.flow === true));
+    else {
+      const edit = rewriteWord(text, pair.value, value, isMap(map) && map.flow === true);
+      // etcd refuses a quoted number.
+      edits.push(edit && /^\d+$/.test(value) ? { ...edit, text: value } : edit);
+    }
   }
   const known = edits.filter((edit) => edit !== undefined);
   const kept = applyEdits(text, known);

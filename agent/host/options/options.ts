@@ -21,6 +21,7 @@ export interface Member {
   readonly tls: TlsFiles | undefined;
   /** Problems for the user to fix, which don't block us. */
   readonly warnings: readonly string[];
+  readonly inEffect: EtcdOptions;
   /** Directories that exist only inside etcd's container, with their flags. */
   readonly inContainer: readonly string[];
 }
@@ -68,6 +69,7 @@ export function readMember(options: EtcdOptions, hostPath: (path: string) => str
     },
     tls: speaksTls ? tlsFiles(options, dataDir, (path) => hostPath(path) ?? path) : undefined,
     warnings,
+    inEffect: options,
     inContainer,
   };
 }

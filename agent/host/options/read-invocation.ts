@@ -15,7 +15,7 @@ export interface InvocationOnHost {
 }
 
 /** The details of an etcd that follow from its command. The caller adds how it is hosted. */
-export interface ReadMember extends Pick<EtcdOnHost, 'tls' | 'warnings' | 'obstacles'> {
+export interface ReadMember extends Pick<EtcdOnHost, 'tls' | 'warnings' | 'obstacles' | 'inEffect'> {
   readonly etcd: Member['etcd'];
 }
 
@@ -47,7 +47,7 @@ export async function readInvocation({ root, source, invocation, hostPath }: Inv
   return { ...member, etcd: { ...member.etcd, configFile: path } };
 }
 
-function withObstacles({ etcd, tls, warnings, inContainer }: Member, source: string): ReadMember {
+function withObstacles({ etcd, tls, warnings, inEffect, inContainer }: Member, source: string): ReadMember {
   const obstacles = inContainer.map((directory) =>
     refusal({
       reason: 'data-in-container',
@@ -56,5 +56,5 @@ function withObstacles({ etcd, tls, warnings, inContainer }: Member, source: str
       next: `save a snapshot, then mount a host folder there in ${source}`,
     }),
   );
-  return { etcd, tls, warnings, obstacles };
+  return { etcd, tls, warnings, inEffect, obstacles };
 }

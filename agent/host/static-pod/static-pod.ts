@@ -35,12 +35,13 @@ export async function readEtcdManifest(
   { file, container, managedBy }: EtcdManifest,
   node: string,
 ): Promise<EtcdOnHost> {
-  const { etcd, tls, warnings, obstacles = [] } = await readInvocation({ root, source: file, ...container });
+  const { etcd, tls, warnings, inEffect, obstacles = [] } = await readInvocation({ root, source: file, ...container });
   const image = defined({ image: container.image });
   const unknown = container.unknownVariables.map((name) => `${file}: only the kubelet knows the value of $(${name})`);
   return {
     etcd: { host: 'static-pod', ...defined({ managedBy }), source: file, ...etcd, ...image },
     tls,
+    inEffect,
     warnings: [...warnings, ...unknown],
     obstacles: managedBy === undefined ? obstacles : [managedElsewhere(managedBy, node)],
   };

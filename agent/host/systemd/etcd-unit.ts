@@ -5,7 +5,7 @@ import type { FoundEtcd } from '../../../core/protocol/messages.ts';
 import { shell } from '../../../core/shell.ts';
 import type { HostNode } from '../fs/root.ts';
 import type { EtcdOnHost } from '../host.ts';
-import { effectiveOptions, findFlags, type EtcdOptions } from '../options/flags.ts';
+import { effectiveOptions, findFlags, readEnvironment, type EtcdOptions } from '../options/flags.ts';
 import { readInvocation } from '../options/read-invocation.ts';
 import { findEtcdAmong } from '../running.ts';
 import { variableOf } from '../static-pod/edit-manifest.ts';
@@ -40,12 +40,21 @@ export async function readEtcdUnit(unit: UnitOnHost): Promise<EtcdUnit> {
   const { invocation, hostPath, files, more } = await startOf(launch, service, unit);
   const { etcd, ...others } = await readInvocation({ root, source: file, invocation, hostPath });
   const told = invocation.kind === 'etcd' ? invocation : { words: [], environment: {} };
-  const isByFlag = initialFlags(told.words, service).length > 0 || etcd.configFile !== undefined;
+  const flags = literalFlags(told.words, service);
+  const isByFlag = flags.some((flag) => initialCluster.includes(flag)) || etcd.configFile !== undefined;
   const named = files.findLast(({ variables }) =>
     initialCluster.some((flag) => Object.hasOwn(variables, variableOf(flag))),
   );
+  const later = named === undefined ? [] : files.slice(files.indexOf(named) + 1);
+  const overridden = new Map([
+    ...later.flatMap(({ path, variables }) =>
+      [...readEnvironment(variables).keys()].map((flag) => [flag, `${path} sets ${variableOf(flag)}`] as const),
+    ),
+    ...flags.map((flag) => [flag, `${name} has --${flag} on its command line`] as const),
+  ]);
   return {
     ...others,
+    overridden: etcd.configFile === undefined ? overridden : undefined,
     etcd: {
       source: posix.join(posix.dirname(file), name),
       ...etcd,
@@ -95,15 +104,15 @@ async function startOf({ invocation, throughWrapper }: Launch, service: Service,
 }
 
 /**
- * The initial-cluster flags on the command line. Excludes flags that just expand their own variable, since editing the
+ * The flags on the command line. Excludes flags that just expand their own variable, since editing the
  * variable changes them.
  */
-function initialFlags(words: readonly string[], { files }: Service): readonly string[] {
+function literalFlags(words: readonly string[], { files }: Service): readonly string[] {
   const says = (variable: string) =>
     files.some(({ text, isEnvironment }) => !isEnvironment && text.includes(`{${variable}}`));
   return findFlags(words)
     .map(({ name }) => name)
-    .filter((name) => initialCluster.includes(name) && !says(variableOf(name)));
+    .filter((name) => !says(variableOf(name)));
 }
 
 function unreadable({ file, node, name }: UnitOnHost, why: string): Failure {

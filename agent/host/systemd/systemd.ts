@@ -96,8 +96,8 @@ async function describeRunning(unit: UnitOnHost, running: RunningEtcd, says: Etc
   };
 }
 
-function onHost({ etcd, tls, warnings, obstacles }: EtcdUnit): EtcdOnHost {
-  return { etcd, tls, warnings, obstacles };
+function onHost({ etcd, tls, warnings, obstacles, inEffect, overridden }: EtcdUnit): EtcdOnHost {
+  return { etcd, tls, warnings, obstacles, inEffect, overridden };
 }
 
 /** The locating flags whose values differ between two sets of options. */

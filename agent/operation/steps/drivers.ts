@@ -1,4 +1,5 @@
 import type { Step, StepKind, StepOf } from '../../../core/operation/steps.ts';
+import { awaitSettingsStep } from './await-settings.ts';
 import { buildStep } from './build.ts';
 import { canaryStep } from './canary.ts';
 import { catchUpStep } from './catch-up.ts';
@@ -22,6 +23,7 @@ import { memberRemoveStep } from './member-remove.ts';
 import { publishAuthorityStep } from './publish-authority.ts';
 import { receiveStep } from './receive.ts';
 import { recordClusterStep } from './record-cluster.ts';
+import { recordSettingsStep } from './record-settings.ts';
 import { rehearseStep } from './rehearse.ts';
 import { restartKubeletStep } from './restart-kubelet.ts';
 import { safeguardStep } from './safeguard.ts';
@@ -68,6 +70,8 @@ const drivers: { readonly [Kind in StepKind]: StepDriver<Kind> | OneWayStep<Kind
   'fetch-authority': fetchAuthorityStep,
   'draft-configuration': draftConfigurationStep,
   settle: settleStep,
+  'await-settings': awaitSettingsStep,
+  'record-settings': recordSettingsStep,
   'update-records': updateRecordsStep,
 };
 

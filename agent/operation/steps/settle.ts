@@ -28,7 +28,16 @@ export const settleStep: StepDriver<'settle'> = {
     });
   },
 
-  undo: async ({ endpoints, whenUndone }, context) => {
+  undo: async ({ endpoints, whenUndone, neededToUndo }, context) => {
+    const why = neededToUndo && (await waitUntilServing(neededToUndo, context, undoneWithinMs));
+    if (why !== undefined)
+      throw new Failure({
+        reason: 'members-not-healthy',
+        what: 'restarting this member could lose quorum',
+        node: context.node,
+        why,
+        next: 'bring the other member back first: kubectl etcd doctor',
+      });
     if (whenUndone !== true) return;
     try {
       await waitUntilServing(endpoints, context, undoneWithinMs);

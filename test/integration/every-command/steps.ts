@@ -107,6 +107,8 @@ const stores: readonly Step[] = [
 
 const operations: readonly Step[] = [
   [`compact --revision latest ${yes}`, 0, /Removed the history/],
+  ['config get', 0, /log-level +info/],
+  ['config set log-level=warn --dry-run', 0, /n1 +log-level/],
   ['defrag n1 --dry-run', 0, /n1/],
   ['member move-leader n2', 0, /n2 is (?:now|already) the leader/],
   ['member promote n2', 0, /already a voting member/],

@@ -1,0 +1,14 @@
+import { settingNames, type MemberSettings } from '../../core/protocol/settings.ts';
+import type { EtcdOnHost } from '../host/host.ts';
+
+/** Picks the settings from etcd's options. Undefined if the options are unknown. */
+export function settingsOf({ inEffect, overridden }: EtcdOnHost): MemberSettings | undefined {
+  const pick = (from: ReadonlyMap<string, string> | undefined) =>
+    Object.fromEntries(
+      settingNames.flatMap((name) => {
+        const text = from?.get(name) ?? '';
+        return text === '' ? [] : [[name, text]];
+      }),
+    );
+  return inEffect && { values: pick(inEffect), fixed: pick(overridden) };
+}

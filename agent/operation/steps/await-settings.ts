@@ -1,0 +1,55 @@
+import { setTimeout as sleep } from 'node:timers/promises';
+import { Failure } from '../../../core/failure.ts';
+import type { EtcdFlags } from '../../../core/operation/steps.ts';
+import { scaled } from '../../../core/time-scale.ts';
+import { whyNotServing } from '../../etcd/other-member.ts';
+import type { OneWayStep, StepContext } from './step.ts';
+
+/** etcd may have to load a database of 8 GiB first. */
+const servesWithinMs = 300_000;
+/** Right after a start, systemd may still report the previous run. */
+const downForMs = scaled(8_000);
+const pollEveryMs = 150;
+
+/**
+ * Waits until this node's etcd serves again, and checks that it has the new settings. Unlike `settle`, it gives up
+ * early on an etcd that exits, because the cluster is one member short in the meantime.
+ */
+export const awaitSettingsStep: OneWayStep<'await-settings'> = {
+  apply: async ({ etcdFlags }, context) => {
+    const why = (await whyNotBack(context)) ?? (await whyNotInEffect(etcdFlags, context));
+    if (why === undefined) return;
+    throw new Failure({
+      reason: 'settings-rejected',
+      what: 'etcd did not come back with the new settings',
+      node: context.node,
+      why,
+    });
+  },
+};
+
+async function whyNotBack({ etcd, etcdProcess, progress, signal }: StepContext): Promise<string | undefined> {
+  const begunMs = performance.now();
+  let firstDownMs: number | undefined;
+  for (;;) {
+    const own = await etcd();
+    const why = await whyNotServing(own.url, own);
+    if (why === undefined) return undefined;
+    const { state, lastError } = await etcdProcess();
+    const nowMs = performance.now();
+    // Never reset: a supervisor may keep restarting an etcd that exits at once.
+    const isDown = state === 'exited' || state === 'absent';
+    if (isDown) firstDownMs ??= nowMs;
+    if (isDown && nowMs - (firstDownMs ?? nowMs) > downForMs) return lastError ?? 'it exits';
+    if (nowMs - begunMs > servesWithinMs) return `after ${servesWithinMs / 1000} s, it ${why}`;
+    progress(`waiting for etcd: it ${why}`);
+    await sleep(pollEveryMs, undefined, { signal });
+  }
+}
+
+/** An option can be set in a place that wins over the edited file. */
+async function whyNotInEffect(etcdFlags: EtcdFlags, { etcdOptions }: StepContext): Promise<string | undefined> {
+  const options = await etcdOptions?.();
+  const [name] = Object.entries(etcdFlags).find(([each, value]) => (options?.get(each) ?? '') !== (value ?? '')) ?? [];
+  return name === undefined ? undefined : `its ${name} is still ${options?.get(name) ?? 'the default'}`;
+}

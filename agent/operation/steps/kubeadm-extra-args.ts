@@ -1,0 +1,52 @@
+/** Edits etcd's flags in kubeadm's ClusterConfiguration, from which `kubeadm upgrade` and `join` write the manifest. Pure. */
+import { isMap, isSeq, parseDocument, type Document, type YAMLSeq } from 'yaml';
+import type { EtcdFlags } from '../../../core/operation/steps.ts';
+import { variableOf } from '../../host/static-pod/edit-manifest.ts';
+
+const argsPath = ['etcd', 'local', 'extraArgs'];
+const envsPath = ['etcd', 'local', 'extraEnvs'];
+
+/**
+ * @returns the same text if it already has these flags.
+ * @throws if the text isn't a ClusterConfiguration, or etcd is external.
+ */
+export function withExtraArgs(text: string, flags: EtcdFlags): string {
+  const document = parseDocument(text, { compat: 'yaml-1.1' });
+  if (document.errors.length > 0 || document.get('kind') !== 'ClusterConfiguration')
+    throw new Error('it holds no valid ClusterConfiguration');
+  if (document.hasIn(['etcd', 'external'])) throw new Error('etcd is external, so it has no place for its flags');
+  const before = JSON.stringify(document);
+  // Up to v1beta3, extraArgs is a map. Since then it is a list of names and values.
+  const isList = !/\/v1(?:alpha\d|beta[123])$/.test(String(document.get('apiVersion')));
+  for (const [name, value] of Object.entries(flags)) {
+    // etcd refuses an option that is both a flag and a variable.
+    removeNamed(document.getIn(envsPath), variableOf(name));
+    if (isList) setInList(document, name, value);
+    else if (value !== null) document.setIn([...argsPath, name], value);
+    else if (document.hasIn([...argsPath, name])) document.deleteIn([...argsPath, name]);
+  }
+  return JSON.stringify(document) === before ? text : document.toString({ indentSeq: false, lineWidth: 0 });
+}
+
+function setInList(document: Document, name: string, value: string | null): void {
+  const list = document.getIn(argsPath);
+  const [only, ...more] = isSeq(list) ? named(list, name) : [];
+  if (isMap(only) && more.length === 0 && value !== null) {
+    only.set('value', value);
+    return;
+  }
+  removeNamed(list, name);
+  if (value === null) return;
+  if (isSeq(list)) list.add(document.createNode({ name, value }));
+  else document.setIn(argsPath, document.createNode([{ name, value }]));
+}
+
+function named({ items }: YAMLSeq, name: string): unknown[] {
+  return items.filter((item) => isMap(item) && item.get('name') === name);
+}
+
+function removeNamed(list: unknown, name: string): void {
+  if (!isSeq(list)) return;
+  const unwanted = named(list, name);
+  list.items = list.items.filter((item) => !unwanted.includes(item));
+}

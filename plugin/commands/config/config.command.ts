@@ -1,0 +1,11 @@
+import { defineGroup } from '../command.ts';
+import { get } from './get.command.ts';
+import { set } from './set.command.ts';
+
+export const config = defineGroup({
+  name: 'config',
+  summary: "Show and change etcd's settings",
+  details: 'The quota, the heartbeat and election timeouts, the snapshot count and the log level.',
+  examples: { 'Raise the quota on all members': 'kubectl etcd config set quota-backend-bytes=8GiB' },
+  commands: [get, set],
+});

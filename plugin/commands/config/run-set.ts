@@ -1,0 +1,107 @@
+import { exitCode, Failure, type ExitCode } from '../../../core/failure.ts';
+import { stateOf } from '../../../core/operation/state.ts';
+import { usualHolder } from '../../connect/agent/access-directory.ts';
+import type { CommandInput } from '../../connect/context.ts';
+import { inspectNodes, patientMs } from '../../inspect/inspect-nodes.ts';
+import { confirmAndRun, type PlanFlags } from '../../operation/confirm-and-run.ts';
+import { inspectForOperation } from '../../operation/inspect-for-operation.ts';
+import { newOperationId } from '../../operation/kinds.ts';
+import { phaseTable } from '../../operation/phase-table.ts';
+import { undoAndClose, type OperationRun } from '../../operation/run-operation.ts';
+import { operationOnNodes, startRollback } from '../../operation/session.ts';
+import { planConfig, type ConfigPlan } from '../../plans/config/plan-config.ts';
+import { parseChanges, showSetting, type Changes } from '../../plans/config/settings.ts';
+import { checkConsentFlags } from '../../report/ask.ts';
+import { formatValue, parseOutputFormat } from '../../report/output.ts';
+import { Progress } from '../../report/progress.ts';
+import { renderTable } from '../../report/table.ts';
+import { asText } from '../../report/text.ts';
+
+export interface SetFlags extends PlanFlags {
+  readonly output?: string;
+}
+
+/** The failures of a member that doesn't come back. After any other, a rollback could stop a second member. */
+const notBack = new Set(['settings-rejected', 'not-started']);
+
+/** `config set`: inspects the members, shows the plan, asks for confirmation and runs it. */
+export async function runSet({
+  words,
+  flags,
+  context,
+  open,
+}: CommandInput<SetFlags> & { readonly words: readonly string[] }): Promise<ExitCode> {
+  const { terminal, signal } = context;
+  const format = parseOutputFormat(flags.output, ['json', 'yaml']);
+  const changes = parseChanges(words);
+  checkConsentFlags(flags);
+  using progress = new Progress(terminal, 'connecting to the nodes');
+  const reach = await open();
+  progress.wait(`checking ${reach.nodes.length} ${reach.nodes.length === 1 ? 'node' : 'nodes'}`);
+  const [inspection, inspected] = await Promise.all([
+    inspectNodes(reach, signal, { reachWithinMs: patientMs }),
+    inspectForOperation(reach, signal),
+  ]);
+  progress.end();
+  const id = newOperationId('config-set');
+  const planned = planConfig({ id, now: new Date(), by: usualHolder(), inspection, ...inspected, changes });
+  const { plan } = planned;
+  if (plan.phases.length === 0) {
+    const nothing = 'Nothing to do: all members have these settings.\n';
+    terminal.print(format === 'table' ? nothing : formatValue({ outcome: 'nothing-to-do' }, format));
+    return exitCode.done;
+  }
+  const run = { reach, plan, context, format };
+  try {
+    return await confirmAndRun({ ...run, flags, lines: planLines(planned, changes) });
+  } catch (thrown) {
+    const { cause } = thrown instanceof Failure && thrown.exit === exitCode.resumable ? thrown : { cause: undefined };
+    throw cause instanceof Failure && notBack.has(cause.reason) ? await rollBack(run, cause) : thrown;
+  }
+}
+
+/** Unlike other operations, this one changes no data, so it is safe to undo it without asking. */
+async function rollBack(run: OperationRun, cause: Failure): Promise<Failure> {
+  const { reach, plan, context } = run;
+  const { terminal, signal } = context;
+  terminal.note(`${cause.message}\nRolling back to the old settings.`);
+  await startRollback(reach, plan, { nodes: plan.nodes, by: plan.by, force: false, signal });
+  const { kept, unreached } = await operationOnNodes(reach, plan.id, signal);
+  const { reason, what, node, why } = cause;
+  // A silent node's steps would count as not begun, and it would keep the new settings.
+  if (unreached.size > 0) {
+    const next = `once ${[...unreached.keys()].join(', ')} answers: kubectl etcd operation rollback ${plan.id}`;
+    return new Failure({ reason, what, node, why, next, exit: exitCode.resumable, cause });
+  }
+  const { steps } = stateOf(plan, new Map([...kept].map(([name, { journal }]) => [name, journal])));
+  await undoAndClose({ ...run, states: steps }, 'rolled-back');
+  const next = `${plan.id} was rolled back, and all members have their old settings; to check them: kubectl etcd status`;
+  return new Failure({ reason, what, node, why, next, cause });
+}
+
+function planLines({ plan, members, warnings }: ConfigPlan, changes: Changes): string {
+  const rows = members.flatMap(({ node, before, differing, status: { version } }) =>
+    differing.map((name) => ({
+      node,
+      setting: name,
+      now: showSetting(name, before[name], version),
+      new: showSetting(name, changes[name], version),
+    })),
+  );
+  const columns = (['node', 'setting', 'now', 'new'] as const).map((header) => ({
+    header,
+    cell: (row: (typeof rows)[number]) => row[header],
+  }));
+  const indented = (lines: readonly string[]) => [...lines.map((line) => `  ${line}`), ''];
+  const warned = warnings.map((warning) => `warning: ${warning}`);
+  return asText([
+    ...(rows.length === 0
+      ? [`All members of ${plan.cluster.name} have these settings; nothing is restarted`, ...indented(warned)]
+      : [
+          `Change etcd's settings in ${plan.cluster.name}, one member at a time`,
+          ...indented(['if a member does not come back, all get their old settings again', ...warned]),
+          ...indented(renderTable(columns, rows)),
+        ]),
+    ...indented(phaseTable(plan)),
+  ]);
+}

@@ -1,0 +1,154 @@
+/** Checks that every member can take the new settings, or refuses. Pure. */
+import { exitCode, refusal, type Failure } from '../../../core/failure.ts';
+import type { NodeState } from '../../../core/operation/messages.ts';
+import { failureFrom } from '../../../core/protocol/failure-record.ts';
+import type { Installer, MemberStatus } from '../../../core/protocol/messages.ts';
+import { settingNames, type MemberSettings, type SettingName } from '../../../core/protocol/settings.ts';
+import { nameOf, type Facts, type SeenMember } from '../../inspect/facts.ts';
+import type { OperationInspection } from '../../operation/inspect-for-operation.ts';
+import { formatSize } from '../../report/units.ts';
+import { configSetWords, valueInEffect, type Changes } from './settings.ts';
+
+export interface ConfiguredMember {
+  readonly node: string;
+  readonly member: SeenMember;
+  readonly status: MemberStatus;
+  readonly nodeState: NodeState;
+  readonly places: NonNullable<NodeState['places']>;
+  readonly before: MemberSettings['values'];
+  /** The settings that this member doesn't have yet. */
+  readonly differing: readonly SettingName[];
+}
+
+/** Where each distribution takes etcd's options from. */
+const ownPlace: Readonly<Record<Installer, string>> = {
+  k3s: 'add etcd-arg: ["NAME=VALUE"] to /etc/rancher/k3s/config.yaml, and restart k3s, on one server at a time',
+  rke2: 'add etcd-arg: ["NAME=VALUE"] to /etc/rancher/rke2/config.yaml, and restart rke2-server, on one server at a time',
+  rke1: 'set services.etcd.extra_args in cluster.yml, then: rke up',
+  k0s: 'set spec.storage.etcd.extraArgs in k0s.yaml, and restart k0scontroller, on one controller at a time',
+  kops: 'set spec.etcdClusters[].manager.env with kops edit cluster, then update the cluster',
+  openshift: 'see what its operator offers: oc explain etcd.spec',
+};
+
+/** All members, the leader last. @throws {Failure} exit code 5. */
+export function configuredMembers(changes: Changes, seen: Facts, found: OperationInspection): ConfiguredMember[] {
+  const installer = found.nodeStates.find(({ etcd }) => etcd?.managedBy !== undefined)?.etcd?.managedBy;
+  if (installer !== undefined)
+    throw refusal({
+      reason: 'managed-elsewhere',
+      what: `${installer} writes etcd's configuration at every start, so a change would not last`,
+      next: ownPlace[installer],
+    });
+  if (seen.quorum !== 'kept')
+    throw refusal({
+      reason: 'quorum-lost',
+      what: `${seen.quorum === 'unknown' ? 'cannot tell whether there is a quorum' : 'there is no quorum'}, so a restarted member could not be checked`,
+      next: 'kubectl etcd doctor',
+    });
+  const members = seen.members.map((member) => configuredMember(member, changes, seen, found));
+  const leads = ({ member, status }: ConfiguredMember) => Number(status.leader === member.id);
+  return members.sort((one, other) => leads(one) - leads(other));
+}
+
+function configuredMember(
+  member: SeenMember,
+  changes: Changes,
+  { answering }: Facts,
+  { nodeStates, unreached }: OperationInspection,
+): ConfiguredMember {
+  const { status, learner } = member;
+  const node = nameOf(member);
+  const details = answering.find(({ name }) => name === member.node)?.details;
+  const nodeState = nodeStates.find((each) => each.node === member.node);
+  if (status === undefined || learner)
+    throw refusal({
+      reason: 'members-not-healthy',
+      what: `${node} ${learner ? 'is still a learner' : 'does not answer'}, and settings are changed only while all members vote`,
+      next: 'kubectl etcd doctor',
+    });
+  if (details === undefined || nodeState?.places === undefined)
+    throw refusal({
+      reason: 'node-not-reached',
+      what: 'its agent does not answer, or finds no etcd',
+      node,
+      why: unreached.get(node)?.message ?? nodeState?.noEtcd?.what,
+      next: 'kubectl etcd doctor',
+    });
+  const { settings } = details;
+  if (settings === undefined) throw agentTooOld(node);
+  const names = settingNames.filter((name) => name in changes);
+  const differing = names.filter((name) => settings.values[name] !== (changes[name] ?? undefined));
+  const configured = { node, member, status, nodeState, places: nodeState.places, before: settings.values, differing };
+  assertValid(configured, changes);
+  if (differing.length > 0) assertEditable(configured, changes, settings);
+  return configured;
+}
+
+export function agentTooOld(node: string): Failure {
+  return refusal({
+    reason: 'unknown-request',
+    what: "its agent is too old to read etcd's settings",
+    node,
+    next: 'update the agents: kubectl etcd install',
+  });
+}
+
+/** A quota must leave this much room to grow, or the alarm would follow within minutes. */
+const leastHeadroom = 1.1;
+
+function assertValid({ node, before, status }: ConfiguredMember, changes: Changes): void {
+  const after = (name: SettingName) =>
+    Number(valueInEffect(name, name in changes ? changes[name] : before[name], status.version));
+  const [heartbeatMs, electionMs] = [after('heartbeat-interval'), after('election-timeout')];
+  if (electionMs < 5 * heartbeatMs) {
+    const together = { ...changes, 'heartbeat-interval': String(heartbeatMs) };
+    const words = configSetWords({ ...together, 'election-timeout': String(Math.min(10 * heartbeatMs, 50_000)) });
+    throw refusal({
+      reason: 'bad-setting',
+      what: 'etcd would not start: election-timeout must be at least five times heartbeat-interval',
+      node,
+      why: `they would be ${electionMs} ms and ${heartbeatMs} ms`,
+      next: `for example: kubectl etcd ${words.join(' ')}`,
+    });
+  }
+  const quotaBytes = after('quota-backend-bytes');
+  if ('quota-backend-bytes' in changes && quotaBytes < leastHeadroom * status.dbSizeBytes)
+    throw refusal({
+      reason: 'quota-too-small',
+      what: 'the database would fill this quota, and the cluster would refuse all writes',
+      node,
+      why: `it has ${formatSize(status.dbSizeBytes)}, and the quota would be ${formatSize(quotaBytes)}`,
+      next: `choose at least ${Math.ceil((leastHeadroom * status.dbSizeBytes) / 1024 ** 2)}MiB, or shrink the database first: kubectl etcd defrag`,
+    });
+}
+
+function assertEditable({ node, nodeState, differing }: ConfiguredMember, changes: Changes, { fixed }: MemberSettings) {
+  const [obstacle] = nodeState.obstacles;
+  if (obstacle !== undefined) throw failureFrom({ ...obstacle, exit: exitCode.refused }, node);
+  if (nodeState.damage !== undefined)
+    throw refusal({
+      reason: 'member-damaged',
+      what: 'its database is damaged, so etcd may not start again',
+      node,
+      next: 'kubectl etcd doctor',
+    });
+  if (nodeState.etcd?.initial?.forcesNewCluster === true)
+    throw refusal({
+      reason: 'setting-not-editable',
+      what: 'etcd still has --force-new-cluster, so it would leave the other members when it restarts',
+      node,
+      next: 'kubectl etcd doctor',
+    });
+  const why = nodeState.etcdFlagsFixed ?? differing.map((name) => fixed[name]).find((each) => each !== undefined);
+  if (why === undefined) return;
+  const edits = differing.map((name) =>
+    changes[name] === null ? `remove --${name}` : `set --${name}=${changes[name]}`,
+  );
+  throw refusal({
+    reason: 'setting-not-editable',
+    what: "cannot edit etcd's configuration",
+    node,
+    why,
+    next: `on ${node}: ${edits.join(', ')}, and restart etcd; then run this again for the other members`,
+  });
+}

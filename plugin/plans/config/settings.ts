@@ -1,0 +1,112 @@
+/** The values that each setting takes, and etcd's defaults. Pure. */
+import { etcdIs } from '../../../core/etcd-versions.ts';
+import { wrongUsage, type Failure } from '../../../core/failure.ts';
+import { settingNames, type SettingName } from '../../../core/protocol/settings.ts';
+import { sizeFlag } from '../../report/time-flag.ts';
+import { formatSize } from '../../report/units.ts';
+
+/** Values as etcd reads them. Null removes a setting, so that etcd's default applies. */
+export type Changes = Readonly<Partial<Record<SettingName, string | null>>>;
+
+interface Setting {
+  /** @returns the value as etcd reads it. @throws {Failure} exit code 2. */
+  readonly parse: (text: string, name: SettingName) => string;
+  readonly defaultIn: (version: string) => string;
+  readonly show?: (value: string) => string;
+}
+
+/** etcd refuses to start with a longer one (server/embed/config.go, maxElectionMs). */
+const longestElectionMs = 50_000;
+const inMs = (value: string) => `${value} ms`;
+
+const settings: Readonly<Record<SettingName, Setting>> = {
+  'quota-backend-bytes': {
+    parse: (text, name) => String(sizeFlag(name, text)),
+    defaultIn: () => String(2 * 1024 ** 3),
+    show: (value) => (Number(value) < 0 ? 'no quota' : formatSize(Number(value))),
+  },
+  'heartbeat-interval': { parse: milliseconds(longestElectionMs / 5), defaultIn: () => '100', show: inMs },
+  'election-timeout': { parse: milliseconds(longestElectionMs), defaultIn: () => '1000', show: inMs },
+  'snapshot-count': {
+    parse: (text, name) => {
+      if (/^[1-9]\d{2,7}$/.test(text)) return text;
+      throw badValue(name, text, 'a number of log entries, from 100 to 99999999');
+    },
+    defaultIn: (version) => (etcdIs(version, 'snapshotsMoreOften') ? '10000' : '100000'),
+  },
+  'log-level': { parse: oneOf('debug', 'info', 'warn', 'error', 'panic', 'fatal'), defaultIn: () => 'info' },
+  // With `new`, a member that has lost its data may start an empty cluster.
+  'initial-cluster-state': { parse: oneOf('existing'), defaultIn: () => 'new' },
+};
+
+/** Accepts a name as a flag or a variable too, and `quota` for short. @throws {Failure} `unknown-setting`. */
+export function settingNamed(typed: string): SettingName {
+  const plain = typed
+    .toLowerCase()
+    .replace(/^etcd_|^--?/, '')
+    .replaceAll('_', '-');
+  const name = plain === 'quota' ? 'quota-backend-bytes' : settingNames.find((each) => each === plain);
+  if (name !== undefined) return name;
+  throw wrongUsage({
+    reason: 'unknown-setting',
+    what: `${JSON.stringify(typed)} is not a setting that kubectl etcd config knows`,
+    next: `one of: ${settingNames.join(', ')}`,
+  });
+}
+
+/** Parses `NAME=VALUE` words, or one name and its value. @throws {Failure} exit code 2. */
+export function parseChanges(words: readonly string[]): Changes {
+  const isPair = words.length === 2 && !words.some((word) => word.includes('='));
+  const changes: Partial<Record<SettingName, string | null>> = {};
+  for (const word of isPair ? [words.join('=')] : words) {
+    const [typed = '', ...rest] = word.split('=');
+    const [name, text] = [settingNamed(typed), rest.join('=')];
+    const value = text === 'default' ? null : settings[name].parse(text, name);
+    if (name in changes && changes[name] !== value)
+      throw wrongUsage({ reason: 'bad-setting', what: `${name} is given twice`, next: 'give it one value' });
+    changes[name] = value;
+  }
+  return changes;
+}
+
+/** The arguments of `kubectl etcd` that make these changes. */
+export function configSetWords(changes: Changes): string[] {
+  return ['config', 'set', ...Object.entries(changes).map(([name, value]) => `${name}=${value ?? 'default'}`)];
+}
+
+/** The value that etcd uses. @param written undefined or null if the configuration doesn't have the setting. */
+export function valueInEffect(name: SettingName, written: string | null | undefined, version: string): string {
+  const isDefault = written === undefined || written === null || written === '0';
+  return isDefault ? settings[name].defaultIn(version) : written;
+}
+
+/** `8.0 GiB`, `100 ms`, `info (default)`. */
+export function showSetting(name: SettingName, written: string | null | undefined, version: string): string {
+  const value = valueInEffect(name, written, version);
+  return `${settings[name].show?.(value) ?? value}${value === written ? '' : ' (default)'}`;
+}
+
+function milliseconds(mostMs: number): Setting['parse'] {
+  return (text, name) => {
+    const [, count, unit] = /^(\d{1,6}(?:\.\d{1,3})?)(ms|s)?$/.exec(text) ?? [];
+    const ms = unit === 's' ? Math.round(Number(count) * 1000) : Number(count);
+    // Anything shorter is most likely meant in seconds.
+    if (Number.isInteger(ms) && ms >= 10 && ms <= mostMs) return String(ms);
+    throw badValue(name, text, `a time from 10ms to ${mostMs / 1000}s; a plain number means milliseconds`);
+  };
+}
+
+function oneOf(...words: readonly string[]): Setting['parse'] {
+  return (text, name) => {
+    if (words.includes(text)) return text;
+    throw badValue(name, text, words.join(', '));
+  };
+}
+
+function badValue(name: SettingName, text: string, takes: string): Failure {
+  return wrongUsage({
+    reason: 'bad-setting',
+    what: text === '' ? `${name} needs a value: ${name}=VALUE` : `${JSON.stringify(text)} is not a value for ${name}`,
+    next: `it takes ${takes}; "default" removes the setting`,
+  });
+}

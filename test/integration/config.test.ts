@@ -1,0 +1,64 @@
+/** Changes the settings of three real members. */
+import { afterAll, beforeAll, expect, test } from '@jest/globals';
+import { execFileSync, spawnSync } from 'node:child_process';
+import { mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
+import { join } from 'node:path';
+import { directoryOfEtcd } from '../lab/etcd-packages.ts';
+import { startLocalCluster, type LocalCluster } from '../local/local-cluster.ts';
+import { runPlugin } from '../local/run-plugin.ts';
+
+let etcdDirectory = '';
+let cluster: LocalCluster;
+beforeAll(async () => {
+  etcdDirectory = await directoryOfEtcd();
+  cluster = await startLocalCluster({ directory: mkdtempSync('/tmp/keg-'), etcdDirectory, quotaBytes: 2_000_000 });
+}, 60_000);
+afterAll(async () => {
+  await cluster.stop();
+  rmSync(cluster.directory, { recursive: true, force: true });
+});
+
+const agreed = '--yes --cluster-name local';
+const plugin = (line: string) => runPlugin(line.split(' '), { environment: cluster.environment });
+const etcdctl = () => [join(etcdDirectory, 'etcdctl'), `--endpoints=${cluster.member('n1').clientUrl}`] as const;
+
+async function valuesOf(name: string): Promise<string[] | undefined> {
+  const { stdout } = await plugin(`config get ${name} -o json`);
+  const { settings } = JSON.parse(stdout) as { settings: { members: { value: string }[] }[] };
+  return settings[0]?.members.map(({ value }) => value);
+}
+
+test.each([
+  [`quota=8 ${agreed}`, 5, /would fill this quota/],
+  [`heartbeat-interval=500 ${agreed}`, 5, /config set heartbeat-interval=500 election-timeout=5000/],
+  ['data-dir=/tmp', 2, /not a setting/],
+  [`log-level=default ${agreed}`, 0, /Nothing to do/],
+])('set %s changes nothing', async (words, code, says) => {
+  const ran = await plugin(`config set ${words}`);
+  expect(ran.stdout + ran.stderr).toMatch(says);
+  expect(ran.code).toBe(code);
+});
+
+test('raising the quota of a full cluster makes it accept writes again', async () => {
+  const [program, endpoint] = etcdctl();
+  const input = 'x'.repeat(900_000);
+  for (let key = 0; spawnSync(program, [endpoint, 'put', `/k${key}`], { input }).status === 0; key += 1);
+  expect(execFileSync(program, [endpoint, 'alarm', 'list'], { encoding: 'utf8' })).toContain('NOSPACE');
+  const ran = await plugin(`config set quota=64MiB ${agreed} -o json`);
+  expect(ran).toMatchObject({ code: 0, stdout: expect.stringContaining('"outcome": "done"') });
+  execFileSync(program, [endpoint, 'put', '/after'], { input });
+  for (const { clientUrl } of cluster.members)
+    expect(await (await fetch(`${clientUrl}/metrics`)).text()).toContain('quota_backend_bytes 6.7108864e+07');
+}, 120_000);
+
+test('all members get their previous settings again if one does not come back', async () => {
+  await plugin('member move-leader n3');
+  // etcd refuses to start with an option that is both a flag and a variable.
+  const file = join(cluster.member('n2').directory, 'etcd.json');
+  const description = JSON.parse(readFileSync(file, 'utf8')) as object;
+  writeFileSync(file, JSON.stringify({ ...description, env: { ETCD_LOG_LEVEL: 'info' } }));
+  const ran = await plugin(`config set log-level=warn quota=128MiB ${agreed}`);
+  expect(ran).toMatchObject({ code: 1, stderr: expect.stringMatching(/did not come back[^]*was rolled back/) });
+  expect(await valuesOf('quota')).toEqual(['67108864', '67108864', '67108864']);
+  expect((await plugin('operation list')).stdout).toMatch(/log-level=warn.* rolled.back/);
+}, 120_000);
