@@ -23,6 +23,24 @@ export type KeyChange = v.InferOutput<typeof keyChange>;
 
 export const keyChanged = v.object({ revision: count });
 
+/** POST rangeDeletion, returns rangesDeleted. */
+export const rangesPath = '/v1/key-ranges';
+/** etcd allows 128 operations in a transaction by default. */
+export const mostRanges = 100;
+
+export const rangeDeletion = v.object({
+  /** Both ends are included. */
+  ranges: v.pipe(
+    v.array(v.object({ first: keyChange.entries.key, last: keyChange.entries.key })),
+    v.maxLength(mostRanges),
+  ),
+  /** Keys that were written after this revision stay. */
+  revision: count,
+});
+export type RangeDeletion = v.InferOutput<typeof rangeDeletion>;
+
+export const rangesDeleted = v.object({ deleted: count });
+
 export const keyWrite = v.object({
   key: v.string(),
   revision: count,

@@ -1,19 +1,32 @@
 import { defineCommand, type Given } from '../command.ts';
 import { changeExits, changeFlags } from './put.command.ts';
-import type { ChangeFlags } from './run-change.ts';
+import type { DeleteFlags } from './run-delete-many.ts';
 
 export const del = defineCommand({
   name: 'del',
-  summary: 'Delete a key of the running etcd',
+  summary: 'Delete keys of the running etcd',
   details:
-    'For emergencies only: while the API server answers, use kubectl delete, which runs finalizers and deletes dependent objects. Saves the old value to the current directory.',
+    'For emergencies only: while the API server answers, use kubectl delete, which runs finalizers and deletes dependent objects. Saves the old value to the current directory, or a snapshot if it deletes many keys.',
   arguments: { '<key>': 'Key, or an object: deployment, deployment/cart', '[name]': 'Name of the object' },
-  flags: { '-n, --namespace <name>': 'Namespace of the object; default: default', ...changeFlags },
+  flags: {
+    '-n, --namespace <name>': 'Namespace of the object; default: default',
+    '--prefix': 'Delete all keys that begin with KEY',
+    '--all': 'Delete all objects of the resource in the namespace',
+    '-A, --all-namespaces': 'Delete all objects of the resource, in all namespaces',
+    '--older-than <time>': 'Of many objects, delete only those older than this: 2h, 7d',
+    '--reclaim': 'After deleting many: compact, defragment and clear the alarm',
+    ...changeFlags,
+  },
   examples: {
     'Delete an object that keeps the API server from starting':
       'kubectl etcd del /registry/validatingwebhookconfigurations/broken',
+    'Delete a flood of objects, and free their space': 'kubectl etcd del events -A --older-than 1h --reclaim',
   },
-  exits: { done: 'deleted', ...changeExits },
-  run: async (given: Given<ChangeFlags>, what: string, name?: string) =>
-    (await import('./run-change.ts')).runDelete({ ...given, what, name }),
+  exits: { done: 'deleted', degraded: 'some of many keys changed meanwhile, and were kept', ...changeExits },
+  run: async (given: Given<DeleteFlags>, what: string, name?: string) => {
+    const { prefix, all, allNamespaces, olderThan } = given.flags;
+    return [prefix, all, allNamespaces, olderThan].some((flag) => flag !== undefined)
+      ? (await import('./run-delete-many.ts')).runDeleteMany({ ...given, what, name })
+      : (await import('./run-change.ts')).runDelete({ ...given, what, name });
+  },
 });

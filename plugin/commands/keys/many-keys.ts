@@ -1,0 +1,90 @@
+/** Selects the keys that one `del` deletes, measures them, and cuts them into batches. Holds one batch at most. */
+import { parseKeyName } from '../../../core/kubernetes/key-name.ts';
+import { mostRanges, type RangeDeletion } from '../../../core/protocol/key-changes.ts';
+import { dangersOf } from './dangers.ts';
+import { createdText, keyText, type KeyReader, type KeyWithValue, type ListedKey } from './reader.ts';
+
+type Reader = Pick<KeyReader, 'keys' | 'keysWithValues' | 'find'>;
+
+export interface Selection {
+  readonly prefixes: readonly string[];
+  /** Only objects that were created before this time. */
+  readonly beforeMs: number | undefined;
+  readonly etcdPrefix: string;
+}
+
+export interface Measured {
+  readonly keys: number;
+  readonly sizeBytes: number;
+  /** The last change of any of them. Keys that are written later were neither shown nor saved, so they stay. */
+  readonly revision: number;
+  /** Keys that stay because their age is unknown. */
+  readonly ageless: number;
+  /** The first few, since a prefix may cover more than the user thinks. */
+  readonly resources: readonly string[];
+  readonly dangers: readonly string[];
+}
+
+const mostNamed = 5;
+/** etcd serves no other write during a batch, and reads its values into memory. */
+const batchKeys = 5_000;
+const batchBytes = 16 * 1024 ** 2;
+
+/** NaN if it is unknown. Only a real timestamp counts, since `Date.parse` finds dates in all sorts of text. */
+function createdMs({ value }: KeyWithValue): number {
+  const text = createdText(value);
+  return /^\d{4}-\d\d-\d\dT/.test(text) ? Date.parse(text) : NaN;
+}
+
+export async function measure({ prefixes, beforeMs, etcdPrefix }: Selection, reader: Reader): Promise<Measured> {
+  const sum = { keys: 0, sizeBytes: 0, revision: 0, ageless: 0 };
+  const resources = new Set<string>();
+  const dangers: string[] = [];
+  for await (const found of reader.keysWithValues(prefixes)) {
+    if (beforeMs !== undefined) {
+      const atMs = createdMs(found);
+      if (Number.isNaN(atMs)) sum.ageless += 1;
+      if (!(atMs < beforeMs)) continue;
+    }
+    sum.keys += 1;
+    sum.sizeBytes += found.key.length + found.value.length;
+    sum.revision = Math.max(sum.revision, found.modRevision);
+    const key = keyText(found);
+    if (resources.size < mostNamed) resources.add(parseKeyName(key, etcdPrefix)?.resource ?? 'other keys');
+    if (dangers.length < mostNamed)
+      for (const why of await dangersOf({ key, value: undefined, etcdPrefix }, reader)) dangers.push(`${key}: ${why}`);
+  }
+  return { ...sum, resources: [...resources], dangers };
+}
+
+/** Yields the measured keys that are unchanged, as ranges of neighbours. */
+export async function* batchesOf(
+  { prefixes, beforeMs }: Selection,
+  { keys, sizeBytes, revision }: Measured,
+  reader: Reader,
+): AsyncGenerator<RangeDeletion, void, undefined> {
+  const mostKeys = Math.min(batchKeys, Math.ceil((batchBytes * keys) / sizeBytes));
+  const listed: AsyncIterable<ListedKey | KeyWithValue> =
+    beforeMs === undefined ? reader.keys(prefixes) : reader.keysWithValues(prefixes);
+  let ranges: RangeDeletion['ranges'] = [];
+  let count = 0;
+  /** The range that the next key extends, if it has the same prefix: other keys lie between two prefixes. */
+  let open: { readonly range: (typeof ranges)[number]; readonly prefix: string } | undefined;
+  for await (const found of listed) {
+    const { key, modRevision } = found;
+    if (modRevision > revision || (beforeMs !== undefined && !('value' in found && createdMs(found) < beforeMs))) {
+      open = undefined;
+      continue;
+    }
+    if (open !== undefined && key.startsWith(open.prefix)) open.range.last = key;
+    else {
+      open = { range: { first: key, last: key }, prefix: prefixes.find((each) => key.startsWith(each)) ?? key };
+      ranges.push(open.range);
+    }
+    count += 1;
+    if (count < mostKeys && ranges.length < mostRanges) continue;
+    yield { ranges, revision };
+    [ranges, count, open] = [[], 0, undefined];
+  }
+  if (ranges.length > 0) yield { ranges, revision };
+}

@@ -1,0 +1,188 @@
+import { exitCode, Failure, messageOf, refusal, wrongUsage, type ExitCode } from '../../../core/failure.ts';
+import { keyPrefixesOf } from '../../../core/kubernetes/key-name.ts';
+import { rangesDeleted, rangesPath } from '../../../core/protocol/key-changes.ts';
+import { shell } from '../../../core/shell.ts';
+import type { Reach } from '../../connect/agent/reach.ts';
+import type { CommandContext, CommandInput, ReachFlags } from '../../connect/context.ts';
+import { reachWithoutApiServer } from '../../connect/reach-without-api-server.ts';
+import { askLine, checkConsentFlags, consent } from '../../report/ask.ts';
+import { Progress } from '../../report/progress.ts';
+import { asText, oneLine } from '../../report/text.ts';
+import { timeFlag } from '../../report/time-flag.ts';
+import { formatSize, formatStamp } from '../../report/units.ts';
+import { runCompact } from '../compact/run-compact.ts';
+import { runDefrag } from '../defrag/run-defrag.ts';
+import { fromSoundMember } from '../snapshot/save/from-sound-member.ts';
+import { saveSnapshot } from '../snapshot/save/save.ts';
+import { knownResource } from './custom-resources.ts';
+import { LiveKeys } from './live-keys.ts';
+import { batchesOf, measure, type Measured, type Selection } from './many-keys.ts';
+import { keyBytes, keyText } from './reader.ts';
+import type { ChangeFlags } from './run-change.ts';
+
+export type DeleteFlags = ChangeFlags & {
+  readonly prefix?: boolean;
+  readonly all?: boolean;
+  readonly allNamespaces?: boolean;
+  readonly olderThan?: string;
+  readonly reclaim?: boolean;
+};
+
+type Options = CommandInput<ReachFlags & DeleteFlags> & { readonly what: string; readonly name: string | undefined };
+
+/** `del` of a prefix or a resource: measures, asks, saves a snapshot, deletes in batches, and offers to free the space. */
+export async function runDeleteMany(options: Options): Promise<ExitCode> {
+  const { flags, context } = options;
+  const { terminal, signal } = context;
+  checkArguments(options);
+  const { olderThan, etcdPrefix } = flags;
+  const beforeMs = olderThan === undefined ? undefined : Date.now() - 1000 * timeFlag('--older-than', olderThan);
+  const reach = await options.open();
+  using reader = await LiveKeys.open({ context, flags: {}, open: () => Promise.resolve(reach), revision: undefined });
+  const selection = { prefixes: await prefixesOf(options, reader), beforeMs, etcdPrefix };
+  const found = await measure(selection, reader);
+  assertDeletable(found, selection, flags);
+  const { name: cluster } = reach.cluster;
+  const file = `${cluster.replaceAll('/', '-')}-before-del-${formatStamp(new Date())}.db`;
+  const lines = asText([
+    `Delete ${found.keys} keys (${formatSize(found.sizeBytes)}) ${describe(selection, flags)} in ${cluster}`,
+    `  they include ${oneLine(found.resources.join(', '))}`,
+    ...(found.ageless === 0 ? [] : [`  ${found.ageless} keys stay, because their age is unknown`]),
+    `  a snapshot is saved to ${file} first`,
+    '  finalizers do not run; stop whatever creates these objects, or they will come back',
+    ...found.dangers.map((danger) => `  warning: ${oneLine(danger)}`),
+  ]);
+  if (flags.dryRun === true) {
+    terminal.print(lines);
+    return exitCode.done;
+  }
+  terminal.note(lines);
+  await consent(flags, { terminal, cluster, signal });
+  // An old agent must fail before the long save.
+  await send(reader, { ranges: [], revision: 0 });
+  await save(reach, file, found, context);
+  const deleted = await deleteAll(selection, found, { reader, file, context });
+  terminal.print(`Deleted ${deleted} keys. They are in ${file}: ${shell`kubectl etcd snapshot objects ${file}`}\n`);
+  const left = found.keys - deleted;
+  if (left > 0)
+    terminal.note(`warning: ${left} keys were changed or deleted by others in the meantime; run this again`);
+  await offerToReclaim(options, reach);
+  return left > 0 ? exitCode.degraded : exitCode.done;
+}
+
+function checkArguments({ what, name, flags }: Options): void {
+  checkConsentFlags(flags);
+  const misuse = (text: string) =>
+    wrongUsage({
+      reason: 'wrong-usage',
+      what: text,
+      next: 'kubectl etcd del PREFIX --prefix, or kubectl etcd del RESOURCE --all -n NAMESPACE, or -A for all namespaces',
+    });
+  const hasNamespace = flags.namespace !== undefined;
+  const isResource = flags.all === true || flags.allNamespaces === true;
+  if (what === '' || flags.namespace === '') throw misuse('an argument is empty');
+  if (name !== undefined || flags.hex === true) throw misuse('a name or --hex selects one key, not many');
+  if (flags.prefix === true && (isResource || hasNamespace)) throw misuse('--prefix takes no --all, -n or -A');
+  if (flags.prefix !== true && what.includes('/')) throw misuse(`${oneLine(what)} is not a resource`);
+  if (hasNamespace && flags.allNamespaces === true) throw misuse('-n and -A contradict each other');
+}
+
+async function prefixesOf({ what, flags }: Options, reader: LiveKeys): Promise<readonly string[]> {
+  if (flags.prefix === true) return [keyBytes(what)];
+  const typed = (await knownResource(reader, what, flags.etcdPrefix)) ?? (await groupless(what, flags, reader));
+  const namespace = flags.allNamespaces === true ? undefined : (flags.namespace ?? 'default');
+  return keyPrefixesOf({ typed, namespace, prefix: flags.etcdPrefix });
+}
+
+/** Finds the group of a resource whose definition is gone, from its keys. */
+async function groupless(plural: string, { etcdPrefix }: DeleteFlags, reader: LiveKeys): Promise<string> {
+  const groups = new Set<string>();
+  for await (const { key } of reader.keys([keyBytes(`${etcdPrefix}/`)])) {
+    const [group = '', resource] = key.slice(etcdPrefix.length + 1).split('/', 2);
+    if (resource === plural && group.includes('.')) groups.add(`${plural}.${group}`);
+  }
+  if (groups.size < 2) return [...groups][0] ?? plural;
+  const next = `name one: ${[...groups].join(', ')}`;
+  throw wrongUsage({ reason: 'wrong-usage', what: `${plural} exists in several groups`, next });
+}
+
+function describe({ prefixes }: Selection, { olderThan }: DeleteFlags): string {
+  const under = oneLine(prefixes.map((key) => keyText({ key })).join(', '));
+  return `under ${under}${olderThan === undefined ? '' : `, older than ${olderThan},`}`;
+}
+
+function assertDeletable({ keys, ageless, dangers }: Measured, selection: Selection, flags: DeleteFlags): void {
+  if (keys === 0)
+    throw new Failure({
+      reason: 'nothing-found',
+      what: `there are no keys ${describe(selection, flags)} in etcd`,
+      why: ageless === 0 ? undefined : `the age of ${ageless} keys is unknown`,
+      next: 'kubectl etcd usage shows what there is; a resource without namespaces needs -A',
+    });
+  if (dangers.length > 0 && flags.allowDangerous !== true)
+    throw refusal({
+      reason: 'change-dangerous',
+      what: `deleting these ${keys} keys could break the cluster`,
+      why: oneLine(dangers.join('; ')),
+      next: 'nothing was touched; choose a namespace or a longer prefix; if there is no other way: --allow-dangerous',
+    });
+}
+
+async function save(reach: Reach, file: string, { revision }: Measured, context: CommandContext): Promise<void> {
+  const { terminal, signal } = context;
+  using progress = new Progress(terminal, 'saving a snapshot');
+  const { manifest } = await fromSoundMember({ reach, from: undefined, context }, (node) =>
+    saveSnapshot({ reach, node, file, replace: false, progress, signal }),
+  );
+  if (manifest.revision < revision)
+    throw refusal({ reason: 'snapshot-behind', what: `${file} lacks some of the keys`, next: 'kubectl etcd doctor' });
+}
+
+/** Ctrl-C doesn't abort a batch, so that the count is right. */
+async function send({ session }: LiveKeys, json: object): Promise<number> {
+  const request = { timeoutMs: 120_000, signal: new AbortController().signal, send: { method: 'POST', json } } as const;
+  return (await session.get(rangesPath, rangesDeleted, request)).deleted;
+}
+
+async function deleteAll(
+  selection: Selection,
+  found: Measured,
+  { reader, file, context }: { readonly reader: LiveKeys; readonly file: string; readonly context: CommandContext },
+): Promise<number> {
+  using progress = new Progress(context.terminal, 'deleting');
+  let deleted = 0;
+  try {
+    for await (const batch of batchesOf(selection, found, reader)) {
+      context.signal.throwIfAborted();
+      deleted += await send(reader, batch);
+      progress.bytes(Math.round((found.sizeBytes * deleted) / found.keys), found.sizeBytes);
+    }
+    return deleted;
+  } catch (thrown) {
+    throw new Failure({
+      reason: context.signal.aborted ? 'interrupted' : 'key-not-written',
+      what: `stopped after deleting ${deleted} of ${found.keys} keys`,
+      why: messageOf(thrown),
+      next: `run the command again to delete the rest; keep ${file}, which has them all`,
+      exit: context.signal.aborted ? exitCode.interrupted : exitCode.failed,
+      cause: thrown,
+    });
+  }
+}
+
+/** Deleted keys keep their space until they are compacted, and the file keeps its size until it is defragmented. */
+async function offerToReclaim({ flags, context }: Options, reach: Reach): Promise<void> {
+  const question = 'Compact, defragment and clear a NOSPACE alarm now? Each member pauses briefly. [y/N] ';
+  const asked = flags.reclaim === true || flags.yes === true ? undefined : await askLine(question, context);
+  if (flags.reclaim !== true && !/^y(es)?$/i.test(asked ?? '')) {
+    context.terminal.note(
+      'To free the space and clear a NOSPACE alarm: kubectl etcd compact --revision latest; kubectl etcd defrag',
+    );
+    return;
+  }
+  const agreed = { yes: true, clusterName: reach.cluster.name };
+  const open = () => Promise.resolve(reach);
+  await runCompact({ flags: { ...agreed, revision: 'latest' }, context, open });
+  // A member's API server pauses with it.
+  await runDefrag({ nodes: [], flags: agreed, context, open: () => reachWithoutApiServer(flags, context) });
+}

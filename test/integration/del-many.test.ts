@@ -1,0 +1,68 @@
+/** Deletes a flood of objects from a real etcd. */
+import { afterAll, beforeAll, expect, test } from '@jest/globals';
+import { mkdtempSync, readdirSync, rmSync } from 'node:fs';
+import { deleteRanges } from '../../agent/keys/delete-ranges.ts';
+import { openEtcd3, type Etcd3 } from '../../agent/keys/etcd3-client.ts';
+import { directoryOfEtcd } from '../lab/etcd-packages.ts';
+import { startLocalCluster, type LocalCluster } from '../local/local-cluster.ts';
+import { runPlugin } from '../local/run-plugin.ts';
+
+let cluster: LocalCluster;
+let etcd: Etcd3;
+const endpoint = () => ({ url: cluster.member('n1').clientUrl, credentials: {} });
+beforeAll(async () => {
+  const [directory, etcdDirectory] = [mkdtempSync('/tmp/kem-'), await directoryOfEtcd()];
+  cluster = await startLocalCluster({ directory, etcdDirectory, members: 1, quotaBytes: 4_000_000 });
+  etcd = openEtcd3(endpoint());
+}, 60_000);
+afterAll(async () => {
+  etcd.close();
+  await cluster.stop();
+  rmSync(cluster.directory, { recursive: true, force: true });
+});
+
+const reports = '/registry/example.io/reports/';
+const del = (words: string) =>
+  runPlugin(`del ${words} --yes --cluster-name local`.split(' '), {
+    environment: cluster.environment,
+    cwd: cluster.directory,
+  });
+const keysUnder = async (prefix: string) =>
+  (await etcd.getAll().prefix(prefix).keys()).map((key) => key.slice(prefix.length));
+const report = (creationTimestamp: string) =>
+  JSON.stringify({ apiVersion: 'example.io/v1', kind: 'Report', metadata: { creationTimestamp } });
+
+test('--older-than keeps newer objects, those of unknown age, and other namespaces', async () => {
+  for (const name of ['a/1', 'a/3', 'a/5', 'ab/1'])
+    await etcd.put(`${reports}${name}`).value(report('2020-01-01T00:00:00Z'));
+  await etcd.put(`${reports}a/2`).value(report(new Date().toISOString()));
+  await etcd.put(`${reports}a/4`).value('k8s:enc:aescbc:v1:key1:0123456789abcdef');
+  expect(await del('reports -n a --older-than 1d')).toMatchObject({ code: 0 });
+  expect(await keysUnder(reports)).toEqual(['a/2', 'a/4', 'ab/1']);
+  const [saved = ''] = readdirSync(cluster.directory).filter((name) => /before-del.*\.db$/.test(name));
+  expect((await runPlugin(['snapshot', 'keys', saved], { cwd: cluster.directory })).stdout).toContain(`${reports}a/3`);
+}, 60_000);
+
+test('refuses a prefix that covers a vital key', async () => {
+  await etcd.put('/registry/namespaces/a').value('{}');
+  expect(await del('/registry/ --prefix')).toMatchObject({ code: 5, stderr: expect.stringContaining('namespaces/a') });
+  expect(await keysUnder(reports)).toHaveLength(3);
+});
+
+test('keeps keys that were written after they were counted', async () => {
+  let revision = 0;
+  for (const name of 'abde') revision = Number((await etcd.put(`/race/${name}`).value('old')).header.revision);
+  for (const name of 'bc') await etcd.put(`/race/${name}`).value('new');
+  expect(await deleteRanges(endpoint(), 'n1', { ranges: [{ first: '/race/a', last: '/race/e' }], revision })).toBe(3);
+  expect(await keysUnder('/race/')).toEqual(['b', 'c']);
+});
+
+test('--reclaim makes a full etcd accept writes again', async () => {
+  const flood = async () => {
+    for (let name = 0; ; name += 1) await etcd.put(`${reports}flood/${name}`).value('x'.repeat(100_000));
+  };
+  await expect(flood()).rejects.toThrow('space exceeded');
+  expect(await del('reports -A --reclaim')).toMatchObject({ code: 0 });
+  await etcd.put('/registry/after').value('x'.repeat(100_000));
+  expect(await keysUnder('/registry/')).toEqual(['after', 'namespaces/a']);
+}, 60_000);
