@@ -54,6 +54,11 @@ const table = {
   addsWhileVoterIsDown: { in: [['3.5.30', '3.6.0'], ['3.6.11']], source: '#21640, fixed by #21669, #21667 and #21641' },
   /** A member that crashes during a defragmentation applies entries twice. */
   appliesTwiceAfterDefrag: { in: [['3.5.0', '3.5.6']], source: '#14685, fixed by #14733' },
+  /** Too old to be upgraded to the next minor version directly. */
+  needsPatchBefore36: { in: [['3.5.0', '3.5.32']], source: '#20967, and the guide to upgrading to 3.6' },
+  needsPatchBefore37: { in: [['3.6.0', '3.6.11']], source: 'the guide to upgrading to 3.7' },
+  /** `--experimental-*` flags still work, but the next minor version refuses to start with them. */
+  deprecatesExperimentalFlags: { in: [['3.6.0', '3.7.0']], source: 'the guide to upgrading to 3.7' },
   /** --snapshot-count defaults to 10000 instead of 100000. */
   snapshotsMoreOften: { in: [['3.6.0']], source: '#15408' },
   /** `etcdctl snapshot restore`. */

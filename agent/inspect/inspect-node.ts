@@ -22,6 +22,7 @@ import { readManifests, type Manifests } from '../host/static-pod/manifest-direc
 import { etcdContainer } from '../host/static-pod/static-manifest.ts';
 import type { NodeEtcd } from '../serve/routes.ts';
 import { inspectApiServer } from './api-server.ts';
+import { exposureOf } from './exposure.ts';
 import { histogramIn, readMetrics, sumIn } from './metrics.ts';
 import { otherLockHolder } from './other-lock-holder.ts';
 import { settingsOf } from './settings.ts';
@@ -118,6 +119,12 @@ async function etcdOf(etcd: NodeEtcd, parts: NodeParts) {
     return {
       etcd: found.etcd,
       warnings: [...found.warnings],
+      exposure: await exposureOf(
+        found,
+        places.flatMap(({ keyFile }) => keyFile ?? []),
+        root,
+      ),
+      experimentalFlags: [...(found.inEffect?.keys() ?? [])].filter((name) => name.startsWith('experimental-')),
       process,
       ...member,
       certificates,

@@ -1,6 +1,7 @@
 /** An agent's read-only report on its node, for diagnosing problems. */
 import * as v from 'valibot';
 import { defragLeftover } from './defrag-leftovers.ts';
+import { exposure } from './exposure.ts';
 import { etcdProcess, failureRecord, foundEtcd, listedMember, memberStatus, setBack } from './messages.ts';
 import { nodeName } from './names.ts';
 import { memberSettings } from './settings.ts';
@@ -112,6 +113,9 @@ export const nodeDetails = v.object({
   process: v.optional(etcdProcess),
   /** Absent from older agents. */
   settings: v.optional(memberSettings),
+  exposure: v.optional(exposure),
+  /** The names of etcd's `--experimental-*` options, which etcd 3.7 rejects. */
+  experimentalFlags: v.optional(v.array(v.string())),
   member: v.optional(ownMember),
   /** Why etcd does not answer. */
   silent: v.optional(failureRecord),
@@ -183,3 +187,15 @@ export const keySpaceHash = v.object({
   compactRevision: v.pipe(v.number(), v.safeInteger(), v.minValue(-1)),
 });
 export type KeySpaceHash = v.InferOutput<typeof keySpaceHash>;
+
+/** GET: unreadableObjects. */
+export const unreadablePath = '/v1/unreadable-objects';
+
+export const unreadableObjects = v.object({
+  /** The first few. */
+  objects: v.array(v.object({ key: v.string(), resource: v.string(), why: v.string() })),
+  count,
+  /** False if there was no time to read all objects. */
+  isComplete: v.boolean(),
+});
+export type UnreadableObjects = v.InferOutput<typeof unreadableObjects>;

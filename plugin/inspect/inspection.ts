@@ -2,7 +2,7 @@ import type { AccessState } from '../../core/access/messages.ts';
 import type { BackupState } from '../../core/backup/node-state.ts';
 import type { StoresReply } from '../../core/backup/store-messages.ts';
 import type { Failure } from '../../core/failure.ts';
-import type { KeySpaceHash, NodeDetails } from '../../core/protocol/inspection.ts';
+import type { KeySpaceHash, NodeDetails, UnreadableObjects } from '../../core/protocol/inspection.ts';
 import type { MembersReply } from '../../core/protocol/messages.ts';
 import type { Reach } from '../connect/agent/reach.ts';
 
@@ -40,6 +40,8 @@ export interface Inspection {
   readonly nodes: readonly InspectedNode[];
   /** A second member list from a few seconds later, taken if a member was far behind. */
   readonly later?: MembersReply | undefined;
+  /** Absent if the objects were not read. */
+  readonly unreadable?: UnreadableObjects | undefined;
   /** The access file in use, if any. */
   readonly accessFile?: Reach['access'];
   /** Whether the cluster should be reachable without its API server. False in local mode, which has no API server. */

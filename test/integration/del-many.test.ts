@@ -66,3 +66,12 @@ test('--reclaim makes a full etcd accept writes again', async () => {
   await etcd.put('/registry/after').value('x'.repeat(100_000));
   expect(await keysUnder('/registry/')).toEqual(['after', 'namespaces/a']);
 }, 60_000);
+
+test('doctor finds an object that cannot be decoded, and its advice removes it', async () => {
+  const doctor = async () => (await runPlugin(['doctor'], { environment: cluster.environment })).stdout;
+  await etcd.put('/registry/namespaces/kube-system').value('{"apiVersion":"v1","kind":"Namespace"}');
+  await etcd.put(`${reports}a/torn`).value(report('2020-01-01T00:00:00Z').slice(0, 30));
+  expect(await doctor()).toContain(`kubectl etcd del ${reports}a/torn`);
+  expect(await del(`${reports}a/torn`)).toMatchObject({ code: 0 });
+  expect(await doctor()).not.toContain('cannot read');
+}, 60_000);

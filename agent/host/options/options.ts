@@ -120,7 +120,7 @@ function throughLoopback(url: URL): { readonly protocol: string; readonly hostna
 }
 
 /** etcd's boolean flags are read by Go's strconv.ParseBool. */
-function isTrue(text: string | undefined): boolean {
+export function isTrue(text: string | undefined): boolean {
   return text !== undefined && ['1', 't', 'T', 'true', 'TRUE', 'True'].includes(text);
 }
 

@@ -31,13 +31,15 @@ import {
   onNoNode,
   serversGone,
 } from './rules/membership.ts';
+import { objectsUnreadable } from './rules/objects.ts';
 import { pkiNotSaved } from './rules/pki.ts';
 import { noLeader, quorumLost, quorumUnknown, quorumUnseen } from './rules/quorum.ts';
 import { hashesDiffer, revisionsDiffer } from './rules/same-data.ts';
+import { openToNetwork, readableByAll } from './rules/security.ts';
 import { memberSetBack } from './rules/set-back.ts';
 import { clocksDiffer, slowDisk } from './rules/speed.ts';
 import { access, agentSilent, agentWarnings, fenced, operationOpen, otherVersions } from './rules/upkeep.ts';
-import { restartTrap, upgradeTrap } from './rules/versions.ts';
+import { beforeEtcd37, restartTrap, upgradeTrap } from './rules/versions.ts';
 
 /** What `kubectl etcd doctor -o json` prints. Fields are only ever added. */
 export interface Diagnosis {
@@ -89,6 +91,9 @@ const rules: readonly Rule[] = [
   readsUnconfirmed,
   cutOff,
   apiServerNotReady,
+  objectsUnreadable,
+  openToNetwork,
+  readableByAll,
   serversGone,
   copyLeft,
   unreadableManifest,
@@ -103,6 +108,7 @@ const rules: readonly Rule[] = [
   initialClusterStale,
   restartTrap,
   upgradeTrap,
+  beforeEtcd37,
   snapshots,
   pkiNotSaved,
 ];

@@ -4,7 +4,7 @@ const known: readonly (readonly [said: RegExp, next: string])[] = [
   // etcd#20340
   [/failed to nodeToMember/, 'run etcd 3.6.4 or later'],
   // etcd#19557
-  [/too many learner members/, 'go back to etcd 3.5, upgrade all members to 3.5.26 or later, and only then to 3.6'],
+  [/too many learner members/, 'go back to etcd 3.5, upgrade all members to 3.5.32 or later, and only then to 3.6'],
   // mustDetectDowngrade, and the storage version check since 3.6
   [
     /invalid downgrade|cannot be downgraded|version "\d+\.\d+\.\d+" is not supported/,

@@ -3,7 +3,10 @@ import { posix } from 'node:path';
 import { shell } from '../../../../core/shell.ts';
 import { reachedNodes, factsOf } from '../../../inspect/facts.ts';
 import type { Rule, Findings } from '../finding.ts';
+import { commandLine, type Remedy } from '../remedy.ts';
 import { whyStopped } from '../why-stopped.ts';
+
+const setExisting: Remedy = { args: ['config', 'set', 'initial-cluster-state=existing'] };
 
 /** The kubelet runs a backup copy left in its manifest folder, whatever the extension (k8s#129364). */
 export const copyLeft: Rule = (inspection) =>
@@ -88,12 +91,9 @@ export const wouldBeAlone: Rule = (inspection) => {
     ),
     commands: [
       ...imminent.map(({ name }) => shell`kubectl etcd member rejoin ${name}`),
-      'in kubeadm-config (kubectl -n kube-system edit configmap kubeadm-config), under etcd.local.extraArgs, "initial-cluster-state: existing"; as kubeadm v1beta4 writes it: "- name: initial-cluster-state", "value: existing"',
-      ...where.map(
-        (node) =>
-          `on ${node}: add --initial-cluster-state=existing to etcd's manifest, at a quiet time: this restarts etcd`,
-      ),
+      `once all members are healthy, at a quiet time: ${commandLine(setExisting)}`,
     ],
+    remedies: [setExisting],
   };
 };
 

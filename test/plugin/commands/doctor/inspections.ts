@@ -38,7 +38,7 @@ export function member(
     memberId: idOf(at),
     members: listed(names),
     status: {
-      version: '3.5.26',
+      version: '3.5.32',
       dbSizeBytes: 0.2 * gib,
       dbInUseBytes: 0.1 * gib,
       leader: 'a001',

@@ -1,0 +1,12 @@
+/** What an agent finds out about the security of its etcd. */
+import * as v from 'valibot';
+
+export const exposure = v.object({
+  /** URLs that other machines can connect to without a certificate. */
+  listeners: v.array(
+    v.object({ url: v.string(), serves: v.picklist(['clients', 'peers']), lacks: v.picklist(['tls', 'certificate']) }),
+  ),
+  /** Private keys and data that every user of the node can read. */
+  readable: v.array(v.object({ path: v.string(), holds: v.picklist(['key', 'data']) })),
+});
+export type Exposure = v.InferOutput<typeof exposure>;

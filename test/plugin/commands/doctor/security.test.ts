@@ -1,0 +1,44 @@
+import { expect, test } from '@jest/globals';
+import { chmodSync, mkdtempSync, rmSync, writeFileSync } from 'node:fs';
+import { exposureOf, openListeners } from '../../../../agent/inspect/exposure.ts';
+import { HostRoot } from '../../../../agent/host/fs/root.ts';
+import { readFlags } from '../../../../agent/host/options/flags.ts';
+import { readMember } from '../../../../agent/host/options/options.ts';
+import { objectsUnreadable } from '../../../../plugin/commands/doctor/rules/objects.ts';
+import { openToNetwork } from '../../../../plugin/commands/doctor/rules/security.ts';
+import { inspected } from './inspections.ts';
+
+test.each([
+  ['--listen-client-urls=http://127.0.0.1:2379', []],
+  ['--listen-client-urls=http://0.0.0.0:2379 --client-cert-auth', ['etcd-without-tls']],
+  ['--listen-client-urls=https://10.0.0.1:2379 --trusted-ca-file=/ca', []],
+  ['--listen-peer-urls=https://10.0.0.1:2380 --client-cert-auth', ['etcd-without-client-certificates']],
+  ['--listen-peer-urls=https://10.0.0.1:2380 --peer-client-cert-auth=true', []],
+])('%s is reported as %j', (flags, rules) => {
+  const exposure = { listeners: openListeners(readFlags(flags.split(' '))), readable: [] };
+  expect([openToNetwork(inspected([{ exposure }]))].flat().map(({ rule }) => rule)).toEqual(rules);
+});
+
+test.each([
+  [0o755, 0o644, 1],
+  [0o700, 0o644, 0],
+  [0o755, 0o640, 0],
+])('a key with folder mode %d and file mode %d is reported %d times', async (folderMode, fileMode, times) => {
+  const folder = mkdtempSync('/tmp/kex-');
+  const key = `${folder}/server.key`;
+  writeFileSync(key, '');
+  chmodSync(key, fileMode);
+  chmodSync(folder, folderMode);
+  const member = readMember(new Map(), (path) => path);
+  const found = { ...member, etcd: { ...member.etcd, host: 'process', source: '' } as const };
+  const { readable } = await exposureOf(found, [key], new HostRoot('/'));
+  rmSync(folder, { recursive: true });
+  expect(readable).toHaveLength(times);
+});
+
+test('a lost encryption key is mentioned before deleting', () => {
+  const objects = [{ key: '/registry/secrets/a/b', resource: 'secrets', why: 'it is encrypted by aescbc' }];
+  expect(objectsUnreadable({ ...inspected([]), unreadable: { objects, count: 1, isComplete: true } })).toMatchObject({
+    commands: [expect.stringContaining('old key'), 'to give it up: kubectl etcd del /registry/secrets/a/b'],
+  });
+});
