@@ -53,11 +53,14 @@ export function readConfiguration(environment: NodeJS.ProcessEnv): Configuration
 
 /** Variables that apply only to this process, and aren't passed on. */
 const own = ['KUBECTL_ETCD_HOST_ROOT', 'KUBECTL_ETCD_IMAGE'];
+const proxy = /^(?:https?|no)_proxy$/i;
 
 function passedOn(environment: NodeJS.ProcessEnv): Record<string, string> {
   return Object.fromEntries(
     Object.entries(environment).flatMap(([name, value]) =>
-      value !== undefined && (name === 'NODE_NAME' || name.startsWith('KUBECTL_ETCD_')) && !own.includes(name)
+      value !== undefined &&
+      (name === 'NODE_NAME' || name.startsWith('KUBECTL_ETCD_') || proxy.test(name)) &&
+      !own.includes(name)
         ? [[name, value]]
         : [],
     ),

@@ -21,6 +21,7 @@ import { inspectionRoutes } from './inspect/routes.ts';
 import { removedExit } from './install/places.ts';
 import { removeLearned } from './install/remove.ts';
 import { residentRoutes } from './install/routes.ts';
+import { bulkRoutes } from './keys/bulk-routes.ts';
 import { keyRoutes } from './keys/routes.ts';
 import { maintenanceRoutes } from './maintenance/routes.ts';
 import { ScheduledDefrag } from './maintenance/scheduled-defrag.ts';
@@ -102,6 +103,7 @@ export async function serve(configuration: Configuration, inPod?: string): Promi
       ...operationRoutes(operations),
       ...inspectionRoutes({ etcd, operations, memory }),
       ...keyRoutes({ etcd, node, root: operations.root }),
+      ...bulkRoutes({ etcd, node, root: operations.root }),
       ...maintenanceRoutes({ etcd, node }),
       ...memberRoutes({
         node,

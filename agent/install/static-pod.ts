@@ -15,7 +15,9 @@ export function staticPodText(options: {
   readonly stateDirectory: string;
   readonly variables: Readonly<Record<string, string>>;
 }): string {
-  const { image, stateDirectory, variables } = options;
+  const { image, stateDirectory } = options;
+  // Whoever may read pods sees these, so leave out a proxy's password.
+  const variables = Object.fromEntries(Object.entries(options.variables).filter(([, text]) => !/:[^/]*@/.test(text)));
   const volume = (name: string, path: string, type: string) => ({ name, hostPath: { path, type } });
   return stringify({
     apiVersion: 'v1',

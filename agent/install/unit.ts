@@ -10,6 +10,8 @@ StartLimitIntervalSec=0
 
 [Service]
 EnvironmentFile=-${stateDirectory}/${environmentFile}
+# For your own variables, such as a proxy.
+EnvironmentFile=-/etc/default/kubectl-etcd
 ExecStart=${stateDirectory}/${programFolder}/${currentLink}/kubectl-etcd-agent serve
 Restart=always
 RestartSec=2

@@ -7,6 +7,7 @@ import { openLiveKeys } from '../etcd/live-keys.ts';
 import type { MemberEndpoint } from '../etcd/member-client.ts';
 import { readEncryptionFile } from '../host/api-server/encryption-config.ts';
 import type { HostNode } from '../host/fs/root.ts';
+import { keysReply } from '../serve/routes.ts';
 import { KeysAtRest } from './decrypt.ts';
 
 /** A diagnosis must not wait for a large database. */
@@ -25,8 +26,8 @@ export async function findUnreadableObjects(
   const file = await orFailure(readEncryptionFile(host));
   const atRest = file instanceof Failure ? undefined : new KeysAtRest(file?.text ?? '');
   const read = async (wanted: { prefixes: string[] } | { keys: string[] }) => {
-    const { records } = await openLiveKeys(own, { node, wanted: { ...wanted, values: true }, signal });
-    return readKeyValueStream(records, { what: 'the list of keys', node });
+    const keys = await openLiveKeys(own, { node, wanted: { ...wanted, values: true }, signal });
+    return readKeyValueStream(keysReply(keys, node).bytes, { what: 'the list of keys', node });
   };
   const found: UnreadableObjects = { objects: [], count: 0, isComplete: true };
   // Without this namespace, no API server keeps its objects under the prefix.

@@ -1,7 +1,7 @@
 /** Edits etcd's flags in kubeadm's ClusterConfiguration, from which `kubeadm upgrade` and `join` write the manifest. Pure. */
 import { isMap, isSeq, parseDocument, type Document, type YAMLSeq } from 'yaml';
 import type { EtcdFlags } from '../../../core/operation/steps.ts';
-import { variableOf } from '../../host/static-pod/edit-manifest.ts';
+import { readEnvironment } from '../../host/options/flags.ts';
 
 const argsPath = ['etcd', 'local', 'extraArgs'];
 const envsPath = ['etcd', 'local', 'extraEnvs'];
@@ -20,7 +20,7 @@ export function withExtraArgs(text: string, flags: EtcdFlags): string {
   const isList = !/\/v1(?:alpha\d|beta[123])$/.test(String(document.get('apiVersion')));
   for (const [name, value] of Object.entries(flags)) {
     // etcd refuses an option that is both a flag and a variable.
-    removeNamed(document.getIn(envsPath), variableOf(name));
+    removeWhere(document.getIn(envsPath), (variable) => readEnvironment({ [variable]: 'set' }).has(name));
     if (isList) setInList(document, name, value);
     else if (value !== null) document.setIn([...argsPath, name], value);
     else if (document.hasIn([...argsPath, name])) document.deleteIn([...argsPath, name]);
@@ -35,7 +35,7 @@ function setInList(document: Document, name: string, value: string | null): void
     only.set('value', value);
     return;
   }
-  removeNamed(list, name);
+  removeWhere(list, (each) => each === name);
   if (value === null) return;
   if (isSeq(list)) list.add(document.createNode({ name, value }));
   else document.setIn(argsPath, document.createNode([{ name, value }]));
@@ -45,8 +45,6 @@ function named({ items }: YAMLSeq, name: string): unknown[] {
   return items.filter((item) => isMap(item) && item.get('name') === name);
 }
 
-function removeNamed(list: unknown, name: string): void {
-  if (!isSeq(list)) return;
-  const unwanted = named(list, name);
-  list.items = list.items.filter((item) => !unwanted.includes(item));
+function removeWhere(list: unknown, isUnwanted: (name: string) => boolean): void {
+  if (isSeq(list)) list.items = list.items.filter((item) => !(isMap(item) && isUnwanted(String(item.get('name')))));
 }

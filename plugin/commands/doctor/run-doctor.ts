@@ -1,6 +1,7 @@
 import { Failure, type ExitCode } from '../../../core/failure.ts';
 import type { CommandInput } from '../../connect/context.ts';
 import { inspectNodes } from '../../inspect/inspect-nodes.ts';
+import { withUnreadableObjects } from '../../inspect/unreadable-objects.ts';
 import { parseOutputFormat } from '../../report/output.ts';
 import { Progress } from '../../report/progress.ts';
 import { diagnose } from './diagnose.ts';
@@ -26,5 +27,5 @@ async function inspectForStatus({ context, open }: Parameters<typeof runDoctor>[
       next: 'in a managed cluster the provider runs etcd; otherwise label the nodes that run etcd',
     });
   progress.wait(`checking ${reach.nodes.length} ${reach.nodes.length === 1 ? 'node' : 'nodes'}`);
-  return await inspectNodes(reach, signal);
+  return await withUnreadableObjects(await inspectNodes(reach, signal), reach, signal);
 }

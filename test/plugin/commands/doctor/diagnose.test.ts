@@ -223,7 +223,7 @@ describe('advice', () => {
 
   test('never advises a command that would be refused', () => {
     const five = [...names, 'cp4', 'cp5'];
-    const of = (at: number) => ({ member: member(at, five) });
+    const of = (at: number) => ({ member: member(at, five, { version: '3.5.26' }) });
     // Older etcd versions refuse new members while another voter is down.
     const twoDamaged = inspected([of(0), of(1), of(2), exits(crc), exits(crc)]);
     expect(found(twoDamaged, 'member-down').commands.slice(-2)).toEqual([

@@ -280,7 +280,7 @@ describe('each rule', () => {
     [
       '3.6.3 may not start again when a member has left',
       inspected([{ member: member(0, names, { version: '3.6.3' }) }]),
-      ['warning restart-trap cp1'],
+      ['warning restart-trap cp1', 'info upgrade-to-3-7 cp1'],
     ],
     ['3.4 knows no such trap', inspected([{ member: member(0, names, { version: '3.4.30' }) }]), []],
     [

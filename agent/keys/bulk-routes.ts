@@ -1,0 +1,21 @@
+import { unreadablePath } from '../../core/protocol/inspection.ts';
+import { rangeDeletion, rangesPath } from '../../core/protocol/key-changes.ts';
+import type { HostNode } from '../host/fs/root.ts';
+import { etcdMeant, type NodeEtcd } from '../serve/routes.ts';
+import type { Routes } from '../serve/server.ts';
+import { deleteRanges } from './delete-ranges.ts';
+import { findUnreadableObjects } from './unreadable-objects.ts';
+
+/** Routes that check or delete many keys at once. */
+export function bulkRoutes({ etcd, node, root }: HostNode & { readonly etcd: NodeEtcd }): Routes {
+  return {
+    [unreadablePath]: async ({ signal }) => ({
+      json: await findUnreadableObjects(await etcd.endpoint(), { root, node }, signal),
+    }),
+
+    [`POST ${rangesPath}`]: async (asked) => {
+      const own = await etcdMeant(etcd, asked.query).endpoint();
+      return { json: { deleted: await deleteRanges(own, node, await asked.json(rangeDeletion)) } };
+    },
+  };
+}
