@@ -27,7 +27,8 @@ export async function findUnreadableObjects(
   const atRest = file instanceof Failure ? undefined : new KeysAtRest(file?.text ?? '');
   const read = async (wanted: { prefixes: string[] } | { keys: string[] }) => {
     const keys = await openLiveKeys(own, { node, wanted: { ...wanted, values: true }, signal });
-    return readKeyValueStream(keysReply(keys, node).bytes, { what: 'the list of keys', node });
+    const { bytes } = keysReply(keys, node) as { readonly bytes: AsyncIterable<Buffer> };
+    return readKeyValueStream(bytes, { what: 'the list of keys', node });
   };
   const found: UnreadableObjects = { objects: [], count: 0, isComplete: true };
   // Without this namespace, no API server keeps its objects under the prefix.

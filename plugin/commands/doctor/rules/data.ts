@@ -6,7 +6,9 @@ import { appliedTwice } from '../../../inspect/applied-twice.ts';
 import { reachedNodes, factsOf, nameOf, saveable, type ReachedNode, type Facts } from '../../../inspect/facts.ts';
 import { formatShare, formatSize } from '../../../report/units.ts';
 import type { Rule, Findings } from '../finding.ts';
+import { commandLine } from '../remedy.ts';
 import { backBefore, safety } from './quorum.ts';
+import { raiseQuota } from './raise-quota.ts';
 
 /** Warn from this share of the quota. At the quota, etcd refuses all writes. */
 const fullShare = 0.8;
@@ -100,9 +102,12 @@ export const quotaNearlyFull: Rule = (inspection) => {
       ? [{ name, ...member.status, quotaBytes: etcd.quotaBytes }]
       : [],
   );
-  if (alarmed || full.length === 0) return [];
+  if (full.length === 0) return [];
   // etcd reuses free pages before it grows the file.
   const inUse = full.some(({ dbInUseBytes, quotaBytes }) => dbInUseBytes >= fullShare * quotaBytes);
+  // Under the alarm, `defrag` comes first. This finding says what to do if that frees too little.
+  if (alarmed && !inUse) return [];
+  const raised = raiseQuota(factsOf(inspection));
   return {
     severity: inUse ? 'warning' : 'info',
     rule: 'quota-nearly-full',
@@ -119,9 +124,11 @@ export const quotaNearlyFull: Rule = (inspection) => {
       ? [
           'kubectl etcd snapshot save',
           'what uses the space: kubectl etcd snapshot usage SNAPSHOT',
-          'raise --quota-backend-bytes, to at most 8 GiB',
+          'if it is a flood of one resource: kubectl etcd del RESOURCE -A --older-than 1h --reclaim',
+          ...raised.map((remedy) => `or raise the quota: ${commandLine(remedy)}`),
         ]
       : ['kubectl etcd defrag'],
+    remedies: inUse ? raised : [{ args: ['defrag'] }],
   };
 };
 
