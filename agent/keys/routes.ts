@@ -1,6 +1,7 @@
 import { keyChange, keyChangePath, writesPath } from '../../core/protocol/key-changes.ts';
 import { etcdPrefixQuery, usagePath } from '../../core/protocol/live-usage.ts';
 import { path, readKeysQuery } from '../../core/protocol/paths.ts';
+import { changesPath, changesQuery } from '../../core/snapshot/history/changes.ts';
 import { keyFactsPath, keyQuestion } from '../../core/snapshot/keys/key-facts.ts';
 import { openLiveKeys } from '../etcd/live-keys.ts';
 import { readEncryptionFile } from '../host/api-server/encryption-config.ts';
@@ -9,7 +10,8 @@ import { mayReadSecrets } from '../serve/permissions.ts';
 import { etcdMeant, keysReply, type NodeEtcd } from '../serve/routes.ts';
 import type { Routes } from '../serve/server.ts';
 import { changeKey } from './change-key.ts';
-import { decrypter } from './decrypt.ts';
+import { changeLines } from './changes.ts';
+import { decrypter, KeysAtRest } from './decrypt.ts';
 import { readKeyFacts } from './key-facts.ts';
 import { usageLines } from './usage.ts';
 import { watchWrites } from './writes.ts';
@@ -40,6 +42,13 @@ export function keyRoutes({ etcd, node, root }: HostNode & { readonly etcd: Node
       const prefixes = query.getAll('prefix');
       const own = await etcdMeant(etcd, query).endpoint();
       return jsonLines(watchWrites(own, { node, prefixes: prefixes.length === 0 ? [''] : prefixes, signal }));
+    },
+
+    [`POST ${changesPath}`]: async ({ query, json, signal, caller }) => {
+      const asked = await json(changesQuery);
+      const file = mayReadSecrets(caller) ? await encryptionFile() : undefined;
+      const keys = file && new KeysAtRest(file.text);
+      return jsonLines(changeLines(asked, { etcd: etcdMeant(etcd, query), root, node, keys, signal }));
     },
 
     [`POST ${keyFactsPath}`]: async (asked) => {

@@ -6,6 +6,7 @@ import { writesPath } from '../../core/protocol/key-changes.ts';
 import { usagePath } from '../../core/protocol/live-usage.ts';
 import { maintenancePath } from '../../core/protocol/maintenance.ts';
 import { path } from '../../core/protocol/paths.ts';
+import { changesPath } from '../../core/snapshot/history/changes.ts';
 import type { Caller } from './asked.ts';
 
 /** Requests that change nothing and return no secrets. */
@@ -29,6 +30,7 @@ const readOnly: ReadonlySet<string> = new Set(
 /** Reading all of etcd's data, and starting a backup as the schedules do anyway. */
 const backup: ReadonlySet<string> = new Set([
   ...[path.snapshot, path.snapshotOfStopped, path.keys, path.range, usagePath, writesPath].map((each) => `GET ${each}`),
+  `POST ${changesPath}`,
   `POST ${backupPath.run}`,
 ]);
 

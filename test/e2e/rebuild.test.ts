@@ -7,6 +7,7 @@ import { until } from '../lab/command.ts';
 import { bridge } from '../lab/where.ts';
 import { makeBucket, startSwift } from '../stores/swift-server.ts';
 import type { SwiftServer } from '../stores/swift-server.ts';
+import { encrypts } from './encrypts.ts';
 import { makeLabAnew } from './injuries.ts';
 import { consent, restoreCaseMs as caseMs } from './restoring.ts';
 import { sshToNodes } from './ssh-to-nodes.ts';
@@ -16,17 +17,6 @@ import type { Stage } from './stage.ts';
 import { done } from '../local/expect-code.ts';
 
 const bucket = 's3://etcd-backups/demo';
-/** Enables encryption at rest by editing the manifest, as administrators do, without kubeadm's knowledge. */
-const encrypts = (secret: string) =>
-  [
-    'mkdir -p /etc/kubernetes/enc',
-    `printf '%s' 'kind: EncryptionConfiguration\napiVersion: apiserver.config.k8s.io/v1\nresources:\n- resources: [secrets]\n  providers:\n  - aescbc: {keys: [{name: one, secret: ${secret}}]}\n  - identity: {}\n' > /etc/kubernetes/enc/config.yaml`,
-    "sed -e 's#^    - kube-apiserver$#&\\n    - --encryption-provider-config=/etc/kubernetes/enc/config.yaml#' " +
-      "-e 's#^    volumeMounts:$#&\\n    - {name: enc, mountPath: /etc/kubernetes/enc, readOnly: true}#' " +
-      "-e 's#^  volumes:$#&\\n  - {name: enc, hostPath: {path: /etc/kubernetes/enc}}#' " +
-      '/etc/kubernetes/manifests/kube-apiserver.yaml > /root/changed.yaml',
-    'mv /root/changed.yaml /etc/kubernetes/manifests/kube-apiserver.yaml',
-  ].join(' && ');
 
 /** A workload that must survive the rebuild, and a Node object for a worker, since the lab has no workers. */
 const workload = {

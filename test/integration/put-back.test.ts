@@ -317,7 +317,7 @@ describe('other objects', () => {
     await here.until('secret/ci-token', accountOfToken, await here.field('sa/ci', '{.metadata.uid}'));
     expect(await here.field('endpoints/outside', '{.subsets[0].addresses[0].ip}')).toBe('192.0.2.10');
     expect(await here.field('sa/default', '{.imagePullSecrets[0].name}')).toBe('registry');
-    expect(await here.field('job/migrate', '{.spec.suspend}')).toBe('true');
+    expect(await here.field('job/migrate', '{.spec.suspend} {.status.completionTime}')).toBe(`false ${time}`);
     expect(done(await here.putBack('namespace/shop')).stdout).not.toMatch(/created|differs/);
   });
 

@@ -45,6 +45,7 @@ const allowed: Readonly<Record<(typeof roles)[number], Readonly<Record<string, R
     'schedule run main': /Saved .* to nas/,
     'get /k': /value: v/,
     'ls /': /\/k/,
+    'history --deleted': /No deletions/,
     usage: /live/,
     'watch --for 1s': /0 writes/,
   },
@@ -91,7 +92,7 @@ const onlyForAdmins = [
 ];
 
 /** These use the API server or SSH, or make no connection. */
-const withoutAccessFile = ['install', 'uninstall', 'rebuild', 'completion'];
+const withoutAccessFile = ['undelete', 'install', 'uninstall', 'rebuild', 'completion'];
 const outageOrDrasticAdvice =
   /quorum is lost|QUORUM LOST|does not answer|do not answer|no member|--dead|etcd (?:restore|recover|rebuild|member rejoin)/;
 

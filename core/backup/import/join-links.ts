@@ -1,10 +1,13 @@
 import { open, rm } from 'node:fs/promises';
 import { join } from 'node:path';
+import type { Database } from '../../bbolt/database.ts';
 import { GrowingFile } from '../../files/growing-file.ts';
+import { openFile } from '../../files/source.ts';
 import { unseal, type Identities } from '../../seal/unseal.ts';
 import { snapshotAltered } from '../../snapshot/file/altered.ts';
 import { SnapshotHash } from '../../snapshot/file/checksum.ts';
-import { joinFiles } from '../../snapshot/increment/join.ts';
+import { openDatabase } from '../../snapshot/file/open-database.ts';
+import { behindHead, joinFiles } from '../../snapshot/increment/join.ts';
 import type { SnapshotManifest } from '../../snapshot/manifest.ts';
 import { blamed } from './unreadable-link.ts';
 
@@ -69,6 +72,20 @@ export async function* joinLinks<Each extends Link>(
     how.signal.throwIfAborted();
     yield piece;
   }
+}
+
+/** Fetches one snapshot or increment into `file`, checks it against its manifest, and opens it. */
+export async function openPlainLink(
+  link: Link,
+  stored: AsyncIterable<Buffer>,
+  to: { readonly file: string; readonly identities: Identities; readonly signal: AbortSignal },
+): Promise<AsyncDisposable & { readonly database: Database }> {
+  await fetchPlain(link, stored, { ...to, onBytes: () => undefined });
+  await using undo = new AsyncDisposableStack();
+  const source = undo.use(await openFile(to.file));
+  const database = await openDatabase(link.manifest.increment === undefined ? source : behindHead(source));
+  const kept = undo.move();
+  return { database, [Symbol.asyncDispose]: () => kept.disposeAsync() };
 }
 
 async function fetchPlain(

@@ -27,7 +27,7 @@ export async function joinFiles(files: readonly [string, ...string[]]): Promise<
 }
 
 /** The database that follows an increment's header. */
-function behindHead(source: RandomAccess): RandomAccess {
+export function behindHead(source: RandomAccess): RandomAccess {
   return {
     name: source.name,
     sizeBytes: source.sizeBytes - incrementHeadBytes,

@@ -1,7 +1,7 @@
 import { groupResourceOf } from '../../../core/kubernetes/api-group.ts';
 import { isObject } from '../../../core/kubernetes/decode-message.ts';
 import { keyPrefixesOf, keysOf, resourcesMeant } from '../../../core/kubernetes/key-name.ts';
-import { decodeObject } from '../../../core/kubernetes/object.ts';
+import { decodeObject, type StoredObject } from '../../../core/kubernetes/object.ts';
 import { keyBytes, type KeyReader, type KeyWithValue } from './reader.ts';
 
 /**
@@ -41,15 +41,22 @@ export async function customResourceMeant(
 ): Promise<string | undefined> {
   const [word = '', ...group] = typed.toLowerCase().split('.');
   for await (const { value } of reader.keysWithValues([`${prefix}/apiextensions.k8s.io/customresourcedefinitions/`])) {
-    const stored = decodeObject(value);
-    const spec = 'object' in stored ? stored.object['spec'] : undefined;
-    if (!isObject(spec) || !isObject(spec['names'])) continue;
-    const { plural, singular, shortNames } = spec['names'];
-    const { group: ownGroup } = spec;
-    if (typeof plural !== 'string' || typeof ownGroup !== 'string') continue;
-    const names = [plural, singular, ...(Array.isArray(shortNames) ? shortNames : [])];
-    const whole = `${plural}.${ownGroup}`;
-    if (names.includes(word) && (group.length === 0 || group.join('.') === ownGroup) && whole !== typed) return whole;
+    const { names = [], group: ownGroup, resource } = namesOfDefinition(decodeObject(value)) ?? {};
+    if (names.includes(word) && (group.length === 0 || group.join('.') === ownGroup) && resource !== typed)
+      return resource;
   }
   return undefined;
+}
+
+/** The resource that a CRD defines, and the names that kubectl takes for it. */
+export function namesOfDefinition(
+  stored: StoredObject,
+): { readonly resource: string; readonly group: string; readonly names: readonly string[] } | undefined {
+  const spec = 'object' in stored ? stored.object['spec'] : undefined;
+  if (!isObject(spec) || !isObject(spec['names'])) return undefined;
+  const { plural, singular, shortNames } = spec['names'];
+  const { group } = spec;
+  if (typeof plural !== 'string' || typeof group !== 'string') return undefined;
+  const names = [plural, singular, shortNames].flat().filter((name) => typeof name === 'string');
+  return { resource: `${plural}.${group}`, group, names };
 }

@@ -24,3 +24,6 @@ export const noIndexFlag: Texts = { '--no-index': 'Neither read nor write an ind
 export const etcdPrefixFlag: Texts = {
   '--etcd-prefix <prefix>': { text: "The API server's prefix in etcd", default: '/registry' },
 };
+export const toNamespaceFlag: Texts = {
+  '--to-namespace <name>': 'Put a copy into this namespace, without the volumes and addresses of the original',
+};

@@ -80,6 +80,18 @@ export class KubernetesApi {
     await this.#ofObject('patch', object, query, { method: 'PATCH', type: 'application/merge-patch+json', body });
   }
 
+  /** Like `merge`, for the status subresource. */
+  async mergeStatus(object: NamedObject, status: object): Promise<void> {
+    const body = Buffer.from(JSON.stringify({ status }));
+    const send = { method: 'PATCH', type: 'application/merge-patch+json', body } as const;
+    await this.#ofObject('patch the status of', object, '/status?fieldManager=kubectl-etcd', send);
+  }
+
+  /** Forgets which kinds the API server has. Call it after creating a CustomResourceDefinition. */
+  forgetKinds(): void {
+    this.#resources.clear();
+  }
+
   /** Deletes the object and its dependents. @returns false if it didn't exist. */
   async remove(object: NamedObject): Promise<boolean> {
     const deleted = this.#ofObject('delete', object, '?propagationPolicy=Background', { method: 'DELETE' });

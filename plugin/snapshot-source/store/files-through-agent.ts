@@ -9,7 +9,7 @@ import type { ReadRange, WriteOptions, Written } from '../../../core/store/store
 import type { AgentSession, Sent } from '../../connect/agent/agent-session.ts';
 import { openSession, openWideSession } from '../../connect/agent/reach.ts';
 import type { NodeView, Reach } from '../../connect/agent/reach.ts';
-import type { StoreFiles } from './reached-store.ts';
+import type { StoreFiles, StoreReader } from './reached-store.ts';
 
 interface Parts {
   readonly url: string;
@@ -31,8 +31,25 @@ export class FilesThroughAgent implements StoreFiles {
   }
 
   async *read(name: string, range: ReadRange | undefined, signal: AbortSignal): AsyncGenerator<Buffer> {
-    const { reach, agent, choice: store } = this.#parts;
-    using session = await openAllowed(reach, agent, signal);
+    using session = await openAllowed(this.#parts.reach, this.#parts.agent, signal);
+    yield* this.#readOn(session, name, range, signal);
+  }
+
+  async openReader(signal: AbortSignal): Promise<StoreReader> {
+    const session = await openAllowed(this.#parts.reach, this.#parts.agent, signal);
+    return {
+      read: (name) => this.#readOn(session, name, undefined, signal),
+      [Symbol.dispose]: () => session[Symbol.dispose](),
+    };
+  }
+
+  async *#readOn(
+    session: AgentSession,
+    name: string,
+    range: ReadRange | undefined,
+    signal: AbortSignal,
+  ): AsyncGenerator<Buffer> {
+    const { agent, choice: store } = this.#parts;
     const send = { method: 'POST', json: { store, name, ...range } } as const;
     const { bytes } = await session.stream(storePath.read, signal, send);
     yield* readBlocks(bytes, { what: `${this.url}/${name}`, node: agent.name });

@@ -26,6 +26,10 @@ export type StoreFiles = Pick<Store, 'url' | 'read' | 'write' | 'delete'> & {
   readonly digest?: (name: string, signal: AbortSignal) => Promise<{ readonly sha256: string }>;
 };
 
+export interface StoreReader extends Disposable {
+  read(name: string): AsyncIterable<Buffer>;
+}
+
 /** One store's snapshots, accessed from this machine or through an agent. */
 export interface ReachedStore extends AsyncDisposable {
   readonly url: string;
@@ -40,6 +44,8 @@ export interface ReachedStore extends AsyncDisposable {
   /** False for a directory that doesn't exist yet. Valid only after `list` has finished. */
   isThere(signal: AbortSignal): Promise<boolean>;
   read(name: string, signal: AbortSignal): AsyncIterable<Buffer>;
+  /** Reads many files over one connection. Absent if `read` needs no connection of its own. */
+  openReader?(signal: AbortSignal): Promise<StoreReader>;
   /** Deletes snapshots with their manifests. @returns the deleted names. */
   delete(names: readonly string[], signal: AbortSignal): Promise<readonly string[]>;
 }

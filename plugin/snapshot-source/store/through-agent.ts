@@ -5,14 +5,14 @@ import { brokenOff, jsonLines } from '../../connect/agent/json-lines.ts';
 import { openSession } from '../../connect/agent/reach.ts';
 import type { NodeView, Reach } from '../../connect/agent/reach.ts';
 import { FilesThroughAgent } from './files-through-agent.ts';
-import type { CatalogEntry, ReachedStore, StoreFiles } from './reached-store.ts';
+import type { CatalogEntry, ReachedStore, StoreReader } from './reached-store.ts';
 
 /** A store accessed through an agent: either this machine can't reach it, or it is a directory on that agent's node. */
 export class StoreThroughAgent implements ReachedStore {
   readonly url: string;
   readonly node: string | undefined;
   readonly via: string;
-  readonly files: StoreFiles;
+  readonly files: FilesThroughAgent;
   readonly #reach: Reach;
   readonly #agent: NodeView;
   readonly #choice: StoreChoice;
@@ -60,6 +60,10 @@ export class StoreThroughAgent implements ReachedStore {
 
   read(name: string, signal: AbortSignal): AsyncIterable<Buffer> {
     return this.files.read(name, undefined, signal);
+  }
+
+  openReader(signal: AbortSignal): Promise<StoreReader> {
+    return this.files.openReader(signal);
   }
 
   async delete(names: readonly string[], signal: AbortSignal): Promise<readonly string[]> {

@@ -1,18 +1,17 @@
 import { defined } from '../../../../core/defined.ts';
 import { Failure, refusal, wrongUsage } from '../../../../core/failure.ts';
-import { textAt } from '../../../../core/kubernetes/fields.ts';
-import { keysOf, parseKeyName } from '../../../../core/kubernetes/key-name.ts';
-import { decodeObject } from '../../../../core/kubernetes/object.ts';
+import { textAt, valueAt } from '../../../../core/kubernetes/fields.ts';
+import { keyPrefixesOf, keysOf, parseKeyName } from '../../../../core/kubernetes/key-name.ts';
 import type { CommandInput, ReachFlags } from '../../../connect/context.ts';
 import type { SnapshotFlags } from '../../../snapshot-source/flags.ts';
 import { findObject } from '../../keys/custom-resources.ts';
-import { decodeViaServer } from '../../keys/decode-via-server.ts';
 import { LiveKeys } from '../../keys/live-keys.ts';
 import { keyText, type KeyReader, type KeyWithValue, type ListedKey } from '../../keys/reader.ts';
 import { parseRevisionFlag } from '../../keys/revision-flag.ts';
+import { asServed } from '../open/as-served.ts';
 import { SnapshotKeys } from '../snapshot-keys.ts';
-import { formToApply, type ObjectToApply } from './put-back-form.ts';
-import { isClaimOf, orderOf, withReasonsToLeaveOut } from './put-back-selection.ts';
+import { objectOf, titleOf, type Decoding, type OldObject } from './old-object.ts';
+import { definitionsResource, dependentsOf, isClaimOf, orderOf, withReasonsToLeaveOut } from './put-back-selection.ts';
 
 export type PutBackFlags = ReachFlags &
   SnapshotFlags & {
@@ -22,31 +21,12 @@ export type PutBackFlags = ReachFlags &
     readonly index: boolean;
     readonly dryRun?: boolean;
     readonly overwrite?: boolean;
+    readonly toNamespace?: string;
     readonly etcdPrefix: string;
     readonly output?: string;
   };
 
 export type PutBackOptions = CommandInput<PutBackFlags> & { readonly resource: string; readonly name: string };
-
-/** An object as a snapshot, or an older revision, has it. */
-export interface OldObject {
-  readonly resource: string;
-  readonly key: string;
-  /** With its old UID and status, as far as this program can decode it. */
-  readonly object: ObjectToApply;
-  /** Fields that only the API server can decode. */
-  readonly unknown: readonly string[];
-  /** Why it cannot be put back at all. */
-  readonly unreadable: Failure | undefined;
-  /** Returns the form to apply, with all fields. The API server decodes an object only once its namespace exists. */
-  readonly complete: () => Promise<ObjectToApply>;
-  /** Why it is not put back along with its namespace. */
-  readonly leftOut?: string;
-  /** The volume that a claim was bound to. */
-  readonly volume?: OldObject;
-  /** Set if it only comes along because the named object needs it. It is then never overwritten. */
-  readonly isDependency?: boolean;
-}
 
 export interface OldObjects {
   /** The object that the user named. */
@@ -57,8 +37,8 @@ export interface OldObjects {
 
 /** @throws {Failure} `nothing-found`; `half-deleted` for a namespace whose deletion had already begun. */
 export async function findOldObjects(options: PutBackOptions): Promise<OldObjects> {
-  const { flags, resource, name, context } = options;
-  const { from, etcdPrefix: prefix, namespace } = flags;
+  const { flags } = options;
+  const { from } = flags;
   const revision = parseRevisionFlag(flags.revision);
   if (from === undefined && revision === undefined)
     throw wrongUsage({
@@ -71,85 +51,97 @@ export async function findOldObjects(options: PutBackOptions): Promise<OldObject
     from === undefined
       ? undo.use(await LiveKeys.open({ ...options, flags: {}, revision }))
       : undo.use(await SnapshotKeys.open({ ...options, file: from }));
+  return await oldObjectsIn(reader, options);
+}
+
+/** The named object with all that it needs and all that was deleted with it. @throws {Failure} as `findOldObjects`. */
+export async function oldObjectsIn(
+  reader: KeyReader,
+  options: Decoding & {
+    readonly resource: string;
+    readonly name: string;
+    readonly flags: { readonly namespace?: string };
+  },
+): Promise<OldObjects> {
+  const { flags, resource, name, context } = options;
+  const { etcdPrefix: prefix, namespace } = flags;
   const key = await findObject(reader, { typed: resource, name, namespace, prefix });
-  const named = key && objectOf(key, options);
-  if (named === undefined)
+  const [wanted] = await objectsOf(key === undefined ? [] : [key]);
+  if (wanted === undefined)
     throw new Failure({
       reason: 'nothing-found',
       what: `${reader.title} has no ${resource} ${JSON.stringify(name)} in namespace ${namespace ?? 'default'}`,
       next: reader.command('ls', [resource]),
     });
-  const wanted = await withVolume(named);
-  const { metadata } = wanted.object;
-  if (wanted.resource === 'statefulsets') {
-    // Without its claims it would make new ones, and start on empty volumes.
-    const claims = await objectsIn(metadata.namespace, `${prefix}/persistentvolumeclaims/`);
-    const own = claims.filter((claim) => isClaimOf(wanted.object, claim.object.metadata.name));
-    return { wanted, all: [...own.map((claim) => ({ ...claim, isDependency: true })), wanted] };
-  }
-  if (wanted.resource !== 'namespaces') return { wanted, all: [wanted] };
-  if (metadata.deletionTimestamp !== undefined)
-    throw refusal({
-      reason: 'half-deleted',
-      what: `namespace ${name} was already being deleted in ${reader.title}`,
-      why: `its deletion began at ${metadata.deletionTimestamp}, so some of its objects may be missing`,
-      next: 'nothing was touched; use a snapshot or a --revision from before that time',
-    });
-  const inside = withReasonsToLeaveOut(await objectsIn(name, `${prefix}/`));
-  return { wanted, all: [wanted, ...inside.sort((one, other) => orderOf(one.resource) - orderOf(other.resource))] };
+  const holdsOthers = ['namespaces', definitionsResource].includes(wanted.resource);
+  const finalizers = [valueAt(wanted.object, ['metadata', 'finalizers'])].flat();
+  if (holdsOthers || finalizers.includes('foregroundDeletion')) assertNotBegun(wanted, reader);
+  const objects = await withRelated(wanted);
+  const custom = [...new Set(objects.map((each) => each.resource))].filter((each) => each.includes('.'));
+  const definitions: OldObject[] = [];
+  for (const each of wanted.resource === definitionsResource ? [] : custom)
+    definitions.push(...(await named('crd', each)));
+  context.signal.throwIfAborted();
+  const before = definitions.map((definition) => ({ ...definition, isDependency: true }));
+  // The namespace comes first, so that nothing is touched if it is still terminating.
+  return { wanted, all: objects.toSpliced(wanted.resource === 'namespaces' ? 1 : 0, 0, ...before) };
 
-  async function objectsIn(inNamespace: string | undefined, keyPrefix: string): Promise<OldObject[]> {
+  async function withRelated(own: OldObject): Promise<OldObject[]> {
+    const inOrder = (objects: OldObject[]) =>
+      objects.sort((one, other) => orderOf(one.resource) - orderOf(other.resource));
+    const dependent = (each: OldObject) => ({ ...each, isDependency: true, isDependent: true });
+    if (own.resource === 'namespaces') return [own, ...inOrder(withReasonsToLeaveOut(await objectsIn(name)))];
+    if (own.resource === definitionsResource) {
+      const prefixes = keyPrefixesOf({ typed: name, namespace: undefined, prefix }).slice(0, 1);
+      const instances = await objectsOf(await Array.fromAsync(reader.keysWithValues(prefixes)));
+      return [own, ...withReasonsToLeaveOut(instances).map(dependent)];
+    }
+    const within = own.object.metadata.namespace;
+    if (within === undefined) return [own];
+    if (own.resource === 'statefulsets') {
+      for (const each of await named('namespace', within)) assertNotBegun(each, reader);
+      // Without its claims it would make new ones, and start on empty volumes.
+      const claims = await objectsIn(within, `${prefix}/persistentvolumeclaims/`);
+      const used = claims.filter((claim) => isClaimOf(own.object, claim.object.metadata.name));
+      return [...used.map((claim) => ({ ...claim, isDependency: true })), own];
+    }
+    if (!own.resource.includes('.')) return [own];
+    // Its operator would otherwise make a new password or an empty volume.
+    const owned = dependentsOf(own, withReasonsToLeaveOut(await objectsIn(within)));
+    return [...inOrder(owned).map(dependent), own];
+  }
+
+  async function objectsIn(within: string, keyPrefix = `${prefix}/`): Promise<OldObject[]> {
     const listed: ListedKey[] = [];
     for await (const each of reader.keys([keyPrefix]))
-      if (parseKeyName(keyText(each), prefix)?.namespace === inNamespace) listed.push(each);
+      if (parseKeyName(keyText(each), prefix)?.namespace === within) listed.push(each);
+    return await objectsOf(await Array.fromAsync(reader.withValues(listed)));
+  }
+
+  async function named(typed: string, own: string): Promise<OldObject[]> {
+    const found = await reader.find(keysOf({ typed, name: own, namespace: undefined, prefix }));
+    return found === undefined ? [] : await objectsOf([found]);
+  }
+
+  async function objectsOf(keys: readonly KeyWithValue[]): Promise<OldObject[]> {
     const objects: OldObject[] = [];
-    for await (const each of reader.withValues(listed)) {
+    for (const each of await asServed(keys, { ...options, find: (names) => reader.find(names) })) {
       const found = objectOf(each, options);
-      if (found !== undefined) objects.push(found);
+      const volumeName = found?.resource === 'persistentvolumeclaims' && textAt(found.object, 'spec', 'volumeName');
+      const [volume] = typeof volumeName === 'string' ? await named('pv', volumeName) : [];
+      if (found !== undefined) objects.push({ ...found, ...defined({ volume }) });
     }
-    for (const [at, found] of objects.entries()) objects[at] = await withVolume(found);
-    context.signal.throwIfAborted();
     return objects;
   }
-
-  async function withVolume(found: OldObject): Promise<OldObject> {
-    const volumeName = textAt(found.object, 'spec', 'volumeName');
-    if (found.resource !== 'persistentvolumeclaims' || volumeName === undefined) return found;
-    const stored = await reader.find(keysOf({ typed: 'pv', name: volumeName, namespace: undefined, prefix }));
-    return { ...found, ...defined({ volume: stored && objectOf(stored, options) }) };
-  }
 }
 
-export function titleOf({ resource, object }: Pick<OldObject, 'resource' | 'object'>): string {
-  return `${resource}/${object.metadata.name}`;
-}
-
-function objectOf(key: KeyWithValue, { flags, context }: PutBackOptions): OldObject | undefined {
-  const text = keyText(key);
-  const name = parseKeyName(text, flags.etcdPrefix);
-  if (name === undefined) return undefined;
-  const { resource } = name;
-  const stored = decodeObject(key.value);
-  if (stored.form === 'other' || stored.form === 'encrypted') {
-    const metadata = { name: name.name, ...defined({ namespace: name.namespace }) };
-    const unreadable = new Failure({
-      reason: stored.form === 'encrypted' ? 'value-encrypted' : 'value-undecodable',
-      what: `cannot read ${text}`,
-      why: stored.form === 'encrypted' ? `it is encrypted at rest by ${stored.encryption.provider}` : stored.why,
-      next: 'a restore of the whole snapshot brings it back',
-    });
-    const object = { apiVersion: '', kind: '', metadata };
-    return { resource, key: text, object, unknown: [], unreadable, complete: () => Promise.reject(unreadable) };
-  }
-  const { environment, signal } = context;
-  const next = 'a restore of the whole snapshot brings it back as well';
-  return {
-    resource,
-    key: text,
-    object: { metadata: { name: name.name }, ...stored.object, apiVersion: stored.apiVersion, kind: stored.kind },
-    unknown: stored.unknown,
-    unreadable: undefined,
-    complete: async () =>
-      formToApply((await decodeViaServer(stored, key.value, { name, flags, environment, signal, next })).object),
-  };
+function assertNotBegun(old: OldObject, { title }: KeyReader): void {
+  const { deletionTimestamp } = old.object.metadata;
+  if (deletionTimestamp === undefined) return;
+  throw refusal({
+    reason: 'half-deleted',
+    what: `${titleOf(old)} was already being deleted in ${title}`,
+    why: `its deletion began at ${deletionTimestamp}, so some of its objects may be missing`,
+    next: 'nothing was touched; "kubectl etcd undelete" finds the state from before that time',
+  });
 }

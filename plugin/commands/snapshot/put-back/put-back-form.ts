@@ -68,7 +68,10 @@ function assignedFields(object: ObjectToApply): readonly Path[] {
         ...jobLabels.map((label) => ['spec', 'template', 'metadata', 'labels', label]),
       ];
     case 'Pod':
-      return [['spec', 'nodeName']];
+      return [
+        ['spec', 'nodeName'],
+        ['spec', 'ephemeralContainers'],
+      ];
     case 'Namespace':
       return [['spec']];
     case 'Deployment':
@@ -112,12 +115,16 @@ export function contentOf(object: unknown): ObjectToApply {
   return withValue(withValue(object as ObjectToApply, ['status'], undefined), ['metadata'], metadata);
 }
 
-/**
- * The form in which an object is created. Finalizers are dropped: controllers add those they still need, and nobody would
- * remove the others. Owners still have their old UIDs.
- */
+/** These belong to one deletion, or to one Job's count of its pods. */
+const passingFinalizers: readonly unknown[] = ['foregroundDeletion', 'orphan', 'batch.kubernetes.io/job-tracking'];
+
+/** The form in which an object is created. Owners still have their old UIDs. */
 export function formToApply(object: Readonly<Fields>): ObjectToApply {
-  const content = contentOf(object);
+  const finalizers = [valueAt(object, ['metadata', 'finalizers']) ?? []]
+    .flat()
+    .filter((each) => !passingFinalizers.includes(each));
+  const named = withValuesOf(contentOf(object), object, [['metadata', 'generateName']]);
+  const content = withValue(named, ['metadata', 'finalizers'], finalizers.length === 0 ? undefined : finalizers);
   return withValuesOf(content, undefined, assignedFields(content));
 }
 
@@ -149,6 +156,11 @@ export function differences(now: unknown, then: unknown, path = ''): string[] {
   if (Array.isArray(one) && Array.isArray(other) && one.length === other.length)
     return one.flatMap((value, at) => differences(value, other[at], `${path}[${at}]`));
   return [`${path}: ${short(now)} -> ${short(then)}`];
+}
+
+/** Hides the values in the differences of a Secret. Its annotations may repeat its data. */
+export function withoutSecrets(object: ObjectToApply, changes: readonly string[]): string[] {
+  return changes.map((change) => (kindOf(object) === 'Secret' ? change.replace(/: .*/s, ': changed') : change));
 }
 
 function short(value: unknown): string {

@@ -30,10 +30,12 @@ const fits = new Map<string, Fit>([
 
 /** @throws {Failure} `put-back-harmful`, and as `fitVolume`. */
 export async function fitKind(form: ObjectToApply, states: States, run: PutBackRun): Promise<Fitted> {
-  return (await fits.get(kindOf(form))?.(form, states, run)) ?? { form };
+  const isCustom = kindOf(form).includes('.') && !kindOf(form).endsWith('.k8s.io');
+  const fit = fits.get(kindOf(form)) ?? (isCustom ? fitCustom : undefined);
+  return (await fit?.(form, states, run)) ?? { form };
 }
 
-function harmful({ kind, metadata }: ObjectToApply, why: string, next: string): Failure {
+export function harmful({ kind, metadata }: ObjectToApply, why: string, next: string): Failure {
   return refusal({ reason: 'put-back-harmful', what: `${kind} ${metadata.name} was not put back`, why, next });
 }
 
@@ -54,17 +56,50 @@ function fitStatefulSet(form: ObjectToApply, { now }: States, run: PutBackRun): 
   );
 }
 
-/** A Job without its status runs again, so a finished one comes back suspended. */
+/** A Job without its status would repeat its work, so it is created suspended and resumed once it has its status again. */
 async function fitJob(form: ObjectToApply, { old, now }: States, run: PutBackRun): Promise<Fitted> {
   const suspend = ['spec', 'suspend'];
   const owners = ['metadata', 'ownerReferences'];
-  if (!hasFinished(old)) return { form };
-  if (now !== undefined) return { form: withValuesOf(form, now, [suspend, owners]) };
-  // An active Job would keep its CronJob from starting others.
-  const suspended = withValue(withValue(form, suspend, true), owners, undefined);
+  const isFinished = hasFinished(old);
+  if (now !== undefined) return { form: isFinished || run.isCopy ? withValuesOf(form, now, [suspend, owners]) : form };
+  if (!isFinished && !run.isCopy && valueAt(old, ['status', 'succeeded']) === undefined) return { form };
+  const isOfCronJob = old.metadata.ownerReferences?.some((owner) => kindOf(owner) === 'CronJob') === true;
+  // A CronJob would delete it as surplus history, or take it for an active Job and start no others.
+  const suspended = withValue(isOfCronJob && isFinished ? withValue(form, owners, undefined) : form, suspend, true);
   if (valueAt(await run.api.apply(suspended, { dryRun: true }), suspend) !== true)
-    throw harmful(form, 'it had finished, and this Kubernetes cannot suspend it', 'create a new Job to run it again');
-  return { form: suspended, notes: ['it had finished, so it is suspended; set spec.suspend to false to run it again'] };
+    throw harmful(
+      form,
+      'it would run again, and this Kubernetes cannot suspend it',
+      'create a new Job to run it again',
+    );
+  // With its status, a Job that expires would be deleted at once.
+  if (isFinished ? valueAt(form, ['spec', 'ttlSecondsAfterFinished']) !== undefined : run.isCopy)
+    return {
+      form: suspended,
+      notes: ['it is suspended, so that it does not run again; set spec.suspend to false to run it'],
+    };
+  const progress = ['succeeded', 'failed', 'completedIndexes', 'failedIndexes'];
+  const fields = isFinished ? [...progress, 'conditions', 'startTime', 'completionTime'] : progress;
+  const status = Object.fromEntries(fields.map((name) => [name, valueAt(old, ['status', name])]));
+  const finish = async () => {
+    await run.api.mergeStatus(form, status);
+    await run.api.merge(form, { spec: { suspend: valueAt(form, suspend) ?? false } }, run);
+  };
+  return { form: suspended, finish };
+}
+
+/** Where Tekton, Kubeflow, Argo Workflows, Velero and others record that a run is over. */
+const endTimes = ['completionTime', 'completionTimestamp', 'finishedAt'];
+
+/** A custom resource gets its old status, which the API server keeps unless the status is a subresource. */
+async function fitCustom(form: ObjectToApply, { old, now }: States, run: PutBackRun): Promise<Fitted> {
+  if (now !== undefined || valueAt(old, ['status']) === undefined) return { form };
+  const withStatus = withValuesOf(form, old, [['status']]);
+  const end = endTimes.find((name) => textAt(old, 'status', name) !== undefined);
+  // A copy must not take the original's status for its own.
+  if (end === undefined) return { form: run.isCopy ? form : withStatus };
+  const isKept = textAt(await run.api.apply(withStatus, { dryRun: true }), 'status', end) !== undefined;
+  return isKept ? { form: withStatus } : { form, leftOut: `it had finished (status.${end}), and would run again` };
 }
 
 function fitPod(form: ObjectToApply, { old, now }: States): Fitted {

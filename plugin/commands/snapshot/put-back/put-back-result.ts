@@ -19,6 +19,8 @@ export interface PutBackRun {
   readonly api: KubernetesApi;
   readonly dryRun: boolean;
   readonly overwrite: boolean;
+  /** Set with `--to-namespace`. */
+  readonly isCopy: boolean;
   /** Returns the command that puts back another object from the same source. */
   readonly commandFor: (object: string, namespace?: string) => string;
   readonly report: (result: Result) => void;
@@ -27,6 +29,10 @@ export interface PutBackRun {
 /** An old object, adjusted to the cluster as it is now. */
 export interface Fitted extends Pick<Result, 'notes' | 'incomplete'> {
   readonly form: ObjectToApply;
+  /** Completes the object once it has been created. */
+  readonly finish?: () => Promise<void>;
+  /** Why it must not be created. */
+  readonly leftOut?: string;
 }
 
 export function linesOf({ object, outcome, changes, notes = [], incomplete = [] }: Result, isDryRun: boolean): string {

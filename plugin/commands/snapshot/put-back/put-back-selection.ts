@@ -15,15 +15,19 @@ const first = [
   'serviceaccounts',
   'secrets',
   'configmaps',
-  'resourcequotas',
-  'limitranges',
   'roles',
   'rolebindings',
   'persistentvolumeclaims',
   'services',
+  'limitranges',
+  'networkpolicies',
+  // An operator that doesn't find its finished Job would run it again.
+  'jobs',
 ];
-/** These send work to the others. */
-const last = ['horizontalpodautoscalers', 'ingresses', 'cronjobs'];
+/** These send work to the others. A quota may have been lowered since, and would then reject them. */
+const last = ['horizontalpodautoscalers', 'ingresses', 'cronjobs', 'resourcequotas'];
+
+export const definitionsResource = 'customresourcedefinitions.apiextensions.k8s.io';
 
 export function orderOf(resource: string): number {
   const [early, late] = [first.indexOf(resource), last.indexOf(resource)];
@@ -60,12 +64,32 @@ function reasonToLeaveOut({ resource, object }: Candidate, withSelector: Readonl
       ? `it is an ephemeral volume of Pod ${controller.name}`
       : undefined;
   if (deletionTimestamp !== undefined) return 'it was already being deleted';
-  if (controller !== undefined && disposable.has(resource))
+  const isRecord = resource === 'jobs' && hasFinished(object) && controller && kindOf(controller) !== 'CronJob';
+  if (controller !== undefined && disposable.has(resource) && isRecord !== true)
     return `${controller.kind} ${controller.name} makes what it needs`;
   if (resource === 'pods' && hasFinished(object)) return 'it had finished, and would run again';
   if (resource === 'endpoints' && withSelector.has(name)) return byKubernetes;
   if (resource === 'configmaps' && name === 'kube-root-ca.crt') return byKubernetes;
   return isGeneratedToken(name, accountOfToken(object)) ? byKubernetes : undefined;
+}
+
+/** The objects that the garbage collector deletes along with an owner, without those that are left out. */
+export function dependentsOf<Each extends Candidate>(owner: Candidate, objects: readonly Each[]): Each[] {
+  const uids = new Set([owner.object.metadata.uid]);
+  const found = new Set<Each>();
+  for (const uid of uids)
+    for (const each of objects)
+      if (each.object.metadata.ownerReferences?.some((one) => one.uid === uid) === true) {
+        uids.add(each.object.metadata.uid);
+        found.add(each);
+      }
+  const claims = objects.filter(
+    ({ resource, object }) =>
+      resource === 'persistentvolumeclaims' && [...found].some((set) => isClaimOf(set.object, object.metadata.name)),
+  );
+  return [...new Set([...claims, ...found])].filter(
+    (each) => each.leftOut === undefined && each.object.metadata.uid !== owner.object.metadata.uid,
+  );
 }
 
 /** For a Pod or a Job. */

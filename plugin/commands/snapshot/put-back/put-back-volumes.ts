@@ -6,7 +6,7 @@ import { defined } from '../../../../core/defined.ts';
 import { refusal } from '../../../../core/failure.ts';
 import { textAt, valueAt } from '../../../../core/kubernetes/fields.ts';
 import { shell } from '../../../../core/shell.ts';
-import type { OldObject } from './find-old-objects.ts';
+import type { OldObject } from './old-object.ts';
 import { contentOf, differences, withValue, type ObjectToApply } from './put-back-form.ts';
 import { assertNamespaceStays, assertStays, readLive } from './put-back-owners.ts';
 import type { Fitted, PutBackRun } from './put-back-result.ts';

@@ -1,7 +1,7 @@
 import { defineCommand, type Given } from '../../command.ts';
 import { dryRunFlag, outputFlag } from '../../flags.ts';
 import { parseObjectArguments } from '../read-flags.ts';
-import { etcdPrefixFlag, noIndexFlag, snapshotFlags } from '../shared-flags.ts';
+import { etcdPrefixFlag, noIndexFlag, snapshotFlags, toNamespaceFlag } from '../shared-flags.ts';
 import type { PutBackFlags } from './find-old-objects.ts';
 
 export const putBack = defineCommand({
@@ -22,6 +22,7 @@ export const putBack = defineCommand({
     '--revision <number>': 'Older revision to take it from: of the snapshot, or without --snapshot of the running etcd',
     '-n, --namespace <name>': 'Namespace of the object; default: default',
     '--overwrite': 'Also overwrite existing objects',
+    ...toNamespaceFlag,
     ...dryRunFlag,
     ...snapshotFlags,
     ...noIndexFlag,

@@ -1,15 +1,15 @@
 /** Puts back one object. */
 import { defined } from '../../../../core/defined.ts';
-import { Failure, messageOf } from '../../../../core/failure.ts';
-import { textAt } from '../../../../core/kubernetes/fields.ts';
+import { Failure, messageOf, orFailure } from '../../../../core/failure.ts';
+import { textAt, valueAt } from '../../../../core/kubernetes/fields.ts';
 import { isSilence } from '../../../connect/kubeconfig/api-failure.ts';
 import { httpStatusOf } from '../../../connect/kubeconfig/kubernetes-api.ts';
-import { titleOf, type OldObject } from './find-old-objects.ts';
-import { contentOf, differences, formToReplace, kindOf } from './put-back-form.ts';
+import { titleOf, type OldObject } from './old-object.ts';
+import { contentOf, differences, formToReplace, kindOf, withoutSecrets } from './put-back-form.ts';
 import type { ObjectToApply, Owner } from './put-back-form.ts';
 import { fitKind } from './put-back-kinds.ts';
 import { assertStays, readLive, withLiveOwners } from './put-back-owners.ts';
-import type { PutBackRun, Result } from './put-back-result.ts';
+import type { Fitted, PutBackRun, Result } from './put-back-result.ts';
 import { reserveVolume } from './put-back-volumes.ts';
 
 /** Controllers write to an object all the time, most of all right after it was created. */
@@ -29,19 +29,29 @@ export async function putBack(
     await assertStays(now, run.api);
     const owned = await withLiveOwners(complete, now, run.api);
     const base = now === undefined ? owned.form : formToReplace(owned.form, now);
-    const { form, notes = [], incomplete: unfit = [] } = await fitKind(base, { old: found.object, now }, run);
+    const fitted = await fitKind(base, { old: found.object, now }, run);
+    const { form, leftOut } = fitted;
+    if (leftOut !== undefined)
+      return { result: { object: titleOf(found), outcome: 'left out', changes: [], notes: [leftOut] }, lostOwners: [] };
     const unbound = kindOf(form) === 'PersistentVolumeClaim' ? await bindClaim(found, now, run) : [];
-    const incomplete = [...unfit, ...unbound];
     // A claim that cannot have its old volume is in use with another one, or waits for the user.
     const overwrite = run.overwrite && unbound.length === 0;
-    const done =
+    const done: Done =
       now === undefined
-        ? await create(form, run)
+        ? await create(fitted, run)
         : found.isDependency === true
           ? ({ outcome: 'unchanged', changes: [] } as const)
           : await setBack(form, now, { ...run, overwrite });
+    const isWritten = done.outcome === 'created' || done.outcome === 'set back';
+    const notes = [fitted.notes, done.notes, isWritten ? found.notes : []].flatMap((each) => each ?? []);
+    const incomplete = [fitted.incomplete, done.incomplete, unbound, isWritten ? found.doubts : []].flatMap(
+      (each) => each ?? [],
+    );
     const remarks = defined({ notes: orNothing(notes), incomplete: orNothing(incomplete) });
-    return { result: { object: titleOf(found), ...done, ...remarks }, lostOwners: owned.lost };
+    return {
+      result: { object: titleOf(found), outcome: done.outcome, changes: done.changes, ...remarks },
+      lostOwners: owned.lost,
+    };
   });
 }
 
@@ -57,11 +67,27 @@ export async function linkOwners(old: ObjectToApply, run: PutBackRun): Promise<r
   });
 }
 
-type Done = Pick<Result, 'outcome' | 'changes'>;
+type Done = Omit<Result, 'object'>;
 
-async function create(form: ObjectToApply, run: PutBackRun): Promise<Done> {
-  await run.api.apply(form, run);
-  return { outcome: 'created', changes: [] };
+async function create({ form, finish }: Fitted, run: PutBackRun): Promise<Done> {
+  const made = await run.api.apply(form, run);
+  const unfinished = run.dryRun || finish === undefined ? undefined : await orFailure(finish());
+  const whySuspended = unfinished instanceof Failure ? messageOf(unfinished) : undefined;
+  const addressesOf = (service: unknown) => [
+    textAt(service, 'spec', 'clusterIP'),
+    ...[valueAt(service, ['spec', 'ports'])].flat().map((port) => valueAt(port, ['nodePort'])),
+  ];
+  const isMoved =
+    kindOf(form) === 'Service' &&
+    !run.isCopy &&
+    !run.dryRun &&
+    differences(addressesOf(form), addressesOf(made)).length > 0;
+  return {
+    outcome: 'created',
+    changes: [],
+    notes: isMoved ? ['it has a new address and new node ports, because one of the old ones is taken'] : [],
+    incomplete: whySuspended === undefined ? [] : [`it stays suspended: ${whySuspended}`],
+  };
 }
 
 async function setBack(form: ObjectToApply, now: ObjectToApply, run: PutBackRun): Promise<Done> {
@@ -72,9 +98,7 @@ async function setBack(form: ObjectToApply, now: ObjectToApply, run: PutBackRun)
     if (isImmutable && !run.overwrite) return form;
     throw thrown;
   });
-  const changes = differences(contentOf(now), contentOf(then)).map((change) =>
-    kindOf(form) === 'Secret' ? change.replace(/: .*/s, ': changed') : change,
-  );
+  const changes = withoutSecrets(form, differences(contentOf(now), contentOf(then)));
   if (changes.length === 0) return { outcome: 'unchanged', changes };
   if (!run.overwrite) return { outcome: 'differs', changes };
   if (!run.dryRun) await run.api.replace(form, { dryRun: false });

@@ -1,3 +1,4 @@
+import { defined } from '../../../../core/defined.ts';
 import { exitCode, Failure, refusal, type ExitCode } from '../../../../core/failure.ts';
 import { defaultPrefix } from '../../../../core/kubernetes/key-name.ts';
 import { shell } from '../../../../core/shell.ts';
@@ -7,25 +8,47 @@ import { KubernetesApi } from '../../../connect/kubeconfig/kubernetes-api.ts';
 import { formatValue, parseOutputFormat } from '../../../report/output.ts';
 import { Progress } from '../../../report/progress.ts';
 import { asNamed } from '../read-flags.ts';
-import { findOldObjects, titleOf, type OldObject, type PutBackOptions } from './find-old-objects.ts';
+import { findOldObjects, type OldObjects, type PutBackOptions } from './find-old-objects.ts';
+import { titleOf, type OldObject } from './old-object.ts';
+import { asCopies } from './put-back-copy.ts';
+import { hasDefinition, untilServed } from './put-back-definitions.ts';
 import type { Owner } from './put-back-form.ts';
-import { assertNamespaceStays, ownerTitle } from './put-back-owners.ts';
+import { harmful } from './put-back-kinds.ts';
+import { assertNamespaceStays, ownerTitle, readLive } from './put-back-owners.ts';
 import { linesOf, type PutBackRun, type Result } from './put-back-result.ts';
-import { isClaimOf } from './put-back-selection.ts';
+import { definitionsResource, isClaimOf } from './put-back-selection.ts';
 import { linkOwners, putBack } from './put-back.ts';
 
 /** `snapshot put-back`: restores an object, or a namespace with everything in it. */
 export async function runPutBack(options: PutBackOptions): Promise<ExitCode> {
-  const { flags, context, name } = options;
+  parseOutputFormat(options.flags.output, ['json', 'yaml']);
+  const found = await findOldObjects(options);
+  return await putBackAll(found, {
+    ...options,
+    commandFor: (object, namespace) => commandFor(object, namespace, options),
+    onSilence: (silence, each) => withoutApiServer(silence, options, each),
+  });
+}
+
+interface Putting extends Pick<PutBackOptions, 'context' | 'resource' | 'name'>, Pick<PutBackRun, 'commandFor'> {
+  readonly flags: Omit<PutBackOptions['flags'], 'index'>;
+  /** Adds advice to the failure for an API server that doesn't answer. */
+  readonly onSilence?: (silence: Failure, object: OldObject) => Failure;
+}
+
+/** Puts objects back in order and prints each result. @throws {Failure} `not-all-put-back`, `object-exists`, and refusals. */
+export async function putBackAll(found: OldObjects, options: Putting): Promise<ExitCode> {
+  const { flags, context } = options;
   const { terminal, signal } = context;
   const format = parseOutputFormat(flags.output, ['json', 'yaml']);
-  const { wanted, all } = await findOldObjects(options);
+  const { wanted, all } = flags.toNamespace === undefined ? found : asCopies(found, flags.toNamespace);
   const results: Result[] = [];
   const run: PutBackRun = {
     api: new KubernetesApi(loadKubeConfig(flags, context), signal),
     dryRun: flags.dryRun === true,
     overwrite: flags.overwrite === true,
-    commandFor: (object, namespace) => commandFor(object, namespace, options),
+    isCopy: flags.toNamespace !== undefined,
+    commandFor: options.commandFor,
     report: (result) => {
       results.push(result);
       if (format === 'table') terminal.print(linesOf(result, run.dryRun));
@@ -34,12 +57,22 @@ export async function runPutBack(options: PutBackOptions): Promise<ExitCode> {
   const untried: OldObject[] = [];
   const failedClaims: string[] = [];
   const orphans = new Map<OldObject, readonly Owner[]>();
+  const newKinds = new Set<string>();
   let isNewNamespace = false;
   using progress = new Progress(terminal, 'asking the API server');
+  const isGone = await checkWanted().catch((thrown: unknown) => {
+    throw isSilence(thrown) ? (options.onSilence?.(thrown, wanted) ?? thrown) : thrown;
+  });
   for (const [at, each] of all.entries()) {
     signal.throwIfAborted();
+    if (each.isDependent === true && !isGone) continue;
     progress.wait(`${at} of ${all.length} objects: ${titleOf(each)}`);
     const result = await resultOf(each).catch((thrown: unknown) => failed(each, thrown));
+    if (result === undefined) continue;
+    if (each.resource === definitionsResource && result.outcome === 'created') {
+      newKinds.add(each.object.metadata.name);
+      if (!run.dryRun) await untilServed(each, run, signal);
+    }
     if (each === wanted && each.resource === 'namespaces') isNewNamespace = result.outcome === 'created';
     if (each.resource === 'persistentvolumeclaims' && result.outcome === 'failed')
       failedClaims.push(each.object.metadata.name);
@@ -49,19 +82,36 @@ export async function runPutBack(options: PutBackOptions): Promise<ExitCode> {
     await adopt(orphan, lost).catch((thrown: unknown) => run.report(failed(orphan, thrown)));
   progress.end();
   if (format !== 'table') terminal.print(formatValue(results, format));
-  if (untried.length > 0) terminal.note(untriedText(untried, name));
+  if (untried.length > 0)
+    terminal.note(
+      untriedText(
+        untried,
+        isNewNamespace ? `namespace ${wanted.object.metadata.name}` : `definition of ${[...newKinds].join(', ')}`,
+      ),
+    );
   const problem = problemOf(results, options);
   if (problem !== undefined) throw problem;
   return exitCode.done;
 
-  async function resultOf(each: OldObject): Promise<Result> {
+  /** Refuses before anything is touched. @returns whether the named object is gone, if that matters for others. */
+  async function checkWanted(): Promise<boolean> {
+    const { object, unreadable, leftOut } = wanted;
+    if (unreadable !== undefined) throw unreadable;
+    if (leftOut !== undefined) throw harmful(object, leftOut, 'omit --to-namespace');
+    await assertNamespaceStays(object.metadata.namespace, run.api);
+    return all.some((each) => each.isDependent) && (await readLive(run.api, object, object.metadata)) === undefined;
+  }
+
+  /** Undefined for a definition that exists, which isn't worth a line. */
+  async function resultOf(each: OldObject): Promise<Result | undefined> {
     const object = titleOf(each);
     if (each.leftOut !== undefined) return { object, outcome: 'left out', changes: [], notes: [each.leftOut] };
-    if (each === all[0]) await assertNamespaceStays(each.object.metadata.namespace, run.api);
-    // A dry run has not created the namespace, so the API server cannot try anything in it.
-    if (isNewNamespace && run.dryRun && each.unreadable === undefined) {
+    if (each !== wanted && each.resource === definitionsResource && (await hasDefinition(each, run))) return undefined;
+    // A dry run has not created the namespace or the definition, so the API server cannot try this.
+    const isUntried = newKinds.has(each.resource) || (isNewNamespace && each.object.metadata.namespace !== undefined);
+    if (isUntried && run.dryRun && each.unreadable === undefined) {
       untried.push(each);
-      return { object, outcome: 'created', changes: [] };
+      return { object, outcome: 'created', changes: [], ...defined({ incomplete: each.doubts }) };
     }
     const missing =
       each.resource === 'statefulsets' ? failedClaims.filter((claim) => isClaimOf(each.object, claim)) : [];
@@ -69,6 +119,8 @@ export async function runPutBack(options: PutBackOptions): Promise<ExitCode> {
       return { object, outcome: 'failed', changes: [`it would start on empty volumes without ${missing.join(', ')}`] };
     // Whatever exists in a namespace that was just created is a controller's default, such as the account `default`.
     const { result, lostOwners } = await putBack(each, { ...run, overwrite: run.overwrite || isNewNamespace });
+    if (each === wanted && result.outcome === 'left out')
+      throw harmful(each.object, result.notes?.[0] ?? '', 'create a new one to run it again');
     if (lostOwners.length > 0 && ['created', 'set back'].includes(result.outcome)) orphans.set(each, lostOwners);
     return result;
   }
@@ -87,7 +139,7 @@ export async function runPutBack(options: PutBackOptions): Promise<ExitCode> {
 
   /** One object that is refused doesn't stop the others, unless it is the first one and was asked for by name. */
   function failed(each: OldObject, thrown: unknown): Result {
-    if (isSilence(thrown)) throw withoutApiServer(thrown, options, each);
+    if (isSilence(thrown)) throw options.onSilence?.(thrown, each) ?? thrown;
     if (!(thrown instanceof Failure) || signal.aborted) throw thrown;
     if (each === all[0] && (each === wanted || thrown.reason === 'being-deleted')) throw thrown;
     const advice = thrown.exit === exitCode.refused && thrown.next !== undefined ? [thrown.next] : [];
@@ -95,7 +147,7 @@ export async function runPutBack(options: PutBackOptions): Promise<ExitCode> {
   }
 }
 
-function problemOf(results: readonly Result[], { flags, resource, name }: PutBackOptions): Failure | undefined {
+function problemOf(results: readonly Result[], { flags, resource, name }: Putting): Failure | undefined {
   const missing = results.filter(({ outcome, incomplete }) => outcome === 'failed' || incomplete !== undefined);
   const named = missing.slice(0, 10).map(({ object }) => object);
   if (missing.length > 0)
@@ -127,10 +179,10 @@ function commandFor(object: string, namespace: string | undefined, { flags }: Pu
 }
 
 /** Warns about the objects that a dry run couldn't try. */
-function untriedText(untried: readonly OldObject[], namespace: string): string {
+function untriedText(untried: readonly OldObject[], missing: string): string {
   const undecoded = untried.filter(({ unknown }) => unknown.length > 0).map(titleOf);
   return [
-    `warning: not tried, as there is no namespace ${namespace} yet: ${untried.length} ${untried.length === 1 ? 'object' : 'objects'}`,
+    `warning: not tried, as there is no ${missing} yet: ${untried.length} ${untried.length === 1 ? 'object' : 'objects'}`,
     ...(undecoded.length === 0
       ? []
       : [`  the API server will also have to decode fields unknown to this program: ${undecoded.join(', ')}`]),

@@ -12,11 +12,11 @@ const metadata = {
   labels: { app: 'web' },
   creationTimestamp: '2026-01-01T00:00:00Z',
   managedFields: [],
-  finalizers: ['example.com/gone'],
+  finalizers: ['example.com/hold', 'foregroundDeletion'],
 };
 
 describe('formToApply', () => {
-  test('drops server-assigned fields and finalizers', () => {
+  test('drops server-assigned fields, and the finalizers of a deletion', () => {
     const object = {
       apiVersion: 'apps/v1',
       kind: 'Deployment',
@@ -28,7 +28,7 @@ describe('formToApply', () => {
       apiVersion: 'apps/v1',
       kind: 'Deployment',
       spec: { replicas: 2 },
-      metadata: { name: 'web', namespace: 'shop', labels: { app: 'web' } },
+      metadata: { name: 'web', namespace: 'shop', labels: { app: 'web' }, finalizers: ['example.com/hold'] },
     });
     expect(object.metadata).toHaveProperty('uid');
   });

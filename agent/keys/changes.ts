@@ -1,0 +1,93 @@
+import { readdir } from 'node:fs/promises';
+import { join } from 'node:path';
+import { Failure } from '../../core/failure.ts';
+import { openFile, type RandomAccess } from '../../core/files/source.ts';
+import { openDatabase } from '../../core/snapshot/file/open-database.ts';
+import { summarize } from '../../core/snapshot/file/summary.ts';
+import type { ChangesQuery, Finding } from '../../core/snapshot/history/changes.ts';
+import { changesInDatabase } from '../../core/snapshot/history/database-changes.ts';
+import { changesInLog } from '../../core/snapshot/history/log-changes.ts';
+import { selectChanges } from '../../core/snapshot/history/select.ts';
+import { segmentsAmong } from '../../core/wal/segments.ts';
+import { describeSource } from '../etcd/describe-source.ts';
+import { openLive, type LiveDatabase } from '../etcd/live-database.ts';
+import { filesOfMember } from '../etcd/tools/copy-member.ts';
+import type { HostNode } from '../host/fs/root.ts';
+import type { NodeEtcd } from '../serve/routes.ts';
+import type { KeysAtRest } from './decrypt.ts';
+
+interface Asking extends HostNode {
+  readonly etcd: NodeEtcd;
+  /** Absent if the caller gets the values as they are stored. */
+  readonly keys: KeysAtRest | undefined;
+  readonly signal: AbortSignal;
+}
+
+/** The lines of the reply to a `ChangesQuery`. @throws {Failure} `etcd-silent`, `database-out-of-reach`. */
+export async function* changeLines(query: ChangesQuery, asking: Asking): AsyncGenerator<object, void, undefined> {
+  for await (const found of query.source === 'log' ? inLog(query, asking) : inDatabase(query, asking)) {
+    asking.signal.throwIfAborted();
+    if ('change' in found && found.value !== undefined) {
+      const plain = asking.keys?.decrypt(Buffer.from(found.change.key, 'latin1'), found.value);
+      yield { change: found.change, value: (plain ?? found.value).toString('base64') };
+    } else yield found;
+  }
+}
+
+async function* inDatabase(query: ChangesQuery, asking: Asking): AsyncGenerator<Finding, void, undefined> {
+  await using live = await hold(asking);
+  const source = live.source();
+  for await (const found of selectChanges(await changesInDatabase(await openDatabase(source)), query)) {
+    // The span marks the reply as complete.
+    if ('span' in found) await source.assertUnchanged();
+    yield found;
+  }
+}
+
+async function* inLog(query: ChangesQuery, asking: Asking): AsyncGenerator<Finding, void, undefined> {
+  const applied = await appliedBy(asking);
+  const { wal } = await filesOfMember((await asking.etcd.find()).etcd, asking.root);
+  // Open all segments first, because etcd may delete the oldest at any time.
+  await using opened = new AsyncDisposableStack();
+  const segments = new Map<string, RandomAccess>();
+  for (const { file } of segmentsAmong(await readdir(wal)))
+    segments.set(file, opened.use(await openFile(join(wal, file))));
+  const open = async (file: string) => borrowed(segments.get(file) ?? opened.use(await openFile(join(wal, file))));
+  const folder = { name: wal, files: [...segments.keys()], open };
+  yield* selectChanges(await changesInLog(folder, applied, asking.signal), query);
+}
+
+/** The database records the last entry that it has applied together with the revision that it led to. */
+async function appliedBy(asking: Asking): Promise<{ readonly index: number; readonly revision: number }> {
+  await using live = await hold(asking);
+  const source = live.source();
+  const { consistentIndex = 0, revision, compactedRevision = 0 } = await summarize(await openDatabase(source));
+  await source.assertUnchanged();
+  return { index: consistentIndex, revision: Math.max(revision, compactedRevision) };
+}
+
+async function hold({ etcd, node, signal }: Asking): Promise<LiveDatabase> {
+  const own = await etcd.endpoint();
+  // This also makes the member apply all acknowledged writes.
+  const { dbSizeBytes } = await describeSource(own, node);
+  const live = await openLive(own, dbSizeBytes, signal);
+  if (live !== undefined) return live;
+  throw new Failure({
+    reason: 'database-out-of-reach',
+    what: "cannot read the history in the member's database file",
+    node,
+    why: 'the agent cannot find the file that etcd has open',
+    next: 'name another member: --node NODE',
+  });
+}
+
+/** The same file, but disposing of it leaves it open. */
+function borrowed(source: RandomAccess): RandomAccess {
+  return {
+    name: source.name,
+    sizeBytes: source.sizeBytes,
+    read: (offset, lengthBytes, into) => source.read(offset, lengthBytes, into),
+    assertUnchanged: () => source.assertUnchanged(),
+    [Symbol.asyncDispose]: () => Promise.resolve(),
+  };
+}

@@ -1,0 +1,60 @@
+/** What an agent or a backup reports about past changes. Keys are latin1, one character per byte. */
+import * as v from 'valibot';
+import { count } from '../../protocol/values.ts';
+
+export const changesPath = '/v1/changes';
+
+/** Selects the keys that match every field that is set. */
+const pattern = v.object({
+  prefix: v.optional(v.string()),
+  namespace: v.optional(v.string()),
+  name: v.optional(v.string()),
+  /** Only deletions, each with the version before it. */
+  deleted: v.optional(v.boolean()),
+});
+export type Pattern = v.InferOutput<typeof pattern>;
+
+export const changesQuery = v.object({
+  source: v.picklist(['database', 'log']),
+  etcdPrefix: v.string(),
+  patterns: v.array(pattern),
+});
+export type ChangesQuery = v.InferOutput<typeof changesQuery>;
+
+const change = v.object({
+  key: v.string(),
+  revision: count,
+  /** Set for the deletion of all keys from `key` to before this one. Only a log has these. */
+  end: v.optional(v.string()),
+  /** The revision of the version that it replaced: 0 if there was none, absent if unknown. */
+  previous: v.optional(count),
+  /** The revision was inferred from a log and may be slightly too low. */
+  isEstimate: v.optional(v.boolean()),
+});
+export type Change = v.InferOutput<typeof change>;
+
+/** A source has every change after `from` and up to `to`. If it is whole, it also has the state at `from`. */
+const span = v.object({ from: count, to: count, isWhole: v.boolean() });
+export type Span = v.InferOutput<typeof span>;
+
+/** etcd records no times, but Kubernetes writes the time into its leases every few seconds. */
+const tick = v.object({ revision: count, timeMs: v.number() });
+export type Tick = v.InferOutput<typeof tick>;
+
+/** The reply is JSON Lines, and is complete only with the `span` at its end. Values are in base64; a deletion has none. */
+export const changesLine = v.union([
+  v.object({ change, value: v.optional(v.string()) }),
+  v.object({ tick }),
+  v.object({ span }),
+]);
+
+export type Finding =
+  { readonly change: Change; readonly value: Buffer | undefined } | { readonly tick: Tick } | { readonly span: Span };
+
+/** A source of changes, newest first. A deletion has no `read`. */
+export interface Changes {
+  readonly span: Span;
+  readonly newestFirst:
+    | AsyncIterable<Change & { readonly read: (() => Promise<Buffer>) | undefined }>
+    | Iterable<Change & { readonly read: (() => Promise<Buffer>) | undefined }>;
+}

@@ -1,0 +1,39 @@
+import type { Database } from '../../bbolt/database.ts';
+import { scanLeaves } from '../../bbolt/scan.ts';
+import { summarize } from '../file/summary.ts';
+import { KeyValueParser } from '../keys/key-value.ts';
+import { mainRevision, plainBytes } from '../revision.ts';
+import type { Changes, Span } from './changes.ts';
+
+/** The revisions in a database. @param increment its span, if the database is an increment. @throws {Failure} `snapshot-damaged`. */
+export async function changesInDatabase(database: Database, increment?: Span): Promise<Changes> {
+  return { span: increment ?? (await spanOf(database)), newestFirst: revisionsIn(database) };
+}
+
+async function spanOf(database: Database): Promise<Span> {
+  const { revision, compactedRevision = 0, scheduledCompactRevision = 0 } = await summarize(database);
+  const from = Math.max(compactedRevision, scheduledCompactRevision);
+  return { from, to: Math.max(revision, from), isWhole: true };
+}
+
+async function* revisionsIn(database: Database) {
+  const keys = await database.bucket('key');
+  if (keys === undefined) return;
+  const record = new KeyValueParser();
+  for await (const leaves of scanLeaves(database.pages, keys, { reverse: true }))
+    for (const page of leaves)
+      for (let index = page.count - 1; index >= 0; index--) {
+        const [{ bytes }, start, end] = [page, page.keyStart(index), page.keyEnd(index)];
+        const revision = mainRevision(bytes, start, end);
+        if (revision < 0 || !record.parse(bytes, end, page.valueEnd(index)))
+          throw page.damageAt(index, 'it is not a revision of a key');
+        // Copy the value, because the page's buffer is reused.
+        const value = Buffer.from(bytes.subarray(record.valueStart, record.valueEnd));
+        yield {
+          key: bytes.toString('latin1', record.keyStart, record.keyEnd),
+          revision,
+          ...(record.version === 1 ? { previous: 0 } : {}),
+          read: end - start === plainBytes ? () => Promise.resolve(value) : undefined,
+        };
+      }
+}

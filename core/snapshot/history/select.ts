@@ -1,0 +1,60 @@
+import { textAt } from '../../kubernetes/fields.ts';
+import { parseKeyName } from '../../kubernetes/key-name.ts';
+import { decodeObject } from '../../kubernetes/object.ts';
+import type { Changes, ChangesQuery, Finding, Pattern } from './changes.ts';
+
+interface Lease {
+  readonly revision: number;
+  readonly read: () => Promise<Buffer>;
+}
+
+/**
+ * Yields the changes that a query selects, the ticks on both sides of each and at both ends of the source, and then the span.
+ * @param awaited deleted keys whose last version has not been found yet. Pass the same set for each older source.
+ */
+export async function* selectChanges(
+  { span, newestFirst }: Changes,
+  query: Omit<ChangesQuery, 'source'>,
+  awaited = new Set<string>(),
+): AsyncGenerator<Finding, void, undefined> {
+  // The leases of nodes are not used, because a kubelet's clock may be far off.
+  const clocks = `${query.etcdPrefix}/leases/kube-system/`;
+  let newer: Lease | undefined;
+  let needsTick = true;
+  for await (const { read, ...change } of newestFirst) {
+    const { key, revision } = change;
+    const selected = change.end === undefined ? selectionOf(key, query) : 'all';
+    const isAwaited = read !== undefined && awaited.delete(key);
+    if (selected === 'all' || isAwaited || (selected === 'deleted' && read === undefined)) {
+      if (selected === 'deleted' && read === undefined) awaited.add(key);
+      yield* await ticksOf(newer);
+      [newer, needsTick] = [undefined, true];
+      yield { change, value: await read?.() };
+    }
+    if (read === undefined || revision <= span.from || !key.startsWith(clocks)) continue;
+    if (needsTick) yield* await ticksOf({ revision, read });
+    else newer = { revision, read };
+    needsTick = false;
+  }
+  yield* await ticksOf(newer);
+  yield { span };
+}
+
+function selectionOf(key: string, { patterns, etcdPrefix }: Omit<ChangesQuery, 'source'>): 'all' | 'deleted' | 'none' {
+  const matches = ({ prefix, namespace, name }: Pattern) => {
+    if (!key.startsWith(prefix ?? '') || !key.includes(namespace ?? '') || !key.endsWith(name ?? '')) return false;
+    const own = parseKeyName(key, etcdPrefix);
+    if (own === undefined || (namespace ?? own.namespace) !== own.namespace) return false;
+    // Events and leases change all the time and never come back, so they count only if they are asked for by name.
+    return name === undefined ? !['events', 'leases', 'masterleases'].includes(own.resource) : name === own.name;
+  };
+  const matching = patterns.filter(matches);
+  return matching.length === 0 ? 'none' : matching.every(({ deleted }) => deleted === true) ? 'deleted' : 'all';
+}
+
+async function ticksOf(lease: Lease | undefined): Promise<Finding[]> {
+  if (lease === undefined) return [];
+  const stored = decodeObject(await lease.read());
+  const timeMs = Date.parse(textAt(stored, 'object', 'spec', 'renewTime') ?? '');
+  return Number.isNaN(timeMs) ? [] : [{ tick: { revision: lease.revision, timeMs } }];
+}

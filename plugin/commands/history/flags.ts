@@ -1,0 +1,15 @@
+import { allowUnsignedFlag, fromFlag, identityFlag, outputFlag, type Texts } from '../flags.ts';
+import { etcdPrefixFlag } from '../snapshot/shared-flags.ts';
+
+/** Where `history` and `undelete` search. */
+export const searchFlags: Texts = {
+  '--since <time>': { text: 'How far back to search', default: '24h' },
+  '--store <store>': 'Store whose backups are searched; default: all',
+  '--no-log': "Do not search the members' write-ahead logs",
+  '--no-backups': 'Do not search backups',
+  ...fromFlag,
+  ...identityFlag,
+  ...allowUnsignedFlag,
+  ...etcdPrefixFlag,
+  ...outputFlag('json or yaml'),
+};

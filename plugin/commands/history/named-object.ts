@@ -1,0 +1,48 @@
+/** Finds the key of the object that the user named, which may be gone together with its definition. */
+import { groupResourceOf } from '../../../core/kubernetes/api-group.ts';
+import { textAt } from '../../../core/kubernetes/fields.ts';
+import { keysOf, parseKeyName, resourcesMeant } from '../../../core/kubernetes/key-name.ts';
+import { decodeObject, metadataOf } from '../../../core/kubernetes/object.ts';
+import type { Pattern } from '../../../core/snapshot/history/changes.ts';
+import { namesOfDefinition } from '../keys/custom-resources.ts';
+import { keyBytes } from '../keys/reader.ts';
+import { definitionsResource } from '../snapshot/put-back/put-back-selection.ts';
+import type { Timeline, Version } from './timeline.ts';
+
+export type NamedObject = Parameters<typeof keysOf>[0];
+
+export function definitionsPrefix(prefix: string): string {
+  return `${prefix}/apiextensions.k8s.io/customresourcedefinitions/`;
+}
+
+/** A custom resource may be named by its short name, which only its definition knows. */
+export function patternsFor({ typed, name, prefix }: NamedObject): Pattern[] {
+  const isBuiltIn = (resource: string) =>
+    resource === definitionsResource || (!resource.includes('.') && groupResourceOf(resource).group !== undefined);
+  const definitions = resourcesMeant(typed).some(isBuiltIn) ? [] : [{ prefix: definitionsPrefix(prefix) }];
+  return [{ name: keyBytes(name) }, ...definitions];
+}
+
+/** Undefined if no source has seen it. */
+export function keyOfNamed(timeline: Timeline, named: NamedObject): string | undefined {
+  const keys = timeline.keys();
+  const among = (typed: string) => keysOf({ ...named, typed }).find((key) => keys.includes(key));
+  const direct = among(named.typed);
+  if (direct !== undefined) return direct;
+  const word = named.typed.toLowerCase();
+  for (const key of keys) {
+    const { resource = '', name } = parseKeyName(key, named.prefix) ?? {};
+    if (name !== keyBytes(named.name) || !resource.includes('.') || among(resource) !== key) continue;
+    const stored = timeline.versionsOf(`${definitionsPrefix(named.prefix)}${resource}`).findLast(({ value }) => value);
+    const defined = stored?.value && namesOfDefinition(decodeObject(stored.value()));
+    const { resource: plural, group = '' } = groupResourceOf(resource);
+    const words = (defined?.names ?? []).flatMap((each) => [each, `${each}.${group}`]);
+    if (words.includes(word) || resourcesMeant(word).includes(plural)) return key;
+  }
+  return undefined;
+}
+
+/** When the deletion of this version was requested; undefined if it wasn't. */
+export function deletionTimeOf({ value }: Version): string | undefined {
+  return value && textAt(metadataOf(value()), 'deletionTimestamp');
+}

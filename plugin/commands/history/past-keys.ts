@@ -1,0 +1,61 @@
+import { encryptionOf } from '../../../core/kubernetes/encryption.ts';
+import { orFailure, Failure } from '../../../core/failure.ts';
+import { shell } from '../../../core/shell.ts';
+import { keyFacts, keyFactsPath } from '../../../core/snapshot/keys/key-facts.ts';
+import type { AgentSession } from '../../connect/agent/agent-session.ts';
+import { createdText, type KeyReader, type KeyWithValue, type ListedKey } from '../keys/reader.ts';
+import type { State, Version } from './timeline.ts';
+
+/** A version's value. Backups hold Secrets as they are stored, so the agent decrypts them if it has the key and may. */
+export async function plainValue(version: Version, session: AgentSession, signal: AbortSignal): Promise<Buffer> {
+  const value = version.value?.() ?? Buffer.alloc(0);
+  if (encryptionOf(value) === undefined) return value;
+  const send = { method: 'POST', json: { key: version.key, value: value.toString('base64') } } as const;
+  const facts = await orFailure(session.get(keyFactsPath, keyFacts, { timeoutMs: 15_000, signal, send }));
+  signal.throwIfAborted();
+  return facts instanceof Failure || facts.decrypted === undefined ? value : Buffer.from(facts.decrypted, 'base64');
+}
+
+/** A past state, for `put-back` to read. A key whose value no source has is listed with an empty value. */
+export class PastKeys implements KeyReader {
+  readonly title: string;
+  readonly #states: ReadonlyMap<string, State>;
+  readonly #read: (version: Version) => Promise<Buffer>;
+
+  constructor(title: string, states: readonly State[], read: (version: Version) => Promise<Buffer>) {
+    this.title = title;
+    this.#states = new Map(states.map((state) => [state.key, state]));
+    this.#read = read;
+  }
+
+  async *keys(prefixes: readonly string[]): AsyncGenerator<ListedKey, void, undefined> {
+    for (const { key, version } of this.#states.values())
+      if (prefixes.some((prefix) => key.startsWith(prefix)))
+        yield await Promise.resolve({ key, createRevision: 0, modRevision: version?.revision ?? 0 });
+  }
+
+  async *keysWithValues(prefixes: readonly string[]): AsyncGenerator<KeyWithValue, void, undefined> {
+    yield* this.withValues(await Array.fromAsync(this.keys(prefixes)));
+  }
+
+  async *keysWithTimes(prefixes: readonly string[]) {
+    for await (const key of this.keysWithValues(prefixes)) yield { ...key, created: createdText(key.value) };
+  }
+
+  async *withValues(listed: readonly ListedKey[]): AsyncGenerator<KeyWithValue, void, undefined> {
+    for (const each of listed) {
+      const version = this.#states.get(each.key)?.version;
+      yield { ...each, value: version === undefined ? Buffer.alloc(0) : await this.#read(version) };
+    }
+  }
+
+  async find(keys: readonly string[]): Promise<KeyWithValue | undefined> {
+    const listed = (await Array.fromAsync(this.keys(keys))).filter(({ key }) => keys.includes(key));
+    const newest = listed.sort((one, other) => one.modRevision - other.modRevision).slice(-1);
+    return (await Array.fromAsync(this.withValues(newest)))[0];
+  }
+
+  command(): string {
+    return shell`kubectl etcd history --deleted`;
+  }
+}

@@ -1,0 +1,56 @@
+/** Finds the last state before a deletion began, and what is missing from it. Pure. */
+import { deletionTimeOf } from './named-object.ts';
+import type { State, Timeline, Version } from './timeline.ts';
+
+export interface Moment {
+  readonly revision: number;
+  /** False if no source has the beginning of the deletion, so later changes may have been missed. */
+  readonly isLast: boolean;
+}
+
+/** The last revision at which the key was alive and not marked for deletion; undefined if no deletion has been seen. */
+export function beforeDeletion(timeline: Timeline, key: string): Moment | undefined {
+  const versions = timeline.versionsOf(key);
+  const now = timeline.sources[0]?.span.to ?? 0;
+  const isAlive = (version: Version) => version.value !== undefined && deletionTimeOf(version) === undefined;
+  const last = versions.at(-1);
+  // An object that is gone from etcd without a trace was deleted at a time that no source covers.
+  if (last !== undefined && isAlive(last) && !last.sources.some(({ kind }) => kind === 'etcd'))
+    return { revision: Math.min(timeline.knownUntil(last, undefined), now), isLast: false };
+  let begin = versions.findLastIndex((version) => !isAlive(version));
+  while (versions[begin - 1]?.value !== undefined && deletionTimeOf(versions[begin - 1] as Version)) begin -= 1;
+  const [alive, first] = [versions[begin - 1], versions[begin]];
+  if (first === undefined) return undefined;
+  const exact = first.revision - 1;
+  if (first.value === undefined ? alive?.value === undefined : isMarking(timeline, first))
+    return { revision: exact, isLast: true };
+  const revision = alive?.value === undefined ? exact : timeline.knownUntil(alive, first);
+  return { revision, isLast: alive?.value !== undefined && revision === exact };
+}
+
+/** Whether a key's first version with a `deletionTimestamp` is the write that set it, which changes nothing else. */
+function isMarking(timeline: Timeline, version: Version): boolean {
+  const requestedMs = Date.parse(deletionTimeOf(version) ?? '');
+  const earlier = timeline.ticks.filter((tick) => tick.revision < version.revision && tick.timeMs < requestedMs);
+  const closest = earlier.reduce((most, { revision }) => Math.max(most, revision), -1);
+  return closest >= 0 && timeline.covers(closest, version.revision);
+}
+
+/** The state at a revision. An object that is older than all sources is taken from the write that marked it for deletion. */
+export function stateBefore(timeline: Timeline, revision: number): State[] {
+  return timeline.stateAt(revision).map((state) => {
+    if (state.isExact) return state;
+    const next = timeline.versionsOf(state.key).find((each) => each.revision > revision);
+    const isSame = next !== undefined && timeline.covers(revision, next.revision) && isMarking(timeline, next);
+    return isSame ? { key: state.key, version: next, isExact: true } : state;
+  });
+}
+
+/** Whether every key that existed at a revision has been seen. */
+export function knowsAllKeys(timeline: Timeline, revision: number): boolean {
+  const base = timeline.baseAt(revision);
+  if (base !== undefined && timeline.covers(base.span.to, revision)) return true;
+  const [etcd] = timeline.sources;
+  const isHidden = ({ revision: at }: Version) => at > revision && !timeline.covers(at - 1, at, 'without logs');
+  return etcd !== undefined && timeline.covers(revision, etcd.span.from) && !timeline.ranges.some(isHidden);
+}

@@ -1,0 +1,134 @@
+import { exitCode, Failure, wrongUsage, type ExitCode } from '../../../core/failure.ts';
+import type { CommandInput } from '../../connect/context.ts';
+import { formatValue, parseOutputFormat } from '../../report/output.ts';
+import { renderTable, type Column } from '../../report/table.ts';
+import { asText } from '../../report/text.ts';
+import { timeFlag } from '../../report/time-flag.ts';
+import { once } from '../../snapshot-source/store/reach-store.ts';
+import { keyBytes } from '../keys/reader.ts';
+import { parseObjectArguments } from '../snapshot/read-flags.ts';
+import { keyOfNamed, patternsFor } from './named-object.ts';
+import { plainValue } from './past-keys.ts';
+import { Search, type SearchFlags } from './search.ts';
+import { searchedSources, sourceLines } from './sources.ts';
+import type { Timeline, Version } from './timeline.ts';
+import { deletionsSince, describeDeletions, describeVersions } from './versions.ts';
+import type { ShownDeletion, ShownVersion } from './versions.ts';
+
+export type HistoryFlags = SearchFlags & { readonly deleted?: boolean };
+type Options = CommandInput<HistoryFlags> & { readonly sinceMs: number; readonly format: 'table' | 'json' | 'yaml' };
+
+/** `history`: the versions of one object, or all deletions. */
+export async function runHistory(
+  given: CommandInput<HistoryFlags>,
+  resource?: string,
+  name?: string,
+): Promise<ExitCode> {
+  const { flags } = given;
+  const format = parseOutputFormat(flags.output, ['json', 'yaml']);
+  const options = {
+    ...given,
+    open: once(given.open),
+    format,
+    sinceMs: Date.now() - timeFlag('--since', flags.since) * 1000,
+  };
+  if ((resource === undefined) !== (flags.deleted === true))
+    throw wrongUsage({
+      reason: 'wrong-usage',
+      what: 'give either an object or --deleted',
+      next: 'kubectl etcd history deploy/cart -n shop, or kubectl etcd history --deleted',
+    });
+  await (resource === undefined ? showDeletions(options) : showVersions(parseObjectArguments(resource, name), options));
+  return exitCode.done;
+}
+
+async function showVersions({ resource, name }: { resource: string; name: string }, options: Options): Promise<void> {
+  const { flags, context, sinceMs } = options;
+  const named = { typed: resource, name, namespace: flags.namespace, prefix: flags.etcdPrefix };
+  const need = (timeline: Timeline) => {
+    const [oldest] = timeline.versionsOf(keyOfNamed(timeline, named) ?? '');
+    const lacksStart =
+      oldest !== undefined && oldest.previous !== 0 && timeline.timeOf(oldest.revision).beforeMs >= sinceMs;
+    return { changes: true, stateAt: lacksStart ? withoutBase(timeline, oldest) : undefined };
+  };
+  await using search = await Search.run({ patterns: patternsFor(named), sinceMs, need }, options);
+  const key = keyOfNamed(search.timeline, named);
+  if (key === undefined)
+    throw new Failure({
+      reason: 'nothing-found',
+      what: `found no ${resource} ${JSON.stringify(name)} in namespace ${flags.namespace ?? 'default'}`,
+      why: sourceLines(search.timeline)
+        .map((line) => `searched ${line}`)
+        .join('\n'),
+      next: `check the name and -n: kubectl etcd history --deleted; to search backups older than ${flags.since}, raise --since`,
+    });
+  const read = (version: Version) => plainValue(version, search.session, context.signal);
+  const versions = await describeVersions(search.timeline, key, sinceMs, read);
+  // Each further change gets a row of its own.
+  const rows = versions.flatMap((version) => {
+    const [first, ...more] = version.changes;
+    const what = version.event === 'changed' ? (first ?? 'only bookkeeping changed') : version.event;
+    return [
+      { version, what },
+      ...(version.event === 'changed' ? more : version.changes).map((each) => ({ what: each })),
+    ];
+  });
+  type Row = { readonly version?: ShownVersion; readonly what: string };
+  const columns: Column<Row>[] = [
+    {
+      header: 'revision',
+      cell: ({ version }) => (version ? `${version.isEstimate ? '~' : ''}${version.revision}` : ' '),
+    },
+    { header: 'when', cell: ({ version }) => version?.when ?? ' ' },
+    { header: 'by', cell: ({ version }) => (version ? (version.manager ?? '') : ' ') },
+    { header: 'source', cell: ({ version }) => version?.source ?? ' ', leaves: true },
+    { header: 'what', cell: ({ what }) => what, givesWay: true },
+  ];
+  print(
+    { versions },
+    renderTable<Row>(columns, rows, { widthColumns: context.terminal.widthColumns }),
+    search,
+    options,
+  );
+}
+
+async function showDeletions(options: Options): Promise<void> {
+  const { flags, context, sinceMs } = options;
+  const namespace = flags.namespace && keyBytes(flags.namespace);
+  const own = { prefix: `${flags.etcdPrefix}/namespaces/`, name: namespace };
+  const patterns = (namespace === undefined ? [{}] : [{ namespace }, own]).map((each) => ({ ...each, deleted: true }));
+  const need = (timeline: Timeline) => {
+    const lacking = deletionsSince(timeline, sinceMs).filter(({ last }) => last === undefined);
+    const [oldest] = lacking.map(({ deletion }) => deletion).sort((one, other) => one.revision - other.revision);
+    return { changes: true, stateAt: oldest && withoutBase(timeline, oldest) };
+  };
+  await using search = await Search.run({ patterns, sinceMs, need }, options);
+  const read = (version: Version) => plainValue(version, search.session, context.signal);
+  const deleted = await describeDeletions(search.timeline, sinceMs, flags.etcdPrefix, read);
+  const columns: Column<ShownDeletion>[] = [
+    { header: 'namespace', cell: (each) => each.namespace ?? '' },
+    { header: 'owner', cell: ({ owner }) => owner ?? '' },
+    { header: 'object', cell: ({ object }) => object },
+    { header: 'deleted', cell: ({ when }) => when },
+    { header: 'source', cell: ({ source }) => source, leaves: true },
+    { header: 'value', cell: ({ hasValue }) => (hasValue ? 'found' : 'lost') },
+  ];
+  const lines =
+    deleted.length === 0
+      ? [`No deletions found in the last ${flags.since}`]
+      : renderTable(columns, deleted, { widthColumns: context.terminal.widthColumns });
+  print({ deleted }, lines, search, options);
+}
+
+/** The revision before a change, unless a source with the whole state from before it has been read. */
+function withoutBase(timeline: Timeline, { revision }: Version): number | undefined {
+  return timeline.baseAt(revision - 1) === undefined ? revision - 1 : undefined;
+}
+
+function print(result: object, lines: readonly string[], { timeline, skipped }: Search, options: Options): void {
+  const { format, context } = options;
+  const { terminal } = context;
+  const all = { ...result, sources: searchedSources(timeline), skipped };
+  terminal.print(format === 'table' ? asText(lines) : formatValue(all, format));
+  if (format === 'table') terminal.note(['Searched:', ...sourceLines(timeline)].join('\n  '));
+}

@@ -1,0 +1,148 @@
+import { Failure, type ExitCode } from '../../../core/failure.ts';
+import { defaultPrefix, parseKeyName, resourcesMeant } from '../../../core/kubernetes/key-name.ts';
+import { shell } from '../../../core/shell.ts';
+import type { Pattern } from '../../../core/snapshot/history/changes.ts';
+import type { CommandInput } from '../../connect/context.ts';
+import { parseOutputFormat } from '../../report/output.ts';
+import { timeFlag } from '../../report/time-flag.ts';
+import { once } from '../../snapshot-source/store/reach-store.ts';
+import { keyBytes, keyText } from '../keys/reader.ts';
+import { parseRevisionFlag } from '../keys/revision-flag.ts';
+import { oldObjectsIn, type PutBackFlags } from '../snapshot/put-back/find-old-objects.ts';
+import { definitionsResource } from '../snapshot/put-back/put-back-selection.ts';
+import { putBackAll } from '../snapshot/put-back/run-put-back.ts';
+import { definitionsPrefix, keyOfNamed, patternsFor, type NamedObject } from './named-object.ts';
+import { PastKeys, plainValue } from './past-keys.ts';
+import { beforeDeletion, knowsAllKeys, stateBefore } from './plan-undelete.ts';
+import { Search, type SearchFlags } from './search.ts';
+import { sourceLines, sourceOf, whenText } from './sources.ts';
+import type { Timeline } from './timeline.ts';
+
+export type UndeleteFlags = SearchFlags & Pick<PutBackFlags, 'dryRun' | 'overwrite' | 'toNamespace' | 'revision'>;
+type Options = CommandInput<UndeleteFlags> & { readonly resource: string; readonly name: string };
+
+/** Objects that were deleted this long before their namespace probably went with the same command. */
+const shortlyBeforeMs = 60_000;
+
+/** `undelete`: finds the last state before an object's deletion, and hands it to `put-back`. */
+export async function runUndelete(given: Options): Promise<ExitCode> {
+  const options = { ...given, open: once(given.open) };
+  const { flags, context, resource, name } = options;
+  parseOutputFormat(flags.output, ['json', 'yaml']);
+  const asked = parseRevisionFlag(flags.revision);
+  const sinceMs = Date.now() - timeFlag('--since', flags.since) * 1000;
+  const named = { typed: resource, name, namespace: flags.namespace, prefix: flags.etcdPrefix };
+  const momentIn = (timeline: Timeline) => {
+    const key = keyOfNamed(timeline, named);
+    if (key === undefined) return undefined;
+    return asked === undefined ? beforeDeletion(timeline, key) : { revision: asked, isLast: true };
+  };
+  const need = (timeline: Timeline) => {
+    const moment = momentIn(timeline);
+    if (moment?.isLast !== true) return { changes: moment === undefined, stateAt: asked ?? moment?.revision };
+    const { revision } = moment;
+    const key = keyOfNamed(timeline, named) ?? '';
+    const states = stateBefore(timeline, revision);
+    const isComplete = bringsOthers(parseKeyName(key, named.prefix)?.resource ?? '')
+      ? knowsAllKeys(timeline, revision) && states.every(({ isExact }) => isExact)
+      : states.some((state) => state.key === key && state.isExact);
+    return isComplete ? 'nothing' : { changes: false, stateAt: revision };
+  };
+  await using search = await Search.run({ patterns: patternsOf(named), sinceMs, need }, options);
+  const { timeline } = search;
+  const [key, moment] = [keyOfNamed(timeline, named), momentIn(timeline)];
+  if (key === undefined || moment === undefined) throw notFound(timeline, options, key !== undefined);
+  const { revision } = moment;
+  const newest = timeline.sources[0]?.span.to ?? 0;
+  if (revision > newest)
+    throw new Failure({
+      reason: 'revision-future',
+      what: `etcd is only at revision ${newest}`,
+      next: historyOf(options),
+    });
+  const states = new Map(stateBefore(timeline, revision).map((state) => [keyText(state), state]));
+  const reader = new PastKeys(`revision ${revision}`, [...states.values()], (version) =>
+    plainValue(version, search.session, context.signal),
+  );
+  const typed = parseKeyName(key, flags.etcdPrefix)?.resource ?? resource;
+  const doubtsOf = (each: string) =>
+    states.get(keyText({ key: each }))?.isExact === false
+      ? ['it may have been changed after this version, at a time that no source covers']
+      : undefined;
+  const found = await oldObjectsIn(reader, { ...options, resource: typed, past: { revision, doubtsOf } });
+  const used = found.all.flatMap((each) => states.get(each.key)?.version ?? []).map(sourceOf);
+  const when = whenText(timeline.timeOf(revision + 1));
+  context.terminal.note(
+    [
+      `Using ${typed}/${name} as of revision ${revision}, ${when}, from: ${[...new Set(used)].join(', ') || 'no source'}`,
+      ...sourceLines(timeline).map((line) => `  searched ${line}`),
+    ].join('\n'),
+  );
+  if (typed === 'namespaces') warnOfEarlierDeletions(timeline, revision, options);
+  const commandFor = (object: string, namespace: string | undefined) =>
+    shell`kubectl etcd undelete ${[object, ...(namespace === undefined ? [] : ['-n', namespace]), '--revision', String(revision), ...searchWords(flags)]}`;
+  const code = await putBackAll(found, { ...options, commandFor });
+  if (moment.isLast && (!bringsOthers(typed) || knowsAllKeys(timeline, revision))) return code;
+  throw new Failure({
+    reason: 'history-incomplete',
+    what: `what ${flags.dryRun === true ? 'would be' : 'was'} put back may not be the last state of ${typed}/${name}`,
+    why: `no source has all changes up to the deletion, so objects or changes from around ${when} or later may be missing`,
+    next: 'compare it with what you expect; if another store has later backups, add --store STORE',
+  });
+}
+
+function bringsOthers(resource: string): boolean {
+  return resource === 'namespaces' || resource === 'statefulsets' || resource.includes('.');
+}
+
+/** The object, and all that may have to come back with it. */
+function patternsOf(named: NamedObject): Pattern[] {
+  const { typed, name, namespace = 'default', prefix } = named;
+  const meant = resourcesMeant(typed);
+  const [plural = '', ...group] = name.split('.');
+  const inside = meant.includes(definitionsResource)
+    ? { prefix: keyBytes(`${prefix}/${group.join('.')}/${plural}/`) }
+    : { namespace: keyBytes(meant.includes('namespaces') ? name : namespace) };
+  const definitions = meant.includes('namespaces') ? [{ prefix: definitionsPrefix(prefix) }] : [];
+  return [...patternsFor(named), ...definitions, inside, { prefix: `${prefix}/persistentvolumes/` }];
+}
+
+/** `kubectl delete -f` and `helm uninstall` delete objects before their namespace. */
+function warnOfEarlierDeletions(timeline: Timeline, revision: number, { name, flags, context }: Options): void {
+  const sinceMs = timeline.timeOf(revision + 1).afterMs - shortlyBeforeMs;
+  const earlier = timeline.keys().flatMap((key) => {
+    const last = timeline.versionsOf(key).findLast((each) => each.revision <= revision);
+    const own = parseKeyName(keyText({ key }), flags.etcdPrefix);
+    if (last === undefined || last.value !== undefined || own?.namespace !== name || own.resource === 'pods') return [];
+    return timeline.timeOf(last.revision).beforeMs >= sinceMs ? [`${own.resource}/${own.name}`] : [];
+  });
+  if (earlier.length === 0) return;
+  context.terminal.note(
+    `warning: not put back, because they were deleted shortly before the namespace: ${earlier.join(', ')}\n  ${shell`kubectl etcd history --deleted -n ${name}`} shows them; undelete each by name`,
+  );
+}
+
+function searchWords({ store, etcdPrefix }: UndeleteFlags): string[] {
+  return [
+    ...(store === undefined ? [] : ['--store', store]),
+    ...(etcdPrefix === defaultPrefix ? [] : ['--etcd-prefix', etcdPrefix]),
+  ];
+}
+
+function historyOf({ resource, name, flags: { namespace } }: Options): string {
+  return shell`kubectl etcd history ${[`${resource}/${name}`, ...(namespace === undefined ? [] : ['-n', namespace])]}`;
+}
+
+function notFound(timeline: Timeline, options: Options, exists: boolean): Failure {
+  const { resource, name, flags } = options;
+  return new Failure({
+    reason: 'nothing-found',
+    what: `found no deletion of ${resource}/${name}${exists ? ', and it exists' : ''}`,
+    why: sourceLines(timeline)
+      .map((line) => `searched ${line}`)
+      .join('\n'),
+    next: exists
+      ? `to go back to an older version, pick one and add --revision N --overwrite: ${historyOf(options)}`
+      : `check the name and -n: kubectl etcd history --deleted; to search backups older than ${flags.since}, raise --since`,
+  });
+}

@@ -1,0 +1,159 @@
+import { openPlainLink } from '../../../core/backup/import/join-links.ts';
+import { Failure, orFailure } from '../../../core/failure.ts';
+import type { ChangesQuery, Finding } from '../../../core/snapshot/history/changes.ts';
+import { changesInDatabase } from '../../../core/snapshot/history/database-changes.ts';
+import { selectChanges } from '../../../core/snapshot/history/select.ts';
+import type { CommandInput } from '../../connect/context.ts';
+import type { Progress } from '../../report/progress.ts';
+import type { StoredLink } from '../../snapshot-source/catalog.ts';
+import type { SnapshotFlags } from '../../snapshot-source/flags.ts';
+import { identitiesFrom } from '../../snapshot-source/identities.ts';
+import { isOf } from '../../snapshot-source/latest.ts';
+import { knownStores } from '../../snapshot-source/store/known-stores.ts';
+import { parsePlace } from '../../snapshot-source/store/place.ts';
+import { PrivateFolder } from '../../snapshot-source/store/private-folder.ts';
+import { findStore, foundByName, reachStore } from '../../snapshot-source/store/reach-store.ts';
+import type { ReachedStore, StoreReader } from '../../snapshot-source/store/reached-store.ts';
+import { clusterIfKnown, readCatalog } from '../../snapshot-source/stored-snapshot.ts';
+import { judge, trustOf } from '../../snapshot-source/trust.ts';
+import type { Source, Timeline } from './timeline.ts';
+
+/** What a search still lacks: older changes, the whole state at a revision, or both. */
+export type Need = 'nothing' | { readonly changes: boolean; readonly stateAt: number | undefined };
+
+interface BackupSearch extends CommandInput<SnapshotFlags> {
+  readonly query: Omit<ChangesQuery, 'source'>;
+  readonly sinceMs: number;
+  readonly need: (timeline: Timeline) => Need;
+  readonly timeline: Timeline;
+  /** The revision of the running etcd. */
+  readonly newest: number;
+  readonly progress: Progress;
+  readonly add: (kind: Source['kind'], name: string, findings: AsyncIterable<Finding>) => Promise<void>;
+  readonly skip: (what: string, thrown: unknown) => void;
+}
+
+/** Increments are small, so the latency of the store dominates. */
+const fetchedAtOnce = 16;
+/** Kubernetes compacts after five to ten minutes, so a backup from shortly after a change still has the state before it. */
+const historyMs = 10 * 60_000;
+
+/** Reads the increments and full backups that add something, newest first. One that can't be read or trusted is skipped. */
+export async function searchBackups(search: BackupSearch): Promise<void> {
+  const { flags, context, timeline, progress, query } = search;
+  const { signal } = context;
+  await using opened = new AsyncDisposableStack();
+  progress.wait('listing the backups');
+  const untried = new Set(await listBackups(search, opened));
+  if (untried.size === 0) return;
+  const [trust, identities] = [await trustOf(search), await identitiesFrom(flags.identity, context)];
+  const refused = trust.isKnown && flags.allowUnsigned !== true ? (['unsigned', 'foreign', 'revoked'] as const) : [];
+  const awaited = new Set(timeline.keys().filter((key) => timeline.versionsOf(key)[0]?.value === undefined));
+  for (const { manifest } of untried)
+    timeline.ticks.push({ revision: manifest.revision, timeMs: Date.parse(manifest.time) });
+  const readers = new Map<ReachedStore, Promise<StoreReader> | undefined>();
+  const readerOf = (store: ReachedStore) => {
+    if (!readers.has(store))
+      readers.set(
+        store,
+        store.openReader?.(signal).then((reader) => opened.use(reader)),
+      );
+    return readers.get(store);
+  };
+  for (let batch = nextBatch(untried, search); batch.length > 0; batch = nextBatch(untried, search)) {
+    progress.wait(`searching ${batch[0]?.name ?? ''}`);
+    await using files = new AsyncDisposableStack();
+    const folder = files.use(await PrivateFolder.create(batch.reduce((sum, link) => sum + link.manifest.sizeBytes, 0)));
+    const fetch = async (link: StoredLink, at: number) => {
+      untried.delete(link);
+      judge(link.name, trust.of(link.manifest), refused, 'if you know where it came from: --allow-unsigned');
+      const how = { file: folder.file(String(at)), identities, signal };
+      return files.use(
+        await openPlainLink(
+          link,
+          (await readerOf(link.store))?.read(link.name) ?? link.store.read(link.name, signal),
+          how,
+        ),
+      ).database;
+    };
+    // Wait for all of them, so that none is still being written when the folder is deleted.
+    const fetched = await Promise.allSettled(batch.map(fetch));
+    for (const [at, { name, manifest }] of batch.entries()) {
+      const result = fetched[at];
+      try {
+        if (result?.status !== 'fulfilled') throw result?.reason;
+        const { increment, revision: to } = manifest;
+        const changes = await changesInDatabase(
+          result.value,
+          increment && { from: increment.from, to, isWhole: false },
+        );
+        await search.add(increment ? 'increment' : 'backup', name, selectChanges(changes, query, awaited));
+      } catch (thrown) {
+        search.skip(name, thrown);
+        // The other backups are almost surely encrypted to the same key.
+        if (thrown instanceof Failure && thrown.reason === 'seal-identity-needed') return;
+      }
+    }
+  }
+}
+
+/** Several increments, or one full backup. */
+function nextBatch(untried: ReadonlySet<StoredLink>, { timeline, sinceMs, ...search }: BackupSearch): StoredLink[] {
+  const need = search.need(timeline);
+  if (need === 'nothing') return [];
+  const { stateAt = -1 } = need;
+  const all = [...untried];
+  const timeMs = ({ manifest }: StoredLink) => Date.parse(manifest.time);
+  const base = all.find(({ manifest }) => manifest.increment === undefined && manifest.revision <= stateAt);
+  const baseRevision = Math.max(base?.manifest.revision ?? 0, timeline.baseAt(stateAt)?.span.to ?? 0);
+  const adds = (link: StoredLink) => {
+    const { increment, revision } = link.manifest;
+    const isRecent = need.changes && timeMs(link) >= sinceMs;
+    if (increment !== undefined) {
+      const leadsToState = increment.from < stateAt && revision > baseRevision;
+      return (isRecent || leadsToState) && !timeline.covers(increment.from, revision, 'without logs');
+    }
+    if (isRecent && !timeline.covers(revision - 1, revision)) return true;
+    if (stateAt < 0 || need.changes || revision <= stateAt || timeline.covers(stateAt, revision, 'without logs'))
+      return false;
+    return timeMs(link) <= timeline.timeOf(stateAt).beforeMs + historyMs;
+  };
+  const batch: StoredLink[] = [];
+  for (const link of all) {
+    if (batch.length === fetchedAtOnce) break;
+    if (!adds(link)) continue;
+    // A full backup that an increment overlaps may turn out to add nothing.
+    if (link.manifest.increment === undefined) return batch.length > 0 ? batch : [link];
+    batch.push(link);
+  }
+  return batch.length === 0 && base !== undefined && base.manifest.revision === baseRevision ? [base] : batch;
+}
+
+/** This cluster's backups in `--store`, or else in all stores, newest first. */
+async function listBackups(search: BackupSearch, opened: AsyncDisposableStack): Promise<StoredLink[]> {
+  const { flags, context, newest, skip } = search;
+  const known = flags.store === undefined ? await orFailure(knownStores(search)) : undefined;
+  if (known instanceof Failure) skip('the backups', known);
+  const stores =
+    known === undefined
+      ? [await findStore(parsePlace(flags.store), search)]
+      : (known instanceof Failure ? [] : known.stores).map(foundByName);
+  const cluster = await clusterIfKnown(search);
+  const links: StoredLink[] = [];
+  for (const found of stores)
+    try {
+      const { entries, unreached } = await readCatalog(opened.use(await reachStore(found, search)), context.signal);
+      for (const [node, why] of unreached) skip(`the store ${found.title} on ${node}`, why);
+      for (const { store, entry } of entries)
+        if (entry.kind === 'snapshot') links.push({ store, name: entry.name, manifest: entry.manifest });
+    } catch (thrown) {
+      if (flags.store !== undefined) throw thrown;
+      skip(`the store ${found.title}`, thrown);
+    }
+  return (
+    links
+      // A backup that is ahead of etcd is from a history that a restore has undone.
+      .filter(({ manifest }) => manifest.revision <= newest && (cluster === undefined || isOf(manifest, cluster)))
+      .sort((one, other) => other.manifest.revision - one.manifest.revision)
+  );
+}

@@ -1,0 +1,139 @@
+/** Searches the running etcd, the members' logs and the backups for changes, newest first. */
+import { appendFileSync, closeSync, openSync, readSync } from 'node:fs';
+import { Failure } from '../../../core/failure.ts';
+import { changesLine, changesPath } from '../../../core/snapshot/history/changes.ts';
+import type { ChangesQuery, Finding, Pattern, Tick } from '../../../core/snapshot/history/changes.ts';
+import type { AgentSession } from '../../connect/agent/agent-session.ts';
+import { isForbidden } from '../../connect/agent/ask-agents.ts';
+import { brokenOff, jsonLines } from '../../connect/agent/json-lines.ts';
+import { askable, directOnceLetIn, openSession } from '../../connect/agent/reach.ts';
+import type { CommandInput } from '../../connect/context.ts';
+import { openMember } from '../../inspect/choose-member.ts';
+import { Progress } from '../../report/progress.ts';
+import type { SnapshotFlags } from '../../snapshot-source/flags.ts';
+import { PrivateFolder } from '../../snapshot-source/store/private-folder.ts';
+import { searchBackups, type Need } from './search-backups.ts';
+import { Timeline, type Source, type Version } from './timeline.ts';
+
+export type SearchFlags = SnapshotFlags & {
+  readonly namespace?: string;
+  readonly from?: string;
+  readonly since: string;
+  readonly log: boolean;
+  readonly backups: boolean;
+  readonly etcdPrefix: string;
+  readonly output?: string;
+};
+
+export interface Question {
+  readonly patterns: readonly Pattern[];
+  readonly sinceMs: number;
+  readonly need: (timeline: Timeline) => Need;
+}
+
+/** Values are kept in a private file until it is disposed of, since a namespace's history may not fit in memory. */
+export class Search implements AsyncDisposable {
+  readonly timeline = new Timeline();
+  /** The sources that could not be read, and why. */
+  readonly skipped: string[] = [];
+  /** The agent of the member that was asked first. */
+  readonly session: AgentSession;
+  readonly #file: number;
+  readonly #undo: AsyncDisposableStack;
+  #sizeBytes = 0;
+
+  /** @throws {Failure} if the running etcd cannot be read. Other sources are skipped with a warning. */
+  static async run(question: Question, input: CommandInput<SearchFlags>): Promise<Search> {
+    const { flags, context } = input;
+    const { signal, terminal } = context;
+    using progress = new Progress(terminal, 'searching etcd');
+    await using undo = new AsyncDisposableStack();
+    const reach = directOnceLetIn(await input.open());
+    const session = undo.use(await openMember(reach, flags.from, signal));
+    const folder = undo.use(await PrivateFolder.create(0));
+    const file = undo.adopt(openSync(folder.file('values'), 'wx+', 0o600), closeSync);
+    const query = { patterns: [...question.patterns], etcdPrefix: flags.etcdPrefix };
+    const search = new Search(session, file, undo.move());
+    await using unlessDone = new AsyncDisposableStack();
+    unlessDone.use(search);
+    const { timeline } = search;
+    const skip = (what: string, thrown: unknown) => {
+      signal.throwIfAborted();
+      if (!(thrown instanceof Failure)) throw thrown;
+      search.skipped.push(`${what}: ${[thrown.what, thrown.why].filter(Boolean).join(': ')}`);
+      const next = isForbidden(thrown) || thrown.next === undefined ? '' : `\n  ${thrown.next}`;
+      terminal.note(`warning: skipping ${search.skipped.at(-1) ?? ''}${next}`);
+    };
+    await search.#add('etcd', session.node, ask(session, { ...query, source: 'database' }, signal));
+    const newest = timeline.sources[0]?.span.to ?? 0;
+    timeline.ticks.push({ revision: newest + 0.5, timeMs: Date.now() });
+    const isAnswered = () => question.need(timeline) === 'nothing' || timeline.sources[0]?.span.from === 0;
+    if (flags.log && !isAnswered()) {
+      progress.wait('searching the write-ahead logs');
+      // The members start and delete their log files at different times, so any of them may reach furthest.
+      const nodes = askable(reach).filter(({ name }) => (flags.from ?? name) === name);
+      const read = async (node: (typeof nodes)[number]) => {
+        using own = await openSession(reach, node, signal);
+        await search.#add('log', node.name, ask(own, { ...query, source: 'log' }, signal));
+      };
+      const results = await Promise.allSettled(nodes.map(read));
+      for (const [at, result] of results.entries())
+        if (result.status === 'rejected') skip(`the log on ${nodes[at]?.name ?? ''}`, result.reason);
+    }
+    if (flags.backups && !isAnswered()) {
+      const add = search.#add.bind(search);
+      await searchBackups({ ...input, ...question, query, timeline, newest, progress, add, skip });
+    }
+    unlessDone.move();
+    return search;
+  }
+
+  private constructor(session: AgentSession, file: number, undo: AsyncDisposableStack) {
+    this.session = session;
+    this.#file = file;
+    this.#undo = undo;
+  }
+
+  async [Symbol.asyncDispose](): Promise<void> {
+    await this.#undo.disposeAsync();
+  }
+
+  /** Adds a source to the timeline, but only once all of it has arrived. */
+  async #add(kind: Source['kind'], name: string, findings: AsyncIterable<Finding>): Promise<void> {
+    const changes: Omit<Version, 'sources'>[] = [];
+    const ticks: Tick[] = [];
+    for await (const found of findings)
+      if ('tick' in found) ticks.push(found.tick);
+      else if ('change' in found) changes.push({ ...found.change, value: found.value && this.#keep(found.value) });
+      else {
+        this.timeline.add({ kind, name, span: found.span }, changes);
+        for (const tick of ticks) this.timeline.ticks.push(tick);
+        return;
+      }
+    throw brokenOff('the history', name);
+  }
+
+  #keep(value: Buffer): () => Buffer {
+    const [position, lengthBytes] = [this.#sizeBytes, value.length];
+    appendFileSync(this.#file, value);
+    this.#sizeBytes += lengthBytes;
+    return this.#readerOf(position, lengthBytes);
+  }
+
+  /** A method of its own, so that the closure can't keep the value in memory. */
+  #readerOf(position: number, lengthBytes: number): () => Buffer {
+    return () => {
+      const bytes = Buffer.alloc(lengthBytes);
+      readSync(this.#file, bytes, 0, lengthBytes, position);
+      return bytes;
+    };
+  }
+}
+
+async function* ask(session: AgentSession, json: ChangesQuery, signal: AbortSignal): AsyncGenerator<Finding> {
+  const { bytes } = await session.stream(changesPath, signal, { method: 'POST', json });
+  for await (const line of jsonLines(bytes, changesLine, { what: 'the history', node: session.node }))
+    yield 'change' in line
+      ? { change: line.change, value: line.value === undefined ? undefined : Buffer.from(line.value, 'base64') }
+      : line;
+}

@@ -1,0 +1,58 @@
+/** Says where changes were found, how far back each source reaches, and how exact a time is. */
+import { formatAge, formatTime } from '../../report/units.ts';
+import type { Source, Timeline, Version } from './timeline.ts';
+
+export interface SearchedSource {
+  readonly source: string;
+  /** It has every change after this revision. */
+  readonly fromRevision: number;
+  readonly toRevision: number;
+  /** The earliest time that it is known to reach; null if unknown. */
+  readonly since: string | null;
+}
+
+export function titleOfSource({ kind, name }: Pick<Source, 'kind' | 'name'>): string {
+  return kind === 'etcd'
+    ? 'etcd'
+    : kind === 'log'
+      ? `log on ${name}`
+      : kind === 'backup'
+        ? `backup ${name}`
+        : 'increments';
+}
+
+export function sourceOf({ sources: [first] }: Version): string {
+  return first === undefined ? '' : titleOfSource(first);
+}
+
+/** Increments that follow each other count as one source. */
+export function searchedSources(timeline: Timeline): SearchedSource[] {
+  const merged: { source: string; fromRevision: number; toRevision: number }[] = [];
+  for (const each of timeline.sources) {
+    const [source, { from, to }] = [titleOfSource(each), each.span];
+    const run = merged.find((other) => other.source === source && other.fromRevision <= to && from <= other.toRevision);
+    if (run === undefined) merged.push({ source, fromRevision: from, toRevision: to });
+    else [run.fromRevision, run.toRevision] = [Math.min(run.fromRevision, from), Math.max(run.toRevision, to)];
+  }
+  return merged.map((each) => ({ ...each, since: timeOrNull(timeline.timeOf(each.fromRevision).beforeMs) }));
+}
+
+export function sourceLines(timeline: Timeline): string[] {
+  return searchedSources(timeline).map(({ source, fromRevision, toRevision, since }) => {
+    const age =
+      since === null ? '' : `, back to ${since} (${formatAge(Date.now() - Date.parse(since))} ago) or earlier`;
+    return `${source}: revisions ${fromRevision} to ${toRevision}${age}`;
+  });
+}
+
+export function timeOrNull(timeMs: number): string | null {
+  return Number.isFinite(timeMs) ? formatTime(new Date(timeMs)) : null;
+}
+
+/** `2026-11-21T10:15:02Z ±2s`, or `before TIME`. */
+export function whenText({ afterMs, beforeMs }: { readonly afterMs: number; readonly beforeMs: number }): string {
+  if (!Number.isFinite(afterMs)) return Number.isFinite(beforeMs) ? `before ${timeOrNull(beforeMs) ?? ''}` : 'unknown';
+  if (!Number.isFinite(beforeMs)) return `after ${timeOrNull(afterMs) ?? ''}`;
+  const middle = timeOrNull((afterMs + beforeMs) / 2) ?? '';
+  return afterMs === beforeMs ? middle : `${middle} ±${formatAge(Math.ceil((beforeMs - afterMs) / 2000) * 1000)}`;
+}

@@ -1,0 +1,139 @@
+/** The changes that all sources have reported, merged by revision. Holds no values, only where they are kept. */
+import type { Change, Span, Tick } from '../../../core/snapshot/history/changes.ts';
+import { isInRange } from '../../../core/wal/request.ts';
+
+export interface Source {
+  readonly kind: 'etcd' | 'log' | 'increment' | 'backup';
+  /** The node or the file. */
+  readonly name: string;
+  readonly span: Span;
+}
+
+export interface Version extends Change {
+  /** Absent for a deletion. */
+  readonly value?: (() => Buffer) | undefined;
+  /** In the order in which they were searched. */
+  readonly sources: readonly Source[];
+}
+
+/** What is known about a key at one revision. */
+export interface State {
+  readonly key: string;
+  /** Undefined if the key existed, but no source has its value. */
+  readonly version: Version | undefined;
+  /** False if it may have been changed after this version. */
+  readonly isExact: boolean;
+}
+
+export class Timeline {
+  readonly sources: Source[] = [];
+  readonly ticks: Tick[] = [];
+  /** Deletions of whole ranges, which a log reports without naming the keys. */
+  readonly ranges: Version[] = [];
+  readonly #keys = new Map<string, Map<string, Version>>();
+  /** The stretches of revisions that the sources cover. */
+  readonly #runs: Record<'all' | 'without logs', readonly Run[]> = { all: [], 'without logs': [] };
+  #sortedTicks = 0;
+
+  add(source: Source, changes: readonly Omit<Version, 'sources'>[]): void {
+    this.sources.push(source);
+    this.#runs.all = joined(this.#runs.all, source.span);
+    if (source.kind !== 'log') this.#runs['without logs'] = joined(this.#runs['without logs'], source.span);
+    for (const change of changes) {
+      if (change.end !== undefined) {
+        this.ranges.push({ ...change, sources: [source] });
+        continue;
+      }
+      const versions = this.#keys.get(change.key) ?? new Map<string, Version>();
+      const id = `${change.revision} ${change.value === undefined}`;
+      const known = versions.get(id);
+      const previous = known?.previous ?? change.previous;
+      const isEstimate = change.isEstimate === true && known?.isEstimate !== false;
+      versions.set(id, { ...(known ?? change), previous, isEstimate, sources: [...(known?.sources ?? []), source] });
+      this.#keys.set(change.key, versions);
+    }
+  }
+
+  keys(): string[] {
+    return [...this.#keys.keys()].sort();
+  }
+
+  /** Oldest first. */
+  versionsOf(key: string): Version[] {
+    const own = [...(this.#keys.get(key)?.values() ?? [])];
+    const ranges = this.ranges.filter((range) => isInRange(key, { key: range.key, end: range.end ?? '' }));
+    const all = [...own, ...ranges.map((range) => ({ ...range, key }))]
+      // A database or an increment has the same change with its exact revision.
+      .filter(({ isEstimate, revision }) => isEstimate !== true || !this.covers(revision - 1, revision, 'without logs'))
+      .sort((one, other) => one.revision - other.revision || Number(!one.value) - Number(!other.value));
+    const versions: Version[] = [];
+    for (const each of all) {
+      const last = versions.at(-1);
+      const isRepeated = each.value === undefined && last?.value === undefined && (last ?? each.end) !== undefined;
+      if (!isRepeated) versions.push(each);
+    }
+    return versions;
+  }
+
+  /** The last revision up to which no change after `from` can have been missed. */
+  reachFrom(from: number, only?: 'without logs'): number {
+    return this.#runs[only ?? 'all'].find((run) => run.from <= from && from <= run.to)?.to ?? from;
+  }
+
+  covers(from: number, to: number, only?: 'without logs'): boolean {
+    return this.reachFrom(from, only) >= to;
+  }
+
+  /** The source that has the whole state closest to a revision, without being later. */
+  baseAt(revision: number): Source | undefined {
+    const bases = this.sources.filter(({ span }) => span.isWhole && span.from <= revision);
+    return bases.sort((one, other) => other.span.to - one.span.to)[0];
+  }
+
+  /** The last revision at which a version was surely still the current one. */
+  knownUntil(version: Version, next: Version | undefined): number {
+    if (next?.previous === version.revision) return next.revision - 1;
+    const seenAt = Math.max(version.revision, ...version.sources.map(({ span }) => (span.isWhole ? span.from : 0)));
+    return Math.min(this.reachFrom(seenAt), (next?.revision ?? Infinity) - 1);
+  }
+
+  /** The keys that existed at a revision, as far as the sources tell. */
+  stateAt(revision: number): State[] {
+    const base = this.baseAt(revision);
+    return this.keys().flatMap((key): State[] => {
+      const versions = this.versionsOf(key);
+      const next = versions.find((each) => each.revision > revision);
+      // Before the end of the base only the base counts: other sources may be from a history that a restore has undone.
+      const isValid = (each: Version) =>
+        base === undefined || each.revision > base.span.to || each.sources.includes(base) || each.end !== undefined;
+      const version = versions.findLast((each) => each.revision <= revision && isValid(each));
+      if (version?.value !== undefined) return [{ key, version, isExact: this.knownUntil(version, next) >= revision }];
+      const existed = next !== undefined && next.previous !== 0 && this.covers(revision, next.revision);
+      return existed ? [{ key, version: undefined, isExact: false }] : [];
+    });
+  }
+
+  /** The times between which a revision was written. */
+  timeOf(revision: number): { readonly afterMs: number; readonly beforeMs: number } {
+    // Ticks are only ever appended.
+    if (this.#sortedTicks !== this.ticks.length) this.ticks.sort((one, other) => one.revision - other.revision);
+    this.#sortedTicks = this.ticks.length;
+    let [low, high] = [0, this.ticks.length];
+    while (low < high) {
+      const middle = (low + high) >>> 1;
+      if ((this.ticks[middle]?.revision ?? 0) < revision) low = middle + 1;
+      else high = middle;
+    }
+    const beforeMs = this.ticks[low]?.timeMs ?? Infinity;
+    return { afterMs: Math.min(this.ticks[low - 1]?.timeMs ?? -Infinity, beforeMs), beforeMs };
+  }
+}
+
+type Run = Pick<Span, 'from' | 'to'>;
+
+/** Adds a span to a list of runs, and merges it with those that it touches. */
+function joined(runs: readonly Run[], span: Run): Run[] {
+  const touching = [span, ...runs.filter(({ from, to }) => from <= span.to && span.from <= to)];
+  const run = { from: Math.min(...touching.map(({ from }) => from)), to: Math.max(...touching.map(({ to }) => to)) };
+  return [...runs.filter((each) => !touching.includes(each)), run];
+}

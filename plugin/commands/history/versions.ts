@@ -1,0 +1,134 @@
+/** Describes the versions of an object, and the deletions in a cluster. */
+import { textAt, valueAt } from '../../../core/kubernetes/fields.ts';
+import { parseKeyName } from '../../../core/kubernetes/key-name.ts';
+import { decodeObject, metadataOf } from '../../../core/kubernetes/object.ts';
+import { writerOf } from '../../../core/kubernetes/writer.ts';
+import { keyText } from '../keys/reader.ts';
+import { differences, withoutSecrets, withValuesOf, type ObjectToApply } from '../snapshot/put-back/put-back-form.ts';
+import { sourceOf, timeOrNull, whenText } from './sources.ts';
+import type { Timeline, Version } from './timeline.ts';
+
+/** A contract with scripts: fields are only added, and unknown values are null. */
+interface Dated {
+  readonly revision: number;
+  /** The revision was inferred from a log, and may be slightly too low. */
+  readonly isEstimate: boolean;
+  /** It happened between these times. */
+  readonly after: string | null;
+  readonly before: string | null;
+  readonly when: string;
+  readonly source: string;
+}
+
+export interface ShownVersion extends Dated {
+  /** `earliest known`: no source has the version before it. */
+  readonly event: 'created' | 'changed' | 'deletion requested' | 'deleted' | 'earliest known';
+  readonly manager: string | null;
+  readonly changes: readonly string[];
+}
+
+export interface ShownDeletion extends Dated {
+  readonly namespace: string | null;
+  readonly object: string;
+  /** The topmost owner, as `Deployment cart`. */
+  readonly owner: string | null;
+  /** Whether a source has its last value. */
+  readonly hasValue: boolean;
+}
+
+type Read = (version: Version) => Promise<Buffer>;
+const bookkeeping = ['managedFields', 'resourceVersion', 'generation'].map((name) => ['metadata', name]);
+
+/** The versions since a time, and the one before them, oldest first. */
+export async function describeVersions(timeline: Timeline, key: string, sinceMs: number, read: Read) {
+  const versions = timeline.versionsOf(key);
+  const first = versions.findLastIndex(({ revision }) => timeline.timeOf(revision).beforeMs < sinceMs);
+  const shown: ShownVersion[] = [];
+  let before: { readonly version: Version; readonly object: ObjectToApply | undefined } | undefined;
+  for (const [at, version] of versions.entries()) {
+    if (at < first - 1) continue;
+    const value = version.value && (await read(version));
+    const stored = value && decodeObject(value);
+    const object = stored && 'object' in stored ? (stored.object as unknown as ObjectToApply) : undefined;
+    const isNew = version.previous === 0 || (before !== undefined && before.version.value === undefined);
+    const old = isNew ? undefined : before?.object;
+    const isMarked = object?.metadata.deletionTimestamp !== undefined && old?.metadata.deletionTimestamp === undefined;
+    const changed = before === undefined ? 'earliest known' : isMarked ? 'deletion requested' : 'changed';
+    const event = value === undefined ? 'deleted' : isNew ? 'created' : changed;
+    const changes = object && old ? changesBetween(old, object) : stored && !object ? ['its value cannot be read'] : [];
+    if (before?.version.value && timeline.knownUntil(before.version, version) < version.revision - 1)
+      changes.push('there may have been versions before this one that no source has');
+    // A field manager's time stays the same if a write changes none of its fields, as a deletion doesn't.
+    const stampMs = stampOf(object);
+    const isStamped = isNew || (event === 'changed' && stampMs > stampOf(old));
+    const manager = value === undefined || event === 'deletion requested' ? undefined : writerOf(value);
+    const dated = datedOf(timeline, version, isStamped && stampMs > 0 ? stampMs : undefined);
+    if (at >= first) shown.push({ ...dated, event, manager: manager ?? null, changes });
+    before = { version, object };
+  }
+  return shown;
+}
+
+function changesBetween(old: ObjectToApply, object: ObjectToApply): string[] {
+  const [one, other] = [old, object].map((each) => withValuesOf(each, undefined, bookkeeping));
+  return withoutSecrets(object, differences(one, other));
+}
+
+/** The latest time that the API server has written into an object's metadata; 0 if there is none. */
+function stampOf(object: ObjectToApply | undefined): number {
+  const managed = [valueAt(object, ['metadata', 'managedFields'])].flat().map((entry) => textAt(entry, 'time'));
+  const times = [textAt(object, 'metadata', 'creationTimestamp'), ...managed].map(
+    (time) => Date.parse(time ?? '') || 0,
+  );
+  return Math.max(...times);
+}
+
+function datedOf(timeline: Timeline, version: Version, exactMs?: number): Dated {
+  const time = exactMs === undefined ? timeline.timeOf(version.revision) : { afterMs: exactMs, beforeMs: exactMs };
+  return {
+    revision: version.revision,
+    isEstimate: version.isEstimate === true,
+    after: timeOrNull(time.afterMs),
+    before: timeOrNull(time.beforeMs),
+    when: whenText(time),
+    source: sourceOf(version),
+  };
+}
+
+/** Each key's last deletion since a time, with the version before it. */
+export function deletionsSince(timeline: Timeline, sinceMs: number) {
+  return timeline.keys().flatMap((key) => {
+    const versions = timeline.versionsOf(key);
+    const at = versions.findLastIndex(({ value }) => value === undefined);
+    const deletion = versions[at];
+    if (deletion === undefined || timeline.timeOf(deletion.revision).beforeMs < sinceMs) return [];
+    return [{ deletion, last: versions[at - 1] }];
+  });
+}
+
+/** Sorted by namespace and owner. A namespace is listed with its objects. */
+export async function describeDeletions(timeline: Timeline, sinceMs: number, prefix: string, read: Read) {
+  const owners = new Map<string, { readonly uid: string; readonly title: string }>();
+  const found = [];
+  for (const { deletion, last } of deletionsSince(timeline, sinceMs)) {
+    const { resource = '', namespace, name = '' } = parseKeyName(keyText(deletion), prefix) ?? {};
+    const metadata = last && metadataOf(await read(last));
+    const references = [valueAt(metadata, ['ownerReferences']) ?? []].flat();
+    const owner = references.find((each) => valueAt(each, ['controller']) === true) ?? references[0];
+    const uid = textAt(metadata, 'uid') ?? '';
+    const title = `${textAt(owner, 'kind') ?? ''} ${textAt(owner, 'name') ?? ''}`;
+    if (owner !== undefined) owners.set(uid, { uid: textAt(owner, 'uid') ?? '', title });
+    const within = resource === 'namespaces' ? name : (namespace ?? null);
+    const facts = { namespace: within, object: `${resource}/${name}`, hasValue: last !== undefined };
+    found.push({ uid, shown: { ...facts, ...datedOf(timeline, deletion) } });
+  }
+  const topOwnerOf = (uid: string, depth = 0): string | undefined => {
+    const owner = depth < 10 ? owners.get(uid) : undefined;
+    return owner && (topOwnerOf(owner.uid, depth + 1) ?? owner.title);
+  };
+  const order = ({ namespace, owner, object }: ShownDeletion) =>
+    `${namespace ?? ''}\0${owner ?? ''}\0${object.replace(/^namespaces\//, '') === namespace ? '' : object}`;
+  return found
+    .map(({ uid, shown }): ShownDeletion => ({ ...shown, owner: topOwnerOf(uid) ?? null }))
+    .sort((one, other) => (order(one) < order(other) ? -1 : 1));
+}

@@ -1,0 +1,129 @@
+/** `history` and `undelete` against a real API server and its controllers. The cases build on each other. */
+import { afterAll, beforeAll, expect, jest, test } from '@jest/globals';
+import { readdirSync, rmSync } from 'node:fs';
+import { join } from 'node:path';
+import { done, expectCode } from '../local/expect-code.ts';
+import { eventually, LocalKubernetes } from '../local/local-kubernetes.ts';
+import { testAll } from '../local/tier.ts';
+import { comparable, shopKinds, shopObjects, widgetDefinition } from '../local/shop.ts';
+
+jest.setTimeout(240_000);
+
+let kubernetes: LocalKubernetes;
+const kubectl = (line: string) => kubernetes.kubectl(...line.split(' '));
+const plugin = (line: string) => kubernetes.plugin(...line.split(' '));
+const contents = async (namespace: string) => comparable(await kubectl(`get ${shopKinds} -n ${namespace} -o json`));
+const untilBound = () =>
+  eventually(async () => expect(await kubectl('get pvc data-db-0 -n shop -o jsonpath={.status.phase}')).toBe('Bound'));
+
+async function compact(): Promise<void> {
+  const { header } = JSON.parse(await kubernetes.etcdctl('get', 'x', '-w', 'json')) as { header: { revision: number } };
+  await kubernetes.etcdctl('compact', '--physical', String(header.revision));
+}
+
+beforeAll(async () => {
+  kubernetes = await LocalKubernetes.start();
+  await kubernetes.startApiServer();
+  await kubernetes.create('default', widgetDefinition);
+  await kubectl('wait --for=condition=Established crd --all');
+  const forVolumes = ['persistentvolume-binder', 'pvc-protection', 'pv-protection', 'statefulset'];
+  kubernetes.startControllers([...forVolumes, 'namespace', 'garbagecollector', 'serviceaccount', 'job']);
+  await kubectl('create namespace shop');
+  await kubernetes.create('shop', ...shopObjects({ image: 'example.com/a', path: join(kubernetes.directory, 'disk') }));
+  // There is no kubelet, so finish the Job's pod by hand.
+  await eventually(async () => {
+    const pod = (await kubectl('get pods -n shop -l job-name=migrate -o name')).trim();
+    await kubectl(`patch ${pod} -n shop --subresource=status --type=merge -p {"status":{"phase":"Succeeded"}}`);
+  });
+  await kubectl('wait job/migrate -n shop --for=condition=Complete --timeout=60s');
+  await untilBound();
+});
+afterAll(() => kubernetes[Symbol.asyncDispose]());
+
+test('history shows each version after compaction, but no failed write and no secret', async () => {
+  await kubectl('create secret generic key --from-literal=a=first');
+  await expect(kubectl('create secret generic key --from-literal=b=refused')).rejects.toThrow('already exists');
+  await kubectl('patch secret key --field-manager=anna -p {"stringData":{"a":"second"}}');
+  await kubectl('delete secret key');
+  await compact();
+  const { stdout } = done(await plugin('history secret/key -o json'));
+  const { versions } = JSON.parse(stdout) as { versions: { revision: number }[] };
+  expect(versions).toMatchObject([
+    { event: 'created', manager: 'kubectl-create', source: 'log on n1' },
+    { event: 'changed', manager: 'anna', changes: ['data.a: changed'] },
+    { event: 'deleted' },
+  ]);
+  expect(stdout).not.toContain(btoa('second'));
+  done(await plugin('undelete secret/key'));
+  expect(await kubectl('get secret key -o jsonpath={.data}')).toBe(`{"a":"${btoa('second')}"}`);
+  done(await plugin(`undelete secret/key --overwrite --revision ${versions[0]?.revision ?? 0}`));
+  expect(await kubectl('get secret key -o jsonpath={.data}')).toBe(`{"a":"${btoa('first')}"}`);
+  expect(expectCode(await plugin('undelete secret/typo'), 1).stderr).toContain('searched log on n1');
+});
+
+test('a namespace and its definition come back from the log, and the finished Job does not run again', async () => {
+  const before = await contents('shop');
+  await kubectl('delete namespace/shop');
+  await kubectl('delete crd/widgets.example.com');
+  await compact();
+  const listed = done(await plugin('history --deleted -n shop')).stdout;
+  expect(listed).toMatch(/^shop +StatefulSet db +pods\/db-0 .* log on n1 +found$/m);
+  expect(done(await plugin('undelete namespace/shop --dry-run')).stdout).toContain('widgets.example.com/big would be');
+  expect(done(await plugin('undelete namespace/shop')).stderr).toMatch(/^Using namespaces\/shop .* from: .*log on n1/);
+  await untilBound();
+  expect(await contents('shop')).toEqual(before);
+  expect(await kubectl('get job migrate -n shop -o jsonpath={.status.succeeded}')).toBe('1');
+  expect(await kubectl('get pods -n shop -l job-name=migrate -o name')).toBe('');
+});
+
+testAll('a copy takes neither the volume nor the address of the original', async () => {
+  done(await plugin('snapshot save copy.db'));
+  const { stdout } = expectCode(await plugin('snapshot put-back namespace/shop --from copy.db --to-namespace twin'), 1);
+  expect(stdout.match(/failed|incomplete.*/g)).toEqual([expect.stringContaining('the copy gets an empty volume')]);
+  expect(stdout).toContain('secrets/sh.helm.release.v1.shop.v1 left out');
+  expect(await kubectl('get pv disk -o jsonpath={.spec.claimRef.namespace}/{.status.phase}')).toBe('shop/Bound');
+  expect(await kubectl('get rolebinding reader -n twin -o jsonpath={.subjects[0].namespace}')).toBe('twin');
+  expect(await kubectl('get pods -n twin -l job-name=migrate -o name')).toBe('');
+  expectCode(await plugin('snapshot put-back pv/disk --from copy.db --to-namespace twin'), 2);
+});
+
+testAll('a custom resource brings back the Secret that was collected with it', async () => {
+  const uid = await kubectl('get widget big -n shop -o jsonpath={.metadata.uid}');
+  const ownerReferences = [{ apiVersion: 'example.com/v1', kind: 'Widget', name: 'big', uid, controller: true }];
+  await kubernetes.create('shop', { apiVersion: 'v1', kind: 'Secret', metadata: { name: 'made', ownerReferences } });
+  await kubectl('delete widget big -n shop');
+  await kubectl('delete secret made -n shop --ignore-not-found');
+  expect(done(await plugin('undelete wd/big -n shop')).stdout).toBe(
+    'secrets/made created\nwidgets.example.com/big created\n',
+  );
+});
+
+testAll('what is older than the log is named as lost, and comes from a backup if there is one', async () => {
+  await kubectl('create namespace old');
+  await kubectl('create configmap early -n old');
+  done(await plugin('snapshot save --store ./store'));
+  const wal = join(kubernetes.cluster.member('n1').directory, 'data/member/wal');
+  const segments = () => readdirSync(wal).filter((file) => file.endsWith('.wal'));
+  const ballast = { apiVersion: 'v1', kind: 'ConfigMap', data: { a: 'x'.repeat(1_000_000) } };
+  for (let count = 0; segments().length < 2; count += 1)
+    await kubernetes.create(
+      'default',
+      ...[0, 1, 2, 3, 4, 5, 6, 7].map((at) => ({ ...ballast, metadata: { name: `b${count}-${at}` } })),
+    );
+  // etcd would purge it after four more segments.
+  rmSync(join(wal, segments().sort()[0] ?? ''));
+  await kubectl('create configmap late -n old');
+  const renewal = 'get lease -n kube-system -o jsonpath={.items[*].spec.renewTime}';
+  const renewed = await kubectl(renewal);
+  await eventually(async () =>
+    expect(Date.parse(await kubectl(renewal))).toBeGreaterThan(Date.parse(renewed) + 11_000),
+  );
+  await kubectl('delete namespace old');
+  await compact();
+  const { stdout } = expectCode(await plugin('undelete namespace/old'), 1);
+  expect(stdout).toContain('configmaps/late created');
+  expect(stdout).toMatch(/configmaps\/early failed\n.*no source has the value/);
+  expect(done(await plugin('undelete namespace/old --store ./store --allow-unsigned')).stdout).toContain(
+    'configmaps/early created',
+  );
+});
