@@ -37,6 +37,13 @@ spec:
               - matchExpressions:
                   - key: node-role.kubernetes.io/master
                     operator: Exists
+              # Rancher: RKE 1's control plane, and the etcd nodes of RKE 1, RKE2 and k3s.
+              - matchExpressions:
+                  - key: node-role.kubernetes.io/controlplane
+                    operator: Exists
+              - matchExpressions:
+                  - key: node-role.kubernetes.io/etcd
+                    operator: Exists
       # All taints: a node that is cordoned, not ready or under pressure is the very one that needs its agent.
       tolerations:
         - operator: Exists

@@ -14,7 +14,7 @@ import { isThere } from '../host/fs/durable.ts';
 import { Remembered } from '../host/fs/remembered.ts';
 import { backupFolder } from '../install/places.ts';
 import type { Operations } from '../operation/operations.ts';
-import type { NodeEtcd } from '../serve/routes.ts';
+import { readableMember, type NodeEtcd } from '../serve/routes.ts';
 import { ChainChecks } from './chain/chain-checks.ts';
 import { NodeDisks } from './node-disks.ts';
 import { NodeStores, type OpenedStore } from './node-stores.ts';
@@ -110,10 +110,15 @@ export class Backups {
     }
   }
 
+  /** Whether this node runs only an API server, and reaches the external etcd. */
+  async isRemote(): Promise<boolean> {
+    return (await readableMember(this.parts.etcd).catch(() => undefined))?.isRemote === true;
+  }
+
   /** Whether this node's member is known to have every committed write. */
   async isConfirmed(): Promise<boolean> {
     try {
-      using client = new MemberClient(await this.parts.etcd.endpoint());
+      using client = new MemberClient(await readableMember(this.parts.etcd));
       return 'revision' in (await client.confirmRead(confirmWithinMs));
     } catch {
       return false;
@@ -160,7 +165,7 @@ export class Backups {
         schedule,
         outside: wish.outside,
         signal,
-        etcd: await this.parts.etcd.endpoint(),
+        etcd: await readableMember(this.parts.etcd),
         seal: sealOf(wish, opened),
         ...(wish.withPki === true ? { pkiOf: this.parts.operations.root } : {}),
         own: ownOf(this.parts.installation, wish.cluster),

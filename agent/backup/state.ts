@@ -48,6 +48,7 @@ export async function backupStateOf(backups: Backups, runs = shownRuns): Promise
     ...(newest === undefined ? {} : { newestVerified: newest }),
     ...(openOperation === undefined ? {} : { openOperation }),
     ...(role === undefined ? {} : { role }),
+    ...(role === undefined && (await backups.isRemote()) ? { isRemote: true } : {}),
     ...(damage === undefined ? {} : { damage }),
     reading: [...stores.held()],
     unreadable: [...unreadable],

@@ -3,10 +3,9 @@ import { clusterView } from '../../core/cluster-view/view.ts';
 import type { ClusterView } from '../../core/cluster-view/view.ts';
 import { asFailure } from '../../core/failure.ts';
 import { membersReply } from '../../core/protocol/messages.ts';
-import { path } from '../../core/protocol/paths.ts';
+import { anyMembersPath } from '../../core/protocol/paths.ts';
 import type { Installation } from '../access/installation.ts';
-import { inspectMembers } from '../etcd/inspect-member.ts';
-import type { NodeEtcd } from '../serve/routes.ts';
+import { listAnyMembers, type NodeEtcd } from '../serve/routes.ts';
 
 /**
  * Works out which members form the cluster, from the views of all of them. One view isn't enough: a wiped member founds
@@ -16,10 +15,11 @@ export async function viewCluster(
   { node, etcd, installation }: { readonly node: string; readonly etcd: NodeEtcd; readonly installation: Installation },
   signal: AbortSignal,
 ): Promise<ClusterView> {
-  const inspected = async () => await inspectMembers(await etcd.endpoint(), node);
   const [own, others] = await Promise.all([
-    inspected().catch((thrown: unknown) => asFailure(thrown, { reason: 'etcd-silent', what: 'etcd does not answer' })),
-    installation.askEach({ method: 'GET', path: path.members }, membersReply, signal),
+    listAnyMembers(etcd, node).catch((thrown: unknown) =>
+      asFailure(thrown, { reason: 'etcd-silent', what: 'etcd does not answer' }),
+    ),
+    installation.askEach({ method: 'GET', path: anyMembersPath }, membersReply, signal),
   ]);
   return clusterView([fromMembers(node, own), ...[...others].map(([name, reply]) => fromMembers(name, reply))]);
 }

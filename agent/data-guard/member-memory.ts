@@ -64,7 +64,10 @@ export class MemberMemory {
       this.#problem = undefined;
     } catch (thrown) {
       // A node without etcd is reported elsewhere.
-      const problem = thrown instanceof Failure && thrown.reason === 'etcd-not-found' ? undefined : messageOf(thrown);
+      const problem =
+        thrown instanceof Failure && ['etcd-not-found', 'etcd-external'].includes(thrown.reason)
+          ? undefined
+          : messageOf(thrown);
       if (problem !== undefined && problem !== this.#problem) this.#parts.say(`remembering the member: ${problem}`);
       this.#problem = problem;
     }

@@ -99,7 +99,7 @@ function notFound(manifests: Manifests | undefined, servers: readonly string[], 
       what: 'etcd is not running on this node',
       node,
       why: `the API server's --etcd-servers point to ${servers.join(', ')}, but ${looked}`,
-      next: `for an external etcd, run the agent on its own machines`,
+      next: 'name a node that runs etcd; kubectl etcd status lists them, and says how to install agents there',
     });
   const told =
     servers.length === 0

@@ -35,7 +35,7 @@ import { whyFlagsNotEditable } from './etcd-flags.ts';
 import { etcdServersOf } from './etcd-servers.ts';
 import { raftOf } from './inspect-raft.ts';
 import { mountPoints, separateWalDir } from './mounts.ts';
-import { asideName, isSamePod, workloadsOf } from './workloads.ts';
+import { asideName, controlPlaneOf, isSamePod, workloadsOf } from './workloads.ts';
 
 const answerWithinMs = 2_000;
 
@@ -111,8 +111,25 @@ export async function inspectNodeState(parts: NodeStateParts): Promise<NodeState
     };
   } catch (thrown) {
     if (!(thrown instanceof Failure)) throw thrown;
-    return { ...common, workloads: [], obstacles: [], noEtcd: failureToRecord(thrown, node) };
+    const own = thrown.reason === 'etcd-external' ? await withoutEtcd(manifests, apiServer?.certificates, parts) : {};
+    return { ...common, workloads: [], obstacles: [], ...own, noEtcd: failureToRecord(thrown, node) };
   }
+}
+
+/** What an operation needs to stop and start the control plane on a node whose etcd is external. */
+async function withoutEtcd(
+  manifests: Manifests | undefined,
+  certificates: readonly string[] = [],
+  parts: NodeStateParts,
+): Promise<Pick<NodeState, 'workloads' | 'configuration' | 'obstacles'>> {
+  const workloads = await controlPlaneOf(manifests, parts);
+  const [configuration, invalid, hindered] = await Promise.all([
+    configurationOf(workloads, parts),
+    invalidCertificates([...certificates], parts),
+    findStopObstacles(workloads, parts),
+  ]);
+  const obstacles = [...invalid, ...hindered.map((each) => failureToRecord(each, parts.node))];
+  return { workloads, configuration, obstacles };
 }
 
 /** Hashes the workloads' configuration files, so that an operation can detect later edits. */

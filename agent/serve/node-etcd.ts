@@ -11,6 +11,7 @@ import type { EtcdHost } from '../host/host.ts';
 import type { TlsFiles } from '../host/options/options.ts';
 import { otherEtcdsIn } from '../host/other-etcds.ts';
 import { etcdWithoutManifest } from '../host/static-pod/static-pod.ts';
+import { remoteMember } from './remote-member.ts';
 import type { NodeEtcd } from './routes.ts';
 
 type Told = Pick<Configuration, 'node' | 'hostRoot' | 'processDirectory'> &
@@ -25,8 +26,11 @@ export function nodeEtcd(told: Told): NodeEtcd {
   const databaseIn = (dataDir: string) => root.here(posix.join(dataDir, 'member/snap/db'));
   const findDatabase = async () => databaseIn((await (await host()).find()).etcd.dataDir);
   const damage = stateDirectory === undefined ? undefined : new DamageMark(stateDirectory, findDatabase);
+  const openScratch = async (sizeBytes: number) =>
+    stateDirectory === undefined ? undefined : await openScratchFile(stateDirectory, sizeBytes);
   return {
     damage,
+    remote: async () => ({ ...(await remoteMember({ root, node })), openScratch }),
     find: async () => (await host()).find(),
     process: async () => (await host()).state(),
     endpoint: async () => {
@@ -36,8 +40,7 @@ export function nodeEtcd(told: Told): NodeEtcd {
         url,
         credentials: tls === undefined ? {} : await credentialsFor(url, tls, root),
         findDatabase: () => databaseIn(etcd.dataDir),
-        openScratch: async (sizeBytes) =>
-          stateDirectory === undefined ? undefined : await openScratchFile(stateDirectory, sizeBytes),
+        openScratch,
         onChecked: async (why) => await damage?.record(why),
         ...(etcd.others === undefined || wanted !== undefined ? {} : { without: etcd.others.map(etcdFlagOf) }),
       };

@@ -4,7 +4,14 @@ import { Failure } from '../../core/failure.ts';
 import type { Compression } from '../../core/protocol/block-format.ts';
 import { writeBlocks } from '../../core/protocol/block-writer.ts';
 import { failureToRecord } from '../../core/protocol/failure-record.ts';
-import type { AgentReport, EtcdProcess, OpenOperation, SetBack, StreamEnd } from '../../core/protocol/messages.ts';
+import type {
+  AgentReport,
+  EtcdProcess,
+  MembersReply,
+  OpenOperation,
+  SetBack,
+  StreamEnd,
+} from '../../core/protocol/messages.ts';
 import {
   allowDamagedQuery,
   compressionQuery,
@@ -13,6 +20,7 @@ import {
   path,
   protocolVersion,
   readLogsQuery,
+  remoteQuery,
   snapshotSourceHeader,
 } from '../../core/protocol/paths.ts';
 import type { LogsQuery } from '../../core/protocol/paths.ts';
@@ -35,6 +43,8 @@ export interface NodeEtcd {
   find(): Promise<EtcdOnHost>;
   /** How to connect. @throws {Failure} naming the unusable certificate. */
   endpoint(): Promise<MemberEndpoint>;
+  /** A member of the external etcd that this node's API server uses. */
+  readonly remote?: () => Promise<MemberEndpoint>;
   process(): Promise<EtcdProcess>;
   logs(query: LogsQuery, signal: AbortSignal): AsyncIterable<Buffer>;
   /** Whether its database failed the page check. Only kept for the cluster's own etcd. */
@@ -67,6 +77,22 @@ export function etcdMeant(etcd: NodeEtcd, query: URLSearchParams): NodeEtcd {
   return wanted === null || etcd.named === undefined ? etcd : etcd.named(wanted);
 }
 
+/** Where to read from: this node's member or, if its API server uses an external etcd, a member of that. */
+export async function readableMember(etcd: NodeEtcd): Promise<MemberEndpoint & { readonly isRemote?: true }> {
+  try {
+    return await etcd.endpoint();
+  } catch (thrown) {
+    if (!(thrown instanceof Failure) || thrown.reason !== 'etcd-external' || etcd.remote === undefined) throw thrown;
+    return { ...(await etcd.remote()), isRemote: true };
+  }
+}
+
+/** The member list from `readableMember`. */
+export async function listAnyMembers(etcd: NodeEtcd, node: string): Promise<MembersReply> {
+  const member = await readableMember(etcd);
+  return { ...(await inspectMembers(member, node)), ...defined({ isRemote: member.isRemote }) };
+}
+
 /** The routes for the requests in core/protocol/paths.ts. */
 export function agentRoutes(etcd: NodeEtcd, node: string, own = nothing): Routes {
   const meant = (query: URLSearchParams) => etcdMeant(etcd, query);
@@ -78,13 +104,16 @@ export function agentRoutes(etcd: NodeEtcd, node: string, own = nothing): Routes
       return Promise.resolve({ json: defined({ setBack }) });
     },
 
-    [path.members]: async ({ query }) => ({
-      json: { ...(await inspectMembers(await meant(query).endpoint(), node)), ...(await openOf(own)) },
-    }),
+    [path.members]: async ({ query }) => {
+      const listed = query.has(remoteQuery)
+        ? await listAnyMembers(meant(query), node)
+        : await inspectMembers(await meant(query).endpoint(), node);
+      return { json: { ...listed, ...(await openOf(own)) } };
+    },
 
     [path.snapshot]: async ({ query, signal }) => {
       const allowDamaged = query.get(allowDamagedQuery) === 'true';
-      const snapshot = await openSnapshot(await meant(query).endpoint(), node, signal, { allowDamaged });
+      const snapshot = await openSnapshot(await readableMember(meant(query)), node, signal, { allowDamaged });
       return snapshotReply(snapshot, query, node);
     },
 
@@ -92,7 +121,7 @@ export function agentRoutes(etcd: NodeEtcd, node: string, own = nothing): Routes
       // To list all keys etcd reads every page, and it crashes on a bad one.
       const damage = await meant(query).damage?.current();
       if (damage !== undefined) throw memberDamaged(node, damage.why);
-      return keysReply(await openLiveKeys(await meant(query).endpoint(), { node, signal }), node);
+      return keysReply(await openLiveKeys(await readableMember(meant(query)), { node, signal }), node);
     },
 
     [path.logs]: async ({ query, signal }) => {

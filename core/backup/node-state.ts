@@ -129,6 +129,8 @@ export const backupState = v.object({
   openOperation: v.optional(v.string()),
   /** The role of this node's member; absent if the member doesn't respond. */
   role: v.optional(snapshotSource.entries.role),
+  /** The node runs only an API server, and backs up the external etcd as its client. */
+  isRemote: v.optional(v.boolean()),
   /** Set while this node's member is known to have a damaged database. */
   damage: v.optional(memberDamage),
   /** The files that this node is reading, as `URL NAME`. They must not be deleted. */

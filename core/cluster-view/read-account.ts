@@ -12,7 +12,8 @@ export function fromMembers(node: string, reply: MembersReply | Failure): NodeAc
   const { etcdClusterId: clusterId, memberId, members } = reply;
   const own = members.find(({ id }) => id === memberId);
   if (own?.status === undefined) return { node, etcd: { state: 'unknown', why: own?.error ?? 'it lists only others' } };
-  return { node, etcd: { state: 'answering', clusterId, memberId, members, status: own.status } };
+  const remote = reply.isRemote === true ? { isRemote: true } : {};
+  return { node, ...remote, etcd: { state: 'answering', clusterId, memberId, members, status: own.status } };
 }
 
 /** From GET /v1/agent, for a node whose etcd didn't respond. `silence` says why it didn't. */

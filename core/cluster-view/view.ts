@@ -32,13 +32,20 @@ interface Common {
   readonly unknown: readonly { readonly node: string; readonly why: string }[];
 }
 
-export function clusterView(accounts: readonly NodeAccount[]): ClusterView {
+export function clusterView(all: readonly NodeAccount[]): ClusterView {
+  const accounts = firstHand(all);
   const sides = sidesOf(accounts);
   const unknown = accounts.flatMap(({ node, etcd }) => (etcd.state === 'unknown' ? [{ node, why: etcd.why }] : []));
   const cluster = choose(sides, accounts.some(mayHoldTheCluster));
   if (typeof cluster === 'string') return { verdict: cluster, others: sides, unknown };
   const others = sides.filter((side) => side !== cluster);
   return { verdict: 'found', cluster, others, unknown, quorum: quorumView(cluster, accounts) };
+}
+
+/** A remote account counts only while no agent next to a member answers. */
+function firstHand(accounts: readonly NodeAccount[]): readonly NodeAccount[] {
+  if (!accounts.some(({ isRemote, etcd }) => isRemote !== true && etcd.state === 'answering')) return accounts;
+  return accounts.map((each) => (each.isRemote === true ? { ...each, etcd: { state: 'elsewhere' } } : each));
 }
 
 /** Whether a node's etcd belongs to the cluster; undefined if unknown. */

@@ -172,6 +172,8 @@ export const membersReply = v.object({
   etcdClusterId: hexId,
   /** The ID of the member on the responding node. */
   memberId: hexId,
+  /** The node has no member. `memberId` is the member of the external etcd that its agent asked. */
+  isRemote: v.optional(v.boolean()),
   members: v.array(memberAnswer),
   /** `NOSPACE` and `CORRUPT` by member ID. Read from Status.errors, which works without quorum. */
   alarms: v.array(v.object({ memberId: hexId, alarm: v.string() })),

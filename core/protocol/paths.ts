@@ -24,6 +24,13 @@ export const compressionQuery = 'compression';
 /** Query of a snapshot: `true` asks for a damaged database too. The end of the stream then reports the damage. */
 export const allowDamagedQuery = 'allow-damaged';
 
+/**
+ * Query of the member list: a node without etcd may answer for the external one. Older plugins don't send it, and would
+ * take the member for that node's own.
+ */
+export const remoteQuery = 'remote';
+export const anyMembersPath = `${path.members}?${remoteQuery}=true`;
+
 /** Query that selects an etcd other than the API server's, by address, unit or manifest. */
 export const etcdQuery = 'etcd';
 

@@ -18,5 +18,6 @@ export async function reach(flags: ReachFlags, context: CommandContext, isQuick 
   if (flags.access !== undefined && flags.access !== '')
     return (await import('./agent/access-file.ts')).reachByAccessFile(flags.access, context.signal);
   if (isQuick) return (await import('./reach-quickly.ts')).reachQuickly(flags, context);
-  return (await import('./reach-cluster.ts')).reachCluster(flags, context);
+  const found = await (await import('./reach-cluster.ts')).reachCluster(flags, context);
+  return (await import('./etcd-machines.ts')).withEtcdMachines(found, context.signal);
 }

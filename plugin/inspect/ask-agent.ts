@@ -3,7 +3,7 @@ import { accessState, type AccessState } from '../../core/access/messages.ts';
 import { accessPath } from '../../core/access/paths.ts';
 import { asFailure, Failure } from '../../core/failure.ts';
 import { agentReport, membersReply, type AgentReport, type MembersReply } from '../../core/protocol/messages.ts';
-import { path } from '../../core/protocol/paths.ts';
+import { anyMembersPath, path } from '../../core/protocol/paths.ts';
 import { asksForUser, wantsUserDetails } from '../../core/protocol/wants-user.ts';
 import type { AgentSession } from '../connect/agent/agent-session.ts';
 import type { NodeView, Reach } from '../connect/agent/reach.ts';
@@ -19,7 +19,7 @@ const reportWithinMs = 3_000;
  * look silent.
  */
 export async function membersFrom(session: AgentSession, signal: AbortSignal): Promise<MembersReply> {
-  const reply = await session.get(path.members, membersReply, { timeoutMs: membersWithinMs, signal });
+  const reply = await session.get(anyMembersPath, membersReply, { timeoutMs: membersWithinMs, signal });
   const { error = '' } = reply.members.find(({ id }) => id === reply.memberId) ?? {};
   if (asksForUser(error) && reply.members.every(({ status }) => status === undefined))
     throw new Failure(wantsUserDetails(error, session.node));

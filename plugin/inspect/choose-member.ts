@@ -5,7 +5,7 @@ import type { MemberAnswer, MembersReply } from '../../core/protocol/messages.ts
 import { shell } from '../../core/shell.ts';
 import type { AgentSession } from '../connect/agent/agent-session.ts';
 import { nodeNamed, openSession, preferDirect, type NodeView, type Reach } from '../connect/agent/reach.ts';
-import { membersFrom } from './ask-agent.ts';
+import { askNode, membersFrom } from './ask-agent.ts';
 import { firstSession } from './first-answer.ts';
 import { isSettled, inspectCluster, memberListOf } from './inspect-cluster.ts';
 import { joinMembersToNodes } from './join-nodes.ts';
@@ -16,6 +16,7 @@ const outsideWithinMs = 5_000;
 /**
  * The node named by `--node`, or else the best node to save from. A member that has split off is used only if named.
  * @param without nodes that must not be chosen.
+ * @param withPki prefer a node that has the control plane's PKI, which the machines of an external etcd lack.
  * @throws {Failure} `unknown-node`; `cluster-unclear`, exit code 5; the errors of `chooseMember` and `inspectCluster`.
  */
 export async function memberFrom(
@@ -23,12 +24,25 @@ export async function memberFrom(
   from: string | undefined,
   signal: AbortSignal,
   without: ReadonlySet<string> = new Set(),
+  withPki = false,
 ): Promise<NodeView> {
   if (from !== undefined) return nodeNamed(reach, from);
   const look = await inspectCluster(preferDirect(reach), signal);
   const memberList = memberListOf(look);
   if (memberList === undefined) throw unclear(look.view);
-  return chooseMember(memberList, reach.nodes, without);
+  const client = withPki ? await apiServerNode(reach, memberList, without, signal) : undefined;
+  return client ?? chooseMember(memberList, reach.nodes, without);
+}
+
+/** A node without a member that reaches the external etcd, if there is one. */
+async function apiServerNode(reach: Reach, list: MembersReply, without: ReadonlySet<string>, signal: AbortSignal) {
+  const placed = new Set(joinMembersToNodes(list, reach.nodes, new Map()).values());
+  for (const node of reach.nodes.filter(({ name }) => !placed.has(name) && !without.has(name))) {
+    const reply = await askNode(reach, node, signal, membersFrom);
+    if (!(reply instanceof Failure) && reply.isRemote === true && reply.etcdClusterId === list.etcdClusterId)
+      return node;
+  }
+  return undefined;
 }
 
 /**
@@ -94,6 +108,10 @@ export function chooseMember(
     );
   const [best] = candidates;
   if (best !== undefined) return best.node;
+  const client = nodes.find(
+    ({ name }) => memberList.isRemote === true && name === memberList.node && !without.has(name),
+  );
+  if (client !== undefined) return client;
   throw new Failure({
     reason: 'no-member-answers',
     what: 'no member to save from',

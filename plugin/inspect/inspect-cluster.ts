@@ -77,6 +77,8 @@ export function ownMember(told: Told | undefined): MemberAnswer | undefined {
 
 /** Whether this reply is conclusive, so that no answers from the remaining nodes could outweigh it. */
 export function isSettled(reply: MembersReply, { nodes }: Reach): boolean {
+  // Another node may run a member itself, which is the better source.
+  if (reply.isRemote === true && nodes.length > 1) return false;
   const { cluster } = clusterView([fromMembers(reply.node, reply)]);
   if (cluster === undefined || !hasMajority(cluster)) return false;
   const answering = cluster.members.filter(({ status }) => status !== undefined).length;

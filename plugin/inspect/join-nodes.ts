@@ -16,7 +16,7 @@ export function joinMembersToNodes(
   const names = new Set(nodes.map(({ name }) => name));
   for (const member of reply.members) {
     const node =
-      (member.id === reply.memberId && names.has(reply.node) ? reply.node : undefined) ??
+      (member.id === reply.memberId && reply.isRemote !== true && names.has(reply.node) ? reply.node : undefined) ??
       byFoundName(member, agentReports) ??
       (names.has(member.name) ? member.name : undefined) ??
       nodeByAddress(member, nodes);

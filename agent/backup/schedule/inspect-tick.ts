@@ -52,9 +52,14 @@ export async function inspectTick(
   const able = others.filter(({ state }) => state.damage === undefined && state.openOperation === undefined);
   // A damaged member defers to every healthy one, for increments too: the node that takes them also takes the full
   // backup that a new chain needs.
-  const better = isDamaged
-    ? able.filter(({ state }) => state.role !== undefined)
-    : able.filter(({ state }) => state.role === 'follower' && role !== 'follower' && kind !== 'drill');
+  const isRemote = role === undefined && (await backups.isRemote());
+  // With external etcd, only the API servers' nodes have the PKI. Everything else is cheaper next to a member.
+  const needsPki = kind === 'backup' && schedule.withPki === true;
+  const withPki = needsPki ? able.filter(({ state }) => state.isRemote === true) : [];
+  const better =
+    isDamaged || isRemote
+      ? able.filter(({ state }) => state.role !== undefined)
+      : able.filter(({ state }) => state.role === 'follower' && role !== 'follower' && kind !== 'drill');
   return {
     tickMs,
     found,
@@ -67,7 +72,7 @@ export async function inspectTick(
     underWay: others.flatMap((other) =>
       other.state.underWay.filter(isThis).map((run) => ({ node: other.node, sinceMs: Date.parse(run.startedAt) })),
     ),
-    betterPlaced: better.map((other) => other.node),
+    betterPlaced: (needsPki && isRemote ? [] : withPki.length > 0 ? withPki : better).map((other) => other.node),
   };
 }
 

@@ -10,9 +10,10 @@ import {
   withNode,
 } from '../../../core/access/register.ts';
 import type { ApiServer, Register } from '../../../core/access/register.ts';
+import { nodeByAddress } from '../../../core/cluster-view/node-of-member.ts';
 import { exitCode, Failure } from '../../../core/failure.ts';
 import { membersReply } from '../../../core/protocol/messages.ts';
-import { path } from '../../../core/protocol/paths.ts';
+import { anyMembersPath, path } from '../../../core/protocol/paths.ts';
 import { askAgent, askEach } from '../../connect/agent/ask-agents.ts';
 import { nodeNamed, type Reach } from '../../connect/agent/reach.ts';
 import { hasFenced, withoutFencesOfNewMachines } from './new-machines.ts';
@@ -64,7 +65,7 @@ export async function enrol(options: {
         );
   const known = enrolled.reduce((all, { state }) => mergeRegisters(all, state.register), emptyRegister);
   const named = withThisCluster(known, options);
-  let register = isWhole ? withoutLeft(named, reach) : named;
+  let register = isWhole ? await withoutLeft(named, reach, signal) : named;
 
   const without = answering.filter(({ state }) => state.authority === undefined).map(({ node }) => node);
   const enrolledBefore = new Set(presentNodes(known).map(({ name }) => name));
@@ -129,11 +130,20 @@ function withThisCluster(
   return same ? register : withCluster(register, wanted);
 }
 
-/** Marks nodes that Kubernetes no longer lists as removed, so that nothing waits for them. */
-function withoutLeft(register: Register, reach: Reach): Register {
-  const names = new Set(reach.nodes.map(({ name }) => name));
-  return presentNodes(register)
-    .filter(({ name }) => !names.has(name))
+/**
+ * Marks nodes that Kubernetes no longer lists as removed, so that nothing waits for them. The machines of an external
+ * etcd stay as long as they have a member.
+ */
+async function withoutLeft(register: Register, reach: Reach, signal: AbortSignal): Promise<Register> {
+  const unlisted = presentNodes(register).filter(({ name }) => !reach.nodes.some((node) => node.name === name));
+  if (unlisted.length === 0) return register;
+  const replies = await askEach(reach, { target: anyMembersPath, schema: membersReply }, signal);
+  const external = [...replies.values()].flatMap((reply) =>
+    reply instanceof Failure || reply.isRemote !== true ? [] : reply.members,
+  );
+  const withMember = new Set(external.flatMap((member) => [member.name, nodeByAddress(member, unlisted)]));
+  return unlisted
+    .filter(({ name }) => !withMember.has(name))
     .reduce((all, { name, addresses, port }) => withNode(all, { name, addresses, port, removed: true }), register);
 }
 

@@ -16,6 +16,7 @@ import { enrolAndSave, type EnrolledAndSaved } from '../access/enrol-and-save.ts
 import { defaultName } from './cluster-name.ts';
 import { arriveCommand, deliver } from './deliver.ts';
 import { metricsFlag } from './metrics-flag.ts';
+import { owningInstallation } from './owning-installation.ts';
 import { portFlag } from './port-flag.ts';
 import { ProgramStock } from './program-stock.ts';
 import { refuseSecondInstallation } from './refuse-second-installation.ts';
@@ -124,21 +125,34 @@ export async function bringAgents(options: {
   if (first === undefined) throw refused[0]?.failure ?? noNodesNamed();
 
   progress.wait('enrolling the nodes');
-  const joined = settled.some(({ isEnrolled }) => isEnrolled) ? undefined : await options.others?.();
+  const ofMachine = (node: NodeView) => settled.find((each) => each.node.name === node.name);
+  const machines: Reach = {
+    cluster: { name: '', uid: undefined },
+    nodes: settled.map(({ node }) => node),
+    open: (node) => (ofMachine(node) ?? first).open(),
+  };
+  const onNode = settled.find((each) => each.apiServer !== undefined)?.apiServer;
+  // Machines without a kubelet's kubeconfig may run the external etcd of a cluster that already has agents.
+  const owner = async () =>
+    onNode === undefined ? await owningInstallation(machines, { destinations, flags }, context) : undefined;
+  const joined = settled.some(({ isEnrolled }) => isEnrolled) ? undefined : await (options.others ?? owner)();
   if (joined === undefined && !settled.some(({ isEnrolled }) => isEnrolled)) {
-    const machines = settled.map(({ destination }) => destination);
-    await refuseSecondInstallation({ machines, apiServer: first.apiServer }, signal);
+    const named = settled.map(({ destination }) => destination);
+    await refuseSecondInstallation({ machines: named, apiServer: onNode }, signal);
   }
-  const apiServer = apiServerFrom(first.apiServer, flags, context);
+  const apiServer = apiServerFrom(onNode ?? joined?.apiServer, flags, context);
   const known = settled.find(({ cluster }) => cluster !== undefined)?.cluster;
-  const clusterName = flags.name ?? known?.name ?? defaultName(apiServer?.clusterName, undefined);
+  const clusterName =
+    joined?.cluster.name ?? flags.name ?? known?.name ?? defaultName(apiServer?.clusterName, undefined);
   const ofSettled = new Set(settled.map(({ node }) => node.name));
-  const others = (joined?.nodes ?? []).filter(({ name, agent }) => agent !== undefined && !ofSettled.has(name));
+  const others = (joined?.nodes ?? []).filter(
+    ({ name, agent, isOutside }) => agent !== undefined && isOutside !== true && !ofSettled.has(name),
+  );
   const reach: Reach = {
     cluster: { name: clusterName, uid: joined?.cluster.uid ?? known?.uid ?? options.clusterUid },
     nodes: [...settled.map(({ node }) => node), ...others],
     open: async (node, aborted) => {
-      const machine = settled.find((each) => each.node.name === node.name);
+      const machine = ofMachine(node);
       return await (machine === undefined && joined !== undefined
         ? joined.open(node, aborted)
         : (machine ?? first).open());

@@ -11,7 +11,9 @@ export const install = defineCommand({
   flags: {
     '--name <cluster>': 'Name of the cluster in file names and prompts; default: its name in the kubeconfig',
     '--image <ref>': 'Start the agents from this image instead of sending them to the nodes',
-    ...sshFlag('Install over SSH while the API server is down: root@cp1,root@cp2'),
+    ...sshFlag(
+      'Install over SSH, on the machines of an external etcd or while the API server is down: root@cp1,root@cp2',
+    ),
     '--backup-to <url>':
       'Back up to this store: s3://BUCKET/PREFIX, azure://ACCOUNT/CONTAINER/PREFIX, gs://BUCKET/PREFIX, sftp://USER@HOST/DIR or node:///DIR',
     '--every <time>': 'How often to back up: 30m, 2h, 1d; default: 2h',
@@ -31,6 +33,7 @@ export const install = defineCommand({
     'Install them and back up to a bucket every two hours':
       'kubectl etcd install --backup-to s3://backups/prod-eu1 --every 2h',
     'Install them while the API server is down': 'kubectl etcd install --ssh root@cp1,root@cp2,root@cp3',
+    'Add the machines of an external etcd': 'kubectl etcd install --ssh root@etcd1,root@etcd2,root@etcd3',
     'Use an image from your own registry':
       'kubectl etcd install --name prod-eu1 --image registry.example.com/kubectl-etcd-agent:v0.1.0',
   },

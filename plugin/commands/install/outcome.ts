@@ -55,6 +55,7 @@ function agentCell(node: NodeView, report: AgentReport | Failure | undefined): s
 function etcdCell(report: AgentReport | Failure | undefined): string {
   if (!isAgent(report)) return '';
   if (report.etcd !== undefined) return `${report.etcd.name}, ${report.etcd.host}, ${report.etcd.source}`;
+  if (report.noEtcd?.reason === 'etcd-external') return 'external';
   return report.noEtcd === undefined ? '' : [report.noEtcd.what, report.noEtcd.why].filter(Boolean).join(': ');
 }
 

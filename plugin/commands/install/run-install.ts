@@ -3,6 +3,7 @@ import { exitCode, Failure, refusal, type ExitCode } from '../../../core/failure
 import { programVersion } from '../../../core/version.ts';
 import { accessFiles, accessFor } from '../../connect/agent/access-directory.ts';
 import type { ConnectionFlags, CommandContext } from '../../connect/context.ts';
+import { withEtcdMachines } from '../../connect/etcd-machines.ts';
 import { apiServerOf } from '../../connect/kubeconfig/api-server.ts';
 import { Cluster } from '../../connect/kubeconfig/cluster.ts';
 import { loadKubeConfig } from '../../connect/kubeconfig/connection.ts';
@@ -114,7 +115,7 @@ export async function runInstall(options: {
     );
     return exitCode.degraded;
   }
-  const known = { ...reach, apiServer };
+  const known = await withEtcdMachines({ ...reach, apiServer }, signal);
   terminal.print('\n');
   const backups =
     flags.backupTo === undefined

@@ -1,6 +1,8 @@
 import { setTimeout as sleep } from 'node:timers/promises';
 import { exitCode, Failure, type ExitCode } from '../../../core/failure.ts';
 import type { ConnectionFlags, CommandContext } from '../../connect/context.ts';
+import { withEtcdMachines } from '../../connect/etcd-machines.ts';
+import { apiServerOf } from '../../connect/kubeconfig/api-server.ts';
 import { Cluster } from '../../connect/kubeconfig/cluster.ts';
 import { loadKubeConfig } from '../../connect/kubeconfig/connection.ts';
 import { reachOf } from '../../connect/reach-through-api.ts';
@@ -35,7 +37,11 @@ export async function runUninstall(options: {
     }
   };
 
-  const { kept, failed } = await removeResidents(reachOf(cluster, await cluster.discover()), signal);
+  const reach = reachOf(cluster, await cluster.discover());
+  const { kept, failed } = await removeResidents(
+    await withEtcdMachines({ ...reach, apiServer: apiServerOf(cluster.config) }, signal),
+    signal,
+  );
   const objects = installationObjects({ clusterName: '' }).reverse();
   const deleted = [];
   for (const object of objects) {

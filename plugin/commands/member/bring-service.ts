@@ -1,8 +1,13 @@
-/** `member replace --ssh`: a reinstalled machine gets the programs, the unit and the configuration of a healthy node's etcd, and an agent. */
-import { refusal, wrongUsage, type Failure } from '../../../core/failure.ts';
+/** `member add --ssh` and `member replace --ssh`: an empty machine gets the programs, the unit and the configuration of a healthy node's etcd, and an agent. */
+import { setTimeout as sleep } from 'node:timers/promises';
+import { accessState, type AccessState } from '../../../core/access/messages.ts';
+import { accessPath } from '../../../core/access/paths.ts';
+import { presentNodes } from '../../../core/access/register.ts';
+import { Failure, refusal, wrongUsage } from '../../../core/failure.ts';
 import { memberPath } from '../../../core/operation/member-requests.ts';
 import type { TemplateRequest } from '../../../core/operation/member-host.ts';
 import { shell } from '../../../core/shell.ts';
+import { askEach } from '../../connect/agent/ask-agents.ts';
 import { nodeNamed, openSession, type Reach } from '../../connect/agent/reach.ts';
 import type { CommandContext, ReachFlags } from '../../connect/context.ts';
 import { reach as reachCluster } from '../../connect/reach.ts';
@@ -49,8 +54,11 @@ export async function bringService(bringing: Bringing): Promise<string | undefin
   if (name !== target) throw otherName({ ssh, name, target });
   if (hasEtcd) throw alreadyRuns(ssh, target);
 
+  // A static pod's manifest and certificates come with the plan.
+  const isPod = inspection.nodeStates.find((each) => each.node === through.node)?.etcd?.host === 'static-pod';
+  const copied = isPod ? '' : `etcd's programs, unit, configuration and certificates from ${through.node}, and `;
   if (flags.dryRun === true)
-    return `${ssh} gets etcd's programs, unit, configuration and certificates from ${through.node}, and an agent. Then the plan for the member is shown, and nothing starts before you confirm it.`;
+    return `${ssh} gets ${copied}an agent. Then the plan for the member is shown, and nothing starts before you confirm it.`;
   const own = membersOf(members, target);
   const listed = own[0]?.peerUrls.map((url) => new URL(url).hostname) ?? [];
   const wanted: TemplateRequest = {
@@ -60,8 +68,8 @@ export async function bringService(bringing: Bringing): Promise<string | undefin
       .filter((member) => member.node !== node && !own.includes(member))
       .map((member) => ({ name: member.name, peerUrls: [...member.peerUrls] })),
   };
-  progress.state(`copying etcd's programs, unit and configuration from ${through.node} to ${target}`);
-  {
+  if (!isPod) {
+    progress.state(`copying etcd's programs, unit and configuration from ${through.node} to ${target}`);
     using session = await openSession(reach, nodeNamed(reach, through.node), signal);
     const { bytes } = await session.stream(memberPath.service, signal, { method: 'POST', json: wanted });
     const sent = sendScript(machine, { script, argv: [], input: bytes, what: 'etcd could not be set up there' });
@@ -78,7 +86,18 @@ export async function bringService(bringing: Bringing): Promise<string | undefin
     context,
   });
   checkBrought(brought, [target]);
+  progress.wait(`waiting until all agents know ${target}`);
+  await untilKnown(target, { ...reach, nodes: reach.nodes.filter((each) => inspection.views.has(each.name)) }, signal);
   return undefined;
+}
+
+/** The machines of an external etcd learn of a new node from the other agents, which takes a few seconds. */
+async function untilKnown(node: string, reach: Reach, signal: AbortSignal): Promise<void> {
+  for (const endMs = performance.now() + 20_000; performance.now() < endMs; await sleep(500, undefined, { signal })) {
+    const states = [...(await askEach(reach, { target: accessPath.state, schema: accessState }, signal)).values()];
+    const knows = ({ register }: AccessState) => presentNodes(register).some(({ name }) => name === node);
+    if (states.every((state) => state instanceof Failure || knows(state))) return;
+  }
 }
 
 async function whoIs({ root }: LoggedIn) {

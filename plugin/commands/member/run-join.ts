@@ -48,29 +48,33 @@ export async function runRejoin(asked: Asked): Promise<ExitCode> {
 
 /** `member add`: adds a member on a node that has none. */
 export async function runAdd(asked: Asked): Promise<ExitCode> {
+  if (!(await setUpBySsh(asked, asked.node))) return exitCode.done;
   return await join(asked, { does: 'add', node: asked.node }, () => ({ kind: 'member-add', leaving: undefined }));
 }
 
 /** `member replace`: replaces a node with a fresh machine of the same or another name. */
 export async function runReplace(asked: Asked): Promise<ExitCode> {
   const { node, flags } = asked;
-  const { with: other, dead = [], ssh } = flags;
-  const { context, open } = asked;
-  if (ssh !== undefined) {
-    const format = parseOutputFormat(flags.output, ['json', 'yaml']);
-    const would = await bringService({ node, target: other ?? node, ssh, open, flags, context });
-    if (would !== undefined) {
-      const isData = format === 'json' || format === 'yaml';
-      context.terminal.print(isData ? formatValue({ node, machine: ssh, would }, format) : `${would}\n`);
-      return exitCode.done;
-    }
-  }
+  const { with: other, dead = [] } = flags;
+  if (!(await setUpBySsh(asked, other ?? node))) return exitCode.done;
   if (other === undefined || other === node)
     return await join(asked, { does: 'replace', node }, () => ({ kind: 'replace', leaving: undefined }));
   return await join({ ...asked, node: other }, { does: 'replace', node, by: other }, (inspection, reach) => {
     nodeNamed(reach, node);
     return { kind: 'replace', leaving: leavingMember(node, inspection, dead) };
   });
+}
+
+/** Prepares the machine that --ssh names, if any. @returns false after a dry run, which can plan no further. */
+async function setUpBySsh({ node, flags, context, open }: Asked, target: string): Promise<boolean> {
+  const { ssh } = flags;
+  if (ssh === undefined) return true;
+  const format = parseOutputFormat(flags.output, ['json', 'yaml']);
+  const would = await bringService({ node, target, ssh, open, flags, context });
+  if (would === undefined) return true;
+  const isData = format === 'json' || format === 'yaml';
+  context.terminal.print(isData ? formatValue({ node, machine: ssh, would }, format) : `${would}\n`);
+  return false;
 }
 
 async function join(

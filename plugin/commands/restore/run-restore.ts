@@ -13,7 +13,7 @@ import { choosePart, parsePart } from '../../plans/restore/left-out.ts';
 import { withoutApiServer } from '../../plans/restore/no-api-server.ts';
 import { planRestore } from '../../plans/restore/plan-restore.ts';
 import type { ReadyNode } from '../../plans/restore/ready-node.ts';
-import { assertSameCluster, readyNodes } from '../../plans/restore/refusals.ts';
+import { assertSameCluster, goneMachines, nodesByRole, readyNodes } from '../../plans/restore/refusals.ts';
 import { risksOf } from '../../plans/restore/risks.ts';
 import { checkCanConsent } from '../../report/ask.ts';
 import { parseOutputFormat } from '../../report/output.ts';
@@ -111,18 +111,21 @@ async function inspectAndPlan({
   if (handedOver !== undefined) throw handedOver;
   const isPartial = asked.nodes !== undefined || asked.dead.length > 0;
   const live = isPartial && unreached.size > 0 ? await listSeenMembers(reach, [...unreached.keys()], signal) : [];
-  const part = choosePart(asked, { known: reach.nodes, nodeStates, live });
+  const roles = nodesByRole(asked, { known: reach.nodes, nodeStates, unreached });
+  const { apiServerNodes } = roles;
+  const part = choosePart(roles.asked, { ...roles, live });
   const { leftOut } = part;
   const nodes = readyNodes({
     cluster,
     snapshot,
-    nodeStates,
-    unreached,
+    nodeStates: roles.nodeStates,
+    unreached: roles.unreached,
+    roles,
     part,
     differentCluster: flags.differentCluster,
   });
   const { bump, warnings: ofBump } = chooseBump(flags.bumpRevision, snapshot, nodes);
-  const missing = withoutApiServer(nodes, snapshot);
+  const missing = apiServerNodes.length > 0 ? [] : withoutApiServer(nodes, snapshot);
   const warnings = [...ofBump, ...missing.map(({ what, next }) => `${what}; ${next}`), ...risksOf(nodes, snapshot)];
   const installedAt = nodes.flatMap(({ nodeState }) => nodeState.installedAt ?? []);
   const lost = await lostIn(local, { reach, nodes, context, progress });
@@ -134,7 +137,9 @@ async function inspectAndPlan({
     cluster,
     snapshot,
     nodes,
+    apiServerNodes,
     leftOut,
+    gone: goneMachines(leftOut, roles),
     bump,
     silent: part.silent,
     isBumpChosen: flags.bumpRevision === 'auto' && bump !== undefined,
@@ -144,7 +149,8 @@ async function inspectAndPlan({
       ...aftermathOf(snapshot, lost, {
         bumped: bump !== undefined,
         installedAt,
-        controlPlane: reach.nodes.map(({ name }) => name),
+        controlPlane:
+          apiServerNodes.length > 0 ? apiServerNodes.map(({ node }) => node) : reach.nodes.map(({ name }) => name),
       }),
     ],
   });

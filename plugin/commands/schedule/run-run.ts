@@ -33,7 +33,7 @@ export async function runScheduleRun({
     );
   progress.wait('choosing a member');
   const json = { schedule: name, by: usualHolder() };
-  const done = await fromSoundMember({ reach, context }, (node) =>
+  const done = await fromSoundMember({ reach, withPki: schedule.withPki, context }, (node) =>
     followBackup({ reach, node, target: backupPath.run, json, progress, signal }),
   );
   progress.end();

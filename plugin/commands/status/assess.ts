@@ -86,6 +86,9 @@ export function assess(inspected: InspectedCluster): Assessment {
         ? quorumOfSilent(nodes, agentReports, reply)
         : quorumOf(members);
   const withMember = new Set(members.map(({ node }) => node));
+  const usesExternal = (name: string) =>
+    (!(reply instanceof Failure) && reply.isRemote === true) ||
+    agentReports.get(name)?.noEtcd?.reason === 'etcd-external';
   const controlPlane = nodes.filter((node) => node.controlPlane).map(({ name }) => name);
   const agents = nodes.flatMap(({ name }) => (agentOf.get(name) ? [{ name, agent: agentOf.get(name) }] : []));
   const named: Omit<StatusDocument, 'problems'> = {
@@ -105,7 +108,9 @@ export function assess(inspected: InspectedCluster): Assessment {
       agent: agentOf.get(name) ?? null,
     })),
     nodesWithoutMember:
-      reply instanceof Failure || undecided !== undefined ? [] : controlPlane.filter((name) => !withMember.has(name)),
+      reply instanceof Failure || undecided !== undefined
+        ? []
+        : controlPlane.filter((name) => !withMember.has(name) && !usesExternal(name)),
     agents: {
       missing: controlPlane.filter((name) => agentOf.get(name) === null),
       notReady: agents.filter(({ agent }) => agent?.ready === false).map(({ name }) => name),
@@ -124,7 +129,12 @@ export function assess(inspected: InspectedCluster): Assessment {
     ...(undecided === undefined ? [] : undecidedProblems(undecided)),
     ...differProblems(inspected.differing, members),
     // Damage has its own entry below.
-    ...findProblems({ ...named, members: rows, nodesWithoutMember }, reply, pluginVersion),
+    ...findProblems(
+      { ...named, members: rows, nodesWithoutMember },
+      reply,
+      pluginVersion,
+      controlPlane.some(usesExternal),
+    ),
     ...fenced,
     ...damaged,
     ...setBackProblems(inspected.setBacks),

@@ -3,6 +3,7 @@ import { Failure } from '../../../core/failure.ts';
 import type { MemberAnswer, MembersReply } from '../../../core/protocol/messages.ts';
 import { howToLetIn, wantsUserText } from '../../../core/protocol/wants-user.ts';
 import { shell } from '../../../core/shell.ts';
+import { hostOf } from '../../../core/url.ts';
 import { formatShare, formatSize } from '../../report/units.ts';
 import type { MemberRow, Problem, StatusDocument } from './document.ts';
 import { wantsUserStatus } from './member-rows.ts';
@@ -13,7 +14,12 @@ const fullShare = 0.8;
 type Assessed = Omit<StatusDocument, 'problems'>;
 
 /** Lists the problems that need action, most urgent first, each with its next step. */
-export function findProblems(assessed: Assessed, reply: MembersReply | Failure, pluginVersion: string): Problem[] {
+export function findProblems(
+  assessed: Assessed,
+  reply: MembersReply | Failure,
+  pluginVersion: string,
+  isExternal = false,
+): Problem[] {
   const refusing =
     reply instanceof Failure ? [] : reply.members.filter(({ status }) => status?.wantsUser !== undefined);
   const isToldOf = ({ id, status }: MemberRow) =>
@@ -25,7 +31,7 @@ export function findProblems(assessed: Assessed, reply: MembersReply | Failure, 
     ...(reply instanceof Failure ? [noList(reply, assessed.members.length)] : alarms(reply, assessed.members)),
     ...assessed.members.flatMap((member) => (isToldOf(member) ? [] : memberProblem(member, assessed))),
     ...assessed.members.flatMap(nearlyFull),
-    ...assessed.members.flatMap(onNoNode),
+    ...(isExternal ? withoutAgents(assessed.members) : assessed.members.flatMap(onNoNode)),
     ...assessed.nodesWithoutMember.map((node) => ({
       node,
       what: 'this control-plane node has no etcd member',
@@ -144,6 +150,17 @@ function nearlyFull(member: MemberRow): Problem[] {
     return [];
   const what = `member ${nameOf(member)}'s database uses ${formatShare(dbSizeBytes, quotaBytes)} of its ${formatSize(quotaBytes)} quota; at the quota etcd refuses writes`;
   return [{ node, what, next: 'kubectl etcd defrag; what uses the space: kubectl etcd snapshot usage SNAPSHOT' }];
+}
+
+/** Members of an external etcd whose machines are not in the installation yet. */
+function withoutAgents(members: readonly MemberRow[]): Problem[] {
+  const found = members
+    .filter(({ node, started }) => node === null && started)
+    .toSorted((one, other) => one.name.localeCompare(other.name));
+  if (found.length === 0) return [];
+  const hosts = found.flatMap(({ peerUrls: [url = ''] }) => (URL.canParse(url) ? [`root@${hostOf(url)}`] : []));
+  const what = `etcd is external, and ${found.map(nameOf).join(', ')} have no agent that this machine knows: backups work, restores and repairs do not`;
+  return [{ node: null, what, next: shell`kubectl etcd install --ssh ${hosts.join()}` }];
 }
 
 function onNoNode(member: MemberRow): Problem[] {

@@ -7,6 +7,8 @@ import type { AgentSession } from './agent-session.ts';
 export interface NodeView {
   readonly name: string;
   readonly addresses: readonly string[];
+  /** An etcd machine that Kubernetes doesn't know, in a connection through the API server. */
+  readonly isOutside?: boolean;
   readonly agent?: {
     readonly pod: string;
     readonly ready: boolean;

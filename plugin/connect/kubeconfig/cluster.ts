@@ -24,8 +24,13 @@ const agentContainer = 'agent';
 const staticPodAnnotation = 'kubernetes.io/config.mirror';
 /** Also works in a pod whose image has no program: symlinks provide these paths. */
 const bridgeCommand = ['/usr/local/bin/node', '/usr/local/lib/kubectl-etcd/kubectl-etcd-agent.cjs', 'bridge'];
-/** The first label exists since Kubernetes 1.20, the second until 1.24. */
-const controlPlaneLabels = ['node-role.kubernetes.io/control-plane', 'node-role.kubernetes.io/master'];
+/**
+ * `control-plane` exists since Kubernetes 1.20, and `master` until 1.24. RKE 1 uses `controlplane`. All of Rancher's
+ * distributions label the nodes that run etcd, which may run nothing else. Keep in step with manifests/daemonset.yaml.
+ */
+const controlPlaneLabels = ['control-plane', 'master', 'controlplane', 'etcd'].map(
+  (role) => `node-role.kubernetes.io/${role}`,
+);
 
 export interface Discovered {
   /** The name given at install; absent if nothing is installed. */

@@ -9,7 +9,7 @@ import { isApiServer, isEtcd, phaseOf, touchesNode } from '../../operation/plan-
 import { settleFirst } from '../member/settle-first.ts';
 import { extendedKubernetesCa, renewAftermath } from './renew-aftermath.ts';
 import { isController, prepare, renewKubelet, start, stopAndExchange } from './renew-steps.ts';
-import { assertSpare, renewedNodes, type Renewed, type RenewFacts } from './renewed-nodes.ts';
+import { apiServerNodes, assertSpare, renewedNodes, type Renewed, type RenewFacts } from './renewed-nodes.ts';
 
 /**
  * With a quorum, renews one node at a time, the leader last. Without one, renews all at once, because members with
@@ -50,7 +50,13 @@ export function planRenew(facts: RenewFacts): Plan {
       ...(rolling ? oneByOne(facts, nodes, seen) : allAtOnce(facts, nodes, seen)),
       ...(rolling || willServe(facts, nodes, seen) ? publish(nodes) : []),
     ].filter(({ steps }) => steps.length > 0),
-    aftermath: renewAftermath(facts, nodes),
+    aftermath: [
+      ...renewAftermath(facts, nodes),
+      ...apiServerNodes(facts.inspection).map((node) => ({
+        what: `the API server's client certificate for etcd on ${node} was not renewed`,
+        next: `on ${node}: openssl x509 -noout -enddate -in /etc/kubernetes/pki/apiserver-etcd-client.crt`,
+      })),
+    ],
   };
 }
 

@@ -4,7 +4,7 @@ import type { NodeState } from '../../../core/operation/messages.ts';
 import type { StepOf } from '../../../core/operation/steps.ts';
 import { failureFrom } from '../../../core/protocol/failure-record.ts';
 import { shell } from '../../../core/shell.ts';
-import { reachedNodes, type ReachedNode, type Facts } from '../../inspect/facts.ts';
+import { factsOf, reachedNodes, type ReachedNode, type Facts } from '../../inspect/facts.ts';
 import type { Inspection } from '../../inspect/inspection.ts';
 import { isUnusable, judge } from '../../inspect/judge-certificates.ts';
 import type { RenewScope } from '../../inspect/renew-command.ts';
@@ -48,10 +48,20 @@ export function renewedNodes(facts: RenewFacts, seen: Facts): Renewed[] {
       if (only === undefined && seen.quorum !== 'kept') return [];
       throw notReached(name, facts);
     }
-    return [renewedNode(node, nodeState, facts)];
+    // Renewing everything, or the CA, must not skip a node.
+    const isOnlyEtcd = only === undefined && facts.all !== true && (facts.extended ?? []).length === 0;
+    return isOnlyEtcd && apiServerNodes(inspection).includes(name) ? [] : [renewedNode(node, nodeState, facts)];
   });
   if (found.length === 0) throw notReached(wanted[0]?.name ?? '', facts);
   return found.sort((one, other) => rank(one, seen) - rank(other, seen));
+}
+
+/** The nodes that run only the API server of an external etcd whose members answer elsewhere. */
+export function apiServerNodes(inspection: Inspection): string[] {
+  const { members } = factsOf(inspection);
+  return reachedNodes(inspection)
+    .filter(({ details }) => details.noEtcd?.reason === 'etcd-external' && members.length > 0)
+    .flatMap(({ name }) => (members.some(({ node }) => node === name) ? [] : [name]));
 }
 
 /**

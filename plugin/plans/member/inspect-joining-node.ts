@@ -52,14 +52,9 @@ export async function inspectJoiningNode(
   const found = await askHost(reach, node, {}, signal);
   assertAddressesApply(options, found);
   const json = newMember(reach, inspection, found, options);
-  const template = await askAgent(
-    reach,
-    nodeNamed(reach, through.node),
-    { target: memberPath.template, schema: memberTemplate, send: { method: 'POST', json } },
-    signal,
-  );
+  const { template, from } = await templateWithKey(reach, { inspection, node, through: through.node, json }, signal);
   // If the node has no etcd configuration, inspect it again as if the draft were in place.
-  const draft = found.survey.etcd === undefined ? draftFor(found.survey, template, through.node) : undefined;
+  const draft = found.survey.etcd === undefined ? draftFor(found.survey, template, from) : undefined;
   const {
     survey: nodeState,
     certificates,
@@ -75,12 +70,41 @@ export async function inspectJoiningNode(
     furnishing: planSetup({
       node,
       template,
-      from: through.node,
+      from,
       now: new Date(),
       draft: draft?.text,
       host: { certificates, etcd: nodeState.etcd },
     }),
   };
+}
+
+/** Prefers a member's node that has the CA's key. With external etcd, often only the first machine has it. */
+async function templateWithKey(
+  reach: Reach,
+  {
+    inspection,
+    node,
+    through,
+    json,
+  }: { inspection: MembersInspection; node: string; through: string; json: TemplateRequest },
+  signal: AbortSignal,
+): Promise<{ readonly template: MemberTemplate; readonly from: string }> {
+  const request = { target: memberPath.template, schema: memberTemplate, send: { method: 'POST', json } as const };
+  const ask = async (from: string) => ({
+    from,
+    template: await askAgent(reach, nodeNamed(reach, from), request, signal),
+  });
+  const lacksKey = ({ certificates }: MemberTemplate) =>
+    certificates.some(({ role, facts }) => role === 'etcd-ca' && facts?.key !== 'matches');
+  const first = await ask(through);
+  if (!lacksKey(first.template)) return first;
+  const clusterId = inspection.views.get(through)?.etcdClusterId;
+  for (const [other, { etcdClusterId }] of inspection.views) {
+    if (other === through || other === node || etcdClusterId !== clusterId) continue;
+    const found = await ask(other).catch(() => undefined);
+    if (found !== undefined && !lacksKey(found.template)) return found;
+  }
+  return first;
 }
 
 /**

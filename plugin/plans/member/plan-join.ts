@@ -10,6 +10,7 @@ import {
 import type { RejoinCheck } from './check-rejoin.ts';
 import { membersOf, type MembersInspection, type PlacedMember } from './membership.ts';
 import { preparePhases, rejoinPhases } from './plan-rejoin.ts';
+import { retiredMachine } from './plan-remove.ts';
 import { replacePhases, type Leaving } from './plan-replace.ts';
 import { settleFirst } from './settle-first.ts';
 import { updateEtcdServers, type ServersUpdate } from './update-etcd-servers.ts';
@@ -32,10 +33,14 @@ export interface JoinFacts extends Pick<Plan, 'id' | 'by' | 'cluster'> {
 /** Every answering node takes part, so that none can start another operation meanwhile. */
 export function planJoin({ kind, leaving }: Join, { may, inspection, now, apart, id, by, cluster }: JoinFacts): Plan {
   const target = may.facts.node.name;
-  const { told, truth } = updateOthers({ may, inspection, id, leaving });
+  const { told, truth } = updateOthers({ may, inspection, id, leaving, kind });
   const facts = { ...may.facts, id, by, etcdServers: told.etcdServers };
-  // A rejoin doesn't change the set of members, so the other nodes need no update.
-  const others = kind === 'rejoin' ? [] : [told, truth];
+  // A rejoin doesn't change the set of members. Only the API servers of an external etcd need an update, since a
+  // recovery takes the lost members out of their list.
+  const isExternal = inspection.nodeStates.some(
+    ({ noEtcd, node }) => noEtcd?.reason === 'etcd-external' && node !== target,
+  );
+  const others = kind !== 'rejoin' ? [told, truth] : isExternal ? [told] : [];
   return {
     format: 1,
     id,
@@ -61,7 +66,7 @@ export function planJoin({ kind, leaving }: Join, { may, inspection, now, apart,
     ),
     aftermath: [
       ...apart.map((what) => ({ what })),
-      ...(leaving === undefined ? [] : aftermathOf(leaving)),
+      ...(leaving === undefined ? [] : aftermathOf(leaving, isExternal)),
       ...others.flatMap(({ aftermath }) => aftermath),
     ],
   };
@@ -115,7 +120,8 @@ function updateOthers({
   inspection,
   id,
   leaving,
-}: Pick<JoinFacts, 'may' | 'inspection' | 'id'> & { readonly leaving: Leaving | undefined }): {
+  kind,
+}: Pick<JoinFacts, 'may' | 'inspection' | 'id'> & Join): {
   readonly told: ServersUpdate;
   readonly truth: InitialClusterUpdate;
 } {
@@ -127,7 +133,7 @@ function updateOthers({
   const joined = { ...etcd, node: target, clientUrls: etcd.advertisedClientUrls };
   return {
     told: updateEtcdServers(
-      { before: members, after: [...staying, joined] },
+      { before: members, after: [...staying, joined], isReturn: kind === 'rejoin' },
       // Skip the leaving node, whose API server is stopped along with its member.
       {
         id,
@@ -149,7 +155,8 @@ function updateOthers({
   };
 }
 
-function aftermathOf({ node, nodeState }: Leaving): NonNullable<Plan['aftermath']> {
+function aftermathOf({ node, nodeState }: Leaving, isExternal: boolean): NonNullable<Plan['aftermath']> {
+  if (isExternal) return [retiredMachine(node)];
   if (nodeState === undefined)
     return [
       {

@@ -57,14 +57,24 @@ export function planRemove(target: string, { may, inspection, now, id, by, clust
       ...(own === undefined
         ? []
         : [
-            {
-              what: `the control plane on ${own} is stopped, as only it used that etcd: nothing will start it again`,
-              next: `to add a member again: kubectl etcd member add ${own}; else kubeadm reset there, or: kubectl delete node ${own}`,
-            },
+            there.some(({ noEtcd }) => noEtcd?.reason === 'etcd-external')
+              ? retiredMachine(own)
+              : {
+                  what: `the control plane on ${own} is stopped, as only it used that etcd: nothing will start it again`,
+                  next: `to add a member again: kubectl etcd member add ${own}; else kubeadm reset there, or: kubectl delete node ${own}`,
+                },
           ]),
       ...told.aftermath,
       ...truth.aftermath,
     ],
+  };
+}
+
+/** Advice for a machine of an external etcd that has lost its member. */
+export function retiredMachine(node: string): NonNullable<Plan['aftermath']>[number] {
+  return {
+    what: `${node} has no member any more, but is still in the installation`,
+    next: 'power it off; then, to forget it: kubectl etcd install',
   };
 }
 

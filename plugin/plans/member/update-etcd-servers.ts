@@ -4,7 +4,7 @@ import { refusal, type Failure } from '../../../core/failure.ts';
 import type { NodeState } from '../../../core/operation/messages.ts';
 import type { Phase, Plan } from '../../../core/operation/plan.ts';
 import type { EtcdServers } from '../../../core/operation/steps.ts';
-import { hostAndPort, isLoopback } from '../../../core/url.ts';
+import { forOthers, hostAndPort, isLoopback } from '../../../core/url.ts';
 import { graceSeconds, phaseOf, withOwnAside } from '../../operation/plan-parts.ts';
 import type { PlacedMember } from './membership.ts';
 
@@ -14,6 +14,8 @@ export interface Change {
   /** The members before and after the change. */
   readonly before: readonly Served[];
   readonly after: readonly Served[];
+  /** The member only returns, so the installer's configuration already lists it. */
+  readonly isReturn?: boolean;
 }
 
 /**
@@ -82,13 +84,48 @@ export function updateEtcdServers(
           marks,
         );
       }),
-    aftermath: wanted.flatMap(({ node, fixed, etcdServers }) => {
-      if (fixed === undefined) return [];
-      const next = `on ${node}: --etcd-servers=${etcdServers.to}`;
-      if (!keepsAServer(etcdServers)) throw noEtcdLeft(node, { why: fixed, next });
-      return [{ what: `the API server on ${node} is configured with the wrong members: ${fixed}`, next }];
-    }),
+    aftermath: [
+      ...wanted.flatMap(({ node, fixed, etcdServers }) => {
+        if (fixed === undefined) return [];
+        const next = `on ${node}: --etcd-servers=${etcdServers.to}`;
+        if (!keepsAServer(etcdServers)) throw noEtcdLeft(node, { why: fixed, next });
+        return [{ what: `the API server on ${node} is configured with the wrong members: ${fixed}`, next }];
+      }),
+      ...outsideChanges(nodeStates, change),
+    ],
   };
+}
+
+/** What else must follow when the members of an external etcd change: a load balancer, and kubeadm's configuration. */
+function outsideChanges(
+  nodeStates: readonly NodeState[],
+  { before, after, isReturn }: Change,
+): ServersUpdate['aftermath'] {
+  const urlsOf = (members: readonly Served[]) => members.flatMap(({ clientUrls }) => forOthers(clientUrls).slice(0, 1));
+  const [was, is] = [urlsOf(before), urlsOf(after)];
+  const changes = [
+    ...is.filter((url) => !was.includes(url)).map((url) => `add ${hostAndPort(url)}`),
+    ...was.filter((url) => !is.includes(url)).map((url) => `remove ${hostAndPort(url)}`),
+  ];
+  const external = nodeStates.filter(({ noEtcd }) => noEtcd?.reason === 'etcd-external');
+  const servers = [...new Set(external.flatMap(({ etcdServers }) => etcdServers?.list.split(',') ?? []))];
+  if (changes.length === 0 || servers.length === 0) return [];
+  const ofMembers = [...before, ...after].flatMap(({ clientUrls }) => clientUrls.map(hostAndPort));
+  const others = servers.filter((url) => !ofMembers.includes(hostAndPort(url)));
+  if (others.length > 0)
+    return [
+      {
+        what: `the API servers reach etcd at ${others.join(', ')}, which no member advertises`,
+        next: `in that load balancer or DNS name: ${changes.join(', ')}`,
+      },
+    ];
+  if (isReturn === true) return [];
+  return [
+    {
+      what: "the installer's configuration still lists the old members, and an upgrade would give them to the API servers",
+      next: `with kubeadm, set etcd.external.endpoints to ${is.join()}: kubectl -n kube-system edit configmap kubeadm-config`,
+    },
+  ];
 }
 
 function keepsAServer({ from, to }: EtcdServers): boolean {

@@ -6,21 +6,12 @@ import { identityOf, initialClusterOf, type ClusterIdentity } from '../../../cor
 import type { NodeState } from '../../../core/operation/messages.ts';
 import type { Phase, Plan } from '../../../core/operation/plan.ts';
 import type { Step } from '../../../core/operation/steps.ts';
-import type { Workload } from '../../../core/operation/workload.ts';
 import { ownAssumptions, addAssumptions, silentAssumptions } from '../../operation/assumptions.ts';
-import {
-  isConfigurable,
-  isApiServer,
-  isControlPlane,
-  isEtcd,
-  phaseOf,
-  placesFor,
-  touchesNode,
-  type Steps,
-} from '../../operation/plan-parts.ts';
+import { isConfigurable, isEtcd, phaseOf, placesFor, touchesNode, type Steps } from '../../operation/plan-parts.ts';
 import { joinsAsLearner } from '../member/by-version.ts';
 import { rehearsal, rejoinPhases, type RejoinFacts } from '../member/plan-rejoin.ts';
 import { rejoiningNode } from '../member/rejoining-node.ts';
+import { aftermathOfGone, startControlPlane } from '../restore/api-server-nodes.ts';
 import { workloadsOf, type ReadyNode } from '../restore/ready-node.ts';
 import { fencePhase, stopPhases } from '../restore/stop-and-fence.ts';
 import { holdsCommittedOf, knownCommitted, newestEntry } from './rank.ts';
@@ -35,11 +26,12 @@ export interface RecoverFacts extends Recoverable {
 
 /** Assumes that the checks in refusals.ts have passed. */
 export function planRecover(facts: RecoverFacts): Plan {
-  const { id, now, by, cluster, survivor, leftOut } = facts;
+  const { id, now, by, cluster, survivor, leftOut, apiServerNodes = [], gone = [] } = facts;
+  const shrinking = { gone, staying: [survivor, ...broughtBack(facts)] };
   const nodes = [survivor, ...facts.others].sort((one, other) => (one.name < other.name ? -1 : 1));
   const phases = [
     phaseOf('rehearse', 'check that everything can be moved', rehearse(facts)),
-    ...stopPhases(id, nodes),
+    ...stopPhases(id, nodes, apiServerNodes),
     fencePhase(facts, nodes),
     phaseOf(
       'force-new-cluster',
@@ -60,7 +52,7 @@ export function planRecover(facts: RecoverFacts): Plan {
       on(survivor, [check(facts), { kind: 'disarm', all: true }, { kind: 'write' }]),
       touchesNode,
     ),
-    ...startControlPlane(id, survivor),
+    ...startControlPlane(id, [survivor.nodeState, ...apiServerNodes], shrinking),
     ...bringBack(facts),
   ];
   return {
@@ -71,13 +63,13 @@ export function planRecover(facts: RecoverFacts): Plan {
     cluster: { name: cluster.name, ...defined({ uid: cluster.uid }) },
     createdAt: now.toISOString(),
     by,
-    nodes: nodes.map(({ name }) => name),
+    nodes: [...nodes.map(({ name }) => name), ...apiServerNodes.map(({ node }) => node)].sort(),
     ...(leftOut.length === 0 ? {} : { leftOut: [...leftOut] }),
     phases: addAssumptions(
       phases.filter(({ steps }) => steps.length > 0),
       ({ name }) => assumedBy(name, facts, nodes),
     ),
-    aftermath: aftermathOf(facts),
+    aftermath: [...aftermathOf(facts), ...aftermathOfGone(apiServerNodes, shrinking)],
   };
 }
 
@@ -192,35 +184,6 @@ function check(facts: RecoverFacts): Step {
   const endpoints = [{ name: etcd.name, url: etcd.advertisedClientUrls[0] ?? etcd.clientUrl }];
   const revisionAtLeast = raft.revision + (facts.raise.by ?? 0);
   return { kind: 'check', identity: newIdentity(facts), endpoints, revisionAtLeast };
-}
-
-/** Starts the API server first and waits until it is ready. From then on the cluster is back, with one member. */
-function startControlPlane(id: string, node: ReadyNode): Phase[] {
-  const { nodeState } = node;
-  const started = (which: (workload: Workload) => boolean, apiServer?: NodeState['apiServer']): Step[] => {
-    const workloads = workloadsOf(id, nodeState).filter(which);
-    return workloads.length === 0 ? [] : [{ kind: 'start', workloads, ...defined({ apiServer }) }];
-  };
-  const { apiServer } = nodeState;
-  const serves = nodeState.workloads.some(isApiServer) && apiServer !== undefined;
-  const serving = { touches: true, servesNewData: true };
-  return [
-    phaseOf(
-      'start-api-server',
-      'the API server, until it is ready',
-      on(node, started(isApiServer, apiServer)),
-      serving,
-    ),
-    phaseOf(
-      'start-control-plane',
-      'controller-manager and scheduler; a write and a read',
-      on(node, [
-        ...started((workload) => isControlPlane(workload) && !isApiServer(workload)),
-        ...(serves ? [{ kind: 'canary', apiServer } as const] : []),
-      ]),
-      serving,
-    ),
-  ];
 }
 
 function broughtBack({ others, held }: RecoverFacts): ReadyNode[] {

@@ -14,6 +14,7 @@ import {
   unknownVersion,
 } from '../../operation/refusals.ts';
 import { walDirMounted, hasFixedFlags, notEditable } from '../member/check-rejoin.ts';
+import { goneMachines, nodesByRole } from '../restore/api-server-nodes.ts';
 import { choosePart, type LeftOut } from '../restore/left-out.ts';
 import { readyNode, type ReadyNode } from '../restore/ready-node.ts';
 import { chooseSurvivor, type Candidate } from './choose-survivor.ts';
@@ -49,6 +50,10 @@ export interface Recoverable {
   readonly others: readonly ReadyNode[];
   /** Surveys of all nodes that take part. */
   readonly here: readonly NodeState[];
+  /** Nodes that run only an API server. */
+  readonly apiServerNodes?: readonly NodeState[];
+  /** The addresses of the nodes that are left out. */
+  readonly gone?: readonly NodeAddresses[];
   /** Nodes that can't be rejoined yet, with the reasons. */
   readonly held: ReadonlyMap<string, readonly Failure[]>;
   readonly leftOut: readonly LeftOut[];
@@ -58,8 +63,11 @@ export interface Recoverable {
 }
 
 /** @throws {Failure} exit code 5, with every reason; `unknown-node`, exit code 2. */
-export function recoverable(asked: AskedRecovery, looked: RecoveryInspection): Recoverable {
-  const { known, nodeStates, live, unreached } = looked;
+export function recoverable(all: AskedRecovery, looked: RecoveryInspection): Recoverable {
+  const roles = nodesByRole({ nodes: undefined, dead: all.dead }, looked);
+  const { known, nodeStates, unreached, apiServerNodes } = roles;
+  const { live } = looked;
+  const asked = { ...all, dead: roles.asked.dead };
   const here = nodeStates.filter((nodeState) => isThere(nodeState) && !asked.dead.includes(nodeState.node));
   if (here.length === 0)
     throw combineRefusals('the recovery cannot start', chooseSurvivor(here, asked.from, unreached).refusals);
@@ -71,6 +79,7 @@ export function recoverable(asked: AskedRecovery, looked: RecoveryInspection): R
   const own = ready.find(({ name }) => name === survivor?.node);
   const reasons = [
     ...quorumRefusals(survivor, nodeStates, live),
+    ...roles.refusals,
     ...part.refusals.filter(({ node, reason }) => reason !== 'left-out-node-answers' || !notMadeOut.has(node ?? '')),
     ...notMadeOut.values(),
     ...unread,
@@ -79,7 +88,7 @@ export function recoverable(asked: AskedRecovery, looked: RecoveryInspection): R
     ...(unread.length === 0 ? choice : []),
     ...(survivor === undefined || unread.length > 0 || asked.ignoreSnapshots === true
       ? []
-      : newerSnapshot(survivor, looked.snapshots, looked.now, asked.dead)),
+      : newerSnapshot(survivor, looked.snapshots, looked.now, all.dead)),
     ...here.flatMap(openOperation),
     ...(part.leftOut.length === 0 ? [] : here.flatMap(unableToFence)),
     ...(survivor === undefined ? [] : survivorRefusals(survivor, own)),
@@ -92,6 +101,8 @@ export function recoverable(asked: AskedRecovery, looked: RecoveryInspection): R
     candidates,
     others,
     here,
+    apiServerNodes,
+    gone: goneMachines(part.leftOut, roles),
     leftOut: leftOutOf(part.leftOut, here, ready),
     held: heldBack(others),
     survivor: { ...own, raft: survivor.raft },

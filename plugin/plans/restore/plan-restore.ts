@@ -4,21 +4,12 @@ import { defined } from '../../../core/defined.ts';
 import type { PlacedAssumption } from '../../../core/operation/assumptions.ts';
 import { identityOf, initialClusterOf, type ClusterIdentity } from '../../../core/operation/identity.ts';
 import type { NodeState } from '../../../core/operation/messages.ts';
-import type { Phase, Plan } from '../../../core/operation/plan.ts';
+import type { Plan } from '../../../core/operation/plan.ts';
 import type { Step } from '../../../core/operation/steps.ts';
-import type { Workload } from '../../../core/operation/workload.ts';
 import { ownAssumptions, addAssumptions, silentAssumptions, type SilentNode } from '../../operation/assumptions.ts';
-import {
-  isConfigurable,
-  isApiServer,
-  isControlPlane,
-  isEtcd,
-  phaseOf,
-  placesFor,
-  touchesNode,
-  type Steps,
-} from '../../operation/plan-parts.ts';
+import { isConfigurable, isEtcd, phaseOf, placesFor, touchesNode, type Steps } from '../../operation/plan-parts.ts';
 import type { SnapshotFacts } from '../../snapshot-source/snapshot-facts.ts';
+import { aftermathOfGone, startControlPlane, type Shrinking } from './api-server-nodes.ts';
 import type { LeftOut } from './left-out.ts';
 import { onEach, servesAt, startInTurn, workloadsOf, type ReadyNode } from './ready-node.ts';
 import { fencePhase, stopPhases } from './stop-and-fence.ts';
@@ -30,6 +21,10 @@ export interface RestoreFacts {
   readonly cluster: { readonly name: string; readonly uid: string | undefined };
   readonly snapshot: SnapshotFacts;
   readonly nodes: readonly ReadyNode[];
+  /** Nodes that run only an API server. */
+  readonly apiServerNodes?: readonly NodeState[];
+  /** The addresses of the nodes in `leftOut`. */
+  readonly gone?: Shrinking['gone'];
   /** The cluster's other nodes, which get fenced. */
   readonly leftOut: readonly LeftOut[];
   /** Left-out machines that are off, and must stay off. */
@@ -50,12 +45,15 @@ const safeguardFile = 'before.db';
 
 /** Assumes that the checks in refusals.ts have passed. */
 export function planRestore(facts: RestoreFacts): Plan {
-  const { id, now, by, cluster, snapshot } = facts;
+  const { id, now, by, cluster, snapshot, apiServerNodes = [], gone = [] } = facts;
   const nodes = facts.nodes.toSorted((one, other) => (one.name < other.name ? -1 : 1));
   const identity = identityOf(
     nodes.map(({ etcd }) => etcd),
     id,
   );
+  const all = [...nodes.map(({ nodeState }) => nodeState), ...apiServerNodes];
+  const shrinking = { gone, staying: nodes };
+  const last = onEach(nodes.slice(0, 1), () => recordClusterUid(cluster, snapshot));
   const phases = [
     phaseOf('stage', 'copy the snapshot to the first node', stage(facts)),
     phaseOf(
@@ -63,7 +61,7 @@ export function planRestore(facts: RestoreFacts): Plan {
       'stage and verify the snapshot; save the current data; build the new data',
       prepare(facts, nodes, identity),
     ),
-    ...stopPhases(id, nodes),
+    ...stopPhases(id, nodes, apiServerNodes),
     phaseOf('exchange', 'move the old data aside, and the new data in', exchange(facts, nodes), touchesNode),
     phaseOf(
       'lift-fence',
@@ -82,7 +80,7 @@ export function planRestore(facts: RestoreFacts): Plan {
       check(facts, nodes, identity),
       touchesNode,
     ),
-    ...startControlPlane(facts, nodes),
+    ...startControlPlane(id, all, { ...shrinking, last }),
     phaseOf('restart-kubelets', 'the kubelets on these nodes', restartKubelets(facts, nodes), {
       ...touchesNode,
       servesNewData: true,
@@ -96,13 +94,18 @@ export function planRestore(facts: RestoreFacts): Plan {
     cluster: { name: cluster.name, ...defined({ uid: cluster.uid }) },
     createdAt: now.toISOString(),
     by,
-    nodes: nodes.map(({ name }) => name),
+    nodes: all.map(({ node }) => node).sort(),
     ...(facts.leftOut.length === 0 ? {} : { leftOut: [...facts.leftOut] }),
     phases: addAssumptions(
       phases.filter(({ steps }) => steps.length > 0),
       ({ name }) => assumedBy(name, facts, nodes),
     ),
-    aftermath: [...facts.leftOut.map(aftermathOfFence), ...facts.aftermath, ...aftermathOfUnits(nodes)],
+    aftermath: [
+      ...facts.leftOut.map(aftermathOfFence),
+      ...aftermathOfGone(apiServerNodes, shrinking),
+      ...facts.aftermath,
+      ...aftermathOfUnits(nodes),
+    ],
   };
 }
 
@@ -118,7 +121,8 @@ function assumedBy(phase: string, facts: RestoreFacts, nodes: readonly ReadyNode
   // Without a bump, or with an explicit one, we make no promise that revisions aren't reused.
   const limits =
     facts.isBumpChosen === true ? { revisionAtMost: Math.max(0, targetRevision(facts) - stillWritten) } : {};
-  return [...nodes.flatMap(({ nodeState }) => ownAssumptions(nodeState, limits)), ...silent];
+  const all = [...nodes.map(({ nodeState }) => nodeState), ...(facts.apiServerNodes ?? [])];
+  return [...all.flatMap((nodeState) => ownAssumptions(nodeState, limits)), ...silent];
 }
 
 /** The minimum revision after the restore: the snapshot's plus the bump. */
@@ -240,41 +244,10 @@ function check(facts: RestoreFacts, nodes: readonly ReadyNode[], identity: Clust
 }
 
 function restartKubelets(facts: RestoreFacts, nodes: readonly ReadyNode[]): Steps {
-  const hasKubelet = ({ nodeState }: ReadyNode) => nodeState.workloads.some(({ by }) => by === 'static-pod');
+  const all = [...nodes.map(({ nodeState }) => nodeState), ...(facts.apiServerNodes ?? [])];
+  const withKubelet = all.filter(({ workloads }) => workloads.some(({ by }) => by === 'static-pod'));
   const { restartKubelets: restarts = facts.bump === undefined } = facts;
-  return restarts ? onEach(nodes.filter(hasKubelet), () => [{ kind: 'restart-kubelet' }]) : [];
-}
-
-function startControlPlane({ id, cluster, snapshot }: RestoreFacts, nodes: readonly ReadyNode[]): Phase[] {
-  const serving = nodes.filter(
-    ({ nodeState }) => nodeState.workloads.some(isApiServer) && nodeState.apiServer !== undefined,
-  );
-  const started = (node: ReadyNode, which: (workload: Workload) => boolean): Step[] => {
-    const workloads = workloadsOf(id, node.nodeState).filter(which);
-    const { apiServer } = node.nodeState;
-    const ready = workloads.some(isApiServer) && apiServer !== undefined ? { apiServer } : {};
-    return workloads.length === 0 ? [] : [{ kind: 'start', workloads, ...ready }];
-  };
-  const [first] = serving;
-  const canary = first?.nodeState.apiServer;
-  return [
-    phaseOf(
-      'start-api-server',
-      'the first API server, until it is ready',
-      onEach(serving.slice(0, 1), (node) => started(node, isApiServer)),
-      { touches: true, servesNewData: true },
-    ),
-    phaseOf(
-      'start-control-plane',
-      'the other API servers, controller-managers and schedulers; a write and a read',
-      onEach(nodes, (node) => [
-        ...started(node, (workload) => isControlPlane(workload) && !(node === first && isApiServer(workload))),
-        ...(node === first && canary !== undefined ? [{ kind: 'canary', apiServer: canary } as const] : []),
-        ...(node === nodes[0] ? recordClusterUid(cluster, snapshot) : []),
-      ]),
-      { touches: true, servesNewData: true },
-    ),
-  ];
+  return restarts ? withKubelet.map(({ node }) => ({ node, does: { kind: 'restart-kubelet' } })) : [];
 }
 
 /** Records the cluster's new UID when restoring another cluster's snapshot. */

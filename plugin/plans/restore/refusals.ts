@@ -13,14 +13,19 @@ import {
   unknownVersion,
 } from '../../operation/refusals.ts';
 import type { SnapshotFacts } from '../../snapshot-source/snapshot-facts.ts';
+import type { NodesByRole } from './api-server-nodes.ts';
 import type { Part } from './left-out.ts';
 import { readyNode, type ReadyNode } from './ready-node.ts';
+
+export { goneMachines, nodesByRole } from './api-server-nodes.ts';
 
 export interface RestoreInspection {
   readonly cluster: { readonly name: string; readonly uid: string | undefined };
   readonly snapshot: SnapshotFacts;
   readonly nodeStates: readonly NodeState[];
   readonly unreached: ReadonlyMap<string, Failure>;
+  /** The nodes that run only an API server, and the reasons why they can't take part. */
+  readonly roles?: Pick<NodesByRole, 'apiServerNodes' | 'refusals'>;
   /** Which nodes to restore. */
   readonly part: Part;
   /** The value of `--different-cluster`: the cluster that the user says the snapshot is from. */
@@ -34,6 +39,7 @@ export function readyNodes(looked: RestoreInspection): ReadyNode[] {
   const unreached = [...looked.unreached].filter(([node]) => part.nodes.has(node));
   const nodes = nodeStates.flatMap((nodeState) => readyNode(nodeState) ?? []);
   const reasons = [
+    ...(looked.roles?.refusals ?? []),
     ...part.refusals,
     ...unreached.map(([node, failure]) => notReached(node, failure)),
     ...nodeStates.flatMap((nodeState) => nodeStateRefusals(nodeState, onlyFencedLeft(looked))),
@@ -44,7 +50,9 @@ export function readyNodes(looked: RestoreInspection): ReadyNode[] {
     ...addressRefusals(nodes),
     // Silent nodes are already reported above.
     ...(unreached.length === 0 ? memberRefusals(nodeStates, part) : []),
-    ...nodeStates.flatMap((nodeState) => encryptionRefusals(nodeState, snapshot)),
+    ...[...nodeStates, ...(looked.roles?.apiServerNodes ?? [])].flatMap((nodeState) =>
+      encryptionRefusals(nodeState, snapshot),
+    ),
   ];
   if (reasons.length > 0) throw combineRefusals('the restore cannot start', reasons);
   return nodes;

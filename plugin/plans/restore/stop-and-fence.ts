@@ -1,12 +1,18 @@
 /** Phases that stop all nodes and fence the left-out ones before the cluster is replaced. */
 import { defined } from '../../../core/defined.ts';
+import type { NodeState } from '../../../core/operation/messages.ts';
 import type { Phase } from '../../../core/operation/plan.ts';
 import type { Workload } from '../../../core/operation/workload.ts';
 import { graceSeconds, isControlPlane, isEtcd, phaseOf, touchesNode, type Steps } from '../../operation/plan-parts.ts';
 import type { LeftOut } from './left-out.ts';
 import { onEach, servesAt, startInTurn, workloadsOf, type ReadyNode } from './ready-node.ts';
 
-export function stopPhases(id: string, nodes: readonly ReadyNode[]): Phase[] {
+/** @param apiServerNodes nodes without a member, whose control plane stops too. */
+export function stopPhases(
+  id: string,
+  nodes: readonly ReadyNode[],
+  apiServerNodes: readonly NodeState[] = [],
+): Phase[] {
   const undoneInTurn = startInTurn(nodes);
   const stop = (which: (workload: Workload) => boolean): Steps =>
     onEach(nodes, (node) => {
@@ -17,8 +23,17 @@ export function stopPhases(id: string, nodes: readonly ReadyNode[]): Phase[] {
       const serves = undoneInTurn && workloads.some(isEtcd) ? defined({ servesAt: servesAt(node) }) : {};
       return workloads.length === 0 ? [] : [{ kind: 'stop', workloads, graceSeconds, startsAgain, ...serves }];
     });
+  const others = apiServerNodes.map((nodeState): Steps[number] => ({
+    node: nodeState.node,
+    does: { kind: 'stop', workloads: workloadsOf(id, nodeState), graceSeconds, startsAgain: true },
+  }));
   return [
-    phaseOf('stop-control-plane', 'API server, controller-manager, scheduler', stop(isControlPlane), touchesNode),
+    phaseOf(
+      'stop-control-plane',
+      'API server, controller-manager, scheduler',
+      [...others, ...stop(isControlPlane)],
+      touchesNode,
+    ),
     phaseOf('stop-etcd', 'etcd', stop(isEtcd), { ...touchesNode, ...(undoneInTurn ? { undoneInTurn } : {}) }),
   ];
 }

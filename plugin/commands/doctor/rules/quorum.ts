@@ -135,7 +135,12 @@ export const quorumUnknown: Rule = (inspection) => {
       : `cannot tell whether etcd works: its state on ${unknown.map(({ node }) => node).join(', ')} is unknown`,
     where: elsewhere ? [] : unknown.map(({ node }) => node),
     evidence: [...unknown.map(({ node, text }) => `${node}: ${text}`), ...apiEvidence(inspection)],
-    commands: ['kubectl etcd status', ...(elsewhere ? [] : inspectAgain(unknown))],
+    commands: [
+      'kubectl etcd status',
+      ...(elsewhere
+        ? ['install agents on the machines that it lists: kubectl etcd install --ssh root@HOST,...']
+        : inspectAgain(unknown)),
+    ],
   };
 };
 
@@ -185,7 +190,12 @@ function isUnread({ ailment }: Stopped): boolean {
 function lostNodes(inspection: Inspection, facts: Facts): Lost[] {
   const names =
     facts.main === undefined
-      ? inspection.nodes.map(({ name }) => name)
+      ? inspection.nodes
+          .filter(
+            ({ details }) =>
+              facts.voters === 0 || details instanceof Failure || details.noEtcd?.reason !== 'etcd-external',
+          )
+          .map(({ name }) => name)
       : facts.members.filter(({ learner, status }) => !learner && status === undefined).map(nameOf);
   return names.map((node) => {
     const details = inspection.nodes.find(({ name }) => name === node)?.details;

@@ -13,17 +13,19 @@ export async function fromSoundMember<Saved>(
   {
     reach,
     from,
+    withPki,
     context,
   }: {
     readonly reach: Reach;
     readonly from?: string | undefined;
+    readonly withPki?: boolean | undefined;
     readonly context: Pick<CommandContext, 'terminal' | 'signal'>;
   },
   save: (node: NodeView) => Promise<Saved>,
 ): Promise<Saved> {
   const { terminal, signal } = context;
   const damaged = new Set<string>();
-  for (let node = await memberFrom(reach, from, signal); ;)
+  for (let node = await memberFrom(reach, from, signal, damaged, withPki); ;)
     try {
       return await save(node);
     } catch (thrown) {

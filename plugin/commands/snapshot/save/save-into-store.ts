@@ -50,10 +50,13 @@ export async function saveIntoStore(save: SaveIntoStore): Promise<ExitCode> {
   requireEncryption(save, found);
   const reach = await parts.open();
   progress.wait('choosing a member');
-  const saved = await fromSoundMember({ reach, from: flags.from, context: parts.context }, (node) => {
-    const outside = flags.from === undefined ? Promise.resolve(undefined) : findOutside(reach, node, signal);
-    return (kind === 'file' ? byThisMachine : byItsAgent)(save, { found, reach, node, outside, progress });
-  });
+  const saved = await fromSoundMember(
+    { reach, from: flags.from, withPki: flags.withPki, context: parts.context },
+    (node) => {
+      const outside = flags.from === undefined ? Promise.resolve(undefined) : findOutside(reach, node, signal);
+      return (kind === 'file' ? byThisMachine : byItsAgent)(save, { found, reach, node, outside, progress });
+    },
+  );
   progress.end();
   const { name, manifest, storedBytes } = saved;
   const url = found.openable.url;

@@ -1,0 +1,51 @@
+import { Failure, orFailure, refusal } from '../../../core/failure.ts';
+import { detailsPath, nodeDetails } from '../../../core/protocol/inspection.ts';
+import { agentReport, membersReply } from '../../../core/protocol/messages.ts';
+import { anyMembersPath, path } from '../../../core/protocol/paths.ts';
+import { shell } from '../../../core/shell.ts';
+import { hostAndPort, isLoopback } from '../../../core/url.ts';
+import { askEach } from '../../connect/agent/ask-agents.ts';
+import type { Reach } from '../../connect/agent/reach.ts';
+import type { CommandContext, ReachFlags } from '../../connect/context.ts';
+import { reach as reachCluster } from '../../connect/reach.ts';
+
+/**
+ * The installation that these etcd machines must join: that of the kubeconfig's cluster, if its API servers use their
+ * etcd. The kubeconfig may point to any cluster, so it counts for nothing without that evidence.
+ * @param machines the new agents, which are not enrolled yet.
+ * @throws {Failure} `other-agents` if the API server is down, since only it and SSH lead to the agents' CA.
+ */
+export async function owningInstallation(
+  machines: Reach,
+  { destinations, flags }: { readonly destinations: readonly string[]; readonly flags: ReachFlags },
+  context: CommandContext,
+): Promise<Reach | undefined> {
+  const { signal } = context;
+  const reach = await orFailure(reachCluster(flags, context));
+  if (reach instanceof Failure) return undefined;
+  const [reports, details, lists] = await Promise.all([
+    askEach(machines, { target: path.agent, schema: agentReport }, signal).then(answers),
+    askEach(reach, { target: detailsPath, schema: nodeDetails }, signal).then(answers),
+    askEach(reach, { target: anyMembersPath, schema: membersReply }, signal).then(answers),
+  ]);
+  const used = [
+    ...details.flatMap(({ apiServer }) => apiServer?.etcdServers ?? []),
+    // Behind a load balancer, only the member list has the real addresses.
+    ...lists.flatMap(({ members }) => members.flatMap(({ clientUrls }) => clientUrls)),
+  ].flatMap((url) => (isLoopback(url) ? [] : [hostAndPort(url)]));
+  const served = reports.flatMap(({ etcd }) => etcd?.advertisedClientUrls ?? []).map(hostAndPort);
+  if (!served.some((each) => used.includes(each))) return undefined;
+  if (reach.access === undefined) return reach;
+  const other = reach.nodes.find(({ name }) => name === details[0]?.node);
+  const all = [`root@${other?.addresses[0] ?? 'NODE'}`, ...destinations].join();
+  throw refusal({
+    reason: 'other-agents',
+    what: `this etcd belongs to ${reach.cluster.name}, and its machines must be enrolled with that cluster's agents`,
+    why: 'the API server, which would hand over their CA, does not answer',
+    next: `name a control-plane node too: ${shell`kubectl etcd install --ssh ${all}`}`,
+  });
+}
+
+function answers<Answer>(all: ReadonlyMap<string, Answer | Failure>): Answer[] {
+  return [...all.values()].filter((each): each is Answer => !(each instanceof Failure));
+}

@@ -1,0 +1,28 @@
+import { agentReport } from '../../core/protocol/messages.ts';
+import { path } from '../../core/protocol/paths.ts';
+import { accessFiles, accessFor } from './agent/access-directory.ts';
+import { askAny } from './agent/ask-agents.ts';
+import { reachDirectly } from './agent/reach-directly.ts';
+import { preferDirect, type NodeView, type Reach } from './agent/reach.ts';
+
+/**
+ * Adds the machines of an external etcd to a connection through the API server. Kubernetes doesn't know them, so they
+ * come from the access file and are reached directly. Sends no request unless the file lists such a machine.
+ */
+export async function withEtcdMachines(reach: Reach, signal: AbortSignal): Promise<Reach> {
+  if (reach.apiServer === undefined || reach.access !== undefined || reach.fromNode !== undefined) return reach;
+  const found = accessFor(reach.apiServer, (await accessFiles()).found);
+  const isOutside = ({ name }: Pick<NodeView, 'name'>) => !reach.nodes.some((node) => node.name === name);
+  if (found?.access.nodes.some(isOutside) !== true) return reach;
+  const report = await askAny(preferDirect(reach), { target: path.agent, schema: agentReport }, signal).catch(
+    () => undefined,
+  );
+  // With stacked etcd, the file merely still lists a deleted node.
+  if (report?.noEtcd?.reason !== 'etcd-external') return reach;
+  const direct = await reachDirectly({ ...found, signal });
+  return {
+    ...reach,
+    nodes: [...reach.nodes, ...direct.nodes.filter(isOutside).map((node) => ({ ...node, isOutside: true }))],
+    open: (node, stop) => (isOutside(node) ? direct : reach).open(node, stop),
+  };
+}

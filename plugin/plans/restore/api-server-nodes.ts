@@ -1,0 +1,182 @@
+/** Nodes that run an API server but no member, and their part in a restore or recovery. Pure. */
+import { nodeByAddress, type NodeAddresses } from '../../../core/cluster-view/node-of-member.ts';
+import { defined } from '../../../core/defined.ts';
+import { refusal, type Failure } from '../../../core/failure.ts';
+import type { NodeState } from '../../../core/operation/messages.ts';
+import type { Phase, Plan } from '../../../core/operation/plan.ts';
+import type { EtcdServers, Step } from '../../../core/operation/steps.ts';
+import type { Workload } from '../../../core/operation/workload.ts';
+import { hostOf } from '../../../core/url.ts';
+import { isApiServer, isControlPlane, phaseOf } from '../../operation/plan-parts.ts';
+import { foundInTheWay, openOperation } from '../../operation/refusals.ts';
+import type { AskedPart } from './left-out.ts';
+import { workloadsOf, type ReadyNode } from './ready-node.ts';
+
+interface Surveyed {
+  readonly known: readonly NodeAddresses[];
+  readonly nodeStates: readonly NodeState[];
+  readonly unreached: ReadonlyMap<string, Failure>;
+}
+
+export interface NodesByRole extends Surveyed {
+  /** The request, without the nodes that only run an API server. */
+  readonly asked: AskedPart;
+  readonly apiServerNodes: readonly NodeState[];
+  readonly refusals: readonly Failure[];
+}
+
+/**
+ * Separates the nodes that only run an API server from those that run etcd, or may. The former are always stopped and
+ * started, and never fenced: they have no data. A silent one must be declared dead, because it can't be stopped.
+ * @throws {Failure} `etcd-external` if the installation has no etcd machine.
+ */
+export function nodesByRole(asked: AskedPart, { known, nodeStates, unreached }: Surveyed): NodesByRole {
+  const members = nodeStates.flatMap((each) => each.members ?? []);
+  const hasMember = (node: string) =>
+    members.some((member) => member.name === node || nodeByAddress(member, known) === node);
+  const apiServerNodes = nodeStates.filter(
+    ({ node, noEtcd }) => noEtcd?.reason === 'etcd-external' && !hasMember(node),
+  );
+  // A silent node is known to have no member only if every member is known to be on another node.
+  const isPlaced = ({ name, peerUrls }: (typeof members)[number]) =>
+    nodeByAddress({ peerUrls }, known) !== undefined ||
+    nodeStates.some(({ etcd }) => etcd?.name === name) ||
+    known.some((node) => node.name === name);
+  const isExternal = apiServerNodes.length > 0 || (members.length > 0 && nodeStates.every(runsOnlyEtcd));
+  const isKnown = isExternal && members.length > 0 && members.every(isPlaced);
+  const silent = [...unreached].filter(([node]) => isKnown && !hasMember(node));
+  const apart = new Set([...apiServerNodes.map(({ node }) => node), ...silent.map(([node]) => node)]);
+  if (apiServerNodes.length > 0 && apiServerNodes.length === nodeStates.length && unreached.size === 0)
+    throw noEtcdMachines(apiServerNodes);
+  const stays = (node: string) => !apart.has(node);
+  return {
+    asked: { nodes: asked.nodes?.filter(stays), dead: asked.dead.filter(stays) },
+    known: known.filter(({ name }) => stays(name)),
+    nodeStates: nodeStates.filter(({ node }) => stays(node)),
+    unreached: new Map([...unreached].filter(([node]) => stays(node))),
+    apiServerNodes,
+    refusals: [
+      ...apiServerNodes.flatMap((each) => obstaclesOn(each, asked)),
+      ...silent.filter(([node]) => !asked.dead.includes(node)).map(([node, why]) => notReached(node, why)),
+    ],
+  };
+}
+
+/** Local mode has no API server at all, so its plain processes don't count. */
+function runsOnlyEtcd({ workloads }: NodeState): boolean {
+  return workloads.length > 0 && !workloads.some((each) => isControlPlane(each) || each.by === 'process');
+}
+
+function obstaclesOn(nodeState: NodeState, { dead }: AskedPart): Failure[] {
+  const { node, obstacles, workloads } = nodeState;
+  const refuse = (reason: string, what: string, next: string) => [refusal({ reason, node, what, next })];
+  if (dead.includes(node))
+    return refuse('dead-node-answers', 'it is declared dead, but its agent answers', 'remove it from --dead');
+  if (!workloads.some(isApiServer))
+    return refuse('protocol-mismatch', 'its agent is too old to stop the API server', 'kubectl etcd install');
+  return [...foundInTheWay(node, obstacles), ...openOperation(nodeState)];
+}
+
+function noEtcdMachines(nodes: readonly NodeState[]): Failure {
+  const servers = [...new Set(nodes.flatMap(({ etcdServers }) => etcdServers?.list.split(',') ?? []))];
+  return refusal({
+    reason: 'etcd-external',
+    what: 'etcd runs on other machines, which have no agents yet',
+    why: `the API servers use ${servers.join(', ')}`,
+    next: 'install them on every etcd machine: kubectl etcd install --ssh root@HOST,...',
+  });
+}
+
+function notReached(node: string, failure: Failure): Failure {
+  return refusal({
+    reason: 'node-not-reached',
+    node,
+    what: 'its agent does not answer, so an API server there cannot be stopped',
+    why: failure.message,
+    next: `bring it back; or if it is powered off: --dead ${node}`,
+  });
+}
+
+/** The machines that leave the cluster, and the members that stay. */
+export interface Shrinking {
+  readonly gone: readonly NodeAddresses[];
+  readonly staying: readonly ReadyNode[];
+}
+
+/** The left-out nodes, with every address that we know for them. */
+export function goneMachines(
+  leftOut: readonly { readonly node: string }[],
+  { known, nodeStates }: Omit<Surveyed, 'unreached'>,
+): NodeAddresses[] {
+  const members = nodeStates.flatMap((each) => each.members ?? []);
+  return leftOut.map(({ node: name }) => {
+    const own = members.filter((member) => member.name === name || nodeByAddress(member, known) === name);
+    const listed = own.flatMap(({ peerUrls }) => peerUrls.filter((url) => URL.canParse(url)).map(hostOf));
+    return { name, addresses: [...(known.find((each) => each.name === name)?.addresses ?? []), ...listed] };
+  });
+}
+
+/**
+ * Drops left-out machines from --etcd-servers. One that returns serves the old data until its fence takes effect, and
+ * the API server would read from it.
+ */
+function withoutGone({ etcd, etcdServers }: NodeState, { gone, staying }: Shrinking): EtcdServers | undefined {
+  if (etcd !== undefined || etcdServers === undefined) return undefined;
+  const from = etcdServers.list;
+  const kept = from.split(',').filter((url) => nodeByAddress({ peerUrls: [url] }, gone) === undefined);
+  const to = (kept.length > 0 ? kept : staying.flatMap((node) => node.etcd.advertisedClientUrls.slice(0, 1))).join();
+  return to === from || to === '' ? undefined : { from, to };
+}
+
+/** What the user must change by hand so that no API server uses a left-out machine. */
+export function aftermathOfGone(nodes: readonly NodeState[], shrinking: Shrinking): NonNullable<Plan['aftermath']> {
+  const names = shrinking.gone.map(({ name }) => name).join(', ');
+  if (names === '') return [];
+  return nodes.flatMap((nodeState) => {
+    const { node, etcdServers } = nodeState;
+    const change = withoutGone(nodeState, shrinking);
+    if (etcdServers === undefined || (change !== undefined && etcdServers.fixed === undefined)) return [];
+    const what = `the API server on ${node} uses ${etcdServers.list}, and must not reach ${names}`;
+    const next =
+      change === undefined
+        ? `if that is a load balancer, take ${names} out of it before switching them on`
+        : `on ${node}: --etcd-servers=${change.to}`;
+    return [{ what, next }];
+  });
+}
+
+/**
+ * Starts one API server and waits until it is ready, then the rest of the control plane on all `nodes`.
+ * @param last extra steps for the end of the second phase.
+ */
+export function startControlPlane(
+  id: string,
+  nodes: readonly NodeState[],
+  { last = [], ...shrinking }: Shrinking & { readonly last?: readonly { node: string; does: Step }[] },
+): Phase[] {
+  const started = (nodeState: NodeState, which: (workload: Workload) => boolean) => {
+    const workloads = workloadsOf(id, nodeState).filter(which);
+    const { node, apiServer } = nodeState;
+    const etcdServers = nodeState.etcdServers?.fixed === undefined ? withoutGone(nodeState, shrinking) : undefined;
+    const ready = workloads.some(isApiServer) ? defined({ apiServer, etcdServers }) : {};
+    return workloads.length === 0 ? [] : [{ node, does: { kind: 'start', workloads, ...ready } satisfies Step }];
+  };
+  const first = nodes.find(({ workloads, apiServer }) => workloads.some(isApiServer) && apiServer !== undefined);
+  const rest = nodes.flatMap((each) => {
+    const { node, apiServer } = each;
+    return [
+      ...started(each, (workload) => isControlPlane(workload) && !(each === first && isApiServer(workload))),
+      ...(each === first && apiServer !== undefined ? [{ node, does: { kind: 'canary', apiServer } } as const] : []),
+      ...last.filter((step) => step.node === node),
+    ];
+  });
+  const serving = { touches: true, servesNewData: true };
+  const [one, others] =
+    nodes.filter(({ workloads }) => workloads.some(isApiServer)).length === 1
+      ? ['the API server', 'controller-manager and scheduler']
+      : ['the first API server', 'the other API servers, controller-managers and schedulers'];
+  return [
+    phaseOf('start-api-server', `${one}, until it is ready`, first ? started(first, isApiServer) : [], serving),
+    phaseOf('start-control-plane', `${others}; a write and a read`, rest, serving),
+  ];
+}
