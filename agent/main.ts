@@ -1,6 +1,6 @@
 /**
  * The agent's entry point: `keep` (the DaemonSet's pod), `reside` (installation by hand), `serve` (the agent itself) and `bridge` (the far end of an
- * exec stream). Each loads only what it needs.
+ * exec stream). The agent also starts itself as the `relay` of a scratch API server. Each loads only what it needs.
  */
 import { readConfiguration } from './configuration.ts';
 import { stayAlive } from './serve/stay-alive.ts';
@@ -24,6 +24,8 @@ async function main(command: string): Promise<number> {
       return (await import('./serve.ts')).serve(configuration);
     case 'bridge':
       return (await import('./serve/bridge.ts')).bridge(configuration.socketPath);
+    case 'relay':
+      return (await import('./backup/open/relay.ts')).relay(process.argv.slice(3));
     case '':
       process.stderr.write(
         'kubectl-etcd-agent runs on control-plane nodes, where kubectl etcd install puts it; to run it by hand: kubectl-etcd-agent serve\n',

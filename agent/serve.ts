@@ -10,6 +10,8 @@ import { Drills } from './backup/drill/drills.ts';
 import { drillRoutes } from './backup/drill/routes.ts';
 import { keepChecking } from './backup/keep-checking.ts';
 import { Notifier } from './backup/notify/notifier.ts';
+import { openRoutes } from './backup/open/routes.ts';
+import { ScratchPlace } from './backup/open/scratch-place.ts';
 import { backupRoutes } from './backup/routes.ts';
 import { ScheduleRunner } from './backup/schedule/schedule-runner.ts';
 import { backupStateOf } from './backup/state.ts';
@@ -56,6 +58,7 @@ export async function serve(configuration: Configuration, inPod?: string): Promi
     const keptStopped = () => operations.fenceKeeper.keptStopped() ?? memory.keptStopped();
     const backups = new Backups({ ...configuration, etcd, operations, installation, say });
     const drills = new Drills(backups, operations.root);
+    const scratch = new ScratchPlace(operations, ended.signal);
     const defrag = new ScheduledDefrag(backups);
     const runner = new ScheduleRunner(backups, {
       drill: (...drill) => drills.scheduled(...drill),
@@ -67,6 +70,7 @@ export async function serve(configuration: Configuration, inPod?: string): Promi
     begin = () => {
       const watching = Promise.all([operations.keep(ended.signal), memory.keep(ended.signal)]);
       void drills.sweep();
+      void scratch.keep();
       void defrag.finish(ended.signal);
       void runner.keep(ended.signal);
       void keepChecking(backups, ended.signal);
@@ -116,6 +120,7 @@ export async function serve(configuration: Configuration, inPod?: string): Promi
       ...certificateRoutes({ node, root: operations.root, find: () => etcd.find() }),
       ...backupRoutes(backups),
       ...drillRoutes(drills, node),
+      ...openRoutes(scratch, node),
       [handoverPath]: async () => ({ json: await handover.inspect() }),
       [`PUT ${handoverPath}`]: async ({ query, bytes }) => ({ json: { path: await handover.take(query, bytes()) } }),
     };

@@ -3,6 +3,7 @@ import { join } from 'node:path';
 import type { Configuration } from '../configuration.ts';
 import { memoryFile } from '../data-guard/known-member.ts';
 import { toolsFolder } from '../etcd/tools/keep-tools.ts';
+import { apiServerFolder, scratchFolder } from '../host/api-server/api-server-program.ts';
 import { damageFile } from '../host/damage-mark.ts';
 import { otherEtcdsFile } from '../host/other-etcds.ts';
 import { versionFile } from '../operation/keep-tools.ts';
@@ -33,7 +34,16 @@ export async function removeResident(configuration: Configuration): Promise<read
  * @returns the remaining entries.
  */
 export async function removeLearned(stateDirectory: string): Promise<readonly string[]> {
-  const learned = [toolsFolder, versionFile, memoryFile, `${memoryFile}.part`, otherEtcdsFile, damageFile];
+  const learned = [
+    toolsFolder,
+    versionFile,
+    memoryFile,
+    `${memoryFile}.part`,
+    otherEtcdsFile,
+    damageFile,
+    apiServerFolder,
+    scratchFolder,
+  ];
   await removeFrom(stateDirectory, learned);
   // Fails harmlessly if operations have left files there.
   await rmdir(join(stateDirectory, 'operations')).catch(() => undefined);

@@ -4,6 +4,9 @@ import { failureRecord } from '../protocol/messages.ts';
 import { count, time } from '../protocol/values.ts';
 import { storeChoice, storedFileName } from './store-messages.ts';
 
+/** Query of both drill requests: also list every resource through an API server. Older agents ignore it. */
+export const apiServerQuery = 'apiServer';
+
 /** POST /v1/backup/drill */
 export const drillRequest = v.object({
   store: storeChoice,
@@ -12,7 +15,7 @@ export const drillRequest = v.object({
   by,
 });
 
-const drillPart = v.picklist(['fetch', 'verify', 'restore', 'start', 'compare', 'sample']);
+const drillPart = v.picklist(['fetch', 'verify', 'restore', 'start', 'compare', 'sample', 'list']);
 export const drillReport = v.object({
   snapshot: v.string(),
   /**
@@ -27,6 +30,8 @@ export const drillReport = v.object({
   /** The result of etcd's HashKV on the restored data. */
   hash: count,
   sampledObjects: count,
+  /** What the API server has listed, if that was asked for. `unchecked` resources need a conversion webhook. */
+  listed: v.optional(v.object({ resources: count, objects: count, secrets: count, unchecked: v.array(v.string()) })),
   /** Newer snapshots that `latest` skipped, and why. */
   skipped: v.optional(v.array(v.object({ name: v.string(), why: v.string() }))),
   /** How long each part took. */

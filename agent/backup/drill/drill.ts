@@ -1,6 +1,7 @@
 import { statfs, rm } from 'node:fs/promises';
 import { join } from 'node:path';
 import type { DrillEvent, DrillReport } from '../../../core/backup/drill-messages.ts';
+import { defined } from '../../../core/defined.ts';
 import { Failure } from '../../../core/failure.ts';
 import { requireRoom, roomAt } from '../../../core/files/room.ts';
 import { openFile } from '../../../core/files/source.ts';
@@ -12,10 +13,13 @@ import { buildData } from '../../etcd/tools/build-data.ts';
 import { findEtcd } from '../../etcd/tools/find-etcd.ts';
 import { findTool } from '../../etcd/tools/find-tool.ts';
 import { endLoneMember, withLoneMember } from '../../etcd/tools/lone-member.ts';
+import type { ApiServerProgram } from '../../host/api-server/api-server-program.ts';
 import { reservedBytes } from '../../host/fs/disk.ts';
 import { makeFolders } from '../../host/fs/durable.ts';
 import type { HostNode } from '../../host/fs/root.ts';
 import { checkMemory } from '../../inspect/needs/memory.ts';
+import { listEverything } from '../open/list-everything.ts';
+import { requireMemoryFor, scratchMember, withScratchCluster } from '../open/scratch-cluster.ts';
 import { compareSample, compareWithEtcd, requireSameContent } from './compare.ts';
 import { writeDatabase, type Tell } from './write-database.ts';
 
@@ -31,6 +35,8 @@ export interface Drill {
   /** The etcd version to run: from the manifest, or else this node's. */
   readonly etcdVersion: string;
   readonly etcdFolder?: string | undefined;
+  /** If given, it has to list every resource. */
+  readonly apiServer?: ApiServerProgram | undefined;
   readonly place: DrillPlace;
   readonly signal: AbortSignal;
   readonly onEvent: (event: DrillEvent) => void;
@@ -43,8 +49,7 @@ export interface DrillPlace extends HostNode {
 type Part = DrillReport['parts'][number]['part'];
 
 const mostSampled = 100;
-/** A placeholder; never dialled. */
-const peerUrls = ['http://127.0.0.1:2380'];
+const { name, peerUrls } = scratchMember;
 
 /**
  * Restores a snapshot into a throw-away etcd and checks its contents, which is the only proof that a backup can be
@@ -52,7 +57,7 @@ const peerUrls = ['http://127.0.0.1:2380'];
  * @throws {Failure} from any phase.
  */
 export async function runDrill(drill: Drill): Promise<DrillReport> {
-  const { snapshot, from, manifest, etcdVersion: version, etcdFolder, place, signal, onEvent } = drill;
+  const { snapshot, from, manifest, etcdVersion: version, etcdFolder, apiServer, place, signal, onEvent } = drill;
   const { root, stateDirectory, node } = place;
   const begunMs = performance.now();
   const time = new Date().toISOString();
@@ -82,6 +87,7 @@ export async function runDrill(drill: Drill): Promise<DrillReport> {
     const tool = await findTool({ version, stateDirectory, root, etcdFolder });
     const program = await findEtcd({ version, stateDirectory, root, etcdFolder });
     await checkNeeds(drill.expectedBytes, place);
+    if (apiServer !== undefined) await requireMemoryFor(drill.expectedBytes, place);
     await timed('fetch', (tell) => writeDatabase({ ...drill, file, tell }));
     const expected = await timed('verify', (tell) => verified({ file, manifest, node, signal, tell }));
     await timed('restore', (tell) =>
@@ -89,11 +95,11 @@ export async function runDrill(drill: Drill): Promise<DrillReport> {
         tool,
         snapshot: file,
         into: data,
-        name: 'drill',
+        name,
         token: 'kubectl-etcd-drill',
         peerUrls,
         signal,
-        initialCluster: `drill=${peerUrls.join(',')}`,
+        initialCluster: `${name}=${peerUrls.join(',')}`,
         skipHashCheck: expected.trailer === 'absent',
         onProgress: tell,
       }),
@@ -106,7 +112,7 @@ export async function runDrill(drill: Drill): Promise<DrillReport> {
         program,
         dataDir: data,
         walDir: undefined,
-        name: 'drill',
+        name,
         peerUrls,
         folder,
         signal,
@@ -124,9 +130,27 @@ export async function runDrill(drill: Drill): Promise<DrillReport> {
         return { hash, sampledObjects };
       },
     );
+    const listed =
+      apiServer &&
+      (await timed('list', () =>
+        withScratchCluster({ etcd: program, apiServer, folder, dataDir: data, root, node, signal }, (api) =>
+          listEverything(api, node),
+        ),
+      ));
     const { revision, liveKeys: keys } = expected;
     const tookMs = Math.round(performance.now() - begunMs);
-    return { snapshot, from, time, etcdVersion: program.version, revision, keys, ...found, parts, tookMs };
+    return {
+      snapshot,
+      from,
+      time,
+      etcdVersion: program.version,
+      revision,
+      keys,
+      ...found,
+      ...defined({ listed }),
+      parts,
+      tookMs,
+    };
   } finally {
     await sweepDrill(place);
   }

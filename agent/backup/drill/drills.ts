@@ -15,6 +15,7 @@ import type { SnapshotManifest } from '../../../core/snapshot/manifest.ts';
 import type { Store } from '../../../core/store/store.ts';
 import type { HostRoot } from '../../host/fs/root.ts';
 import { isEncrypted, type Backups } from '../backups.ts';
+import { apiServerOf } from '../open/scratch-place.ts';
 import { ownOf } from '../own.ts';
 import { drillFolder, runDrill, sweepDrill, type DrillPlace } from './drill.ts';
 import { newestToDrill } from './newest.ts';
@@ -26,6 +27,7 @@ export interface DrillAsked {
   readonly snapshot: string;
   readonly schedule?: { readonly name: string; readonly tick: string } | undefined;
   readonly by?: string | undefined;
+  readonly withApiServer?: boolean;
 }
 
 /** A snapshot that the plugin has unsealed and uploaded, so that the key never leaves the user's machine. */
@@ -33,6 +35,7 @@ export interface Uploaded {
   readonly manifest: SnapshotManifest | undefined;
   readonly plain: AsyncIterable<Buffer>;
   readonly by?: string | undefined;
+  readonly withApiServer?: boolean;
 }
 
 type Tell = (event: DrillEvent) => void;
@@ -94,7 +97,14 @@ export class Drills {
       using held = new DisposableStack();
       for (const link of links) held.use(stores.hold(store.url, link.name));
       const read = (link: { readonly name: string }) => store.read(link.name, undefined, signal);
-      const drill = { snapshot: name, from: 'stored', manifest, signal, onEvent } as const;
+      const drill = {
+        snapshot: name,
+        from: 'stored',
+        manifest,
+        withApiServer: asked.withApiServer,
+        signal,
+        onEvent,
+      } as const;
       const folder = drillFolder(this.#place.stateDirectory);
       const report = await this.#run(
         manifest.increment === undefined
@@ -124,11 +134,15 @@ export class Drills {
     });
   }
 
-  async uploaded({ manifest, plain, by }: Uploaded, signal: AbortSignal, tell: Tell): Promise<RunRecord> {
+  async uploaded(
+    { manifest, plain, by, withApiServer }: Uploaded,
+    signal: AbortSignal,
+    tell: Tell,
+  ): Promise<RunRecord> {
     return await this.#recorded({ label: 'uploaded', by }, tell, signal, async (onEvent, onChosen) => {
       onChosen(manifest);
       const snapshot = manifest?.stored?.name ?? 'a snapshot that was sent';
-      return await this.#run({ snapshot, from: 'uploaded', plain, manifest, signal, onEvent });
+      return await this.#run({ snapshot, from: 'uploaded', plain, manifest, withApiServer, signal, onEvent });
     });
   }
 
@@ -139,6 +153,7 @@ export class Drills {
     /** An increment's manifest doesn't describe the joined file. */
     readonly manifest: SnapshotManifest | undefined;
     readonly expectedBytes?: number;
+    readonly withApiServer?: boolean | undefined;
     readonly signal: AbortSignal;
     readonly onEvent: Tell;
   }): Promise<DrillReport> {
@@ -159,6 +174,7 @@ export class Drills {
       manifest: drill.manifest?.increment === undefined ? drill.manifest : undefined,
       etcdVersion,
       etcdFolder: program === undefined ? undefined : posix.dirname(program),
+      apiServer: drill.withApiServer === true ? await apiServerOf(operations) : undefined,
       place: this.#place,
       expectedBytes: drill.expectedBytes ?? drill.manifest?.sizeBytes ?? nodeState.status?.dbSizeBytes ?? 0,
     });

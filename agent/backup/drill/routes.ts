@@ -1,4 +1,4 @@
-import { drillRequest, type DrillEvent } from '../../../core/backup/drill-messages.ts';
+import { apiServerQuery, drillRequest, type DrillEvent } from '../../../core/backup/drill-messages.ts';
 import { backupPath, drillManifestHeader } from '../../../core/backup/paths.ts';
 import { readBlocks } from '../../../core/protocol/block-reader.ts';
 import { parseManifest, type SnapshotManifest } from '../../../core/snapshot/manifest.ts';
@@ -15,7 +15,7 @@ export function drillRoutes(drills: Drills, node: string): Routes {
       const { store, snapshot } = request;
       const by = askerOf(asked, node, request.by);
       return eventReply(asked.signal, async (tell: (event: DrillEvent) => void, signal) => {
-        await drills.ofStore({ store, snapshot, by }, signal, tell);
+        await drills.ofStore({ store, snapshot, by, withApiServer: asked.query.has(apiServerQuery) }, signal, tell);
       });
     },
 
@@ -25,7 +25,7 @@ export function drillRoutes(drills: Drills, node: string): Routes {
       const plain = readBlocks(asked.bytes(), { what: 'the snapshot', node });
       return Promise.resolve(
         eventReply(asked.signal, async (tell: (event: DrillEvent) => void, signal) => {
-          await drills.uploaded({ manifest, plain, by }, signal, tell);
+          await drills.uploaded({ manifest, plain, by, withApiServer: asked.query.has(apiServerQuery) }, signal, tell);
         }),
       );
     },

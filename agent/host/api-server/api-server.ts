@@ -61,7 +61,7 @@ function ignoreFailure(thrown: unknown): undefined {
 }
 
 /** Also handles `hyperkube kube-apiserver`, and log wrappers that have flags of their own. */
-function flagsOf(argv: readonly string[]): EtcdOptions {
+export function flagsOf(argv: readonly string[]): EtcdOptions {
   const own = argv.slice(argv.findLastIndex((word) => posix.basename(word) === program) + 1);
   const first = own.findIndex((word) => word.startsWith('-'));
   const words = first === -1 ? [] : own.slice(first);

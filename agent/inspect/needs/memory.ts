@@ -1,16 +1,14 @@
 import { refusal, type Failure } from '../../../core/failure.ts';
 import { formatSize } from '../../../core/files/format-size.ts';
-import type { HostNode } from '../../host/fs/root.ts';
+import type { HostNode, HostRoot } from '../../host/fs/root.ts';
 
 /** etcd and its tools map the database, so the kernel can reclaim most of what they use. This is what they need whatever its size. */
 const leastBytes = 64 * 1024 ** 2;
 
 /** Refuses to start one of etcd's programs on a node where that would make the kernel kill something, possibly etcd itself. */
 export async function checkMemory({ root, node }: HostNode): Promise<Failure[]> {
-  const meminfo = (await root.readTextIfThere('/proc/meminfo').catch(() => undefined)) ?? '';
-  const bytesOf = (field: string) => 1024 * Number(new RegExp(`^${field}: +(\\d+) kB`, 'm').exec(meminfo)?.[1]);
-  const availableBytes = bytesOf('MemAvailable') + (bytesOf('SwapFree') || 0);
-  if (Number.isNaN(availableBytes) || availableBytes >= leastBytes) return [];
+  const availableBytes = await availableMemory(root);
+  if (availableBytes === undefined || availableBytes >= leastBytes) return [];
   return [
     refusal({
       reason: 'no-memory',
@@ -20,4 +18,12 @@ export async function checkMemory({ root, node }: HostNode): Promise<Failure[]> 
       next: `on ${node}: ps aux --sort=-rss | head shows what uses it`,
     }),
   ];
+}
+
+/** In bytes, including swap. Undefined if the kernel doesn't say. */
+export async function availableMemory(root: HostRoot): Promise<number | undefined> {
+  const meminfo = (await root.readTextIfThere('/proc/meminfo').catch(() => undefined)) ?? '';
+  const bytesOf = (field: string) => 1024 * Number(new RegExp(`^${field}: +(\\d+) kB`, 'm').exec(meminfo)?.[1]);
+  const availableBytes = bytesOf('MemAvailable') + (bytesOf('SwapFree') || 0);
+  return Number.isNaN(availableBytes) ? undefined : availableBytes;
 }

@@ -16,6 +16,7 @@ export const drill = defineCommand({
   flags: {
     '--rebuild':
       'Only check that the snapshot and its recovery bundle have everything to rebuild the cluster on new machines',
+    '--api-server': "Also check that the node's kube-apiserver lists every resource and decrypts every Secret",
     ...identityFlag,
     ...sourceStoreFlag,
     '--node <name>': 'Node to restore on; default: a node with a healthy member',

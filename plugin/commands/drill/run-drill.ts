@@ -1,9 +1,7 @@
-import { drillEvent, type DrillEvent, type DrillReport } from '../../../core/backup/drill-messages.ts';
+import { apiServerQuery, drillEvent, type DrillEvent, type DrillReport } from '../../../core/backup/drill-messages.ts';
 import { backupPath, drillManifestHeader } from '../../../core/backup/paths.ts';
 import { exitCode, Failure, type ExitCode } from '../../../core/failure.ts';
-import { piecesOf } from '../../../core/protocol/block-buffers.ts';
-import { writeBlocks } from '../../../core/protocol/block-writer.ts';
-import { failureFrom, failureToRecord } from '../../../core/protocol/failure-record.ts';
+import { failureFrom } from '../../../core/protocol/failure-record.ts';
 import { readManifest } from '../../../core/snapshot/manifest.ts';
 import { parseStoreUrl } from '../../../core/store/parse-store-url.ts';
 import { savedKeyFiles, usualHolder } from '../../connect/agent/access-directory.ts';
@@ -22,6 +20,7 @@ import { parseSnapshotPlace } from '../../snapshot-source/store/place.ts';
 import { findStore, once, type FoundStore, type StoreParts } from '../../snapshot-source/store/reach-store.ts';
 import type { DrillFlags } from './flags.ts';
 import { reportDamage } from './report-damage.ts';
+import { uploadOf } from './upload.ts';
 
 const doing: Readonly<Record<Extract<DrillEvent, { event: 'progress' }>['part'], string>> = {
   fetch: 'fetching it',
@@ -30,6 +29,7 @@ const doing: Readonly<Record<Extract<DrillEvent, { event: 'progress' }>['part'],
   start: 'starting a temporary etcd',
   compare: 'comparing revision, keys and hash',
   sample: 'reading a sample of its objects',
+  list: 'listing every resource through a scratch API server',
 };
 
 /** `drill`: the node reads the backup from the store if it can. Otherwise this machine opens and uploads it. */
@@ -43,21 +43,31 @@ export async function runDrill(options: CommandInput<DrillFlags> & { readonly sn
   const reach = await parts.open();
   const node = flags.node === undefined ? await memberFrom(reach, undefined, signal) : nodeNamed(reach, flags.node);
   const found = place.kind === 'file' ? undefined : await findStore(place.place, parts);
+  const query = flags.apiServer === true ? `?${apiServerQuery}` : '';
   const fromHere = () =>
-    uploaded(given, { flags, parts, reach, node, progress }).catch(async (thrown: unknown) => {
+    uploaded(given, { flags, parts, reach, node, progress, query }).catch(async (thrown: unknown) => {
       if (found !== undefined) await reportDamage(thrown, { reach, store: found.choice, signal });
       throw thrown;
     });
   const report =
     place.kind === 'file' || found === undefined || isForeign(place.name) || !isForTheNode(found, flags)
       ? await fromHere()
-      : await stored(found, place.name, { reach, node, progress, signal }).catch(async (thrown: unknown) => {
+      : await stored(found, place.name, { reach, node, progress, query, signal }).catch(async (thrown: unknown) => {
           // Nodes never get the key. Decrypt on this machine, with a saved key or one that the user enters.
           if (!(thrown instanceof Failure) || thrown.reason !== 'seal-identity-needed') throw thrown;
           if (terminal.canAsk || (await savedKeyFiles()).length > 0) return await fromHere();
           throw identityNeeded(thrown);
         });
   progress.end();
+  if (flags.apiServer === true && report.listed === undefined)
+    throw new Failure({
+      reason: 'unknown-request',
+      what: 'the snapshot restores, but this agent is too old for --api-server',
+      node: node.name,
+      next: "kubectl etcd install updates the agents to the plugin's version",
+    });
+  for (const resource of report.listed?.unchecked ?? [])
+    terminal.note(`warning: ${resource} was not checked: it needs its conversion webhook`);
   for (const { name, why } of report.skipped ?? []) terminal.note(`warning: skipping ${name}, which is newer: ${why}`);
   if (format === 'json' || format === 'yaml') terminal.print(formatValue({ node: node.name, ...report }, format));
   else terminal.print(lines(report, node.name, context));
@@ -92,6 +102,7 @@ interface Asked {
   readonly reach: Reach;
   readonly node: NodeView;
   readonly progress: Progress;
+  readonly query: string;
 }
 
 async function stored(
@@ -113,18 +124,7 @@ async function uploaded(
   const { sizeBytes, sha256 } = await readSnapshotFacts(local.file, { title: local.title, progress, signal });
   const manifest = await readManifest(local.file);
   progress.wait(`sending it to ${node.name}`);
-  async function* read(): AsyncGenerator<Buffer, void, undefined> {
-    let doneBytes = 0;
-    for await (const piece of piecesOf(local.file)) {
-      yield piece;
-      progress.bytes((doneBytes += piece.length), sizeBytes);
-    }
-  }
-  const bytes = writeBlocks(read(), {
-    compression: 'zstd',
-    end: () => ({ lengthBytes: sizeBytes, sha256 }),
-    failure: (thrown) => failureToRecord(thrown, 'this machine'),
-  });
+  const bytes = uploadOf(local.file, { sizeBytes, sha256 }, progress);
   const headers =
     manifest === undefined
       ? {}
@@ -140,10 +140,11 @@ async function follow({
   progress,
   signal,
   target,
+  query,
   send,
 }: Asked & { readonly signal: AbortSignal; readonly target: string; readonly send: Sent }): Promise<DrillReport> {
   using session = await openSession(reach, node, signal);
-  const { bytes } = await session.stream(target, signal, send);
+  const { bytes } = await session.stream(`${target}${query}`, signal, send);
   let part = '';
   for await (const event of jsonLines(bytes, drillEvent, { what: "the agent's drill report", node: node.name })) {
     if (event.event === 'done') return event.report;
@@ -156,13 +157,18 @@ async function follow({
 }
 
 function lines(report: DrillReport, node: string, { terminal }: CommandContext): string {
-  const { snapshot, from, revision, keys, sampledObjects, parts, tookMs, etcdVersion } = report;
+  const { snapshot, from, revision, keys, sampledObjects, parts, tookMs, etcdVersion, listed } = report;
   const columns = [
     { header: 'part', cell: ({ part }: DrillReport['parts'][number]) => part },
     { header: 'took', cell: (each: DrillReport['parts'][number]) => formatDuration(each.tookMs) },
   ];
   return [
     `${snapshot} restores: revision ${revision}, ${keys} keys, ${sampledObjects} objects read   ${formatDuration(tookMs)} on ${node}, etcd ${etcdVersion}`,
+    ...(listed === undefined
+      ? []
+      : [
+          `The API server lists ${listed.objects} objects of ${listed.resources} resources, including ${listed.secrets} Secrets.`,
+        ]),
     ...(from === 'uploaded' ? ['It was opened and checked on this machine, then sent to the node.'] : []),
     '',
     ...renderTable(columns, parts, { paint: terminal.paint }),

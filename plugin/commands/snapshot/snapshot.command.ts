@@ -7,6 +7,7 @@ import { importSnapshot } from './import.command.ts';
 import { keys } from './keys.command.ts';
 import { list } from './list.command.ts';
 import { objects } from './objects.command.ts';
+import { open } from './open/open.command.ts';
 import { prune } from './prune.command.ts';
 import { putBack } from './put-back/put-back.command.ts';
 import { save } from './save/save.command.ts';
@@ -33,6 +34,7 @@ export const snapshot = defineGroup({
     objects,
     formerName('ls', objects),
     get,
+    open,
     putBack,
     keys,
     usage,

@@ -56,6 +56,7 @@ const snapshots: readonly Step[] = [
   ['snapshot status kubernetes.db.bz2', 0, /HASH +1c2207de/],
   ['snapshot save sealed.db.zst.age --encrypt-to {recipient}', 0, /Saved/],
   ['snapshot verify sealed.db.zst.age --identity key.txt', 0, /intact/],
+  ['snapshot open now.db --idle soon', 2, /--idle takes a duration/],
   ['drill now.db', 0, /now\.db restores/],
   ['drill now.db --rebuild', 1, /no recovery bundle/],
   ['bundle show bundle.tar.zst.age --identity bundle-key.txt', 0, /ca\.crt/],
@@ -148,5 +149,6 @@ export const steps: readonly Step[] = [...reading, ...keys, ...snapshots, ...sto
 
 /** Lazily loaded parts that no step can reach, and why. The test only loads them. */
 export const onlyLoaded: Readonly<Record<string, string>> = {
+  'agent/backup/open/relay.ts': 'needs a kube-apiserver; test/integration/snapshot-open.test.ts covers it',
   'agent/install/keep.ts': 'installs the agent on the machine that runs it; test/e2e/resident.test.ts covers it',
 };

@@ -1,0 +1,42 @@
+import { once } from 'node:events';
+import { connect } from 'node:net';
+import { pipeline } from 'node:stream';
+import type { ScratchApi } from './scratch-api.ts';
+
+/** Passes the user's connections to a scratch API server, and notices when there have been none for a while. */
+export class Doorway implements Disposable {
+  readonly #api: ScratchApi;
+  readonly #idle = new AbortController();
+  readonly #timer: NodeJS.Timeout;
+  #connections = 0;
+
+  constructor(api: ScratchApi, idleMs: number) {
+    this.#api = api;
+    this.#timer = setTimeout(() => this.#connections === 0 && this.#idle.abort(), Math.min(idleMs, 2 ** 31 - 1));
+  }
+
+  /** Resolves when nobody has been connected for the idle time. Rejects if the server stops first. */
+  async untilIdle(): Promise<void> {
+    const over = AbortSignal.any([this.#api.signal, this.#idle.signal]);
+    if (!over.aborted) await once(over, 'abort');
+    this.#api.signal.throwIfAborted();
+  }
+
+  /** Carries one connection. TLS runs from the user's client to the API server, so the bytes are opaque here. */
+  async *carry(sent: AsyncIterable<Buffer>, signal: AbortSignal): AsyncGenerator<Buffer, void, undefined> {
+    const socket = connect({ path: this.#api.socketPath, signal });
+    this.#connections += 1;
+    try {
+      pipeline(sent, socket, () => undefined);
+      yield* socket as AsyncIterable<Buffer>;
+    } finally {
+      this.#connections -= 1;
+      if (!this.#idle.signal.aborted) this.#timer.refresh();
+    }
+  }
+
+  [Symbol.dispose](): void {
+    this.#idle.abort();
+    clearTimeout(this.#timer);
+  }
+}

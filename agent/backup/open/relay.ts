@@ -1,0 +1,27 @@
+import { spawn } from 'node:child_process';
+import { once } from 'node:events';
+import { connect, createServer } from 'node:net';
+import { join } from 'node:path';
+import { pipeline } from 'node:stream';
+import { killFirst, lowerPriority } from '../../etcd/tools/lower-priority.ts';
+
+/** The port inside the private network, and the socket through which the agent reaches it. */
+export const securePort = 6443;
+export const relaySocket = 'api.sock';
+
+/**
+ * `kubectl-etcd-agent relay FOLDER PROGRAM FLAG...` runs inside the private network. It starts the API server, which can
+ * only listen on TCP, and offers its port as a unix socket in FOLDER. Both end when standard input does, so they can't
+ * outlive the agent.
+ */
+export async function relay([folder = '', program = '', ...flags]: readonly string[]): Promise<number> {
+  // The API server inherits both settings.
+  await Promise.all([killFirst(process.pid), lowerPriority(process.pid)]);
+  await using _listener = createServer((outer) =>
+    pipeline(outer, connect(securePort, '127.0.0.1'), outer, () => undefined),
+  ).listen(join(folder, relaySocket));
+  const server = spawn(program, flags, { cwd: folder, env: {}, stdio: ['ignore', 'ignore', 'inherit'] });
+  process.stdin.on('close', () => server.kill('SIGKILL')).resume();
+  await once(server, 'exit').finally(() => process.stdin.destroy());
+  return 1;
+}

@@ -1,0 +1,88 @@
+import { createHash } from 'node:crypto';
+import { Agent } from 'node:https';
+import * as v from 'valibot';
+import { requestText, type HttpAnswer } from '../../../core/http.ts';
+import { textAt } from '../../../core/kubernetes/fields.ts';
+
+const groupList = v.object({
+  groups: v.array(v.object({ versions: v.array(v.object({ groupVersion: v.string() })) })),
+});
+const resourceList = v.object({
+  resources: v.array(
+    v.object({
+      name: v.string(),
+      kind: v.string(),
+      verbs: v.nullish(v.array(v.string())),
+      storageVersionHash: v.optional(v.string()),
+    }),
+  ),
+});
+const largestAnswerBytes = 64 * 1024 ** 2;
+
+export interface Resource {
+  readonly group: string;
+  readonly plural: string;
+  /** `/api/v1` or `/apis/GROUP/VERSION`. */
+  readonly root: string;
+}
+
+/** A client for a running scratch API server. */
+export class ScratchApi implements Disposable {
+  readonly socketPath: string;
+  readonly token: string;
+  /** The server's self-signed certificates, as PEM. */
+  readonly authority: string;
+  /** Aborted when the server stops, with the reason. */
+  readonly signal: AbortSignal;
+  readonly #agent = new Agent({ keepAlive: true });
+
+  constructor({
+    socketPath,
+    token,
+    authority,
+    signal,
+  }: Pick<ScratchApi, 'socketPath' | 'token' | 'authority' | 'signal'>) {
+    this.socketPath = socketPath;
+    this.token = token;
+    this.authority = authority;
+    this.signal = signal;
+  }
+
+  async get(path: string, accept = 'application/json'): Promise<HttpAnswer> {
+    const { socketPath, token, authority: ca, signal } = this;
+    const headers = { accept, authorization: `Bearer ${token}` };
+    const options = { socketPath, ca, headers, signal, agent: this.#agent, limitBytes: largestAnswerBytes };
+    return await requestText(`https://127.0.0.1${path}`, { ...options, timeout: 70_000 });
+  }
+
+  /**
+   * Every stored resource, once: in the version in which it is stored if that is served, because no conversion webhook
+   * can be reached, and otherwise in the preferred one. Aggregated APIs don't answer, and keep their data elsewhere.
+   */
+  async resources(): Promise<readonly Resource[]> {
+    const { groups } = v.parse(groupList, JSON.parse((await this.get('/apis')).text));
+    const found = new Map<string, Resource>();
+    for (const apiVersion of ['/v1', ...groups.flatMap(({ versions }) => versions.map((each) => each.groupVersion))]) {
+      const [group = ''] = apiVersion.split('/');
+      const root = group === '' ? '/api/v1' : `/apis/${apiVersion}`;
+      const { status, text } = await this.get(root);
+      if (status !== 200) continue;
+      for (const { name, kind, verbs, storageVersionHash } of v.parse(resourceList, JSON.parse(text)).resources) {
+        const hash = createHash('sha256').update(`${apiVersion}/${kind}`).digest().toString('base64', 0, 8);
+        const isBetter = hash === storageVersionHash || !found.has(`${name}.${group}`);
+        if (isBetter && verbs?.includes('watch') === true) found.set(`${name}.${group}`, { group, plural: name, root });
+      }
+    }
+    return [...found.values()];
+  }
+
+  [Symbol.dispose](): void {
+    this.#agent.destroy();
+  }
+}
+
+/** The API server's own words for a request that failed. */
+export function refusalOf({ status, text }: HttpAnswer): string {
+  const message = text.startsWith('{') ? textAt(JSON.parse(text), 'message') : text.trim();
+  return (message ?? `HTTP ${status}`).slice(0, 400);
+}

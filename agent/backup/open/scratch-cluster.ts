@@ -1,0 +1,87 @@
+import { join } from 'node:path';
+import { refusal } from '../../../core/failure.ts';
+import { formatSize } from '../../../core/files/format-size.ts';
+import type { MemberClient } from '../../etcd/member-client.ts';
+import type { EtcdProgram } from '../../etcd/tools/find-etcd.ts';
+import { withLoneMember } from '../../etcd/tools/lone-member.ts';
+import type { ApiServerProgram } from '../../host/api-server/api-server-program.ts';
+import { isThere } from '../../host/fs/durable.ts';
+import type { HostNode } from '../../host/fs/root.ts';
+import { availableMemory } from '../../inspect/needs/memory.ts';
+import { hideBuckets } from './hide-buckets.ts';
+import { createPrivateNetwork } from './private-network.ts';
+import type { ScratchApi } from './scratch-api.ts';
+import { withScratchServer } from './scratch-server.ts';
+
+/** What etcd and the API server need without any data. */
+const emptyBytes = 384 * 1024 ** 2;
+/** Always left to the real control plane. */
+const reserveBytes = 256 * 1024 ** 2;
+/** The name and URLs of the scratch member; the URLs are never dialled. */
+export const scratchMember = { name: 'drill', peerUrls: ['http://127.0.0.1:2380'] } as const;
+
+export interface ScratchCluster extends HostNode {
+  readonly etcd: EtcdProgram;
+  readonly apiServer: ApiServerProgram;
+  /** A directory that only root can access. The caller deletes it. */
+  readonly folder: string;
+  /** Restored data, which is changed; or a path that doesn't exist, for an empty etcd. */
+  readonly dataDir: string;
+  /** Called before the API server starts. */
+  readonly fill?: (client: MemberClient) => Promise<void>;
+  readonly signal: AbortSignal;
+}
+
+/**
+ * Runs an etcd and a read-only API server at low priority, in a network of their own. Stops them if the node runs short of
+ * memory. Both have exited when this returns.
+ */
+export async function withScratchCluster<Result>(
+  cluster: ScratchCluster,
+  use: (api: ScratchApi) => Promise<Result>,
+): Promise<Result> {
+  const { etcd, apiServer, folder, dataDir, root, node } = cluster;
+  const database = join(dataDir, 'member/snap/db');
+  if (await isThere(database)) await hideBuckets(database);
+  using network = await createPrivateNetwork(cluster);
+  const starved = new AbortController();
+  using _watch = setInterval(() => {
+    requireMemory(reserveBytes, cluster).catch((thrown: unknown) => starved.abort(thrown));
+  }, 1_000);
+  const signal = AbortSignal.any([cluster.signal, starved.signal]);
+  return await withLoneMember(
+    {
+      ...scratchMember,
+      data: 'built',
+      program: { ...etcd, argvPrefix: [...network.enter, ...etcd.argvPrefix] },
+      dataDir,
+      walDir: undefined,
+      clientUrls: ['http://127.0.0.1:2379'],
+      folder,
+      isPatient: true,
+      next: `check the snapshot with kubectl etcd snapshot verify, and the disk and memory of ${node}`,
+      signal,
+    },
+    async (client) => {
+      await cluster.fill?.(client);
+      return await withScratchServer({ program: apiServer, network, folder, root, node, signal }, use);
+    },
+  );
+}
+
+/** The API server caches all pods and Secrets, which take more space decoded than stored. @throws {Failure} `no-memory`. */
+export async function requireMemoryFor(databaseBytes: number, host: HostNode): Promise<void> {
+  await requireMemory(reserveBytes + emptyBytes + 2 * databaseBytes, host);
+}
+
+async function requireMemory(neededBytes: number, { root, node }: HostNode): Promise<void> {
+  const availableBytes = await availableMemory(root);
+  if (availableBytes === undefined || availableBytes >= neededBytes) return;
+  throw refusal({
+    reason: 'no-memory',
+    what: 'not enough memory for a scratch API server beside the real one',
+    node,
+    why: `${formatSize(neededBytes)} must be available, but only ${formatSize(availableBytes)} is`,
+    next: 'use another node; kubectl etcd snapshot get reads objects without an API server',
+  });
+}

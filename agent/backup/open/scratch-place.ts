@@ -1,0 +1,102 @@
+import { randomBytes } from 'node:crypto';
+import { readdir, rm } from 'node:fs/promises';
+import { join, posix } from 'node:path';
+import { setTimeout as sleep } from 'node:timers/promises';
+import { Failure, refusal } from '../../../core/failure.ts';
+import { findEtcd } from '../../etcd/tools/find-etcd.ts';
+import type { FindToolOptions } from '../../etcd/tools/find-tool.ts';
+import { endLoneMember } from '../../etcd/tools/lone-member.ts';
+import {
+  findApiServerProgram,
+  scratchFolder,
+  type ApiServerProgram,
+} from '../../host/api-server/api-server-program.ts';
+import { makeFolders } from '../../host/fs/durable.ts';
+import type { Operations } from '../../operation/operations.ts';
+import type { ScratchCluster } from './scratch-cluster.ts';
+
+const dataName = 'kubectl-etcd-open';
+const mostAtOnce = 3;
+const copyEveryMs = 10 * 60_000;
+
+/** Provides the programs and a folder for this node's scratch clusters, and cleans up after them. */
+export class ScratchPlace {
+  readonly #operations: Operations;
+  readonly #ended: AbortSignal;
+  readonly #base: string;
+  readonly #inUse = new Set<string>();
+
+  /** @param ended aborted when the agent shuts down. */
+  constructor(operations: Operations, ended: AbortSignal) {
+    this.#operations = operations;
+    this.#ended = ended;
+    this.#base = join(operations.parts.configuration.stateDirectory, scratchFolder);
+  }
+
+  /** Removes what a killed agent left behind, then keeps the copy of kube-apiserver current. Never fails. */
+  async keep(): Promise<void> {
+    for (const id of await readdir(this.#base).catch(() => []))
+      if (!this.#inUse.has(id)) await this.#remove(id).catch(() => undefined);
+    if (this.#operations.parts.configuration.processDirectory !== undefined) return;
+    // Wait first: an agent that has just started may be needed for a repair, and the copy takes disk time.
+    for (let waitMs = 60_000; !this.#ended.aborted; waitMs = copyEveryMs)
+      await sleep(waitMs, undefined, { signal: this.#ended, ref: false })
+        .then(() => apiServerOf(this.#operations))
+        .catch(() => undefined);
+  }
+
+  /** Runs `work` with a new folder, which is deleted afterwards. @param asked.etcdVersion default: this node's. */
+  async use(
+    asked: { readonly etcdVersion?: string | undefined; readonly signal: AbortSignal },
+    work: (cluster: ScratchCluster, tools: FindToolOptions) => Promise<void>,
+  ): Promise<void> {
+    const { root, parts } = this.#operations;
+    const { node, stateDirectory } = parts.configuration;
+    if (this.#inUse.size >= mostAtOnce)
+      throw refusal({
+        reason: 'too-many-open',
+        what: `${mostAtOnce} snapshots are already open on this node`,
+        node,
+        next: 'close one, or use another node',
+      });
+    const id = randomBytes(4).toString('hex');
+    const folder = join(this.#base, id);
+    this.#inUse.add(id);
+    try {
+      const nodeState = await this.#operations.nodeState();
+      const program = nodeState.etcd?.program;
+      const version = asked.etcdVersion ?? nodeState.etcdVersion;
+      if (version === undefined)
+        throw new Failure({
+          reason: 'etcd-version-unknown',
+          what: 'cannot tell which etcd version to run',
+          node,
+          why: "this node's etcd has not answered since the agent was installed",
+          next: 'use a node where etcd is running',
+        });
+      const tools = { version, stateDirectory, root, etcdFolder: program && posix.dirname(program) };
+      const [apiServer, etcd] = [await apiServerOf(this.#operations), await findEtcd(tools)];
+      await makeFolders(folder);
+      const signal = AbortSignal.any([asked.signal, this.#ended]);
+      await work({ etcd, apiServer, folder, dataDir: join(folder, dataName), root, node, signal }, tools);
+    } catch (thrown) {
+      if (!this.#ended.aborted) throw thrown;
+      const what = 'the scratch API server was closed because the agent is stopping';
+      throw new Failure({ reason: 'link-lost', what, node, next: 'run the command again' });
+    } finally {
+      await this.#remove(id).finally(() => this.#inUse.delete(id));
+    }
+  }
+
+  async #remove(id: string): Promise<void> {
+    await endLoneMember(join(this.#base, id, dataName), this.#operations.root);
+    await rm(join(this.#base, id), { recursive: true, force: true });
+  }
+}
+
+/** This node's kube-apiserver. @throws {Failure} `no-api-server-program`. */
+export async function apiServerOf({ root, parts }: Operations): Promise<ApiServerProgram> {
+  const { node, stateDirectory, processDirectory } = parts.configuration;
+  const localEtcdUrl = processDirectory === undefined ? undefined : (await parts.etcd.endpoint()).url;
+  return await findApiServerProgram({ root, node, stateDirectory, localEtcdUrl });
+}

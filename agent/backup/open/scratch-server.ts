@@ -1,0 +1,92 @@
+import { spawn } from 'node:child_process';
+import { randomBytes } from 'node:crypto';
+import { once } from 'node:events';
+import { readFile } from 'node:fs/promises';
+import { join } from 'node:path';
+import { setTimeout as sleep } from 'node:timers/promises';
+import { Failure, messageOf } from '../../../core/failure.ts';
+import type { ApiServerProgram } from '../../host/api-server/api-server-program.ts';
+import type { HostNode } from '../../host/fs/root.ts';
+import type { PrivateNetwork } from './private-network.ts';
+import { relaySocket } from './relay.ts';
+import { ScratchApi } from './scratch-api.ts';
+import { prepareFlags } from './server-flags.ts';
+
+const readyWithinMs = 120_000;
+/** These checks fail if some values can't be decrypted, but everything else can still be read. */
+const readyPath = '/readyz?exclude=informer-sync&exclude=kms-providers&exclude=kms-provider-0';
+
+/**
+ * Runs kube-apiserver in the private network, on the etcd whose socket is in `folder`. It has exited when this returns.
+ * @throws {Failure} `scratch-api-server-failed`, with its last words.
+ */
+export async function withScratchServer<Result>(
+  options: HostNode & {
+    readonly program: ApiServerProgram;
+    readonly network: PrivateNetwork;
+    readonly folder: string;
+    readonly signal: AbortSignal;
+  },
+  use: (api: ScratchApi) => Promise<Result>,
+): Promise<Result> {
+  const { program, network, folder, node } = options;
+  const token = randomBytes(32).toString('hex');
+  const flags = await prepareFlags({ ...options, token });
+  const [path = '', ...words] = [...network.enter, ...(await ownCommand()), 'relay', folder, program.path, ...flags];
+  const relay = spawn(path, words, { detached: true, stdio: ['pipe', 'ignore', 'pipe'] });
+  const stopped = new AbortController();
+  let output = '';
+  const stop = (why: string) =>
+    stopped.abort(
+      new Failure({
+        reason: 'scratch-api-server-failed',
+        what: "the node's kube-apiserver cannot run on this data",
+        node,
+        why,
+        next: 'kubectl etcd snapshot get reads objects without an API server',
+      }),
+    );
+  const kill = () => {
+    try {
+      // The whole group: if the relay was killed, the API server is still there.
+      if (relay.pid !== undefined) process.kill(-relay.pid, 'SIGKILL');
+    } catch {
+      // All of it has exited.
+    }
+  };
+  // eslint-disable-next-line own/no-unobserved-promise -- never rejects
+  const ended = once(relay.once('exit', kill), 'close').then(
+    () => stop(lastWords(output)),
+    (thrown: unknown) => stop(String(thrown)),
+  );
+  const signal = AbortSignal.any([options.signal, stopped.signal]);
+  try {
+    relay.stderr.setEncoding('utf8').on('data', (text: string) => (output = (output + text).slice(-64 * 1024)));
+    for (const endMs = performance.now() + readyWithinMs; ; await sleep(100, undefined, { signal })) {
+      const authority = await readFile(join(folder, 'apiserver.crt'), 'utf8').catch(() => '');
+      using api = new ScratchApi({ socketPath: join(folder, relaySocket), token, authority, signal });
+      const answer = await api.get(readyPath).catch((thrown: unknown) => ({ status: 0, text: messageOf(thrown) }));
+      if (answer.status === 200) return await use(api);
+      const waiting = answer.text.match(/^\[-\]\S+/gm)?.join(', ') ?? answer.text.slice(0, 200);
+      if (performance.now() > endMs) stop(`it is not ready after ${readyWithinMs / 1000} s: ${waiting}`);
+    }
+  } catch (thrown) {
+    signal.throwIfAborted();
+    throw thrown;
+  } finally {
+    if (!stopped.signal.aborted || relay.exitCode === null) kill();
+    await ended;
+  }
+}
+
+/** The words that started this agent, without its own arguments. They may begin with a dynamic loader. */
+async function ownCommand(): Promise<readonly string[]> {
+  const words = (await readFile('/proc/self/cmdline', 'utf8')).split('\0').slice(0, -1);
+  return words.slice(0, words.length - (process.argv.length - 2));
+}
+
+function lastWords(output: string): string {
+  const lines = output.split('\n');
+  const fatal = lines.findLast((line) => /^(F\d{4} |Error: |panic: |nsenter: )|"command failed"/.test(line));
+  return fatal?.replace(/^[EF]\d{4} .*?\] /, '').slice(0, 400) ?? 'it stopped, possibly because memory ran out';
+}

@@ -1,0 +1,126 @@
+import { spawn } from 'node:child_process';
+import { once } from 'node:events';
+import { writeFile } from 'node:fs/promises';
+import { openEvent, openPath, type OpenEvent } from '../../../../core/backup/open-messages.ts';
+import { defined } from '../../../../core/defined.ts';
+import { exitCode, Failure, messageOf, wrongUsage, type ExitCode } from '../../../../core/failure.ts';
+import { failureFrom } from '../../../../core/protocol/failure-record.ts';
+import { shell } from '../../../../core/shell.ts';
+import { brokenOff, jsonLines } from '../../../connect/agent/json-lines.ts';
+import { askable, nodeNamed, openWideSession, type Reach } from '../../../connect/agent/reach.ts';
+import type { CommandContext, CommandInput } from '../../../connect/context.ts';
+import { memberFrom } from '../../../inspect/choose-member.ts';
+import { formatValue, parseOutputFormat } from '../../../report/output.ts';
+import { Progress } from '../../../report/progress.ts';
+import { timeFlag } from '../../../report/time-flag.ts';
+import { localSnapshot } from '../../../snapshot-source/local-snapshot.ts';
+import { readSnapshotFacts } from '../../../snapshot-source/snapshot-facts.ts';
+import { PrivateFolder } from '../../../snapshot-source/store/private-folder.ts';
+import { once as onlyOnce } from '../../../snapshot-source/store/reach-store.ts';
+import { uploadOf } from '../../drill/upload.ts';
+import type { OpenFlags } from './flags.ts';
+import { forward } from './forward.ts';
+
+const doing = { restore: 'restoring it into a scratch directory', start: 'starting etcd and the API server' } as const;
+
+/** `snapshot open`: the snapshot stays open on the node for as long as this command's request lasts. */
+export async function runOpen(options: CommandInput<OpenFlags> & { readonly snapshot: string }): Promise<ExitCode> {
+  const { flags, context } = options;
+  const { terminal, signal } = context;
+  const format = parseOutputFormat(flags.output, ['json', 'yaml']);
+  const idleSeconds = timeFlag('--idle', flags.idle);
+  if (flags.shell === true && (format !== 'table' || options.snapshot === '-'))
+    throw wrongUsage({
+      reason: 'wrong-usage',
+      what: '--shell needs standard input and output for the shell',
+      next: 'leave out --shell, or name a file and leave out --output',
+    });
+  const parts = { flags, context, open: onlyOnce(options.open) };
+  using progress = new Progress(terminal, `reading ${options.snapshot}`);
+  await using unpacked = new AsyncDisposableStack();
+  const { file, title } = unpacked.use(await localSnapshot(options.snapshot, { flags, parts, progress }));
+  const facts = await readSnapshotFacts(file, { title, progress, signal });
+  const etcdVersion = facts.manifest?.etcdVersion;
+  const reach = await parts.open();
+  const node = flags.node === undefined ? await anyNode(reach, signal) : nodeNamed(reach, flags.node);
+  const wide = await openWideSession(reach, node, signal);
+  using session = wide.session;
+  await wide.letIn;
+  progress.wait(`sending it to ${node.name}`);
+  const query = { sizeBytes: String(facts.sizeBytes), idleSeconds: String(idleSeconds), ...defined({ etcdVersion }) };
+  const target = `${openPath.snapshot}?${new URLSearchParams(query).toString()}`;
+  const { bytes } = await session.stream(target, signal, { method: 'PUT', bytes: uploadOf(file, facts, progress) });
+  const events = jsonLines(bytes, openEvent, { what: "the agent's reply", node: node.name });
+  const next = async (): Promise<Extract<OpenEvent, { event: 'ready' | 'idle' }>> => {
+    const { value: event } = await events.next();
+    if (event === undefined) throw brokenOff('the connection to the open snapshot', node.name);
+    if (event.event === 'failed') throw failureFrom(event.failure, node.name);
+    if (event.event !== 'progress') return event;
+    progress.state(`on ${node.name}: ${doing[event.part]}`);
+    return await next();
+  };
+  const ready = await next();
+  if (ready.event !== 'ready') throw brokenOff('opening the snapshot', node.name);
+  await unpacked.disposeAsync();
+  progress.end();
+
+  using listener = await forward(session, ready.id);
+  await using folder = await PrivateFolder.create(0);
+  const [kubeconfig, server] = [folder.file('kubeconfig'), `https://127.0.0.1:${listener.port}`];
+  await writeFile(kubeconfig, kubeconfigText(server, ready), { mode: 0o600 });
+  const untilClosed = async () => {
+    await next();
+    terminal.note(`${title} was closed, because no client was connected for ${flags.idle}`);
+  };
+  if (flags.shell === true) {
+    terminal.note(`${title} is open on ${node.name}, read-only. kubectl uses it in this shell; exit closes it.`);
+    const left = new AbortController();
+    // The shell stays, so that nobody goes on typing into one that uses the real cluster.
+    untilClosed().catch((thrown: unknown) => left.signal.aborted || terminal.note(`warning: ${messageOf(thrown)}`));
+    await runShell(kubeconfig, context).finally(() => left.abort());
+    return exitCode.done;
+  }
+  const opened = { snapshot: title, node: node.name, kubeconfig, server };
+  terminal.print(format === 'table' ? `${shell`export KUBECONFIG=${kubeconfig}`}\n` : formatValue(opened, format));
+  await terminal.flush();
+  terminal.note(`${title} is open on ${node.name}, read-only. Use it from another terminal; Ctrl-C closes it.`);
+  await untilClosed().catch((thrown: unknown) => {
+    if (!signal.aborted) throw thrown;
+  });
+  return exitCode.done;
+}
+
+/** A snapshot can also be opened while no member is healthy. */
+async function anyNode(reach: Reach, signal: AbortSignal) {
+  return await memberFrom(reach, undefined, signal).catch((thrown: unknown) => {
+    const [first] = askable(reach);
+    if (first === undefined || signal.aborted) throw thrown;
+    return first;
+  });
+}
+
+function kubeconfigText(server: string, { token, authority }: Record<'token' | 'authority', string>): string {
+  const name = 'snapshot';
+  const cluster = { server, 'certificate-authority-data': Buffer.from(authority).toString('base64') };
+  const config = {
+    apiVersion: 'v1',
+    kind: 'Config',
+    clusters: [{ name, cluster }],
+    users: [{ name, user: { token } }],
+    contexts: [{ name, context: { cluster: name, user: name } }],
+    'current-context': name,
+  };
+  return formatValue(config, 'yaml');
+}
+
+async function runShell(kubeconfig: string, { environment, signal }: CommandContext): Promise<void> {
+  const program = environment['SHELL'] || environment['ComSpec'] || '/bin/sh';
+  const env = { ...environment, KUBECONFIG: kubeconfig };
+  // An interactive shell ignores SIGTERM.
+  const child = spawn(program, { env, stdio: 'inherit', signal, killSignal: 'SIGHUP' });
+  await once(child, 'exit').catch((cause: unknown) => {
+    signal.throwIfAborted();
+    const next = 'set SHELL to a shell that exists, or leave out --shell';
+    throw new Failure({ reason: 'wrong-usage', what: `cannot start ${program}`, why: messageOf(cause), next, cause });
+  });
+}

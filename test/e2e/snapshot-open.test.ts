@@ -1,0 +1,61 @@
+import { afterAll, beforeAll, describe, expect, test } from '@jest/globals';
+import { expectCode } from '../local/expect-code.ts';
+import { eventually } from '../local/local-kubernetes.ts';
+import { openSnapshot } from '../local/open-snapshot.ts';
+import { caseTimeoutMs, openStage, type Stage } from './stage.ts';
+
+describe('snapshot open', () => {
+  let stage: Stage;
+  const open = () =>
+    openSnapshot((argv, meanwhile) => stage.plugin(argv, { meanwhile }), ['before.db', '--node', 'cp1']);
+  const namespacesOf = (kubeconfig: string) => stage.kubectl(`--kubeconfig=${kubeconfig}`, 'get', 'namespaces');
+  const untilNothingIsLeft = () =>
+    eventually(async () => {
+      const left = 'ls /var/lib/kubectl-etcd/open; ls -l /proc/*/cwd 2>/dev/null | grep kubectl-etcd/open; true';
+      expect(await stage.shell('cp1', left)).toBe('');
+    });
+
+  beforeAll(async () => {
+    stage = await openStage();
+    await stage.kubectl('create', 'namespace', 'only-in-backup');
+    expectCode(await stage.plugin(['snapshot', 'save', 'before.db']), 0);
+    await stage.kubectl('delete', 'namespace', 'only-in-backup', '--wait=false');
+  }, caseTimeoutMs);
+  afterAll(() => stage.close());
+
+  test(
+    "serves a backup with the static pod's own program, until Ctrl-C",
+    async () => {
+      await using opened = await open();
+      const kubectl = (...argv: string[]) => stage.kubectl(`--kubeconfig=${opened.kubeconfig}`, ...argv);
+      expect(await namespacesOf(opened.kubeconfig)).toMatch(/only-in-backup +Active/);
+      expect(await kubectl('get', 'pods', '-A')).toContain('kube-apiserver-cp1');
+      await expect(kubectl('delete', 'node', 'cp1')).rejects.toThrow(/Forbidden/);
+      await expect(kubectl('logs', '-n', 'kube-system', 'etcd-cp1')).rejects.toThrow(/network is unreachable/);
+      expectCode(await opened.interrupt(), 0);
+      await untilNothingIsLeft();
+    },
+    caseTimeoutMs,
+  );
+
+  test(
+    'disappears when the agent is killed',
+    async () => {
+      await using opened = await open();
+      await stage.shell('cp1', 'systemctl kill --kill-who=main --signal=KILL kubectl-etcd-agent');
+      expectCode(await opened.ended, 1);
+      await untilNothingIsLeft();
+      await stage.untilWell();
+    },
+    caseTimeoutMs,
+  );
+
+  test(
+    'a drill lists every resource',
+    async () => {
+      const { stdout } = expectCode(await stage.plugin(['drill', 'before.db', '--api-server']), 0);
+      expect(stdout).toMatch(/The API server lists \d{3,} objects/);
+    },
+    caseTimeoutMs,
+  );
+});
