@@ -8,6 +8,7 @@ import { silentMember } from '../etcd/silent-member.ts';
 import { etcdMeant } from '../serve/routes.ts';
 import type { Routes } from '../serve/server.ts';
 import { inspectNode, inspectOtherEtcd, type InspectionParts } from './inspect-node.ts';
+import { remainsRoutes } from './remains.ts';
 
 /** etcd hashes about 200 MB per second. The caller decides whether that is worth the wait. */
 const hashWithinMs = 10 * 60_000;
@@ -16,6 +17,8 @@ const hashWithinMs = 10 * 60_000;
 export function inspectionRoutes(parts: InspectionParts): Routes {
   const { node } = parts.operations;
   return {
+    ...remainsRoutes(parts.etcd, parts.operations),
+
     [detailsPath]: async ({ query }) => {
       const wanted = query.get(etcdQuery);
       if (wanted === null) return { json: await inspectNode(parts) };

@@ -39,6 +39,8 @@ export const smallestMetaPage = pageHeadBytes + metaBytes;
 export interface Metas {
   /** The valid meta with the latest transaction. */
   readonly current: Meta | undefined;
+  /** The other meta, if it is valid too. */
+  readonly older: Meta | undefined;
   /** bbolt writes both metas, so an invalid one is damage, although the database can be read through the other. */
   readonly bad: readonly BadMeta[];
 }
@@ -59,8 +61,8 @@ export async function readMetas(source: RandomAccess): Promise<Metas> {
   }
   const read = [first, ...(second === undefined ? [] : [second])];
   const good = read.flatMap((meta) => ('why' in meta ? [] : [meta]));
-  const [current] = good.sort((a, b) => (b.transaction > a.transaction ? 1 : -1));
-  return { current, bad: read.filter((meta) => 'why' in meta) };
+  const [current, older] = good.sort((a, b) => (b.transaction > a.transaction ? 1 : -1));
+  return { current, older, bad: read.filter((meta) => 'why' in meta) };
 }
 
 async function readMeta(source: RandomAccess, page: number, offset: number): Promise<Meta | BadMeta> {

@@ -22,7 +22,7 @@ export async function* writeDatabase(
   pageBytes: number,
 ): AsyncGenerator<Buffer, Buffer, undefined> {
   const writer = new PageWriter(pageBytes);
-  const heads: { readonly name: Buffer; readonly head: Buffer }[] = [];
+  const roots = new Map<string, number | undefined>();
   for await (const { name, leaves, isWanted } of buckets) {
     for await (const pages of leaves)
       for (const page of pages) {
@@ -34,9 +34,23 @@ export async function* writeDatabase(
             );
         if (writer.isBlockFull) yield writer.take();
       }
-    heads.push({ name: Buffer.from(name), head: bucketHead(writer.endTree()) });
+    roots.set(name, writer.endTree());
   }
-  for (const { name, head } of heads) writer.add(Buffer.concat([name, head]), name.length, bucketElementFlag);
+  return yield* endDatabase(writer, roots);
+}
+
+/**
+ * Writes the list of buckets and the freelist.
+ * @param roots each bucket's root page, sorted by name.
+ * @returns the two meta pages.
+ */
+export function* endDatabase(
+  writer: PageWriter,
+  roots: ReadonlyMap<string, number | undefined>,
+): Generator<Buffer, Buffer, undefined> {
+  const { pageBytes } = writer;
+  for (const [name, page] of roots)
+    writer.add(Buffer.concat([Buffer.from(name), bucketHead(page)]), Buffer.byteLength(name), bucketElementFlag);
   const root = writer.endTree();
   if (root === undefined) throw new Error('a database without buckets');
   const freelist = writer.emptyFreelist();

@@ -46,6 +46,17 @@ const knownFields = v.object({
   confirmed: v.union([v.object({ revision: count }), v.object({ unconfirmed: v.string() })]),
   /** Set if the user named a member that was not known to belong to the cluster. Holds the reason. */
   outside: v.optional(v.string()),
+  /** Set if it was built from damaged files. Counts its keys by how certain they are. */
+  salvaged: v.optional(
+    v.object({
+      isExact: v.boolean(),
+      mayLackOthers: v.boolean(),
+      exact: count,
+      possiblyStale: count,
+      possiblyDeleted: count,
+      lost: count,
+    }),
+  ),
   /** Other etcd instances on the node whose data is not included, usually the one for events. */
   without: v.optional(v.array(v.string())),
   /** Distinct keys at the last revision; absent if they were not counted. */

@@ -31,6 +31,7 @@ import { operation } from './operation/operation.command.ts';
 import { rebuild } from './rebuild/rebuild.command.ts';
 import { recover } from './recover/recover.command.ts';
 import { restore } from './restore/restore.command.ts';
+import { salvage } from './salvage/salvage.command.ts';
 import { schedule } from './schedule/schedule.command.ts';
 import { snapshot } from './snapshot/snapshot.command.ts';
 import { status } from './status/status.command.ts';
@@ -42,7 +43,7 @@ import { version } from './version/version.command.ts';
 const tasks: Readonly<Record<string, readonly CommandDefinition[]>> = {
   'Get started:': [install, status, doctor],
   'Back up:': [snapshot, store, schedule, drill, bundle],
-  'Recover:': [restore, recover, rebuild, member, operation, kept],
+  'Recover:': [restore, recover, salvage, rebuild, member, operation, kept],
   'Read and change keys:': [get, ls, usage, watch, put, del],
   'Maintain etcd:': [top, check, defrag, compact, alarm, config, certs, logs],
   'Manage the plugin and its agents:': [access, completion, version, uninstall],

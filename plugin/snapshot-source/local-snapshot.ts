@@ -48,6 +48,8 @@ export async function localSnapshot(
     readonly refused?: Refused;
     /** Pass these to share keys with another decryption. Default: from the flags. */
     readonly identities?: Identities;
+    /** Leave a member's database as it is, without replaying its log. */
+    readonly asStored?: boolean;
   },
 ): Promise<LocalSnapshot> {
   const { flags, parts, progress } = options;
@@ -58,7 +60,10 @@ export async function localSnapshot(
   if (place.kind === 'file') {
     const input = await findInput(place.file, parts.context);
     const verdict = input.kind === 'file' ? await verdictOn(input.file, { parts, progress, refused }) : undefined;
-    return { ...(await openInput(input, { identities, progress, terminal, signal })), verdict };
+    return {
+      ...(await openInput(input, { identities, progress, terminal, signal, asStored: options.asStored })),
+      verdict,
+    };
   }
 
   progress.wait('connecting to the store');

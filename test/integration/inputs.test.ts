@@ -59,12 +59,12 @@ describe('snapshots', () => {
   });
 
   test.each(['data', 'data/member/', 'data/member/snap', 'data/member/snap/db', 'member.tar.gz'])(
-    'reads %s and reports the log entries that its database lacks',
+    'reads %s with the writes that are only in its log',
     async (given) => {
       const { stdout, stderr } = done(await plugin('snapshot', 'keys', given));
       expect(stdout).toContain('/early');
-      expect(stdout).not.toContain('/late');
-      expect(stderr).toMatch(/write-ahead log is ignored\s+the log has 3 entries beyond the database/);
+      expect(stdout).toContain('/late3');
+      expect(stderr).toContain('its write-ahead log was replayed');
       expect(stderr).not.toContain('still running');
     },
   );

@@ -25,6 +25,9 @@ export function planLines(shown: {
   return asText([
     `Restore ${file} (revision ${revision}${age}, ${liveKeys} keys, ${formatSize(sizeBytes)}) to ${plan.nodes.join(', ')} of ${plan.cluster.name}`,
     '  the API server and etcd will be down; nothing stops until every node is ready',
+    ...(manifest?.salvaged?.isExact === false
+      ? ['  it was salvaged from damaged files: some objects are uncertain or lost']
+      : []),
     ...leftOutLines(plan),
     '',
     ...phaseTable(plan).map((line) => `  ${line}`),

@@ -20,6 +20,7 @@ export const get = defineCommand({
     '--show-managed-fields': 'Include managedFields',
     '--via-server': 'Let the API server decode unknown fields, using a dry run that stores nothing',
     ...revisionFlag,
+    ...salvageFlag,
     ...noIndexFlag,
     ...etcdPrefixFlag,
     '-o, --output <format>': {

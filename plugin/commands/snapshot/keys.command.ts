@@ -1,6 +1,7 @@
 import type { KeysFlags } from '../../snapshot-source/flags.ts';
 import { defineCommand, type Given } from '../command.ts';
 import { outputFlag } from '../flags.ts';
+import { salvageFlag } from '../salvage/salvage-flag.ts';
 import { noIndexFlag, revisionFlag, snapshotArgument, snapshotFlags } from './shared-flags.ts';
 
 export const keys = defineCommand({
@@ -12,6 +13,7 @@ export const keys = defineCommand({
     ...snapshotFlags,
     '--values': 'Include the values: text as it is, everything else in base64',
     ...revisionFlag,
+    ...salvageFlag,
     ...noIndexFlag,
     ...outputFlag('json, one object per line, with revisions, lease and size'),
   },

@@ -1,6 +1,7 @@
 import type { ReadFlags } from '../../snapshot-source/flags.ts';
 import { defineCommand, type Given } from '../command.ts';
 import { outputFlag } from '../flags.ts';
+import { salvageFlag } from '../salvage/salvage-flag.ts';
 import { etcdPrefixFlag, noIndexFlag, revisionFlag, snapshotArgument, snapshotFlags } from './shared-flags.ts';
 
 export const objects = defineCommand({
@@ -13,6 +14,7 @@ export const objects = defineCommand({
     '-n, --namespace <name>': 'List only this namespace; default: all',
     '-A, --all-namespaces': 'List all namespaces',
     ...revisionFlag,
+    ...salvageFlag,
     ...noIndexFlag,
     ...etcdPrefixFlag,
     ...outputFlag('json, yaml or name'),

@@ -27,7 +27,7 @@ async function verdictOn({ given, flags, context, open }: Parameters<typeof runV
   const { terminal, signal } = context;
   using fetching = new Progress(terminal, `reading ${given}`);
   const parts = { flags, context, open: once(open) };
-  await using local = await localSnapshot(given, { flags, parts, progress: fetching });
+  await using local = await localSnapshot(given, { flags, parts, progress: fetching, asStored: true });
   fetching.end();
   const { file, title } = local;
   await using source = await openFile(file);

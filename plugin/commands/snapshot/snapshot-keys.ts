@@ -8,9 +8,12 @@ import { Progress } from '../../report/progress.ts';
 import { openSnapshot, type SnapshotToRead } from '../../snapshot-source/open-snapshot.ts';
 import { createdAt, createdText, type KeyReader, type KeyWithValue, type ListedKey } from '../keys/reader.ts';
 import { parseRevisionFlag } from '../keys/revision-flag.ts';
+import { openSalvaged } from '../salvage/open-salvaged.ts';
 import { asNamed, indexFor } from './read-flags.ts';
 
-type Options = SnapshotToRead & { readonly flags: { readonly revision?: string; readonly index: boolean } };
+type Options = SnapshotToRead & {
+  readonly flags: { readonly revision?: string; readonly index: boolean; readonly salvage?: boolean };
+};
 
 /** Reads keys from a snapshot. @throws {Failure} as `openSnapshot`, and as `readKeys` while reading. */
 export class SnapshotKeys implements KeyReader, AsyncDisposable {
@@ -23,7 +26,7 @@ export class SnapshotKeys implements KeyReader, AsyncDisposable {
   static async open(options: Options): Promise<SnapshotKeys> {
     const revision = parseRevisionFlag(options.flags.revision);
     await using undo = new AsyncDisposableStack();
-    const source = undo.use(await openSnapshot(options));
+    const source = undo.use(await (options.flags.salvage === true ? openSalvaged(options) : openSnapshot(options)));
     const keys = new SnapshotKeys(source, await openDatabase(source), options, revision);
     undo.move();
     return keys;

@@ -1,5 +1,5 @@
-/** A member's database lags behind its write-ahead log. Only the database is read, so the user is told what is left out. */
-import { readdir, rm } from 'node:fs/promises';
+/** A member's database lags behind its write-ahead log. If the log isn't replayed, the user is told what is left out. */
+import { readdir } from 'node:fs/promises';
 import { join, posix } from 'node:path';
 import { Failure, orFailure } from '../../../core/failure.ts';
 import type { TarEntry } from '../../../core/files/archive/read-tar.ts';
@@ -12,7 +12,6 @@ import { createPartFile } from '../create-part-file.ts';
 /** A segment is 64 MB, and may exceed that by one large request. */
 const largestSegmentBytes = 256 * 1024 ** 2;
 
-/** @param options.logFolder needs to hold only the newest segment. */
 export async function ignoredLogWarning(options: {
   readonly title: string;
   readonly database: string;
@@ -25,11 +24,11 @@ export async function ignoredLogWarning(options: {
     beyond === undefined || beyond instanceof Failure
       ? 'the latest writes may be missing'
       : `the log has ${beyond} ${beyond === 1 ? 'entry' : 'entries'} beyond the database, so the latest writes may be missing`;
-  return `${warning}\n  ${lost}\n  to keep them, use kubectl etcd snapshot save while etcd runs, or kubectl etcd recover if quorum is lost`;
+  return `${warning}\n  ${lost}\n  to keep them, use kubectl etcd snapshot save while etcd runs, or else kubectl etcd salvage`;
 }
 
 /** @returns undefined if the count can't be determined. */
-async function entriesBeyond(database: string, folder: string): Promise<number | undefined> {
+export async function entriesBeyond(database: string, folder: string): Promise<number | undefined> {
   const files = await readdir(folder).catch(() => []);
   const { last } = await readWal({ name: folder, files, open: (file) => openFile(join(folder, file)) }, { newest: 1 });
   // A new segment has no entries yet, but its name shows where the previous one ended.
@@ -39,28 +38,22 @@ async function entriesBeyond(database: string, folder: string): Promise<number |
   return consistentIndex === undefined || lastIndex < consistentIndex ? undefined : lastIndex - consistentIndex;
 }
 
-/** Keeps the newest log segment while an archive is streamed. */
+/** Keeps the log segments while an archive is streamed. */
 export class ArchivedLog {
   readonly folder: string;
-  #newest: string | undefined;
+  isSeen = false;
 
   constructor(folder: string) {
     this.folder = folder;
   }
 
-  get isSeen(): boolean {
-    return this.#newest !== undefined;
-  }
-
   async keep({ path, bytes, sizeBytes }: TarEntry): Promise<void> {
     const [segment] = segmentsAmong([posix.basename(path)]);
-    // The names are hexadecimal numbers of equal length.
-    if (segment === undefined || segment.file <= (this.#newest ?? '')) return;
-    if (this.#newest !== undefined) await rm(join(this.folder, this.#newest), { force: true });
-    this.#newest = segment.file;
+    if (segment === undefined) return;
+    this.isSeen = true;
     if (sizeBytes > largestSegmentBytes) return;
-    await using part = await createPartFile(join(this.folder, segment.file), { expectedBytes: 0, replace: false });
+    await using part = await createPartFile(join(this.folder, segment.file), { expectedBytes: 0, replace: true });
     for await (const piece of bytes) await part.write(piece);
-    await part.commit({ replace: false });
+    await part.commit({ replace: true });
   }
 }

@@ -11,9 +11,9 @@ import type { Progress } from '../../report/progress.ts';
 import type { Terminal } from '../../report/terminal.ts';
 import { PrivateFolder } from '../store/private-folder.ts';
 import { unreadable, type Input } from './find-input.ts';
-import { ignoredLogWarning } from './ignored-log.ts';
 import { copyBetweenCommits, isLocked, wasWrittenLately } from './live-database.ts';
 import type { PlainSnapshot } from './plain-snapshot.ts';
+import { withLogReplayed } from './salvaged.ts';
 import { unpack } from './unpack.ts';
 
 interface Parts {
@@ -21,6 +21,8 @@ interface Parts {
   readonly progress: Progress;
   readonly terminal: Terminal;
   readonly signal: AbortSignal;
+  /** Leave a member's database as it is, without replaying its log. */
+  readonly asStored?: boolean | undefined;
 }
 
 /** @throws {Failure} `snapshot-changed` for the data of a busy etcd; the errors of `unpack`. */
@@ -61,7 +63,8 @@ async function memberDatabase(file: string, logFolder: string, parts: Parts): Pr
     });
   }
   if (isRunning) terminal.note(`warning: etcd is still running on ${file}: reading a copy of its last commit`);
-  terminal.note(await ignoredLogWarning({ title: file, database, logFolder }));
+  const member = { title: file, database, logFolder, snap: dirname(file) };
+  database = await withLogReplayed(member, undo, { ...parts, asStored: isRunning || parts.asStored });
   const kept = undo.move();
   return { file: database, title: file, writtenAs: file, [Symbol.asyncDispose]: () => kept.disposeAsync() };
 }

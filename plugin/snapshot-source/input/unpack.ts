@@ -7,8 +7,9 @@ import type { Progress } from '../../report/progress.ts';
 import type { Terminal } from '../../report/terminal.ts';
 import { createPartFile } from '../create-part-file.ts';
 import { PrivateFolder } from '../store/private-folder.ts';
-import { ArchivedLog, ignoredLogWarning } from './ignored-log.ts';
+import { ArchivedLog } from './ignored-log.ts';
 import type { PlainSnapshot } from './plain-snapshot.ts';
+import { withLogReplayed } from './salvaged.ts';
 
 /**
  * Decrypts, decompresses and unpacks a stream into a private folder, and checks it against its manifest.
@@ -22,6 +23,8 @@ export async function unpack(options: {
   readonly identities: Identities;
   readonly progress: Progress;
   readonly terminal: Terminal;
+  readonly signal?: AbortSignal;
+  readonly asStored?: boolean | undefined;
 }): Promise<PlainSnapshot> {
   const { bytes, name, title, manifest, identities, progress, terminal } = options;
   const stored = manifest?.stored;
@@ -47,8 +50,10 @@ export async function unpack(options: {
     throw snapshotAltered(name, 'its unpacked content does not match its manifest');
   await part.commit({ replace: false });
   if (manifest !== undefined) await writeManifest(file, manifest);
-  if (log.isSeen || /(^|\/)snap\/db$/.test(unsealed.found().entry ?? ''))
-    terminal.note(await ignoredLogWarning({ title, database: file, logFolder: log.folder }));
+  const { signal = new AbortController().signal, asStored } = options;
+  const member = { title, database: file, snap: log.folder, logFolder: log.folder };
+  const isMember = log.isSeen || /(^|\/)snap\/db$/.test(unsealed.found().entry ?? '');
+  const replayed = isMember ? await withLogReplayed(member, undo, { progress, terminal, signal, asStored }) : file;
   const kept = undo.move();
-  return { file, title, writtenAs: file, [Symbol.asyncDispose]: () => kept.disposeAsync() };
+  return { file: replayed, title, writtenAs: file, [Symbol.asyncDispose]: () => kept.disposeAsync() };
 }

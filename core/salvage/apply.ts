@@ -1,0 +1,227 @@
+/** Applies a request as etcd does (server/etcdserver/apply and txn), and says whether the outcome had to be guessed. */
+import { possibleWrites } from '../wal/request.ts';
+import type { Comparison, KeyRange, Operation, Put, Request } from '../wal/request.ts';
+import type { Keyspace } from './keyspace.ts';
+import { flag, hashOf, type Change } from './records.ts';
+
+/** Where a put's value is in the log. */
+export type Locate = (value: Buffer) => { readonly file: number; readonly offset: number };
+
+export const alarmType = { noSpace: 1, corrupt: 2 } as const;
+const longestTtlSeconds = 9_000_000_000n;
+const noValue = { create: 0, version: 0, lease: 0n, file: 0, offset: 0, lengthBytes: 0 };
+
+export class Applier {
+  readonly #state: Keyspace;
+  /** Whether `Keyspace.leases` has every lease. */
+  knowsLeases = true;
+  /** Keys that an earlier guess may have left wrong. */
+  readonly unsettled = new Set<number>();
+  /** Set once our revisions may differ from etcd's. */
+  isAdrift = false;
+  isAuthEnabled = false;
+  /** Whether the last request's outcome was a guess. */
+  guessed = false;
+  /** Whether a lease exists, for those that were granted or revoked since entries went missing. */
+  readonly #seenLeases = new Map<bigint, boolean>();
+  /** While adrift: the revision that each key's last update expected. */
+  readonly #expected = new Map<number, number>();
+  #changes = 0;
+
+  constructor(state: Keyspace) {
+    this.#state = state;
+  }
+
+  forgetLeases(): void {
+    this.knowsLeases = false;
+    this.#seenLeases.clear();
+  }
+
+  /** Follows leases, alarms and authentication, which don't depend on the keys. */
+  observe(request: Request): void {
+    const { leases, alarms } = this.#state;
+    if (request.kind === 'authentication') this.isAuthEnabled = request.isEnabled;
+    else if (request.kind === 'alarm')
+      alarms[request.isRaised ? 'add' : 'delete'](`${request.alarm}/${request.member}`);
+    else if (this.#isRaised(alarmType.corrupt)) return;
+    else if (request.kind === 'revoke') {
+      leases.delete(request.lease);
+      this.#seenLeases.set(request.lease, false);
+    } else if (request.kind === 'grant') {
+      const { lease, ttlSeconds } = request;
+      if (lease === 0n || ttlSeconds > longestTtlSeconds || this.#isRaised(alarmType.noSpace)) return;
+      if (!leases.has(lease)) leases.set(lease, ttlSeconds);
+      this.#seenLeases.set(lease, true);
+    }
+  }
+
+  async apply(request: Request, locate: Locate): Promise<void> {
+    const state = this.#state;
+    [this.guessed, this.#changes] = [false, 0];
+    if (this.#isRaised(alarmType.corrupt)) {
+      this.observe(request);
+      return;
+    }
+    if (request.kind === 'compact') {
+      if (request.revision <= state.revision) state.compacted = Math.max(state.compacted, request.revision);
+    } else if (request.kind === 'revoke') {
+      // The lease may have had keys that we don't know.
+      this.guessed = !state.isWhole || this.unsettled.size > 0;
+      this.#delete(state.keysOf(request.lease));
+    } else if (request.kind === 'put' || request.kind === 'delete' || request.kind === 'transaction') {
+      const all = request.kind === 'transaction' ? [...request.success, ...request.failure] : [request];
+      if (this.#isRaised(alarmType.noSpace) && all.some(({ kind }) => kind === 'put')) return;
+      const operations = await this.#chosen(request);
+      if (operations.every((operation) => this.#isValid(operation)))
+        for (const operation of operations)
+          if (operation.kind === 'put') this.#put(operation, locate);
+          else if (operation.kind === 'delete') this.#delete(this.#keysIn(operation));
+    }
+    // etcd checks permissions when it applies an entry, so the log has denied requests too.
+    if (this.isAuthEnabled && request.user !== 'root' && this.#changes > 0) this.guessed = true;
+    const last = state.history.at(-1);
+    if (this.#changes > 0 && last !== undefined) {
+      const change = state.records.get(last);
+      state.records.set(last, { ...change, flags: change.flags | flag.endsRevision });
+    }
+    this.observe(request);
+  }
+
+  /** The keys that a request might change, whatever its comparisons say. */
+  keysAtStake(request: Request): number[] {
+    if (request.kind === 'revoke') return this.#state.keysOf(request.lease);
+    return possibleWrites(request).flatMap((write) =>
+      write.kind === 'put' || write.end === '' ? [this.#state.records.keyOf(write.key)] : this.#keysIn(write),
+    );
+  }
+
+  /** Whether a request would change anything now. */
+  async wouldChange(request: Request): Promise<boolean> {
+    if (request.kind !== 'put' && request.kind !== 'delete' && request.kind !== 'transaction') return false;
+    const operations = await this.#chosen(request);
+    if (!operations.every((operation) => this.#isValid(operation))) return false;
+    return operations.some((each) => each.kind === 'put' || (each.kind === 'delete' && this.#keysIn(each).length > 0));
+  }
+
+  #isKnown(key: number): boolean {
+    return this.#state.isKnown(key) && !this.unsettled.has(key);
+  }
+
+  #isRaised(type: number): boolean {
+    const { alarms } = this.#state;
+    return alarms.size > 0 && [...alarms].some((alarm) => alarm.startsWith(`${type}/`));
+  }
+
+  /** etcd evaluates all comparisons, nested ones included, before it runs any operation. */
+  async #chosen(operation: Operation): Promise<Operation[]> {
+    if (operation.kind !== 'transaction') return [operation];
+    let holds = true;
+    for (const comparison of operation.comparisons) holds &&= await this.#holds(comparison);
+    const chosen: Operation[] = [];
+    for (const each of holds ? operation.success : operation.failure) chosen.push(...(await this.#chosen(each)));
+    return chosen;
+  }
+
+  async #holds(comparison: Comparison): Promise<boolean> {
+    const { target, result, number, key, end } = comparison;
+    const state = this.#state;
+    const keys = this.#keysIn(comparison);
+    if (target === 'mod' && result === 'equal' && end === '' && number > 0n) {
+      const id = state.records.keyOf(key);
+      if (this.isAdrift || !this.#isKnown(id)) return this.#probablyHasRevision(id, Number(number));
+    }
+    if (keys.length === 0) return target !== 'value' && isAsAsked(comparison, sign(-number));
+    for (const change of keys.flatMap((id) => state.live(id) ?? [])) {
+      const { main: mod, create, version, lease } = change;
+      if (target === 'value' && change.flags > flag.endsRevision) this.guessed = true;
+      const order =
+        target === 'value'
+          ? (await state.records.valueOf(change)).compare(comparison.value)
+          : target === undefined
+            ? 0
+            : sign(BigInt({ mod, create, version, lease }[target]) - number);
+      if (!isAsAsked(comparison, order)) return false;
+    }
+    return true;
+  }
+
+  /** A client compares with a revision that it has read. That revision is current unless we know of a later one. */
+  #probablyHasRevision(key: number, revision: number): boolean {
+    this.guessed = true;
+    const last = this.#state.last(key);
+    const expected = this.#expected.get(key);
+    const holds =
+      expected === undefined ? revision >= (last?.main ?? 0) + (last?.version === 0 ? 1 : 0) : revision > expected;
+    if (holds && this.isAdrift) this.#expected.set(key, revision);
+    return holds;
+  }
+
+  #isValid(operation: Operation): boolean {
+    const state = this.#state;
+    if (operation.kind === 'read')
+      return operation.revision <= 0 || (operation.revision <= state.revision && operation.revision >= state.compacted);
+    if (operation.kind !== 'put') return true;
+    const { key, lease, keepsValue, keepsLease } = operation;
+    if ((keepsValue || keepsLease) && this.#keysIn({ key, end: '' }).length === 0) return false;
+    if (lease === 0n) return true;
+    const exists = this.knowsLeases ? state.leases.has(lease) : this.#seenLeases.get(lease);
+    this.guessed ||= exists === undefined;
+    return exists ?? true;
+  }
+
+  #keysIn(range: KeyRange): number[] {
+    const state = this.#state;
+    const { records } = state;
+    if (range.end === '') {
+      const key = records.keyOf(range.key);
+      this.guessed ||= !this.#isKnown(key);
+      return state.live(key) === undefined ? [] : [key];
+    }
+    this.guessed ||= !state.isWhole || this.unsettled.size > 0;
+    return records.keysIn(range).filter((key) => state.live(key) !== undefined);
+  }
+
+  #put({ key: name, value, lease, keepsValue, keepsLease }: Put, locate: Locate): void {
+    const { records } = this.#state;
+    const key = records.keyOf(name);
+    const before = this.#state.live(key);
+    if (this.isAdrift && !this.#expected.has(key)) this.#expected.set(key, before?.main ?? 0);
+    const kept = keepsValue ? before : undefined;
+    const { file, offset } = kept ?? locate(value);
+    this.#push((main) => ({
+      key,
+      file,
+      offset,
+      create: before?.create ?? main,
+      version: (before?.version ?? 0) + 1,
+      lease: keepsLease ? (before?.lease ?? 0n) : lease,
+      lengthBytes: kept?.lengthBytes ?? value.length,
+      hash: kept?.hash ?? hashOf(name, value),
+      flags: (kept?.flags ?? 0) & ~flag.endsRevision,
+    }));
+  }
+
+  /** In key order, which is how etcd numbers the deletions. */
+  #delete(keys: readonly number[]): void {
+    const named = keys.map((key) => ({ key, name: this.#state.records.nameOf(key) }));
+    for (const { key, name } of named.sort((one, other) => (one.name < other.name ? -1 : 1)))
+      this.#push(() => ({ ...noValue, key, hash: hashOf(name), flags: 0 }));
+  }
+
+  #push(change: (main: number) => Omit<Change, 'main' | 'sub' | 'trees'>): void {
+    const state = this.#state;
+    const main = state.revision + (this.#changes === 0 ? 1 : 0);
+    state.push(state.records.add({ ...change(main), main, sub: this.#changes++, trees: 0 }));
+  }
+}
+
+function sign(difference: bigint): number {
+  return Math.sign(Number(difference));
+}
+
+function isAsAsked({ result }: Comparison, order: number): boolean {
+  return (
+    result === undefined ||
+    { equal: order === 0, 'not-equal': order !== 0, greater: order > 0, less: order < 0 }[result]
+  );
+}

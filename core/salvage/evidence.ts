@@ -1,0 +1,108 @@
+/** Merges the changes from all database files into one list, ordered by revision. */
+import type { RandomAccess } from '../files/source.ts';
+import { readDatabase, type DatabaseRemains, type Tree } from './read-database.ts';
+import { flag, type Change, type Records } from './records.ts';
+import type { LogSurvey } from './survey-log.ts';
+
+export interface DonorUse {
+  readonly name: string;
+  /** `proven`: the log shows that it has the same history. `unproven`: it may fill gaps, but only with guesses. */
+  readonly use: 'proven' | 'unproven' | 'other-history';
+}
+
+export interface Evidence {
+  readonly own: DatabaseRemains | undefined;
+  /** The trees that are known to belong to this history, the database's own first. */
+  readonly trees: readonly Tree[];
+  /** The numbers of the changes, one for each revision and sub-revision. */
+  readonly changes: readonly number[];
+  readonly donors: readonly DonorUse[];
+}
+
+/** Each file takes two of the 16 bits in `Change.trees`. */
+export const mostDonors = 7;
+const doubts = flag.suspect | flag.broken;
+
+export async function gatherEvidence(options: {
+  readonly records: Records;
+  readonly database: RandomAccess | undefined;
+  readonly donors: readonly RandomAccess[];
+  readonly log: LogSurvey;
+  readonly onBytes: (count: number) => void;
+}): Promise<Evidence> {
+  const { records, database, log, onBytes } = options;
+  const own = database && (await readDatabase(database, { records, bit: 1, onBytes }));
+  const trees = [...(own?.trees ?? [])];
+  let changes = merged(records, numbersFrom(0, records.count));
+  const donors: DonorUse[] = [];
+  for (const [at, source] of options.donors.slice(0, mostDonors).entries()) {
+    const first = records.count;
+    const donor = await readDatabase(source, { records, bit: 4 ** (at + 1), onBytes });
+    let offered = merged(records, numbersFrom(first, records.count));
+    const use = useOf(records, { offered, changes, log });
+    donors.push({ name: source.name, use });
+    if (use === 'other-history') continue;
+    if (use === 'proven') trees.push(...donor.trees);
+    else {
+      const last = changes.length === 0 ? Infinity : records.mainOf(changes.at(-1) ?? 0);
+      offered = offered.filter((id) => records.mainOf(id) <= last);
+      for (const id of offered) update(records, id, ({ flags }) => ({ flags: flags & doubts, trees: 0 }));
+    }
+    changes = merged(records, changes.concat(offered));
+  }
+  // A page that starts in the middle of a revision shows that the page before it didn't end that revision.
+  const cuts = new Map(trees.flatMap(({ gaps }) => gaps.map(({ from }) => [from?.main, from?.sub ?? 0] as const)));
+  for (const id of changes)
+    if (cuts.has(records.mainOf(id)))
+      update(records, id, ({ main, sub, flags }) =>
+        sub < (cuts.get(main) ?? 0) ? { flags: flags & ~flag.endsRevision } : {},
+      );
+  return { own, trees, changes, donors };
+}
+
+function numbersFrom(first: number, end: number): number[] {
+  return Array.from({ length: end - first }, (_, at) => first + at);
+}
+
+function update(records: Records, id: number, edit: (change: Change) => Partial<Change>): void {
+  const change = records.get(id);
+  records.set(id, { ...change, ...edit(change) });
+}
+
+/** Sorts changes, and keeps the best copy of each. Two plausible copies that differ make the change suspect. */
+function merged(records: Records, ids: number[]): number[] {
+  const kept: number[] = [];
+  for (const id of ids.sort((one, other) => records.compare(one, other))) {
+    const last = kept.at(-1);
+    if (last === undefined || records.compare(last, id) !== 0) {
+      kept.push(id);
+      continue;
+    }
+    const [one, other] = [records.get(last), records.get(id)];
+    const best = (other.flags & doubts) < (one.flags & doubts) ? other : one;
+    const isDisputed = one.hash !== other.hash && ((one.flags | other.flags) & doubts) === 0;
+    const flags = best.flags | ((one.flags | other.flags) & flag.endsRevision) | (isDisputed ? flag.suspect : 0);
+    records.set(last, { ...best, flags, trees: one.trees | other.trees });
+  }
+  return kept;
+}
+
+/** A restore reuses revisions, so a backup of the same cluster may still have another history. */
+function useOf(
+  records: Records,
+  { offered, changes, log }: { offered: readonly number[]; changes: readonly number[]; log: LogSurvey },
+): DonorUse['use'] {
+  let [same, different, at] = [0, 0, 0];
+  for (const id of offered) {
+    while (at < changes.length && records.compare(changes[at] ?? 0, id) < 0) at += 1;
+    const known = changes[at];
+    if (known === undefined || records.compare(known, id) !== 0) continue;
+    const [one, other] = [records.get(known), records.get(id)];
+    if (one.hash === other.hash) same += 1;
+    else if (one.key !== other.key) different += 1;
+  }
+  if (different > 2 || different > same) return 'other-history';
+  const newest = offered.findLast((id) => records.get(id).version > 0);
+  if (newest !== undefined && log.timesPut(records.get(newest).hash) > 0) return 'proven';
+  return same > 0 || (changes.length === 0 && !log.isFromCreation) ? 'unproven' : 'other-history';
+}

@@ -1,0 +1,119 @@
+/** Sorts the keys into exact, possibly stale, possibly deleted and lost. A key is exact only if nothing speaks against it. */
+import type { Evidence } from './evidence.ts';
+import { hasLostEnd } from './read-database.ts';
+import { flag } from './records.ts';
+import type { Replay } from './replay.ts';
+import type { SalvageReport, Verdict } from './report.ts';
+import type { LogSurvey } from './survey-log.ts';
+
+interface Outcome {
+  readonly remains: { readonly log: unknown; readonly snapshotIndex?: number | undefined };
+  readonly evidence: Evidence;
+  readonly log: LogSurvey;
+  readonly replay: Replay;
+  /** The database is a snapshot whose checksum doesn't match. */
+  readonly isAltered: boolean;
+}
+
+const countOf = {
+  exact: 'exact',
+  'possibly-stale': 'possiblyStale',
+  'possibly-deleted': 'possiblyDeleted',
+  lost: 'lost',
+} as const;
+
+export function judge(outcome: Outcome): SalvageReport {
+  const { evidence, log, replay } = outcome;
+  const { state } = replay;
+  const { records } = state;
+  for (const { compacted } of evidence.trees) state.compacted = Math.max(state.compacted, compacted);
+  const doubt = doubtAboutAll(outcome);
+  const counts = { exact: 0, possiblyStale: 0, possiblyDeleted: 0, lost: 0 };
+  const keys: SalvageReport['keys'] = [];
+  for (let key = 0; key < records.keyCount; key++) {
+    const found = verdictOn(key, replay);
+    const verdict = found === 'exact' && doubt !== undefined ? 'possibly-stale' : found;
+    if (verdict === undefined) continue;
+    counts[countOf[verdict]] += 1;
+    if (verdict !== 'exact') keys.push({ key: Buffer.from(records.nameOf(key), 'latin1').toString(), verdict });
+  }
+  const mayLackOthers = doubt !== undefined || !state.isWhole;
+  return {
+    isExact: keys.length === 0 && !mayLackOthers,
+    revision: state.revision,
+    raftIndex: Math.max(log.last, ...evidence.trees.map(({ index }) => index)),
+    counts,
+    mayLackOthers,
+    findings: findingsOf(outcome),
+    warnings: [
+      ...(doubt === undefined ? [] : [`no key is certain, because ${doubt}`]),
+      ...(replay.changesPermissions
+        ? ["the log changes etcd's users or roles, and those changes were not replayed"]
+        : []),
+    ],
+    keys: keys.sort((one, other) => (one.key < other.key ? -1 : 1)),
+  };
+}
+
+/** @returns undefined for a key that was deleted. */
+function verdictOn(key: number, replay: Replay): Verdict | undefined {
+  const { state } = replay;
+  const change = state.live(key);
+  if (change === undefined) return replay.isDoubted(key) ? 'lost' : undefined;
+  if (change.flags & flag.broken) return 'lost';
+  if (!state.isCurrent(change)) return change.trees === 0 ? 'possibly-deleted' : 'possibly-stale';
+  return replay.isDoubted(key) || change.flags & flag.suspect ? 'possibly-stale' : 'exact';
+}
+
+/** The reason why any key at all may have changed without a trace. */
+function doubtAboutAll({ remains, evidence, log, replay, isAltered }: Outcome): string | undefined {
+  const { own } = evidence;
+  const tree = own?.trees[0];
+  if (remains.log === undefined) {
+    if (own?.isLastCommit !== true || tree === undefined || hasLostEnd(tree))
+      return "the database's newest changes may be on a damaged page";
+    return isAltered && tree.gaps.length === 0
+      ? "the snapshot's checksum doesn't match, and no page shows where it was altered"
+      : undefined;
+  }
+  const { snapshotIndex = 0 } = remains;
+  if (log.last === 0) return 'there is no log that would show the last writes';
+  if (replay.hasLostEntries) return 'log entries are missing, and no database has their result';
+  const reached = Math.max(log.reached, snapshotIndex, ...evidence.trees.map(({ index }) => index));
+  // etcd acknowledges a write only once it is on disk, so a torn record is harmless, unless the disk lost other writes too.
+  const isSound =
+    log.end === 'sound' ||
+    (log.end === 'torn' &&
+      own?.isLastCommit === true &&
+      (tree?.index ?? 0) >= snapshotIndex &&
+      tree?.gaps.length === 0);
+  return reached > log.last || !isSound ? 'the end of the log is missing' : undefined;
+}
+
+function findingsOf({ remains, evidence: { own, donors }, log, replay, isAltered }: Outcome): string[] {
+  const tree = own?.trees[0];
+  const pages = [...new Set(tree?.gaps.map(({ page }) => page))];
+  const uses = {
+    proven: 'was used',
+    unproven: 'was used for guesses only: the log does not prove that it has the same history',
+    'other-history': 'was ignored: it has another history',
+  };
+  const lines: readonly (string | false)[] = [
+    own === undefined ? 'there is no database' : tree === undefined && 'the database has no readable root',
+    (own?.badMetas ?? 0) > 0 && `damaged meta pages: ${own?.badMetas} of 2`,
+    pages.length > 0 &&
+      `damaged pages: ${pages.length} (${pages.slice(0, 8).join(', ')}${pages.length > 8 ? ', ...' : ''})`,
+    isAltered &&
+      "the snapshot's checksum doesn't match; values that were altered on pages that look sound go unnoticed",
+    tree !== undefined &&
+      tree.index < (remains.snapshotIndex ?? 0) &&
+      `the database is stale: it ends at log entry ${tree.index}`,
+    log.last > 0 &&
+      `the log has entries ${log.first} to ${log.last}${log.isFromCreation ? ', from the creation of the cluster' : ''}`,
+    log.damagedPlaces > 0 && `damaged places in the log: ${log.damagedPlaces}`,
+    replay.replayed > 0 && `log entries replayed beyond the database: ${replay.replayed}`,
+    replay.repaired > 0 && `altered records corrected from the log: ${replay.repaired}`,
+    ...donors.map(({ name, use }) => `${name} ${uses[use]}`),
+  ];
+  return lines.filter((line) => line !== false);
+}

@@ -1,0 +1,61 @@
+import { readdir } from 'node:fs/promises';
+import { join } from 'node:path';
+import { asFailure, systemCode } from '../failure.ts';
+import { openFile, type RandomAccess } from '../files/source.ts';
+import { segmentsAmong } from '../wal/segments.ts';
+import type { Remains } from './salvage.ts';
+
+/**
+ * Opens a member's files, any of which may be missing. They stay open, so etcd can't take a log segment away by
+ * purging it.
+ * @param places.snap the folder with `db` and the raft snapshots.
+ * @throws {Failure} `snapshot-unreadable`.
+ */
+export async function openRemains(places: {
+  readonly name: string;
+  readonly snap: string;
+  readonly wal: string;
+  /** Read instead of `db`. */
+  readonly database?: string | undefined;
+}): Promise<Remains & AsyncDisposable> {
+  await using files = new AsyncDisposableStack();
+  const names = await namesIn(places.snap);
+  const path = places.database ?? (names.includes('db') ? join(places.snap, 'db') : undefined);
+  const database = path === undefined ? undefined : files.use(await openFile(path));
+  const segments = new Map<string, RandomAccess>();
+  for (const { file } of segmentsAmong(await namesIn(places.wal)))
+    segments.set(file, borrowed(files.use(await openFile(join(places.wal, file)))));
+  const open = (file: string) => {
+    const segment = segments.get(file);
+    return segment === undefined ? Promise.reject(new Error(`${file} is not a segment`)) : Promise.resolve(segment);
+  };
+  const indexes = names.map((name) => parseInt(/^[0-9a-f]{16}-([0-9a-f]{16})\.snap$/.exec(name)?.[1] ?? '0', 16));
+  const kept = files.move();
+  return {
+    name: places.name,
+    database,
+    log: { name: places.wal, files: [...segments.keys()], open },
+    snapshotIndex: Math.max(0, ...indexes),
+    [Symbol.asyncDispose]: () => kept.disposeAsync(),
+  };
+}
+
+/** The same file, but disposing of it leaves it open. */
+function borrowed(source: RandomAccess): RandomAccess {
+  return {
+    name: source.name,
+    sizeBytes: source.sizeBytes,
+    read: (offset, lengthBytes, into) => source.read(offset, lengthBytes, into),
+    assertUnchanged: () => source.assertUnchanged(),
+    [Symbol.asyncDispose]: () => Promise.resolve(),
+  };
+}
+
+async function namesIn(folder: string): Promise<string[]> {
+  try {
+    return await readdir(folder);
+  } catch (thrown) {
+    if (systemCode(thrown) === 'ENOENT' || systemCode(thrown) === 'ENOTDIR') return [];
+    throw asFailure(thrown, { reason: 'snapshot-unreadable', what: `cannot read ${folder}` });
+  }
+}

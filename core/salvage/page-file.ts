@@ -1,0 +1,90 @@
+import { Damage } from '../bbolt/damage.ts';
+import { elementBytes, pageFlag, pageHeadBytes } from '../bbolt/format.ts';
+import { Page } from '../bbolt/page.ts';
+import type { RandomAccess } from '../files/source.ts';
+
+const largestPageBytes = 64 * 1024 * 1024;
+
+/** An element of a leaf, as offsets into the page. */
+export interface Element {
+  readonly start: number;
+  readonly keyEnd: number;
+  readonly end: number;
+}
+
+/** Reads the pages of a database without relying on its meta pages. */
+export class PageFile {
+  readonly source: RandomAccess;
+  readonly pageBytes: number;
+  readonly pageCount: number;
+  readonly #scratch = Buffer.allocUnsafe(2 * 1024 * 1024);
+
+  /** @param stated the page size from a meta page. Without one, it is the size at which most pages know their number. */
+  static async open(source: RandomAccess, stated: number | undefined): Promise<PageFile> {
+    if (stated !== undefined) return new PageFile(source, stated);
+    let best = { pageBytes: 4096, hits: 0 };
+    for (const pageBytes of [4096, 16_384, 65_536]) {
+      const count = Math.floor(source.sizeBytes / pageBytes);
+      let hits = 0;
+      for (let id = 2; id < count; id += Math.ceil(count / 2000))
+        if (isHead(await source.read(id * pageBytes, pageHeadBytes), 0, id)) hits += 1;
+      if (hits > best.hits) best = { pageBytes, hits };
+    }
+    return new PageFile(source, best.pageBytes);
+  }
+
+  private constructor(source: RandomAccess, pageBytes: number) {
+    this.source = source;
+    this.pageBytes = pageBytes;
+    this.pageCount = Math.floor(source.sizeBytes / pageBytes);
+  }
+
+  /**
+   * A branch or leaf, with as much of its overflow as still belongs to it. Undefined if the page has no valid header.
+   * @returns bytes that are valid until the next call.
+   */
+  async bytesOf(id: number): Promise<Buffer | undefined> {
+    const { source, pageBytes } = this;
+    if (id < 2 || id >= this.pageCount) return undefined;
+    const first = await source.read(id * pageBytes, pageBytes, this.#scratch);
+    if (!isHead(first, 0, id)) return undefined;
+    const pages = Math.min(first.readUInt32LE(12) + 1, this.pageCount - id);
+    const lengthBytes = pages * pageBytes;
+    if (pages === 1 || lengthBytes > largestPageBytes) return first;
+    const into = lengthBytes > this.#scratch.length ? undefined : this.#scratch;
+    const bytes = await source.read(id * pageBytes, lengthBytes, into);
+    // A header inside the overflow means that bbolt has reused that part, or that our own write never got there.
+    for (let next = 1; next < pages; next++)
+      if (isHead(bytes, next * pageBytes, id + next)) return bytes.subarray(0, next * pageBytes);
+    return bytes;
+  }
+
+  /** The page, if it passes all of bbolt's rules. */
+  parse(id: number, bytes: Buffer, offset = id * this.pageBytes): Page | undefined {
+    try {
+      return new Page({ file: this.source.name, page: id, offset }, bytes);
+    } catch (thrown) {
+      if (thrown instanceof Damage) return undefined;
+      throw thrown;
+    }
+  }
+}
+
+function isHead(bytes: Buffer, at: number, id: number): boolean {
+  if (bytes.readUInt32LE(at) !== id || bytes.readUInt32LE(at + 4) !== 0) return false;
+  const flags = bytes.readUInt16LE(at + 8);
+  return flags === pageFlag.leaf || flags === pageFlag.branch;
+}
+
+/** The elements that a leaf's table claims to have; undefined for those outside the page. */
+export function elementsOf(bytes: Buffer): (Element | undefined)[] {
+  if (bytes.readUInt16LE(8) !== pageFlag.leaf) return [];
+  const count = Math.min(bytes.readUInt16LE(10), Math.floor((bytes.length - pageHeadBytes) / elementBytes));
+  return Array.from({ length: count }, (_, index) => {
+    const at = pageHeadBytes + index * elementBytes;
+    const start = at + bytes.readUInt32LE(at + 4);
+    const keyEnd = start + bytes.readUInt32LE(at + 8);
+    const end = keyEnd + bytes.readUInt32LE(at + 12);
+    return end > bytes.length ? undefined : { start, keyEnd, end };
+  });
+}

@@ -1,0 +1,252 @@
+/** Reads what is left of one database file: its trees, and the leaves that no tree points to. */
+import { bucketHeadBytes, pageHeadBytes } from '../bbolt/format.ts';
+import { readMetas } from '../bbolt/meta.ts';
+import type { Page } from '../bbolt/page.ts';
+import { PageSet } from '../bbolt/page-set.ts';
+import type { RandomAccess } from '../files/source.ts';
+import { parseRevision, type Revision } from '../snapshot/revision.ts';
+import { PageFile } from './page-file.ts';
+import { readLeaf } from './read-leaf.ts';
+import type { Records } from './records.ts';
+
+/** A bucket's keys, one character per byte, and values. */
+export type Entries = Map<string, Buffer>;
+
+/** The keys from `from` to before `below` were on a page that can't be read. Undefined means no limit. */
+export interface Gap {
+  readonly page: number;
+  readonly from: Revision | undefined;
+  readonly below: Revision | undefined;
+}
+
+/** The database as of one commit. */
+export interface Tree {
+  /** Marks its changes: see `Change.trees`. */
+  readonly bit: number;
+  /** The last log entry that it has applied; 0 if unknown. */
+  readonly index: number;
+  readonly revision: number;
+  /** Every revision after this one was in the tree. */
+  readonly compacted: number;
+  /** No change in the tree up to this revision was replaced by a change that is now missing. */
+  readonly vouchedTo: number;
+  readonly gaps: readonly Gap[];
+  /** The readable buckets other than `key`. */
+  readonly buckets: ReadonlyMap<string, Entries>;
+}
+
+export interface DatabaseRemains {
+  readonly pageBytes: number;
+  /** Newest first. */
+  readonly trees: readonly Tree[];
+  /** Whether the first tree is certainly the last commit. */
+  readonly isLastCommit: boolean;
+  readonly badMetas: number;
+}
+
+export interface ReadOptions {
+  readonly records: Records;
+  /** The bit for the first tree; a second tree takes the next one. */
+  readonly bit: number;
+  /** Called for each page. It may throw to stop the reading. */
+  readonly onBytes: (count: number) => void;
+}
+
+const deepest = 32;
+
+/** Adds every change that it finds to `records`. */
+export async function readDatabase(source: RandomAccess, options: ReadOptions): Promise<DatabaseRemains> {
+  const { current, older, bad } = await readMetas(source);
+  const reader = new Reader(await PageFile.open(source, current?.pageBytes), options);
+  const newest = current && (await reader.tree(current.root, options.bit));
+  const trees = newest === undefined ? [] : [newest];
+  if (newest === undefined || newest.gaps.length > 0) {
+    const root = older?.root === current?.root ? undefined : older?.root;
+    let other = root === undefined ? undefined : await reader.tree(root, options.bit * 2);
+    if (newest === undefined) other ??= await reader.tree(await reader.newestRoot(), options.bit * 2);
+    if (other !== undefined) trees.push(other);
+    if (newest !== undefined || other?.gaps.length !== 0) await reader.strays(trees[0]);
+  }
+  const isLastCommit = newest !== undefined && bad.length === 0;
+  return { pageBytes: reader.file.pageBytes, trees, isLastCommit, badMetas: bad.length };
+}
+
+interface Bounds {
+  readonly from?: Buffer | undefined;
+  readonly below?: Buffer | undefined;
+}
+
+interface Visitor {
+  /** @returns false if the content is invalid. */
+  readonly leaf: (page: Page) => boolean;
+  readonly gap: (page: number, bounds: Bounds) => void;
+}
+
+class Reader {
+  readonly file: PageFile;
+  readonly #options: ReadOptions;
+  readonly #used: PageSet;
+  /** Where each bucket's header is in the file. A small bucket's page follows its header. */
+  readonly #offsets = new WeakMap<Buffer, number>();
+
+  constructor(file: PageFile, options: ReadOptions) {
+    this.file = file;
+    this.#options = options;
+    this.#used = new PageSet(file.pageCount);
+  }
+
+  /** @returns undefined if the list of buckets or the `meta` bucket can't be read. */
+  async tree(root: number, bit: number): Promise<Tree | undefined> {
+    const heads = await this.#entries(bucketAt(root));
+    const keys = heads?.get('key');
+    if (heads === undefined || keys === undefined) return undefined;
+    const buckets = new Map<string, Entries>();
+    for (const [name, head] of heads) {
+      const entries = name === 'key' ? undefined : await this.#entries(head);
+      if (entries !== undefined) buckets.set(name, entries);
+    }
+    const meta = buckets.get('meta');
+    if (meta === undefined) return undefined;
+    const { index, finished, compacted } = progressOf(meta);
+    const { records } = this.#options;
+    const gaps: Gap[] = [];
+    let revision = Math.max(compacted, 1);
+    await this.#bucket(keys, {
+      gap: (page, { from, below }) =>
+        gaps.push({ page, from: from && parseRevision(from), below: below && parseRevision(below) }),
+      leaf: (page) => {
+        const { changes, isSound } = readLeaf(records, page.bytes, this.#place(page.place.offset, compacted, bit));
+        if (!isSound) return page.count === 0;
+        // Compaction removes deletions, so this is an old page whose replacement never reached the disk.
+        if (changes.some(({ main, version }) => version === 0 && main < finished)) return false;
+        for (const change of changes) records.add(change);
+        revision = Math.max(revision, changes.at(-1)?.main ?? 0);
+        this.#used.add(page.id);
+        return true;
+      },
+    });
+    const isCut = gaps.some(
+      ({ from, below }) => (from?.main ?? 0) <= compacted && (below?.main ?? Infinity) > finished,
+    );
+    return { bit, index, revision, compacted, vouchedTo: isCut ? finished : compacted, gaps, buckets };
+  }
+
+  /** Finds the root without the meta pages: it lists the buckets, and holds the consistent index. 0 if there is none. */
+  async newestRoot(): Promise<number> {
+    let best = { id: 0, index: -1, finished: 0 };
+    for await (const { id, bytes } of this.#unused()) {
+      const page = bytes.readUInt32LE(pageHeadBytes) === 1 ? this.file.parse(id, bytes) : undefined;
+      const head = page?.kind === 'leaf' ? (await this.#entries(bucketAt(id)))?.get('meta') : undefined;
+      const meta = head && (await this.#entries(head));
+      const found = meta && { id, ...progressOf(meta) };
+      if (found !== undefined && (found.index - best.index || found.finished - best.finished) > 0) best = found;
+    }
+    return best.id;
+  }
+
+  /** Reads the leaves that are in no tree: freed pages keep their content, and damaged ones keep a part of it. */
+  async strays(tree: Tree | undefined): Promise<void> {
+    const { records } = this.#options;
+    const last = tree === undefined || hasLostEnd(tree) ? Infinity : tree.revision;
+    for await (const { id, bytes } of this.#unused()) {
+      const place = this.#place(id * this.file.pageBytes, tree?.compacted ?? 0, 0);
+      for (const change of readLeaf(records, bytes, place).changes) if (change.main <= last) records.add(change);
+    }
+  }
+
+  async *#unused(): AsyncGenerator<{ readonly id: number; readonly bytes: Buffer }, void, undefined> {
+    for (let id = 2; id < this.file.pageCount; id++) {
+      this.#options.onBytes(this.file.pageBytes);
+      const bytes = this.#used.has(id) ? undefined : await this.file.bytesOf(id);
+      if (bytes !== undefined) yield { id, bytes };
+    }
+  }
+
+  #place(offset: number, compacted: number, trees: number) {
+    return { file: this.#options.records.fileOf(this.file.source), offset, compacted, trees };
+  }
+
+  /** @returns undefined if any of the bucket's pages is damaged. */
+  async #entries(head: Buffer): Promise<Entries | undefined> {
+    const entries: Entries = new Map();
+    const damaged: number[] = [];
+    await this.#bucket(head, {
+      gap: (page) => damaged.push(page),
+      leaf: (page) => {
+        // A stale pointer may lead into the `key` bucket, which must not be loaded into memory.
+        if (page.count > 0 && parseRevision(page.key(0)) !== undefined) return false;
+        for (let at = 0; at < page.count; at++) {
+          const value = Buffer.from(page.value(at));
+          entries.set(page.key(at).toString('latin1'), value);
+          if (page.isBucket(at)) this.#offsets.set(value, page.place.offset + page.keyEnd(at));
+        }
+        return true;
+      },
+    });
+    return damaged.length > 0 ? undefined : entries;
+  }
+
+  async #bucket(head: Buffer, visitor: Visitor): Promise<void> {
+    const root = head.length < bucketHeadBytes ? -1 : Number(head.readBigUInt64LE());
+    if (root !== 0) {
+      await this.#walk(root, {}, visitor, { seen: new PageSet(this.file.pageCount), depth: 0 });
+      return;
+    }
+    const bytes = head.subarray(bucketHeadBytes);
+    const offset = (this.#offsets.get(head) ?? 0) + bucketHeadBytes;
+    const inline = bytes.length < pageHeadBytes ? undefined : this.file.parse(0, bytes, offset);
+    if (inline?.kind !== 'leaf' || !visitor.leaf(inline)) visitor.gap(0, {});
+  }
+
+  async #walk(id: number, bounds: Bounds, visitor: Visitor, path: { seen: PageSet; depth: number }): Promise<void> {
+    const bytes = path.depth > deepest || path.seen.has(id) ? undefined : await this.file.bytesOf(id);
+    const page = bytes && this.file.parse(id, bytes);
+    if (page === undefined || !isWithin(page, bounds)) {
+      visitor.gap(id, bounds);
+      return;
+    }
+    path.seen.add(id);
+    this.#options.onBytes(page.bytes.length);
+    if (page.kind === 'leaf') {
+      if (!visitor.leaf(page)) visitor.gap(id, bounds);
+      return;
+    }
+    const children = Array.from({ length: page.count }, (_, at) => ({
+      child: page.child(at),
+      from: Buffer.from(page.key(at)),
+    }));
+    for (const [at, { child, from }] of children.entries()) {
+      const below = children[at + 1]?.from ?? bounds.below;
+      await this.#walk(child, { from, below }, visitor, { seen: path.seen, depth: path.depth + 1 });
+    }
+  }
+}
+
+/** bbolt files a page under its first key. A page that starts with any other key is left over from an earlier commit. */
+function isWithin(page: Page, { from, below }: Bounds): boolean {
+  if (page.count === 0) return from === undefined;
+  if (from !== undefined && !page.key(0).equals(from)) return false;
+  return below === undefined || page.key(page.count - 1).compare(below) < 0;
+}
+
+function bucketAt(root: number): Buffer {
+  const head = Buffer.alloc(bucketHeadBytes);
+  head.writeBigUInt64LE(BigInt(Math.min(root, Number.MAX_SAFE_INTEGER)));
+  return head;
+}
+
+function progressOf(meta: Entries) {
+  const revisionOf = (name: string) => parseRevision(meta.get(name) ?? Buffer.alloc(0))?.main ?? 0;
+  const index = meta.get('consistent_index');
+  const finished = revisionOf('finishedCompactRev');
+  return {
+    index: index?.length === 8 ? Number(index.readBigUInt64BE()) : 0,
+    finished,
+    compacted: Math.max(finished, revisionOf('scheduledCompactRev')),
+  };
+}
+
+/** Whether the tree's newest changes are in a gap, so that its revision is unknown. */
+export function hasLostEnd({ gaps }: Tree): boolean {
+  return gaps.some(({ below }) => below === undefined);
+}

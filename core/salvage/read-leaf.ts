@@ -1,0 +1,99 @@
+/** Reads the changes on a leaf of the `key` bucket. bbolt has no checksums, so each value is examined for signs of damage. */
+import { decodeObject, protobufMagic } from '../kubernetes/object.ts';
+import { ifProtobuf, readFields } from '../protobuf.ts';
+import { KeyValueParser } from '../snapshot/keys/key-value.ts';
+import { parseRevision } from '../snapshot/revision.ts';
+import { elementsOf, type Element } from './page-file.ts';
+import { flag, hashOf, type Change, type Records } from './records.ts';
+
+const sectorBytes = 512;
+const zeros = Buffer.alloc(65_536);
+const parser = new KeyValueParser();
+
+export interface LeafPlace {
+  readonly file: number;
+  readonly offset: number;
+  /** Up to this revision, compaction may have removed changes from the page. */
+  readonly compacted: number;
+  readonly trees: number;
+}
+
+/** @returns `isSound` if every element is a valid change. */
+export function readLeaf(
+  records: Records,
+  bytes: Buffer,
+  place: LeafPlace,
+): { readonly changes: readonly Change[]; readonly isSound: boolean } {
+  const elements = elementsOf(bytes);
+  const found = elements.map((element) => element && changeAt(records, bytes, element, place));
+  const isSound = found.length > 0 && !found.includes(undefined);
+  // bbolt writes into zeroed pages. Other bytes after the last element are the old content of a torn page.
+  const isTorn = !isZero(bytes.subarray(elements.at(-1)?.end ?? 0));
+  const changes = found.flatMap((change, index) => {
+    if (change === undefined) return [];
+    const next = found[index + 1];
+    const isLast = index === found.length - 1;
+    // The damage that destroyed the next element may have begun inside this one.
+    const isSuspect = isLast ? isTorn || !isSound : next === undefined;
+    const ends = change.main > place.compacted && (isLast ? isSound : next !== undefined && next.main > change.main);
+    return { ...change, flags: change.flags | (isSuspect ? flag.suspect : 0) | (ends ? flag.endsRevision : 0) };
+  });
+  return { changes, isSound };
+}
+
+function changeAt(records: Records, bytes: Buffer, element: Element, place: LeafPlace): Change | undefined {
+  const revision = parseRevision(bytes.subarray(element.start, element.keyEnd));
+  if (revision === undefined || !parser.parse(bytes, element.keyEnd, element.end)) return undefined;
+  // `snapshot restore --bump-revision` marks its revision with an empty record, which we keep as a deletion of no key.
+  const isMark = element.keyEnd === element.end;
+  const isPut = !revision.tombstone && !isMark;
+  const name = bytes.subarray(parser.keyStart, parser.keyEnd);
+  if (!isMark && name.length === 0) return undefined;
+  if (isPut && (parser.modRevision !== revision.main || parser.version < 1)) return undefined;
+  const value = bytes.subarray(parser.valueStart, parser.valueEnd);
+  const isSuspect = hasZeroSector(bytes, parser.keyStart, element.end);
+  const lease = parser.lease(bytes);
+  return {
+    main: revision.main,
+    sub: revision.sub,
+    key: records.keyOf(name),
+    create: parser.createRevision,
+    version: isPut ? parser.version : 0,
+    lease: lease === undefined ? 0n : BigInt.asIntN(64, BigInt(`0x${lease}`)),
+    file: place.file,
+    offset: place.offset + parser.valueStart,
+    lengthBytes: value.length,
+    hash: hashOf(name, isPut ? value : undefined),
+    flags: isBroken(value, isSuspect) ? flag.broken : isSuspect ? flag.suspect : 0,
+    trees: place.trees,
+  };
+}
+
+function isZero(bytes: Buffer): boolean {
+  return bytes.length <= zeros.length && zeros.compare(bytes, 0, bytes.length, 0, bytes.length) === 0;
+}
+
+/** Whether a sector that starts inside the record is zero from its start to its own end. */
+function hasZeroSector(bytes: Buffer, start: number, end: number): boolean {
+  for (let at = Math.ceil(start / sectorBytes) * sectorBytes; at < end; at += sectorBytes) {
+    if (bytes[at] !== 0 || !isZero(bytes.subarray(at, at + sectorBytes))) continue;
+    // Every Kubernetes protobuf ends in one zero byte, the length of an empty field.
+    if (at < end - 1 || bytes[at - 1] !== 0x22) return true;
+  }
+  return false;
+}
+
+/** Whether the value starts like a Kubernetes object but isn't one. The API server could not list its resource. */
+function isBroken(value: Buffer, isSuspect: boolean): boolean {
+  if (value.subarray(0, protobufMagic.length).equals(protobufMagic))
+    return isSuspect
+      ? decodeObject(value).form === 'other'
+      : ifProtobuf(() => [...readFields(value.subarray(protobufMagic.length))]) === undefined;
+  if (!/^\{"(apiVersion|kind)"/.test(value.toString('latin1', 0, 13))) return false;
+  try {
+    JSON.parse(value.toString('latin1'));
+    return false;
+  } catch {
+    return true;
+  }
+}

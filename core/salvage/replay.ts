@@ -1,0 +1,291 @@
+/** Walks through the log and the databases' changes side by side. See DESIGN.md. */
+import { readFields, ifProtobuf } from '../protobuf.ts';
+import type { LogEntry } from '../wal/entries.ts';
+import { possibleWrites, type Request } from '../wal/request.ts';
+import { Applier, type Locate } from './apply.ts';
+import type { Evidence } from './evidence.ts';
+import { Keyspace } from './keyspace.ts';
+import { hasLostEnd, type Tree } from './read-database.ts';
+import { flag, hashOf, type Records } from './records.ts';
+import { requestOf, type LogSurvey } from './survey-log.ts';
+
+/** Damage spoils single records. This many disagreements in a row mean that the replay has gone wrong. */
+const mostDisputes = 8;
+const mostUnexplained = 1000;
+
+export class Replay {
+  readonly state: Keyspace;
+  /** Keys that were at stake since the last guess that no database has confirmed yet. */
+  readonly #atStake = new Set<number>();
+  /** Whether entries that no database has applied are missing. They could have changed any key. */
+  hasLostEntries = false;
+  /** Entries that were applied beyond the newest database. */
+  replayed = 0;
+  /** Changes whose copy in the database differed from the log. */
+  repaired = 0;
+  changesPermissions = false;
+  readonly #applier: Applier;
+  readonly #records: Records;
+  readonly #evidence: Evidence;
+  readonly #log: LogSurvey;
+  /** The trees whose consistent index is still ahead, nearest first. */
+  readonly #ahead: Tree[];
+  /** The position of the next unused change in the evidence. */
+  #next = 0;
+  #index = 0;
+  /** Whether `state` is the state after entry `#index`. */
+  #isInStep: boolean;
+  #confirmed = { length: 0, revision: 1, next: 0 };
+  #disputes = 0;
+  #isShaky = false;
+  /** Whether the replay made changes since that guess that no database has. */
+  #isUnchecked = false;
+  #landmarks: Map<number, number> | undefined;
+  /** While out of step: the latest requests. */
+  #unexplained: Request[] = [];
+
+  constructor(records: Records, evidence: Evidence, log: LogSurvey) {
+    this.state = new Keyspace(records, evidence.trees);
+    this.#applier = new Applier(this.state);
+    [this.#records, this.#evidence, this.#log] = [records, evidence, log];
+    this.#ahead = evidence.trees.filter(({ index }) => index > 0).sort((one, other) => one.index - other.index);
+    this.#isInStep = this.#applier.knowsLeases = log.isFromCreation;
+  }
+
+  /** @param isCertain false if the cluster may not have committed the entry. */
+  async take(entry: LogEntry, locate: Locate, isCertain: boolean): Promise<void> {
+    await this.#pass(entry.index - 1);
+    const request = requestOf(entry);
+    this.#index = entry.index;
+    if (this.#ahead.length === 0) {
+      if (!this.#isInStep) this.#goAdrift();
+      this.replayed += 1;
+      this.changesPermissions ||= request.kind === 'permissions' || request.kind === 'authentication';
+      this.#isShaky ||= !isCertain;
+    }
+    if (this.#isInStep) await this.#apply(request, locate);
+    else this.#search(request);
+  }
+
+  /** Whether the key's state depends on a guess. */
+  isDoubted(key: number): boolean {
+    return this.#atStake.has(key) || this.#applier.unsettled.has(key);
+  }
+
+  async finish(): Promise<void> {
+    await this.#pass(Math.max(this.#index, this.#ahead.at(-1)?.index ?? 0));
+    if (this.#disputes > 0 && !this.hasLostEntries) this.#fallOutOfStep();
+    if (!this.#isInStep || this.#next < this.#evidence.changes.length) {
+      this.hasLostEntries ||= this.#log.last > 0 || this.#evidence.trees.length === 0;
+      this.#catchUp(Infinity);
+    }
+  }
+
+  /** Moves on to just after entry `index`, across any trees and missing entries. */
+  async #pass(index: number): Promise<void> {
+    for (let tree = this.#ahead[0]; tree !== undefined && tree.index <= index; tree = this.#ahead[0]) {
+      if (tree.index > this.#index) this.#fallOutOfStep();
+      this.#index = tree.index;
+      this.#ahead.shift();
+      await this.#meet(tree);
+    }
+    if (index > this.#index && !this.hasLostEntries) this.#fallOutOfStep();
+  }
+
+  /** A tree says which revision its consistent index stands for. */
+  async #meet(tree: Tree): Promise<void> {
+    const { state } = this;
+    const isUsable = !hasLostEnd(tree);
+    if (this.#isInStep && state.revision === tree.revision && isUsable) this.#confirm();
+    else if (state.revision < tree.revision || this.#disputes > 0) this.#fallOutOfStep();
+    if (!this.#isInStep) {
+      if (!isUsable || state.revision > tree.revision) return;
+      this.#catchUp(tree.revision);
+      this.#getInStep();
+    }
+    state.compacted = Math.max(state.compacted, tree.compacted);
+    const applier = this.#applier;
+    applier.isAuthEnabled = tree.buckets.get('auth')?.get('authEnabled')?.[0] === 1;
+    const [leases, alarms] = [tree.buckets.get('lease'), tree.buckets.get('alarm')];
+    if (alarms !== undefined && !applier.knowsLeases) state.alarms = new Set([...alarms.keys()].map(alarmOf));
+    if (leases !== undefined && !applier.knowsLeases) {
+      state.leases = new Map([...leases.values()].map((lease) => [numberIn(lease, 1), numberIn(lease, 2)]));
+      applier.knowsLeases = true;
+    }
+    // If the last page's write was lost, the tree looks sound but lacks its newest changes.
+    for (const request of this.#unexplained.splice(0))
+      if (await applier.wouldChange(request)) {
+        this.#isShaky = true;
+        for (const key of applier.keysAtStake(request)) this.#atStake.add(key);
+      }
+  }
+
+  async #apply(request: Request, locate: Locate): Promise<void> {
+    const { state } = this;
+    const applier = this.#applier;
+    const [{ length }, { revision }] = [state.history, state];
+    const wasAtStake = request.kind === 'revoke' ? applier.keysAtStake(request) : [];
+    await applier.apply(request, locate);
+    if (this.hasLostEntries) return;
+    const { guessed } = applier;
+    const made = state.history.slice(length);
+    const keysAtStake = () => [
+      ...wasAtStake,
+      ...made.map((id) => this.#records.get(id).key),
+      ...applier.keysAtStake(request),
+    ];
+    let end = this.#next;
+    const { changes } = this.#evidence;
+    while (end < changes.length && this.#records.mainOf(changes[end] ?? 0) <= state.revision) end += 1;
+    const found = changes.slice(this.#next, end).filter((id) => {
+      const { main, flags } = this.#records.get(id);
+      return main === state.revision && flags <= flag.endsRevision;
+    });
+    if (made.length > 0 && found.length === 0) this.#next = end;
+    if (made.length > 0 && found.length > 0) {
+      const agrees = this.#compare(made, found);
+      const isWhollyFound =
+        found.length === made.length && this.#records.get(found.at(-1) ?? 0).flags === flag.endsRevision;
+      if (!agrees && guessed && this.#disputes === 0) {
+        state.truncate(length, revision);
+        return;
+      }
+      this.#next = end;
+      if (agrees) {
+        if (guessed && !isWhollyFound) for (const key of keysAtStake()) applier.unsettled.add(key);
+        this.#confirm();
+        for (const id of found) applier.unsettled.delete(this.#records.get(id).key);
+        return;
+      }
+      if (++this.#disputes > mostDisputes) {
+        this.#fallOutOfStep();
+        return;
+      }
+    }
+    // Once a guess may be wrong, so may every later revision and every comparison with one.
+    this.#isShaky ||= guessed;
+    applier.isAdrift = this.#isShaky && this.#ahead.length === 0;
+    if (!this.#isShaky) return;
+    this.#isUnchecked ||= made.length > 0;
+    for (const key of keysAtStake()) this.#atStake.add(key);
+  }
+
+  /** Whether the databases have the changes that the replay made. Takes over what only they know. */
+  #compare(made: readonly number[], found: readonly number[]): boolean {
+    const records = this.#records;
+    let agrees = true;
+    for (const stored of found.map((id) => records.get(id))) {
+      const id = made[stored.sub];
+      const change = id === undefined ? undefined : records.get(id);
+      if (id === undefined || change?.key !== stored.key) agrees = false;
+      else {
+        const { create, version } = change.hash === stored.hash && !this.state.isWhole ? stored : change;
+        records.set(id, { ...change, create, version, trees: stored.trees });
+        agrees &&= change.hash === stored.hash && (stored.flags !== flag.endsRevision || id === made.at(-1));
+      }
+    }
+    return agrees;
+  }
+
+  #confirm(): void {
+    this.repaired += this.#disputes;
+    this.#disputes = 0;
+    this.#isShaky = false;
+    // Two wrong guesses may cancel out, so agreement afterwards doesn't prove the changes in between.
+    if (this.#isUnchecked) for (const key of this.#atStake) this.#applier.unsettled.add(key);
+    this.#isUnchecked = false;
+    if (this.#atStake.size > 0) this.#atStake.clear();
+    this.#confirmed = { length: this.state.history.length, revision: this.state.revision, next: this.#next };
+  }
+
+  /** Undoes what the databases haven't confirmed, unless there is no reason to doubt it. */
+  #fallOutOfStep(): void {
+    this.#applier.forgetLeases();
+    if (!this.#isInStep) return;
+    const isBehind = this.state.revision < this.#lastKnownRevision() && this.#ahead.length === 0;
+    if (this.#disputes > 0 || ((this.#isShaky || isBehind) && this.#next < this.#evidence.changes.length)) {
+      const { length, revision, next } = this.#confirmed;
+      this.state.truncate(length, revision);
+      this.#next = next;
+      this.#disputes = 0;
+      this.#isUnchecked = false;
+      this.#confirm();
+    }
+    this.#isInStep = false;
+  }
+
+  #lastKnownRevision(): number {
+    return Math.max(0, ...this.#evidence.trees.map(({ revision }) => revision));
+  }
+
+  #getInStep(): void {
+    this.#isInStep = true;
+    this.#confirm();
+  }
+
+  #goAdrift(): void {
+    this.#catchUp(Infinity);
+    this.hasLostEntries = this.#applier.isAdrift = this.#isInStep = true;
+    this.#applier.forgetLeases();
+  }
+
+  /** Takes the databases' word for everything up to a revision. */
+  #catchUp(revision: number): void {
+    const { state } = this;
+    const { changes } = this.#evidence;
+    const from = state.revision;
+    for (let id = changes[this.#next]; id !== undefined; id = changes[++this.#next]) {
+      const main = this.#records.mainOf(id);
+      if (main > revision) break;
+      if (main > from) state.adopt(id);
+    }
+    state.skipTo(revision === Infinity ? this.#lastKnownRevision() : revision);
+  }
+
+  /** Looks for a put that occurs exactly once in the log and once in the databases: it links an index to a revision. */
+  #search(request: Request): void {
+    this.#applier.observe(request);
+    // A compaction commits the database, so no earlier write is in its last commit.
+    if (request.kind === 'compact') this.#unexplained = [];
+    const writes = possibleWrites(request);
+    for (const write of writes) {
+      const hash = write.kind === 'put' ? hashOf(write.key, write.value) : undefined;
+      const id = hash === undefined ? undefined : this.#landmark(hash);
+      if (hash === undefined || id === undefined) continue;
+      this.#unexplained = [];
+      if (id < 0 || this.#log.timesPut(hash) !== 1) return;
+      const { main, key } = this.#records.get(id);
+      if (main <= this.state.revision || key !== this.#records.keyOf(write.key)) return;
+      this.#catchUp(main);
+      this.#getInStep();
+      return;
+    }
+    // The values would take too much memory, and only the keys matter.
+    const isSmall = writes.every((write) => write.kind !== 'put' || write.value.length < 32 * 1024);
+    if (writes.length > 0 && isSmall && this.#unexplained.push(request) > mostUnexplained) this.#unexplained.shift();
+  }
+
+  /** The change with this hash; -1 if there are several. Covers only revisions that no compaction has thinned out. */
+  #landmark(hash: number): number | undefined {
+    if (this.#landmarks === undefined) {
+      const from = Math.min(...this.#evidence.trees.map(({ compacted }) => compacted));
+      this.#landmarks = new Map();
+      for (const id of this.#evidence.changes) {
+        const { main, hash: own } = this.#records.get(id);
+        if (main >= from && this.#log.timesPut(own) > 0)
+          this.#landmarks.set(own | 0, this.#landmarks.has(own | 0) ? -1 : id);
+      }
+    }
+    return this.#landmarks.get(hash | 0);
+  }
+}
+
+function numberIn(message: Buffer, field: number): bigint {
+  const found = ifProtobuf(() => [...readFields(message)].find(({ number }) => number === field));
+  return BigInt.asIntN(64, found?.value ?? 0n);
+}
+
+function alarmOf(key: string): string {
+  const message = Buffer.from(key, 'latin1');
+  return `${numberIn(message, 2)}/${numberIn(message, 1)}`;
+}

@@ -1,0 +1,19 @@
+export type Verdict = 'exact' | 'possibly-stale' | 'possibly-deleted' | 'lost';
+
+/** What a salvage found, and how good the result is. `salvage -o json` prints it, so fields are only added. */
+export interface SalvageReport {
+  /** Whether the snapshot is certainly the last state of its source, with nothing missing. */
+  readonly isExact: boolean;
+  readonly revision: number;
+  readonly raftIndex: number;
+  /** `lost` counts only the keys whose names are known. */
+  readonly counts: Readonly<Record<'exact' | 'possiblyStale' | 'possiblyDeleted' | 'lost', number>>;
+  /** Whether more keys may be lost, whose names are unknown. */
+  readonly mayLackOthers: boolean;
+  /** What was damaged, and which sources were used. */
+  readonly findings: readonly string[];
+  /** Why keys are not exact, and what Kubernetes will do about missing objects. */
+  readonly warnings: string[];
+  /** Every key that is not exact. */
+  readonly keys: { readonly key: string; readonly verdict: Verdict }[];
+}

@@ -1,0 +1,100 @@
+/** Builds the best possible snapshot from a damaged database, its log and older copies. Only reads them. */
+import { Failure } from '../failure.ts';
+import type { RandomAccess } from '../files/source.ts';
+import { hasTrailer, SnapshotHash } from '../snapshot/file/checksum.ts';
+import type { WrittenDatabase } from '../snapshot/increment/increment.ts';
+import { readEntries } from '../wal/entries.ts';
+import type { WalFolder } from '../wal/read-wal.ts';
+import { segmentsAmong } from '../wal/segments.ts';
+import { consequencesOf } from './consequences.ts';
+import { gatherEvidence } from './evidence.ts';
+import { judge } from './judge.ts';
+import { Records } from './records.ts';
+import { Replay } from './replay.ts';
+import type { SalvageReport } from './report.ts';
+import { surveyLog } from './survey-log.ts';
+import { writeSnapshot } from './write-snapshot.ts';
+
+/** The caller keeps the files open until the snapshot has been read. */
+export interface Remains {
+  readonly name: string;
+  readonly database: RandomAccess | undefined;
+  /** Undefined for a snapshot, which has no later state. A member without a log has a folder without files. */
+  readonly log: WalFolder | undefined;
+  /** The index of the member's newest raft snapshot. */
+  readonly snapshotIndex?: number | undefined;
+  /** Backups and other members' databases. */
+  readonly donors?: readonly RandomAccess[] | undefined;
+}
+
+export interface SalvageOptions {
+  readonly signal?: AbortSignal | undefined;
+  /** Called often, with the bytes that the current phase has read. */
+  readonly onProgress?: ((phase: string, doneBytes: number) => void) | undefined;
+}
+
+export interface Salvaged {
+  readonly report: SalvageReport;
+  readonly write: () => Promise<WrittenDatabase>;
+}
+
+/** @throws {Failure} `nothing-to-salvage`; `snapshot-unreadable` if a file can't be read at all. */
+export async function salvage(remains: Remains, { signal, onProgress }: SalvageOptions = {}): Promise<Salvaged> {
+  const phase = (name: string) => {
+    let doneBytes = 0;
+    return (count: number) => {
+      signal?.throwIfAborted();
+      doneBytes += count;
+      onProgress?.(name, doneBytes);
+    };
+  };
+  const { database, donors = [] } = remains;
+  const records = new Records();
+  const segments = new Map<string, RandomAccess>();
+  const folder = remains.log ?? { name: '', files: [], open: () => Promise.reject(new Error('there is no log')) };
+  for (const { file } of segmentsAmong(folder.files)) segments.set(file, await folder.open(file));
+
+  const log = await surveyLog(folder, phase('reading the log'));
+  const evidence = await gatherEvidence({ records, database, donors, log, onBytes: phase('reading the database') });
+  const replay = new Replay(records, evidence, log);
+  const members = evidence.trees[0]?.buckets.get('members')?.size ?? 0;
+  const isAlone = log.isFromCreation ? log.membershipChanges === 1 : members === 1;
+  const onEntry = phase('replaying the log');
+  for await (const entry of readEntries(folder)) {
+    const segment = entry.kind === 'entry' ? segments.get(entry.file) : undefined;
+    if (entry.kind !== 'entry' || segment === undefined) continue;
+    onEntry(entry.data.length);
+    const locate = ({ byteOffset, length }: Buffer) => ({
+      file: records.fileOf(segment),
+      offset: length === 0 ? 0 : entry.offset + byteOffset - entry.data.byteOffset,
+    });
+    await replay.take(entry, locate, entry.isCommitted || isAlone);
+  }
+  await replay.finish();
+  const { state } = replay;
+  if (state.history.length === 0 && (replay.hasLostEntries || !state.isWhole))
+    throw new Failure({
+      reason: 'nothing-to-salvage',
+      what: `there is nothing to salvage in ${remains.name}`,
+      why: 'no page and no log entry with a key can be read',
+      next: 'restore a backup: kubectl etcd restore --help',
+    });
+
+  const isAltered = database !== undefined && (await failsChecksum(database, phase('checking the checksum')));
+  const report = judge({ remains, evidence, log, replay, isAltered });
+  if (!report.isExact) report.warnings.push(...(await consequencesOf(state, phase('checking owners and volumes'))));
+  const trees = evidence.trees.toSorted((one, other) => other.index - one.index);
+  const pageBytes = evidence.own?.pageBytes ?? 4096;
+  return { report, write: () => writeSnapshot({ state, trees, pageBytes, index: report.raftIndex }) };
+}
+
+async function failsChecksum(source: RandomAccess, onBytes: (count: number) => void): Promise<boolean> {
+  if (!hasTrailer(source.sizeBytes)) return false;
+  const hash = new SnapshotHash();
+  const buffer = Buffer.allocUnsafe(1024 * 1024);
+  for (let at = 0; at < source.sizeBytes; at += buffer.length) {
+    hash.update(await source.read(at, Math.min(buffer.length, source.sizeBytes - at), buffer));
+    onBytes(buffer.length);
+  }
+  return hash.finish().trailer === 'differs';
+}

@@ -1,0 +1,68 @@
+/** The first pass over the log: how far it reaches, where it is damaged, and which values it holds. */
+import { ifProtobuf } from '../protobuf.ts';
+import { readEntries, type LogEntry } from '../wal/entries.ts';
+import type { WalFolder } from '../wal/read-wal.ts';
+import { decodeRequest, possibleWrites, type Request } from '../wal/request.ts';
+import { hashOf } from './records.ts';
+
+export interface LogSurvey {
+  /** The first and last readable entries; 0 if there are none. */
+  readonly first: number;
+  readonly last: number;
+  readonly term: number;
+  /** The highest index that the log proves to have existed. */
+  readonly reached: number;
+  /** Whether it starts with the creation of an empty cluster. A restored cluster's log starts at 1 too. */
+  readonly isFromCreation: boolean;
+  /** How the damage after the last entry looks, if there is any. */
+  readonly end: 'sound' | 'torn' | 'damaged';
+  readonly damagedPlaces: number;
+  readonly membershipChanges: number;
+  /** How often a put with this hash was requested. */
+  readonly timesPut: (hash: number) => number;
+}
+
+/** An entry that can't be decoded is one that etcd could not apply either. */
+export function requestOf({ data }: LogEntry): Request {
+  return ifProtobuf(() => decodeRequest(data)) ?? { kind: 'other', user: '' };
+}
+
+export async function surveyLog(folder: WalFolder, onBytes: (count: number) => void): Promise<LogSurvey> {
+  const survey = { first: 0, last: 0, term: 0, reached: 0, damagedPlaces: 0, membershipChanges: 0 };
+  const hashes: number[] = [];
+  let end: LogSurvey['end'] = 'sound';
+  let mayBeRestored = false;
+  let damage = { file: '', offset: 0 };
+  for await (const event of readEntries(folder))
+    if (event.kind === 'reached') survey.reached = Math.max(survey.reached, event.index);
+    else if (event.kind === 'snapshot') mayBeRestored ||= event.term === 1 && event.index > 0;
+    else if (event.kind === 'damage') {
+      survey.damagedPlaces += 1;
+      damage = event;
+      end = end === 'sound' && event.how === 'torn' ? 'torn' : 'damaged';
+      // The damage may have destroyed the snapshot record that a restore leaves behind.
+      mayBeRestored ||= survey.term < 2;
+    } else if (event.kind === 'entry') {
+      onBytes(event.data.length);
+      survey.first ||= event.index;
+      [survey.last, survey.term] = [event.index, event.term];
+      // Entries are yielded once they are committed, which may be after the damage that follows them.
+      if (event.file > damage.file || (event.file === damage.file && event.offset > damage.offset)) end = 'sound';
+      if (event.membership !== undefined) survey.membershipChanges += 1;
+      for (const write of possibleWrites(requestOf(event)))
+        if (write.kind === 'put') hashes.push(hashOf(write.key, write.value));
+    }
+  const sorted = Uint32Array.from(hashes).sort();
+  const timesPut = (hash: number) => firstAtLeast(sorted, hash + 1) - firstAtLeast(sorted, hash);
+  return { ...survey, end, timesPut, isFromCreation: survey.first === 1 && !mayBeRestored };
+}
+
+function firstAtLeast(sorted: Uint32Array, value: number): number {
+  let [low, high] = [0, sorted.length];
+  while (low < high) {
+    const middle = (low + high) >>> 1;
+    if ((sorted[middle] ?? 0) < value) low = middle + 1;
+    else high = middle;
+  }
+  return low;
+}

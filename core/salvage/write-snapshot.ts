@@ -1,0 +1,153 @@
+/** Writes a keyspace as a snapshot that etcd's restore tools accept. */
+import { createHash } from 'node:crypto';
+import { PageWriter } from '../bbolt/page-writer.ts';
+import { endDatabase } from '../bbolt/write-database.ts';
+import { trailerBytes } from '../snapshot/file/checksum.ts';
+import type { WrittenDatabase } from '../snapshot/increment/increment.ts';
+import { revisionKey } from '../snapshot/revision.ts';
+import type { Keyspace } from './keyspace.ts';
+import type { Entries, Tree } from './read-database.ts';
+import { flag, type Change } from './records.ts';
+
+export interface SnapshotContent {
+  readonly state: Keyspace;
+  /** Provide the buckets that the replay doesn't keep: members, users and the version. Best first. */
+  readonly trees: readonly Tree[];
+  readonly index: number;
+  readonly pageBytes: number;
+}
+
+const bucketNames = [
+  'alarm',
+  'auth',
+  'authRoles',
+  'authUsers',
+  'cluster',
+  'key',
+  'lease',
+  'members',
+  'members_removed',
+  'meta',
+];
+/** For a lease whose own record is lost. Kubernetes keeps events for this long. */
+const defaultTtlSeconds = 3600n;
+
+/** Takes two passes, because the meta pages come first but hold the page count. Only the second reads the values. */
+export async function writeSnapshot(content: SnapshotContent): Promise<WrittenDatabase> {
+  const kept = keptChanges(content.state);
+  const measuring = pages(content, kept, false);
+  let step = await measuring.next();
+  let sizeBytes = trailerBytes;
+  for (; step.done !== true; step = await measuring.next()) sizeBytes += step.value.length;
+  const metas = step.value;
+  async function* bytes(): AsyncGenerator<Buffer, void, undefined> {
+    const hash = createHash('sha256').update(metas);
+    yield metas;
+    for await (const piece of pages(content, kept, true)) {
+      hash.update(piece);
+      yield piece;
+    }
+    yield hash.digest();
+  }
+  return { sizeBytes: sizeBytes + metas.length, bytes: bytes() };
+}
+
+/** The changes that etcd's compaction would have kept, without the keys that are gone or whose value is destroyed. */
+function keptChanges(state: Keyspace): number[] {
+  const { records, compacted } = state;
+  const isSettled = new Uint8Array(records.keyCount);
+  const kept: number[] = [];
+  for (let at = state.history.length - 1; at >= 0; at--) {
+    const id = state.history[at] ?? 0;
+    const { key, main, version, flags } = records.get(id);
+    if (isSettled[key] === 1) continue;
+    if (main <= compacted) isSettled[key] = 1;
+    const last = state.last(key);
+    const isGone = last === undefined || (last.version > 0 && (state.isOutdated(last) || last.flags & flag.broken));
+    if (!isGone && !(flags & flag.broken) && (version > 0 || main >= compacted)) kept.push(id);
+  }
+  return kept.reverse();
+}
+
+async function* pages(
+  content: SnapshotContent,
+  kept: readonly number[],
+  withValues: boolean,
+): AsyncGenerator<Buffer, Buffer, undefined> {
+  const { records } = content.state;
+  const writer = new PageWriter(content.pageBytes);
+  const roots = new Map<string, number | undefined>();
+  let scratch = Buffer.alloc(0);
+  for (const name of bucketNames) {
+    for (const [key, value] of [...smallBucket(name, content)].sort(([one], [other]) => (one < other ? -1 : 1)))
+      writer.add(Buffer.concat([Buffer.from(key, 'latin1'), value]), key.length);
+    for (const id of name === 'key' ? kept : []) {
+      const change = records.get(id);
+      const { key, head, tail } = framing(change, records.nameOf(change.key));
+      const valueAt = key.length + head.length;
+      const end = valueAt + change.lengthBytes;
+      if (scratch.length < end + tail.length) scratch = Buffer.alloc(2 * (end + tail.length));
+      scratch.set(key);
+      scratch.set(head, key.length);
+      if (withValues) await records.valueOf(change, scratch.subarray(valueAt));
+      scratch.set(tail, end);
+      writer.add(scratch.subarray(0, end + tail.length), key.length);
+      if (writer.isBlockFull) yield writer.take();
+    }
+    roots.set(name, writer.endTree());
+  }
+  return yield* endDatabase(writer, roots);
+}
+
+/** The bucket key, and the bytes of the mvccpb.KeyValue before and after its value. */
+function framing({ main, sub, create, version, lease, lengthBytes }: Change, name: string) {
+  const key = revisionKey(main, sub);
+  if (name === '') return { key, head: [], tail: [] };
+  const head = [...field(0x0a, name.length), ...Buffer.from(name, 'latin1')];
+  if (version === 0) return { key: Buffer.concat([key, Buffer.from('t')]), head, tail: [] };
+  head.push(...field(0x10, create), ...field(0x18, main), ...field(0x20, version), ...field(0x2a, lengthBytes));
+  return { key, head, tail: field(0x30, lease) };
+}
+
+/** A tag and a varint. As in proto3, zero is left out. */
+function field(tag: number, value: number | bigint): number[] {
+  let rest = BigInt.asUintN(64, BigInt(value));
+  if (rest === 0n) return [];
+  const bytes = [tag];
+  for (; rest >= 0x80n; rest >>= 7n) bytes.push(Number(rest & 0x7fn) | 0x80);
+  return [...bytes, Number(rest)];
+}
+
+function smallBucket(name: string, { state, trees, index }: SnapshotContent): Entries {
+  // etcd raises an alarm again if its cause is still there.
+  if (name === 'key' || name === 'alarm') return new Map();
+  if (name === 'lease') return leaseBucket(state);
+  const entries = new Map(trees.map(({ buckets }) => buckets.get(name)).find((bucket) => bucket !== undefined));
+  if (name !== 'meta') return entries;
+  entries.set('consistent_index', bigEndian(BigInt(index)));
+  for (const key of ['finishedCompactRev', 'scheduledCompactRev'])
+    if (state.compacted > 0) entries.set(key, revisionKey(state.compacted));
+    else entries.delete(key);
+  return entries;
+}
+
+/** A key whose lease is missing would never expire. */
+function leaseBucket(state: Keyspace): Entries {
+  const leases = new Map(state.leases);
+  for (let key = 0; key < state.records.keyCount; key++) {
+    const lease = state.live(key)?.lease ?? 0n;
+    if (lease !== 0n && !leases.has(lease)) leases.set(lease, defaultTtlSeconds);
+  }
+  return new Map(
+    [...leases].map(([id, ttl]) => [
+      bigEndian(id).toString('latin1'),
+      Buffer.from([...field(0x08, id), ...field(0x10, ttl)]),
+    ]),
+  );
+}
+
+function bigEndian(value: bigint): Buffer {
+  const bytes = Buffer.alloc(8);
+  bytes.writeBigUInt64BE(BigInt.asUintN(64, value));
+  return bytes;
+}

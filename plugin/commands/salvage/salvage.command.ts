@@ -1,0 +1,39 @@
+import { defineCommand, type Given } from '../command.ts';
+import { consentFlags, deadFlag, identityFlag, list, outputFlag, overwriteFlag } from '../flags.ts';
+import type { SalvageFlags } from './run-salvage.ts';
+
+export const salvage = defineCommand({
+  name: 'salvage',
+  summary: 'Build the best possible snapshot from damaged files',
+  details: `Combines the readable pages of the database, the write-ahead log and older copies. Reports which objects are exact, possibly stale, possibly deleted or lost. Only reads the originals.
+
+Without SOURCE, fetches the files from a node. Works without an API server.`,
+  arguments: { '[source]': 'A copied data directory, a database or a damaged snapshot' },
+  connect: 'direct',
+  flags: {
+    '--to <file>': 'Write the snapshot to this file; default: salvaged-TIME.db',
+    ...overwriteFlag,
+    '--node <name>': 'Salvage the member on this node; default: the only one',
+    '--fill-from <snapshots>': list('Fill gaps from these older snapshots or data directories, or latest'),
+    ...identityFlag,
+    '--exact': 'Refuse unless every object is exact',
+    '--restore': 'Restore the result to the cluster, after confirmation',
+    ...deadFlag('With --restore: nodes that are powered off for good'),
+    ...consentFlags,
+    '--dry-run': 'Show the report, but write no snapshot and change nothing',
+    ...outputFlag('json or yaml, with every object that is not exact'),
+  },
+  examples: {
+    'See what can be saved': 'kubectl etcd salvage --dry-run',
+    'Bring back a single node after a power cut': 'kubectl etcd salvage --restore',
+    'Salvage a copied data directory': 'kubectl etcd salvage ./etcd --fill-from old.db --to salvaged.db',
+  },
+  exits: {
+    done: 'every object is exact; with --restore: restored',
+    degraded: 'the snapshot was written, but some objects are uncertain or lost',
+    refused: 'refused; nothing was changed',
+    resumable: 'the restore stopped half-way, and can be resumed or rolled back',
+  },
+  run: async (given: Given<SalvageFlags>, source?: string) =>
+    (await import('./run-salvage.ts')).runSalvage({ ...given, source }),
+});

@@ -1,0 +1,71 @@
+/** Reads a stopped member together with its write-ahead log, and a damaged database past its damage. */
+import { Failure, orFailure } from '../../../core/failure.ts';
+import { openRemains } from '../../../core/salvage/open-remains.ts';
+import { salvage, type Salvaged } from '../../../core/salvage/salvage.ts';
+import { checkPages } from '../../../core/snapshot/file/check-pages.ts';
+import type { Progress } from '../../report/progress.ts';
+import type { Terminal } from '../../report/terminal.ts';
+import { createPartFile } from '../create-part-file.ts';
+import { PrivateFolder } from '../store/private-folder.ts';
+import { entriesBeyond, ignoredLogWarning } from './ignored-log.ts';
+
+interface Parts {
+  readonly progress: Progress;
+  readonly signal: AbortSignal;
+}
+
+export async function saveSalvaged(
+  { write }: Salvaged,
+  { file, replace, progress, signal }: Parts & { readonly file: string; readonly replace: boolean },
+): Promise<void> {
+  progress.wait('writing the snapshot');
+  const { sizeBytes, bytes } = await write();
+  await using part = await createPartFile(file, { expectedBytes: sizeBytes, replace });
+  for await (const piece of bytes) {
+    signal.throwIfAborted();
+    await part.write(piece);
+    progress.bytes(part.writtenBytes, sizeBytes);
+  }
+  await part.commit({ replace, signal });
+}
+
+/** @returns the path of a temporary snapshot, which `held` deletes. */
+export async function temporarySnapshot(salvaged: Salvaged, held: AsyncDisposableStack, parts: Parts): Promise<string> {
+  const file = held.use(await PrivateFolder.create(0)).file('snapshot.db');
+  await saveSalvaged(salvaged, { ...parts, file, replace: false });
+  return file;
+}
+
+/**
+ * Replays a stopped member's log if its database is behind or damaged, provided that the result is exact. Otherwise
+ * warns about what is left out.
+ * @returns the file to read.
+ */
+export async function withLogReplayed(
+  member: { readonly title: string; readonly database: string; readonly snap: string; readonly logFolder: string },
+  held: AsyncDisposableStack,
+  parts: Parts & { readonly terminal: Terminal; readonly asStored?: boolean | undefined },
+): Promise<string> {
+  const { title, database, snap, logFolder } = member;
+  const { terminal, progress, signal } = parts;
+  const replayed = parts.asStored === true ? undefined : await orFailure(replay());
+  if (typeof replayed === 'string') return replayed;
+  if (replayed instanceof Failure && replayed.reason === 'disk-full') throw replayed;
+  terminal.note(await ignoredLogWarning(member));
+  return database;
+
+  async function replay(): Promise<string | undefined> {
+    await using remains = await openRemains({ name: title, snap, wal: logFolder, database });
+    if (remains.database === undefined || remains.log?.files.length === 0) return undefined;
+    const pages = await orFailure(checkPages(remains.database, signal));
+    const isDamaged = pages instanceof Failure || 'damage' in pages;
+    if (!isDamaged && (await orFailure(entriesBeyond(database, logFolder))) === 0) return undefined;
+    progress.wait(`replaying the write-ahead log of ${title}`);
+    const salvaged = await salvage(remains, { signal });
+    if (!salvaged.report.isExact) return undefined;
+    const file = await temporarySnapshot(salvaged, held, parts);
+    const why = isDamaged ? 'its database is damaged, but nothing is lost' : 'it has the latest writes';
+    terminal.note(`${title} is a member's data, and its write-ahead log was replayed: ${why}`);
+    return file;
+  }
+}

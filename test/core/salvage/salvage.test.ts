@@ -1,0 +1,57 @@
+import { afterAll, beforeAll, describe, expect, test } from '@jest/globals';
+import { mkdtempSync, rmSync } from 'node:fs';
+import { logInjuries } from './injuries.ts';
+import { filesOf, kinds, salvaged, tryInjury } from './try-injury.ts';
+import { restoredContent, seeded, work, type Worked } from './workload.ts';
+
+const isAll = process.env['KUBECTL_ETCD_TEST_ALL'] === 'yes';
+const scratch = mkdtempSync('/tmp/salvage-');
+afterAll(() => rmSync(scratch, { recursive: true, force: true }));
+
+describe.each([
+  ['3.4', 1],
+  ['3.5', 2],
+] as const)('salvaging etcd %s, workload %i', (version, seed) => {
+  let worked: Worked;
+  beforeAll(async () => {
+    worked = await work(version, seed, scratch);
+  }, 180_000);
+
+  test.each(['whole log', 'purged log'])(
+    "an old database and its %s give etcd's own keys, leases and hash",
+    async (kind) => {
+      const files = { ...filesOf(worked), database: worked.older.at(-1) };
+      logInjuries[kind]?.(files, seeded(seed), worked);
+      const { report, snapshot } = await salvaged(worked, files);
+      expect(report).toMatchObject({ isExact: true, keys: [] });
+      expect(await restoredContent(version, snapshot, scratch)).toEqual(worked.truth);
+    },
+  );
+
+  test('a backup stands in for a database that is gone, if the log reaches back to it', async () => {
+    const files = { ...filesOf(worked), database: undefined };
+    logInjuries['purged log']?.(files, seeded(seed), worked);
+    expect((await salvaged(worked, files)).report.counts.exact).toBe(0);
+    const { report } = await salvaged(worked, files, worked.older.slice(-1));
+    expect(report).toMatchObject({ isExact: true, counts: { exact: worked.truth.kvs.length } });
+  });
+
+  // The usual tier takes every third kind, and the two versions take different ones.
+  const chosen = kinds.filter((_, at) => isAll || at % 3 === seed);
+  test.each(chosen)(
+    '%s, %s: every key that is called exact is exact',
+    async (ofDatabase, ofLog) => {
+      for (let injury = 0; injury < (isAll ? 13 : 1); injury++) {
+        const { report, snapshot, problems } = await tryInjury(worked, [ofDatabase, ofLog], injury);
+        expect({ injury, problems }).toEqual({ injury, problems: [] });
+        // Starting etcd costs more than all the rest.
+        if (injury > 0 || !(isAll || ofDatabase === 'truncated database')) continue;
+        const { exact, possiblyStale, possiblyDeleted } = report.counts;
+        expect((await restoredContent(version, snapshot, scratch)).kvs).toHaveLength(
+          exact + possiblyStale + possiblyDeleted,
+        );
+      }
+    },
+    120_000,
+  );
+});

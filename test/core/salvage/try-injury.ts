@@ -1,0 +1,57 @@
+import { Database } from '../../../core/bbolt/database.ts';
+import { inMemory } from '../../../core/files/source.ts';
+import { salvage } from '../../../core/salvage/salvage.ts';
+import { checkPages } from '../../../core/snapshot/file/check-pages.ts';
+import { readKeys, readValue } from '../../../core/snapshot/keys/keyspace.ts';
+import { databaseInjuries, logInjuries, type Files } from './injuries.ts';
+import { seeded, type Worked } from './workload.ts';
+
+type Kind = [ofDatabase: string, ofLog: string];
+export const kinds = Object.keys(databaseInjuries).flatMap((one) =>
+  Object.keys(logInjuries).map((other): Kind => [one, other]),
+);
+
+export function filesOf({ database, segments }: Worked): Files {
+  return { database: Buffer.from(database), log: Buffer.concat([...segments.values()]) };
+}
+
+export async function salvaged({ segments }: Worked, { database, log }: Files, donors: readonly Buffer[] = []) {
+  const { report, write } = await salvage({
+    name: 'data',
+    database: database && inMemory('db', database),
+    log: { name: 'wal', files: [...segments.keys()], open: () => Promise.resolve(inMemory('segment', log)) },
+    donors: donors.map((donor) => inMemory('backup', donor)),
+  });
+  return { report, snapshot: Buffer.concat(await Array.fromAsync((await write()).bytes)) };
+}
+
+/** Damages the files, salvages them, and compares the report with what etcd had. `right` counts keys with etcd's value. */
+export async function tryInjury(worked: Worked, [ofDatabase, ofLog]: Kind, injury: number) {
+  const truth = new Map(worked.truth.kvs.map(({ key, value = '', mod_revision: at }) => [atob(key), { at, value }]));
+  const random = seeded(injury * 1000 + ofDatabase.length * 31 + ofLog.length);
+  const files = filesOf(worked);
+  databaseInjuries[ofDatabase]?.(files, random, worked);
+  logInjuries[ofLog]?.(files, random, worked);
+  const { report, snapshot } = await salvaged(worked, files);
+  const source = inMemory('salvaged', snapshot);
+  const pages = await checkPages(source, new AbortController().signal);
+  const problems = 'damage' in pages ? [pages.damage] : [];
+  const database = await Database.open(source);
+  const doubted = new Set(report.keys.map(({ key }) => key));
+  const exact = new Set<string>();
+  let right = 0;
+  for await (const record of readKeys({ database, prefixes: [''] })) {
+    const { key, modRevision } = record;
+    const isRight = truth.get(key)?.value === (await readValue(database, record)).toString('base64');
+    if (isRight) right += 1;
+    if (doubted.has(key)) continue;
+    exact.add(key);
+    if (!isRight || truth.get(key)?.at !== String(modRevision))
+      problems.push(`${key} at ${modRevision} is called exact, but etcd had it at ${truth.get(key)?.at}`);
+  }
+  if (report.counts.exact !== exact.size) problems.push('the report miscounts the exact keys');
+  for (const key of report.mayLackOthers ? [] : truth.keys())
+    if (!exact.has(key) && !doubted.has(key)) problems.push(`${key} is missing, and the report doesn't say so`);
+  if (ofLog === 'whole log' && !report.isExact) problems.push('a whole log should give an exact result');
+  return { report, snapshot, problems, right };
+}

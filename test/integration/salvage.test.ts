@@ -1,0 +1,66 @@
+/** `salvage` from the built plugin, on a single member after a power cut. */
+import { afterAll, beforeAll, expect, test } from '@jest/globals';
+import { cpSync, existsSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
+import { dirname, join } from 'node:path';
+import { Scene, keyOf, prefix } from '../disasters/scene.ts';
+import { directoryOfEtcd } from '../lab/etcd-packages.ts';
+import { startLocalCluster, type LocalCluster } from '../local/local-cluster.ts';
+import { runPlugin } from '../local/run-plugin.ts';
+
+let work: string;
+let cluster: LocalCluster;
+let scene: Scene;
+
+const plugin = (...argv: string[]) => runPlugin(argv, { environment: cluster.environment, cwd: work });
+const lines = (text: string) => text.split('\n').filter((line) => line.startsWith(prefix));
+
+beforeAll(async () => {
+  work = mkdtempSync('/tmp/kes-');
+  const etcdDirectory = await directoryOfEtcd('3.5');
+  cluster = await startLocalCluster({ directory: join(work, 'c'), etcdDirectory, members: 1, tls: true });
+  scene = new Scene(cluster, etcdDirectory);
+  await scene.write(100);
+  await scene.flushed('n1');
+  await scene.powerCut('n1');
+  await scene.spoil(scene.database('n1'), keyOf(50), 'page');
+  cpSync(scene.database('n1'), join(work, 'damaged.db'));
+}, 120_000);
+afterAll(async () => {
+  await cluster.stop();
+  rmSync(work, { recursive: true, force: true });
+});
+
+test('snapshot keys reads past a damaged page only when asked to', async () => {
+  expect((await plugin('snapshot', 'keys', 'damaged.db')).code).toBe(1);
+  const { stdout, stderr } = await plugin('snapshot', 'keys', 'damaged.db', '--salvage');
+  expect(lines(stdout)).toContain(keyOf(1));
+  expect(lines(stdout)).not.toContain(keyOf(50));
+  expect(stderr).toContain('perhaps others whose names are unknown');
+});
+
+test('a database without its log gives a snapshot that is marked as incomplete', async () => {
+  const { code, stdout } = await plugin('salvage', 'damaged.db', '--to', 'partial.db', '-o', 'json');
+  expect([code, JSON.parse(stdout)]).toMatchObject([3, { isExact: false, mayLackOthers: true }]);
+  expect(JSON.parse(readFileSync(join(work, 'partial.db.json'), 'utf8'))).toMatchObject({
+    salvaged: { isExact: false },
+  });
+});
+
+test('refuses to overwrite the original, an inexact result with --exact, and a file without keys', async () => {
+  writeFileSync(join(work, 'text'), 'no database\n');
+  expect((await plugin('salvage', 'damaged.db', '--to', 'damaged.db', '--overwrite')).code).toBe(5);
+  expect((await plugin('salvage', 'damaged.db', '--to', 'exact.db', '--exact')).code).toBe(5);
+  expect(existsSync(join(work, 'exact.db'))).toBe(false);
+  expect((await plugin('salvage', 'text')).stderr).toContain('nothing to salvage');
+});
+
+test('a data directory is salvaged exactly with its log', async () => {
+  const { code, stdout } = await plugin('salvage', dirname(dirname(scene.database('n1'))), '--dry-run');
+  expect([code, stdout]).toEqual([0, expect.stringMatching(/all \d+ keys are exact/)]);
+});
+
+test('--restore brings the member back through its agent', async () => {
+  const { code, stderr } = await plugin('salvage', '--restore', '--exact', '--yes', '--cluster-name', 'local');
+  expect([code, stderr]).toEqual([0, expect.any(String)]);
+  expect(lines(await scene.etcdctl('n1', ['get', prefix, '--prefix', '--keys-only']))).toHaveLength(100);
+}, 120_000);
