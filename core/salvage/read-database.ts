@@ -149,7 +149,7 @@ class Reader {
     const { records } = this.#options;
     const last = tree === undefined || hasLostEnd(tree) ? Infinity : tree.revision;
     for await (const { id, bytes } of this.#unused()) {
-      const place = this.#place(id * this.file.pageBytes, tree?.compacted ?? 0, 0);
+      const place = this.#place(id * this.file.pageBytes, tree?.compacted ?? Infinity, 0);
       for (const change of readLeaf(records, bytes, place).changes) if (change.main <= last) records.add(change);
     }
   }

@@ -123,7 +123,7 @@ export class Replay {
   async #apply(request: Request, locate: Locate): Promise<void> {
     const { state } = this;
     const applier = this.#applier;
-    const [{ length }, { revision }] = [state.history, state];
+    const { length } = state.history;
     const wasAtStake = request.kind === 'revoke' ? applier.keysAtStake(request) : [];
     await applier.apply(request, locate);
     if (this.hasLostEntries) return;
@@ -146,18 +146,16 @@ export class Replay {
       const agrees = this.#compare(made, found);
       const isWhollyFound =
         found.length === made.length && this.#records.get(found.at(-1) ?? 0).flags === flag.endsRevision;
-      if (!agrees && guessed && this.#disputes === 0) {
-        state.truncate(length, revision);
-        return;
-      }
       this.#next = end;
-      if (agrees) {
+      // The log overrules a database only as long as nothing was guessed.
+      const isGuess = guessed || this.#isShaky;
+      if (agrees && !(isGuess && this.#disputes > 0)) {
         if (guessed && !isWhollyFound) for (const key of keysAtStake()) applier.unsettled.add(key);
         this.#confirm();
         for (const id of found) applier.unsettled.delete(this.#records.get(id).key);
         return;
       }
-      if (++this.#disputes > mostDisputes) {
+      if (++this.#disputes > mostDisputes || isGuess) {
         this.#fallOutOfStep();
         return;
       }

@@ -1,5 +1,6 @@
 import type { GetFlags } from '../../snapshot-source/flags.ts';
 import { defineCommand, type Given } from '../command.ts';
+import { salvageFlag } from '../salvage/salvage-flag.ts';
 import { parseObjectArguments } from './read-flags.ts';
 import { etcdPrefixFlag, noIndexFlag, revisionFlag, snapshotArgument, snapshotFlags } from './shared-flags.ts';
 
