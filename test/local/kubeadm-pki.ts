@@ -10,7 +10,6 @@ export const kubeletPem = '/var/lib/kubelet/pki/kubelet-client-current.pem';
 export const server = 'https://127.0.0.1:1';
 
 const apiServerFlags = {
-  'secure-port': '1',
   'client-ca-file': `${pki}/ca.crt`,
   'tls-cert-file': `${pki}/apiserver.crt`,
   'tls-private-key-file': `${pki}/apiserver.key`,
@@ -22,7 +21,7 @@ const apiServerFlags = {
 };
 
 /** @param expire which certificates have expired. @returns the Kubernetes CA. */
-export function writeKubeadmPki(root: string, node: string, expire: 'none' | 'leaves' | 'all'): Credentials {
+export function writeKubeadmPki(root: string, node: string, expire: 'none' | 'leaves' | 'all', port = 1): Credentials {
   const nowMs = Date.now() - 3 * 365 * 24 * 3_600_000;
   const ca = makeAuthority({ clusterName: 'kubernetes', nowMs });
   const frontProxy = makeAuthority({ clusterName: 'front-proxy', nowMs });
@@ -58,7 +57,11 @@ export function writeKubeadmPki(root: string, node: string, expire: 'none' | 'le
   write('/etc/kubernetes/kubelet.conf', kubeconfig('kubelet').replace(/(client-\w+)-data: .*/g, `$1: ${kubeletPem}`));
   const container = {
     name: 'kube-apiserver',
-    command: ['kube-apiserver', ...Object.entries(apiServerFlags).map(([flag, value]) => `--${flag}=${value}`)],
+    command: [
+      'kube-apiserver',
+      `--secure-port=${port}`,
+      ...Object.entries(apiServerFlags).map(([flag, value]) => `--${flag}=${value}`),
+    ],
     volumeMounts: [{ name: 'pki', mountPath: pki }],
   };
   const spec = { hostNetwork: true, containers: [container], volumes: [{ name: 'pki', hostPath: { path: pki } }] };

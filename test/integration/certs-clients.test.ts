@@ -1,0 +1,95 @@
+/** `certs kubeconfig` and `certs workers`, with a real agent and a real sshd on copies of kubeadm's files. */
+import { afterAll, beforeAll, expect, test } from '@jest/globals';
+import { X509Certificate } from 'node:crypto';
+import { once } from 'node:events';
+import { cpSync, mkdirSync, mkdtempSync, readFileSync, rmSync, statSync, writeFileSync } from 'node:fs';
+import { createServer } from 'node:https';
+import type { AddressInfo } from 'node:net';
+import { join } from 'node:path';
+import { readKubeconfig } from '../../core/certificates/kubeconfig.ts';
+import { expectCode } from '../local/expect-code.ts';
+import { expired } from '../local/expired-pki.ts';
+import { kubeletPem, writeKubeadmPki } from '../local/kubeadm-pki.ts';
+import { LoneAgent } from '../local/lone-agent.ts';
+import { runPlugin } from '../local/run-plugin.ts';
+import { startSftp } from '../stores/sftp-server.ts';
+
+const work = mkdtempSync('/tmp/kcc-');
+const stack = new AsyncDisposableStack();
+const read = (file: string) => readFileSync(join(work, file), 'utf8');
+const workerIsValid = () => new X509Certificate(read(`worker${kubeletPem}`)).validToDate.getTime() > Date.now();
+let socket = '';
+
+beforeAll(async () => {
+  // Stands in for the API server's list of leases. The worker reports once its certificate is valid.
+  const api = createServer((_, response) => {
+    const renewTime = new Date(workerIsValid() ? Date.now() : Date.now() - 3_600_000).toISOString();
+    response.end(JSON.stringify({ items: ['cp1', 'w1'].map((name) => ({ metadata: { name }, spec: { renewTime } })) }));
+  });
+  stack.defer(() => void api.close());
+  await once(api.listen(0, '127.0.0.1'), 'listening');
+  const ca = writeKubeadmPki(join(work, 'cp1'), 'w1', 'none', (api.address() as AddressInfo).port);
+  api.setSecureContext({ cert: ca.certificate, key: ca.key });
+  cpSync(join(work, 'cp1'), join(work, 'worker'), { recursive: true, verbatimSymlinks: true });
+  writeFileSync(
+    join(work, 'worker', kubeletPem),
+    expired(read(`worker${kubeletPem}`), [ca], () => true),
+  );
+  const agent = stack.use(await LoneAgent.start({ KUBECTL_ETCD_HOST_ROOT: join(work, 'cp1') }));
+  socket = join(agent.directory, 'agent.sock');
+
+  const bin = join(work, 'bin');
+  mkdirSync(bin);
+  const moved = `sed -E -e 's#=/(etc|var)/#=${work}/worker/\\1/#g' -e 's/systemctl restart/echo/'`;
+  const inWorker = `#!/bin/sh
+case $SSH_ORIGINAL_COMMAND in
+*'exec sh'*) ${moved} | sh ;;
+*) sh -c "$(printf %s "$SSH_ORIGINAL_COMMAND" | ${moved})" ;;
+esac`;
+  writeFileSync(join(bin, 'in-worker'), inWorker, { mode: 0o755 });
+  const sshd = await startSftp({ forceCommand: join(bin, 'in-worker') });
+  stack.defer(() => sshd.stop());
+  writeFileSync(join(bin, 'key'), sshd.privateKey, { mode: 0o600 });
+  writeFileSync(join(bin, 'known'), `[${sshd.address}]:${sshd.port} ${sshd.hostKey}\n`);
+  const config = [
+    `HostName ${sshd.address}`,
+    `Port ${sshd.port}`,
+    `IdentityFile ${bin}/key`,
+    `UserKnownHostsFile ${bin}/known`,
+  ];
+  writeFileSync(join(bin, 'config'), `${config.join('\n')}\n`);
+  writeFileSync(join(bin, 'ssh'), `#!/bin/sh\nexec /usr/bin/ssh -F ${bin}/config "$@"\n`, { mode: 0o755 });
+}, 120_000);
+afterAll(async () => {
+  await stack.disposeAsync();
+  rmSync(work, { recursive: true, force: true });
+});
+
+const certs = (...words: string[]) =>
+  runPlugin(['certs', ...words, '--access', socket], {
+    cwd: work,
+    environment: { HOME: work, PATH: `${work}/bin:${process.env['PATH'] ?? ''}` },
+  });
+
+test('kubeconfig replaces a file only when told to, and keeps a copy', async () => {
+  writeFileSync(join(work, 'config'), 'other clusters');
+  expectCode(await certs('kubeconfig', 'config'), 5);
+  const ran = await certs('kubeconfig', 'config', '--overwrite', '-o', 'json');
+  expectCode(ran, 0);
+  expect(readFileSync((JSON.parse(ran.stdout) as { oldFile: string }).oldFile, 'utf8')).toBe('other clusters');
+  expect(statSync(join(work, 'config')).mode & 0o777).toBe(0o600);
+  const { client, authority = '' } = readKubeconfig(read('config'), 'config');
+  expect(new X509Certificate(client?.certificate ?? '').verify(new X509Certificate(authority).publicKey)).toBe(true);
+  expect(ran.stdout + ran.stderr).not.toContain('PRIVATE');
+}, 60_000);
+
+test('workers prints a command for a silent worker, and renews it over SSH', async () => {
+  expect(await certs('workers')).toMatchObject({
+    code: 3,
+    stdout: expect.stringContaining('kubectl etcd certs workers --script w1 | ssh root@w1 sh'),
+  });
+  expectCode(await certs('workers', '--script', 'w1; reboot'), 2);
+  const ran = await certs('workers', '--ssh', 'root@w1', '-o', 'json');
+  expectCode(ran, 0);
+  expect(JSON.parse(ran.stdout)).toMatchObject({ renewed: ['w1'], workers: [{ node: 'w1', command: null }] });
+}, 60_000);
