@@ -1,5 +1,6 @@
 import { join } from 'node:path';
 import type { Configuration } from '../configuration.ts';
+import { ownAddresses } from '../host/own-addresses.ts';
 import { agentServer } from '../serve/server.ts';
 import type { Routes } from '../serve/server.ts';
 import { TlsListener } from '../serve/tls-listener.ts';
@@ -10,7 +11,6 @@ import { installationOf } from './installation.ts';
 import type { Installation } from './installation.ts';
 import { keepAccess } from './keeper.ts';
 import { Missed } from './missed.ts';
-import { ownAddresses } from './own-addresses.ts';
 import { Peers } from './peers.ts';
 import { accessRoutes } from './routes.ts';
 import { AccessStore } from './store.ts';

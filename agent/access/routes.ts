@@ -1,5 +1,11 @@
 import * as v from 'valibot';
-import { authorityMessage, certificateRequest, passRequest, revocationRequest } from '../../core/access/messages.ts';
+import {
+  authorityMessage,
+  certificateRequest,
+  movedNodes,
+  passRequest,
+  revocationRequest,
+} from '../../core/access/messages.ts';
 import type { CertificateReply, FanOutReply, PassReply, RevocationReply } from '../../core/access/messages.ts';
 import { accessPath, allPrefix, nodesPrefix } from '../../core/access/paths.ts';
 import { presentNodes, presentDefinitions, register, withoutSecrets } from '../../core/access/register.ts';
@@ -12,6 +18,7 @@ import { mayReadSecrets } from '../serve/permissions.ts';
 import type { Reply, Routes } from '../serve/server.ts';
 import type { AgentAccess } from './access.ts';
 import type { Missed } from './missed.ts';
+import { withMovedNodes } from './moved-nodes.ts';
 import type { Peers } from './peers.ts';
 import { issueFor, named, revoke } from './people.ts';
 import type { Asker } from './people.ts';
@@ -87,6 +94,14 @@ export function accessRoutes(parts: AccessParts, own: Routes): Routes {
         unreached,
       };
       return { json };
+    },
+
+    [`POST ${accessPath.moved}`]: async (asked) => {
+      const moved = await asked.json(movedNodes);
+      if (!access.isEnrolled) return { json: {} };
+      await access.merge(withMovedNodes(access.register, moved));
+      await parts.announce();
+      return { json: { authority: access.authority().certificate } };
     },
 
     [`POST ${accessPath.pass}`]: async (asked) => {

@@ -78,6 +78,11 @@ export class MemberClient implements Disposable {
     await this.#call(nothing, 'Cluster', 'MemberRemove', { id: decimal(id) }, timeoutMs);
   }
 
+  /** @param id hexadecimal. */
+  async updateMember(id: string, peerUrls: readonly string[], timeoutMs: number): Promise<void> {
+    await this.#call(nothing, 'Cluster', 'MemberUpdate', { id: decimal(id), peerUrls }, timeoutMs);
+  }
+
   /**
    * etcd forwards this to the leader, since only the leader knows whether the learner is in sync.
    * @param id hexadecimal.

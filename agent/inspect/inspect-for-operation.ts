@@ -194,7 +194,10 @@ async function askMember({
 }
 
 /** The members in the database of an etcd that does not answer; undefined while something writes to it. */
-async function membersOnDisk({ dataDir }: FoundEtcd, { root }: NodeStateParts): Promise<NodeState['members']> {
+export async function membersOnDisk(
+  { dataDir }: FoundEtcd,
+  { root }: Pick<HostNode, 'root'>,
+): Promise<NodeState['members']> {
   try {
     const snap = join(await root.here(dataDir), 'member/snap');
     const isOpen = (await lockHolder(join(snap, 'db'), root)) !== undefined;

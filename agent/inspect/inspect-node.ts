@@ -21,7 +21,9 @@ import { certificatePlaces, readCertificateAt } from '../host/read-certificates.
 import { readManifests, type Manifests } from '../host/static-pod/manifest-directory.ts';
 import { etcdContainer } from '../host/static-pod/static-manifest.ts';
 import type { NodeEtcd } from '../serve/routes.ts';
+import { lostAddresses } from './addresses.ts';
 import { inspectApiServer } from './api-server.ts';
+import { membersOnDisk } from './inspect-for-operation.ts';
 import { exposureOf } from './exposure.ts';
 import { histogramIn, readMetrics, sumIn } from './metrics.ts';
 import { otherLockHolder } from './other-lock-holder.ts';
@@ -116,6 +118,8 @@ async function etcdOf(etcd: NodeEtcd, parts: NodeParts) {
     ]);
     const lockedBy =
       'silent' in member && process.state === 'running' ? await otherLockHolder(found.etcd, process, root) : undefined;
+    const members = 'member' in member ? member.member.members : await membersOnDisk(found.etcd, parts);
+    const storedPeerUrls = members?.find(({ name }) => name === found.etcd.name)?.peerUrls;
     return {
       etcd: found.etcd,
       warnings: [...found.warnings],
@@ -128,7 +132,8 @@ async function etcdOf(etcd: NodeEtcd, parts: NodeParts) {
       process,
       ...member,
       certificates,
-      ...defined({ settings: settingsOf(found), lockedBy, disk }),
+      ...defined({ settings: settingsOf(found), lockedBy, disk, storedPeerUrls }),
+      ...defined({ lostAddresses: await lostAddresses(found.etcd, root) }),
       ...measured,
     };
   } catch (thrown) {

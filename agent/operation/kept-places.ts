@@ -8,6 +8,7 @@ import type { Workload } from '../../core/operation/workload.ts';
 import type { HostNode, HostRoot } from '../host/fs/root.ts';
 import { freshFolder, keptFolder } from './steps/certificates-beside.ts';
 import { copiedKeys } from './steps/fetch-authority.ts';
+import { editedFiles } from './steps/replace-addresses.ts';
 import { besidePaths } from './steps/step.ts';
 
 export interface KeptPlace {
@@ -69,6 +70,12 @@ async function placesOfStep(does: Step, operation: KeptOperation, { root, folder
       const keys = await copiedKeys(does, { root, folder });
       return keys.map((path) => ({ path, what: "private key of etcd's CA, copied here" }));
     }
+    case 'replace-addresses':
+      return (await editedFiles(does, plan.id, root)).map(({ file, aside }) => ({
+        path: aside,
+        what: 'file with old addresses',
+        inPlaceOf: file,
+      }));
     case 'stop':
       return does.workloads.flatMap(configurationOf);
     default:

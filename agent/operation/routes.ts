@@ -1,5 +1,6 @@
 import { join } from 'node:path';
 import { Failure } from '../../core/failure.ts';
+import { addressesPath, addressesRequest } from '../../core/operation/address-moves.ts';
 import { closeRequest, turnRequest } from '../../core/operation/messages.ts';
 import type { KeptReply, OperationsReply, StepEvent } from '../../core/operation/messages.ts';
 import { needsPath, needsRequest } from '../../core/operation/needs.ts';
@@ -10,6 +11,7 @@ import { readBlocks } from '../../core/protocol/block-reader.ts';
 import { failureToRecord } from '../../core/protocol/failure-record.ts';
 import { path } from '../../core/protocol/paths.ts';
 import { receiveFile } from '../host/fs/receive-file.ts';
+import { findAddresses } from '../inspect/addresses.ts';
 import type { Asked } from '../serve/asked.ts';
 import { snapshotReply } from '../serve/routes.ts';
 import type { Reply, Routes } from '../serve/server.ts';
@@ -28,6 +30,11 @@ export function operationRoutes(operations: Operations): Routes {
     [`POST ${needsPath}`]: async (asked) => ({
       json: await operations.checkNeeds(await asked.json(needsRequest), asked.signal),
     }),
+
+    [`POST ${addressesPath}`]: async (asked) => {
+      const { addresses } = await asked.json(addressesRequest);
+      return { json: await findAddresses(addresses, await nodeState(), operations) };
+    },
 
     [path.snapshotOfStopped]: async ({ query, signal }) =>
       snapshotReply(await stoppedSnapshots.open(signal), query, node),

@@ -99,3 +99,9 @@ export const fanOutReply = v.object({
   unreached: v.array(unreachedNode),
 });
 export type FanOutReply = v.InferOutput<typeof fanOutReply>;
+
+const ipAddress = v.pipe(v.string(), v.ip());
+export const movedNodes = v.object({
+  moves: v.pipe(v.array(v.object({ node: v.string(), from: ipAddress, to: ipAddress })), v.maxLength(50)),
+});
+export type MovedNodes = v.InferOutput<typeof movedNodes>;

@@ -13,6 +13,8 @@ export const accessPath = {
   certificates: '/v1/access/certificates',
   /** POST, socket only: issues root on the node a certificate that lasts for one command. */
   pass: '/v1/access/pass',
+  /** POST, also on the port: adds the new addresses of nodes to the register. */
+  moved: '/v1/access/moved',
   /** POST, also on the port: revokes certificates. */
   revocations: '/v1/access/revocations',
 } as const;

@@ -24,6 +24,7 @@ const purposes: Readonly<Record<Plan['kind'], string>> = {
   'member-add': 'the new member',
   'member-remove': 'the removal',
   'certs-renew': 'the renewal',
+  readdress: 'the move',
   'config-set': 'the change of settings',
   defrag: 'the defragmentation',
 };
@@ -81,11 +82,14 @@ const table: { readonly [Kind in StepKind]: (step: StepOf<Kind>, around: Around)
   'stage-authorities': ({ authorities }) => authorities.flatMap(newFile),
   'exchange-files': ({ files }) => files.map(({ file }) => ({ need: 'replaceable', file })),
   'fetch-authority': ({ authorities }) => authorities.flatMap(newPair),
+  'replace-addresses': ({ files }) => files.map((file) => ({ need: 'replaceable', file })),
   // These talk to etcd, an API server or systemd, or write a few bytes into the agent's state.
   fence: nothing,
   'lift-fence': nothing,
   'member-remove': nothing,
   'member-add': nothing,
+  'member-update': nothing,
+  'move-records': nothing,
   'member-promote': nothing,
   check: nothing,
   disarm: nothing,
@@ -153,10 +157,11 @@ function start({ workloads, etcdFlags, etcdServers }: StepOf<'start'>, around: A
     const isEdited = isEtcd ? etcdFlags !== undefined : etcdServers !== undefined;
     const edited = isEdited && workload.by !== 'process' ? workload.configuration : undefined;
     const draft = find(around.planned, 'draft-configuration')?.text;
+    const moves = find(around.pending, 'replace-addresses')?.moves;
     return [
       ...movable(workload),
       ...(edited === undefined ? [] : [{ need: 'replaceable', file: edited.file } as const]),
-      ...(isEtcd ? startEtcd({ workload, ...defined({ draft }) }, around.planned) : []),
+      ...(isEtcd ? startEtcd({ workload, ...defined({ draft, moves }) }, around.planned) : []),
     ];
   });
 }

@@ -2,11 +2,17 @@
 import * as v from 'valibot';
 import { failureRecord } from '../protocol/messages.ts';
 import { count, path, shortText } from '../protocol/values.ts';
+import { addressMoves } from './address-moves.ts';
 import { configurationText } from './steps.ts';
 import { workload } from './workload.ts';
 
 /** The etcd that will be started, with its configuration if the operation has yet to write that. */
-const nextEtcd = v.object({ workload, draft: v.optional(configurationText) });
+const nextEtcd = v.object({
+  workload,
+  draft: v.optional(configurationText),
+  /** Addresses that the operation replaces in that configuration first. */
+  moves: v.optional(addressMoves),
+});
 export type NextEtcd = v.InferOutput<typeof nextEtcd>;
 
 /** Needs on the same file system add up. */

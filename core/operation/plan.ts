@@ -61,6 +61,7 @@ export const plan = v.object({
     'member-add',
     'member-remove',
     'certs-renew',
+    'readdress',
     'config-set',
     'defrag',
   ]),

@@ -3,6 +3,7 @@
  * paths.
  */
 import * as v from 'valibot';
+import { addressMoves } from './address-moves.ts';
 import { certificateSteps } from './certificate-steps.ts';
 import { clusterIdentity, memberIdentity } from './identity.ts';
 import { apiServerPlace, dataPlaces } from './places.ts';
@@ -207,7 +208,10 @@ const updateRecords = v.object({
   kind: v.literal('update-records'),
   apiServer: apiServerPlace,
   /** The control-plane nodes. */
-  nodes: v.pipe(v.array(v.object({ name: text, address: text, port: count })), v.minLength(1)),
+  nodes: v.pipe(
+    v.array(v.object({ name: text, address: text, port: count, criSocket: v.optional(text) })),
+    v.minLength(1),
+  ),
   /** The nodes that are new to the cluster. `labels` and `taints` mark them as control-plane nodes. */
   joined: v.array(text),
   labels: v.record(text, text),
@@ -237,7 +241,27 @@ const recordSettings = v.object({
   again: text,
 });
 
+/** Changes a member's peer URLs in the member list. Runs on a node with a healthy member. */
+const memberUpdate = v.object({
+  kind: v.literal('member-update'),
+  member: memberIdentity,
+  before: v.array(v.string()),
+});
+/** Replaces addresses in files, and keeps the originals. */
+const replaceAddresses = v.object({
+  kind: v.literal('replace-addresses'),
+  moves: addressMoves,
+  files: v.array(path),
+  /** Set if systemd reads any of them. */
+  reloadsUnits: v.boolean(),
+});
+/** Replaces addresses in kubeadm's ConfigMaps, and restarts kube-proxy if its own has changed. */
+const moveRecords = v.object({ kind: v.literal('move-records'), apiServer: apiServerPlace, moves: addressMoves });
+
 export const step = v.variant('kind', [
+  memberUpdate,
+  replaceAddresses,
+  moveRecords,
   receive,
   safeguard,
   build,

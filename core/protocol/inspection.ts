@@ -119,6 +119,18 @@ export const nodeDetails = v.object({
   member: v.optional(ownMember),
   /** Why etcd does not answer. */
   silent: v.optional(failureRecord),
+  /** The member's peer URLs according to its own data. Absent if unknown. */
+  storedPeerUrls: v.optional(v.array(v.string())),
+  /** Set if etcd advertises an address that the machine doesn't have. */
+  lostAddresses: v.optional(
+    v.object({
+      missing: v.array(v.string()),
+      /** The addresses by which the machine reaches others, unless etcd already uses them. */
+      unused: v.array(v.string()),
+      /** True if etcd also listens on a missing address, which rules out NAT. */
+      isListenedOn: v.optional(v.boolean()),
+    }),
+  ),
   /** Another process that holds the database lock. etcd runs but doesn't respond until that process exits. */
   lockedBy: v.optional(v.object({ pid: count, command: v.string(), file: v.string() })),
   disk: v.optional(

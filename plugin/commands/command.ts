@@ -6,7 +6,7 @@ import type { CommandContext, CommandInput, ReachFlags } from '../connect/contex
 import { reach, withEtcd } from '../connect/reach.ts';
 import { addFlag } from './add-flag.ts';
 import { withRoleRefusal, type Exits } from './exits.ts';
-import { connectionFlags, detailsOf, reachFlags, type Text, type Texts } from './flags.ts';
+import { connectionFlags, detailsOf, reachFlags, sshFlag, type Text, type Texts } from './flags.ts';
 import { connectionHeading, type Examples } from './help.ts';
 import type { KubectlCommand } from './kubectl-command.ts';
 
@@ -37,6 +37,8 @@ interface CommandText<Flags extends object, Arguments extends readonly unknown[]
    * `quickly`: for commands that do only a brief read.
    */
   readonly connect?: 'direct' | 'prefer-direct' | 'quickly' | 'api-server' | 'none';
+  /** Adds --ssh, which reaches the agents through SSH instead. */
+  readonly overSsh?: true;
   /** Imports the code that does the work: `--help` must not wait for it. */
   readonly run: (given: Given<Flags>, ...operands: Arguments) => Promise<ExitCode>;
 }
@@ -93,10 +95,19 @@ export function defineCommand<Flags extends object, Arguments extends readonly u
         for (const [term, about] of Object.entries(connect === 'api-server' ? connectionFlags : reachFlags))
           addFlag(command, term, about, connectionHeading);
       for (const [term, about] of Object.entries(text.flags ?? {})) addFlag(command, term, about);
+      if (text.overSsh === true)
+        for (const [term, about] of Object.entries(
+          sshFlag('Reach the agents through SSH to these control-plane machines'),
+        ))
+          addFlag(command, term, about);
       // commander passes two more values after the arguments, which `run` ignores.
       command.action(async (...operands: Arguments) => {
         const flags = command.opts<ReachFlags & Flags>();
-        const open = async () => withEtcd(await connectBy(connect, flags, context), flags);
+        const open = async () => {
+          const machines = text.overSsh === true ? (command.opts<{ ssh?: string[] }>().ssh ?? []) : [];
+          if (machines.length === 0) return withEtcd(await connectBy(connect, flags, context), flags);
+          return withEtcd(await (await import('../connect/reach-by-ssh.ts')).reachBySsh(machines, context), flags);
+        };
         const isDefault = (field: string) => command.getOptionValueSource(field) === 'default';
         await context.run(() => run({ flags, context, open, isDefault }, ...operands));
       });

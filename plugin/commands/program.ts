@@ -28,6 +28,7 @@ import { KubectlCommand } from './kubectl-command.ts';
 import { logs } from './logs/logs.command.ts';
 import { member } from './member/member.command.ts';
 import { operation } from './operation/operation.command.ts';
+import { readdress } from './readdress/readdress.command.ts';
 import { rebuild } from './rebuild/rebuild.command.ts';
 import { recover } from './recover/recover.command.ts';
 import { restore } from './restore/restore.command.ts';
@@ -43,7 +44,7 @@ import { version } from './version/version.command.ts';
 const tasks: Readonly<Record<string, readonly CommandDefinition[]>> = {
   'Get started:': [install, status, doctor],
   'Back up:': [snapshot, store, schedule, drill, bundle],
-  'Recover:': [restore, recover, salvage, rebuild, member, operation, kept],
+  'Recover:': [restore, recover, salvage, readdress, rebuild, member, operation, kept],
   'Read and change keys:': [get, ls, usage, watch, put, del],
   'Maintain etcd:': [top, check, defrag, compact, alarm, config, certs, logs],
   'Manage the plugin and its agents:': [access, completion, version, uninstall],

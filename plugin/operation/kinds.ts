@@ -40,6 +40,12 @@ const words: { readonly [Kind in Plan['kind']]: KindWords } = {
   replace: { letter: 'p', done: 'Replaced', ...removed },
   'member-add': { letter: 'a', done: 'Added', ...added },
   'member-remove': { letter: 'm', done: 'Removed', ...removed },
+  readdress: {
+    letter: 'n',
+    done: 'Moved',
+    ...served,
+    instead: 'resume it; kubectl etcd readdress can move the nodes back',
+  },
   'certs-renew': { letter: 'c', done: 'Renewed', ...removed },
   'config-set': { letter: 's', done: 'Changed the settings', ...removed },
   // A defragmentation has nothing to undo.
@@ -57,4 +63,8 @@ const idLetters = '23456789abcdefghjkmnpqrstuvwxyz';
 export function newOperationId(kind: Plan['kind']): string {
   const letters = Array.from({ length: 5 }, () => idLetters[randomInt(idLetters.length)]).join('');
   return `${words[kind].letter}-${letters}`;
+}
+
+export function isIdOf(kind: Plan['kind'], id: string): boolean {
+  return id.startsWith(`${words[kind].letter}-`);
 }

@@ -80,6 +80,8 @@ export class SimulatedClient implements Client {
     },
   );
 
+  updateMember = (): Promise<void> => Promise.reject(new Error('no simulated story changes addresses'));
+
   removeMember = outsideWithin(async (id: string, timeoutMs: number): Promise<void> => {
     const leader = await this.#leaderOf(await this.#reached(timeoutMs), timeoutMs);
     const { members, removed } = committed(leader);

@@ -33,7 +33,7 @@ export async function checkListeners(start: NextStart, on: On): Promise<(Failure
   const listeners = listenersOf(start.options);
   const found: (Failure | string)[] = [];
   for (const [address, same] of Map.groupBy(listeners, (each) => each.address))
-    if (await isMissing(address)) found.push(addressMissing(address, same, start, on));
+    if (await isMissing(address)) found.push(addressMissing(address, same, on));
     else for (const listener of same) found.push(...(await checkPort(listener, start, on)));
   // Behind NAT or a load balancer it is normal to advertise an address that the node doesn't have.
   for (const address of new Set(start.etcd.peerUrls.map(hostOf)))
@@ -58,7 +58,7 @@ export function listenersOf(options: EtcdOptions): Listener[] {
 }
 
 /** Binds a spare port instead of listing interfaces, so that ip_nonlocal_bind and local routes count as they will for etcd. */
-async function isMissing(address: string): Promise<boolean> {
+export async function isMissing(address: string): Promise<boolean> {
   if (isIP(address) === 0 || address === '0.0.0.0' || address === '::') return false;
   const server = createServer((socket) => socket.destroy());
   try {
@@ -71,13 +71,13 @@ async function isMissing(address: string): Promise<boolean> {
   }
 }
 
-function addressMissing(address: string, listeners: readonly Listener[], { etcd }: NextStart, { node }: On): Failure {
+function addressMissing(address: string, listeners: readonly Listener[], { node }: On): Failure {
   return refusal({
     reason: 'address-missing',
     what: `etcd could not start: it listens on ${address}, which is not an address of this node`,
     node,
     why: listeners.map(({ option, url }) => `--${option} ${url}`).join(', '),
-    next: `on ${node}: ip -brief address; give the node ${address} again, or replace it everywhere in ${etcd.configFile ?? etcd.environmentFile ?? etcd.source}`,
+    next: `on ${node}: ip -brief address; give the node ${address} again, or move it to its new address: kubectl etcd readdress`,
   });
 }
 

@@ -3,6 +3,7 @@
  * moved aside or not be written yet.
  */
 import { posix } from 'node:path';
+import { withMoves } from '../../../core/operation/address-moves.ts';
 import type { NextEtcd } from '../../../core/operation/needs.ts';
 import type { Workload } from '../../../core/operation/workload.ts';
 import type { FoundEtcd } from '../../../core/protocol/messages.ts';
@@ -32,15 +33,20 @@ export interface NextStart {
 type By<Kind extends Workload['by']> = Extract<Workload, { by: Kind }>;
 
 /** @throws if the configuration cannot be read. */
-export async function readNextStart({ workload, draft }: NextEtcd, on: CheckedNode): Promise<NextStart> {
+export async function readNextStart({ workload, draft, moves = [] }: NextEtcd, on: CheckedNode): Promise<NextStart> {
   const start = await (workload.by === 'static-pod'
     ? ofStaticPod(workload, draft, on)
     : workload.by === 'systemd'
       ? ofUnit(workload, on)
       : ofProcess(draft, on));
   const { configFile } = start.etcd;
-  if (configFile === undefined) return start;
-  return { ...start, options: readConfigFile(await on.root.readYaml(configFile), configFile) };
+  const options =
+    configFile === undefined ? start.options : readConfigFile(await on.root.readYaml(configFile), configFile);
+  return {
+    ...start,
+    etcd: { ...start.etcd, peerUrls: start.etcd.peerUrls.map((url) => withMoves(url, moves)) },
+    options: new Map([...options].map(([name, value]) => [name, withMoves(value, moves)])),
+  };
 }
 
 async function ofStaticPod(workload: By<'static-pod'>, draft: string | undefined, on: CheckedNode): Promise<NextStart> {

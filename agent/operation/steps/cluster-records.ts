@@ -25,3 +25,9 @@ export function apiFor({ apiServer }: { readonly apiServer: ApiServerPlace }, co
     patch: (path: string, json: unknown) => ask('PATCH', path, json),
   };
 }
+
+/** kube-proxy reads its kubeconfig only at start. Restarts its pods once per operation, like `kubectl rollout restart`. */
+export async function restartKubeProxy(api: ReturnType<typeof apiFor>, operation: string): Promise<void> {
+  const template = { metadata: { annotations: { 'kubectl-etcd/restarted-by': operation } } };
+  await api.patch('/apis/apps/v1/namespaces/kube-system/daemonsets/kube-proxy', { spec: { template } });
+}

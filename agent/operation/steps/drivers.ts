@@ -21,10 +21,13 @@ import { memberAddStep } from './member-add.ts';
 import { memberPromoteStep } from './member-promote.ts';
 import { memberRemoveStep } from './member-remove.ts';
 import { publishAuthorityStep } from './publish-authority.ts';
+import { memberUpdateStep } from './member-update.ts';
+import { moveRecordsStep } from './move-records.ts';
 import { receiveStep } from './receive.ts';
 import { recordClusterStep } from './record-cluster.ts';
 import { recordSettingsStep } from './record-settings.ts';
 import { rehearseStep } from './rehearse.ts';
+import { replaceAddressesStep } from './replace-addresses.ts';
 import { restartKubeletStep } from './restart-kubelet.ts';
 import { safeguardStep } from './safeguard.ts';
 import { setAsideStep } from './set-aside.ts';
@@ -49,6 +52,9 @@ const drivers: { readonly [Kind in StepKind]: StepDriver<Kind> | OneWayStep<Kind
   'set-aside': setAsideStep,
   'member-remove': memberRemoveStep,
   'member-add': memberAddStep,
+  'member-update': memberUpdateStep,
+  'replace-addresses': replaceAddressesStep,
+  'move-records': moveRecordsStep,
   'catch-up': catchUpStep,
   'member-promote': memberPromoteStep,
   start: startStep,

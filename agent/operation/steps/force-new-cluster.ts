@@ -10,6 +10,7 @@ import { endLoneMember, withLoneMember } from '../../etcd/tools/lone-member.ts';
 import { raiseCommit } from '../../etcd/tools/raise-commit.ts';
 import { syncTree } from '../../host/fs/durable.ts';
 import { dropBuilt } from './build.ts';
+import { withPeerUrls } from './membership.ts';
 import { assertNotInUse } from './move-data.ts';
 import { dropRaised, raiseRevision } from './raise-revision.ts';
 import { besidePaths, type StepContext, type StepDriver } from './step.ts';
@@ -119,8 +120,12 @@ async function run(step: ForceNewCluster, { dataDir, walDir }: Here, context: St
     },
     async (client) => {
       const removed = await removeOthers(client, member.id);
-      const left = (await client.members(answerWithinMs)).members.map(({ id }) => id);
+      const { members } = await client.members(answerWithinMs);
+      const left = members.map(({ id }) => id);
       if (left.join() !== member.id) throw notAlone(`its members are ${left.join(', ')}`, node);
+      // --force-new-cluster keeps the old peer URLs, and nobody could join a member that has moved.
+      if (withPeerUrls(members, member.peerUrls) === undefined)
+        await client.updateMember(member.id, member.peerUrls, answerWithinMs);
       const { header } = await client.status(answerWithinMs);
       if (header.clusterId !== clusterId || header.memberId !== member.id)
         throw notAlone(`it identifies itself as ${header.memberId} of cluster ${header.clusterId}`, node);

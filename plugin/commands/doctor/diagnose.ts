@@ -6,6 +6,7 @@ import type { Inspection } from '../../inspect/inspection.ts';
 import { forEtcd } from '../../inspect/other-etcd.ts';
 import { widerRenewal } from '../../plans/certs/renew-advice.ts';
 import { byUrgency, exitCodeOf, type Finding, type Rule } from './finding.ts';
+import { addressLost, memberListOutdated, withAddressAdvice } from './rules/addresses.ts';
 import { backups, snapshots } from './rules/backups.ts';
 import { apiServerTrusts, authoritiesDiffer, certificateTroubles } from './rules/certificates.ts';
 import { alarms, defragLeftovers, diskNearlyFull, quotaNearlyFull } from './rules/data.ts';
@@ -58,6 +59,8 @@ export interface Diagnosis {
 
 /** Findings of equal severity are shown in this order, most important first. */
 const rules: readonly Rule[] = [
+  addressLost,
+  memberListOutdated,
   quorumLost,
   noLeader,
   quorumUnseen,
@@ -147,7 +150,7 @@ export function diagnose(inspection: Inspection): { readonly diagnosis: Diagnosi
   const { main, quorum, voters, needed, voting } = factsOf(inspection);
   const installer = installerOf(reachedNodes(inspection).map(({ details }) => details.etcd));
   const wider = installer === undefined ? widerRenewal(inspection) : undefined;
-  const found = byUrgency(rules.flatMap((rule) => rule(inspection)))
+  const found = byUrgency(withAddressAdvice(rules.flatMap((rule) => rule(inspection))))
     .map((each) => withRenewal(each, wider))
     .flatMap((each) => adviceFor(installer, each));
   const { etcd } = inspection;

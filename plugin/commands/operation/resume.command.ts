@@ -10,6 +10,7 @@ export const resume = defineCommand({
     "Continues with the steps that are not done. If a restore stopped more than ten minutes ago and etcd still runs, asks for the cluster's name first, because everything written since is lost.",
   arguments: operationArgument,
   connect: 'direct',
+  overSsh: true,
   flags: {
     ...consentFlags,
     ...deadFlag('Continue without these nodes, which are powered off for good; they are fenced'),

@@ -1,5 +1,6 @@
 /** `rebuild`: recreates a cluster's control plane on new machines from its backup. Running it again resumes it. */
 import { exitCode, refusal, wrongUsage, type ExitCode, type Failure } from '../../../core/failure.ts';
+import { hostOf } from '../../../core/url.ts';
 import type { CommandContext, ReachFlags } from '../../connect/context.ts';
 import { Logins } from '../../connect/ssh/logins.ts';
 import { combineRefusals } from '../../operation/refusals.ts';
@@ -7,6 +8,7 @@ import { checkConsentFlags, consent, type ConsentFlags } from '../../report/ask.
 import { formatValue, parseOutputFormat } from '../../report/output.ts';
 import { Progress } from '../../report/progress.ts';
 import type { LocalFlags } from '../../snapshot-source/local-snapshot.ts';
+import { resumeOpen } from '../operation/resume-open.ts';
 import { bringUp } from './bring-up.ts';
 import { finish } from './finish.ts';
 import { endpointFrom, parseFrom } from './from.ts';
@@ -16,7 +18,6 @@ import { oldNodeOf } from './old-node.ts';
 import { readBackup, type Backup } from './read-backup.ts';
 import type { Rebuild } from './rebuild.ts';
 import { restoreData } from './restore-data.ts';
-import { resumeOpen } from './resume-open.ts';
 import { planLines } from './show-plan.ts';
 
 export interface RebuildFlags extends LocalFlags, ConsentFlags {
@@ -55,7 +56,7 @@ export async function runRebuild({
   const look = async (destination: string): Promise<Machine> => {
     const { host, root } = await logins.to(destination);
     const nowMs = Date.now();
-    const { stdout } = await root.run(inspectCommand(endpoint.replace(/:\d+$/, '')));
+    const { stdout } = await root.run(inspectCommand(hostOf(`https://${endpoint}`)));
     return machineFrom(stdout, { destination, host, nodes: cluster.nodes, nowMs });
   };
   const machines = await Promise.all(destinations.map(look));
@@ -78,7 +79,8 @@ export async function runRebuild({
   await consent(flags, { terminal, cluster: rebuild.name, signal });
 
   const reach = await bringUp(rebuild, { logins, isUnderWay, port: flags.port, context });
-  const isResumed = await resumeOpen(reach, { machines, flags, context });
+  const [id] = machines.flatMap(({ operation }) => operation ?? []);
+  const isResumed = id !== undefined && (await resumeOpen(reach, { id, flags, context }));
   if (!isResumed) await restoreData(reach, rebuild, { context, format });
   return await finish({
     reach,

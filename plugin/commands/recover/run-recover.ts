@@ -8,6 +8,7 @@ import { newOperationId } from '../../operation/kinds.ts';
 import { needsOfPlan, requireNeeds } from '../../operation/needs.ts';
 import { inspectMembers } from '../../plans/member/membership.ts';
 import { parseMethod } from '../../plans/recover/method.ts';
+import { refuseHalfMoved } from '../../plans/recover/moved-members.ts';
 import { expectedRestore, holdBackUnready } from '../../plans/recover/needs.ts';
 import { safetySnapshots, type KnownSnapshot } from '../../plans/recover/newer-snapshot.ts';
 import { planRecover } from '../../plans/recover/plan-recover.ts';
@@ -88,6 +89,7 @@ async function inspectAllNodes({ flags, context, open }: CommandInput<RecoverFla
   const looked = { known: reach.nodes, nodeStates, unreached, live, snapshots, now: new Date() };
   await recoverByInstaller({ from, dead, ignoreSnapshots }, looked, { reach, flags, context });
   const may = recoverable({ from, dead, ignoreSnapshots }, looked);
+  await refuseHalfMoved(reach, may.here, signal);
   return { reach, may, backups };
 }
 

@@ -1,3 +1,4 @@
+import type { Duplex } from 'node:stream';
 import { newKeys } from '../../../core/access/certificates.ts';
 import type { DialCredentials } from '../../../core/access/dial.ts';
 import { accessState, passReply, type AccessState } from '../../../core/access/messages.ts';
@@ -37,11 +38,21 @@ export async function findOwnNode(socketPath: string, signal: AbortSignal): Prom
 
 /** Reaches this node's cluster through the local agent, which issues an in-memory certificate for the other agents. */
 export async function reachFromNode({ socketPath, state }: OwnNode, signal: AbortSignal): Promise<Reach> {
+  const open = (stop: AbortSignal) => openSocketStream(socketPath, state.node, stop);
+  return { ...(await reachThroughAgent(state, open, signal)), fromNode: state.node };
+}
+
+/** @param openOwn opens a stream to the socket of the agent whose state this is. */
+export async function reachThroughAgent(
+  state: AccessState,
+  openOwn: (signal: AbortSignal) => Promise<Duplex>,
+  signal: AbortSignal,
+): Promise<Reach> {
   const own = state.node;
   const { cluster } = state.register;
   const enrolled = state.authority === undefined ? [] : presentNodes(state.register);
   const others = new Map(enrolled.filter(({ name }) => name !== own).map((place) => [place.name, place]));
-  const credentials = others.size === 0 ? undefined : await accessForNode(own, socketPath, signal);
+  const credentials = others.size === 0 ? undefined : await accessForNode(own, await openOwn(signal), signal);
   const dial = async (node: string, stop: AbortSignal) => {
     if (credentials === undefined) throw new Error('there is no other node');
     return dialPlace(others.get(node), credentials, stop);
@@ -52,17 +63,16 @@ export async function reachFromNode({ socketPath, state }: OwnNode, signal: Abor
     cluster: { name: cluster?.name ?? 'kubernetes', uid: cluster?.uid },
     // The local agent is the fastest, so it comes first.
     nodes: [ownPlace, ...others.values()].map(viewOf),
-    fromNode: own,
     open: async ({ name }, stop) => {
-      if (name === own) return openSocketStream(socketPath, own, stop);
+      if (name === own) return openOwn(stop);
       return (await abortable(first.take(name), stop)) ?? dial(name, stop);
     },
   };
 }
 
-async function accessForNode(node: string, socketPath: string, signal: AbortSignal): Promise<DialCredentials> {
+async function accessForNode(node: string, stream: Duplex, signal: AbortSignal): Promise<DialCredentials> {
   const { key, publicKey } = newKeys();
-  using session = new AgentSession(await openSocketStream(socketPath, node, signal), node);
+  using session = new AgentSession(stream, node);
   const send = { method: 'POST', json: { publicKey } } as const;
   return { ...(await session.get(accessPath.pass, passReply, { timeoutMs: answersWithinMs, signal, send })), key };
 }

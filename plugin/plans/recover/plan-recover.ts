@@ -12,6 +12,7 @@ import { joinsAsLearner } from '../member/by-version.ts';
 import { rehearsal, rejoinPhases, type RejoinFacts } from '../member/plan-rejoin.ts';
 import { rejoiningNode } from '../member/rejoining-node.ts';
 import { aftermathOfGone, startControlPlane } from '../restore/api-server-nodes.ts';
+import { wantedPeerUrls } from '../readdress/moves.ts';
 import { workloadsOf, type ReadyNode } from '../restore/ready-node.ts';
 import { fencePhase, stopPhases } from '../restore/stop-and-fence.ts';
 import { holdsCommittedOf, knownCommitted, newestEntry } from './rank.ts';
@@ -133,8 +134,8 @@ function newIdentity(facts: RecoverFacts): ClusterIdentity {
 
 function oldIdentity({ survivor: { raft, etcd, nodeState } }: RecoverFacts): ClusterIdentity {
   const listed = nodeState.members?.find(({ id }) => id === raft.memberId);
-  const peerUrls = listed === undefined || listed.peerUrls.length === 0 ? etcd.peerUrls : listed.peerUrls;
-  return { clusterId: raft.clusterId, members: [{ id: raft.memberId, name: etcd.name, peerUrls: [...peerUrls] }] };
+  const peerUrls = wantedPeerUrls(etcd, listed?.peerUrls);
+  return { clusterId: raft.clusterId, members: [{ id: raft.memberId, name: etcd.name, peerUrls }] };
 }
 
 function forceNewCluster(facts: RecoverFacts): Step {

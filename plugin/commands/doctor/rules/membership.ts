@@ -170,13 +170,8 @@ export const addressesDiffer: Rule = (inspection) => {
       what: `${name} is listed with peer URLs that differ from its manifest's`,
       where: [name],
       evidence: [`listed: ${known}`, `${etcd.source}: ${wanted}`],
-      commands: [
-        shell`kubectl etcd logs ${name}`,
-        // A single member has no cluster to rejoin.
-        facts.members.length === 1
-          ? `on ${name}: etcdctl member update ${listed.id} --peer-urls=${etcd.peerUrls.join(',')}`
-          : shell`kubectl etcd member rejoin ${name}`,
-      ],
+      commands: [shell`kubectl etcd logs ${name}`, 'kubectl etcd readdress'],
+      remedies: [{ args: ['readdress'] }],
     };
   });
 };

@@ -1,0 +1,97 @@
+/** Compares the addresses in this node's configuration with those that the machine has. */
+import { isIP } from 'node:net';
+import { Failure, orFailure } from '../../core/failure.ts';
+import { mentions, type AddressesReply } from '../../core/operation/address-moves.ts';
+import type { NodeState } from '../../core/operation/messages.ts';
+import type { NodeDetails } from '../../core/protocol/inspection.ts';
+import type { FoundEtcd } from '../../core/protocol/messages.ts';
+import { hostOf } from '../../core/url.ts';
+import type { HostNode, HostRoot } from '../host/fs/root.ts';
+import { ownAddresses } from '../host/own-addresses.ts';
+import { kubeletConfigurationFiles } from '../host/static-pod/kubelet.ts';
+import { readManifests } from '../host/static-pod/manifest-directory.ts';
+import { findUnit, readService } from '../host/systemd/service.ts';
+import { isMissing } from './needs/listeners.ts';
+
+/** The addresses that etcd advertises and this machine lacks. Undefined if there are none. */
+export async function lostAddresses(etcd: FoundEtcd, root: HostRoot): Promise<NodeDetails['lostAddresses']> {
+  const configured = [...new Set([...etcd.peerUrls, ...etcd.advertisedClientUrls].map(hostOf))];
+  const missing: string[] = [];
+  for (const address of configured) if (await isMissing(address)) missing.push(address);
+  if (missing.length === 0) return undefined;
+  const peers = (etcd.initial?.cluster ?? '').split(',').map((each) => each.slice(each.indexOf('=') + 1));
+  const towards = peers.flatMap((url) => (URL.canParse(url) && isIP(hostOf(url)) > 0 ? [hostOf(url)] : []));
+  // In local mode all nodes share one machine, so its address says nothing about this node.
+  const own = etcd.host === 'process' ? [] : await ownAddresses(towards, []);
+  const unused = own.filter((address) => !configured.includes(address));
+  return { missing, unused, isListenedOn: await listensOnAny(missing, etcd, root) };
+}
+
+/** False for a container, which may have its own network. */
+async function listensOnAny(addresses: readonly string[], etcd: FoundEtcd, root: HostRoot): Promise<boolean> {
+  if (etcd.host === 'container') return false;
+  const files = [etcd.source, etcd.environmentFile, etcd.configFile].filter((file) => file !== undefined);
+  const texts = await Promise.all(files.map((file) => root.readTextIfThere(file).catch(() => undefined)));
+  const settings = texts.join('\n').match(/^[^#\n]*listen[-_](?:peer|client)[-_]urls\W+\S+/gim) ?? [];
+  return settings.some((setting) => addresses.some((address) => mentions(setting.replace(/^.*?listen/i, ''), address)));
+}
+
+const foreignFiles = ['/etc/haproxy/haproxy.cfg', '/etc/keepalived/keepalived.conf'];
+
+/** Finds the files that name any of these addresses. */
+export async function findAddresses(
+  addresses: readonly string[],
+  { etcd, workloads }: Pick<NodeState, 'etcd' | 'workloads'>,
+  { root, node }: HostNode,
+): Promise<AddressesReply> {
+  const ofWorkloads = await Promise.all(
+    workloads.map(async (each) => {
+      if (each.by === 'process') return etcd === undefined ? [] : [etcd.source];
+      const own = each.by === 'static-pod' ? [each.file] : await filesOfUnit(each.unit, { root, node });
+      return [...own, ...(each.configuration === undefined ? [] : [each.configuration.file])];
+    }),
+  );
+  const isLocalMode = etcd?.host === 'process';
+  const candidates = [
+    ...ofWorkloads.flat().map((path) => ({ path, kind: 'workload' }) as const),
+    ...(isLocalMode ? [] : await filesOfNode({ root, node })).map((path) => ({ path, kind: 'node' }) as const),
+    ...(isLocalMode ? [] : foreignFiles).map((path) => ({ path, kind: 'foreign' }) as const),
+  ];
+  const files: AddressesReply['files'] = [];
+  const seen = new Set<string>();
+  for (const { path, kind } of candidates) {
+    const real = await root.canonical(path);
+    if (seen.has(real)) continue;
+    seen.add(real);
+    const text = (await root.readTextIfThere(path)) ?? '';
+    const named = addresses.filter((address) => mentions(text, address));
+    if (named.length > 0) files.push({ path, kind, addresses: named });
+  }
+  const own: string[] = [];
+  for (const address of addresses) if (!(await isMissing(address))) own.push(address);
+  return { own, files };
+}
+
+/** Kubeconfigs, the kubelet's settings, other static pods such as kube-vip, and host names. */
+async function filesOfNode({ root, node }: HostNode): Promise<string[]> {
+  return [
+    ...(await kubeconfigsOf(root)),
+    ...(await filesOfUnit('kubelet.service', { root, node })),
+    ...(await kubeletConfigurationFiles(root)),
+    ...((await readManifests(root))?.pods ?? []).map(({ file }) => file),
+    '/root/.kube/config',
+    '/etc/hosts',
+  ];
+}
+
+async function kubeconfigsOf(root: HostRoot): Promise<string[]> {
+  const names = (await root.namesIn('/etc/kubernetes')) ?? [];
+  return names.filter((name) => /^[^.].*\.(?:conf|kubeconfig)$/.test(name)).map((name) => `/etc/kubernetes/${name}`);
+}
+
+/** The unit, its drop-ins and its environment files. */
+async function filesOfUnit(name: string, { root, node }: HostNode): Promise<string[]> {
+  const unit = await findUnit(root, name);
+  const service = unit === undefined ? undefined : await orFailure(readService(unit, { root, node, name }));
+  return service === undefined || service instanceof Failure ? [] : service.files.map(({ path }) => path);
+}

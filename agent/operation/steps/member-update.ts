@@ -1,0 +1,20 @@
+import type { MemberIdentity } from '../../../core/operation/identity.ts';
+import { changedWithinMs, changeMembership, withPeerUrls } from './membership.ts';
+import type { StepContext, StepDriver } from './step.ts';
+
+/** Changes a member's peer URLs in the member list. The member keeps its ID and its data. */
+export const memberUpdateStep: StepDriver<'member-update'> = {
+  apply: async ({ member }, context) => update(member, context),
+  undo: async ({ member, before }, context) => update({ ...member, peerUrls: before }, context),
+};
+
+async function update({ id, name, peerUrls }: MemberIdentity, context: StepContext): Promise<void> {
+  await changeMembership(
+    {
+      what: `listing ${name} at ${peerUrls.join(', ')}`,
+      send: (client) => client.updateMember(id, peerUrls, changedWithinMs),
+      isDone: (members) => withPeerUrls(members, peerUrls)?.id === id,
+    },
+    context,
+  );
+}

@@ -1,0 +1,36 @@
+import * as v from 'valibot';
+import { withMoves } from '../../../core/operation/address-moves.ts';
+import { apiFor, restartKubeProxy } from './cluster-records.ts';
+import type { OneWayStep } from './step.ts';
+
+const configMaps = [
+  'kube-system/configmaps/kubeadm-config',
+  'kube-public/configmaps/cluster-info',
+  'kube-system/configmaps/kube-proxy',
+];
+/** Names the operation that edited a ConfigMap. Editing it twice would undo a swap of addresses. */
+const mark = 'kubectl-etcd/readdressed-by';
+
+const strings = v.nullish(v.record(v.string(), v.string()));
+const configMap = v.object({ metadata: v.object({ annotations: strings }), data: strings });
+
+/** Replaces addresses in kubeadm's ConfigMaps. The API servers update the `kubernetes` endpoints themselves. */
+export const moveRecordsStep: OneWayStep<'move-records'> = {
+  apply: async (step, context) => {
+    const api = apiFor(step, context);
+    for (const place of configMaps) {
+      const path = `/api/v1/namespaces/${place}`;
+      const found = v.safeParse(configMap, await api.get(path));
+      if (!found.success) continue;
+      const before = found.output.data ?? {};
+      if (found.output.metadata.annotations?.[mark] !== context.operation) {
+        const data = Object.fromEntries(
+          Object.entries(before).map(([name, text]) => [name, withMoves(text, step.moves)]),
+        );
+        if (JSON.stringify(data) === JSON.stringify(before)) continue;
+        await api.patch(path, { metadata: { annotations: { [mark]: context.operation } }, data });
+      }
+      if (place.endsWith('/kube-proxy')) await restartKubeProxy(api, context.operation);
+    }
+  },
+};

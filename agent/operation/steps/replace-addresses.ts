@@ -1,0 +1,33 @@
+import { posix } from 'node:path';
+import { withMoves } from '../../../core/operation/address-moves.ts';
+import type { StepOf } from '../../../core/operation/steps.ts';
+import type { HostRoot } from '../../host/fs/root.ts';
+import { editKeepingOriginal, restoreOriginal, type EditedFile } from '../../host/options/edit-file.ts';
+import { keptFolder } from './certificates-beside.ts';
+import type { StepDriver } from './step.ts';
+
+type ReplaceAddresses = StepOf<'replace-addresses'>;
+
+/** Replaces addresses in files. Each edit starts from the kept original, so a retry doesn't undo a swap. */
+export const replaceAddressesStep: StepDriver<'replace-addresses'> = {
+  apply: async (step, { root, operation, run }) => {
+    for (const edited of await editedFiles(step, operation, root))
+      await editKeepingOriginal(edited, (text) => withMoves(text, step.moves), root);
+    if (step.reloadsUnits) await run(['systemctl', 'daemon-reload']);
+  },
+
+  undo: async (step, { root, operation, run }) => {
+    for (const edited of await editedFiles(step, operation, root)) await restoreOriginal(edited, root);
+    if (step.reloadsUnits) await run(['systemctl', 'daemon-reload']);
+  },
+};
+
+/** Each file, behind any symbolic link, and where its original is kept. */
+export async function editedFiles(
+  { files }: ReplaceAddresses,
+  operation: string,
+  root: HostRoot,
+): Promise<EditedFile[]> {
+  const real = await Promise.all(files.map((file) => root.canonical(file)));
+  return real.map((file) => ({ file, aside: posix.join(keptFolder(file, operation), posix.basename(file)) }));
+}

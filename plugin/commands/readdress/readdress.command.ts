@@ -1,0 +1,30 @@
+import { defineCommand, type Given } from '../command.ts';
+import { operationExits } from '../exits.ts';
+import { consentFlags, deadFlag, dryRunFlag, outputFlag } from '../flags.ts';
+import type { ReaddressFlags } from './run-readdress.ts';
+
+export const readdress = defineCommand({
+  name: 'readdress',
+  summary: 'Move the control plane to the new IP addresses of its machines',
+  details: `Replaces the addresses in etcd's flags and member list, certificates, manifests, kubeconfigs, the kubelet's settings, /etc/hosts and kubeadm's ConfigMaps. Works for one node or all, with or without quorum, and keeps all data.
+
+The machines must already have their new addresses. Without arguments, each node proposes its own. If it is interrupted, run it again.`,
+  connect: 'direct',
+  overSsh: true,
+  arguments: { '[node=address...]': 'New address of a node; default: the only unused one that it has' },
+  flags: {
+    ...consentFlags,
+    ...deadFlag('Nodes that are powered off for good'),
+    ...dryRunFlag,
+    ...outputFlag('json or yaml'),
+  },
+  examples: {
+    'On a node, show what would change': 'kubectl etcd readdress --dry-run',
+    'From your machine, after all nodes have moved':
+      'kubectl etcd readdress --ssh root@10.0.1.11,root@10.0.1.12,root@10.0.1.13',
+    'Choose the address': 'kubectl etcd readdress cp2=10.0.1.12',
+  },
+  exits: { done: 'moved, or nothing had to change', ...operationExits },
+  run: async (given: Given<ReaddressFlags>, addresses: readonly string[]) =>
+    (await import('./run-readdress.ts')).runReaddress(addresses, given),
+});

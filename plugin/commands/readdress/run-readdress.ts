@@ -1,0 +1,122 @@
+import * as v from 'valibot';
+import { accessPath } from '../../../core/access/paths.ts';
+import { exitCode, Failure, type ExitCode } from '../../../core/failure.ts';
+import { withMoves } from '../../../core/operation/address-moves.ts';
+import type { Plan } from '../../../core/operation/plan.ts';
+import { accessFiles, usualHolder } from '../../connect/agent/access-directory.ts';
+import { askEach } from '../../connect/agent/ask-agents.ts';
+import { nodeNamed, type Reach } from '../../connect/agent/reach.ts';
+import { replaceAccessFile } from '../../connect/agent/replace-access-file.ts';
+import type { CommandInput, ReachFlags } from '../../connect/context.ts';
+import { confirmAndRun, type PlanFlags } from '../../operation/confirm-and-run.ts';
+import { inspectForOperation } from '../../operation/inspect-for-operation.ts';
+import { isIdOf, newOperationId } from '../../operation/kinds.ts';
+import { phaseTable } from '../../operation/phase-table.ts';
+import { inspectMoves, type Moving } from '../../plans/readdress/inspect-moves.ts';
+import { parseAddresses, type NodeMove } from '../../plans/readdress/moves.ts';
+import { planReaddress } from '../../plans/readdress/plan-readdress.ts';
+import { checkConsentFlags } from '../../report/ask.ts';
+import { formatValue, parseOutputFormat } from '../../report/output.ts';
+import { Progress } from '../../report/progress.ts';
+import { resumeOpen } from '../operation/resume-open.ts';
+
+export interface ReaddressFlags extends PlanFlags, ReachFlags {
+  readonly dead: readonly string[];
+  readonly output?: string;
+}
+
+/** `readdress`: moves nodes to their new addresses, or continues a move that was interrupted. */
+export async function runReaddress(
+  words: readonly string[],
+  { flags, context, open }: CommandInput<ReaddressFlags>,
+): Promise<ExitCode> {
+  const { terminal, signal } = context;
+  const format = parseOutputFormat(flags.output, ['json', 'yaml']);
+  const given = parseAddresses(words);
+  checkConsentFlags(flags);
+  const reach = await open();
+  for (const node of [...given.keys(), ...flags.dead]) nodeNamed(reach, node);
+  using progress = new Progress(terminal, "comparing the nodes' addresses");
+  const { nodeStates } = await inspectForOperation(reach, signal);
+  const interrupted = nodeStates
+    .flatMap(({ openOperation }) => openOperation ?? [])
+    .find((id) => isIdOf('readdress', id));
+  if (interrupted !== undefined && flags.dryRun !== true) {
+    progress.end();
+    terminal.note(`Continuing ${interrupted}, which was interrupted`);
+    if (await resumeOpen(reach, { id: interrupted, flags: { ...flags, dead: [] }, context })) return exitCode.done;
+  }
+  const moving = await inspectMoves(reach, { given, dead: flags.dead }, signal);
+  progress.end();
+  if (moving === undefined) {
+    const nothing = "Nothing to move: on the nodes that answer, etcd's addresses and its member list are right\n";
+    terminal.print(
+      format === 'json' || format === 'yaml' ? formatValue({ outcome: 'nothing-to-move' }, format) : nothing,
+    );
+    return exitCode.done;
+  }
+  const plan = planReaddress({
+    ...moving,
+    id: newOperationId('readdress'),
+    now: new Date(),
+    by: usualHolder(),
+    cluster: reach.cluster,
+  });
+  return await confirmAndRun({
+    reach,
+    plan,
+    context,
+    format,
+    flags,
+    lines: planLines(plan, moving),
+    // Before the first step, so that the agents find each other and `operation resume` finds them.
+    inspectAgain: () =>
+      announce(
+        { ...reach, nodes: reach.nodes.filter(({ name }) => plan.nodes.includes(name)) },
+        moving.nodeMoves,
+        signal,
+      ),
+  });
+}
+
+/** Tells the agents and this machine's access files about the new addresses. They keep the old ones too. */
+async function announce(reach: Reach, moves: readonly NodeMove[], signal: AbortSignal): Promise<void> {
+  const send = { method: 'POST', json: { moves } } as const;
+  const schema = v.object({ authority: v.optional(v.string()) });
+  const answers = [...(await askEach(reach, { target: accessPath.moved, schema, send }, signal)).values()];
+  for (const answer of answers) if (answer instanceof Failure) throw answer;
+  for (const { path, access } of (await accessFiles()).found) {
+    if (!answers.some((answer) => !(answer instanceof Failure) && answer.authority === access.authority)) continue;
+    const nodes = access.nodes.map((each) => {
+      const added = moves.filter(({ node }) => node === each.name).map(({ to }) => to);
+      return { ...each, addresses: [...new Set([...added, ...each.addresses])] };
+    });
+    const servers = access.cluster.apiServers.flatMap((each) => [each, { ...each, url: withMoves(each.url, moves) }]);
+    const apiServers = [...new Map(servers.map((each) => [each.url, each])).values()];
+    await replaceAccessFile(path, { ...access, nodes, cluster: { ...access.cluster, apiServers } });
+  }
+}
+
+function planLines(plan: Plan, { nodeMoves, changes, recovery, members, serving }: Moving): string {
+  const moves = nodeMoves.map(({ node, from, to }) => `${node} from ${from} to ${to}`);
+  const restartsVoter = changes.some(({ node, restartsEtcd }) => restartsEtcd && serving.includes(node.name));
+  const how =
+    recovery !== undefined
+      ? `there is no quorum: ${recovery.survivor.name}, which has the newest data, starts alone, and the others copy from it`
+      : restartsVoter && serving.length - 1 <= members.length / 2
+        ? 'every member keeps its data; etcd is down while a member restarts'
+        : 'one node at a time; every member keeps its data';
+  const edits = changes.flatMap(({ node, pairs, files }) => {
+    const paths = [...pairs.map(({ certFile }) => certFile), ...files.map(({ path }) => path)];
+    return paths.length === 0 ? [] : [`  ${node.name}: ${paths.join(', ')}`];
+  });
+  return [
+    moves.length === 0 ? "Update etcd's member list to the configured addresses" : `Move ${moves.join(', ')}`,
+    `  ${how}`,
+    ...(recovery?.raise.why === undefined ? [] : [`  writes may be lost; ${recovery.raise.why}`]),
+    '',
+    ...phaseTable(plan).map((line) => `  ${line}`),
+    ...(edits.length === 0 ? [] : ['', 'Files that name an old address (originals are kept):', ...edits]),
+    '',
+  ].join('\n');
+}

@@ -1,0 +1,51 @@
+import { accessState } from '../../core/access/messages.ts';
+import { accessPath } from '../../core/access/paths.ts';
+import { refusal } from '../../core/failure.ts';
+import { AgentSession } from './agent/agent-session.ts';
+import { reachThroughAgent } from './agent/from-node.ts';
+import type { Reach } from './agent/reach.ts';
+import type { CommandContext } from './context.ts';
+import { Logins } from './ssh/logins.ts';
+
+const agentProgram = '/var/lib/kubectl-etcd/program/current/kubectl-etcd-agent';
+const answersWithinMs = 20_000;
+
+/**
+ * Reaches the agents on these machines through SSH, and the cluster's other agents at their recorded addresses. Needs no
+ * access file. The connections stay open until the program ends.
+ * @throws {Failure} `no-agent`, `two-clusters`, or why a login failed.
+ */
+export async function reachBySsh(destinations: readonly string[], context: CommandContext): Promise<Reach> {
+  const { signal } = context;
+  const logins = new Logins(context);
+  const machines = await Promise.all(
+    destinations.map(async (destination) => {
+      const { host, root } = await logins.to(destination);
+      if ((await root.run(['test', '-x', agentProgram])).code !== 0)
+        throw refusal({
+          reason: 'no-agent',
+          what: 'there is no agent',
+          node: destination,
+          next: '--ssh takes control-plane nodes; to install an agent: kubectl etcd install --ssh MACHINES',
+        });
+      const open = () => root.open([agentProgram, 'bridge']);
+      using session = new AgentSession(await open(), host);
+      const state = await session.get(accessPath.state, accessState, { timeoutMs: answersWithinMs, signal });
+      return { destination, open, state };
+    }),
+  );
+  const [first] = machines;
+  if (first === undefined) throw new Error('there is no machine');
+  const stranger = machines.find(({ state }) => state.authority?.fingerprint !== first.state.authority?.fingerprint);
+  if (stranger !== undefined)
+    throw refusal({
+      reason: 'two-clusters',
+      what: `${first.destination} and ${stranger.destination} belong to different installations`,
+      next: 'name the machines of one cluster in --ssh',
+    });
+  const reach = await reachThroughAgent(first.state, first.open, signal);
+  return {
+    ...reach,
+    open: (node, stop) => machines.find(({ state }) => state.node === node.name)?.open() ?? reach.open(node, stop),
+  };
+}

@@ -1,0 +1,134 @@
+/** Moves the nodes one at a time, while a quorum updates the member list. Every member keeps its data. Pure. */
+import { defined } from '../../../core/defined.ts';
+import { refusal } from '../../../core/failure.ts';
+import { withMoves } from '../../../core/operation/address-moves.ts';
+import { initialClusterOf, type MemberIdentity } from '../../../core/operation/identity.ts';
+import type { Phase } from '../../../core/operation/plan.ts';
+import type { Step } from '../../../core/operation/steps.ts';
+import type { Workload } from '../../../core/operation/workload.ts';
+import { addAssumptions, ownAssumptions, servingAssumptions } from '../../operation/assumptions.ts';
+import { graceSeconds, isConfigurable, isEtcd, phaseOf, touchesNode } from '../../operation/plan-parts.ts';
+import { workloadsOf } from '../restore/ready-node.ts';
+import { isSameUrls, wantedPeerUrls } from './moves.ts';
+import { controlPlaneOf, replaceSteps, withoutEtcd, type NodeChange } from './node-change.ts';
+
+export interface InTurn {
+  readonly id: string;
+  readonly changes: readonly NodeChange[];
+  readonly members: readonly MemberIdentity[];
+  /** The nodes whose members serve now. Empty only if the cluster has a single member. */
+  readonly serving: readonly string[];
+}
+
+/** @throws {Failure} `addresses-swapped`, exit code 5. */
+export function phasesInTurn(facts: InTurn): Phase[] {
+  const { id, members } = facts;
+  const serving = new Set(facts.serving);
+  const done = new Set<NodeChange>();
+  const urlOf = (change: NodeChange) => {
+    const { advertisedClientUrls, clientUrl } = done.has(change) ? change.etcd : change.node.etcd;
+    return advertisedClientUrls[0] ?? clientUrl;
+  };
+  const all = members.map((member) => {
+    const change = facts.changes.find((each) => memberOf(each, members) === member);
+    return change === undefined ? member : { ...member, peerUrls: wantedPeerUrls(change.etcd, member.peerUrls) };
+  });
+  return ordered(facts).flatMap((whole) => {
+    const { name, nodeState } = whole.node;
+    const others = facts.changes.filter((each) => each !== whole && serving.has(each.node.name));
+    const change = whole.restartsEtcd ? whole : withoutEtcd(whole);
+    const replace = replaceSteps(id, change);
+    const etcd = change.restartsEtcd ? workloadsOf(id, nodeState).filter(isEtcd) : [];
+    const controlPlane = replace.length > 0 ? controlPlaneOf(id, change) : [];
+    const stop = (workloads: Workload[]): Step[] =>
+      workloads.length === 0 ? [] : [{ kind: 'stop', workloads, graceSeconds, startsAgain: true }];
+    const on = (node: string, steps: readonly Step[]) => steps.map((does) => ({ node, does }));
+    const through = others[0]?.node.name ?? name;
+    const update = phaseOf(
+      `update-member-${name}`,
+      "its peer URLs in etcd's member list",
+      on(through, updateOf(change, members)),
+      touchesNode,
+    );
+    const assumed = [
+      ...ownAssumptions(nodeState),
+      ...(etcd.length > 0 && serving.has(name)
+        ? servingAssumptions(
+            through,
+            others.map((each) => ({ name: each.etcd.name, clientUrls: [urlOf(each)] })),
+          )
+        : []),
+    ];
+    const hasQuorum = serving.size > 0;
+    done.add(whole);
+    if (etcd.length > 0 || update.steps.length > 0) serving.add(name);
+    const canEdit = etcd.some((each) => each.by === 'process' || isConfigurable(each));
+    const flags = canEdit ? { etcdFlags: { 'initial-cluster': initialClusterOf(all) } } : {};
+    const move = phaseOf(
+      `move-${name}`,
+      etcd.length > 0 ? 'stop, replace the addresses, start etcd' : 'stop the control plane, replace the addresses',
+      on(name, [
+        ...stop(controlPlane),
+        ...stop(etcd),
+        ...replace,
+        ...(etcd.length > 0 ? [{ kind: 'start', workloads: etcd, ...flags } satisfies Step] : []),
+      ]),
+      touchesNode,
+    );
+    const { apiServer } = nodeState;
+    const ready = defined({ apiServer: apiServer && { ...apiServer, url: withMoves(apiServer.url, change.moves) } });
+    const settles = etcd.length > 0 || update.steps.length > 0;
+    const start = phaseOf(
+      `start-${name}`,
+      controlPlane.length > 0 ? 'wait for etcd; API server, controller-manager, scheduler' : 'wait for etcd',
+      on(name, [
+        ...(settles
+          ? [{ kind: 'settle', endpoints: [{ name: change.etcd.name, url: urlOf(whole) }] } satisfies Step]
+          : []),
+        ...(controlPlane.length > 0 ? [{ kind: 'start', workloads: controlPlane, ...ready } satisfies Step] : []),
+      ]),
+      touchesNode,
+    );
+    // A single member that is down can update the list only after it has started.
+    const phases = [...(hasQuorum ? [update, move] : [move, update]), start].filter(({ steps }) => steps.length > 0);
+    return addAssumptions(phases, (_, at) => (at === 0 ? assumed : []));
+  });
+}
+
+export function memberOf(
+  { node }: Pick<NodeChange, 'node'>,
+  members: readonly MemberIdentity[],
+): MemberIdentity | undefined {
+  const own = node.nodeState.raft?.memberId;
+  return members.find(({ id, name }) => (own === undefined ? name === node.etcd.name : id === own));
+}
+
+export function updateOf(change: NodeChange, members: readonly MemberIdentity[]): Step[] {
+  const listed = memberOf(change, members);
+  if (listed === undefined) return [];
+  const peerUrls = wantedPeerUrls(change.etcd, listed.peerUrls);
+  if (isSameUrls(peerUrls, listed.peerUrls)) return [];
+  return [{ kind: 'member-update', member: { id: listed.id, name: listed.name, peerUrls }, before: listed.peerUrls }];
+}
+
+/** Members that are down go first. etcd lists each URL once, so a member waits until its new URL is free. */
+function ordered({ changes, members, serving }: InTurn): NodeChange[] {
+  const rank = (each: NodeChange) => Number(serving.includes(each.node.name)) + Number(!each.restartsEtcd);
+  let waiting = changes.toSorted((one, other) => rank(one) - rank(other));
+  const order: NodeChange[] = [];
+  while (waiting.length > 0) {
+    const holds = (holder: NodeChange, { etcd }: NodeChange) =>
+      memberOf(holder, members)?.peerUrls.some((url) => etcd.peerUrls.includes(url)) === true;
+    const next = waiting.find((each, _, all) => !all.some((other) => other !== each && holds(other, each)));
+    if (next === undefined)
+      throw refusal({
+        reason: 'addresses-swapped',
+        what: "members would take each other's addresses while the cluster has quorum",
+        why: 'etcd lists each address only once',
+        next: 'give one of them an unused address first, and move it there: kubectl etcd readdress NODE=ADDRESS',
+      });
+    order.push(next);
+    waiting = waiting.filter((each) => each !== next);
+  }
+  return order;
+}

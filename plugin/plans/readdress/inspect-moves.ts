@@ -1,0 +1,200 @@
+/** Collects what `planReaddress` needs, and refuses what it can't do. Changes nothing. */
+import { isIP } from 'node:net';
+import { Failure, refusal } from '../../../core/failure.ts';
+import { addressesPath, addressesReply, type AddressesReply } from '../../../core/operation/address-moves.ts';
+import type { MemberIdentity } from '../../../core/operation/identity.ts';
+import { detailsPath, nodeDetails, type NodeDetails } from '../../../core/protocol/inspection.ts';
+import { hostOf, isLoopback } from '../../../core/url.ts';
+import { askAgent, askEach } from '../../connect/agent/ask-agents.ts';
+import { nodeNamed, type Reach } from '../../connect/agent/reach.ts';
+import { combineRefusals, foundInTheWay, openOperation, unknownVersion } from '../../operation/refusals.ts';
+import { inspectMembers } from '../member/membership.ts';
+import { safetySnapshots } from '../recover/newer-snapshot.ts';
+import { recoverable } from '../recover/refusals.ts';
+import { inspectUntilRead } from '../recover/unread.ts';
+import { readyNode, type ReadyNode } from '../restore/ready-node.ts';
+import { memberOf, updateOf } from './in-turn.ts';
+import { moveOf, type NodeMove } from './moves.ts';
+import { nodeChange } from './node-change.ts';
+import type { ReaddressFacts } from './plan-readdress.ts';
+
+export type Moving = Omit<ReaddressFacts, 'id' | 'now' | 'by' | 'cluster'> & {
+  readonly nodeMoves: readonly NodeMove[];
+};
+
+const readWithinMs = 15_000;
+const cannotStart = 'the nodes cannot be moved';
+
+/** @returns undefined if nothing has to change. @throws {Failure} exit code 5, with every reason. */
+export async function inspectMoves(
+  reach: Reach,
+  { given, dead }: { readonly given: ReadonlyMap<string, string>; readonly dead: readonly string[] },
+  signal: AbortSignal,
+): Promise<Moving | undefined> {
+  const inspect = async () => inspectMembers(reach, signal);
+  const { nodeStates, unreached, views } = await inspectUntilRead(inspect, {
+    withinMs: readWithinMs,
+    signal,
+    waiting: () => undefined,
+  });
+  const answering = { ...reach, nodes: reach.nodes.filter(({ name }) => !unreached.has(name)) };
+  const answers = await askEach(answering, { target: detailsPath, schema: nodeDetails }, signal);
+  const reasons: Failure[] = nodeStates.flatMap(openOperation);
+  const nodes: { node: ReadyNode; details: NodeDetails }[] = [];
+  for (const nodeState of nodeStates.filter(({ fencedBy, etcd }) => fencedBy === undefined && etcd !== undefined)) {
+    const [node, details] = [readyNode(nodeState), answers.get(nodeState.node)];
+    if (details instanceof Failure) throw details;
+    if (node === undefined || details === undefined) reasons.push(unknownVersion(nodeState.node));
+    else nodes.push({ node, details });
+  }
+  const serving = nodes.filter(({ details }) => details.member?.status.readMs !== undefined).map(({ node }) => node);
+  const lists = (serving.length > 0 ? serving : nodes.map(({ node }) => node)).map(
+    ({ nodeState }) => nodeState.members ?? [],
+  );
+  const members: MemberIdentity[] = lists.toSorted((one, other) => other.length - one.length)[0] ?? [];
+  const needsRecovery = serving.length === 0 && (members.length !== 1 || reach.nodes.length > 1);
+  for (const [node, failure] of unreached)
+    if (given.has(node) || (serving.length === 0 && !dead.includes(node))) reasons.push(notReached(node, failure));
+  for (const node of given.keys())
+    if (!unreached.has(node) && !nodes.some((each) => each.node.name === node) && reasons.length === 0)
+      reasons.push(
+        refusal({
+          reason: 'etcd-not-found',
+          node,
+          what: 'it runs no member, or is fenced',
+          next: 'kubectl etcd doctor',
+        }),
+      );
+  const found = nodes.flatMap(({ node, details }) => moveOf(details, node.etcd, given.get(node.name)) ?? []);
+  reasons.push(...found.filter((each) => each instanceof Failure));
+  if (reasons.length > 0) throw combineRefusals(cannotStart, reasons);
+
+  const own = found.filter((each): each is NodeMove => !(each instanceof Failure));
+  const hostsOf = ({ etcd }: ReadyNode) => [...etcd.peerUrls, ...etcd.advertisedClientUrls].map(hostOf);
+  const byHand = nodes.flatMap(({ node }) =>
+    own.some((each) => each.node === node.name) ? [] : movedByHand(node, members),
+  );
+  const isUsedBesides = (address: string, name: string) =>
+    nodes.some(({ node }) => node.name !== name && hostsOf(node).includes(address));
+  const nodeMoves = [...own, ...byHand.filter(({ node, from }) => !isUsedBesides(from, node))];
+  // Nodes in local mode share an address, so only each node's own move applies to it.
+  const shared = nodeMoves.filter(({ node, from }) => !isUsedBesides(from, node));
+  const addresses = [...new Set(nodeMoves.flatMap(({ from, to }) => [from, to]))];
+  const onNodes = await Promise.all(
+    nodes.map(async (each) => ({ ...each, found: await findOn(reach, each.node.name, addresses, signal) })),
+  );
+  const has = (name: string, address: string) =>
+    onNodes.some(({ node, found: { own: all } }) => node.name === name && all.includes(address));
+  const gone = nodeMoves.filter(({ node, from }) => !has(node, from)).map(({ from }) => from);
+  const changes = onNodes.map((each) => {
+    const moves = nodeMoves.filter((move) => move.node === each.node.name || shared.includes(move));
+    return nodeChange({ ...each, gone, moves: moves.map(({ from, to }) => ({ from, to })) });
+  });
+  const changing = changes.filter((each) => each.restartsEtcd || updateOf(each, members).length > 0);
+  if (changing.length === 0) return undefined;
+  for (const { node, etcd, apiServer } of nodeStates)
+    if (etcd === undefined && apiServer !== undefined) reasons.push(withoutMember(node));
+
+  for (const { node, to } of own) {
+    if (!has(node, to)) reasons.push(notOwn(node, to));
+    const holder = nodes.find((each) => each.node.name !== node && hostsOf(each.node).includes(to))?.node.name;
+    if (holder !== undefined && !own.some((each) => each.node === holder)) reasons.push(taken(node, to, holder));
+  }
+  for (const { node } of changes) reasons.push(...foundInTheWay(node.name, node.nodeState.obstacles));
+  for (const change of changing)
+    if (!needsRecovery && (!change.node.places.hasMember || memberOf(change, members) === undefined))
+      reasons.push(noMember(change.node.name));
+  if (reasons.length > 0) throw combineRefusals(cannotStart, reasons);
+  const live = [...views.values()].flatMap((view) => view.members.filter(({ id }) => id !== view.memberId));
+  const looked = {
+    known: reach.nodes,
+    nodeStates,
+    unreached,
+    live,
+    snapshots: safetySnapshots(nodeStates),
+    now: new Date(),
+  };
+  const recovery = needsRecovery ? recoverable({ from: undefined, dead }, looked) : undefined;
+  return {
+    changes,
+    members,
+    nodeMoves,
+    recovery,
+    moves: shared.map(({ from, to }) => ({ from, to })),
+    serving: serving.map(({ name }) => name),
+    unreached: [...unreached.keys()],
+  };
+}
+
+/** Someone has changed etcd's flags already. The member list still has the old address, and other files may too. */
+function movedByHand(node: ReadyNode, members: readonly MemberIdentity[]): NodeMove[] {
+  const [listed, ...moreListed] = memberOf({ node }, members)?.peerUrls ?? [];
+  const [configured, ...moreConfigured] = node.etcd.peerUrls;
+  if (listed === undefined || configured === undefined || moreListed.length + moreConfigured.length > 0) return [];
+  const [from, to] = [hostOf(listed), hostOf(configured)];
+  // An address that its clients still use was not given up.
+  const isKept = node.etcd.advertisedClientUrls.some((url) => hostOf(url) === from);
+  const isMove = from !== to && isIP(from) > 0 && isIP(from) === isIP(to) && !isLoopback(listed) && !isKept;
+  return isMove ? [{ node: node.name, from, to }] : [];
+}
+
+async function findOn(
+  reach: Reach,
+  node: string,
+  addresses: readonly string[],
+  signal: AbortSignal,
+): Promise<AddressesReply> {
+  const send = { method: 'POST', json: { addresses } } as const;
+  return await askAgent(
+    reach,
+    nodeNamed(reach, node),
+    { target: addressesPath, schema: addressesReply, send, withinMs: readWithinMs },
+    signal,
+  );
+}
+
+function notReached(node: string, { what, why }: Failure): Failure {
+  return refusal({
+    reason: 'agent-unreachable',
+    node,
+    what,
+    why,
+    next: `if it has moved, name all moved machines in --ssh root@ADDRESS,...; if it is gone for good: --dead ${node}`,
+  });
+}
+
+function notOwn(node: string, address: string): Failure {
+  return refusal({
+    reason: 'address-missing',
+    node,
+    what: `${address} is not an address of this node`,
+    next: `on ${node}: ip -brief address; readdress does not change the machine's network settings`,
+  });
+}
+
+function taken(node: string, address: string, holder: string): Failure {
+  return refusal({
+    reason: 'address-unclear',
+    node,
+    what: `etcd on ${holder} is configured for ${address} too`,
+    next: `name its new address as well: ${holder}=ADDRESS`,
+  });
+}
+
+function noMember(node: string): Failure {
+  return refusal({
+    reason: 'not-a-survivor',
+    node,
+    what: 'it has no data of a current member, so there is nothing to move',
+    next: `give the node its old address again, or change it in etcd's configuration; then: kubectl etcd member rejoin ${node}`,
+  });
+}
+
+function withoutMember(node: string): Failure {
+  return refusal({
+    reason: 'host-not-supported',
+    node,
+    what: 'readdress cannot yet move a cluster in which an API server runs without an etcd member',
+    next: 'give the machines their old addresses again',
+  });
+}

@@ -1,0 +1,94 @@
+/** Works out which nodes have moved, and where to. Pure; shared by `readdress` and `doctor`. */
+import { isIP } from 'node:net';
+import { refusal, wrongUsage, type Failure } from '../../../core/failure.ts';
+import type { NodeDetails } from '../../../core/protocol/inspection.ts';
+import type { FoundEtcd } from '../../../core/protocol/messages.ts';
+import { hostOf, isLoopback } from '../../../core/url.ts';
+
+export interface NodeMove {
+  readonly node: string;
+  readonly from: string;
+  readonly to: string;
+}
+
+/** Parses `NODE=ADDRESS` arguments. @throws {Failure} `wrong-usage`. */
+export function parseAddresses(words: readonly string[]): ReadonlyMap<string, string> {
+  const given = new Map<string, string>();
+  const wrong = (what: string) =>
+    wrongUsage({ reason: 'wrong-usage', what, next: 'kubectl etcd readdress cp1=10.0.1.11 cp2=10.0.1.12' });
+  for (const word of words) {
+    const [, node, text = ''] = /^([^=]+)=\[?([^\]%]+)\]?$/.exec(word) ?? [];
+    if (node === undefined || isIP(text) === 0) throw wrong(`"${word}" is not NODE=ADDRESS, with an IP address`);
+    const address = isIP(text) === 6 ? hostOf(`http://[${text}]`) : text;
+    if (address === '0.0.0.0' || address === '::') throw wrong(`${address} is not the address of a machine`);
+    if (given.has(node)) throw wrong(`${node} is named twice`);
+    if ([...given.values()].includes(address)) throw wrong(`two nodes cannot both have ${address}`);
+    given.set(node, address);
+  }
+  return given;
+}
+
+/** The move of a node that has lost one address, and has exactly one unused address of that family. */
+export function proposedMove({
+  node,
+  lostAddresses,
+}: Pick<NodeDetails, 'node' | 'lostAddresses'>): NodeMove | undefined {
+  const [from, ...alsoMissing] = lostAddresses?.missing ?? [];
+  const [to, ...alsoUnused] = (lostAddresses?.unused ?? []).filter((each) => isIP(each) === isIP(from ?? ''));
+  if (from === undefined || to === undefined || alsoMissing.length + alsoUnused.length > 0) return undefined;
+  return { node, from, to };
+}
+
+/** Behind NAT, etcd advertises an address that its machine doesn't have. It then still starts, and finds a leader. */
+export function hasMoved({ lostAddresses, member }: Pick<NodeDetails, 'lostAddresses' | 'member'>): boolean {
+  return lostAddresses !== undefined && (lostAddresses.isListenedOn === true || (member?.status.leader ?? '0') === '0');
+}
+
+export function isSameUrls(one: readonly string[], other: readonly string[]): boolean {
+  return one.toSorted().join() === other.toSorted().join();
+}
+
+/** The peer URLs that the member list should have. Without the flag etcd reports its default, which says nothing. */
+export function wantedPeerUrls({ peerUrls }: Pick<FoundEtcd, 'peerUrls'>, listed: readonly string[] = []): string[] {
+  const isUnset = peerUrls.length === 0 || peerUrls.join() === 'http://localhost:2380';
+  return [...(isUnset && listed.length > 0 ? listed : peerUrls)];
+}
+
+/**
+ * The move of a node's configuration: to the given address, or else to the proposed one.
+ * @returns undefined if the configuration is right, or a refusal if the move would be a guess.
+ */
+export function moveOf(details: NodeDetails, etcd: FoundEtcd, to: string | undefined): NodeMove | Failure | undefined {
+  const { node, lostAddresses } = details;
+  if (to === undefined) {
+    if (!hasMoved(details)) return undefined;
+    return (lostAddresses?.isListenedOn === true ? proposedMove(details) : undefined) ?? unclear(details);
+  }
+  // A loopback address stands for every machine, except in local mode.
+  const urls = [...etcd.peerUrls, ...etcd.advertisedClientUrls].filter(
+    (url) => etcd.host === 'process' || !isLoopback(url),
+  );
+  const configured = [...new Set(urls.map(hostOf))].filter((host) => isIP(host) === isIP(to));
+  if (configured.includes(to)) return undefined;
+  const missing = configured.filter((each) => lostAddresses?.missing.includes(each));
+  const [from, ...more] = missing.length > 0 ? missing : configured;
+  if (from !== undefined && more.length === 0) return { node, from, to };
+  return refusal({
+    reason: 'address-unclear',
+    node,
+    what: `cannot tell which address ${to} replaces`,
+    why: `etcd advertises ${[...etcd.peerUrls, ...etcd.advertisedClientUrls].join(', ')}`,
+    next: `change the URLs in ${etcd.configFile ?? etcd.environmentFile ?? etcd.source}; then: kubectl etcd readdress`,
+  });
+}
+
+function unclear({ node, lostAddresses }: NodeDetails): Failure {
+  const { missing = [], unused = [] } = lostAddresses ?? {};
+  return refusal({
+    reason: 'address-unclear',
+    node,
+    what: `it does not have ${missing.join(', ')}, and its new address is unclear`,
+    why: unused.length === 0 ? undefined : `it has ${unused.join(', ')}`,
+    next: `name the address: kubectl etcd readdress ${node}=ADDRESS`,
+  });
+}

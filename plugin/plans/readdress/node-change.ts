@@ -1,0 +1,128 @@
+/** What must change on one node when addresses move. Pure. */
+import { refusal } from '../../../core/failure.ts';
+import { withMoves, type AddressesReply, type AddressMoves } from '../../../core/operation/address-moves.ts';
+import type { Step } from '../../../core/operation/steps.ts';
+import type { Workload } from '../../../core/operation/workload.ts';
+import type { CertificateReport, NodeDetails } from '../../../core/protocol/inspection.ts';
+import type { FoundEtcd } from '../../../core/protocol/messages.ts';
+import {
+  authorityFor,
+  exchangedPair,
+  profileFor,
+  type ExchangedPair,
+  type IssuedPair,
+} from '../../operation/new-pair.ts';
+import { isEtcd } from '../../operation/plan-parts.ts';
+import { workloadsOf, type ReadyNode } from '../restore/ready-node.ts';
+
+export interface NodeChange {
+  readonly node: ReadyNode;
+  /** etcd's configuration afterwards. */
+  readonly etcd: FoundEtcd;
+  readonly moves: AddressMoves;
+  readonly files: AddressesReply['files'];
+  /** Files that name an old address, but are left to the user. */
+  readonly left: readonly string[];
+  readonly pairs: readonly IssuedPair[];
+  readonly exchanged: readonly ExchangedPair[];
+  /** Whether etcd's own URLs or certificates change. */
+  readonly restartsEtcd: boolean;
+}
+
+export interface ChangeFacts {
+  readonly node: ReadyNode;
+  readonly details: NodeDetails;
+  readonly found: AddressesReply;
+  readonly moves: AddressMoves;
+  /** Old addresses that their nodes no longer have. Certificates keep the others, which may still be used as a source. */
+  readonly gone: readonly string[];
+}
+
+/** @throws {Failure} `authority-unusable`, exit code 5. */
+export function nodeChange(facts: ChangeFacts): NodeChange {
+  const { node, details, found, moves } = facts;
+  const moved = (url: string) => withMoves(url, moves);
+  const { peerUrls, advertisedClientUrls, clientUrl } = node.etcd;
+  const etcd = {
+    ...node.etcd,
+    peerUrls: peerUrls.map(moved),
+    advertisedClientUrls: advertisedClientUrls.map(moved),
+    clientUrl: moved(clientUrl),
+  };
+  const named = found.files.filter(({ addresses }) => moves.some(({ from }) => addresses.includes(from)));
+  // When nodes take over each other's addresses, we can't tell a corrected hosts file from an outdated one.
+  const isSwap = moves.some(({ from }) => moves.some(({ to }) => to === from));
+  const isLeft = ({ path, kind }: (typeof named)[number]) => kind === 'foreign' || (isSwap && path === '/etc/hosts');
+  const reissued = [...details.certificates, ...(details.controlPlane ?? [])]
+    .filter(({ role }) => ['etcd-server', 'etcd-peer', 'apiserver'].includes(role))
+    .filter(({ file }, at, all) => all.findIndex((other) => other.file === file) === at)
+    .flatMap((report) => {
+      const names = changedNames(report, facts);
+      return names.add.length === 0 ? [] : [{ report, pair: { ...pairOf(report, details, etcd), names } }];
+    });
+  return {
+    node,
+    etcd,
+    moves,
+    files: named.filter((each) => !isLeft(each)),
+    left: named.filter(isLeft).map(({ path }) => path),
+    pairs: reissued.map(({ pair }) => pair),
+    exchanged: reissued.map(({ report }) => exchangedPair(report)),
+    restartsEtcd:
+      JSON.stringify(etcd) !== JSON.stringify(node.etcd) || reissued.some(({ report }) => report.role !== 'apiserver'),
+  };
+}
+
+function changedNames({ facts, role }: CertificateReport, { moves, gone }: ChangeFacts) {
+  const { names = [], notCovered = [] } = facts ?? {};
+  const wanted = [
+    ...moves.filter(({ from }) => names.includes(from)).map(({ to }) => to),
+    // Someone may have changed etcd's flags by hand, but not its certificates.
+    ...(role === 'apiserver' ? [] : notCovered.map((host) => withMoves(host, moves))),
+  ];
+  const add = [...new Set(wanted)].filter((name) => !names.includes(name));
+  return { add, remove: gone.filter((name) => names.includes(name) && !wanted.includes(name)) };
+}
+
+function pairOf({ role, file, keyFile }: CertificateReport, details: NodeDetails, etcd: FoundEtcd): IssuedPair {
+  const authority =
+    role === 'apiserver'
+      ? details.controlPlane?.find((each) => each.role === 'kubernetes-ca')
+      : authorityFor(role, details.certificates);
+  if (keyFile === undefined || authority?.keyFile === undefined || authority.facts?.key !== 'matches')
+    throw refusal({
+      reason: 'authority-unusable',
+      node: details.node,
+      what: `${file} must name the new address, but the key of its CA is not on this node`,
+      next: "copy the CA's key next to its certificate, or issue this certificate where the CA is; then run this again",
+    });
+  const signer = { certFile: authority.file, keyFile: authority.keyFile };
+  return { certFile: file, keyFile, authority: signer, profile: profileFor(role, details.node, etcd) };
+}
+
+/** Exchanges the certificates and edits the files, while the workloads are stopped and their manifests are aside. */
+export function replaceSteps(id: string, { node, moves, files, exchanged }: NodeChange): Step[] {
+  const workloads = workloadsOf(id, node.nodeState);
+  const placed = files.map(({ path }) => {
+    const pod = workloads.find((each) => each.by === 'static-pod' && each.file === path);
+    return pod?.by === 'static-pod' ? pod.aside : path;
+  });
+  const reloadsUnits = placed.some((path) => path.includes('/systemd/'));
+  const steps: Step[] = [];
+  if (exchanged.length > 0) steps.push({ kind: 'exchange-certificates', pairs: [...exchanged] });
+  if (placed.length > 0) steps.push({ kind: 'replace-addresses', moves: [...moves], files: placed, reloadsUnits });
+  // A kubelet that still calls the old address waits for timeouts before it starts a static pod.
+  if (workloads.some(({ by }) => by === 'static-pod') && files.some(({ kind }) => kind === 'node'))
+    steps.push({ kind: 'restart-kubelet' });
+  return steps;
+}
+
+/** Leaves etcd's configuration as it is. Its other members' addresses matter only to a member without data. */
+export function withoutEtcd(change: NodeChange): NodeChange {
+  const { source, configFile, environmentFile } = change.node.etcd;
+  return { ...change, files: change.files.filter(({ path }) => ![source, configFile, environmentFile].includes(path)) };
+}
+
+export function controlPlaneOf(id: string, { node }: NodeChange): Workload[] {
+  return workloadsOf(id, node.nodeState).filter((each) => !isEtcd(each));
+}

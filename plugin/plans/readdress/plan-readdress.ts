@@ -1,0 +1,117 @@
+/** Plans the move of nodes to new addresses. Pure. */
+import { defined } from '../../../core/defined.ts';
+import { withMoves, type AddressMoves } from '../../../core/operation/address-moves.ts';
+import type { Plan } from '../../../core/operation/plan.ts';
+import type { Step } from '../../../core/operation/steps.ts';
+import { shell } from '../../../core/shell.ts';
+import { phaseOf, touchesNode, type Steps } from '../../operation/plan-parts.ts';
+import { planRecover, type RecoverFacts } from '../recover/plan-recover.ts';
+import type { Recoverable } from '../recover/refusals.ts';
+import type { ReadyNode } from '../restore/ready-node.ts';
+import { phasesInTurn, type InTurn } from './in-turn.ts';
+import { replaceSteps, type NodeChange } from './node-change.ts';
+
+export interface ReaddressFacts extends InTurn, Pick<RecoverFacts, 'now' | 'by' | 'cluster'> {
+  /** The moves that apply to the whole cluster. */
+  readonly moves: AddressMoves;
+  /** Set if there is no quorum that could update the member list. */
+  readonly recovery: Recoverable | undefined;
+  /** Nodes whose agents don't answer. */
+  readonly unreached: readonly string[];
+}
+
+export function planReaddress(facts: ReaddressFacts): Plan {
+  const { id, now, by, cluster, changes, recovery } = facts;
+  const recovered = recovery && byRecovery(facts, recovery);
+  const each = (stepsOf: (change: NodeChange) => Step[]) =>
+    changes.flatMap((change) => stepsOf(change).map((does) => ({ node: change.node.name, does })));
+  const final = { ...touchesNode, servesNewData: true };
+  const phases = [
+    phaseOf(
+      'prepare',
+      'new certificates, beside the old ones',
+      each(({ pairs }) => (pairs.length === 0 ? [] : [{ kind: 'issue-certificates', pairs: [...pairs] }])),
+    ),
+    ...(recovered?.phases ?? phasesInTurn(facts)),
+    phaseOf('move-records', "kubeadm's ConfigMaps and kube-proxy", moveRecords(facts), final),
+  ];
+  return {
+    format: 1,
+    id,
+    kind: 'readdress',
+    title: 'move nodes to their new addresses',
+    cluster: { name: cluster.name, ...defined({ uid: cluster.uid }) },
+    createdAt: now.toISOString(),
+    by,
+    nodes: changes.map(({ node }) => node.name).sort(),
+    ...defined({ leftOut: recovered?.leftOut }),
+    phases: phases.filter(({ steps }) => steps.length > 0),
+    aftermath: [...(recovered?.aftermath ?? []), ...aftermathOf(facts)],
+  };
+}
+
+/** The plan of `recover` for the nodes as they will be configured, with the edits made while everything is stopped. */
+function byRecovery(facts: ReaddressFacts, recovery: Recoverable): Plan {
+  const { id, changes } = facts;
+  const moved = <Node extends ReadyNode>(node: Node): Node => {
+    const change = changes.find((each) => each.node.name === node.name);
+    if (change === undefined) return node;
+    const { etcd, moves } = change;
+    const { apiServer } = node.nodeState;
+    const place = defined({ apiServer: apiServer && { ...apiServer, url: withMoves(apiServer.url, moves) } });
+    return { ...node, etcd, nodeState: { ...node.nodeState, etcd, ...place } };
+  };
+  const plan = planRecover({
+    ...facts,
+    ...recovery,
+    survivor: moved(recovery.survivor),
+    others: recovery.others.map(moved),
+  });
+  const steps = changes.flatMap((change) => replaceSteps(id, change).map((does) => ({ node: change.node.name, does })));
+  const replace = phaseOf('replace-addresses', 'in certificates, manifests and kubeconfigs', steps, touchesNode);
+  return { ...plan, phases: plan.phases.flatMap((phase) => (phase.name === 'stop-etcd' ? [phase, replace] : [phase])) };
+}
+
+function moveRecords({ changes, moves }: ReaddressFacts): Steps {
+  const serving = changes.filter(({ node }) => node.nodeState.apiServer !== undefined);
+  const change = serving.find(({ restartsEtcd }) => restartsEtcd) ?? serving[0];
+  const place = change?.node.nodeState.apiServer;
+  if (change === undefined || place === undefined || moves.length === 0) return [];
+  const apiServer = { ...place, url: withMoves(place.url, change.moves) };
+  return [{ node: change.node.name, does: { kind: 'move-records', apiServer, moves: [...moves] } }];
+}
+
+function aftermathOf({ id, changes, moves, unreached, recovery }: ReaddressFacts): NonNullable<Plan['aftermath']> {
+  if (moves.length === 0) return [];
+  const isKubernetes = changes.some(({ node }) => node.nodeState.apiServer !== undefined);
+  return [
+    ...changes.flatMap(({ node, left }) =>
+      left.map((file) => ({
+        what: `${file} on ${node.name} may name an old address`,
+        next: 'check it, and restart the program that reads it',
+      })),
+    ),
+    ...(recovery === undefined ? unreached : []).map((node) => ({
+      what: `${node} was not reached, and its files may name an old address`,
+      next: `once it is back, run there: ${replaceCommand(id, moves)}`,
+    })),
+    ...(isKubernetes
+      ? [
+          { what: 'workers may still name an old address', next: `on each, as root: ${replaceCommand(id, moves)}` },
+          {
+            what: 'so may your kubeconfig, DNS, a load balancer or the pod network',
+            next: 'kubectl config view --minify',
+          },
+        ]
+      : []),
+  ];
+}
+
+/** A shell command that moves the addresses in a node's kubeconfigs and hosts file, once, and keeps the originals. */
+export function replaceCommand(id: string, moves: AddressMoves): string {
+  // Replace in two passes, so that swapped addresses aren't swapped back.
+  const marked = moves.map(({ from }, at) => `s/\\b${from.replaceAll('.', '\\.')}\\b/@${at}@/g`);
+  const script = [...marked, ...moves.map(({ to }, at) => `s/@${at}@/${to}/g`)].join(';');
+  const edit = shell`sed ${`-i.${id}`} ${script} /etc/kubernetes/kubelet.conf /etc/hosts`;
+  return `{ test -e /etc/hosts.${id} || ${edit}; } && systemctl restart kubelet`;
+}

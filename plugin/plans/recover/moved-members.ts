@@ -1,0 +1,39 @@
+import { Failure, refusal } from '../../../core/failure.ts';
+import type { NodeState } from '../../../core/operation/messages.ts';
+import { detailsPath, nodeDetails } from '../../../core/protocol/inspection.ts';
+import { askEach } from '../../connect/agent/ask-agents.ts';
+import type { Reach } from '../../connect/agent/reach.ts';
+import { isSameUrls, wantedPeerUrls } from '../readdress/moves.ts';
+
+/**
+ * Refuses if etcd's flags have a new address that its peer certificate lacks. The members would reject each other, and
+ * only after the point of no return.
+ * @throws {Failure} `address-not-certified`, exit code 5.
+ */
+export async function refuseHalfMoved(
+  reach: Reach,
+  nodeStates: readonly NodeState[],
+  signal: AbortSignal,
+): Promise<void> {
+  const moved = nodeStates.filter(({ etcd, members, raft }) => {
+    const listed = members?.find(({ id }) => id === raft?.memberId)?.peerUrls;
+    return etcd !== undefined && listed !== undefined && !isSameUrls(wantedPeerUrls(etcd, listed), listed);
+  });
+  const nodes = reach.nodes.filter(({ name }) => moved.some(({ node }) => node === name));
+  for (const [node, details] of await askEach(
+    { ...reach, nodes },
+    { target: detailsPath, schema: nodeDetails },
+    signal,
+  )) {
+    if (details instanceof Failure) throw details;
+    const peer = details.certificates.find(({ role }) => role === 'etcd-peer');
+    const lacking = peer?.facts?.notCovered ?? [];
+    if (lacking.length > 0)
+      throw refusal({
+        reason: 'address-not-certified',
+        node,
+        what: `etcd has moved to ${lacking.join(', ')}, which ${peer?.file ?? ''} does not name`,
+        next: 'kubectl etcd readdress issues new certificates, and brings the cluster back',
+      });
+  }
+}

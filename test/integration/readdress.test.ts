@@ -1,0 +1,118 @@
+/** Moves real etcds between loopback addresses, with the built program. */
+import { afterAll, beforeAll, describe, expect, test } from '@jest/globals';
+import { mkdtemp, readFile, rm, writeFile } from 'node:fs/promises';
+import { dirname, join } from 'node:path';
+import { run } from '../lab/command.ts';
+import { etcdBinaries } from '../lab/etcd-packages.ts';
+import { done } from '../local/expect-code.ts';
+import { killInPhase } from '../local/kill-in-phase.ts';
+import { startLocalCluster, type LocalCluster } from '../local/local-cluster.ts';
+import { runPlugin } from '../local/run-plugin.ts';
+import { testAll } from '../local/tier.ts';
+
+const consent = ['--yes', '--cluster-name', 'local'];
+const caseMs = 180_000;
+/** Reserved for documentation, so etcd cannot bind it. */
+const lost = '192.0.2.7';
+
+function clusterOf(members: number) {
+  let cluster: LocalCluster;
+  let etcdDirectory: string;
+  const plugin = (...argv: string[]) => runPlugin(argv, { environment: cluster.environment, cwd: cluster.directory });
+  const etcdctl = (name: string, host: string, ...argv: string[]) => {
+    const { clientUrl, directory } = cluster.member(name);
+    const pki = (file: string) => join(directory, 'pki', file);
+    const tls = [`--cacert=${pki('ca.crt')}`, `--cert=${pki('peer.crt')}`, `--key=${pki('peer.key')}`];
+    return run([
+      join(etcdDirectory, 'etcdctl'),
+      `--endpoints=${clientUrl.replace('127.0.0.1', host)}`,
+      ...tls,
+      ...argv,
+    ]);
+  };
+  beforeAll(async () => {
+    etcdDirectory = dirname((await etcdBinaries('3.5')).binaries[0] ?? '');
+    const directory = await mkdtemp('/tmp/readdress-');
+    cluster = await startLocalCluster({ directory, etcdDirectory, members, etcdTls: true });
+    await etcdctl('n1', '127.0.0.1', 'put', '/kept', 'through every move');
+  }, caseMs);
+  afterAll(async () => {
+    await cluster.stop();
+    await rm(cluster.directory, { recursive: true, force: true });
+  });
+  return {
+    plugin,
+    /** Stops etcd, and edits its flags as someone would by hand. */
+    reconfigure: async (name: string, from: string, to: string) => {
+      await cluster.killEtcd(name);
+      const file = join(cluster.member(name).directory, 'etcd.json');
+      await writeFile(file, (await readFile(file, 'utf8')).replaceAll(`//${from}:`, `//${to}:`));
+    },
+    /** Each member serves the data at its address, and is listed there. */
+    expectAt: async (...hosts: string[]) => {
+      for (const [at, host] of hosts.entries()) {
+        expect(await etcdctl(`n${at + 1}`, host, 'get', '/kept')).toContain('through every move');
+        const list = await etcdctl('n1', hosts[0] ?? '', 'member', 'list');
+        expect(list).toContain(`started, n${at + 1}, https://${host}:`);
+      }
+    },
+    killAt: (phase: string, ...argv: string[]) => killInPhase(phase, argv, cluster.environment),
+  };
+}
+
+describe('a single member', () => {
+  const { plugin, reconfigure, expectAt } = clusterOf(1);
+
+  test(
+    'refuses an address that the machine does not have, and one that is no address',
+    async () => {
+      const ran = await plugin('readdress', `n1=${lost}`, ...consent);
+      expect([ran.code, ran.stderr]).toEqual([5, expect.stringContaining('is not an address of this node')]);
+      expect((await plugin('readdress', 'n1=cp1')).code).toBe(2);
+      expect(done(await plugin('readdress')).stdout).toContain('Nothing to move');
+    },
+    caseMs,
+  );
+
+  test(
+    'doctor names the lost address, recover refuses, and readdress brings the member back',
+    async () => {
+      await reconfigure('n1', '127.0.0.1', lost);
+      expect((await plugin('doctor')).stdout).toContain(`n1 lacks ${lost}`);
+      const refused = await plugin('recover', ...consent);
+      expect([refused.code, refused.stderr]).toEqual([5, expect.stringContaining('kubectl etcd readdress')]);
+      done(await plugin('readdress', 'n1=127.0.0.21', ...consent));
+      await expectAt('127.0.0.21');
+    },
+    caseMs,
+  );
+});
+
+describe('three members', () => {
+  const { plugin, reconfigure, expectAt, killAt } = clusterOf(3);
+
+  test(
+    'moves one while the others keep quorum, and continues after being killed',
+    async () => {
+      await killAt('start-n2', 'readdress', 'n2=127.0.0.12', ...consent);
+      done(await plugin('readdress', 'n2=127.0.0.12', ...consent));
+      await expectAt('127.0.0.1', '127.0.0.12', '127.0.0.1');
+    },
+    caseMs,
+  );
+
+  testAll(
+    'moves all without quorum, and resumes after being killed',
+    async () => {
+      await Promise.all([
+        reconfigure('n1', '127.0.0.1', lost),
+        reconfigure('n2', '127.0.0.12', '192.0.2.8'),
+        reconfigure('n3', '127.0.0.1', '192.0.2.9'),
+      ]);
+      await killAt('force-new-cluster', 'readdress', 'n1=127.0.0.31', 'n2=127.0.0.32', 'n3=127.0.0.33', ...consent);
+      done(await plugin('readdress', ...consent));
+      await expectAt('127.0.0.31', '127.0.0.32', '127.0.0.33');
+    },
+    caseMs,
+  );
+});
