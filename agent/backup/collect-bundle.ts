@@ -7,12 +7,13 @@ import { stat } from 'node:fs/promises';
 import { posix } from 'node:path';
 import type { BundleFile } from '../../core/backup/bundle/bundle.ts';
 import { accessFolder } from '../../core/backup/bundle/lacks.ts';
+import { admissionFiles, isConfigurationMount } from '../../core/backup/bundle/other-files.ts';
 import { Failure, messageOf, systemCode } from '../../core/failure.ts';
 import type { HostRoot } from '../host/fs/root.ts';
 import { readFlags } from '../host/options/flags.ts';
 import { kubeletConfigurationFiles } from '../host/static-pod/kubelet.ts';
 import { readManifests } from '../host/static-pod/manifest-directory.ts';
-import { containersOf } from '../host/static-pod/static-manifest.ts';
+import { containersOf, type PodContainer } from '../host/static-pod/static-manifest.ts';
 
 /** Directories that are included whole, if they exist. kubeadm's ConfigMaps are already in the snapshot. */
 const folders = [
@@ -25,9 +26,6 @@ const folders = [
   accessFolder,
 ];
 const files = [
-  ...['admin', 'super-admin', 'kubelet', 'controller-manager', 'scheduler'].map(
-    (name) => `/etc/kubernetes/${name}.conf`,
-  ),
   ...['config.yaml', 'instance-config.yaml', 'kubeadm-flags.env'].map((name) => `/var/lib/kubelet/${name}`),
   '/etc/default/kubelet',
   '/etc/sysconfig/kubelet',
@@ -102,18 +100,33 @@ async function pathsOf(
   for (const file of [...files, ...(await kubeletConfigurationFiles(root)), ...(await configurations(root))])
     if ((await kindOf(root, file)) === 'file') found.add(file);
   for (const { pod } of manifests?.pods ?? [])
-    for (const { argv, hostPath } of containersOf(pod, node))
-      for (const [flag, value] of readFlags(argv[0]?.startsWith('-') === true ? argv : argv.slice(1))) {
-        const path = namesFile.test(flag) ? hostPath(value) : undefined;
-        if (path !== undefined && (await kindOf(root, path)) === 'file') found.add(path);
-      }
+    for (const container of containersOf(pod, node)) {
+      const mounts = container.mounted.filter(isConfigurationMount);
+      for (const path of [...mounts, ...(await filesInFlags(container, root))])
+        if ((await kindOf(root, path)) === 'file') found.add(path);
+        else if (mounts.includes(path)) await walk(root, path, { found, onOmitted, depth: 0 });
+    }
   return [...found].sort();
 }
 
-/** The kubeadm configuration, if someone kept it in /etc/kubernetes. */
+/** The host files that a container's flags name, and those that its admission configuration names in turn. */
+async function filesInFlags({ argv, hostPath }: PodContainer, root: HostRoot): Promise<string[]> {
+  const flags = readFlags(argv[0]?.startsWith('-') === true ? argv : argv.slice(1));
+  const named = [...flags].filter(([flag]) => namesFile.test(flag)).map(([, value]) => value);
+  const admission = flags.get('admission-control-config-file');
+  const textOf = async (inside: string) => {
+    const path = hostPath(inside);
+    // An unreadable file is reported when it is collected.
+    return path === undefined ? undefined : await root.readTextIfThere(path).catch(() => undefined);
+  };
+  const indirect = admission === undefined ? [] : await admissionFiles(admission, textOf);
+  return [...named, ...indirect].flatMap((inside) => hostPath(inside) ?? []);
+}
+
+/** The kubeconfigs in /etc/kubernetes, and the kubeadm configuration if someone kept it there. */
 async function configurations(root: HostRoot): Promise<readonly string[]> {
   const names = (await root.namesIn('/etc/kubernetes')) ?? [];
-  return names.filter((name) => /\.ya?ml$/.test(name)).map((name) => posix.join('/etc/kubernetes', name));
+  return names.filter((name) => /\.(?:ya?ml|conf)$/.test(name)).map((name) => posix.join('/etc/kubernetes', name));
 }
 
 async function walk(

@@ -2,7 +2,7 @@ import { setTimeout as sleep } from 'node:timers/promises';
 import * as v from 'valibot';
 import { Failure } from '../../../core/failure.ts';
 import type { StepOf } from '../../../core/operation/steps.ts';
-import { apiFor } from './cluster-records.ts';
+import { apiFor, restartKubeProxy } from './cluster-records.ts';
 import type { OneWayStep, StepContext } from './step.ts';
 
 type UpdateRecords = StepOf<'update-records'>;
@@ -36,7 +36,11 @@ export const updateRecordsStep: OneWayStep<'update-records'> = {
       await until(registeredWithinMs, context, () => api.has(path)).catch(() => {
         throw notRegistered(name);
       });
-      await api.patch(path, { metadata: { labels }, spec: { taints } });
+      // `kubeadm upgrade` reads the runtime's socket from this annotation.
+      const socket = step.nodes.find((node) => node.name === name)?.criSocket;
+      const annotated =
+        socket === undefined ? {} : { annotations: { 'kubeadm.alpha.kubernetes.io/cri-socket': socket } };
+      await api.patch(path, { metadata: { labels, ...annotated }, spec: { taints } });
     }
     for (const [place, edit] of edits(step)) {
       const path = `/api/v1/namespaces/${place}`;
@@ -45,6 +49,7 @@ export const updateRecordsStep: OneWayStep<'update-records'> = {
       const data = Object.fromEntries(Object.entries(before).map(([name, text]) => [name, edit(name, text)]));
       if (JSON.stringify(data) !== JSON.stringify(before)) await api.patch(path, { data });
     }
+    if (step.endpoint !== undefined) await restartKubeProxy(api, context.operation);
     context.progress('waiting for the endpoints of the API servers');
     const wanted = step.nodes.map(({ address }) => address).sort();
     const isSettled = async () => {
@@ -92,7 +97,10 @@ function statusOf(text: string, nodes: UpdateRecords['nodes']): string {
 function withEndpoint(text: string, endpoint: UpdateRecords['endpoint']): string {
   return endpoint === undefined
     ? text
-    : text.replace(/^controlPlaneEndpoint:.*$/m, `controlPlaneEndpoint: ${endpoint.to}`);
+    : text.replace(
+        /^controlPlaneEndpoint:.*$/m,
+        `controlPlaneEndpoint: ${endpoint.to.startsWith('[') ? JSON.stringify(endpoint.to) : endpoint.to}`,
+      );
 }
 
 async function until(withinMs: number, { signal }: StepContext, isTrue: () => Promise<boolean>): Promise<void> {

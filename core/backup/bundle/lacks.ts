@@ -3,6 +3,7 @@ import { createPrivateKey, X509Certificate } from 'node:crypto';
 import { posix } from 'node:path';
 import * as v from 'valibot';
 import { parseBoundedYaml } from '../../files/bounded-yaml.ts';
+import { isConfigurationMount, pathsIn } from './other-files.ts';
 
 /** Keyed by absolute path on the source node. */
 export type BundleFiles = ReadonlyMap<string, Buffer>;
@@ -23,7 +24,9 @@ const pod = v.object({
         volumeMounts: list(v.object({ name: v.string(), mountPath: v.string() })),
       }),
     ),
-    volumes: list(v.object({ name: v.string(), hostPath: v.nullish(v.object({ path: v.string() })) })),
+    volumes: list(
+      v.object({ name: v.string(), hostPath: v.nullish(v.object({ path: v.string(), type: v.nullish(v.string()) })) }),
+    ),
   }),
 });
 
@@ -89,10 +92,38 @@ export function lacksOf(files: BundleFiles, now = new Date()): readonly string[]
     ...[...apiServer]
       .filter(([, path]) => !files.has(path) && !told.has(path))
       .map(([flag, path]) => `${path} is missing, which the API server reads (--${flag})`),
+    ...admissionLacks(apiServer.get('admission-control-config-file'), files),
+    ...mountLacks(files),
     ...(files.has(`${accessFolder}/register.json`) && files.has(`${accessFolder}/ca.key`)
       ? []
       : ["the agents' own keys, stores and schedules are missing: they would have to be set up again"]),
   ];
+}
+
+/** Compares only file names, because the configuration has the paths in the container. */
+function admissionLacks(configuration: string | undefined, files: BundleFiles): string[] {
+  if (configuration === undefined) return [];
+  const names = new Set([...files.keys()].map((path) => posix.basename(path)));
+  return pathsIn(files.get(configuration)?.toString('utf8') ?? '', configuration)
+    .filter((path) => !names.has(posix.basename(path)))
+    .map((path) => `${path} is missing, which ${configuration} names`);
+}
+
+/** The configuration of other static pods, such as keepalived and haproxy. A mounted folder may be empty. */
+function mountLacks(files: BundleFiles): string[] {
+  return [...files].flatMap(([manifest, bytes]) => {
+    const read =
+      posix.dirname(manifest) === manifestFolder ? v.safeParse(pod, parsed(bytes.toString('utf8'))) : undefined;
+    if (read?.success !== true) return [];
+    return (read.output.spec.volumes ?? [])
+      .flatMap(({ hostPath }) => hostPath ?? [])
+      .filter(
+        ({ path, type }) =>
+          isConfigurationMount(path) && (type?.startsWith('File') === true || /\.(?:cfg|conf|sh)$/.test(path)),
+      )
+      .filter(({ path }) => !files.has(path))
+      .map(({ path }) => `${path} is missing, which ${manifest} mounts`);
+  });
 }
 
 const authorities = ['ca', 'front-proxy-ca', 'etcd/ca'] as const;

@@ -38,11 +38,16 @@ export function filesFor(machine: Pick<Machine, 'name' | 'address'>, target: Tar
   });
   const registered = registerFile(target);
   const own = new Set(issuedByKubeadm(old.pki));
+  const modes = recordedModes(files);
   const shared = [...files]
     .filter(([path]) => !ownFiles.test(path) && !own.has(path))
     // Copy the agents' CA only with its register. An agent would treat a CA alone as damage.
     .filter(([path]) => posix.dirname(path) !== accessFolder || (registered.length > 0 && path.includes('/ca.')))
-    .map(([path, bytes]) => ({ path, mode: /\.(crt|pub)$/.test(path) ? 0o644 : 0o600, bytes }));
+    .map(([path, bytes]) => ({
+      path,
+      mode: modes.get(path) ?? (/\.(crt|pub)$/.test(path) ? 0o644 : 0o600),
+      bytes: kubeletDefaults.test(path) ? Buffer.from(kubeletTextFor(bytes.toString('utf8'), machine, old)) : bytes,
+    }));
   // Write the API server's parked manifest first: it marks the machine as being rebuilt, even if the rest never
   // arrives.
   const isFirst = ({ path }: BundleFile) => Number(path === `${parkedFolder}/kube-apiserver.yaml`);
@@ -55,7 +60,45 @@ export function filesFor(machine: Pick<Machine, 'name' | 'address'>, target: Tar
 
 /** Files that are specific to one node, installed by packages, or written by kubeadm. */
 const ownFiles =
-  /^\/(?:kubectl-etcd-bundle\.json$|etc\/kubernetes\/(?:manifests\/|[^/]+\.conf$)|var\/lib\/kubelet\/|(?:etc|usr\/lib)\/systemd\/|etc\/(?:default|sysconfig)\/|etc\/etcd\/)/;
+  /^\/(?:kubectl-etcd-bundle\.json$|etc\/kubernetes\/(?:manifests\/|(?:admin|super-admin|(?:bootstrap-)?kubelet|controller-manager|scheduler)\.conf$)|var\/lib\/kubelet\/|(?:etc|usr\/lib)\/systemd\/|etc\/etcd\/)/;
+
+const kubeletDefaults = /^\/etc\/(?:default|sysconfig)\/kubelet$/;
+
+const contents = v.object({ files: v.array(v.object({ path: v.string(), mode: v.string() })) });
+
+/** Scripts must stay executable, and a pod that doesn't run as root must be able to read its configuration. */
+function recordedModes(files: BundleFiles): ReadonlyMap<string, number> {
+  const read = v.safeParse(contents, JSON.parse(files.get('/kubectl-etcd-bundle.json')?.toString('utf8') ?? 'null'));
+  return new Map(
+    (read.success ? read.output.files : []).map(({ path, mode }) => [path, Number.parseInt(mode, 8) & 0o755]),
+  );
+}
+
+/** A file of the old kubelet, with the new node's name and address. */
+export function kubeletTextFor(
+  text: string,
+  { name, address }: Pick<Machine, 'name' | 'address'>,
+  old: OldNode,
+): string {
+  return text.replace(/(--hostname-override=)[^\s"]+/, `$1${name}`).replace(wholeAddress(old.address), address);
+}
+
+/** kubeadm works these out for each machine and version. */
+const generatedFlags = /^(?:container-runtime(?:-endpoint)?|pod-infra-container-image|hostname-override)$/;
+
+/** The other flags in kubeadm-flags.env, which kubeadm writes anew, in the form that its API version takes. */
+function kubeletExtraArgs(
+  machine: Pick<Machine, 'name' | 'address'>,
+  { files, old }: Target,
+  apiVersion: string,
+): string {
+  const text = kubeletTextFor(files.get('/var/lib/kubelet/kubeadm-flags.env')?.toString('utf8') ?? '', machine, old);
+  const flags = [...text.matchAll(/--([\w-]+)=([^\s"]*)/g)]
+    .map(([, name = '', value = '']) => ({ name, value }))
+    .filter(({ name }) => !generatedFlags.test(name));
+  const isMap = /v1beta[123]$/.test(apiVersion);
+  return JSON.stringify(isMap ? Object.fromEntries(flags.map(({ name, value }) => [name, value])) : flags);
+}
 
 /** The old manifest, including manual changes, with the new node's name and address. */
 export function manifestFor(
@@ -91,7 +134,7 @@ function kubeadmConfiguration({ name, address }: Pick<Machine, 'name' | 'address
     `apiVersion: ${apiVersion}`,
     'kind: InitConfiguration',
     `localAPIEndpoint: {advertiseAddress: ${JSON.stringify(address)}, bindPort: ${old.port}}`,
-    `nodeRegistration: {name: ${JSON.stringify(name)}}`,
+    `nodeRegistration: {name: ${JSON.stringify(name)}, kubeletExtraArgs: ${kubeletExtraArgs({ name, address }, target, apiVersion)}}`,
   ];
   const changed = endpoint === old.endpoint ? text : withEndpoint(text, endpoint);
   return [`${init.join('\n')}\n`, changed, cluster.kubelet ?? ''].filter(Boolean).join('---\n');
@@ -99,7 +142,8 @@ function kubeadmConfiguration({ name, address }: Pick<Machine, 'name' | 'address
 
 /** Sets controlPlaneEndpoint in kubeadm's ClusterConfiguration. */
 export function withEndpoint(text: string, endpoint: string): string {
-  const line = `controlPlaneEndpoint: ${endpoint}`;
+  // YAML would read an IPv6 address in brackets as a list.
+  const line = `controlPlaneEndpoint: ${endpoint.startsWith('[') ? JSON.stringify(endpoint) : endpoint}`;
   const changed = text.replace(/^controlPlaneEndpoint:.*$/m, line);
   return changed.includes(line) ? changed : `${text.trimEnd()}\n${line}\n`;
 }

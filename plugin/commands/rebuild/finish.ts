@@ -33,7 +33,7 @@ export async function finish(done: {
   if (workers.length > 0) {
     terminal.note(`The workers still look for the API servers at ${before}. Run this for each:`);
     for (const { name, addresses } of workers) {
-      const line = `sed -i 's#https://${before}#https://${endpoint}#' /etc/kubernetes/kubelet.conf && systemctl restart kubelet`;
+      const line = `sed -i 's#https://${before?.replace(/[[\]]/g, '\\$&')}#https://${endpoint}#' /etc/kubernetes/kubelet.conf && systemctl restart kubelet`;
       terminal.note(`  ${shell`ssh ${`root@${addresses[0] ?? name}`} ${line}`}`);
     }
   }

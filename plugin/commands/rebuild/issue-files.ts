@@ -11,9 +11,9 @@ import { issuePair } from '../../../core/certificates/issue-pair.ts';
 import { kubeconfigText } from '../../../core/certificates/kubeconfig.ts';
 import { minorOf } from '../../../core/etcd-versions.ts';
 import type { CertificateProfile } from '../../../core/operation/certificate-profile.ts';
-import type { Target } from './files-for.ts';
+import { kubeletTextFor, type Target } from './files-for.ts';
 import type { Machine } from './machine.ts';
-import { wholeAddress, type OldNode } from './old-node.ts';
+import type { OldNode } from './old-node.ts';
 import type { RecordedCluster } from './recorded-cluster.ts';
 
 /** A kubeadm of another minor version doesn't count, because it would write different files. */
@@ -81,10 +81,27 @@ export function issueFiles(
     kubeconfig('/etc/kubernetes/kubelet.conf', endpoint, { ...node, usages: ['client'] }),
     ...[...files]
       .filter(([path]) => ofKubelet.test(path))
-      .map(([path, bytes]) => {
-        const text = bytes.toString('utf8').replace(/(--hostname-override=)[^\s"]+/, `$1${name}`);
-        return file(path, text.replace(wholeAddress(old.address), address), 0o644);
-      }),
+      .map(([path, bytes]) => file(path, kubeletTextFor(bytes.toString('utf8'), { name, address }, old), 0o644)),
+  ];
+}
+
+/**
+ * The API server's client certificate for kubelets, like the old one. Newer kubeadm patch releases leave out its group,
+ * and the restored cluster has no role binding to make up for that.
+ */
+export function issueKubeletClient({ files, old: { pki } }: Pick<Target, 'files' | 'old'>): BundleFile[] {
+  const path = `${pki}/apiserver-kubelet-client`;
+  const [old, certificate, key] = [`${path}.crt`, `${pki}/ca.crt`, `${pki}/ca.key`].map((each) =>
+    files.get(each)?.toString('utf8'),
+  );
+  if (old === undefined || certificate === undefined || key === undefined) return [];
+  const issued = issuePair({
+    authority: { certificate, key },
+    profile: profileOf(old, { renamed: (text) => text, names: [] }),
+  });
+  return [
+    { path: `${path}.crt`, mode: 0o644, bytes: Buffer.from(issued.certificate) },
+    { path: `${path}.key`, mode: 0o600, bytes: Buffer.from(issued.key) },
   ];
 }
 

@@ -31,4 +31,7 @@ parked=/etc/kubernetes/kubectl-etcd/rebuild
 [ ! -e $parked/kube-apiserver.yaml ] || say begun "$(cat $parked/ready 2> /dev/null || echo half)"
 [ ! -x /usr/local/bin/kubectl-etcd ] ||
   say operations "$(timeout 20 kubectl-etcd operation list -o json 2> /dev/null < /dev/null | tr -d '\n')"
-getent ahosts "$1" | awk '{ print $1 }' | sort -u | each endpoint
+case $1 in
+  *:*) say endpoint "$1" ;;
+  *) getent ahosts "$1" | awk '{ print $1 }' | sort -u | each endpoint ;;
+esac

@@ -13,7 +13,7 @@ import type { OldNode } from './old-node.ts';
 import type { RecordedCluster } from './recorded-cluster.ts';
 
 export interface RebuildFacts extends RestoreFacts {
-  readonly machines: readonly Pick<Machine, 'name' | 'address'>[];
+  readonly machines: readonly (Pick<Machine, 'name' | 'address'> & Partial<Pick<Machine, 'runtimes'>>)[];
   readonly old: OldNode;
   readonly recorded: RecordedCluster;
   readonly endpoint: string;
@@ -116,7 +116,12 @@ function updateRecords(
   return {
     kind: 'update-records',
     apiServer,
-    nodes: machines.map(({ name, address }) => ({ name, address, port: old.port })),
+    nodes: machines.map(({ name, address, runtimes: [socket] = [] }) => ({
+      name,
+      address,
+      port: old.port,
+      ...(socket === undefined ? {} : { criSocket: `unix://${socket}` }),
+    })),
     joined: names.filter((name) => !known.has(name)),
     labels: { ...like?.roles },
     taints: [...(like?.taints ?? [])],

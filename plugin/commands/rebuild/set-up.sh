@@ -28,14 +28,21 @@ if [ "$2" = kubeadm ]; then
   # A certificate without its key would stop it.
   pki=$(sed -n 's/^certificatesDir: //p' $parked/kubeadm.yaml)
   pki=${pki:-/etc/kubernetes/pki}
-  rm -f "$pki"/apiserver.* "$pki"/apiserver-*.* "$pki"/front-proxy-client.* \
+  rm -f "$pki"/apiserver.* "$pki"/apiserver-etcd-client.* "$pki"/front-proxy-client.* \
     "$pki"/etcd/server.* "$pki"/etcd/peer.* "$pki"/etcd/healthcheck-client.*
   kubeadm init phase certs all --config $parked/kubeadm.yaml < /dev/null
   kubeadm init phase kubeconfig all --config $parked/kubeadm.yaml < /dev/null
-  sync
+fi
+# Like kubeadm's phase kubelet-finalize: a kubelet that has its certificate embedded ignores the rotated one, and can't start after a year.
+conf=/etc/kubernetes/kubelet.conf current=/var/lib/kubelet/pki/kubelet-client-current.pem
+mkdir -p /var/lib/kubelet/pki
+for part in certificate key; do sed -n "s/^ *client-$part-data: //p" $conf | base64 -d; done > /var/lib/kubelet/pki/kubelet-client-rebuilt.pem
+ln -sf /var/lib/kubelet/pki/kubelet-client-rebuilt.pem $current
+sed -i -e "s|client-certificate-data: .*|client-certificate: $current|" -e "s|client-key-data: .*|client-key: $current|" $conf
+sync
+if [ "$2" = kubeadm ]; then
   kubeadm init phase kubelet-start --config $parked/kubeadm.yaml < /dev/null
 else
-  sync
   systemctl daemon-reload
   systemctl start kubelet
 fi

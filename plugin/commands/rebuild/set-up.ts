@@ -16,12 +16,14 @@ export async function setUp(
     files,
     digest,
     issued,
+    withKubeadm,
   }: {
     readonly files: readonly BundleFile[];
     /** Digest of `files`. A machine that already has them keeps them. */
     readonly digest: string;
-    /** Empty where kubeadm issues them. */
     readonly issued: readonly BundleFile[];
+    /** Whether kubeadm issues the remaining certificates and the kubeconfigs. */
+    readonly withKubeadm: boolean;
   },
 ): Promise<void> {
   // Include the script, so that a changed script runs again.
@@ -34,7 +36,7 @@ export async function setUp(
   const input = writeTar(all(), { modifiedAt: new Date() });
   await sendScript(machine, {
     script,
-    argv: [mark, issued.length === 0 ? 'kubeadm' : ''],
+    argv: [mark, withKubeadm ? 'kubeadm' : ''],
     input,
     what: 'the machine could not be set up',
   });

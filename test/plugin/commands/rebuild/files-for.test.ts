@@ -52,6 +52,27 @@ test('gives a machine the shared files and its own manifests, but nothing that k
   expect(filesFor(first, target).digest).toBe(made.digest);
 });
 
+test("keeps the kubelet's flags, other kubeconfigs and the modes of scripts", () => {
+  const script = '/etc/keepalived/check.sh';
+  const more = {
+    '/etc/default/kubelet': 'KUBELET_EXTRA_ARGS=--node-ip=10.99.0.11',
+    '/var/lib/kubelet/kubeadm-flags.env': 'KUBELET_KUBEADM_ARGS="--hostname-override=cp1 --max-pods=200"',
+    '/etc/kubernetes/konnectivity-server.conf': 'kind: Config',
+    [script]: 'exit 0',
+    '/kubectl-etcd-bundle.json': JSON.stringify({ files: [{ path: script, mode: '0755' }] }),
+  };
+  const all = new Map([...files, ...Object.entries(more).map(([path, text]) => [path, Buffer.from(text)] as const)]);
+  const made = new Map(
+    filesFor(first, { ...target, files: all, endpoint: '[fd00::1]:6443' }).files.map((each) => [each.path, each]),
+  );
+  expect(made.get('/etc/default/kubelet')?.bytes.toString()).toBe('KUBELET_EXTRA_ARGS=--node-ip=10.1.0.1');
+  expect(made.has('/etc/kubernetes/konnectivity-server.conf')).toBe(true);
+  expect(made.get(script)?.mode).toBe(0o755);
+  const kubeadm = made.get(`${parkedFolder}/kubeadm.yaml`)?.bytes.toString();
+  expect(kubeadm).toContain('kubeletExtraArgs: {"max-pods":"200"}');
+  expect(kubeadm).toContain('controlPlaneEndpoint: "[fd00::1]:6443"');
+});
+
 test('starts etcd as a new single member and keeps custom flags', () => {
   const text = files.get('/etc/kubernetes/manifests/etcd.yaml')?.toString() ?? '';
   const made = manifestFor('etcd', text, first, target);

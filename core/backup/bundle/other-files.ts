@@ -1,0 +1,32 @@
+/** Files that a control plane needs although none of its flags names them. Pure. */
+import { posix } from 'node:path';
+
+/**
+ * The files that an AdmissionConfiguration names, directly or through the files that it names.
+ * @param textOf reads a file by its path in the API server's container.
+ */
+export async function admissionFiles(
+  configuration: string,
+  textOf: (path: string) => Promise<string | undefined>,
+): Promise<string[]> {
+  const found = new Set([configuration]);
+  for (const file of found) for (const path of pathsIn((await textOf(file)) ?? '', file)) found.add(path);
+  return [...found].slice(1);
+}
+
+const fileFields = 'path|kubeConfigFile|certificate-authority|client-certificate|client-key|tokenFile';
+
+/** The paths in an admission plugin's configuration or kubeconfig. Relative ones start at the file's folder. */
+export function pathsIn(text: string, file: string): string[] {
+  const field = new RegExp(`(?:^|[\\s{,"])(?:${fileFields})"?:[ \\t]*["']?([^\\s"',}]+)`, 'g');
+  return [...text.replace(/^\s*#.*$/gm, '').matchAll(field)].map(([, path = '']) =>
+    posix.resolve(posix.dirname(file), path),
+  );
+}
+
+/** Whether a static pod's mount is its configuration, rather than its data or a part of the system. */
+export function isConfigurationMount(path: string): boolean {
+  const isSystem =
+    /^\/etc\/(?:ssl|pki|ca-certificates|kubernetes\/?$|(?:hosts|hostname|localtime|resolv\.conf|machine-id|os-release|passwd|group|shadow)$|cni|systemd)/;
+  return /^(?:\/usr\/local)?\/etc\/[^/]/.test(path) && !isSystem.test(path);
+}
