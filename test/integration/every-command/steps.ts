@@ -119,6 +119,8 @@ const operations: readonly Step[] = [
   ['member replace n3 --dry-run', 0, /a new member replaces n3/],
   ['member add n3 --dry-run', 5, /already has a member/],
   ['certs renew --dry-run', 5, /does not use TLS/],
+  ['certs kubeconfig', 5, /cannot issue a certificate for the API server/],
+  ['certs workers', 1, /cannot list the nodes/],
   ['readdress --dry-run', 0, /Nothing to move/],
   ['recover --dry-run', 5, /quorum is not lost/],
   ['rebuild --snapshot now.db --ssh 127.0.0.1:{closedPort} --dry-run', 5, /no recovery bundle/],
