@@ -15,6 +15,8 @@ import { defrag } from './defrag/defrag.command.ts';
 import { doctor } from './doctor/doctor.command.ts';
 import { drill } from './drill/drill.command.ts';
 import { globalHeading, versionFlag } from './help.ts';
+import { history } from './history/history.command.ts';
+import { undelete } from './history/undelete.command.ts';
 import { install } from './install/install.command.ts';
 import { uninstall } from './install/uninstall.command.ts';
 import { kept } from './kept/kept.command.ts';
@@ -44,8 +46,8 @@ import { version } from './version/version.command.ts';
 const tasks: Readonly<Record<string, readonly CommandDefinition[]>> = {
   'Get started:': [install, status, doctor],
   'Back up:': [snapshot, store, schedule, drill, bundle],
-  'Recover:': [restore, recover, salvage, readdress, rebuild, member, operation, kept],
-  'Read and change keys:': [get, ls, usage, watch, put, del],
+  'Recover:': [undelete, restore, recover, salvage, readdress, rebuild, member, operation, kept],
+  'Read and change keys:': [get, ls, history, usage, watch, put, del],
   'Maintain etcd:': [top, check, defrag, compact, alarm, config, certs, logs],
   'Manage the plugin and its agents:': [access, completion, version, uninstall],
 };
