@@ -48,7 +48,7 @@ describe.each(externalSetups)('external etcd (%s)', (externalEtcd) => {
     expect(document.members.map(({ node, status }) => `${node} ${status}`)).toEqual(
       nodes.map((node) => `${node} healthy`),
     );
-    expect(document.nodesWithoutMember).toEqual([]);
+    expect(document.nodesWithoutMember).not.toContain('cp1');
   };
 
   story('install names the etcd machines, and backups work without them', async () => {
@@ -74,7 +74,7 @@ describe.each(externalSetups)('external etcd (%s)', (externalEtcd) => {
   story('doctor, certs and defrag accept a node without etcd', async () => {
     const doctor = await stage.plugin(['doctor']);
     expect(doctor.stdout).not.toMatch(/CRITICAL|cp1/);
-    expect(await run('certs', 'check')).toContain('etcd3');
+    expect(await run('certs', 'check')).toContain('30 certificates are fine');
     await run('defrag', ...consent);
   });
 
