@@ -7,7 +7,7 @@ import { openLiveKeys } from '../etcd/live-keys.ts';
 import { readEncryptionFile } from '../host/api-server/encryption-config.ts';
 import type { HostNode } from '../host/fs/root.ts';
 import { mayReadSecrets } from '../serve/permissions.ts';
-import { etcdMeant, keysReply, type NodeEtcd } from '../serve/routes.ts';
+import { etcdMeant, keysReply, readableMember, type NodeEtcd } from '../serve/routes.ts';
 import type { Routes } from '../serve/server.ts';
 import { changeKey } from './change-key.ts';
 import { changeLines } from './changes.ts';
@@ -25,7 +25,7 @@ export function keyRoutes({ etcd, node, root }: HostNode & { readonly etcd: Node
       const asked = readKeysQuery(query);
       // A caller that may only take snapshots gets the values as stored, without decryption.
       const [own, file] = await Promise.all([
-        etcdMeant(etcd, query).endpoint(),
+        readableMember(etcdMeant(etcd, query)),
         asked.values === true && mayReadSecrets(caller) ? encryptionFile() : undefined,
       ]);
       const wanted = file === undefined ? asked : { ...asked, change: decrypter(file.text) };
@@ -34,13 +34,13 @@ export function keyRoutes({ etcd, node, root }: HostNode & { readonly etcd: Node
 
     [usagePath]: async ({ query, signal }) => {
       const etcdPrefix = query.get(etcdPrefixQuery) ?? undefined;
-      const own = await etcdMeant(etcd, query).endpoint();
+      const own = await readableMember(etcdMeant(etcd, query));
       return jsonLines(usageLines(own, { node, etcdPrefix, signal }));
     },
 
     [writesPath]: async ({ query, signal }) => {
       const prefixes = query.getAll('prefix');
-      const own = await etcdMeant(etcd, query).endpoint();
+      const own = await readableMember(etcdMeant(etcd, query));
       return jsonLines(watchWrites(own, { node, prefixes: prefixes.length === 0 ? [''] : prefixes, signal }));
     },
 
@@ -52,12 +52,12 @@ export function keyRoutes({ etcd, node, root }: HostNode & { readonly etcd: Node
     },
 
     [`POST ${keyFactsPath}`]: async (asked) => {
-      const own = await etcdMeant(etcd, asked.query).endpoint();
+      const own = await readableMember(etcdMeant(etcd, asked.query));
       return { json: await readKeyFacts(own, { root, node }, await asked.json(keyQuestion)) };
     },
 
     [`POST ${keyChangePath}`]: async (asked) => {
-      const own = await etcdMeant(etcd, asked.query).endpoint();
+      const own = await readableMember(etcdMeant(etcd, asked.query));
       return { json: { revision: await changeKey(own, node, await asked.json(keyChange)) } };
     },
   };

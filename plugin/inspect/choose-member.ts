@@ -16,7 +16,7 @@ const outsideWithinMs = 5_000;
 /**
  * The node named by `--node`, or else the best node to save from. A member that has split off is used only if named.
  * @param without nodes that must not be chosen.
- * @param withPki prefer a node that has the control plane's PKI, which the machines of an external etcd lack.
+ * @param withPki prefer a node that has the control plane's PKI and encryption keys, which the machines of an external etcd lack.
  * @throws {Failure} `unknown-node`; `cluster-unclear`, exit code 5; the errors of `chooseMember` and `inspectCluster`.
  */
 export async function memberFrom(
@@ -50,14 +50,20 @@ async function apiServerNode(reach: Reach, list: MembersReply, without: Readonly
  * agent to answer, which saves an exec. Dispose of the session when done.
  * @throws as `memberFrom`.
  */
-export async function openMember(reach: Reach, from: string | undefined, signal: AbortSignal): Promise<AgentSession> {
+export async function openMember(
+  reach: Reach,
+  from: string | undefined,
+  signal: AbortSignal,
+  withPki = false,
+): Promise<AgentSession> {
   if (from === undefined) {
     const { session, answer } = await firstSession(reach, signal, membersFrom);
     const own = answer.members.find(({ id }) => id === answer.memberId);
-    if (isSettled(answer, reach) && own?.status?.readMs !== undefined) return session;
+    const mayBeExternal = withPki && reach.nodes.length > answer.members.length;
+    if (!mayBeExternal && isSettled(answer, reach) && own?.status?.readMs !== undefined) return session;
     session[Symbol.dispose]();
   }
-  return await openSession(reach, await memberFrom(reach, from, signal), signal);
+  return await openSession(reach, await memberFrom(reach, from, signal, new Set(), withPki), signal);
 }
 
 /**

@@ -21,10 +21,12 @@ export async function owningInstallation(
   context: CommandContext,
 ): Promise<Reach | undefined> {
   const { signal } = context;
+  const reports = answers(await askEach(machines, { target: path.agent, schema: agentReport }, signal));
+  const served = reports.flatMap(({ etcd }) => etcd?.advertisedClientUrls ?? []).filter((url) => !isLoopback(url));
+  if (served.length === 0) return undefined;
   const reach = await orFailure(reachCluster(flags, context));
   if (reach instanceof Failure) return undefined;
-  const [reports, details, lists] = await Promise.all([
-    askEach(machines, { target: path.agent, schema: agentReport }, signal).then(answers),
+  const [details, lists] = await Promise.all([
     askEach(reach, { target: detailsPath, schema: nodeDetails }, signal).then(answers),
     askEach(reach, { target: anyMembersPath, schema: membersReply }, signal).then(answers),
   ]);
@@ -33,8 +35,7 @@ export async function owningInstallation(
     // Behind a load balancer, only the member list has the real addresses.
     ...lists.flatMap(({ members }) => members.flatMap(({ clientUrls }) => clientUrls)),
   ].flatMap((url) => (isLoopback(url) ? [] : [hostAndPort(url)]));
-  const served = reports.flatMap(({ etcd }) => etcd?.advertisedClientUrls ?? []).map(hostAndPort);
-  if (!served.some((each) => used.includes(each))) return undefined;
+  if (!served.some((each) => used.includes(hostAndPort(each)))) return undefined;
   if (reach.access === undefined) return reach;
   const other = reach.nodes.find(({ name }) => name === details[0]?.node);
   const all = [`root@${other?.addresses[0] ?? 'NODE'}`, ...destinations].join();

@@ -51,7 +51,7 @@ export class LiveKeys implements KeyReader, Disposable {
     if (begun !== undefined) return new LiveKeys(begun.session, options, begun);
     const reach = soon.ahead === undefined ? soon : directOnceLetIn(await soon.ahead.decide());
     const { openMember } = await import('../../inspect/choose-member.ts');
-    return new LiveKeys(await openMember(reach, flags.from, signal), options, undefined);
+    return new LiveKeys(await openMember(reach, flags.from, signal, true), options, undefined);
   }
 
   private constructor(session: AgentSession, options: Parameters<typeof LiveKeys.open>[0], begun: Begun | undefined) {

@@ -23,7 +23,10 @@ export function planLines(shown: {
   const atLeast = target?.does.kind === 'check' ? target.does.revisionAtLeast : revision;
   const used = nodes.reduce((sum, { places }) => sum + places.usedBytes, 0);
   return asText([
-    `Restore ${file} (revision ${revision}${age}, ${liveKeys} keys, ${formatSize(sizeBytes)}) to ${plan.nodes.join(', ')} of ${plan.cluster.name}`,
+    `Restore ${file} (revision ${revision}${age}, ${liveKeys} keys, ${formatSize(sizeBytes)}) to ${nodes
+      .map(({ name }) => name)
+      .sort()
+      .join(', ')} of ${plan.cluster.name}`,
     '  the API server and etcd will be down; nothing stops until every node is ready',
     ...(manifest?.salvaged?.isExact === false
       ? ['  it was salvaged from damaged files: some objects are uncertain or lost']
