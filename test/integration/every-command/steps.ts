@@ -36,6 +36,8 @@ const keys: readonly Step[] = [
   ['watch / --for 1s', 0, /0 writes/],
   ['del /sha --prefix --dry-run', 0, /Delete 1 keys/],
   [`del /shape ${yes}`, 0, /Deleted \/shape/],
+  ['history --deleted', 0, /No deletions/],
+  ['undelete cm/none', 1, /found no deletion/],
 ];
 
 const snapshots: readonly Step[] = [
