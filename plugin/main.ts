@@ -1,6 +1,6 @@
 /** The composition root of `kubectl etcd`: wires the terminal, the signals and the commands, and is the only place that sets the exit code. */
 import { CommanderError } from 'commander';
-import { exitCode, Failure } from '../core/failure.ts';
+import { exitCode, Failure, type ExitCode } from '../core/failure.ts';
 import { kubectlEtcd } from './commands/program.ts';
 import { inOrder } from './commands/word-order.ts';
 import type { CommandContext } from './connect/context.ts';
@@ -31,6 +31,14 @@ const context: CommandContext = {
   signal: interrupted.signal,
   run: async (action) => {
     exit = await action();
+  },
+  runCommand: async (words, output) => {
+    let code: ExitCode = exitCode.done;
+    const run: CommandContext['run'] = async (action) => {
+      code = await action();
+    };
+    await kubectlEtcd({ ...context, terminal: output, run }, words).parseAsync(words, { from: 'user' });
+    return code;
   },
 };
 

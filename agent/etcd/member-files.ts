@@ -29,7 +29,7 @@ export interface HeldByFiles {
  */
 const fewSegments = 3;
 
-/** Reads the state of a stopped member. @throws {Failure} `wal-damaged`, `wal-missing`, `log-behind-database`. */
+/** Reads the state of a stopped member. @throws {Failure} `wal-damaged`, `wal-missing`, `log-behind-database`, `database-stale`. */
 export async function readHeld({ member, wal }: MemberFiles): Promise<HeldByFiles> {
   await using source = await openFile(join(member, 'snap/db'));
   const summary = await readSummary(source);
@@ -42,6 +42,17 @@ export async function readHeld({ member, wal }: MemberFiles): Promise<HeldByFile
       what: 'the write-ahead log lacks committed entries',
       why: `${wal} ends at entry ${facts.last.index}, but ${commitIndex} were committed: its end is lost`,
       next: 'use another member, or a snapshot',
+    });
+  // etcd ignores a raft snapshot that is not committed, and finishes installing a database that the leader has sent.
+  const names = await namesIn(join(member, 'snap'));
+  const snapshot = newestSnapshot(names);
+  const wasSent = names.includes(`${snapshot.toString(16).padStart(16, '0')}.snap.db`);
+  if (appliedIndex < snapshot && snapshot <= commitIndex && !wasSent)
+    throw new Failure({
+      reason: 'database-stale',
+      what: 'its database is older than its last raft snapshot',
+      why: `the database ends at entry ${appliedIndex}, the snapshot at ${snapshot}`,
+      next: 'kubectl etcd doctor',
     });
   return { wal: facts, summary, commitIndex, appliedIndex };
 }

@@ -1,5 +1,6 @@
 import { stat } from 'node:fs/promises';
 import { posix } from 'node:path';
+import { defined } from '../../core/defined.ts';
 import { Failure } from '../../core/failure.ts';
 import type { NodeState } from '../../core/operation/messages.ts';
 import { failureToRecord } from '../../core/protocol/failure-record.ts';
@@ -10,9 +11,29 @@ import { readUnchanged } from '../etcd/read-unchanged.ts';
 import { filesOfMember } from '../etcd/tools/copy-member.ts';
 import { lockHolder } from '../host/fs/lock-holder.ts';
 import type { HostNode, HostRoot } from '../host/fs/root.ts';
+import { checkStoppedDatabase, databaseDamaged, findDenied, remainsOf } from './inspect-files.ts';
+
+/** Like `positionOf`, but a stopped member counts only if etcd could start on its files. */
+export async function raftOf(
+  etcd: Pick<FoundEtcd, 'dataDir' | 'walDir'>,
+  status: StatusReply | undefined,
+  on: HostNode,
+): Promise<Pick<NodeState, 'raft' | 'noRaft' | 'remains' | 'denied'>> {
+  const position = await positionOf(etcd, status, on);
+  if (status !== undefined || position.noRaft?.reason === 'data-in-use') return position;
+  const files = await filesOfMember(etcd, on.root);
+  const snap = posix.join(files.member, 'snap');
+  const verdict = await readUnchanged(snap, { isOpen: false }, async () => checkStoppedDatabase(files));
+  const denied = defined({ denied: await findDenied(etcd, on.root) });
+  const damage = verdict !== undefined && 'damage' in verdict ? databaseDamaged(verdict.damage) : undefined;
+  const noRaft = position.noRaft ?? (damage && failureToRecord(damage, on.node));
+  if (noRaft === undefined) return { ...position, ...denied };
+  const remains = await remainsOf(files, etcd.dataDir, verdict);
+  return { noRaft, ...denied, ...(Object.keys(remains).length === 0 ? {} : { remains }) };
+}
 
 /** How much of the cluster's log this member holds, from etcd, or from its files if it does not answer. */
-export async function raftOf(
+export async function positionOf(
   etcd: Pick<FoundEtcd, 'dataDir' | 'walDir'>,
   status: StatusReply | undefined,
   { root, node }: HostNode,

@@ -5,7 +5,7 @@ import type { Assumption, AssumptionOf } from '../../core/operation/assumptions.
 import { isConfirmed, MemberClient } from '../etcd/member-client.ts';
 import type { StatusReply } from '../etcd/messages.ts';
 import { fileHash } from '../host/fs/root.ts';
-import { raftOf } from '../inspect/inspect-raft.ts';
+import { positionOf } from '../inspect/inspect-raft.ts';
 import { findAnswering, type AskAgent } from './find-answering.ts';
 import { awaitMembers } from './steps/membership.ts';
 import { waitUntilServing } from './steps/settle.ts';
@@ -129,7 +129,7 @@ async function readableRaft(
   looking: Verifying,
 ) {
   for (const endMs = performance.now() + readableWithinMs; ;) {
-    const { raft, noRaft } = await raftOf(files, status, looking);
+    const { raft, noRaft } = await positionOf(files, status, looking);
     if (raft !== undefined || noRaft?.reason !== 'data-in-use' || performance.now() > endMs) return raft;
     await sleep(pollEveryMs, undefined, { signal: looking.signal });
   }

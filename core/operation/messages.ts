@@ -86,6 +86,17 @@ export const nodeStateReply = v.object({
     }),
   ),
   noRaft: v.optional(failureRecord),
+  /** With `noRaft`: the database if its pages are sound, and the end of the log if that can be read. */
+  remains: v.optional(
+    v.object({
+      database: v.optional(v.object({ file: v.string(), revision: count })),
+      log: v.optional(v.object({ clusterId: v.string(), last: v.object({ term: count, index: count }) })),
+    }),
+  ),
+  /** The owner of a stopped member's data directory, and the files in it that this user may not use. */
+  denied: v.optional(
+    v.object({ uid: count, gid: count, files: v.array(v.object({ path: v.string(), uid: count, mode: count })) }),
+  ),
   /** The version that is running or ran last: `3.5.16`. */
   etcdVersion: v.optional(v.string()),
   /** etcd first, then any control-plane components. */

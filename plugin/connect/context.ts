@@ -28,6 +28,8 @@ export interface CommandContext {
   readonly signal: AbortSignal;
   /** Runs a command's action and records its exit code. */
   readonly run: (action: () => Promise<ExitCode>) => Promise<void>;
+  /** Runs another command of this program. @throws {Failure} that command's. */
+  readonly runCommand?: (words: readonly string[], terminal: Terminal) => Promise<ExitCode>;
 }
 
 export type ReachFlags = ConnectionFlags & { readonly access?: string; readonly etcd?: string };

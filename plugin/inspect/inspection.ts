@@ -2,6 +2,7 @@ import type { AccessState } from '../../core/access/messages.ts';
 import type { BackupState } from '../../core/backup/node-state.ts';
 import type { StoresReply } from '../../core/backup/store-messages.ts';
 import type { Failure } from '../../core/failure.ts';
+import type { NodeState } from '../../core/operation/messages.ts';
 import type { KeySpaceHash, NodeDetails, UnreadableObjects } from '../../core/protocol/inspection.ts';
 import type { MembersReply } from '../../core/protocol/messages.ts';
 import type { Reach } from '../connect/agent/reach.ts';
@@ -20,6 +21,8 @@ export interface InspectedNode {
   readonly details: NodeDetails | Failure;
   /** The member list from this node's etcd, with each member's status as seen from this node. */
   readonly seen?: MembersReply | Failure | undefined;
+  /** What the planners see. `doctor` adds it for members that are down, and for all if there is no quorum. */
+  readonly state?: NodeState | undefined;
   readonly access?: AccessState | undefined;
   /** Absent if the agent is too old to report backups. */
   readonly backups?: BackupState | undefined;

@@ -1,4 +1,11 @@
 /** Every disaster that `doctor --fix` is tested against, by the heading under which the docs list it. */
 import type { Disaster } from './disaster.ts';
+import { damagedFiles, oddData } from './files.ts';
+import { membership } from './membership.ts';
+import { stoppedMembers } from './processes.ts';
 
-export const catalogue: Readonly<Record<string, readonly Disaster[]>> = {};
+export const catalogue: Readonly<Record<string, readonly Disaster[]>> = {
+  'etcd is down, but its data is sound': stoppedMembers,
+  'Damaged or lost files': [...damagedFiles, ...oddData],
+  'Members, alarms and interrupted operations': membership,
+};

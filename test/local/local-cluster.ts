@@ -301,7 +301,9 @@ export class LocalCluster implements AsyncDisposable {
 
 /** Builds the description that the agent reads: etcd's command line and process identity. */
 async function describeProcess(command: string[], logFile: string, { pid }: ChildProcess): Promise<ProcessDescription> {
-  return { command, logFile, process: { pid: pid ?? 0, startTime: await startTimeTicks(pid ?? 0) } };
+  // An etcd that cannot start may be gone already.
+  const startTime = await startTimeTicks(pid ?? 0).catch(() => 1);
+  return { command, logFile, process: { pid: pid ?? 0, startTime } };
 }
 
 /** Field 22 of /proc/PID/stat. Together with the PID, it identifies a process until the next reboot. */

@@ -12,6 +12,7 @@ import * as net from 'node:net';
 import { posix } from 'node:path';
 import * as timers from 'node:timers/promises';
 import * as tls from 'node:tls';
+import type * as inspectFiles from '../../agent/inspect/inspect-files.ts';
 import type * as memberClient from '../../agent/etcd/member-client.ts';
 import type * as snapshot from '../../agent/etcd/snapshot.ts';
 import type * as buildData from '../../agent/etcd/tools/build-data.ts';
@@ -146,6 +147,11 @@ standIn<typeof blockWriter>('../../core/protocol/block-writer.ts', { writeBlocks
 standIn<typeof source>('../../core/files/source.ts', { openFile: tools.openFile });
 standIn<typeof summary>('../../core/snapshot/file/summary.ts', { readSummary: tools.readSummary });
 standIn<typeof verify>('../../core/snapshot/file/verify.ts', { verifySnapshot: tools.verifySnapshot });
+standIn<typeof inspectFiles>('../../agent/inspect/inspect-files.ts', {
+  checkStoppedDatabase: () => Promise.resolve(undefined),
+  findDenied: () => Promise.resolve(undefined),
+  remainsOf: () => Promise.resolve({}),
+});
 standIn<typeof readWal>('../../core/wal/read-wal.ts', { readWal: tools.readWal });
 
 // etcd, the container runtime, and etcd's tools.

@@ -1,14 +1,23 @@
 import { defineCommand, type Given } from '../command.ts';
-import { etcdFlag, outputFlag } from '../flags.ts';
+import { deadFlag, yesFlags, etcdFlag, outputFlag } from '../flags.ts';
+import type { DoctorFlags } from './run-doctor.ts';
 
 export const doctor = defineCommand({
   name: 'doctor',
   summary: 'Find out what is broken, and which command fixes it',
   details:
-    'Checks members, data, disks, clocks, certificates, manifests and agents on all nodes at once. Changes nothing. Works without quorum and with the API server down.',
-  flags: { ...etcdFlag, ...outputFlag('json or yaml') },
+    'Checks members, data, disks, clocks, certificates, manifests and agents on all nodes at once. Changes nothing without --fix. Works without quorum and with the API server down.',
+  flags: {
+    '--fix': 'Run the remedies, the one that loses least first, until only a person can help',
+    ...yesFlags('With --fix, skip the confirmations'),
+    '--allow-data-loss': 'With --fix --yes, also run remedies that lose acknowledged writes',
+    ...deadFlag('Nodes that are powered off for good, so that remedies may go on without them'),
+    ...etcdFlag,
+    ...outputFlag('json or yaml'),
+  },
   examples: {
     'Find out what to do next': 'kubectl etcd doctor',
+    'Repair it, confirming each plan': 'kubectl etcd doctor --fix',
     'List all problems, for a monitoring system':
       'kubectl etcd doctor -o json | jq \'.findings[] | select(.severity != "info")\'',
   },
@@ -18,6 +27,7 @@ export const doctor = defineCommand({
     failed: 'something is critical but there is a quorum, or nothing could be checked',
     degraded: 'warnings; nothing is urgent',
     quorumLost: 'quorum lost',
+    refused: '--fix was not confirmed, or stopped before a remedy that loses writes',
   },
-  run: async (given: Given<{ readonly output?: string }>) => (await import('./run-doctor.ts')).runDoctor(given),
+  run: async (given: Given<DoctorFlags>) => (await import('./run-doctor.ts')).runDoctor(given),
 });

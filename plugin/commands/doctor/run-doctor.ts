@@ -1,24 +1,69 @@
-import { Failure, type ExitCode } from '../../../core/failure.ts';
-import type { CommandInput } from '../../connect/context.ts';
+import { Failure, wrongUsage, type ExitCode } from '../../../core/failure.ts';
+import { nodeNamed } from '../../connect/agent/reach.ts';
+import type { CommandInput, ReachFlags } from '../../connect/context.ts';
+import { factsOf } from '../../inspect/facts.ts';
 import { inspectNodes } from '../../inspect/inspect-nodes.ts';
+import type { Inspection } from '../../inspect/inspection.ts';
 import { withUnreadableObjects } from '../../inspect/unreadable-objects.ts';
+import { inspectForOperation } from '../../operation/inspect-for-operation.ts';
+import { inspectUntilRead } from '../../plans/recover/unread.ts';
+import { checkConsentFlags, type ConsentFlags } from '../../report/ask.ts';
 import { parseOutputFormat } from '../../report/output.ts';
 import { Progress } from '../../report/progress.ts';
+import { checkRemedies, terminalInto } from './check-remedies.ts';
 import { diagnose } from './diagnose.ts';
+import { fix, type Examined } from './fix.ts';
+import { withRemedies } from './propose.ts';
 import { renderDiagnosis } from './view.ts';
 
-/** `doctor`: reports problems and their fixes, and changes nothing. The exit code gives the severity. */
-export async function runDoctor(options: CommandInput): Promise<ExitCode> {
-  const { terminal, signal } = options.context;
-  const format = parseOutputFormat(options.flags.output, ['json', 'yaml']);
-  const inspection = await inspectForStatus(options, signal);
-  const { diagnosis, exit } = diagnose(inspection);
-  terminal.print(renderDiagnosis(diagnosis, { format, paint: terminal.paint }));
+export interface DoctorFlags extends ConsentFlags {
+  readonly output?: string;
+  readonly fix?: boolean;
+  readonly allowDataLoss?: boolean;
+  readonly dead?: readonly string[];
+}
+
+type Input = CommandInput<ReachFlags & DoctorFlags>;
+
+/** `doctor`: reports problems and their fixes; with `--fix`, runs them first. The exit code gives the severity. */
+export async function runDoctor(input: Input): Promise<ExitCode> {
+  const { flags, context } = input;
+  const format = parseOutputFormat(flags.output, ['json', 'yaml']);
+  checkFlags(flags);
+  // Keep standard output for the one document.
+  const terminal = format === 'table' ? context.terminal : terminalInto((text) => context.terminal.note(text));
+  const fixed = flags.fix === true ? await fix({ flags, context, terminal, examine: () => examine(input) }) : undefined;
+  const last = fixed?.last ?? (await examine(input));
+  const findings = await checkRemedies(last.findings, input);
+  const { diagnosis, exit } = diagnose(last.inspection);
+  const report = { ...diagnosis, findings, ...(fixed === undefined ? {} : { ran: fixed.ran }) };
+  context.terminal.print(renderDiagnosis(report, { format, paint: context.terminal.paint }));
+  if (fixed?.stopped !== undefined) throw fixed.stopped;
   return exit;
 }
 
-async function inspectForStatus({ context, open }: Parameters<typeof runDoctor>[0], signal: AbortSignal) {
-  using progress = new Progress(context.terminal, 'connecting to the cluster');
+function checkFlags(flags: Input['flags']): void {
+  const wrong = (what: string, next: string) => wrongUsage({ reason: 'wrong-usage', what, next });
+  checkConsentFlags(flags);
+  if (flags.fix !== true && (flags.yes === true || flags.allowDataLoss === true))
+    throw wrong('--yes and --allow-data-loss need --fix', 'kubectl etcd doctor --fix');
+  if (flags.fix === true && flags.etcd !== undefined)
+    throw wrong("--fix repairs only the API server's etcd", 'omit --fix to see what is wrong with the other one');
+  if (flags.fix === true && flags.output !== undefined && flags.yes !== true)
+    throw wrong('--fix with --output cannot ask for confirmation', 'add --yes --cluster-name NAME');
+}
+
+async function examine(input: Input): Promise<Examined> {
+  const inspection = await inspect(input);
+  const { findings } = diagnose(inspection).diagnosis;
+  return { inspection, findings: findings.map((each) => withRemedies(each, inspection, input.flags.dead ?? [])) };
+}
+
+/** An etcd that has just started is read once it has been idle for three seconds. */
+const readWithinMs = 5_000;
+
+async function inspect({ flags, context: { terminal, signal }, open }: Input): Promise<Inspection> {
+  using progress = new Progress(terminal, 'connecting to the cluster');
   const reach = await open();
   if (reach.nodes.length === 0)
     throw new Failure({
@@ -26,6 +71,22 @@ async function inspectForStatus({ context, open }: Parameters<typeof runDoctor>[
       what: 'Kubernetes lists no control-plane nodes in this cluster',
       next: 'in a managed cluster the provider runs etcd; otherwise label the nodes that run etcd',
     });
+  for (const node of flags.dead ?? []) nodeNamed(reach, node);
   progress.wait(`checking ${reach.nodes.length} ${reach.nodes.length === 1 ? 'node' : 'nodes'}`);
-  return await withUnreadableObjects(await inspectNodes(reach, signal), reach, signal);
+  const inspection = await withUnreadableObjects(await inspectNodes(reach, signal), reach, signal);
+  // Add what the planners see, which includes the files of members that are down. Without quorum, compare all members.
+  const isKept = factsOf(inspection).quorum === 'kept';
+  const wanted = inspection.nodes.filter(
+    ({ details }) => !(details instanceof Failure) && (!isKept || details.member === undefined),
+  );
+  if (wanted.length === 0 || reach.etcd !== undefined) return inspection;
+  const asked = { ...reach, nodes: reach.nodes.filter((node) => wanted.some(({ name }) => name === node.name)) };
+  const waiting = (nodes: readonly string[]) => progress.wait(`reading the data on ${nodes.join(', ')}`);
+  const { nodeStates } = await inspectUntilRead(async () => inspectForOperation(asked, signal), {
+    withinMs: readWithinMs,
+    signal,
+    waiting,
+  });
+  const stateOf = (name: string) => nodeStates.find(({ node }) => node === name);
+  return { ...inspection, nodes: inspection.nodes.map((node) => ({ ...node, state: stateOf(node.name) })) };
 }

@@ -2,6 +2,7 @@
 import { refusal, type Failure } from '../../../core/failure.ts';
 import type { NodeState } from '../../../core/operation/messages.ts';
 import { failureFrom } from '../../../core/protocol/failure-record.ts';
+import { shell } from '../../../core/shell.ts';
 import { byWhatTheyHold, knownCommitted, newestEntry, ranked, type Survivor } from './rank.ts';
 
 /** A node whose member could continue alone. */
@@ -63,8 +64,24 @@ function noSurvivor(nodeStates: readonly NodeState[], unreached: ReadonlyMap<str
     reason: 'no-survivor',
     what: 'no member has usable data',
     why: [...nodeStates.map(whyNoCandidate), ...silent].join('\n') || 'no agent answers',
-    next: 'bring back the agent on a node that has data; or restore the newest snapshot: kubectl etcd restore SNAPSHOT',
+    next: [
+      ...soundDatabases(nodeStates),
+      'bring back the agent on a node that has data; or restore the newest snapshot: kubectl etcd restore SNAPSHOT',
+    ].join('\n'),
   });
+}
+
+/** Advice for members that cannot start although their database is sound, the newest first. */
+export function soundDatabases(nodeStates: readonly NodeState[]): string[] {
+  return nodeStates
+    .flatMap(({ node, remains, fencedBy }) =>
+      remains?.database === undefined || fencedBy !== undefined ? [] : [{ node, ...remains.database }],
+    )
+    .toSorted((one, other) => other.revision - one.revision)
+    .map(
+      ({ node, file, revision }) =>
+        `the database on ${node} is sound up to revision ${revision}; to use it and lose later writes, on ${node}: ${shell`kubectl-etcd restore ${file}`}`,
+    );
 }
 
 function whyNoCandidate(nodeState: NodeState): string {

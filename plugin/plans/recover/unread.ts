@@ -24,12 +24,14 @@ export function unreadYet(nodeState: NodeState): Failure[] {
 /** Warnings about data that is damaged or gone, so that the user knows it wasn't compared. */
 export function unreadLines(nodeStates: readonly NodeState[]): string[] {
   return nodeStates.flatMap((nodeState) => {
-    const { node, noRaft, places } = nodeState;
+    const { node, noRaft, places, remains } = nodeState;
     if (noRaft === undefined) return [];
     if (places?.hasMember === false || neverWasMember(nodeState))
       return [`no data on ${node}, in ${places?.dataDir ?? ''}`];
+    const last = remains?.log?.last.index;
+    const end = last === undefined ? '' : `; its log ends at entry ${last}, and what only it has is lost`;
     const read = [noRaft.what, noRaft.why].filter(Boolean).join(': ');
-    return [`could not read the data on ${node}: ${read}; it is left out of the comparison`];
+    return [`could not read the data on ${node}: ${read}; it is left out of the comparison${end}`];
   });
 }
 

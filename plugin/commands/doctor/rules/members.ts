@@ -16,7 +16,8 @@ import {
 import type { Inspection } from '../../../inspect/inspection.ts';
 import { stuckBehind } from '../../../inspect/lag.ts';
 import type { Finding, Rule, Findings } from '../finding.ts';
-import { returnsWithData, repairsFor, whyStopped, type Stopped } from '../why-stopped.ts';
+import { whyDown } from '../why-down.ts';
+import { returnsWithData, type Stopped } from '../why-stopped.ts';
 import { backBefore, safety } from './quorum.ts';
 
 /** A member that has run before but doesn't respond. */
@@ -65,7 +66,7 @@ function ofMember(member: SeenMember, inspection: Inspection, facts: Facts): Fin
           : []),
       ],
     };
-  const stopped = whyStopped(node.details);
+  const stopped = whyDown({ ...node, details: node.details });
   const own = node.details.member;
   // The node reuses the name or address of a dead member, and runs a healthy member itself.
   if (stopped === undefined && own !== undefined && facts.main?.nodes.includes(node.name) === true)
@@ -93,14 +94,14 @@ function ofMember(member: SeenMember, inspection: Inspection, facts: Facts): Fin
       ...common,
       what: `the member on ${name} does not answer, and how etcd runs there is unknown`,
       evidence: [stopped.text, quorum],
-      commands: [...first, ...repairsFor(name, stopped, node.details)],
+      commands: [...first, ...stopped.repairs],
     };
   const loops = (node.details.process?.restarts ?? 0) > 2 ? ', repeatedly' : '';
   return {
     ...common,
     what: `the member on ${name} is down${loops}: ${stopped.text}`,
     evidence: [quorum],
-    commands: [...first, ...othersFirst(member, stopped, facts), ...repairsFor(name, stopped, node.details)],
+    commands: [...first, ...othersFirst(member, stopped, facts), ...stopped.repairs],
   };
 }
 

@@ -3,8 +3,10 @@ import { Failure } from '../../../../core/failure.ts';
 import { shell } from '../../../../core/shell.ts';
 import { reachedNodes, factsOf, nameOf, saveable, type Facts, type SeenMember } from '../../../inspect/facts.ts';
 import type { Inspection } from '../../../inspect/inspection.ts';
+import { soundDatabases } from '../../../plans/recover/choose-survivor.ts';
 import type { Finding, Rule } from '../finding.ts';
-import { returnsWithData, repairsFor, operationCommands, whyStopped, type Stopped } from '../why-stopped.ts';
+import { whyDown } from '../why-down.ts';
+import { returnsWithData, operationCommands, type Stopped } from '../why-stopped.ts';
 
 interface Lost {
   readonly node: string;
@@ -29,6 +31,7 @@ export const quorumLost: Rule = (inspection) => {
   const survivors = saveable(facts);
   const canMend = facts.alive + mendable.length >= facts.needed;
   const hasData = survivors.length > 0 || mendable.length > 0;
+  const sound = soundDatabases(inspection.nodes.flatMap(({ state }) => state ?? []));
   const open = openOperations(inspection);
   // An open operation blocks all others. Abandoning it is a last resort, because resuming or rolling back leaves a
   // cleaner state.
@@ -37,7 +40,7 @@ export const quorumLost: Rule = (inspection) => {
       ? []
       : [
           ...open.map(({ id }) => `kubectl etcd operation abandon ${id}`),
-          ...(hasData ? recover(dead) : restore(inspection, dead)),
+          ...(hasData ? recover(dead) : [...sound, ...restore(inspection, dead)]),
         ];
   const mayHelp = canMend || open.length > 0;
   const finding: Finding = {
@@ -55,7 +58,9 @@ export const quorumLost: Rule = (inspection) => {
           ? 'why no recover or restore: enough members have their data and return once the cause is fixed'
           : hasData
             ? 'why recover, not restore: a member has its data, which is newer than any snapshot'
-            : 'why restore: no node that answers has usable data',
+            : sound.length > 0
+              ? 'no member can start, but a database file is sound'
+              : 'why restore: no node that answers has usable data',
     ],
     commands: [
       ...new Set([
@@ -198,8 +203,9 @@ function lostNodes(inspection: Inspection, facts: Facts): Lost[] {
           .map(({ name }) => name)
       : facts.members.filter(({ learner, status }) => !learner && status === undefined).map(nameOf);
   return names.map((node) => {
-    const details = inspection.nodes.find(({ name }) => name === node)?.details;
-    if (details === undefined)
+    const found = inspection.nodes.find(({ name }) => name === node);
+    const details = found?.details;
+    if (found === undefined || details === undefined)
       return { node, stopped: undefined, text: 'it is not on any node of the cluster', mending: [] };
     if (details instanceof Failure) {
       const { what, why, next } = details;
@@ -207,11 +213,12 @@ function lostNodes(inspection: Inspection, facts: Facts): Lost[] {
       return { node, stopped: undefined, text, mending: next?.split('\n') ?? [] };
     }
     // A member that responds but belongs to another cluster has left this one.
-    const stopped = whyStopped(details) ?? {
+    const stopped = whyDown({ ...found, details }) ?? {
+      repairs: [shell`kubectl etcd member rejoin ${node}`],
       ailment: 'not-a-member' as const,
       text: `its etcd is in a cluster of its own, ${details.member?.etcdClusterId ?? ''}`,
     };
-    return { node, stopped, text: stopped.text, mending: repairsFor(node, stopped, details) };
+    return { node, stopped, text: stopped.text, mending: stopped.repairs };
   });
 }
 

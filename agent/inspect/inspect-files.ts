@@ -1,0 +1,68 @@
+/** Whether etcd could start on a stopped member's files, and what is left of them if not. */
+import { lstat, readdir } from 'node:fs/promises';
+import { join, posix } from 'node:path';
+import { defined } from '../../core/defined.ts';
+import { Failure } from '../../core/failure.ts';
+import { openFile } from '../../core/files/source.ts';
+import type { NodeState } from '../../core/operation/messages.ts';
+import type { FoundEtcd } from '../../core/protocol/messages.ts';
+import { checkPages } from '../../core/snapshot/file/check-pages.ts';
+import { readLog, type MemberFiles } from '../etcd/member-files.ts';
+import type { HostRoot } from '../host/fs/root.ts';
+
+/** The survey must answer within 15 s. A database that takes longer to check counts as neither sound nor damaged. */
+const checkedWithinMs = 6_000;
+
+/** Checks every page of the database. @returns undefined if that was not possible. */
+export async function checkStoppedDatabase({ member }: MemberFiles) {
+  try {
+    await using source = await openFile(join(member, 'snap/db'));
+    return await checkPages(source, AbortSignal.timeout(checkedWithinMs));
+  } catch {
+    return undefined;
+  }
+}
+
+export function databaseDamaged(why: string): Failure {
+  return new Failure({ reason: 'member-damaged', what: 'its database is damaged', why });
+}
+
+/** The parts of an unusable member that can still be read. */
+export async function remainsOf(
+  files: MemberFiles,
+  dataDir: string,
+  verdict: Awaited<ReturnType<typeof checkStoppedDatabase>>,
+): Promise<NonNullable<NodeState['remains']>> {
+  const revision = verdict !== undefined && 'summary' in verdict ? verdict.summary.revision : 0;
+  const log = await readLog(files).catch(() => undefined);
+  return defined({
+    // etcd creates an empty database where there is none.
+    database: revision === 0 ? undefined : { file: posix.join(dataDir, 'member/snap/db'), revision },
+    log: log && { clusterId: log.clusterId, last: log.last },
+  });
+}
+
+/** Finds the files that the owner of the data directory may not use. Undefined if there are none. */
+export async function findDenied(
+  { dataDir, walDir }: Pick<FoundEtcd, 'dataDir' | 'walDir'>,
+  root: HostRoot,
+): Promise<NodeState['denied']> {
+  const files: NonNullable<NodeState['denied']>['files'] = [];
+  try {
+    const { uid, gid } = await lstat(await root.here(dataDir));
+    const visit = async (path: string, here: string): Promise<void> => {
+      const found = await lstat(here);
+      if (found.isSymbolicLink()) return;
+      const needed = found.isDirectory() ? 0o7 : 0o6;
+      const granted = found.mode >> (found.uid === uid ? 6 : found.gid === gid ? 3 : 0);
+      if ((granted & needed) !== needed) files.push({ path, uid: found.uid, mode: found.mode & 0o777 });
+      if (found.isDirectory()) for (const name of await readdir(here)) await visit(join(path, name), join(here, name));
+    };
+    await visit(posix.join(await root.canonical(dataDir), 'member'), join(await root.here(dataDir), 'member'));
+    if (walDir !== undefined) await visit(await root.canonical(walDir), await root.here(walDir));
+    return uid === 0 || files.length === 0 ? undefined : { uid, gid, files: files.slice(0, 100) };
+  } catch {
+    // Missing data is reported elsewhere.
+    return undefined;
+  }
+}

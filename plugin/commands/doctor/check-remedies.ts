@@ -1,0 +1,100 @@
+/** Runs remedies as commands of this program, and asks their planners first. */
+import { PassThrough, Writable } from 'node:stream';
+import { Failure, orFailure, type ExitCode } from '../../../core/failure.ts';
+import type { CommandContext, CommandInput, ReachFlags } from '../../connect/context.ts';
+import { Terminal } from '../../report/terminal.ts';
+import type { Finding } from './finding.ts';
+import { byLoss, commandLine, type Remedy } from './remedy.ts';
+
+export type Caller = Pick<CommandInput<ReachFlags & { readonly ssh?: readonly string[] }>, 'flags' | 'context'>;
+
+/** Whether the command has a plan to show and confirm. An operation that is open has been planned already. */
+export function isPlanned({ args, unconfirmed }: Remedy): boolean {
+  return unconfirmed !== true && args[0] !== 'operation';
+}
+
+/** Runs a command with doctor's own connection flags. @throws {Failure} the command's. */
+export async function runCommand(
+  args: readonly string[],
+  { flags, context }: Caller,
+  terminal: Terminal = context.terminal,
+): Promise<ExitCode> {
+  const run: CommandContext['runCommand'] = context.runCommand;
+  if (run === undefined) throw new Error('this program cannot run other commands');
+  const takesSsh = args[0] === 'readdress' || args[0] === 'certs';
+  const passed = Object.entries(flags).flatMap(([field, value]: [string, unknown]) => {
+    if (!connectionFields.has(field) && !(field === 'ssh' && takesSsh)) return [];
+    const flag = `--${field.replace(/[A-Z]/g, (letter) => `-${letter.toLowerCase()}`)}`;
+    return [value].flat().flatMap((each) => (each === true ? [flag] : typeof each === 'string' ? [flag, each] : []));
+  });
+  return await run([...args, ...passed], terminal);
+}
+
+const connectionFields: ReadonlySet<string> = new Set<keyof ReachFlags>([
+  'access',
+  'as',
+  'asGroup',
+  'asUid',
+  'certificateAuthority',
+  'clientCertificate',
+  'clientKey',
+  'cluster',
+  'context',
+  'insecureSkipTlsVerify',
+  'kubeconfig',
+  'server',
+  'tlsServerName',
+  'token',
+  'user',
+]);
+
+/** A terminal that hands everything to `take`, and cannot ask. */
+export function terminalInto(take: (text: string) => void): Terminal {
+  const sink = new Writable({
+    write: (chunk: Buffer, _, done) => {
+      take(chunk.toString());
+      done();
+    },
+  });
+  return new Terminal({ stdin: new PassThrough(), stdout: sink, stderr: sink, env: {} });
+}
+
+/** Tries the remedy with `--dry-run`. @returns why its planner refuses, if it does. */
+export async function refusalOf(remedy: Remedy, caller: Caller): Promise<Failure | undefined> {
+  if (!isPlanned(remedy)) return undefined;
+  const quiet = terminalInto(() => undefined);
+  const outcome = await orFailure(runCommand([...remedy.args, '--dry-run'], caller, quiet));
+  caller.context.signal.throwIfAborted();
+  return outcome instanceof Failure ? outcome : undefined;
+}
+
+/** These say nothing about the cluster: whoever repairs it may have more rights, or an access file. */
+const ofCaller = new Set(['role-forbids', 'forbidden', 'no-way-past-api-server']);
+
+/** Keeps the remedies that their planners accept, best first. A refused one leaves the advice, and the reason is shown. */
+export async function checkRemedies(findings: readonly Finding[], caller: Caller): Promise<Finding[]> {
+  const proposed = findings.flatMap(({ severity, remedies = [] }) => (severity === 'info' ? [] : remedies));
+  const distinct = new Map(proposed.map((remedy) => [commandLine(remedy), remedy]));
+  const refusals = new Map<string, Failure>();
+  await Promise.all(
+    [...distinct].map(async ([line, remedy]) => {
+      const refusal = await refusalOf(remedy, caller);
+      if (refusal !== undefined && !ofCaller.has(refusal.reason)) refusals.set(line, refusal);
+    }),
+  );
+  return findings.map((finding) => {
+    const { remedies = [], evidence, commands } = finding;
+    const refused = [...refusals].filter(([line]) => remedies.some((remedy) => commandLine(remedy) === line));
+    const instead = (command: string) =>
+      refused
+        .find(([line]) => line === command)?.[1]
+        .next?.replace('nothing was touched; ', '')
+        .split('\n') ?? [command];
+    return {
+      ...finding,
+      evidence: [...evidence, ...refused.map(([line, { message }]) => `not possible now: ${line}: ${message}`)],
+      commands: [...new Set(commands.flatMap(instead))],
+      remedies: byLoss(remedies.filter((remedy) => !refusals.has(commandLine(remedy)))),
+    };
+  });
+}

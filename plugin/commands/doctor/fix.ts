@@ -1,0 +1,128 @@
+/** `doctor --fix`: inspects, runs the remedy that loses least, and inspects again, until nothing is left to try. */
+import { setTimeout as sleep } from 'node:timers/promises';
+import { exitCode, Failure, orFailure, refusal } from '../../../core/failure.ts';
+import { shell } from '../../../core/shell.ts';
+import { factsOf, saveable } from '../../inspect/facts.ts';
+import type { Inspection } from '../../inspect/inspection.ts';
+import { checkCanConsent, consent, type ConsentFlags } from '../../report/ask.ts';
+import type { Terminal } from '../../report/terminal.ts';
+import { formatStamp } from '../../report/units.ts';
+import { isPlanned, refusalOf, runCommand, type Caller } from './check-remedies.ts';
+import type { Finding } from './finding.ts';
+import { byLoss, commandLine, type Remedy } from './remedy.ts';
+
+export interface Examined {
+  readonly inspection: Inspection;
+  readonly findings: readonly Finding[];
+}
+
+export interface Fixing extends Caller {
+  readonly flags: Caller['flags'] & ConsentFlags & { readonly allowDataLoss?: boolean };
+  readonly examine: () => Promise<Examined>;
+  /** For the output of the remedies. */
+  readonly terminal: Terminal;
+}
+
+export interface Ran extends Remedy {
+  /** Why it failed, if it did. */
+  readonly failure?: string;
+}
+
+export interface Fixed {
+  readonly last: Examined;
+  readonly ran: readonly Ran[];
+  /** Set if the next remedy loses writes, and the flags don't allow that. */
+  readonly stopped?: Failure;
+}
+
+/** Findings that pass by themselves while members start, elect a leader or catch up. */
+const passing = new Set(['no-leader', 'reads-unconfirmed', 'member-lists-differ', 'member-cut-off']);
+const settlesWithinMs = 12_000;
+
+/**
+ * Never repeats a remedy that succeeded, nor one that failed unless another has succeeded since, so it always ends.
+ * @throws {Failure} if the user doesn't confirm, or interrupts.
+ */
+export async function fix(fixing: Fixing): Promise<Fixed> {
+  const { flags, terminal } = fixing;
+  const ran: Ran[] = [];
+  for (;;) {
+    const last = await onceSettled(fixing);
+    const remedy = await nextRemedy(last.findings, ran, fixing);
+    if (remedy === undefined) return { last, ran };
+    const cluster = last.inspection.cluster.name;
+    checkCanConsent(flags, fixing.context.terminal, cluster);
+    if (flags.yes === true) await consent(flags, { terminal, cluster, signal: fixing.context.signal });
+    const { what = '' } = last.findings.find(({ remedies }) => remedies?.includes(remedy)) ?? {};
+    terminal.note(`${what}\nRemedy: ${commandLine(remedy)}; it loses ${remedy.loses ?? 'no acknowledged write'}`);
+    if (remedy.loses !== undefined && flags.yes === true && flags.allowDataLoss !== true)
+      return { last, ran, stopped: wouldLose(remedy) };
+    if (ran.length === 0) await saveWhatAnswers(last.inspection, fixing);
+    ran.push(await runRemedy(remedy, cluster, fixing));
+  }
+}
+
+/** Waits for members that are starting, so that a slow start isn't taken for a failure. */
+async function onceSettled({ examine, context: { signal } }: Fixing): Promise<Examined> {
+  for (const endMs = performance.now() + settlesWithinMs; ;) {
+    const examined = await examine();
+    const isStarting = examined.inspection.nodes.some(({ details }) => {
+      if (details instanceof Failure || details.member !== undefined || details.process?.state !== 'running')
+        return false;
+      return Date.parse(details.answeredAt) - Date.parse(details.process.startedAt ?? '') < settlesWithinMs;
+    });
+    const hasStopped = examined.findings.some(({ rule }) => rule === 'quorum-lost');
+    const isMoving = (isStarting && !hasStopped) || examined.findings.some(({ rule }) => passing.has(rule));
+    if (!isMoving || performance.now() > endMs) return examined;
+    await sleep(500, undefined, { signal });
+  }
+}
+
+async function nextRemedy(findings: readonly Finding[], ran: readonly Ran[], caller: Caller) {
+  // A remedy that failed gets another chance once a different one has changed something.
+  const lastCure = ran.findLastIndex(({ args, failure }) => failure === undefined && args[0] !== 'operation');
+  const tried = new Set(ran.filter(({ failure }, at) => failure === undefined || at > lastCure).map(commandLine));
+  const proposed = findings.flatMap(({ severity, remedies = [] }) => (severity === 'info' ? [] : remedies));
+  // Nothing else can run while an operation is open.
+  const ofOperation = proposed.filter(({ args }) => args[0] === 'operation');
+  for (const remedy of byLoss(ofOperation.length > 0 ? ofOperation : proposed)) {
+    if (tried.has(commandLine(remedy))) continue;
+    if ((await refusalOf(remedy, caller)) === undefined) return remedy;
+    tried.add(commandLine(remedy));
+  }
+  return undefined;
+}
+
+/** A failure is only a warning, because operations keep the old data on the nodes anyway. */
+async function saveWhatAnswers(inspection: Inspection, fixing: Fixing): Promise<void> {
+  const file = `${inspection.cluster.name.replaceAll('/', '-')}-before-fix-${formatStamp(new Date())}.db`;
+  for (const node of saveable(factsOf(inspection))) {
+    const saved = await orFailure(runCommand(['snapshot', 'save', '--node', node, file], fixing, fixing.terminal));
+    fixing.context.signal.throwIfAborted();
+    if (!(saved instanceof Failure)) return;
+    fixing.terminal.note(`warning: no snapshot was saved from ${node}: ${saved.message}`);
+  }
+}
+
+async function runRemedy(remedy: Remedy, cluster: string, fixing: Fixing): Promise<Ran> {
+  const { flags, context, terminal } = fixing;
+  // A command with a plan shows it, and asks by itself.
+  if (!isPlanned(remedy)) await consent(flags, { terminal: context.terminal, cluster, signal: context.signal });
+  const isConfirmed = remedy.unconfirmed !== true && (flags.yes === true || !isPlanned(remedy));
+  const args = [...remedy.args, ...(isConfirmed ? ['--yes', '--cluster-name', cluster] : [])];
+  const outcome = await orFailure(runCommand(args, fixing, terminal));
+  if (!(outcome instanceof Failure)) return remedy;
+  if (context.signal.aborted || outcome.reason === 'not-confirmed' || outcome.exit === exitCode.interrupted)
+    throw outcome;
+  terminal.note(`${commandLine(remedy)} failed: ${outcome.message}`);
+  return { ...remedy, failure: outcome.message };
+}
+
+function wouldLose({ args, loses = '' }: Remedy): Failure {
+  return refusal({
+    reason: 'would-lose-writes',
+    what: `stopped before ${commandLine({ args })}, which loses ${loses}`,
+    why: 'no remedy that keeps everything is left',
+    next: `to accept that, run this again with --allow-data-loss; to see its plan: ${shell`kubectl etcd ${args} --dry-run`}`,
+  });
+}

@@ -1,0 +1,101 @@
+/** Proposes remedies for findings about members, quorum and operations. Pure. */
+import { Failure } from '../../../core/failure.ts';
+import { installerOf } from '../../distributions/servers.ts';
+import { factsOf, reachedNodes, type ReachedNode } from '../../inspect/facts.ts';
+import type { Inspection } from '../../inspect/inspection.ts';
+import type { Finding } from './finding.ts';
+import { newCluster } from './new-cluster.ts';
+import type { Remedy } from './remedy.ts';
+import { hashesDiffer } from './rules/same-data.ts';
+import { whyDown } from './why-down.ts';
+import { returnsWithData } from './why-stopped.ts';
+
+/** @param dead the nodes that the user has declared dead. */
+type Proposer = (finding: Finding, inspection: Inspection, dead: readonly string[]) => readonly Remedy[];
+
+const rejoin = (node: string): Remedy => ({ args: ['member', 'rejoin', node] });
+const disarm: Remedy = { args: ['alarm', 'disarm'], unconfirmed: true };
+
+/** Rejoins only where the rule advises it: it doesn't if no other member is known to be right. */
+const rejoinAsAdvised: Proposer = ({ where, commands }) =>
+  where.filter((node) => commands.includes(`kubectl etcd member rejoin ${node}`)).map(rejoin);
+
+const proposers: Readonly<Record<string, Proposer>> = {
+  'quorum-lost': forQuorum,
+  'quorum-unseen': forQuorum,
+  'quorum-unknown': ({ where }, inspection) => start(nodesAt(where, inspection)),
+  'member-down': (finding, inspection, dead) => [
+    ...start(nodesAt(finding.where, inspection)),
+    ...rejoinAsAdvised(finding, inspection, dead),
+  ],
+  'member-damaged': rejoinAsAdvised,
+  'member-stays-behind': rejoinAsAdvised,
+  'hashes-differ': rejoinAsAdvised,
+  'revisions-differ': rejoinAsAdvised,
+  fenced: rejoinAsAdvised,
+  'cluster-of-its-own': ({ where }, inspection) =>
+    nodesAt(where, inspection).map(({ name, details }) => {
+      const isEmpty = details.member?.status.revision === 1;
+      return isEmpty ? rejoin(name) : { ...rejoin(name), loses: `what was written to the separate cluster on ${name}` };
+    }),
+  // The member that raised the alarm need not be the wrong one. If the hashes differ, that finding has the remedy.
+  'alarm-corrupt': (_, inspection) => (hashesDiffer(inspection).length > 0 ? [] : [disarm]),
+  'alarm-nospace': () => [{ args: ['defrag'] }, disarm],
+  learner: ({ where }) => where.map((node) => ({ args: ['member', 'promote', node], unconfirmed: true })),
+  'member-never-started': (_, inspection) =>
+    factsOf(inspection)
+      .members.filter(({ started }) => !started)
+      .map(({ id }) => ({ args: ['member', 'remove', id] })),
+  // `member remove` moves the data aside, so a node that someone removed on purpose stays out.
+  'node-without-member': ({ where }, inspection) =>
+    nodesAt(where, inspection)
+      .filter(({ details }) => details.disk?.hasMember === true)
+      .map(({ name }) => rejoin(name)),
+  'operation-open': forOperation,
+};
+
+/** Adds remedies to a finding whose rule has named none. */
+export function withRemedies(finding: Finding, inspection: Inspection, dead: readonly string[]): Finding {
+  // Our operations change neither an installer's etcd nor one that the API server doesn't use.
+  const installer = installerOf(reachedNodes(inspection).map(({ details }) => details.etcd));
+  if (installer !== undefined || inspection.etcd !== undefined) return { ...finding, remedies: [] };
+  return { ...finding, remedies: finding.remedies ?? proposers[finding.rule]?.(finding, inspection, dead) ?? [] };
+}
+
+function nodesAt(where: readonly string[], inspection: Inspection): ReachedNode[] {
+  return reachedNodes(inspection).filter(({ name }) => where.includes(name));
+}
+
+/** One remedy for each node, so that an obstacle on one doesn't hold up the others. */
+function start(nodes: readonly ReachedNode[]): Remedy[] {
+  return nodes
+    .filter((node) => whyDown(node)?.mayStart === true)
+    .toSorted((one, other) => Number(isRunning(one)) - Number(isRunning(other)))
+    .map(({ name }) => ({ args: ['member', 'start', name] }));
+}
+
+function isRunning({ details }: ReachedNode): boolean {
+  return details.process?.state === 'running';
+}
+
+function forQuorum({ where }: Finding, inspection: Inspection, dead: readonly string[]): readonly Remedy[] {
+  const { alive, needed } = factsOf(inspection);
+  const down = nodesAt(where, inspection);
+  const withData = down.filter((node) => returnsWithData(whyDown(node)?.ailment ?? 'not-a-member'));
+  if (alive + withData.length >= needed) return start(down);
+  const isUndeclared = inspection.nodes.some(({ name, details }) => details instanceof Failure && !dead.includes(name));
+  return isUndeclared ? [] : newCluster(inspection, dead);
+}
+
+function forOperation({ where }: Finding, inspection: Inspection): readonly Remedy[] {
+  const open = nodesAt(where, inspection).flatMap(({ details }) => details.openOperation ?? []);
+  const [first] = open;
+  if (first === undefined) return [];
+  const resume = { args: ['operation', 'resume', first.id] };
+  const rollback = { args: ['operation', 'rollback', first.id] };
+  if (open.some(({ undoing }) => undoing)) return [rollback];
+  if (open.some(({ served }) => served === true)) return [resume];
+  // Whoever began a restore may not be the one who runs this, and has perhaps changed their mind.
+  if (first.id.startsWith('r-')) return [{ ...resume, loses: `everything newer than the snapshot: ${first.title}` }];
+  return [resume, rollback];
+}

@@ -1,0 +1,161 @@
+/** Damage to a member's files: on one member of three, which the others repair, and on two. */
+import { copyFile, cp, rm, stat, truncate } from 'node:fs/promises';
+import type { Disaster } from './disaster.ts';
+import { keyOf, type Scene } from './scene.ts';
+
+interface Damage extends Pick<Disaster, 'symptom' | 'error' | 'usual'> {
+  /** Kills the node's etcd and damages its files. */
+  readonly apply: (scene: Scene, node: string) => Promise<void>;
+}
+
+function whileOff(damage: (scene: Scene, node: string) => Promise<void>): Damage['apply'] {
+  return async (scene, node) => {
+    await scene.powerCut(node);
+    await damage(scene, node);
+  };
+}
+
+const zeroPage = whileOff(async (scene, node) => scene.spoil(scene.database(node), keyOf(25), 'page'));
+const spoilLog = whileOff(async (scene, node) => scene.spoil(await scene.newest(node, 'wal'), keyOf(48), 'bytes'));
+const remove = (file: string) => whileOff(async (scene, node) => rm(scene.path(node, file), { recursive: true }));
+
+async function setDatabaseBack(scene: Scene, node: string): Promise<void> {
+  await copyFile(scene.database(node), scene.path(node, 'earlier.db'));
+  await scene.write(45);
+  await scene.flushed(node);
+  await scene.powerCut(node);
+  await copyFile(scene.path(node, 'earlier.db'), scene.database(node));
+}
+
+const staleError =
+  "failed to recover v3 backend from snapshot: failed to find database snapshot file (snap: snapshot file doesn't exist)";
+
+const damages: readonly Damage[] = [
+  {
+    symptom: 'A page of the database is zeroed',
+    error: 'freepages: failed to get all reachable pages',
+    apply: zeroPage,
+  },
+  {
+    symptom: 'Both meta pages of the database are zeroed',
+    error: 'invalid database',
+    apply: whileOff(async (scene, node) => scene.overwrite(scene.database(node), 0, Buffer.alloc(8192))),
+  },
+  {
+    symptom: 'The database is cut short',
+    apply: whileOff(async (scene, node) => truncate(scene.database(node), 12_288)),
+  },
+  {
+    symptom: 'The database is empty',
+    error: staleError,
+    apply: whileOff(async (scene, node) => truncate(scene.database(node), 0)),
+  },
+  { symptom: 'The database was deleted', error: staleError, apply: remove('data/member/snap/db') },
+  { symptom: 'The database is older than the last raft snapshot', error: staleError, apply: setDatabaseBack },
+  { symptom: 'A record of the write-ahead log is damaged', error: 'walpb: crc mismatch', apply: spoilLog, usual: true },
+  {
+    symptom: 'The write-ahead log is cut short',
+    apply: whileOff(async (scene, node) => truncate(await scene.newest(node, 'wal'), 4096)),
+  },
+  {
+    symptom: 'The write-ahead log was deleted',
+    error: 'has already been bootstrapped',
+    apply: remove('data/member/wal'),
+  },
+  { symptom: 'The snap directory was deleted', apply: remove('data/member/snap') },
+  { symptom: 'The data directory was deleted', error: 'has already been bootstrapped', apply: remove('data') },
+];
+
+const ofOne = damages.map(({ apply, ...texts }): Disaster => ({
+  ...texts,
+  members: 3,
+  cure: 'Gives the member a copy of the data of the others (`member rejoin`).',
+  injure: async (scene) => {
+    await apply(scene, 'n3');
+    await scene.write(2);
+  },
+}));
+
+const recovers = 'Builds a new cluster from the sound member (`recover`), and rejoins the others.';
+const onlyTheirs = 'Writes that only the two damaged members had.';
+
+const ofTwo: readonly Disaster[] = [
+  {
+    symptom: 'Two databases are damaged, and their logs are no longer than that of the sound member',
+    members: 3,
+    cure: recovers,
+    injure: async (scene) => {
+      await scene.powerCut();
+      for (const node of ['n1', 'n2']) await zeroPage(scene, node);
+      await scene.crash('n1', 'n2');
+    },
+  },
+  {
+    symptom: 'Two members have lost their data',
+    members: 3,
+    cure: recovers,
+    lost: onlyTheirs,
+    injure: async (scene) => {
+      for (const node of ['n2', 'n3']) await scene.cluster.loseData(node);
+    },
+  },
+  {
+    symptom: 'Two members have lost their data, and the third is stopped',
+    members: 3,
+    cure: recovers,
+    lost: onlyTheirs,
+    injure: async (scene) => {
+      await scene.powerCut();
+      for (const node of ['n1', 'n2']) await scene.cluster.loseData(node);
+    },
+  },
+  {
+    symptom: 'One member is damaged, and the other two are stopped',
+    members: 3,
+    cure: 'Starts the two (`member start`), then rejoins the damaged one.',
+    injure: async (scene) => {
+      await scene.powerCut();
+      await spoilLog(scene, 'n1');
+    },
+  },
+];
+
+export const damagedFiles: readonly Disaster[] = [...ofOne, ...ofTwo];
+
+export const oddData: readonly Disaster[] = [
+  {
+    symptom: 'A disk was reset to an earlier copy',
+    members: 3,
+    cure: 'Starts the member; if it cannot follow the leader, rejoins it.',
+    error: 'tocommit is out of range. Was the raft log corrupted, truncated, or lost?',
+    injure: async (scene) => {
+      const [data, copy] = [scene.path('n3', 'data'), scene.path('n3', 'copy')];
+      await cp(data, copy, { recursive: true, filter: (path) => !path.endsWith('.tmp') });
+      await scene.write(5);
+      await scene.flushed('n3');
+      await scene.cluster.loseData('n3');
+      await cp(copy, data, { recursive: true });
+    },
+  },
+  {
+    symptom: 'A value has changed in one database, which still opens',
+    members: 3,
+    cure: 'Compares the hashes, and rejoins the member that differs.',
+    injure: async (scene) => {
+      await scene.powerCut('n3');
+      await scene.spoil(scene.database('n3'), keyOf(25), 'bytes');
+      await scene.start('n3');
+      await scene.cluster.untilHealthy('n3');
+    },
+  },
+  {
+    symptom: 'The newest raft snapshot is damaged',
+    members: 1,
+    cure: 'Starts the member, which falls back to the snapshot before it.',
+    injure: async (scene) => {
+      await scene.powerCut();
+      const file = await scene.newest('n1', 'snap');
+      await scene.overwrite(file, Math.floor((await stat(file)).size / 2), Buffer.alloc(20));
+    },
+  },
+];

@@ -1,0 +1,131 @@
+/** Members that are down although their data is sound. */
+import { execFileSync, spawn } from 'node:child_process';
+import { once } from 'node:events';
+import { chmod, symlink, writeFile } from 'node:fs/promises';
+import { createServer } from 'node:net';
+import { join } from 'node:path';
+import type { Disaster } from './disaster.ts';
+import type { Scene } from './scene.ts';
+
+const starts = 'Checks the files, and starts etcd (`member start`).';
+
+function onOneAndThree(disaster: Omit<Disaster, 'members'>): Disaster[] {
+  return [
+    { ...disaster, members: 1 },
+    { ...disaster, members: 3 },
+  ];
+}
+
+/** Lets n1's etcd run as nobody from its next start, and then spoils its permissions. */
+function asNobody(spoil: (data: string) => unknown): Disaster['injure'] {
+  return async (scene: Scene) => {
+    await scene.powerCut('n1');
+    const wrapper = scene.path('n1', 'etcd');
+    const etcd = join(scene.etcdDirectory, 'etcd');
+    const script = `#!/bin/sh\nexec setpriv --reuid=65534 --regid=65534 --clear-groups ${etcd} "$@"\n`;
+    await writeFile(wrapper, script, { mode: 0o755 });
+    for (const tool of ['etcdctl', 'etcdutl']) await symlink(join(scene.etcdDirectory, tool), scene.path('n1', tool));
+    await scene.configure('n1', ([, ...flags]) => [wrapper, ...flags]);
+    execFileSync('chown', ['-R', '65534:65534', scene.path('n1', 'data')]);
+    await spoil(scene.path('n1', 'data'));
+    await scene.crash('n1');
+  };
+}
+
+const toRoot = (path: string) => execFileSync('chown', ['-R', '0:0', path]);
+const denied = {
+  error: 'permission denied',
+  needsRoot: true,
+  cure: "Gives the files back to etcd's user, and starts it (`member start`).",
+} as const;
+
+export const stoppedMembers: readonly Disaster[] = [
+  ...onOneAndThree({ symptom: 'etcd was killed', cure: starts, injure: async (scene) => scene.powerCut('n1') }),
+  { symptom: 'Two members were killed', members: 3, cure: starts, injure: async (scene) => scene.powerCut('n1', 'n2') },
+  { symptom: 'All members were killed', members: 3, cure: starts, injure: async (scene) => scene.powerCut() },
+  ...onOneAndThree({
+    symptom: 'etcd hangs',
+    error: 'context deadline exceeded',
+    cure: 'Ends etcd, and starts it again (`member start`).',
+    injure: (scene) => Promise.resolve(void scene.cluster.member('n1').etcd.kill('SIGSTOP')),
+  }),
+  {
+    symptom: 'A stopped member still has --force-new-cluster',
+    members: 3,
+    cure: 'Removes the flag, and starts etcd (`member start`).',
+    injure: async (scene) => {
+      await scene.powerCut('n3');
+      await scene.configure('n3', (command) => [...command, '--force-new-cluster=true']);
+    },
+  },
+  ...onOneAndThree({
+    ...denied,
+    symptom: 'The database belongs to root',
+    injure: asNobody((data) => toRoot(join(data, 'member/snap/db'))),
+  }),
+  {
+    ...denied,
+    symptom: 'The write-ahead log belongs to root',
+    members: 1,
+    usual: true,
+    injure: asNobody((data) => toRoot(join(data, 'member/wal'))),
+  },
+  {
+    ...denied,
+    symptom: 'The database is read-only',
+    members: 1,
+    injure: asNobody(async (data) => chmod(join(data, 'member/snap/db'), 0o400)),
+  },
+  {
+    ...denied,
+    symptom: 'The whole data directory belongs to root',
+    members: 1,
+    cure: "Prints the `chown`, for which you supply etcd's user.",
+    person: /chown -R USER/,
+    injure: asNobody(toRoot),
+  },
+  ...onOneAndThree({
+    symptom: "Another program has etcd's port",
+    error: 'bind: address already in use',
+    cure: 'Names the process, for you to stop.',
+    person: /another process listens on port \d+: process \d+/,
+    injure: async (scene) => {
+      await scene.powerCut('n1');
+      const port = Number(new URL(scene.cluster.member('n1').clientUrl).port);
+      const server = scene.cleanUp.use(createServer((socket) => socket.destroy()).listen(port, '127.0.0.1'));
+      await once(server, 'listening');
+      await scene.crash('n1');
+    },
+  }),
+  {
+    symptom: 'Another program has locked the database',
+    error: 'db file is flocked by another process, or taking too long',
+    members: 3,
+    cure: 'Names the process, for you to stop.',
+    person: /has locked .*member\/snap\/db/,
+    injure: async (scene) => {
+      await scene.powerCut('n1');
+      const holder = spawn('flock', ['--no-fork', scene.database('n1'), 'sh', '-c', 'echo; exec sleep 240']);
+      scene.cleanUp.defer(() => void holder.kill());
+      await once(holder.stdout, 'data');
+      await scene.start('n1');
+    },
+  },
+  {
+    symptom: 'One machine is off',
+    members: 3,
+    cure: 'Tells you to switch it on or replace it.',
+    person: /switch n3 on/,
+    injure: async (scene) => scene.cluster.powerOff('n3'),
+  },
+  {
+    symptom: 'Two machines are off',
+    error: 'etcdserver: request timed out',
+    members: 3,
+    cure: 'Tells you to switch them on. If they are gone for good, `--dead` lets it recover without them.',
+    person: /switch n2, n3 back on/,
+    injure: async (scene) => {
+      for (const node of ['n2', 'n3']) await scene.cluster.powerOff(node);
+    },
+  },
+];

@@ -1,0 +1,4 @@
+import { writeFileSync } from 'node:fs';
+import { page, pageFile } from './page.ts';
+
+writeFileSync(pageFile, page());

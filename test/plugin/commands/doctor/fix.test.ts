@@ -1,0 +1,45 @@
+/** The loop of `doctor --fix`, with remedies that are refused, fail or succeed at random, and never cure anything. */
+import { expect, test } from '@jest/globals';
+import fc from 'fast-check';
+import { exitCode, Failure } from '../../../../core/failure.ts';
+import { terminalInto } from '../../../../plugin/commands/doctor/check-remedies.ts';
+import { fix } from '../../../../plugin/commands/doctor/fix.ts';
+import type { CommandContext } from '../../../../plugin/connect/context.ts';
+import { inspected } from './inspections.ts';
+
+const anyRemedy = fc.record({ isLossy: fc.boolean(), outcome: fc.constantFrom('refused', 'fails', 'succeeds') });
+
+test('always ends, saves first, runs nothing that was refused, and loses nothing unasked', async () => {
+  const inspection = inspected();
+  const terminal = terminalInto(() => undefined);
+  await fc.assert(
+    fc.asyncProperty(fc.array(anyRemedy, { maxLength: 5 }), fc.boolean(), async (kinds, allowDataLoss) => {
+      const remedies = kinds.map(({ isLossy }, at) => ({ args: [String(at)], ...(isLossy ? { loses: 'some' } : {}) }));
+      const finding = { severity: 'critical', rule: 'r', what: '', where: [], evidence: [], commands: [] } as const;
+      const calls: string[] = [];
+      const context: CommandContext = {
+        terminal,
+        environment: {},
+        signal: new AbortController().signal,
+        run: () => Promise.resolve(),
+        runCommand: ([name = '', ...more]) => {
+          const isDry = more.includes('--dry-run');
+          if (!isDry && calls.push(name) > 20) throw new Error('it goes in a circle');
+          const isFailing = kinds[Number(name)]?.outcome === (isDry ? 'refused' : 'fails');
+          return isFailing ? Promise.reject(new Failure({ reason: 'no', what: 'no' })) : Promise.resolve(exitCode.done);
+        },
+      };
+      const { stopped } = await fix({
+        flags: { yes: true, clusterName: inspection.cluster.name, allowDataLoss },
+        context,
+        terminal,
+        examine: () => Promise.resolve({ inspection, findings: [{ ...finding, remedies }] }),
+      });
+      const accepted = kinds.flatMap((kind, at) => (kind.outcome === 'refused' ? [] : [{ ...kind, name: String(at) }]));
+      const allowed = accepted.filter(({ isLossy }) => allowDataLoss || !isLossy).map(({ name }) => name);
+      expect(new Set(calls.slice(1))).toEqual(new Set(allowed));
+      expect(calls[0]).toBe(allowed.length === 0 ? undefined : 'snapshot');
+      expect(stopped !== undefined).toBe(allowed.length < accepted.length);
+    }),
+  );
+});

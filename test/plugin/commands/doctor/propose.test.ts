@@ -1,0 +1,82 @@
+/** Which remedies doctor proposes, and what it says that they lose. */
+import { expect, test } from '@jest/globals';
+import type { NodeState } from '../../../../core/operation/messages.ts';
+import { diagnose } from '../../../../plugin/commands/doctor/diagnose.ts';
+import { withRemedies } from '../../../../plugin/commands/doctor/propose.ts';
+import { byLoss } from '../../../../plugin/commands/doctor/remedy.ts';
+import { agentSilent, details, exits, inspected, listed, type Change } from './inspections.ts';
+
+type Node = readonly [Change | undefined, NodeState?];
+
+const members = listed(['cp1', 'cp2', 'cp3']);
+
+function stateOf(at: number, more: Partial<NodeState>): NodeState {
+  return { node: `cp${at + 1}`, etcd: details(at).etcd, members, workloads: [], obstacles: [], ...more };
+}
+
+function sound(at: number, log = 'stopped by a signal', more: Partial<NodeState> = {}): Node {
+  const position = { commitIndex: 100, appliedIndex: 100, lastEntry: { term: 7, index: 100 }, revision: 90 };
+  const raft = { ...position, clusterId: 'c0ffee', memberId: members[at]?.id ?? '', source: 'disk' } as const;
+  return [exits(log), stateOf(at, { raft, ...more })];
+}
+
+/** Its log says nothing about the damage. */
+function damaged(at: number, logEnd?: number): Node {
+  const remains = logEnd === undefined ? {} : { log: { clusterId: 'c0ffee', last: { term: 7, index: logEnd } } };
+  return [exits('x'), stateOf(at, { noRaft: { reason: 'member-damaged', what: 'its database is damaged' }, remains })];
+}
+
+function findingsOf(nodes: readonly Node[], dead: readonly string[] = []) {
+  const ofNodes = nodes.map(([, state]) => ({ state }));
+  const changes = nodes.map(([change]) => change);
+  const inspection = inspected(changes, { ofNodes });
+  return diagnose(inspection).diagnosis.findings.map((finding) => withRemedies(finding, inspection, dead));
+}
+
+function wiped(at: number): Node {
+  const sizes = { usedBytes: 0, freeBytes: 9e9, stateFreeBytes: 9e9, oneFileSystem: true };
+  const places = { ...sizes, dataDir: '/var/lib/etcd', besideData: '/beside', hasMember: false };
+  return [exits('x', { disk: undefined }), stateOf(at, { places })];
+}
+
+const well: Node = [undefined];
+const off: Node = [agentSilent];
+
+test.each<[string, Node[], string[], string[]]>([
+  ['a stopped member is started', [well, well, sound(2)], [], ['member start cp3']],
+  ['a damaged member rejoins, whatever its log says', [well, well, damaged(2)], [], ['member rejoin cp3']],
+  ['a member without a data directory rejoins', [well, well, wiped(2)], [], ['member rejoin cp3']],
+  ['a machine that is off is left alone', [well, well, off], [], []],
+  ['two sound members are started', [sound(0), sound(1), damaged(2)], [], ['member start cp1', 'member start cp2']],
+  ['logs that are no longer lose nothing', [damaged(0, 100), damaged(1, 99), sound(2)], [], ['recover']],
+  ['one longer log was never acknowledged', [damaged(0, 103), damaged(1, 100), sound(2)], [], ['recover']],
+  ['two longer logs are a loss', [damaged(0, 103), damaged(1, 103), sound(2)], [], ['recover, with loss']],
+  ['two unreadable logs may be a loss', [damaged(0), damaged(1), sound(2)], [], ['recover, with loss']],
+  ['no node is declared dead unasked', [damaged(0), off, sound(2)], [], []],
+  ['--dead is passed on', [damaged(0), off, sound(2)], ['cp2'], ['recover --dead cp2, with loss']],
+])('%s', (_, nodes, dead, expected) => {
+  const remedies = findingsOf(nodes, dead).flatMap((finding) => finding.remedies ?? []);
+  expect(remedies.map(({ args, loses }) => args.join(' ') + (loses === undefined ? '' : ', with loss'))).toEqual(
+    expected,
+  );
+});
+
+test('takes "permission denied" for a wrong owner, not for damage', () => {
+  const denied = { uid: 998, gid: 997, files: [{ path: '/var/lib/etcd/member/snap/db', uid: 0, mode: 0o600 }] };
+  const [finding] = findingsOf([well, well, sound(2, 'failed to open database: permission denied', { denied })]);
+  expect(finding?.what).toContain('/var/lib/etcd/member/snap/db belongs to user 0');
+  expect(finding?.commands.at(-1)).toContain('chown -R 998:997 /var/lib/etcd');
+  expect(finding?.remedies).toEqual([{ args: ['member', 'start', 'cp3'] }]);
+});
+
+test('names a sound database when no member can start', () => {
+  const remains = { database: { file: '/var/lib/etcd/member/snap/db', revision: 88 } };
+  const noRaft = { reason: 'wal-damaged', what: 'the write-ahead log is damaged' };
+  const [finding] = findingsOf([damaged(0), damaged(1), [exits('x'), stateOf(2, { noRaft, remains })]]);
+  expect(finding?.commands.join('\n')).toMatch(/sound up to revision 88.*restore \/var\/lib\/etcd\/member\/snap\/db/);
+});
+
+test('ranks lossless remedies first, then by what they keep', () => {
+  const lossy = (keepsRevision: number) => ({ args: [String(keepsRevision)], loses: 'some', keepsRevision });
+  expect(byLoss([lossy(5), lossy(9), { args: ['all'] }]).flatMap(({ args }) => args)).toEqual(['all', '9', '5']);
+});
