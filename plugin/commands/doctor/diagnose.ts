@@ -35,6 +35,7 @@ import {
 import { objectsUnreadable } from './rules/objects.ts';
 import { pkiNotSaved } from './rules/pki.ts';
 import { noLeader, quorumLost, quorumUnknown, quorumUnseen } from './rules/quorum.ts';
+import { salvageable } from './rules/salvage.ts';
 import { hashesDiffer, revisionsDiffer } from './rules/same-data.ts';
 import { openToNetwork, readableByAll } from './rules/security.ts';
 import { memberSetBack } from './rules/set-back.ts';
@@ -62,6 +63,7 @@ const rules: readonly Rule[] = [
   addressLost,
   memberListOutdated,
   quorumLost,
+  salvageable,
   noLeader,
   quorumUnseen,
   quorumUnknown,

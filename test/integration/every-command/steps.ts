@@ -43,6 +43,7 @@ const keys: readonly Step[] = [
 const snapshots: readonly Step[] = [
   ['snapshot save now.db', 0, /Saved/],
   ['snapshot verify now.db', 0, /intact/],
+  ['salvage now.db --dry-run', 0, /keys are exact/],
   ['snapshot diff now.db', 0, /Lost.*nothing/],
   ['snapshot keys now.db --values', 0, /colour/],
   ['snapshot status kubernetes.db', 0, /HASH +1c2207de/],
