@@ -1,0 +1,49 @@
+/** Expired certificates and CAs of etcd. The rest of the control plane needs the lab: test/e2e/everything-expired.test.ts. */
+import type { X509Certificate } from 'node:crypto';
+import { readFile, rm, writeFile } from 'node:fs/promises';
+import { expired } from '../local/expired-pki.ts';
+import type { Disaster } from './disaster.ts';
+import type { Scene } from './scene.ts';
+
+async function bootExpired(scene: Scene, which: (certificate: X509Certificate) => boolean): Promise<void> {
+  await scene.powerCut();
+  for (const node of scene.nodes) {
+    const read = (name: string) => readFile(scene.path(node, `pki/${name}`), 'utf8');
+    const authority = { certificate: await read('ca.crt'), key: await read('ca.key') };
+    for (const name of ['ca.crt', 'server.crt', 'peer.crt', 'healthcheck-client.crt'])
+      await writeFile(scene.path(node, `pki/${name}`), expired(await read(name), [authority], which));
+  }
+  await scene.start();
+}
+
+const error = 'x509: certificate has expired or is not yet valid';
+
+export const certificates: readonly Disaster[] = ([1, 3] as const).flatMap((members): Disaster[] => [
+  {
+    symptom: 'The certificates have expired',
+    error,
+    members,
+    etcdTls: true,
+    cure: "Renews them on all nodes, with the API server's, the kubeconfigs and the kubelet's if those have expired too.",
+    injure: (scene) => bootExpired(scene, ({ ca }) => !ca),
+  },
+  {
+    symptom: 'The CA has expired',
+    error,
+    members,
+    etcdTls: true,
+    cure: 'Signs the CA again with the same key, and renews the certificates.',
+    injure: (scene) => bootExpired(scene, ({ ca }) => ca),
+  },
+  {
+    symptom: 'The CA has expired, and its key is not on the nodes',
+    members,
+    etcdTls: true,
+    cure: 'Prints the command that extends the CA where its key is.',
+    person: /openssl x509 -in ca\.crt -signkey ca\.key/,
+    injure: async (scene) => {
+      await bootExpired(scene, ({ ca }) => ca);
+      for (const node of scene.nodes) await rm(scene.path(node, 'pki/ca.key'));
+    },
+  },
+]);
