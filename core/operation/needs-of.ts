@@ -23,6 +23,7 @@ const purposes: Readonly<Record<Plan['kind'], string>> = {
   replace: 'the new member',
   'member-add': 'the new member',
   'member-remove': 'the removal',
+  'member-start': 'the start',
   'certs-renew': 'the renewal',
   readdress: 'the move',
   'config-set': 'the change of settings',
@@ -85,6 +86,7 @@ const table: { readonly [Kind in StepKind]: (step: StepOf<Kind>, around: Around)
   'replace-addresses': ({ files }) => files.map((file) => ({ need: 'replaceable', file })),
   // These talk to etcd, an API server or systemd, or write a few bytes into the agent's state.
   fence: nothing,
+  'own-data': nothing,
   'lift-fence': nothing,
   'member-remove': nothing,
   'member-add': nothing,
@@ -168,10 +170,11 @@ function start({ workloads, etcdFlags, etcdServers }: StepOf<'start'>, around: A
 
 function startEtcd(etcd: NextEtcd, planned: readonly Step[]): Need[] {
   const database = databaseAfter(planned);
+  const data = find(planned, 'set-aside') === undefined ? 'existing' : 'empty';
   return [
     { need: 'listeners', etcd },
     { need: 'space-to-start', etcd },
-    { need: 'ownership', etcd, data: find(planned, 'set-aside') === undefined ? 'existing' : 'empty' },
+    ...(find(planned, 'own-data') === undefined ? [{ need: 'ownership', etcd, data } as const] : []),
     ...(database === undefined ? [] : [{ need: 'quota', etcd, database } as const]),
   ];
 }

@@ -60,6 +60,7 @@ export const plan = v.object({
     'replace',
     'member-add',
     'member-remove',
+    'member-start',
     'certs-renew',
     'readdress',
     'config-set',

@@ -147,6 +147,13 @@ const setAside = v.object({
   /** Whether member data existed when the plan was made. */
   hadMember: v.boolean(),
 });
+/** Gives these files to the owner of the data directory. Each is listed with its old owner and mode. */
+const ownData = v.object({
+  kind: v.literal('own-data'),
+  uid: count,
+  gid: count,
+  files: v.array(v.object({ path, uid: count, mode: count })),
+});
 /** Removes a member, after moving leadership away from it. Runs on a node with a healthy member. */
 const memberRemove = v.object({ kind: v.literal('member-remove'), member: memberIdentity });
 /** Adds a member before its etcd starts. Runs on a node with a healthy member. */
@@ -276,6 +283,7 @@ export const step = v.variant('kind', [
   fence,
   liftFence,
   setAside,
+  ownData,
   memberRemove,
   memberAdd,
   catchUp,

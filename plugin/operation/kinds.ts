@@ -39,6 +39,7 @@ const words: { readonly [Kind in Plan['kind']]: KindWords } = {
   rejoin: { letter: 'j', done: 'Rejoined', ...removed },
   replace: { letter: 'p', done: 'Replaced', ...removed },
   'member-add': { letter: 'a', done: 'Added', ...added },
+  'member-start': { letter: 'u', done: 'Started', ...served },
   'member-remove': { letter: 'm', done: 'Removed', ...removed },
   readdress: {
     letter: 'n',

@@ -23,6 +23,7 @@ import { memberRemoveStep } from './member-remove.ts';
 import { publishAuthorityStep } from './publish-authority.ts';
 import { memberUpdateStep } from './member-update.ts';
 import { moveRecordsStep } from './move-records.ts';
+import { ownDataStep } from './own-data.ts';
 import { receiveStep } from './receive.ts';
 import { recordClusterStep } from './record-cluster.ts';
 import { recordSettingsStep } from './record-settings.ts';
@@ -50,6 +51,7 @@ const drivers: { readonly [Kind in StepKind]: StepDriver<Kind> | OneWayStep<Kind
   fence: fenceStep,
   'lift-fence': liftFenceStep,
   'set-aside': setAsideStep,
+  'own-data': ownDataStep,
   'member-remove': memberRemoveStep,
   'member-add': memberAddStep,
   'member-update': memberUpdateStep,

@@ -6,6 +6,7 @@ import { promote } from './promote.command.ts';
 import { rejoin } from './rejoin.command.ts';
 import { remove } from './remove.command.ts';
 import { replace } from './replace.command.ts';
+import { start } from './start.command.ts';
 
 export const member = defineGroup({
   name: 'member',
@@ -13,5 +14,5 @@ export const member = defineGroup({
   details:
     'While a majority of the members is healthy, a broken one gets its data back from the others, without a snapshot and without an outage.',
   examples: { 'Repair the member on cp3': 'kubectl etcd member rejoin cp3' },
-  commands: [list, rejoin, add, replace, remove, moveLeader, promote],
+  commands: [list, start, rejoin, add, replace, remove, moveLeader, promote],
 });

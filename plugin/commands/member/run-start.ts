@@ -1,0 +1,57 @@
+import { setTimeout as sleep } from 'node:timers/promises';
+import { Failure, refusal, type ExitCode } from '../../../core/failure.ts';
+import { detailsPath, nodeDetails } from '../../../core/protocol/inspection.ts';
+import { shell } from '../../../core/shell.ts';
+import { usualHolder } from '../../connect/agent/access-directory.ts';
+import { askAgent } from '../../connect/agent/ask-agents.ts';
+import { nodeNamed, type Reach } from '../../connect/agent/reach.ts';
+import type { CommandInput } from '../../connect/context.ts';
+import { confirmAndRun } from '../../operation/confirm-and-run.ts';
+import { newOperationId } from '../../operation/kinds.ts';
+import { phaseTable } from '../../operation/phase-table.ts';
+import { planStart } from '../../plans/member/plan-start.ts';
+import { parseOutputFormat } from '../../report/output.ts';
+import { asText } from '../../report/text.ts';
+import { inspectAllMembers, type MemberFlags } from './run-join.ts';
+
+/** `member start`: starts etcd on the data that the node has. */
+export async function runStart(input: CommandInput<MemberFlags> & { readonly node: string }): Promise<ExitCode> {
+  const { node, flags, context, open } = input;
+  const format = parseOutputFormat(flags.output, ['json', 'yaml']);
+  const { reach, inspection } = await inspectAllMembers(open, context, { node });
+  const { nodeStates, unreached } = inspection;
+  const own = nodeStates.find((each) => each.node === node);
+  if (own === undefined) {
+    const { message: why, next } = unreached.get(node) ?? {};
+    throw refusal({ reason: 'node-not-reached', node, what: 'its agent does not answer', why, next });
+  }
+  const { cluster } = reach;
+  const id = newOperationId('member-start');
+  const plan = planStart({ id, now: new Date(), by: usualHolder(), cluster, own, nodeStates });
+  const table = phaseTable(plan).map((line) => `  ${line}`);
+  const lines = asText([`Start the member on ${node} in ${cluster.name}, with the data that it has`, '', ...table, '']);
+  const exit = await confirmAndRun({ reach, plan, context, format, flags, lines });
+  if (flags.dryRun !== true) await assertStaysUp(reach, node, context.signal);
+  return exit;
+}
+
+/** A member without a quorum answers nobody, so one that is still running after this long counts as started. */
+const staysUpMs = 4_000;
+
+/** Not a step of the operation, which would otherwise stay open and block the next repair. */
+async function assertStaysUp(reach: Reach, node: string, signal: AbortSignal): Promise<void> {
+  for (const endMs = performance.now() + staysUpMs; performance.now() < endMs;) {
+    const request = { target: detailsPath, schema: nodeDetails };
+    const { member, process } = await askAgent(reach, nodeNamed(reach, node), request, signal);
+    if (member !== undefined) return;
+    if (process?.state === 'exited')
+      throw new Failure({
+        reason: 'not-started',
+        node,
+        what: 'etcd was started, but exited again',
+        why: process.lastError,
+        next: shell`kubectl etcd logs ${node}`,
+      });
+    await sleep(200, undefined, { signal });
+  }
+}

@@ -1,0 +1,17 @@
+import { defineCommand, type Given } from '../command.ts';
+import { operationExits } from '../exits.ts';
+import { consentFlags, dryRunFlag, outputFlag } from '../flags.ts';
+import type { MemberFlags } from './run-join.ts';
+
+export const start = defineCommand({
+  name: 'start',
+  summary: 'Start a member that is down but has its data',
+  details:
+    "Checks the member's files, ends its etcd if it hangs, gives files that belong to another user back to the owner of the data directory, and starts etcd. Needs no quorum.",
+  arguments: { '<node>': 'Node whose member to start' },
+  connect: 'direct',
+  flags: { ...consentFlags, ...dryRunFlag, ...outputFlag('json or yaml') },
+  examples: { 'Start the member on cp3': 'kubectl etcd member start cp3' },
+  exits: { done: 'etcd runs', ...operationExits },
+  run: async (given: Given<MemberFlags>, node: string) => (await import('./run-start.ts')).runStart({ ...given, node }),
+});

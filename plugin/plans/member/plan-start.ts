@@ -1,0 +1,67 @@
+/** Plans the start of a member that is down but has its data. Pure. */
+import { defined } from '../../../core/defined.ts';
+import { refusal, type Failure } from '../../../core/failure.ts';
+import type { NodeState } from '../../../core/operation/messages.ts';
+import type { Plan } from '../../../core/operation/plan.ts';
+import type { Step } from '../../../core/operation/steps.ts';
+import { addAssumptions, ownAssumptions } from '../../operation/assumptions.ts';
+import { graceSeconds, isEtcd, phaseOf, touchesNode, withOwnAside } from '../../operation/plan-parts.ts';
+import { combineRefusals, foundInTheWay, openOperation } from '../../operation/refusals.ts';
+
+export interface StartFacts {
+  readonly id: string;
+  readonly now: Date;
+  readonly by: string;
+  readonly cluster: { readonly name: string; readonly uid: string | undefined };
+  readonly own: NodeState;
+  /** All nodes that answer. */
+  readonly nodeStates: readonly NodeState[];
+}
+
+/** @throws {Failure} exit code 5, with every reason. */
+export function planStart({ id, now, by, cluster, own, nodeStates }: StartFacts): Plan {
+  const { node, denied, etcd } = own;
+  const reasons = [
+    ...nodeStates.flatMap(openOperation),
+    ...foundInTheWay(node, [own.noEtcd, ...own.obstacles]),
+    ...unfit(own),
+  ];
+  if (reasons.length > 0) throw combineRefusals('the member cannot be started', reasons);
+  const workloads = own.workloads.filter(isEtcd).map((each) => withOwnAside(id, each));
+  // With this flag the member would leave the others, and split the cluster.
+  const edit = etcd?.initial?.forcesNewCluster === true ? { etcdFlags: { 'force-new-cluster': null } } : {};
+  const phase = (name: string, what: string, does: Step) => phaseOf(name, what, [{ node, does }], touchesNode);
+  const phases = [
+    phase('stop-etcd', 'etcd, if it hangs', { kind: 'stop', workloads, graceSeconds, startsAgain: true }),
+    ...(denied === undefined
+      ? []
+      : [phase('own-data', `give its files back to user ${denied.uid}`, { kind: 'own-data', ...denied })]),
+    phase('start-etcd', 'etcd, on its own data', { kind: 'start', workloads, ...edit }),
+  ];
+  return {
+    format: 1,
+    id,
+    kind: 'member-start',
+    title: `start the member on ${node}`,
+    cluster: { name: cluster.name, ...defined({ uid: cluster.uid }) },
+    createdAt: now.toISOString(),
+    by,
+    nodes: nodeStates.flatMap((each) => (each.fencedBy === undefined ? [each.node] : [])).sort(),
+    phases: addAssumptions(phases, (_, at) => (at === 0 ? ownAssumptions(own) : [])),
+  };
+}
+
+function unfit({ node, status, silent, raft, noRaft, noEtcd, fencedBy, etcd, etcdFlagsFixed }: NodeState): Failure[] {
+  const refuse = (what: string, why?: string) => [
+    refusal({ reason: 'member-not-startable', node, what, why, next: 'nothing was touched; kubectl etcd doctor' }),
+  ];
+  if (noEtcd !== undefined) return [];
+  if (fencedBy !== undefined) return refuse(`it is fenced by ${fencedBy}`);
+  if (status !== undefined || silent?.reason === 'etcd-wants-user') return refuse('its etcd is running, and answers');
+  // Law 6: on an empty directory etcd would found a new cluster, or vote without its log.
+  if (raft === undefined)
+    return refuse('its data is not usable', [noRaft?.what, noRaft?.why].filter(Boolean).join(': '));
+  if (etcd?.initial?.forcesNewCluster === true && etcdFlagsFixed !== undefined)
+    return refuse('it has --force-new-cluster, which must be removed by hand', etcdFlagsFixed);
+  return [];
+}
