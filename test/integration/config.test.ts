@@ -6,6 +6,7 @@ import { join } from 'node:path';
 import { directoryOfEtcd } from '../lab/etcd-packages.ts';
 import { startLocalCluster, type LocalCluster } from '../local/local-cluster.ts';
 import { runPlugin } from '../local/run-plugin.ts';
+import { testAll } from '../local/tier.ts';
 
 let etcdDirectory = '';
 let cluster: LocalCluster;
@@ -62,3 +63,22 @@ test('all members get their previous settings again if one does not come back', 
   expect(await valuesOf('quota')).toEqual(['67108864', '67108864', '67108864']);
   expect((await plugin('operation list')).stdout).toMatch(/log-level=warn.* rolled.back/);
 }, 120_000);
+
+testAll(
+  'needs a confirmation, and can be resumed after Ctrl-C',
+  async () => {
+    expect(await plugin('config set snapshot-count=500')).toMatchObject({ code: 5, stdout: '' });
+    const { code, stderr } = await runPlugin(`config set snapshot-count=500 ${agreed}`.split(' '), {
+      environment: cluster.environment,
+      meanwhile: (child, output) =>
+        child.stderr?.on('data', () => {
+          if (!child.killed && /restart-n\d done/.test(output.stderr)) child.kill('SIGINT');
+        }),
+    });
+    expect({ code, stderr }).toMatchObject({ code: 6 });
+    const [resume = ''] = /operation resume \S+/.exec(stderr) ?? [];
+    expect(await plugin(`${resume} ${agreed}`)).toMatchObject({ code: 0 });
+    expect(await valuesOf('snapshot-count')).toEqual(['500', '500', '500']);
+  },
+  120_000,
+);

@@ -4,7 +4,7 @@ import { mostRanges, type RangeDeletion } from '../../../core/protocol/key-chang
 import { dangersOf } from './dangers.ts';
 import { createdText, keyText, type KeyReader, type KeyWithValue, type ListedKey } from './reader.ts';
 
-type Reader = Pick<KeyReader, 'keys' | 'keysWithValues' | 'find'>;
+type Reader = Pick<KeyReader, 'keys' | 'keysWithValues' | 'withValues' | 'find'>;
 
 export interface Selection {
   readonly prefixes: readonly string[];
@@ -15,6 +15,7 @@ export interface Selection {
 
 export interface Measured {
   readonly keys: number;
+  /** Estimated from a sample, if there are many. */
   readonly sizeBytes: number;
   /** The last change of any of them. Keys that are written later were neither shown nor saved, so they stay. */
   readonly revision: number;
@@ -26,53 +27,66 @@ export interface Measured {
 }
 
 const mostNamed = 5;
+const mostSamples = 400;
 /** etcd serves no other write during a batch, and reads its values into memory. */
 const batchKeys = 5_000;
 const batchBytes = 16 * 1024 ** 2;
 
 /** NaN if it is unknown. Only a real timestamp counts, since `Date.parse` finds dates in all sorts of text. */
-function createdMs({ value }: KeyWithValue): number {
-  const text = createdText(value);
+function createdMs(found: ListedKey | KeyWithValue): number {
+  const text = 'value' in found ? createdText(found.value) : '';
   return /^\d{4}-\d\d-\d\dT/.test(text) ? Date.parse(text) : NaN;
 }
 
-export async function measure({ prefixes, beforeMs, etcdPrefix }: Selection, reader: Reader): Promise<Measured> {
-  const sum = { keys: 0, sizeBytes: 0, revision: 0, ageless: 0 };
+/** Reading values takes many times longer than listing keys, so they are read only to tell the age. */
+function list({ prefixes, beforeMs }: Selection, reader: Reader): AsyncIterable<ListedKey | KeyWithValue> {
+  return beforeMs === undefined ? reader.keys(prefixes) : reader.keysWithValues(prefixes);
+}
+
+export async function measure(selection: Selection, reader: Reader): Promise<Measured> {
+  const { beforeMs, etcdPrefix } = selection;
+  const sum = { keys: 0, revision: 0, ageless: 0 };
   const resources = new Set<string>();
   const dangers: string[] = [];
-  for await (const found of reader.keysWithValues(prefixes)) {
+  /** Every `stride`th key. */
+  let samples: ListedKey[] = [];
+  let stride = 1;
+  for await (const found of list(selection, reader)) {
     if (beforeMs !== undefined) {
       const atMs = createdMs(found);
       if (Number.isNaN(atMs)) sum.ageless += 1;
       if (!(atMs < beforeMs)) continue;
     }
+    if (sum.keys % stride === 0) samples.push({ key: found.key, createRevision: 0, modRevision: 0 });
+    if (samples.length > mostSamples) [samples, stride] = [samples.filter((_, at) => at % 2 === 0), 2 * stride];
     sum.keys += 1;
-    sum.sizeBytes += found.key.length + found.value.length;
     sum.revision = Math.max(sum.revision, found.modRevision);
     const key = keyText(found);
     if (resources.size < mostNamed) resources.add(parseKeyName(key, etcdPrefix)?.resource ?? 'other keys');
     if (dangers.length < mostNamed)
       for (const why of await dangersOf({ key, value: undefined, etcdPrefix }, reader)) dangers.push(`${key}: ${why}`);
   }
-  return { ...sum, resources: [...resources], dangers };
+  let sampledBytes = 0;
+  for await (const { key, value } of reader.withValues(samples)) sampledBytes += key.length + value.length;
+  const sizeBytes = Math.round((sampledBytes * sum.keys) / Math.max(1, samples.length));
+  return { ...sum, sizeBytes, resources: [...resources], dangers };
 }
 
 /** Yields the measured keys that are unchanged, as ranges of neighbours. */
 export async function* batchesOf(
-  { prefixes, beforeMs }: Selection,
+  selection: Selection,
   { keys, sizeBytes, revision }: Measured,
   reader: Reader,
 ): AsyncGenerator<RangeDeletion, void, undefined> {
   const mostKeys = Math.min(batchKeys, Math.ceil((batchBytes * keys) / sizeBytes));
-  const listed: AsyncIterable<ListedKey | KeyWithValue> =
-    beforeMs === undefined ? reader.keys(prefixes) : reader.keysWithValues(prefixes);
+  const { prefixes, beforeMs } = selection;
   let ranges: RangeDeletion['ranges'] = [];
   let count = 0;
   /** The range that the next key extends, if it has the same prefix: other keys lie between two prefixes. */
   let open: { readonly range: (typeof ranges)[number]; readonly prefix: string } | undefined;
-  for await (const found of listed) {
+  for await (const found of list(selection, reader)) {
     const { key, modRevision } = found;
-    if (modRevision > revision || (beforeMs !== undefined && !('value' in found && createdMs(found) < beforeMs))) {
+    if (modRevision > revision || (beforeMs !== undefined && !(createdMs(found) < beforeMs))) {
       open = undefined;
       continue;
     }

@@ -45,7 +45,7 @@ export async function runDeleteMany(options: Options): Promise<ExitCode> {
   const { name: cluster } = reach.cluster;
   const file = `${cluster.replaceAll('/', '-')}-before-del-${formatStamp(new Date())}.db`;
   const lines = asText([
-    `Delete ${found.keys} keys (${formatSize(found.sizeBytes)}) ${describe(selection, flags)} in ${cluster}`,
+    `Delete ${found.keys} keys (about ${formatSize(found.sizeBytes)}) ${describe(selection, flags)} in ${cluster}`,
     `  they include ${oneLine(found.resources.join(', '))}`,
     ...(found.ageless === 0 ? [] : [`  ${found.ageless} keys stay, because their age is unknown`]),
     `  a snapshot is saved to ${file} first`,

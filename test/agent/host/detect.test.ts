@@ -171,6 +171,16 @@ describe('systemd unit', () => {
     expect(etcd.environmentFile).toBe(expected);
   });
 
+  test('knows which options an edit of the environment file would not change', async () => {
+    const { overridden } = await find({
+      '/etc/systemd/system/etcd.service':
+        '[Service]\nEnvironmentFile=/etc/a.env\nEnvironmentFile=/etc/b.env\nExecStart=/usr/bin/etcd --log-level=warn\n',
+      '/etc/a.env': 'ETCD_INITIAL_CLUSTER=a=http://a:2380\nETCD_ELECTION_TIMEOUT=2000\n',
+      '/etc/b.env': 'ETCD_SNAPSHOT_COUNT=500\n',
+    });
+    expect([...(overridden?.keys() ?? [])]).toEqual(['snapshot-count', 'log-level']);
+  });
+
   test.each([
     [
       'masked',
