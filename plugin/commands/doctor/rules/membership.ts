@@ -107,7 +107,7 @@ export const listsDiffer: Rule = (inspection) => {
     ],
     commands: [
       'run kubectl etcd doctor again: a recent change reaches all members within moments',
-      ...(trap ? ['do not upgrade to 3.6 until all members run 3.5.26 or later'] : []),
+      ...(trap ? ['do not upgrade to 3.6 until all members run 3.5.32 or later'] : []),
     ],
   };
 };
