@@ -3,9 +3,10 @@ import type { Disaster } from './disaster.ts';
 import { damagedFiles, oddData } from './files.ts';
 import { membership } from './membership.ts';
 import { stoppedMembers } from './processes.ts';
+import { salvaged } from './salvage.ts';
 
 export const catalogue: Readonly<Record<string, readonly Disaster[]>> = {
   'etcd is down, but its data is sound': stoppedMembers,
-  'Damaged or lost files': [...damagedFiles, ...oddData],
+  'Damaged or lost files': [...damagedFiles, ...salvaged, ...oddData],
   'Members, alarms and interrupted operations': membership,
 };

@@ -2,13 +2,13 @@
 import { reachedNodes } from '../../../inspect/facts.ts';
 import type { Rule } from '../finding.ts';
 import { commandLine } from '../remedy.ts';
-import { whyStopped } from '../why-stopped.ts';
+import { whyDown } from '../why-down.ts';
 
 export const salvageable: Rule = (inspection) => {
   const [node] = reachedNodes(inspection);
   if (node === undefined || inspection.nodes.length > 1 || inspection.etcd !== undefined) return [];
   const { name, details } = node;
-  if (details.disk?.hasMember !== true || whyStopped(details)?.ailment !== 'data-damaged') return [];
+  if (details.disk?.hasMember !== true || whyDown(node)?.ailment !== 'data-damaged') return [];
   const args = ['salvage', '--restore'];
   return {
     severity: 'critical',

@@ -1,0 +1,42 @@
+/** A power cut on the only node, and no backup. */
+import { writeFile } from 'node:fs/promises';
+import type { Disaster } from './disaster.ts';
+import { keyOf, type Scene } from './scene.ts';
+
+const afterPowerCut = (damage: (scene: Scene) => Promise<void>) => async (scene: Scene) => {
+  await scene.flushed('n1');
+  await scene.powerCut();
+  await damage(scene);
+};
+const cure = 'Salvages a snapshot from the readable pages and the write-ahead log, and restores it.';
+
+export const salvaged: readonly Disaster[] = [
+  {
+    symptom: 'A page of the only database is zeroed, and there is no backup',
+    members: 1,
+    cure,
+    injure: afterPowerCut((scene) => scene.spoil(scene.database('n1'), keyOf(1), 'page')),
+  },
+  {
+    symptom: 'Both meta pages of the only database are destroyed, and there is no backup',
+    members: 1,
+    cure,
+    injure: afterPowerCut((scene) => scene.overwrite(scene.database('n1'), 0, Buffer.alloc(8192))),
+  },
+  {
+    symptom: 'The only database is empty, and there is no backup',
+    members: 1,
+    cure,
+    injure: afterPowerCut((scene) => writeFile(scene.database('n1'), '')),
+  },
+  {
+    symptom: 'A record in the log of the only member is damaged, and there is no backup',
+    error: 'walpb: crc mismatch',
+    members: 1,
+    cure,
+    injure: async (scene) => {
+      const [key = ''] = await scene.write(3);
+      await afterPowerCut(async () => scene.spoil(await scene.newest('n1', 'wal'), key, 'bytes'))(scene);
+    },
+  },
+];
