@@ -14,7 +14,7 @@ import { openLive, type LiveDatabase } from '../etcd/live-database.ts';
 import { filesOfMember } from '../etcd/tools/copy-member.ts';
 import type { HostNode } from '../host/fs/root.ts';
 import type { NodeEtcd } from '../serve/routes.ts';
-import type { KeysAtRest } from './decrypt.ts';
+import type { KeysAtRest } from '../../core/snapshot/keys/decrypt.ts';
 
 interface Asking extends HostNode {
   readonly etcd: NodeEtcd;

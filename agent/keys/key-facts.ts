@@ -5,7 +5,7 @@ import type { KeyFacts, KeyQuestion } from '../../core/snapshot/keys/key-facts.t
 import type { MemberEndpoint } from '../etcd/member-client.ts';
 import { readEncryptionFile } from '../host/api-server/encryption-config.ts';
 import type { HostNode } from '../host/fs/root.ts';
-import { KeysAtRest } from './decrypt.ts';
+import { KeysAtRest } from '../../core/snapshot/keys/decrypt.ts';
 
 /** Gathers what `put` and `del` need to know before a change. The encryption keys stay on this node. @throws {Failure} `keys-refused`. */
 export async function readKeyFacts(own: MemberEndpoint, host: HostNode, question: KeyQuestion): Promise<KeyFacts> {

@@ -11,7 +11,7 @@ import { etcdMeant, keysReply, readableMember, type NodeEtcd } from '../serve/ro
 import type { Routes } from '../serve/server.ts';
 import { changeKey } from './change-key.ts';
 import { changeLines } from './changes.ts';
-import { decrypter, KeysAtRest } from './decrypt.ts';
+import { decrypter, KeysAtRest } from '../../core/snapshot/keys/decrypt.ts';
 import { readKeyFacts } from './key-facts.ts';
 import { usageLines } from './usage.ts';
 import { watchWrites } from './writes.ts';

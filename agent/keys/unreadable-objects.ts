@@ -8,7 +8,7 @@ import type { MemberEndpoint } from '../etcd/member-client.ts';
 import { readEncryptionFile } from '../host/api-server/encryption-config.ts';
 import type { HostNode } from '../host/fs/root.ts';
 import { keysReply } from '../serve/routes.ts';
-import { KeysAtRest } from './decrypt.ts';
+import { KeysAtRest } from '../../core/snapshot/keys/decrypt.ts';
 
 /** A diagnosis must not wait for a large database. */
 const scanForMs = 5_000;

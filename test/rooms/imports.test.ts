@@ -26,7 +26,7 @@ const onlyIn: Readonly<Record<string, readonly string[]>> = {
   '@peculiar/asn1-schema': ['core/access/certificates.ts', 'core/access/sign-certificate.ts', 'core/certificates'],
   commander: ['plugin/main.ts', 'plugin/commands'],
   '@aws-sdk/client-s3': ['core/store/s3'],
-  '@noble/ciphers': ['agent/keys/decrypt.ts'],
+  '@noble/ciphers': ['core/snapshot/keys/decrypt.ts'],
   etcd3: ['agent/keys/etcd3-client.ts'],
   ssh2: ['core/store/sftp', 'plugin/connect/ssh'],
   'age-encryption': ['core/seal'],

@@ -3,6 +3,7 @@ import { basename, dirname, join } from 'node:path';
 import { readBundle } from '../../../core/backup/bundle/bundle.ts';
 import { lacksOf, filesNamedBy, type BundleFiles } from '../../../core/backup/bundle/lacks.ts';
 import { Failure, messageOf, systemCode } from '../../../core/failure.ts';
+import { KeysAtRest } from '../../../core/snapshot/keys/decrypt.ts';
 import { unreadableBy } from '../../../core/snapshot/keys/decryptable.ts';
 import { parseEncryptionConfiguration } from '../../../core/snapshot/keys/encryption-configuration.ts';
 import { readManifest } from '../../../core/snapshot/manifest.ts';
@@ -58,10 +59,18 @@ export async function readBackup(
     if (!isMissing) throw thrown;
     missing.push('there is no recovery bundle (--with-pki): the PKI and the manifests are missing');
   }
-  const cluster = await readRecordedCluster(local.file, signal);
+  const cluster = await readRecordedCluster(local.file, signal, keysAtRest(files));
   const lacks = [...missing, ...(files.size === 0 ? [] : lacksOf(files)), ...recordLacks(snapshot, files, cluster)];
   const kept = undo.move();
   return { local, snapshot, files, cluster, lacks, [Symbol.asyncDispose]: () => kept.disposeAsync() };
+}
+
+/** Undefined if the API server encrypts nothing. */
+function keysAtRest(files: BundleFiles): KeysAtRest | undefined {
+  const text = files
+    .get(filesNamedBy('kube-apiserver', files)?.get('encryption-provider-config') ?? '')
+    ?.toString('utf8');
+  return text === undefined ? undefined : new KeysAtRest(text);
 }
 
 /** The snapshot's own bundle, or else the newest in its store. For a file, the bundle next to it. */

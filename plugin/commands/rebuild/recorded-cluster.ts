@@ -1,10 +1,10 @@
 /** Reads a cluster's setup from a snapshot: kubeadm's ConfigMaps and the nodes. */
 import * as v from 'valibot';
-import type { Database } from '../../../core/bbolt/database.ts';
 import { parseBoundedYaml } from '../../../core/files/bounded-yaml.ts';
 import { openFile } from '../../../core/files/source.ts';
 import { decodeObject } from '../../../core/kubernetes/object.ts';
 import { openDatabase } from '../../../core/snapshot/file/open-database.ts';
+import type { KeysAtRest } from '../../../core/snapshot/keys/decrypt.ts';
 import { readKey, readKeys, readValue } from '../../../core/snapshot/keys/keyspace.ts';
 
 export interface RecordedNode {
@@ -17,7 +17,7 @@ export interface RecordedNode {
 }
 
 export interface RecordedCluster {
-  /** kubeadm's ClusterConfiguration. Undefined if kubeadm didn't create the cluster, or the ConfigMap is encrypted. */
+  /** kubeadm's ClusterConfiguration. Undefined if kubeadm didn't create the cluster, or the ConfigMap can't be decrypted. */
   readonly kubeadm?: {
     readonly text: string;
     readonly kubernetesVersion: string;
@@ -41,18 +41,27 @@ const node = v.object({
   status: v.nullish(v.object({ addresses: v.nullish(v.array(v.object({ address: v.string() }))) })),
 });
 
-export async function readRecordedCluster(file: string, signal: AbortSignal): Promise<RecordedCluster> {
+/** @param atRest the API server's keys, if it encrypts objects. */
+export async function readRecordedCluster(
+  file: string,
+  signal: AbortSignal,
+  atRest?: KeysAtRest,
+): Promise<RecordedCluster> {
   await using source = await openFile(file);
   const database = await openDatabase(source);
-  const text = (await dataOf(database, `${configMaps}kubeadm-config`, signal))?.['ClusterConfiguration'];
+  const valueOf = async (key: string) => {
+    const record = await readKey({ database, keys: [key], signal });
+    const stored = record === undefined ? Buffer.alloc(0) : await readValue(database, record);
+    return atRest?.decrypt(Buffer.from(key), stored) ?? stored;
+  };
+  const text = dataIn(await valueOf(`${configMaps}kubeadm-config`))?.['ClusterConfiguration'];
   const read = v.safeParse(clusterConfiguration, text === undefined ? undefined : parseBoundedYaml(text));
   const found: RecordedNode[] = [];
   let kubelet: string | undefined;
   for await (const record of readKeys({ database, prefixes: [nodes, `${configMaps}kubelet-config`], signal })) {
     // Up to Kubernetes 1.23 the name includes the version, and each upgrade adds one. The last is the newest.
-    if (record.key.startsWith(configMaps))
-      kubelet = (await dataOf(database, record.key, signal))?.['kubelet'] ?? kubelet;
-    else found.push(...nodeIn(await readValue(database, record)));
+    if (record.key.startsWith(configMaps)) kubelet = dataIn(await valueOf(record.key))?.['kubelet'] ?? kubelet;
+    else found.push(...nodeIn(await valueOf(record.key)));
   }
   if (!read.success || text === undefined) return { kubelet, nodes: found };
   const { kubernetesVersion, controlPlaneEndpoint } = read.output;
@@ -63,10 +72,8 @@ export async function readRecordedCluster(file: string, signal: AbortSignal): Pr
   };
 }
 
-async function dataOf(database: Database, key: string, signal: AbortSignal) {
-  const record = await readKey({ database, keys: [key], signal });
-  if (record === undefined) return undefined;
-  const read = v.safeParse(configMap, objectIn(await readValue(database, record)));
+function dataIn(value: Buffer) {
+  const read = v.safeParse(configMap, objectIn(value));
   return read.success ? read.output.data : undefined;
 }
 

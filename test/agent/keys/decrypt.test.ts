@@ -1,7 +1,7 @@
 import { createCipheriv, randomBytes } from 'node:crypto';
 import { expect, test } from '@jest/globals';
 import { secretbox } from '@noble/ciphers/salsa.js';
-import { decrypter } from '../../../agent/keys/decrypt.ts';
+import { decrypter } from '../../../core/snapshot/keys/decrypt.ts';
 import { keyValueOf } from '../../../core/snapshot/keys/key-value-stream.ts';
 import { ProtobufWriter } from '../../bench/protobuf-writer.ts';
 

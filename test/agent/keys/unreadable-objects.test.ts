@@ -1,5 +1,5 @@
 import { expect, test } from '@jest/globals';
-import { KeysAtRest } from '../../../agent/keys/decrypt.ts';
+import { KeysAtRest } from '../../../core/snapshot/keys/decrypt.ts';
 import { whyUnreadable } from '../../../agent/keys/unreadable-objects.ts';
 
 const sealed = `k8s:enc:aescbc:v1:old:${'x'.repeat(32)}`;

@@ -1,10 +1,10 @@
 import { createCipheriv, createDecipheriv, randomBytes, type CipherGCMTypes } from 'node:crypto';
 import { secretbox } from '@noble/ciphers/salsa.js';
 import * as v from 'valibot';
-import { parseBoundedYaml } from '../../core/files/bounded-yaml.ts';
-import { encryptionOf } from '../../core/kubernetes/encryption.ts';
-import { encryptingProvider, type EncryptionConfiguration } from '../../core/snapshot/keys/decryptable.ts';
-import { KeyValueParser } from '../../core/snapshot/keys/key-value.ts';
+import { parseBoundedYaml } from '../../files/bounded-yaml.ts';
+import { encryptionOf } from '../../kubernetes/encryption.ts';
+import { encryptingProvider, type EncryptionConfiguration } from './decryptable.ts';
+import { KeyValueParser } from './key-value.ts';
 
 const provider = v.nullish(v.object({ keys: v.array(v.object({ name: v.string(), secret: v.string() })) }));
 const configuration = v.object({
