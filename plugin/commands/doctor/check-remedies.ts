@@ -21,7 +21,8 @@ export async function runCommand(
 ): Promise<ExitCode> {
   const run: CommandContext['runCommand'] = context.runCommand;
   if (run === undefined) throw new Error('this program cannot run other commands');
-  const takesSsh = args[0] === 'readdress' || args[0] === 'certs';
+  // For `certs`, --ssh names workers instead of a way to the agents.
+  const takesSsh = args[0] === 'readdress';
   const passed = Object.entries(flags).flatMap(([field, value]: [string, unknown]) => {
     if (!connectionFields.has(field) && !(field === 'ssh' && takesSsh)) return [];
     const flag = `--${field.replace(/[A-Z]/g, (letter) => `-${letter.toLowerCase()}`)}`;
