@@ -216,7 +216,14 @@ export const serversGone: Rule = (inspection) => {
   return reachedNodes(inspection).flatMap(({ name, details }): Findings => {
     const servers = details.apiServer?.etcdServers ?? [];
     const gone = servers.filter((url) => isAddress(url) && !isLoopback(url) && !known.has(hostAndPort(url)));
-    if (gone.length === 0) return [];
+    // An API server that works through addresses of no member is using a load balancer.
+    if (
+      gone.length === 0 ||
+      (gone.length === servers.length &&
+        details.noEtcd?.reason === 'etcd-external' &&
+        details.apiServer?.state === 'ready')
+    )
+      return [];
     return {
       severity: gone.length === servers.length ? 'critical' : 'warning',
       rule: 'etcd-servers-gone',
