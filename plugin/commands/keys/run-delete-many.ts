@@ -17,7 +17,7 @@ import { saveSnapshot } from '../snapshot/save/save.ts';
 import { knownResource } from './custom-resources.ts';
 import { LiveKeys } from './live-keys.ts';
 import { batchesOf, measure, type Measured, type Selection } from './many-keys.ts';
-import { keyBytes, keyText } from './reader.ts';
+import { keyBytes } from './reader.ts';
 import type { ChangeFlags } from './run-change.ts';
 
 export type DeleteFlags = ChangeFlags & {
@@ -41,11 +41,11 @@ export async function runDeleteMany(options: Options): Promise<ExitCode> {
   using reader = await LiveKeys.open({ context, flags: {}, open: () => Promise.resolve(reach), revision: undefined });
   const selection = { prefixes: await prefixesOf(options, reader), beforeMs, etcdPrefix };
   const found = await measure(selection, reader);
-  assertDeletable(found, selection, flags);
+  assertDeletable(found, options);
   const { name: cluster } = reach.cluster;
   const file = `${cluster.replaceAll('/', '-')}-before-del-${formatStamp(new Date())}.db`;
   const lines = asText([
-    `Delete ${found.keys} keys (about ${formatSize(found.sizeBytes)}) ${describe(selection, flags)} in ${cluster}`,
+    `Delete ${found.keys} keys (about ${formatSize(found.sizeBytes)}) ${describe(options)}, from ${cluster}`,
     `  they include ${oneLine(found.resources.join(', '))}`,
     ...(found.ageless === 0 ? [] : [`  ${found.ageless} keys stay, because their age is unknown`]),
     `  a snapshot is saved to ${file} first`,
@@ -106,16 +106,25 @@ async function groupless(plural: string, { etcdPrefix }: DeleteFlags, reader: Li
   throw wrongUsage({ reason: 'wrong-usage', what: `${plural} exists in several groups`, next });
 }
 
-function describe({ prefixes }: Selection, { olderThan }: DeleteFlags): string {
-  const under = oneLine(prefixes.map((key) => keyText({ key })).join(', '));
-  return `under ${under}${olderThan === undefined ? '' : `, older than ${olderThan},`}`;
+function describe({ what, flags: { prefix, allNamespaces, namespace = 'default', olderThan } }: Options): string {
+  const place =
+    prefix === true ? `under ${what}` : `of ${what} in ${allNamespaces === true ? 'all namespaces' : namespace}`;
+  return oneLine(`${place}${olderThan === undefined ? '' : `, older than ${olderThan}`}`);
 }
 
-function assertDeletable({ keys, ageless, dangers }: Measured, selection: Selection, flags: DeleteFlags): void {
+function assertDeletable({ keys, ageless, dangers, resources }: Measured, options: Options): void {
+  const { what, flags } = options;
+  // A typed name may stand for several resources, and we must not guess which one to delete.
+  if (flags.prefix !== true && resources.length > 1)
+    throw wrongUsage({
+      reason: 'wrong-usage',
+      what: oneLine(`${what} matches several resources: ${resources.join(', ')}`),
+      next: 'name their keys instead: kubectl etcd del PREFIX --prefix',
+    });
   if (keys === 0)
     throw new Failure({
       reason: 'nothing-found',
-      what: `there are no keys ${describe(selection, flags)} in etcd`,
+      what: `there are no keys ${describe(options)}`,
       why: ageless === 0 ? undefined : `the age of ${ageless} keys is unknown`,
       next: 'kubectl etcd usage shows what there is; a resource without namespaces needs -A',
     });
