@@ -50,13 +50,14 @@ export async function gatherEvidence(options: {
     }
     changes = merged(records, changes.concat(offered));
   }
-  // A page that starts in the middle of a revision shows that the page before it didn't end that revision.
+  // The last change on a page doesn't end its revision if the next page, readable or not, continues that revision.
   const cuts = new Map(trees.flatMap(({ gaps }) => gaps.map(({ from }) => [from?.main, from?.sub ?? 0] as const)));
-  for (const id of changes)
-    if (cuts.has(records.mainOf(id)))
-      update(records, id, ({ main, sub, flags }) =>
-        sub < (cuts.get(main) ?? 0) ? { flags: flags & ~flag.endsRevision } : {},
-      );
+  for (const [at, id] of changes.entries()) {
+    const [main, next] = [records.mainOf(id), changes[at + 1]];
+    const isContinued = next !== undefined && records.mainOf(next) === main;
+    if (isContinued || records.get(id).sub < (cuts.get(main) ?? 0))
+      update(records, id, ({ flags }) => ({ flags: flags & ~flag.endsRevision }));
+  }
   return { own, trees, changes, donors };
 }
 
