@@ -1,7 +1,7 @@
 /** Describes the versions of an object, and the deletions in a cluster. */
 import { textAt, valueAt } from '../../../core/kubernetes/fields.ts';
 import { parseKeyName } from '../../../core/kubernetes/key-name.ts';
-import { decodeObject, metadataOf } from '../../../core/kubernetes/object.ts';
+import { decodeObject, metadataOf, type StoredObject } from '../../../core/kubernetes/object.ts';
 import { writerOf } from '../../../core/kubernetes/writer.ts';
 import { keyText } from '../keys/reader.ts';
 import { differences, withoutSecrets, withValuesOf, type ObjectToApply } from '../snapshot/put-back/put-back-form.ts';
@@ -49,7 +49,7 @@ export async function describeVersions(timeline: Timeline, key: string, sinceMs:
     if (at < first - 1) continue;
     const value = version.value && (await read(version));
     const stored = value && decodeObject(value);
-    const object = stored && 'object' in stored ? (stored.object as unknown as ObjectToApply) : undefined;
+    const object = stored && objectIn(stored);
     const isNew = version.previous === 0 || (before !== undefined && before.version.value === undefined);
     const old = isNew ? undefined : before?.object;
     const isMarked = object?.metadata.deletionTimestamp !== undefined && old?.metadata.deletionTimestamp === undefined;
@@ -67,6 +67,12 @@ export async function describeVersions(timeline: Timeline, key: string, sinceMs:
     before = { version, object };
   }
   return shown;
+}
+
+/** A value that was written by hand may lack its type or its metadata. */
+function objectIn(stored: StoredObject): ObjectToApply | undefined {
+  if (!('object' in stored)) return undefined;
+  return { metadata: { name: '' }, ...stored.object, apiVersion: stored.apiVersion, kind: stored.kind };
 }
 
 function changesBetween(old: ObjectToApply, object: ObjectToApply): string[] {
