@@ -9,6 +9,7 @@ import { readHeld, readLog, type MemberFiles } from '../etcd/member-files.ts';
 import type { StatusReply } from '../etcd/messages.ts';
 import { readUnchanged } from '../etcd/read-unchanged.ts';
 import { filesOfMember } from '../etcd/tools/copy-member.ts';
+import { isThere } from '../host/fs/durable.ts';
 import { lockHolder } from '../host/fs/lock-holder.ts';
 import type { HostNode, HostRoot } from '../host/fs/root.ts';
 import { checkStoppedDatabase, databaseDamaged, findDenied, remainsOf } from './inspect-files.ts';
@@ -29,6 +30,10 @@ export async function raftOf(
   const noRaft = position.noRaft ?? (damage && failureToRecord(damage, on.node));
   if (noRaft === undefined) return { ...position, ...denied };
   const remains = await remainsOf(files, etcd.dataDir, verdict);
+  if (remains.log !== undefined && !(await isThere(posix.join(snap, 'db')))) {
+    const missing = databaseDamaged('the file is missing');
+    return { noRaft: failureToRecord(missing, on.node), ...denied, remains };
+  }
   return { noRaft, ...denied, ...(Object.keys(remains).length === 0 ? {} : { remains }) };
 }
 

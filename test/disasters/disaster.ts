@@ -12,7 +12,7 @@ export interface Disaster {
   readonly cure: string;
   /** What is lost. If set, `--fix --yes` must stop and announce it, and go on only with `--allow-data-loss`. */
   readonly lost?: string;
-  /** Set if only a person can help: `--fix` must change nothing, and print something that matches. */
+  /** Set if only a person can help: `--fix` may only try to start etcd, and must print something that matches. */
   readonly person?: RegExp;
   readonly etcdTls?: true;
   readonly quotaBytes?: number;

@@ -42,7 +42,8 @@ async function cure(scene: Scene, { lost, person }: Disaster): Promise<void> {
   let ran = await run();
   if (person !== undefined) {
     expect(ran.said).toMatch(person);
-    expect(ran.said).not.toMatch(/^Ran: /m);
+    // A log cannot tell whether its cause was fixed since, so one more start is allowed.
+    expect(ran.said).not.toMatch(/^Ran: (?!kubectl etcd member start)/m);
     expect(ran.code).not.toBe(0);
     return;
   }

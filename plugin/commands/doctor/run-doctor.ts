@@ -14,6 +14,7 @@ import { checkRemedies, terminalInto } from './check-remedies.ts';
 import { diagnose } from './diagnose.ts';
 import { fix, type Examined } from './fix.ts';
 import { withRemedies } from './propose.ts';
+import { commandLine } from './remedy.ts';
 import { renderDiagnosis } from './view.ts';
 
 export interface DoctorFlags extends ConsentFlags {
@@ -34,7 +35,12 @@ export async function runDoctor(input: Input): Promise<ExitCode> {
   const terminal = format === 'table' ? context.terminal : terminalInto((text) => context.terminal.note(text));
   const fixed = flags.fix === true ? await fix({ flags, context, terminal, examine: () => examine(input) }) : undefined;
   const last = fixed?.last ?? (await examine(input));
-  const findings = await checkRemedies(last.findings, input);
+  const tried = new Set(fixed?.ran.map(commandLine));
+  const untried = last.findings.map(({ remedies = [], ...finding }) => ({
+    ...finding,
+    remedies: remedies.filter((remedy) => !tried.has(commandLine(remedy))),
+  }));
+  const findings = await checkRemedies(untried, input);
   const { diagnosis, exit } = diagnose(last.inspection);
   const report = { ...diagnosis, findings, ...(fixed === undefined ? {} : { ran: fixed.ran }) };
   context.terminal.print(renderDiagnosis(report, { format, paint: context.terminal.paint }));
