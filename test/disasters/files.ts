@@ -72,6 +72,8 @@ const ofOne = damages.map(({ apply, ...texts }): Disaster => ({
   cure: 'Gives the member a copy of the data of the others (`member rejoin`).',
   injure: async (scene) => {
     await apply(scene, 'n3');
+    // n3 may have been the leader.
+    await scene.cluster.untilHealthy('n1', 'n2');
     await scene.write(2);
   },
 }));
