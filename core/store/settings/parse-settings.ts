@@ -46,7 +46,9 @@ export function contentLines(text: string): string[] {
 
 /** NAME=VALUE lines, read by Node. */
 export function parseVariables(text: string): Values {
-  const lines = text.split(/\r?\n/).map((line) =>
+  // A quoted PEM block stays in one piece: its last line of base64 may end in `=`, and would pass for a variable.
+  const statements = text.replace(/\r\n/g, '\n').match(/^.*=\s*(["'])-----BEGIN [^"']*\1.*|[^\n]+/gm) ?? [];
+  const lines = statements.map((line) =>
     line
       // After `NAME= ` with a trailing space, parseEnv would take the next line as the value.
       .trim()
