@@ -23,14 +23,10 @@ const node = process.execPath;
 const cores = availableParallelism();
 
 async function firstTier(run: TestRun): Promise<void> {
-  // The linter takes minutes and uses one core, so the tests don't wait for it.
-  await Promise.all([
-    run.check('lint', tool('eslint/bin/eslint.js', '.')),
-    run.check('types', tool('typescript/bin/tsc', '-p', '.')),
-    run
-      .check('format', tool('prettier/bin/prettier.cjs', '--check', '.', '--log-level', 'warn'))
-      .then(() => unitTests(run)),
-  ]);
+  await run.check('format', tool('oxfmt/bin/oxfmt', '--check'));
+  await run.check('types', tool('@typescript/native/bin/tsc', '-p', '.'));
+  await run.check('lint', tool('oxlint/bin/oxlint'));
+  await Promise.all([run.check('promises are observed', [node, 'hack/unobserved-promises.ts']), unitTests(run)]);
 }
 
 async function unitTests(run: TestRun): Promise<void> {

@@ -31,7 +31,7 @@ function packagedNode() {
 if (Number(process.versions.node.split('.')[0]) >= 24) {
   process.argv.splice(1, process.argv.length, main, ...argv);
   if (script === undefined) require(main);
-  else import(pathToFileURL(main));
+  else void import(pathToFileURL(main));
 } else {
   const node = packagedNode();
   if (node === undefined) {

@@ -31,7 +31,7 @@ export async function* streamSnapshot(
     stream.setTimeout(silenceMs, () => {
       if (!stream.isPaused()) stream.destroy(new Error(`etcd sent nothing for ${silenceMs / 1000} s`));
     });
-    // eslint-disable-next-line own/no-unobserved-promise -- never rejects
+    // Cannot reject unobserved: it never rejects.
     const outcome = outcomeOf(stream);
     try {
       yield* joinSmall(stream);

@@ -15,7 +15,8 @@ import { backupSignals, type BackupFacts, type BackupSignal } from './backup-sig
 export interface NodeSignals {
   /** Undefined if this node's member does not answer. */
   readonly member:
-    { readonly memberId: string; readonly status: MemberStatus; readonly quotaBytes: number | undefined } | undefined;
+    | { readonly memberId: string; readonly status: MemberStatus; readonly quotaBytes: number | undefined }
+    | undefined;
   readonly cluster:
     | {
         readonly voters: number;

@@ -103,7 +103,7 @@ export class PageWriter {
     const children = (this.#branches[level] ??= []);
     const usedBytes = branchBytes(children) + elementBytes + child.key.length;
     if (usedBytes > this.pageBytes && children.length >= 2) this.#endBranch(level);
-    (this.#branches[level] ??= []).push(child);
+    this.#branches[level].push(child);
   }
 
   #endBranch(level: number): void {

@@ -3,7 +3,15 @@ import type { CertificateReport, NodeDetails } from '../../core/protocol/inspect
 
 /** `soon`: expires soon, but is still valid. */
 export type Trouble =
-  'missing' | 'unreadable' | 'expired' | 'not-yet-valid' | 'key' | 'authority' | 'names' | 'usage' | 'soon';
+  | 'missing'
+  | 'unreadable'
+  | 'expired'
+  | 'not-yet-valid'
+  | 'key'
+  | 'authority'
+  | 'names'
+  | 'usage'
+  | 'soon';
 
 export interface Judgement {
   readonly trouble: Trouble;

@@ -10,7 +10,8 @@ import { Failure } from '../../core/failure.ts';
 
 /** A file copied from this machine (following symlinks), or an empty directory. Paths in the image are absolute. */
 export type ImageEntry =
-  { readonly path: string; readonly from: string } | { readonly path: string; readonly directoryMode: number };
+  | { readonly path: string; readonly from: string }
+  | { readonly path: string; readonly directoryMode: number };
 
 export interface Image {
   readonly reference: string;

@@ -6,15 +6,16 @@ import { cyclesIn, files, imports, read, sides, within, type Import } from './im
 const tools = [
   '@grpc/grpc-js',
   '@jest/globals',
+  '@typescript/native',
   'esbuild',
-  'eslint',
   'fast-check',
   'jest',
   'jest-environment-node',
-  'prettier',
+  'oxfmt',
+  'oxlint',
+  'oxlint-tsgolint',
   'protobufjs',
   'typescript',
-  'typescript-eslint',
 ];
 
 /** The only places that may import these packages. */

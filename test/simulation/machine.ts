@@ -117,7 +117,7 @@ export class Machine {
     this.isOn = false;
     this.#cutOff();
     [this.cut, this.#cutOff] = line();
-    for (const file of [...this.containers.keys()]) this.#remove(file);
+    for (const file of Array.from(this.containers.keys())) this.#remove(file);
     this.#parts.raft.disturb();
   }
 
@@ -159,7 +159,7 @@ export class Machine {
     const folder = this.#parts.files.find(this.here(manifestFolder));
     const names = isFolder(folder) ? [...folder.entries.keys()].filter((name) => !name.startsWith('.')) : [];
     const files = names.map((name) => posix.join(this.here(manifestFolder), name));
-    for (const [file, { text }] of [...this.containers])
+    for (const [file, { text }] of Array.from(this.containers))
       if (!files.includes(file) || this.#parts.files.text(file) !== text) this.#remove(file);
     for (const file of files) if (!this.containers.has(file)) this.#add(file);
   }

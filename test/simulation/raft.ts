@@ -126,7 +126,7 @@ export class Raft {
   /** @returns whether anything changed. */
   #settle(): boolean {
     let isChanged = false;
-    for (const etcd of [...this.running]) isChanged = this.#endIfRemoved(etcd) || isChanged;
+    for (const etcd of Array.from(this.running)) isChanged = this.#endIfRemoved(etcd) || isChanged;
     const candidates = [...this.running]
       .filter((etcd) => voters(etcd.held).some(({ id }) => id === etcd.held.memberId))
       .sort(
@@ -134,7 +134,8 @@ export class Raft {
           Number(isNewer(other.held.head, one.held.head)) - Number(isNewer(one.held.head, other.held.head)),
       );
     for (const etcd of candidates) if (this.leaderOf(etcd) === undefined) isChanged = this.#elect(etcd) || isChanged;
-    for (const etcd of [...this.running]) if (this.leaderOf(etcd) === etcd) isChanged = this.#gather(etcd) || isChanged;
+    for (const etcd of Array.from(this.running))
+      if (this.leaderOf(etcd) === etcd) isChanged = this.#gather(etcd) || isChanged;
     return isChanged;
   }
 

@@ -138,7 +138,7 @@ test("creates a connection's key objects once rather than per packet, and batche
     const protocol = { _cipher: { _encKey: { type: 'secret' } }, _decipher: { _decipherKey: { type: 'secret' } } };
     expect(connection.sftp).toMatchObject({ _protocol: protocol });
     const client = Reflect.get(connection.sftp, '_client') as { readonly _sock: GatheringSocket };
-    // eslint-disable-next-line @typescript-eslint/unbound-method -- whose it is
+    // oxlint-disable-next-line typescript/unbound-method -- whose it is
     expect(client._sock.write).toBe(GatheringSocket.prototype.write);
   } finally {
     connection.end();

@@ -14,7 +14,7 @@ export class MemoryStore implements Store {
     this.locality = options.locality ?? 'shared';
   }
 
-  // eslint-disable-next-line @typescript-eslint/require-await
+  // oxlint-disable-next-line typescript/require-await
   async *list(signal: AbortSignal): AsyncGenerator<StoredFile> {
     signal.throwIfAborted();
     for (const [name, { bytes, modifiedAt }] of this.#files) {
@@ -23,14 +23,14 @@ export class MemoryStore implements Store {
     }
   }
 
-  // eslint-disable-next-line @typescript-eslint/require-await
+  // oxlint-disable-next-line typescript/require-await
   async stat(name: string, signal: AbortSignal): Promise<StoredFile> {
     signal.throwIfAborted();
     const { bytes, modifiedAt } = this.#fileOf(name);
     return { name, sizeBytes: bytes.length, modifiedAt };
   }
 
-  // eslint-disable-next-line @typescript-eslint/require-await
+  // oxlint-disable-next-line typescript/require-await
   async *read(name: string, range: ReadRange | undefined, signal: AbortSignal): AsyncGenerator<Buffer> {
     signal.throwIfAborted();
     const { bytes } = this.#fileOf(name);
@@ -64,14 +64,14 @@ export class MemoryStore implements Store {
     return { sizeBytes: whole.length, exclusive: 'by-store' };
   }
 
-  // eslint-disable-next-line @typescript-eslint/require-await
+  // oxlint-disable-next-line typescript/require-await
   async delete(name: string, signal: AbortSignal): Promise<void> {
     requireStoreName(name);
     signal.throwIfAborted();
     this.#files.delete(name);
   }
 
-  // eslint-disable-next-line @typescript-eslint/require-await
+  // oxlint-disable-next-line typescript/require-await
   async sweep(_olderThanMs: number, signal: AbortSignal): Promise<number> {
     signal.throwIfAborted();
     return 0;

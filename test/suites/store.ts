@@ -241,7 +241,7 @@ export function storeSuite(options: {
     const aborted = AbortSignal.abort(reason);
     await store.write('there', inPieces(Buffer.from('x')), {}, never);
     let asked = false;
-    // eslint-disable-next-line @typescript-eslint/require-await
+    // oxlint-disable-next-line typescript/require-await
     async function* source() {
       asked = true;
       yield Buffer.from('x');

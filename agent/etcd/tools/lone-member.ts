@@ -62,7 +62,7 @@ export async function withLoneMember<Result>(
   const gone = new AbortController();
   const hasEnded = () => gone.signal.aborted;
   let ending = '';
-  // eslint-disable-next-line own/no-unobserved-promise -- never rejects
+  // Cannot reject unobserved: it never rejects.
   const ended = new Promise<void>((resolve) => {
     child.once('error', (thrown) => {
       ending = messageOf(thrown);

@@ -12,7 +12,8 @@ export interface TlsFiles {
   readonly trustedCaFile: string | undefined;
   readonly clientCertAuth: boolean;
   readonly peer:
-    { readonly certFile: string; readonly keyFile: string; readonly trustedCaFile?: string | undefined } | undefined;
+    | { readonly certFile: string; readonly keyFile: string; readonly trustedCaFile?: string | undefined }
+    | undefined;
 }
 
 export interface Member {

@@ -15,7 +15,13 @@ import { summarize, type SnapshotSummary } from './summary.ts';
 export interface SnapshotProblem {
   /** A stable word for scripts. */
   readonly reason:
-    'empty' | 'not-a-database' | 'truncated' | 'too-long' | 'altered' | 'damaged' | 'differs-from-manifest';
+    | 'empty'
+    | 'not-a-database'
+    | 'truncated'
+    | 'too-long'
+    | 'altered'
+    | 'damaged'
+    | 'differs-from-manifest';
   /** A sentence without a full stop. */
   readonly text: string;
   readonly page?: number;

@@ -111,7 +111,7 @@ export class ProgramStore implements Store {
   }
 
   /** Does nothing: only the program knows what a killed write leaves behind. */
-  // eslint-disable-next-line @typescript-eslint/require-await
+  // oxlint-disable-next-line typescript/require-await
   async sweep(_olderThanMs: number, signal: AbortSignal): Promise<number> {
     signal.throwIfAborted();
     return 0;

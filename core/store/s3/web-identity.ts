@@ -29,7 +29,7 @@ export function webIdentityIn(settings: readonly Setting[], hostRoot: string): K
     // Empty config files, so that other AWS settings on this machine are ignored.
     const only = { profile: 'default', filepath: nowhere, configFilepath: nowhere, ignoreCache: true };
     // Importing the provider's own package would bundle it twice.
-    // eslint-disable-next-line @typescript-eslint/no-deprecated
+    // oxlint-disable-next-line typescript/no-deprecated
     const provider = new S3Client({ region }).config.credentialDefaultProvider({
       ...only,
       roleArn,

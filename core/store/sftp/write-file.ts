@@ -49,7 +49,7 @@ export async function writeFile(
     const sizeBytes = await raced(writeAll(connection, handle, source.bytes()), signal);
     // Let the server hash the file while its disk syncs.
     const digesting =
-      // eslint-disable-next-line own/no-unobserved-promise -- never rejects
+      // Cannot reject unobserved: it never rejects.
       sizeBytes < worthAskingBytes ? undefined : digestThere(connection, { path: part, sizeBytes }, signal);
     await raced(connection.sync(handle) ?? Promise.resolve(), signal);
     const sha256 = await digesting;

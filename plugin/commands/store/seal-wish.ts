@@ -36,7 +36,8 @@ export async function sealWish({ encryptTo, compress }: SealGiven): Promise<Seal
 export function sealOptionsOf(
   wish: SealWish,
   definition:
-    { readonly compress?: Compression | undefined; readonly encryptTo?: readonly string[] | undefined } | undefined,
+    | { readonly compress?: Compression | undefined; readonly encryptTo?: readonly string[] | undefined }
+    | undefined,
 ): { readonly compress: Compression; readonly encryptTo: readonly string[] } {
   return {
     compress: wish.compress ?? definition?.compress ?? 'zstd',

@@ -16,7 +16,8 @@ interface Agent {
   /** Survives a restart. */
   attempts: Attempt[];
   underWay:
-    { tickMs: number; sinceMs: number; commitsMs: number; endsMs: number; name: string | undefined } | undefined;
+    | { tickMs: number; sinceMs: number; commitsMs: number; endsMs: number; name: string | undefined }
+    | undefined;
   wakesMs: number;
   changesMs: number;
   upSinceMs: number;

@@ -135,7 +135,7 @@ describe('a full or read-only disk', () => {
   test('reports lack of space before writing if the size is known', async () => {
     const store = await open(disk);
     let asked = false;
-    // eslint-disable-next-line @typescript-eslint/require-await
+    // oxlint-disable-next-line typescript/require-await
     async function* source() {
       asked = true;
       yield Buffer.alloc(1);

@@ -17,7 +17,7 @@ const learner = (sizeMib: number): Change => ({
   member: { ...member(1, names, { dbSizeBytes: sizeMib * mib, dbInUseBytes: 90 * mib, learner: true }), members: [] },
 });
 /** cp1 after it has noticed that the others are gone. */
-const leaderless: Change = { member: member(0, names, { leader: '0', readMs: undefined as never }) };
+const leaderless: Change = { member: member(0, names, { leader: '0', readMs: undefined }) };
 const planned = (changes: readonly (Change | undefined)[], ...named: string[]) =>
   planDefrag({ id: 'd-7kq2m', now: new Date(0), by: 'anna@laptop', inspection: inspected(changes), named });
 /** `compact cp1 | defragment cp1 | ...` */

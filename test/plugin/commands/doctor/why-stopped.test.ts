@@ -109,7 +109,7 @@ test.each([
   ['a fence keeps it stopped', details(0, exits('stopped by a signal', { fencedBy: 'r-1' })), 'fenced'],
   [
     'no manifest',
-    details(0, { ...exits('x'), etcd: undefined as never, noEtcd: { reason: 'etcd-not-found', what: 'none' } }),
+    details(0, { ...exits('x'), etcd: undefined, noEtcd: { reason: 'etcd-not-found', what: 'none' } }),
     'no-manifest',
   ],
 ])('%s', (_, seen, ailment) => {

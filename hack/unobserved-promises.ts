@@ -1,0 +1,78 @@
+/**
+ * A promise that rejects while nobody awaits it is an unhandled rejection, even if it is awaited a moment later. The
+ * linter's `no-floating-promises` accepts both ways in which that happens, so this program looks for them:
+ *
+ *     const a = first(); await second(); await a;
+ *     await Promise.all([first(), second(await third())]);
+ *
+ * A comment above the statement that begins with `// Cannot reject unobserved:` makes an exception.
+ */
+import { globSync } from 'node:fs';
+import { relative } from 'node:path';
+import ts from 'typescript';
+
+const exception = '// Cannot reject unobserved:';
+const advice = 'Await it first, use Promise.all, or call .catch(() => undefined) on it right away.';
+
+type Call = ts.CallExpression | ts.NewExpression;
+
+const isCall = (node: ts.Node): node is Call => ts.isCallExpression(node) || ts.isNewExpression(node);
+const isPause = (node: ts.Node) => ts.isAwaitExpression(node) || ts.isYieldExpression(node);
+const functionAround = (node: ts.Node) => ts.findAncestor(node.parent, ts.isFunctionLike);
+const hasOperator = (node: ts.Node, ...operators: readonly string[]): node is ts.BinaryExpression =>
+  ts.isBinaryExpression(node) && operators.includes(node.operatorToken.getText());
+
+function nodesIn(root: ts.Node, found: ts.Node[] = []): ts.Node[] {
+  found.push(root);
+  root.forEachChild((child) => void nodesIn(child, found));
+  return found;
+}
+
+/** Calls that handle their own rejection, and `new Promise((resolve) => …)`, which has none. */
+function cannotReject(call: Call): boolean {
+  if (ts.isNewExpression(call))
+    return (call.arguments ?? []).every((each) => ts.isFunctionLike(each) && each.parameters.length < 2);
+  if (!ts.isPropertyAccessExpression(call.expression)) return false;
+  const name = call.expression.name.text;
+  return ['catch', 'allSettled', 'resolve'].includes(name) || (name === 'then' && call.arguments.length === 2);
+}
+
+/** The positions from a promise's creation to its first use. Undefined if it is used at once, or if that isn't known. */
+function unobservedRange(call: Call, nodes: readonly ts.Node[]): readonly [start: number, end: number] | undefined {
+  const passesOn = (node: ts.Node) =>
+    ts.isConditionalExpression(node) || ts.isParenthesizedExpression(node) || hasOperator(node, '??', '||', '&&');
+  let value: ts.Node = call;
+  while (passesOn(value.parent)) value = value.parent;
+  const { parent, end: start } = value;
+  if (ts.isArrayLiteralExpression(parent) || ts.isCallExpression(parent)) return [start, parent.end];
+  const target = ts.isVariableDeclaration(parent) ? parent.name : hasOperator(parent, '=') ? parent.left : undefined;
+  if (target === undefined || !ts.isIdentifier(target)) return undefined;
+  const reads = (node: ts.Node) =>
+    ts.isIdentifier(node) && node.text === target.text && (node.parent.getChildAt(0) !== node || !isWrite(node.parent));
+  const isWrite = (node: ts.Node) => hasOperator(node, '=') || ts.isVariableDeclaration(node);
+  return [start, nodes.find((node) => node.pos >= start && reads(node))?.pos ?? Infinity];
+}
+
+function unobservedIn(file: ts.SourceFile, types: ts.TypeChecker): Call[] {
+  const nodes = nodesIn(file);
+  const pauses = nodes.filter(isPause);
+  return nodes.filter(isCall).filter((call) => {
+    const around = functionAround(call);
+    const later = pauses.filter((pause) => pause.pos >= call.end && functionAround(pause) === around);
+    const range = later.length === 0 || cannotReject(call) ? undefined : unobservedRange(call, nodes);
+    if (range === undefined || !later.some(({ pos, end }) => pos >= range[0] && end <= range[1])) return false;
+    if (ts.findAncestor(call, ts.isStatement)?.getFullText().trimStart().startsWith(exception) === true) return false;
+    return types.getTypeAtLocation(call).getSymbol()?.name === 'Promise';
+  });
+}
+
+const paths = globSync('{agent,core,plugin}/**/*.ts');
+const settings: unknown = ts.readConfigFile('tsconfig.json', (path) => ts.sys.readFile(path)).config;
+const program = ts.createProgram(paths, ts.parseJsonConfigFileContent(settings, ts.sys, '.').options);
+const types = program.getTypeChecker();
+for (const file of paths.flatMap((path) => program.getSourceFile(path) ?? []))
+  for (const call of unobservedIn(file, types)) {
+    const place = `${relative('.', file.fileName)}:${file.getLineAndCharacterOfPosition(call.getStart()).line + 1}`;
+    process.stdout.write(`${place}: this promise has no handler during a later await or yield. ${advice}\n`);
+    process.exitCode = 1;
+  }
