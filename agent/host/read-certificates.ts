@@ -1,4 +1,4 @@
-import { createHash, createPrivateKey, X509Certificate } from 'node:crypto';
+import { createHash, createPrivateKey, type X509Certificate } from 'node:crypto';
 import { posix } from 'node:path';
 import type { Credentials } from '../../core/access/sign-certificate.ts';
 import { parseCertificates, signerAmong } from '../../core/certificates/authority.ts';

@@ -87,7 +87,7 @@ export class Scene {
   }
 
   mayLose(keys: Iterable<string>): void {
-    for (const key of [...keys]) this.written.delete(key);
+    for (const key of Array.from(keys)) this.written.delete(key);
   }
 
   /** Kills etcd on these nodes, or on all. */

@@ -3,10 +3,10 @@ import { afterAll, beforeAll, expect, test } from '@jest/globals';
 import type { X509Certificate } from 'node:crypto';
 import { copyFileSync } from 'node:fs';
 import { join } from 'node:path';
-import { setTimeout as sleep } from 'node:timers/promises';
 import { expectCode } from '../local/expect-code.ts';
 import { expired } from '../local/expired-pki.ts';
 import { caseTimeoutMs, clusterName, openStage, type Stage } from './stage.ts';
+import { eventually } from '../local/local-kubernetes.ts';
 
 const consent = ['--yes', '--cluster-name', clusterName];
 const pki = '/etc/kubernetes/pki';
@@ -31,22 +31,12 @@ async function expire(node: string, files: string, which: (certificate: X509Cert
     await stage.shell(node, `cat >${file} <<'END'\n${expired(await read(file), authorities, which)}END`);
 }
 
-async function until(check: () => Promise<unknown>): Promise<void> {
-  for (const endMs = performance.now() + 60_000; ; await sleep(1_000))
-    try {
-      await check();
-      return;
-    } catch (thrown) {
-      if (performance.now() > endMs) throw thrown;
-    }
-}
-
 async function bootExpired(which: (certificate: X509Certificate) => boolean): Promise<void> {
   const files = `${pki}/*.crt ${pki}/etcd/*.crt /etc/kubernetes/*.conf ${kubeletPem}`;
   await Promise.all(nodes.map((node) => expire(node, files, which)));
   await stage.lab.happens('power-cut', ...nodes);
   await stage.lab.happens('boot', ...nodes);
-  await until(async () => {
+  await eventually(async () => {
     const { stdout } = await stage.plugin(['certs', 'check', '-o', 'json']);
     expect(JSON.parse(stdout)).toMatchObject({ notReached: [] });
   });
@@ -58,12 +48,12 @@ async function expectCured(): Promise<void> {
     const listed = await stage.shell(node, 'kubeadm certs check-expiration');
     expect(listed).not.toContain('<invalid>');
     expect(listed.match(/ 36[345]d /g)?.length).toBeGreaterThanOrEqual(10);
-    await until(() => stage.kubectl('-n', 'kube-system', 'logs', '--tail=1', `etcd-${node}`));
+    await eventually(() => stage.kubectl('-n', 'kube-system', 'logs', '--tail=1', `etcd-${node}`));
   }
   // The controller-manager creates the ConfigMap and the service account, and the scheduler places the pod.
   const namespace = (await stage.kubectl('create', 'namespace', `cured-${Date.now()}`, '-o', 'name')).trim();
   const inside = ['-n', namespace.replace('namespace/', '')];
-  await until(() => stage.kubectl(...inside, 'get', 'configmap/kube-root-ca.crt', 'serviceaccount/default'));
+  await eventually(() => stage.kubectl(...inside, 'get', 'configmap/kube-root-ca.crt', 'serviceaccount/default'));
 }
 
 test(
@@ -122,7 +112,7 @@ test(
       await stage.lab.on('cp1', ['sh', '-c', `/usr/local/bin/kubectl-etcd certs workers --script ${name} | sh`]);
     expect(await run('cp10')).toMatchObject({ code: 1, stderr: 'this machine is not cp10; nothing was changed\n' });
     expect(await run('cp1')).toMatchObject({ code: 0 });
-    await until(() => stage.kubectl('-n', 'kube-system', 'logs', '--tail=1', 'etcd-cp1'));
+    await eventually(() => stage.kubectl('-n', 'kube-system', 'logs', '--tail=1', 'etcd-cp1'));
     expectCode(await stage.plugin(['certs', 'check']), 0);
     expectCode(await stage.plugin(['certs', 'workers']), 0);
   },

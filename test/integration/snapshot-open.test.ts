@@ -86,7 +86,7 @@ test(
     }
     expectCode(await opened.interrupt(), 0);
     expect(existsSync(opened.kubeconfig)).toBe(false);
-    await eventually(() => Promise.resolve(expect(processes.filter(({ folder }) => existsSync(folder))).toEqual([])));
+    await eventually(() => expect(processes.filter(({ folder }) => existsSync(folder))).toEqual([]));
     expect(scratchProcesses()).toEqual([]);
   },
   timeoutMs,

@@ -124,7 +124,7 @@ export class LocalKubernetes implements AsyncDisposable {
 }
 
 /** Repeats a check until it passes; controllers take a moment. Rejects with its last error. */
-export async function eventually(check: () => Promise<unknown>, timeoutMs = 60_000): Promise<void> {
+export async function eventually(check: () => unknown, timeoutMs = 60_000): Promise<void> {
   const endMs = Date.now() + timeoutMs;
   for (;;)
     try {

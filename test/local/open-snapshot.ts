@@ -23,5 +23,5 @@ export async function openSnapshot(
     (await started.promise).kill('SIGINT');
     return await ended;
   };
-  return { kubeconfig, ended, interrupt, [Symbol.asyncDispose]: async () => void (await interrupt()) };
+  return { kubeconfig, ended, interrupt, [Symbol.asyncDispose]: () => interrupt().then(() => undefined) };
 }

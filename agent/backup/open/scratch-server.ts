@@ -54,7 +54,6 @@ export async function withScratchServer<Result>(
       // All of it has exited.
     }
   };
-  // eslint-disable-next-line own/no-unobserved-promise -- never rejects
   const ended = once(relay.once('exit', kill), 'close').then(
     () => stop(lastWords(output)),
     (thrown: unknown) => stop(String(thrown)),
@@ -62,13 +61,15 @@ export async function withScratchServer<Result>(
   const signal = AbortSignal.any([options.signal, stopped.signal]);
   try {
     relay.stderr.setEncoding('utf8').on('data', (text: string) => (output = (output + text).slice(-64 * 1024)));
-    for (const endMs = performance.now() + readyWithinMs; ; await sleep(100, undefined, { signal })) {
+    const endMs = performance.now() + readyWithinMs;
+    for (;;) {
       const authority = await readFile(join(folder, 'apiserver.crt'), 'utf8').catch(() => '');
       using api = new ScratchApi({ socketPath: join(folder, relaySocket), token, authority, signal });
       const answer = await api.get(readyPath).catch((thrown: unknown) => ({ status: 0, text: messageOf(thrown) }));
       if (answer.status === 200) return await use(api);
       const waiting = answer.text.match(/^\[-\]\S+/gm)?.join(', ') ?? answer.text.slice(0, 200);
       if (performance.now() > endMs) stop(`it is not ready after ${readyWithinMs / 1000} s: ${waiting}`);
+      await sleep(100, undefined, { signal });
     }
   } catch (thrown) {
     signal.throwIfAborted();

@@ -49,7 +49,9 @@ export const changesLine = v.union([
 ]);
 
 export type Finding =
-  { readonly change: Change; readonly value: Buffer | undefined } | { readonly tick: Tick } | { readonly span: Span };
+  | { readonly change: Change; readonly value: Buffer | undefined }
+  | { readonly tick: Tick }
+  | { readonly span: Span };
 
 /** A source of changes, newest first. A deletion has no `read`. */
 export interface Changes {

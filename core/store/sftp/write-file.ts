@@ -48,8 +48,8 @@ export async function writeFile(
     requireRoom(await raced(roomOnServer(place), signal), { bytes: expectedBytes }, (why) => storeFull(place.url, why));
     const sizeBytes = await raced(writeAll(connection, handle, source.bytes()), signal);
     // Let the server hash the file while its disk syncs.
+    // Cannot reject unobserved: it never rejects.
     const digesting =
-      // Cannot reject unobserved: it never rejects.
       sizeBytes < worthAskingBytes ? undefined : digestThere(connection, { path: part, sizeBytes }, signal);
     await raced(connection.sync(handle) ?? Promise.resolve(), signal);
     const sha256 = await digesting;

@@ -87,6 +87,6 @@ function assertScriptUsable(node: string, { ssh = [], output }: WorkersFlags, { 
   const next = 'kubectl etcd certs workers --script NODE | ssh root@NODE sh';
   const wrong = (what: string) => wrongUsage({ reason: 'wrong-usage', what, next });
   if (ssh.length > 0 || output !== undefined) throw wrong('--script cannot be combined with --ssh or --output');
-  if (!v.is(nodeName, node)) throw wrong(`"${node}" is not a node name`);
+  if (!v.safeParse(nodeName, node).success) throw wrong(`"${node}" is not a node name`);
   if (terminal.isTerminal) throw wrong('the script contains a private key, so it is not printed to a terminal');
 }

@@ -2,7 +2,7 @@
 import { Readable } from 'node:stream';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { parseCertificates } from '../../../core/certificates/authority.ts';
-import { Failure, orFailure, refusal } from '../../../core/failure.ts';
+import { type Failure, orFailure, refusal } from '../../../core/failure.ts';
 import { certificatesPath, kubeletsReply } from '../../../core/protocol/certificates.ts';
 import { shell } from '../../../core/shell.ts';
 import type { Reach } from '../../connect/agent/reach.ts';

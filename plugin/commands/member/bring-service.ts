@@ -93,10 +93,12 @@ export async function bringService(bringing: Bringing): Promise<string | undefin
 
 /** The machines of an external etcd learn of a new node from the other agents, which takes a few seconds. */
 async function untilKnown(node: string, reach: Reach, signal: AbortSignal): Promise<void> {
-  for (const endMs = performance.now() + 20_000; performance.now() < endMs; await sleep(500, undefined, { signal })) {
+  const endMs = performance.now() + 20_000;
+  while (performance.now() < endMs) {
     const states = [...(await askEach(reach, { target: accessPath.state, schema: accessState }, signal)).values()];
     const knows = ({ register }: AccessState) => presentNodes(register).some(({ name }) => name === node);
     if (states.every((state) => state instanceof Failure || knows(state))) return;
+    await sleep(500, undefined, { signal });
   }
 }
 

@@ -64,7 +64,7 @@ async function runFileSteps(plan: Plan, way: 'apply' | 'undo'): Promise<void> {
   const context = { root: new HostRoot(root), node: 'cp1', operation: plan.id, progress: () => undefined };
   const steps = allSteps(plan).filter(({ does }) => /^(stage|issue|exchange)-/.test(does.kind));
   for (const { does } of way === 'apply' ? steps : steps.toReversed())
-    for (const _ of [1, 2]) await driverOf(does)[way](context as unknown as StepContext);
+    for (let round = 0; round < 2; round += 1) await driverOf(does)[way](context as unknown as StepContext);
 }
 
 const adviceFor = (inspection: Inspection) => [
