@@ -61,7 +61,8 @@ function unobservedIn(file: ts.SourceFile, types: ts.TypeChecker): Call[] {
     const later = pauses.filter((pause) => pause.pos >= call.end && functionAround(pause) === around);
     const range = later.length === 0 || cannotReject(call) ? undefined : unobservedRange(call, nodes);
     if (range === undefined || !later.some(({ pos, end }) => pos >= range[0] && end <= range[1])) return false;
-    if (ts.findAncestor(call, ts.isStatement)?.getFullText().trimStart().startsWith(exception) === true) return false;
+    const statement = ts.findAncestor(call, ts.isStatement) ?? call;
+    if (file.text.slice(statement.pos, statement.getStart()).includes(exception)) return false;
     return types.getTypeAtLocation(call).getSymbol()?.name === 'Promise';
   });
 }

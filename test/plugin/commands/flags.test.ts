@@ -62,8 +62,8 @@ test('a flag that is a list in one command is a list in all', () => {
   const all = leaves.flatMap(({ path, command }) => flagsOf(command).map((flag) => ({ path, flag })));
   const lists = new Set(all.filter(({ flag }) => flag.isList).map(({ flag }) => flag.long));
   const single = all.filter(({ flag }) => lists.has(flag.long) && !flag.isList);
-  // This command sets up exactly one machine.
-  expect(single.map(({ path, flag }) => `${path} ${flag.long}`)).toEqual(['member replace --ssh']);
+  // These commands set up exactly one machine.
+  expect(single.map(({ path, flag }) => `${path} ${flag.long}`)).toEqual(['member add --ssh', 'member replace --ssh']);
   expect([...lists]).toEqual(expect.arrayContaining(['--dead', '--nodes', '--ssh', '--identity', '--encrypt-to']));
 });
 
