@@ -43,7 +43,10 @@ export function nodesByRole(asked: AskedPart, { known, nodeStates, unreached }: 
     nodeStates.some(({ etcd }) => etcd?.name === name) ||
     known.some((node) => node.name === name);
   const isExternal = apiServerNodes.length > 0 || (members.length > 0 && nodeStates.every(runsOnlyEtcd));
-  const isKnown = isExternal && members.length > 0 && members.every(isPlaced);
+  // Law 6: a lone member may have been wiped, and a minority may have missed new members, so their lists prove nothing.
+  const witnesses = nodeStates.filter((each) => (each.members?.length ?? 0) > 1).length;
+  const isCurrent = witnesses > new Set(members.map(({ id }) => id)).size / 2;
+  const isKnown = isExternal && isCurrent && members.every(isPlaced);
   const silent = [...unreached].filter(([node]) => isKnown && !hasMember(node));
   const apart = new Set([...apiServerNodes.map(({ node }) => node), ...silent.map(([node]) => node)]);
   if (apiServerNodes.length > 0 && apiServerNodes.length === nodeStates.length && unreached.size === 0)

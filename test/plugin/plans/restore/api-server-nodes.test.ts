@@ -72,6 +72,17 @@ describe('nodesByRole', () => {
     expect(roles.asked.dead).toEqual(['api9']);
   });
 
+  test.each([
+    ['a member that was wiped and runs alone', 1],
+    ['one member of three', 3],
+  ])('does not take the list of %s as proof that a dead node has no member', (_, listed) => {
+    const own = onlyEtcd(nodeStateOf('cp1'));
+    const nodeStates = [{ ...own, members: own.members?.slice(0, listed) }, onlyApiServer('api8')];
+    const dead = ['cp2', 'cp3', 'api9'];
+    const roles = nodesByRole({ nodes: undefined, dead }, { known: all, nodeStates, unreached: silent(...dead) });
+    expect(roles.asked.dead).toEqual(dead);
+  });
+
   test('refuses while the etcd machines have no agents', () => {
     const surveyed = { known: all.slice(3, 4), nodeStates: [onlyApiServer('api8')], unreached: silent() };
     expect(() => nodesByRole({ nodes: undefined, dead: [] }, surveyed)).toThrow('have no agents yet');
