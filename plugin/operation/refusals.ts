@@ -75,3 +75,10 @@ export function refusedByEtcd(nodes: readonly Pick<NodeState, 'node' | 'silent'>
   }
   return undefined;
 }
+
+/** Law 6: restarted with this flag, a member drops its peers and serves alone. */
+export function leftoverForce({ node, etcd, members }: NodeState): Failure[] {
+  if (etcd?.initial?.forcesNewCluster !== true || members?.length === 1) return [];
+  const what = 'etcd still has --force-new-cluster, so it would leave the other members when it restarts';
+  return [refusal({ reason: 'setting-not-editable', node, what, next: `on ${node}, remove it from ${etcd.source}` })];
+}

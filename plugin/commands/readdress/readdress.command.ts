@@ -15,6 +15,7 @@ The machines must already have their new addresses. Without arguments, each node
   flags: {
     ...consentFlags,
     ...deadFlag('Nodes that are powered off for good'),
+    '--ignore-snapshots': "Without quorum, use the members' data even if a backup is newer",
     ...dryRunFlag,
     ...outputFlag('json or yaml'),
   },

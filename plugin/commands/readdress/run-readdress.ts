@@ -15,6 +15,8 @@ import { phaseTable } from '../../operation/phase-table.ts';
 import { inspectMoves, type Moving } from '../../plans/readdress/inspect-moves.ts';
 import { parseAddresses, type NodeMove } from '../../plans/readdress/moves.ts';
 import { planReaddress } from '../../plans/readdress/plan-readdress.ts';
+import { storedBackups } from '../../plans/recover/stored-backups.ts';
+import { unreadLines } from '../../plans/recover/unread.ts';
 import { checkConsentFlags } from '../../report/ask.ts';
 import { formatValue, parseOutputFormat } from '../../report/output.ts';
 import { Progress } from '../../report/progress.ts';
@@ -22,6 +24,7 @@ import { resumeOpen } from '../operation/resume-open.ts';
 
 export interface ReaddressFlags extends PlanFlags, ReachFlags {
   readonly dead: readonly string[];
+  readonly ignoreSnapshots?: boolean;
   readonly output?: string;
 }
 
@@ -46,7 +49,9 @@ export async function runReaddress(
     terminal.note(`Continuing ${interrupted}, which was interrupted`);
     if (await resumeOpen(reach, { id: interrupted, flags: { ...flags, dead: [] }, context })) return exitCode.done;
   }
-  const moving = await inspectMoves(reach, { given, dead: flags.dead }, signal);
+  const { dead, ignoreSnapshots = false } = flags;
+  const backupsOf = (answering: Reach) => storedBackups({ flags, context, open: () => Promise.resolve(answering) });
+  const moving = await inspectMoves(reach, { given, dead, ignoreSnapshots, backupsOf }, signal);
   progress.end();
   if (moving === undefined) {
     const nothing = "Nothing to move: on the nodes that answer, etcd's addresses and its member list are right\n";
@@ -102,7 +107,7 @@ function planLines(plan: Plan, { nodeMoves, changes, recovery, members, serving 
   const restartsVoter = changes.some(({ node, restartsEtcd }) => restartsEtcd && serving.includes(node.name));
   const how =
     recovery !== undefined
-      ? `there is no quorum: ${recovery.survivor.name}, which has the newest data, starts alone, and the others copy from it`
+      ? `there is no quorum: ${recovery.survivor.name}, which has the newest readable data, starts alone, and the others copy from it`
       : restartsVoter && serving.length - 1 <= members.length / 2
         ? 'every member keeps its data; etcd is down while a member restarts'
         : 'one node at a time; every member keeps its data';
@@ -113,6 +118,7 @@ function planLines(plan: Plan, { nodeMoves, changes, recovery, members, serving 
   return [
     moves.length === 0 ? "Update etcd's member list to the configured addresses" : `Move ${moves.join(', ')}`,
     `  ${how}`,
+    ...unreadLines(recovery?.here ?? []).map((line) => `  ${line}`),
     ...(recovery?.raise.why === undefined ? [] : [`  writes may be lost; ${recovery.raise.why}`]),
     '',
     ...phaseTable(plan).map((line) => `  ${line}`),

@@ -9,6 +9,7 @@ import type { Inspection } from '../../inspect/inspection.ts';
 import { isUnusable, judge } from '../../inspect/judge-certificates.ts';
 import type { RenewScope } from '../../inspect/renew-command.ts';
 import type { OperationInspection } from '../../operation/inspect-for-operation.ts';
+import { leftoverForce } from '../../operation/refusals.ts';
 import type { ExtendedAuthority } from './extended-authorities.ts';
 import { renewedControlPlane, type RenewedControlPlane } from './renewed-control-plane.ts';
 import { renewedPairs, type RenewedPairs } from './renewed-pairs.ts';
@@ -90,6 +91,8 @@ function renewedNode(node: ReachedNode, nodeState: NodeState, { all, extended = 
       node: name,
       why: noEtcd?.why,
     });
+  const [forced] = leftoverForce(nodeState);
+  if (forced !== undefined) throw forced;
   const controlPlane = all === true ? renewedControlPlane(node, inspection.nowMs) : undefined;
   assertRestartable(node, nodeState, {
     startsKubelet: (controlPlane?.kubeletFiles.length ?? 0) > 0,

@@ -7,6 +7,7 @@ import { settingNames, type MemberSettings, type SettingName } from '../../../co
 import { nameOf, type Facts, type SeenMember } from '../../inspect/facts.ts';
 import type { OperationInspection } from '../../operation/inspect-for-operation.ts';
 import { formatSize } from '../../report/units.ts';
+import { leftoverForce } from '../../operation/refusals.ts';
 import { configSetWords, valueInEffect, type Changes } from './settings.ts';
 
 export interface ConfiguredMember {
@@ -132,13 +133,8 @@ function assertEditable({ node, nodeState, differing }: ConfiguredMember, change
       node,
       next: 'kubectl etcd doctor',
     });
-  if (nodeState.etcd?.initial?.forcesNewCluster === true)
-    throw refusal({
-      reason: 'setting-not-editable',
-      what: 'etcd still has --force-new-cluster, so it would leave the other members when it restarts',
-      node,
-      next: 'kubectl etcd doctor',
-    });
+  const [forced] = leftoverForce(nodeState);
+  if (forced !== undefined) throw forced;
   const why = nodeState.etcdFlagsFixed ?? differing.map((name) => fixed[name]).find((each) => each !== undefined);
   if (why === undefined) return;
   const edits = differing.map((name) =>

@@ -28,11 +28,12 @@ export function planStart({ id, now, by, cluster, own, nodeStates }: StartFacts)
   ];
   if (reasons.length > 0) throw combineRefusals('the member cannot be started', reasons);
   const workloads = own.workloads.filter(isEtcd).map((each) => withOwnAside(id, each));
-  // With this flag the member would leave the others, and split the cluster.
-  const edit = etcd?.initial?.forcesNewCluster === true ? { etcdFlags: { 'force-new-cluster': null } } : {};
+  // With this flag the member would leave the others and split the cluster, so a rollback leaves it stopped.
+  const isForced = etcd?.initial?.forcesNewCluster === true;
+  const edit = isForced ? { etcdFlags: { 'force-new-cluster': null } } : {};
   const phase = (name: string, what: string, does: Step) => phaseOf(name, what, [{ node, does }], touchesNode);
   const phases = [
-    phase('stop-etcd', 'etcd, if it hangs', { kind: 'stop', workloads, graceSeconds, startsAgain: true }),
+    phase('stop-etcd', 'etcd, if it hangs', { kind: 'stop', workloads, graceSeconds, startsAgain: !isForced }),
     ...(denied === undefined
       ? []
       : [phase('own-data', `give its files back to user ${denied.uid}`, { kind: 'own-data', ...denied })]),

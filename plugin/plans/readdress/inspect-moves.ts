@@ -7,9 +7,15 @@ import { detailsPath, nodeDetails, type NodeDetails } from '../../../core/protoc
 import { hostOf, isLoopback } from '../../../core/url.ts';
 import { askAgent, askEach } from '../../connect/agent/ask-agents.ts';
 import { nodeNamed, type Reach } from '../../connect/agent/reach.ts';
-import { combineRefusals, foundInTheWay, openOperation, unknownVersion } from '../../operation/refusals.ts';
+import {
+  combineRefusals,
+  foundInTheWay,
+  openOperation,
+  unknownVersion,
+  leftoverForce,
+} from '../../operation/refusals.ts';
 import { inspectMembers } from '../member/membership.ts';
-import { safetySnapshots } from '../recover/newer-snapshot.ts';
+import { safetySnapshots, type KnownSnapshot } from '../recover/newer-snapshot.ts';
 import { recoverable } from '../recover/refusals.ts';
 import { inspectUntilRead } from '../recover/unread.ts';
 import { readyNode, type ReadyNode } from '../restore/ready-node.ts';
@@ -22,13 +28,20 @@ export type Moving = Omit<ReaddressFacts, 'id' | 'now' | 'by' | 'cluster'> & {
   readonly nodeMoves: readonly NodeMove[];
 };
 
+interface AskedMoves {
+  readonly given: ReadonlyMap<string, string>;
+  readonly dead: readonly string[];
+  readonly ignoreSnapshots: boolean;
+  readonly backupsOf: (answering: Reach) => Promise<KnownSnapshot[]>;
+}
+
 const readWithinMs = 15_000;
 const cannotStart = 'the nodes cannot be moved';
 
 /** @returns undefined if nothing has to change. @throws {Failure} exit code 5, with every reason. */
 export async function inspectMoves(
   reach: Reach,
-  { given, dead }: { readonly given: ReadonlyMap<string, string>; readonly dead: readonly string[] },
+  { given, dead, ignoreSnapshots, backupsOf }: AskedMoves,
   signal: AbortSignal,
 ): Promise<Moving | undefined> {
   const inspect = async () => inspectMembers(reach, signal);
@@ -101,20 +114,23 @@ export async function inspectMoves(
     if (holder !== undefined && !own.some((each) => each.node === holder)) reasons.push(taken(node, to, holder));
   }
   for (const { node } of changes) reasons.push(...foundInTheWay(node.name, node.nodeState.obstacles));
+  for (const { node, restartsEtcd } of changing)
+    if (restartsEtcd && !needsRecovery) reasons.push(...leftoverForce(node.nodeState));
   for (const change of changing)
     if (!needsRecovery && (!change.node.places.hasMember || memberOf(change, members) === undefined))
       reasons.push(noMember(change.node.name));
   if (reasons.length > 0) throw combineRefusals(cannotStart, reasons);
   const live = [...views.values()].flatMap((view) => view.members.filter(({ id }) => id !== view.memberId));
+  const backups = needsRecovery && !ignoreSnapshots ? await backupsOf(answering) : [];
   const looked = {
     known: reach.nodes,
     nodeStates,
     unreached,
     live,
-    snapshots: safetySnapshots(nodeStates),
+    snapshots: [...safetySnapshots(nodeStates), ...backups],
     now: new Date(),
   };
-  const recovery = needsRecovery ? recoverable({ from: undefined, dead }, looked) : undefined;
+  const recovery = needsRecovery ? recoverable({ from: undefined, dead, ignoreSnapshots }, looked) : undefined;
   return {
     changes,
     members,

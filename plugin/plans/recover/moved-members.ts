@@ -1,6 +1,7 @@
 import { Failure, refusal } from '../../../core/failure.ts';
 import type { NodeState } from '../../../core/operation/messages.ts';
 import { detailsPath, nodeDetails } from '../../../core/protocol/inspection.ts';
+import { hostOf } from '../../../core/url.ts';
 import { askEach } from '../../connect/agent/ask-agents.ts';
 import type { Reach } from '../../connect/agent/reach.ts';
 import { isSameUrls, wantedPeerUrls } from '../readdress/moves.ts';
@@ -26,6 +27,14 @@ export async function refuseHalfMoved(
     signal,
   )) {
     if (details instanceof Failure) throw details;
+    const absent = details.etcd?.peerUrls.find((url) => details.lostAddresses?.missing.includes(hostOf(url)));
+    if (absent !== undefined)
+      throw refusal({
+        reason: 'address-missing',
+        node,
+        what: `etcd is configured for ${absent}, which is neither in its member list nor an address of this node`,
+        next: `on ${node}, correct --initial-advertise-peer-urls in ${details.etcd?.source ?? ''}`,
+      });
     const peer = details.certificates.find(({ role }) => role === 'etcd-peer');
     const lacking = peer?.facts?.notCovered ?? [];
     if (lacking.length > 0)
