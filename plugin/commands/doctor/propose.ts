@@ -20,6 +20,17 @@ const disarm: Remedy = { args: ['alarm', 'disarm'], unconfirmed: true };
 const rejoinAsAdvised: Proposer = ({ where, commands }) =>
   where.filter((node) => commands.includes(`kubectl etcd member rejoin ${node}`)).map(rejoin);
 
+/** The majority need not have the newer data: two members may have been restored from an old snapshot. */
+const rejoinOutvoted: Proposer = (finding, inspection, dead) => {
+  const revisionOf = ({ details }: ReachedNode) => details.member?.status.revision ?? 0;
+  return rejoinAsAdvised(finding, inspection, dead).map((remedy) => {
+    const own = reachedNodes(inspection).find(({ name }) => name === remedy.args.at(-1));
+    const others = reachedNodes(inspection).filter(({ name }) => name !== own?.name);
+    const isAhead = own !== undefined && others.every((other) => revisionOf(other) < revisionOf(own));
+    return isAhead ? { ...remedy, loses: `the revisions that only ${own.name} has` } : remedy;
+  });
+};
+
 const proposers: Readonly<Record<string, Proposer>> = {
   'quorum-lost': forQuorum,
   'quorum-unseen': forQuorum,
@@ -30,8 +41,8 @@ const proposers: Readonly<Record<string, Proposer>> = {
   ],
   'member-damaged': rejoinAsAdvised,
   'member-stays-behind': rejoinAsAdvised,
-  'hashes-differ': rejoinAsAdvised,
-  'revisions-differ': rejoinAsAdvised,
+  'hashes-differ': rejoinOutvoted,
+  'revisions-differ': rejoinOutvoted,
   fenced: rejoinAsAdvised,
   'cluster-of-its-own': ({ where }, inspection) =>
     nodesAt(where, inspection).map(({ name, details }) => {
@@ -97,5 +108,8 @@ function forOperation({ where }: Finding, inspection: Inspection): readonly Reme
   if (open.some(({ served }) => served === true)) return [resume];
   // Whoever began a restore may not be the one who runs this, and has perhaps changed their mind.
   if (first.id.startsWith('r-')) return [{ ...resume, loses: `everything newer than the snapshot: ${first.title}` }];
+  // The recovery may have begun from a member that is behind. After a rollback, doctor works out what it would lose.
+  if (first.id.startsWith('v-'))
+    return [rollback, { ...resume, loses: `any writes that its survivor lacks: ${first.title}` }];
   return [resume, rollback];
 }

@@ -25,7 +25,7 @@ export const addressLost: Rule = (inspection) => {
       ),
     ),
     ...(isCertain && moved.every(({ details }) => proposedMove(details) !== undefined)
-      ? { remedies: [remedy(inspection, words)] }
+      ? { remedies: [readdress(inspection, words)] }
       : {}),
     commands: [isCertain ? command : `unless NAT forwards that address to the machine: ${command}`],
   };
@@ -53,13 +53,17 @@ export const memberListOutdated: Rule = (inspection) => {
         `${name}: ${storedPeerUrls.join(', ')} in the data, ${etcd?.peerUrls.join(', ') ?? ''} in the configuration`,
     ),
     commands: ['kubectl etcd readdress'],
-    remedies: [remedy(inspection, [])],
+    remedies: [readdress(inspection, [])],
   };
 };
 
 /** Every acknowledged write is on a majority of the members, so a majority with readable data loses none. */
-function remedy(inspection: Inspection, words: readonly string[]): Remedy {
-  const readable = reachedNodes(inspection).filter(({ details }) => details.storedPeerUrls !== undefined);
+export function readdress(inspection: Inspection, words: readonly string[]): Remedy {
+  const isDamaged = (node: string) =>
+    inspection.nodes.some(({ name, state }) => name === node && state?.noRaft !== undefined);
+  const readable = reachedNodes(inspection).filter(
+    ({ name, details }) => details.storedPeerUrls !== undefined && !isDamaged(name),
+  );
   const isSafe =
     factsOf(inspection).quorum === 'kept' ||
     inspection.nodes.length === 1 ||

@@ -6,6 +6,7 @@ import { hostAndPort, isLoopback } from '../../../../core/url.ts';
 import { reachedNodes, factsOf, nameOf, quorumLeft, type ReachedNode, type Facts } from '../../../inspect/facts.ts';
 import type { Inspection } from '../../../inspect/inspection.ts';
 import type { Rule, Findings } from '../finding.ts';
+import { readdress } from './addresses.ts';
 import { safety } from './quorum.ts';
 
 /** A wiped node whose manifest lists only itself starts an empty cluster, which its API server then serves. */
@@ -171,7 +172,7 @@ export const addressesDiffer: Rule = (inspection) => {
       where: [name],
       evidence: [`listed: ${known}`, `${etcd.source}: ${wanted}`],
       commands: [shell`kubectl etcd logs ${name}`, 'kubectl etcd readdress'],
-      remedies: [{ args: ['readdress'] }],
+      remedies: [readdress(inspection, [])],
     };
   });
 };

@@ -4,7 +4,7 @@ import type { NodeState } from '../../../../core/operation/messages.ts';
 import { diagnose } from '../../../../plugin/commands/doctor/diagnose.ts';
 import { withRemedies } from '../../../../plugin/commands/doctor/propose.ts';
 import { byLoss } from '../../../../plugin/commands/doctor/remedy.ts';
-import { agentSilent, details, exits, inspected, listed, type Change } from './inspections.ts';
+import { agentSilent, details, exits, inspected, listed, member, type Change } from './inspections.ts';
 
 type Node = readonly [Change | undefined, NodeState?];
 
@@ -74,6 +74,30 @@ test('names a sound database when no member can start', () => {
   const noRaft = { reason: 'wal-damaged', what: 'the write-ahead log is damaged' };
   const [finding] = findingsOf([damaged(0), damaged(1), [exits('x'), stateOf(2, { noRaft, remains })]]);
   expect(finding?.commands.join('\n')).toMatch(/sound up to revision 88.*restore \/var\/lib\/etcd\/member\/snap\/db/);
+});
+
+test('rolls an interrupted recovery back, and names what resuming it may lose', () => {
+  const openOperation = { id: 'v-7kq2m', title: 'recover from cp3', by: 'anna', undoing: false };
+  const { remedies } =
+    findingsOf([[{ openOperation }], well, well]).find(({ rule }) => rule === 'operation-open') ?? {};
+  expect(remedies?.map(({ args, loses }) => [args[1], loses !== undefined])).toEqual([
+    ['rollback', false],
+    ['resume', true],
+  ]);
+});
+
+test.each([
+  [-5, false],
+  [5, true],
+])('rejoining an outvoted member that is %d revisions ahead is a loss: %s', (ahead, isLoss) => {
+  const holding = (at: number, revision: number): Node => [
+    { member: member(at, ['cp1', 'cp2', 'cp3'], { revision, raftIndex: 5000, raftAppliedIndex: 5000 }) },
+  ];
+  const findings = findingsOf([holding(0, 900), holding(1, 900), holding(2, 900 + ahead)]);
+  const { remedies } = findings.find(({ rule }) => rule === 'revisions-differ') ?? {};
+  expect(remedies?.map(({ args, loses }) => [args.join(' '), loses !== undefined])).toEqual([
+    ['member rejoin cp3', isLoss],
+  ]);
 });
 
 test('ranks lossless remedies first, then by what they keep', () => {
