@@ -49,6 +49,21 @@ test('refuses a prefix that covers a vital key', async () => {
   expect(await keysUnder(reports)).toHaveLength(3);
 });
 
+test('refuses a name that two definitions share', async () => {
+  for (const group of ['one.io', 'two.io']) {
+    const spec = { group, names: { plural: 'backups' } };
+    const definition = { apiVersion: 'apiextensions.k8s.io/v1', kind: 'CustomResourceDefinition', spec };
+    await etcd
+      .put(`/registry/apiextensions.k8s.io/customresourcedefinitions/backups.${group}`)
+      .value(JSON.stringify(definition));
+    await etcd.put(`/registry/${group}/backups/a/b`).value(report('2020-01-01T00:00:00Z'));
+  }
+  const refused = await del('backups -A');
+  for (const group of ['apiextensions.k8s.io', 'two.io']) await etcd.delete().prefix(`/registry/${group}/`);
+  expect(refused).toMatchObject({ code: 2, stderr: expect.stringContaining('backups.one.io, backups.two.io') });
+  expect(await etcd.delete().prefix('/registry/one.io/')).toMatchObject({ deleted: '1' });
+});
+
 test('keeps keys that were written after they were counted', async () => {
   let revision = 0;
   for (const name of 'abde') revision = Number((await etcd.put(`/race/${name}`).value('old')).header.revision);

@@ -39,13 +39,18 @@ export async function customResourceMeant(
   typed: string,
   prefix: string,
 ): Promise<string | undefined> {
+  for await (const resource of customResourcesMeant(reader, typed, prefix)) return resource;
+  return undefined;
+}
+
+/** Every defined resource that the name may stand for. Several CRDs can share a name, such as `backups`. */
+export async function* customResourcesMeant(reader: KeyReader, typed: string, prefix: string): AsyncGenerator<string> {
   const [word = '', ...group] = typed.toLowerCase().split('.');
   for await (const { value } of reader.keysWithValues([`${prefix}/apiextensions.k8s.io/customresourcedefinitions/`])) {
     const { names = [], group: ownGroup, resource } = namesOfDefinition(decodeObject(value)) ?? {};
     if (names.includes(word) && (group.length === 0 || group.join('.') === ownGroup) && resource !== typed)
-      return resource;
+      yield resource ?? typed;
   }
-  return undefined;
 }
 
 /** The resource that a CRD defines, and the names that kubectl takes for it. */

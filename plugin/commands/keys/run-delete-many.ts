@@ -14,7 +14,7 @@ import { runCompact } from '../compact/run-compact.ts';
 import { runDefrag } from '../defrag/run-defrag.ts';
 import { fromSoundMember } from '../snapshot/save/from-sound-member.ts';
 import { saveSnapshot } from '../snapshot/save/save.ts';
-import { knownResource } from './custom-resources.ts';
+import { customResourcesMeant, knownResource } from './custom-resources.ts';
 import { LiveKeys } from './live-keys.ts';
 import { batchesOf, measure, type Measured, type Selection } from './many-keys.ts';
 import { keyBytes } from './reader.ts';
@@ -90,6 +90,7 @@ function checkArguments({ what, name, flags }: Options): void {
 async function prefixesOf({ what, flags }: Options, reader: LiveKeys): Promise<readonly string[]> {
   if (flags.prefix === true) return [keyBytes(what)];
   const typed = (await knownResource(reader, what, flags.etcdPrefix)) ?? (await groupless(what, flags, reader));
+  if (typed !== what) assertOneGroup(what, await Array.fromAsync(customResourcesMeant(reader, what, flags.etcdPrefix)));
   const namespace = flags.allNamespaces === true ? undefined : (flags.namespace ?? 'default');
   return keyPrefixesOf({ typed, namespace, prefix: flags.etcdPrefix });
 }
@@ -101,9 +102,14 @@ async function groupless(plural: string, { etcdPrefix }: DeleteFlags, reader: Li
     const [group = '', resource] = key.slice(etcdPrefix.length + 1).split('/', 2);
     if (resource === plural && group.includes('.')) groups.add(`${plural}.${group}`);
   }
-  if (groups.size < 2) return [...groups][0] ?? plural;
-  const next = `name one: ${[...groups].join(', ')}`;
-  throw wrongUsage({ reason: 'wrong-usage', what: `${plural} exists in several groups`, next });
+  assertOneGroup(plural, [...groups]);
+  return [...groups][0] ?? plural;
+}
+
+function assertOneGroup(typed: string, resources: readonly string[]): void {
+  const next = `name one: ${resources.join(', ')}`;
+  if (resources.length > 1)
+    throw wrongUsage({ reason: 'wrong-usage', what: `${typed} exists in several groups`, next });
 }
 
 function describe({ what, flags: { prefix, allNamespaces, namespace = 'default', olderThan } }: Options): string {
