@@ -8,6 +8,8 @@ export interface DonorUse {
   readonly name: string;
   /** `proven`: the log shows that it has the same history. `unproven`: it may fill gaps, but only with guesses. */
   readonly use: 'proven' | 'unproven' | 'other-history';
+  /** The revision of its last change. */
+  readonly revision: number;
 }
 
 export interface Evidence {
@@ -40,7 +42,8 @@ export async function gatherEvidence(options: {
     const donor = await readDatabase(source, { records, bit: 4 ** (at + 1), onBytes });
     let offered = merged(records, numbersFrom(first, records.count));
     const use = useOf(records, { offered, changes, log });
-    donors.push({ name: source.name, use });
+    const newest = offered.findLast((id) => (records.get(id).flags & doubts) === 0);
+    donors.push({ name: source.name, use, revision: newest === undefined ? 0 : records.mainOf(newest) });
     if (use === 'other-history') continue;
     if (use === 'proven') trees.push(...donor.trees);
     else {

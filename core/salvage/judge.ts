@@ -69,6 +69,8 @@ function verdictOn(key: number, replay: Replay): Verdict | undefined {
 function doubtAboutAll({ remains, evidence, log, replay, isAltered }: Outcome): string | undefined {
   const { own } = evidence;
   const tree = own?.trees[0];
+  const ahead = evidence.donors.find(({ use, revision }) => use === 'unproven' && revision > replay.state.revision);
+  if (ahead !== undefined) return `${ahead.name} has later revisions, up to ${ahead.revision}`;
   if (remains.log === undefined) {
     if (own?.isLastCommit !== true || tree === undefined || hasLostEnd(tree))
       return "the database's newest changes may be on a damaged page";

@@ -49,6 +49,9 @@ test('a database without its log gives a snapshot that is marked as incomplete',
 test('refuses to overwrite the original, an inexact result with --exact, and a file without keys', async () => {
   writeFileSync(join(work, 'text'), 'no database\n');
   expect((await plugin('salvage', 'damaged.db', '--to', 'damaged.db', '--overwrite')).code).toBe(5);
+  const [database, onto] = [scene.database('n1'), (file: string) => ['--to', file, '--overwrite']];
+  expect((await plugin('salvage', join(database, '../../wal'), ...onto(database))).code).toBe(5);
+  expect((await plugin('salvage', 'damaged.db', '--fill-from', 'partial.db', ...onto('partial.db'))).code).toBe(5);
   expect((await plugin('salvage', 'damaged.db', '--to', 'exact.db', '--exact')).code).toBe(5);
   expect(existsSync(join(work, 'exact.db'))).toBe(false);
   expect((await plugin('salvage', 'text')).stderr).toContain('nothing to salvage');

@@ -21,7 +21,7 @@ import { once } from '../../snapshot-source/store/reach-store.ts';
 import { runRestore } from '../restore/run-restore.ts';
 import { manifestOf } from '../snapshot/run-import.ts';
 import { requireFree } from '../snapshot/save/save.ts';
-import { localRemains, remainsOfNode } from './find-remains.ts';
+import { localRemains, memberFolder, remainsOfNode } from './find-remains.ts';
 import { objectNameOf, reportText } from './show-report.ts';
 
 export interface SalvageFlags extends PlanFlags, IdentityFlags {
@@ -56,7 +56,7 @@ export async function runSalvage(
   const isKept = !dryRun && (flags.to !== undefined || !restore);
   const target = flags.to ?? `salvaged-${formatStamp(new Date())}.db`;
   // The originals are never replaced, even with --overwrite.
-  if (isKept) await requireFree(target, replace && !(await isInside(target, source)));
+  if (isKept) await requireFree(target, replace && !(await isOriginal(target, source, flags.fillFrom ?? [])));
 
   const remains =
     source === undefined ? await remainsOfNode(await open(), flags.node, parts) : await localRemains(source, parts);
@@ -106,10 +106,11 @@ function showPhases(progress: Progress): (phase: string, doneBytes: number) => v
   };
 }
 
-/** Whether an existing file is the source, or lies within it. */
-async function isInside(file: string, source: string | undefined): Promise<boolean> {
-  const [real, root] = await Promise.all([file, source ?? ''].map((path) => realpath(path).catch(() => undefined)));
-  return source !== undefined && root !== undefined && `${real}${sep}`.startsWith(`${root}${sep}`);
+/** Whether an existing file is one of the inputs, or lies within one. */
+async function isOriginal(file: string, source: string | undefined, donors: readonly string[]): Promise<boolean> {
+  const inputs = source === undefined ? donors : [source, (await memberFolder(source)) ?? source, ...donors];
+  const [real, ...roots] = await Promise.all([file, ...inputs].map((path) => realpath(path).catch(() => undefined)));
+  return roots.some((root) => root !== undefined && `${real}${sep}`.startsWith(`${root}${sep}`));
 }
 
 /** Writes the snapshot, verifies it, and marks it as salvaged in its manifest. */

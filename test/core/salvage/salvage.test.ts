@@ -1,5 +1,7 @@
 import { afterAll, beforeAll, describe, expect, test } from '@jest/globals';
 import { mkdtempSync, rmSync } from 'node:fs';
+import { inMemory } from '../../../core/files/source.ts';
+import { salvage } from '../../../core/salvage/salvage.ts';
 import { logInjuries } from './injuries.ts';
 import { filesOf, kinds, salvaged, tryInjury } from './try-injury.ts';
 import { restoredContent, seeded, work, type Worked } from './workload.ts';
@@ -34,6 +36,18 @@ describe.each([
     expect((await salvaged(worked, files)).report.counts.exact).toBe(0);
     const { report } = await salvaged(worked, files, worked.older.slice(-1));
     expect(report).toMatchObject({ isExact: true, counts: { exact: worked.truth.kvs.length } });
+  });
+
+  test('an old database is not called exact beside a newer copy', async () => {
+    const database = inMemory('db', worked.older.at(-1) ?? Buffer.alloc(0));
+    expect((await salvage({ name: 'data', database, log: undefined, donors: [] })).report.isExact).toBe(true);
+    const { report } = await salvage({
+      name: 'data',
+      database,
+      log: undefined,
+      donors: [inMemory('cp2', worked.database)],
+    });
+    expect(report).toMatchObject({ isExact: false, warnings: [expect.stringContaining('cp2 has later revisions')] });
   });
 
   // The usual tier takes every third kind, and the two versions take different ones.
