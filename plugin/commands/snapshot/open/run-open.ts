@@ -1,6 +1,7 @@
 import { spawn } from 'node:child_process';
 import { once } from 'node:events';
 import { writeFile } from 'node:fs/promises';
+import { basename } from 'node:path';
 import { openEvent, openPath, type OpenEvent } from '../../../../core/backup/open-messages.ts';
 import { defined } from '../../../../core/defined.ts';
 import { exitCode, Failure, messageOf, wrongUsage, type ExitCode } from '../../../../core/failure.ts';
@@ -113,11 +114,23 @@ function kubeconfigText(server: string, { token, authority }: Record<'token' | '
   return formatValue(config, 'yaml');
 }
 
-async function runShell(kubeconfig: string, { environment, signal }: CommandContext): Promise<void> {
+/** Startup files often set KUBECONFIG, which would point kubectl at the real cluster again. */
+const withoutStartupFiles = new Map([
+  ['bash', ['--norc']],
+  ['zsh', ['-f']],
+  ['fish', ['--no-config']],
+  ['sh', []],
+  ['dash', []],
+]);
+
+async function runShell(kubeconfig: string, { environment, signal, terminal }: CommandContext): Promise<void> {
   const program = environment['SHELL'] || environment['ComSpec'] || '/bin/sh';
-  const env = { ...environment, KUBECONFIG: kubeconfig };
+  const flags = withoutStartupFiles.get(basename(program));
+  if (flags === undefined)
+    terminal.note(`warning: if the startup files of ${program} set KUBECONFIG, set it back to ${kubeconfig}`);
+  const env = { ...environment, KUBECONFIG: kubeconfig, ENV: undefined, PS1: '(snapshot) $ ' };
   // An interactive shell ignores SIGTERM.
-  const child = spawn(program, { env, stdio: 'inherit', signal, killSignal: 'SIGHUP' });
+  const child = spawn(program, flags ?? [], { env, stdio: 'inherit', signal, killSignal: 'SIGHUP' });
   await once(child, 'exit').catch((cause: unknown) => {
     signal.throwIfAborted();
     const next = 'set SHELL to a shell that exists, or leave out --shell';
