@@ -120,9 +120,9 @@ describe('snapshots', () => {
   test('restores a piped archive of a data directory', async () => {
     const { stderr } = expectCode(await piped('member.tar.gz', 'restore', '-'), 5);
     const consent = /--yes --cluster-name \S+/.exec(stderr)?.[0].split(' ') ?? [];
-    expect(done(await piped('member.tar.gz', 'restore', '-', ...consent)).stderr).toContain('log has 3 entries');
+    expect(done(await piped('member.tar.gz', 'restore', '-', ...consent)).stderr).toContain('log was replayed');
     expect(etcdctl('get --prefix --keys-only /early') + etcdctl('get --prefix --keys-only /late')).toMatch(
-      /^\/early\s*$/,
+      /^\/early\s+\/late1\s+\/late2\s+\/late3\s*$/,
     );
   }, 120_000);
 
