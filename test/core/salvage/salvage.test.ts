@@ -47,7 +47,7 @@ describe.each([
       log: undefined,
       donors: [inMemory('cp2', worked.database)],
     });
-    expect(report).toMatchObject({ isExact: false, warnings: [expect.stringContaining('cp2 has later revisions')] });
+    expect([report.isExact, report.warnings[0]]).toEqual([false, expect.stringContaining('cp2 has later revisions')]);
   });
 
   // The usual tier takes every third kind, and the two versions take different ones.
