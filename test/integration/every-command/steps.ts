@@ -126,6 +126,7 @@ const operations: readonly Step[] = [
   ['certs kubeconfig', 5, /cannot issue a certificate for the API server/],
   ['certs workers', 1, /cannot list the nodes/],
   ['readdress --dry-run', 0, /Nothing to move/],
+  ['readdress --ssh 127.0.0.1:{closedPort} --dry-run', 1, /cannot reach .* by SSH/],
   ['recover --dry-run', 5, /quorum is not lost/],
   ['rebuild --snapshot now.db --ssh 127.0.0.1:{closedPort} --dry-run', 5, /no recovery bundle/],
   [`restore now.db ${yes}`, 0, /Restored/],
@@ -157,5 +158,6 @@ export const steps: readonly Step[] = [...reading, ...keys, ...snapshots, ...sto
 /** Lazily loaded parts that no step can reach, and why. The test only loads them. */
 export const onlyLoaded: Readonly<Record<string, string>> = {
   'agent/backup/open/relay.ts': 'needs a kube-apiserver; test/integration/snapshot-open.test.ts covers it',
+  'plugin/connect/etcd-machines.ts': 'needs agents in pods; test/e2e/restore.test.ts covers it',
   'agent/install/keep.ts': 'installs the agent on the machine that runs it; test/e2e/resident.test.ts covers it',
 };
