@@ -9,7 +9,7 @@ import { isSameUrls, wantedPeerUrls } from '../readdress/moves.ts';
 /**
  * Refuses if etcd's flags have a new address that its peer certificate lacks. The members would reject each other, and
  * only after the point of no return.
- * @throws {Failure} `address-not-certified`, exit code 5.
+ * @throws {Failure} `address-not-certified`, or `address-missing` for a flag that is stale; exit code 5.
  */
 export async function refuseHalfMoved(
   reach: Reach,
@@ -28,7 +28,8 @@ export async function refuseHalfMoved(
   )) {
     if (details instanceof Failure) throw details;
     const absent = details.etcd?.peerUrls.find((url) => details.lostAddresses?.missing.includes(hostOf(url)));
-    if (absent !== undefined)
+    // If etcd also listens there, the machine has moved, and the check of its listeners recommends `readdress`.
+    if (absent !== undefined && details.lostAddresses?.isListenedOn !== true)
       throw refusal({
         reason: 'address-missing',
         node,
