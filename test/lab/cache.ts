@@ -8,7 +8,7 @@ import { run } from './command.ts';
 import { withLock } from './lock.ts';
 import { removeTree } from './mounts.ts';
 import { elapsedSeconds, say } from './progress.ts';
-import { cacheDirectory, mark } from './where.ts';
+import { cacheDirectory } from './where.ts';
 
 /** The place where a cache entry is built. */
 export interface Workshop {
@@ -33,7 +33,7 @@ export async function cached(options: {
   await withLock({ path: join(cacheDirectory, '.locks', options.name), protects: options.what }, async () => {
     if (existsSync(path)) return;
     const part = `${path}.part`;
-    const cgroup = `${mark}-cache/${options.name}`;
+    const cgroup = `kubectl-etcd-lab-cache/${options.name}`;
     await endCgroup(cgroup);
     await removeTree(part);
     await mkdir(part, { recursive: true });

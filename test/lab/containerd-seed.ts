@@ -67,7 +67,7 @@ async function writeImages(
   }
   // This image never runs. It preloads the agent's bottom layer, so that nodes don't each unpack 130 MB.
   await writeImageArchive(join(directory, 'runtime.tar'), {
-    reference: `${registry}/${mark}/runtime:lab`,
+    reference: `${registry}/kubectl-etcd-lab/runtime:lab`,
     env,
     layers: [await runtimeLayer()],
   });

@@ -24,8 +24,8 @@ export async function bridgeOwner(): Promise<'nobody' | 'us' | { readonly other:
 }
 
 /**
- * @throws {Failure} `another-lab` if the bridge is not ours. Its addresses are fixed, so a machine can have only one
- * lab.
+ * @throws {Failure} `another-lab` if the bridge is not ours. Its addresses are fixed, so a network namespace can
+ * have only one lab.
  */
 export async function refuseAnotherLab(): Promise<void> {
   const owner = await bridgeOwner();

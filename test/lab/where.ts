@@ -1,5 +1,5 @@
-/** The lab's names, addresses and paths. The bridge and addresses are fixed, so a machine can have only one lab. */
-import { join, resolve } from 'node:path';
+/** The lab's names, addresses and paths. The bridge and addresses are fixed: one lab per network namespace. */
+import { basename, join, resolve } from 'node:path';
 
 export const checkout = resolve(import.meta.dirname, '../..');
 
@@ -9,14 +9,14 @@ export const cacheDirectory = resolve(process.env['KUBECTL_ETCD_CACHE'] ?? '/var
 /** The running lab's state and disks; `down` removes it. */
 export const labDirectory = resolve(process.env['KUBECTL_ETCD_LAB'] ?? '/var/lib/kubectl-etcd-lab');
 
+/** Marks the lab's links, network namespaces, cgroups and nspawn machines on the host. */
+export const mark = basename(labDirectory);
+
 /**
  * Kept outside the lab's directory, which gets deleted: a lock file that is removed while held no longer excludes
  * anyone.
  */
-export const machineLock = '/run/lock/kubectl-etcd-lab.lock';
-
-/** Marks our links, network namespaces, cgroups and nspawn machines on the host. */
-export const mark = 'kubectl-etcd-lab';
+export const machineLock = `/run/lock/${mark}.lock`;
 
 export const bridge = { name: 'labbr', address: '10.99.0.1', prefixLength: 24 } as const;
 export const apiServerPort = 6443;
