@@ -88,7 +88,7 @@ function goFields(source: string): Map<string, GoField> {
       const field = {
         json: json[0] ?? '',
         omitEmpty: json.includes('omitempty'),
-        // Go inlines an embedded struct that has no JSON name, with or without the word.
+        // Go inlines an embedded struct that has no JSON name, even without the `inline` tag.
         inline: json[0] === '' && !/\s/.test(declared),
         pointer: (declared.split(/\s+/).at(-1) ?? '').startsWith('*'),
       };

@@ -110,7 +110,7 @@ export class Backups {
     }
   }
 
-  /** Whether this node runs only an API server, and reaches the external etcd. */
+  /** Whether this node runs only an API server and can connect to the external etcd. */
   async isRemote(): Promise<boolean> {
     return (await readableMember(this.parts.etcd).catch(() => undefined))?.isRemote === true;
   }

@@ -109,7 +109,7 @@ async function pathsOf(
   return [...found].sort();
 }
 
-/** The host files that a container's flags name, and those that its admission configuration names in turn. */
+/** The host files referenced by a container's flags or by its admission configuration. */
 async function filesInFlags({ argv, hostPath }: PodContainer, root: HostRoot): Promise<string[]> {
   const flags = readFlags(argv[0]?.startsWith('-') === true ? argv : argv.slice(1));
   const named = [...flags].filter(([flag]) => namesFile.test(flag)).map(([, value]) => value);

@@ -9,7 +9,7 @@ export interface EtcdOnHost {
   readonly etcd: FoundEtcd;
   /** Host paths, for chooseCredentials. Absent if all clients use plain HTTP. */
   readonly tls: TlsFiles | undefined;
-  /** The options that etcd uses, wherever they are written. */
+  /** etcd's effective options, from all sources. */
   readonly inEffect?: EtcdOptions | undefined;
   /** Options that an edit of the unit's environment file would not change, and why. */
   readonly overridden?: ReadonlyMap<string, string> | undefined;

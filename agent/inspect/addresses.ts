@@ -27,7 +27,7 @@ export async function lostAddresses(etcd: FoundEtcd, root: HostRoot): Promise<No
   return { missing, unused, isListenedOn: await listensOnAny(missing, etcd, root) };
 }
 
-/** False for a container, which may have its own network. */
+/** Always false for a container, which may have its own network. */
 async function listensOnAny(addresses: readonly string[], etcd: FoundEtcd, root: HostRoot): Promise<boolean> {
   if (etcd.host === 'container') return false;
   const files = [etcd.source, etcd.environmentFile, etcd.configFile].filter((file) => file !== undefined);
@@ -38,7 +38,7 @@ async function listensOnAny(addresses: readonly string[], etcd: FoundEtcd, root:
 
 const foreignFiles = ['/etc/haproxy/haproxy.cfg', '/etc/keepalived/keepalived.conf'];
 
-/** Finds the files that name any of these addresses. */
+/** Finds the files that contain any of these addresses. */
 export async function findAddresses(
   addresses: readonly string[],
   { etcd, workloads }: Pick<NodeState, 'etcd' | 'workloads'>,

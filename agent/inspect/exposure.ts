@@ -8,7 +8,7 @@ import { isTrue } from '../host/options/options.ts';
 
 type Exposure = NonNullable<NodeDetails['exposure']>;
 
-/** Finds the ways to etcd's data that need no credentials. @param keyFiles host paths of private keys. */
+/** Finds ways to access etcd's data without credentials. @param keyFiles host paths of private keys. */
 export async function exposureOf(
   { etcd: { dataDir }, inEffect = new Map() }: EtcdOnHost,
   keyFiles: readonly string[],
@@ -28,7 +28,7 @@ export function openListeners(options: ReadonlyMap<string, string>): Exposure['l
     { serves: 'peers', prefix: 'peer-', flags: ['listen-peer-urls'] },
   ] as const;
   return sides.flatMap(({ serves, prefix, flags }) => {
-    // A trusted CA alone makes etcd demand a certificate.
+    // Setting a trusted CA is enough to make etcd require client certificates.
     const demands =
       isTrue(options.get(`${prefix}client-cert-auth`)) || (options.get(`${prefix}trusted-ca-file`) ?? '') !== '';
     return flags

@@ -1,4 +1,4 @@
-/** Whether etcd could start on a stopped member's files, and what is left of them if not. */
+/** Checks whether etcd could start on a stopped member's files and, if not, which of them are still readable. */
 import { lstat, readdir } from 'node:fs/promises';
 import { join, posix } from 'node:path';
 import { defined } from '../../core/defined.ts';
@@ -10,7 +10,7 @@ import { checkPages } from '../../core/snapshot/file/check-pages.ts';
 import { readLog, type MemberFiles } from '../etcd/member-files.ts';
 import type { HostRoot } from '../host/fs/root.ts';
 
-/** The survey must answer within 15 s. A database that takes longer to check counts as neither sound nor damaged. */
+/** The inspection must finish within 15 s. If checking the database takes longer than this, its state is unknown. */
 const checkedWithinMs = 6_000;
 
 /** Checks every page of the database. @returns undefined if that was not possible. */
@@ -36,13 +36,13 @@ export async function remainsOf(
   const revision = verdict !== undefined && 'summary' in verdict ? verdict.summary.revision : 0;
   const log = await readLog(files).catch(() => undefined);
   return defined({
-    // etcd creates an empty database where there is none.
+    // etcd creates an empty database if the file is missing.
     database: revision === 0 ? undefined : { file: posix.join(dataDir, 'member/snap/db'), revision },
     log: log && { clusterId: log.clusterId, last: log.last },
   });
 }
 
-/** Finds the files that the owner of the data directory may not use. Undefined if there are none. */
+/** Finds the files that the data directory's owner can't access. Undefined if there are none. */
 export async function findDenied(
   { dataDir, walDir }: Pick<FoundEtcd, 'dataDir' | 'walDir'>,
   root: HostRoot,

@@ -14,7 +14,7 @@ import { lockHolder } from '../host/fs/lock-holder.ts';
 import type { HostNode, HostRoot } from '../host/fs/root.ts';
 import { checkStoppedDatabase, databaseDamaged, findDenied, remainsOf } from './inspect-files.ts';
 
-/** Like `positionOf`, but a stopped member counts only if etcd could start on its files. */
+/** Like `positionOf`, but reports a stopped member's position only if etcd could start on its files. */
 export async function raftOf(
   etcd: Pick<FoundEtcd, 'dataDir' | 'walDir'>,
   status: StatusReply | undefined,
@@ -37,7 +37,7 @@ export async function raftOf(
   return { noRaft, ...denied, ...(Object.keys(remains).length === 0 ? {} : { remains }) };
 }
 
-/** How much of the cluster's log this member holds, from etcd, or from its files if it does not answer. */
+/** The member's position in the raft log. Asks etcd, or reads the member's files if etcd doesn't respond. */
 export async function positionOf(
   etcd: Pick<FoundEtcd, 'dataDir' | 'walDir'>,
   status: StatusReply | undefined,

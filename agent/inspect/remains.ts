@@ -1,4 +1,7 @@
-/** Hands out a member's files, however damaged they are. The plugin does the salvaging, so the node needs no space or memory for it. */
+/**
+ * Serves a member's files, however damaged. Salvaging happens in the plugin, so it needs no disk space or memory on the
+ * node.
+ */
 import { createHash } from 'node:crypto';
 import { readdir, stat } from 'node:fs/promises';
 import { join } from 'node:path';

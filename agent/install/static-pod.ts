@@ -16,7 +16,7 @@ export function staticPodText(options: {
   readonly variables: Readonly<Record<string, string>>;
 }): string {
   const { image, stateDirectory } = options;
-  // Whoever may read pods sees these, so leave out a proxy's password.
+  // Anyone who can read pods sees these variables, so omit proxy passwords.
   const variables = Object.fromEntries(Object.entries(options.variables).filter(([, text]) => !/:[^/]*@/.test(text)));
   const volume = (name: string, path: string, type: string) => ({ name, hostPath: { path, type } });
   return stringify({

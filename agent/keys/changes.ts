@@ -18,7 +18,7 @@ import type { KeysAtRest } from '../../core/snapshot/keys/decrypt.ts';
 
 interface Asking extends HostNode {
   readonly etcd: NodeEtcd;
-  /** Absent if the caller gets the values as they are stored. */
+  /** Absent if values are returned as stored, without decryption. */
   readonly keys: KeysAtRest | undefined;
   readonly signal: AbortSignal;
 }
@@ -38,7 +38,7 @@ async function* inDatabase(query: ChangesQuery, asking: Asking): AsyncGenerator<
   await using live = await hold(asking);
   const source = live.source();
   for await (const found of selectChanges(await changesInDatabase(await openDatabase(source)), query)) {
-    // The span marks the reply as complete.
+    // The final `span` line marks the reply as complete.
     if ('span' in found) await source.assertUnchanged();
     yield found;
   }
@@ -57,7 +57,7 @@ async function* inLog(query: ChangesQuery, asking: Asking): AsyncGenerator<Findi
   yield* selectChanges(await changesInLog(folder, applied, asking.signal), query);
 }
 
-/** The database records the last entry that it has applied together with the revision that it led to. */
+/** Reads the database's last applied log index and the corresponding revision. */
 async function appliedBy(asking: Asking): Promise<{ readonly index: number; readonly revision: number }> {
   await using live = await hold(asking);
   const source = live.source();

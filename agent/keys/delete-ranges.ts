@@ -35,7 +35,7 @@ export async function deleteRanges(own: MemberEndpoint, node: string, { ranges, 
   }
 }
 
-/** @returns `full` if etcd refuses the transaction, as older versions do at their quota. */
+/** @returns `full` if etcd rejects the transaction, as older versions do when the quota is reached. */
 async function deleteIfUnchanged({ kv }: Etcd3, ranges: readonly Range[], revision: number) {
   try {
     const { succeeded, responses } = await kv.txn({
@@ -60,7 +60,7 @@ async function deleteAroundNewer(etcd: Etcd3, range: Range, revision: number): P
     key = after(end);
     if (gap.key.compare(end) >= 0) continue;
     const outcome = await deleteIfUnchanged(etcd, [gap], revision);
-    // A full etcd accepts no writes, so the gap is still as we have just read it.
+    // A full etcd accepts no writes, so the gap can't have changed since we read it.
     if (outcome === 'full') deleted += Number((await etcd.kv.deleteRange(gap)).deleted);
     else if (outcome !== 'changed') deleted += outcome;
   }

@@ -10,10 +10,10 @@ import type { HostNode } from '../host/fs/root.ts';
 import { keysReply } from '../serve/routes.ts';
 import { KeysAtRest } from '../../core/snapshot/keys/decrypt.ts';
 
-/** A diagnosis must not wait for a large database. */
+/** Time limit, so that a large database doesn't delay the diagnosis. */
 const scanForMs = 5_000;
 const mostListed = 20;
-/** Begins the CBOR that newer API servers can store, and that we don't decode. */
+/** The prefix of CBOR values. Newer API servers can store CBOR, which we don't decode. */
 const cborMagic = Buffer.from([0xd9, 0xd9, 0xf7]);
 
 /** Finds objects that the API server certainly cannot decode or decrypt. Returns their keys, never their values. */
@@ -31,7 +31,7 @@ export async function findUnreadableObjects(
     return readKeyValueStream(bytes, { what: 'the list of keys', node });
   };
   const found: UnreadableObjects = { objects: [], count: 0, isComplete: true };
-  // Without this namespace, no API server keeps its objects under the prefix.
+  // If this namespace is missing, Kubernetes doesn't store its objects under this prefix.
   let isKubernetes = false;
   for await (const { value } of await read({ keys: [`${defaultPrefix}/namespaces/kube-system`] }))
     isKubernetes = decodeObject(value).form !== 'other';

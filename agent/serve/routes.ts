@@ -43,7 +43,7 @@ export interface NodeEtcd {
   find(): Promise<EtcdOnHost>;
   /** How to connect. @throws {Failure} naming the unusable certificate. */
   endpoint(): Promise<MemberEndpoint>;
-  /** A member of the external etcd that this node's API server uses. */
+  /** Finds a member of the external etcd that this node's API server uses. */
   readonly remote?: () => Promise<MemberEndpoint>;
   process(): Promise<EtcdProcess>;
   logs(query: LogsQuery, signal: AbortSignal): AsyncIterable<Buffer>;
@@ -77,7 +77,7 @@ export function etcdMeant(etcd: NodeEtcd, query: URLSearchParams): NodeEtcd {
   return wanted === null || etcd.named === undefined ? etcd : etcd.named(wanted);
 }
 
-/** Where to read from: this node's member or, if its API server uses an external etcd, a member of that. */
+/** The member to read from: this node's own, or a member of the external etcd that its API server uses. */
 export async function readableMember(etcd: NodeEtcd): Promise<MemberEndpoint & { readonly isRemote?: true }> {
   try {
     return await etcd.endpoint();

@@ -15,7 +15,7 @@ export const apiServer = v.object({
   url: shortText,
   /** sha256 of the kubeconfig's CA certificates; absent if it has none. */
   caFingerprint: v.optional(sha256),
-  /** sha256 of the same CAs' subjects and keys, which stays the same when they are extended. */
+  /** sha256 of the CAs' subjects and public keys. It doesn't change when a CA is extended. */
   caIdentity: v.optional(sha256),
 });
 export type ApiServer = v.InferOutput<typeof apiServer>;

@@ -93,8 +93,8 @@ export function signCertificate(options: ToSign): Issued {
 }
 
 /**
- * Signs a self-signed certificate again with a new expiry date. The serial number stays, because certificates may name
- * their issuer by it.
+ * Re-signs a self-signed certificate with a new expiry date. Keeps the serial number, because issued certificates may
+ * identify their issuer by it.
  */
 export function signAgain(old: X509Certificate, signingKey: string, notAfter: Date): string {
   const { tbsCertificate } = AsnConvert.parse(old.raw, Certificate);

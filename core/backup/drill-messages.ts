@@ -4,7 +4,7 @@ import { failureRecord } from '../protocol/messages.ts';
 import { count, time } from '../protocol/values.ts';
 import { storeChoice, storedFileName } from './store-messages.ts';
 
-/** Query of both drill requests: also list every resource through an API server. Older agents ignore it. */
+/** Query parameter for both drill requests: also list every resource through an API server. Older agents ignore it. */
 export const apiServerQuery = 'apiServer';
 
 /** POST /v1/backup/drill */
@@ -30,7 +30,7 @@ export const drillReport = v.object({
   /** The result of etcd's HashKV on the restored data. */
   hash: count,
   sampledObjects: count,
-  /** What the API server has listed, if that was asked for. `unchecked` resources need a conversion webhook. */
+  /** Set if the drill used an API server. `unchecked` resources were skipped because they need a conversion webhook. */
   listed: v.optional(v.object({ resources: count, objects: count, secrets: count, unchecked: v.array(v.string()) })),
   /** Newer snapshots that `latest` skipped, and why. */
   skipped: v.optional(v.array(v.object({ name: v.string(), why: v.string() }))),

@@ -39,7 +39,7 @@ export const smallestMetaPage = pageHeadBytes + metaBytes;
 export interface Metas {
   /** The valid meta with the latest transaction. */
   readonly current: Meta | undefined;
-  /** The other meta, if it is valid too. */
+  /** The older meta page, if it is also valid. */
   readonly older: Meta | undefined;
   /** bbolt writes both metas, so an invalid one is damage, although the database can be read through the other. */
   readonly bad: readonly BadMeta[];

@@ -1,4 +1,4 @@
-/** Finds a CA in its file, and extends it by signing it again. */
+/** Finds a CA in a PEM file, and extends its validity by re-signing it. */
 import { createPrivateKey, X509Certificate } from 'node:crypto';
 import { signAgain, type Credentials } from '../access/sign-certificate.ts';
 import { Failure } from '../failure.ts';
@@ -32,7 +32,7 @@ function hasKey(certificate: X509Certificate, key: string): boolean {
 }
 
 /**
- * Signs a root CA again for ten years. Only the expiry date changes, so all that it has issued stays valid.
+ * Re-signs a root CA for ten years. Only the expiry date changes, so the certificates it has issued stay valid.
  * @throws {Failure} `authority-unusable` if the key doesn't match, or another CA signed it.
  */
 export function extendAuthority({ certificate, key }: Credentials, nowMs = Date.now()): string {
@@ -43,7 +43,7 @@ export function extendAuthority({ certificate, key }: Credentials, nowMs = Date.
   return signAgain(old, key, new Date(Math.max(nowMs + authorityLifeMs, old.validToDate.getTime())));
 }
 
-/** Replaces each CA in `bundle` for which `current` has a version that lasts longer. Keeps everything else. */
+/** Replaces each CA in `bundle` with its version from `current`, if that version expires later. */
 export function withExtended(bundle: string, current: string): string {
   const versions = parseCertificates(current);
   return bundle.replace(pemBlock, (block) => {

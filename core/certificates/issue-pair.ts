@@ -52,7 +52,7 @@ export function issuePair(options: {
   readonly profile?: CertificateProfile;
   /** DNS names and addresses to add and remove. */
   readonly names?: NameChanges | undefined;
-  /** Valid for at least a year, because the CA's former expiry date may have cut the old certificate short. */
+  /** Make it valid for at least a year. The old certificate may have been capped by the CA's former expiry date. */
   readonly fullYear?: boolean;
   readonly nowMs?: number | undefined;
 }): IssuedPair {

@@ -4,7 +4,7 @@ import type { MemberStatus } from '../protocol/messages.ts';
 export interface NodeAccount {
   readonly node: string;
   readonly etcd: EtcdAccount;
-  /** The node has no member, and speaks for one of the external etcd. */
+  /** The node has no member of its own, and reports on a member of the external etcd. */
   readonly isRemote?: boolean | undefined;
   /** From etcd's configuration, if readable. Used to find the node of a listed member that doesn't respond. */
   readonly name?: string | undefined;

@@ -42,7 +42,7 @@ export function clusterView(all: readonly NodeAccount[]): ClusterView {
   return { verdict: 'found', cluster, others, unknown, quorum: quorumView(cluster, accounts) };
 }
 
-/** A remote account counts only while no agent next to a member answers. */
+/** Ignores reports from API server nodes if any agent on a member's node has responded. */
 function firstHand(accounts: readonly NodeAccount[]): readonly NodeAccount[] {
   if (!accounts.some(({ isRemote, etcd }) => isRemote !== true && etcd.state === 'answering')) return accounts;
   return accounts.map((each) => (each.isRemote === true ? { ...each, etcd: { state: 'elsewhere' } } : each));

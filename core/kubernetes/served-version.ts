@@ -37,8 +37,8 @@ export function inStableVersion(object: Fields): Fields | undefined {
 }
 
 /**
- * The object in the version that its cluster most likely serves, for when no cluster can be asked. The field managers
- * show which versions clients have used.
+ * Converts the object to the version that its cluster most likely serves. Used when no cluster is available to ask; the
+ * field managers show which versions clients have used.
  */
 export function inLikelyVersion(object: Fields): Fields {
   const used = [valueAt(object, ['metadata', 'managedFields']) ?? []].flat().map((each) => textAt(each, 'apiVersion'));
@@ -49,8 +49,8 @@ export function inLikelyVersion(object: Fields): Fields {
 }
 
 /**
- * A custom resource in a version that its definition (in either form) serves. Undefined if that takes the definition's
- * conversion webhook, or if no version is served.
+ * Converts a custom resource to a version that its CRD (v1 or v1beta1) serves. Undefined if that requires a conversion
+ * webhook, or if no version is served.
  */
 export function inVersionServedBy(definition: unknown, object: Fields): Fields | undefined {
   const group = textAt(definition, 'spec', 'group') ?? '';
@@ -66,7 +66,7 @@ export function inVersionServedBy(definition: unknown, object: Fields): Fields |
   return apiVersion === undefined || hasWebhook ? undefined : { ...object, apiVersion };
 }
 
-/** v1beta1 keeps what all versions of a definition share in the spec itself; v1 repeats it in each version. */
+/** v1beta1 keeps settings shared by all versions in the spec; v1 repeats them in each version. */
 function specInV1(spec: Fields): Json {
   const { version, versions, validation, subresources, additionalPrinterColumns, selectableFields, ...others } = spec;
   const { conversion, preserveUnknownFields, ...rest } = others;

@@ -10,9 +10,9 @@ export type AddressMoves = readonly v.InferOutput<typeof addressMoves>[number][]
 export const addressesPath = '/v1/addresses';
 export const addressesRequest = v.object({ addresses: v.pipe(v.array(address), v.maxLength(100)) });
 export const addressesReply = v.object({
-  /** Those of the requested addresses that this node has. */
+  /** The requested addresses that belong to this node. */
   own: v.array(address),
-  /** The files that name any of them. */
+  /** The files that contain any of the requested addresses. */
   files: v.array(
     v.object({
       path,

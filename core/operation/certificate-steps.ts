@@ -17,7 +17,10 @@ const issueCertificates = v.object({
        * Used if the old certificate is missing or unreadable. Otherwise the new one copies the old one's attributes.
        */
       profile: certificateProfile,
-      /** Use the profile even if a certificate exists, because it belongs to another node or doesn't name this one. */
+      /**
+       * Use the profile even if a certificate exists, because that certificate belongs to another node or lacks this
+       * node's name.
+       */
       anew: v.optional(v.boolean()),
       /** Changes to the DNS names and addresses of the copied certificate. */
       names: v.optional(v.object({ add: v.array(shortText), remove: v.array(shortText) })),

@@ -147,7 +147,7 @@ const setAside = v.object({
   /** Whether member data existed when the plan was made. */
   hadMember: v.boolean(),
 });
-/** Gives these files to the owner of the data directory. Each is listed with its old owner and mode. */
+/** Changes the owner of these files to the owner of the data directory. Records each file's old owner and mode. */
 const ownData = v.object({
   kind: v.literal('own-data'),
   uid: count,
@@ -201,7 +201,7 @@ const fetchAuthority = v.object({
 /** Restarts the kubelet so that it reloads all state. */
 const restartKubelet = v.object({
   kind: v.literal('restart-kubelet'),
-  /** Wait until it stays up and can start these workloads. */
+  /** Wait until the kubelet stays up and can start these workloads. */
   readyFor: v.optional(v.array(workload)),
 });
 /** Tests a write and a read through the first API server. */
@@ -234,7 +234,7 @@ const settle = v.object({
   endpoints: v.array(endpoint),
   /** Undo waits too, with a timeout. Set if a rollback stops the members one at a time. */
   whenUndone: v.optional(v.boolean()),
-  /** Undo fails unless these members serve, because the steps before this one stop another member when undone. */
+  /** Undo fails unless these members are serving, because undoing the earlier steps stops another member. */
   neededToUndo: v.optional(v.array(endpoint)),
 });
 /** Waits until this node's restarted etcd serves, and checks that it has these flags. */
@@ -244,7 +244,7 @@ const recordSettings = v.object({
   kind: v.literal('record-settings'),
   apiServer: apiServerPlace,
   etcdFlags,
-  /** The command that tries again, for the warning if this fails. */
+  /** The command to retry with, shown in the warning if this step fails. */
   again: text,
 });
 
@@ -259,10 +259,10 @@ const replaceAddresses = v.object({
   kind: v.literal('replace-addresses'),
   moves: addressMoves,
   files: v.array(path),
-  /** Set if systemd reads any of them. */
+  /** Set if systemd reads any of the files. */
   reloadsUnits: v.boolean(),
 });
-/** Replaces addresses in kubeadm's ConfigMaps, and restarts kube-proxy if its own has changed. */
+/** Replaces addresses in kubeadm's ConfigMaps, and restarts kube-proxy if its ConfigMap has changed. */
 const moveRecords = v.object({ kind: v.literal('move-records'), apiServer: apiServerPlace, moves: addressMoves });
 
 export const step = v.variant('kind', [

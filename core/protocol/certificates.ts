@@ -12,11 +12,11 @@ export const certificatesPath = {
   kubelets: '/v1/certificates/kubelets',
 } as const;
 
-/** Asks for the CA certificate in `file`, as it is or signed again for ten years. */
+/** Requests the CA certificate in `file`, either unchanged or re-signed for ten years. */
 export const authorityRequest = v.object({ file: path, extend: v.boolean() });
 export const authorityReply = v.object({ certificate: v.string() });
 
-/** Asks for a new login to the API server: for a node's kubelet, or else like the one in admin.conf. */
+/** Requests new API server credentials: for a node's kubelet, or for the same user as admin.conf. */
 export const clientRequest = v.object({ kubeletOf: v.optional(nodeName) });
 /** Contains a private key. */
 export const clientReply = v.object({

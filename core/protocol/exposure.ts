@@ -1,4 +1,4 @@
-/** What an agent finds out about the security of its etcd. */
+/** An agent's report on the security of its etcd. */
 import * as v from 'valibot';
 
 export const exposure = v.object({

@@ -21,7 +21,7 @@ export const certificateRole = v.picklist([
   'etcd-ca',
   'etcd-peer-ca',
   'apiserver-etcd-ca',
-  // The rest appear only in `controlPlane`, because older plugins reject roles that they don't know.
+  // The remaining roles appear only in `controlPlane`, because older plugins reject unknown roles.
   'apiserver',
   'apiserver-kubelet-client',
   'front-proxy-client',
@@ -42,7 +42,7 @@ export const certificateReport = v.object({
   keyFile: v.optional(v.string()),
   /** Whether `keyFile` exists. */
   hasKey: v.optional(v.boolean()),
-  /** The kubeconfig that uses it. The certificate is embedded there if both name the same file. */
+  /** The kubeconfig that uses this certificate. If both have the same path, the certificate is embedded. */
   kubeconfig: v.optional(
     v.object({
       file: v.string(),
@@ -125,7 +125,7 @@ export const nodeDetails = v.object({
   lostAddresses: v.optional(
     v.object({
       missing: v.array(v.string()),
-      /** The addresses by which the machine reaches others, unless etcd already uses them. */
+      /** The machine's outgoing addresses that etcd doesn't use yet. */
       unused: v.array(v.string()),
       /** True if etcd also listens on a missing address, which rules out NAT. */
       isListenedOn: v.optional(v.boolean()),
@@ -204,7 +204,7 @@ export type KeySpaceHash = v.InferOutput<typeof keySpaceHash>;
 export const unreadablePath = '/v1/unreadable-objects';
 
 export const unreadableObjects = v.object({
-  /** The first few. */
+  /** The first few unreadable objects. */
   objects: v.array(v.object({ key: v.string(), resource: v.string(), why: v.string() })),
   count,
   /** False if there was no time to read all objects. */

@@ -25,8 +25,8 @@ export const compressionQuery = 'compression';
 export const allowDamagedQuery = 'allow-damaged';
 
 /**
- * Query of the member list: a node without etcd may answer for the external one. Older plugins don't send it, and would
- * take the member for that node's own.
+ * Query parameter for the member list: lets a node without etcd respond for the external etcd. Older plugins don't send
+ * it, because they would mistake the member for that node's own.
  */
 export const remoteQuery = 'remote';
 export const anyMembersPath = `${path.members}?${remoteQuery}=true`;

@@ -1,7 +1,7 @@
 /** The options of etcd that `config get` shows and `config set` changes. */
 import * as v from 'valibot';
 
-/** By flag name. None of them holds a secret, or tells members where to find each other. */
+/** Flag names. None of these settings holds a secret or a peer address. */
 export const settingNames = [
   'quota-backend-bytes',
   'heartbeat-interval',
@@ -16,7 +16,7 @@ export type SettingName = (typeof settingNames)[number];
 export const memberSettings = v.object({
   /** As written in etcd's configuration. A setting that isn't there has etcd's default. */
   values: v.record(v.string(), v.string()),
-  /** Why a setting must be changed by hand, although an operation can edit etcd's configuration. */
+  /** The settings that must be changed by hand, even though etcd's configuration is editable, each with the reason. */
   fixed: v.record(v.string(), v.string()),
 });
 export type MemberSettings = v.InferOutput<typeof memberSettings>;

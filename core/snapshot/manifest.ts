@@ -46,7 +46,7 @@ const knownFields = v.object({
   confirmed: v.union([v.object({ revision: count }), v.object({ unconfirmed: v.string() })]),
   /** Set if the user named a member that was not known to belong to the cluster. Holds the reason. */
   outside: v.optional(v.string()),
-  /** Set if it was built from damaged files. Counts its keys by how certain they are. */
+  /** Set if the snapshot was salvaged from damaged files. Counts its keys by certainty. */
   salvaged: v.optional(
     v.object({
       isExact: v.boolean(),

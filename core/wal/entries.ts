@@ -11,9 +11,12 @@ export interface LogEntry extends LogPosition {
   readonly data: Buffer;
   /** The raftpb.ConfChange, if the entry changes the membership. */
   readonly membership: Buffer | undefined;
-  /** False for the last entries, which the log doesn't mark as committed. A single member commits them all. */
+  /**
+   * False for trailing entries that the log doesn't mark as committed. In a single-member cluster, they all get
+   * committed.
+   */
   readonly isCommitted: boolean;
-  /** Where `data` is. */
+  /** The location of `data`. */
   readonly file: string;
   readonly offset: number;
 }
@@ -22,7 +25,7 @@ export type LogEvent =
   | LogEntry
   | (DamagedBytes & { readonly file: string })
   | { readonly kind: 'member'; readonly memberId: string; readonly clusterId: string }
-  /** The member got at least this far, whether or not the entries can be read. */
+  /** The member's log reached at least this index, even if the entries are unreadable. */
   | { readonly kind: 'reached'; readonly index: number }
   | ({ readonly kind: 'snapshot' } & LogPosition);
 
@@ -56,7 +59,7 @@ export async function* readEntries(folder: WalFolder): AsyncGenerator<LogEvent, 
 class Uncommitted {
   entries: LogEntry[] = [];
   commit = 0;
-  /** Whether records were lost since the last entry. They may have replaced the entries here. */
+  /** Whether records were lost after the last entry. The lost records may have replaced the buffered entries. */
   isInterrupted = false;
   #released = 0;
 

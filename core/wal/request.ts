@@ -26,7 +26,7 @@ export interface Delete extends KeyRange {
   readonly kind: 'delete';
 }
 
-/** A read. It matters because a revision that etcd doesn't have fails the whole transaction. */
+/** A read. Relevant because reading an unavailable revision fails the whole transaction. */
 export interface Read {
   readonly kind: 'read';
   readonly revision: number;

@@ -37,8 +37,8 @@ interface Framed extends RecordHead {
 }
 
 /**
- * Each checksum continues the one before. A record is therefore verified against the checksum that its predecessor
- * states, and the first record after a destroyed header can't be verified and counts as damage.
+ * Checksums are chained, so each record is verified against the checksum stored in its predecessor. The first record
+ * after a destroyed header can't be verified, and counts as damaged.
  */
 export async function* soundRecords(source: RandomAccess): AsyncGenerator<SoundRecord | DamagedBytes, void, undefined> {
   const window = new Window(source);

@@ -24,7 +24,7 @@ const dayMs = 24 * 3_600_000;
  * Warn this many days before expiry. kubeadm renews on every upgrade, so this affects clusters that aren't upgraded.
  */
 export const soonDays = 30;
-/** An extended CA has to reach every client, which takes time. */
+/** Warn early, because distributing an extended CA to every client takes time. */
 const authoritySoonDays = 180;
 
 /** Lists a certificate's problems, worst first; empty if it is fine. */
@@ -100,7 +100,7 @@ export function allCertificates({ certificates, controlPlane = [] }: NodeDetails
   return [...certificates, ...controlPlane];
 }
 
-/** Whether it secures connections to or between etcd's members. */
+/** Whether the certificate secures connections to or between etcd members. */
 export function isEtcds(role: CertificateReport['role']): boolean {
   return role.includes('etcd-');
 }

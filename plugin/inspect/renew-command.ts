@@ -1,4 +1,4 @@
-/** Chooses the `certs renew` that cures a cluster's certificates. Pure. */
+/** Chooses the `certs renew` command that fixes a cluster's certificates. Pure. */
 import { shell } from '../../core/shell.ts';
 import { reachedNodes } from './facts.ts';
 import type { Inspection } from './inspection.ts';

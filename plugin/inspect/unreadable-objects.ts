@@ -5,7 +5,10 @@ import { nodeNamed, type Reach } from '../connect/agent/reach.ts';
 import { factsOf } from './facts.ts';
 import type { Inspection } from './inspection.ts';
 
-/** Adds what one member's agent finds in the objects. Adds nothing without quorum, or if the agent is old or refuses. */
+/**
+ * Adds the unreadable objects that one agent finds. Adds nothing if there is no quorum, or if the agent is too old or
+ * refuses.
+ */
 export async function withUnreadableObjects(inspection: Inspection, reach: Reach, signal: AbortSignal) {
   const { quorum, answering } = factsOf(inspection);
   const sound = answering.filter(({ backups }) => backups?.damage === undefined);

@@ -76,7 +76,7 @@ export function refusedByEtcd(nodes: readonly Pick<NodeState, 'node' | 'silent'>
   return undefined;
 }
 
-/** Law 6: restarted with this flag, a member drops its peers and serves alone. */
+/** A member restarted with this flag drops its peers and forms a second cluster. */
 export function leftoverForce({ node, etcd, members }: NodeState): Failure[] {
   if (etcd?.initial?.forcesNewCluster !== true || members?.length === 1) return [];
   const what = 'etcd still has --force-new-cluster, so it would leave the other members when it restarts';

@@ -1,4 +1,7 @@
-/** Prints the share of keys that salvage recovers from each kind of damage, over 1,040 injuries, and every false claim. */
+/**
+ * Damages a member's files in 1,040 ways. Prints the share of keys that salvage recovers for each kind of damage, and
+ * every incorrect report.
+ */
 import { mkdtempSync, rmSync } from 'node:fs';
 import { kinds, tryInjury } from '../core/salvage/try-injury.ts';
 import { work } from '../core/salvage/workload.ts';

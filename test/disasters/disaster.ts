@@ -10,15 +10,20 @@ export interface Disaster {
   readonly members: 1 | 3;
   /** What `doctor --fix` does, in one sentence. */
   readonly cure: string;
-  /** What is lost. If set, `--fix --yes` must stop and announce it, and go on only with `--allow-data-loss`. */
+  /**
+   * Describes the data loss. If set, `--fix --yes` must stop and announce the loss, and continue only with
+   * `--allow-data-loss`.
+   */
   readonly lost?: string;
-  /** Set if only a person can help: `--fix` may only try to start etcd, and must print something that matches. */
+  /**
+   * Set if there is no automatic fix. `--fix` may then only try to start etcd, and its output must match this pattern.
+   */
   readonly person?: RegExp;
   readonly etcdTls?: true;
   readonly quotaBytes?: number;
   readonly needsRoot?: true;
   /** Also runs without `--all`. */
   readonly usual?: true;
-  /** Breaks a healthy cluster that holds `scene.written`. Call `scene.mayLose` for writes that survive nowhere. */
+  /** Breaks a healthy cluster that holds `scene.written`. Call `scene.mayLose` for writes that no member retains. */
   readonly injure: (scene: Scene) => Promise<void>;
 }

@@ -1,4 +1,4 @@
-/** Damage to a member's files: on one member of three, which the others repair, and on two. */
+/** Damaged member files: on one of three members, where the other two have good copies, and on two of three. */
 import { copyFile, cp, rm, stat, truncate } from 'node:fs/promises';
 import type { Disaster } from './disaster.ts';
 import { keyOf, type Scene } from './scene.ts';

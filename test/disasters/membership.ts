@@ -1,4 +1,4 @@
-/** Wrong member lists, alarms, and operations that were left half-way. */
+/** Wrong member lists, alarms, and interrupted operations. */
 import { runPlugin } from '../local/run-plugin.ts';
 import type { Disaster } from './disaster.ts';
 import type { Scene } from './scene.ts';

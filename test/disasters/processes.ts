@@ -16,7 +16,7 @@ function onOneAndThree(disaster: Omit<Disaster, 'members'>): Disaster[] {
   ];
 }
 
-/** Lets n1's etcd run as nobody from its next start, and then spoils its permissions. */
+/** Makes n1's etcd run as the user `nobody` from its next start, then breaks the permissions of its data. */
 function asNobody(spoil: (data: string) => unknown): Disaster['injure'] {
   return async (scene: Scene) => {
     await scene.powerCut('n1');

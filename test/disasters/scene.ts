@@ -1,4 +1,4 @@
-/** A real cluster on loopback with known contents, and ways to injure it. */
+/** A real cluster on loopback with known contents, and ways to break it. */
 import { execFile } from 'node:child_process';
 import { open, readdir, readFile, writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
@@ -114,7 +114,7 @@ export class Scene {
     await writeFile(file, JSON.stringify({ ...description, command: edit(description.command) }));
   }
 
-  /** Wherever the text is in the file, zeroes the page around it or alters a few bytes after it. */
+  /** Corrupts every occurrence of the text in the file, by zeroing its page or by changing a few bytes after it. */
   async spoil(file: string, text: string, how: 'page' | 'bytes'): Promise<void> {
     const all = await readFile(file);
     if (!all.includes(text)) throw new Error(`${text} is not in ${file}`);

@@ -1,4 +1,4 @@
-/** A cluster that was switched off over the day on which its certificates expired. Works with any number of nodes. */
+/** Tests a cluster whose certificates expired while it was switched off. Works with any number of nodes. */
 import { afterAll, beforeAll, expect, test } from '@jest/globals';
 import type { X509Certificate } from 'node:crypto';
 import { copyFileSync } from 'node:fs';
@@ -57,7 +57,7 @@ async function expectCured(): Promise<void> {
 }
 
 test(
-  'brings back a cluster whose kubelets no longer start, although the renewal is killed halfway',
+  'recovers a cluster whose kubelets no longer start, even if the renewal is killed halfway',
   async () => {
     await bootExpired(({ ca }) => !ca);
     expect((await stage.plugin(['certs', 'check'])).stdout).toMatch(/^demo: .*: kubectl etcd certs renew --all\n/);
@@ -79,7 +79,7 @@ test(
 );
 
 test(
-  'extends the three expired CAs from a node, and issues a kubeconfig that trusts the new one',
+  'extends the three expired CAs when run on a node, and issues a kubeconfig that trusts the extended CA',
   async () => {
     await bootExpired(() => true);
     const ran = await stage.lab.on('cp1', ['/usr/local/bin/kubectl-etcd', 'certs', 'renew', '--all', ...consent], {
@@ -94,7 +94,7 @@ test(
     const authorities = await Promise.all(nodes.map((node) => stage.shell(node, `base64 -w0 ${pki}/ca.crt`)));
     for (const authority of authorities) expect(info).toContain(authority);
     await expectCured();
-    // The access file was written for the old CA, and the node's register too.
+    // The access file and the node's register were both written for the old CA.
     const direct = ['certs', 'renew', '--dry-run'];
     expectCode(await stage.plugin(direct, { environment: { KUBECONFIG: file } }), 0);
     expect(await stage.there('cp1', [...direct, '--kubeconfig', '/etc/kubernetes/admin.conf'])).toMatchObject({
@@ -105,7 +105,7 @@ test(
 );
 
 test(
-  "the workers' script brings back a kubelet, and refuses another node",
+  "the worker script renews a kubelet's certificate, and refuses to run on the wrong node",
   async () => {
     await expire('cp1', kubeletPem, () => true);
     const run = async (name: string) =>

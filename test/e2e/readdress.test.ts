@@ -22,7 +22,10 @@ afterAll(async () => {
 }, caseMs);
 
 const newAddress = (old: string) => old.replace(/\.1(\d)$/, '.2$1');
-/** Like a reboot into another lease: the address changes, and etcd starts again. Deleting the address deletes the route. */
+/**
+ * Simulates a reboot with a new DHCP lease: the address changes, and etcd restarts. Deleting the address also deletes
+ * the route.
+ */
 const renumber = (old: string) =>
   `gateway=$(ip route | awk '$1 == "default" { print $3 }') && ip address del ${old}/24 dev eth0 && ` +
   `ip address add ${newAddress(old)}/24 dev eth0 && ip route replace default via $gateway && kill -9 $(pidof etcd kube-apiserver)`;

@@ -24,7 +24,7 @@ describe('snapshot open', () => {
   afterAll(() => stage.close());
 
   test(
-    "serves a backup with the static pod's own program, until Ctrl-C",
+    "serves a backup using the static pod's kube-apiserver binary, until Ctrl-C",
     async () => {
       await using opened = await open();
       const kubectl = (...argv: string[]) => stage.kubectl(`--kubeconfig=${opened.kubeconfig}`, ...argv);
@@ -39,7 +39,7 @@ describe('snapshot open', () => {
   );
 
   test(
-    'disappears when the agent is killed',
+    'stops the scratch API server when the agent is killed',
     async () => {
       await using opened = await open();
       await stage.shell('cp1', 'systemctl kill --kill-who=main --signal=KILL kubectl-etcd-agent');

@@ -71,7 +71,7 @@ const certs = (...words: string[]) =>
     environment: { HOME: work, PATH: `${work}/bin:${process.env['PATH'] ?? ''}` },
   });
 
-test('kubeconfig replaces a file only when told to, and keeps a copy', async () => {
+test('certs kubeconfig overwrites a file only when told to, and keeps a backup', async () => {
   writeFileSync(join(work, 'config'), 'other clusters');
   expectCode(await certs('kubeconfig', 'config'), 5);
   const ran = await certs('kubeconfig', 'config', '--overwrite', '-o', 'json');
@@ -83,7 +83,7 @@ test('kubeconfig replaces a file only when told to, and keeps a copy', async () 
   expect(ran.stdout + ran.stderr).not.toContain('PRIVATE');
 }, 60_000);
 
-test('workers prints a command for a silent worker, and renews it over SSH', async () => {
+test('certs workers prints a command for a worker that stopped reporting, and renews its certificate over SSH', async () => {
   expect(await certs('workers')).toMatchObject({
     code: 3,
     stdout: expect.stringContaining('kubectl etcd certs workers --script w1 | ssh root@w1 sh'),

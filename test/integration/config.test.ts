@@ -52,7 +52,7 @@ test('raising the quota of a full cluster makes it accept writes again', async (
     expect(await (await fetch(`${clientUrl}/metrics`)).text()).toContain('quota_backend_bytes 6.7108864e+07');
 }, 120_000);
 
-test('all members get their previous settings again if one does not come back', async () => {
+test('rolls all members back to their previous settings if one fails to restart', async () => {
   await plugin('member move-leader n3');
   // etcd refuses to start with an option that is both a flag and a variable.
   const file = join(cluster.member('n2').directory, 'etcd.json');

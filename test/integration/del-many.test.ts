@@ -49,7 +49,7 @@ test('refuses a prefix that covers a vital key', async () => {
   expect(await keysUnder(reports)).toHaveLength(3);
 });
 
-test('refuses a name that two definitions share', async () => {
+test('refuses a resource name that matches two CRDs', async () => {
   for (const group of ['one.io', 'two.io']) {
     const spec = { group, names: { plural: 'backups' } };
     const definition = { apiVersion: 'apiextensions.k8s.io/v1', kind: 'CustomResourceDefinition', spec };

@@ -2,6 +2,6 @@ import { expect, test } from '@jest/globals';
 import { readFileSync } from 'node:fs';
 import { page, pageFile } from '../disasters/page.ts';
 
-test('docs/disasters.md is current; hack/node test/disasters/write-page.ts writes it', () => {
+test('docs/disasters.md is up to date (regenerate it with hack/node test/disasters/write-page.ts)', () => {
   expect(readFileSync(pageFile, 'utf8')).toBe(page());
 });

@@ -1,4 +1,4 @@
-/** Injures a real cluster in every way that the catalogue knows, and cures it with nothing but `doctor --fix`. */
+/** Breaks a real cluster in every way listed in the catalogue, and repairs it using only `doctor --fix`. */
 import { expect, test } from '@jest/globals';
 import { chmod, mkdtemp, rm } from 'node:fs/promises';
 import { catalogue } from '../disasters/catalogue.ts';
@@ -23,7 +23,7 @@ async function play(disaster: Disaster): Promise<void> {
   await chmod(directory, 0o755);
   const etcdDirectory = await directoryOfEtcd();
   const quota = quotaBytes === undefined ? {} : { quotaBytes };
-  // Frequent raft snapshots, as a cluster has them after some days.
+  // Take raft snapshots often, to resemble a cluster that has run for days.
   const etcdFlags = ['--snapshot-count=20'];
   const options = { directory, etcdDirectory, members, etcdTls, etcdFlags, tls: true, ...quota };
   const scene = new Scene(stack.use(await startLocalCluster(options)), etcdDirectory);
@@ -42,7 +42,7 @@ async function cure(scene: Scene, { lost, person }: Disaster): Promise<void> {
   let ran = await run();
   if (person !== undefined) {
     expect(ran.said).toMatch(person);
-    // A log cannot tell whether its cause was fixed since, so one more start is allowed.
+    // The log can't show whether the problem has been fixed since, so one more start attempt is allowed.
     expect(ran.said).not.toMatch(/^Ran: (?!kubectl etcd member start)/m);
     expect(ran.code).not.toBe(0);
     return;

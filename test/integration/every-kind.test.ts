@@ -58,7 +58,10 @@ function filled(apiVersion: string, kind: string): Buffer {
   return envelope.message(2, () => writeMessage(envelope, messageOfKind(apiVersion, kind) ?? '')).take();
 }
 
-/** The paths at which we lack or contradict what the server says. We also know fields that are newer or older than it. */
+/**
+ * The paths where our output lacks a field or differs from the server's. Extra fields are fine: our table covers other
+ * versions too.
+ */
 function differences(served: Json | undefined, ours: Json | undefined, path: string): string[] {
   if (typeof served !== 'object' || served === null) return served === ours ? [] : [path];
   const inner = (name: string) => (Array.isArray(ours) ? ours[Number(name)] : valueAt(ours, [name]));
@@ -99,7 +102,7 @@ test(
     for (const [, plural = '', apiVersion = '', namespaced, kind = ''] of table.matchAll(
       /^(\S+).* (\S+) +(true|false) +(\w+)$/gm,
     )) {
-      // These are stored as JSON; the next test has them.
+      // These are stored as JSON, and are covered by the next test.
       if (/^api(extensions|registration)\./.test(apiVersion)) continue;
       const root = apiVersion === 'v1' ? '/api/v1' : `/apis/${apiVersion}`;
       const namespace = namespaced === 'true' ? 'default' : undefined;

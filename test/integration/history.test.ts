@@ -1,4 +1,4 @@
-/** `history` on a chain of real increments. In the benchmark it is a day's worth, one for each minute. */
+/** Tests `history` on a chain of real increments. The benchmark uses a day's worth, one per minute. */
 import { expect } from '@jest/globals';
 import { mkdirSync, mkdtempSync, readFileSync, rmSync } from 'node:fs';
 import { writeFile } from 'node:fs/promises';
@@ -24,7 +24,7 @@ const put = (key: string, object: object) => ({ requestPut: { key: btoa(key), va
 const cart = '/registry/deployments/shop/cart';
 
 testAll(
-  'finds versions and deletions that only increments and their full backup have',
+  'finds versions and deletions that exist only in increments and their full backup',
   async () => {
     await using undo = new AsyncDisposableStack();
     const work = undo.adopt(mkdtempSync('/tmp/khi-'), (path) => rmSync(path, { recursive: true, force: true }));

@@ -59,7 +59,7 @@ describe('snapshots', () => {
   });
 
   test.each(['data', 'data/member/', 'data/member/snap', 'data/member/snap/db', 'member.tar.gz'])(
-    'reads %s with the writes that are only in its log',
+    'reads %s, including writes that are only in its log',
     async (given) => {
       const { stdout, stderr } = done(await plugin('snapshot', 'keys', given));
       expect(stdout).toContain('/early');

@@ -64,7 +64,7 @@ describe('a single member', () => {
   const { plugin, reconfigure, expectAt } = clusterOf(1);
 
   test(
-    'refuses an address that the machine does not have, and one that is no address',
+    'refuses an address that the machine does not have, and an invalid address',
     async () => {
       const ran = await plugin('readdress', `n1=${lost}`, ...consent);
       expect([ran.code, ran.stderr]).toEqual([5, expect.stringContaining('is not an address of this node')]);
@@ -75,7 +75,7 @@ describe('a single member', () => {
   );
 
   test(
-    'doctor names the lost address, recover refuses, and readdress brings the member back',
+    'doctor reports the lost address, recover refuses, and readdress repairs the member',
     async () => {
       await reconfigure('n1', '127.0.0.1', lost);
       expect((await plugin('doctor')).stdout).toContain(`n1 lacks ${lost}`);
@@ -92,7 +92,7 @@ describe('three members', () => {
   const { plugin, reconfigure, expectAt, killAt } = clusterOf(3);
 
   test(
-    'moves one while the others keep quorum, and continues after being killed',
+    'moves one member while the others keep quorum, and resumes after being killed',
     async () => {
       await killAt('start-n2', 'readdress', 'n2=127.0.0.12', ...consent);
       done(await plugin('readdress', 'n2=127.0.0.12', ...consent));
@@ -102,7 +102,7 @@ describe('three members', () => {
   );
 
   testAll(
-    'moves all without quorum, and resumes after being killed',
+    'moves all members without a quorum, and resumes after being killed',
     async () => {
       await Promise.all([
         reconfigure('n1', '127.0.0.1', lost),

@@ -30,7 +30,7 @@ afterAll(async () => {
   rmSync(work, { recursive: true, force: true });
 });
 
-test('snapshot keys reads past a damaged page only when asked to', async () => {
+test('snapshot keys skips a damaged page only when asked to', async () => {
   expect((await plugin('snapshot', 'keys', 'damaged.db')).code).toBe(1);
   const { stdout, stderr } = await plugin('snapshot', 'keys', 'damaged.db', '--salvage');
   expect(lines(stdout)).toContain(keyOf(1));
@@ -38,7 +38,7 @@ test('snapshot keys reads past a damaged page only when asked to', async () => {
   expect(stderr).toContain('perhaps others whose names are unknown');
 });
 
-test('a database without its log gives a snapshot that is marked as incomplete', async () => {
+test('marks the snapshot as incomplete if the database has no log', async () => {
   const { code, stdout } = await plugin('salvage', 'damaged.db', '--to', 'partial.db', '-o', 'json');
   expect([code, JSON.parse(stdout)]).toMatchObject([3, { isExact: false, mayLackOthers: true }]);
   expect(JSON.parse(readFileSync(join(work, 'partial.db.json'), 'utf8'))).toMatchObject({
@@ -46,7 +46,7 @@ test('a database without its log gives a snapshot that is marked as incomplete',
   });
 });
 
-test('refuses to overwrite the original, an inexact result with --exact, and a file without keys', async () => {
+test('refuses to overwrite the original, to write an inexact result with --exact, and to salvage a file without keys', async () => {
   writeFileSync(join(work, 'text'), 'no database\n');
   expect((await plugin('salvage', 'damaged.db', '--to', 'damaged.db', '--overwrite')).code).toBe(5);
   const [database, onto] = [scene.database('n1'), (file: string) => ['--to', file, '--overwrite']];
@@ -57,7 +57,7 @@ test('refuses to overwrite the original, an inexact result with --exact, and a f
   expect((await plugin('salvage', 'text')).stderr).toContain('nothing to salvage');
 });
 
-test('a data directory is salvaged exactly with its log', async () => {
+test('salvages a data directory exactly, using its log', async () => {
   const { code, stdout } = await plugin('salvage', dirname(dirname(scene.database('n1'))), '--dry-run');
   expect([code, stdout]).toEqual([0, expect.stringMatching(/all \d+ keys are exact/)]);
 });

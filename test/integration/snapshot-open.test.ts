@@ -52,7 +52,7 @@ beforeAll(async () => {
     { apiVersion: 'v1', kind: 'Secret', metadata: { name: 'password' }, stringData: { word: 'sesame' } },
     { apiVersion: 'example.com/v1', kind: 'Widget', metadata: { name: 'blue' }, size: 3 },
   );
-  // A lease that is over long before the scratch API server is ready.
+  // A lease that expires long before the scratch API server is ready.
   const lease = (await kubernetes.etcdctl('lease', 'grant', '2')).split(' ')[1] ?? '';
   const leased = { apiVersion: 'v1', kind: 'ConfigMap', metadata: { name: 'leased', namespace: 'default' } };
   await kubernetes.etcdctl('put', `--lease=${lease}`, '/registry/configmaps/default/leased', JSON.stringify(leased));
@@ -123,7 +123,7 @@ testAll(
 );
 
 testAll(
-  'gives a shell the kubeconfig, and closes when the shell ends',
+  'opens a shell with the kubeconfig, and closes the snapshot when the shell exits',
   async () => {
     writeFileSync(file('shell'), '#!/bin/sh\ngrep current-context "$KUBECONFIG"\n', { mode: 0o755 });
     const environment = { ...kubernetes.environment, SHELL: file('shell') };
@@ -135,7 +135,7 @@ testAll(
 );
 
 testAll(
-  'a drill lists everything, and fails once the key of a Secret is gone',
+  "a drill lists every resource, and fails once a Secret's encryption key is missing",
   async () => {
     const ran = await plugin(['drill', 'before.db', '--api-server', '-o', 'json']);
     expectCode(ran, 0);

@@ -40,7 +40,7 @@ beforeAll(async () => {
 });
 afterAll(() => kubernetes[Symbol.asyncDispose]());
 
-test('history shows each version after compaction, but no failed write and no secret', async () => {
+test('history shows each version after compaction, and omits failed writes and secret values', async () => {
   await kubectl('create secret generic key --from-literal=a=first');
   await expect(kubectl('create secret generic key --from-literal=b=refused')).rejects.toThrow('already exists');
   await kubectl('patch secret key --field-manager=anna -p {"stringData":{"a":"second"}}');
@@ -61,7 +61,7 @@ test('history shows each version after compaction, but no failed write and no se
   expect(expectCode(await plugin('undelete secret/typo'), 1).stderr).toContain('searched log on n1');
 });
 
-test('a namespace and its definition come back from the log, and the finished Job does not run again', async () => {
+test('restores a namespace and its CRD from the log, without rerunning a finished Job', async () => {
   const before = await contents('shop');
   await kubectl('delete namespace/shop');
   await kubectl('delete crd/widgets.example.com');
@@ -76,7 +76,7 @@ test('a namespace and its definition come back from the log, and the finished Jo
   expect(await kubectl('get pods -n shop -l job-name=migrate -o name')).toBe('');
 });
 
-testAll('a copy takes neither the volume nor the address of the original', async () => {
+testAll("a copy reuses neither the original's volume nor its address", async () => {
   done(await plugin('snapshot save copy.db'));
   const { stdout } = expectCode(await plugin('snapshot put-back namespace/shop --from copy.db --to-namespace twin'), 1);
   expect(stdout.match(/failed|incomplete.*/g)).toEqual([expect.stringContaining('the copy gets an empty volume')]);
@@ -87,7 +87,7 @@ testAll('a copy takes neither the volume nor the address of the original', async
   expectCode(await plugin('snapshot put-back pv/disk --from copy.db --to-namespace twin'), 2);
 });
 
-testAll('a custom resource brings back the Secret that was collected with it', async () => {
+testAll('restores a custom resource together with the Secret that was garbage-collected with it', async () => {
   const uid = await kubectl('get widget big -n shop -o jsonpath={.metadata.uid}');
   const ownerReferences = [{ apiVersion: 'example.com/v1', kind: 'Widget', name: 'big', uid, controller: true }];
   await kubernetes.create('shop', { apiVersion: 'v1', kind: 'Secret', metadata: { name: 'made', ownerReferences } });
@@ -98,7 +98,7 @@ testAll('a custom resource brings back the Secret that was collected with it', a
   );
 });
 
-testAll('what is older than the log is named as lost, and comes from a backup if there is one', async () => {
+testAll('reports objects older than the log as lost, and restores them from a backup if there is one', async () => {
   await kubectl('create namespace old');
   await kubectl('create configmap early -n old');
   done(await plugin('snapshot save --store ./store'));

@@ -29,24 +29,27 @@ function run(node: string, authority: Credentials, cutOff = 0) {
   return { issued, ...spawnSync('sh', { input: script.slice(0, script.length - cutOff), encoding: 'utf8' }) };
 }
 
-test.each(['a file', 'embedded'])('installs the certificate and the extended CA where the old one was %s', (where) => {
-  const conf = '/etc/kubernetes/kubelet.conf';
-  const old = read(kubeletPem);
-  if (where === 'embedded') {
-    const data = Buffer.from(old.slice(0, old.indexOf('-----BEGIN PRIVATE'))).toString('base64');
-    writeFileSync(join(root, conf), read(conf).replace(/(client-\w+): .*/g, `$1-data: ${data}`));
-    rmSync(join(root, kubeletPem));
-  }
-  const before = read(conf);
-  const { status, stdout, stderr, issued } = run('worker-10', ca);
-  expect({ status, stderr }).toEqual({ status: 0, stderr: '' });
-  expect(stdout).toMatch(/^restart kubelet\n/);
-  expect(read(kubeletPem)).toBe(issued.certificate + issued.key);
-  expect(read(`${pki}/ca.crt`)).toBe(ca.certificate);
-  const clientFiles = { certFile: root + kubeletPem, keyFile: root + kubeletPem };
-  expect(readKubeconfig(read(conf), conf)).toEqual({ server, authority: ca.certificate, clientFiles });
-  expect(readFileSync(`${/are in (\S+)/.exec(stdout)?.[1] ?? ''}/kubelet.conf`, 'utf8')).toBe(before);
-});
+test.each(['a file', 'embedded'])(
+  'installs the new certificate and the extended CA if the old certificate was %s',
+  (where) => {
+    const conf = '/etc/kubernetes/kubelet.conf';
+    const old = read(kubeletPem);
+    if (where === 'embedded') {
+      const data = Buffer.from(old.slice(0, old.indexOf('-----BEGIN PRIVATE'))).toString('base64');
+      writeFileSync(join(root, conf), read(conf).replace(/(client-\w+): .*/g, `$1-data: ${data}`));
+      rmSync(join(root, kubeletPem));
+    }
+    const before = read(conf);
+    const { status, stdout, stderr, issued } = run('worker-10', ca);
+    expect({ status, stderr }).toEqual({ status: 0, stderr: '' });
+    expect(stdout).toMatch(/^restart kubelet\n/);
+    expect(read(kubeletPem)).toBe(issued.certificate + issued.key);
+    expect(read(`${pki}/ca.crt`)).toBe(ca.certificate);
+    const clientFiles = { certFile: root + kubeletPem, keyFile: root + kubeletPem };
+    expect(readKubeconfig(read(conf), conf)).toEqual({ server, authority: ca.certificate, clientFiles });
+    expect(readFileSync(`${/are in (\S+)/.exec(stdout)?.[1] ?? ''}/kubelet.conf`, 'utf8')).toBe(before);
+  },
+);
 
 test.each([
   ['another node', () => run('worker-1', ca), /is not worker-1;/],

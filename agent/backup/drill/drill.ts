@@ -35,7 +35,7 @@ export interface Drill {
   /** The etcd version to run: from the manifest, or else this node's. */
   readonly etcdVersion: string;
   readonly etcdFolder?: string | undefined;
-  /** If given, it has to list every resource. */
+  /** If set, the drill also checks that this API server can list every resource. */
   readonly apiServer?: ApiServerProgram | undefined;
   readonly place: DrillPlace;
   readonly signal: AbortSignal;

@@ -3,7 +3,7 @@ import { connect } from 'node:net';
 import { pipeline } from 'node:stream';
 import type { ScratchApi } from './scratch-api.ts';
 
-/** Passes the user's connections to a scratch API server, and notices when there have been none for a while. */
+/** Forwards the user's connections to a scratch API server, and detects when it is idle. */
 export class Doorway implements Disposable {
   readonly #api: ScratchApi;
   readonly #idle = new AbortController();
@@ -22,7 +22,10 @@ export class Doorway implements Disposable {
     this.#api.signal.throwIfAborted();
   }
 
-  /** Carries one connection. TLS runs from the user's client to the API server, so the bytes are opaque here. */
+  /**
+   * Forwards one connection. TLS is end to end between the user's client and the API server, so the bytes are opaque
+   * here.
+   */
   async *carry(sent: AsyncIterable<Buffer>, signal: AbortSignal): AsyncGenerator<Buffer, void, undefined> {
     const socket = connect({ path: this.#api.socketPath, signal });
     this.#connections += 1;

@@ -3,7 +3,7 @@ import type { DrillReport } from '../../../core/backup/drill-messages.ts';
 import { Failure } from '../../../core/failure.ts';
 import { refusalOf, type Resource, type ScratchApi } from './scratch-api.ts';
 
-/** The server still decrypts and decodes each whole object. */
+/** Requests only metadata. The server still decrypts and decodes the whole object. */
 const onlyMetadata = 'application/json;as=PartialObjectMetadataList;g=meta.k8s.io;v=v1';
 const page = v.object({
   metadata: v.object({ continue: v.optional(v.string()) }),

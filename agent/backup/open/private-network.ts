@@ -7,13 +7,13 @@ import type { HostNode } from '../../host/fs/root.ts';
 import { throughHost } from '../../host/host-commands.ts';
 
 export interface PrivateNetwork extends Disposable {
-  /** Runs the command that follows these words inside the network. */
+  /** Prefix for a command line that should run inside the network. */
   readonly enter: readonly string[];
 }
 
 /**
- * Creates a network namespace that has only a loopback device. A shell on the host holds it until it is disposed of, or
- * until the agent dies and so closes the shell's input.
+ * Creates a network namespace with only a loopback device. A shell on the host keeps the namespace alive until
+ * disposal, or until the agent dies, which closes the shell's input.
  * @throws {Failure} `no-private-network`.
  */
 export async function createPrivateNetwork({ root, node }: HostNode): Promise<PrivateNetwork> {

@@ -10,9 +10,9 @@ export const securePort = 6443;
 export const relaySocket = 'api.sock';
 
 /**
- * `kubectl-etcd-agent relay FOLDER PROGRAM FLAG...` runs inside the private network. It starts the API server, which can
- * only listen on TCP, and offers its port as a unix socket in FOLDER. Both end when standard input does, so they can't
- * outlive the agent.
+ * `kubectl-etcd-agent relay FOLDER PROGRAM FLAG...` runs inside the private network. It starts the API server, which
+ * can only listen on TCP, and exposes its port as a unix socket in FOLDER. Both processes exit when standard input
+ * closes, so they can't outlive the agent.
  */
 export async function relay([folder = '', program = '', ...flags]: readonly string[]): Promise<number> {
   // The API server inherits both settings.

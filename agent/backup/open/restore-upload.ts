@@ -33,7 +33,7 @@ export async function restoreUpload(
     into: dataDir,
     token: 'kubectl-etcd-open',
     initialCluster: `${scratchMember.name}=${scratchMember.peerUrls[0]}`,
-    // The plugin has verified it, and a member's own database has no checksum.
+    // The plugin has already verified the snapshot, and a database copied from a member has no checksum.
     skipHashCheck: true,
     signal,
   });

@@ -56,8 +56,9 @@ export class ScratchApi implements Disposable {
   }
 
   /**
-   * Every stored resource, once: in the version in which it is stored if that is served, because no conversion webhook
-   * can be reached, and otherwise in the preferred one. Aggregated APIs don't answer, and keep their data elsewhere.
+   * Lists each stored resource once. Uses the storage version if it is served, because conversion webhooks are
+   * unreachable, and otherwise the preferred version. Skips aggregated APIs, which are unreachable and store their data
+   * elsewhere.
    */
   async resources(): Promise<readonly Resource[]> {
     const { groups } = v.parse(groupList, JSON.parse((await this.get('/apis')).text));
@@ -81,7 +82,7 @@ export class ScratchApi implements Disposable {
   }
 }
 
-/** The API server's own words for a request that failed. */
+/** The API server's error message for a failed request. */
 export function refusalOf({ status, text }: HttpAnswer): string {
   const message = text.startsWith('{') ? textAt(JSON.parse(text), 'message') : text.trim();
   return (message ?? `HTTP ${status}`).slice(0, 400);

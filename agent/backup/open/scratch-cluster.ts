@@ -13,9 +13,9 @@ import { createPrivateNetwork } from './private-network.ts';
 import type { ScratchApi } from './scratch-api.ts';
 import { withScratchServer } from './scratch-server.ts';
 
-/** What etcd and the API server need without any data. */
+/** The memory that etcd and the API server need without any data. */
 const emptyBytes = 384 * 1024 ** 2;
-/** Always left to the real control plane. */
+/** Memory that is always reserved for the real control plane. */
 const reserveBytes = 256 * 1024 ** 2;
 /** The name and URLs of the scratch member; the URLs are never dialled. */
 export const scratchMember = { name: 'drill', peerUrls: ['http://127.0.0.1:2380'] } as const;
@@ -25,7 +25,7 @@ export interface ScratchCluster extends HostNode {
   readonly apiServer: ApiServerProgram;
   /** A directory that only root can access. The caller deletes it. */
   readonly folder: string;
-  /** Restored data, which is changed; or a path that doesn't exist, for an empty etcd. */
+  /** Either restored data, which etcd will modify, or a nonexistent path for an empty etcd. */
   readonly dataDir: string;
   /** Called before the API server starts. */
   readonly fill?: (client: MemberClient) => Promise<void>;

@@ -33,7 +33,7 @@ export class ScratchPlace {
     this.#base = join(operations.parts.configuration.stateDirectory, scratchFolder);
   }
 
-  /** Removes what a killed agent left behind, then keeps the copy of kube-apiserver current. Never fails. */
+  /** Cleans up after a killed agent, then keeps the copy of kube-apiserver up to date. Never fails. */
   async keep(): Promise<void> {
     for (const id of await readdir(this.#base).catch(() => []))
       if (!this.#inUse.has(id)) await this.#remove(id).catch(() => undefined);

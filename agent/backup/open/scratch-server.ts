@@ -17,8 +17,9 @@ const readyWithinMs = 120_000;
 const readyPath = '/readyz?exclude=informer-sync&exclude=kms-providers&exclude=kms-provider-0';
 
 /**
- * Runs kube-apiserver in the private network, on the etcd whose socket is in `folder`. It has exited when this returns.
- * @throws {Failure} `scratch-api-server-failed`, with its last words.
+ * Runs kube-apiserver in the private network, against the etcd whose socket is in `folder`. The server has exited when
+ * this returns.
+ * @throws {Failure} `scratch-api-server-failed`, with the end of its log.
  */
 export async function withScratchServer<Result>(
   options: HostNode & {
@@ -48,10 +49,10 @@ export async function withScratchServer<Result>(
     );
   const kill = () => {
     try {
-      // The whole group: if the relay was killed, the API server is still there.
+      // Kill the whole process group: the API server is still running if only the relay was killed.
       if (relay.pid !== undefined) process.kill(-relay.pid, 'SIGKILL');
     } catch {
-      // All of it has exited.
+      // Every process in the group has already exited.
     }
   };
   const ended = once(relay.once('exit', kill), 'close').then(
@@ -80,7 +81,7 @@ export async function withScratchServer<Result>(
   }
 }
 
-/** The words that started this agent, without its own arguments. They may begin with a dynamic loader. */
+/** The command that started this agent, without the agent's arguments. It may begin with a dynamic loader. */
 async function ownCommand(): Promise<readonly string[]> {
   const words = (await readFile('/proc/self/cmdline', 'utf8')).split('\0').slice(0, -1);
   return words.slice(0, words.length - (process.argv.length - 2));

@@ -52,7 +52,7 @@ export async function prepareFlags(options: {
   ];
 }
 
-/** The reviews store nothing. Tools such as k9s create them to find out what they may do. */
+/** Allow access reviews, which store nothing. Tools such as k9s use them to discover their permissions. */
 const policy = [
   { apiGroup: '*', namespace: '*', resource: '*', nonResourcePath: '*', readonly: true },
   { apiGroup: 'authorization.k8s.io', resource: 'selfsubjectaccessreviews' },
@@ -62,7 +62,7 @@ const policy = [
   .map((rule) => `${JSON.stringify(rule)}\n`)
   .join('');
 
-/** The real encryption configuration, with the sockets of KMS plugins at the paths that they have outside its container. */
+/** The real encryption configuration, with KMS plugin sockets mapped from container paths to host paths. */
 async function encryptionFor({ flags, hostPath }: ApiServerProgram, root: HostRoot): Promise<string | undefined> {
   const named = flags.get('encryption-provider-config');
   if (named === undefined || named === '') return undefined;

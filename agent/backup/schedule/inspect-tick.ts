@@ -53,7 +53,7 @@ export async function inspectTick(
   // A damaged member defers to every healthy one, for increments too: the node that takes them also takes the full
   // backup that a new chain needs.
   const isRemote = role === undefined && (await backups.isRemote());
-  // With external etcd, only the API servers' nodes have the PKI. Everything else is cheaper next to a member.
+  // With external etcd, only API server nodes have the PKI. All other work is cheaper on a member's node.
   const needsPki = kind === 'backup' && schedule.withPki === true;
   const withPki = needsPki ? able.filter(({ state }) => state.isRemote === true) : [];
   const better =

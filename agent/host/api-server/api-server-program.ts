@@ -32,9 +32,9 @@ export interface ProgramSearch extends HostNode {
 }
 
 /**
- * Finds the node's own kube-apiserver. On a real node only the static pod and the unit count: the agent runs the program
- * as root, and any user can give a process that name. The program of a static pod is copied out of its container, so that
- * it is still there when the API server is down.
+ * Finds the node's own kube-apiserver. On a real node, trusts only the static pod and the unit, because the agent runs
+ * the program as root and any user can give a process that name. A static pod's binary is copied out of its container,
+ * so that it stays available while the API server is down.
  * @throws {Failure} `no-api-server-program`.
  */
 export async function findApiServerProgram(search: ProgramSearch): Promise<ApiServerProgram> {

@@ -19,7 +19,7 @@ export interface ApiServerOnHost {
   readonly place: ApiServerPlace;
   /** Its serving certificate, its client certificates for etcd and kubelets, and the CAs. */
   readonly certificates: readonly string[];
-  /** The host paths of its own key pairs and CAs, where configured. */
+  /** The host paths of the API server's key pairs and CAs, if configured. */
   readonly pki: Readonly<
     Record<'serving' | 'kubeletClient' | 'frontProxyClient', { file: string; keyFile: string } | undefined> &
       Record<'clientCa' | 'frontProxyCa', string | undefined>

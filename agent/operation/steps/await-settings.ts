@@ -12,8 +12,8 @@ const downForMs = scaled(8_000);
 const pollEveryMs = 150;
 
 /**
- * Waits until this node's etcd serves again, and checks that it has the new settings. Unlike `settle`, it gives up
- * early on an etcd that exits, because the cluster is one member short in the meantime.
+ * Waits until this node's etcd serves again, and checks that it has the new settings. Unlike `settle`, fails early if
+ * etcd exits, because the cluster is one member short while we wait.
  */
 export const awaitSettingsStep: OneWayStep<'await-settings'> = {
   apply: async ({ etcdFlags }, context) => {
@@ -47,7 +47,7 @@ async function whyNotBack({ etcd, etcdProcess, progress, signal }: StepContext):
   }
 }
 
-/** An option can be set in a place that wins over the edited file. */
+/** The option may be set somewhere else that overrides the edited file. */
 async function whyNotInEffect(etcdFlags: EtcdFlags, { etcdOptions }: StepContext): Promise<string | undefined> {
   const options = await etcdOptions?.();
   const [name] = Object.entries(etcdFlags).find(([each, value]) => (options?.get(each) ?? '') !== (value ?? '')) ?? [];

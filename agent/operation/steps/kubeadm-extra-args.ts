@@ -7,7 +7,7 @@ const argsPath = ['etcd', 'local', 'extraArgs'];
 const envsPath = ['etcd', 'local', 'extraEnvs'];
 
 /**
- * @returns the same text if it already has these flags.
+ * @returns the text unchanged if it already has these flags.
  * @throws if the text isn't a ClusterConfiguration, or etcd is external.
  */
 export function withExtraArgs(text: string, flags: EtcdFlags): string {

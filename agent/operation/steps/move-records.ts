@@ -8,7 +8,7 @@ const configMaps = [
   'kube-public/configmaps/cluster-info',
   'kube-system/configmaps/kube-proxy',
 ];
-/** Names the operation that edited a ConfigMap. Editing it twice would undo a swap of addresses. */
+/** Records which operation edited a ConfigMap. Applying the edit twice would undo a swap of addresses. */
 const mark = 'kubectl-etcd/readdressed-by';
 
 const strings = v.nullish(v.record(v.string(), v.string()));

@@ -4,8 +4,8 @@ import { asFailure } from '../../../core/failure.ts';
 import type { OneWayStep } from './step.ts';
 
 /**
- * Gives files in the data directory back to the directory's owner, with permission to use them. The plan records the
- * old owners and modes; there is no undo, because etcd could not start with those.
+ * Restores the data directory owner's ownership of, and access to, the files in it. The plan records the old owners and
+ * modes. There is no undo, because etcd couldn't start with the old ones.
  */
 export const ownDataStep: OneWayStep<'own-data'> = {
   apply: async ({ uid, gid, files }, { root, node }) => {
@@ -13,7 +13,7 @@ export const ownDataStep: OneWayStep<'own-data'> = {
       try {
         await using file = await open(await root.here(path), constants.O_RDONLY | constants.O_NONBLOCK);
         const found = await file.stat();
-        // etcd's user may write to this directory, and must not gain another file through a link.
+        // etcd's user can write to this directory, and could plant a symlink to take ownership of another file.
         if ((await root.canonical(path)) !== path) throw new Error('it is a symbolic link');
         if (!found.isDirectory() && (!found.isFile() || found.nlink > 1))
           throw new Error('it is not a plain file with one name');

@@ -8,8 +8,8 @@ const path = '/api/v1/namespaces/kube-public/configmaps/cluster-info';
 const clusterInfo = v.object({ data: v.object({ kubeconfig: v.string() }) });
 
 /**
- * Puts the extended CA into cluster-info, where joining nodes get it. The controller-manager signs that again, and
- * updates kube-root-ca.crt in every namespace, by itself.
+ * Writes the extended CA to cluster-info, where joining nodes read it. The controller-manager then re-signs
+ * cluster-info and updates kube-root-ca.crt in every namespace.
  */
 export const publishAuthorityStep: OneWayStep<'publish-authority'> = {
   apply: async (step, context) => {

@@ -18,8 +18,8 @@ const configMap = v.object({
 });
 
 /**
- * Writes the settings to kubeadm-config, or the next `kubeadm upgrade` would drop them. A failure is only a warning:
- * the members have the settings, and an open operation would block whatever repairs the API server.
+ * Writes the settings to kubeadm-config, so that the next `kubeadm upgrade` keeps them. A failure is only a warning:
+ * the members already have the settings, and an open operation would block any repair of the API server.
  */
 export const recordSettingsStep: StepDriver<'record-settings'> = {
   apply: async ({ apiServer, etcdFlags, again }, context) => {
@@ -62,7 +62,7 @@ async function editConfiguration(
   const { metadata, data } = v.parse(configMap, JSON.parse(found.body));
   const edited = await edit(data.ClusterConfiguration);
   if (edited === data.ClusterConfiguration) return;
-  // With the resource version, the API server rejects the patch if someone else was faster.
+  // Including the resource version makes the patch fail if someone else has changed the ConfigMap.
   const json = { metadata, data: { ClusterConfiguration: edited } };
   const patch = { path, method: 'PATCH', json, contentType: 'application/merge-patch+json' };
   const { status, body } = await askApiServer(apiServer, patch, context);

@@ -22,7 +22,7 @@ export const replaceAddressesStep: StepDriver<'replace-addresses'> = {
   },
 };
 
-/** Each file, behind any symbolic link, and where its original is kept. */
+/** Each file, with symlinks resolved, and the path of its saved original. */
 export async function editedFiles(
   { files }: ReplaceAddresses,
   operation: string,

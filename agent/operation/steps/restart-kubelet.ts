@@ -18,7 +18,7 @@ export const restartKubeletStep: OneWayStep<'restart-kubelet'> = {
   },
 };
 
-/** Waits until the kubelet stays up and could start these workloads again. @throws {Failure} why it couldn't. */
+/** Waits until the kubelet stays up and is able to restart these workloads. @throws {Failure} with the obstacle. */
 async function untilReady(workloads: readonly Workload[], context: StepContext): Promise<void> {
   context.progress('waiting for the kubelet');
   const begunMs = performance.now();

@@ -1,8 +1,8 @@
-/** Files that a control plane needs although none of its flags names them. Pure. */
+/** Finds files that a control plane needs but that no flag refers to. Pure. */
 import { posix } from 'node:path';
 
 /**
- * The files that an AdmissionConfiguration names, directly or through the files that it names.
+ * The files that an AdmissionConfiguration refers to, directly or indirectly.
  * @param textOf reads a file by its path in the API server's container.
  */
 export async function admissionFiles(
@@ -16,7 +16,10 @@ export async function admissionFiles(
 
 const fileFields = 'path|kubeConfigFile|certificate-authority|client-certificate|client-key|tokenFile';
 
-/** The paths in an admission plugin's configuration or kubeconfig. Relative ones start at the file's folder. */
+/**
+ * The paths in an admission plugin's configuration or kubeconfig. Relative paths are resolved against the file's
+ * folder.
+ */
 export function pathsIn(text: string, file: string): string[] {
   const field = new RegExp(`(?:^|[\\s{,"])(?:${fileFields})"?:[ \\t]*["']?([^\\s"',}]+)`, 'g');
   return [...text.replace(/^\s*#.*$/gm, '').matchAll(field)].map(([, path = '']) =>

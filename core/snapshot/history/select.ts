@@ -17,7 +17,7 @@ export async function* selectChanges(
   query: Omit<ChangesQuery, 'source'>,
   awaited = new Set<string>(),
 ): AsyncGenerator<Finding, void, undefined> {
-  // The leases of nodes are not used, because a kubelet's clock may be far off.
+  // Ignore node leases, because a kubelet's clock may be far off.
   const clocks = `${query.etcdPrefix}/leases/kube-system/`;
   let newer: Lease | undefined;
   let needsTick = true;
@@ -45,7 +45,7 @@ function selectionOf(key: string, { patterns, etcdPrefix }: Omit<ChangesQuery, '
     if (!key.startsWith(prefix ?? '') || !key.includes(namespace ?? '') || !key.endsWith(name ?? '')) return false;
     const own = parseKeyName(key, etcdPrefix);
     if (own === undefined || (namespace ?? own.namespace) !== own.namespace) return false;
-    // Events and leases change all the time and never come back, so they count only if they are asked for by name.
+    // Events and leases change constantly and are never restored, so include them only if requested by name.
     return name === undefined ? !['events', 'leases', 'masterleases'].includes(own.resource) : name === own.name;
   };
   const matching = patterns.filter(matches);

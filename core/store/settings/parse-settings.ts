@@ -46,7 +46,7 @@ export function contentLines(text: string): string[] {
 
 /** NAME=VALUE lines, read by Node. */
 export function parseVariables(text: string): Values {
-  // A quoted PEM block stays in one piece: its last line of base64 may end in `=`, and would pass for a variable.
+  // Keep a quoted PEM block in one piece: its last base64 line may end in `=` and look like a variable assignment.
   const statements = text.replace(/\r\n/g, '\n').match(/^.*=\s*(["'])-----BEGIN [^"']*\1.*|[^\n]+/gm) ?? [];
   const lines = statements.map((line) =>
     line

@@ -8,7 +8,7 @@ import type { Reach } from '../../connect/agent/reach.ts';
 /** Generating an RSA key takes seconds on a busy node. */
 const issuedWithinMs = 30_000;
 
-/** A new login to the API server: for this node's kubelet, or without a node for an administrator. */
+/** Issues API server credentials for a node's kubelet or, if no node is given, for an administrator. */
 export async function issueClient(
   reach: Reach,
   kubeletOf: string | undefined,
@@ -19,7 +19,10 @@ export async function issueClient(
   return await askFirstAble(reach, request, signal);
 }
 
-/** Tries every node, since only some may have the CA's key or a working API server. @throws {Failure} the first node's. */
+/**
+ * Tries each node in turn, since only some may have the CA's key or a working API server.
+ * @throws {Failure} the first node's error.
+ */
 export async function askFirstAble<Schema extends v.GenericSchema>(
   reach: Reach,
   request: AgentRequest<Schema>,

@@ -44,14 +44,17 @@ export async function runKubeconfig({
   return exitCode.done;
 }
 
-/** Prefers the address in the user's kubeconfig for this cluster, since the nodes' may not work from this machine. */
+/**
+ * Prefers the server address in the user's kubeconfig, since the address that the nodes use may be unreachable from
+ * here.
+ */
 function serverFor({ server, authority }: ClientReply, flags: ConnectionFlags, context: CommandContext): string {
   const config = kubeConfigOrNone(flags, context);
   const own = config instanceof Failure ? undefined : apiServerOf(config);
   return own !== undefined && hasSameCa(own, apiServerAt(server, authority)) ? own.url : server;
 }
 
-/** @returns the copy of the old file, which may hold the logins of other clusters. */
+/** @returns the path of a backup of the old file, which may hold credentials for other clusters. */
 async function save(path: string, text: string): Promise<string | undefined> {
   const existing = await realpath(path).catch(() => undefined);
   const kept = existing && `${existing}.before-${new Date().toISOString().replace(/[-:]|\.\d+/g, '')}`;

@@ -39,7 +39,7 @@ export async function runWorkers({ flags, context, open }: CommandInput<WorkersF
   return silent.length === 0 ? exitCode.done : exitCode.degraded;
 }
 
-/** The end of `certs renew --all`. Prints only notes, because the operation's report is the result. */
+/** The last part of `certs renew --all`. Prints only notes, because standard output is for the operation's report. */
 export async function mendWorkers(machines: readonly string[], reach: Reach, context: CommandContext): Promise<void> {
   await renewOverSsh(machines, reach, context);
   const workers = await orFailure(afterWaiting(reach, context));

@@ -18,7 +18,7 @@ sed -n 's/^ *client-certificate-data: *//p' "$conf" | base64 -d`;
  */
 export function workerScript(node: string, { authority, certificate, key }: ClientReply): string {
   const user = Buffer.from(`system:node:${node}`);
-  // In a certificate the name follows its length, which tells worker-1 from worker-10.
+  // A certificate stores the name after its length. Matching both distinguishes worker-1 from worker-10.
   const userHex = Buffer.concat([Buffer.from([user.length]), user]).toString('hex');
   const keysHex = parseCertificates(authority).map(({ publicKey }) =>
     publicKey.export({ type: 'spki', format: 'der' }).toString('hex'),

@@ -16,7 +16,7 @@ import { printOldCertificates, workerScript } from './worker-script.ts';
 export interface Worker {
   readonly node: string;
   readonly silentSeconds: number;
-  /** The command that renews its certificate; null while it reports. */
+  /** The command that renews the worker's certificate. Null if the worker is still reporting. */
   readonly command: string | null;
 }
 
@@ -79,7 +79,7 @@ async function nodeNameOf({ host, root }: LoggedIn): Promise<string> {
   try {
     subjects = parseCertificates(stdout).map(({ subject }) => subject);
   } catch {
-    // A damaged certificate is as good as none.
+    // Treat a damaged certificate as missing.
   }
   const node = /^CN=system:node:(.+)$/m.exec(subjects.join('\n'))?.[1];
   if (node !== undefined) return node;

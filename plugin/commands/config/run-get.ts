@@ -40,7 +40,7 @@ export async function runGet({
   return unknown.length === 0 ? exitCode.done : exitCode.degraded;
 }
 
-/** @param usualVersion stands in for the version of a member that is down, since defaults depend on it. */
+/** @param usualVersion the version to assume for a member that is down, since defaults depend on the version. */
 function memberOn(node: string, answer: NodeDetails | Failure, usualVersion: string): (Member | Failure)[] {
   if (answer instanceof Failure) return [answer];
   const { etcd, noEtcd, settings, member } = answer;

@@ -21,7 +21,7 @@ export interface SetFlags extends PlanFlags {
   readonly output?: string;
 }
 
-/** The failures of a member that doesn't come back. After any other, a rollback could stop a second member. */
+/** Failures that mean the member didn't restart. After any other failure, a rollback could stop a second member. */
 const notBack = new Set(['settings-rejected', 'not-started']);
 
 /** `config set`: inspects the members, shows the plan, asks for confirmation and runs it. */
@@ -68,7 +68,7 @@ async function rollBack(run: OperationRun, cause: Failure): Promise<Failure> {
   await startRollback(reach, plan, { nodes: plan.nodes, by: plan.by, force: false, signal });
   const { kept, unreached } = await operationOnNodes(reach, plan.id, signal);
   const { reason, what, node, why } = cause;
-  // A silent node's steps would count as not begun, and it would keep the new settings.
+  // An unreachable node's steps would look as if they had never started, so that node would keep the new settings.
   if (unreached.size > 0) {
     const next = `once ${[...unreached.keys()].join(', ')} answers: kubectl etcd operation rollback ${plan.id}`;
     return new Failure({ reason, what, node, why, next, exit: exitCode.resumable, cause });

@@ -124,7 +124,10 @@ function afterQuorum({ commands, ...finding }: Finding): Finding {
   return { ...finding, commands: commands.map((command) => command.replace(needsQuorum, 'once quorum is back: $&')) };
 }
 
-/** Replaces the renewals that the rules suggest with the one that covers everything, if more than etcd needs it. */
+/**
+ * If more than etcd's certificates need renewal, replaces the rules' suggestions with a single renewal that covers
+ * everything.
+ */
 function withRenewal(finding: Finding, wider: readonly string[] | undefined): Finding {
   if (wider === undefined) return finding;
   const commands = finding.commands.flatMap((each) => (each.startsWith('kubectl etcd certs renew') ? wider : each));

@@ -35,12 +35,12 @@ export interface Fixed {
   readonly stopped?: Failure;
 }
 
-/** Findings that pass by themselves while members start, elect a leader or catch up. */
+/** Findings that go away on their own while members start, elect a leader or catch up. */
 const passing = new Set(['no-leader', 'reads-unconfirmed', 'member-lists-differ', 'member-cut-off']);
 const settlesWithinMs = 12_000;
 
 /**
- * Never repeats a remedy that succeeded, nor one that failed unless another has succeeded since, so it always ends.
+ * Always terminates: never repeats a successful remedy, and retries a failed one only after another has succeeded.
  * @throws {Failure} if the user doesn't confirm, or interrupts.
  */
 export async function fix(fixing: Fixing): Promise<Fixed> {
@@ -106,7 +106,7 @@ async function saveWhatAnswers(inspection: Inspection, fixing: Fixing): Promise<
 
 async function runRemedy(remedy: Remedy, cluster: string, fixing: Fixing): Promise<Ran> {
   const { flags, context, terminal } = fixing;
-  // A command with a plan shows it, and asks by itself.
+  // A command with a plan shows that plan and asks for confirmation itself.
   if (!isPlanned(remedy)) await consent(flags, { terminal: context.terminal, cluster, signal: context.signal });
   const isConfirmed = remedy.unconfirmed !== true && (flags.yes === true || !isPlanned(remedy));
   const args = [...remedy.args, ...(isConfirmed ? ['--yes', '--cluster-name', cluster] : [])];

@@ -1,4 +1,4 @@
-/** The ways to a new cluster when too few members can return, and what each loses. Pure. */
+/** Lists the ways to form a new cluster when a quorum can't be restored, and the data that each would lose. Pure. */
 import { defined } from '../../../core/defined.ts';
 import { quorumOf } from '../../../core/operation/quorum.ts';
 import { newestVerifiedOf } from '../../inspect/backup-states.ts';

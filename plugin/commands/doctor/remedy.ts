@@ -1,4 +1,4 @@
-/** A cure that `doctor --fix` can run: one of our own commands. */
+/** A fix that `doctor --fix` can run: one of our own commands. */
 import { shell } from '../../../core/shell.ts';
 
 /**

@@ -1,4 +1,4 @@
-/** Explains a member that is down. What is on its disk counts for more than what its log says. Pure. */
+/** Explains why a member is down. Evidence on its disk takes precedence over its log. Pure. */
 import type { NodeState } from '../../../core/operation/messages.ts';
 import { shell } from '../../../core/shell.ts';
 import type { ReachedNode } from '../../inspect/facts.ts';
@@ -7,7 +7,7 @@ import { repairsFor, whyStopped, type Stopped } from './why-stopped.ts';
 export interface Down extends Stopped {
   /** The fix for this node, assuming that the cluster has quorum. */
   readonly repairs: readonly string[];
-  /** Whether `member start` may be all that it needs. */
+  /** Whether `member start` alone may fix it. */
   readonly mayStart: boolean;
 }
 

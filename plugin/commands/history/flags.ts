@@ -1,7 +1,7 @@
 import { allowUnsignedFlag, fromFlag, identityFlag, outputFlag, type Texts } from '../flags.ts';
 import { etcdPrefixFlag } from '../snapshot/shared-flags.ts';
 
-/** Where `history` and `undelete` search. */
+/** The flags that choose where `history` and `undelete` search. */
 export const searchFlags: Texts = {
   '--since <time>': { text: 'How far back to search', default: '24h' },
   '--store <store>': 'Store whose backups are searched; default: all',

@@ -152,7 +152,7 @@ async function listBackups(search: BackupSearch, opened: AsyncDisposableStack): 
     }
   return (
     links
-      // A backup that is ahead of etcd is from a history that a restore has undone.
+      // Skip backups that are ahead of etcd: they come from a history that a restore has discarded.
       .filter(({ manifest }) => manifest.revision <= newest && (cluster === undefined || isOf(manifest, cluster)))
       .sort((one, other) => other.manifest.revision - one.manifest.revision)
   );

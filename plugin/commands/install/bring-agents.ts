@@ -132,7 +132,7 @@ export async function bringAgents(options: {
     open: (node) => (ofMachine(node) ?? first).open(),
   };
   const onNode = settled.find((each) => each.apiServer !== undefined)?.apiServer;
-  // Machines without a kubelet's kubeconfig may run the external etcd of a cluster that already has agents.
+  // Machines without a kubelet kubeconfig may be the external etcd of a cluster that already has agents.
   const owner = async () =>
     onNode === undefined ? await owningInstallation(machines, { destinations, flags }, context) : undefined;
   const joined = settled.some(({ isEnrolled }) => isEnrolled) ? undefined : await (options.others ?? owner)();

@@ -10,10 +10,11 @@ import type { CommandContext, ReachFlags } from '../../connect/context.ts';
 import { reach as reachCluster } from '../../connect/reach.ts';
 
 /**
- * The installation that these etcd machines must join: that of the kubeconfig's cluster, if its API servers use their
- * etcd. The kubeconfig may point to any cluster, so it counts for nothing without that evidence.
+ * Finds the installation that these etcd machines must join. It is that of the kubeconfig's cluster, but only if that
+ * cluster's API servers use their etcd, since the kubeconfig could point anywhere.
  * @param machines the new agents, which are not enrolled yet.
- * @throws {Failure} `other-agents` if the API server is down, since only it and SSH lead to the agents' CA.
+ * @throws {Failure} `other-agents` if the API server is down, because the agents' CA is only reachable through it or
+ * SSH.
  */
 export async function owningInstallation(
   machines: Reach,

@@ -43,7 +43,7 @@ export async function customResourceMeant(
   return undefined;
 }
 
-/** Every defined resource that the name may stand for. Several CRDs can share a name, such as `backups`. */
+/** All custom resources that the name could refer to. Several CRDs can share a name, such as `backups`. */
 export async function* customResourcesMeant(reader: KeyReader, typed: string, prefix: string): AsyncGenerator<string> {
   const [word = '', ...group] = typed.toLowerCase().split('.');
   for await (const { value } of reader.keysWithValues([`${prefix}/apiextensions.k8s.io/customresourcedefinitions/`])) {
@@ -53,7 +53,7 @@ export async function* customResourcesMeant(reader: KeyReader, typed: string, pr
   }
 }
 
-/** The resource that a CRD defines, and the names that kubectl takes for it. */
+/** The resource that a CRD defines, and the names that kubectl accepts for it. */
 export function namesOfDefinition(
   stored: StoredObject,
 ): { readonly resource: string; readonly group: string; readonly names: readonly string[] } | undefined {

@@ -17,11 +17,13 @@ export interface Measured {
   readonly keys: number;
   /** Estimated from a sample, if there are many. */
   readonly sizeBytes: number;
-  /** The last change of any of them. Keys that are written later were neither shown nor saved, so they stay. */
+  /**
+   * The highest revision among the selected keys. Keys written later were neither shown nor saved, so they are kept.
+   */
   readonly revision: number;
   /** Keys that stay because their age is unknown. */
   readonly ageless: number;
-  /** The first few, since a prefix may cover more than the user thinks. */
+  /** The first few resources affected, since a prefix may cover more than the user expects. */
   readonly resources: readonly string[];
   readonly dangers: readonly string[];
 }
@@ -72,7 +74,7 @@ export async function measure(selection: Selection, reader: Reader): Promise<Mea
   return { ...sum, sizeBytes, resources: [...resources], dangers };
 }
 
-/** Yields the measured keys that are unchanged, as ranges of neighbours. */
+/** Yields ranges of adjacent keys that haven't changed since they were measured. */
 export async function* batchesOf(
   selection: Selection,
   { keys, sizeBytes, revision }: Measured,
@@ -82,7 +84,10 @@ export async function* batchesOf(
   const { prefixes, beforeMs } = selection;
   let ranges: RangeDeletion['ranges'] = [];
   let count = 0;
-  /** The range that the next key extends, if it has the same prefix: other keys lie between two prefixes. */
+  /**
+   * The current range. The next key extends it only if it has the same prefix, since unselected keys lie between
+   * prefixes.
+   */
   let open: { readonly range: (typeof ranges)[number]; readonly prefix: string } | undefined;
   for await (const found of list(selection, reader)) {
     const { key, modRevision } = found;

@@ -58,7 +58,7 @@ export async function runDeleteMany(options: Options): Promise<ExitCode> {
   }
   terminal.note(lines);
   await consent(flags, { terminal, cluster, signal });
-  // An old agent must fail before the long save.
+  // Send an empty request first, so that an agent that is too old fails before the slow snapshot.
   await send(reader, { ranges: [], revision: 0 });
   await save(reach, file, found, context);
   const deleted = await deleteAll(selection, found, { reader, file, context });
@@ -198,6 +198,6 @@ async function offerToReclaim({ flags, context }: Options, reach: Reach): Promis
   const agreed = { yes: true, clusterName: reach.cluster.name };
   const open = () => Promise.resolve(reach);
   await runCompact({ flags: { ...agreed, revision: 'latest' }, context, open });
-  // A member's API server pauses with it.
+  // Defragmenting a member also pauses its API server.
   await runDefrag({ nodes: [], flags: agreed, context, open: () => reachWithoutApiServer(flags, context) });
 }

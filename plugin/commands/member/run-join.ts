@@ -65,7 +65,10 @@ export async function runReplace(asked: Asked): Promise<ExitCode> {
   });
 }
 
-/** Prepares the machine that --ssh names, if any. @returns false after a dry run, which can plan no further. */
+/**
+ * Prepares the machine named by --ssh, if any.
+ * @returns false after a dry run, because planning needs a prepared machine.
+ */
 async function setUpBySsh({ node, flags, context, open }: Asked, target: string): Promise<boolean> {
   const { ssh } = flags;
   if (ssh === undefined) return true;

@@ -35,7 +35,7 @@ export async function runStart(input: CommandInput<MemberFlags> & { readonly nod
   return exit;
 }
 
-/** A member without a quorum answers nobody, so one that is still running after this long counts as started. */
+/** Without a quorum the member can't respond, so it counts as started if it is still running after this long. */
 const staysUpMs = 4_000;
 
 /** Not a step of the operation, which would otherwise stay open and block the next repair. */

@@ -7,8 +7,8 @@ import { runResume } from './run-resume.ts';
 import { runRollback } from './run-rollback.ts';
 
 /**
- * Resumes the operation of a command that was interrupted and is run again.
- * @returns false if it was only prepared, and has been discarded.
+ * Resumes the open operation when an interrupted command is run again.
+ * @returns false if the operation was only prepared, in which case it is discarded.
  */
 export async function resumeOpen(
   reach: Reach,

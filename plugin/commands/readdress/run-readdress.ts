@@ -74,7 +74,7 @@ export async function runReaddress(
     format,
     flags,
     lines: planLines(plan, moving),
-    // Before the first step, so that the agents find each other and `operation resume` finds them.
+    // Announce before the first step, so that the agents can find each other and `operation resume` can find them.
     inspectAgain: () =>
       announce(
         { ...reach, nodes: reach.nodes.filter(({ name }) => plan.nodes.includes(name)) },

@@ -74,7 +74,7 @@ function recordedModes(files: BundleFiles): ReadonlyMap<string, number> {
   );
 }
 
-/** A file of the old kubelet, with the new node's name and address. */
+/** Rewrites one of the old kubelet's files with the new node's name and address. */
 export function kubeletTextFor(
   text: string,
   { name, address }: Pick<Machine, 'name' | 'address'>,
@@ -86,7 +86,10 @@ export function kubeletTextFor(
 /** kubeadm works these out for each machine and version. */
 const generatedFlags = /^(?:container-runtime(?:-endpoint)?|pod-infra-container-image|hostname-override)$/;
 
-/** The other flags in kubeadm-flags.env, which kubeadm writes anew, in the form that its API version takes. */
+/**
+ * The remaining flags from kubeadm-flags.env, which kubeadm regenerates, in the format of the configuration's API
+ * version.
+ */
 function kubeletExtraArgs(
   machine: Pick<Machine, 'name' | 'address'>,
   { files, old }: Target,

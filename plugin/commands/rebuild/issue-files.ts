@@ -86,8 +86,8 @@ export function issueFiles(
 }
 
 /**
- * The API server's client certificate for kubelets, like the old one. Newer kubeadm patch releases leave out its group,
- * and the restored cluster has no role binding to make up for that.
+ * Issues the API server's client certificate for kubelets, with the old one's subject. Newer kubeadm patch releases
+ * omit the group, and the restored cluster lacks the role binding that replaces it.
  */
 export function issueKubeletClient({ files, old: { pki } }: Pick<Target, 'files' | 'old'>): BundleFile[] {
   const path = `${pki}/apiserver-kubelet-client`;

@@ -42,7 +42,7 @@ export async function reachFromNode({ socketPath, state }: OwnNode, signal: Abor
   return { ...(await reachThroughAgent(state, open, signal)), fromNode: state.node };
 }
 
-/** @param openOwn opens a stream to the socket of the agent whose state this is. */
+/** @param openOwn opens a stream to the socket of the agent that owns this state directory. */
 export async function reachThroughAgent(
   state: AccessState,
   openOwn: (signal: AbortSignal) => Promise<Duplex>,

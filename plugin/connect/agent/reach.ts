@@ -7,7 +7,7 @@ import type { AgentSession } from './agent-session.ts';
 export interface NodeView {
   readonly name: string;
   readonly addresses: readonly string[];
-  /** An etcd machine that Kubernetes doesn't know, in a connection through the API server. */
+  /** Set for an etcd machine that isn't a Kubernetes node, when connected through the API server. */
   readonly isOutside?: boolean;
   readonly agent?: {
     readonly pod: string;

@@ -106,7 +106,7 @@ export function isSilence(thrown: unknown): thrown is Failure {
   return thrown.reason === 'api-error' && thrown.cause instanceof ApiRefusal && thrown.cause.code >= 500;
 }
 
-/** Whether the API server's certificate or its CA has expired. The agents are the way to repair that. */
+/** Whether the API server's certificate or its CA has expired. Repairing that requires direct access to the agents. */
 export function isExpired(thrown: unknown): thrown is Failure {
   return thrown instanceof Failure && systemCode(innermost(thrown)) === 'CERT_HAS_EXPIRED';
 }

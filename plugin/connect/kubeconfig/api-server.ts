@@ -12,7 +12,7 @@ export function apiServerOf(config: KubeConfig): ApiServer {
   return apiServerAt(server, pem);
 }
 
-/** @param pem its CAs. */
+/** @param pem the API server's CAs. */
 export function apiServerAt(server: string, pem: string | undefined): ApiServer {
   const certificates = pem?.match(/-----BEGIN CERTIFICATE-----[^-]+-----END CERTIFICATE-----/g) ?? [];
   if (certificates.length === 0) return { url: server };

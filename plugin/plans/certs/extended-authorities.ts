@@ -25,7 +25,7 @@ type Copy = CertificateReport & { readonly node: string; readonly facts: NonNull
 const recentMs = 9 * 365 * 24 * 3_600_000;
 
 /**
- * Expired CAs are always extended, since they can't sign anything. Others only with `extendCa`.
+ * Always extends expired CAs, since they can't sign anything. Extends the others only with `extendCa`.
  * @throws {Failure} `authority-unusable`, `protocol-mismatch`; exit code 5.
  */
 export function authoritiesToExtend(inspection: Inspection, { all, extendCa, only }: RenewScope): Extension[] {

@@ -29,14 +29,17 @@ export function widerRenewal(inspection: Inspection): string[] | undefined {
   ).map(renewCommand);
 }
 
-/** The one renewal that the cluster needs or, if that would be refused, one for each of these nodes. */
+/**
+ * The single renewal that the cluster needs or, if the planner would refuse that, a separate renewal for each of these
+ * nodes.
+ */
 export function renewalsFor(inspection: Inspection, nodes: readonly string[]): RenewScope[] {
   const scope = neededRenewal(inspection);
   if (scope === undefined) return [];
   return takesAllNodes(inspection) ? [scope] : nodes.map((only) => ({ ...scope, only }));
 }
 
-/** A renewal of all nodes is refused if one is fenced, or if one doesn't answer although there is a quorum. */
+/** Renewing all nodes is refused if a node is fenced, or if a node is unreachable while the cluster has a quorum. */
 function takesAllNodes(inspection: Inspection): boolean {
   const reached = reachedNodes(inspection);
   if (reached.some(({ details }) => details.fencedBy !== undefined)) return false;

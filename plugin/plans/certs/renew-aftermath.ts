@@ -46,7 +46,7 @@ function outOfScope({ all, inspection }: RenewFacts, nodes: readonly Renewed[]):
   return [{ what: `not renewed by this command: ${listed.join(', ')}`.slice(0, 2000), next }];
 }
 
-/** The API server's clients on other machines. */
+/** Advice for the API server's clients on other machines. */
 function clients(nodes: readonly Renewed[]): Aftermath {
   if (!nodes.some(({ controlPlane }) => (controlPlane?.kubeconfigs.length ?? 0) > 0)) return [];
   const kubeconfig = {

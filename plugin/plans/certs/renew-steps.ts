@@ -20,8 +20,8 @@ export function prepare({ authorities, pairs, controlPlane }: Renewed): Step[] {
 }
 
 /**
- * A kubelet with an expired certificate exits, and nothing that is stopped would start again. It also gets the
- * extended CAs, with which it verifies the API server.
+ * Renew the kubelet first: with an expired certificate it exits, and could not restart anything that we stop. It also
+ * gets the extended CAs, which it needs to verify the API server.
  */
 export function renewKubelet(renewed: Renewed): Step[] {
   if (!hasKubelet(renewed)) return [];

@@ -107,7 +107,7 @@ function renewedNode(node: ReachedNode, nodeState: NodeState, { all, extended = 
   return { node, nodeState, authorities, controlPlane, ...pairs };
 }
 
-/** What a node reports while its kubelet is down. */
+/** The obstacles that a node reports while its kubelet is down. */
 const ofKubelet = ['kubelet-not-running', 'runtime-without-pods'];
 
 /** Ignores the obstacles that the renewal removes. With `startsKubelet`, the plan checks the kubelet before it stops anything. */

@@ -81,7 +81,7 @@ function flagsFor(changes: Changes, { differing }: ConfiguredMember): EtcdFlags 
   return Object.fromEntries(differing.map((name) => [name, changes[name] ?? null]));
 }
 
-/** An API server has only its own node's etcd, so it stops too. */
+/** Each API server uses only its own node's etcd, so it is stopped too. */
 function stoppedOn(id: string, { nodeState }: ConfiguredMember) {
   return nodeState.workloads.filter((each) => isEtcd(each) || isApiServer(each)).map((each) => withOwnAside(id, each));
 }

@@ -1,4 +1,4 @@
-/** The values that each setting takes, and etcd's defaults. Pure. */
+/** The valid values of each setting, and etcd's defaults. Pure. */
 import { etcdIs } from '../../../core/etcd-versions.ts';
 import { wrongUsage, type Failure } from '../../../core/failure.ts';
 import { settingNames, type SettingName } from '../../../core/protocol/settings.ts';
@@ -90,7 +90,7 @@ function milliseconds(mostMs: number): Setting['parse'] {
   return (text, name) => {
     const [, count, unit] = /^(\d{1,6}(?:\.\d{1,3})?)(ms|s)?$/.exec(text) ?? [];
     const ms = unit === 's' ? Math.round(Number(count) * 1000) : Number(count);
-    // Anything shorter is most likely meant in seconds.
+    // A smaller number was most likely meant as seconds.
     if (Number.isInteger(ms) && ms >= 10 && ms <= mostMs) return String(ms);
     throw badValue(name, text, `a time from 10ms to ${mostMs / 1000}s; a plain number means milliseconds`);
   };

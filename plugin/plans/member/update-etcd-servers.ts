@@ -14,7 +14,7 @@ export interface Change {
   /** The members before and after the change. */
   readonly before: readonly Served[];
   readonly after: readonly Served[];
-  /** The member only returns, so the installer's configuration already lists it. */
+  /** Set for a rejoin, where the installer's configuration already lists the member. */
   readonly isReturn?: boolean;
 }
 
@@ -96,7 +96,10 @@ export function updateEtcdServers(
   };
 }
 
-/** What else must follow when the members of an external etcd change: a load balancer, and kubeadm's configuration. */
+/**
+ * What the user must also update when the members of an external etcd change: a load balancer, and kubeadm's
+ * configuration.
+ */
 function outsideChanges(
   nodeStates: readonly NodeState[],
   { before, after, isReturn }: Change,

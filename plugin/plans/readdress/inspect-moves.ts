@@ -142,13 +142,16 @@ export async function inspectMoves(
   };
 }
 
-/** Someone has changed etcd's flags already. The member list still has the old address, and other files may too. */
+/**
+ * Detects that etcd's flags were already changed by hand. The member list still has the old address, and other files
+ * may too.
+ */
 function movedByHand(node: ReadyNode, members: readonly MemberIdentity[]): NodeMove[] {
   const [listed, ...moreListed] = memberOf({ node }, members)?.peerUrls ?? [];
   const [configured, ...moreConfigured] = node.etcd.peerUrls;
   if (listed === undefined || configured === undefined || moreListed.length + moreConfigured.length > 0) return [];
   const [from, to] = [hostOf(listed), hostOf(configured)];
-  // An address that its clients still use was not given up.
+  // The node still has the old address if it still advertises it to clients.
   const isKept = node.etcd.advertisedClientUrls.some((url) => hostOf(url) === from);
   const isMove = from !== to && isIP(from) > 0 && isIP(from) === isIP(to) && !isLoopback(listed) && !isKept;
   return isMove ? [{ node: node.name, from, to }] : [];

@@ -28,7 +28,7 @@ export function parseAddresses(words: readonly string[]): ReadonlyMap<string, st
   return given;
 }
 
-/** The move of a node that has lost one address, and has exactly one unused address of that family. */
+/** Proposes a move if the node has lost one address and has exactly one unused address of the same family. */
 export function proposedMove({
   node,
   lostAddresses,
@@ -48,7 +48,7 @@ export function isSameUrls(one: readonly string[], other: readonly string[]): bo
   return one.toSorted().join() === other.toSorted().join();
 }
 
-/** The peer URLs that the member list should have. Without the flag etcd reports its default, which says nothing. */
+/** The peer URLs that the member list should have. If the flag isn't set, etcd reports a meaningless default. */
 export function wantedPeerUrls({ peerUrls }: Pick<FoundEtcd, 'peerUrls'>, listed: readonly string[] = []): string[] {
   const isUnset = peerUrls.length === 0 || peerUrls.join() === 'http://localhost:2380';
   return [...(isUnset && listed.length > 0 ? listed : peerUrls)];
@@ -64,7 +64,7 @@ export function moveOf(details: NodeDetails, etcd: FoundEtcd, to: string | undef
     if (!hasMoved(details)) return undefined;
     return (lostAddresses?.isListenedOn === true ? proposedMove(details) : undefined) ?? unclear(details);
   }
-  // A loopback address stands for every machine, except in local mode.
+  // Ignore loopback addresses, which every machine has, except in local mode.
   const urls = [...etcd.peerUrls, ...etcd.advertisedClientUrls].filter(
     (url) => etcd.host === 'process' || !isLoopback(url),
   );

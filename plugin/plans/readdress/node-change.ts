@@ -34,7 +34,10 @@ export interface ChangeFacts {
   readonly details: NodeDetails;
   readonly found: AddressesReply;
   readonly moves: AddressMoves;
-  /** Old addresses that their nodes no longer have. Certificates keep the others, which may still be used as a source. */
+  /**
+   * Old addresses that the nodes no longer have. The other old addresses stay in the certificates, since connections
+   * may still come from them.
+   */
   readonly gone: readonly string[];
 }
 
@@ -117,7 +120,10 @@ export function replaceSteps(id: string, { node, moves, files, exchanged }: Node
   return steps;
 }
 
-/** Leaves etcd's configuration as it is. Its other members' addresses matter only to a member without data. */
+/**
+ * Leaves etcd's configuration unchanged. The other members' addresses in it matter only when a member starts without
+ * data.
+ */
 export function withoutEtcd(change: NodeChange): NodeChange {
   const { source, configFile, environmentFile } = change.node.etcd;
   return { ...change, files: change.files.filter(({ path }) => ![source, configFile, environmentFile].includes(path)) };

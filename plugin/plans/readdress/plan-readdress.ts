@@ -50,7 +50,7 @@ export function planReaddress(facts: ReaddressFacts): Plan {
   };
 }
 
-/** The plan of `recover` for the nodes as they will be configured, with the edits made while everything is stopped. */
+/** Builds a `recover` plan for the nodes' new configuration, and makes the edits while everything is stopped. */
 function byRecovery(facts: ReaddressFacts, recovery: Recoverable): Plan {
   const { id, changes } = facts;
   const moved = <Node extends ReadyNode>(node: Node): Node => {

@@ -71,7 +71,7 @@ function noSurvivor(nodeStates: readonly NodeState[], unreached: ReadonlyMap<str
   });
 }
 
-/** Advice for members that cannot start although their database is sound, the newest first. */
+/** Advice for members that can't start although their database is intact, newest first. */
 export function soundDatabases(nodeStates: readonly NodeState[]): string[] {
   return nodeStates
     .flatMap(({ node, remains, fencedBy }) =>

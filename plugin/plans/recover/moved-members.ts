@@ -7,9 +7,9 @@ import type { Reach } from '../../connect/agent/reach.ts';
 import { isSameUrls, wantedPeerUrls } from '../readdress/moves.ts';
 
 /**
- * Refuses if etcd's flags have a new address that its peer certificate lacks. The members would reject each other, and
+ * Refuses if etcd's flags have a new address that its peer certificate lacks. The members would reject each other, but
  * only after the point of no return.
- * @throws {Failure} `address-not-certified`, or `address-missing` for a flag that is stale; exit code 5.
+ * @throws {Failure} `address-not-certified`, or `address-missing` for a stale flag; exit code 5.
  */
 export async function refuseHalfMoved(
   reach: Reach,

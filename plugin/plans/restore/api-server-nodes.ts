@@ -26,8 +26,9 @@ export interface NodesByRole extends Surveyed {
 }
 
 /**
- * Separates the nodes that only run an API server from those that run etcd, or may. The former are always stopped and
- * started, and never fenced: they have no data. A silent one must be declared dead, because it can't be stopped.
+ * Separates nodes that run only an API server from nodes that run, or might run, etcd. API server nodes are always
+ * stopped and restarted, but never fenced, since they have no data. An unreachable one must be declared dead, because
+ * it can't be stopped.
  * @throws {Failure} `etcd-external` if the installation has no etcd machine.
  */
 export function nodesByRole(asked: AskedPart, { known, nodeStates, unreached }: Surveyed): NodesByRole {
@@ -37,13 +38,14 @@ export function nodesByRole(asked: AskedPart, { known, nodeStates, unreached }: 
   const apiServerNodes = nodeStates.filter(
     ({ node, noEtcd }) => noEtcd?.reason === 'etcd-external' && !hasMember(node),
   );
-  // A silent node is known to have no member only if every member is known to be on another node.
+  // We know that an unreachable node has no member only if every member is known to be on another node.
   const isPlaced = ({ name, peerUrls }: (typeof members)[number]) =>
     nodeByAddress({ peerUrls }, known) !== undefined ||
     nodeStates.some(({ etcd }) => etcd?.name === name) ||
     known.some((node) => node.name === name);
   const isExternal = apiServerNodes.length > 0 || (members.length > 0 && nodeStates.every(runsOnlyEtcd));
-  // Law 6: a lone member may have been wiped, and a minority may have missed new members, so their lists prove nothing.
+  // Don't trust the member list of a lone member, which may have been wiped, or of a minority, which may have missed
+  // new members.
   const witnesses = nodeStates.filter((each) => (each.members?.length ?? 0) > 1).length;
   const isCurrent = witnesses > new Set(members.map(({ id }) => id)).size / 2;
   const isKnown = isExternal && isCurrent && members.every(isPlaced);
@@ -120,8 +122,8 @@ export function goneMachines(
 }
 
 /**
- * Drops left-out machines from --etcd-servers. One that returns serves the old data until its fence takes effect, and
- * the API server would read from it.
+ * Removes the left-out machines from --etcd-servers. If such a machine returns, it serves old data until it is fenced,
+ * and the API server would read that data.
  */
 function withoutGone({ etcd, etcdServers }: NodeState, { gone, staying }: Shrinking): EtcdServers | undefined {
   if (etcd !== undefined || etcdServers === undefined) return undefined;

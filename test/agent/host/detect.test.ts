@@ -171,7 +171,7 @@ describe('systemd unit', () => {
     expect(etcd.environmentFile).toBe(expected);
   });
 
-  test('knows which options an edit of the environment file would not change', async () => {
+  test("reports which options can't be changed by editing the environment file", async () => {
     const { overridden } = await find({
       '/etc/systemd/system/etcd.service':
         '[Service]\nEnvironmentFile=/etc/a.env\nEnvironmentFile=/etc/b.env\nExecStart=/usr/bin/etcd --log-level=warn\n',

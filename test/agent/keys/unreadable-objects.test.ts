@@ -10,7 +10,7 @@ test.each([
   ['a KMS', `k8s:enc:kms:v2:vault:${'x'.repeat(32)}`, new KeysAtRest(''), false],
   ['CBOR', '\xd9\xd9\xf7\xa0', undefined, false],
   ['torn protobuf', 'k8s\0\x0a\x7f', undefined, true],
-])('judges a value with %s', (_, value, atRest, isUnreadable) => {
+])('classifies a value with %s', (_, value, atRest, isUnreadable) => {
   const why = whyUnreadable(Buffer.from('/registry/secrets/a/b'), Buffer.from(value, 'latin1'), atRest);
   expect(why !== undefined).toBe(isUnreadable);
 });

@@ -6,7 +6,7 @@ test.each([
   ['storage.k8s.io/v1beta1', 'VolumeAttributesClass', [], 'storage.k8s.io/v1'],
   ['batch/v1beta1', 'CronJob', ['batch/v1beta1'], 'batch/v1beta1'],
   ['apiregistration.k8s.io/v1beta1', 'APIService', ['apiregistration.k8s.io/v1beta1'], 'apiregistration.k8s.io/v1'],
-  // Its fields differ in v1.
+  // Not converted, because its fields differ in v1.
   ['resource.k8s.io/v1beta1', 'ResourceClaim', ['resource.k8s.io/v1'], 'resource.k8s.io/v1beta1'],
   ['example.com/v1beta1', 'CronJob', [], 'example.com/v1beta1'],
 ])('shows a %s %s that clients wrote as %j in %s', (apiVersion, kind, used, shown) => {

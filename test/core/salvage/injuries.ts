@@ -43,7 +43,7 @@ export const databaseInjuries: Readonly<Record<string, Injury>> = {
 
 export const logInjuries: Readonly<Record<string, Injury>> = {
   'whole log': () => undefined,
-  /** As on a cluster that is older than its five log files. */
+  /** Simulates a cluster that is old enough to have purged its first log files. */
   'purged log': (files, random) => {
     let at = 0;
     for (const from = 1000 + random(files.log.length / 2); at < from;) {

@@ -20,7 +20,7 @@ describe.each([
   }, 180_000);
 
   test.each(['whole log', 'purged log'])(
-    "an old database and its %s give etcd's own keys, leases and hash",
+    "recovers etcd's exact keys, leases and hash from an old database and its %s",
     async (kind) => {
       const files = { ...filesOf(worked), database: worked.older.at(-1) };
       logInjuries[kind]?.(files, seeded(seed), worked);
@@ -30,7 +30,7 @@ describe.each([
     },
   );
 
-  test('a backup stands in for a database that is gone, if the log reaches back to it', async () => {
+  test('uses a backup in place of a missing database if the log reaches back to the backup', async () => {
     const files = { ...filesOf(worked), database: undefined };
     logInjuries['purged log']?.(files, seeded(seed), worked);
     expect((await salvaged(worked, files)).report.counts.exact).toBe(0);
@@ -38,7 +38,7 @@ describe.each([
     expect(report).toMatchObject({ isExact: true, counts: { exact: worked.truth.kvs.length } });
   });
 
-  test('an old database is not called exact beside a newer copy', async () => {
+  test("doesn't report an old database as exact if a newer copy exists", async () => {
     const database = inMemory('db', worked.older.at(-1) ?? Buffer.alloc(0));
     expect((await salvage({ name: 'data', database, log: undefined, donors: [] })).report.isExact).toBe(true);
     const { report } = await salvage({
@@ -50,15 +50,15 @@ describe.each([
     expect([report.isExact, report.warnings[0]]).toEqual([false, expect.stringContaining('cp2 has later revisions')]);
   });
 
-  // The usual tier takes every third kind, and the two versions take different ones.
+  // The default tier tests every third kind of damage, with a different selection for each etcd version.
   const chosen = kinds.filter((_, at) => isAll || at % 3 === seed);
   test.each(chosen)(
-    '%s, %s: every key that is called exact is exact',
+    '%s, %s: every key reported as exact matches the original',
     async (ofDatabase, ofLog) => {
       for (let injury = 0; injury < (isAll ? 13 : 1); injury++) {
         const { report, snapshot, problems } = await tryInjury(worked, [ofDatabase, ofLog], injury);
         expect({ injury, problems }).toEqual({ injury, problems: [] });
-        // Starting etcd costs more than all the rest.
+        // Usually skip the restore, because starting etcd is the slowest part.
         if (injury > 0 || !(isAll || ofDatabase === 'truncated database')) continue;
         const { exact, possiblyStale, possiblyDeleted } = report.counts;
         expect((await restoredContent(version, snapshot, scratch)).kvs).toHaveLength(

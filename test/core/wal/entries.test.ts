@@ -26,8 +26,8 @@ async function read(bytes: Buffer) {
 const keysIn = (entries: readonly LogEntry[]) =>
   entries.flatMap(({ data }) => possibleWrites(decodeRequest(data))).map(({ key }) => key);
 
-describe('the entries of a log', () => {
-  test('are every request that etcd took, in order', async () => {
+describe('reading the entries of a log', () => {
+  test('yields every request that etcd accepted, in order', async () => {
     const { entries, damage } = await read(sound);
     expect(damage).toEqual([]);
     expect(entries.map(({ index }) => index)).toEqual(Array.from({ length: written.said.index }, (_, at) => at + 1));
@@ -35,7 +35,7 @@ describe('the entries of a log', () => {
     for (const { offset, data } of entries) expect(sound.subarray(offset, offset + data.length)).toEqual(data);
   });
 
-  test('continue after a record whose value was altered', async () => {
+  test('continues after a corrupted record', async () => {
     const bytes = Buffer.from(sound);
     bytes.write('????', bytes.indexOf('/key/20') + 30);
     const { entries, damage } = await read(bytes);
@@ -44,11 +44,11 @@ describe('the entries of a log', () => {
     expect(keysIn(entries)).not.toContain('/key/20');
   });
 
-  test('report a file that was cut off', async () => {
+  test('reports a truncated file', async () => {
     expect((await read(sound.subarray(0, sound.indexOf('/key/20')))).damage).toEqual(['cut']);
   });
 
-  test('are never wrong, whatever is overwritten', async () => {
+  test('never yields a wrong entry, whichever bytes are overwritten', async () => {
     const truth = new Map((await read(sound)).entries.map(({ index, data }) => [index, data.toString('hex')]));
     const injury = fc.tuple(fc.nat(sound.length - 1), fc.uint8Array({ minLength: 1, maxLength: 600 }));
     await fc.assert(
@@ -61,7 +61,7 @@ describe('the entries of a log', () => {
     );
   });
 
-  test('decode or are rejected as invalid protobuf, whatever their bytes', async () => {
+  test('either decodes arbitrary bytes or rejects them as invalid protobuf', async () => {
     const { entries } = await read(sound);
     fc.assert(
       fc.property(fc.constantFrom(...entries), fc.nat(40), fc.uint8Array({ maxLength: 8 }), ({ data }, at, noise) => {

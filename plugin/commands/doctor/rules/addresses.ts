@@ -57,7 +57,7 @@ export const memberListOutdated: Rule = (inspection) => {
   };
 };
 
-/** Every acknowledged write is on a majority of the members, so a majority with readable data loses none. */
+/** Every acknowledged write is on a majority of the members, so nothing is lost if a majority has readable data. */
 export function readdress(inspection: Inspection, words: readonly string[]): Remedy {
   const isDamaged = (node: string) =>
     inspection.nodes.some(({ name, state }) => name === node && state?.noRaft !== undefined);
@@ -76,7 +76,10 @@ export function readdress(inspection: Inspection, words: readonly string[]): Rem
 
 const consequences = ['quorum-lost', 'quorum-unseen', 'quorum-unknown', 'member-down'];
 
-/** Changed addresses stop members and cost quorum. The usual advice for those, such as `recover`, would not help. */
+/**
+ * Changed addresses stop members and break quorum. Replaces the usual advice for that, such as `recover`, which would
+ * not help.
+ */
 export function withAddressAdvice(findings: readonly Finding[]): Finding[] {
   const causes = findings.filter(
     ({ rule, severity }) => severity === 'critical' && ['address-lost', 'member-list-outdated'].includes(rule),

@@ -217,7 +217,7 @@ export const serversGone: Rule = (inspection) => {
   return reachedNodes(inspection).flatMap(({ name, details }): Findings => {
     const servers = details.apiServer?.etcdServers ?? [];
     const gone = servers.filter((url) => isAddress(url) && !isLoopback(url) && !known.has(hostAndPort(url)));
-    // An API server that works through addresses of no member is using a load balancer.
+    // If the API server works although its endpoints match no member, it is using a load balancer.
     if (
       gone.length === 0 ||
       (gone.length === servers.length &&

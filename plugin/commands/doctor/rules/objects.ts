@@ -2,7 +2,10 @@ import { shell } from '../../../../core/shell.ts';
 import { oneLine } from '../../../report/text.ts';
 import type { Rule } from '../finding.ts';
 
-/** One such object makes every list of its resource fail. There is no remedy, since only a person can give up an object. */
+/**
+ * A single unreadable object makes every list of its resource fail. There is no automatic remedy: only a person can
+ * decide to delete it.
+ */
 export const objectsUnreadable: Rule = ({ unreadable }) => {
   if (unreadable === undefined || unreadable.count === 0) return [];
   const { objects, count, isComplete } = unreadable;

@@ -93,7 +93,7 @@ export async function asServed<Key extends StoredValue>(
       if (converted !== undefined) return holding(converted);
       return { ...key, unread: `it is stored as ${apiVersion}, which its definition no longer serves` };
     } catch (thrown) {
-      // The API server is down or forbids the question. The caller finds that out too, and has better advice.
+      // The API server is down or denies the request. The caller will hit the same error, and has better advice.
       if (!(thrown instanceof Failure) || context.signal.aborted) throw thrown;
       return key;
     }

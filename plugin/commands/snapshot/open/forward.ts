@@ -3,7 +3,7 @@ import { createServer, type AddressInfo, type Socket } from 'node:net';
 import { openPath } from '../../../../core/backup/open-messages.ts';
 import type { AgentSession } from '../../../connect/agent/agent-session.ts';
 
-/** Listens on loopback and carries each connection to the scratch API server, which demands its token. */
+/** Listens on loopback and forwards each connection to the scratch API server, which requires its token. */
 export async function forward(session: AgentSession, id: string): Promise<Disposable & { readonly port: number }> {
   const carry = async (socket: Socket) => {
     const closed = new AbortController();

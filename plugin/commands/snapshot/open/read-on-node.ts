@@ -14,9 +14,9 @@ export interface StoredValue {
 }
 
 /**
- * Has a scratch API server read the values, on the first node that can run one.
- * @param options.definitions those of the custom resources among the values.
- * @returns for each value its JSON, or the reason why it was not read.
+ * Reads the values through a scratch API server, on the first node that can run one.
+ * @param options.definitions the CRDs of any custom resources among the values.
+ * @returns each value's JSON, or the reason why it couldn't be read.
  */
 export async function readOnNode(
   values: readonly StoredValue[],

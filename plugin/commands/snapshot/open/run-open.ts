@@ -76,7 +76,7 @@ export async function runOpen(options: CommandInput<OpenFlags> & { readonly snap
   if (flags.shell === true) {
     terminal.note(`${title} is open on ${node.name}, read-only. kubectl uses it in this shell; exit closes it.`);
     const left = new AbortController();
-    // The shell stays, so that nobody goes on typing into one that uses the real cluster.
+    // Leave the shell open. Otherwise the user might keep typing in the parent shell, which uses the real cluster.
     untilClosed().catch((thrown: unknown) => left.signal.aborted || terminal.note(`warning: ${messageOf(thrown)}`));
     await runShell(kubeconfig, context).finally(() => left.abort());
     return exitCode.done;

@@ -54,7 +54,10 @@ export async function findOldObjects(options: PutBackOptions): Promise<OldObject
   return await oldObjectsIn(reader, options);
 }
 
-/** The named object with all that it needs and all that was deleted with it. @throws {Failure} as `findOldObjects`. */
+/**
+ * The named object, its dependencies, and the objects that were deleted with it.
+ * @throws {Failure} like `findOldObjects`.
+ */
 export async function oldObjectsIn(
   reader: KeyReader,
   options: Decoding & {
@@ -100,13 +103,13 @@ export async function oldObjectsIn(
     if (within === undefined) return [own];
     if (own.resource === 'statefulsets') {
       for (const each of await named('namespace', within)) assertNotBegun(each, reader);
-      // Without its claims it would make new ones, and start on empty volumes.
+      // Without its old claims, a StatefulSet would create new ones and start on empty volumes.
       const claims = await objectsIn(within, `${prefix}/persistentvolumeclaims/`);
       const used = claims.filter((claim) => isClaimOf(own.object, claim.object.metadata.name));
       return [...used.map((claim) => ({ ...claim, isDependency: true })), own];
     }
     if (!own.resource.includes('.')) return [own];
-    // Its operator would otherwise make a new password or an empty volume.
+    // Include owned objects, or the operator would create a new password or an empty volume.
     const owned = dependentsOf(own, withReasonsToLeaveOut(await objectsIn(within)));
     return [...inOrder(owned).map(dependent), own];
   }

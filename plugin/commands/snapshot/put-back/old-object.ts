@@ -7,7 +7,7 @@ import { decodeViaServer } from '../../keys/decode-via-server.ts';
 import { keyText, type KeyWithValue } from '../../keys/reader.ts';
 import { formToApply, withValue, type ObjectToApply } from './put-back-form.ts';
 
-/** An object as a snapshot, or an older revision, has it. */
+/** An object from a snapshot or an older revision. */
 export interface OldObject {
   readonly resource: string;
   readonly key: string;
@@ -23,18 +23,18 @@ export interface OldObject {
   readonly leftOut?: string;
   /** The volume that a claim was bound to. */
   readonly volume?: OldObject;
-  /** Set if it only comes along because the named object needs it. It is then never overwritten. */
+  /** Set if it is included only because the named object needs it. Such an object is never overwritten. */
   readonly isDependency?: boolean;
-  /** Set if it was deleted along with the named object. It comes back only if that one has to be created. */
+  /** Set if it was deleted along with the named object. It is restored only if the named object has to be recreated. */
   readonly isDependent?: boolean;
-  /** Said when it is created. */
+  /** Printed when the object is created. */
   readonly notes?: readonly string[];
-  /** What is missing when it is created from this state. The command then fails. */
+  /** What will be missing if the object is created from this state. Any entry makes the command fail. */
   readonly doubts?: readonly string[];
 }
 
 export interface Decoding extends CommandInput<ReachFlags & { readonly etcdPrefix: string }> {
-  /** For a state that was pieced together from history. */
+  /** Set if the state was reconstructed from history. */
   readonly past?: {
     /** A later version is the one that marked the object for deletion, and stands in for the one before. */
     readonly revision: number;

@@ -1,4 +1,4 @@
-/** `--to-namespace`: turns old objects into copies that take nothing away from the originals. Pure. */
+/** `--to-namespace`: turns old objects into copies that don't interfere with the originals. Pure. */
 import { defined } from '../../../../core/defined.ts';
 import { wrongUsage } from '../../../../core/failure.ts';
 import { isObject } from '../../../../core/kubernetes/decode-message.ts';
@@ -35,7 +35,7 @@ function copyOf(old: OldObject, source: string, target: string): OldObject {
     object: moved(old.object, source, target),
     complete: async () => moved(await old.complete(), source, target),
     ...defined({
-      // A namespace that exists is not ours to relabel.
+      // Don't change the labels of an existing namespace.
       isDependency: isNamespace || old.isDependency,
       leftOut: old.leftOut ?? reasonNotToCopy(old),
       notes: isCronJob ? ['the copy is suspended, so that its work is not done twice'] : undefined,

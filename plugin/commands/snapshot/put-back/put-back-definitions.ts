@@ -1,4 +1,4 @@
-/** CustomResourceDefinitions that come back before their objects. */
+/** Restores CustomResourceDefinitions before their objects. */
 import { setTimeout as sleep } from 'node:timers/promises';
 import * as v from 'valibot';
 import { textAt, valueAt } from '../../../../core/kubernetes/fields.ts';
@@ -12,7 +12,10 @@ const resourceNames = v.object({ resources: v.array(v.object({ name: v.string() 
 const mostPolls = 150;
 const pollMs = 200;
 
-/** Also true if the user may not look: its objects then show whether it exists. @throws {Failure} `being-deleted`. */
+/**
+ * Also true if the user isn't allowed to check; creating its objects will then reveal whether it exists.
+ * @throws {Failure} `being-deleted`.
+ */
 export async function hasDefinition({ object }: OldObject, { api }: PutBackRun): Promise<boolean> {
   try {
     const live = await readLive(api, definitionKind, object.metadata);

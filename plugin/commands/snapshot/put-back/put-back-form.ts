@@ -115,7 +115,7 @@ export function contentOf(object: unknown): ObjectToApply {
   return withValue(withValue(object as ObjectToApply, ['status'], undefined), ['metadata'], metadata);
 }
 
-/** These belong to one deletion, or to one Job's count of its pods. */
+/** Temporary finalizers, which belong to a particular deletion or to a Job's tracking of its pods. */
 const passingFinalizers: readonly unknown[] = ['foregroundDeletion', 'orphan', 'batch.kubernetes.io/job-tracking'];
 
 /** The form in which an object is created. Owners still have their old UIDs. */

@@ -96,7 +96,7 @@ async function fitCustom(form: ObjectToApply, { old, now }: States, run: PutBack
   if (now !== undefined || valueAt(old, ['status']) === undefined) return { form };
   const withStatus = withValuesOf(form, old, [['status']]);
   const end = endTimes.find((name) => textAt(old, 'status', name) !== undefined);
-  // A copy must not take the original's status for its own.
+  // A copy must not inherit the original's status.
   if (end === undefined) return { form: run.isCopy ? form : withStatus };
   const isKept = textAt(await run.api.apply(withStatus, { dryRun: true }), 'status', end) !== undefined;
   return isKept ? { form: withStatus } : { form, leftOut: `it had finished (status.${end}), and would run again` };

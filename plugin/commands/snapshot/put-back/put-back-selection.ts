@@ -24,7 +24,10 @@ const first = [
   // An operator that doesn't find its finished Job would run it again.
   'jobs',
 ];
-/** These send work to the others. A quota may have been lowered since, and would then reject them. */
+/**
+ * These resources send work to the others, so they come last. So do quotas, which may have been lowered and would
+ * reject the others.
+ */
 const last = ['horizontalpodautoscalers', 'ingresses', 'cronjobs', 'resourcequotas'];
 
 export const definitionsResource = 'customresourcedefinitions.apiextensions.k8s.io';

@@ -93,7 +93,10 @@ export async function putBackAll(found: OldObjects, options: Putting): Promise<E
   if (problem !== undefined) throw problem;
   return exitCode.done;
 
-  /** Refuses before anything is touched. @returns whether the named object is gone, if that matters for others. */
+  /**
+   * Refuses before anything is changed.
+   * @returns whether the named object is gone, if other objects depend on the answer.
+   */
   async function checkWanted(): Promise<boolean> {
     const { object, unreadable, leftOut } = wanted;
     if (unreadable !== undefined) throw unreadable;
@@ -102,7 +105,7 @@ export async function putBackAll(found: OldObjects, options: Putting): Promise<E
     return all.some((each) => each.isDependent) && (await readLive(run.api, object, object.metadata)) === undefined;
   }
 
-  /** Undefined for a definition that exists, which isn't worth a line. */
+  /** Undefined for a CRD that already exists, which isn't worth reporting. */
   async function resultOf(each: OldObject): Promise<Result | undefined> {
     const object = titleOf(each);
     if (each.leftOut !== undefined) return { object, outcome: 'left out', changes: [], notes: [each.leftOut] };

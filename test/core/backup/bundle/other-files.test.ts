@@ -3,7 +3,7 @@ import { lacksOf } from '../../../../core/backup/bundle/lacks.ts';
 import { admissionFiles, isConfigurationMount } from '../../../../core/backup/bundle/other-files.ts';
 import { bundleFiles } from './bundle-files.ts';
 
-test('follows the files that an AdmissionConfiguration names', async () => {
+test('collects the files that an AdmissionConfiguration refers to', async () => {
   const texts = new Map([
     ['/etc/adm/all.yaml', 'plugins:\n- name: ImagePolicyWebhook\n  path: images.yaml\n# path: /unused\n'],
     ['/etc/adm/images.yaml', '{"imagePolicy": {"kubeConfigFile": "/etc/hook.conf"}}'],
@@ -13,12 +13,12 @@ test('follows the files that an AdmissionConfiguration names', async () => {
   expect(found).toEqual(['/etc/adm/images.yaml', '/etc/hook.conf', '/etc/hook.key']);
 });
 
-test('tells configuration from data and system files', () => {
+test('distinguishes configuration from data and system files', () => {
   const mounts = ['/etc/haproxy/haproxy.cfg', '/etc', '/etc/ssl/certs', '/etc/localtime', '/var/lib/etcd'];
   expect(mounts.filter(isConfigurationMount)).toEqual(['/etc/haproxy/haproxy.cfg']);
 });
 
-test('notices a file that a static pod mounts and the bundle lacks', () => {
+test('reports a file that a static pod mounts but the bundle lacks', () => {
   const manifest = 'spec: {containers: [], volumes: [{name: c, hostPath: {path: /etc/haproxy/haproxy.cfg}}]}';
   const files = new Map([...bundleFiles(), ['/etc/kubernetes/manifests/haproxy.yaml', Buffer.from(manifest)]]);
   expect(lacksOf(files)).toEqual([expect.stringContaining('/etc/haproxy/haproxy.cfg is missing')]);

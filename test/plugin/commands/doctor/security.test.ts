@@ -36,7 +36,7 @@ test.each([
   expect(readable).toHaveLength(times);
 });
 
-test('a lost encryption key is mentioned before deleting', () => {
+test('suggests looking for a lost encryption key before deleting objects', () => {
   const objects = [{ key: '/registry/secrets/a/b', resource: 'secrets', why: 'it is encrypted by aescbc' }];
   expect(objectsUnreadable({ ...inspected([]), unreadable: { objects, count: 1, isComplete: true } })).toMatchObject({
     commands: [expect.stringContaining('old key'), 'to give it up: kubectl etcd del /registry/secrets/a/b'],

@@ -1,4 +1,7 @@
-/** From a node's real files through the inspection, doctor and the planner to the steps that replace them. */
+/**
+ * Tests the whole renewal on a node's real files: inspection, doctor, the planner, and the steps that replace the
+ * files.
+ */
 import { afterEach, beforeEach, expect, test } from '@jest/globals';
 import { X509Certificate } from 'node:crypto';
 import { mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
@@ -75,21 +78,24 @@ const adviceFor = (inspection: Inspection) => [
   ),
 ];
 
-test.each(['leaves', 'all'] as const)('cures a node on which %s have expired, and can undo it', async (expire) => {
-  writeKubeadmPki(root, 'cp1', expire);
-  const [before, sick] = [filesBelow(root), await inspect()];
-  const oldLeaf = new X509Certificate(read(`${pki}/apiserver.crt`));
-  expect(adviceFor(sick)).toEqual(['kubectl etcd certs renew --all']);
-  const finding = diagnose(sick).diagnosis.findings.find(({ rule }) => rule === 'certificate-expired');
-  expect(finding?.remedies).toEqual([{ args: ['certs', 'renew', '--all'] }]);
-  const plan = planOf(sick);
-  await runFileSteps(plan, 'apply');
-  expect(neededRenewal(await inspect())).toBeUndefined();
-  const ca = new X509Certificate(read(`${pki}/ca.crt`));
-  expect(oldLeaf.checkIssued(ca) && oldLeaf.verify(ca.publicKey)).toBe(true);
-  await runFileSteps(plan, 'undo');
-  expect(filesBelow(root)).toEqual(before);
-});
+test.each(['leaves', 'all'] as const)(
+  'repairs a node on which %s have expired, and can undo the repair',
+  async (expire) => {
+    writeKubeadmPki(root, 'cp1', expire);
+    const [before, sick] = [filesBelow(root), await inspect()];
+    const oldLeaf = new X509Certificate(read(`${pki}/apiserver.crt`));
+    expect(adviceFor(sick)).toEqual(['kubectl etcd certs renew --all']);
+    const finding = diagnose(sick).diagnosis.findings.find(({ rule }) => rule === 'certificate-expired');
+    expect(finding?.remedies).toEqual([{ args: ['certs', 'renew', '--all'] }]);
+    const plan = planOf(sick);
+    await runFileSteps(plan, 'apply');
+    expect(neededRenewal(await inspect())).toBeUndefined();
+    const ca = new X509Certificate(read(`${pki}/ca.crt`));
+    expect(oldLeaf.checkIssued(ca) && oldLeaf.verify(ca.publicKey)).toBe(true);
+    await runFileSteps(plan, 'undo');
+    expect(filesBelow(root)).toEqual(before);
+  },
+);
 
 test('gets the kubelet running before it stops anything', async () => {
   writeKubeadmPki(root, 'cp1', 'all');
@@ -130,7 +136,7 @@ test.each([
   expect(() => planOf(inspection)).toThrow(expect.objectContaining({ exit: 5 }));
 });
 
-test('leaves an API server certificate from another CA alone, and says so', async () => {
+test('skips an API server certificate from another CA, and says so', async () => {
   writeKubeadmPki(join(root, 'other'), 'cp1', 'none');
   writeKubeadmPki(root, 'cp1', 'none');
   for (const file of [`${pki}/apiserver.crt`, `${pki}/apiserver.key`])

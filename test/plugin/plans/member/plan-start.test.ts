@@ -19,7 +19,7 @@ test.each([false, true])('a rollback never starts etcd with --force-new-cluster 
   expect(allSteps(plan)[0]?.does).toMatchObject({ kind: 'stop', startsAgain: !isForced });
 });
 
-test('other restarts are refused while that flag is set, unless the member is alone anyway', () => {
+test('refuses other restarts while --force-new-cluster is set, unless the cluster has only one member', () => {
   const forced = stopped(true);
   const alone = { ...forced, members: forced.members?.slice(0, 1) };
   expect([forced, alone, stopped(false)].map((each) => leftoverForce(each).length)).toEqual([1, 0, 0]);

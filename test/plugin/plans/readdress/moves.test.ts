@@ -12,7 +12,7 @@ test.each([
   ['a=https://10.0.0.1:2380,b=https://10.0.0.2:2380', 'a=https://10.0.0.2:2380,b=https://10.0.0.1:2380'],
   ['10.0.0.11 110.0.0.1 10.0.0.1.nip.io 10x0x0x1', '10.0.0.11 110.0.0.1 10.0.0.1.nip.io 10x0x0x1'],
   ['https://[fd00::1]:6443 fd00::11 fd00::1:1', 'https://[fd01::1]:6443 fd00::11 fd00::1:1'],
-])('%s becomes %s', (text, wanted) => {
+])('replacing addresses turns %s into %s', (text, wanted) => {
   expect(withMoves(text, moves)).toBe(wanted);
 });
 
@@ -23,7 +23,7 @@ test.each([
   ['cp1=0.0.0.0'],
   ['cp1=10.0.0.1 cp1=10.0.0.2'],
   ['cp1=10.0.0.1 cp2=10.0.0.1'],
-])('%s is wrong usage', (words) => {
+])('rejects %s as a usage error', (words) => {
   expect(() => parseAddresses(words.split(' '))).toThrow(expect.objectContaining({ exit: 2 }));
 });
 
@@ -32,6 +32,6 @@ test.each([
   [['10.0.0.1'], ['10.1.0.1', '10.2.0.1'], undefined],
   [['10.0.0.1', '10.9.0.1'], ['10.1.0.1'], undefined],
   [['10.0.0.1'], [], undefined],
-])('a node that lacks %j and has %j is proposed %s', (missing, unused, to) => {
+])('for a node that lacks %j and has %j, proposes %s', (missing, unused, to) => {
   expect(proposedMove({ node: 'cp1', lostAddresses: { missing, unused } })?.to).toBe(to);
 });

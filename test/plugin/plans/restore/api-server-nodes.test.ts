@@ -57,13 +57,13 @@ describe('nodesByRole', () => {
     expect(roles.refusals.map(({ reason }) => reason)).toEqual(refused);
   });
 
-  test("doesn't mistake a member's node that lost its manifest for an API server's", () => {
+  test("doesn't mistake a member's node with a missing manifest for an API server node", () => {
     const nodeStates = [nodeStateOf('cp1'), nodeStateOf('cp2'), onlyApiServer('cp3')];
     const roles = nodesByRole({ nodes: undefined, dead: [] }, { known, nodeStates, unreached: silent() });
     expect(roles).toMatchObject({ known, apiServerNodes: [] });
   });
 
-  test('assumes that a silent node has a member if no member list is known', () => {
+  test('assumes that an unreachable node has a member if no member list is known', () => {
     const nodeStates = [...members.map((each) => ({ ...each, members: undefined })), onlyApiServer('api8')];
     const roles = nodesByRole(
       { nodes: undefined, dead: ['api9'] },
@@ -75,7 +75,7 @@ describe('nodesByRole', () => {
   test.each([
     ['a member that was wiped and runs alone', 1],
     ['one member of three', 3],
-  ])('does not take the list of %s as proof that a dead node has no member', (_, listed) => {
+  ])("doesn't trust the member list of %s as proof that a dead node has no member", (_, listed) => {
     const own = onlyEtcd(nodeStateOf('cp1'));
     const nodeStates = [{ ...own, members: own.members?.slice(0, listed) }, onlyApiServer('api8')];
     const dead = ['cp2', 'cp3', 'api9'];
@@ -102,7 +102,7 @@ test('a restore stops the API servers first, and starts them last', () => {
   expect(newServers(plan)).toEqual([]);
 });
 
-test('a partial restore says what to take out of a load balancer', () => {
+test('a partial restore says which machines to remove from a load balancer', () => {
   const gone = goneMachines([{ node: 'cp3' }], { known, nodeStates: members });
   const plan = planRestore({
     ...factsOf(members.slice(0, 2)),
