@@ -32,12 +32,12 @@ const context: CommandContext = {
   run: async (action) => {
     exit = await action();
   },
-  runCommand: async (words, output) => {
+  runCommand: async (words, replaced) => {
     let code: ExitCode = exitCode.done;
     const run: CommandContext['run'] = async (action) => {
       code = await action();
     };
-    await kubectlEtcd({ ...context, terminal: output, run }, words).parseAsync(words, { from: 'user' });
+    await kubectlEtcd({ ...context, ...replaced, run }, words).parseAsync(words, { from: 'user' });
     return code;
   },
 };

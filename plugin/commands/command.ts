@@ -104,6 +104,7 @@ export function defineCommand<Flags extends object, Arguments extends readonly u
       command.action(async (...operands: Arguments) => {
         const flags = command.opts<ReachFlags & Flags>();
         const open = async () => {
+          if (context.open !== undefined) return await context.open();
           const machines = text.overSsh === true ? (command.opts<{ ssh?: string[] }>().ssh ?? []) : [];
           if (machines.length === 0) return withEtcd(await connectBy(connect, flags, context), flags);
           return withEtcd(await (await import('../connect/reach-by-ssh.ts')).reachBySsh(machines, context), flags);

@@ -29,7 +29,12 @@ export interface CommandContext {
   /** Runs a command's action and records its exit code. */
   readonly run: (action: () => Promise<ExitCode>) => Promise<void>;
   /** Runs another command of this program. @throws {Failure} that command's. */
-  readonly runCommand?: (words: readonly string[], terminal: Terminal) => Promise<ExitCode>;
+  readonly runCommand?: (
+    words: readonly string[],
+    replaced: Pick<CommandContext, 'terminal' | 'open'>,
+  ) => Promise<ExitCode>;
+  /** Set by a command that runs this one, if its connection to the agents must be used instead of the flags. */
+  readonly open?: () => Promise<Reach>;
 }
 
 export type ReachFlags = ConnectionFlags & { readonly access?: string; readonly etcd?: string };

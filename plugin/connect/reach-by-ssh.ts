@@ -9,6 +9,8 @@ import { Logins } from './ssh/logins.ts';
 
 const agentProgram = '/var/lib/kubectl-etcd/program/current/kubectl-etcd-agent';
 const answersWithinMs = 20_000;
+/** A command that connects repeatedly, such as `doctor --fix`, logs in and asks for passwords only once. */
+const loginsOf = new WeakMap<CommandContext, Logins>();
 
 /**
  * Reaches the agents on these machines through SSH, and the cluster's other agents at their recorded addresses. Needs no
@@ -17,7 +19,8 @@ const answersWithinMs = 20_000;
  */
 export async function reachBySsh(destinations: readonly string[], context: CommandContext): Promise<Reach> {
   const { signal } = context;
-  const logins = new Logins(context);
+  const logins = loginsOf.get(context) ?? new Logins(context);
+  loginsOf.set(context, logins);
   const machines = await Promise.all(
     destinations.map(async (destination) => {
       const { host, root } = await logins.to(destination);

@@ -1,17 +1,23 @@
 /** The guards and the output of `doctor --fix`, on one member that was killed. */
 import { afterAll, beforeAll, expect, test } from '@jest/globals';
-import { mkdtempSync, rmSync } from 'node:fs';
+import { mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { Scene } from '../disasters/scene.ts';
 import { directoryOfEtcd } from '../lab/etcd-packages.ts';
-import { startLocalCluster } from '../local/local-cluster.ts';
+import { done, expectCode } from '../local/expect-code.ts';
+import { agentProgram, startLocalCluster } from '../local/local-cluster.ts';
+import { runAtTerminal } from '../local/run-at-terminal.ts';
+import { runPlugin } from '../local/run-plugin.ts';
+import { testAll } from '../local/tier.ts';
+import { startSftp } from '../stores/sftp-server.ts';
 
 let scene: Scene;
 beforeAll(async () => {
   const [directory, etcdDirectory] = [mkdtempSync('/tmp/kdf-'), await directoryOfEtcd()];
-  scene = new Scene(await startLocalCluster({ directory, etcdDirectory, members: 1 }), etcdDirectory);
+  scene = new Scene(await startLocalCluster({ directory, etcdDirectory, members: 1, tls: true }), etcdDirectory);
   await scene.powerCut();
 }, 60_000);
 afterAll(async () => {
+  await scene.cleanUp.disposeAsync();
   await scene.cluster.stop();
   rmSync(scene.cluster.directory, { recursive: true, force: true });
 });
@@ -34,6 +40,19 @@ test.each([
   60_000,
 );
 
+test('recover refuses a peer URL that is neither in the member list nor on the machine', async () => {
+  // 192.0.2.7 is reserved for documentation, and nothing connects to it.
+  const advertise = (from: string, to: string) =>
+    scene.configure('n1', (command) =>
+      command.map((word) => (word.startsWith('--initial-advertise-peer-urls') ? word.replace(from, to) : word)),
+    );
+  await advertise('127.0.0.1', '192.0.2.7');
+  const { stderr } = expectCode(await scene.plugin('recover', '--dry-run'), 5);
+  expect(stderr).toMatch(/neither in its member list nor an address.*correct --initial-advertise-peer-urls/s);
+  await advertise('192.0.2.7', '127.0.0.1');
+  done(await scene.plugin('recover', '--dry-run'));
+}, 60_000);
+
 test('-o json lists the remedy, and with --fix what ran', async () => {
   const before = await scene.plugin('doctor', '-o', 'json');
   expect(JSON.parse(before.stdout)).toMatchObject({
@@ -42,6 +61,53 @@ test('-o json lists the remedy, and with --fix what ran', async () => {
   const fixed = await scene.plugin('doctor', '--fix', '-o', 'json', ...confirmed);
   expect(JSON.parse(fixed.stdout)).toMatchObject({ quorum: { state: 'kept' }, ran: [start] });
 }, 60_000);
+
+testAll.each([
+  ['a wrong name', 'other\r', 5, 'not "other"'],
+  ['Ctrl-C', '\u0003', 130, 'nothing was touched'],
+  ["the cluster's name", 'local\r', 0, 'Ran: kubectl etcd member start n1'],
+])(
+  'at a terminal it shows the plan, and obeys %s',
+  async (_, type, exit, words) => {
+    await scene.powerCut();
+    const { environment, directory: cwd } = scene.cluster;
+    const types = [{ when: /Start the member on n1.*Type the name of the cluster/s, type }];
+    const { code, screen } = await runAtTerminal(['doctor', '--fix'], { environment, cwd, types });
+    expect(screen).toContain(words);
+    // A slow disk is a warning.
+    expect(code === 3 ? 0 : code).toBe(exit);
+    expect(screen.includes('Started in')).toBe(exit === 0);
+  },
+  60_000,
+);
+
+testAll(
+  'with --ssh, every remedy uses that one login, and needs no access file',
+  async () => {
+    await scene.powerCut();
+    const home = scene.cluster.directory;
+    const { socketPath } = scene.cluster.member('n1');
+    const onNode = `#!/bin/sh
+echo "$SSH_CONNECTION" >>${home}/logins
+case $SSH_ORIGINAL_COMMAND in
+*bridge*) KUBECTL_ETCD_SOCKET=${socketPath} exec ${agentProgram} bridge ;;
+id*) echo 0 ;;
+esac`;
+    writeFileSync(`${home}/on-node`, onNode, { mode: 0o755 });
+    const sshd = await startSftp({ forceCommand: `${home}/on-node` });
+    scene.cleanUp.defer(() => sshd.stop());
+    writeFileSync(`${home}/key`, sshd.privateKey, { mode: 0o600 });
+    writeFileSync(`${home}/known`, `[${sshd.address}]:${sshd.port} ${sshd.hostKey}\n`);
+    const config = `HostName ${sshd.address}\nPort ${sshd.port}\nIdentityFile ${home}/key\nUserKnownHostsFile ${home}/known\n`;
+    writeFileSync(`${home}/config`, config);
+    writeFileSync(`${home}/ssh`, `#!/bin/sh\nexec /usr/bin/ssh -F ${home}/config "$@"\n`, { mode: 0o755 });
+    const environment = { HOME: home, PATH: `${home}:${process.env['PATH'] ?? ''}` };
+    const ran = await runPlugin(['doctor', '--fix', '--ssh', 'n1', ...confirmed], { environment, cwd: home });
+    expect(ran.stdout + ran.stderr).toMatch(/^Ran: kubectl etcd member start n1\n(?!  failed)/m);
+    expect(new Set(readFileSync(`${home}/logins`, 'utf8').trim().split('\n')).size).toBe(1);
+  },
+  120_000,
+);
 
 test('member start refuses a member that answers, and one without data', async () => {
   expect(await scene.plugin(...start.args, ...confirmed)).toMatchObject({

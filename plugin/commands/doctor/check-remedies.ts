@@ -1,34 +1,38 @@
 /** Runs remedies as commands of this program, and asks their planners first. */
 import { PassThrough, Writable } from 'node:stream';
 import { Failure, orFailure, type ExitCode } from '../../../core/failure.ts';
+import { SerialQueue } from '../../../core/serial-queue.ts';
 import type { CommandContext, CommandInput, ReachFlags } from '../../connect/context.ts';
 import { Terminal } from '../../report/terminal.ts';
 import type { Finding } from './finding.ts';
 import { byLoss, commandLine, type Remedy } from './remedy.ts';
 
-export type Caller = Pick<CommandInput<ReachFlags & { readonly ssh?: readonly string[] }>, 'flags' | 'context'>;
+export type Caller = CommandInput<ReachFlags & { readonly ssh?: readonly string[] }>;
 
 /** Whether the command has a plan to show and confirm. An operation that is open has been planned already. */
 export function isPlanned({ args, unconfirmed }: Remedy): boolean {
   return unconfirmed !== true && args[0] !== 'operation';
 }
 
-/** Runs a command with doctor's own connection flags. @throws {Failure} the command's. */
+/** Runs a command that reaches the agents the way doctor does. @throws {Failure} the command's. */
 export async function runCommand(
   args: readonly string[],
-  { flags, context }: Caller,
+  { flags, context, open }: Caller,
   terminal: Terminal = context.terminal,
 ): Promise<ExitCode> {
   const run: CommandContext['runCommand'] = context.runCommand;
   if (run === undefined) throw new Error('this program cannot run other commands');
-  // For `certs`, --ssh names workers instead of a way to the agents.
-  const takesSsh = args[0] === 'readdress';
   const passed = Object.entries(flags).flatMap(([field, value]: [string, unknown]) => {
-    if (!connectionFields.has(field) && !(field === 'ssh' && takesSsh)) return [];
+    if (!connectionFields.has(field)) return [];
     const flag = `--${field.replace(/[A-Z]/g, (letter) => `-${letter.toLowerCase()}`)}`;
     return [value].flat().flatMap((each) => (each === true ? [flag] : typeof each === 'string' ? [flag, each] : []));
   });
-  return await run([...args, ...passed], terminal);
+  // Few commands have --ssh, and for some it names other machines, so they get the connection instead of the flag.
+  return await run([...args, ...passed], isOverSsh(flags) ? { terminal, open } : { terminal });
+}
+
+function isOverSsh({ ssh = [] }: Caller['flags']): boolean {
+  return ssh.length > 0;
 }
 
 const connectionFields: ReadonlySet<string> = new Set<keyof ReachFlags>([
@@ -77,9 +81,12 @@ export async function checkRemedies(findings: readonly Finding[], caller: Caller
   const proposed = findings.flatMap(({ severity, remedies = [] }) => (severity === 'info' ? [] : remedies));
   const distinct = new Map(proposed.map((remedy) => [commandLine(remedy), remedy]));
   const refusals = new Map<string, Failure>();
+  // sshd allows only ten sessions on a connection.
+  const queue = isOverSsh(caller.flags) ? new SerialQueue() : undefined;
   await Promise.all(
     [...distinct].map(async ([line, remedy]) => {
-      const refusal = await refusalOf(remedy, caller);
+      const ask = () => refusalOf(remedy, caller);
+      const refusal = await (queue?.run(ask) ?? ask());
       if (refusal !== undefined && !ofCaller.has(refusal.reason)) refusals.set(line, refusal);
     }),
   );

@@ -3,6 +3,7 @@ import { Failure } from '../../../core/failure.ts';
 import { installerOf } from '../../distributions/servers.ts';
 import { factsOf, reachedNodes, type ReachedNode } from '../../inspect/facts.ts';
 import type { Inspection } from '../../inspect/inspection.ts';
+import { isIdOf } from '../../operation/kinds.ts';
 import type { Finding } from './finding.ts';
 import { newCluster } from './new-cluster.ts';
 import type { Remedy } from './remedy.ts';
@@ -107,9 +108,12 @@ function forOperation({ where }: Finding, inspection: Inspection): readonly Reme
   if (open.some(({ undoing }) => undoing)) return [rollback];
   if (open.some(({ served }) => served === true)) return [resume];
   // Whoever began a restore may not be the one who runs this, and has perhaps changed their mind.
-  if (first.id.startsWith('r-')) return [{ ...resume, loses: `everything newer than the snapshot: ${first.title}` }];
+  if (isIdOf('restore', first.id)) return [{ ...resume, loses: `everything newer than the snapshot: ${first.title}` }];
+  // Without a quorum, `readdress` is a recovery: either no member serves yet, or its survivor does, alone.
+  const { quorum, voters } = factsOf(inspection);
+  const isFromSurvivor = inspection.nodes.length > 1 && (quorum !== 'kept' || voters === 1);
   // The recovery may have begun from a member that is behind. After a rollback, doctor works out what it would lose.
-  if (first.id.startsWith('v-'))
+  if (isIdOf('recover', first.id) || (isIdOf('readdress', first.id) && isFromSurvivor))
     return [rollback, { ...resume, loses: `any writes that its survivor lacks: ${first.title}` }];
   return [resume, rollback];
 }

@@ -33,7 +33,7 @@ export async function runDoctor(input: Input): Promise<ExitCode> {
   checkFlags(flags);
   // Keep standard output for the one document.
   const terminal = format === 'table' ? context.terminal : terminalInto((text) => context.terminal.note(text));
-  const fixed = flags.fix === true ? await fix({ flags, context, terminal, examine: () => examine(input) }) : undefined;
+  const fixed = flags.fix === true ? await fix({ ...input, terminal, examine: () => examine(input) }) : undefined;
   const last = fixed?.last ?? (await examine(input));
   const tried = new Set(fixed?.ran.map(commandLine));
   const untried = last.findings.map(({ remedies = [], ...finding }) => ({

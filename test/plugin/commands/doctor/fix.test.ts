@@ -32,6 +32,7 @@ test('always ends, saves first, runs nothing that was refused, and loses nothing
       const { stopped } = await fix({
         flags: { yes: true, clusterName: inspection.cluster.name, allowDataLoss },
         context,
+        open: () => Promise.reject(new Error('nothing connects')),
         terminal,
         examine: () => Promise.resolve({ inspection, findings: [{ ...finding, remedies }] }),
       });

@@ -76,14 +76,14 @@ test('names a sound database when no member can start', () => {
   expect(finding?.commands.join('\n')).toMatch(/sound up to revision 88.*restore \/var\/lib\/etcd\/member\/snap\/db/);
 });
 
-test('rolls an interrupted recovery back, and names what resuming it may lose', () => {
-  const openOperation = { id: 'v-7kq2m', title: 'recover from cp3', by: 'anna', undoing: false };
-  const { remedies } =
-    findingsOf([[{ openOperation }], well, well]).find(({ rule }) => rule === 'operation-open') ?? {};
-  expect(remedies?.map(({ args, loses }) => [args[1], loses !== undefined])).toEqual([
-    ['rollback', false],
-    ['resume', true],
-  ]);
+test.each<[string, string, Node[], string[]]>([
+  ['recovery', 'v-7kq2m', [well, well], ['rollback', 'resume, with loss']],
+  ['readdress without quorum', 'n-7kq2m', [sound(1), sound(2)], ['rollback', 'resume, with loss']],
+  ['readdress with quorum', 'n-7kq2m', [well, well], ['resume', 'rollback']],
+])('an interrupted %s is resumed first only if that loses nothing', (_, id, others, expected) => {
+  const openOperation = { id, title: 'something', by: 'anna', undoing: false };
+  const { remedies } = findingsOf([[{ openOperation }], ...others]).find(({ rule }) => rule === 'operation-open') ?? {};
+  expect(remedies?.map(({ args, loses }) => `${args[1]}${loses === undefined ? '' : ', with loss'}`)).toEqual(expected);
 });
 
 test.each([
