@@ -3,10 +3,11 @@ import { execFileSync, spawnSync } from 'node:child_process';
 import { existsSync, mkdirSync, mkdtempSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
-import { freePort, realEtcd, startEtcd } from '../agent/etcd/tools/real-etcd.ts';
+import { realEtcd, startEtcd } from '../agent/etcd/tools/real-etcd.ts';
 import { kubeadm120 } from '../agent/host/static-pod/manifests.ts';
 import { exchange, park, parkRest, placesFor, takeBack, unpark } from './runbook-lines.ts';
 import type { RunbookPlaces } from './runbook-lines.ts';
+import { freePort } from '../local/free-ports.ts';
 
 const initialCluster = 'cp1=https://10.0.0.11:2380,cp2=https://10.0.0.12:2380';
 const member = { name: 'cp1', peerUrl: 'https://10.0.0.11:2380', initialCluster, token: 'bench-1' };

@@ -3,7 +3,8 @@ import { randomBytes } from 'node:crypto';
 import { readdirSync, renameSync, rmSync, statSync, truncateSync } from 'node:fs';
 import { join } from 'node:path';
 import { Etcd3 } from 'etcd3';
-import { freePort, realEtcd, startEtcd } from '../agent/etcd/tools/real-etcd.ts';
+import { realEtcd, startEtcd } from '../agent/etcd/tools/real-etcd.ts';
+import { freePort } from '../local/free-ports.ts';
 
 const dataDirectory = process.argv[2] ?? '';
 const [database, older, wal] = ['member/snap/db', 'older.db', 'member/wal'].map((path) => join(dataDirectory, path));

@@ -36,6 +36,7 @@ import type { LocalCluster } from '../local/local-cluster.ts';
 import { onlyWaits } from '../local/only-waits.ts';
 import { runPlugin } from '../local/run-plugin.ts';
 import { expectInTime } from '../local/time-limits.ts';
+import { freePort } from '../local/free-ports.ts';
 
 /** Allowance for starting the plugin and querying the healthy nodes. */
 const slackMs = 1_000;
@@ -401,13 +402,6 @@ async function until(isSo: () => Promise<boolean>, withinMs = 10_000): Promise<v
     if (Date.now() > endMs) throw new Error('it did not come about');
     await sleep(100);
   }
-}
-
-async function freePort(): Promise<number> {
-  await using server = createServer().listen(0, '127.0.0.1');
-  await once(server, 'listening');
-  const address = server.address();
-  return typeof address === 'object' && address !== null ? address.port : 0;
 }
 
 function inDays(days: number): string {

@@ -17,6 +17,7 @@ import { startLocalCluster } from '../local/local-cluster.ts';
 import type { LocalCluster } from '../local/local-cluster.ts';
 import { runPlugin } from '../local/run-plugin.ts';
 import { expectInTime } from '../local/time-limits.ts';
+import { freePort } from '../local/free-ports.ts';
 
 /** Tests which API server failures make the real plugin fall back to direct connections to real agents. */
 let work: string;
@@ -227,11 +228,4 @@ function silent(): Server {
   const { key, publicKey } = newKeys();
   const { certificate } = issueCertificate({ authority, publicKey, role: 'agent', name: 'api', dnsName: 'api' });
   return createHttps({ key, cert: certificate }, () => undefined);
-}
-
-async function freePort(): Promise<number> {
-  await using server = createServer().listen(0, '127.0.0.1');
-  await once(server, 'listening');
-  const address = server.address();
-  return typeof address === 'object' && address !== null ? address.port : 0;
 }

@@ -9,9 +9,10 @@ import { createHash } from 'node:crypto';
 import { mkdirSync, mkdtempSync, readFileSync, readdirSync, rmSync, statSync, writeFileSync } from 'node:fs';
 import { dirname, join } from 'node:path';
 import { directoryOfEtcd } from '../lab/etcd-packages.ts';
-import { LoneAgent, freePort } from '../local/lone-agent.ts';
+import { LoneAgent } from '../local/lone-agent.ts';
 import { runPlugin } from '../local/run-plugin.ts';
 import { expectCode } from '../local/expect-code.ts';
+import { freePort } from '../local/free-ports.ts';
 
 const dataDir = '/var/lib/rancher/rke2/server/db/etcd';
 const snapshots = '/var/lib/rancher/rke2/server/db/snapshots';

@@ -16,10 +16,11 @@ import { readSummary } from '../../core/snapshot/file/summary.ts';
 import { verifySnapshot } from '../../core/snapshot/file/verify.ts';
 import { joinFiles } from '../../core/snapshot/increment/join.ts';
 import { manifestOf } from '../../core/snapshot/taken.ts';
-import { freePort, realEtcd, startEtcd, type RunningEtcd } from '../agent/etcd/tools/real-etcd.ts';
+import { realEtcd, startEtcd, type RunningEtcd } from '../agent/etcd/tools/real-etcd.ts';
 import { fillEtcd } from '../bench/fill.ts';
 import { SeededRandom } from '../bench/seeded-random.ts';
 import { describeEach } from '../local/tier.ts';
+import { freePort } from '../local/free-ports.ts';
 
 const { signal } = new AbortController();
 const base64 = (text: string) => Buffer.from(text).toString('base64');

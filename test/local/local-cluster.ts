@@ -6,7 +6,6 @@ import { spawn } from 'node:child_process';
 import type { ChildProcess } from 'node:child_process';
 import { once } from 'node:events';
 import { mkdir, open, readFile, rm, writeFile } from 'node:fs/promises';
-import { createServer } from 'node:net';
 import { join, resolve } from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
 import type { ProcessDescription } from '../../agent/host/process.ts';
@@ -16,6 +15,7 @@ import { issueAccess, writeAccessFile } from '../../plugin/commands/access/issue
 import { reachByAccessFile } from '../../plugin/connect/agent/access-file.ts';
 import type { SocketAccess } from '../../plugin/connect/agent/access-file.ts';
 import { makeEtcdPki, healthOverTls } from './etcd-pki.ts';
+import { freePorts } from './free-ports.ts';
 
 const root = resolve(import.meta.dirname, '../..');
 export const pluginProgram = join(root, 'dist/kubectl-etcd');
@@ -356,21 +356,4 @@ async function untilSocket(socketPath: string): Promise<void> {
     if (Date.now() > endMs) throw new Error(`no agent listens on ${socketPath}`);
     await sleep(50);
   }
-}
-
-/** Finds free ports. They are released before etcd binds them, so a small race is unavoidable. */
-async function freePorts(count: number): Promise<number[]> {
-  const servers = await Promise.all(
-    Array.from({ length: count }, async () => {
-      const server = createServer().listen(0, '127.0.0.1');
-      await once(server, 'listening');
-      return server;
-    }),
-  );
-  const ports = servers.map((server) => {
-    const address = server.address();
-    return typeof address === 'object' && address !== null ? address.port : 0;
-  });
-  await Promise.all(servers.map((server) => server[Symbol.asyncDispose]()));
-  return ports;
 }

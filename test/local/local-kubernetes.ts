@@ -9,8 +9,8 @@ import { promisify } from 'node:util';
 import { directoryOfEtcd } from '../lab/etcd-packages.ts';
 import { controlPlaneBinary, kubernetesBinaries, type KubernetesBinaries } from '../lab/kubernetes-build.ts';
 import { startLocalCluster, type LocalCluster } from './local-cluster.ts';
-import { freePort } from './lone-agent.ts';
 import { runPlugin, type Ran } from './run-plugin.ts';
+import { freePort } from './free-ports.ts';
 
 const run = promisify(execFile);
 

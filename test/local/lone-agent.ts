@@ -3,7 +3,6 @@ import { spawn } from 'node:child_process';
 import type { ChildProcess } from 'node:child_process';
 import { once } from 'node:events';
 import { mkdtempSync, openSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
-import { createServer } from 'node:net';
 import { join } from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { listens } from '../../agent/host/runtime/socket.ts';
@@ -16,6 +15,7 @@ import { reachByAccessFile } from '../../plugin/connect/agent/access-file.ts';
 import { askAny } from '../../plugin/connect/agent/ask-agents.ts';
 import type { Reach } from '../../plugin/connect/agent/reach.ts';
 import { agentProgram } from './local-cluster.ts';
+import { freePort } from './free-ports.ts';
 
 export interface Person extends Credentials {
   readonly authority: string;
@@ -103,11 +103,4 @@ export class LoneAgent implements AsyncDisposable {
     }
     rmSync(this.directory, { recursive: true, force: true });
   }
-}
-
-export async function freePort(): Promise<number> {
-  await using server = createServer().listen(0, '127.0.0.1');
-  await once(server, 'listening');
-  const address = server.address();
-  return typeof address === 'object' && address !== null ? address.port : 0;
 }

@@ -9,8 +9,8 @@ import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { cached } from '../lab/cache.ts';
 import { run } from '../lab/command.ts';
-import { freePorts } from './free-ports.ts';
 import { end } from './service.ts';
+import { freePorts } from '../local/free-ports.ts';
 
 const version = '3.37.0';
 /** A small package that is installed anyway, used in place of the unneeded ones. */

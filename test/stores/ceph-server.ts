@@ -10,8 +10,8 @@ import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { run } from '../lab/command.ts';
 import { installPackages } from '../lab/packages.ts';
-import { freePorts } from './free-ports.ts';
 import { answers, end } from './service.ts';
+import { freePorts } from '../local/free-ports.ts';
 
 export const cephPackages = ['ceph-mon', 'ceph-osd', 'ceph-common', 'radosgw'];
 

@@ -9,9 +9,9 @@ import { join } from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { run } from '../lab/command.ts';
 import { installPackages } from '../lab/packages.ts';
-import { freePorts } from './free-ports.ts';
 import { knowing } from './password-user.ts';
 import type { PasswordUser } from './password-user.ts';
+import { freePorts } from '../local/free-ports.ts';
 
 export interface SftpServer {
   readonly pid: number;

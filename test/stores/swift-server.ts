@@ -11,7 +11,6 @@ import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { run } from '../lab/command.ts';
 import { installPackages } from '../lab/packages.ts';
-import { freePorts } from './free-ports.ts';
 import { answers, end } from './service.ts';
 import { mountForAttributes } from './mount-for-attributes.ts';
 
@@ -165,3 +164,4 @@ for service, port in zip(('account', 'container', 'object'), sys.argv[2:]):
     builder.rebalance()
     builder.get_ring().save(sys.argv[1] + '/' + service + '.ring.gz')
 `;
+import { freePorts } from '../local/free-ports.ts';

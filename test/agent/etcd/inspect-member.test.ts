@@ -6,7 +6,8 @@ import * as v from 'valibot';
 import { inspectMembers } from '../../../agent/etcd/inspect-member.ts';
 import { memberListReply } from '../../../agent/etcd/messages.ts';
 import { directoryOfDebianEtcd } from '../../lab/etcd-packages.ts';
-import { freePort, realEtcd, startEtcd } from './tools/real-etcd.ts';
+import { realEtcd, startEtcd } from './tools/real-etcd.ts';
+import { freePort } from '../../local/free-ports.ts';
 
 let work = '';
 beforeEach(() => {

@@ -2,8 +2,6 @@
 import { afterAll, beforeAll, expect, test } from '@jest/globals';
 import { execFileSync } from 'node:child_process';
 import { mkdirSync, mkdtempSync, readdirSync, readFileSync, rmSync, statSync, writeFileSync } from 'node:fs';
-import { createServer } from 'node:net';
-import { once } from 'node:events';
 import { join } from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { lockHolder } from '../../../agent/host/fs/lock-holder.ts';
@@ -16,6 +14,7 @@ import type { StepContext } from '../../../agent/operation/steps/step.ts';
 import { openFile } from '../../../core/files/source.ts';
 import { verifySnapshot } from '../../../core/snapshot/file/verify.ts';
 import { directoryOfEtcd } from '../../lab/etcd-packages.ts';
+import { freePort } from '../../local/free-ports.ts';
 
 const work = mkdtempSync('/tmp/process-');
 const control = new ProcessControl(work, 'n1');
@@ -23,14 +22,6 @@ const said: string[] = [];
 const options = { signal: AbortSignal.timeout(60_000), progress: (text: string) => void said.push(text) };
 let bin = '';
 let clientUrl = '';
-
-async function freePort(): Promise<number> {
-  const server = createServer().listen(0, '127.0.0.1');
-  await once(server, 'listening');
-  const { port } = server.address() as { port: number };
-  await server[Symbol.asyncDispose]();
-  return port;
-}
 
 const described = () => JSON.parse(readFileSync(join(work, 'etcd.json'), 'utf8')) as ProcessDescription;
 const pid = () => described().process?.pid ?? 0;

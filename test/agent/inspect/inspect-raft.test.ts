@@ -10,7 +10,8 @@ import { raftOf } from '../../../agent/inspect/inspect-raft.ts';
 import { Failure } from '../../../core/failure.ts';
 import type { NodeState } from '../../../core/operation/messages.ts';
 import type { FoundEtcd } from '../../../core/protocol/messages.ts';
-import { freePort, realEtcd, startEtcd } from '../etcd/tools/real-etcd.ts';
+import { realEtcd, startEtcd } from '../etcd/tools/real-etcd.ts';
+import { freePort } from '../../local/free-ports.ts';
 
 const look = { root: new HostRoot('/'), node: 'n1' };
 

@@ -6,7 +6,8 @@ import { MemberClient } from '../../../agent/etcd/member-client.ts';
 import { readHistory } from '../../../agent/maintenance/history.ts';
 import { metricsIn } from '../../../agent/maintenance/load.ts';
 import { testWrites } from '../../../agent/maintenance/write-test.ts';
-import { freePort, realEtcd, startEtcd } from '../etcd/tools/real-etcd.ts';
+import { realEtcd, startEtcd } from '../etcd/tools/real-etcd.ts';
+import { freePort } from '../../local/free-ports.ts';
 
 test.each(['3.4', '3.5'] as const)(
   'reads history and metrics, and cleans up an aborted write test, on etcd %s',

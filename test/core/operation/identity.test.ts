@@ -4,7 +4,6 @@ import { execFileSync, spawn } from 'node:child_process';
 import type { ChildProcess } from 'node:child_process';
 import { once } from 'node:events';
 import { mkdtempSync, rmSync } from 'node:fs';
-import { createServer } from 'node:net';
 import { join, resolve } from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
 import fc from 'fast-check';
@@ -12,6 +11,7 @@ import { identityOf, initialClusterOf, clusterIdentity } from '../../../core/ope
 import * as v from 'valibot';
 import { directoryOfEtcd } from '../../lab/etcd-packages.ts';
 import { etcdVersions } from '../../lab/where.ts';
+import { freePorts } from '../../local/free-ports.ts';
 
 const work = mkdtempSync('/tmp/identity-');
 const running: ChildProcess[] = [];
@@ -27,19 +27,6 @@ afterAll(async () => {
 
 const fixtures = resolve(import.meta.dirname, '../snapshot/fixtures');
 const environment = { ...process.env, ETCDCTL_API: '3' };
-
-async function freePorts(count: number): Promise<number[]> {
-  const servers = await Promise.all(
-    Array.from({ length: count }, async () => {
-      const server = createServer().listen(0, '127.0.0.1');
-      await once(server, 'listening');
-      return server;
-    }),
-  );
-  const ports = servers.map((server) => (server.address() as { port: number }).port);
-  await Promise.all(servers.map((server) => server[Symbol.asyncDispose]()));
-  return ports;
-}
 
 /** Restores and starts each member. @returns the cluster ID, then `NAME ID URL,URL` for each member that etcd lists. */
 async function listedByEtcd(

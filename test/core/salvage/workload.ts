@@ -4,9 +4,10 @@ import { existsSync, mkdtempSync, readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { readMetas } from '../../../core/bbolt/meta.ts';
 import { inMemory } from '../../../core/files/source.ts';
-import { freePort, realEtcd, startEtcd, type RunningEtcd } from '../../agent/etcd/tools/real-etcd.ts';
+import { realEtcd, startEtcd, type RunningEtcd } from '../../agent/etcd/tools/real-etcd.ts';
 import type { EtcdVersion } from '../../lab/where.ts';
 import { segmentsOf } from '../wal/real-wal.ts';
+import { freePort } from '../../local/free-ports.ts';
 
 export type Random = (below: number) => number;
 

@@ -8,10 +8,11 @@ import { Failure } from '../../../core/failure.ts';
 import { readWal } from '../../../core/wal/read-wal.ts';
 import type { WalFacts } from '../../../core/wal/read-wal.ts';
 import { segmentsAmong, segmentsFrom } from '../../../core/wal/segments.ts';
-import { freePort, realEtcd, startEtcd } from '../../agent/etcd/tools/real-etcd.ts';
+import { realEtcd, startEtcd } from '../../agent/etcd/tools/real-etcd.ts';
 import { etcdVersions } from '../../lab/where.ts';
 import { segmentsOf, walFolder, walInMemory, writtenWal } from './real-wal.ts';
 import type { WrittenWal } from './real-wal.ts';
+import { freePort } from '../../local/free-ports.ts';
 
 describe.each(etcdVersions)('the log of etcd %s', (version) => {
   let written: WrittenWal;

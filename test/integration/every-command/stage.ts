@@ -7,10 +7,10 @@ import { generateIdentity, identityToRecipient } from 'age-encryption';
 import { directoryOfEtcd } from '../../lab/etcd-packages.ts';
 import { startLocalCluster } from '../../local/local-cluster.ts';
 import { startAzurite } from '../../stores/azurite.ts';
-import { freePorts } from '../../stores/free-ports.ts';
 import { startGoogleServer } from '../../stores/google-server.ts';
 import { startSftp } from '../../stores/sftp-server.ts';
 import { makeBucket, startSwift } from '../../stores/swift-server.ts';
+import { freePorts } from '../../local/free-ports.ts';
 
 export interface Stage {
   readonly work: string;

@@ -13,7 +13,8 @@ import { readSummary } from '../../../../core/snapshot/file/summary.ts';
 import { fixtures, flipped, readFixture } from '../../../core/snapshot/fixtures/fixtures.ts';
 import { etcdVersions } from '../../../lab/where.ts';
 import { describeEach } from '../../../local/tier.ts';
-import { freePort, realEtcd, startEtcd } from './real-etcd.ts';
+import { realEtcd, startEtcd } from './real-etcd.ts';
+import { freePort } from '../../../local/free-ports.ts';
 
 const peers = { a: 'https://10.0.0.1:2380', b: 'https://10.0.0.2:2380', c: 'https://10.0.0.3:2380' } as const;
 const initialCluster = Object.entries(peers)

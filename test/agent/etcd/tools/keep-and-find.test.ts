@@ -10,8 +10,9 @@ import { keepTools } from '../../../../agent/etcd/tools/keep-tools.ts';
 import { HostRoot } from '../../../../agent/host/fs/root.ts';
 import { directoryOfDebianEtcd } from '../../../lab/etcd-packages.ts';
 import { sharedLibraries } from '../../../lab/shared-libraries.ts';
-import { freePort, startEtcd, versionIn } from './real-etcd.ts';
+import { startEtcd, versionIn } from './real-etcd.ts';
 import type { RunningEtcd } from './real-etcd.ts';
+import { freePort } from '../../../local/free-ports.ts';
 
 let work: string;
 let state: string;

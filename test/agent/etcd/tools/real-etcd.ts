@@ -1,10 +1,10 @@
 import { execFileSync, spawn } from 'node:child_process';
 import { once } from 'node:events';
-import { createServer } from 'node:net';
 import { join } from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { directoryOfEtcd } from '../../../lab/etcd-packages.ts';
 import type { EtcdVersion } from '../../../lab/where.ts';
+import { freePort } from '../../../local/free-ports.ts';
 
 /** The folder with the programs of an etcd, and its exact version. */
 export async function realEtcd(suite: EtcdVersion): Promise<{ readonly folder: string; readonly version: string }> {
@@ -82,13 +82,4 @@ export async function startEtcd(options: {
       await ended;
     },
   };
-}
-
-/** A port that is free right now; nothing reserves it. */
-export async function freePort(): Promise<number> {
-  const server = createServer().listen(0, '127.0.0.1');
-  await once(server, 'listening');
-  const address = server.address();
-  await server[Symbol.asyncDispose]();
-  return typeof address === 'object' && address !== null ? address.port : 0;
 }

@@ -6,8 +6,9 @@ import { join } from 'node:path';
 import { memberAddStep } from '../../../../agent/operation/steps/member-add.ts';
 import type { StepContext } from '../../../../agent/operation/steps/step.ts';
 import type { StepOf } from '../../../../core/operation/steps.ts';
-import { freePort, realEtcd, startEtcd } from '../../etcd/tools/real-etcd.ts';
+import { realEtcd, startEtcd } from '../../etcd/tools/real-etcd.ts';
 import type { RunningEtcd } from '../../etcd/tools/real-etcd.ts';
+import { freePort } from '../../../local/free-ports.ts';
 
 let work = '';
 let etcd: RunningEtcd;

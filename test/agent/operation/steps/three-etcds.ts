@@ -6,7 +6,8 @@ import { mkdtempSync, openSync, readFileSync, rmSync } from 'node:fs';
 import { join } from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
 import type { EtcdVersion } from '../../../lab/where.ts';
-import { realEtcd, freePort } from '../../etcd/tools/real-etcd.ts';
+import { realEtcd } from '../../etcd/tools/real-etcd.ts';
+import { freePort } from '../../../local/free-ports.ts';
 
 export type Name = 'n1' | 'n2' | 'n3';
 export const names: readonly Name[] = ['n1', 'n2', 'n3'];
