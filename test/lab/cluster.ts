@@ -6,8 +6,8 @@ import type { CommandOptions, CommandResult } from './command.ts';
 import { ailments, etcdctlOnNode, externalEtcdctl, untilHealthy } from './health.ts';
 import type { LabShape } from './lab-shape.ts';
 import { onNode } from './machine.ts';
-import { machineNamed, machinesOf, possibleMachinesOf } from './machines.ts';
-import { doToNodes } from './node-verbs.ts';
+import { machineNamed, machinesOf } from './machines.ts';
+import { doToNodes, everyMachineOf } from './node-verbs.ts';
 import type { NodeVerbName } from './node-verbs.ts';
 import { etcdOf, kubernetesOf } from './parts.ts';
 import { readState } from './state.ts';
@@ -15,7 +15,7 @@ import { kubeconfigPath } from './where.ts';
 import type { Node } from './where.ts';
 
 export interface Lab {
-  /** The control-plane nodes, followed by the etcd machines if etcd is external. */
+  /** The control-plane nodes, followed by the etcd machines if etcd is external. Excludes the worker. */
   readonly nodes: readonly Node[];
   /** Path of the administrator's kubeconfig, which points to cp1. */
   readonly kubeconfig: string;
@@ -65,7 +65,7 @@ export async function useLab(): Promise<Lab> {
   const etcdDirectory = dirname((await etcdOf(state)).binaries[0] ?? '');
   const etcdVersion = /etcd Version: (\S+)/.exec(await run([join(etcdDirectory, 'etcd'), '--version']))?.[1] ?? '';
   const on: Lab['on'] = async (name, argv, options) => {
-    const node = possibleMachinesOf(state).find((candidate) => candidate.name === name);
+    const node = everyMachineOf(state).find((candidate) => candidate.name === name);
     if (node === undefined) throw new Failure({ reason: 'no-such-node', what: `there is no node ${name} in this lab` });
     return await onNode(node, argv, options);
   };

@@ -9,6 +9,7 @@ import { removeTree } from './mounts.ts';
 import { disconnectNode, lowerBridge, refuseAnotherLab } from './network.ts';
 import { say } from './progress.ts';
 import { labDirectory, machineLock, mark } from './where.ts';
+import { worker } from './worker/worker.ts';
 
 /** Takes the lab down, even if it is only partly up. @throws {Failure} `another-lab` if the running lab is not ours. */
 export async function down(): Promise<void> {
@@ -25,7 +26,7 @@ export async function down(): Promise<void> {
  */
 export async function takeDown(): Promise<void> {
   const names = await readdir(join(labDirectory, 'nodes')).catch(() => []);
-  const nodes = names.flatMap((name) => machineNamed(name) ?? []);
+  const nodes = names.flatMap((name) => (name === worker.name ? worker : (machineNamed(name) ?? [])));
   await Promise.all(nodes.map(cutPower));
   for (const node of nodes) await disconnectNode(node);
   await lowerBridge();

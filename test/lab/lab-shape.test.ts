@@ -10,6 +10,7 @@ test.each([
   { line: '--probes health', means: '3 nodes, etcd 3.5' },
   { line: '1 --probes livez --etcd 3.5', means: '1 node, etcd 3.5, probes livez' },
   { line: '--external-etcd systemd', means: '1 node, etcd 3.5, external etcd (systemd)' },
+  { line: '1 --worker --virtual-ip', means: '1 node, a worker, a virtual IP, etcd 3.5' },
 ])('up $line: $means', ({ line, means }) => {
   expect(describeShape(labShapeOf(words(line)))).toBe(means);
 });
@@ -26,6 +27,8 @@ test.each([
   { line: '--etcd 3.4 --probes livez', says: 'the etcd 3.4 of Debian 12 has no /livez: it came with 3.4.29' },
   { line: '--external-etcd docker', says: '--external-etcd takes systemd or static-pod' },
   { line: '3 --external-etcd systemd', says: /takes one control-plane node/ },
+  { line: '--virtual-ip', says: '--virtual-ip needs --worker' },
+  { line: '--worker --external-etcd systemd', says: /--worker needs stacked etcd/ },
   { line: '--etcd', says: /--etcd <value>' argument missing/ },
   { line: '--etdc 3.5', says: /Unknown option '--etdc'/ },
 ])('up $line is refused with exit code 2', ({ line, says }) => {

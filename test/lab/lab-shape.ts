@@ -22,6 +22,10 @@ export interface LabShape {
   readonly binaries?: string | undefined;
   /** Set if etcd runs on three machines of its own. */
   readonly externalEtcd?: ExternalSetup | undefined;
+  /** Adds a worker node, a pod network, kube-proxy and CoreDNS. */
+  readonly worker?: boolean | undefined;
+  /** Puts keepalived and haproxy in front of the API servers. Needs `worker`. */
+  readonly virtualIp?: boolean | undefined;
 }
 
 /** Takes `COUNT` and the options in any order. @throws {Failure} `usage` */
@@ -40,15 +44,22 @@ export function labShapeOf(argv: readonly string[]): LabShape {
   if (kubernetes !== undefined && values.binaries !== undefined) throw usage('use either --kubernetes or --binaries');
   if (externalEtcd !== undefined && (count !== '1' || probes !== 'health' || kubernetes === '1.20'))
     throw usage('--external-etcd takes one control-plane node, the default probes and Kubernetes 1.31 or later');
+  const { worker, 'virtual-ip': virtualIp } = values;
+  if (virtualIp && !worker) throw usage('--virtual-ip needs --worker');
+  if (worker && (externalEtcd !== undefined || kubernetes === '1.20'))
+    throw usage('--worker needs stacked etcd and Kubernetes 1.31 or later');
   const binaries = values.binaries && resolve(values.binaries);
-  return { count: Number(count), etcd, probes, kubernetes, binaries, externalEtcd };
+  return { count: Number(count), etcd, probes, kubernetes, binaries, externalEtcd, worker, virtualIp };
 }
 
-export function describeShape({ count, etcd, probes, kubernetes, binaries, externalEtcd }: LabShape): string {
+export function describeShape(shape: LabShape): string {
+  const { count, etcd, probes, kubernetes, binaries, externalEtcd, worker, virtualIp } = shape;
   const nodes = `${count} node${count === 1 ? '' : 's'}`;
   const bringsEtcd = binaries !== undefined && existsSync(resolve(binaries, 'etcd'));
   return [
     nodes,
+    worker && 'a worker',
+    virtualIp && 'a virtual IP',
     kubernetes && `Kubernetes ${kubernetes}`,
     !bringsEtcd && `etcd ${etcd}`,
     externalEtcd && `external etcd (${externalEtcd})`,
@@ -67,7 +78,8 @@ function parsed(argv: readonly string[]) {
   try {
     const text = { type: 'string' } as const;
     const options = { kubernetes: text, etcd: text, probes: text, binaries: text, 'external-etcd': text };
-    return parseArgs({ args: [...argv], options, allowPositionals: true });
+    const switches = { worker: { type: 'boolean' }, 'virtual-ip': { type: 'boolean' } } as const;
+    return parseArgs({ args: [...argv], options: { ...options, ...switches }, allowPositionals: true });
   } catch (thrown) {
     throw usage(`up: ${messageOf(thrown)}`);
   }

@@ -11,6 +11,7 @@ import { say } from './progress.ts';
 import { currentState } from './state.ts';
 import { labDirectory, machineLock, nodesOf } from './where.ts';
 import type { Node } from './where.ts';
+import { workersOf } from './worker/worker.ts';
 
 /**
  * Loads a docker-archive, or an image built from dist/, into every running node and names the skipped ones. Running
@@ -44,9 +45,12 @@ async function load(archive: string | undefined): Promise<string> {
 }
 
 async function nodesByPower(): Promise<{ readonly on: readonly Node[]; readonly off: readonly Node[] }> {
-  const { count } = await currentState();
+  const state = await currentState();
   const nodes = await Promise.all(
-    nodesOf(count).map(async (node) => ({ node, isOn: (await initOf(node)) !== undefined })),
+    [...nodesOf(state.count), ...workersOf(state)].map(async (node) => ({
+      node,
+      isOn: (await initOf(node)) !== undefined,
+    })),
   );
   const those = (wanted: boolean) => nodes.filter(({ isOn }) => isOn === wanted).map(({ node }) => node);
   return { on: those(true), off: those(false) };

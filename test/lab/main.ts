@@ -20,6 +20,8 @@ const help = `hack/lab: a real Kubernetes cluster on this machine. Needs root.
                                  programs of another version, and may have etcd's and containerd's
   hack/lab up --external-etcd systemd|static-pod
                                  one control-plane node, and etcd on the machines etcd1 to etcd3
+  hack/lab up [COUNT] --worker [--virtual-ip]
+                                 adds worker1, a pod network, kube-proxy and CoreDNS; and keepalived and haproxy
   hack/lab down                  end them, leave nothing but the cache
   hack/lab status                what runs and what is wrong; exit code 3 when something is
   hack/lab on NODE COMMAND...    run a command inside a node

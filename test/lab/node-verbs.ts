@@ -16,6 +16,8 @@ import { currentState } from './state.ts';
 import type { LabState } from './state.ts';
 import { machineLock } from './where.ts';
 import type { Node } from './where.ts';
+import { addPodNetwork } from './worker/pod-network.ts';
+import { workersOf } from './worker/worker.ts';
 
 /** Applies the verb and describes what it did. Waits at most 20 s for processes to exit and 60 s for a boot. */
 type NodeVerb = (node: Node, lab: LabState) => Promise<string>;
@@ -51,7 +53,8 @@ export const nodeVerbs: Readonly<Record<'power-cut' | 'boot' | 'wipe' | 'unplug'
     await unmountBelow(node.root);
     await rm(upperOf(node), { recursive: true, force: true });
     await rm(join(node.directory, 'work'), { recursive: true, force: true });
-    await makeDisk(node, possibleMachinesOf(lab), made);
+    await makeDisk(node, everyMachineOf(lab), made);
+    await addPodNetwork(node, everyMachineOf(lab), made);
     await rm(wipeMark(node));
     await startNode(node, made);
     return 'wiped, and booted as a fresh machine';
@@ -94,9 +97,11 @@ export async function doToNodes(verb: NodeVerbName, names: readonly string[]): P
   });
 }
 
+export const everyMachineOf = (lab: LabState): readonly Node[] => [...possibleMachinesOf(lab), ...workersOf(lab)];
+
 /** @throws {Failure} `usage` */
 export function namedNode(name: string, lab: LabState): Node {
-  const node = possibleMachinesOf(lab).find((candidate) => candidate.name === name);
+  const node = everyMachineOf(lab).find((candidate) => candidate.name === name);
   if (node === undefined) throw usage(`there is no node ${name} in this lab of ${describeShape(lab)}`);
   return node;
 }

@@ -8,22 +8,26 @@ import { kubernetesBinaries } from './kubernetes-build.ts';
 import type { KubernetesBinaries } from './kubernetes-build.ts';
 import type { LabShape } from './lab-shape.ts';
 import { installPackages, labPackages } from './packages.ts';
+import { withWorkerPrograms } from './worker/programs.ts';
 
 export interface Parts {
   readonly base: string;
   readonly kubernetes: KubernetesBinaries;
   readonly etcd: EtcdBinaries;
   readonly containerdSeed: string;
+  /** The directory of the CNI plugins, in a lab with a worker. */
+  readonly cniPlugins?: string;
 }
 
 /** Returns all parts for a lab of this shape. Takes minutes on a new machine, and no time once cached. */
-export async function parts(shape: Pick<LabShape, 'etcd' | 'kubernetes' | 'binaries'>): Promise<Parts> {
+export async function parts(shape: Pick<LabShape, 'etcd' | 'kubernetes' | 'binaries' | 'worker'>): Promise<Parts> {
   await installPackages(labPackages);
   // Get etcd first: it takes seconds, so a machine that can't download packages fails early.
   const etcd = await etcdOf(shape);
   const base = await baseSystem();
   const kubernetes = await kubernetesOf(shape);
-  return { base, kubernetes, etcd, containerdSeed: await containerdSeed({ base, kubernetes, etcd }) };
+  const plain = { base, kubernetes, etcd, containerdSeed: await containerdSeed({ base, kubernetes, etcd }) };
+  return shape.worker === true ? await withWorkerPrograms(plain) : plain;
 }
 
 export async function etcdOf({ etcd, binaries }: Pick<LabShape, 'etcd' | 'binaries'>): Promise<EtcdBinaries> {

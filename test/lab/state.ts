@@ -1,7 +1,7 @@
 /** The lab's state file. Everything else is read from the host. */
 import { mkdir, readFile, rename, writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
-import { number, object, optional, picklist, string } from 'valibot';
+import { boolean, number, object, optional, picklist, string } from 'valibot';
 import type { InferOutput } from 'valibot';
 import { Failure, systemCode } from '../../core/failure.ts';
 import { decodeJson } from '../../core/protocol/decode.ts';
@@ -17,6 +17,8 @@ const schema = object({
   kubernetes: optional(picklist(kubernetesReleases)),
   binaries: optional(string()),
   externalEtcd: optional(picklist(externalSetups)),
+  worker: optional(boolean()),
+  virtualIp: optional(boolean()),
   /** `starting` until the lab is first healthy. A verb that finds `starting` knows that `up` crashed. */
   phase: picklist(['starting', 'ready']),
 });

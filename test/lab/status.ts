@@ -7,6 +7,7 @@ import { machinesOf } from './machines.ts';
 import { conditionAilments, conditionOf } from './node-condition.ts';
 import { readState } from './state.ts';
 import { kubeconfigPath } from './where.ts';
+import { worker, workersOf } from './worker/worker.ts';
 
 /**
  * Returns 0 if the lab is healthy, 3 if something is wrong, and 1 if there is no lab. Takes 3 s if a node doesn't
@@ -19,11 +20,13 @@ export async function printStatus(): Promise<ExitCode> {
     return exitCode.failed;
   }
   const nodes = await Promise.all(
-    machinesOf(state).map(async (node) => ({ node, condition: await conditionOf(node) })),
+    [...machinesOf(state), ...workersOf(state)].map(async (node) => ({ node, condition: await conditionOf(node) })),
   );
   const hurt = nodes.flatMap(({ node, condition }) => conditionAilments(node.name, condition));
   // Don't also report that a powered-off node is not responding.
-  const sound = nodes.filter(({ node, condition }) => conditionAilments(node.name, condition).length === 0);
+  const sound = nodes.filter(
+    ({ node, condition }) => node !== worker && conditionAilments(node.name, condition).length === 0,
+  );
   const wrong = [...hurt, ...(sound.length === 0 ? [] : await ailments(sound.map(({ node }) => node)))];
   if (state.phase === 'starting') wrong.push('`up` has not finished');
   const verdict = wrong.length === 0 ? 'healthy' : 'not healthy';
@@ -44,6 +47,6 @@ export async function printStatus(): Promise<ExitCode> {
 }
 
 function tableRow(cells: readonly string[]): string {
-  const widths = [7, 14, 9, 11];
+  const widths = [9, 14, 9, 11];
   return cells.map((cell, index) => cell.padEnd(widths[index] ?? 0)).join('');
 }

@@ -11,6 +11,7 @@ import { describeShape } from './lab-shape.ts';
 import type { LabShape } from './lab-shape.ts';
 import { withLock } from './lock.ts';
 import { makeCluster } from './kubeadm.ts';
+import { onNode } from './machine.ts';
 import { machinesOf, possibleMachinesOf } from './machines.ts';
 import { plugIn, raiseBridge, refuseAnotherLab } from './network.ts';
 import { conditionOf } from './node-condition.ts';
@@ -18,11 +19,17 @@ import { parts } from './parts.ts';
 import type { Parts } from './parts.ts';
 import { say } from './progress.ts';
 import { freeze, isKept, readyCluster, thawDisk } from './ready-cluster.ts';
+import type { ReadyCluster } from './ready-cluster.ts';
 import { startNode } from './start-node.ts';
 import { readState, writeState } from './state.ts';
 import type { LabState } from './state.ts';
 import { apiServerPort, kubeconfigPath, machineLock, nodeNumber } from './where.ts';
 import type { Node } from './where.ts';
+import { addWorker, readyWorkerCluster } from './worker/add-worker.ts';
+import { addPodNetwork } from './worker/pod-network.ts';
+import { worker, workersOf } from './worker/worker.ts';
+import { untilWorkloadsWork } from './worker/workloads.ts';
+import type { Kubectl } from './worker/workloads.ts';
 
 /** Brings the lab up. @throws {Failure} `other-lab-up` (refused) if a lab of a different shape is running. */
 export async function up(shape: LabShape): Promise<void> {
@@ -40,25 +47,51 @@ async function bringUp(shape: LabShape): Promise<void> {
   const made = await parts(shape);
   const nodes = machinesOf(shape);
   const stacked = await readyCluster(shape, made);
-  const ready = shape.externalEtcd === undefined ? stacked : await readyExternalCluster(shape.externalEtcd, stacked);
-  if (!(await isKept(ready))) {
+  const plain = shape.externalEtcd === undefined ? stacked : await readyExternalCluster(shape.externalEtcd, stacked);
+  if (!(await isKept(plain))) {
     await writeState({ ...shape, phase: 'starting' });
     await makeReadyCluster({ shape, nodes, made });
-    await freeze(ready, nodes);
+    await freeze(plain, nodes);
     await takeDown();
   }
+  const ready = shape.worker === true ? await withWorker(plain, shape, made) : plain;
+  const machines = [...nodes, ...workersOf(shape)];
   await writeState({ ...shape, phase: 'starting' });
   await raiseBridge();
-  await Promise.all(nodes.map((node) => thawDisk(ready, node, made)));
+  await Promise.all(machines.map((node) => thawDisk(ready, node, made)));
   if (shape.externalEtcd === undefined) await Promise.all(nodes.map((node) => setProbes(node, shape.probes)));
-  say(`${nodes.length} disks copied from ${ready.path}`);
-  await Promise.all(nodes.map((node) => start(node, made)));
+  say(`${machines.length} disks copied from ${ready.path}`);
+  await Promise.all(machines.map((node) => start(node, made)));
   await untilHealthy(nodes, { timeoutMs: 180_000 });
   say('every API server is ready, every member of etcd healthy');
   await untilScheduling(nodes, { timeoutMs: 60_000 });
+  if (shape.worker === true) await untilWorkloadsWork(kubectlOnFirstNode);
   await writeKubeconfig(nodes);
   await writeState({ ...shape, phase: 'ready' });
   say(`up: ${describeShape(shape)}`);
+}
+
+const kubectlOnFirstNode: Kubectl = (argv, options) =>
+  onNode(nodeNumber(1), ['kubectl', '--kubeconfig=/etc/kubernetes/admin.conf', ...argv], options);
+
+/** Returns the ready cluster that has a worker, making it from the plain one the first time. */
+async function withWorker(plain: ReadyCluster, shape: LabShape, made: Parts): Promise<ReadyCluster> {
+  const ready = await readyWorkerCluster(shape, plain);
+  if (await isKept(ready)) return ready;
+  say(`making a cluster with ${describeShape(shape)}, to keep copies of (once a machine)`);
+  const nodes = machinesOf(shape);
+  const machines = [...nodes, worker];
+  await writeState({ ...shape, phase: 'starting' });
+  await raiseBridge();
+  await Promise.all([...nodes.map((node) => thawDisk(plain, node, made)), makeDisk(worker, machines, made)]);
+  for (const node of machines) await addPodNetwork(node, machines, made);
+  await Promise.all(machines.map((node) => start(node, made)));
+  await untilHealthy(nodes, { timeoutMs: 180_000 });
+  await addWorker(shape);
+  await untilWorkloadsWork(kubectlOnFirstNode);
+  await freeze(ready, machines);
+  await takeDown();
+  return ready;
 }
 
 function refuseAnotherShape(state: LabState, shape: LabShape): void {
@@ -81,7 +114,8 @@ async function isRepaired(state: LabState): Promise<boolean> {
     return false;
   }
   const nodes = machinesOf(state);
-  const conditions = await Promise.all(nodes.map(async (node) => ({ node, ...(await conditionOf(node)) })));
+  const machines = [...nodes, ...workersOf(state)];
+  const conditions = await Promise.all(machines.map(async (node) => ({ node, ...(await conditionOf(node)) })));
   const off = conditions.filter(({ init }) => init === undefined).map(({ node }) => node);
   if (off.length === 0 && (await ailments(nodes)).length === 0) {
     say(`already up: ${describeShape(state)}`);
@@ -92,7 +126,7 @@ async function isRepaired(state: LabState): Promise<boolean> {
     return false;
   }
   try {
-    await Promise.all(nodes.map(plugIn));
+    await Promise.all(machines.map(plugIn));
     if (off.length > 0) {
       const made = await parts(state);
       await raiseBridge();
