@@ -1,14 +1,13 @@
 import { afterAll, afterEach, beforeAll, beforeEach, describe, expect, test } from '@jest/globals';
 import { execFileSync } from 'node:child_process';
 import { createHash, randomBytes } from 'node:crypto';
+import { once } from 'node:events';
 import { mkdir, readdir, readFile, stat, symlink, utimes, writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
+import { setImmediate } from 'node:timers/promises';
 import { openStore } from '../../core/store/open-store.ts';
 import type { OpenableStore } from '../../core/store/definition.ts';
 import { parseStoreUrl } from '../../core/store/parse-store-url.ts';
-import { parsePinned } from '../../core/store/sftp/host-keys.ts';
-import { connectSftp } from '../../core/store/sftp/connect-sftp.ts';
-import { waysToLogIn } from '../../core/store/sftp/sftp-credentials.ts';
 import { GatheringSocket } from '../../core/store/sftp/ssh-transport.ts';
 import { inPieces, listed, readAll, storeSuite } from '../suites/store.ts';
 import { startTcpProxy } from './fault-proxy.ts';
@@ -124,24 +123,19 @@ describe('SFTP', () => {
   });
 });
 
-/**
- * Checks private fields, because timing is unreliable on a busy machine. If an ssh2 update renames them, check
- * ssh-transport.ts too.
- */
-test("creates a connection's key objects once rather than per packet, and batches socket writes", async () => {
-  const place = parseStoreUrl(server.url('keys'));
+test('batches the socket writes of one event loop turn', async () => {
+  const place = parseStoreUrl(server.url('batches'));
   if (place.kind !== 'sftp') throw new Error(place.kind);
-  const credentials = { kind: 'sftp', privateKey: server.privateKey } as const;
-  const ways = await waysToLogIn(place, { url: place.url, credentials }, {});
-  const connection = await connectSftp({ place, ways, known: parsePinned([server.hostKey]) }, signal);
+  const socket = GatheringSocket.to({ host: place.host, port: place.port });
   try {
-    const protocol = { _cipher: { _encKey: { type: 'secret' } }, _decipher: { _decipherKey: { type: 'secret' } } };
-    expect(connection.sftp).toMatchObject({ _protocol: protocol });
-    const client = Reflect.get(connection.sftp, '_client') as { readonly _sock: GatheringSocket };
-    // oxlint-disable-next-line typescript/unbound-method -- whose it is
-    expect(client._sock.write).toBe(GatheringSocket.prototype.write);
+    await once(socket, 'connect');
+    socket.write('SSH-2.0-');
+    socket.write('test\r\n');
+    expect(socket.writableLength).toBe(14);
+    await setImmediate();
+    expect(socket.writableLength).toBe(0);
   } finally {
-    connection.end();
+    socket.destroy();
   }
 });
 

@@ -7,7 +7,7 @@ import { isConnectionError, storeUnreachable } from '../store-failure.ts';
 import { hostKeyAlgorithms, keyTypeFor, keyTypeOf, refuseHostKey } from './host-keys.ts';
 import type { KnownHostKey } from './host-keys.ts';
 import { SftpConnection } from './sftp-connection.ts';
-import { ciphers, GatheringSocket, keepKeyObjects } from './ssh-transport.ts';
+import { ciphers, GatheringSocket } from './ssh-transport.ts';
 
 export interface SftpServer {
   readonly place: Extract<StoreUrl, { kind: 'sftp' }>;
@@ -122,7 +122,6 @@ async function connectOnce(
     .on('close', () => {
       reject(untrusted ?? storeUnreachable(place.url, `${place.host}:${place.port}`, 'it closed the connection'));
     });
-  keepKeyObjects(client);
   const socket = GatheringSocket.to({ host: place.host, port: place.port });
   client.connect({
     sock: socket,

@@ -7,7 +7,7 @@ import type { Client, ClientChannel } from 'ssh2';
 import { Failure, messageOf, refusal } from '../../../core/failure.ts';
 import { shell } from '../../../core/shell.ts';
 import { hostKeyAlgorithms } from '../../../core/store/sftp/host-keys.ts';
-import { GatheringSocket, keepKeyObjects, ciphers } from '../../../core/store/sftp/ssh-transport.ts';
+import { GatheringSocket, ciphers } from '../../../core/store/sftp/ssh-transport.ts';
 import { checkHostKey, knownKeysOf } from './known-host.ts';
 import type { People } from './people.ts';
 import { sshSettings, type SshSettings } from './settings.ts';
@@ -119,7 +119,6 @@ export class SshDialer implements Disposable {
         else reject(untrusted ?? failureOf(settings, error, withoutAgent));
       })
       .on('close', () => reject(untrusted ?? unreachable(settings.destination, 'it closed the connection')));
-    keepKeyObjects(client);
     const ways = loginMethods(settings, this.#people);
     client.connect({
       sock: socket,
